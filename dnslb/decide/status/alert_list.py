@@ -23,6 +23,7 @@ from dnslb.decide.status.alerts.balancers import (
 )
 from dnslb.decide.status.alerts.changes import held_change_alerts, problem_alert
 from dnslb.decide.status.alerts.outage_grouping import OutageGrouper
+from dnslb.decide.status.alerts.root_causes import group_by_kind
 from dnslb.decide.status.alerts.zones import (
     propagation_alerts,
     provider_failure_alerts,
@@ -69,9 +70,8 @@ class AlertList:
         self, name: str, view: LoadBalancerView | None, settings: Settings
     ) -> None:
         """Replace the alerts of a load balancer, or remove them if ``view`` is None."""
-        self._balancer_alerts.replace_alerts(
-            name, () if view is None else load_balancer_alerts(view, settings)
-        )
+        alerts = () if view is None else load_balancer_alerts(view, settings)
+        self._balancer_alerts.replace_alerts(name, alerts)
         self._outage_grouper.update_balancer(name, view)
 
     def update_check_detection(self, name: str, note: tuple[str, str] | None) -> None:
@@ -79,9 +79,8 @@ class AlertList:
 
         ``note`` is the alert's text and its next step, or None if there is no problem.
         """
-        self._auto_check_alerts.replace_alerts(
-            name, () if note is None else (check_detection_alert(name, *note),)
-        )
+        alerts = () if note is None else (check_detection_alert(name, *note),)
+        self._auto_check_alerts.replace_alerts(name, alerts)
 
     def update_zone(
         self,
@@ -217,9 +216,7 @@ class _AlertIndex:
 
     def replace_alerts(self, owner: str, alerts: Iterable[StatusAlert]) -> None:
         """Replace all alerts of the load balancer or zone ``owner``."""
-        alerts_by_kind: dict[str, list[StatusAlert]] = {}
-        for alert in alerts:
-            alerts_by_kind.setdefault(alert.kind, []).append(alert)
+        alerts_by_kind = group_by_kind(alerts)
         for kind in self._kinds_by_owner.pop(owner, ()):
             if kind not in alerts_by_kind:
                 del self._by_kind[kind][owner]
@@ -256,11 +253,8 @@ def _limit_per_kind(
     ``shown_keys`` has the kind and subject of the alerts that were listed last time. They take
     priority, because an alert that leaves the list is logged as resolved. Notices come last.
     """
-    alerts_by_kind: dict[str, list[StatusAlert]] = {}
-    for alert in alerts:
-        alerts_by_kind.setdefault(alert.kind, []).append(alert)
     limited_alerts: list[StatusAlert] = []
-    for group in alerts_by_kind.values():
+    for group in group_by_kind(alerts).values():
         if (overflow_count := len(group) - _ALERTS_PER_KIND_MAX) > 0:
             group.sort(key=lambda a: (a.severity == "info", (a.kind, a.subject) not in shown_keys))
             group[_ALERTS_PER_KIND_MAX:] = [_overflow_alert(group[-1], overflow_count)]

@@ -195,10 +195,8 @@ class ChangeHistory:
 
     def record_applied(self, plan: Plan, now: Now) -> list[ChangeView]:
         """Mark the changes of a plan that the provider accepted as applied, and return them."""
-        views = [
-            self._to_applied_view(view, view.attempts + 1, now)
-            for view in self._pop_in_flight(plan)
-        ]
+        sent_views = self._pop_in_flight(plan)
+        views = [self._to_applied_view(view, view.attempts + 1, now) for view in sent_views]
         self._append_to_history(views)
         return views
 
@@ -252,10 +250,8 @@ class ChangeHistory:
                 self._add_failed_attempt(failed_view)
         zone_changes = self._changes_by_zone.get(plan.zone)
         if zone_changes is not None and zone_changes.is_planned:
-            zone_changes.open = [
-                *(view for view in zone_changes.open if view.id not in retries),
-                *retries.values(),
-            ]
+            other_views = [view for view in zone_changes.open if view.id not in retries]
+            zone_changes.open = [*other_views, *retries.values()]
         self.revision += 1
 
     def _add_failed_attempt(self, view: ChangeView) -> None:

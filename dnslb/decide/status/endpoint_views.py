@@ -201,9 +201,8 @@ def _describe_missing_majority(verdict: Verdict, quorum: int) -> str:
     if not (result_count := verdict.ups or verdict.downs):
         return "no agent has a usable check result"
     text = "1 agent has" if result_count == 1 else f"{result_count} agents have"
-    return (
-        f"only {text} a check result ({'up' if verdict.ups else 'down'}) and {quorum} are required"
-    )
+    state = "up" if verdict.ups else "down"
+    return f"only {text} a check result ({state}) and {quorum} are required"
 
 
 def _describe_failure(vote_details: VoteDetails, monitor_index: int) -> str:

@@ -126,10 +126,8 @@ class EventLog:
             return
         text = f"dnslb was unresponsive for {duration_s:.2f} s (event loop stall)"
         if stalls := self._unlogged_stalls_s:
-            text += (
-                f", and {plural(len(stalls), 'more time')} for up to "
-                f"{max(stalls):.2f} s since the last such message"
-            )
+            count_text = plural(len(stalls), "more time")
+            text += f", and {count_text} for up to {max(stalls):.2f} s since the last such message"
         if duration_s < LONG_STALL_S:
             text += "; if this is frequent, check the host's CPU load"
         else:

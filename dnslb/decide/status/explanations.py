@@ -33,10 +33,8 @@ NO_MAJORITY_PREFIX = "health is unknown, because"
 def describe_pending_failback(addresses: Sequence[str]) -> str:
     """Describe recovered addresses that await manual failback."""
     stay_verb = "stays" if len(addresses) == 1 else "stay"
-    return (
-        f"{join_limited(addresses)} recovered, but {stay_verb} out of DNS until approved (manual "
-        "failback)"
-    )
+    address_list = join_limited(addresses)
+    return f"{address_list} recovered, but {stay_verb} out of DNS until approved (manual failback)"
 
 
 def describe_override(override: Override) -> str:
@@ -55,10 +53,8 @@ def clear_command(override: Override, settings: Settings) -> str:
 
 def describe_released_name(name: str) -> str:
     """Name a released name that keeps an address in DNS, with the step that removes it."""
-    return (
-        f"{name}, which is no longer configured or declared; restore that name, or run "
-        f"dnslbctl release {name} --delete"
-    )
+    command = f"dnslbctl release {name} --delete"
+    return f"{name}, which is no longer configured or declared; restore that name, or run {command}"
 
 
 def describe_override_briefly(override: Override, *, has_ended: bool = False) -> str:
@@ -145,11 +141,9 @@ def describe_lag(zone: str, lag: ServerLag) -> str:
         return f"{server} {lag.sentence}, so it has not answered queries for {target} since {since}"
     if lag.silent:
         return f"{server} {lag.sentence}, so changes to {zone} cannot be verified there"
-    detail = (
-        ", as the primary does without the TSIG key, so it may be serving a different view"
-        if lag.other_view
-        else ""
-    )
+    detail = ""
+    if lag.other_view:
+        detail = ", as the primary does without the TSIG key, so it may be serving a different view"
     if lag.serials is not None:
         served_serial, newest_serial, newest_server = lag.serials
         if served_serial == newest_serial:
@@ -157,10 +151,8 @@ def describe_lag(zone: str, lag: ServerLag) -> str:
         else:
             detail = f" (serial {served_serial}; {newest_server} has {newest_serial})"
     count_prefix = f"{lag.count} " if lag.count > 1 else ""
-    return (
-        f"{server} has served {count_prefix}outdated records for {zone} since {since}. "
-        f"It {lag.sentence}{detail}"
-    )
+    summary = f"{server} has served {count_prefix}outdated records for {zone} since {since}"
+    return f"{summary}. It {lag.sentence}{detail}"
 
 
 def lag_next_step(lag: ServerLag, provider: str) -> str:
@@ -179,22 +171,19 @@ def lag_next_step(lag: ServerLag, provider: str) -> str:
             "reload the zone file on that server; if the zone is served by other servers "
             "instead, list them in verify-servers"
         )
+    skip_advice = "list only the other servers in verify-servers"
     if lag.rcode:
         return (
             "allow that server to answer this host's queries for the zone. If it should not "
-            "serve the zone, remove it from the NS records. To skip it, list only the other "
-            "servers in verify-servers"
+            f"serve the zone, remove it from the NS records. To skip it, {skip_advice}"
         )
     if lag.silent:
-        return (
-            "check that server and the network path to it; to skip it, list only the other "
-            "servers in verify-servers"
-        )
+        return f"check that server and the network path to it; to skip it, {skip_advice}"
     if lag.other_view:
         return (
             "if that server uses views, configure it to select the view by TSIG key, as the "
             "primary does. Otherwise, check zone transfers to it (NOTIFY, TSIG, its log). To "
-            "skip it, list only the other servers in verify-servers"
+            f"skip it, {skip_advice}"
         )
     return _outdated_server_next_step(lag, provider)
 
@@ -250,10 +239,8 @@ def missing_zone_next_step(name: str, provider: str | None) -> str:
         return "create the zone at the provider"
     parent_domain = name.partition(".")[2]
     zone = parent_domain if "." in parent_domain else name
-    return (
-        f"put its zone file in the file-dir directory as {zone}.zone or db.{zone}, or list "
-        "the file in file-zones"
-    )
+    files = f"{zone}.zone or db.{zone}"
+    return f"put its zone file in the file-dir directory as {files}, or list the file in file-zones"
 
 
 def format_time(timestamp_wall: float) -> str:

@@ -51,10 +51,9 @@ class FailoverAlertBuilder:
         yield from map(self._possibly_down_alert, possibly_down_ips, possibly_down_ips.values())
 
     def _possibly_down_alert(self, name: str, addresses: Sequence[str]) -> StatusAlert:
-        text = (
-            f"{name}: {join_limited(addresses, 3)} may be down, but too few agents agree, so "
-            f"{'its record is' if len(addresses) == 1 else 'their records are'} unchanged"
-        )
+        address_list = join_limited(addresses, 3)
+        effect = "its record is unchanged" if len(addresses) == 1 else "their records are unchanged"
+        text = f"{name}: {address_list} may be down, but too few agents agree, so {effect}"
         next_step = f"compare the agents' votes with dnslbctl why {name}"
         return StatusAlert.new("warning", Kind.POSSIBLY_DOWN, name, text, next_step)
 
@@ -72,9 +71,8 @@ class FailoverAlertBuilder:
         causes = [(kind.id, subjects[kind.scope]) for kind in cause_kinds if kind.scope in subjects]
         if obstacle := next(self._possible_causes(finding, zone, held_changes), None):
             msg, hint, facts = obstacle.sentence, obstacle.next, obstacle.facts or NO_FACTS
-            causes.insert(
-                0, (obstacle.kind, "" if obstacle.kind == Kind.ZONE_UNKNOWN else obstacle.subject)
-            )
+            subject = "" if obstacle.kind == Kind.ZONE_UNKNOWN else obstacle.subject
+            causes.insert(0, (obstacle.kind, subject))
         else:
             msg, hint, facts = self._describe_state(finding, zone), f"dnslbctl why {name}", NO_FACTS
         message = f"{_describe_problem(finding)}: {msg}"

@@ -22,7 +22,6 @@ from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.writes.write_dispatch import UNBATCHED_NAMES_MAX, PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
-from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of, share_of
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import RRsetKey
@@ -170,9 +169,6 @@ class FailoverWatchdog:
             yield
         self.blocked_failovers = failovers
 
-    def _zone_of(self, lb: LoadBalancer) -> ZoneState | None:
-        return self._zones.by_name.get(self._zones.name_zones.get(lb.name, ""))
-
     def _is_paused(self, lb: LoadBalancer, context: PassContext) -> bool:
         zone, provider = self._zones.name_zones.get(lb.name), context.settings.provider_of(lb.name)
         return find_pause(self._store.operator.pauses, zone, lb.name, provider.name) is not None
@@ -250,7 +246,7 @@ class FailoverWatchdog:
         """Return whether a name whose addresses in DNS failed at ``since_mono`` needs an alert."""
         if since_mono is None or _has_all_down_alert(balancer):
             return False
-        zone = self._zone_of(balancer.lb)
+        zone = self._zones.zone_of(balancer.lb.name)
         read_mono = -math.inf if zone is None else zone.read_after_mono
         start_mono = max(since_mono + balancer.lb.policy.down_after_s, read_mono)
         return self._has_passed(start_mono + WITHDRAWAL_S_MAX, mono)
@@ -293,7 +289,7 @@ class FailoverWatchdog:
 
     def _possibly_written_addresses(self, lb: LoadBalancer) -> set[str]:
         """Return the addresses of the writes whose outcome no response or read has shown."""
-        zone = self._zone_of(lb)
+        zone = self._zones.zone_of(lb.name)
         if zone is None or lb.name not in zone.names_read or not zone.is_read_under_lease:
             # The stored state also covers a previous leader's writes. It is not used after a read,
             # because it still lists the writes that the provider refused.
@@ -305,10 +301,9 @@ class FailoverWatchdog:
 
     def _served_by_lagging_servers(self, lb: LoadBalancer) -> set[str]:
         """Return what the name servers return for a name, if it lags beyond `verify-timeout`."""
-        zone = self._zone_of(lb)
-        if zone is None or not any(
-            lag.overdue and lag.is_fault and not lag.silent for lag in zone.lagging
-        ):
+        zone = self._zones.zone_of(lb.name)
+        lags = () if zone is None else zone.lagging
+        if zone is None or not any(lag.overdue and lag.is_fault and not lag.silent for lag in lags):
             return set()
         if zone.name not in self._served_cache:
             self._served_cache[zone.name] = dict(zone.served_addresses)
@@ -319,10 +314,9 @@ class FailoverWatchdog:
         self, lb: LoadBalancer, health: _LbHealth, dns_addrs: Collection[str], context: PassContext
     ) -> list[str]:
         """Return the failed addresses in DNS, except those that the operator chose to keep."""
-        down_ips = [
-            a for a in health.failing_ips if a in dns_addrs and (lb.name, a) not in self._rejections
-        ]
-        zone = self._zone_of(lb)
+        published_ips = (address for address in health.failing_ips if address in dns_addrs)
+        down_ips = [a for a in published_ips if (lb.name, a) not in self._rejections]
+        zone = self._zones.zone_of(lb.name)
         if down_ips and zone and lb.name in zone.names_read and context.settings.drift != "restore":
             keys = (RRsetKey(lb.name, rtype) for rtype in lb.rtypes)
             edited_rtypes = [
@@ -356,7 +350,7 @@ class FailoverWatchdog:
         outage = self._store.decisions.guard.outages.failures_of(lb.name)
         if outage is not None and outage.outage_mono is not None:
             ready_mono += lb.policy.up_after_s + RECOVERY_GRACE_S
-        zone = self._zone_of(lb)
+        zone = self._zones.zone_of(lb.name)
         return ready_mono if zone is None else max(ready_mono, zone.read_after_mono)
 
 

@@ -50,13 +50,10 @@ def _change_view(
     addrs = rrset.values
     added_values = [value for value in addrs if value not in old_values]
     withdrawn_values = [value for value in old_values if value not in addrs]
-    change = Change(
-        key,
-        RRset(key, rrset.ttl, old_values) if old_values else None,
-        RRset(key, rrset.ttl, addrs) if addrs else None,
-        legacy_text.change_reason(added_values, withdrawn_values, reason),
-        "health",
-    )
+    old_rrset = RRset(key, rrset.ttl, old_values) if old_values else None
+    new_rrset = RRset(key, rrset.ttl, addrs) if addrs else None
+    description = legacy_text.change_reason(added_values, withdrawn_values, reason)
+    change = Change(key, old_rrset, new_rrset, description, "health")
     # The writer computed the id from the TTL that it requested, not the one that was stored.
     req = replace(change, after=RRset(key, rrset.asked_ttl or rrset.ttl, addrs) if addrs else None)
     view_id = change_id(rrset.zone, req)

@@ -95,20 +95,17 @@ class SelectionExplainer:
                 clauses = self._describe_priority(rule_effect) + self._last_resort_clauses(addrs)
                 return "; ".join([self._summary(), *clauses])
             case Why.RECOVERY_GRACE:
-                return (
-                    f"{_stays_clause(addrs)} for up to {policy.up_after_s + RECOVERY_GRACE_S:g} "
-                    "s after a total outage, to spread the load"
-                )
+                period = f"up to {policy.up_after_s + RECOVERY_GRACE_S:g} s after a total outage"
+                return f"{_stays_clause(addrs)} for {period}, to spread the load"
             case Why.MIN_PUBLISHED:
                 setting = f"min-published = {policy.min_published_text}"
                 return f"{', '.join(addrs)} {_stay_verb(addrs)} in DNS ({setting})"
             case Why.FAIL_STATIC:
                 return self._explain_unknown(self._describe_kept(addrs, "DNS is unchanged"))
             case Why.AWAITING_REPLACEMENT:
-                return (
-                    f"{join_limited(list(addrs))} (no longer configured) {_stay_verb(addrs)} in "
-                    f"DNS until {_describe_awaited(self._desired.awaited_addresses, list(sources))}"
-                )
+                subject = f"{join_limited(list(addrs))} (no longer configured)"
+                condition = _describe_awaited(self._desired.awaited_addresses, list(sources))
+                return f"{subject} {_stay_verb(addrs)} in DNS until {condition}"
             case Why.ALL_DOWN_POLICY | Why.REPUBLISHED | Why.REPUBLISHED_OVER_STANDBY:
                 return self._describe_all_down(rule_effect, addrs)
             case Why.SIZE_LIMIT:
@@ -121,10 +118,9 @@ class SelectionExplainer:
                 best = preferred_target(self._lb)
                 return f"{self._summary()}; {best.address.removesuffix('.')} {self._target(best)}"
             case Why.AWAITING_TARGET:
-                return (
-                    f"{join_limited(list(addrs)[:1])} is no longer configured, but stays in DNS "
-                    f"until {_describe_awaited([*self._desired.awaited_addresses, *sources], ())}"
-                )
+                subject = join_limited(list(addrs)[:1])
+                condition = _describe_awaited([*self._desired.awaited_addresses, *sources], ())
+                return f"{subject} is no longer configured, but stays in DNS until {condition}"
             case Why.TARGET_KEPT:
                 effect = "the current record is kept" if self._lb.dns_addrs else "DNS is unchanged"
                 is_unknown = self._desired.rule == "unknown"
@@ -134,10 +130,8 @@ class SelectionExplainer:
                     else f"{self._summary()}, so {effect}"
                 )
             case Why.AWAITING_PRIMARY:
-                return (
-                    f"waiting up to {PRIMARY_WAIT_S:g} s for the first health state of "
-                    f"{join_limited(list(addrs), 3)}; DNS is unchanged"
-                )
+                condition = f"the first health state of {join_limited(list(addrs), 3)}"
+                return f"waiting up to {PRIMARY_WAIT_S:g} s for {condition}; DNS is unchanged"
 
     def _summary(self) -> str:
         """Count the addresses by state, e.g. ``2 of 3 addresses healthy, 1 drained``.
@@ -177,9 +171,8 @@ class SelectionExplainer:
         if len(priorities := {c.priority for c in lb.candidates}) > 1:
             tier = "primary" if priority == min(priorities) else "standby"
             clauses.append(f"the {tier} (priority {priority}) is active")
-        if unknown_addresses := [
-            c.address for c in lb.serving if c.state == "unknown" and c.priority == priority
-        ]:
+        active_candidates = (c for c in lb.serving if c.priority == priority)
+        if unknown_addresses := [c.address for c in active_candidates if c.state == "unknown"]:
             pronoun = "its" if len(unknown_addresses) == 1 else "their"
             clauses.append(f"{_stays_clause(unknown_addresses)} while {pronoun} health is unknown")
         return clauses
@@ -257,9 +250,8 @@ class SelectionExplainer:
         elif dns_addrs:
             effect = self._describe_keep_effect(set(addresses))
         else:
-            return (
-                f"{text}, so {'DNS is unchanged' if dns_addrs is None else 'no record is created'}"
-            )
+            effect = "DNS is unchanged" if dns_addrs is None else "no record is created"
+            return f"{text}, so {effect}"
         return f"{text}{effect} (when-all-down = {policy.when_all_down})"
 
     def _describe_keep_effect(self, ips: set[str]) -> str:

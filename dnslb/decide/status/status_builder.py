@@ -263,31 +263,24 @@ class StatusBuilder:
         if is_starting:
             expected_alert_keys.add(("no-quorum-of-agents", "agents"))
         alerts = agent_alerts(agents, settings, True, self._restart_deadlines)
-        return [
-            alert for alert in alerts if (alert.kind, alert.subject) not in expected_alert_keys
-        ], is_starting
+        alerts = [a for a in alerts if (a.kind, a.subject) not in expected_alert_keys]
+        return alerts, is_starting
 
     def _should_defer(self, context: PassContext, actions: Iterable[Action]) -> bool:
         """Return whether to defer the status, which is expensive to build with many names."""
         old_cache_key = self._cache_key
-        self._cache_key = (
-            context.settings,
-            context.lease,
-            context.gate.blocks_writes,
-            self._store.operator,
-        )
+        operator = self._store.operator
+        self._cache_key = (context.settings, context.lease, context.gate.blocks_writes, operator)
         self._deferred_until_mono = None
         if self.latest_status is None or len(context.balancers) <= UNBATCHED_NAMES_MAX:
             return False
-        urgent_types = (
-            RespondToCommand | ApplyPlan if len(self._changes) <= _FEW_CHANGES else RespondToCommand
-        )
+        has_few_changes = len(self._changes) <= _FEW_CHANGES
+        urgent_types = RespondToCommand | ApplyPlan if has_few_changes else RespondToCommand
         if any(isinstance(action, urgent_types) for action in actions):
             return False
         has_many_changes = len(self._changes) > _MANY_CHANGES_THRESHOLD
-        until_mono = self.latest_status.at.mono + (
-            _SLOW_STATUS_INTERVAL_S if has_many_changes else _STATUS_INTERVAL_S
-        )
+        interval_s = _SLOW_STATUS_INTERVAL_S if has_many_changes else _STATUS_INTERVAL_S
+        until_mono = self.latest_status.at.mono + interval_s
         if context.now.mono < until_mono and self._cache_key == old_cache_key:
             self._deferred_until_mono = until_mono
         return self._deferred_until_mono is not None
@@ -400,13 +393,8 @@ class StatusBuilder:
             return
         self._changes_revision = history.revision
         self._changes = history.views()
-        self._reverted_edits = [
-            change
-            for change in self._changes
-            if change.cause == "drift"
-            and change.applied_wall is not None
-            and change.before != change.after
-        ]
+        reverts = (c for c in self._changes if c.cause == "drift" and c.applied_wall is not None)
+        self._reverted_edits = [change for change in reverts if change.before != change.after]
 
     def _released_rrsets(self) -> dict[RRsetKey, ReleasedRRset]:
         owned_rrsets = self._store.decisions.owned
@@ -468,18 +456,13 @@ class _SiteTotals:
             for site, delta in site_counts.items():
                 self._lb_count_by_site[site] += sign
                 totals = self._counts_by_site.get(site, SiteCounts())
-                self._counts_by_site[site] = SiteCounts(
-                    *(a + sign * b for a, b in zip(totals, delta, strict=True))
-                )
+                new_totals = (a + sign * b for a, b in zip(totals, delta, strict=True))
+                self._counts_by_site[site] = SiteCounts(*new_totals)
 
     def views(self, operator: OperatorState) -> tuple[SiteView, ...]:
-        return tuple(
-            SiteView(
-                site,
-                self._lb_count_by_site[site],
-                counts,
-                operator.overrides.get((ANY_SCOPE, to_subject(site))),
-            )
-            for site, counts in sorted(self._counts_by_site.items())
-            if counts.total
-        )
+        views = []
+        for site, counts in sorted(self._counts_by_site.items()):
+            if counts.total:
+                override = operator.overrides.get((ANY_SCOPE, to_subject(site)))
+                views.append(SiteView(site, self._lb_count_by_site[site], counts, override))
+        return tuple(views)

@@ -62,10 +62,8 @@ def _describe_no_quorum(
     else:
         state, problem = "reporting", "is not reporting"
         stale_names = join_limited([agent.name for agent in agents if not agent.fresh], 3)
-        hint = (
-            f"start the missing agents ({stale_names}); if they are running, check their logs and "
-            "network"
-        )
+        log_advice = "if they are running, check their logs and network"
+        hint = f"start the missing agents ({stale_names}); {log_advice}"
         if len(agents) == 1:
             hint = _agent_next_step(agents[0], is_anchor_reachable=False)
     if len(agents) > 1:
@@ -94,13 +92,12 @@ def startup_gate_alerts(
     if len(fresh_agents) < settings.quorum:
         return []  # Too few agents are reporting, and `agent_alerts` already has an alert for that.
     laggards = [agent.name for agent in fresh_agents if agent.report and not agent.report.complete]
+    names = join_limited(laggards, 3) if laggards else "the agents"
     hint = (
-        "the first round of health checks has not finished; check the log and CPU load of "
-        f"{join_limited(laggards, 3) if laggards else 'the agents'}"
+        f"the first round of health checks has not finished; check the log and CPU load of {names}"
     )
-    return [
-        StatusAlert.new("critical", Kind.GATE_CLOSED, "agents", f"failover is blocked: {msg}", hint)
-    ]
+    text = f"failover is blocked: {msg}"
+    return [StatusAlert.new("critical", Kind.GATE_CLOSED, "agents", text, hint)]
 
 
 def _is_skewed(agent: AgentView) -> bool:
@@ -126,9 +123,8 @@ def _agent_next_step(agent: AgentView, *, is_anchor_reachable: bool) -> str:
         hint = f"check the network on the host of agent {agent.name}"
         return hint if is_anchor_reachable else f"check that the anchors are up; if so, {hint}"
     hint = f"check the process, log, network, certificate and clock of agent {agent.name}"
-    return (
-        f"{hint}; also check the clock of the healthd that relays its reports" if via_etcd else hint
-    )
+    relay_hint = "; also check the clock of the healthd that relays its reports" if via_etcd else ""
+    return hint + relay_hint
 
 
 def _has_no_vote(agent: AgentView, settings: Settings) -> bool:

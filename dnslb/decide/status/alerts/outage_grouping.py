@@ -106,9 +106,8 @@ class OutageGrouper:
             self._views_by_name[name] = view
         if _change_key(old_view) == _change_key(view):
             return
-        self._endpoint_count += (0 if view is None else view.total) - (
-            0 if old_view is None else old_view.total
-        )
+        self._endpoint_count += 0 if view is None else view.total
+        self._endpoint_count -= 0 if old_view is None else old_view.total
         self._regroup(name, view)
 
     def _regroup(self, name: str, view: LoadBalancerView | None) -> None:
@@ -149,9 +148,8 @@ class OutageGrouper:
             if outage.covers_time(failure_mono):
                 outage.last_fail_mono = max(outage.last_fail_mono, failure_mono)
                 return outage
-        subject = next(
-            s for s in _subject_candidates(name, failure.address) if s not in self._subjects
-        )
+        candidates = _subject_candidates(name, failure.address)
+        subject = next(candidate for candidate in candidates if candidate not in self._subjects)
         outage = Outage(subject, failure_mono, failure_mono)
         self._subjects.add(subject)
         insort(self._outages, outage, key=_by_first_failure)
@@ -209,11 +207,10 @@ class OutageGrouper:
 
     def _covering_subject(self, outage: Outage) -> str | None:
         """Return the subject of the later outage that took down all names of this one, or None."""
-        if len(outage.down_lbs) < len(outage.by_lb) or self._shared_names(outage) != [
-            *outage.down_lbs
-        ]:
+        down_lbs = outage.down_lbs
+        if len(down_lbs) < len(outage.by_lb) or self._shared_names(outage) != [*down_lbs]:
             return None
-        subjects = {self._newest_outage_subject(name) for name in outage.down_lbs}
+        subjects = {self._newest_outage_subject(name) for name in down_lbs}
         return subjects.pop() if len(subjects) == 1 and outage.subject not in subjects else None
 
     def _shared_names(self, outage: Outage) -> list[str]:
@@ -244,9 +241,8 @@ class OutageGrouper:
             case Kind.ALL_DOWN | Kind.DEGRADED | Kind.FAMILY_DOWN:
                 return self._newest_outage_subject(alert.subject)
             case Kind.SITE_DOWN | Kind.SITE_DEGRADED:
-                return next(
-                    (o.subject for o in reversed(self._outages) if alert.subject in o.by_site), None
-                )
+                site_outages = (o for o in reversed(self._outages) if alert.subject in o.by_site)
+                return next((outage.subject for outage in site_outages), None)
             case Kind.HELD_WITHDRAWAL:
                 change = holds.get(alert.subject)
                 return change and self._newest_outage_subject(change.lb, change.addresses)
@@ -302,11 +298,8 @@ def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
         return ()
     health_summary = (view.living, view.total, view.state)
     dns_state = (view.published, view.desired, view.rule, view.is_unserved, view.families_lost)
-    return (
-        view.down_addresses,
-        *health_summary,
-        view.down_addresses and (*dns_state, view.failure, view.overridden_up),
-    )
+    failure_details = view.down_addresses and (*dns_state, view.failure, view.overridden_up)
+    return (view.down_addresses, *health_summary, failure_details)
 
 
 def _dns_status(

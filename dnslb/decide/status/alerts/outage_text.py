@@ -94,9 +94,8 @@ def _describe_overridden(view: LoadBalancerView, settings: Settings) -> tuple[st
     address, override = view.overridden_up[0]
     address, name = address.removesuffix("."), settings.unambiguous_name(view.name)
     note = f"{address} is healthy, but {describe_override(override)}"
-    command = (
-        f"dnslbctl clear {to_subject(override.site) if override.site else address} --lb {name}"
-    )
+    target = to_subject(override.site) if override.site else address
+    command = f"dnslbctl clear {target} --lb {name}"
     if isinstance(override, Cordon):
         command = f"kubectl uncordon {override.node}, unless that node is being removed"
     return note, f"if it can serve clients, run {command}"
@@ -342,10 +341,10 @@ def _next_step(outage: Outage, withdrawals: HeldWithdrawals) -> tuple[str, Alert
         drop_arguments = ids[0] if len(ids) == 1 else "with the same ids"
         approve_step = legacy_text.approve_step(ids, f"otherwise dnslbctl drop {drop_arguments}")
         step = f"if the failures are real, run {approve_step}"
-        return (
-            f"{step}; {rest} more held {'change also needs' if rest == 1 else 'changes also need'} "
-            "a decision"
-        ) if rest > 0 else step, AlertFacts(held_ids=tuple(ids), is_only_held=not outage.down_lbs)
+        if rest > 0:
+            phrase = "change also needs" if rest == 1 else "changes also need"
+            step += f"; {rest} more held {phrase} a decision"
+        return step, AlertFacts(held_ids=tuple(ids), is_only_held=not outage.down_lbs)
     names = [*(outage.down_lbs or outage.by_lb)]
     if len(names) == 1:
         return f"dnslbctl why {names[0]}", AlertFacts(name=names[0])

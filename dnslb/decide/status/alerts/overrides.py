@@ -54,10 +54,8 @@ def override_and_pause_alerts(
             next_step = explanations.clear_command(override, settings)
         else:
             kind, text = Kind(f"ending-{override.kind}"), f"{text}; this override expires soon"
-            next_step = (
-                f"to extend the override, run dnslbctl{lb_option} {override.kind} {endpoint_arg} "
-                "--reason TEXT --for 1h"
-            )
+            command = f"dnslbctl{lb_option} {override.kind} {endpoint_arg} --reason TEXT --for 1h"
+            next_step = f"to extend the override, run {command}"
         alerts.append(StatusAlert.new("warning", kind, override.endpoint, text, next_step, facts))
     return alerts
 

@@ -15,6 +15,14 @@ _CAUSES = frozenset(
 )
 
 
+def group_by_kind(alerts: Iterable[StatusAlert]) -> dict[str, list[StatusAlert]]:
+    """Return the alerts of each kind, in their original order."""
+    alerts_by_kind: dict[str, list[StatusAlert]] = {}
+    for alert in alerts:
+        alerts_by_kind.setdefault(alert.kind, []).append(alert)
+    return alerts_by_kind
+
+
 def root_causes_by_subject(alerts: Iterable[StatusAlert]) -> dict[str, StatusAlert]:
     """Return the alerts that can be root causes, keyed as `StatusAlert.part_of` refers to them."""
     roots = [alert for alert in alerts if alert.part_of is None]
@@ -70,10 +78,7 @@ def _positions(alerts: Iterable[StatusAlert]) -> dict[tuple[str, str], int]:
 
 def _link_symptoms(alerts: list[StatusAlert], zones: Mapping[str, ZoneView]) -> list[StatusAlert]:
     """Link each alert to the first of its kind's possible causes that is firing and fits it."""
-    alerts_by_kind: dict[str, list[StatusAlert]] = {}
-    for alert in alerts:
-        if alert.kind in _CAUSES:
-            alerts_by_kind.setdefault(alert.kind, []).append(alert)
+    alerts_by_kind = group_by_kind(alert for alert in alerts if alert.kind in _CAUSES)
     disputed_lbs = {a.subject for a in alerts if a.kind in (Kind.UNKNOWN, Kind.DISAGREEMENT)}
     for i, alert in enumerate(alerts if alerts_by_kind else ()):
         if alert.part_of is not None or not _may_be_symptom(alert, disputed_lbs):

@@ -45,9 +45,8 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
     if zone.refused_names and (blocker := zone.quarantine.explaining_blocker) is not None:
         # The readiness check words the same refusal differently. Its wording links the two alerts.
         facts = facts._replace(provider_error=blocker.cause)
-    return [
-        StatusAlert.new(_severity([failure], now), Kind.ZONE_ERROR, zone.name, text, advice, facts)
-    ]
+    severity = _severity([failure], now)
+    return [StatusAlert.new(severity, Kind.ZONE_ERROR, zone.name, text, advice, facts)]
 
 
 def _retry_step(failure: FailureStreak, *, with_count: bool = False) -> str:
@@ -111,26 +110,21 @@ def propagation_alerts(
 
     ``outdated_only`` leaves out the servers that do not respond, or need no action.
     """
-    alerts = [
-        StatusAlert.new(
-            "warning" if lag.is_fault else "info",
-            Kind.NOT_PUBLISHED,
-            f"{zone.name} at {lag.server}",
-            explanations.describe_lag(zone.name, lag),
-            explanations.lag_next_step(lag, provider),
-            # The zone's own error reports a rejected key too.
-            AlertFacts(causes=((Kind.ZONE_ERROR, zone.name),))
-            if lag.rcode == explanations.RCODE_KEY_REFUSED
-            else NO_FACTS,
-        )
-        for lag in zone.lagging
-        if lag.overdue and not (outdated_only and (lag.silent or not lag.is_fault))
-    ]
+    alerts = []
+    for lag in zone.lagging:
+        if not lag.overdue or (outdated_only and (lag.silent or not lag.is_fault)):
+            continue
+        severity: Severity = "warning" if lag.is_fault else "info"
+        subject = f"{zone.name} at {lag.server}"
+        text = explanations.describe_lag(zone.name, lag)
+        advice = explanations.lag_next_step(lag, provider)
+        # The zone's own error reports a rejected key too.
+        is_key_refused = lag.rcode == explanations.RCODE_KEY_REFUSED
+        facts = AlertFacts(causes=((Kind.ZONE_ERROR, zone.name),)) if is_key_refused else NO_FACTS
+        alerts.append(StatusAlert.new(severity, Kind.NOT_PUBLISHED, subject, text, advice, facts))
     if zone.unverified is not None:
-        text = (
-            f"cannot verify that changes to zone {zone.name} reach the name servers: "
-            f"{zone.unverified}"
-        )
+        problem = f"cannot verify that changes to zone {zone.name} reach the name servers"
+        text = f"{problem}: {zone.unverified}"
         next_step = (
             "list the name servers to query in verify-servers, or set it to off to disable "
             "verification"
@@ -158,10 +152,8 @@ def zone_lookup_alerts(
     for (error, provider), names in names_by_error.items():
         severity = _severity((failures[name] for name in names), now)
         provider_suffix = f" at {provider}" if provider else ""
-        text = (
-            f"cannot update {join_limited(names, 3)}, because the zone "
-            f"lookup{provider_suffix} failed: {error}"
-        )
+        cause = f"the zone lookup{provider_suffix} failed: {error}"
+        text = f"cannot update {join_limited(names, 3)}, because {cause}"
         advice, facts = _retry_step(failures[names[0]]), _failure_facts(failures[names[0]])
         alerts.append(StatusAlert.new(severity, Kind.ZONE_UNKNOWN, names[0], text, advice, facts))
     return alerts
@@ -169,7 +161,6 @@ def zone_lookup_alerts(
 
 def _severity(failures: Iterable[FailureStreak], now: Now) -> Severity:
     """Return the severity of provider failures: critical if they persist or one is a refusal."""
-    is_critical = any(
-        f.is_refusal or now.wall - f.since_wall >= _ZONE_CRITICAL_AFTER_S for f in failures
-    )
-    return "critical" if is_critical else "warning"
+    if any(f.is_refusal or now.wall - f.since_wall >= _ZONE_CRITICAL_AFTER_S for f in failures):
+        return "critical"
+    return "warning"
