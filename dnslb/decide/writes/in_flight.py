@@ -65,9 +65,8 @@ class WritesInFlight:
         zone.note_write(settings.provider_of(zone.name).capabilities.pause_s, now.mono)
         # A write that omits an approved addition must not use up its approval.
         addresses = {v for c in changes for rr in (c.before, c.after) if rr for v in rr.values}
-        self.approvals[write_plan.id] = {
-            id_: approval for id_, approval in plan.approvals.items() if approval[1] <= addresses
-        }
+        approvals = {id_: entry for id_, entry in plan.approvals.items() if entry[1] <= addresses}
+        self.approvals[write_plan.id] = approvals
         self._change_listener.record_sent(write_plan, now)
         self._listener.on_write_sent(write_plan)
         return [ApplyPlan(write_plan)]
@@ -165,17 +164,11 @@ class WritesInFlight:
             if match is None:
                 continue
             new_rrset = match.change.after
-            if (
-                owned_rrset is not None
-                and zone_rrset
-                and new_rrset
-                and zone_rrset.ttl != new_rrset.ttl
-            ):
+            if owned_rrset and zone_rrset and new_rrset and zone_rrset.ttl != new_rrset.ttl:
                 decisions.set_owned(key, owned_after_write(zone.name, zone_rrset, new_rrset.ttl))
             elif owned_rrset is not None and not matches_our_write(zone_rrset, owned_rrset):
-                ttl, values = (
-                    (zone_rrset.ttl, zone_rrset.values) if zone_rrset else (owned_rrset.ttl, ())
-                )
+                ttl = zone_rrset.ttl if zone_rrset else owned_rrset.ttl
+                values = zone_rrset.values if zone_rrset else ()
                 decisions.set_owned(key, OwnedRRset(zone.name, ttl, values))
             for approval_id, addresses in match.approvals_by_id.items():
                 self._consume_approval(approval_id, key, addresses)
@@ -183,6 +176,5 @@ class WritesInFlight:
         if confirmed_writes:
             plan_id_by_key = {write.change.key: write.plan_id for write in confirmed_writes}
             self._tracker.start_verifying(zone, plan_id_by_key, now)
-            self._listener.on_confirmed_by_read(
-                zone.name, confirmed_writes, proxied_among(zone, plan_id_by_key, now), now
-            )
+            proxied_rrsets = proxied_among(zone, plan_id_by_key, now)
+            self._listener.on_confirmed_by_read(zone.name, confirmed_writes, proxied_rrsets, now)

@@ -44,9 +44,8 @@ def _owned_with_intent(zone: str, change: Change, old_owned: OwnedRRset | None) 
     old_rrset, rrset = change.before, change.after
     values, intended = old_rrset.values if old_rrset else (), rrset.values if rrset else ()
     if old_owned is None:
-        return OwnedRRset(
-            zone, old_rrset.ttl if old_rrset else rrset.ttl if rrset else 0, values, intended
-        )
+        ttl = old_rrset.ttl if old_rrset else rrset.ttl if rrset else 0
+        return OwnedRRset(zone, ttl, values, intended)
     if change.cause == "drift":
         # The addresses now in DNS are someone else's, so do not record them as written by dnslb.
         values = old_owned.values

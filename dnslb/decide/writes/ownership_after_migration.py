@@ -67,14 +67,10 @@ class RelocatedOwnership:
         """
         decisions, zones = self._store.decisions, self._zones
         # A dry run need not wait for a commit: it stores nothing and claims no marker.
-        settled_zones = [
-            zone_name
-            for zone_name, version in self._not_owned_version_by_zone.items()
-            if decisions.stored_version >= version or not is_leader
-        ]
-        for name in settled_zones:
-            del self._not_owned_version_by_zone[name]
-            zones.to_request.add(name)
+        for name, version in list(self._not_owned_version_by_zone.items()):
+            if decisions.stored_version >= version or not is_leader:
+                del self._not_owned_version_by_zone[name]
+                zones.to_request.add(name)
         due_zones = []
         for name in zones.to_request:
             if (zone := zones.by_name.get(name)) is None:
@@ -113,9 +109,8 @@ class RelocatedOwnership:
         )
         self._resolve_ownership(zone, set_aside_keys if is_own_marker else frozenset(), now)
         if not is_own_marker:
-            self._not_owned_version_by_zone[zone.name] = self._store.awaited_version = (
-                self._store.decisions.version
-            )
+            version = self._store.decisions.version
+            self._not_owned_version_by_zone[zone.name] = self._store.awaited_version = version
         return self._zones.names_in(zone.name)
 
     def record_listed_names(self, zone: ZoneState, names: Iterable[str]) -> None:
@@ -125,16 +120,13 @@ class RelocatedOwnership:
         This is done only if the stored state has no owned records in the zone, as after the state
         was lost. Otherwise, a listed name that is missing from the state was released on purpose.
         """
-        leftover_names = [
-            name
-            for name in names
-            if name not in self._settings.by_name
-            and name not in self._zones.name_zones
-            and is_within(name, zone.name)
-        ]
-        if leftover_names and all(
-            rrset.zone != zone.name for rrset in self._store.decisions.owned.values()
-        ):
+        zone_by_name = self._zones.name_zones
+        unknown_names = (
+            n for n in names if n not in self._settings.by_name and n not in zone_by_name
+        )
+        leftover_names = [name for name in unknown_names if is_within(name, zone.name)]
+        owned_rrsets = self._store.decisions.owned.values()
+        if leftover_names and all(rrset.zone != zone.name for rrset in owned_rrsets):
             for name in leftover_names:
                 self.zone_by_listed_name[name] = zone.name
                 self._zones.assign_name(name, zone.name)

@@ -103,9 +103,8 @@ class ProviderResults:
         names: Iterable[str] = self._zones.names_in(zone.name)
         if zone.is_confirmed_by(result):
             balancers, old_names = self._balancers.by_name, zone.names_read & result.names
-            names = [
-                n for n in names if n in balancers and not (n in old_names and balancers[n].is_idle)
-            ]
+            lb_names = (name for name in names if name in balancers)
+            names = [n for n in lb_names if not (n in old_names and balancers[n].is_idle)]
         if zone.record_reading(result, now):
             if result.shows_marker:
                 self._reclaim_if_marker_changed(zone.name, result.marker)

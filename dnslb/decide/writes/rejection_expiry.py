@@ -49,9 +49,8 @@ def lapsed_rejections(
             return False
         if not name:
             return all(are_holds_known(lb_name, hold_kind) for lb_name in context.balancers)
-        if hold_kind == "withdrawal" and not any(
-            guard.episode(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES
-        ):
+        episodes = (guard.episode(RRsetKey(name, rtype)) for rtype in MANAGED_RTYPES)
+        if hold_kind == "withdrawal" and not any(episodes):
             return True
         if hold_kind == "configuration" and not writer.active_configuration.is_agreed:
             # Keep the rejection of a configuration change while the members' configurations differ.
@@ -62,11 +61,8 @@ def lapsed_rejections(
 
     held = writer.queue.held_changes
     unmanaged_subjects = _unmanaged_subjects(held.values())
-    return [
-        id_
-        for id_, rejection in operator.dropped.items()
-        if id_ not in held and has_lapsed(rejection)
-    ]
+    rejections = operator.dropped.items()
+    return [id_ for id_, rejection in rejections if id_ not in held and has_lapsed(rejection)]
 
 
 def _is_settled(balancer: Balancer, hold_kind: str) -> bool:
@@ -80,8 +76,7 @@ def _is_settled(balancer: Balancer, hold_kind: str) -> bool:
 
 def _unmanaged_subjects(held_changes: Iterable[HeldChange]) -> set[tuple[str, str]]:
     """Return the name and kind of every rejection that may be about a record that is unmanaged."""
-    subjects: set[tuple[str, str]] = {
-        (change.lb, change.kind) for change in held_changes if change.kind == "first-contact"
-    }
+    unmanaged_changes = (change for change in held_changes if change.kind == "first-contact")
+    subjects: set[tuple[str, str]] = {(change.lb, change.kind) for change in unmanaged_changes}
     # Releases before 0.4.0 stored neither, so their rejections may be about any such record.
     return subjects | {("", "")} if subjects else subjects

@@ -88,9 +88,8 @@ class PropagationTracker:
         expected_rrsets = self._expected.setdefault(zone.name, {})
         for key, plan_id in plan_ids.items():
             if key.name not in zone.actively_proxied_names:
-                expected_rrsets[key] = ExpectedRRset(
-                    key, zone.rrsets.get(key), plan_id, now.mono, now.wall
-                )
+                rrset = zone.rrsets.get(key)
+                expected_rrsets[key] = ExpectedRRset(key, rrset, plan_id, now.mono, now.wall)
         self._changed_zones.add(zone.name)
 
     def drop_outdated(self, is_leader: bool, now: Now) -> Iterator[None]:
@@ -240,11 +239,8 @@ class PropagationTracker:
         self._listener.on_verified(confirmations, self.test_writes.get(zone.name), now)
         self._listener.on_lag_report(report, zone.overdue_servers, now)
         # An overdue server has caught up only when it lacks no change at all, even a recent one.
-        zone.overdue_servers = frozenset(
-            lag.server
-            for lag in report.lagging
-            if lag.overdue or lag.server in zone.overdue_servers
-        )
+        lags = (lag for lag in report.lagging if lag.overdue or lag.server in zone.overdue_servers)
+        zone.overdue_servers = frozenset(lag.server for lag in lags)
         zone.lagging, zone.unqueried, zone.is_silent = report.lagging, report.unasked, report.silent
         zone.unverified, zone.served_addresses = report.unverified, report.served_ips
         zone.non_serving_servers = report.not_serving

@@ -270,12 +270,8 @@ class WriteDispatcher:
         """Return the commit of the new intents and other decisions, unless it is batched."""
         queue, intents = self.queue, self._intents
         expects_more = bool(queue.checked_zones) or queue.backlog.has_urgent
-        if queue.withdrawing_zones.isdisjoint(intents.by_zone):
-            expects_more = (
-                expects_more
-                or bool(queue.backlog)
-                or len(self._balancers.by_name) > UNBATCHED_NAMES_MAX
-            )
+        if queue.withdrawing_zones.isdisjoint(intents.by_zone) and not expects_more:
+            expects_more = bool(queue.backlog) or len(self._balancers.by_name) > UNBATCHED_NAMES_MAX
         flaps = flap_history(self._balancers, now)
         return self._store.propose_decisions(
             flaps, now, is_urgent=intents.awaits_commit, expects_more=expects_more
