@@ -77,13 +77,10 @@ class FailureStreak:
 
 def add_failure(streak: FailureStreak | None, failure: Failure, now: Now) -> FailureStreak:
     """Return the streak extended by one failure, or a new streak if ``streak`` is None."""
-    failure_count, since_wall = (
-        (1, now.wall) if streak is None else (streak.failures + 1, streak.since_wall)
-    )
     return FailureStreak(
-        failure_count,
+        1 if streak is None else streak.failures + 1,
         failure.sentence,
-        since_wall,
+        now.wall if streak is None else streak.since_wall,
         now.wall,
         failure.kind == "refused",
         failure.silent_server,

@@ -91,12 +91,10 @@ class ZoneLookups:
         """Return the request for the due lookups. The ``assigned`` names already have a zone."""
         if mono < self.due_mono:
             return []
-        due_by_name = {
-            n: z.not_before_mono for n, z in self.by_name.items() if z.pending_provider is None
-        }
-        self.due_mono = min(
-            (due_at for due_at in due_by_name.values() if due_at > mono), default=NEVER
-        )
+        lookups = self.by_name.items()
+        due_by_name = {n: z.not_before_mono for n, z in lookups if z.pending_provider is None}
+        future_due_times = (due_at for due_at in due_by_name.values() if due_at > mono)
+        self.due_mono = min(future_due_times, default=NEVER)
         if not (names := [name for name, due_at in due_by_name.items() if due_at <= mono]):
             return []
         # Look up new names first, grouped by zone, so that each zone is read and written once.

@@ -32,9 +32,8 @@ def reduce_changes(
     if not additions:
         return [_limit_additions(change, ()) for change in changes]
     min_refusals = refusals[additions[0]]
-    min_count = ceil(
-        sum(refusals[address] == min_refusals for address in additions) / 2 ** min(min_refusals, 20)
-    )
+    least_refused_count = sum(refusals[address] == min_refusals for address in additions)
+    min_count = ceil(least_refused_count / 2 ** min(min_refusals, 20))
     addition_counts = range(min_count, len(additions))
     has_withdrawals = any(change.withdrawals for change in changes)
     for count in (0, *addition_counts) if has_withdrawals else addition_counts:

@@ -198,9 +198,8 @@ class RefusalQuarantine:
         lanes: dict[_Lane, dict[RRsetKey, Sequence[Change]]] = {}
         for unit, unit_changes in self._units.items():
             suspect, changes_to_try = self._suspects.get(unit), unit_changes
-            if suspect and (
-                suspect.is_refused or (suspect.refusals and unit.name in self.failover_names)
-            ):
+            is_failover = unit.name in self.failover_names
+            if suspect and (suspect.is_refused or (suspect.refusals and is_failover)):
                 changes_to_try = reduce_changes(unit_changes, suspect.refusals, is_enough)
             lane = self._lane_of(unit, changes_to_try)
             is_repeat = suspect is not None and suspect.attempts.get(_attempt_key(changes_to_try))
@@ -213,17 +212,12 @@ class RefusalQuarantine:
         lane = min(lanes, key=lambda candidate: (candidate.is_routine, candidate.risk))
         batch = self._next_batch(lane, lanes[lane])
         # Overdue changes join only a first attempt, because they may be what makes it fail.
-        if lane == _Lane(False, _RiskLevel.NEW) and (
-            routine_units := lanes.get(_Lane(True, _RiskLevel.NEW))
-        ):
+        is_new_failover = lane == _Lane(False, _RiskLevel.NEW)
+        if is_new_failover and (routine_units := lanes.get(_Lane(True, _RiskLevel.NEW))):
             # Take the last ones, which a routine write in flight is least likely to be writing.
             starts = self._pending_since_mono
-            backlog = [
-                group
-                for unit, group in routine_units.items()
-                if now.mono - starts[unit] >= OVERDUE_S
-            ]
-            batch += backlog[-max(1, batch_max // 10) :]
+            overdue_units = [unit for unit in routine_units if now.mono - starts[unit] >= OVERDUE_S]
+            batch += [routine_units[unit] for unit in overdue_units[-max(1, batch_max // 10) :]]
         return [change for changes in batch for change in changes]
 
     def _lane_of(self, unit: RRsetKey, changes: Sequence[Change]) -> _Lane:

@@ -84,11 +84,9 @@ class ZoneRegistry:
             if not (is_probed or lb.policy.is_cname):
                 continue
             old_lb, zone = old_settings.by_name.get(lb.name), self.name_zones.get(lb.name)
-            if (
-                zone is None
-                or old_lb is lb
-                or (old_lb and failover_rrsets(old_lb) == failover_rrsets(lb))
-            ):
+            if zone is None or old_lb is lb:
+                continue
+            if old_lb and failover_rrsets(old_lb) == failover_rrsets(lb):
                 continue
             if lb.policy.is_cname or settings.provider_of(zone).capabilities.probes_rrsets:
                 self.mark_possibly_changed([zone])
@@ -173,20 +171,15 @@ class ZoneRegistry:
             return result
         owner_label = f"provider {zone_provider.name}" if zone_provider.name else "no provider"
         name, result = plain_name(name), plain_name(result)
+        label = f"provider {provider.name}"
         advice = (
-            f"if provider {provider.name} should manage {result}, add that zone to the provider's "
-            "`zones` setting"
+            f"if {label} should manage {result}, add that zone to the provider's `zones` setting"
         )
         if zone_provider.name:
-            advice = (
-                f"remove {name} from the `zones` setting of provider {provider.name}, or move "
-                f"{result} to that setting"
-            )
-        return Failure(
-            "refused",
-            f"provider {provider.name} hosts this name in zone {result}, but the configuration "
-            f"assigns that zone to {owner_label}: {advice}",
-        )
+            setting = f"the `zones` setting of {label}"
+            advice = f"remove {name} from {setting}, or move {result} to that setting"
+        conflict = f"but the configuration assigns that zone to {owner_label}"
+        return Failure("refused", f"{label} hosts this name in zone {result}, {conflict}: {advice}")
 
     def record_lookup_result(self, name: str, result: str | Failure | None, now: Now) -> bool:
         """Record the result of a zone lookup, and return whether it is a failure to log."""
@@ -348,9 +341,8 @@ class ZoneRegistry:
         manage.
         """
         lb = self.settings.by_name.get(name)
-        return [
-            RRsetKey(name, t) for t in (MANAGED_RTYPES if lb is None or lb.fault else lb.rtypes)
-        ]
+        rtypes = MANAGED_RTYPES if lb is None or lb.fault else lb.rtypes
+        return [RRsetKey(name, rtype) for rtype in rtypes]
 
     def are_records_gone(self, name: str) -> bool:
         """Return whether our records at ``name`` count as gone.

@@ -145,9 +145,8 @@ class RequestScheduler:
         settings = self._zones.settings
         probes_all = settings.provider_of(zone).capabilities.probes_rrsets
         lbs = (settings.by_name[name] for name in names if name in settings.by_name)
-        return frozenset(
-            key for lb in lbs if probes_all or lb.policy.is_cname for key in failover_rrsets(lb)
-        )
+        probed_lbs = (lb for lb in lbs if probes_all or lb.policy.is_cname)
+        return frozenset(key for lb in probed_lbs for key in failover_rrsets(lb))
 
     def _routine_read_kind(self, zone: ZoneState, names: AbstractSet[str]) -> RoutineWork | None:
         """Return the kind of non-urgent work that the zone's next read counts as, for rate
