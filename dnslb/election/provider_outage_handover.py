@@ -121,20 +121,16 @@ class HandoverPolicy:
         """
         if self.is_backing_off(now):
             return None
-        failed_providers, min_successes = (
-            self.failed_providers(now) & is_limited_by_provider.keys(),
-            self.successes_needed(now),
-        )
+        failed_providers = self.failed_providers(now) & is_limited_by_provider.keys()
+        reachable_providers = is_limited_by_provider.keys() - failed_providers
+        min_successes = self.successes_needed(now)
+        needed_by_provider = {
+            p: min_successes - is_limited_by_provider[p] for p in failed_providers
+        }
         gains = {
-            member: sum(
-                reply.successes.get(name, 0) >= min_successes - is_limited_by_provider[name]
-                for name in failed_providers
-            )
+            member: sum(reply.successes.get(p, 0) >= n for p, n in needed_by_provider.items())
             for member, reply in replies_by_peer.items()
-            if all(
-                provider in failed_providers or reply.successes.get(provider)
-                for provider in is_limited_by_provider
-            )
+            if all(map(reply.successes.get, reachable_providers))
         }
         times = self._tried_mono
         successor = max(

@@ -152,9 +152,8 @@ class ApiRequest:
     def target(self) -> str:
         """The URL path and query of the request. A watch appends its own parameters."""
         resource = _RESOURCES[self.kind]
-        collection_path = (
-            f"{resource.path}/namespaces/{quote(self.namespace, safe='')}/{resource.plural_name}"
-        )
+        namespace = quote(self.namespace, safe="")
+        collection_path = f"{resource.path}/namespaces/{namespace}/{resource.plural_name}"
         if self.verb == "create":
             return collection_path
         if self.verb in ("list", "watch"):
@@ -250,9 +249,8 @@ def decode_response(request: ApiRequest, response: ApiResponse) -> KubernetesObj
             return decode_object(request, parse_json_object(response.body))
         except KubernetesInvalidResponse as error:
             if request.writes:
-                raise KubernetesOutcomeUnknown(
-                    f"{error} The write may have been applied."
-                ) from error
+                message = f"{error} The write may have been applied."
+                raise KubernetesOutcomeUnknown(message) from error
             raise
     if response.status != 404 or request.verb != "get" or not _is_not_found(request, response.body):
         request.raise_failure(response)
@@ -343,9 +341,8 @@ def decode_object(req: ApiRequest, document: Mapping[str, Any]) -> KubernetesObj
     payload: dict[str, JsonValue] | None = document.get(resource.payload_key, {})
     if not isinstance(payload, dict | None):
         raise _invalid_response(req, f"its {resource.payload_key} is not a mapping")
-    if req.kind is ObjectKind.CONFIG_MAP and not all(
-        isinstance(value, str) for value in (payload or {}).values()
-    ):
+    values = (payload or {}).values()
+    if req.kind is ObjectKind.CONFIG_MAP and not all(isinstance(value, str) for value in values):
         raise _invalid_response(req, "its data contains a value that is not a string")
     return KubernetesObject(req.kind, req.name, uid, version, payload or {}, document)
 

@@ -82,11 +82,9 @@ class ClaimedState(NamedTuple):
         """
         if self.claim is None or other_state.claim is None:
             return False
-        return (
-            self.claim.lease_uid == other_state.claim.lease_uid
-            and self.claim.term <= other_state.claim.term
-            and self.saved_state.saved_wall < other_state.saved_state.saved_wall
-        )
+        is_same_lease = self.claim.lease_uid == other_state.claim.lease_uid
+        is_saved_earlier = self.saved_state.saved_wall < other_state.saved_state.saved_wall
+        return is_same_lease and self.claim.term <= other_state.claim.term and is_saved_earlier
 
 
 def dnslb_entries(configmap: KubernetesObject) -> Payload:

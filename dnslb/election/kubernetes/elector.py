@@ -171,10 +171,8 @@ class KubernetesElector:
         if problem is None:
             self._context.alerts.clear(Kind.LEASE_STUCK)
             return
-        message = (
-            f"no instance can acquire the Lease {subject}, so there is no leader and no failover: "
-            f"{problem}"
-        )
+        impact = "there is no leader and no failover"
+        message = f"no instance can acquire the Lease {subject}, so {impact}: {problem}"
         delete_command = f"kubectl delete lease {self._identity.name} -n {self._identity.namespace}"
         self._context.alerts.put("critical", Kind.LEASE_STUCK, subject, message, delete_command)
 
@@ -228,9 +226,8 @@ class KubernetesElector:
             deadline = self._clock.now().mono + self._election.timing.deadline_s
             while not await self._claim_once(tenure):
                 if self._clock.now().mono > deadline:
-                    await self.step_down(
-                        "this instance cannot register as the leader in the state ConfigMap"
-                    )
+                    reason = "this instance cannot register as the leader in the state ConfigMap"
+                    await self.step_down(reason)
                     break
                 await trio.sleep(self._election.timing.retry_s / 2)
             self._publish_lease()
@@ -238,26 +235,21 @@ class KubernetesElector:
     async def _claim_once(self, tenure: LeaseTenure) -> bool:
         """Try once to claim the stored state. Return False if the attempt should be retried."""
         timeout_s = max(self._election.timing.deadline_s, CLAIM_TIMEOUT_S_MIN)
+        context, identity = self._context, self._identity
         try:
             with trio.move_on_after(timeout_s) as scope:
-                epoch = await self._context.term_store.begin_term(
-                    tenure.uid, tenure.term, self._identity.nonce
-                )
+                epoch = await context.term_store.begin_term(tenure.uid, tenure.term, identity.nonce)
             if scope.cancelled_caught:
-                raise KubernetesOutcomeUnknown(
-                    "Registering as the leader in the state ConfigMap timed out after "
-                    f"{timeout_s:g} s."
-                )
+                action = "Registering as the leader in the state ConfigMap"
+                raise KubernetesOutcomeUnknown(f"{action} timed out after {timeout_s:g} s.")
         except (StoreError, KubernetesOutcomeUnknown) as error:
             if not self._still_holds(tenure):
                 return True
             message = f"this instance acquired the Lease, but cannot update DNS: {error}"
-            advice = f"{next_step(error, self._identity.namespace)}; DNS is not updated until then"
-            self._context.alerts.put(
-                "critical", Kind.LEASE_STATE, self._identity.subject, message, advice
-            )
+            advice = f"{next_step(error, identity.namespace)}; DNS is not updated until then"
+            context.alerts.put("critical", Kind.LEASE_STATE, identity.subject, message, advice)
             return False
-        self._context.alerts.clear(Kind.LEASE_STATE)
+        context.alerts.clear(Kind.LEASE_STATE)
         # This instance may have lost the Lease while it was claiming the stored state. That is
         # safe, because `_publish_lease` checks the Lease again before it allows any DNS write.
         self._epoch, self._claimed_term = epoch, (tenure.uid, tenure.term)
@@ -278,9 +270,8 @@ class KubernetesElector:
                 await self._send(next_call)
                 self._on_call_succeeded()
                 return
-            self._on_call_failed(
-                KubernetesOutcomeUnknown(f"no response within {next_call.within_s:.1f} s")
-            )
+            message = f"no response within {next_call.within_s:.1f} s"
+            self._on_call_failed(KubernetesOutcomeUnknown(message))
         except KubernetesConflict:
             election.on_conflict(self._now())
         except InvalidValue as error:

@@ -309,9 +309,8 @@ class LeaseElection:
         own_record = self.record
         if lease is None or record is None or own_record is None or self._tenure is None:
             return False
-        return lease.uid == self._tenure.uid and record == replace(
-            own_record, renew_time=record.renew_time, duration_s=record.duration_s
-        )
+        expected = replace(own_record, renew_time=record.renew_time, duration_s=record.duration_s)
+        return lease.uid == self._tenure.uid and record == expected
 
     def on_read(self, lease: KubernetesObject | None, now: Now) -> None:
         """Process the response to a `ReadLease`.
@@ -324,11 +323,8 @@ class LeaseElection:
             self._tenure = None
             # Forget our unconfirmed writes that were based on another version of the Lease: they
             # can no longer succeed.
-            self._own_writes = tuple(
-                write
-                for write in self._own_writes
-                if (write.uid, write.base_version) == version_of(lease)
-            )
+            writes = (w for w in self._own_writes if (w.uid, w.base_version) == version_of(lease))
+            self._own_writes = tuple(writes)
         self._observe(lease, record, now.boot)
 
     def _may_be_restored(
@@ -382,11 +378,8 @@ class LeaseElection:
         if old_record is None or self._lease_object is None or self._lease_object.uid != lease.uid:
             # The holder of a deleted Lease may still be writing, and cannot have released this one.
             return record.is_released and now_boot >= self._acquirable_at
-        is_new = (
-            record.acquire_time != old_record.acquire_time
-            and record.transitions >= old_record.transitions
-        )
-        return record.is_released and is_new
+        has_new_time = record.acquire_time != old_record.acquire_time
+        return record.is_released and has_new_time and record.transitions >= old_record.transitions
 
     def _is_handed_to_us(self, lease_object: KubernetesObject, record: LeaseRecord) -> bool:
         """Return whether the previous holder has handed the Lease over to this process.
@@ -501,9 +494,8 @@ class LeaseElection:
                 pass
 
     def _valid_until(self, sent_boot: float) -> float:
-        return (
-            sent_boot + self.timing.deadline_s if sent_boot >= self._clock_jump_boot else -math.inf
-        )
+        is_after_clock_jump = sent_boot >= self._clock_jump_boot
+        return sent_boot + self.timing.deadline_s if is_after_clock_jump else -math.inf
 
     def on_conflict(self, now: Now) -> None:
         """Process a write that was rejected because the Lease had changed or was deleted."""

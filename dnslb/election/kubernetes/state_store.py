@@ -216,10 +216,8 @@ class KubernetesStateStore:
             except KubernetesError as error:
                 failure_count += 1
                 message = f"{self._description} cannot be watched. {error}"
-                advice = self._next_step(
-                    error, f"until this is fixed, dnslb polls the ConfigMap every {RETRY_S:g} s"
-                )
-                self._watch_alert = ("warning", message, advice)
+                consequence = f"until this is fixed, dnslb polls the ConfigMap every {RETRY_S:g} s"
+                self._watch_alert = ("warning", message, self._next_step(error, consequence))
                 self._set_alert(self._alert)
                 self._request_check()
             await trio.sleep(_RETRY_BACKOFF.delay_s(max(1, failure_count), random.random()))
@@ -339,10 +337,8 @@ class KubernetesStateStore:
         )
         consequence = "dnslb keeps retrying"
         if loss_cause:
-            consequence += (
-                "; do not restart this instance, because its memory may hold the only copy of the "
-                "state"
-            )
+            reason = "its memory may hold the only copy of the state"
+            consequence += f"; do not restart this instance, because {reason}"
         self._set_alert(("critical", message, self._next_step(error, consequence)))
         # Hand over only if that can help. No successor can write an immutable ConfigMap, and if the
         # stored state was lost, this instance may have the only copy.
@@ -525,9 +521,8 @@ class KubernetesStateStore:
         self._own_versions.append(version_of(configmap))
         self._postpone_probe()
         if snapshot.loss is not None:
-            self._record_event(
-                "state-rewritten", f"{self._description} was {snapshot.loss}; rewritten from memory"
-            )
+            message = f"{self._description} was {snapshot.loss}; rewritten from memory"
+            self._record_event("state-rewritten", message)
 
     def _refuse_immutable(self, configmap: KubernetesObject) -> None:
         if configmap.document.get("immutable") is True:

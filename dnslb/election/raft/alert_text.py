@@ -157,15 +157,11 @@ def no_leader_alert(
             )
             advice = f"start {_format_choice(list(down_ids), gap)} with {directory_text}"
         loss_count = total - quorum + 1
-        advice += (
-            f"; only if {loss_count} voter{'s are' if loss_count > 1 else ' is'} permanently lost, "
-            "see dnslb raft recover --help"
-        )
+        subject = f"{loss_count} voter{'s are' if loss_count > 1 else ' is'}"
+        advice += f"; only if {subject} permanently lost, see dnslb raft recover --help"
     elif down_ids:
-        advice = (
-            f"fix the network between {node} and {_format_choice(list(down_ids), 1)}, which may be "
-            "the leader"
-        )
+        peer_choice = _format_choice(list(down_ids), 1)
+        advice = f"fix the network between {node} and {peer_choice}, which may be the leader"
     else:
         advice = (
             "wait for the election to finish. If no leader is elected, the disks or the "
@@ -176,22 +172,20 @@ def no_leader_alert(
 
 def unstable_lease_alert(leader: str, lease_s: float, *, is_wan: bool) -> AlertText:
     """Return the alert for a leader whose lease renewals keep arriving too late."""
-    return AlertText(
-        "critical",
-        f"the leader {leader} keeps losing its lease, because a majority of voters does not answer "
-        f"its heartbeats within {lease_s:g} s. DNS updates are delayed or blocked",
-        f"a member or the network between the members is too slow: {_slow_cluster_step(is_wan)}",
-    )
+    cause = f"a majority of voters does not answer its heartbeats within {lease_s:g} s"
+    message = f"the leader {leader} keeps losing its lease, because {cause}"
+    return _slow_cluster_alert(f"{message}. DNS updates are delayed or blocked", is_wan)
 
 
 def frequent_elections_alert(election_count: int, window_s: float, *, is_wan: bool) -> AlertText:
     """Return the alert for a cluster that keeps electing new leaders."""
-    return AlertText(
-        "critical",
-        f"{election_count} leader elections within {window_s:g} s, so DNS updates are delayed or "
-        "blocked",
-        f"a member or the network between the members is too slow: {_slow_cluster_step(is_wan)}",
-    )
+    message = f"{election_count} leader elections within {window_s:g} s"
+    return _slow_cluster_alert(f"{message}, so DNS updates are delayed or blocked", is_wan)
+
+
+def _slow_cluster_alert(message: str, is_wan: bool) -> AlertText:
+    step = f"a member or the network between the members is too slow: {_slow_cluster_step(is_wan)}"
+    return AlertText("critical", message, step)
 
 
 def _slow_cluster_step(is_wan: bool) -> str:
@@ -216,13 +210,10 @@ def no_failure_tolerance_alert(
     advice = "start any member that is down, or fix the network between them; see dnslbctl members"
     if rejected_ids:
         advice = f"resolve the raft-refused alert for {join_words(rejected_ids)}"
-    return AlertText(
-        "warning",
-        f"failure tolerance 0: {_join_truncated(_describe_disconnections(broken_links), '; ')}. "
-        f"If {' or '.join(key_voters)} fails, the cluster loses its quorum ({quorum} of {n_voters} "
-        "voters) and DNS updates stop",
-        advice,
-    )
+    problem = _join_truncated(_describe_disconnections(broken_links), "; ")
+    impact = f"the cluster loses its quorum ({quorum} of {n_voters} voters) and DNS updates stop"
+    message = f"failure tolerance 0: {problem}. If {' or '.join(key_voters)} fails, {impact}"
+    return AlertText("warning", message, advice)
 
 
 def _describe_disconnections(pairs: Collection[frozenset[str]]) -> list[str]:
@@ -255,24 +246,20 @@ def bootstrap_unreachable_alert(
 
 def missed_bootstrap_alert(local_id: str, address: str, peer: str, cluster_id: str) -> AlertText:
     """Return the alert for an empty initial member whose peers have already formed a cluster."""
-    return AlertText(
-        "warning",
-        f"{local_id} has an empty state directory and is waiting to be added to the cluster "
-        f"{cluster_id}, to which {peer} already belongs",
-        f"run on {peer}: {replace_member_commands(local_id, local_id, address)}",
-        AlertFacts(command=add_voter_command(local_id, address)),
-    )
+    cluster = f"the cluster {cluster_id}, to which {peer} already belongs"
+    message = f"{local_id} has an empty state directory and is waiting to be added to {cluster}"
+    advice = f"run on {peer}: {replace_member_commands(local_id, local_id, address)}"
+    facts = AlertFacts(command=add_voter_command(local_id, address))
+    return AlertText("warning", message, advice, facts)
 
 
 def bootstrap_incomplete_alert(nonvoters: Sequence[str]) -> AlertText:
     """Return the alert for a bootstrap in which some initial members are not voters yet."""
     names, command = join_words(nonvoters), f"{COMMAND} remove-server {nonvoters[0]}"
-    return AlertText(
-        "info",
-        f"bootstrap is waiting for {names} to catch up with the leader, so DNS is not updated yet",
-        f"if this persists, start dnslb on {names}, or remove a lost member with {command}",
-        AlertFacts(command=command),
-    )
+    problem = f"bootstrap is waiting for {names} to catch up with the leader"
+    advice = f"if this persists, start dnslb on {names}, or remove a lost member with {command}"
+    facts = AlertFacts(command=command)
+    return AlertText("info", f"{problem}, so DNS is not updated yet", advice, facts)
 
 
 def _format_choice(names: Sequence[str], count: int) -> str:

@@ -370,9 +370,8 @@ class RaftMember:
     def _handle_event(self, now: Now, act: Callable[[], None]) -> Effects:
         """Run ``act`` as one event: do all resulting work, sync the log, and return the effects."""
         if self._fatal_error is not None:
-            raise StoreError(
-                f"This member has stopped after an error: {self._fatal_error}"
-            ) from self._fatal_error
+            message = f"This member has stopped after an error: {self._fatal_error}"
+            raise StoreError(message) from self._fatal_error
         self._context.now = now
         self._context.outbox, self.proposals.results = [], []
         try:

@@ -116,11 +116,10 @@ class Follower:
 
     def _install_snapshot(self, msg: InstallSnapshot, state: bytes) -> None:
         self._context.state_machine.load(state)
-        self._log.install_snapshot(
-            RaftSnapshot(
-                msg.index, msg.index_term, msg.configuration, msg.configuration_index, state
-            )
+        snapshot = RaftSnapshot(
+            msg.index, msg.index_term, msg.configuration, msg.configuration_index, state
         )
+        self._log.install_snapshot(snapshot)
         self._context.engine.restored_snapshot(msg.index)
         self._proposals.complete_overwritten(msg.index)
 

@@ -80,12 +80,10 @@ class RaftConfiguration:
             raise InvalidValue(f"a cluster can have at most {MEMBERS_MAX} members")
         if list(self.members) != sorted(self.members):
             raise InvalidValue("members must be sorted by id")
-        for field_name, values in (
-            ("id", {member.id for member in self.members}),
-            ("address", {member.address for member in self.members}),
-        ):
-            if len(values) != len(self.members):
-                raise InvalidValue(f"two members have the same {field_name}")
+        if len({member.id for member in self.members}) != len(self.members):
+            raise InvalidValue("two members have the same id")
+        if len({member.address for member in self.members}) != len(self.members):
+            raise InvalidValue("two members have the same address")
         if not self.voters:
             raise InvalidValue("a cluster needs at least one voter")
 
@@ -228,9 +226,8 @@ def configuration_command(change: ConfigurationChange) -> bytes:
 
 def bootstrap_entry(configuration: RaftConfiguration) -> RaftEntry:
     """Return the entry with a new cluster's initial configuration, which follows `FIRST_ENTRY`."""
-    return RaftEntry(
-        configuration_command(ConfigurationChange(RaftConfiguration(), configuration)), 2, 0
-    )
+    change = ConfigurationChange(RaftConfiguration(), configuration)
+    return RaftEntry(configuration_command(change), 2, 0)
 
 
 class HardState(Struct, frozen=True):

@@ -131,9 +131,8 @@ class _VoteTransport(Transport):  # type: ignore[misc]  # pysyncobj has no types
     def send(self, node: Any, message: dict[str, Any]) -> bool:
         match message["type"]:
             case "request_vote":
-                self._hooks.send_request_vote(
-                    node.id, message["term"], message["last_log_index"], message["last_log_term"]
-                )
+                last_index, last_term = message["last_log_index"], message["last_log_term"]
+                self._hooks.send_request_vote(node.id, message["term"], last_index, last_term)
             case "response_vote":
                 self._hooks.send_vote(node.id, message["term"])
             case kind:
@@ -378,10 +377,9 @@ def check_pysyncobj() -> None:
     patched_names = ("createJournal", "createPoller", "monotonicTime")
     missing_names += [name for name in patched_names if not hasattr(syncobj, name)]
     if VERSION != PINNED_VERSION or missing_names:
-        raise ImportError(
-            f"dnslb requires pysyncobj {PINNED_VERSION}; the installed version is {VERSION}"
-            + (f" and lacks {', '.join(missing_names)}" if missing_names else "")
-        )
+        message = f"dnslb requires pysyncobj {PINNED_VERSION}; the installed version is {VERSION}"
+        suffix = f" and lacks {', '.join(missing_names)}" if missing_names else ""
+        raise ImportError(message + suffix)
 
 
 check_pysyncobj()

@@ -148,19 +148,17 @@ class Replication:
             )
         progress = self._followers[peer]
         progress.sent_seq += 1
-        self._context.send(
-            peer,
-            AppendEntries(
-                term=self._context.engine.term,
-                round=self._context.lease.newest_round,
-                lease_s=self._timings.lease_s,
-                sequence=progress.sent_seq,
-                commit=self._context.engine.commit,
-                prev_index=prev_index,
-                prev_term=prev_term,
-                entries=entries,
-            ),
+        request = AppendEntries(
+            term=self._context.engine.term,
+            round=self._context.lease.newest_round,
+            lease_s=self._timings.lease_s,
+            sequence=progress.sent_seq,
+            commit=self._context.engine.commit,
+            prev_index=prev_index,
+            prev_term=prev_term,
+            entries=entries,
         )
+        self._context.send(peer, request)
 
     def _send_chunk(self, peer: str) -> bool:
         """Send the follower's next snapshot chunk, and return whether it was sent.
@@ -170,34 +168,29 @@ class Replication:
         progress, snapshot = self._followers[peer], self._log.snapshot
         if snapshot is None:
             raise RaftInvariantError(f"{peer} needs a snapshot, but none exists")
-        timeout_s = self._timings.election_s_max
-        if (
-            progress.chunk_sequence > progress.acked_seq
-            and self._context.now.mono < progress.chunk_sent_at + timeout_s
-        ):
+        resend_at = progress.chunk_sent_at + self._timings.election_s_max
+        if progress.chunk_sequence > progress.acked_seq and self._context.now.mono < resend_at:
             return False
         if self._snapshot_digest[0] != snapshot.index:
             self._snapshot_digest = (snapshot.index, zlib.crc32(snapshot.state))
         offset = min(progress.snapshot_offset, len(snapshot.state))
         progress.sent_seq += 1
         progress.chunk_sequence, progress.chunk_sent_at = progress.sent_seq, self._context.now.mono
-        self._context.send(
-            peer,
-            InstallSnapshot(
-                term=self._context.engine.term,
-                round=self._context.lease.newest_round,
-                lease_s=self._timings.lease_s,
-                sequence=progress.sent_seq,
-                index=snapshot.index,
-                index_term=snapshot.term,
-                configuration=snapshot.configuration,
-                configuration_index=snapshot.configuration_index,
-                size=len(snapshot.state),
-                digest=self._snapshot_digest[1],
-                offset=offset,
-                data=snapshot.state[offset : offset + CHUNK_BYTES_MAX],
-            ),
+        request = InstallSnapshot(
+            term=self._context.engine.term,
+            round=self._context.lease.newest_round,
+            lease_s=self._timings.lease_s,
+            sequence=progress.sent_seq,
+            index=snapshot.index,
+            index_term=snapshot.term,
+            configuration=snapshot.configuration,
+            configuration_index=snapshot.configuration_index,
+            size=len(snapshot.state),
+            digest=self._snapshot_digest[1],
+            offset=offset,
+            data=snapshot.state[offset : offset + CHUNK_BYTES_MAX],
         )
+        self._context.send(peer, request)
         return True
 
     def on_reply(self, peer: str, reply: AppendEntriesReply) -> None:
