@@ -161,9 +161,8 @@ class UpstreamSession:
         if self.check_list is None or report is None:
             return False
         votes = self._votes_for_upstream(self.check_list, report)
-        last_post = self._posted or _UpstreamVotes(
-            bytes(len(self.check_list.monitors)), votes.complete
-        )
+        monitor_count = len(self.check_list.monitors)
+        last_post = self._posted or _UpstreamVotes(bytes(monitor_count), votes.complete)
         return votes[:2] != last_post[:2] or not votes.suspect_indices <= last_post.suspect_indices
 
     async def post_votes(self, report: Report | None) -> None:
@@ -389,11 +388,9 @@ class ResolvedUpstream:
 
     def _record_lookup_failure(self, error: ResolutionError) -> None:
         ip_count = len(self._sessions)
-        consequence = (
-            f"reporting to the previously resolved {'address' if ip_count == 1 else 'addresses'}"
-            if ip_count
-            else "no reports are sent"
-        )
+        noun = "address" if ip_count == 1 else "addresses"
+        fallback_text = f"reporting to the previously resolved {noun}"
+        consequence = fallback_text if ip_count else "no reports are sent"
         message = f"{self.url}: the host name cannot be resolved ({error}); {consequence} meanwhile"
         if message != self._lookup_error:
             log.warning("%s", message)
@@ -579,9 +576,8 @@ class HealthAgent:
                     session.on_upstream_restarted()
                     self._latest_report.set(self._latest_report.value)  # Wakes `_serve_session`.
                 self._recheck_if_up(session.monitors_by_ids(ids))
-                forced_ids = [
-                    id_.removeprefix(FORCE_PREFIX) for id_ in ids if id_.startswith(FORCE_PREFIX)
-                ]
+                prefixed_ids = (id_ for id_ in ids if id_.startswith(FORCE_PREFIX))
+                forced_ids = [id_.removeprefix(FORCE_PREFIX) for id_ in prefixed_ids]
                 self._recheck(session.monitors_by_ids(forced_ids))
                 await trio.sleep(POST_GAP_S)
         finally:

@@ -102,19 +102,18 @@ async def _run(options: Options, tls_context: ReloadingContext, trust: TrustStor
         upstream = Upstream(url, options.name, tls_context.context, address=address)
         return UpstreamSession(upstream, interval_s=options.interval_s)
 
-    reports_to_all = options.mode == "all"
+    failover_urls = () if options.mode == "all" else options.upstreams
+    broadcast_urls = options.upstreams if options.mode == "all" else ()
     systemd_state_dir = os.environ.get("STATE_DIRECTORY")
     state_dir = options.state_dir or (Path(systemd_state_dir) if systemd_state_dir else None)
     prober = Prober(
         options.name, clock=clock, trust=trust, on_late=_LateCheckLogger().log, state_dir=state_dir
     )
     agent = HealthAgent(
-        [] if reports_to_all else [open_session(url) for url in options.upstreams],
+        [open_session(url) for url in failover_urls],
         prober,
         clock,
-        groups=[ResolvedUpstream(url, partial(open_session, url)) for url in options.upstreams]
-        if reports_to_all
-        else [],
+        groups=[ResolvedUpstream(url, partial(open_session, url)) for url in broadcast_urls],
         sync_interval_s=options.sync_interval_s,
         keep_alive_s=options.keep_alive_s,
         recheck_if_up=prober.recheck_if_up,

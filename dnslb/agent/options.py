@@ -46,12 +46,10 @@ def _parse_upstream_url(text: str) -> str:
     if not text.isascii() or not text.isprintable() or " " in text:
         raise InvalidValue(_URL_HINT)
     url = urlsplit(text)
-    if not url.hostname or url.port == 0:
+    if not url.hostname or url.port == 0 or url.scheme not in ("http", "https"):
         raise InvalidValue(_URL_HINT)
     if url.scheme == "http":
         raise InvalidValue(f"{_URL_HINT} (agents require mutual TLS)")
-    if url.scheme != "https":
-        raise InvalidValue(_URL_HINT)
     if url.query or url.fragment:
         raise InvalidValue(f"{_URL_HINT}, without query or fragment")
     return text if url.path else text + "/"
@@ -163,12 +161,10 @@ FLAGS_ALLOWING_EMPTY = {flag.name for flag in (Options.mode, Options.metrics_add
 _FILE_FLAGS = ((Options.ca, "CA"), (Options.crt, "client certificate"), (Options.key, "client key"))
 # Logging flags that are accepted and ignored. The Go healthagent has them from golang/glog, and its
 # README and container image set -logtostderr.
+_IGNORED_TEXT_FLAGS = ("log_backtrace_at", "log_dir", "stderrthreshold", "v", "vmodule")
 _IGNORED_FLAGS: dict[str, Flag[Any]] = {
     **{name: Flag(name, SWITCH, None, "") for name in ("logtostderr", "alsologtostderr")},
-    **{
-        name: Flag(name, TEXT, None, "")
-        for name in ("log_backtrace_at", "log_dir", "stderrthreshold", "v", "vmodule")
-    },
+    **{name: Flag(name, TEXT, None, "") for name in _IGNORED_TEXT_FLAGS},
 }
 HELP_PAGE = HelpPage(
     "agent",

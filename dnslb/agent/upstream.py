@@ -145,9 +145,8 @@ class Upstream:
     ) -> ClientResponse:
         """Send a request and return its successful response, or raise `UpstreamError`."""
         await self._http_client.set_tls_context(self._get_tls())
-        timeout_s = (
-            self._timeout_s + EXTRA_TIMEOUT_S[min(self._timeout_count, len(EXTRA_TIMEOUT_S) - 1)]
-        )
+        extra_s = EXTRA_TIMEOUT_S[min(self._timeout_count, len(EXTRA_TIMEOUT_S) - 1)]
+        timeout_s = self._timeout_s + extra_s
         try:
             request = self._http_client.build_request(
                 method,
