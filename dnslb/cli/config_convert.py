@@ -25,13 +25,10 @@ def run(argv: Sequence[str]) -> int:
     """Run ``dnslb config convert``, and return 0. Raises `DnslbError` on failure."""
     action, *action_args = argv or [""]
     if action != "convert":
-        raise DnslbError(
-            "the only subcommand of 'dnslb config' is "
-            f"convert{f', not {action[:80]!r}' if action else ''}\nusage: {USAGE}"
-        )
-    arguments = parse_arguments(
-        action_args, (OUT_FLAG, CONVERT_OWNER_FLAG), USAGE, takes_daemon_flags=False
-    )
+        hint = f", not {action[:80]!r}" if action else ""
+        raise DnslbError(f"the only subcommand of 'dnslb config' is convert{hint}\nusage: {USAGE}")
+    options = (OUT_FLAG, CONVERT_OWNER_FLAG)
+    arguments = parse_arguments(action_args, options, USAGE, takes_daemon_flags=False)
     arguments.reject_repeated_options()
     yaml_config = read_yaml(arguments.single_positional("file", USAGE))
     if isinstance(yaml_config, Problem):

@@ -187,13 +187,12 @@ def _run_daemon(argv: Sequence[str]) -> int:
     config = load_config(argv, os.environ, is_startup=True)
     with queued_stderr():
         set_up_logging(is_debug=config.debug, as_json=config.json_logging, secrets=config.secrets)
-        logging.getLogger(__name__).info(
-            "dnslb %s starting", __version__, extra={"fields": {"version": __version__}}
-        )
+        log = logging.getLogger(__name__)
+        log.info("dnslb %s starting", __version__, extra={"fields": {"version": __version__}})
         for lb_error in config.lb_errors:
-            logging.getLogger(__name__).error("%s", lb_error)
+            log.error("%s", lb_error)
         for warning in config.warnings:
-            logging.getLogger(__name__).warning("%s", warning)
+            log.warning("%s", warning)
         from dnslb.daemon.process import run_process  # noqa: PLC0415 - slow, so errors come first
 
         return run_process(config, lambda: load_config(argv, os.environ))

@@ -67,12 +67,10 @@ async def _send_test_alert(config: Config) -> None:
     notify_cfg = replace(config.notify, installation=config.notify.installation or config.owner_id)
     sender, now_wall = Sender(notify_cfg, config.instance_id), wall_s()
     summary = f"test alert from {config.instance_id}: nothing is wrong"
-    alert = StatusAlert(
-        "warning", Kind.TEST, config.instance_id, now_wall, summary, "no action is needed"
-    )
-    incident = Incident(
-        f"test-{int(now_wall)}", "warning", now_wall, summary, (), label_of(alert), Kind.TEST
-    )
+    next_step = "no action is needed"
+    alert = StatusAlert("warning", Kind.TEST, config.instance_id, now_wall, summary, next_step)
+    incident_id = f"test-{int(now_wall)}"
+    incident = Incident(incident_id, "warning", now_wall, summary, (), label_of(alert), Kind.TEST)
     resolution = Notification(incident, "resolved")
     for notification in (Notification(incident, "firing", (alert,)), resolution):
         if (failure := await sender.deliver(notification, now_wall)) is not None:

@@ -61,7 +61,7 @@ class CertificateRequest:
     hosts: tuple[str, ...] = ()
     """The host names and IP addresses at which the subject accepts connections."""
     valid_days: int | None = None
-    """The lifetime in days. None means `DAYS`, capped at the CA's own expiry."""
+    """The lifetime in days. None means `CERT_DAYS`, capped at the CA's own expiry."""
 
 
 def create_ca(directory: Path, lifetime_days: int, wall_s: float) -> CertificateFiles:
@@ -157,20 +157,17 @@ class CertificateAuthority:
         expiry = self._expiry_for(request)
         key = ec.generate_private_key(ec.SECP256R1())
         serial = x509.random_serial_number()
+        subject = _x509_name(request.name)
+        extended_usage = x509.ExtendedKeyUsage(_extended_key_usages(request.role))
+        subject_key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
         builder = (
-            _certificate_builder(
-                _x509_name(request.name), self._certificate.subject, serial, self._wall_s, expiry
-            )
+            _certificate_builder(subject, self._certificate.subject, serial, self._wall_s, expiry)
             .public_key(key.public_key())
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_key_usage(signs_certificates=False), critical=True)
-            .add_extension(
-                x509.ExtendedKeyUsage(_extended_key_usages(request.role)), critical=False
-            )
+            .add_extension(extended_usage, critical=False)
             .add_extension(x509.SubjectAlternativeName(_subject_alt_names(request)), critical=False)
-            .add_extension(
-                x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False
-            )
+            .add_extension(subject_key_id, critical=False)
             .add_extension(_authority_key_id(self._certificate), critical=False)
         )
         return _to_pem(builder.sign(self._key, hashes.SHA256()), key, expiry)
@@ -191,14 +188,9 @@ def have_same_subject(first_pem: bytes, second_pem: bytes) -> bool:
 def _certificate_builder(
     subject: x509.Name, issuer: x509.Name, serial: int, wall_s: float, expires_at: datetime
 ) -> x509.CertificateBuilder:
-    return (
-        x509.CertificateBuilder()
-        .subject_name(subject)
-        .issuer_name(issuer)
-        .serial_number(serial)
-        .not_valid_before(datetime.fromtimestamp(wall_s - BACKDATE_S, UTC))
-        .not_valid_after(expires_at)
-    )
+    builder = x509.CertificateBuilder().subject_name(subject).issuer_name(issuer)
+    starts_at = datetime.fromtimestamp(wall_s - BACKDATE_S, UTC)
+    return builder.serial_number(serial).not_valid_before(starts_at).not_valid_after(expires_at)
 
 
 def _expiry_time(wall_s: float, lifetime_days: int) -> datetime:
@@ -253,8 +245,7 @@ def _authority_key_id(ca_cert: x509.Certificate) -> x509.AuthorityKeyIdentifier:
 
 def _is_ca(certificate: x509.Certificate) -> bool:
     try:
-        extensions = certificate.extensions
-        return extensions.get_extension_for_class(x509.BasicConstraints).value.ca
+        return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
     except (x509.ExtensionNotFound, ValueError):
         return False
 
@@ -313,9 +304,8 @@ def _to_pem(certificate: x509.Certificate, key: PrivateKey, expires_at: datetime
 
 
 def _write_key_pair(files: CertificateFiles, key_pair: PemKeyPair) -> None:
-    create_files_exclusively(
-        ((files.key, key_pair.key, 0o600), (files.cert_path, key_pair.cert_pem, 0o644))
-    )
+    file_specs = ((files.key, key_pair.key, 0o600), (files.cert_path, key_pair.cert_pem, 0o644))
+    create_files_exclusively(file_specs)
 
 
 def create_files_exclusively(file_specs: Sequence[tuple[Path, bytes, int]]) -> None:

@@ -45,10 +45,8 @@ def run(argv: Sequence[str]) -> int:
     handlers: dict[str, Callable[[Arguments], None]] = {"init": _init_ca, "issue": _issue_cert}
     action = argv[0] if argv else ""
     if action not in handlers:
-        raise DnslbError(
-            "'dnslb pki' needs the subcommand init or "
-            f"issue{f', not {action[:80]!r}' if action else ''}{typo_hint(action, handlers)}"
-        )
+        hint = (f", not {action[:80]!r}" if action else "") + typo_hint(action, handlers)
+        raise DnslbError(f"'dnslb pki' needs the subcommand init or issue{hint}")
     arguments = parse_arguments(
         argv[1:], OPTIONS, USAGE[action], takes_daemon_flags=False, allow_empty=True
     )
@@ -123,16 +121,12 @@ def _next_steps(request: CertificateRequest, files: CertificateFiles, ca_path: P
         return f"{prefix}ca {ca_path} {prefix}crt {files.cert_path} {prefix}key {files.key}"
 
     if request.role == "member":
-        lines.append(
-            f"  between members:     dnslb --instance-id {request.name} {tls_flags('--raft-')}"
-        )
-        lines.append(
-            f"  for agents' reports: dnslb --healthd-listen HOST:PORT {tls_flags('--healthd-')}"
-        )
+        raft_flags, healthd_flags = tls_flags("--raft-"), tls_flags("--healthd-")
+        lines.append(f"  between members:     dnslb --instance-id {request.name} {raft_flags}")
+        lines.append(f"  for agents' reports: dnslb --healthd-listen HOST:PORT {healthd_flags}")
     elif request.role == "agent":
-        lines.append(
-            f"  dnslb agent --name {request.name} --upstream https://HOST:PORT {tls_flags('--')}"
-        )
+        command = f"dnslb agent --name {request.name} --upstream https://HOST:PORT"
+        lines.append(f"  {command} {tls_flags('--')}")
     else:
         lines.append(f"  dnslbctl --leader multi:///HOST:PORT,HOST:PORT {tls_flags('--')} status")
     return lines

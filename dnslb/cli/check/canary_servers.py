@@ -176,9 +176,8 @@ class CanaryServers:
     ) -> bool:
         """Query a server once; return whether it has the change, and any new serial it needs."""
         if observation.delay_s is None:
-            response = await self.client.query(
-                observation.server, Question(*self.key), RESPONSE_S_MAX
-            )
+            question = Question(*self.key)
+            response = await self.client.query(observation.server, question, RESPONSE_S_MAX)
             observation.sentence = str(response)
             if isinstance(response, QueryFailure) and not rrset and response.rcode in _OK_RCODES:
                 # dnsmasq responds authoritatively only while it has a record for the name.

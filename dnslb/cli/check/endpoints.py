@@ -185,9 +185,8 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
             try:
                 async with trio.open_nursery() as nursery:
                     for monitor, name in lb_names.items():
-                        nursery.start_soon(
-                            run_check, name, monitor, _NoConnectionReuse(searcher, monitor)
-                        )
+                        connections = _NoConnectionReuse(searcher, monitor)
+                        nursery.start_soon(run_check, name, monitor, connections)
             finally:
                 searcher.close()
     done_jobs = [a for a in sample if all(endpoint.monitor in results for endpoint in a.endpoints)]
@@ -196,16 +195,14 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     url_jobs = {job.endpoints[0].monitor: job for job in done_jobs if not job.is_auto}
     notices = await find_check_warnings({monitor: results[monitor] for monitor in url_jobs})
     connect_only_count = sum(results[monitor].reason.kind == "connect-only" for monitor in url_jobs)
+    warnings = [EndpointFailure(url_jobs[m].name, url_jobs[m].endpoint, msg) for m, msg in notices]
     return EndpointCheckSummary(
         tuple(errors),
         len(done_jobs) - sum(n for _, n in failures) - connect_only_count,
         len(done_jobs),
         len(jobs),
         tuple(_origin_findings(done_jobs, results, responses_by_monitor)),
-        (
-            *(EndpointFailure(url_jobs[m].name, url_jobs[m].endpoint, text) for m, text in notices),
-            *_client_cert_expiry_warnings(trust_store, lb_names),
-        ),
+        (*warnings, *_client_cert_expiry_warnings(trust_store, lb_names)),
         connect_only_count,
     )
 
@@ -263,19 +260,20 @@ def _checks_in_effect(jobs: list[_CheckJob], results: dict[Monitor, CheckResult]
     """Return a load balancer's explicit checks, and those that auto-detection would select."""
     endpoints = [endpoint for job in jobs if not job.is_auto for endpoint in job.endpoints]
     auto_endpoints = [endpoint for job in jobs if job.is_auto for endpoint in job.endpoints]
-    detections = [
-        detection_result(endpoint, results[endpoint.monitor].failure)
-        for endpoint in auto_endpoints
-        if not is_options_check(endpoint.monitor)
-    ]
+    detections = _detections(auto_endpoints, results)
     if (detected_check := detect_check(detections)) is not None:
         hosts = {result.host for result in healthy_results(detected_check.protocol, detections)}
-        endpoints += [
-            check
-            for check in auto_endpoints
-            if check.monitor.protocol == detected_check.protocol and check.monitor.host in hosts
-        ]
+        checks = (e for e in auto_endpoints if e.monitor.protocol == detected_check.protocol)
+        endpoints += [check for check in checks if check.monitor.host in hosts]
     return endpoints
+
+
+def _detections(
+    endpoints: Iterable[Endpoint], results: dict[Monitor, CheckResult]
+) -> list[DetectionResult]:
+    """Return the results that auto-detection chooses from, which excludes OPTIONS checks."""
+    page_endpoints = (endpoint for endpoint in endpoints if not is_options_check(endpoint.monitor))
+    return [detection_result(e, results[e.monitor].failure) for e in page_endpoints]
 
 
 def _collect_failures(
@@ -296,12 +294,7 @@ def _collect_failures(
             yield EndpointFailure(job.name, job.endpoint, result.message + advice, is_unsure), 1
     for name, auto_jobs in auto_jobs_by_name.items():
         detections_by_address = {
-            job.endpoint: [
-                detection_result(endpoint, results[endpoint.monitor].failure)
-                for endpoint in job.endpoints
-                if not is_options_check(endpoint.monitor)
-            ]
-            for job in auto_jobs
+            job.endpoint: _detections(job.endpoints, results) for job in auto_jobs
         }
         options_failures = {
             (monitor.host, monitor.protocol): f"OPTIONS {monitor.path}: {results[monitor].message}"
@@ -339,14 +332,9 @@ def _auto_detection_failures(
     results = [result for detections in detections_by_address.values() for result in detections]
     detected_check = detect_check(results)
     if detected_check is None or detected_check.protocol == "tcp":
-        yield (
-            EndpointFailure(
-                name,
-                "",
-                f"{describe_detection_failure(name, results)}; {detection_failure_advice(results)}",
-            ),
-            len(detections_by_address),
-        )
+        problem = describe_detection_failure(name, results)
+        advice = detection_failure_advice(results)
+        yield EndpointFailure(name, "", f"{problem}; {advice}"), len(detections_by_address)
         return
     for address, address_results in detections_by_address.items():
         for result in address_results:

@@ -19,9 +19,8 @@ from dnslb.sources.prober.result import CheckResult
 async def diagnose(monitor: Monitor, result: CheckResult, trust_store: TrustStore) -> CheckResult:
     """Return ``result``, or a more exact one if the server expects another protocol."""
     if result.healthy is False and monitor.protocol in HTTP_PROTOCOLS and monitor.cname is None:
-        return CheckResult(
-            False, await find_mismatch(monitor, trust_store, result.reason) or result.reason
-        )
+        mismatch = await find_mismatch(monitor, trust_store, result.reason)
+        return CheckResult(False, mismatch or result.reason)
     return result
 
 

@@ -16,6 +16,7 @@ from dnslb.cli.check.declared_names import with_declared_names
 from dnslb.cli.check.provider_canary import CanaryTest
 from dnslb.cli.check.provider_readonly import ProviderFinding, ReadOnlyProviderCheck, ReportFinding
 from dnslb.cli.framework.arguments import parse_arguments
+from dnslb.cli.framework.options import CANARY_FLAG, JSON_FLAG
 from dnslb.cli.framework.provider_access import (
     call_provider,
     load_command_config,
@@ -24,16 +25,11 @@ from dnslb.cli.framework.provider_access import (
 )
 from dnslb.config.config import Config
 from dnslb.config.syntax.arguments import requests_help
-from dnslb.config.syntax.flag_types import SWITCH, TEXT, Flag
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import DnslbError, InvalidValue, ProviderError
 from dnslb.model.names import to_name
 from dnslb.net.clock import Clock
 
-CANARY_FLAG: Flag[str | None] = Flag(
-    "canary", TEXT.with_placeholder("NAME"), None, "a test record to write"
-)
-JSON_FLAG: Flag[bool] = Flag("json", SWITCH, False, "for programs")
 USAGE = "dnslb check provider --config FILE [--canary NAME] [--json] [daemon flags]"
 CHECK_S_MAX = 1800.0
 """The time limit per provider.
@@ -73,9 +69,8 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     configs = require_providers(config) if name is None else provider_configs_for(config, name)
     for cfg in configs:
         try:
-            provider_measurements = call_provider(
-                cfg, partial(_check_provider, cfg, name, report), limit_s=CHECK_S_MAX
-            )
+            check = partial(_check_provider, cfg, name, report)
+            provider_measurements = call_provider(cfg, check, limit_s=CHECK_S_MAX)
             measurements = measurements or provider_measurements
         except DnslbError as error:
             if not as_json and len(configs) == 1:

@@ -12,8 +12,6 @@ from __future__ import annotations
 
 import secrets
 import signal
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Any
 
 import trio
@@ -138,9 +136,8 @@ class CanaryTest:
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
             task_status.started()
             async for _ in signals:
-                (
-                    self._cleanup_scope if self._work_scope.cancel_called else self._work_scope
-                ).cancel()
+                scope = self._cleanup_scope if self._work_scope.cancel_called else self._work_scope
+                scope.cancel()
 
     # ------------------------------------------------------------------------------ beforehand
 
@@ -206,10 +203,8 @@ class CanaryTest:
             try:
                 zone_servers = await server_finder.find(self._zone)
             except NameServersUnknown as error:
-                self._report(
-                    "warning",
-                    f"cannot check whether the name servers return the test record: {error}",
-                )
+                message = f"cannot check whether the name servers return the test record: {error}"
+                self._report("warning", message)
         for skip_reason in zone_servers.skip_reasons:
             self._report("warning", f"skipped a name server: {skip_reason}")
         return CanaryServers(
@@ -300,15 +295,12 @@ class CanaryTest:
 
     async def _test_fencing(self) -> None:
         """Write with a token that no instance holds, and report whether the write was rejected."""
-        capabilities = self._provider.capabilities
-        if not capabilities.marked:
-            self._record_result(
-                "fence",
-                "none",
+        if not self._provider.capabilities.marked:
+            message = (
                 "no ownership marker is used, so nothing stops a former leader from "
-                "overwriting the new leader's changes",
-                "warning",
+                "overwriting the new leader's changes"
             )
+            self._record_result("fence", "none", message, "warning")
             return
         token = self._token._replace(nonce=secrets.token_hex(8))
         try:
@@ -319,19 +311,16 @@ class CanaryTest:
             message = f"cannot tell whether fencing works: {error}"
             self._record_result("fence", "unknown", message, "error")
         else:
-            self._record_result(
-                "fence",
-                "broken",
+            message = (
                 "fencing does not work: a test write that imitated a former leader was "
-                "accepted, so a former leader could overwrite DNS changes",
-                "error",
+                "accepted, so a former leader could overwrite DNS changes"
             )
+            self._record_result("fence", "broken", message, "error")
 
     def _report_refused_write(self) -> None:
         """Report that the imitated former leader was refused, and how much that guarantees."""
-        capabilities = self._provider.capabilities
         write_text = "a test write that imitated a former leader"
-        if capabilities.fenced:
+        if self._provider.capabilities.fenced:
             self._record_result("fence", "holds", f"fencing works: {write_text} was refused")
             return
         message = f"dnslb checked the ownership marker and refused {write_text}"
@@ -397,8 +386,13 @@ class CanaryTest:
         start_mono = self._now_mono()
         prepared_write = await self._provider.prepare(plan, token)
         try:
-            with self._tracking_write():
-                receipt = await prepared_write.send()
+            # From now on the record may exist, so cleanup must look for it.
+            self._record_may_exist = self._is_outcome_unknown = True
+            receipt = await prepared_write.send()
+            self._is_outcome_unknown = False
+        except ProviderRefusal:
+            self._is_outcome_unknown = False
+            raise
         finally:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
                 await prepared_write.aclose()
@@ -410,20 +404,6 @@ class CanaryTest:
             # the reload command failed.
             self._report("warning" if self._config.file is None else "error", notice)
         return self._now_mono() - start_mono
-
-    @contextmanager
-    def _tracking_write(self) -> Iterator[None]:
-        """Wrap a write of the test record.
-
-        From now on the record may exist, so cleanup must look for it.
-        """
-        self._record_may_exist = self._is_outcome_unknown = True
-        try:
-            yield
-        except ProviderRefusal:
-            self._is_outcome_unknown = False
-            raise
-        self._is_outcome_unknown = False
 
     # -------------------------------------------------------------------------------- cleaning
 

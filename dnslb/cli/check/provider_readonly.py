@@ -82,6 +82,9 @@ class ReadOnlyProviderCheck:
         if isinstance(provider, features.ClockSkew) and provider.clock_skew_s is not None:
             self._report_clock_skew(provider.clock_skew_s)
 
+    def _report(self, level: Level, subject: str, message: str) -> None:
+        self._report_finding(ProviderFinding(level, subject, message))
+
     async def _group_by_zone(self, names: list[str]) -> dict[str, list[str]]:
         """Return the names grouped by zone.
 
@@ -103,16 +106,14 @@ class ReadOnlyProviderCheck:
             if names and problem == _NO_ZONE_MSG:
                 hint = missing_zone_next_step(lb_names[0], self._config.provider)
                 phrase = "this name" if len(lb_names) == 1 else "these names"
-                self._report_finding(
-                    ProviderFinding("error", _subject(lb_names), f"{_NO_ZONE_MSG} {phrase}; {hint}")
-                )
+                self._report("error", _subject(lb_names), f"{_NO_ZONE_MSG} {phrase}; {hint}")
             elif names:
-                self._report_finding(ProviderFinding("error", _subject(lb_names), problem))
+                self._report("error", _subject(lb_names), problem)
             elif problem != _NO_ZONE_MSG:
-                self._report_finding(ProviderFinding("error", self._config.provider_text, problem))
+                self._report("error", self._config.provider_text, problem)
         if not names:
             problem = "no load balancer is configured, so there are no zones to check"
-            self._report_finding(ProviderFinding("warning", self._config.provider_text, problem))
+            self._report("warning", self._config.provider_text, problem)
         return names_by_zone
 
     def _report_fencing(self, capabilities: Capabilities) -> None:
@@ -122,7 +123,7 @@ class ReadOnlyProviderCheck:
                 "fencing is enabled, so a former leader cannot change DNS (each write checks the "
                 "ownership marker atomically)"
             )
-            self._report_finding(ProviderFinding("ok", provider, message))
+            self._report("ok", provider, message)
         elif capabilities.shared:
             message = (
                 "unfenced: the ownership marker is checked only before each write, so a stalled "
@@ -136,7 +137,7 @@ class ReadOnlyProviderCheck:
                     "unfenced: the ownership marker is checked just before each write, not "
                     "atomically with it; no action is needed for a single instance"
                 )
-            self._report_finding(ProviderFinding("warning", provider, message))
+            self._report("warning", provider, message)
 
     async def _check_zone(self, zone: str, names: list[str], *, has_canary: bool) -> None:
         # A template stands for the names yet to be declared: it needs permission, but no records.
@@ -147,14 +148,12 @@ class ReadOnlyProviderCheck:
             reading = await self._provider.read(zone, frozenset(names), configured=configured_keys)
         except ProviderError as error:
             message = str(error).removeprefix(f"{zone} ")  # The subject already names the zone.
-            self._report_finding(ProviderFinding("error", zone, message))
+            self._report("error", zone, message)
             return
         await self._validate_zone_file(zone)
         names = self._report_names(reading, names)
-        if self._bundle.fence is not None:
-            self._report_finding(
-                await check_marker_owner(self._bundle.fence, zone, self._config.owner_id)
-            )
+        if (fence := self._bundle.fence) is not None:
+            self._report_finding(await check_marker_owner(fence, zone, self._config.owner_id))
         if names := names + templates:
             await self._check_write_permission(zone, names, has_canary=has_canary)
             finding = await check_untested_precondition(self._bundle, zone)
@@ -170,16 +169,15 @@ class ReadOnlyProviderCheck:
         for blocker, blocked_names in names_by_blocker(blockers_by_name, reading.names).items():
             all_blocked_names.update(blocked_names)
             for name in blocked_names:
-                self._report_finding(ProviderFinding("error", name, f"cannot fail over: {blocker}"))
+                self._report("error", name, f"cannot fail over: {blocker}")
         names = [name for name in names if name not in all_blocked_names]
         for name in names:
             self._report_existing_records(reading, name)
             self._warn_about_underscore(reading, name)
             self._report_long_ttl(reading, name)
-            if self._config.has_proxy and (
-                finding := proxy_finding(reading, name, self._policies[name])
-            ):
-                self._report_finding(ProviderFinding(finding[0], name, finding[1]))
+            policy = self._policies[name]
+            if self._config.has_proxy and (finding := proxy_finding(reading, name, policy)):
+                self._report(finding[0], name, finding[1])
         return names
 
     async def _validate_zone_file(self, zone: str) -> None:
@@ -192,18 +190,17 @@ class ReadOnlyProviderCheck:
     ) -> None:
         if not isinstance(self._bundle.raw_provider, features.PermissionCheck):
             uses_marker = self._bundle.fence is not None
-            self._report_finding(
-                _write_untested_finding(zone, uses_marker=uses_marker, has_canary=has_canary)
-            )
+            finding = _write_untested_finding(zone, uses_marker=uses_marker, has_canary=has_canary)
+            self._report_finding(finding)
             return
         try:
             message = await self._bundle.rehearse(zone, names)
         except ProviderError as error:
-            self._report_finding(ProviderFinding("error", zone, str(error)))
+            self._report("error", zone, str(error))
         else:
             if not has_canary and self._config.file is None:
                 message += "; to test a real write, add --canary NAME"
-            self._report_finding(ProviderFinding("ok", zone, message))
+            self._report("ok", zone, message)
 
     def _is_cname(self, name: str) -> bool:
         return RRsetKey(name, CNAME) in self._rrsets.get(name, ())
@@ -216,7 +213,7 @@ class ReadOnlyProviderCheck:
                 f"currently answered by the wildcard {wildcard.owner}. With adopt-existing, dnslb "
                 "creates its own record, and names below it stop resolving"
             )
-            self._report_finding(ProviderFinding("info", name, message))
+            self._report("info", name, message)
         else:
             self._report_finding(_existing_records_finding(reading, name, self._is_cname(name)))
 
@@ -229,7 +226,7 @@ class ReadOnlyProviderCheck:
                 "contains an underscore, which named rejects by default (check-names); choose "
                 "another name, or add its first address record to the zone file manually"
             )
-            self._report_finding(ProviderFinding("warning", name, message))
+            self._report("warning", name, message)
 
     def _report_long_ttl(self, reading: ZoneReading, name: str) -> None:
         rtypes = (CNAME,) if self._is_cname(name) else ADDRESS_RTYPES
@@ -237,20 +234,19 @@ class ReadOnlyProviderCheck:
         ttl = max((rrset.ttl for rrset in rrsets if rrset), default=0)
         if notice := long_ttl(name, self._policies[name], ttl, self._provider.capabilities.ttl_min):
             message = f"{notice.sentence.removeprefix(f'{name} ')}; {notice.next_step}"
-            self._report_finding(ProviderFinding("info", name, message))
+            self._report("info", name, message)
 
     def _report_clock_skew(self, skew_s: float) -> None:
         provider = self._config.provider_text
         if abs(skew_s) <= CLOCK_SKEW_S_MAX:
-            message = f"clock skew is within {CLOCK_SKEW_S_MAX:g} s"
-            self._report_finding(ProviderFinding("ok", provider, message))
+            self._report("ok", provider, f"clock skew is within {CLOCK_SKEW_S_MAX:g} s")
             return
         side = "ahead of" if skew_s > 0 else "behind"
         message = (
             f"the provider's clock is {abs(skew_s):.0f} s {side} this machine's; synchronize both "
             "with NTP"
         )
-        self._report_finding(ProviderFinding("warning", provider, message))
+        self._report("warning", provider, message)
 
 
 async def check_untested_precondition(bundle: ProviderBundle, zone: str) -> ProviderFinding | None:

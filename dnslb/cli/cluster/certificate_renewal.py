@@ -128,29 +128,22 @@ def with_updated_addresses(host_file: HostFile, text: str, *, has_state: bool) -
     ``has_state`` means that the member already belongs to a cluster, so its list of bootstrap
     members is not updated. Raises `DnslbError`.
     """
-    old_settings, new_settings = (
-        tomllib.loads(text),
-        tomllib.loads(host_file.files[SETTINGS].decode()),
-    )
-    updates: dict[str, object] = {
-        key: new_settings[key] for key in ("raft-address", "raft-listen") if key in new_settings
-    }
+    old_settings = tomllib.loads(text)
+    new_settings = tomllib.loads(host_file.files[SETTINGS].decode())
+    raft_keys = ("raft-address", "raft-listen")
+    updates = {key: new_settings[key] for key in raft_keys if key in new_settings}
     if _BOOTSTRAP_KEY in new_settings and not has_state:
         updates[_BOOTSTRAP_KEY] = new_settings[_BOOTSTRAP_KEY]
     if "healthd-listen" in old_settings:
         healthd_address = _address(old_settings, "healthd-listen")
         bind_key = "raft-listen" if "raft-listen" in updates else "raft-address"
-        own_hosts = {
-            _address(old_settings, k).host for k in ("raft-address", bind_key) if k in old_settings
-        }
-        if healthd_address.host in own_hosts:
-            updates["healthd-listen"] = str(
-                Address(_address(updates, bind_key).host, healthd_address.port)
-            )
+        own_keys = [key for key in ("raft-address", bind_key) if key in old_settings]
+        if healthd_address.host in {_address(old_settings, key).host for key in own_keys}:
+            new_host = _address(updates, bind_key).host
+            updates["healthd-listen"] = str(Address(new_host, healthd_address.port))
     changes = {key: value for key, value in updates.items() if old_settings.get(key) != value}
-    dropped_keys = (
-        [_BOOTSTRAP_KEY] if _BOOTSTRAP_KEY in old_settings and _BOOTSTRAP_KEY not in updates else []
-    )
+    is_bootstrap_obsolete = _BOOTSTRAP_KEY in old_settings and _BOOTSTRAP_KEY not in updates
+    dropped_keys = [_BOOTSTRAP_KEY] if is_bootstrap_obsolete else []
     return override_settings(text, changes, dropped_keys) if changes or dropped_keys else text
 
 

@@ -23,16 +23,9 @@ FILE_PREFIX, ENV = "file:", "env:"
 FILE_BYTES_MAX = 1 << 20
 _TABLE_HEADER = re.compile(r"\s*\[")
 _FILE_SETTING_KEYS = frozenset(
-    [
-        "bind-key-file",
-        "ca",  # The CA bundle of a health check.
-        "etcd-ca",
-        "etcd-crt",
-        "etcd-key",
-        "healthd-ca",
-        "healthd-crt",
-        "healthd-key",
-    ]
+    # "ca" is the CA bundle of a health check.
+    {"bind-key-file", "ca"}
+    | {"etcd-ca", "etcd-crt", "etcd-key", "healthd-ca", "healthd-crt", "healthd-key"}
 )
 """The settings that name a file which every host needs.
 
@@ -73,9 +66,8 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
         installed_path = json.dumps(f"{FILE_PREFIX if prefix else ''}{ETC}/{SECRETS}/{name}")
         for quote in "\"'":
             text = text.replace(f"{quote}{prefix}{ref}{quote}", installed_path)
-    if any(
-        _is_outside_secrets_directory(ref) for ref, _ in _secret_references(tomllib.loads(text))
-    ):
+    rewritten_refs = _secret_references(tomllib.loads(text))
+    if not all(ref.startswith(f"{ETC}/{SECRETS}/") for ref, _ in rewritten_refs):
         raise DnslbError(
             f"{path}: cannot rewrite the key file paths for the cluster's hosts: write the "
             "paths without escape sequences such as \\\\"
@@ -139,10 +131,6 @@ def _read_env_secret(settings: Path, name: str) -> bytes:
             "value is copied into the host files"
         )
     return value.encode()
-
-
-def _is_outside_secrets_directory(path: str) -> bool:
-    return not path.startswith(f"{ETC}/{SECRETS}/")
 
 
 def _secret_references(value: Any, key: str = "") -> Iterator[tuple[str, str]]:

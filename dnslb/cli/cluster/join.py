@@ -2,7 +2,7 @@
 service.
 
 FILE is this machine's host file, a bundle of its configuration and private keys. All checks run
-before anything is changed. The command can be repeated: the `renewal` module decides what changes
+before anything is changed. The command can be repeated: `certificate_renewal` decides what changes
 on a machine that is already set up.
 """
 
@@ -193,16 +193,14 @@ def _validate_config(file: HostFile, etc_dir: Path) -> None:
     Raises `DnslbError` if invalid.
     """
     with tempfile.TemporaryDirectory() as name:
-        text = file.files[SETTINGS].replace(
-            f"{etc_dir / SECRETS}/".encode(), f"{name}/{SECRETS}/".encode()
-        )
+        secrets_prefix = f"{etc_dir / SECRETS}/".encode()
+        text = file.files[SETTINGS].replace(secrets_prefix, f"{name}/{SECRETS}/".encode())
         _install_files(InstallPlan({**file.files, SETTINGS: text}), Path(name), FileOwnership())
         try:
             load_config([f"-cfg={name}/{SETTINGS}"], {})
         except ConfigProblems as error:
-            raise DnslbError(
-                f"{str(error).replace(name, str(etc_dir))}\nNothing was changed."
-            ) from error
+            problems_text = str(error).replace(name, str(etc_dir))
+            raise DnslbError(f"{problems_text}\nNothing was changed.") from error
 
 
 # ------------------------------------------------------------------------------------- members
@@ -224,11 +222,9 @@ def _join_member(file: HostFile, target: InstallTarget) -> None:
     is_renewal = is_set_up or (
         not settings and certificate_renewal.trusts_cluster_ca(etc / CA_FILES["member"], file)
     )
-    plan = (
-        certificate_renewal.plan_member_renewal(file, etc, text)
-        if is_renewal
-        else InstallPlan(file.files)
-    )
+    plan = InstallPlan(file.files)
+    if is_renewal:
+        plan = certificate_renewal.plan_member_renewal(file, etc, text)
     # Check the address first. If the host file was copied to the wrong machine, the next check
     # would wrongly advise moving another member's directory away.
     _check_addresses(file, tomllib.loads(text), state_dirs)
@@ -245,10 +241,8 @@ def _join_member(file: HostFile, target: InstallTarget) -> None:
     _print_installed_files(paths, plan, etc)
     _start_member(file.id, target, paths)
     if has_moved:
-        print(
-            f"Then give the cluster this member's new address: dnslbctl raft add-voter {file.id} "
-            f"{file.address}"
-        )
+        command = f"dnslbctl raft add-voter {file.id} {file.address}"
+        print(f"Then give the cluster this member's new address: {command}")
 
 
 def _start_member(member_id: str, target: InstallTarget, changed_paths: list[Path]) -> None:
@@ -291,9 +285,8 @@ def _back_up_replaced_files(plan: InstallPlan, etc_dir: Path) -> None:
     """Keep a copy of each file that a first join is about to replace."""
     for name, content in plan.new_files.items():
         path = etc_dir / name
-        if read_installed(path) in (None, content) or (
-            name == SETTINGS and has_only_comments(path)
-        ):
+        is_replaced = read_installed(path) not in (None, content)
+        if not is_replaced or (name == SETTINGS and has_only_comments(path)):
             continue
         backup_number, backup_path = 1, path.with_name(f"{path.name}.before")
         while exists(backup_path):
@@ -350,9 +343,8 @@ def _join_agent(file: HostFile, target: InstallTarget) -> None:
         plan = certificate_renewal.plan_agent_renewal(file, target.etc)
     else:
         if file.address:
-            systemd_and_address_checks.check_bindable(
-                join_address(file.address, 0), file.id, allow_in_use=False
-            )
+            address = join_address(file.address, 0)
+            systemd_and_address_checks.check_bindable(address, file.id, allow_in_use=False)
         plan = InstallPlan(file.files)
         _back_up_replaced_files(plan, target.etc)
     changed_paths = _install_files(plan, target.etc, FileOwnership())

@@ -34,11 +34,8 @@ def run(argv: Sequence[str]) -> int:
         )
     # For compatibility, renew accepts --agent and ignores it.
     options = CLUSTER_NEW_PAGE.options if subcommand == "renew" else page.options
-    _run_subcommand(
-        subcommand,
-        parse_arguments(argv[1:], options, page.usage, takes_daemon_flags=False),
-        page.usage,
-    )
+    arguments = parse_arguments(argv[1:], options, page.usage, takes_daemon_flags=False)
+    _run_subcommand(subcommand, arguments, page.usage)
     return 0
 
 

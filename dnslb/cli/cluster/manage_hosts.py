@@ -10,7 +10,6 @@ import json
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Literal
 
 from msgspec.structs import replace
 
@@ -162,10 +161,8 @@ def move_hosts(host_specs: Sequence[str], settings: Path | None, directory: Path
         print("to the top of dnslb.toml on every member, and restart all members:")
         print(f"  raft-moved = {json.dumps(moves)}")
     for member_id, address in members.items():
-        print(
-            f"Then, on any member that can reach the leader: dnslbctl raft add-voter {member_id} "
-            f"{address}"
-        )
+        command = f"dnslbctl raft add-voter {member_id} {address}"
+        print(f"Then, on any member that can reach the leader: {command}")
     if moves:
         _print_agent_update_steps(inventory)
 
@@ -254,13 +251,8 @@ class _HostFileBuilder:
         authority = CertificateAuthority(self._directory, wall_s())
         contents_by_path = {}
         for name in host_ids:
-            is_member = name in self._cluster.members
-            file = (
-                self._member_file(name, authority)
-                if is_member
-                else self._agent_file(name, authority)
-            )
-            contents_by_path[_host_file_path(name)] = host_file.to_bytes(file)
+            make_file = self._member_file if name in self._cluster.members else self._agent_file
+            contents_by_path[_host_file_path(name)] = host_file.to_bytes(make_file(name, authority))
         return contents_by_path
 
     def print_instructions(self, host_files: Mapping[Path, bytes]) -> None:
@@ -291,8 +283,15 @@ class _HostFileBuilder:
             for source_name, copy_name in HEALTHD_TLS_COPY_NAMES.items():
                 files[f"{SECRETS}/{copy_name}"] = files[f"{SECRETS}/{source_name}"]
         files[SETTINGS] = override_settings(self._text, self._member_settings(name)).encode()
-        file = _to_file(name, "member", address, keypair.expires_at, files)
-        return replace(file, former_addresses=self._cluster.former_addresses.get(name, ()))
+        return HostFile(
+            id=name,
+            role="member",
+            address=address,
+            made_wall=wall_s(),
+            ends_wall=keypair.expires_at.timestamp(),
+            files=files,
+            former_addresses=self._cluster.former_addresses.get(name, ()),
+        )
 
     def _member_settings(self, name: str) -> dict[str, object]:
         """Return the member-specific settings that are added to the shared configuration."""
@@ -327,25 +326,15 @@ class _HostFileBuilder:
             f"{AGENT}/agent.crt": keypair.cert_pem,
             f"{AGENT}/agent.key": keypair.key,
         }
-        return _to_file(name, "agent", self._cluster.agents[name], keypair.expires_at, files)
+        return HostFile(
+            id=name,
+            role="agent",
+            address=self._cluster.agents[name],
+            made_wall=wall_s(),
+            ends_wall=keypair.expires_at.timestamp(),
+            files=files,
+        )
 
 
 def _host_file_path(name: str) -> Path:
     return Path(f"{name}.dnslb")
-
-
-def _to_file(
-    name: str,
-    role: Literal["member", "agent"],
-    address: str,
-    expires_at: datetime,
-    files_by_name: Mapping[str, bytes],
-) -> HostFile:
-    return HostFile(
-        id=name,
-        role=role,
-        address=address,
-        made_wall=wall_s(),
-        ends_wall=expires_at.timestamp(),
-        files=files_by_name,
-    )

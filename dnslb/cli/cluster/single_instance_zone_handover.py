@@ -62,9 +62,8 @@ def _remove_markers(settings: Path) -> list[str]:
     markers = ZoneMarkers()
     for cfg in config.provider_configs:
         call_provider(cfg, partial(_collect_markers, cfg, markers), limit_s=TIMEOUT_S)
-    markers_by_zone = {
-        zone: token for zone, token in markers.with_owner(owner_id.__eq__).items() if not token.term
-    }
+    own_markers = markers.with_owner(owner_id.__eq__)
+    markers_by_zone = {zone: token for zone, token in own_markers.items() if not token.term}
     removed_count = apply_to_zones(config, markers_by_zone, remove_marker) if markers_by_zone else 0
     if markers.problems or removed_count < len(markers_by_zone):
         reason = "; ".join(markers.problems) or "some ownership markers could not be removed"

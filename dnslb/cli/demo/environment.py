@@ -167,9 +167,8 @@ class DemoOutput:
         """Print the addresses now in the zone file, and how long the change took."""
         text = "  ".join(addresses) or "nothing"
         suffix = f"   ({delay_s:.1f} s after the event)" if delay_s is not None else ""
-        self._print_timed(
-            f"zone file: {NAME} A  {text}{suffix}", _GREEN if addresses else _RED, self._result_mark
-        )
+        colour = _GREEN if addresses else _RED
+        self._print_timed(f"zone file: {NAME} A  {text}{suffix}", colour, self._result_mark)
 
     def print_summary(self, write_count: int) -> None:
         self._print()
@@ -181,6 +180,4 @@ def _program_command(program: str) -> str:
     """Return the command that runs ``program``: its name if it is on PATH, else its path next to
     dnslb.
     """
-    if shutil.which(program):
-        return program
-    return sys.argv[0].removesuffix("dnslb") + program
+    return program if shutil.which(program) else sys.argv[0].removesuffix("dnslb") + program

@@ -165,20 +165,17 @@ class _DemoObserver:
                 if addresses:
                     self._demo.first_publish.set()
                 event_mono, self._demo.event_mono = self._demo.event_mono, None
-                self._demo.output.print_dns_answer(
-                    addresses, None if event_mono is None else mono_s() - event_mono
-                )
+                delay_s = None if event_mono is None else mono_s() - event_mono
+                self._demo.output.print_dns_answer(addresses, delay_s)
 
     async def follow_log(self, member: DemoMember) -> None:
         """Print a member's events about DNS writes, and the first member's events about health.
 
         All members see the same health changes, so printing each member's would repeat them.
         """
-        text = (
-            _ALL_MEMBER_EVENTS | _FIRST_MEMBER_EVENTS
-            if member is self._demo.cluster.members[0]
-            else _ALL_MEMBER_EVENTS
-        )
+        shown_kinds = _ALL_MEMBER_EVENTS
+        if member is self._demo.cluster.members[0]:
+            shown_kinds |= _FIRST_MEMBER_EVENTS
         async for log_entry in member.follow_log():
             fields = log_entry.get("fields")
             message = str(log_entry.get("msg"))
@@ -186,7 +183,7 @@ class _DemoObserver:
             # reported.
             if not isinstance(fields, dict) or NO_MAJORITY_PREFIX in message:
                 continue
-            if (event_kind := fields.get("event")) in text:
+            if (event_kind := fields.get("event")) in shown_kinds:
                 self._demo.output.print_log_event(member.name, str(event_kind), message)
 
 

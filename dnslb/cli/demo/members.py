@@ -13,7 +13,6 @@ import os
 import random
 import socket
 from collections.abc import AsyncIterator, Iterable, Iterator
-from contextlib import contextmanager
 from importlib import import_module
 from multiprocessing.context import ForkContext, SpawnContext
 from multiprocessing.process import BaseProcess
@@ -86,9 +85,8 @@ class DemoMember:
         # Skip the system's CA certificates: nothing needs them, and loading them would double the
         # startup time.
         environ = {AGENT_ENV_VAR: str(self.agent_number), "SSL_CERT_FILE": os.devnull}
-        self._process = context.Process(
-            target=run_daemon, args=(os.getpid(), argv, environ, self._log, wait_for), daemon=True
-        )
+        args = (os.getpid(), argv, environ, self._log, wait_for)
+        self._process = context.Process(target=run_daemon, args=args, daemon=True)
         self._process.start()
 
     @property
@@ -137,9 +135,8 @@ class DemoMember:
         with trio.move_on_after(START_S_MAX):
             while not (role := await self.role()):
                 if not self.is_running:
-                    raise DnslbError(
-                        f"{self.name} exited during startup: {self._last_fatal_error()}"
-                    )
+                    cause = self._last_fatal_error()
+                    raise DnslbError(f"{self.name} exited during startup: {cause}")
                 await trio.sleep(0.05)
             return role
         raise DnslbError(f"{self.name} did not start within {START_S_MAX:g} s")
@@ -192,16 +189,14 @@ class DemoCluster:
                 await trio.sleep(0.02)
 
 
-@contextmanager
+@contextlib.contextmanager
 def running_cluster(files: DemoFiles, ports: Iterable[int], lb_toml: str) -> Iterator[DemoCluster]:
     """Configure and start three members, and kill them when the context exits.
 
     ``lb_toml`` is the TOML text that all of them share.
     """
-    members = [
-        DemoMember(files, name, port, agent_number)
-        for agent_number, (name, port) in enumerate(zip(AGENT_NAMES, ports, strict=True), 1)
-    ]
+    numbered_agents = enumerate(zip(AGENT_NAMES, ports, strict=True), 1)
+    members = [DemoMember(files, name, port, number) for number, (name, port) in numbered_agents]
     # Disable garbage collection until all members are forked, as the gc.freeze documentation
     # advises.
     gc.disable()

@@ -103,9 +103,8 @@ async def clear_drain(demo: DemoState) -> None:
 
 
 async def cut_power(demo: DemoState) -> None:
-    demo.crash_endpoints(
-        "power outage: three of the four endpoints fail at once", *demo.servers[1:]
-    )
+    title = "power outage: three of the four endpoints fail at once"
+    demo.crash_endpoints(title, *demo.servers[1:])
 
 
 async def approve_held_changes(demo: DemoState) -> None:
@@ -124,9 +123,8 @@ async def restore_power(demo: DemoState) -> None:
 
 async def kill_leader(demo: DemoState) -> None:
     leader, server = await demo.cluster.wait_for_leader(), demo.servers[2]
-    demo.crash_endpoints(
-        f"the leader, {leader.name}, is killed (kill -9), and {server.address} crashes", server
-    )
+    title = f"the leader, {leader.name}, is killed (kill -9), and {server.address} crashes"
+    demo.crash_endpoints(title, server)
     leader.kill()
     demo.killed_member = leader
     successor = await demo.cluster.wait_for_leader()
@@ -150,9 +148,8 @@ async def freeze_leader(demo: DemoState) -> None:
     resuming.
     """
     leader, server = await demo.cluster.wait_for_leader(), demo.servers[3]
-    demo.crash_endpoints(
-        f"the leader, {leader.name}, freezes (SIGSTOP), and {server.address} crashes", server
-    )
+    title = f"the leader, {leader.name}, freezes (SIGSTOP), and {server.address} crashes"
+    demo.crash_endpoints(title, server)
     leader.send_signal(signal.SIGSTOP)
     successor = await demo.cluster.wait_for_leader(skip=leader)
     demo.output.print_result(f"{successor.name} is the new leader")
@@ -162,9 +159,8 @@ async def freeze_leader(demo: DemoState) -> None:
     leader.send_signal(signal.SIGCONT)
     await trio.sleep(1)
     result_text = "nothing" if demo.zone.read_bytes() == old_zone else "to the zone, which is a bug"
-    demo.output.print_result(
-        f"{leader.name} is a {await leader.wait_ready()} now, and has written {result_text}"
-    )
+    role = await leader.wait_ready()
+    demo.output.print_result(f"{leader.name} is a {role} now, and has written {result_text}")
     await demo.start_endpoints(f"{server.address} is restarted", server)
 
 

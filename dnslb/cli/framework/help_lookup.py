@@ -49,9 +49,7 @@ PAGES = {
 def subpages_of(command: str) -> dict[str, HelpPage]:
     """Return the pages below a command, by the name of the subcommand."""
     prefix = f"{command} "
-    return {
-        name.removeprefix(prefix): page for name, page in PAGES.items() if name.startswith(prefix)
-    }
+    return {name.removeprefix(prefix): PAGES[name] for name in PAGES if name.startswith(prefix)}
 
 
 def top_level_pages() -> list[HelpPage]:
@@ -108,27 +106,25 @@ def find_manual() -> Path | None:
 
 def render_overview() -> str:
     """Return the text of ``dnslb --help``, which fits a 24-line terminal."""
-    return "\n".join(
-        [
-            "usage: dnslb COMMAND [OPTIONS]",
-            f"A {SUMMARY}.",
-            "",
-            *format_two_columns([(page.name, page.summary) for page in top_level_pages()]),
-            "",
-            "See also: 'dnslb COMMAND --help', 'dnslb run --help' (all settings), and",
-            "'dnslb --version'. To inspect or control a running daemon, use dnslbctl.",
-            f"Manual and examples: {find_manual() or 'not installed'}",
-        ]
-    )
+    lines = [
+        "usage: dnslb COMMAND [OPTIONS]",
+        f"A {SUMMARY}.",
+        "",
+        *format_two_columns([(page.name, page.summary) for page in top_level_pages()]),
+        "",
+        "See also: 'dnslb COMMAND --help', 'dnslb run --help' (all settings), and",
+        "'dnslb --version'. To inspect or control a running daemon, use dnslbctl.",
+        f"Manual and examples: {find_manual() or 'not installed'}",
+    ]
+    return "\n".join(lines)
 
 
 def render_help(page: HelpPage) -> str:
     """Return the help of a command, including its subcommands or the daemon's flags."""
     if page is pages.RUN_PAGE:
         return page.render(help_lines())
-    extra_lines = (
-        ["", DAEMON_FLAGS_NOTE] if page.takes_daemon_flags and page is not pages.INIT_PAGE else []
-    )
+    needs_flags_note = page.takes_daemon_flags and page is not pages.INIT_PAGE
+    extra_lines = ["", DAEMON_FLAGS_NOTE] if needs_flags_note else []
     if rows := [(subpage.name, subpage.summary) for subpage in subpages_of(page.name).values()]:
         extra_lines += ["", "Subcommands (each has its own --help):", *format_two_columns(rows)]
     return page.render(extra_lines)

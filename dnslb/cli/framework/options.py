@@ -23,21 +23,36 @@ from dnslb.config.syntax.flag_types import (
 )
 from dnslb.config.syntax.value_parsing import EXPECTED_DURATION, parse_duration
 
-_FILE, _DIRECTORY = PATH.with_placeholder("FILE"), PATH.with_placeholder("DIR")
 DEFAULT_PKI_DIRECTORY = Path("pki")
 
-CONFIG: Flag[Path | None] = Flag("cfg", _FILE, None, "the configuration file of the daemon")
+
+def _switch(name: str, help_text: str) -> Flag[bool]:
+    return Flag(name, SWITCH, False, help_text)
+
+
+def _text_option(name: str, placeholder: str, help_text: str) -> Flag[str | None]:
+    return Flag(name, TEXT.with_placeholder(placeholder), None, help_text)
+
+
+def _path_option(name: str, placeholder: str, help_text: str) -> Flag[Path | None]:
+    return Flag(name, PATH.with_placeholder(placeholder), None, help_text)
+
+
+def _repeatable_option(name: str, placeholder: str, help_text: str) -> Flag[tuple[str, ...]]:
+    return Flag(name, repeated(TEXT.with_placeholder(placeholder)), (), f"{help_text}; repeatable")
+
+
+CONFIG = _path_option("cfg", "FILE", "the configuration file of the daemon")
 """The --config flag, declared here only for the help pages; `load_config` parses it."""
-JSON_FLAG: Flag[bool] = Flag("json", SWITCH, False, "print the result as JSON")
+JSON_FLAG = _switch("json", "print the result as JSON")
 
 # Options of `init` and `config convert`.
-OUT_FLAG: Flag[Path | None] = Flag(
-    "o", _FILE, None, "write to FILE instead of standard output; never overwrites a configuration"
+OUT_FLAG = _path_option(
+    "o", "FILE", "write to FILE instead of standard output; never overwrites a configuration"
 )
-INIT_OWNER_ID_FLAG: Flag[str | None] = Flag(
+INIT_OWNER_ID_FLAG = _text_option(
     "owner-id",
-    TEXT.with_placeholder("ID"),
-    None,
+    "ID",
     "owner id for the ownership marker (default: the one in the zone's marker, else the zone name)",
 )
 CONVERT_OWNER_FLAG: Flag[str | None] = Flag(
@@ -48,43 +63,30 @@ CONVERT_OWNER_FLAG: Flag[str | None] = Flag(
 )
 
 # Options of `check`, `plan`, `simulate` and `replay`.
-OFFLINE_FLAG: Flag[bool] = Flag(
-    "offline", SWITCH, False, "skip the health checks; send nothing over the network"
-)
-CANARY_FLAG: Flag[str | None] = Flag(
+OFFLINE_FLAG = _switch("offline", "skip the health checks; send nothing over the network")
+CANARY_FLAG = _text_option(
     "canary",
-    TEXT.with_placeholder("NAME"),
-    None,
+    "NAME",
     "also rehearse a failover with a test record at NAME, and measure how long that takes; NAME "
     "must be unused",
 )
-CHECK: Flag[bool] = Flag("check", SWITCH, False, "also exit with 1 if there is a critical problem")
-APPLY_FLAG: Flag[str | None] = Flag(
-    "apply",
-    TEXT.with_placeholder("ID"),
-    None,
-    "have the running dnslb apply exactly the plan with this ID",
+CHECK = _switch("check", "also exit with 1 if there is a critical problem")
+APPLY_FLAG = _text_option(
+    "apply", "ID", "have the running dnslb apply exactly the plan with this ID"
 )
-DOWN_FLAG: Flag[tuple[str, ...]] = Flag(
-    "down",
-    repeated(TEXT.with_placeholder("TARGET")),
-    (),
-    "what fails: an endpoint, site:NAME or agent:NAME; repeatable",
-)
-SINCE_FLAG: Flag[str | None] = Flag(
+DOWN_FLAG = _repeatable_option("down", "TARGET", "what fails: an endpoint, site:NAME or agent:NAME")
+SINCE_FLAG = _text_option(
     "since",
-    TEXT.with_placeholder("TIME"),
-    None,
+    "TIME",
     "start time: a duration ago (15m), a UTC time (03:12) or an RFC 3339 timestamp (default: "
     "24h ago; with --journal, the start of the journal)",
 )
-JOURNAL_FLAG: Flag[Path | None] = Flag(
+JOURNAL_FLAG = _path_option(
     "journal",
-    _DIRECTORY,
-    None,
+    "DIR",
     "replay a copied journal; without --config, use the configuration recorded in it",
 )
-EXACT: Flag[bool] = Flag("exact", SWITCH, False, "compare every decision, not only DNS changes")
+EXACT = _switch("exact", "compare every decision, not only DNS changes")
 
 # Options of `dnslb demo`.
 DURATION_S: Flag[float] = Flag(
@@ -93,30 +95,20 @@ DURATION_S: Flag[float] = Flag(
     60.0,
     "how long to run, in seconds (default: 60)",
 )
-PLAIN_FLAG: Flag[bool] = Flag("plain", SWITCH, False, "no colours or line wrapping")
-CLUSTER_FLAG: Flag[bool] = Flag(
-    "cluster", SWITCH, False, "demonstrate what happens when the cluster's leader fails"
-)
+PLAIN_FLAG = _switch("plain", "no colours or line wrapping")
+CLUSTER_FLAG = _switch("cluster", "demonstrate what happens when the cluster's leader fails")
 
 # Options of `adopt`, `fence reset` and `raft recover`.
-ALL_FLAG: Flag[bool] = Flag("all", SWITCH, False, "act on all configured zones instead of ZONE")
-FROM_OWNER_FLAG: Flag[str | None] = Flag(
-    "from",
-    TEXT.with_placeholder("OWNER"),
-    None,
-    "the current owner id; replaces the confirmation prompt",
+ALL_FLAG = _switch("all", "act on all configured zones instead of ZONE")
+FROM_OWNER_FLAG = _text_option(
+    "from", "OWNER", "the current owner id; replaces the confirmation prompt"
 )
-YES_FLAG: Flag[bool] = Flag("yes", SWITCH, False, "do not ask for confirmation")
-DEAD_FLAG: Flag[tuple[str, ...]] = Flag(
-    "dead",
-    repeated(TEXT.with_placeholder("ID")),
-    (),
-    "confirm that this member is permanently lost; repeatable",
+YES_FLAG = _switch("yes", "do not ask for confirmation")
+DEAD_FLAG = _repeatable_option("dead", "ID", "confirm that this member is permanently lost")
+FROM_SNAPSHOT_FLAG = _path_option(
+    "from", "FILE", "restore a snapshot from 'dnslbctl raft snapshot save'"
 )
-FROM_SNAPSHOT_FLAG: Flag[Path | None] = Flag(
-    "from", _FILE, None, "restore a snapshot from 'dnslbctl raft snapshot save'"
-)
-DRY_RUN: Flag[bool] = Flag("dry-run", SWITCH, False, "show what would be done, and change nothing")
+DRY_RUN = _switch("dry-run", "show what would be done, and change nothing")
 """The --dry-run flag, declared here only for the help pages; `load_config` parses it."""
 
 # Options of `pki`.
@@ -134,7 +126,7 @@ HOST_FLAG: Flag[tuple[str, ...]] = Flag(
 )
 PKI_DIRECTORY: Flag[Path] = Flag(
     "dir",
-    _DIRECTORY,
+    PATH.with_placeholder("DIR"),
     DEFAULT_PKI_DIRECTORY,
     f"directory of the CA and its certificates (default: {DEFAULT_PKI_DIRECTORY})",
 )
@@ -144,33 +136,18 @@ VALID_DAYS_FLAG: Flag[int | None] = Flag(
 CA_DAYS_FLAG = replace(VALID_DAYS_FLAG, help=f"days until the CA expires (default: {CA_DAYS})")
 
 # Options of `cluster`.
-SHARED_CONFIG_FLAG: Flag[Path | None] = Flag(
-    "cfg",
-    _FILE,
-    None,
-    "the configuration that all members share; remembered for later cluster commands",
+SHARED_CONFIG_FLAG = _path_option(
+    "cfg", "FILE", "the configuration that all members share; remembered for later cluster commands"
 )
-AGENT_FLAG: Flag[tuple[str, ...]] = Flag(
-    "agent",
-    repeated(TEXT.with_placeholder("ID=HOST")),
-    (),
-    "a host that only runs health checks; repeatable",
+AGENT_FLAG = _repeatable_option("agent", "ID=HOST", "a host that only runs health checks")
+CLUSTER_DIRECTORY = replace(
+    PKI_DIRECTORY, help=f"directory of the CA and cluster.json (default: {DEFAULT_PKI_DIRECTORY})"
 )
-CLUSTER_DIRECTORY: Flag[Path] = Flag(
+LISTEN_FLAG = _text_option(
+    "listen", "HOST[:PORT]", "the local address of this host, if it is behind NAT"
+)
+INSTALL_DIR_FLAG = _path_option(
     "dir",
-    _DIRECTORY,
-    DEFAULT_PKI_DIRECTORY,
-    f"directory of the CA and cluster.json (default: {DEFAULT_PKI_DIRECTORY})",
-)
-LISTEN_FLAG: Flag[str | None] = Flag(
-    "listen",
-    TEXT.with_placeholder("HOST[:PORT]"),
-    None,
-    "the local address of this host, if it is behind NAT",
-)
-INSTALL_DIR_FLAG: Flag[Path | None] = Flag(
-    "dir",
-    _DIRECTORY,
-    None,
+    "DIR",
     "install into DIR instead of /etc/dnslb and /var/lib/dnslb, and do not start the service",
 )

@@ -57,17 +57,14 @@ def _replay_what_if(directory: Path, settings: Settings | None, arguments: Argum
     if arguments[SINCE_FLAG] or not arguments[JOURNAL_FLAG]:
         since_wall = _parse_since(arguments[SINCE_FLAG] or _DEFAULT_SINCE)
     if earliest_wall > since_wall:
-        print(
-            f"dnslb: the journal begins at {to_time(earliest_wall)}, so the replay starts there",
-            file=sys.stderr,
-        )
+        notice = f"the journal begins at {to_time(earliest_wall)}, so the replay starts there"
+        print(f"dnslb: {notice}", file=sys.stderr)
         since_wall = earliest_wall
     simulation = simulate_what_if(archive, settings, max(earliest_wall, since_wall - _WARM_UP_S))
     changes = [change for change in simulation.history if (change.applied_wall or 0.0) > since_wall]
     replayable = [change for change in changes if not simulation.was_inactive_during(change)]
-    comparisons = compare_changes(
-        replayable, [change for change in simulation.simulated_changes if change.wall > since_wall]
-    )
+    simulated = [change for change in simulation.simulated_changes if change.wall > since_wall]
+    comparisons = compare_changes(replayable, simulated)
     if arguments[JSON_FLAG]:
         print(json.dumps([_comparison_to_json(comparison) for comparison in comparisons]))
     else:
@@ -96,12 +93,10 @@ def require_journal_dir(config: Config) -> Path:
     """Return the directory of the daemon's journal. Raises `DnslbError` if there is no journal."""
     directory = config.state_dir / DIRECTORY
     if not list_journal_files(directory):
-        raise DnslbError(
-            f"no journal in {directory}; start the daemon first, or check that state-dir is its "
-            "state directory"
-            if config.journal_s_max
-            else f"no journal in {directory}, because it is disabled; set journal-max-age"
-        )
+        if config.journal_s_max:
+            advice = "start the daemon first, or check that state-dir is its state directory"
+            raise DnslbError(f"no journal in {directory}; {advice}")
+        raise DnslbError(f"no journal in {directory}, because it is disabled; set journal-max-age")
     return directory
 
 
@@ -123,10 +118,8 @@ def _replay_exactly(directory: Path) -> int:
             continue
         recorded, replayed = old_filter.decisions(step.recorded), new_filter.decisions(step.actual)
         if replayed != recorded:
-            print(
-                f"{to_time(step.wall)}: first difference, after "
-                f"{plural(decision_count, 'identical decision')}"
-            )
+            count_text = plural(decision_count, "identical decision")
+            print(f"{to_time(step.wall)}: first difference, after {count_text}")
             for line in step.recorded:
                 if line not in step.actual:
                     print(f"- {line.decode()}")

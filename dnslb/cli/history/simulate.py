@@ -111,7 +111,5 @@ def _print_time_breakdown(outage: SimulatedOutage, write_time: DnsUpdateTime | N
             "hours, so the duration is unknown"
         )
     else:
-        sample = plural(write_time.sample_count, "change")
-        print(
-            f"  DNS write  {write_time.span} (from the last {sample}, including delays and retries)"
-        )
+        sample = f"the last {plural(write_time.sample_count, 'change')}"
+        print(f"  DNS write  {write_time.span} (from {sample}, including delays and retries)")

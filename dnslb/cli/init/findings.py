@@ -91,24 +91,18 @@ def print_findings(surveys: Sequence[SurveyedName]) -> None:
     Notes appear only in the configuration, beside the keys that they explain.
     """
     lines = [findings_of(surveyed_name)[0].labelled_text() for surveyed_name in surveys]
-    lines += (
-        f.labelled_text(names)
-        for f, names in _group_details(surveys).items()
-        if f.level == "warning"
-    )
+    details = _group_details(surveys)
+    lines += (f.labelled_text(names) for f, names in details.items() if f.level == "warning")
     for line in lines:
         print(_for_terminal(line) if sys.stderr.isatty() else to_printable(line), file=sys.stderr)
 
 
 def _for_terminal(line: str) -> str:
     width = shutil.get_terminal_size().columns
-    text = textwrap.fill(
-        to_printable(line),
-        width,
-        subsequent_indent="  ",
-        break_long_words=False,
-        break_on_hyphens=False,
+    wrapper = textwrap.TextWrapper(
+        width, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False
     )
+    text = wrapper.fill(to_printable(line))
     has_colour = not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
     if has_colour and text.startswith("warning:"):
         return text.replace("warning:", _BOLD_YELLOW_TEMPLATE.format("warning:"), 1)
@@ -180,9 +174,8 @@ def _website_findings(
             "own records"
         )
     app_check = probe.app_check or ApplicationCheck(custom_path=survey.path)
-    text = ". ".join(
-        filter(None, (text, describe_requests(app_check), describe_accepted_status(app_check)))
-    )
+    sentences = (text, describe_requests(app_check), describe_accepted_status(app_check))
+    text = ". ".join(filter(None, sentences))
     yield Finding("warning" if failures or probe.lost else "", text)
     yield from _application_findings(app_check)
 

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import os
 import sys
-import tempfile
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import redirect_stdout
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from dnslb.api.text import join_limited
 from dnslb.cli.cluster.host_file import SECRETS
@@ -97,12 +97,10 @@ def run(argv: Sequence[str]) -> int:
     _require_complete_config(surveys)
     exit_code = _run_plan(text, path)
     owned_survey = next((survey for survey in surveys if survey.owner_id), None)
-    _print_to_stderr(
-        f"Next: {start_command(path)}"
-        if owned_survey is None
-        else f"warning: {other_owner_warning(owned_survey)}",
-        TEST_STEP,
-    )
+    if owned_survey is None:
+        _print_to_stderr(f"Next: {start_command(path)}", TEST_STEP)
+    else:
+        _print_to_stderr(f"warning: {other_owner_warning(owned_survey)}", TEST_STEP)
     return exit_code
 
 
@@ -182,12 +180,10 @@ def _emit_config(
 
 
 def _parse_name_argument(argument: str) -> RequestedName:
-    if "://" in argument:
-        host = argument.partition("://")[2].partition("/")[0]
-        raise DnslbError(
-            f"{argument[:80]!r} is a URL: give only the DNS name, {host.rpartition('@')[2]}"
-        )
     quoted_arg = repr(argument[:80])
+    if "://" in argument:
+        host = argument.partition("://")[2].partition("/")[0].rpartition("@")[2]
+        raise DnslbError(f"{quoted_arg} is a URL: give only the DNS name, {host}")
     argument, slash, path_text = argument.partition("/")
     path = _parse_path(slash + path_text) if path_text else ""
     if is_address(argument):
@@ -254,23 +250,16 @@ def _run_plan(text: str, path: Path | None) -> int:
     from dnslb.cli.zones import plan  # noqa: PLC0415 - lazy: it needs the whole daemon
 
     _print_to_stderr("Running dnslb plan with this configuration:")
-    with (
-        tempfile.TemporaryDirectory(prefix="dnslb-init-") as directory,
-        redirect_stdout(sys.stderr),
-    ):
+    with TemporaryDirectory(prefix="dnslb-init-") as directory, redirect_stdout(sys.stderr):
         temp_path = Path(directory) / "dnslb.toml"
         temp_path.write_text(text, encoding="utf-8")
+        flags = ["-cfg", str(temp_path), f"-state-dir={directory}"]
+        names_by_file = {str(temp_path): str(path or "<stdout>")}
         try:
-            return plan.run(
-                ["-cfg", str(temp_path), f"-state-dir={directory}"],
-                requires_readiness=True,
-                names_by_file={str(temp_path): str(path or "<stdout>")},
-            )
+            return plan.run(flags, requires_readiness=True, names_by_file=names_by_file)
         except ConfigProblems as error:
-            messages = [str(problem).removeprefix(f"{temp_path}:") for problem in error.problems]
-            raise DnslbError(
-                f"the configuration is incomplete: line {'; line '.join(messages)}"
-            ) from error
+            messages = (f"line {str(p).removeprefix(f'{temp_path}:')}" for p in error.problems)
+            raise DnslbError(f"the configuration is incomplete: {'; '.join(messages)}") from error
 
 
 def _print_to_stderr(*lines: str) -> None:

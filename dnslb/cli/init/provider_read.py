@@ -5,6 +5,7 @@ see.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import aclosing
 from typing import NamedTuple
 
 from dnslb.cli.init.dns_queries import ExistingRecords
@@ -33,8 +34,7 @@ class ProviderNameLookup(NamedTuple):
 
 async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, ProviderNameLookup]:
     """Return the zone, records and owner of each name. Raises `DnslbError` if one has no zone."""
-    bundle = make_provider_bundle(config, Clock(), may_share_state=True)
-    try:
+    async with aclosing(make_provider_bundle(config, Clock(), may_share_state=True)) as bundle:
         names_by_zone: dict[str, list[str]] = {}
         for name in names:
             zone = await bundle.provider.find_zone(name)
@@ -46,8 +46,6 @@ async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, Provi
         for zone, zone_names in names_by_zone.items():
             lookups_by_name |= await _read_zone(bundle, zone, zone_names)
         return lookups_by_name
-    finally:
-        await bundle.aclose()
 
 
 async def _read_zone(
@@ -77,10 +75,8 @@ def _existing_records(reading: ZoneReading, name: str, wildcards: Iterable[str])
         if addresses or cname_target:
             cname_rrset = reading.rrsets.get(RRsetKey(owner, CNAME))
             ttl = max((rrset.ttl for rrset in (*rrsets, cname_rrset) if rrset), default=0)
-            wildcard, is_plain_cname = (
-                "" if owner == name else owner,
-                not cname_target or (owner == name and cname_rrset is not None),
-            )
+            wildcard = "" if owner == name else owner
+            is_plain_cname = not cname_target or (owner == name and cname_rrset is not None)
             blocker = reading.blockers.get(RRsetKey(name, "A")) if not is_plain_cname else None
             return ExistingRecords(
                 tuple(addresses),
@@ -99,8 +95,5 @@ async def check_write_permission(config: Config, zone: str, name: str) -> None:
 
     Raises `DnslbError` if it would not.
     """
-    bundle = make_provider_bundle(config, Clock(), may_share_state=True)
-    try:
+    async with aclosing(make_provider_bundle(config, Clock(), may_share_state=True)) as bundle:
         await bundle.rehearse(zone, [name])
-    finally:
-        await bundle.aclose()

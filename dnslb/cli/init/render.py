@@ -43,11 +43,8 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
         lines += provider_toml_lines([site.location for site in sites])
         lines += _owner_id_lines(sites, owner_id) if location.settings["provider"] != "file" else ()
     if location.service is not None and location.octodns:
-        pip_args = (
-            f"--target {PACKAGED_CLASS_DIR} octodns"
-            if PACKAGED_CLASS_DIR in sys.path
-            else "'.[octodns]'"
-        )
+        is_packaged = PACKAGED_CLASS_DIR in sys.path
+        pip_args = f"--target {PACKAGED_CLASS_DIR} octodns" if is_packaged else "'.[octodns]'"
         command = f"pip install {pip_args} {location.service.package_name}"
         lines += ["", *_comment(f"{command}, and set these variables:"), *octodns_lines(location)]
         if (risk := location.service.unsafe_write_behaviour) and ACCEPT_KEY not in location.octodns:
@@ -58,10 +55,8 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
             lines.append(f'# {ACCEPT_KEY} = "{risk}"')
     lines += ["", "[lb]"]
     if (ttl := max(site.records.ttl for site in sites)) > DEFAULT_TTL:
-        text = (
-            f"resolvers may cache a failed address for up to {ttl} s (the TTL); set ttl to lower it"
-        )
-        lines += _comment(text)
+        ttl_note = f"resolvers may cache a failed address for up to {ttl} s (the TTL)"
+        lines += _comment(f"{ttl_note}; set ttl to lower it")
     names_by_finding = names_by_shared_finding(sites)
     for finding, names in names_by_finding.items():
         lines += [*_comment(finding.labelled_text(names)), ""]

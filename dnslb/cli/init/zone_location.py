@@ -134,9 +134,8 @@ async def _local_zone_location(name: str, local_zones: Sequence[LocalZone]) -> Z
     server = NameServer(*zone.address)
     host_label = f"{zone.server} on this machine"
     if zone.key_files:
-        return await _with_working_key(
-            name, ZoneLocation(zone.zone, host_label, (server,)), zone.key_files
-        )
+        location = ZoneLocation(zone.zone, host_label, (server,))
+        return await _with_working_key(name, location, zone.key_files)
     if zone.file is None or zone.is_dynamic:
         reason = "rewrites the zone file itself" if zone.is_dynamic else "has no zone file for it"
         raise DnslbError(
@@ -210,11 +209,8 @@ def _powerdns_database_location(
             f"--provider bind --bind-server {server} --bind-key-file FILE"
         )
     else:
-        steps = (
-            ""
-            if powerdns_settings.has_api
-            else "Set api=yes and api-key in pdns.conf, and restart PowerDNS. "
-        )
+        enable_step = "Set api=yes and api-key in pdns.conf, and restart PowerDNS. "
+        steps = "" if powerdns_settings.has_api else enable_step
         url = ""
         if powerdns_settings.api_address is None:
             steps += "The API does not listen on loopback, so put an HTTPS proxy in front of it. "
@@ -273,17 +269,14 @@ async def _locate_by_dns(name: str, local_dns: LocalNameServers) -> ZoneLocation
 def hosted_service_location(
     zone: str, servers: tuple[NameServer, ...], service: HostedDnsService
 ) -> ZoneLocation:
+    location = ZoneLocation(zone, service.title, servers, service.settings, service=service)
     if not service.class_name:
-        return ZoneLocation(zone, service.title, servers, service.settings, service=service)
+        return location
     settings = {"provider": "octodns", "octodns-class": service.class_name}
-    location = ZoneLocation(
-        zone, service.title, servers, settings, octodns=service.class_args, service=service
-    )
+    location = replace(location, settings=settings, octodns=service.class_args)
     with suppress(DnslbError):  # Ignore invalid settings here; `dnslb plan` reports them later.
-        return replace(
-            location,
-            config=_load("\n".join([*provider_toml_lines([location]), *octodns_lines(location)])),
-        )
+        config = _load("\n".join([*provider_toml_lines([location]), *octodns_lines(location)]))
+        return replace(location, config=config)
     return location
 
 
@@ -334,13 +327,12 @@ def provider_toml_lines(locations: Sequence[ZoneLocation]) -> list[str]:
         return lines
     files_by_zone = {location.zone: location.file for location in locations if location.file}
     lines.append(f"file-dir = {json.dumps(str(file.parent))}")
-    overrides = {
-        zone: zone_file
+    entries = ", ".join(
+        f"{json.dumps(zone)} = {json.dumps(str(zone_file))}"
         for zone, zone_file in files_by_zone.items()
         if not _has_default_file_name(zone, zone_file, file.parent)
-    }
-    if overrides:
-        entries = ", ".join(f"{json.dumps(k)} = {json.dumps(str(v))}" for k, v in overrides.items())
+    )
+    if entries:
         lines.append(f"file-zones = {{ {entries} }}")
     return lines
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import secrets
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
 from functools import partial
 
 from dnslb.cli.framework.arguments import parse_arguments
@@ -66,14 +67,11 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     directory = config.raft.directory
     if (problem := missing_store_reason(directory)) is not None:
         raise DnslbError(f"{problem} Check --raft-dir and --instance-id. Nothing was changed.")
-    with _lock_state_directory(config):
-        store = SqliteStore(directory)
+    with _lock_state_directory(config), closing(SqliteStore(directory)) as store:
         try:
             return _recover(config, store, failed_ids)
         except RaftInvariantError as error:
             raise StoreError(f"The Raft store {store.path} is inconsistent: {error}.") from error
-        finally:
-            store.close()
 
 
 def _lock_state_directory(config: Config) -> StateDirectory:
@@ -99,11 +97,9 @@ def _recover(config: Config, store: SqliteStore, failed_ids: Sequence[str]) -> i
     _confirm_members_lost(cluster, failed_ids)
     # The new epoch must exceed every epoch that the old cluster may have written to DNS.
     cluster_id, epoch = secrets.token_hex(8), next_epoch(wall_s(), cluster.epoch, marker_epoch)
-    store.commit(
-        recover_cluster(
-            log, member, cluster_id=cluster_id, incarnation=secrets.token_hex(8), epoch=epoch
-        )
-    )
+    incarnation = secrets.token_hex(8)
+    edit = recover_cluster(log, member, cluster_id=cluster_id, incarnation=incarnation, epoch=epoch)
+    store.commit(edit)
     store.close()
     _print_lines(_describe_next_steps(config, cluster, _verify_recovered_store(config, cluster_id)))
     return 0
@@ -144,11 +140,8 @@ def _highest_marker_epoch(config: Config) -> int:
 
 def _verify_recovered_store(config: Config, cluster_id: str) -> RaftConfiguration:
     """Reopen the store, verify that it contains the new cluster, and return the membership."""
-    store = SqliteStore(config.state_dir)
-    try:
+    with closing(SqliteStore(config.state_dir)) as store:
         membership = RaftLog(store).configuration
-    finally:
-        store.close()
     if membership.cluster_id != cluster_id or membership.voters != {config.instance_id}:
         raise StoreError(
             f"{store.path} does not contain the recovered state; do not start this member."
@@ -182,9 +175,8 @@ def _confirm_members_lost(cluster: LostCluster, failed_ids: Collection[str]) -> 
     pending_members = [member for member in cluster.other_members if member.id not in failed_ids]
     dead_flags = " ".join(f"--dead {member.id}" for member in pending_members)
     for member in pending_members:
-        reply = prompt_operator(
-            f"If {member.id} at {member.address} is permanently lost, type its id", dead_flags
-        )
+        question = f"If {member.id} at {member.address} is permanently lost, type its id"
+        reply = prompt_operator(question, dead_flags)
         if reply != member.id:
             raise DnslbError(
                 f"not confirmed: you typed {reply!r} instead of {member.id}; nothing was changed"
@@ -195,8 +187,7 @@ def _confirm_members_lost(cluster: LostCluster, failed_ids: Collection[str]) -> 
 
 
 def _print_lines(lines: Iterable[str]) -> None:
-    for line in lines:
-        print(line)
+    print("\n".join(lines))
 
 
 def _describe_stored_state(config: Config, cluster: LostCluster) -> list[str]:
@@ -221,35 +212,19 @@ def _format_index_range(first_idx: int, last_idx: int) -> str:
     return f"{first_idx} is" if first_idx == last_idx else f"{first_idx} to {last_idx} are"
 
 
-def _describe_recovery(config: Config, cluster: LostCluster, me: RaftServer) -> list[str]:
-    lines = [
-        (
-            f"Recovery creates a new cluster with {me.id} at {me.address} as its only member. It "
-            "has a new id"
-        )
-    ]
-    lines.append(
-        "and a higher epoch. It keeps every entry in this log, committed or not. Entries that"
-    )
-    lines.append(
-        f"never reached {me.id} are lost. If you can still start a majority, do that instead."
-    )
+def _describe_recovery(config: Config, cluster: LostCluster, me: RaftServer) -> Iterator[str]:
+    member_text = f"{me.id} at {me.address}"
+    yield f"Recovery creates a new cluster with {member_text} as its only member. It has a new id"
+    yield "and a higher epoch. It keeps every entry in this log, committed or not. Entries that"
+    yield f"never reached {me.id} are lost. If you can still start a majority, do that instead."
     if me.address != cluster.me.address:
-        lines.append(
-            f"The address of {me.id} changes from {cluster.me.address} to {me.address} "
-            "(--raft-address)."
-        )
+        old_address = cluster.me.address
+        yield f"The address of {me.id} changes from {old_address} to {me.address} (--raft-address)."
     if cluster.me.suffrage == "nonvoter":
-        lines.append(f"{me.id} was a non-voter, so another member may have a more recent log.")
-    lines += _describe_fencing(config)
-    return lines
-
-
-def _describe_fencing(config: Config) -> Iterator[str]:
+        yield f"{me.id} was a non-voter, so another member may have a more recent log."
     if not config.provider_configs:
         yield "No --provider is configured, so DNS is not updated."
-    for provider_config in config.provider_configs:
-        yield _describe_provider_fencing(provider_config)
+    yield from map(_describe_provider_fencing, config.provider_configs)
 
 
 def _describe_provider_fencing(config: Config) -> str:

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from pathlib import Path
 
 from dnslb.api.text import plural
@@ -54,15 +55,8 @@ def restore_snapshot(config: Config, path: Path, read_marker_epoch: Callable[[],
     epoch = next_epoch(wall_s(), read_marker_epoch())
     member = RaftServer(config.instance_id, str(config.raft.address), "voter", secrets.token_hex(8))
     directory.parent.mkdir(parents=True, exist_ok=True)
-    state_dir = StateDirectory(directory)
-    try:
-        store = SqliteStore(directory)
-        try:
-            store.commit(restore(saved_state, member, cluster_id=cluster_id, epoch=epoch))
-        finally:
-            store.close()
-    finally:
-        state_dir.close()
+    with StateDirectory(directory), closing(SqliteStore(directory)) as store:
+        store.commit(restore(saved_state, member, cluster_id=cluster_id, epoch=epoch))
     n_overrides = len(saved_state.state.operator.overrides) + len(saved_state.state.operator.pauses)
     print(f"{member.id} is the only member of the new cluster {cluster_id}, epoch {epoch}.")
     n_records = len(saved_state.state.checkpoint.owned)

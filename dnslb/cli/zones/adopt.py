@@ -61,12 +61,9 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         return 0
     from_owner = arguments[FROM_OWNER_FLAG]
     if from_owner in (None, marker.owner_id):
-        is_fenced = call_provider(config, _is_fenced, limit_s=TIMEOUT_S)
-        risk_note = (
-            "The DNS provider rejects their writes once the zone is adopted"
-            if is_fenced
-            else "Otherwise they may write to the zone once more"
-        )
+        risk_note = "Otherwise they may write to the zone once more"
+        if call_provider(config, _is_fenced, limit_s=TIMEOUT_S):
+            risk_note = "The DNS provider rejects their writes once the zone is adopted"
         print(
             f"First stop all instances with owner id {marker.owner_id!r}, or remove the names in "
             f"{zone} from their configuration. {risk_note}."
@@ -116,10 +113,8 @@ def _adopt_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
         raise DnslbError(f"{reply!r} owns none of these zones; nothing was changed")
     owner_zones = markers.with_owner(reply.__eq__)
     done = apply_to_zones(config, owner_zones, adopt_marker)
-    print(
-        f"Adopted {done} of {plural(len(owner_zones), 'zone')} from {reply!r}; the new owner id is "
-        f"{config.owner_id!r}."
-    )
+    count_text = f"{done} of {plural(len(owner_zones), 'zone')}"
+    print(f"Adopted {count_text} from {reply!r}; the new owner id is {config.owner_id!r}.")
     if n_skipped := len(foreign_markers_by_zone) - len(owner_zones):
         print(
             f"Zones that still belong to other owner ids: {n_skipped}. Repeat the command for each "

@@ -73,24 +73,20 @@ def _reset_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
     config = load_command_config(arguments.daemon_flags, environ)
     markers = read_configured_markers(config)
     if foreign_markers_by_zone := markers.with_owner(lambda owner: owner != config.owner_id):
-        print(
-            f"Skipping {plural(len(foreign_markers_by_zone), 'zone')} with another owner id: "
-            f"{format_zone_list(foreign_markers_by_zone)}."
-        )
+        zone_list = format_zone_list(foreign_markers_by_zone)
+        count_text = plural(len(foreign_markers_by_zone), "zone")
+        print(f"Skipping {count_text} with another owner id: {zone_list}.")
     ours = markers.with_owner(lambda owner: owner == config.owner_id)
     if not ours:
         markers.require_complete()
-        print(
-            f"No zone has a marker with your owner id ({plural(len(markers.held), 'zone')} "
-            "checked): there is nothing to reset."
-        )
+        count_text = f"{plural(len(markers.held), 'zone')} checked"
+        print(f"No zone has a marker with your owner id ({count_text}): there is nothing to reset.")
         return 0
     print(f"Found {plural(len(ours), 'zone')} with our ownership marker: {format_zone_list(ours)}.")
     print(AFTER_RESET_NOTE.format("a zone is"))
     if not arguments[YES_FLAG]:
-        reply = prompt_operator(
-            f"To remove the markers, type the number of zones ({len(ours)})", "--yes"
-        )
+        question = f"To remove the markers, type the number of zones ({len(ours)})"
+        reply = prompt_operator(question, "--yes")
         if reply != str(len(ours)):
             raise DnslbError(
                 f"not confirmed: you typed {reply!r} instead of {len(ours)}; nothing was changed"

@@ -202,11 +202,9 @@ async def read_zone_marker(
 
 def wants_all_zones(arguments: Arguments, usage: str) -> bool:
     """Return whether ``--all`` was given. Raises `DnslbError` if a zone was given as well."""
-    if not arguments[ALL_FLAG]:
-        return False
-    if arguments.args:
+    if arguments[ALL_FLAG] and arguments.args:
         raise DnslbError(f"give either a zone or --all, not both\nusage: {usage}")
-    return True
+    return arguments[ALL_FLAG]
 
 
 def parse_zone_name(text: str) -> str:

@@ -69,6 +69,7 @@ STATE_RETRY_S = 5.0
 UNHEALTHY_SHOWN_MAX = 20
 _UP_AFTER_SLACK_S = 0.5
 _SHOWN_FIELDS = ("zone", "name", "type", "before", "after", "ttl")
+_PROBLEM_FIELDS = ("severity", "subject", "sentence")
 _DRY_RUN_ALERT_KIND = Kind.DRY_RUN_VOTER
 """The kind of the alert that a voter is in dry-run mode.
 
@@ -102,15 +103,13 @@ def run(
     if apply_id is not None:
         validate_plan_id(apply_id)
         if as_json or arguments[CHECK]:
-            raise DnslbError(
-                f"{'--json' if as_json else '--check'} cannot be combined with --apply, which "
-                "reports its result in the exit code"
-            )
+            conflict = f"{'--json' if as_json else '--check'} cannot be combined with --apply"
+            raise DnslbError(f"{conflict}, which reports its result in the exit code")
     config = load_required_config(arguments.daemon_flags, os.environ)
     for warning in map(str, config.warnings):
         for file, name in names_by_file.items():
             warning = warning.replace(file, name)  # noqa: PLW2901
-        print(f"dnslb: warning: {warning}", file=sys.stderr)
+        _print_notice(f"warning: {warning}")
     if not config.provider_configs:
         raise DnslbError("no provider is configured, so nothing can change in DNS")
     if config.local_agent is None:
@@ -124,6 +123,10 @@ def run(
     if arguments[CHECK]:
         _fail_if_critical(_all_problems(status, refusals))
     return code
+
+
+def _print_notice(text: str) -> None:
+    print(f"dnslb: {text}", file=sys.stderr)
 
 
 def _fail_if_critical(problems: Iterable[_Problem]) -> None:
@@ -152,15 +155,14 @@ def _apply_via_daemon(config: Config, apply_id: str) -> int:
     daemon_changes = run_async(partial(apply_plan, config, apply_id))
     if daemon_changes is None:
         return 0
-    print(
-        f"dnslb: the running daemon has no plan with the ID {apply_id}; computing the current plan",
-        file=sys.stderr,
+    _print_notice(
+        f"the running daemon has no plan with the ID {apply_id}; computing the current plan"
     )
     status, refusals = _plan_locally(config)
     local_changes = net_changes(_open_changes(status))
     if plan_id(local_changes) != apply_id:
         if _print_plan(status, refusals, config) == 0:
-            print("dnslb: nothing was applied, because no changes are needed", file=sys.stderr)
+            _print_notice("nothing was applied, because no changes are needed")
             return 0
         raise _outdated_plan_error(apply_id)
     for line in format_plan_differences(local_changes, daemon_changes):
@@ -184,10 +186,9 @@ def _plan_from_daemon(config: Config, as_json: bool, id_: str | None, *, is_chec
     """
     if id_ is not None and run_async(partial(apply_plan, config, id_)) is None:
         return 0
-    print(
-        f"dnslb: {config.instance_id} runs no health checks, so the plan below comes from the "
-        "running dnslb and its active configuration",
-        file=sys.stderr,
+    _print_notice(
+        f"{config.instance_id} runs no health checks, so the plan below comes from the "
+        "running dnslb and its active configuration"
     )
     status, changes = run_async(partial(fetch_leader_changes, config))
     if status["gate"] is not None:
@@ -199,11 +200,10 @@ def _plan_from_daemon(config: Config, as_json: bool, id_: str | None, *, is_chec
             "the running dnslb has not read all zones yet, so it has no complete plan; see "
             "dnslbctl status"
         )
-    note_kinds = (LONG_TTL, RELOAD_UNTESTED)
     notes = [
         f"{alert['sentence']}; {alert['next']}" if alert["kind"] == LONG_TTL else alert["sentence"]
         for alert in status["attention"]
-        if alert["kind"] in note_kinds
+        if alert["kind"] in (LONG_TTL, RELOAD_UNTESTED)
     ]
     alerts = [alert for alert in status["attention"] if alert["severity"] != "info"]
     problems = [(alert["severity"], alert["subject"], alert["sentence"]) for alert in alerts]
@@ -241,10 +241,9 @@ def _plan_locally(config: Config) -> tuple[Status, list[ProviderFinding]]:
     """Compute the plan in a temporary dry-run daemon, and return its status and findings."""
     # Warn if other agents vote too. With Raft, an empty list of agents means all voters.
     if config.agents != (config.instance_id,):
-        print(
-            "dnslb: this plan uses only health checks run from this machine "
-            f"({config.instance_id}); other agents may disagree",
-            file=sys.stderr,
+        _print_notice(
+            "this plan uses only health checks run from this machine "
+            f"({config.instance_id}); other agents may disagree"
         )
     logging.getLogger("dnslb").addHandler(logging.NullHandler())
     logging.getLogger("dnslb").propagate = False
@@ -374,9 +373,8 @@ def _is_fully_observed(settings: Settings, status: Status) -> bool:
     failed_names = [alert.subject for alert in status.attention if alert.kind == Kind.ZONE_UNKNOWN]
     failing_providers = {settings.provider_of(name).name for name in failed_names}
     pending_names = _unread_names(status) - _names_in_failed_zones(status)
-    return status.gate is None and all(
-        settings.provider_of(name).name in failing_providers for name in pending_names
-    )
+    pending_providers = (settings.provider_of(name).name for name in pending_names)
+    return status.gate is None and all(name in failing_providers for name in pending_providers)
 
 
 def is_settled(status: Status) -> bool:
@@ -421,13 +419,8 @@ def _open_changes(status: Status) -> list[Change]:
 
 def _problem_alerts(status: Status) -> list[StatusAlert]:
     """Return the warnings and critical alerts to show alongside the changes."""
-    return [
-        alert
-        for alert in status.attention
-        if alert.severity != "info"
-        and not entry_of(alert.kind).needs_approval
-        and alert.kind != _DRY_RUN_ALERT_KIND
-    ]
+    alerts = (a for a in status.attention if a.severity != "info" and a.kind != _DRY_RUN_ALERT_KIND)
+    return [alert for alert in alerts if not entry_of(alert.kind).needs_approval]
 
 
 def _errors(findings: list[ProviderFinding]) -> list[ProviderFinding]:
@@ -475,10 +468,7 @@ def _print_json(
             for change in changes
         ],
         "unknown": unread_names,
-        "problems": [
-            dict(zip(("severity", "subject", "sentence"), problem, strict=True))
-            for problem in problems
-        ],
+        "problems": [dict(zip(_PROBLEM_FIELDS, problem, strict=True)) for problem in problems],
         "notes": notes,
     }
     print(json.dumps(output, indent=2))

@@ -87,10 +87,8 @@ def _split_by_record_type(change: Change) -> Iterator[tuple[str, tuple[str, ...]
     A held configuration change contains both the IPv4 and the IPv6 addresses of a name.
     """
     for rtype in MANAGED_RTYPES:
-        old_values, new_values = (
-            tuple(value for value in change[side] if rtype_of(value) == rtype)
-            for side in ("before", "after")
-        )
+        old_values = tuple(value for value in change["before"] if rtype_of(value) == rtype)
+        new_values = tuple(value for value in change["after"] if rtype_of(value) == rtype)
         if old_values != new_values or rtype == change["type"]:
             yield rtype, old_values, new_values
 
@@ -149,9 +147,8 @@ async def fetch_leader_changes(
     try:
         status: Status = (await call_control_api(socket_path, "/status")).body
     except DaemonNotRunning as error:
-        advice = (
-            f"and {_AUTO_APPLY_NOTE}" if to_write else "with --dry-run if it must not write to DNS"
-        )
+        dry_run_hint = "with --dry-run if it must not write to DNS"
+        advice = f"and {_AUTO_APPLY_NOTE}" if to_write else dry_run_hint
         raise LocalError(f"{error}; start it, {advice}") from error
     if to_write or not status["dry_run"]:
         _check_leader(status)
@@ -179,9 +176,8 @@ async def apply_plan(config: Config, expected_id: str) -> tuple[NetChange, ...] 
     queued_ids = [change["id"] for change in held_changes]
     while batch_ids := queued_ids[:APPROVALS_MAX]:
         reason = f"dnslb plan --apply {expected_id}"
-        await call_control_api(
-            socket_path, "/commands", {"kind": "approve", "subjects": batch_ids, "reason": reason}
-        )
+        command = {"kind": "approve", "subjects": batch_ids, "reason": reason}
+        await call_control_api(socket_path, "/commands", command)
         if queued_ids := queued_ids[APPROVALS_MAX:]:
             # Approving one name's configuration also approves that of its table's other names.
             rows = (await call_control_api(socket_path, "/changes")).body
@@ -196,9 +192,8 @@ def validate_plan_id(text: str) -> None:
     """Raise `CommandRefused` unless ``text`` has the format of a plan ID."""
     if _PLAN_ID_PATTERN.fullmatch(text):
         return
-    hint = f"; to approve a single change, run dnslbctl approve {text}" * bool(
-        _CHANGE_ID.fullmatch(text)
-    )
+    is_change_id = _CHANGE_ID.fullmatch(text)
+    hint = f"; to approve a single change, run dnslbctl approve {text}" if is_change_id else ""
     raise CommandRefused(
         f"--apply takes the ID that dnslb plan prints (12 hex digits), not {text[:40]!r}{hint}"
     )
@@ -290,12 +285,10 @@ def format_plan_differences(
     cli_plan: Sequence[NetChange], live_plan: Sequence[NetChange]
 ) -> Iterator[str]:
     """Yield lines that compare our plan with the leader's, for each RRset where they differ."""
-    cli_by_key, live_by_key = (
-        {change.key: change for change in changes} for changes in (cli_plan, live_plan)
-    )
-    differing_keys = sorted(
-        key for key in cli_by_key | live_by_key if cli_by_key.get(key) != live_by_key.get(key)
-    )
+    cli_by_key = {change.key: change for change in cli_plan}
+    live_by_key = {change.key: change for change in live_plan}
+    all_keys = cli_by_key.keys() | live_by_key.keys()
+    differing_keys = sorted(key for key in all_keys if cli_by_key.get(key) != live_by_key.get(key))
     for key in differing_keys[:DIFFERENCES_SHOWN_MAX]:
         zone, name, rtype = key
         yield f"{name} {rtype}  (zone {zone})"

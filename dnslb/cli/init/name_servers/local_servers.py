@@ -47,24 +47,13 @@ def _pdns_zones(path: Path) -> Iterator[LocalZone]:
     yield from read_powerdns_conf(path).file_zones
 
 
+_NAMED_CONFS = ("/etc/bind/named.conf", "/etc/named.conf")
+_PDNS_CONFS = tuple(f"{directory}/pdns.conf" for directory in CONFIG_DIRECTORIES)
 SERVER_PROGRAMS = (
-    NameServerProgram(
-        "named",
-        "named",
-        ("/etc/bind/named.conf", "/etc/named.conf"),
-        ("-c",),
-        bind_zones,
-        "AcdDELMmnNpStTUuxX",
-    ),
+    NameServerProgram("named", "named", _NAMED_CONFS, ("-c",), bind_zones, "AcdDELMmnNpStTUuxX"),
     NameServerProgram("nsd", "NSD", (NSD_CONF,), ("-c",), nsd_zones, "acfiIlNnPpstuV"),
     NameServerProgram("knotd", "Knot", (KNOT_CONF,), ("-c", "--config"), knot_zones, "cCms"),
-    NameServerProgram(
-        "pdns_server",
-        "PowerDNS",
-        tuple(f"{directory}/pdns.conf" for directory in CONFIG_DIRECTORIES),
-        ("--config-dir",),
-        _pdns_zones,
-    ),
+    NameServerProgram("pdns_server", "PowerDNS", _PDNS_CONFS, ("--config-dir",), _pdns_zones),
 )
 
 
@@ -161,10 +150,9 @@ def _find_installation(
     for flag in program.config_flags:
         if flag in options:
             path = Path(options[flag])
-            return _Installation(
-                program, path / "pdns.conf" if flag == "--config-dir" else path, chroot
-            )
-    paths = [Path(config_path) for config_path in program.config_paths]
+            config_path = path / "pdns.conf" if flag == "--config-dir" else path
+            return _Installation(program, config_path, chroot)
+    paths = list(map(Path, program.config_paths))
     existing_paths = [file for file in paths if os.path.lexists(chroot / file.relative_to("/"))]
     # This user may not be allowed to look into the chroot. Fall back to the default path, so that
     # the attempt to read it reports the permission error.

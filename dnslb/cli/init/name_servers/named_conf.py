@@ -179,10 +179,8 @@ def bind_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[LocalZone]:
     directory = Path(options.last_value("directory") or ".")
     session_key = options.last_value("session-keyfile") or str(SESSION_KEY)
     if session_key.lower() != "none":
-        name = options.last_value("session-keyname") or SESSION_KEY_NAME
-        keys.setdefault(
-            _normalize_key_name(name), resolve_in_chroot(chroot, directory / session_key)
-        )
+        name = _normalize_key_name(options.last_value("session-keyname") or SESSION_KEY_NAME)
+        keys.setdefault(name, resolve_in_chroot(chroot, directory / session_key))
     acls = {acl.words[1].lower(): acl.block for acl in root.find_all("acl") if acl.words[1:]}
     address = _query_address(options)
     for scope in (root, *views):
@@ -213,12 +211,8 @@ def _normalize_key_name(name: str) -> str:
 
 def _key_files(scopes: Iterable[Statement]) -> dict[str, Path]:
     """Return the file that defines each TSIG key, by key name."""
-    return {
-        _normalize_key_name(key.words[1]): key.file
-        for scope in scopes
-        for key in scope.find_all("key")
-        if key.words[1:] and key.block
-    }
+    keys = (key for scope in scopes for key in scope.find_all("key") if key.words[1:] and key.block)
+    return {_normalize_key_name(key.words[1]): key.file for key in keys}
 
 
 def _update_key_names(
@@ -258,12 +252,9 @@ def _key_names_in_match_list(
 
 
 def _primary_addresses(zone: Statement, root: Statement) -> tuple[str, ...]:
-    blocks = {
-        statement.words[1].lower(): statement.block
-        for keyword in ("primaries", "masters", "remote-servers")
-        for statement in root.find_all(keyword)
-        if statement.words[1:]
-    }
+    list_keywords = ("primaries", "masters", "remote-servers")
+    definitions = (statement for keyword in list_keywords for statement in root.find_all(keyword))
+    blocks = {entry.words[1].lower(): entry.block for entry in definitions if entry.words[1:]}
     clauses = [clause for keyword in ("primaries", "masters") for clause in zone.find_all(keyword)]
     elements = [element.words[0] for clause in clauses for element in clause.block if element.words]
     groups = [[e.words[0] for e in blocks.get(name, ()) if e.words] or [name] for name in elements]
@@ -278,11 +269,9 @@ def _query_address(options_statement: Statement) -> tuple[str, int]:
     listeners = []
     for opt in options_statement.find_all("listen-on"):
         words = [*(word.lower() for word in opt.words), ""]
-        port = (
-            to_port(words[words.index("port") + 1], opt.location)
-            if "port" in words
-            else default_port
-        )
+        port = default_port
+        if "port" in words:
+            port = to_port(words[words.index("port") + 1], opt.location)
         hosts = [element.words[0] for element in opt.block if element.words]
         listeners += [("127.0.0.1" if host in _LOOPBACK_MATCHES else host, port) for host in hosts]
     return choose_query_address([addr for addr in listeners if addr[0] != "none"], default_port)

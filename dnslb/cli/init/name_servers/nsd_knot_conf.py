@@ -25,16 +25,8 @@ _NSD_CLAUSE_NAMES = ("server", "verify", "key", "pattern", "zone", "tls-auth", "
 _NSD_TOKEN_PATTERN = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s"]+)|(")""")
 _KNOT_TOKEN_PATTERN = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s,\[\]"]+)|(")""")
 _BLANKS_BEFORE_COLON = re.compile(r"^([ \t-]*+[\w-]++)[ \t]+:(?!\S)")
-_SINGLE_VALUE_KEYS = (
-    "domain",
-    "file",
-    "storage",
-    "name",
-    "zonefile",
-    "zonesdir",
-    "zonelistfile",
-    "port",
-)
+_PATH_KEYS = ("file", "storage", "zonefile", "zonesdir", "zonelistfile")
+_SINGLE_VALUE_KEYS = ("domain", "name", "port", *_PATH_KEYS)
 _LISTEN_KEYS = ("listen", "ip-address", "interface")
 _KNOT_FORMATTER_PATTERN = re.compile(r"%(?:([%s])|c\[(\d{1,3})(?:-(\d{1,3}))?\]|l\[(\d{1,3})\])")
 _KEYWORD_PATTERN = re.compile(r"([a-z][\w-]*):", re.IGNORECASE)
@@ -105,11 +97,8 @@ def _check_value(section: str, key: str, value: str, value_count: int, location:
     ``value`` is the value, and ``value_count`` is its position among the key's values, starting at
     1.
     """
-    if (
-        section in ("server", "zone", "template", "pattern")
-        and key in _SINGLE_VALUE_KEYS
-        and value_count > 1
-    ):
+    is_used_section = section in ("server", "zone", "template", "pattern")
+    if is_used_section and key in _SINGLE_VALUE_KEYS and value_count > 1:
         raise DnslbError(f"{location}: {key} takes one value; quote it if it contains spaces")
     if section == "server" and key == "port":
         to_port(value, location)
@@ -131,6 +120,8 @@ def nsd_zones(path: Path) -> Iterator[LocalZone]:
     control_enable = _merge_clauses(clauses, "remote-control").value("control-enable") or "yes"
     can_use_control = control_enable.lower() != "no"
     control_cmd = "nsd-control" if str(path) == NSD_CONF else f"nsd-control -c {path}"
+    reload_cmd = f"{control_cmd} reload {{zone}}" if can_use_control else "systemctl reload nsd"
+    listen_addrs = server.get_all("ip-address") + server.get_all("interface")
     zone_clauses = [clause for clause in clauses if clause.kind == "zone"]
     zone_clauses += _added_zones(directory / (server.value("zonelistfile") or NSD_ZONE_LIST), path)
     for zone_clause in zone_clauses:
@@ -138,21 +129,15 @@ def nsd_zones(path: Path) -> Iterator[LocalZone]:
         if zone_clause.value("name") is None:
             raise DnslbError(f"{zone_clause.file}: a zone has no name")
         zone_files = _inherited_values(zone_clause, "zonefile", patterns)
+        xfr_tokens = _inherited_values(zone_clause, "request-xfr", patterns)
+        primary_addrs = [token for token in xfr_tokens if token[:1].isdecimal() or ":" in token]
         yield LocalZone(
             name,
             "NSD",
-            _query_address(
-                server.get_all("ip-address") + server.get_all("interface"), server.value("port")
-            ),
+            _query_address(listen_addrs, server.value("port")),
             directory / _expand_nsd_placeholders(zone_files[-1], name) if zone_files else None,
-            reload_command=f"{control_cmd} reload {{zone}}"
-            if can_use_control
-            else "systemctl reload nsd",
-            primaries=tuple(
-                token.partition("@")[0]
-                for token in _inherited_values(zone_clause, "request-xfr", patterns)
-                if token[:1].isdecimal() or ":" in token
-            ),
+            reload_command=reload_cmd,
+            primaries=tuple(address.partition("@")[0] for address in primary_addrs),
         )
 
 
@@ -226,6 +211,7 @@ def knot_zones(path: Path) -> Iterator[LocalZone]:
         storage_dir = settings.get("storage", [KNOT_STORAGE_DIR])[-1]
         file_template = settings.get("file", [KNOT_ZONE_FILE])[-1]
         remotes = [by_id.get(("remote", remote_id)) for remote_id in settings.get("master", ())]
+        primary_addrs = [addr for remote in remotes if remote for addr in remote.get_all("address")]
         yield LocalZone(
             name,
             "Knot",
@@ -234,12 +220,7 @@ def knot_zones(path: Path) -> Iterator[LocalZone]:
             key_files=tuple(dict.fromkeys(key_files)),
             is_dynamic=bool(update_acls),
             reload_command=f"{control_cmd} zone-reload {{zone}}",
-            primaries=tuple(
-                address.partition("@")[0]
-                for remote in remotes
-                if remote
-                for address in remote.get_all("address")
-            ),
+            primaries=tuple(address.partition("@")[0] for address in primary_addrs),
         )
 
 
@@ -269,6 +250,5 @@ def _query_address(listen_addrs: list[str], port: str | None) -> tuple[str, int]
     """
     default_port = int(port or 0) or DNS_PORT
     addrs = (listener.partition("@") for listener in listen_addrs if not listener.startswith("/"))
-    return choose_query_address(
-        [(host, int(p or 0) or default_port) for host, _, p in addrs], default_port
-    )
+    listeners = [(host, int(p or 0) or default_port) for host, _, p in addrs]
+    return choose_query_address(listeners, default_port)

@@ -50,9 +50,8 @@ def read_powerdns_conf(path: Path) -> PowerDnsSettings:
         settings = _read_settings(file, settings)
     backends = {backend.partition(":")[0] for backend in _split_list(settings.get("launch", ""))}
     port = to_port(settings.get("local-port") or str(DNS_PORT), str(path))
-    address = choose_query_address(
-        _parse_listen_addresses(settings.get("local-address", ""), port, str(path)), port
-    )
+    listeners = _parse_listen_addresses(settings.get("local-address", ""), port, str(path))
+    address = choose_query_address(listeners, port)
     file_zones = []
     control_cmd = "pdns_control"
     if str(path.parent) not in CONFIG_DIRECTORIES:
@@ -102,9 +101,8 @@ def _parse_listen_addresses(text: str, port: int, location: str) -> list[tuple[s
     listen_addresses = []
     for address in _split_list(text):
         match = _HOST_PORT_PATTERN.fullmatch(address)
-        host, port_text = (
-            (match[1] or match[3] or "", match[2] or match[4]) if match else (address, None)
-        )
+        host = (match[1] or match[3] or "") if match else address
+        port_text = (match[2] or match[4]) if match else None
         listen_addresses.append((host, to_port(port_text, location) if port_text else port))
     return listen_addresses
 

@@ -27,6 +27,7 @@ _URL_RE = re.compile(
 )
 _ROBOTS_RE = re.compile(r"^(?:dis)?allow:[ \t]*(/[\w./-]{1,200})", re.IGNORECASE | re.MULTILINE)
 _SOURCE_FILE = re.compile(r".*(\.m?js|\.webmanifest|(manifest|config|env|settings)\.json)")
+_LIBRARY_RE = re.compile("vendor|polyfill|runtime|jquery|bootstrap")
 _PLAIN_SEGMENT_PATTERN = re.compile(r"(?=.{1,24}\Z)(-|[_.]?[A-Za-z][A-Za-z_-]*[0-9]{0,2})")
 # Requesting a script runs it, whatever the method, so only scripts with these names are requested.
 _READ_ONLY_SCRIPT_RE = re.compile(r"(index|api|search|status|health|ping|version)\.(php|cgi)")
@@ -102,21 +103,14 @@ def read_only_scripts(paths: Iterable[str]) -> list[str]:
 
     PHP and CGI run a script whatever the request method, so other scripts are never requested.
     """
-    return [
-        path
-        for path in dict.fromkeys(paths)
-        if path.endswith(_SERVER_SCRIPT_SUFFIXES)
-        and _QUERY_SCRIPT.fullmatch(path.rpartition("/")[2].rpartition(".")[0])
-    ]
+    scripts = (path for path in dict.fromkeys(paths) if path.endswith(_SERVER_SCRIPT_SUFFIXES))
+    return [p for p in scripts if _QUERY_SCRIPT.fullmatch(p.rpartition("/")[2].rpartition(".")[0])]
 
 
 def source_files(paths: Iterable[str]) -> list[str]:
     """Return the scripts and manifests among ``paths``, with third-party libraries last."""
     files = [path for path in dict.fromkeys(paths) if _SOURCE_FILE.fullmatch(path)]
-    return sorted(
-        filter(is_read_only, files),
-        key=lambda path: bool(re.search("vendor|polyfill|runtime|jquery|bootstrap", path)),
-    )
+    return sorted(filter(is_read_only, files), key=lambda path: bool(_LIBRARY_RE.search(path)))
 
 
 def is_read_only(path: str) -> bool:

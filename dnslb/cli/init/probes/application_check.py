@@ -209,18 +209,11 @@ class ApplicationCheck:
             return replace(self, options=None)
         if get_check is None and self.front_response is not None and self.options.path == "/":
             get_check = Exchange("GET", "/", self.front_response, self.options.may_be_fixed)
-        needs_header = bool(self.custom_path) or (
-            self.is_static and get_check is not None and get_check.path in HEALTH_PATHS
-        )
-        is_get_weaker = (
-            get_check is not None and get_check.may_be_fixed and not self.options.may_be_fixed
-        )
-        if (
-            get_check is None
-            or is_get_weaker
-            or self.proxy.has_cache
-            or _may_hit_cache(get_check.response, needs_header=needs_header)
-        ):
+        if get_check is None or self.proxy.has_cache:
+            return replace(self, health=None, is_options_only=True)
+        needs_header = bool(self.custom_path) or (self.is_static and get_check.path in HEALTH_PATHS)
+        is_get_weaker = get_check.may_be_fixed and not self.options.may_be_fixed
+        if is_get_weaker or _may_hit_cache(get_check.response, needs_header=needs_header):
             return replace(self, health=None, is_options_only=True)
         # GET detects more, since OPTIONS may skip the application's handler.
         return replace(self, health=get_check, options=None)
@@ -421,9 +414,8 @@ class _ApplicationSearch:
         front = self._front_page = await self._probe(server, "GET", "/")
         is_static = front is not None and await self._from_web_server(server, "/", front)
         redirect_chain = await self._follow_redirects(server, self._custom_path or "/")
-        self._is_static = bool(redirect_chain) and all(
-            [await self._from_web_server(server, *p) for p in redirect_chain]
-        )
+        static_flags = [await self._from_web_server(server, *hop) for hop in redirect_chain]
+        self._is_static = bool(redirect_chain) and all(static_flags)
         self._login = await self._find_login(server, redirect_chain)
         self._has_separate_api = not self._proxy.routes and await self._is_api_separate(server)
         if self._custom_path:
@@ -580,9 +572,8 @@ class _ApplicationSearch:
             response = await self._probe(server, "GET", path)
             if response is None or not 200 <= response.status < 300:
                 continue
-            if is_catch_all(response, front_page, control_page) or await self._from_web_server(
-                server, path, response
-            ):
+            is_generic = is_catch_all(response, front_page, control_page)
+            if is_generic or await self._from_web_server(server, path, response):
                 continue
             is_constant = await self._may_be_fixed(server, path, response)
             exchange = Exchange("GET", path, response, may_be_fixed=is_constant)
@@ -601,9 +592,8 @@ class _ApplicationSearch:
         # PHP scripts ignore the method too.
         if path.partition("?")[0].endswith(".php") or has_application_headers(page):
             return False
-        if page.status == 404 and any(
-            self._proxy.routes[p] and path.startswith(p) for p in self._prefixes
-        ):
+        forwarded_prefixes = (prefix for prefix in self._prefixes if self._proxy.routes[prefix])
+        if page.status == 404 and any(map(path.startswith, forwarded_prefixes)):
             return False  # The web server's configuration names an upstream for this path.
         response = await self._probe(server, "OPTIONS", path)
         if response is not None and response.body and (page.status, response.status) == (404, 405):
@@ -746,10 +736,8 @@ class _ApplicationSearch:
         seeds = [*source_files(paths)[:SOURCE_FILES_MAX], "/robots.txt"]
         seen_paths = {base_path}
         for _ in range(len(seeds) + LINKED_FILES_MAX):
-            file = next(
-                (name for name in (*seeds, *linked_files(files)) if name not in seen_paths), None
-            )
-            if file is None:
+            unread_files = (f for f in (*seeds, *linked_files(files)) if f not in seen_paths)
+            if (file := next(unread_files, None)) is None:
                 break
             seen_paths.add(file)
             response = await self._probe(server, "GET", file)

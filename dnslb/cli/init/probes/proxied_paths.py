@@ -48,7 +48,7 @@ _FIXED_RESPONSE_RE = re.compile(
 
 
 class ProxyConfig(NamedTuple):
-    """What the web servers on this machine are configured to do for one site."""
+    """The proxy settings of this machine's web servers for one site."""
 
     routes: Mapping[str, str] = {}
     """The upstream of each forwarded path; "" if it is not known."""
@@ -151,28 +151,20 @@ class _WebServer(NamedTuple):
     parse_sites: Callable[[str], Iterator[_Site]]
 
 
+_NGINX_CONFS = (
+    "/etc/nginx/nginx.conf",
+    "/usr/local/nginx/conf/nginx.conf",
+    "/usr/local/openresty/nginx/conf/nginx.conf",
+)
+_APACHE_CONFS = (
+    "/etc/apache2/apache2.conf",
+    "/etc/httpd/conf/httpd.conf",
+    "/usr/local/apache2/conf/httpd.conf",
+)
 _WEB_SERVERS = (
-    _WebServer(
-        "nginx: master",
-        "-c",
-        (
-            "/etc/nginx/nginx.conf",
-            "/usr/local/nginx/conf/nginx.conf",
-            "/usr/local/openresty/nginx/conf/nginx.conf",
-        ),
-        _parse_nginx_sites,
-    ),
+    _WebServer("nginx: master", "-c", _NGINX_CONFS, _parse_nginx_sites),
     _WebServer(r"(\S*/)?caddy ", "--?config|-c", ("Caddyfile",), _parse_caddy_sites),
-    _WebServer(
-        r"(\S*/)?(apache2|httpd) ",
-        "-f",
-        (
-            "/etc/apache2/apache2.conf",
-            "/etc/httpd/conf/httpd.conf",
-            "/usr/local/apache2/conf/httpd.conf",
-        ),
-        _parse_apache_sites,
-    ),
+    _WebServer(r"(\S*/)?(apache2|httpd) ", "-f", _APACHE_CONFS, _parse_apache_sites),
     _WebServer(r"(\S*/)?haproxy ", "-f", ("/etc/haproxy/haproxy.cfg",), _parse_haproxy_sites),
 )
 

@@ -63,9 +63,8 @@ async def choose_check(
         return await servers.refine_http_check(check, path, prober)
     if path and check.is_usable:
         reason = f"{path} cannot be checked, because dnslb got no HTTP response on port {port}"
-        return replace(
-            check, warning=". ".join(filter(None, (reason, check.warning))), is_usable=False
-        )
+        warning = ". ".join(filter(None, (reason, check.warning)))
+        return replace(check, warning=warning, is_usable=False)
     return check
 
 
@@ -80,11 +79,8 @@ async def _detect_protocol(servers: _ServerGroup) -> ServiceCheck:
     if not greetings:
         if port_check is not TCP_CHECK or port in catalog.TLS_PORTS:
             # Guess from the port: the servers may only be down for now.
-            description = (
-                f"{port_check.summary} (guessed from the port number, because no server accepts "
-                "connections)"
-            )
-            return replace(port_check, summary=description)
+            note = "guessed from the port number, because no server accepts connections"
+            return replace(port_check, summary=f"{port_check.summary} ({note})")
         warning = (
             f"no server accepts TCP connections on port {port}; start the service and run "
             f"dnslb init again. {catalog.UDP_ADVICE}"
@@ -180,9 +176,8 @@ class _ServerGroup:
             # Python's http.server takes junk for HTTP/0.9, and sends a page without a status line.
             if any(_HTML.match(reply.data) for reply in samples) and await self._responds_to_http():
                 return self._http_check()
-            if fallback := await self.find_by_greeting(
-                [sample for sample in samples if sample.login_result]
-            ):
+            mysql_samples = [sample for sample in samples if sample.login_result]
+            if fallback := await self.find_by_greeting(mysql_samples):
                 return fallback
         return None
 
@@ -203,14 +198,12 @@ class _ServerGroup:
         """Return the check for a recognized protocol, given what else the servers reveal."""
         if check is catalog.POSTGRES_CHECK:
             monitors = self._monitors(TCP_CHECK)
-            if any(
-                await gather(monitors, lambda m: query_server(m, postgres.is_pooler, TIMEOUT_S))
-            ):
+            pooler_probe = postgres.is_pooler
+            if any(await gather(monitors, lambda m: query_server(m, pooler_probe, TIMEOUT_S))):
                 return catalog.POOLED_POSTGRES_CHECK
             password_probe = postgres.requires_password
-            if False in await gather(
-                monitors, lambda m: query_server(m, password_probe, TIMEOUT_S)
-            ):
+            results = await gather(monitors, lambda m: query_server(m, password_probe, TIMEOUT_S))
+            if False in results:
                 return replace(check, slow_reason=catalog.LOGGED_NOTE)
         elif request.check is catalog.POSTGRES_CHECK:
             warning = (
@@ -226,9 +219,8 @@ class _ServerGroup:
         scheme = "https" if self.is_tls else "http"
         host = f"www{self.name[1:]}" if self.name.startswith("*.") else self.name
         host += f":{self.port}" if self.port != HTTP_PORTS[scheme] else ""
-        return replace(
-            catalog.HTTP_CHECK, scheme=scheme, summary=f"over {scheme.upper()}", host_header=host
-        )
+        summary = f"over {scheme.upper()}"
+        return replace(catalog.HTTP_CHECK, scheme=scheme, summary=summary, host_header=host)
 
     async def refine_http_check(
         self, check: ServiceCheck, path: str, prober: WebProber
@@ -237,15 +229,13 @@ class _ServerGroup:
         results = await self.run(TCP_CHECK)
         up_servers = [ip for ip, r in zip(self.addresses, results, strict=True) if r.healthy]
         auto_check = AutoCheck("https" if check.scheme == "https" else "http", self.port)
-        result = await prober.find_app_check(
-            check.host_header, auto_check, up_servers or self.addresses, path
-        )
+        addresses = up_servers or self.addresses
+        result = await prober.find_app_check(check.host_header, auto_check, addresses, path)
         result = result.as_single_request()
         if result.options is not None:
             return replace(check, path=result.options.path, expect=ANY_STATUS, app_check=result)
-        check = replace(
-            check, path=result.health.path if result.health else path or "/", app_check=result
-        )
+        checked_path = result.health.path if result.health else path or "/"
+        check = replace(check, path=checked_path, app_check=result)
         results = await self.run(check)
         if any(result.healthy for result in results):
             return check
@@ -254,11 +244,8 @@ class _ServerGroup:
         if status := min((code for code in statuses if 300 <= code < 500), default=0):
             return replace(check, expect=(200, 299, status, status))
         reason = f"GET {check.path} fails on every server ({results[0].message})"
-        return replace(
-            check,
-            warning=f"{reason}; give a path that works, as in {self.name}:{self.port}/PATH",
-            is_usable=False,
-        )
+        warning = f"{reason}; give a path that works, as in {self.name}:{self.port}/PATH"
+        return replace(check, warning=warning, is_usable=False)
 
     def adapt_to_tls(self, check: ServiceCheck) -> ServiceCheck:
         """Return ``check`` as a ``tls`` check if the probes run inside TLS."""

@@ -120,10 +120,8 @@ class WebProber:
         servers = [template_endpoint(name, address, path or "/") for address in addresses]
         result = await self._probe_servers(servers, path)
         # Without the header, nginx and HAProxy close the connection, and Caddy may return 400.
-        rejections = [
-            r for r in result.detections if r.problem == HUNG_UP.reason or r.status == 400
-        ]
-        if result.auto_check is None and rejections and await self._expects_proxy_header(servers):
+        is_rejected = any(r.problem == HUNG_UP.reason or r.status == 400 for r in result.detections)
+        if result.auto_check is None and is_rejected and await self._expects_proxy_header(servers):
             proxied = [replace(s, monitor=replace(s.monitor, proxy_protocol="v2")) for s in servers]
             if (retry_result := await self._probe_servers(proxied, path)).auto_check is not None:
                 return replace(retry_result, proxy_protocol="v2")
@@ -163,11 +161,8 @@ class WebProber:
 
         Returns None unless the search finds keys with which auto-detection succeeds.
         """
-        rejections = [
-            result
-            for result in detections
-            if (result.problem or result).status in BAD_REQUEST_CODES and result.cause is None
-        ]
+        undiagnosed = (result for result in detections if result.cause is None)
+        rejections = [r for r in undiagnosed if (r.problem or r).status in BAD_REQUEST_CODES]
         if not rejections:
             return None
         counts = Counter(result.protocol for result in rejections)
@@ -202,9 +197,8 @@ class WebProber:
 
         ``host`` is the Host header, which may include a port.
         """
-        send = partial(
-            self._send_with_proxy_header if proxy_protocol else self._send, auto_check, host
-        )
+        transport = self._send_with_proxy_header if proxy_protocol else self._send
+        send = partial(transport, auto_check, host)
         proxy = await trio.to_thread.run_sync(read_local_proxy, host.partition(":")[0])
         return await find_application_check(send, addresses, path, host, proxy)
 
@@ -265,7 +259,8 @@ class WebProber:
         If all servers ignore the Host header, they may simply host a single site. In that case only
         a web server's stock welcome page counts.
         """
-        up_hosts = {r.host for r in detections if r.protocol == check.protocol and r.serves_page}
+        results = [result for result in detections if result.protocol == check.protocol]
+        up_hosts = {result.host for result in results if result.serves_page}
         pages_by_host: dict[str, bytes | None] = {}
 
         async def fetch_page(monitor: Monitor) -> None:
@@ -278,9 +273,7 @@ class WebProber:
         pages = {host: page for host, page in pages_by_host.items() if page is not None}
         if len(pages) == len(pages_by_host):
             pages = {host: page for host, page in pages.items() if _DEFAULT_PAGE_REGEX.search(page)}
-        no_site_hosts = {
-            r.host for r in detections if r.protocol == check.protocol and r.problem == NO_SITE
-        }
+        no_site_hosts = {result.host for result in results if result.problem == NO_SITE}
         return tuple(sorted(no_site_hosts.union(pages)))
 
     async def _fetch_catch_all_page(self, monitor: Monitor) -> bytes | None:
