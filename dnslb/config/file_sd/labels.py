@@ -74,9 +74,8 @@ class GroupReader:
         for key_node, _ in group.entries or ():
             name = key_node.text or ""
             if name.lower() in _LABELS:
-                self._warn_ignored(
-                    key_node, f"key {_quote(name)} is ignored here; move it into labels"
-                )
+                text = f"key {_quote(name)} is ignored here; move it into labels"
+                self._warn_ignored(key_node, text)
             elif name not in _GROUP_KEYS:
                 hint = (
                     typo_hint(name.lower(), _GROUP_KEYS) or "; expected the keys targets and labels"
@@ -129,9 +128,8 @@ class GroupReader:
         nodes_by_key: dict[str, Node] = {}
         for key_node, value_node in mapping_node.entries or ():
             if (name := key_node.text or "") in nodes_by_key and name in used_keys:
-                self._warn_ignored(
-                    key_node, f"duplicate key {name!r}; the earlier value is ignored"
-                )
+                text = f"duplicate key {name!r}; the earlier value is ignored"
+                self._warn_ignored(key_node, text)
             nodes_by_key[name] = value_node
         return nodes_by_key
 
@@ -141,9 +139,8 @@ class GroupReader:
             word = name[:_QUOTED_LENGTH_MAX].strip().lower()
             matches = [label for label in unused if sorted(label) == sorted(word)]
             if hints := matches or difflib.get_close_matches(word, unused, 1, _TYPO_SIMILARITY_MIN):
-                self._warn_ignored(
-                    key, f"label {_quote(name)} is ignored; did you mean {hints[0]}?"
-                )
+                text = f"label {_quote(name)} is ignored; did you mean {hints[0]}?"
+                self._warn_ignored(key, text)
             elif value_node.entries is not None and name not in _LABELS:
                 text = "its value is a nested mapping; move the nested keys directly under labels"
                 self._warn_ignored(key, f"label {_quote(name)} is ignored: {text}")
