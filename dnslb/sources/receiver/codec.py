@@ -239,17 +239,12 @@ class WireMonitors:
         # exec checks are never sent: remote agents do not run commands.
         rich_entries = [(i, m) for i, m in enumerate(monitors.monitors) if m.protocol != EXEC]
         entry_index_by_ca: dict[str, int] = {}
-        self.rich_body = _encode(
-            [
-                _to_rich_monitor(
-                    monitor,
-                    self._ids[i],
-                    monitors.names_of(i),
-                    _to_wire_http(monitor.http, entry_index, entry_index_by_ca),
-                )
-                for entry_index, (i, monitor) in enumerate(rich_entries)
-            ]
-        )
+        rich_monitors = []
+        for entry_index, (i, monitor) in enumerate(rich_entries):
+            lb_names = monitors.names_of(i)
+            wire_http = _to_wire_http(monitor.http, entry_index, entry_index_by_ca)
+            rich_monitors.append(_to_rich_monitor(monitor, self._ids[i], lb_names, wire_http))
+        self.rich_body = _encode(rich_monitors)
         self.omitted_urls = tuple(m.url for m in monitors.monitors if not m.is_go_compatible)
         """The URLs of the monitors that the legacy list omits."""
 
@@ -287,9 +282,8 @@ class WireMonitors:
         """Return whether each status has the IP address and port of the monitor at the same
         position in the list. A blank status (no result yet) does not match.
         """
-        return [status.ip for status in statuses] == self._ips and [
-            status.port for status in statuses
-        ] == self._ports
+        has_same_ips = [status.ip for status in statuses] == self._ips
+        return has_same_ips and [status.port for status in statuses] == self._ports
 
     def _fit_positions(self, statuses: list[LegacyStatus]) -> bool:
         """Return whether every status is blank or has the ip:port expected at its position."""

@@ -361,9 +361,8 @@ class HealthdReceiver:
                 await self._encode_monitor_list(monitors.value)
                 nursery.start_soon(self._follow_monitors, monitors, revision)
                 nursery.start_soon(self._refused_agents.run)
-                await self._server.serve(
-                    [TlsListener(listener, self._tls_context) for listener in self._listeners]
-                )
+                listeners = [TlsListener(tcp, self._tls_context) for tcp in self._listeners]
+                await self._server.serve(listeners)
         finally:
             self._deliver_report = self._nursery = None
             with trio.move_on_after(1, shield=True):
@@ -442,25 +441,18 @@ class HealthdReceiver:
                 "set the agent's --name to a name in its certificate, or issue a new "
                 f"certificate (dnslb pki issue {display_name} --role agent)",
             )
-            raise self._refusal(
-                "wrong_name", 403, f"The certificate is not for agent {_ascii(display_name)}."
-            )
+            message = f"The certificate is not for agent {_ascii(display_name)}."
+            raise self._refusal("wrong_name", 403, message)
         if certificate is not None and (reason := certificate.agent_problem()) is not None:
-            self._alert_refused(
-                name,
-                request.peer,
-                f"identifies as agent {display_name}: {bounded_message(reason)}",
-                f"issue an agent certificate (dnslb pki issue {display_name} --role agent)",
-            )
+            problem = f"identifies as agent {display_name}: {bounded_message(reason)}"
+            advice = f"issue an agent certificate (dnslb pki issue {display_name} --role agent)"
+            self._alert_refused(name, request.peer, problem, advice)
             raise self._refusal("wrong_role", 403, "The certificate does not have the agent role.")
         if name not in self._get_agents():
             self._handlers_by_agent.pop(name, None)
-            self._alert_refused(
-                name,
-                request.peer,
-                f"identifies as agent {display_name}, a name that is not listed in `agents`",
-                "add the agent to `agents` in the configuration file, or stop that process",
-            )
+            problem = f"identifies as agent {display_name}, a name that is not listed in `agents`"
+            advice = "add the agent to `agents` in the configuration file, or stop that process"
+            self._alert_refused(name, request.peer, problem, advice)
             raise self._refusal(
                 "not_configured",
                 403,
@@ -473,13 +465,8 @@ class HealthdReceiver:
         self, request: ServerRequest, handler: AgentPostHandler
     ) -> Response:
         if not handler.rechecks.poll_limiter.take(self._clock.now().mono):
-            retry_headers = (("retry-after", "1"),)
-            raise self._refusal(
-                "too_fast",
-                429,
-                "This agent polls the list of endpoints to recheck too often; retry later.",
-                retry_headers,
-            )
+            message = "This agent polls the list of endpoints to recheck too often; retry later."
+            raise self._refusal("too_fast", 429, message)
         if handler.must_request_report:
             # After a restart, an agent whose votes do not change would stay unheard until its next
             # keep-alive, and nothing could fail over meanwhile.
@@ -490,8 +477,7 @@ class HealthdReceiver:
 
     def _serve_monitor_list(self, request: ServerRequest, handler: AgentPostHandler) -> Response:
         if not handler.list_limiter.take(self._clock.now().mono):
-            headers = (("retry-after", "1"),)
-            raise self._refusal("too_fast", 429, "Monitor list requests are too frequent.", headers)
+            raise self._refusal("too_fast", 429, "Monitor list requests are too frequent.")
         self._counts["lists"] += 1
         wire = self._wire_monitors
         if _accepts_type(request, MONITORS_MEDIA_TYPE):
@@ -515,24 +501,17 @@ class HealthdReceiver:
         try:
             await handler.handle_post(post, lambda: self._wire_monitors, self._nursery)
         except PostRateExceeded as error:
-            retry_headers = (("retry-after", "1"),)
-            raise self._refusal("too_fast", 429, str(error), retry_headers) from error
+            raise self._refusal("too_fast", 429, str(error)) from error
         except SourceError as error:
-            self._warn(
-                ("malformed", handler.agent),
-                "agent %s sent a malformed report: %s",
-                handler.agent,
-                error,
-            )
+            text = "agent %s sent a malformed report: %s"
+            self._warn(("malformed", handler.agent), text, handler.agent, error)
             raise self._refusal("malformed", 400, _ascii(str(error))) from error
 
     # --------------------------------------------------------------- what goes wrong, in words
 
-    def _refusal(
-        self, kind: str, status: int, message: str, headers: tuple[tuple[str, str], ...] = ()
-    ) -> HttpError:
+    def _refusal(self, kind: str, status: int, message: str) -> HttpError:
         self._counts[f"refused_{kind}"] += 1
-        return HttpError(status, message, headers)
+        return HttpError(status, message, (("retry-after", "1"),) if status == 429 else ())
 
     def _warn(self, dedup_key: tuple[object, ...], message: str, *args: object) -> None:
         if self._repeat_filter.should_log(dedup_key, self._clock.now().mono):

@@ -29,8 +29,7 @@ class _Refusal:
 
 
 class RefusedAgents:
-    """Raises an alert for each agent whose requests are rejected, and clears it once the agent is
-    accepted or stops trying.
+    """Keeps an alert active for each rejected agent until it is accepted or stops trying.
 
     Each alert remembers which client was rejected (its `PeerIdentity.limit_key`).
     Another machine that is accepted under the same agent name therefore does not clear it.

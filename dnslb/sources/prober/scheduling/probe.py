@@ -67,7 +67,7 @@ RELOAD_S_MAX = 3.0
 to respond, up to this limit.
 
 While gunicorn reloads an application, it accepts connections and serves them only later. Until it
-does, it cannot be told apart from a hung server.
+does, it cannot be distinguished from a hung server.
 """
 STALL_S_MIN = 0.05
 """The minimum delay of a wake-up that counts as a stall of the event loop."""

@@ -267,10 +267,8 @@ class Schedule:
             return False
         local_s = self.stalled_s - check.stalled_s + check.delayed_s
         if probe.vote.value == DOWN:
-            return (
-                not local_s
-                and self._retry_limit.next_at <= now + RETRY_S + RETRY_BURST / RETRY_RATE
-            )
+            retry_at_max = now + RETRY_S + RETRY_BURST / RETRY_RATE
+            return not local_s and self._retry_limit.next_at <= retry_at_max
         is_server_slow = not local_s or now - check.started_at - local_s >= HUNG_AFTER_S
         return is_server_slow and self._recheck_limit.next_at <= now
 

@@ -62,10 +62,7 @@ class ProbeTimers:
         """Return the next probe whose only check is still running after `FOLLOW_UP_DELAY_S`."""
         while self.recent_checks and self.recent_checks[0][0] + FOLLOW_UP_DELAY_S <= now:
             began_at, probe = self.recent_checks.popleft()
-            if (
-                probe.state in IN_FLIGHT
-                and probe.check.started_at == began_at
-                and not probe.second_check
-            ):
+            is_still_running = probe.state in IN_FLIGHT and probe.check.started_at == began_at
+            if is_still_running and not probe.second_check:
                 return probe
         return None
