@@ -193,20 +193,16 @@ class DelegationChecker:
             return ""
         key = min(key for key, values in records.items() if values)
         ips = set(records[key])
-        if (
-            key.rtype == "CNAME"
-        ):  # The resolver follows a CNAME, and returns the target's addresses.
+        # The resolver follows a CNAME, and returns the target's addresses.
+        if key.rtype == "CNAME":
             ips = {address for target in ips for address in await self._resolve_ips(target[:-1])}
         if not ips.isdisjoint(await self._resolve_ips(key.name)):
             return ""
         question = Question(*key)
         host, response = await self._first_response(referral.hosts, question)
         answer = None if response is None else to_answer(question, response)
-        if answer is None or (
-            isinstance(answer, Records) and frozenset(answer.values) == frozenset(records[key])
-        ):
-            return ""
-        return f"{host}, which {answer} for {key}"
+        has_our_records = isinstance(answer, Records) and set(answer.values) == set(records[key])
+        return "" if answer is None or has_our_records else f"{host}, which {answer} for {key}"
 
     async def _find_expired_signatures(self, zone: str, servers: Iterable[NameServer]) -> str:
         """Describe the first server whose DNSSEC signatures have expired, or return "".

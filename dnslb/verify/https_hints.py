@@ -56,10 +56,8 @@ class HttpsHintChecker:
                 self._set_alert(name, set())
             for name, addresses in down_by_name.items():
                 zone_records = self._published_records.records(name)
-                if (
-                    zone_records is not None
-                    and (hints := await self._query_hints(zone_records[0], name)) is not None
-                ):
+                hints = await self._query_hints(zone_records[0], name) if zone_records else None
+                if hints is not None:
                     self._set_alert(name, hints & set(addresses))
                 await trio.sleep(NAME_S)
 

@@ -297,9 +297,8 @@ class ServerWatch:
             # exists (RFC 6761). An offline resolver returns SERVFAIL for that name too.
             probe_reply = await self._client.query(self.server, Question("invalid", "A"), timeout_s)
             if isinstance(probe_reply, QueryFailure) and probe_reply.rcode == answer.rcode:
-                return QueryFailure(
-                    "returns SERVFAIL for all queries", is_unreachable=True, not_serving=True
-                )
+                reason = "returns SERVFAIL for all queries"
+                return QueryFailure(reason, is_unreachable=True, not_serving=True)
         return answer
 
     async def query_serial(self) -> int | None:

@@ -36,14 +36,11 @@ LOOKUP_TIMEOUT_S = 10.0
 QUERY_S_MAX = 2.0
 LOCAL_SERVER = NameServer("127.0.0.1", name="this machine", detected=True)
 _DOCUMENTATION_NETWORKS = tuple(
-    map(
-        ipaddress.ip_network,
-        ("192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24", "2001:db8::/32", "3fff::/20"),
-    )
+    ipaddress.ip_network(cidr)
+    for cidr in ("192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24", "2001:db8::/32", "3fff::/20")
 )
 """The address ranges reserved for documentation (RFC 5737, 3849 and 9637), which are never queried.
 """
-_DOCUMENTATION_REASON = "an address reserved for documentation"
 _NOT_FOUND_ERRNOS = frozenset({socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)})
 
 NameResolver = Callable[[str], Awaitable[tuple[str, ...]]]
@@ -139,10 +136,7 @@ class ServerFinder:
                 skip_reasons.append(f"{host} has no address")
             for address in addresses:
                 if _is_documentation_address(address):
-                    skip_reasons.append(
-                        f"{host} is skipped because it resolves to {address}, "
-                        f"{_DOCUMENTATION_REASON}"
-                    )
+                    skip_reasons.append(_documentation_skip_reason(host, address))
                 else:
                     server = NameServer(address, self._port, host, detected=True)
                     servers_by_address.setdefault(address, server)
@@ -200,10 +194,7 @@ class ServerFinder:
                 skip_reasons.append(f"{host} has no address")
             for address in addresses:
                 if not self._configured_servers and _is_documentation_address(address):
-                    skip_reasons.append(
-                        f"{host} is skipped because it resolves to {address}, "
-                        f"{_DOCUMENTATION_REASON}"
-                    )
+                    skip_reasons.append(_documentation_skip_reason(host, address))
                     continue
                 sockaddr = address, port
                 servers.setdefault(sockaddr, NameServer(address, port, name, sockaddr in has_key))
@@ -248,9 +239,12 @@ class ServerFinder:
 def _is_documentation_address(address: str) -> bool:
     """Return whether the address is reserved for documentation and not assigned to this machine."""
     ip = ipaddress.ip_address(address)
-    return any(ip in network for network in _DOCUMENTATION_NETWORKS) and not is_local_address(
-        address
-    )
+    is_reserved = any(ip in network for network in _DOCUMENTATION_NETWORKS)
+    return is_reserved and not is_local_address(address)
+
+
+def _documentation_skip_reason(host: str, ip: str) -> str:
+    return f"{host} is skipped because it resolves to {ip}, an address reserved for documentation"
 
 
 async def resolve_name_servers(zone: str) -> tuple[str, ...]:
@@ -346,21 +340,18 @@ class SplitViewDetector:
             primary_servers = await self._finder.find_primary()
         except NameServersUnknown:
             return False
-        for primary_server in primary_servers:
-            primary_answer = await self._client.query(
-                primary_server, Question(*expected_rrset.key), QUERY_S_MAX
-            )
+        question = Question(*expected_rrset.key)
+        for primary in primary_servers:
+            primary_answer = await self._client.query(primary, question, QUERY_S_MAX)
             if isinstance(primary_answer, Records):
-                return expected_rrset.is_met_by(
-                    primary_answer.values, primary_answer.ttl
-                ) and await self._returns_answer_unsigned(primary_server, expected_rrset, answer)
+                is_current = expected_rrset.is_met_by(primary_answer.values, primary_answer.ttl)
+                return is_current and await self._returns_answer_unsigned(primary, question, answer)
         return False
 
     async def _returns_answer_unsigned(
-        self, server: NameServer, expected_rrset: ExpectedRRset, answer: Records
+        self, server: NameServer, question: Question, answer: Records
     ) -> bool:
         """Return whether ``server`` returns ``answer`` to an unsigned query."""
-        question = Question(*expected_rrset.key)
         reply = await self._client.query(server, question, QUERY_S_MAX, signed=False)
         if isinstance(reply, QueryFailure):
             return False
