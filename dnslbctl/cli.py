@@ -370,9 +370,8 @@ def _normalize_output_option(options: dict[str, str], command: str) -> None:
     if (value := options.pop("--output", None)) is None:
         return
     if value.casefold() not in _OUTPUT_FORMATS:
-        raise UsageError(
-            f"--output: invalid value {value!r}; expected {' or '.join(_OUTPUT_FORMATS)}", command
-        )
+        choices_text = " or ".join(_OUTPUT_FORMATS)
+        raise UsageError(f"--output: invalid value {value!r}; expected {choices_text}", command)
     if value.casefold() == "json":
         options["--json"] = ""
     elif "--json" in options:
@@ -445,15 +444,13 @@ def _validate_command_options(spec: CommandSpec, options: dict[str, str]) -> Non
     for option in spec.options:
         # An empty option value usually comes from an unset shell variable.
         if option.value and options.get(option.name) == "":
-            raise UsageError(
-                f"{option.name} requires a value: {option.name} {option.value}", spec.name
-            )
+            message = f"{option.name} requires a value: {option.name} {option.value}"
+            raise UsageError(message, spec.name)
         for choice in split_commas(options.get(option.name, "")) if option.choices else ():
             if choice not in option.choices:
                 choices_text = join_words(option.choices, "or")
-                raise UsageError(
-                    f"{option.name}: invalid value {choice!r}; expected {choices_text}", spec.name
-                )
+                message = f"{option.name}: invalid value {choice!r}; expected {choices_text}"
+                raise UsageError(message, spec.name)
 
 
 def split_commas(value: str) -> list[str]:

@@ -88,9 +88,9 @@ def complete_words(words: Sequence[str], connect: Callable[[Mapping[str, str]], 
         prefix += word.removeprefix(prefix).rpartition(",")[0]
         prefix += "," if "," in word else ""
     values = dict.fromkeys(option.choices, "") or candidates_of_kind(option.completion, api_get)
-    return (
-        [FILES] if FILES in values else _lines({f"{prefix}{k}": v for k, v in values.items()}, word)
-    )
+    if FILES in values:
+        return [FILES]
+    return _lines({f"{prefix}{value}": text for value, text in values.items()}, word)
 
 
 def _lines(help_by_candidate: Mapping[str, str], word: str) -> list[str]:
@@ -159,9 +159,8 @@ def candidates_of_kind(kind: str, api_get: Get) -> dict[str, str]:
 
 def _endpoint_candidates(api_get: Get) -> dict[str, str]:
     endpoints = api_get("/endpoints").value
-    return {f"site:{e['site']}": "" for e in endpoints if e.get("site")} | {
-        e["endpoint"]: f"{e['state']}, {e['lb']}" for e in endpoints
-    }
+    site_candidates = {f"site:{e['site']}": "" for e in endpoints if e.get("site")}
+    return site_candidates | {e["endpoint"]: f"{e['state']}, {e['lb']}" for e in endpoints}
 
 
 _DAEMON_QUERIES: Mapping[str, Callable[[Get], dict[str, str]]] = {

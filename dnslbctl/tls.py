@@ -87,9 +87,8 @@ class Credentials:
     def explain_handshake_error(self, error: OSError) -> str:
         """Explain a failed handshake, or return "" if TLS was not the cause."""
         if isinstance(error, ssl.SSLCertVerificationError):
-            return (
-                f"its certificate {_VERIFY_MESSAGES.get(error.verify_code, error.verify_message)}"
-            )
+            problem = _VERIFY_MESSAGES.get(error.verify_code, error.verify_message)
+            return f"its certificate {problem}"
         if isinstance(error, ConnectionError):
             return _CLOSED_MESSAGE
         reason = error.reason if isinstance(error, ssl.SSLError) else None

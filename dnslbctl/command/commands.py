@@ -168,9 +168,8 @@ def confirm_raft_command(session: CommandSession, command: str, arguments: list[
     if command in ("demote_voter", "remove_server"):
         from dnslbctl.console.quorum_impact import describe_quorum_impact  # noqa: PLC0415 - rare
 
-        streams.print_lines(
-            map(output.sanitize, describe_quorum_impact(session.client(), command, *arguments))
-        )
+        impact_lines = describe_quorum_impact(session.client(), command, *arguments)
+        streams.print_lines(map(output.sanitize, impact_lines))
     prompt.confirm(f"Run {' '.join(session.call.arguments)}?")
 
 
@@ -186,9 +185,8 @@ def save_snapshot(session: CommandSession, arguments: list[str]) -> int:
             f"dnslbctl: warning: the snapshot may be stale: {output.sanitize(stale_warning)}\n"
         )
     if not session.json:
-        streams.print_lines(
-            [f"saved {output.sanitize(path)}; to restore it, use dnslb raft recover --from"]
-        )
+        message = f"saved {output.sanitize(path)}; to restore it, use dnslb raft recover --from"
+        streams.print_lines([message])
     return 0
 
 
@@ -220,9 +218,8 @@ def print_completion_script(session: CommandSession) -> int:
 
     shell = session.call.arguments[0]
     if shell not in SHELLS:
-        raise cli.UsageError(
-            f"unsupported shell {shell!r}; expected one of {', '.join(SHELLS)}", "completion"
-        )
+        message = f"unsupported shell {shell!r}; expected one of {', '.join(SHELLS)}"
+        raise cli.UsageError(message, "completion")
     streams.print_lines([script("dnslbctl", shell, has_wildcards=True)])
     return 0
 
@@ -261,22 +258,13 @@ HANDLERS: dict[str, Callable[[CommandSession], int]] = {
     **dict.fromkeys(read_commands.READ_COMMANDS, run_read_command),
     "events": run_events,
     "availability": run_availability,
-    "drain": run_override,
-    "force-up": run_override,
-    "force-down": run_override,
-    "clear": run_override,
-    "undrain": run_override,
-    "pause": forward_command,
-    "resume": forward_command,
-    "approve": forward_command,
-    "drop": forward_command,
+    **dict.fromkeys(("drain", "force-up", "force-down", "clear", "undrain"), run_override),
+    **dict.fromkeys(("pause", "resume", "approve", "drop", "learn"), forward_command),
     "release": run_release,
     "sync": run_sync,
-    "learn": forward_command,
     "reload": run_reload,
     "raft": run_raft,
-    "config": exec_dnslb,
-    "pki": exec_dnslb,
+    **dict.fromkeys(cli.DELEGATED_COMMANDS, exec_dnslb),
     "completion": print_completion_script,
     cli.COMPLETE_COMMAND: print_completions,
 }

@@ -134,9 +134,8 @@ def _send_each(session: CommandSession, kind: str, subjects: list[str]) -> None:
             try:
                 reply = send_command(session, kind, [subject], wait=wait, command=commands[subject])
             except Failed as error:
-                sent_args, unsent_args = (
-                    (subjects, []) if wait else (subjects[:index], subjects[index + 1 :])
-                )
+                sent_args = subjects if wait else subjects[:index]
+                unsent_args = [] if wait else subjects[index + 1 :]
                 progress = [f"{kind} was applied to {', '.join(sent_args)}"] if sent_args else []
                 progress += [f"not attempted: {', '.join(unsent_args)}"] if unsent_args else []
                 error.args = (f"{subject}: {error}\n{'; '.join(progress)}",)

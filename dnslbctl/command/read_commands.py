@@ -208,15 +208,15 @@ def _why_output(session: CommandSession, reply: Reply) -> CommandOutput:
     from dnslbctl.pages.alerts import rejected_change_ids  # noqa: PLC0415 - few commands
     from dnslbctl.pages.why import why_page  # noqa: PLC0415 - only this command
 
-    is_historical = session.call.has("--at")
+    is_past = session.call.has("--at")
     has_held_change = not session.json and any(c["state"] == "held" for c in reply.value["changes"])
     rejected_ids = rejected_change_ids(session.get("/status").value) if has_held_change else ()
-    return CommandOutput(
-        reply,
-        lambda: why_page(
-            reply.value, reply.at, session.terminal, is_past=is_historical, rejected=rejected_ids
-        ),
-    )
+
+    def render_page() -> list[str]:
+        terminal = session.terminal
+        return why_page(reply.value, reply.at, terminal, is_past=is_past, rejected=rejected_ids)
+
+    return CommandOutput(reply, render_page)
 
 
 def _explain_endpoint(session: CommandSession) -> CommandOutput:
@@ -237,9 +237,8 @@ def _explain_endpoint(session: CommandSession) -> CommandOutput:
     if len(lb_names) == 1 and not session.json:
         why_reply = _fetch_why(session, lb_names[0])
         endpoint_ids = {endpoint["endpoint"] for endpoint in reply.value}
-        why_reply.value["endpoints"] = [
-            e for e in why_reply.value["endpoints"] if e["endpoint"] in endpoint_ids
-        ]
+        all_endpoints = why_reply.value["endpoints"]
+        why_reply.value["endpoints"] = [e for e in all_endpoints if e["endpoint"] in endpoint_ids]
         return _why_output(session, why_reply)
     if session.call.has("--at"):
         raise Refused(

@@ -118,9 +118,8 @@ def print_on_change(session: CommandSession, fetch: FetchView, first_result: Ref
             if session.json:
                 streams.write_bytes(encode(result.view.value) + b"\n")
             else:
-                streams.print_lines(
-                    [f"--- {clock(result.view.at)}", *result.render_lines(session.terminal)]
-                )
+                heading = f"--- {clock(result.view.at)}"
+                streams.print_lines([heading, *result.render_lines(session.terminal)])
 
 
 def without_volatile_fields(value: Any) -> Any:
@@ -152,14 +151,12 @@ def redraw_loop(session: CommandSession, fetch: FetchView, first_result: Refresh
             is_resized = now != last_size
             lines += [""] * (0 if is_resized else len(previous_lines) - len(lines))
             # Redraw only the lines that changed, so that a text selection survives.
-            streams.write_text(
-                "\x1b[2J" * is_resized
-                + "".join(
-                    f"\x1b[{line_number}H{line}\x1b[K"
-                    for line_number, line in enumerate(lines, start=1)
-                    if is_resized or previous_lines[line_number - 1 : line_number] != [line]
-                )
+            updates = "".join(
+                f"\x1b[{line_number}H{line}\x1b[K"
+                for line_number, line in enumerate(lines, start=1)
+                if is_resized or previous_lines[line_number - 1 : line_number] != [line]
             )
+            streams.write_text("\x1b[2J" * is_resized + updates)
             previous_lines, last_size = lines, now
 
 

@@ -16,16 +16,13 @@ from typing import Any
 from dnslbctl.client import Ambiguous, Broken, Client, Unreached
 
 PROBE_S = 2.0
+_AMBIGUOUS_MESSAGE = "several instances are running on this host; select one with --socket PATH:"
 _NOT_RESPONDING_INFO = {"instance_id": "?", "election": "not responding", "role": ""}
 
 
 def find_instance(environ: Mapping[str, str], timeout_s: float) -> Client:
     """Return a client for the local instance, raising `Unreached` or `Ambiguous` otherwise."""
-    uid = os.geteuid()
-    directories = search_directories(environ, uid)
-    if paths := find_sockets(directories, uid):
-        return choose_instance(paths, timeout_s)
-    raise _no_socket_error(directories)
+    return choose_instance(_require_sockets(environ), timeout_s)
 
 
 def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
@@ -35,20 +32,13 @@ def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
     The process is the one that systemd is reloading (MAINPID), or else the only local instance.
     Raises `Unreached` or `Ambiguous`.
     """
-    uid = os.geteuid()
-    directories = search_directories(environ, uid)
-    socket_paths = find_sockets(directories, uid)
-    if not socket_paths:
-        raise _no_socket_error(directories)
+    socket_paths = _require_sockets(environ)
     pid_by_path = {path: pid for path in socket_paths if (pid := listener_pid(path))}
     main_sockets = [path for path, pid in pid_by_path.items() if str(pid) == environ.get("MAINPID")]
     # If no socket has a listener, use the first so that its connection error is reported.
     paths = main_sockets or [*pid_by_path] or socket_paths[:1]
     if len(paths) > 1:
-        path_list = "".join(f"\n  {path}" for path in paths)
-        raise Ambiguous(
-            f"several instances are running on this host; select one with --socket PATH:{path_list}"
-        )
+        raise Ambiguous("\n  ".join([_AMBIGUOUS_MESSAGE, *paths]))
     return Client(paths[0], timeout_s)
 
 
@@ -65,8 +55,13 @@ def listener_pid(path: str) -> int:
     return pid
 
 
-def _no_socket_error(directories: list[str]) -> Unreached:
-    return Unreached(
+def _require_sockets(environ: Mapping[str, str]) -> list[str]:
+    """Return the sockets in the default directories, raising `Unreached` if there are none."""
+    uid = os.geteuid()
+    directories = search_directories(environ, uid)
+    if paths := find_sockets(directories, uid):
+        return paths
+    raise Unreached(
         f"cannot reach the daemon: no socket found in {', '.join(directories)}; is dnslb "
         "running? If its socket is elsewhere, use --socket PATH or DNSLB_SOCKET"
     )
@@ -131,8 +126,6 @@ def choose_instance(paths: list[str], timeout_s: float) -> Client:
             f"  {path}  {status.get('instance_id')} ({status.get('election')})"
             for path, status in candidates
         )
-        raise Ambiguous(
-            f"several instances are running on this host; select one with --socket PATH:\n{listing}"
-        )
+        raise Ambiguous(f"{_AMBIGUOUS_MESSAGE}\n{listing}")
     candidates.sort(key=lambda instance: instance[1].get("role") != "leader")
     return Client(candidates[0][0], timeout_s)

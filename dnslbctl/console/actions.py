@@ -11,6 +11,7 @@ import shlex
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 from rich.text import Text
 from textual.app import App
@@ -76,6 +77,7 @@ PREVIEW_TIMEOUT_S = 1.0
 After that, the command's form opens without the preview.
 """
 READ_ONLY_MESSAGE = "this console is read-only; restart it without --read-only to run commands"
+_OFFLINE_MESSAGE = "commands are disabled: no connection to the daemon ({reason})"
 
 
 class CommandActions:
@@ -106,9 +108,7 @@ class CommandActions:
         if self._read_only:
             self._notify(READ_ONLY_MESSAGE)
         elif self._feed.offline:
-            self._notify(
-                f"commands are disabled: no connection to the daemon ({self._feed.offline})"
-            )
+            self._notify(_OFFLINE_MESSAGE.format(reason=self._feed.offline))
         else:
             return True
         return False
@@ -119,7 +119,7 @@ class CommandActions:
         """Evaluate a form, and block it if the console is disconnected or there is no leader."""
         result, status = form.evaluate(values, self._model), self._model.status
         if self._feed.offline:
-            reason = f"commands are disabled: no connection to the daemon ({self._feed.offline})"
+            reason = _OFFLINE_MESSAGE.format(reason=self._feed.offline)
         elif form.needs_leader and status["leader"] is None and not status["dry_run"]:
             reason = membership.explain_no_leader(self._model)
         else:
@@ -146,9 +146,8 @@ class CommandActions:
         # A timeout is harmless, because the form requests the preview again once it is open.
         with suppress(TimeoutError):
             await asyncio.wait_for(self.fetch_previews(form), PREVIEW_TIMEOUT_S)
-        await self._app.push_screen(
-            FormScreen(form, self._styler, self.evaluate_form, self.send, fetch_default)
-        )
+        screen = FormScreen(form, self._styler, self.evaluate_form, self.send, fetch_default)
+        await self._app.push_screen(screen)
 
     async def fetch_previews(self, form: Form) -> None:
         """Fetch the daemon's preview for each choice that the form offers, and cache it."""
@@ -299,10 +298,8 @@ class CommandActions:
         """
         advisor = RecoveryAdvisor(self._model, in_k8s="KUBERNETES_SERVICE_HOST" in os.environ)
         if self._feed.offline:
-            texts, steps = (
-                [self._feed.offline],
-                advisor.daemon_restart_steps(self._feed.connection.host),
-            )
+            texts = [self._feed.offline]
+            steps = advisor.daemon_restart_steps(self._feed.connection.host)
         elif (alert := self._selection.alert()) is not None:
             texts, steps = [alert["sentence"], alert["next"]], advisor.steps_for(alert)
         else:
@@ -407,9 +404,8 @@ class CommandActions:
         async def fetch_page(width: int) -> Text:
             reply = await self._feed.connection.get(f"/why/{quote(name)}")
             rejected = rejected_change_ids(self._model.status)
-            return self._render_cli_page(
-                lambda terminal: why_page(reply.value, reply.at, terminal, rejected=rejected), width
-            )
+            render_page = partial(why_page, reply.value, reply.at, rejected=rejected)
+            return self._render_cli_page(render_page, width)
 
         await self.open_page(f"$ dnslbctl why {shlex.quote(sanitize(name))}", fetch_page)
 
@@ -419,7 +415,7 @@ class CommandActions:
     async def action_overrides(self) -> None:
         async def fetch_page(width: int) -> Text:
             reply = await self._feed.connection.get("/overrides")
-            return self._render_cli_page(lambda t: overrides_page(reply.value, reply.at, t), width)
+            return self._render_cli_page(partial(overrides_page, reply.value, reply.at), width)
 
         await self.open_page("$ dnslbctl overrides", fetch_page)
 

@@ -230,9 +230,8 @@ class Console(App[None]):
         if action == "run":
             action, parameters = str(parameters[0]), parameters[1:]
         if len(self.screen_stack) > 1:
-            is_save = parameters == ("save",) and isinstance(
-                self.screen, TextPageScreen | RecoveryCommandsScreen
-            )
+            page_types = (TextPageScreen, RecoveryCommandsScreen)
+            is_save = parameters == ("save",) and isinstance(self.screen, page_types)
             return is_save or action not in _MAIN_SCREEN_ACTIONS
         return action != ("key" if isinstance(self.focused, Input) else "keep_filter")
 
@@ -345,9 +344,8 @@ class Console(App[None]):
     def action_save(self) -> None:
         """Save the screen to a text file, so that it can be shared."""
         if self.read_only or not self.model.has_data:
-            self._notify_once(
-                READ_ONLY_MESSAGE if self.read_only else "nothing to save: no data received yet"
-            )
+            text = READ_ONLY_MESSAGE if self.read_only else "nothing to save: no data received yet"
+            self._notify_once(text)
             return
         try:
             path = screen_export.save(screen_export.screen_text(self.screen), self.feed.now_s())
@@ -381,9 +379,8 @@ class Console(App[None]):
                 await self._open_endpoint(key)
             case pane:
                 title = str(pane).capitalize().removesuffix("s")
-                await self._open_text(
-                    title, self.styler.text(self.pane_layout.detail_page_lines(str(pane), key))
-                )
+                lines = self.pane_layout.detail_page_lines(str(pane), key)
+                await self._open_text(title, self.styler.text(lines))
 
     async def _jump_to_alert_subject(self, key: tuple[str, str]) -> None:
         """Jump from an alert to the change, endpoint, load balancer or member that it refers to."""
@@ -445,16 +442,7 @@ _ROW_ACTIONS = frozenset(
 The `x` key is not among them: it only opens advice or a form, and is needed exactly when alerts
 change quickly.
 """
-_MAIN_SCREEN_ACTIONS = frozenset(
-    {
-        "key",
-        "command_palette",
-        "leave",
-        "keep_filter",
-        "next_pane",
-        *_ACTION_BY_KEY.values(),
-        "pane",
-        "fold",
-    }
+_MAIN_SCREEN_ACTIONS = frozenset(_ACTION_BY_KEY.values()).union(
+    ("key", "command_palette", "leave", "keep_filter", "next_pane", "pane", "fold")
 )
 """Actions of the main screen, which are disabled while a form or page is open."""

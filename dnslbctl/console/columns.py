@@ -46,11 +46,8 @@ def pane_columns(pane: str, formatter: RowFormatter, width: int) -> Sequence[Col
     """
     match pane:
         case "now":
-            return (
-                Column("severity", 10),
-                Column("alert", 0, is_prose=True),
-                Column("age", 4, 1, True),
-            )
+            age_column = Column("age", 4, drop_rank=1, aligns_right=True)
+            return (Column("severity", 10), Column("alert", 0, is_prose=True), age_column)
         case "endpoints":
             return _endpoint_columns(formatter, width)
         case "members":
@@ -80,9 +77,8 @@ def _endpoint_columns(formatter: RowFormatter, width: int) -> Sequence[Column]:
     formatter.minutes = next(
         minutes for minutes, cutoff in _HISTORY_MINUTES_BY_WIDTH if width >= cutoff
     )
-    heads = [
-        _agent_heading(name, agents, "…" if formatter.terminal.unicode else "~") for name in agents
-    ]
+    ellipsis_mark = "…" if formatter.terminal.unicode else "~"
+    heads = [_agent_heading(name, agents, ellipsis_mark) for name in agents]
     vote_columns = [Column(heading, max(len(heading), 6)) for heading in heads]
     spare_width = width - _WIDTH_WITHOUT_VOTES - sum([column.width + 2 for column in vote_columns])
     formatter.has_agent_columns = len(agents) <= AGENT_COLUMNS_MAX and spare_width >= 0

@@ -30,33 +30,22 @@ _COMMAND_KEYS = (
     ("t  m  r", "transfer leadership; demote; remove"),
 )
 _SYMBOL_LEGEND = (
-    ("good", "ok", "up, done"),
-    ("bad", "bad", "down, failed, critical"),
-    ("warn", "warn", "degraded, warning, catching up"),
-    ("held", "held", "held for approval, drained, forced"),
-    ("unknown", "warn", "unknown: not treated as down; DNS is unchanged"),
+    ("✓", "+", "ok", "up, done"),
+    ("✗", "x", "bad", "down, failed, critical"),
+    ("▲", "!", "warn", "degraded, warning, catching up"),
+    ("‖", "=", "held", "held for approval, drained, forced"),
+    ("?", "?", "warn", "unknown: not treated as down; DNS is unchanged"),
 )
-_SYMBOLS = {
-    "good": ("✓", "+"),
-    "bad": ("✗", "x"),
-    "warn": ("▲", "!"),
-    "held": ("‖", "="),
-    "unknown": ("?", "?"),
-}
 
 
 def help_text(styler: TextStyler) -> Text:
     text = Text()
     _section(text, styler, "Navigation", _NAVIGATION_KEYS)
-    _section(
-        text,
-        styler,
-        "Commands (each shows a preview and its dnslbctl equivalent first)",
-        _COMMAND_KEYS,
-    )
+    commands_title = "Commands (each shows a preview and its dnslbctl equivalent first)"
+    _section(text, styler, commands_title, _COMMAND_KEYS)
     text.append("Symbols\n", styler.style("bold"))
-    for name, tone, meaning in _SYMBOL_LEGEND:
-        symbol = _SYMBOLS[name][0 if styler.unicode else 1]
+    for unicode_symbol, ascii_symbol, tone, meaning in _SYMBOL_LEGEND:
+        symbol = unicode_symbol if styler.unicode else ascii_symbol
         text.append(f"  {symbol}           ", styler.style(tone))
         text.append(f"{meaning}\n")
     sample_sparkline = sparkline.health_sparkline((1, 0.5, 0), styler.unicode)

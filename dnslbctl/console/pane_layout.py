@@ -93,11 +93,8 @@ class PaneLayout:
             yield self._lists.panes["events"]
         with Horizontal(id="filter"):
             yield Label(" / ")
-            yield TextInput(
-                placeholder="words that must all match; enter applies, esc clears",
-                compact=True,
-                id="words",
-            )
+            hint = "words that must all match; enter applies, esc clears"
+            yield TextInput(placeholder=hint, compact=True, id="words")
         yield self._bars["keys"]
 
     def arrange(self) -> None:
@@ -128,16 +125,15 @@ class PaneLayout:
     def _size_panes(self) -> None:
         """Set each pane's height from its content when all panes are shown."""
         panes_by_name = self._lists.panes
-        panes_by_name["now"].reserved_lines = (
-            panes_by_name["now"].detail.line_count + 1 if self._is_wide else DETAIL_LINES
-        )
+        now_pane = panes_by_name["now"]
+        now_pane.reserved_lines = now_pane.detail.line_count + 1 if self._is_wide else DETAIL_LINES
         if not self._is_wide:
             for pane in panes_by_name.values():
                 pane.styles.height = "1fr"
             return
         total_height = self.screen.query_one("#panes").size.height
         agent_count = min(len(self._model.agents), AGENT_COLUMNS_MAX)
-        alerts_height = panes_by_name["now"].full_height(total_height, 3)
+        alerts_height = now_pane.full_height(total_height, 3)
         left_demands = [
             HeightDemand(min(alerts_height, total_height // 3), alerts_height),
             HeightDemand(12, panes_by_name["endpoints"].full_height(total_height, agent_count + 2)),
@@ -149,9 +145,8 @@ class PaneLayout:
             HeightDemand(8, panes_by_name["changes"].full_height(total_height, 6)),
         ]
         # Events get a fifth of the screen, and whatever the other panes leave unused.
-        needed_lines = max(
-            sum(demand.full for demand in side) for side in (left_demands, right_demands)
-        )
+        sides = (left_demands, right_demands)
+        needed_lines = max(sum(demand.full for demand in side) for side in sides)
         events_height = max(total_height // 5, total_height - needed_lines)
         heights = [
             *allocate_heights(total_height - events_height, left_demands),
@@ -257,20 +252,16 @@ class PaneLayout:
         width = self.screen.size.width
         uses_raft = self._model.has_data and self._model.status["election"] == "raft"
         alert = self._selection.alert()
-        action = (
-            TROUBLESHOOT_LABEL
-            if self._feed.offline
-            else self._formatter.action_label(alert)
-            if alert
-            else ""
-        )
+        if self._feed.offline:
+            action = TROUBLESHOOT_LABEL
+        else:
+            action = self._formatter.action_label(alert) if alert else ""
         if self._read_only and action != TROUBLESHOOT_LABEL:
             action = ""
-        pane_name = self._lists.active
-        marked_count = len(self._lists.marks.get(pane_name, ()))
+        marked_count = len(self._lists.marks.get(self._lists.active, ()))
         key_bar_text = self._bar_renderer.key_bar(
             width,
-            pane_name,
+            self._lists.active,
             is_online=not self._feed.offline,
             uses_raft=uses_raft,
             step=action,

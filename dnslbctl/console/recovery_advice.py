@@ -65,9 +65,8 @@ class RecoveryAdvisor:
             case "renew-certificate":
                 member = alert["subject"]
                 ca_location = "in the directory where the cluster's certificates were created"
-                on_member = (
-                    f"on {self._name_with_host(member)}, with the file from the previous step"
-                )
+                location = self._name_with_host(member)
+                on_member = f"on {location}, with the file from the previous step"
                 return [
                     _step(ca_location, "dnslb", "cluster", "renew", member),
                     _step(on_member, "dnslb", "cluster", "join", f"{member}.dnslb"),
@@ -108,15 +107,13 @@ class RecoveryAdvisor:
         """
         name = self.model.status["instance_id"] if self.model.has_data else "dnslb"
         label = f"on {host}" if host else "here"
+        logs_purpose = "check the logs for why it stopped"
         if self._is_pod(name):
-            steps = [
-                self._start_step(name),
-                self._logs_step(name, "check the logs for why it stopped"),
-            ]
+            steps = [self._start_step(name), self._logs_step(name, logs_purpose)]
         else:
             steps = [
                 _step(f"{label}: start it", "systemctl", "start", "dnslb"),
-                _step(f"{label}: check the logs for why it stopped", *_journalctl_command("dnslb")),
+                _step(f"{label}: {logs_purpose}", *_journalctl_command("dnslb")),
             ]
         for member in self.model.members:
             if member["id"] != name and not is_unreachable(member):
@@ -128,23 +125,16 @@ class RecoveryAdvisor:
         if leader is not None and self._address(subject) is not None:
             down_ids = [subject]
         else:
-            down_ids = [
-                m["id"]
-                for m in self.model.members
-                if is_unreachable(m) or is_reachability_unknown(m)
-            ]
+            members = self.model.members
+            down_ids = [m["id"] for m in members if is_unreachable(m) or is_reachability_unknown(m)]
         if not down_ids:
             own_id = self.model.status["instance_id"]
             return [self._logs_step(own_id, "check the logs for connection errors between members")]
-        steps = [
-            *(self._start_step(member_id) for member_id in down_ids),
-            self._logs_step(down_ids[0], "check the logs for a crash or connection errors"),
-        ]
+        logs_purpose = "check the logs for a crash or connection errors"
+        steps = [*map(self._start_step, down_ids), self._logs_step(down_ids[0], logs_purpose)]
         if leader is not None:
-            removal_purpose = (
-                f"only if {down_ids[0]} is permanently lost: remove it from the cluster (press 3, "
-                "then r)"
-            )
+            condition = f"only if {down_ids[0]} is permanently lost"
+            removal_purpose = f"{condition}: remove it from the cluster (press 3, then r)"
             steps.append(_step(removal_purpose, "dnslbctl", "raft", "remove-server", down_ids[0]))
         elif not self.in_k8s:
             steps += self._quorum_recovery_steps(down_ids)
@@ -187,11 +177,10 @@ class RecoveryAdvisor:
         network.
         """
         row = self._disputed_endpoint(name)
-        location = f"on {self._name_with_host(name)}"
-        steps = [_step(f"{location}: check its routes", "ip", "route")]
+        steps = [self._step_on(name, "check its routes", "ip", "route")]
         if row:
-            purpose = f"{location}: test an endpoint that other agents report as up"
-            steps.insert(0, _step(purpose, *_manual_check_command(row)))
+            purpose = "test an endpoint that other agents report as up"
+            steps.insert(0, self._step_on(name, purpose, *_manual_check_command(row)))
         return [*steps, self._logs_step(name, "check the agent's logs")]
 
     def _disputed_endpoint(self, name: str) -> EndpointRow | None:

@@ -92,9 +92,8 @@ class RowFormatter(RenderContext):
 
     def subject_of(self, alert: messages.Attention) -> str:
         """Return an alert's subject for display, with a held change's record instead of its id."""
-        change = (
-            None if "count" in alert.get("group", {}) else self.model.held_change(alert["subject"])
-        )
+        is_group = "count" in alert.get("group", {})
+        change = None if is_group else self.model.held_change(alert["subject"])
         return shown_subject(alert) if change is None else f"{change['name']} {change['type']}"
 
     def action_label(self, alert: messages.Attention) -> str:
@@ -111,11 +110,8 @@ class RowFormatter(RenderContext):
             return _LABEL_OF_COMMAND[command]
         if alert["severity"] != "info" or "command" in alert["about"]:
             return TROUBLESHOOT_LABEL
-        return (
-            TROUBLESHOOT_LABEL
-            if kind == Kind.RAFT_REFUSED and self.model.member(alert["subject"])
-            else ""
-        )
+        refused_member = self.model.member(alert["subject"]) if kind == Kind.RAFT_REFUSED else None
+        return TROUBLESHOOT_LABEL if refused_member else ""
 
     # --------------------------------------------------------------------------------- endpoints
 
@@ -180,9 +176,7 @@ class RowFormatter(RenderContext):
 
     def _history_cell(self, health_history: Sequence[float | None]) -> Sequence[Span]:
         """Return the health history cell, or no cell if the daemon does not send history."""
-        if not self.model.has_history:
-            return ()
-        return (health_sparkline(health_history, self.terminal),)
+        return (health_sparkline(health_history, self.terminal),) if self.model.has_history else ()
 
     def dns_cell(self, lb: str, row: EndpointRow) -> Span:
         """Return the cell that shows whether an endpoint is in DNS, and any unfinished change to
@@ -216,22 +210,17 @@ class RowFormatter(RenderContext):
         is_leader = display_role(member) == "leader"
         age_s = member["last_contact_seconds"]
         symbol_name, label, tone = member_state(member)
-        lag = member["lag"]
+        lag, digest = member["lag"], member["config_digest"]
+        lag_tone = "warn" if (lag or 0) >= LAG_WARNING_ENTRIES else "dim"
         return (
             (sanitize(member["id"]), "bold" if is_leader else ""),
             (display_role(member, self.model.status["election"]), "key" if is_leader else ""),
             (member["suffrage"], "" if member["suffrage"] == "voter" else "held"),
             (f"{self.symbol(symbol_name)} {label}", tone),
-            (
-                "-" if lag is None else f"{lag:,}",
-                "warn" if (lag or 0) >= LAG_WARNING_ENTRIES else "dim",
-            ),
+            ("-" if lag is None else f"{lag:,}", lag_tone),
             ("-" if age_s is None else "now" if age_s < 1 else short_duration(age_s), "dim"),
             (sanitize(member["version"]), "dim" if member["version"] == own["version"] else "warn"),
-            (
-                sanitize(member["config_digest"][:8]),
-                "dim" if member["config_digest"] == own["config_digest"] else "warn",
-            ),
+            (sanitize(digest[:8]), "dim" if digest == own["config_digest"] else "warn"),
             (sanitize(member["address"]) or "-", "dim"),
         )
 

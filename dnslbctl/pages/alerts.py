@@ -103,14 +103,9 @@ def alert_lines(
     a description of what that key does. `body` is shown between the heading and the next step.
     """
     mark, label, tone = SEVERITY_STYLES[alert["severity"]]
-    lines: list[Line] = [
-        [
-            (f"{context.symbol(mark)} {label}  ", tone),
-            (_heading(alert, subject), "bold"),
-            (f", for {context.age_of(alert['since'])}{_kind_suffix(alert)}", "dim"),
-        ],
-        *body,
-    ]
+    severity_span = (f"{context.symbol(mark)} {label}  ", tone)
+    age_span = (f", for {context.age_of(alert['since'])}{_kind_suffix(alert)}", "dim")
+    lines: list[Line] = [[severity_span, (_heading(alert, subject), "bold"), age_span], *body]
     if alert["next"]:
         lines.append([("next  ", "dim"), (sanitize(alert["next"]), "" if key_hint else "key")])
     if key_hint is not None:

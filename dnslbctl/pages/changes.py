@@ -33,11 +33,9 @@ SHOWN_MAX = 6
 def diff_addresses(change: messages.Change) -> tuple[list[str], list[str], list[str]]:
     """Return the addresses that a change removes, adds and keeps."""
     old_values, new_values = set(change["before"]), set(change["after"])
-    return (
-        [value for value in change["before"] if value not in new_values],
-        [value for value in change["after"] if value not in old_values],
-        [value for value in change["before"] if value in new_values],
-    )
+    removals = [value for value in change["before"] if value not in new_values]
+    additions = [value for value in change["after"] if value not in old_values]
+    return removals, additions, [value for value in change["before"] if value in new_values]
 
 
 def summarize_address_diff(change: messages.Change, shown_max: int | None = 4) -> str:
@@ -90,16 +88,12 @@ def changes_page(
             change_ids_by_error.setdefault(change["error"], []).append(change["id"])
         symbol, tone = CHANGE_STYLES[change["state"]]
         state = "rejected" if is_rejected(change, rejections) else change["state"]
-        rows.append(
-            (
-                change["id"],
-                (f"{terminal.symbol(symbol)} {state}", tone),
-                age_of(change["created_at"], now),
-                f"{change['name']} {change['type']}",
-                summarize_address_diff(change, shown_max),
-                _reason_cell(change, state, now, shown_max),
-            )
-        )
+        state_cell = (f"{terminal.symbol(symbol)} {state}", tone)
+        age = age_of(change["created_at"], now)
+        record = f"{change['name']} {change['type']}"
+        diff = summarize_address_diff(change, shown_max)
+        reason = _reason_cell(change, state, now, shown_max)
+        rows.append((change["id"], state_cell, age, record, diff, reason))
     lines = table(("ID", "STATE", "AGE", "RECORD", "CHANGE", "REASON"), rows, terminal, right=(2,))
     for error, ids in change_ids_by_error.items():
         changes_text = f"change {ids[0]}" if len(ids) == 1 else count(len(ids), "change")
@@ -114,13 +108,11 @@ def _reason_cell(change: messages.Change, state: str, now: str, shown_max: int) 
     notes = [addrs, cause] if addrs and len(removals) + len(additions) > shown_max else [cause]
     if change["error"]:
         notes.append(_failure_summary(change))
+    approve_hint = f"run dnslbctl approve {change['id']}"
     if state == "rejected":
-        notes.append(f"to apply it anyway, run dnslbctl approve {change['id']}")
+        notes.append(f"to apply it anyway, {approve_hint}")
     elif state == "held":
-        notes.append(
-            f"run dnslbctl approve {change['id']} to apply it, "
-            f"or dnslbctl drop {change['id']} to reject it"
-        )
+        notes.append(f"{approve_hint} to apply it, or dnslbctl drop {change['id']} to reject it")
     elif change["not_before"] and change["state"] == "pending":
         notes.append(f"not before {clock(change['not_before'], now)}")
     if done_at := change["published_at"] or change["applied_at"]:
@@ -152,12 +144,8 @@ def propagation_lines(
     There is one sentence for each lagging name server, or for each zone that cannot be verified.
     """
     applied_zones = {change["zone"] for change in changes if change["state"] == "applied"}
-    notes = [
-        note
-        for zone in zones
-        if zone["name"] in applied_zones
-        for note in _zone_propagation_notes(zone, now)
-    ]
+    waiting_zones = (zone for zone in zones if zone["name"] in applied_zones)
+    notes = [note for zone in waiting_zones for note in _zone_propagation_notes(zone, now)]
     lines = [line for note in notes for line in paragraph(note, terminal)]
     return ["", *lines] if lines else []
 
@@ -166,11 +154,9 @@ def _zone_propagation_notes(zone: messages.Zone, now: str) -> list[str]:
     name = zone["name"]
     if zone["unverified"]:
         return [f"{name}: applied but not verified ({zone['unverified']})"]
-    return [f"{name}: {_describe_lagging_server(lag, now)}" for lag in zone["lagging"]] + [
-        f"{name}: a name server was not queried ({server})"
-        for server in zone["unasked"]
-        if zone["lagging"]
-    ]
+    lag_notes = [f"{name}: {_describe_lagging_server(lag, now)}" for lag in zone["lagging"]]
+    skip_notes = [f"{name}: a name server was not queried ({server})" for server in zone["unasked"]]
+    return lag_notes + skip_notes if lag_notes else []
 
 
 def _describe_lagging_server(lag: messages.LaggingServer, now: str) -> str:
@@ -200,11 +186,9 @@ def last_write(changes: Iterable[messages.Change], format_age: Callable[[str | N
         # Count from the write, not from the decision: a pause or retries may lie in between.
         delay_s = max(from_time(published_at) - from_time(newest_write["applied_at"] or ""), 0.0)
         publish_note = f", published {delay_s:.2f} s later"
-    return [
-        (f"{format_age(newest_write['applied_at'])} ago: ", ""),
-        (f"{sanitize(newest_write['name'])} {newest_write['type']}", "bold"),
-        (publish_note, ""),
-    ]
+    age = format_age(newest_write["applied_at"])
+    record = f"{sanitize(newest_write['name'])} {newest_write['type']}"
+    return [(f"{age} ago: ", ""), (record, "bold"), (publish_note, "")]
 
 
 def summarize_failover_times(times_s: Sequence[float]) -> str:
@@ -226,19 +210,14 @@ def change_lines(
         [("why   ", "dim"), (sanitize(split_change_reason(change["reason"])[1]), "")],
     ]
     if change["error"]:
-        lines.append(
-            [("error ", "dim"), (sanitize(f"{_failure_summary(change)}: {change['error']}"), "bad")]
-        )
+        error_text = sanitize(f"{_failure_summary(change)}: {change['error']}")
+        lines.append([("error ", "dim"), (error_text, "bad")])
     match state:
         case "rejected":
             lines.append([("when  ", "dim"), ("only if you approve it with ", ""), ("x", "key")])
         case "held":
-            approval_line: Line = [
-                ("after approval: ", "held"),
-                ("x", "key"),
-                (" approves or drops it", "held"),
-            ]
-            lines.append([("when  ", "dim"), *approval_line])
+            key_hint: Line = [("x", "key"), (" approves or drops it", "held")]
+            lines.append([("when  ", "dim"), ("after approval: ", "held"), *key_hint])
         case "pending" if change["not_before"]:
             wait_text = time_left(from_time(change["not_before"]) - context.now_s)
             lines.append([("when  ", "dim"), (f"in {wait_text}, if nothing changes", "")])
@@ -252,10 +231,8 @@ def change_lines(
 def record_heading(change: messages.Change) -> Line:
     """Render the record that a change affects: name, type, TTL and change id."""
     ttl = f"ttl {change['ttl']}" if change["after"] or not change["before"] else "deletion"
-    return [
-        (f"{sanitize(change['name'])} {change['type']}", "bold"),
-        (f"  {ttl}  {sanitize(change['id'])}", "dim"),
-    ]
+    record = f"{sanitize(change['name'])} {change['type']}"
+    return [(record, "bold"), (f"  {ttl}  {sanitize(change['id'])}", "dim")]
 
 
 def difference_lines(change: messages.Change) -> list[Line]:

@@ -58,24 +58,17 @@ def endpoints_page(
         return ["no endpoints are configured"]
     minutes, tiers = _minutes(endpoints, terminal), _active_priorities(all_endpoints or endpoints)
     name_of = namer(all_endpoints or endpoints)
-    pending_keys = {
-        (change["name"], address)
-        for change in changes
-        if change["state"] in ("pending", "applying")
-        for address in change["after"]
-    }
+    pending_changes = (change for change in changes if change["state"] in ("pending", "applying"))
+    pending_keys = {(change["name"], ip) for change in pending_changes for ip in change["after"]}
     history_header = (f"DOWN ({minutes}m)",) if minutes else ()
     header = ("ENDPOINT", "STATE", "IN DNS", "VOTES", "RTT", "SINCE", *history_header, "REASON")
+
+    def status_cells(endpoint: messages.Endpoint) -> Sequence[Cell]:
+        reason = _endpoint_reason(endpoint, tiers, unread_reason, pending_keys)
+        return (*_row(endpoint, now, terminal, minutes), reason)
+
     if show_name_column:
-        named_rows = [
-            (
-                endpoint["lb"],
-                name_of(endpoint),
-                *_row(endpoint, now, terminal, minutes),
-                _endpoint_reason(endpoint, tiers, unread_reason, pending_keys),
-            )
-            for endpoint in endpoints
-        ]
+        named_rows = [(e["lb"], name_of(e), *status_cells(e)) for e in endpoints]
         return table(("NAME", *header), named_rows, terminal, right=(5,), optional_column=5)
     rows: list[Sequence[Cell]] = []
     # Use a single table, so that columns align across load balancers.
@@ -84,8 +77,7 @@ def endpoints_page(
         if endpoint["lb"] != previous_lb:
             previous_lb = endpoint["lb"]
             rows.append(((previous_lb, "bold"), *("",) * (len(header) - 1)))
-        reason = _endpoint_reason(endpoint, tiers, unread_reason, pending_keys)
-        rows.append((f"  {name_of(endpoint)}", *_row(endpoint, now, terminal, minutes), reason))
+        rows.append((f"  {name_of(endpoint)}", *status_cells(endpoint)))
     return table(header, rows, terminal, right=(4,), optional_column=4)
 
 
@@ -104,12 +96,10 @@ def _row(endpoint: messages.Endpoint, now: str, terminal: Terminal, minutes: int
         symbol, tone = "info", "held"
     dns_differs = dns_differs_from_health(endpoint["counts_as"], published=endpoint["published"])
     rtts = [format_round_trip(vote) for vote in endpoint["votes"].values()]
+    dns_text = "?" if endpoint.get("unread") else "yes" if endpoint["published"] else "no"
     return (
         (f"{terminal.symbol(symbol)} {label}", tone),
-        (
-            "?" if endpoint.get("unread") else "yes" if endpoint["published"] else "no",
-            "warn" if dns_differs else "",
-        ),
+        (dns_text, "warn" if dns_differs else ""),
         summarize_votes(endpoint),
         "".join(rtts),  # only the local agent has a round-trip time
         # Under an override, omit the age of the health state, which would be mistaken for the age
@@ -137,9 +127,8 @@ def _active_priorities(endpoints: Sequence[messages.Endpoint]) -> dict[str, int]
     by_lb: dict[str, int] = {}
     for endpoint in endpoints:
         if endpoint["published"] and endpoint["counts_as"] in ("living", "unknown"):
-            by_lb[endpoint["lb"]] = min(
-                endpoint["priority"], by_lb.get(endpoint["lb"], endpoint["priority"])
-            )
+            lb, priority = endpoint["lb"], endpoint["priority"]
+            by_lb[lb] = min(priority, by_lb.get(lb, priority))
     return by_lb
 
 
@@ -171,9 +160,8 @@ def dns_differs_from_health(counts_as: str, *, published: bool) -> bool:
 
 
 def health_sparkline(health: Sequence[float | None], terminal: Terminal) -> Span:
-    return sparkline.health_sparkline(health, terminal.unicode), "dim" if sparkline.has_no_failures(
-        health
-    ) else "warn"
+    tone = "dim" if sparkline.has_no_failures(health) else "warn"
+    return sparkline.health_sparkline(health, terminal.unicode), tone
 
 
 def format_round_trip(vote: messages.AgentVote) -> str:
@@ -207,13 +195,10 @@ def namer(endpoints: Iterable[messages.Endpoint]) -> Callable[[messages.Endpoint
 
 def summarize_votes(endpoint: messages.Endpoint) -> str:
     """Summarize the agents' votes, such as `3 up`, `2 up 1 down` or `1 down 2 ?`."""
-    votes = [vote["vote"] for vote in endpoint["votes"].values()]
-    parts = [
-        f"{votes.count('up')} up",
-        f"{votes.count('down')} down",
-        f"{votes.count('unknown')} ?",
-    ]
-    return " ".join(part for part in parts if not part.startswith("0 ")) or "none"
+    votes: list[str] = [vote["vote"] for vote in endpoint["votes"].values()]
+    labels = (("up", "up"), ("down", "down"), ("unknown", "?"))
+    parts = [f"{votes.count(vote)} {label}" for vote, label in labels if vote in votes]
+    return " ".join(parts) or "none"
 
 
 # ------------------------------------------------------------------------------- for the console
@@ -245,10 +230,8 @@ def endpoint_lines(
         [(sanitize(row.reason), ""), (f"  {sanitize(row.endpoint)}", "dim")],
     ]
     if row.override is not None:
-        reason = f"  {sanitize(row.override['reason'])}"
-        lines.append(
-            [(sanitize(describe_override(row.override, context.updated_at)), "held"), (reason, "")]
-        )
+        summary = sanitize(describe_override(row.override, context.updated_at))
+        lines.append([(summary, "held"), (f"  {sanitize(row.override['reason'])}", "")])
     width = max((len(sanitize(agent["name"])) for agent in agents), default=0)
     has_rtt = any("round_trip_seconds" in vote for vote in votes_by_agent.values())
     for agent, letter in zip(agents, row.votes, strict=False):
@@ -257,9 +240,8 @@ def endpoint_lines(
         if has_rtt:
             rtt = f"{format_ms(report.get('round_trip_seconds')) if report else '':>7}  "
         name = f"  {sanitize(agent['name']):{width}}  "
-        lines.append(
-            [(name, ""), *_vote_spans(letter, context), *_agent_report(agent, report, rtt, context)]
-        )
+        report_spans = _agent_report(agent, report, rtt, context)
+        lines.append([(name, ""), *_vote_spans(letter, context), *report_spans])
     return lines
 
 

@@ -41,7 +41,5 @@ def event_lines(event: Mapping[str, object]) -> list[Line]:
         [(sanitize(event.get("at", "")), "dim"), (f"  {sanitize(event_label(event))}", "bold")],
         [(event_message(event), "")],
     ]
-    extra_fields = "  ".join(
-        f"{name}={sanitize(v)}" for name, v in event.items() if name not in _SHOWN_FIELDS
-    )
-    return [*lines, [(extra_fields, "dim")]] if extra_fields else lines
+    extra_fields = [f"{key}={sanitize(v)}" for key, v in event.items() if key not in _SHOWN_FIELDS]
+    return [*lines, [("  ".join(extra_fields), "dim")]] if extra_fields else lines

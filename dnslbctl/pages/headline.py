@@ -14,8 +14,6 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 ACTION_REQUIRED = "ACTION REQUIRED"
-_RELOAD_UNTESTED_KIND = Kind.RELOAD_UNTESTED
-_REJECTED_KIND = Kind.DROPPED
 
 HEALTHY, DRY_RUN = "HEALTHY", "DRY RUN"
 """The headline labels that other modules test for.
@@ -40,21 +38,20 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
     base_headline = _blocking_headline(status) or _endpoint_state(status) or _dns_state(status)
     # Check the voters directly, because the alert about an unreachable voter fires only after some
     # seconds.
-    down_ids = [member["id"] for member in voters_of(members) if is_unreachable(member)]
+    voters = voters_of(members)
+    down_ids = [member["id"] for member in voters if is_unreachable(member)]
     if base_headline.label == HEALTHY and down_ids:
         return Headline("DEGRADED", "warn", f"Unreachable voters: {', '.join(down_ids)}.")
     # Older daemons omit the `reached` field.
-    unseen_ids = [
-        m["id"] for m in voters_of(members) if not m["self"] and m.get("reached", True) is None
-    ]
+    unseen_ids = [m["id"] for m in voters if not m["self"] and m.get("reached", True) is None]
     if base_headline.label == HEALTHY and unseen_ids and status["election"] == "raft":
         detail = f"Voters that have not responded since the last election: {', '.join(unseen_ids)}."
         return Headline("DEGRADED", "warn", detail)
     alert_kinds = {alert["kind"] for alert in status["attention"]}
-    if base_headline.label == HEALTHY and _REJECTED_KIND in alert_kinds:
+    if base_headline.label == HEALTHY and Kind.DROPPED in alert_kinds:
         detail = "A change was rejected, so DNS differs from the desired records."
         return Headline("DEGRADED", "warn", detail)
-    if base_headline.label == HEALTHY and _RELOAD_UNTESTED_KIND in alert_kinds:
+    if base_headline.label == HEALTHY and Kind.RELOAD_UNTESTED in alert_kinds:
         detail = "All names are healthy, but dnslb has not verified zone file reloads."
         return Headline("UNVERIFIED", "warn", detail)
     return base_headline
@@ -120,9 +117,8 @@ def _endpoint_state(status: messages.Status) -> Headline | None:
         return Headline("UNVERIFIED", "warn", _unknown_reason(status))
     if tally["healthy"] < tally["total"]:
         affected_text = f"{tally['total'] - tally['healthy']:,} of {count(tally['total'], 'name')}"
-        return Headline(
-            "DEGRADED", "warn", f"Some endpoints are not healthy; this affects {affected_text}."
-        )
+        detail = f"Some endpoints are not healthy; this affects {affected_text}."
+        return Headline("DEGRADED", "warn", detail)
     # A failing address can be in DNS while all names count as healthy, for example if it was forced
     # up.
     if down_in_dns and down_in_dns["addresses"]:
@@ -147,9 +143,8 @@ def _dns_state(status: messages.Status) -> Headline:
     """Return the headline for when all names are healthy, which depends on what DNS returns."""
     tag, tone = "UNVERIFIED", ""
     if names_may_not_resolve(status):
-        return Headline(
-            tag, "warn", "All endpoints are up, but no name server gives dnslb a usable response."
-        )
+        detail = "All endpoints are up, but no name server gives dnslb a usable response."
+        return Headline(tag, "warn", detail)
     match status.get("dns", "answered"):  # Older daemons omit the `dns` field.
         case "answered" | "unwritten" if status["gate"] and status["role"] == "leader":
             tag, tone, msg = "STARTING", "warn", "failover begins once enough agents have reported"

@@ -95,7 +95,5 @@ def member_lines(member: messages.Member, election: str) -> list[Line]:
     )
     role = display_role(member, election)
     lines: list[Line] = [[(sanitize(member["id"]), "bold"), (f"  {role}", "dim")]]
-    return [
-        *lines,
-        *([(f"{label}  ", "dim"), (sanitize(value) or "unknown", "")] for label, value in fields),
-    ]
+    lines += [[(f"{label}  ", "dim"), (sanitize(text) or "unknown", "")] for label, text in fields]
+    return lines

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from dnslb.api.codec import from_time
 from dnslbctl.pages.alerts import describe_held
@@ -59,18 +59,14 @@ def client_impact_banner(status: messages.Status, context: RenderContext) -> str
     summary, text = status.get("dead_in_dns"), ""
     if summary and summary["since"] is not None:
         age_s = context.now_s - from_time(summary["since"])
-        text = (
-            f"{sanitize(describe_failed_addresses(summary, short_duration(age_s), brief=True))}."
-            if age_s >= BANNER_DELAY_S
-            else ""
-        )
+        if age_s >= BANNER_DELAY_S:
+            description = describe_failed_addresses(summary, short_duration(age_s), brief=True)
+            text = f"{sanitize(description)}."
     if down_count := status["loadbalancers"]["down"]:
         down_names = [sanitize(lb["name"]) for lb in status["troubled"] if lb["state"] == "down"]
         suffix = f" and {count(down_count - 1, 'more name')}" if down_count > 1 else ""
-        text += (
-            f"{' ' if text else ''}All endpoints are down for "
-            f"{down_names[0] if down_names else 'a name'}{suffix}."
-        )
+        first_name = down_names[0] if down_names else "a name"
+        text += f"{' ' if text else ''}All endpoints are down for {first_name}{suffix}."
     return text
 
 
@@ -102,22 +98,14 @@ def client_impact_lines(
 
 def _names_line(model: ViewModel) -> Line:
     lb_counts = model.status["loadbalancers"]
-    problems = [
-        (f", {name_count:,} {state}", STATE_STYLE[state][1])
-        for state, name_count in (
-            ("down", lb_counts["down"]),
-            ("unknown", lb_counts["unknown"]),
-            ("degraded", lb_counts["degraded"]),
-        )
-        if name_count
-    ]
+    states: tuple[Literal["down", "unknown", "degraded"], ...] = ("down", "unknown", "degraded")
+    problem_states = [state for state in states if lb_counts[state]]
+    problems = [(f", {lb_counts[s]:,} {s}", STATE_STYLE[s][1]) for s in problem_states]
     if not problems and (held_changes := [c for c in model.changes if c["state"] == "held"]):
         names = {change["name"] for change in held_changes}
         problems = [(f", {len(names):,} with {describe_held(model.status, held_changes)}", "warn")]
-    return [
-        (f"{lb_counts['total']:,} total" if problems else f"{lb_counts['total']:,}", "bold"),
-        *(problems or [(", all healthy", "")]),
-    ]
+    total_text = f"{lb_counts['total']:,} total" if problems else f"{lb_counts['total']:,}"
+    return [(total_text, "bold"), *(problems or [(", all healthy", "")])]
 
 
 def _endpoints_line(model: ViewModel, *, is_stale: bool) -> Line:
@@ -136,11 +124,9 @@ def _endpoints_line(model: ViewModel, *, is_stale: bool) -> Line:
 def _agents_line(agents: Sequence[messages.Agent]) -> Line:
     stale_names = [sanitize(agent["name"]) for agent in agents if not agent["fresh"]]
     if stale_names:
-        return [
-            (f"{len(agents) - len(stale_names)} of {len(agents)}", "bold"),
-            (" reporting; missing: ", ""),
-            (", ".join(stale_names[:ITEMS_SHOWN_MAX]), "warn"),
-        ]
+        count_text = f"{len(agents) - len(stale_names)} of {len(agents)}"
+        missing_text = ", ".join(stale_names[:ITEMS_SHOWN_MAX])
+        return [(count_text, "bold"), (" reporting; missing: ", ""), (missing_text, "warn")]
     names_text = address_list([agent["name"] for agent in agents], ITEMS_SHOWN_MAX)
     return [(str(len(agents)), "bold"), (f" reporting: {names_text}" if agents else "", "")]
 
@@ -148,10 +134,8 @@ def _agents_line(agents: Sequence[messages.Agent]) -> Line:
 def _failover_times_line(model: ViewModel, context: RenderContext) -> Line:
     if not (times_s := model.recent_failover_times_s()):
         return []
-    return [
-        (sparkline.duration_sparkline(times_s, context.terminal.unicode), "ok"),
-        (f"  {summarize_failover_times(times_s)}", ""),
-    ]
+    bars = sparkline.duration_sparkline(times_s, context.terminal.unicode)
+    return [(bars, "ok"), (f"  {summarize_failover_times(times_s)}", "")]
 
 
 def _last_zone_read_line(status: messages.Status, context: RenderContext) -> Line:
@@ -182,8 +166,5 @@ def _overrides_line(overrides: Sequence[messages.StandingOrder], context: Render
     next_to_expire = min(timed_overrides, key=lambda override: override["expires_at"] or "")
     target = sanitize(override_target(next_to_expire).partition(" (")[0]) or "all updates"
     expires_in = time_left(from_time(next_to_expire["expires_at"] or "") - context.now_s)
-    return [
-        *spans,
-        (f"; {next_to_expire['kind']} of {target} expires", ""),
-        (f" in {expires_in}", "bold"),
-    ]
+    expiry_text = f"; {next_to_expire['kind']} of {target} expires"
+    return [*spans, (expiry_text, ""), (f" in {expires_in}", "bold")]

@@ -77,9 +77,8 @@ def status_page(
     held_changes = _held_changes_of_healthy_names(status, changes)
     rows: list[Sequence[Cell]] = [_lb_counts_row(status, held_changes)]
     if (impact := status.get("impact")) and any(alert["severity"] != "info" for alert in alerts):
-        rows.insert(
-            0, ("impact", (impact["sentence"], "" if impact["level"] == "none" else "warn"))
-        )
+        impact_tone = "" if impact["level"] == "none" else "warn"
+        rows.insert(0, ("impact", (impact["sentence"], impact_tone)))
     rows += _endpoint_rows(status, held_changes, alerts)
     if flap_text := describe_flapping(status):
         rows.append(("flapping", (flap_text, "warn")))
@@ -190,9 +189,8 @@ def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
         scope = f" in {entry['lb']}" if entry["lb"] else ""
         ends = format_expiry(entry["expires_at"], now)
         age = age_of(entry["created_at"], now)
-        text = (
-            f"{override_target(entry)}{scope}{match_note(entry)}, {attribution(entry, age)}, {ends}"
-        )
+        target = f"{override_target(entry)}{scope}{match_note(entry)}"
+        text = f"{target}, {attribution(entry, age)}, {ends}"
         rows.append((OVERRIDE_LABELS[entry["kind"]], (text, "" if entry["expires_at"] else "warn")))
     if (extra_count := status.get("overrides_total", 0) - len(overrides)) > 0:
         rows.append(("", f"and {count(extra_count, 'more override')}; see dnslbctl overrides"))
@@ -261,9 +259,8 @@ def unread_reason(status: messages.Status) -> str:
 
 def format_published_count(status: messages.Status) -> str:
     """Format the number of published addresses, such as `2 addresses in DNS`."""
-    return (
-        f"{count(status['published_addresses'], 'address', 'addresses')} {_location_label(status)}"
-    )
+    count_text = count(status["published_addresses"], "address", "addresses")
+    return f"{count_text} {_location_label(status)}"
 
 
 def _location_label(status: messages.Status) -> str:
@@ -325,9 +322,8 @@ def _status_header_lines(
         scope = sanitize(pause["scope"]) or "all DNS updates"
         expiry = format_expiry(pause["expires_at"], status["at"])
         age = age_of(pause["created_at"], status["at"])
-        lines += paragraph(
-            f"PAUSED: {scope}, {sanitize(attribution(pause, age))}, {expiry}", terminal
-        )
+        text = f"PAUSED: {scope}, {sanitize(attribution(pause, age))}, {expiry}"
+        lines += paragraph(text, terminal)
     return lines
 
 
@@ -403,11 +399,8 @@ def _blocking_cause(zones: set[str | None], status: messages.Status) -> str:
     """Return why the failing `zones` cannot be updated, as a phrase that follows "blocked"."""
     alerts = status["attention"]
     down_servers = {alert["subject"] for alert in alerts if alert["kind"] == Kind.SERVER_SILENT}
-    down_zones = {
-        alert["subject"]
-        for alert in alerts
-        if alert["kind"] == Kind.ZONE_ERROR and alert.get("part_of") in down_servers
-    }
+    zone_errors = (alert for alert in alerts if alert["kind"] == Kind.ZONE_ERROR)
+    down_zones = {alert["subject"] for alert in zone_errors if alert.get("part_of") in down_servers}
     return "because the DNS server is unreachable" if zones <= down_zones else "by a provider error"
 
 
@@ -473,11 +466,8 @@ def _is_zone_error_shown(zone: messages.Zone, status: messages.Status) -> bool:
         for alert in root_cause_alerts(status)
         if alert["severity"] != "info" and alert["kind"] != Kind.ZONE_ERRORS
     }
-    causes = {
-        alert.get("part_of")
-        for alert in status["attention"]
-        if (alert["kind"], alert["subject"]) == (Kind.ZONE_ERROR, zone["name"])
-    }
+    zone_errors = (alert for alert in status["attention"] if alert["kind"] == Kind.ZONE_ERROR)
+    causes = {alert.get("part_of") for alert in zone_errors if alert["subject"] == zone["name"]}
     return ("zone-error", zone["name"]) in keys or any(subject in causes for _, subject in keys)
 
 
@@ -485,21 +475,14 @@ def _unhealthy_names_table(status: messages.Status, terminal: Terminal) -> list[
     rows: list[Sequence[Cell]] = []
     for lb in status["troubled"]:
         symbol, tone = STATE_STYLE[lb["state"]]
-        endpoint_counts = lb["endpoints"]
-        is_known = lb["published"] is not None
-        rows.append(
-            (
-                lb["name"],
-                (f"{terminal.symbol(symbol)} {lb['state']}", tone),
-                f"{up_count(lb['state'], endpoint_counts['living'])} of {endpoint_counts['total']}",
-                str(len(lb["published"] or ())) if is_known else "?",
-                lb["frozen"] or lb["sentence"],
-            )
-        )
+        state_cell = (f"{terminal.symbol(symbol)} {lb['state']}", tone)
+        counts = lb["endpoints"]
+        up_text = f"{up_count(lb['state'], counts['living'])} of {counts['total']}"
+        dns_text = "?" if lb["published"] is None else str(len(lb["published"]))
+        rows.append((lb["name"], state_cell, up_text, dns_text, lb["frozen"] or lb["sentence"]))
     lines = table(("NAME", "STATE", "UP", "IN DNS", "REASON"), rows, terminal)
     lb_counts = status["loadbalancers"]
     if (n_extra := lb_counts["total"] - lb_counts["healthy"] - len(rows)) > 0:
-        lines.append(
-            f"and {count(n_extra, 'more name')} that {'is' if n_extra == 1 else 'are'} not healthy"
-        )
+        verb = "is" if n_extra == 1 else "are"
+        lines.append(f"and {count(n_extra, 'more name')} that {verb} not healthy")
     return lines

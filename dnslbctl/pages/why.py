@@ -85,11 +85,8 @@ def why_page(
         lines += ["", "No votes are stored for that time; see dnslbctl events."]
     if old_changes := [change for change in resp["changes"] if change not in open_changes]:
         shown_changes = old_changes[:_PAST_DECISIONS_MAX]
-        count_note = (
-            f" (latest {len(shown_changes)} of {len(old_changes)})"
-            if len(shown_changes) < len(old_changes)
-            else ""
-        )
+        is_truncated = len(shown_changes) < len(old_changes)
+        count_note = f" (latest {len(shown_changes)} of {len(old_changes)})" if is_truncated else ""
         lines += ["", terminal.paint(f"earlier changes{count_note}", "bold")]
         lines += changes_page(shown_changes, now, terminal, rejections=rejected)
     if resp["history"]:
@@ -175,11 +172,9 @@ def _summary_rows(report: messages.Why, now: str, *, is_past: bool) -> list[Sequ
     if zone_values is not None:  # use the same order as `desired`, so that differences stand out
         zone_values = sorted(zone_values, key=lambda a: targets.index(a) if a in targets else -1)
     served = report.get("answered")
+    records_text = _no_records_label(report) if zone_values == [] else address_list(zone_values)
     rows: list[Sequence[Cell]] = [
-        (
-            "in DNS" if served is None else "in the zone",
-            _no_records_label(report) if zone_values == [] else address_list(zone_values),
-        ),
+        ("in DNS" if served is None else "in the zone", records_text),
         ("desired", _desired_cell(zone_values, targets)),
         ("rule", _rule_label(report)),
         ("zone", zone_label(report["zone"], report) if report["zone"] else ("unknown", "warn")),
@@ -281,10 +276,8 @@ def _endpoint(
         expiry = format_expiry(override["expires_at"], now) if override["expires_at"] else ""
         hint = f"The {override['kind']} {expiry or 'has no expiry'}; to end it now: dnslbctl {args}"
         if node := override.get("node"):
-            hint = (
-                f"Drained by Kubernetes; to undo: kubectl uncordon {sanitize(node)}, unless the "
-                "node is being removed"
-            )
+            command = f"kubectl uncordon {sanitize(node)}"
+            hint = f"Drained by Kubernetes; to undo: {command}, unless the node is being removed"
         lines += [terminal.paint(line, "warn") for line in paragraph(hint, terminal, 2)]
     unique_votes = {(vote["vote"], vote["message"]) for vote in endpoint["votes"].values()}
     if not is_past and len(unique_votes) == 1 and next(iter(unique_votes))[1] in endpoint["reason"]:
@@ -296,15 +289,9 @@ def _endpoint(
         vote_symbol, vote_tone = STATE_STYLE[vote["vote"]]
         age_s = vote["age_seconds"]
         last_seen_text = "no report" if age_s is None else f"{duration_text(age_s)} ago"
-        rows.append(
-            (
-                agent,
-                (f"{terminal.symbol(vote_symbol)} {vote['vote']}", vote_tone),
-                (last_seen_text, "dim"),
-                (format_round_trip(vote), "dim"),
-                vote["message"],
-            )
-        )
+        vote_cell = (f"{terminal.symbol(vote_symbol)} {vote['vote']}", vote_tone)
+        rtt_cell = (format_round_trip(vote), "dim")
+        rows.append((agent, vote_cell, (last_seen_text, "dim"), rtt_cell, vote["message"]))
     if rows:
         lines += table(("",) * 5, rows, terminal, indent=4, right=(3,), optional_column=3)
     return lines
@@ -320,12 +307,9 @@ def balancer_lines(
     head = balancer.head
     up_text = f"  {up_count(head['state'], balancer.up_count)} of {len(balancer.rows)} up"
     zone = sanitize(head["zone"] or "none")
+    settings_text = f", min-published {head['min_published']}, ttl {head['ttl']} s, zone {zone}"
     lines: list[Line] = [
-        [
-            (sanitize(balancer.name), "bold"),
-            (up_text, ""),
-            (f", min-published {head['min_published']}, ttl {head['ttl']} s, zone {zone}", "dim"),
-        ],
+        [(sanitize(balancer.name), "bold"), (up_text, ""), (settings_text, "dim")],
         [(sanitize(head["frozen"] or head["sentence"]), "bad" if head["frozen"] else "")],
     ]
     published_values, desired_values = head["published"], head["desired"]

@@ -154,11 +154,8 @@ def _parse_invocation(flags: dict[str, str], positionals: list[str]) -> tuple[st
     if not (previous_index.isascii() and previous_index.isdecimal()):
         raise RaftUsageError(f"previous_index: expected a whole number, not {previous_index!r}")
     # dnslb's members know the leader, so no gRPC health check service is needed to find it.
-    options = {
-        f"--{name}": value
-        for name, value in flags.items()
-        if name not in ("leader", "health_check_service")
-    }
+    omitted_flags = ("leader", "health_check_service")
+    options = {f"--{name}": value for name, value in flags.items() if name not in omitted_flags}
     options["--yes"] = ""
     if target.startswith(MULTI_PREFIX):
         options["--leader"] = target
@@ -203,10 +200,8 @@ def _invoke(command: str, invocation: cli.Invocation) -> None:
         session.print_result(client.post("/raft", request, wait_s=wait_s).value["values"], list)
         return
     fields = zip(COMMANDS[command], arguments, strict=True)
-    log(
-        "Invoking "
-        f"{to_camel(command)}({to_protobuf_text([(n, _format_argument(n, v)) for n, v in fields])})"
-    )
+    request_text = to_protobuf_text([(name, _format_argument(name, text)) for name, text in fields])
+    log(f"Invoking {to_camel(command)}({request_text})")
     is_two_step = command in ASYNC_COMMANDS and not invocation.has("--async")
     if is_two_step:
         # The Go raftadmin starts an operation and then awaits it by token. It discards that token
@@ -279,9 +274,8 @@ def to_protobuf_text(fields: Sequence[tuple[str, Any]], indent: str = "") -> str
     lines = []
     for name, value in fields:
         if isinstance(value, list):
-            lines.append(
-                f"{indent}{name}:  {{\n{to_protobuf_text(value, indent + '  ')}{indent}}}\n"
-            )
+            nested_text = to_protobuf_text(value, indent + "  ")
+            lines.append(f"{indent}{name}:  {{\n{nested_text}{indent}}}\n")
         elif value:
             lines.append(f"{indent}{name}:  {value}\n")
     return "".join(lines)

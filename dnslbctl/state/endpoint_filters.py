@@ -27,9 +27,8 @@ def filter_endpoints(
     names = {site.casefold() for endpoint in endpoints if (site := endpoint.get("site"))}
     for site in sites:
         if site not in names:
-            hint = (
-                f"the sites are {', '.join(sorted(names))}" if names else "no endpoint has a site"
-            )
+            names_text = ", ".join(sorted(names))
+            hint = f"the sites are {names_text}" if names else "no endpoint has a site"
             raise Refused(f"no endpoints at site {site!r}; {hint}")
     return [
         endpoint

@@ -391,10 +391,7 @@ class ViewModel:
     def sorted_balancers(self, sort_by_name: bool = False) -> list[BalancerModel]:
         """Return all load balancers, sorted by urgency or by name."""
         # The list is kept between calls, because re-sorting a nearly sorted list is very cheap.
-        if sort_by_name:
-            self._sorted_lbs.sort(key=attrgetter("name"))
-        else:
-            self._sorted_lbs.sort(key=attrgetter("urgency"))
+        self._sorted_lbs.sort(key=attrgetter("name" if sort_by_name else "urgency"))
         return self._sorted_lbs
 
     def now_s(self, offset_s: float = 0.0) -> float:

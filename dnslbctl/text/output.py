@@ -225,11 +225,9 @@ def paragraph(text: str, terminal: Terminal, indent: int = 0, first_prefix: str 
     """Escape, wrap and indent `text`; `first_prefix` replaces the indentation of the first line."""
     text = sanitize(text)
     width = (terminal.width or 10**9) - indent
-    lines = wrap(text, max(width, 20)) if terminal.width else [text]
-    return [
-        (first_prefix or " " * indent) + line if i == 0 else " " * indent + line
-        for i, line in enumerate(lines)
-    ]
+    first_line, *extra_lines = wrap(text, max(width, 20)) if terminal.width else [text]
+    margin = " " * indent
+    return [(first_prefix or margin) + first_line, *(margin + line for line in extra_lines)]
 
 
 def table(

@@ -48,6 +48,5 @@ def duration_sparkline(durations_s: Iterable[float], use_unicode: bool) -> str:
     In ASCII the bars are the digits 1 to 8.
     """
     bars = _BARS if use_unicode else "12345678"
-    return "".join(
-        [bars[sum([seconds >= limit for limit in _BAR_THRESHOLDS_S])] for seconds in durations_s]
-    )
+    levels = [sum([seconds >= limit for limit in _BAR_THRESHOLDS_S]) for seconds in durations_s]
+    return "".join([bars[level] for level in levels])

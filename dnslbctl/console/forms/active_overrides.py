@@ -51,9 +51,8 @@ def clear_form(key: RowKey, override: messages.EndpointOverride, model: ViewMode
     target_lines = _describe_override(key, override, model)
     if site := override.get("site"):
         return ClearForm("Clear", target_lines, (), "Clear", subject=f"site:{site}")
-    return ClearForm(
-        "Clear", target_lines, (), "Clear", subject=override.get("subject", key[1]), lb=key[0]
-    )
+    subject = override.get("subject", key[1])
+    return ClearForm("Clear", target_lines, (), "Clear", subject=subject, lb=key[0])
 
 
 def _describe_override(
@@ -86,12 +85,9 @@ class ActiveDrainForm(Form):
             return replace(self.clearing_form.evaluate({}, model), hidden_names=EXTENSION_FIELDS)
         subject, lb = self.subject, self.lb
         reason, duration = values["reason"], parse_duration(values["for"])
-        cli_line = format_command_line(
-            "drain", subject, lb=lb, reason=reason, **{"for": duration.text}
-        )
-        request = command_request(
-            "drain", [subject], lb=lb, reason=reason, for_seconds=duration.seconds
-        )
+        options = {"lb": lb, "reason": reason}
+        cli_line = format_command_line("drain", subject, **options, **{"for": duration.text})
+        request = command_request("drain", [subject], **options, for_seconds=duration.seconds)
         drain = find_drain(model, subject, lb)
         if drain is None:
             blocker = "the drain is no longer active; close this form and press d to drain again"
@@ -102,12 +98,10 @@ class ActiveDrainForm(Form):
         else:
             effects.append(text_line(f"the current drain expires at {clock(end, model.timestamp)}"))
             if duration.seconds is not None and model.now_s() + duration.seconds < from_time(end):
-                effects.append(
-                    warning_line("this shortens the drain, because the new duration starts now")
-                )
-        return FormEvaluation(
-            cli_line, request, tuple(effects), duration.error or ("" if reason else REASON_REQUIRED)
-        )
+                warning = "this shortens the drain, because the new duration starts now"
+                effects.append(warning_line(warning))
+        input_error = duration.error or ("" if reason else REASON_REQUIRED)
+        return FormEvaluation(cli_line, request, tuple(effects), input_error)
 
 
 def find_drain(model: ViewModel, subject: str, lb: str | None) -> messages.StandingOrder | None:

@@ -19,7 +19,7 @@ from dnslbctl.console.forms.base import (
     command_request,
     format_command_line,
 )
-from dnslbctl.console.forms.preview import PreviewedForm
+from dnslbctl.console.forms.preview import PreviewedForm, text_line
 from dnslbctl.pages.changes import difference_lines, record_heading
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Line, count, sanitize
@@ -57,14 +57,11 @@ _ACTION_CHOICES = (("drop", "drop: keep DNS as is"), ("approve", "approve: updat
 
 def bulk_approval_form(summary: str, held_changes: Sequence[messages.Change]) -> ApprovalForm:
     """Build the form for exactly these held changes. `summary` is the alert's text, if any."""
-    return ApprovalForm(
-        f"Review {count(len(held_changes), 'held change')}",
-        ([(sanitize(summary), "")],) if summary else (),
-        (Field("act", "action", "drop", choices=_ACTION_CHOICES),),
-        "Submit",
-        is_risky=True,
-        ids=tuple(change["id"] for change in held_changes),
-    )
+    title = f"Review {count(len(held_changes), 'held change')}"
+    target_lines = (text_line(sanitize(summary)),) if summary else ()
+    fields = (Field("act", "action", "drop", choices=_ACTION_CHOICES),)
+    ids = tuple(change["id"] for change in held_changes)
+    return ApprovalForm(title, target_lines, fields, is_risky=True, ids=ids)
 
 
 def approval_form(change: messages.Change, model: ViewModel) -> ApprovalForm:
@@ -72,26 +69,21 @@ def approval_form(change: messages.Change, model: ViewModel) -> ApprovalForm:
     other_ids = [c["id"] for c in model.changes if c["state"] == "held" and c["id"] != change["id"]]
     ids = (change["id"], *other_ids[: CHANGE_IDS_MAX - 1])
     reason_line: Line = [(sanitize(change["reason"]), "")]
-    target_lines = [record_heading(change), *difference_lines(change), reason_line]
+    target_lines = (record_heading(change), *difference_lines(change), reason_line)
     fields = [Field("act", "action", "drop", choices=_ACTION_CHOICES)]
     if len(ids) > 1:
         scopes = (("one", "this change"), ("all", f"all {len(ids)} held changes"))
         fields.insert(0, Field("which", "scope", "one", choices=scopes))
-    return ApprovalForm(
-        "Review a held change", tuple(target_lines), tuple(fields), "Submit", is_risky=True, ids=ids
-    )
+    return ApprovalForm("Review a held change", target_lines, tuple(fields), is_risky=True, ids=ids)
 
 
 def republish_form(alert: messages.Attention) -> ApprovalForm:
     """Build the form for the recovered addresses of an alert's sites or load balancers."""
     choices = (("approve", "approve: publish them again"), ("drop", "drop: keep DNS as is"))
-    return ApprovalForm(
-        "Review recovered addresses",
-        ([(sanitize(alert["sentence"]), "")],),
-        (Field("act", "action", "approve", choices=choices),),
-        "Submit",
-        ids=tuple(alert["about"].get("held") or [alert["subject"]]),
-    )
+    target_lines = (text_line(sanitize(alert["sentence"])),)
+    fields = (Field("act", "action", "approve", choices=choices),)
+    ids = tuple(alert["about"].get("held") or [alert["subject"]])
+    return ApprovalForm("Review recovered addresses", target_lines, fields, ids=ids)
 
 
 @dataclass(frozen=True)
@@ -109,8 +101,7 @@ class ReleaseForm(PreviewedForm):
 
 def release_form(name: str) -> ReleaseForm:
     choices = (("keep", "keep its records"), ("delete", "delete its records"))
-    target_lines: tuple[Line, ...] = (
-        [(sanitize(name), "bold"), (" is no longer configured; its records are still in DNS", "")],
-    )
+    explanation = " is no longer configured; its records are still in DNS"
+    target_lines: tuple[Line, ...] = ([(sanitize(name), "bold"), (explanation, "")],)
     fields = (Field("records", "records", "keep", choices=choices),)
     return ReleaseForm("Release a name", target_lines, fields, "Release", is_risky=True, name=name)

@@ -148,10 +148,8 @@ def format_command_line(*args: str, **options: str | None) -> str:
         prefix += ["--lb", lb]
     if options.pop("yes", None) is not None:
         prefix.append("--yes")
-    suffix = [
-        arg
-        for name, value in options.items()
-        if value is not None
-        for arg in (f"--{name}", value or "...")
-    ]
+    suffix: list[str] = []
+    for name, value in options.items():
+        if value is not None:
+            suffix += [f"--{name}", value or "..."]
     return " ".join(shlex.quote(arg) if arg != "..." else arg for arg in (*prefix, *args, *suffix))

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from dnslbctl.console.forms.base import Command, Field, FormEvaluation
-from dnslbctl.console.forms.overrides import DURATION, FORCE_CHOICES, REASON
+from dnslbctl.console.forms.base import Command, FormEvaluation
+from dnslbctl.console.forms.overrides import DURATION, REASON, force_fields
 from dnslbctl.console.forms.preview import PreviewedForm, build_row_request
 from dnslbctl.state.viewmodel import RowKey, ViewModel
 from dnslbctl.text.output import Line, count
@@ -67,11 +67,7 @@ def drain_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
 
 
 def force_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
-    fields = (
-        Field("kind", "state", "force-down", choices=FORCE_CHOICES),
-        REASON,
-        Field("for", "duration", "1h", "30m, 2h, 1d, forever"),
-    )
+    fields = force_fields("force-down")
     return BulkOverrideForm(
         *("Force endpoints", (), fields, "Force"),
         is_risky=True,

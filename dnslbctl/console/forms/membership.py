@@ -62,9 +62,8 @@ def explain_no_leader(model: ViewModel) -> str:
     if status["election"] != "raft":
         return "there is no leader: no instance holds the Lease; see dnslbctl status"
     if status["role"] in ("waiting", "removed"):
-        return (
-            f"{sanitize(status['instance_id'])} is not in a cluster; open the console on a member"
-        )
+        instance_id = sanitize(status["instance_id"])
+        return f"{instance_id} is not in a cluster; open the console on a member"
     ids = [sanitize(m["id"]) for m in voters if is_unreachable(m) or is_reachability_unknown(m)]
     deficit = quorum_size(len(voters)) - (len(voters) - len(ids))
     if deficit <= 0:
@@ -86,20 +85,15 @@ def _describe_quorum_change(
     new_up_count = new_count - new_down_count
     condition = " once it has joined" if new_count > n else ""
     tolerance = new_up_count - new_quorum
-    effect = (
-        f"failure tolerance {max(n - down - q, 0)} → {tolerance}" if tolerance >= 0 else "no quorum"
-    )
+    old_tolerance = max(n - down - q, 0)
+    effect = f"failure tolerance {old_tolerance} → {tolerance}" if tolerance >= 0 else "no quorum"
     lines = [
         text_line(f"voters {n} → {new_count}, quorum {q} → {new_quorum}"),
         text_line(f"{effect} ({new_up_count} of {new_count} voters up{condition})"),
     ]
     if new_count and new_count % 2 == 0:
-        lines.append(
-            warning_line(
-                f"{new_count} voters have the same failure tolerance as {new_count - 1}; "
-                "use an odd number"
-            )
-        )
+        problem = f"{new_count} voters have the same failure tolerance as {new_count - 1}"
+        lines.append(warning_line(f"{problem}; use an odd number"))
     return lines
 
 
@@ -125,9 +119,8 @@ class AddMemberForm(Form):
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
         id_, address = values["id"], values["address"]
         index, index_error, index_note = _parse_previous_index(values)
-        cli_line = format_command_line(
-            "raft", self.command, id_ or "ID", address or "HOST:PORT", index
-        )
+        cli_args = (id_ or "ID", address or "HOST:PORT", index)
+        cli_line = format_command_line("raft", self.command, *cli_args)
         request = raft_request(self.command, id_, address, index)
         input_error = index_error
         if not id_ or not _is_address(address):
@@ -146,19 +139,13 @@ class AddMemberForm(Form):
         voters = model.voters()
         is_voter = member is not None and member["suffrage"] == "voter"
         if member is not None and member["address"] != address:
-            return [
-                warning_line(
-                    f"{sanitize(id_)} is already a member at {sanitize(member['address'])}; "
-                    "this command changes its address"
-                )
-            ]
+            problem = f"{sanitize(id_)} is already a member at {sanitize(member['address'])}"
+            return [warning_line(f"{problem}; this command changes its address")]
         if member is not None and (is_voter == (self.command == "add_voter")):
             return [text_line("it already has this role; nothing changes")]
+        if is_voter and self.command == "add_nonvoter":
+            return [warning_line("it is already a voter; use demote-voter to make it a non-voter")]
         if self.command == "add_nonvoter":
-            if is_voter:
-                return [
-                    warning_line("it is already a voter; use demote-voter to make it a non-voter")
-                ]
             return [text_line("it replicates the log but does not vote; add-voter promotes it")]
         down_count = sum(map(is_unreachable, voters))
         effects = _describe_quorum_change(voters, down_count, len(voters) + 1)
@@ -185,9 +172,7 @@ def add_member_form(model: ViewModel, command: str) -> AddMemberForm:
         Field("address", "address", suggestion["address"] if suggestion else "", "10.20.4.5:3648"),
         _INDEX,
     )
-    target_lines: tuple[Line, ...] = (
-        text_line("start the new member first, without --raft-bootstrap", "dim"),
-    )
+    target_lines = (text_line("start the new member first, without --raft-bootstrap", "dim"),)
     submit_label = "Add voter" if command == "add_voter" else "Add non-voter"
     return AddMemberForm(submit_label, target_lines, fields, submit_label, command=command)
 
@@ -221,13 +206,11 @@ class DemoteOrRemoveForm(Form):
         elif self.command == "demote_voter":
             blocker = f"{sanitize(self.id)} is not a voter"
         if member["role"] == "leader":
-            effects.append(
-                warning_line("it is the leader: DNS updates pause until another takes over")
-            )
+            warning = "it is the leader: DNS updates pause until another takes over"
+            effects.append(warning_line(warning))
         if self.command == "remove_server":
-            effects.append(
-                text_line("stop the member afterwards; add-voter can re-add it with its data")
-            )
+            advice = "stop the member afterwards; add-voter can re-add it with its data"
+            effects.append(text_line(advice))
         return FormEvaluation(
             cli_line, request, (*effects, index_note), index_error, blocker, needs_confirmation=True
         )
@@ -235,12 +218,8 @@ class DemoteOrRemoveForm(Form):
 
 def demote_or_remove_form(member: messages.Member, command: str) -> DemoteOrRemoveForm:
     title = "Demote a voter" if command == "demote_voter" else "Remove a member"
-    target_lines: tuple[Line, ...] = (
-        [
-            (sanitize(member["id"]), "bold"),
-            (f"  {member['suffrage']}, {member['role']}, {sanitize(member['address'])}", "dim"),
-        ],
-    )
+    detail = f"  {member['suffrage']}, {member['role']}, {sanitize(member['address'])}"
+    target_lines: tuple[Line, ...] = ([(sanitize(member["id"]), "bold"), (detail, "dim")],)
     submit_label = "Demote" if command == "demote_voter" else "Remove"
     fields = (_INDEX,)
     return DemoteOrRemoveForm(
@@ -257,9 +236,8 @@ class LeadershipTransferForm(Form):
         leader = model.status["leader"]
         old_id = sanitize(leader["id"]) if leader else "the leader"
         if leader and leader["id"] == new_id:
-            return FormEvaluation(
-                cli_line, request, blocker=f"{old_id} is already the leader; choose another voter"
-            )
+            blocker = f"{old_id} is already the leader; choose another voter"
+            return FormEvaluation(cli_line, request, blocker=blocker)
         if member is None:
             blocker = f"{sanitize(new_id)} cannot become leader: it is not a reachable voter"
             return FormEvaluation(cli_line, request, blocker=blocker)
@@ -267,23 +245,16 @@ class LeadershipTransferForm(Form):
             text_line(f"{old_id} steps down, and {sanitize(new_id)} becomes the leader"),
             text_line("DNS updates pause for a second or two; records are unchanged"),
         ]
+        warnings = []
         if (member["lag"] or 0) >= LAG_WARNING_ENTRIES:
-            effects.append(
-                warning_line(f"it is {member['lag']:,} entries behind and must catch up first")
-            )
+            warnings.append(f"it is {member['lag']:,} entries behind and must catch up first")
         if member["version"] != model.status["version"]:
-            effects.append(
-                warning_line(
-                    f"it runs version {sanitize(member['version'])}; this member runs "
-                    f"{sanitize(model.status['version'])}"
-                )
-            )
+            version, own_version = sanitize(member["version"]), sanitize(model.status["version"])
+            warnings.append(f"it runs version {version}; this member runs {own_version}")
         digests = {m["config_digest"] for m in model.members if m["id"] in (new_id, old_id)}
         if len(digests) > 1:
-            effects.append(
-                warning_line("its configuration differs; resulting DNS changes will need approval")
-            )
-        return FormEvaluation(cli_line, request, tuple(effects))
+            warnings.append("its configuration differs; resulting DNS changes will need approval")
+        return FormEvaluation(cli_line, request, (*effects, *map(warning_line, warnings)))
 
 
 def leader_candidates(model: ViewModel) -> list[messages.Member]:
@@ -313,13 +284,10 @@ class SnapshotForm(Form):
     needs_leader = False
 
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
-        effect_line = text_line(
-            f"{sanitize(model.status['instance_id'])} writes a snapshot of its state and "
-            "compacts its Raft log"
-        )
-        return FormEvaluation(
-            format_command_line("raft", "snapshot"), raft_request("snapshot"), (effect_line,)
-        )
+        instance_id = sanitize(model.status["instance_id"])
+        effect = f"{instance_id} writes a snapshot of its state and compacts its Raft log"
+        cli_line = format_command_line("raft", "snapshot")
+        return FormEvaluation(cli_line, raft_request("snapshot"), (text_line(effect),))
 
 
 def snapshot_form() -> SnapshotForm:

@@ -103,13 +103,13 @@ class ForceForm(EndpointForm):
         return ({"kind": values["kind"], "subjects": [id_], "lb": lb},)
 
 
+def force_fields(default_kind: str) -> tuple[Field, ...]:
+    state_field = Field("kind", "state", default_kind, choices=FORCE_CHOICES)
+    return state_field, REASON, Field("for", "duration", "1h", "30m, 2h, 1d, forever")
+
+
 def force_form(key: RowKey, row: EndpointRow) -> ForceForm:
-    default_kind = "force-down" if row.state == "up" else "force-up"
-    fields = (
-        Field("kind", "state", default_kind, choices=FORCE_CHOICES),
-        REASON,
-        Field("for", "duration", "1h", "30m, 2h, 1d, forever"),
-    )
+    fields = force_fields("force-down" if row.state == "up" else "force-up")
     return ForceForm("Force", (), fields, "Force", is_risky=True, key=key)
 
 
@@ -180,9 +180,8 @@ def resume_form(model: ViewModel) -> ResumeForm:
     for p in pauses[:_LIST_ITEMS_MAX]:
         expiry = format_expiry(p["expires_at"], model.timestamp)
         scope = sanitize(p["scope"]) or "everything"
-        target_lines.append(
-            [(scope, "held"), (f" by {sanitize(p['by'])}, {expiry}: {sanitize(p['reason'])}", "")]
-        )
+        detail = f" by {sanitize(p['by'])}, {expiry}: {sanitize(p['reason'])}"
+        target_lines.append([(scope, "held"), (detail, "")])
     choices = tuple((p["scope"], p["scope"] or "everything") for p in pauses)
     fields = (Field("scope", "scope", "*", choices=(("*", "all pauses"), *choices)),)
     if len(pauses) == 1:
@@ -198,11 +197,8 @@ class SyncForm(Form):
             text_line(f"reads {sanitize(zone) or 'every zone'} from the provider now"),
             text_line("records changed outside dnslb are handled as --drift specifies"),
         ]
-        return FormEvaluation(
-            format_command_line("sync", *subjects),
-            command_request("sync", subjects),
-            tuple(effects),
-        )
+        cli_line = format_command_line("sync", *subjects)
+        return FormEvaluation(cli_line, command_request("sync", subjects), tuple(effects))
 
 
 def sync_form(model: ViewModel) -> SyncForm:

@@ -66,10 +66,7 @@ def preview_cache_key(commands: Sequence[Command]) -> bytes:
 
 def commands_per_choice(form: Form) -> Iterator[Sequence[Command]]:
     """Yield the commands for every combination of the form's choices."""
-    options = [
-        [value for value, _ in field.choices] if field.choices else [field.value]
-        for field in form.fields
-    ]
+    options = [[value for value, _ in field.choices] or [field.value] for field in form.fields]
     names = [field.name for field in form.fields]
     for values in product(*options):
         if commands := form.preview_commands(dict(zip(names, values, strict=True))):
@@ -149,7 +146,6 @@ def build_row_request(
     )
     args = [kind, subject, *(["--delete"] if should_delete else [])]
     options = {"for": duration.text} if "for" in values else {}
-    cli_line = format_command_line(
-        *args, lb=lb, yes="" if insist else None, reason=reason, **options
-    )
+    yes_flag = "" if insist else None
+    cli_line = format_command_line(*args, lb=lb, yes=yes_flag, reason=reason, **options)
     return RowRequest((lb, subject), sanitize(subject), request), cli_line

@@ -169,10 +169,7 @@ def _condition_banner(formatter: RowFormatter, disconnection: Disconnection | No
         return f"{text} commands are disabled. {_RECONNECTING_HINT}", "bad"
     status = formatter.model.status
     if status["role"] == "removed":
-        return (
-            "REMOVED: this instance was removed from its cluster and receives no updates.",
-            "bad",
-        )
+        return "REMOVED: this instance was removed from its cluster and receives no updates.", "bad"
     if status["role"] == "dry-run":
         return "DRY RUN: this instance does not join its cluster or write to DNS.", "warn"
     if status["dry_run"]:
@@ -180,13 +177,8 @@ def _condition_banner(formatter: RowFormatter, disconnection: Disconnection | No
     if status["role"] == "waiting":
         alert = next((a for a in status["attention"] if a["kind"] == Kind.RAFT_WAITING), None)
         next_step = f" {alert['next'][:1].upper()}{alert['next'][1:]}" if alert is not None else ""
-        return (
-            (
-                f"{sanitize(status['instance_id'])} is waiting to be added to a "
-                f"cluster.{sanitize(next_step)}"
-            ),
-            "warn",
-        )
+        instance_id = sanitize(status["instance_id"])
+        return f"{instance_id} is waiting to be added to a cluster.{sanitize(next_step)}", "warn"
     if status["leader"] is None:
         return ("NO LEADER: DNS is not being updated, and commands are refused.", "bad")
     if status["pauses"]:
@@ -194,10 +186,8 @@ def _condition_banner(formatter: RowFormatter, disconnection: Disconnection | No
         scope = sanitize(pause["scope"]) or "ALL DNS UPDATES"
         expiry = format_expiry(pause["expires_at"], formatter.model.timestamp)
         overflow_note = and_more(len(status["pauses"]) - 1, " (", ")")
-        text = (
-            f"PAUSED: {scope} by {sanitize(pause['by'])}, {expiry}: "
-            f"{sanitize(pause['reason'])}{overflow_note}."
-        )
+        reason = sanitize(pause["reason"])
+        text = f"PAUSED: {scope} by {sanitize(pause['by'])}, {expiry}: {reason}{overflow_note}."
         return f"{text} Failed endpoints stay in DNS. Press p to resume.", "held"
     if status["gate"] and status["role"] == "leader":
         return f"DNS updates have not started: {sanitize(status['gate'])}", "warn"

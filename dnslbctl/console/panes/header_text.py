@@ -1,6 +1,6 @@
 """Renders the header, the tab bar and the key bar as styled, clickable text of a given width.
 
-The content of the header and tabs comes from `header_bars`.
+The content of the header and tabs comes from `header_content`.
 """
 
 from __future__ import annotations
@@ -26,28 +26,19 @@ _GLOBAL_HINTS: tuple[KeyHint, ...] = (
 )
 _OPTIONAL_HINTS: tuple[KeyHint, ...] = (("space", "Mark", "mark"), ("e", "Save as text", "save"))
 """Key hints that are shown only if there is room."""
+_WHY, _PAUSE = ("w", "Why", "why"), ("p", "Pause", "pause")
+_OVERRIDE_HINTS = (("d", "Drain", "drain"), ("f", "Force", "force"), ("c", "Clear", "clear"))
 _HINTS_BY_PANE: dict[str, tuple[KeyHint, ...]] = {
-    "now": (("w", "Why", "why"), ("p", "Pause", "pause")),
-    "endpoints": (
-        ("d", "Drain", "drain"),
-        ("f", "Force", "force"),
-        ("c", "Clear", "clear"),
-        ("w", "Why", "why"),
-        ("p", "Pause", "pause"),
-    ),
+    "now": (_WHY, _PAUSE),
+    "endpoints": (*_OVERRIDE_HINTS, _WHY, _PAUSE),
     "members": (
         ("a", "Add voter", "add_voter"),
         ("t", "Transfer", "transfer"),
         ("m", "Demote", "demote"),
         ("r", "Remove", "remove"),
     ),
-    "changes": (
-        ("x", REVIEW_LABEL, "decide"),
-        ("w", "Why", "why"),
-        ("p", "Pause", "pause"),
-        ("S", "Sync", "sync"),
-    ),
-    "events": (("w", "Why", "why"), ("p", "Pause", "pause")),
+    "changes": (("x", REVIEW_LABEL, "decide"), _WHY, _PAUSE, ("S", "Sync", "sync")),
+    "events": (_WHY, _PAUSE),
 }
 _MULTISELECT_ACTIONS = ("drain", "force", "clear", "decide")
 _READ_ONLY_ACTIONS = ("why",)
@@ -69,9 +60,8 @@ class BarRenderer:
         styler, fmt = self._styler, self._formatter
         text = Text(no_wrap=True, overflow="crop")
         text.append(" dnslb ", styler.style("bold"))
-        text.append(
-            styler.displayable(f"{header_content.installation_name(fmt)} "), styler.style("bold")
-        )
+        name = header_content.installation_name(fmt)
+        text.append(styler.displayable(f"{name} "), styler.style("bold"))
         label, tone = header_content.status_label(fmt, disconnection)
         text.append(f" {label} " if styler.colour else f"[{label}]", styler.badge(tone))
         if self._read_only:
@@ -89,20 +79,12 @@ class BarRenderer:
         """Render the tab bar, dropping row counts, then spacing, then problem indicators until it
         fits.
         """
-        for show_counts, show_problems, gap in (
-            (True, True, 2),
-            (True, True, 1),
-            (False, True, 1),
-            (False, True, 0),
-        ):
-            text = self._tabs(
-                active_pane, gap, show_counts=show_counts, show_problems=show_problems
-            )
+        for show_counts, gap in ((True, 2), (True, 1), (False, 1), (False, 0)):
+            text = self._tabs(active_pane, gap, show_counts=show_counts, show_problems=True)
             if text.cell_len <= width:
                 return text
-        return self._truncate(
-            self._tabs(active_pane, 0, show_counts=False, show_problems=False), width
-        )
+        text = self._tabs(active_pane, 0, show_counts=False, show_problems=False)
+        return self._truncate(text, width)
 
     def _truncate(self, text: Text, width: int) -> Text:
         """Cut a bar that is too wide, and mark the cut."""
@@ -145,11 +127,8 @@ class BarRenderer:
         text = Text(no_wrap=True, overflow="crop")
         extras = _OPTIONAL_HINTS if pane in ("endpoints", "changes") and not self._read_only else ()
         for key, label, action in (*hints, *_GLOBAL_HINTS, *extras):
-            is_disabled = (
-                not is_online
-                and (key, label, action) not in _GLOBAL_HINTS
-                and action not in ("why", "decide")
-            )
+            works_offline = (key, label, action) in _GLOBAL_HINTS or action in ("why", "decide")
+            is_disabled = not is_online and not works_offline
             fitting_text = text.copy()
             text.append(" ")
             self._append_clickable(text, key, "off" if is_disabled else "key", action)

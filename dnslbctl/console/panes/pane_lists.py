@@ -57,26 +57,20 @@ class PaneLists:
             "changes": self._fmt.change_cells,
             "events": self._fmt.event_cells,
         }
-        self.panes = {
-            pane: Pane(
-                pane,
-                f"{i} {pane.capitalize()}",
-                RowList(
-                    cell_builders_by_pane[pane],
-                    partial(pane_columns, pane, self._fmt),
-                    styler,
-                    is_most_urgent=_is_endpoint if pane == "endpoints" else None,
-                    marked_keys=self.marks[pane].keys if pane in self.marks else (),
-                    clock=clock,
-                    name=pane,
-                ),
+        self.panes: dict[str, Pane] = {}
+        for i, name in enumerate(row_filter_sort.PANES, 1):
+            rows = RowList(
+                cell_builders_by_pane[name],
+                partial(pane_columns, name, self._fmt),
                 styler,
-                fits_rows=pane == "now",
+                is_most_urgent=_is_endpoint if name == "endpoints" else None,
+                marked_keys=self.marks[name].keys if name in self.marks else (),
+                clock=clock,
+                name=name,
             )
-            for i, pane in enumerate(row_filter_sort.PANES, 1)
-        }
-        for name, pane in self.panes.items():
-            pane.rows.empty_text = "no alerts" if name == "now" else f"no {name}"
+            rows.empty_text = "no alerts" if name == "now" else f"no {name}"
+            title = f"{i} {name.capitalize()}"
+            self.panes[name] = Pane(name, title, rows, styler, fits_rows=name == "now")
 
     @property
     def active_rows(self) -> RowList:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 
+from dnslb.api import messages
 from dnslb.api.alert_titles import alert_title
 from dnslbctl.console.rows import is_lagging
 from dnslbctl.pages.alerts import root_cause_alerts
@@ -36,16 +37,14 @@ def parse_filter(text: str) -> tuple[str, ...]:
 
 def alert_keys(model: ViewModel, terms: Sequence[str], _: str) -> list[Hashable]:
     """Return the keys of the matching alerts, in the daemon's order (most severe first)."""
-    return [
-        (alert["kind"], alert["subject"])
-        for alert in root_cause_alerts(model.status)
-        if not terms
-        or matches(
-            terms,
-            f"{alert['severity']} {alert['kind']} {alert['subject']} {alert['sentence']} "
-            + alert_title(alert["kind"], alert["severity"]),
-        )
-    ]
+    alerts = root_cause_alerts(model.status)
+    alerts = [alert for alert in alerts if not terms or matches(terms, _alert_text(alert))]
+    return [(alert["kind"], alert["subject"]) for alert in alerts]
+
+
+def _alert_text(alert: messages.Attention) -> str:
+    title = alert_title(alert["kind"], alert["severity"])
+    return f"{alert['severity']} {alert['kind']} {alert['subject']} {alert['sentence']} {title}"
 
 
 def endpoint_keys(
@@ -112,29 +111,22 @@ def change_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list
         changes.sort(key=lambda c: (c["name"], c["type"]))
     elif sort_order != NEWEST_FIRST:
         changes.sort(key=lambda c: min(rank_by_state[c["state"]], len(OPEN_STATES)))
-    return [
-        c["id"]
-        for c in changes
-        if not terms
-        or matches(
-            terms,
-            f"{c['name']} {c['type']} {c['state']} {c['before']} {c['after']}"
-            f" {c['reason']} {c['id']}",
-        )
-    ]
+    return [change["id"] for change in changes if not terms or matches(terms, _change_text(change))]
+
+
+def _change_text(change: messages.Change) -> str:
+    return "{name} {type} {state} {before} {after} {reason} {id}".format_map(change)
 
 
 def event_keys(model: ViewModel, terms: Sequence[str], _: str) -> list[Hashable]:
     """Return the sequence numbers of the matching events, newest first."""
-    return [
-        event["seq"]
-        for event in reversed(model.events)
-        if not terms or matches(terms, " ".join([event_label(event), *_event_texts(event)]))
-    ]
+    events = reversed(model.events)
+    return [event["seq"] for event in events if not terms or matches(terms, _event_text(event))]
 
 
-def _event_texts(event: Mapping[str, object]) -> list[str]:
-    return [str(event.get(field, "")) for field in ("message", "lb", "id", "held")]
+def _event_text(event: Mapping[str, object]) -> str:
+    values = (str(event.get(field, "")) for field in ("message", "lb", "id", "held"))
+    return " ".join([event_label(event), *values])
 
 
 ROW_KEY_FUNCTIONS: dict[str, Callable[[ViewModel, Sequence[str], str], list[Hashable]]] = {

@@ -30,11 +30,9 @@ class OverlayScreen(ModalScreen[None]):
 
     def render(self) -> RenderableType:
         renderable = super().render()
-        return (
-            DimmedBackground(renderable.screen, renderable.color)
-            if isinstance(renderable, BackgroundScreen)
-            else renderable
-        )
+        if isinstance(renderable, BackgroundScreen):
+            return DimmedBackground(renderable.screen, renderable.color)
+        return renderable
 
 
 class DimmedBackground(BackgroundScreen):

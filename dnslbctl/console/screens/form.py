@@ -25,7 +25,7 @@ from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.console.widgets.choice import Choice
 from dnslbctl.console.widgets.styled_text import StyledText
 from dnslbctl.console.widgets.text_input import TextInput
-from dnslbctl.text.output import Line, sanitize
+from dnslbctl.text.output import Line, sanitize, text_of
 
 FormState = Literal["opening", "open", "sent", "done"]
 FormEvaluator = Callable[[Form, dict[str, str]], FormEvaluation]
@@ -166,9 +166,7 @@ class FormScreen(OverlayScreen):
             input_error = input_error or "type y to confirm"
         status_lines: list[Line] = [*self._refusal_lines]
         if evaluation.blocker:
-            status_lines.append(
-                [("✗ " if self._styler.unicode else "x ", "bad"), (evaluation.blocker, "bad")]
-            )
+            status_lines.append(self._failure_line(evaluation.blocker))
         elif input_error:
             status_lines.append([(input_error, "key")])
         self._show_lines("#verdict", status_lines)
@@ -303,19 +301,19 @@ class FormScreen(OverlayScreen):
 
     def _show_outcomes(self, outcomes: Sequence[Outcome]) -> None:
         """Show the outcomes, failures first."""
-        ok_mark, fail_mark = ("✓ ", "✗ ") if self._styler.unicode else ("+ ", "x ")
-        failure_lines = [
-            [(fail_mark, "bad"), (sanitize(o.text), "bad")] for o in outcomes if not o.is_success
-        ]
+        ok_mark = "✓ " if self._styler.unicode else "+ "
+        failure_lines = [self._failure_line(sanitize(o.text)) for o in outcomes if not o.is_success]
         ok_lines = [[(ok_mark, "ok"), (sanitize(o.text), "ok")] for o in outcomes if o.is_success]
         if failure_lines:
             failure_lines.insert(0, [(f"{len(ok_lines)} of {len(outcomes)} succeeded:", "bold")])
         self._show_result([*failure_lines, *ok_lines], "error" if failure_lines else "information")
 
+    def _failure_line(self, text: str) -> Line:
+        return [("✗ " if self._styler.unicode else "x ", "bad"), (text, "bad")]
+
     def _show_refusal(self, message: str) -> None:
         """Show the daemon's refusal, and reopen the form for correction."""
-        mark = "✗ " if self._styler.unicode else "x "
-        self._refusal_lines = [[(mark, "bad"), (sanitize(s), "bad")] for s in message.splitlines()]
+        self._refusal_lines = [self._failure_line(sanitize(line)) for line in message.splitlines()]
         if not self._is_top_screen():
             self._notify_outcome(self._refusal_lines, "error")
             return
@@ -345,8 +343,5 @@ class FormScreen(OverlayScreen):
         return self.is_attached and self.app.screen is self
 
     def _notify_outcome(self, lines: list[Line], severity: Literal["information", "error"]) -> None:
-        text = "\n".join("".join(part for part, _ in line) for line in lines[:_OUTCOME_LINES_MAX])
-        title = self.form.title
-        self.app.notify(
-            self._styler.displayable(text), title=title, severity=severity, timeout=15, markup=False
-        )
+        text = self._styler.displayable("\n".join(map(text_of, lines[:_OUTCOME_LINES_MAX])))
+        self.app.notify(text, title=self.form.title, severity=severity, timeout=15, markup=False)

@@ -60,9 +60,8 @@ class ShadowScreen:
             self._cells_by_row.clear()
             self._cursor = 0, 0
         tokens = [*_TOKEN_PATTERN.finditer(data)]
-        is_positioned = next(
-            (t.lastgroup == "column" for t in tokens if t["text"] or t["column"]), True
-        )
+        texts_and_moves = (token for token in tokens if token["text"] or token["column"])
+        is_positioned = next((token.lastgroup == "column" for token in texts_and_moves), True)
         if not is_positioned or sum(len(token[0]) for token in tokens) != len(data):
             self.is_in_sync = False
             return data

@@ -80,9 +80,8 @@ class Pane(Vertical):
         width, height = self.outer_size
         sides = (Region(-1, -1, 1, height), Region(width - 2, -1, 1, height))
         frame = (Region(-1, -1, width, 1), Region(-1, height - 2, width, 1), *sides)
-        return super().refresh(
-            *(regions or frame), repaint=repaint, layout=layout, recompose=recompose
-        )
+        regions = regions or frame
+        return super().refresh(*regions, repaint=repaint, layout=layout, recompose=recompose)
 
     def on_resize(self) -> None:
         self.fit_list_height()

@@ -10,23 +10,15 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Container, Hashable, Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from rich.cells import cell_len, set_cell_size
 from rich.console import Console
 from rich.segment import Segment
 from rich.style import Style
 from rich.text import Text
+from textual import events
 from textual.binding import Binding, BindingType
-from textual.events import (
-    Blur,
-    Click,
-    DescendantBlur,
-    DescendantFocus,
-    Focus,
-    MouseScrollDown,
-    MouseScrollUp,
-)
 from textual.geometry import Region, Size
 from textual.message import Message
 from textual.strip import Strip
@@ -35,9 +27,6 @@ from textual.widget import Widget
 from dnslbctl.console.columns import Column
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.text.output import Span
-
-if TYPE_CHECKING:
-    from textual.events import Event
 
 WHEEL_ROWS = 3
 NAME_MAX = 40
@@ -304,12 +293,11 @@ class RowList(Widget, can_focus=True):
             return False, self.empty_text if y == 0 else "", has_thumb
         index, line_idx = self._line_map[y - 1]
         key, lines = self.keys[index], self._lines_of(index)
-        highlight = (
-            (_SELECTED_FOCUSED if self.has_focus else _SELECTED_UNFOCUSED) if key == self.key else 0
-        )
-        gutter = (">" if highlight and not line_idx else " ") + (
-            self._row_mark if key in self._marked_keys else " "
-        )
+        highlight = 0
+        if key == self.key:
+            highlight = _SELECTED_FOCUSED if self.has_focus else _SELECTED_UNFOCUSED
+        cursor_mark = ">" if highlight and not line_idx else " "
+        gutter = cursor_mark + (self._row_mark if key in self._marked_keys else " ")
         # The row may have become shorter since its lines were mapped.
         return tuple(lines[line_idx]) if line_idx < len(lines) else (), highlight, has_thumb, gutter
 
@@ -388,9 +376,7 @@ class RowList(Widget, can_focus=True):
         return " ".join(words)
 
     def _truncate(self, text: str, width: int) -> str:
-        if len(text) <= width and text.isascii():
-            return text
-        if cell_len(text) <= width:
+        if (len(text) <= width and text.isascii()) or cell_len(text) <= width:
             return text
         return set_cell_size(text, max(width - 1, 0)) + self._styler.ellipsis
 
@@ -451,13 +437,15 @@ class RowList(Widget, can_focus=True):
         self.lay_out()
         self.post_message(CursorMoved(self, self.key))
 
-    def on_focus(self, event: Focus) -> None:
-        self._handle_focus_change(event, DescendantFocus(self), has_focus=True)
+    def on_focus(self, event: events.Focus) -> None:
+        self._handle_focus_change(event, events.DescendantFocus(self), has_focus=True)
 
-    def on_blur(self, event: Blur) -> None:
-        self._handle_focus_change(event, DescendantBlur(self), has_focus=False)
+    def on_blur(self, event: events.Blur) -> None:
+        self._handle_focus_change(event, events.DescendantBlur(self), has_focus=False)
 
-    def _handle_focus_change(self, event: Event, parent_event: Event, *, has_focus: bool) -> None:
+    def _handle_focus_change(
+        self, event: events.Event, parent_event: events.Event, *, has_focus: bool
+    ) -> None:
         """Handle a focus change by repainting only the selected row, not the whole widget."""
         event.prevent_default()
         # Set `has_focus` without restyling, because no rule in app.tcss depends on it.
@@ -468,7 +456,7 @@ class RowList(Widget, can_focus=True):
             if index == self._index:
                 self._repaint_line(y)
 
-    def on_click(self, event: Click) -> None:
+    def on_click(self, event: events.Click) -> None:
         offset = event.get_content_offset(self)
         if offset is None:
             return
@@ -489,12 +477,10 @@ class RowList(Widget, can_focus=True):
                 return self.columns[i]
         return None
 
-    def on_mouse_scroll_down(self, event: MouseScrollDown) -> None:
-        self._scroll_by_wheel(event, WHEEL_ROWS)
-
-    def on_mouse_scroll_up(self, event: MouseScrollUp) -> None:
-        self._scroll_by_wheel(event, -WHEEL_ROWS)
-
-    def _scroll_by_wheel(self, event: Event, row_delta: int) -> None:
+    def on_mouse_scroll_down(self, event: events.MouseScrollDown) -> None:
         event.stop()
-        self._scroll(row_delta)
+        self._scroll(WHEEL_ROWS)
+
+    def on_mouse_scroll_up(self, event: events.MouseScrollUp) -> None:
+        event.stop()
+        self._scroll(-WHEEL_ROWS)

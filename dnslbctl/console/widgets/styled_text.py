@@ -42,10 +42,8 @@ class StyledText(Static):
             indent = len(label[0])
             width = max(self.content_region.width - indent, _VALUE_WIDTH_MIN)
             first_line, *extra_lines = self._styler.text([value]).wrap(self.app.console, width)
-            rows += [
-                self._styler.text([[label]]) + first_line,
-                *(Text(" " * indent) + extra_line for extra_line in extra_lines),
-            ]
+            rows.append(self._styler.text([[label]]) + first_line)
+            rows += [Text(" " * indent) + extra_line for extra_line in extra_lines]
         self.show_text(Text("\n").join(rows))
 
     @property
