@@ -150,7 +150,7 @@ async def _read_zone_records(
                 raise
     for name in names:
         dns_lookup = AuthoritativeLookup(
-            sites[name].location.zone if sites else location.zone, location.servers
+            sites[name].location.zone if name in sites else location.zone, location.servers
         )
         site = sites.get(name) or SurveyedName(name, location, await dns_lookup.find_records(name))
         sites[name] = replace(site, receives_mail=await dns_lookup.is_mx_target(name))

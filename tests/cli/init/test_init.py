@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -296,3 +297,12 @@ def test_eof_at_a_prompt_writes_no_configuration(type_lines: TypeLines, tmp_path
     type_lines()
     with pytest.raises(DnslbError, match="no configuration was written"):
         prompts.prompt_for_addresses(SurveyedName("new.example.org", LOCATION, ExistingRecords()))
+
+
+def test_two_names_in_one_zone_are_read_by_dns_queries(monkeypatch) -> None:
+    records = {"a.example.org": ExistingRecords((IP_A,)), "b.example.org": ExistingRecords((IP_B,))}
+    lookup = survey.AuthoritativeLookup
+    monkeypatch.setattr(lookup, "find_records", AsyncMock(side_effect=records.get))
+    monkeypatch.setattr(lookup, "is_mx_target", AsyncMock(return_value=False))
+    sites = trio.run(survey._read_zone_records, ZoneLocation("example.org", ""), list(records))
+    assert {name: site.records for name, site in sites.items()} == records
