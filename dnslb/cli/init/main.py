@@ -180,9 +180,22 @@ def _emit_config(
 
 
 def _parse_name_argument(argument: str) -> RequestedName:
+    try:
+        return _split_name_port_path(argument)
+    except DnslbError:
+        if "@" not in argument:
+            raise
+        # A password can contain any delimiter, so hide everything before the last "@".
+        redacted = "***@" + argument.rpartition("@")[2][:80]
+        raise DnslbError(
+            f"{redacted!r}: expected NAME[:PORT][/PATH], without a URL scheme or credentials"
+        ) from None
+
+
+def _split_name_port_path(argument: str) -> RequestedName:
     quoted_arg = repr(argument[:80])
     if "://" in argument:
-        host = argument.partition("://")[2].partition("/")[0].rpartition("@")[2]
+        host = argument.partition("://")[2].partition("/")[0]
         raise DnslbError(f"{quoted_arg} is a URL: give only the DNS name, {host}")
     argument, slash, path_text = argument.partition("/")
     path = _parse_path(slash + path_text) if path_text else ""
