@@ -30,6 +30,11 @@ def run_console(session: CommandSession) -> int:
     is_dumb_terminal = os.environ.get("TERM", "dumb") in ("", "dumb")
     if is_dumb_terminal or not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise Failed(NO_TERMINAL_MESSAGE)
+    for option in cli.unused_connection_options(session.call):
+        # Not an error, because 0.4.0 accepted these when no command was given.
+        sys.stderr.write(f"dnslbctl: warning: console ignores {option}\n")
+        del session.call.options[option]
+    cli.check_options(session.call)
     clients = session.console_clients()
     from dnslbctl.splash import SplashScreen  # noqa: PLC0415 - only for the console
 

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import shlex
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given, strategies as st
 
 from dnslbctl import cli, help_text
+from dnslbctl.__main__ import main
 from dnslbctl.cli import UsageError, duration_s, parse
+from dnslbctl.client import Failed
 from dnslbctl.command import commands
 
 DOCUMENTED_INVOCATIONS = [
@@ -169,3 +172,25 @@ def test_valid_durations_are_parsed(text: str, expected_s: float) -> None:
 def test_invalid_duration_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="invalid duration"):
         duration_s(text)
+
+
+@pytest.mark.parametrize(
+    ("line", "exit_code", "message"),
+    [
+        ("--socket S --timeout x", 2, "invalid duration"),
+        ("--ca F", 2, "--ca requires --address"),
+        ("--key F", 2, "--key requires --address"),
+        ("--address 127.0.0.1:1 --ca F", 2, "must be given together"),
+        ("--address 127.0.0.1:1 --socket S", 1, "ignores --socket\ndnslbctl: connecting"),
+        ("--address 127.0.0.1:1 --leader L", 1, "ignores --leader\ndnslbctl: connecting"),
+        ("--address 127.0.0.1:1 --crt F", 1, "ignores --crt\ndnslbctl: connecting"),
+    ],
+)
+def test_default_command_checks_options(line, exit_code, message, monkeypatch, capsys) -> None:
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    connect = Mock(side_effect=Failed("connecting"))
+    monkeypatch.setattr("dnslbctl.connection.session.find_members", connect)
+    assert main(line.split()) == exit_code
+    assert message in capsys.readouterr().err
