@@ -401,8 +401,6 @@ class BulkRequest:
             raise error
 
     async def _send(self) -> None:
-        message = "the bulk request to AutoDNS was interrupted; the outcome is unknown"
-        self._errors = self._error_for_all_zones(OutcomeUnknown(message))
         try:
             with trio.move_on_after(LEASE_CHECK_WAIT_S):
                 await self._all_ready_event.wait()
@@ -410,6 +408,10 @@ class BulkRequest:
             began_mono = mono_s()
             self._errors = await self._exchange()
             self.duration_s = mono_s() - began_mono
+        except BaseException:
+            message = "the bulk request to AutoDNS was interrupted; the outcome is unknown"
+            self._errors = self._error_for_all_zones(OutcomeUnknown(message))
+            raise
         finally:
             self.done_event.set()
         for write in self._ready_writes:

@@ -385,6 +385,31 @@ async def test_lease_loss_cancels_the_bulk_call_for_all_zones(multi_zone: MultiZ
     assert multi_zone.provider.unconfirmed_zone_count == 0
 
 
+@pytest.mark.parametrize("cancel_after_s", [0.01, 1.0], ids=["before-request", "during-request"])
+async def test_cancelled_first_sender_leaves_other_zones_with_unknown_outcome(
+    multi_zone: MultiZoneHarness, cancel_after_s: float
+) -> None:
+    multi_zone.api.fail_next(method="PATCH", delay_s=5.0, takes_effect=True)
+    first_zone, *joining_zones, _ = multi_zone.zones
+
+    async def write_zone(zone: str) -> None:
+        prepared_write = await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
+        if zone == first_zone:
+            with trio.move_on_after(cancel_after_s):
+                await prepared_write.send()
+        elif zone in joining_zones:
+            await trio.sleep(0.005)
+            with pytest.raises(OutcomeUnknown, match="interrupted"):
+                await prepared_write.send()
+        else:
+            await trio.sleep(0.02)  # holds the request back
+        await prepared_write.aclose()
+
+    async with trio.open_nursery() as nursery:
+        for zone in multi_zone.zones:
+            nursery.start_soon(write_zone, zone)
+
+
 async def test_bulk_call_is_sent_as_soon_as_all_zones_are_ready(
     multi_zone: MultiZoneHarness,
 ) -> None:
