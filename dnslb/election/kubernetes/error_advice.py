@@ -31,7 +31,7 @@ def next_step(error: DnslbError, namespace: str) -> str:
         case KubernetesAdmissionRefusal():
             return (
                 "remove the quota or admission policy restriction that the API server's error "
-                "names (to list quotas: kubectl describe resourcequota -n {namespace})"
+                f"names (to list quotas: kubectl describe resourcequota -n {namespace})"
             )
         case StoreImmutable(name=name):
             return (

@@ -15,6 +15,7 @@ from dnslb.election.kubernetes.error_advice import next_step
 from dnslb.election.kubernetes.state_store import STATE_ALERT
 from dnslb.errors import (
     DnslbError,
+    KubernetesAdmissionRefusal,
     KubernetesError,
     KubernetesInvalidResponse,
     KubernetesOutcomeUnknown,
@@ -42,6 +43,7 @@ ADVICE_CASES: list[tuple[DnslbError, str]] = [
     (KubernetesRefusal("401.", 401), "credentials in the kubeconfig"),
     (KubernetesRefusal("403.", 403), ROLE_ADVICE),
     (KubernetesRefusal("404.", 404), "namespace dns"),
+    (KubernetesAdmissionRefusal("exceeded quota.", 403), "resourcequota -n dns"),
     (StoreError("damaged."), "kubectl get configmap -n dns"),
 ]
 
