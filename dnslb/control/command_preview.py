@@ -336,7 +336,9 @@ class PreviewBuilder:
             endpoints_text = _plural(len(stale_indexes), "endpoint")
             self._warn(f"skipping {endpoints_text} no longer in the configuration")
         self._preview["left_out"] = sorted({*self._preview["left_out"], *stale_indexes})
-        if len(self._preview["left_out"]) == len(self._commands):
+        if not matched_indexes:
+            self._preview["forbids"] = "none of them is still in the configuration"
+        elif len(self._preview["left_out"]) == len(self._commands):
             self._preview["forbids"] = (
                 "none of them has an override that can be cleared individually"
                 if command_kind == "clear"

@@ -127,6 +127,13 @@ def test_command_previews_match_golden_file() -> None:
     assert output == GOLDEN_FILE.read_text()
 
 
+@pytest.mark.parametrize("kind", ["force-up", "force-down", "drain", "clear"])
+def test_batch_of_unconfigured_endpoints_is_forbidden_for_that_reason(kind: str) -> None:
+    preview = build_preview(STATUS, *commands_on(kind, "web 98", "web 99"))
+    assert preview["forbids"] == "none of them is still in the configuration"
+    assert preview["left_out"] == [0, 1]
+
+
 def test_address_is_healthy_only_if_all_its_monitors_are_up() -> None:
     status = make_status(
         lb("web", endpoint_at("", 1), ep("tcp://192.0.2.1:81", "down"), endpoint_at("", 2))
