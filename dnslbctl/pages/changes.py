@@ -154,9 +154,11 @@ def _zone_propagation_notes(zone: messages.Zone, now: str) -> list[str]:
     name = zone["name"]
     if zone["unverified"]:
         return [f"{name}: applied but not verified ({zone['unverified']})"]
+    if not zone["lagging"]:
+        return []
     lag_notes = [f"{name}: {_describe_lagging_server(lag, now)}" for lag in zone["lagging"]]
     skip_notes = [f"{name}: a name server was not queried ({server})" for server in zone["unasked"]]
-    return lag_notes + skip_notes if lag_notes else []
+    return lag_notes + skip_notes
 
 
 def _describe_lagging_server(lag: messages.LaggingServer, now: str) -> str:

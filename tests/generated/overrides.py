@@ -21,7 +21,7 @@ class Override:
     """What the operator typed: the target, a URL or a port."""
     lb: str
     revisions_by_fqdn: dict[str, int]
-    """Names where the command certainly selected an endpoint, and its `Entry.check_revision`."""
+    """The `ServerEntry.check_revision` at each name where an endpoint was certainly selected."""
     acknowledged_at: float = math.inf
     absent_from_fqdns: set[str] = field(default_factory=set)
     """The names from which the address has been absent since."""

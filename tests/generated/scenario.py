@@ -87,7 +87,7 @@ class Name(_CompactRepr):
 
 @dataclass(frozen=True, repr=False)
 class Step(_CompactRepr):
-    """One event for `Runner`, `DrainSteps` or `NameSteps`. One that does not apply is skipped."""
+    """One event for `ScenarioRunner`, `DrainSteps` or `NameSteps`; skipped if inapplicable."""
 
     action: str
     server: int = 0

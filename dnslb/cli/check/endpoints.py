@@ -263,8 +263,11 @@ def _checks_in_effect(jobs: list[_CheckJob], results: dict[Monitor, CheckResult]
     detections = _detections(auto_endpoints, results)
     if (detected_check := detect_check(detections)) is not None:
         hosts = {result.host for result in healthy_results(detected_check.protocol, detections)}
-        checks = (e for e in auto_endpoints if e.monitor.protocol == detected_check.protocol)
-        endpoints += [check for check in checks if check.monitor.host in hosts]
+        endpoints += [
+            check
+            for check in auto_endpoints
+            if check.monitor.protocol == detected_check.protocol and check.monitor.host in hosts
+        ]
     return endpoints
 
 

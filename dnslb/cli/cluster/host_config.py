@@ -23,9 +23,16 @@ FILE_PREFIX, ENV = "file:", "env:"
 FILE_BYTES_MAX = 1 << 20
 _TABLE_HEADER = re.compile(r"\s*\[")
 _FILE_SETTING_KEYS = frozenset(
-    # "ca" is the CA bundle of a health check.
-    {"bind-key-file", "ca"}
-    | {"etcd-ca", "etcd-crt", "etcd-key", "healthd-ca", "healthd-crt", "healthd-key"}
+    [
+        "bind-key-file",
+        "ca",  # The CA bundle of a health check.
+        "etcd-ca",
+        "etcd-crt",
+        "etcd-key",
+        "healthd-ca",
+        "healthd-crt",
+        "healthd-key",
+    ]
 )
 """The settings that name a file which every host needs.
 

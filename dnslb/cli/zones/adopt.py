@@ -61,9 +61,10 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         return 0
     from_owner = arguments[FROM_OWNER_FLAG]
     if from_owner in (None, marker.owner_id):
-        risk_note = "Otherwise they may write to the zone once more"
         if call_provider(config, _is_fenced, limit_s=TIMEOUT_S):
             risk_note = "The DNS provider rejects their writes once the zone is adopted"
+        else:
+            risk_note = "Otherwise they may write to the zone once more"
         print(
             f"First stop all instances with owner id {marker.owner_id!r}, or remove the names in "
             f"{zone} from their configuration. {risk_note}."

@@ -111,11 +111,17 @@ class _ArgumentConverter:
 
 def secrets_within(value: object) -> Iterator[Secret]:
     """Yield every `Secret` in a nested structure of dicts, lists and tuples."""
-    if isinstance(value, Secret):
-        yield value
-    elif isinstance(value, dict | list | tuple):
-        for child in value.values() if isinstance(value, dict) else value:
-            yield from secrets_within(child)
+    match value:
+        case Secret():
+            yield value
+        case dict():
+            for child in value.values():
+                yield from secrets_within(child)
+        case list() | tuple():
+            for child in value:
+                yield from secrets_within(child)
+        case _:
+            pass
 
 
 def reveal_secrets(value: object) -> Any:

@@ -95,12 +95,15 @@ class LocalListeners:
         """
         assert self._socket is not None
         on_error = partial(log_request_error, self._counters)
-        on_refused = self._refusal_handler("metrics")
         metrics_server = HttpServer(
-            metrics_handler, limits=METRICS_LIMITS, on_error=on_error, on_refused=on_refused
+            metrics_handler,
+            limits=METRICS_LIMITS,
+            on_error=on_error,
+            on_refused=self._refusal_handler("metrics"),
         )
-        on_refused = self._refusal_handler("control")
-        api_server = ControlServer(handlers, on_error=on_error, on_refused=on_refused)
+        api_server = ControlServer(
+            handlers, on_error=on_error, on_refused=self._refusal_handler("control")
+        )
         self._servers = [api_server, metrics_server]
         async with trio.open_nursery() as nursery:
             await nursery.start(metrics_server.serve, self._metrics_listeners)

@@ -142,7 +142,7 @@ class Sender:
         self._webhook_client = None if url is None else WebhookClient(url.reveal())
 
     async def deliver(self, message: Notification, wall_s: float) -> DeliveryFailure | None:
-        """Send a notification; return None on success, or a failure whose ``why`` names the
+        """Send a notification; return None on success, or a failure whose ``reason`` names the
         receiver.
         """
         payload = build_payload(message, self._instance_id, wall_s, self._config)

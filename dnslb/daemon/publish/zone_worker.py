@@ -410,12 +410,17 @@ class ZoneWorker:
         if (queued_plan := self._queued_plan) is None:
             return
         new_rrs, result = {c.key: c.after for c in outcome.plan.changes}, outcome.result
-        message = "not sent: {}, so this update will be planned again"
         if isinstance(result, WriteReceipt):
             if any(c.before != new_rrs.get(c.key, c.before) for c in queued_plan.changes):
-                self._drop_queued_plan(message.format("another write changed the records first"))
+                self._drop_queued_plan(
+                    "not sent: another write changed the records first, so this update will be "
+                    "planned again"
+                )
         elif (result.kind == "refused" or result.is_isolated) and queued_plan.keys & new_rrs.keys():
-            self._drop_queued_plan(message.format("the provider refused the previous update"))
+            self._drop_queued_plan(
+                "not sent: the provider refused the previous update, so this update will be "
+                "planned again"
+            )
 
     async def run(self) -> None:
         """Run the zone's queued jobs until cancelled."""

@@ -285,7 +285,7 @@ class WithdrawalGuard:
     def needs_published_counts(
         self, withdrawals: Iterable[Withdrawal], settings: GuardSettings, now: Now
     ) -> bool:
-        """Return whether `apply_limits` needs its ``published`` counts, which are expensive to
+        """Return whether `apply_limits` needs its ``lb_counts``, which are expensive to
         compute. It does for a name that the window has not counted, and before it holds anything.
         """
         lbs = [w.lb for w in withdrawals for _ in self._limited_addrs(w)]

@@ -64,9 +64,13 @@ def _template_endpoints(lb: LoadBalancer) -> list[Endpoint]:
     """Return the endpoints of one address of the best priority whose checks could suit another."""
     templates = (template for source in lb.missing for template in source.patterns)
     best_priority = min((endpoint.priority for endpoint in (*lb.endpoints, *templates)), default=0)
-    best_endpoints = (endpoint for endpoint in lb.endpoints if endpoint.priority == best_priority)
-    directly_checked = (e for e in best_endpoints if e.monitor.host == e.address)
-    candidates = [e for e in directly_checked if e.address not in lb.visits.unseen]
+    candidates = [
+        endpoint
+        for endpoint in lb.endpoints
+        if endpoint.priority == best_priority
+        and endpoint.monitor.host == endpoint.address
+        and endpoint.address not in lb.visits.unseen
+    ]
     return [endpoint for endpoint in candidates if endpoint.address == candidates[0].address]
 
 

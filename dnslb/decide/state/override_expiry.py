@@ -45,8 +45,9 @@ class OverrideExpiry:
     def detect_clock_step(self, now: Now) -> float:
         """Return by how many seconds the wall clock was stepped since the last call, or 0."""
         last_time, self._last_time = self._last_time, now
-        baseline = now if last_time is None else last_time
-        jump_s = (now.wall - baseline.wall) - (now.boot - baseline.boot)
+        jump_s = (
+            0.0 if last_time is None else (now.wall - last_time.wall) - (now.boot - last_time.boot)
+        )
         if last_time is not None and abs(jump_s) < CLOCK_STEP_S_MIN:
             return 0.0
         self.clock_trusted_boot = now.boot + CLOCK_TRUST_DELAY_S

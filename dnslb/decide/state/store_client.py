@@ -294,8 +294,13 @@ class WriteAheadState:
         """Record an RRset as owned, or as no longer owned if None; the next commit stores this."""
         rrset = rrset and self.metadata.with_metadata(key, rrset)
         old_rrset = self._owned.get(key)
-        created_in_zone = old_rrset.zone if old_rrset and old_rrset.created else None
-        if rrset and not rrset.created and rrset.zone == created_in_zone:
+        if (
+            rrset
+            and old_rrset
+            and old_rrset.created
+            and not rrset.created
+            and old_rrset.zone == rrset.zone
+        ):
             rrset = replace(rrset, created=True)
         if old_rrset == rrset:
             return

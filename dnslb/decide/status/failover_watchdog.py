@@ -302,8 +302,9 @@ class FailoverWatchdog:
     def _served_by_lagging_servers(self, lb: LoadBalancer) -> set[str]:
         """Return what the name servers return for a name, if it lags beyond `verify-timeout`."""
         zone = self._zones.zone_of(lb.name)
-        lags = () if zone is None else zone.lagging
-        if zone is None or not any(lag.overdue and lag.is_fault and not lag.silent for lag in lags):
+        if zone is None:
+            return set()
+        if not any(lag.overdue and lag.is_fault and not lag.silent for lag in zone.lagging):
             return set()
         if zone.name not in self._served_cache:
             self._served_cache[zone.name] = dict(zone.served_addresses)

@@ -70,8 +70,12 @@ class PlanQueue:
 
         The zone with the most recent urgent change is planned first.
         """
-        waiting_stages = (self._incomplete_zones, self._withdrawals_by_zone)
-        self._stages = (self.backlog, *waiting_stages, self.checked_zones)
+        self._stages = (
+            self.backlog,
+            self._incomplete_zones,
+            self._withdrawals_by_zone,
+            self.checked_zones,
+        )
         self._cache_key: tuple[object, ...] = ()
         self._is_stalled = False
         self.due_times = DueTimes()

@@ -171,15 +171,20 @@ class ZoneRegistry:
             return result
         owner_label = f"provider {zone_provider.name}" if zone_provider.name else "no provider"
         name, result = plain_name(name), plain_name(result)
-        label = f"provider {provider.name}"
         advice = (
-            f"if {label} should manage {result}, add that zone to the provider's `zones` setting"
+            f"if provider {provider.name} should manage {result}, add that zone to the provider's "
+            "`zones` setting"
         )
         if zone_provider.name:
-            setting = f"the `zones` setting of {label}"
-            advice = f"remove {name} from {setting}, or move {result} to that setting"
-        conflict = f"but the configuration assigns that zone to {owner_label}"
-        return Failure("refused", f"{label} hosts this name in zone {result}, {conflict}: {advice}")
+            advice = (
+                f"remove {name} from the `zones` setting of provider {provider.name}, or move "
+                f"{result} to that setting"
+            )
+        return Failure(
+            "refused",
+            f"provider {provider.name} hosts this name in zone {result}, but the configuration "
+            f"assigns that zone to {owner_label}: {advice}",
+        )
 
     def record_lookup_result(self, name: str, result: str | Failure | None, now: Now) -> bool:
         """Record the result of a zone lookup, and return whether it is a failure to log."""

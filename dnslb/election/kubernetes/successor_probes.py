@@ -67,7 +67,7 @@ class _Reply:
 
 @dataclass(eq=False)
 class LeaseSuccessors:
-    """Implements `dnslb.election.interfaces.Successors`. Run `serve` on every replica."""
+    """Implements `dnslb.election.interfaces.SuccessorCandidates`. Run `serve` on every replica."""
 
     others = 2
     """The assumed number of other replicas, among which the rate limit for provider probes is

@@ -407,10 +407,12 @@ class EventWriter:
         reset the age.
         """
         match self._last_events.get("state"):
-            case (StateLoaded(loaded_state, age_s), loaded_at):
-                if loaded_state.checkpoint.guard is state.checkpoint.guard:
-                    return age_s + now.mono - loaded_at.mono
-        return 0.0
+            case (StateLoaded(loaded_state, age_s), loaded_at) if loaded_state.checkpoint.guard is (
+                state.checkpoint.guard
+            ):
+                return age_s + now.mono - loaded_at.mono
+            case _:
+                return 0.0
 
     def encode_event(self, event: Event, now: Now) -> Iterator[JournalLine]:
         """Yield the journal lines for an event, and remember it for `current_state_events`."""

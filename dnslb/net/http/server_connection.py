@@ -422,8 +422,8 @@ class HttpServerConnection:
         for name_bytes, value_bytes in head.headers:
             name, value = name_bytes.decode("latin-1"), value_bytes.decode("latin-1")
             headers[name] = f"{headers[name]}, {value}" if name in headers else value
-        has_other_framing = "content-length" in headers or head.http_version == b"1.0"
-        if "transfer-encoding" in headers and has_other_framing:
+        forbids_transfer_encoding = "content-length" in headers or head.http_version == b"1.0"
+        if "transfer-encoding" in headers and forbids_transfer_encoding:
             # A proxy may have framed this request differently (request smuggling; RFC 9112 6.1).
             message = "The request headers give conflicting body lengths."
             raise RequestRejected(RejectionReason.MALFORMED, 400, message)

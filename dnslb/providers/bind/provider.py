@@ -472,9 +472,12 @@ class PreparedUpdate:
             except MessageTooLarge:
                 response = await checkout.query(self._existence_check(rrsets[:1]).to_dry_run_wire)
         except ProviderError as error:
-            expectation = f"{key_text} has all its addresses"
-            notice = f"the update was accepted, but dnslb could not verify that {expectation}"
-            return (f"{notice}: {error}",)
+            return (
+                (
+                    f"the update was accepted, but dnslb could not verify that {key_text} has all "
+                    f"its addresses: {error}"
+                ),
+            )
         if response.rcode in UNMET:
             raise ProviderRefusal(
                 f"the server {self._client.server} accepted the update of {self._plan.zone}, but "

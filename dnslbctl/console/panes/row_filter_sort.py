@@ -115,7 +115,10 @@ def change_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list
 
 
 def _change_text(change: messages.Change) -> str:
-    return "{name} {type} {state} {before} {after} {reason} {id}".format_map(change)
+    return (
+        f"{change['name']} {change['type']} {change['state']} {change['before']} "
+        f"{change['after']} {change['reason']} {change['id']}"
+    )
 
 
 def event_keys(model: ViewModel, terms: Sequence[str], _: str) -> list[Hashable]:

@@ -289,7 +289,7 @@ class Cloudflare(HostedApi):
 
 
 def _normalize_record(record: Record) -> Record:
-    """Return ``record`` as Cloudflare stores it, or raise `Rejected`."""
+    """Return ``record`` as Cloudflare stores it, or raise `CallRejected`."""
     if record.keys() - {"private_routing"} != _RECORD_FIELDS:
         _reject(9207, "Request body is invalid.")
     name = record["name"].lower().removesuffix(".")

@@ -62,8 +62,10 @@ def held_change_alerts(held_changes: Iterable[HeldChange], settings: Settings) -
         id_, change = held_change.id, held_change.change
         facts = AlertFacts(held_ids=(id_,), shown_subject=held_change.lb)
         if held_change.dropped_by is not None:
-            effect = f"which would have {_describe_effect(change)}"
-            text = f"{held_change.dropped_by} rejected change {id_} to {change.key}, {effect}"
+            text = (
+                f"{held_change.dropped_by} rejected change {id_} to {change.key}, which would have "
+                f"{_describe_effect(change)}"
+            )
             step = f"to apply it after all, run {legacy_text.approve_step([id_])}"
             alerts.append(StatusAlert.new("info", Kind.DROPPED, id_, text, step, facts))
             continue
@@ -136,15 +138,20 @@ def released_name_alerts(
         # Another instance with the same owner id may manage this name, because the ownership marker
         # lists its names too. The advice therefore warns against deleting records that are still in
         # use.
-        prefix = f"{name} is not in the configuration, but dnslb still owns"
-        text = f"{prefix} its records; they stay in DNS without failover"
+        text = (
+            f"{name} is not in the configuration, but dnslb still owns its records; they stay in "
+            "DNS without failover"
+        )
         next_step = (
             "if that is unintended, restore the name and run dnslbctl reload; otherwise run "
             f"dnslbctl release {name} to give up ownership and keep the records; if no other "
             "dnslb manages them, you can add --delete to remove them"
         )
         if zones.published_addresses(name) == ():
-            text = f"{prefix} the name; it has no addresses in DNS"
+            text = (
+                f"{name} is not in the configuration, but dnslb still owns the name; it has no "
+                "addresses in DNS"
+            )
             next_step = f"to give up ownership and clear this alert, run dnslbctl release {name}"
         if (approval := operator_state.deletions.get(name)) is not None:
             text = (
@@ -174,11 +181,12 @@ def reverted_drift_alerts(
         if is_recent and (key := str(change.key)) not in alerts_by_rrset:
             edit = describe_external_edit(change.before, change.after, is_past=True)
             ts = format_time(change.applied_wall)
-            outcome = f"restored it at {ts}"
+            text = f"{key} was changed outside dnslb{edit}; dnslb restored it at {ts}"
             if foreign_addresses := _foreign_addresses_left(change, holds.values(), settings):
-                address_list = join_limited(foreign_addresses)
-                outcome = f"partly {outcome}, but does not remove {address_list} without approval"
-            text = f"{key} was changed outside dnslb{edit}; dnslb {outcome}"
+                text = (
+                    f"{key} was changed outside dnslb{edit}; dnslb partly restored it at {ts}, but "
+                    f"does not remove {join_limited(foreign_addresses)} without approval"
+                )
             lb = settings.by_name.get(change.key.name)
             place = "where the name is declared" if lb and lb.table else "in dnslb's configuration"
             next_step = f"find out what changed it; make permanent changes {place}"

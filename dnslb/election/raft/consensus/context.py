@@ -41,7 +41,7 @@ class RaftSettings:
     keep_bytes: int = 1024 * 1024
     """The maximum total size of the entries that stay in the log after a snapshot."""
     compacts_in_background: bool = False
-    """Whether the caller takes the snapshots itself, using `compaction.LogCompaction.draft`."""
+    """Whether the caller takes the snapshots itself, using `LogCompaction.draft_snapshot`."""
 
 
 @dataclass(eq=False, slots=True)

@@ -23,7 +23,7 @@ _REQUEST = "request"
 
 @dataclass(frozen=True)
 class RaftSuccessors:
-    """Implements `dnslb.election.interfaces.Successors` for a Raft cluster."""
+    """Implements `dnslb.election.interfaces.SuccessorCandidates` for a Raft cluster."""
 
     node: RaftNode
     forwarder: RequestForwarder
