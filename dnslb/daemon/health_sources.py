@@ -12,10 +12,10 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
 from dnslb.control.metrics.families import CheckCounters, Counters
-from dnslb.daemon import factory
 from dnslb.daemon.alerting.endpoint_cert_alerts import ExpiringCertificates
 from dnslb.daemon.alerting.shallow_http_check_alerts import ResponseOriginAlerts
 from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckAlerts
+from dnslb.daemon.source_factory import LocalSource, make_prober, make_receiver, make_store_source
 from dnslb.decide.selection.overrides import find_override
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
@@ -63,10 +63,10 @@ class HealthSources:
         self._extra_sources = extra_sources
         self._monitors: Watchable[MonitorList] = Watchable(settings.monitors)
         self._agents: Watchable[tuple[str, ...]] = Watchable(settings.agents)
-        self._store = factory.make_store_source(config, clock, self._agents, alerts, counters)
-        self._receiver = factory.make_receiver(config, clock, lambda: self._agents.value, alerts)
+        self._store = make_store_source(config, clock, self._agents, alerts, counters)
+        self._receiver = make_receiver(config, clock, lambda: self._agents.value, alerts)
         self._sources = [source for source in (self._receiver, self._store) if source is not None]
-        self._prober: factory.LocalSource | None = None
+        self._prober: LocalSource | None = None
         self._prober_scope = trio.CancelScope()
         self._nursery: trio.Nursery | None = None
         self._alerts = alerts
@@ -214,7 +214,7 @@ class HealthSources:
             return
         should_run = self._config.instance_id in self._settings.agents
         if should_run and self._prober is None:
-            self._prober = factory.make_prober(self._config, self._clock, self._report_late_checks)
+            self._prober = make_prober(self._config, self._clock, self._report_late_checks)
             self._prober.set_report_max_age(self._settings.report_max_age_s)
             self._prober_scope = trio.CancelScope()
             self._nursery.start_soon(self._run_prober, self._prober, self._prober_scope)
@@ -244,7 +244,7 @@ class HealthSources:
         )
         self._alerts.put("warning", CHECKS_LATE, self._config.instance_id, message, next_step)
 
-    async def _run_prober(self, prober: factory.LocalSource, scope: trio.CancelScope) -> None:
+    async def _run_prober(self, prober: LocalSource, scope: trio.CancelScope) -> None:
         with scope:
             await prober.run(self._forward_report, self._monitors)
 

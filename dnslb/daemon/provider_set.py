@@ -12,6 +12,7 @@ from dnslb.config.config import Config
 from dnslb.daemon import factory
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.daemon.publish.provider_name_mapping import DuplicateZoneFence
+from dnslb.daemon.publish.verification import make_verifier
 from dnslb.model.state.decision_settings import ProviderSettings
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence, Verifier
@@ -52,7 +53,7 @@ class ProviderSet:
             name = provider_cfg.provider_name
             self._configs[name], self.bundles[name] = provider_cfg, bundle
             self.removal_events[name] = trio.Event()
-            if (verifier := factory.make_verifier(provider_cfg, bundle, self._clock)) is not None:
+            if (verifier := make_verifier(provider_cfg, bundle, self._clock)) is not None:
                 self.verifiers_by_provider[name] = verifier
         return [cfg.provider_name for cfg in cfgs]
 

@@ -11,7 +11,6 @@ import trio
 import trio.testing
 
 from dnslb.control.metrics.families import Counters
-from dnslb.daemon import factory
 from dnslb.daemon.health_sources import HealthSources
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.check_failure_reason import Reason
@@ -74,7 +73,7 @@ async def test_endpoint_is_rechecked_when_its_override_ends(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     prober = FakeProber()
-    monkeypatch.setattr(factory, "make_prober", lambda *_: prober)
+    monkeypatch.setattr("dnslb.daemon.health_sources.make_prober", lambda *_: prober)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
     www_lb, api_lb = (
         LoadBalancer(name, tuple(endpoint(n, site) for n, site in octets_and_sites))
@@ -112,7 +111,7 @@ async def test_failure_rechecks_the_withdrawn_addresses_of_the_same_name(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     prober = FakeProber()
-    monkeypatch.setattr(factory, "make_prober", lambda *_: prober)
+    monkeypatch.setattr("dnslb.daemon.health_sources.make_prober", lambda *_: prober)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
     hosts = [f"192.0.2.{n}" for n in range(1, 5)]
     endpoints = tuple(Endpoint(Monitor("http", host, 80, interval_s=10), host) for host in hosts)
@@ -147,7 +146,7 @@ async def test_built_in_prober_runs_only_while_instance_is_an_agent(
         probers.append(FakeProber())
         return probers[-1]
 
-    monkeypatch.setattr(factory, "make_prober", make_prober)
+    monkeypatch.setattr("dnslb.daemon.health_sources.make_prober", make_prober)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
     mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
     sources = HealthSources(config, Clock(), ONE_AGENT_SETTINGS, *mocks, Counters())

@@ -7,9 +7,8 @@ from functools import partial
 
 from dnslb.cli.framework.async_runner import run_async
 from dnslb.config.config import Config
-from dnslb.daemon import factory
 from dnslb.daemon.endpoints.name_capacity import ReleasedRRsets
-from dnslb.daemon.endpoints.name_reader import read_names_once
+from dnslb.daemon.endpoints.name_reader import make_resolver, read_names_once
 from dnslb.model.balancers.discovered_names import discovered_loadbalancers
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 
@@ -22,7 +21,7 @@ def with_declared_names(config: Config) -> tuple[Config, list[str]]:
     settings = config.to_settings()
     kubeconfigs = KubeconfigSelector(config.kubernetes.kubeconfig if config.kubernetes else None)
     released_rrsets: ReleasedRRsets = {} if config.kubernetes else None
-    reader = partial(read_names_once, settings, factory.make_resolver, kubeconfigs, released_rrsets)
+    reader = partial(read_names_once, settings, make_resolver, kubeconfigs, released_rrsets)
     targets_by_name, problems = run_async(reader)
 
     def expand_config(cfg: Config) -> Config:

@@ -19,8 +19,8 @@ import trio
 from dnslb.cli.check.canary_servers import POLL_BACKOFF, CanaryServers, format_ms
 from dnslb.cli.check.provider_readonly import Level, ProviderFinding, ReportFinding
 from dnslb.config.config import Config
-from dnslb.daemon import factory
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.daemon.publish.verification import make_dns_clients
 from dnslb.errors import (
     DnslbError,
     FenceLost,
@@ -195,7 +195,7 @@ class CanaryTest:
 
     async def _find_name_servers(self) -> CanaryServers:
         """Return the name servers that dnslb verifies, which may be none."""
-        client, server_finder = factory.make_dns_clients(self._config, self._bundle)
+        client, server_finder = make_dns_clients(self._config, self._bundle)
         zone_servers = ZoneServers(())
         if not self._config.verify.enabled:
             self._report("ok", "name servers were not queried, since verify-servers is off")

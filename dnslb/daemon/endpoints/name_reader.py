@@ -214,3 +214,10 @@ async def read_names_once(
         async with trio.open_nursery() as nursery:
             for watcher in batch:
                 nursery.start_soon(watcher.read_once)
+
+
+def make_resolver() -> Resolver:
+    """Create the resolver for endpoints that are configured by host name."""
+    from dnslb.net.dns.resolver import SystemResolver  # noqa: PLC0415 - lazy: start-up cost
+
+    return SystemResolver()

@@ -91,6 +91,10 @@ class RaftElector:
     def _member(self) -> RaftMember:
         return self._node.member
 
+    def on_designated(self, term: int) -> None:
+        """Record that an operator named this member as the leader for ``term``."""
+        self.designated_term = term
+
     def after_event(self) -> None:
         """Publish the lease to the daemon if it has changed."""
         lease = self._refresh_lease()

@@ -311,8 +311,12 @@ class RaftElection:
                 self.status.liveness.receive(peer, message)
             case peers.ReachablePeersMessage():
                 self.status.liveness.receive_reachable(peer, message)
-            case _:
-                # A forwarded request or its reply; mypy rejects any other message here.
+            case (
+                peers.RaftCommandRequest()
+                | peers.OperatorCommandRequest()
+                | peers.ReadRequest()
+                | peers.LeaderReply()
+            ):
                 self.forwarder.receive(peer, message)
 
     def _on_connection_failure(self, peer: str, failure: ConnectionFailure) -> None:
@@ -326,9 +330,8 @@ class RaftElection:
 
         ``get_parts`` returns the details that are compared if the digests differ.
         """
-        self.status.poller.get_item_digests = get_parts
-        if digest != self.status.members.digest:
-            self.status.members.digest = digest
+        self.status.poller.on_config_loaded(get_parts)
+        if self.status.members.update_digest(digest):
             for peer in self.node.transport.peers:
                 self.forwarder.send(peer, self.status.members.own_software)
             self._report_agreement_change()
@@ -389,7 +392,7 @@ class RaftElection:
         if path == REVISION:
             return self.router.handle_revision_query(parameters)
         if path == NAMED_LEADER_PATH:
-            self.elector.designated_term = int(parameters["term"])
+            self.elector.on_designated(int(parameters["term"]))
             return b""
         if path == CLOCK:
             return self.status.clocks.handle_query()

@@ -11,7 +11,8 @@ import pytest
 
 from dnslb.cli.main import run
 from dnslb.config.load import load_config
-from dnslb.daemon.factory import make_dns_clients, make_provider_bundle
+from dnslb.daemon.factory import make_provider_bundle
+from dnslb.daemon.publish.verification import make_dns_clients
 from dnslb.errors import ConfigError, NameServersUnknown
 from dnslb.net.clock import Clock
 from tests.doubles.hosted.api import ZONE

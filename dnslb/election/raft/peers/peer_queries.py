@@ -97,6 +97,9 @@ class PeerPoller:
         # Computes the item digests of our own configuration; slow if that is large.
         self.get_item_digests: Callable[[], Parts] = dict
 
+    def on_config_loaded(self, get_item_digests: Callable[[], Parts]) -> None:
+        self.get_item_digests = get_item_digests
+
     def on_disconnected(self, peer: str) -> None:
         self.alerts_by_peer.pop(peer, None)
         self._features.pop(peer, None)

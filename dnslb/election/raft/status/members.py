@@ -45,6 +45,11 @@ class MemberList:
     def own_software(self) -> SoftwareInfoMessage:
         return SoftwareInfoMessage(self.me.version, self.digest)
 
+    def update_digest(self, digest: str) -> bool:
+        """Record the digest of this member's configuration, and return whether it changed."""
+        old_digest, self.digest = self.digest, digest
+        return digest != old_digest
+
     def peer_digests(self) -> dict[str, str]:
         """Return the configuration digest of each connected peer that has announced one."""
         peers = self.node.transport.peers
