@@ -11,6 +11,8 @@ import re
 from collections.abc import Container, Iterable, Sequence
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from dnslb.api.text import and_more
+
 if TYPE_CHECKING:
     from dnslb.api import messages
 
@@ -108,8 +110,7 @@ def split_change_reason(reason: str) -> tuple[str, str]:
 
 
 def _address_list(addresses: Sequence[str]) -> str:
-    address_text, n_omitted = ", ".join(addresses[:_ADDRESSES_MAX]), len(addresses) - _ADDRESSES_MAX
-    return f"{address_text} and {n_omitted} more" if n_omitted > 0 else address_text
+    return ", ".join(addresses[:_ADDRESSES_MAX]) + and_more(len(addresses) - _ADDRESSES_MAX)
 
 
 def blocked_reason(reason: str, blocker: str) -> str:

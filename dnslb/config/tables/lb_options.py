@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from operator import le
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, TypedDict, TypeVar, cast
 
 from dnslb.config.syntax.errors import Origin, ProblemCollector, describe_value
 from dnslb.config.syntax.flag_types import SECRET, Flag, ValueReader
@@ -40,12 +40,39 @@ from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy, address_of, rtype_of
 from dnslb.model.checks.exec_check import EXEC
 from dnslb.model.checks.http_options import ClientCertificate, HttpOptions, SourcedValue
-from dnslb.model.checks.monitor import HTTP_PROTOCOLS, TCP_PROTOCOLS
-from dnslb.model.checks.service_protocols import SMTP_GREETING_TIMEOUT_S, Service, service_of_url
+from dnslb.model.checks.monitor import HTTP_PROTOCOLS, TCP_PROTOCOLS, ProxyVersion
+from dnslb.model.checks.service_protocols import (
+    SMTP_GREETING_TIMEOUT_S,
+    Role,
+    Service,
+    service_of_url,
+)
 
 T = TypeVar("T")
 OPTION_CACHE_MAX = 4096
 _RANGES_HINT = "pairs of lowest and highest status code, such as [200, 299] or [200, 200, 301, 302]"
+
+
+class MonitorFields(TypedDict, total=False):
+    """Keyword arguments for `Monitor`."""
+
+    interval_s: float
+    timeout_s: float
+    greeting_s: float
+    rise: int
+    fall: int
+    hold: bool
+    host_header: str
+    expect: tuple[int, ...]
+    http: HttpOptions
+    dead_codes: tuple[int, ...]
+    send: str
+    expect_text: str
+    proxy_protocol: ProxyVersion
+    service: Service
+    role: Role
+    user: str
+    password: SourcedValue
 
 
 class MonitorOptions(NamedTuple):
@@ -55,24 +82,26 @@ class MonitorOptions(NamedTuple):
     their load balancers set different options for other check types.
     """
 
-    common: Mapping[str, Any]
-    http: Mapping[str, Any]
-    command: Mapping[str, Any]
-    tcp: Mapping[str, Any]
-    redis: Mapping[str, Any]
+    common: MonitorFields
+    http: MonitorFields
+    command: MonitorFields
+    tcp: MonitorFields
+    redis: MonitorFields
 
     @property
-    def for_targets(self) -> Mapping[str, Any]:
+    def for_targets(self) -> MonitorFields:
         """The options for discovered TCP targets, which are Redis servers if ``role`` is set."""
         has_script = "send" in self.tcp or "expect_text" in self.tcp
         return self.for_url("", "redis") if "role" in self.redis and not has_script else self.tcp
 
-    def for_url(self, url: str, service: Service | None) -> Mapping[str, Any]:
-        tcp_options = {**self.common, "proxy_protocol": self.tcp.get("proxy_protocol", "")}
+    def for_url(self, url: str, service: Service | None) -> MonitorFields:
+        tcp_options = self.common.copy()
+        tcp_options["proxy_protocol"] = self.tcp.get("proxy_protocol", "")
         if service == "smtp" and "timeout_s" not in self.common:
             tcp_options["greeting_s"] = SMTP_GREETING_TIMEOUT_S
         if service is not None:
-            return {**tcp_options, **(self.redis if service == "redis" else {}), "service": service}
+            redis_options: MonitorFields = self.redis if service == "redis" else {}
+            return {**tcp_options, **redis_options, "service": service}
         if url.startswith("tcp:"):
             return self.tcp
         if url.startswith("tls:"):
@@ -132,6 +161,10 @@ class LbOptions:
         """Return the values of these groups of keys, as keyword arguments for a model class."""
         return {key.field_name: value for key, value in self.values.items() if key.owner in groups}
 
+    def check_fields(self, *groups: type) -> MonitorFields:
+        """Return the values of the keys common to all checks, and of these groups of keys."""
+        return cast("MonitorFields", self.fields(CheckKeys, *groups))
+
     def build_policy(self, defaults: Mapping[str, object]) -> Policy:
         """Build the load balancer's policy, or raise `InvalidValue`."""
         settings: dict[str, Any] = {**defaults, **self.fields(PolicyKeys)}
@@ -182,11 +215,11 @@ class OptionReader:
         certificate = self._certificate_cache[cert, key_path]
         http_options = HttpOptions(**options.fields(RequestKeys), client_certificate=certificate)
         return MonitorOptions(
-            common=options.fields(CheckKeys),
-            http={**options.fields(CheckKeys, HttpCheckKeys, ProxyKeys), "http": http_options},
-            command=options.fields(CheckKeys, CommandKeys),
-            tcp=options.fields(CheckKeys, TcpKeys, ProxyKeys),
-            redis=options.fields(CheckKeys, RedisKeys, _RedisLogin),
+            common=options.check_fields(),
+            http={**options.check_fields(HttpCheckKeys, ProxyKeys), "http": http_options},
+            command=options.check_fields(CommandKeys),
+            tcp=options.check_fields(TcpKeys, ProxyKeys),
+            redis=options.check_fields(RedisKeys, _RedisLogin),
         )
 
     def _add(self, options: LbOptions, flag: Flag[Any], raw_value: object, origin: Origin) -> None:

@@ -291,7 +291,8 @@ class LoadBalancerReader:
         """
         checks = self._option_reader.monitor_options(options)
         site = options.get(EndpointKeys.site) or ""
-        http_options = {**checks.http, "path": options.get(AutoCheckKeys.path) or "/"}
+        path = options.get(AutoCheckKeys.path) or "/"
+        http_options = {**checks.http, "path": path}
         endpoints, servers = parsed_endpoints = _ParsedEndpoints({}, [])
         if FROM in table:
             with self.problems.recording_errors(origin, self._sources_key):
@@ -300,9 +301,8 @@ class LoadBalancerReader:
                 )
                 endpoints |= dict.fromkeys(sources)
         is_cname = table.get("record") == CNAME
-        parse: partial[Endpoint | EndpointSource] = partial(_endpoint, options=checks, site=site)
-        if is_cname:
-            parse = partial(cname.read_endpoint, name, parse_endpoint=parse)
+        parse_address = partial(_endpoint, options=checks, site=site)
+        parse_cname = partial(cname.read_endpoint, name, parse_endpoint=parse_address)
         for i, raw_endpoint in enumerate(raw_endpoints):
             if raw_endpoint is split_horizon.NOT_PUBLISHED:
                 continue
@@ -315,7 +315,7 @@ class LoadBalancerReader:
                     )
                     endpoints |= dict.fromkeys(detection_checks(servers[-1:]))
                     continue
-                endpoint = parse(raw_endpoint)
+                endpoint = parse_cname(raw_endpoint) if is_cname else parse_address(raw_endpoint)
                 if endpoint in endpoints:
                     label = endpoint.label if isinstance(endpoint, Endpoint) else endpoint.place
                     raise InvalidValue(f"{label} is listed twice")

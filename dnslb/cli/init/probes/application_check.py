@@ -252,6 +252,14 @@ class ApplicationCheck:
         return {"rise": 1, "hold": False} if self.is_rate_limited else {}
 
 
+class _Trial(NamedTuple):
+    """The result of testing whether a request is usable as a check."""
+
+    has_passed: bool
+    obstacle: Obstacle | None = None
+    down_servers: frozenset[str] = frozenset()
+
+
 class _RequestLimitReached(Exception):
     """A server has been sent `REQUESTS_MAX` requests."""
 
@@ -577,7 +585,10 @@ class _ApplicationSearch:
                 continue
             is_constant = await self._may_be_fixed(server, path, response)
             exchange = Exchange("GET", path, response, may_be_fixed=is_constant)
-            if (is_constant and self._fallback_get) or not await self._try_on_all_servers(exchange):
+            if is_constant and self._fallback_get:
+                continue
+            self._record(trial := await self._try_on_all_servers(exchange))
+            if not trial.has_passed:
                 continue
             if not is_constant:
                 return exchange
@@ -617,31 +628,31 @@ class _ApplicationSearch:
             if not (is_rejection or is_from_application(response)):
                 continue
             exchange = Exchange("OPTIONS", path, response)
-            if not await self._rule_out_cache(server, exchange):
+            self._record(trial := await self._rule_out_cache(server, exchange))
+            if not trial.has_passed:
                 continue
             is_health_path = get_check is not None and path == get_check.path
-            if not is_health_path and await self._may_be_fixed(server, path, page):
-                is_forwarded = await self._keep_as_fallback(server, exchange, page)
-                if is_forwarded and self._has_separate_api:
+            is_constant = not is_health_path and await self._may_be_fixed(server, path, page)
+            fallback = await self._better_fallback(server, exchange, page) if is_constant else None
+            if is_constant and fallback is None:
+                continue
+            self._record(trial := await self._try_on_all_servers(exchange))
+            if trial.has_passed:
+                self.fallback = fallback or self.fallback
+                if fallback is None or (self._has_separate_api and not fallback.may_be_fixed):
                     return exchange
-            elif await self._try_on_all_servers(exchange):
-                return exchange
         return None
 
-    async def _keep_as_fallback(self, server: str, request: Exchange, page: ClientResponse) -> bool:
-        """Remember the OPTIONS request for a ``page`` that ignores the method, if it is the best.
-
-        Returns whether it was kept, and evidently reaches an upstream.
-        """
+    async def _better_fallback(
+        self, server: str, request: Exchange, page: ClientResponse
+    ) -> Exchange | None:
+        """Return the OPTIONS request for a ``page`` that ignores the method, if it is the best."""
         if self.fallback is not None and not self.fallback.may_be_fixed:
-            return False
+            return None
         is_forwarded = await self._is_forwarded(server, request.path, page)
         if not is_forwarded and (self.fallback or await self._is_fixed(server, request.path, page)):
-            return False
-        if not await self._try_on_all_servers(request):
-            return False
-        self.fallback = request._replace(may_be_fixed=not is_forwarded)
-        return is_forwarded
+            return None
+        return request._replace(may_be_fixed=not is_forwarded)
 
     async def _is_forwarded(self, server: str, path: str, page: ClientResponse) -> bool:
         """Return whether a page that ignores the method shows that it came from an upstream."""
@@ -678,13 +689,12 @@ class _ApplicationSearch:
             reply is not None and is_same(page, reply) and _media_type(reply) != _media_type(page)
         )
 
-    async def _rule_out_cache(self, server: str, exchange: Exchange) -> bool:
-        """Return True if no cache answers a request. Record a cache hit as the obstacle."""
+    async def _rule_out_cache(self, server: str, exchange: Exchange) -> _Trial:
+        """Test that a request gets a response, and not from a cache."""
         response = await self._client.repeat_cache_miss(server, exchange)
         if response is not None and is_cache_hit(response):
-            self._obstacle = "cache"
-            return False
-        return response is not None
+            return _Trial(has_passed=False, obstacle="cache")
+        return _Trial(has_passed=response is not None)
 
     async def _search_prefixes(self, server: str, hops: _RedirectChain) -> _GetAndOptionsChecks:
         """Return the GET and OPTIONS requests for the first prefix with an application."""
@@ -754,11 +764,13 @@ class _ApplicationSearch:
                 continue
             missing_path = f"{path.rpartition('/')[0]}/{UNKNOWN_PAGE}.{path.rpartition('.')[2]}"
             exchange = Exchange("OPTIONS", path, response)
-            if (
-                is_script_output(response, await self._probe(server, "OPTIONS", missing_path))
-                and await self._rule_out_cache(server, exchange)
-                and await self._try_on_all_servers(exchange)
-            ):
+            if not is_script_output(response, await self._probe(server, "OPTIONS", missing_path)):
+                continue
+            trial = await self._rule_out_cache(server, exchange)
+            if trial.has_passed:
+                trial = await self._try_on_all_servers(exchange)
+            self._record(trial)
+            if trial.has_passed:
                 return exchange
         return None
 
@@ -802,27 +814,28 @@ class _ApplicationSearch:
             is_rejection = self._client.is_rejection(server, first_page)
             if not (200 <= status < 300 or status == 401 or is_not_found or is_rejection):
                 continue
-            if not await self._rule_out_cache(server, Exchange("GET", target_path, first_page)):
+            exchange = Exchange("GET", target_path, first_page)
+            self._record(trial := await self._rule_out_cache(server, exchange))
+            if not trial.has_passed:
                 continue
             may_be_fixed = is_not_found and not (
                 has_application_headers(first_page) or await self._is_forwarded(server, path, page)
             )
-            exchange = Exchange("GET", target_path, first_page, may_be_fixed)
-            if await self._try_on_all_servers(exchange):
-                return exchange
+            self._record(trial := await self._try_on_all_servers(exchange))
+            if trial.has_passed:
+                return exchange._replace(may_be_fixed=may_be_fixed)
         return None
 
-    async def _try_on_all_servers(self, exchange: Exchange) -> bool:
-        """Send a request to every server, and return whether it works on all that are up.
-
-        Records the servers that are down if it does, and the obstacle if it does not.
-        """
+    async def _try_on_all_servers(self, exchange: Exchange) -> _Trial:
+        """Test that a request works on every server that is up."""
         differing_servers, down_servers = await self._client.compare_servers(exchange)
         if differing_servers:
-            self._obstacle = "servers-differ"
-        else:
-            self._down_servers |= down_servers
-        return not differing_servers
+            return _Trial(has_passed=False, obstacle="servers-differ")
+        return _Trial(has_passed=True, down_servers=frozenset(down_servers))
+
+    def _record(self, trial: _Trial) -> None:
+        self._obstacle = trial.obstacle or self._obstacle
+        self._down_servers |= trial.down_servers
 
 
 def _status(response: ClientResponse | SendError) -> int:
