@@ -22,10 +22,10 @@ from dnslb.net import tls
 from dnslb.net.dns import resolver as resolver_module
 from tests import scheduling, skip_ledger
 from tests.alert_texts import _flawed_alerts, _readable_alerts
-from tests.system.kubernetes.kube_namespace import kube
+from tests.system.kubernetes.kube_namespace import kube_namespace
 from tests.system.servers.kube_apiserver import SharedServer, kube_apiserver
 
-__all__ = ["_flawed_alerts", "_readable_alerts", "kube", "kube_apiserver"]
+__all__ = ["_flawed_alerts", "_readable_alerts", "kube_apiserver", "kube_namespace"]
 
 # Called before pytest_configure registers the other hooks of that module.
 pytest_xdist_auto_num_workers = scheduling.pytest_xdist_auto_num_workers

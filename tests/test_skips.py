@@ -49,7 +49,7 @@ SKIPPED_MODULE = "import pytest\npytest.importorskip('no_such_module')"
 
 
 @pytest.fixture
-def tests(tmp_path: Path) -> Path:
+def tests_dir(tmp_path: Path) -> Path:
     """The test directory of a project, below its root as here: pytest treats that specially."""
     (tmp_path / "pytest.ini").write_text("[pytest]\ntestpaths = tests\n")
     directory = tmp_path / "tests"
@@ -59,12 +59,12 @@ def tests(tmp_path: Path) -> Path:
 
 
 def run_pytest(
-    tests: Path, allowlist: str, *options: str, requires_real: bool = True
+    tests_dir: Path, allowlist: str, *options: str, requires_real: bool = True
 ) -> tuple[int, str]:
-    (tests / "allowed-skips").write_text(allowlist)
+    (tests_dir / "allowed-skips").write_text(allowlist)
     result = subprocess.run(
         [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", *options],
-        cwd=tests.parent,
+        cwd=tests_dir.parent,
         env={
             **os.environ,
             "DNSLB_REQUIRE_REAL": "1" if requires_real else "0",
@@ -79,12 +79,12 @@ def run_pytest(
 
 
 @pytest.mark.parametrize("worker_count", ["0", "2"])
-def test_skip_fails_the_run_when_require_real_is_set(tests: Path, worker_count: str) -> None:
+def test_skip_fails_the_run_when_require_real_is_set(tests_dir: Path, worker_count: str) -> None:
     """Unused allowances are also reported."""
-    (tests / "test_some.py").write_text(SKIPPING_TESTS)
-    (tests / "test_whole.py").write_text(SKIPPED_MODULE)
+    (tests_dir / "test_some.py").write_text(SKIPPING_TESTS)
+    (tests_dir / "test_whole.py").write_text(SKIPPED_MODULE)
     allowlist = "tests/test_some.py::test_runs  # once was hard\n*::test_gone  # gone since\n"
-    exit_code, output = run_pytest(tests, allowlist, "-p", "xdist.plugin", "-n", worker_count)
+    exit_code, output = run_pytest(tests_dir, allowlist, "-p", "xdist.plugin", "-n", worker_count)
     assert exit_code == pytest.ExitCode.TESTS_FAILED
     assert "tests/test_some.py::test_skips[named]: Skipped: there is no named here" in output
     assert "tests/test_whole.py: Skipped: could not import 'no_such_module'" in output
@@ -93,16 +93,16 @@ def test_skip_fails_the_run_when_require_real_is_set(tests: Path, worker_count: 
     assert "*::test_gone: no test of this run has that name" in output
 
 
-def test_skip_passes_when_require_real_is_unset(tests: Path) -> None:
-    (tests / "test_some.py").write_text(SKIPPING_TESTS)
-    exit_code, output = run_pytest(tests, "", requires_real=False)
+def test_skip_passes_when_require_real_is_unset(tests_dir: Path) -> None:
+    (tests_dir / "test_some.py").write_text(SKIPPING_TESTS)
+    exit_code, output = run_pytest(tests_dir, "", requires_real=False)
     assert exit_code == pytest.ExitCode.OK, output
 
 
 @pytest.mark.parametrize("require_real", [False, True])
-def test_skip_without_a_reason_fails_the_run(tests: Path, require_real: bool) -> None:
-    (tests / "test_some.py").write_text(REASONLESS_SKIP)
-    exit_code, output = run_pytest(tests, "*  # all are allowed", requires_real=require_real)
+def test_skip_without_a_reason_fails_the_run(tests_dir: Path, require_real: bool) -> None:
+    (tests_dir / "test_some.py").write_text(REASONLESS_SKIP)
+    exit_code, output = run_pytest(tests_dir, "*  # all are allowed", requires_real=require_real)
     assert exit_code == pytest.ExitCode.TESTS_FAILED
     assert output.partition("skipped without a reason")[2].count("test_some.py::") == 4
 
@@ -126,18 +126,18 @@ def test_undeclared_program_is_an_error_even_if_installed() -> None:
         require_program("sh")
 
 
-def test_allowed_skip_and_unused_allowance_do_not_fail_the_run(tests: Path) -> None:
-    (tests / "test_some.py").write_text(SKIPPING_TESTS)
+def test_allowed_skip_and_unused_allowance_do_not_fail_the_run(tests_dir: Path) -> None:
+    (tests_dir / "test_some.py").write_text(SKIPPING_TESTS)
     allowlist = "tests/test_some.py::test_skips[*]  # needs a name server\n*::test_gone  # gone\n"
-    exit_code, output = run_pytest(tests, allowlist)
+    exit_code, output = run_pytest(tests_dir, allowlist)
     assert exit_code == pytest.ExitCode.OK, output
     assert "*::test_gone: no test" in output
     assert "test_skips[*]:" not in output
 
 
-def test_an_allowance_without_a_reason_stops_the_run(tests: Path) -> None:
-    (tests / "test_some.py").write_text(SKIPPING_TESTS)
-    exit_code, output = run_pytest(tests, "tests/test_some.py::test_skips*\n")
+def test_an_allowance_without_a_reason_stops_the_run(tests_dir: Path) -> None:
+    (tests_dir / "test_some.py").write_text(SKIPPING_TESTS)
+    exit_code, output = run_pytest(tests_dir, "tests/test_some.py::test_skips*\n")
     assert exit_code == pytest.ExitCode.USAGE_ERROR
     assert "line 1: wanted 'nodeid-pattern  # reason'" in output
 

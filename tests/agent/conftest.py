@@ -12,7 +12,7 @@ from tests.agent.scripted import AgentHarness, ScriptedUpstream, StartAgent
 
 
 @pytest.fixture
-def start(nursery: trio.Nursery) -> StartAgent:
+def start_agent(nursery: trio.Nursery) -> StartAgent:
     async def start_agent(*upstreams: ScriptedUpstream, **options: Any) -> AgentHarness:
         agent_run = AgentHarness(*upstreams, **options)
         nursery.start_soon(agent_run.agent.run)

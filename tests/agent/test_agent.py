@@ -22,10 +22,10 @@ from tests.agent.scripted import (
 
 
 async def test_announced_monitors_are_checked_and_results_posted(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1, MONITOR_2)
-    agent_run = await start(upstream)
+    agent_run = await start_agent(upstream)
     assert agent_run.source.monitor_lists[-1].monitors == (MONITOR_1, MONITOR_2)
     await agent_run.source.report_votes("U-")
     await trio.sleep(1)
@@ -45,10 +45,10 @@ async def test_announced_monitors_are_checked_and_results_posted(
 
 
 async def test_nothing_is_posted_until_first_result_or_keep_alive(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
-    agent_run = await start(upstream)
+    agent_run = await start_agent(upstream)
     await agent_run.source.report_votes("-")
     assert upstream.posts == []
     await trio.sleep(31)
@@ -56,10 +56,10 @@ async def test_nothing_is_posted_until_first_result_or_keep_alive(
 
 
 async def test_unchanged_report_is_reposted_after_keep_alive_interval(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
-    agent_run = await start(upstream, keep_alive_s=10.0)
+    agent_run = await start_agent(upstream, keep_alive_s=10.0)
     await agent_run.source.report_votes("U")
     first_post_time = upstream.posts[0][0]
     await trio.sleep(15)
@@ -77,9 +77,11 @@ async def test_unchanged_report_is_reposted_after_keep_alive_interval(
     ]
 
 
-async def test_unchanged_report_is_not_posted(start: StartAgent, autojump_clock: MockClock) -> None:
+async def test_unchanged_report_is_not_posted(
+    start_agent: StartAgent, autojump_clock: MockClock
+) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
-    agent_run = await start(upstream)
+    agent_run = await start_agent(upstream)
     for _ in range(5):
         await agent_run.source.report_votes("U")
         await trio.sleep(1)
@@ -87,10 +89,10 @@ async def test_unchanged_report_is_not_posted(start: StartAgent, autojump_clock:
 
 
 async def test_changes_in_quick_succession_go_out_together(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1, MONITOR_2)
-    agent_run = await start(upstream)
+    agent_run = await start_agent(upstream)
     for vote_letters in ("U-", "UU", "UD", "DD"):
         await agent_run.source.report_votes(vote_letters)
     await trio.sleep(1)
@@ -99,10 +101,10 @@ async def test_changes_in_quick_succession_go_out_together(
 
 
 async def test_the_newest_replaces_what_was_queued_behind_a_slow_post(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1, MONITOR_2)
-    agent_run = await start(upstream)
+    agent_run = await start_agent(upstream)
     upstream.post_delay_s = 2.0
     for vote_letters in ("U-", "UU", "UD", "DU"):
         await agent_run.source.report_votes(vote_letters)
@@ -112,10 +114,10 @@ async def test_the_newest_replaces_what_was_queued_behind_a_slow_post(
 
 
 async def test_monitor_list_is_fetched_periodically(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
-    agent_run = await start(upstream, sync_interval_s=7.0)
+    agent_run = await start_agent(upstream, sync_interval_s=7.0)
     await trio.sleep(15)
     assert upstream.fetch_times == pytest.approx([0, 7, 14], abs=0.2)
     assert [monitor_list.monitors for monitor_list in agent_run.source.monitor_lists] == [
@@ -125,10 +127,10 @@ async def test_monitor_list_is_fetched_periodically(
 
 
 async def test_a_changed_list_changes_what_is_checked_and_the_order_of_posts(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1, MONITOR_2)
-    agent_run = await start(upstream, sync_interval_s=5.0)
+    agent_run = await start_agent(upstream, sync_interval_s=5.0)
     await agent_run.source.report_votes("UD")
     upstream.announce(MONITOR_2, MONITOR_1)
     await trio.sleep(6)
@@ -138,10 +140,10 @@ async def test_a_changed_list_changes_what_is_checked_and_the_order_of_posts(
 
 
 async def test_a_new_monitor_is_blank_until_it_was_checked(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
-    agent_run = await start(upstream, sync_interval_s=5.0)
+    agent_run = await start_agent(upstream, sync_interval_s=5.0)
     await agent_run.source.report_votes("U")
     upstream.announce(MONITOR_2, MONITOR_1)
     await trio.sleep(6)
@@ -150,20 +152,20 @@ async def test_a_new_monitor_is_blank_until_it_was_checked(
 
 
 async def test_rich_format_list_gets_rich_format_report(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1, IPV6_MONITOR, is_rich=True)
-    agent_run = await start(upstream)
+    agent_run = await start_agent(upstream)
     await agent_run.source.report_votes("UD")
     assert upstream.rich_flags == [True]
     assert [status["id"] for status in upstream.posts[0][1]] == [MONITOR_1.id, IPV6_MONITOR.id]
 
 
 async def test_unreadable_monitor_list_keeps_previous_list(
-    start: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+    start_agent: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
-    agent_run = await start(upstream, sync_interval_s=5.0)
+    agent_run = await start_agent(upstream, sync_interval_s=5.0)
     await agent_run.source.report_votes("U")
     upstream.monitor_list_body = b"<html>"
     await trio.sleep(6)
@@ -180,11 +182,11 @@ async def test_unreadable_monitor_list_keeps_previous_list(
 
 
 async def test_unsupported_monitors_are_logged(
-    start: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+    start_agent: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     upstream = ScriptedUpstream("a")
     upstream.monitor_list_body = json.dumps(["grpc://10.0.0.9:1"] * 7 + [MONITOR_1.url]).encode()
-    agent_run = await start(upstream)
+    agent_run = await start_agent(upstream)
     await agent_run.source.report_votes("U")
     assert upstream.posted_votes == ["-------U"]
     warnings = [

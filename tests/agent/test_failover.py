@@ -13,12 +13,12 @@ from tests.agent.scripted import IPV6_MONITOR, MONITOR_1, MONITOR_2, ScriptedUps
 
 
 async def test_upstream_unreachable_at_startup_is_retried_until_it_responds(
-    start: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+    start_agent: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
     upstream = ScriptedUpstream("a", MONITOR_1)
     upstream.failure_message = "connection refused"
-    agent_run = await start(upstream)
+    agent_run = await start_agent(upstream)
     await trio.sleep(120)
     retry_gaps_s = [
         b - a for a, b in zip(upstream.fetch_times, upstream.fetch_times[1:], strict=False)
@@ -37,10 +37,10 @@ async def test_upstream_unreachable_at_startup_is_retried_until_it_responds(
 
 
 async def test_failed_post_is_retried_with_latest_results(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", MONITOR_1)
-    agent_run = await start(upstream)
+    agent_run = await start_agent(upstream)
     await agent_run.source.report_votes("U")
     upstream.post_failure_message = "answers 500: store trouble"
     await trio.sleep(1)
@@ -53,7 +53,7 @@ async def test_failed_post_is_retried_with_latest_results(
 
 
 async def test_rejected_posts_are_retried_with_backoff(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     """Fetching succeeds throughout, so only an accepted post ends the backoff."""
     upstream = ScriptedUpstream("a", MONITOR_1)
@@ -66,7 +66,7 @@ async def test_rejected_posts_are_retried_with_backoff(
         await original_post(body, rich=rich)
 
     upstream.post_statuses = recording_post  # type: ignore[method-assign]
-    agent_run = await start(upstream)
+    agent_run = await start_agent(upstream)
     await agent_run.source.report_votes("U")
     await trio.sleep(100)
     assert 10 <= len(attempt_times) <= 20
@@ -76,10 +76,10 @@ async def test_rejected_posts_are_retried_with_backoff(
 
 
 async def test_the_next_upstream_takes_over_at_once(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     primary, secondary = ScriptedUpstream("a", MONITOR_1), ScriptedUpstream("b", MONITOR_1)
-    agent_run = await start(primary, secondary)
+    agent_run = await start_agent(primary, secondary)
     await agent_run.source.report_votes("U")
     assert (primary.posted_votes, secondary.posted_votes) == (["U"], [])
     primary.failure_message = "connection refused"
@@ -95,11 +95,11 @@ async def test_the_next_upstream_takes_over_at_once(
 
 
 async def test_agent_fails_back_to_first_upstream(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     primary, secondary = ScriptedUpstream("a", MONITOR_1), ScriptedUpstream("b", MONITOR_1)
     primary.failure_message = "connection refused"
-    agent_run = await start(primary, secondary)
+    agent_run = await start_agent(primary, secondary)
     await agent_run.source.report_votes("U")
     assert secondary.posted_votes == ["U"]
     primary.failure_message = None
@@ -110,24 +110,24 @@ async def test_agent_fails_back_to_first_upstream(
 
 
 async def test_retries_back_off_while_all_upstreams_are_unreachable(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstreams = [ScriptedUpstream(name, MONITOR_1) for name in "abc"]
     for upstream in upstreams:
         upstream.failure_message = "connection refused"
-    await start(*upstreams)
+    await start_agent(*upstreams)
     await trio.sleep(100)
     for upstream in upstreams:
         assert 8 <= len(upstream.fetch_times) <= 20
 
 
 async def test_report_format_follows_current_upstream(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     """An upstream that supports the rich format fails, and the next one is a Go healthd."""
     primary = ScriptedUpstream("a", MONITOR_1, IPV6_MONITOR, is_rich=True)
     secondary = ScriptedUpstream("b", MONITOR_1)
-    agent_run = await start(primary, secondary)
+    agent_run = await start_agent(primary, secondary)
     await agent_run.source.report_votes("UD")
     primary.failure_message = "connection refused"
     await trio.sleep(1)
@@ -139,13 +139,13 @@ async def test_report_format_follows_current_upstream(
 
 
 async def test_in_mode_all_a_slow_upstream_delays_no_other(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     slow_upstream, fast_upstream = (
         ScriptedUpstream("slow", MONITOR_1),
         ScriptedUpstream("quick", MONITOR_1),
     )
-    agent_run = await start(slow_upstream, fast_upstream, mode="all")
+    agent_run = await start_agent(slow_upstream, fast_upstream, mode="all")
     slow_upstream.post_delay_s = 2.9
     for vote_letters in "UDUDUD":
         await agent_run.source.report_votes(vote_letters)
@@ -156,14 +156,14 @@ async def test_in_mode_all_a_slow_upstream_delays_no_other(
 
 
 async def test_in_mode_all_failed_upstream_does_not_block_others(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     down_upstream, up_upstream = (
         ScriptedUpstream("dead", MONITOR_1),
         ScriptedUpstream("living", MONITOR_1),
     )
     down_upstream.failure_message = "connection refused"
-    agent_run = await start(down_upstream, up_upstream, mode="all")
+    agent_run = await start_agent(down_upstream, up_upstream, mode="all")
     await agent_run.source.report_votes("U")
     assert up_upstream.posted_votes == ["U"]
     down_upstream.failure_message = None
@@ -172,11 +172,11 @@ async def test_in_mode_all_failed_upstream_does_not_block_others(
 
 
 async def test_in_mode_all_each_upstream_gets_results_for_its_own_monitors(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     upstream_a = ScriptedUpstream("a", MONITOR_1, MONITOR_2)
     upstream_b = ScriptedUpstream("b", IPV6_MONITOR, MONITOR_2, is_rich=True)
-    agent_run = await start(upstream_a, upstream_b, mode="all")
+    agent_run = await start_agent(upstream_a, upstream_b, mode="all")
     assert agent_run.source.monitor_lists[-1].monitors == (MONITOR_1, MONITOR_2, IPV6_MONITOR)
     await agent_run.source.report_votes("UDU", {1: "refused"})
     assert (upstream_a.posted_votes, upstream_b.posted_votes) == (["UD"], ["UD"])

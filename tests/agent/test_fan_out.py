@@ -65,10 +65,10 @@ def logged_warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 
 async def test_reports_are_posted_to_every_address(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A, IP_B, IP_A)
-    agent_run = await start(groups=[replicas.resolved_upstream])
+    agent_run = await start_agent(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     await trio.sleep(1)
     await agent_run.source.report_votes("D")
@@ -86,10 +86,10 @@ async def test_reports_are_posted_to_every_address(
 
 
 async def test_new_address_gets_reports_after_next_lookup(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A)
-    agent_run = await start(groups=[replicas.resolved_upstream])
+    agent_run = await start_agent(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     replicas.resolver.addresses = (IP_A, IP_B)
     await trio.sleep(RESOLVE_INTERVAL_S + 0.5)
@@ -102,10 +102,10 @@ async def test_new_address_gets_reports_after_next_lookup(
 
 
 async def test_address_removed_from_dns_stops_getting_reports(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
-    agent_run = await start(groups=[replicas.resolved_upstream])
+    agent_run = await start_agent(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     replicas.resolver.addresses = (IP_A,)
     await trio.sleep((MISSED_LOOKUPS_MAX - 1) * RESOLVE_INTERVAL_S + 1)
@@ -126,10 +126,10 @@ async def test_address_removed_from_dns_stops_getting_reports(
 
 
 async def test_address_missing_from_one_response_is_kept(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
-    await start(groups=[replicas.resolved_upstream])
+    await start_agent(groups=[replicas.resolved_upstream])
     for _ in range(4):
         for addresses in ((IP_A,), (IP_A, IP_B)):
             replicas.resolver.addresses = addresses
@@ -140,11 +140,11 @@ async def test_address_missing_from_one_response_is_kept(
 
 
 async def test_failing_address_is_dropped_after_two_responses_without_it(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
     replicas.failing_addresses = {IP_B}
-    await start(groups=[replicas.resolved_upstream])
+    await start_agent(groups=[replicas.resolved_upstream])
     replicas.resolver.addresses = (IP_A,)
     await trio.sleep(LOOKUP_INTERVAL_S_MIN - 0.1)
     assert not replicas.upstream_at(IP_B).is_closed
@@ -153,10 +153,10 @@ async def test_failing_address_is_dropped_after_two_responses_without_it(
 
 
 async def test_a_failing_resolver_keeps_the_last_addresses(
-    start: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+    start_agent: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
-    agent_run = await start(groups=[replicas.resolved_upstream])
+    agent_run = await start_agent(groups=[replicas.resolved_upstream])
     replicas.resolver.failure_message = "name or service not known"
     await trio.sleep(20 * RESOLVE_INTERVAL_S)
     await agent_run.source.report_votes("U")
@@ -177,11 +177,11 @@ async def test_a_failing_resolver_keeps_the_last_addresses(
 
 
 async def test_unresolvable_name_is_retried_until_it_resolves(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A)
     replicas.resolver.failure_message = "name or service not known"
-    agent_run = await start(groups=[replicas.resolved_upstream])
+    agent_run = await start_agent(groups=[replicas.resolved_upstream])
     assert agent_run.agent.status_line().endswith("not known); no reports are sent meanwhile")
     await trio.sleep(60)
     lookup_gaps_s = gaps_between(replicas.resolver.lookup_times)
@@ -194,10 +194,10 @@ async def test_unresolvable_name_is_retried_until_it_resolves(
 
 
 async def test_failing_upstream_triggers_early_rate_limited_lookup(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
-    agent_run = await start(groups=[replicas.resolved_upstream])
+    agent_run = await start_agent(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     await trio.sleep(LOOKUP_INTERVAL_S_MIN + 1)
     # A is replaced by C at another address.
@@ -220,11 +220,11 @@ async def test_failing_upstream_triggers_early_rate_limited_lookup(
 
 
 async def test_each_address_has_a_back_off_of_its_own(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
     replicas.failing_addresses = {IP_A}
-    agent_run = await start(groups=[replicas.resolved_upstream])
+    agent_run = await start_agent(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     await trio.sleep(100)
     retry_gaps_s = gaps_between(replicas.upstream_at(IP_A).fetch_times)
@@ -237,11 +237,11 @@ async def test_each_address_has_a_back_off_of_its_own(
 
 
 async def test_the_number_of_addresses_is_bounded(
-    start: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+    start_agent: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     addresses = [f"10.2.0.{i}" for i in range(ADDRESSES_MAX + 3)]
     replicas = Replicas(*addresses)
-    agent_run = await start(groups=[replicas.resolved_upstream])
+    agent_run = await start_agent(groups=[replicas.resolved_upstream])
     # The same addresses in another order change nothing.
     replicas.resolver.addresses = tuple(reversed(addresses))
     await trio.sleep(5 * RESOLVE_INTERVAL_S)
@@ -261,10 +261,10 @@ async def test_the_number_of_addresses_is_bounded(
 
 
 async def test_monitors_announced_only_by_removed_address_are_dropped(
-    start: StartAgent, autojump_clock: MockClock
+    start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(IP_A, IP_B)
-    agent_run = await start(groups=[replicas.resolved_upstream], sync_interval_s=5.0)
+    agent_run = await start_agent(groups=[replicas.resolved_upstream], sync_interval_s=5.0)
     replicas.upstream_at(IP_B).announce(MONITOR_1, MONITOR_2)
     await trio.sleep(6)
     assert agent_run.source.monitor_lists[-1].monitors == (MONITOR_1, MONITOR_2)

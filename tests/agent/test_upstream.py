@@ -26,13 +26,13 @@ from tests.doubles.healthd import GoHealthd
 
 
 @pytest.fixture
-def factory(tmp_path: Path) -> UpstreamFactory:
+def upstream_factory(tmp_path: Path) -> UpstreamFactory:
     return UpstreamFactory(tmp_path)
 
 
 @pytest.fixture
-async def healthd(factory: UpstreamFactory, nursery: trio.Nursery) -> GoHealthd:
-    server = GoHealthd(factory.server_files, ["tcp://10.0.0.1:80"])
+async def healthd(upstream_factory: UpstreamFactory, nursery: trio.Nursery) -> GoHealthd:
+    server = GoHealthd(upstream_factory.server_files, ["tcp://10.0.0.1:80"])
     await nursery.start(server.serve)
     return server
 
@@ -41,9 +41,9 @@ async def healthd(factory: UpstreamFactory, nursery: trio.Nursery) -> GoHealthd:
 
 
 async def test_list_and_post_with_a_go_healthd(
-    factory: UpstreamFactory, healthd: GoHealthd
+    upstream_factory: UpstreamFactory, healthd: GoHealthd
 ) -> None:
-    upstream = factory.make_upstream(healthd.url)
+    upstream = upstream_factory.make_upstream(healthd.url)
     assert await upstream.fetch_monitors() == MonitorListResponse(
         b'["tcp://10.0.0.1:80"]', is_rich=False
     )
@@ -51,11 +51,11 @@ async def test_list_and_post_with_a_go_healthd(
     await upstream.post_statuses(body, rich=False)
     assert healthd.posts_by_agent == {"fra-1": [json.loads(body)]}
     assert healthd.refusals == []
-    await factory.aclose()
+    await upstream_factory.aclose()
 
 
 async def test_requests_carry_agent_name_and_format(
-    factory: UpstreamFactory, nursery: trio.Nursery
+    upstream_factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
     requests: list[ServerRequest] = []
 
@@ -65,10 +65,10 @@ async def test_requests_carry_agent_name_and_format(
 
     errors: list[Exception] = []
     server = HttpServer(record_request, on_error=errors.append)
-    context = server_context(factory.server_files)
+    context = server_context(upstream_factory.server_files)
     (listener,) = await open_tcp_listeners(0)
     nursery.start_soon(server.serve, [TlsListener(listener, lambda: context)])
-    upstream = factory.make_upstream(f"https://127.0.0.1:{bound_port(listener)}/a/b")
+    upstream = upstream_factory.make_upstream(f"https://127.0.0.1:{bound_port(listener)}/a/b")
     assert await upstream.fetch_monitors() == MonitorListResponse(b"[]", is_rich=True)
     await upstream.post_statuses(b"[]", rich=True)
     await upstream.post_statuses(b"[]", rich=False)
@@ -80,11 +80,11 @@ async def test_requests_carry_agent_name_and_format(
     assert content_types == [MONITORS_MEDIA_TYPE, "application/json"]
     assert server.stats.accepted_connections == 1
     assert errors == []
-    await factory.aclose()
+    await upstream_factory.aclose()
 
 
 async def test_pinned_address_does_not_affect_sni_or_host_header(
-    factory: UpstreamFactory, nursery: trio.Nursery
+    upstream_factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
     """Server name, certificate and Host header are the URL's host; the address is in no request."""
     host_headers: list[str] = []
@@ -95,12 +95,12 @@ async def test_pinned_address_does_not_affect_sni_or_host_header(
         return Response(body=b"[]")
 
     server = HttpServer(record_host_header, on_error=lambda error: None)
-    context = server_context(factory.authority.issue("lb.example.org", name="service"))
+    context = server_context(upstream_factory.authority.issue("lb.example.org", name="service"))
     context.sni_callback = lambda _socket, name, _context: sni_names.append(name)
     (listener,) = await open_tcp_listeners(0, "127.0.0.2")
     nursery.start_soon(server.serve, [TlsListener(listener, lambda: context)])
     port = bound_port(listener)
-    agent_context = client_context(factory.agent_files)
+    agent_context = client_context(upstream_factory.agent_files)
 
     def make_upstream(url: str) -> Upstream:
         return Upstream(url, "fra-1", lambda: agent_context, address="127.0.0.2")
@@ -119,17 +119,17 @@ async def test_pinned_address_does_not_affect_sni_or_host_header(
 
 
 async def test_a_proxy_in_the_environment_is_not_used(
-    factory: UpstreamFactory, healthd: GoHealthd, monkeypatch: pytest.MonkeyPatch
+    upstream_factory: UpstreamFactory, healthd: GoHealthd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:1")
     monkeypatch.setenv("ALL_PROXY", "http://127.0.0.1:1")
-    await factory.make_upstream(healthd.url).fetch_monitors()
+    await upstream_factory.make_upstream(healthd.url).fetch_monitors()
     assert healthd.fetch_count == 1
-    await factory.aclose()
+    await upstream_factory.aclose()
 
 
 async def test_renewed_client_certificate_is_used_for_later_requests(
-    factory: UpstreamFactory, nursery: trio.Nursery
+    upstream_factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
     serials: list[object] = []
 
@@ -142,14 +142,14 @@ async def test_renewed_client_certificate_is_used_for_later_requests(
         while await stream.receive_some(10_000):
             await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n[]")
 
-    url = await start_tls_server(nursery, factory.server_files, record_serial)
+    url = await start_tls_server(nursery, upstream_factory.server_files, record_serial)
     reloading_context = ReloadingContext(
-        factory.agent_files, client_context, on_problem=lambda error: None
+        upstream_factory.agent_files, client_context, on_problem=lambda error: None
     )
     upstream = Upstream(url, "fra-1", reloading_context.context)
     await upstream.fetch_monitors()
     await upstream.fetch_monitors()
-    factory.authority.issue(common_name="fra-1")
+    upstream_factory.authority.issue(common_name="fra-1")
     await upstream.fetch_monitors()
     assert len(serials) == len(set(serials)) == 2
     await upstream.aclose()
@@ -159,7 +159,7 @@ async def test_renewed_client_certificate_is_used_for_later_requests(
 
 
 async def test_connection_closed_while_idle_is_not_a_failure(
-    factory: UpstreamFactory, nursery: trio.Nursery
+    upstream_factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
     """The server gives up the connection at the very moment at which it is used again."""
 
@@ -171,15 +171,15 @@ async def test_connection_closed_while_idle_is_not_a_failure(
         await stream.receive_some(10_000)
         await trio.aclose_forcefully(stream)
 
-    url = await start_tls_server(nursery, factory.server_files, respond_then_close)
-    upstream = factory.make_upstream(url)
+    url = await start_tls_server(nursery, upstream_factory.server_files, respond_then_close)
+    upstream = upstream_factory.make_upstream(url)
     for _ in range(5):
         assert (await upstream.fetch_monitors()).body == b"[]"
-    await factory.aclose()
+    await upstream_factory.aclose()
 
 
 async def test_a_fresh_connection_that_is_closed_is_a_failure(
-    factory: UpstreamFactory, nursery: trio.Nursery
+    upstream_factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
     accepted_connections: list[int] = []
 
@@ -190,12 +190,12 @@ async def test_a_fresh_connection_that_is_closed_is_a_failure(
         await stream.receive_some(10_000)
         await trio.aclose_forcefully(stream)
 
-    upstream = factory.make_upstream(
-        await start_tls_server(nursery, factory.server_files, close_without_response)
+    upstream = upstream_factory.make_upstream(
+        await start_tls_server(nursery, upstream_factory.server_files, close_without_response)
     )
     assert await expect_failure(upstream) == (DISCONNECTED_MESSAGE, False)
     assert accepted_connections == [0]
-    await factory.aclose()
+    await upstream_factory.aclose()
 
 
 # ------------------------------------------------------------------------------- response handling
@@ -231,30 +231,34 @@ async def test_a_fresh_connection_that_is_closed_is_a_failure(
     ],
 )
 async def test_invalid_list_response_is_reported_with_reason(
-    factory: UpstreamFactory, nursery: trio.Nursery, response: bytes, message: str
+    upstream_factory: UpstreamFactory, nursery: trio.Nursery, response: bytes, message: str
 ) -> None:
     async def handler(stream: trio.SSLStream[trio.SocketStream], connection_index: int) -> None:
         await stream.receive_some(10_000)
         await stream.send_all(response)
 
-    upstream = factory.make_upstream(await start_tls_server(nursery, factory.server_files, handler))
+    upstream = upstream_factory.make_upstream(
+        await start_tls_server(nursery, upstream_factory.server_files, handler)
+    )
     assert await expect_failure(upstream) == (message, True)
-    await factory.aclose()
+    await upstream_factory.aclose()
 
 
 @pytest.mark.parametrize(
     "response", [b"SSH-2.0-x\r\n\r\n", b"HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n"]
 )
 async def test_non_http_response_counts_as_unreachable(
-    factory: UpstreamFactory, nursery: trio.Nursery, response: bytes
+    upstream_factory: UpstreamFactory, nursery: trio.Nursery, response: bytes
 ) -> None:
     async def handler(stream: trio.SSLStream[trio.SocketStream], connection_index: int) -> None:
         await stream.receive_some(10_000)
         await stream.send_all(response)
 
-    upstream = factory.make_upstream(await start_tls_server(nursery, factory.server_files, handler))
+    upstream = upstream_factory.make_upstream(
+        await start_tls_server(nursery, upstream_factory.server_files, handler)
+    )
     assert (await expect_failure(upstream))[1] is False
-    await factory.aclose()
+    await upstream_factory.aclose()
 
 
 @pytest.mark.parametrize(
@@ -266,7 +270,7 @@ async def test_non_http_response_counts_as_unreachable(
 )
 async def test_slow_upstream_times_out_and_timeout_increases(
     mock_clock: MockClock,
-    factory: UpstreamFactory,
+    upstream_factory: UpstreamFactory,
     nursery: trio.Nursery,
     response: bytes,
     message: str,
@@ -277,24 +281,29 @@ async def test_slow_upstream_times_out_and_timeout_increases(
         await stream.send_all(response)
         await trio.sleep_forever()
 
-    url = await start_tls_server(nursery, factory.server_files, handler)
-    upstream = factory.make_upstream(url, timeout_s=3.0)
+    url = await start_tls_server(nursery, upstream_factory.server_files, handler)
+    upstream = upstream_factory.make_upstream(url, timeout_s=3.0)
     for timeout_s in (3, 6, 12, 12):
         assert await expect_failure(upstream) == (f"{message} {timeout_s} s", False)
-    await factory.aclose()
+    await upstream_factory.aclose()
 
 
 # ------------------------------------------------------------------------------- who is not there
 
 
-async def test_closed_port_is_reported_as_connection_refused(factory: UpstreamFactory) -> None:
+async def test_closed_port_is_reported_as_connection_refused(
+    upstream_factory: UpstreamFactory,
+) -> None:
     (listener,) = await open_tcp_listeners(0)
     url = f"https://127.0.0.1:{bound_port(listener)}/"
     await listener.aclose()
-    assert await expect_failure(factory.make_upstream(url)) == ("connection refused", False)
+    assert await expect_failure(upstream_factory.make_upstream(url)) == (
+        "connection refused",
+        False,
+    )
 
 
-async def test_unresolvable_host_name_is_reported(factory: UpstreamFactory) -> None:
+async def test_unresolvable_host_name_is_reported(upstream_factory: UpstreamFactory) -> None:
     class FailingResolver(trio.abc.HostnameResolver):
         async def getaddrinfo(self, *_arguments: object) -> list[object]:  # type: ignore[override]
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
@@ -303,12 +312,12 @@ async def test_unresolvable_host_name_is_reported(factory: UpstreamFactory) -> N
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
     trio.socket.set_custom_hostname_resolver(FailingResolver())
-    upstream = factory.make_upstream("https://healthd.example.org/")
+    upstream = upstream_factory.make_upstream("https://healthd.example.org/")
     assert await expect_failure(upstream) == ("the host name cannot be resolved", False)
 
 
 async def test_plain_http_server_is_reported_as_not_speaking_tls(
-    factory: UpstreamFactory, nursery: trio.Nursery
+    upstream_factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
     async def handler(stream: trio.SocketStream) -> None:
         await stream.receive_some(10_000)
@@ -316,5 +325,5 @@ async def test_plain_http_server_is_reported_as_not_speaking_tls(
 
     (listener,) = await open_tcp_listeners(0)
     nursery.start_soon(trio.serve_listeners, handler, [listener])
-    upstream = factory.make_upstream(f"https://127.0.0.1:{bound_port(listener)}/")
+    upstream = upstream_factory.make_upstream(f"https://127.0.0.1:{bound_port(listener)}/")
     assert await expect_failure(upstream) == ("the peer does not speak TLS", False)

@@ -17,45 +17,49 @@ from tests.doubles.healthd import GoHealthd
 
 
 @pytest.fixture
-def factory(tmp_path: Path) -> UpstreamFactory:
+def upstream_factory(tmp_path: Path) -> UpstreamFactory:
     return UpstreamFactory(tmp_path)
 
 
 @pytest.fixture
-async def healthd(factory: UpstreamFactory, nursery: trio.Nursery) -> GoHealthd:
-    server = GoHealthd(factory.server_files, ["tcp://10.0.0.1:80"])
+async def healthd(upstream_factory: UpstreamFactory, nursery: trio.Nursery) -> GoHealthd:
+    server = GoHealthd(upstream_factory.server_files, ["tcp://10.0.0.1:80"])
     await nursery.start(server.serve)
     return server
 
 
 async def test_server_certificate_from_unknown_ca_is_rejected(
-    factory: UpstreamFactory, healthd: GoHealthd
+    upstream_factory: UpstreamFactory, healthd: GoHealthd
 ) -> None:
-    files = factory.authority.issue(common_name="fra-1", trusted_ca=factory.untrusted_authority)
-    message, was_reached = await expect_failure(factory.make_upstream(healthd.url, files))
+    files = upstream_factory.authority.issue(
+        common_name="fra-1", trusted_ca=upstream_factory.untrusted_authority
+    )
+    message, was_reached = await expect_failure(upstream_factory.make_upstream(healthd.url, files))
     assert message == "the server's certificate was not issued by the CA in --ca"
     assert not was_reached
 
 
 async def test_server_certificate_for_another_address_is_rejected(
-    factory: UpstreamFactory, nursery: trio.Nursery
+    upstream_factory: UpstreamFactory, nursery: trio.Nursery
 ) -> None:
-    healthd = GoHealthd(factory.authority.issue("192.0.2.1", name="elsewhere"), [])
+    healthd = GoHealthd(upstream_factory.authority.issue("192.0.2.1", name="elsewhere"), [])
     await nursery.start(healthd.serve)
-    message, _ = await expect_failure(factory.make_upstream(healthd.url))
+    message, _ = await expect_failure(upstream_factory.make_upstream(healthd.url))
     assert message == "the server's certificate is not valid for 127.0.0.1"
 
 
-def no_certificate(factory: UpstreamFactory) -> TlsFiles:
-    return TlsFiles(ca=factory.authority.ca_file)
+def no_certificate(upstream_factory: UpstreamFactory) -> TlsFiles:
+    return TlsFiles(ca=upstream_factory.authority.ca_file)
 
 
-def foreign_certificate(factory: UpstreamFactory) -> TlsFiles:
-    return factory.untrusted_authority.issue(common_name="fra-1", trusted_ca=factory.authority)
+def foreign_certificate(upstream_factory: UpstreamFactory) -> TlsFiles:
+    return upstream_factory.untrusted_authority.issue(
+        common_name="fra-1", trusted_ca=upstream_factory.authority
+    )
 
 
-def expired_certificate(factory: UpstreamFactory) -> TlsFiles:
-    return factory.authority.issue(common_name="fra-1", expired=True)
+def expired_certificate(upstream_factory: UpstreamFactory) -> TlsFiles:
+    return upstream_factory.authority.issue(common_name="fra-1", expired=True)
 
 
 @pytest.mark.parametrize("tls_version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
@@ -71,7 +75,7 @@ def expired_certificate(factory: UpstreamFactory) -> TlsFiles:
     ],
 )
 async def test_rejection_of_client_certificate_is_reported(
-    factory: UpstreamFactory,
+    upstream_factory: UpstreamFactory,
     nursery: trio.Nursery,
     tls_version: ssl.TLSVersion,
     make_files: Callable[[UpstreamFactory], TlsFiles],
@@ -80,23 +84,25 @@ async def test_rejection_of_client_certificate_is_reported(
     async def handler(stream: trio.SSLStream[trio.SocketStream], connection_index: int) -> None:
         raise AssertionError("the handshake cannot succeed")
 
-    url = await start_tls_server(nursery, factory.server_files, handler, tls_version)
-    message, was_reached = await expect_failure(factory.make_upstream(url, make_files(factory)))
+    url = await start_tls_server(nursery, upstream_factory.server_files, handler, tls_version)
+    message, was_reached = await expect_failure(
+        upstream_factory.make_upstream(url, make_files(upstream_factory))
+    )
     # The alert may be lost to a reset; then only the hang-up is seen.
     assert re.fullmatch(f"{pattern}|.* (closed|disconnected) .* rejected our certificate", message)
     assert not was_reached
 
 
 async def test_agent_name_that_does_not_match_certificate_is_reported(
-    factory: UpstreamFactory, healthd: GoHealthd
+    upstream_factory: UpstreamFactory, healthd: GoHealthd
 ) -> None:
-    files = factory.authority.issue(common_name="ams-1")
-    message, was_reached = await expect_failure(factory.make_upstream(healthd.url, files))
+    files = upstream_factory.authority.issue(common_name="ams-1")
+    message, was_reached = await expect_failure(upstream_factory.make_upstream(healthd.url, files))
     assert message == (
         "the server rejected agent 'fra-1' (HTTP 403, \"agent name and certificate do not match\")"
     )
     assert was_reached
-    await factory.aclose()
+    await upstream_factory.aclose()
 
 
 def refuse_once(sock: socket.socket, context: ssl.SSLContext) -> None:
@@ -129,19 +135,19 @@ def refuse_once(sock: socket.socket, context: ssl.SSLContext) -> None:
     ],
 )
 async def test_certificate_rejection_includes_reason_sent_by_server(
-    factory: UpstreamFactory,
+    upstream_factory: UpstreamFactory,
     nursery: trio.Nursery,
     tls_version: ssl.TLSVersion,
     make_files: Callable[[UpstreamFactory], TlsFiles],
     pattern: str,
 ) -> None:
-    context = server_context(factory.server_files)
+    context = server_context(upstream_factory.server_files)
     context.maximum_version = tls_version
     with socket.create_server(("127.0.0.1", 0)) as sock:
         async with trio.open_nursery() as server_nursery:
             server_nursery.start_soon(trio.to_thread.run_sync, refuse_once, sock, context)
-            upstream = factory.make_upstream(
-                f"https://127.0.0.1:{sock.getsockname()[1]}/", make_files(factory)
+            upstream = upstream_factory.make_upstream(
+                f"https://127.0.0.1:{sock.getsockname()[1]}/", make_files(upstream_factory)
             )
             message, was_reached = await expect_failure(upstream)
             await upstream.aclose()

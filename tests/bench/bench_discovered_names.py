@@ -91,12 +91,16 @@ class Daemon:
 class NameDeclarer:
     """Declares the names ``n0``, ``n1`` and so on in each of the three ways."""
 
-    def __init__(self, kube: Namespace, port: int, interval_s: int) -> None:
-        self._kube, self._port, self._policy_toml = kube, port, f"interval = {interval_s}\n"
-        self._path = f"/apis/networking.k8s.io/v1/namespaces/{kube.name}/ingresses"
-        self._targets_file = kube.directory / "names.json"
+    def __init__(self, kube_namespace: Namespace, port: int, interval_s: int) -> None:
+        self._kube, self._port, self._policy_toml = (
+            kube_namespace,
+            port,
+            f"interval = {interval_s}\n",
+        )
+        self._path = f"/apis/networking.k8s.io/v1/namespaces/{kube_namespace.name}/ingresses"
+        self._targets_file = kube_namespace.directory / "names.json"
         rule = {"apiGroups": ["networking.k8s.io"], "resources": ["ingresses"]}
-        kubeconfig = kube.kubeconfig([rule | {"verbs": ["list", "watch"]}])
+        kubeconfig = kube_namespace.kubeconfig([rule | {"verbs": ["list", "watch"]}])
         self._query = f"check=http:{port}/&kubeconfig={kubeconfig}"
 
     def create_ingress(self, index: int) -> None:

@@ -42,7 +42,9 @@ def address(prefix: str, index: int) -> str:
     return f"{prefix}.{index // 250}.{index % 250 + 1}"
 
 
-def create_nodes(kube: Namespace, nodes: Nodes, node_count: int, selected_count: int) -> None:
+def create_nodes(
+    kube_namespace: Namespace, nodes: Nodes, node_count: int, selected_count: int
+) -> None:
     """Create the nodes; the first ``selected_count`` have the label edge."""
 
     def create_node(index: int) -> None:
@@ -55,7 +57,7 @@ def create_nodes(kube: Namespace, nodes: Nodes, node_count: int, selected_count:
         ]
         metadata = {"name": nodes.name(index), "labels": labels}
         node = {"metadata": metadata, "status": node_status(addresses, images=50)}
-        kube.admin.post(NODES_PATH, json=node).raise_for_status()
+        kube_namespace.admin.post(NODES_PATH, json=node).raise_for_status()
 
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(create_node, range(node_count)))
@@ -137,8 +139,8 @@ class Daemon:
         self._process.wait()
 
 
-def measure(kube: Namespace, nodes: Nodes, port: int, edge_count: int) -> None:
-    kubeconfig = kube.kubeconfig([])
+def measure(kube_namespace: Namespace, nodes: Nodes, port: int, edge_count: int) -> None:
+    kubeconfig = kube_namespace.kubeconfig([])
     nodes.allow("list", "watch")
     source_prefix = (
         f'endpoints-from = "k8s://nodes?check=tcp:{port}&kubeconfig={kubeconfig}&selector='
@@ -148,12 +150,14 @@ def measure(kube: Namespace, nodes: Nodes, port: int, edge_count: int) -> None:
         ("one listed endpoint", static_toml),
         ("one node", f'{source_prefix}number=0"'),
     ):
-        with closing(Daemon(kube.directory / title[4:8], line)) as daemon:
+        with closing(Daemon(kube_namespace.directory / title[4:8], line)) as daemon:
             daemon.wait_published(1)
             print(f"memory with {title}: {daemon.peak_mb():.1f} MB", flush=True)
     # dnslb writes more than 100 records in one RRset only if the zone file already has as many.
     with closing(
-        Daemon(kube.directory / "all", f'{source_prefix}edge=yes"', min(101, edge_count - 1))
+        Daemon(
+            kube_namespace.directory / "all", f'{source_prefix}edge=yes"', min(101, edge_count - 1)
+        )
     ) as daemon:
         print(f"{edge_count} nodes published after {daemon.wait_published(edge_count):.1f} s")
         print(f"memory then: {daemon.peak_mb():.1f} MB", flush=True)

@@ -22,7 +22,7 @@ AUTODNS_TOML = (
 
 
 @pytest.fixture
-def key_file(tmp_path: Path) -> Callable[[str, int], Path]:
+def write_key_file(tmp_path: Path) -> Callable[[str, int], Path]:
     def write_key_file(text: str, mode: int = 0o600) -> Path:
         path = tmp_path / "tsig.key"
         path.write_text(text)
@@ -35,8 +35,8 @@ def key_file(tmp_path: Path) -> Callable[[str, int], Path]:
 KeyFile = Callable[..., Path]
 
 
-def test_the_key_is_read_with_the_configuration(loader: Loader, key_file: KeyFile) -> None:
-    config = loader.load(BIND_TOML.format(key_file(KEY_FILE_TEXT)))
+def test_the_key_is_read_with_the_configuration(loader: Loader, write_key_file: KeyFile) -> None:
+    config = loader.load(BIND_TOML.format(write_key_file(KEY_FILE_TEXT)))
     assert config.bind is not None
     assert (config.bind.key.name, config.bind.key.algorithm) == ("dnslb-key", "hmac-sha256")
     assert SECRET in {secret.reveal() for secret in config.secrets}
@@ -46,9 +46,9 @@ def test_the_key_is_read_with_the_configuration(loader: Loader, key_file: KeyFil
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_key_file_with_windows_encoding_is_read(
-    loader: Loader, key_file: KeyFile, encoding: str
+    loader: Loader, write_key_file: KeyFile, encoding: str
 ) -> None:
-    path = key_file("")
+    path = write_key_file("")
     path.write_bytes(KEY_FILE_TEXT.replace("\n", "\r\n").encode(encoding))
     config = loader.load(BIND_TOML.format(path))
     assert config.bind is not None
@@ -64,9 +64,13 @@ def test_key_file_with_windows_encoding_is_read(
     ],
 )
 def test_invalid_key_is_reported_with_its_configuration_line(
-    loader: Loader, key_file: KeyFile, capsys: pytest.CaptureFixture[str], text: str, message: str
+    loader: Loader,
+    write_key_file: KeyFile,
+    capsys: pytest.CaptureFixture[str],
+    text: str,
+    message: str,
 ) -> None:
-    (problem,) = loader.problems(BIND_TOML.format(key_file(text)))
+    (problem,) = loader.problems(BIND_TOML.format(write_key_file(text)))
     assert problem.startswith("dnslb.toml:4: bind-key-file: tsig.key is ")
     assert message in problem
     argv = ["-cfg", str(loader.file), "-election=singleton", "--json", "--offline"]
@@ -83,9 +87,9 @@ def test_missing_key_file_is_reported_with_its_configuration_line(
     assert problem.startswith("dnslb.toml:4: bind-key-file: cannot read none (")
 
 
-def test_world_readable_key_file_gives_a_warning(loader: Loader, key_file: KeyFile) -> None:
+def test_world_readable_key_file_gives_a_warning(loader: Loader, write_key_file: KeyFile) -> None:
     def warnings_for(mode: int) -> list[str]:
-        warnings = loader.warnings(BIND_TOML.format(key_file(KEY_FILE_TEXT, mode)))
+        warnings = loader.warnings(BIND_TOML.format(write_key_file(KEY_FILE_TEXT, mode)))
         return [text for text in warnings if "bind-key-file" in text]
 
     (warning,) = warnings_for(0o644)
@@ -96,11 +100,11 @@ def test_world_readable_key_file_gives_a_warning(loader: Loader, key_file: KeyFi
 
 @pytest.mark.parametrize("name", ["etcd-key", "healthd-key", "raft-key"])
 def test_world_readable_private_key_gives_a_warning(
-    loader: Loader, key_file: KeyFile, name: str
+    loader: Loader, write_key_file: KeyFile, name: str
 ) -> None:
     def has_warning(mode: int) -> bool:
         try:
-            warnings = loader.load(f'{name} = "{key_file("x", mode)}"').warnings
+            warnings = loader.load(f'{name} = "{write_key_file("x", mode)}"').warnings
         except ConfigProblems as error:  # it wants its certificate
             warnings = error.warnings
         return any(f"{name}: " in text and "is world-readable" in text for text in warnings)
@@ -109,7 +113,7 @@ def test_world_readable_private_key_gives_a_warning(
     assert not has_warning(0o640)
 
 
-def test_world_readable_password_gives_a_warning(loader: Loader, key_file: KeyFile) -> None:
+def test_world_readable_password_gives_a_warning(loader: Loader, write_key_file: KeyFile) -> None:
     def warnings_for(password: str, mode: int = 0o600) -> list[str]:
         loader.file.touch()
         loader.file.chmod(mode)
@@ -117,9 +121,9 @@ def test_world_readable_password_gives_a_warning(loader: Loader, key_file: KeyFi
         assert "geheim" not in "".join(warnings)
         return [text for text in warnings if "autodns-password" in text]
 
-    file_reference = f"file:{key_file('geheim-2', 0o604)}"
+    file_reference = f"file:{write_key_file('geheim-2', 0o604)}"
     assert "'tsig.key' holds a secret but is world-readable" in warnings_for(file_reference)[0]
-    key_file("geheim-2", 0o600)
+    write_key_file("geheim-2", 0o600)
     assert warnings_for(file_reference) == []
     assert warnings_for("env:PW", 0o644) == []
     assert "the configuration file is world-readable" in warnings_for("geheim-3", 0o644)[0]
@@ -143,10 +147,10 @@ def test_a_password_goes_over_tls_or_loopback(loader: Loader, url: str, is_valid
     assert [text.startswith(prefix) for text in problems] == ([] if is_valid else [True])
 
 
-def test_a_new_key_needs_no_restart(loader: Loader, key_file: KeyFile) -> None:
-    toml = BIND_TOML.format(key_file(KEY_FILE_TEXT))
+def test_a_new_key_needs_no_restart(loader: Loader, write_key_file: KeyFile) -> None:
+    toml = BIND_TOML.format(write_key_file(KEY_FILE_TEXT))
     old_config = loader.load(toml)
-    key_file(KEY_FILE_TEXT.replace("dnslb-key", "other-key"))
+    write_key_file(KEY_FILE_TEXT.replace("dnslb-key", "other-key"))
     new_config = loader.load(toml)
     assert differences_needing_restart(old_config, new_config) == {}
     assert (

@@ -24,7 +24,7 @@ def short_file_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def pipe(tmp_path: Path) -> Path:
+def fifo_path(tmp_path: Path) -> Path:
     os.mkfifo(tmp_path / "pipe")
     return tmp_path / "pipe"
 
@@ -41,19 +41,19 @@ def pipe(tmp_path: Path) -> Path:
     ],
 )
 def test_hanging_referenced_file_is_reported_with_its_location(
-    loader: Loader, pipe: Path, toml: str, location: str
+    loader: Loader, fifo_path: Path, toml: str, location: str
 ) -> None:
-    (problem,) = [text for text in loader.problems(toml.format(pipe)) if TIMEOUT_TEXT in text]
+    (problem,) = [text for text in loader.problems(toml.format(fifo_path)) if TIMEOUT_TEXT in text]
     assert location in problem
 
 
 def test_hanging_configuration_file_is_reported(
-    pipe: Path, capsys: pytest.CaptureFixture[str]
+    fifo_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert main.run(["-cfg", str(pipe), "-election=singleton", "--offline"], {}) == 1
-    assert f"cannot read {pipe} ({TIMEOUT_TEXT}" in capsys.readouterr().err
+    assert main.run(["-cfg", str(fifo_path), "-election=singleton", "--offline"], {}) == 1
+    assert f"cannot read {fifo_path} ({TIMEOUT_TEXT}" in capsys.readouterr().err
     with pytest.raises(DnslbError, match=TIMEOUT_TEXT):
-        convert.run(["convert", str(pipe)])
+        convert.run(["convert", str(fifo_path)])
 
 
 def test_many_hanging_paths_share_one_timeout(

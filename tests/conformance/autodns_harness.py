@@ -70,7 +70,7 @@ class AutoDnsFixtures:
         request.node.add_marker(pytest.mark.trio(run=run_on_mock_clock), append=False)
 
     @pytest.fixture
-    async def backend(self, nursery: trio.Nursery) -> AutoDnsProviderHarness:
+    async def provider_harness(self, nursery: trio.Nursery) -> AutoDnsProviderHarness:
         api = AutoDns()
         await nursery.start(api.serve)
         records = [

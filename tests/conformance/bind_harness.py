@@ -71,8 +71,10 @@ class BindFixtures:
     uses_marker = True
 
     @pytest.fixture
-    async def backend(self, named: StartNamed) -> AsyncIterator[BindHarness]:
-        server = named(NamedZone(ZONE, ZONE_RECORDS_TEXT, self.options), NamedZone(INNER_ZONE))
+    async def provider_harness(self, start_named: StartNamed) -> AsyncIterator[BindHarness]:
+        server = start_named(
+            NamedZone(ZONE, ZONE_RECORDS_TEXT, self.options), NamedZone(INNER_ZONE)
+        )
         provider = Rfc2136Provider(server.address, KEY, TOKEN.owner_id, self.uses_marker)
         if provider.fence is not None:
             await provider.fence.take(ZONE, TOKEN)

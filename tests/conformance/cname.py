@@ -1,6 +1,6 @@
 """The conformance suite for CNAME load balancers.
 
-A provider's test class derives from `CnameSuite`, with the same fixture ``backend`` as for
+A provider's test class derives from `CnameSuite`, with the same fixture ``provider_harness`` as for
 `ProviderSuite`. The harness's ``edit`` must also accept CNAME and TXT records.
 """
 
@@ -45,8 +45,10 @@ class CnameSuite:
     allows_proxied_apex = False
     """Whether the apex may have a proxied CNAME, so that a read does not block it."""
 
-    async def test_cname_is_created_switched_and_deleted(self, backend: ProviderHarness) -> None:
-        provider, foreign_records = backend.provider, await backend.foreign()
+    async def test_cname_is_created_switched_and_deleted(
+        self, provider_harness: ProviderHarness
+    ) -> None:
+        provider, foreign_records = provider_harness.provider, await provider_harness.foreign()
         reading = await read_cnames(provider, NEW_NAME)
         other_rrsets = dict(reading.rrsets)
         for desired_rrset in (
@@ -66,41 +68,41 @@ class CnameSuite:
             assert dict(reading.cnames) == {NEW_NAME: desired_rrset.values[0][:-1]}
         await apply_plan(provider, plan_for(reading, {CNAME_KEY: None}))
         assert dict((await read_cnames(provider, NEW_NAME)).rrsets) == other_rrsets
-        assert await backend.foreign() == foreign_records
+        assert await provider_harness.foreign() == foreign_records
 
     async def test_cname_in_mixed_case_is_switched_together_with_addresses_of_another_name(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
-        await backend.edit(CNAME_KEY, cname_rrset("A.Cdn.Example."))
-        reading = await read_cnames(backend.provider, NEW_NAME)
+        await provider_harness.edit(CNAME_KEY, cname_rrset("A.Cdn.Example."))
+        reading = await read_cnames(provider_harness.provider, NEW_NAME)
         assert (reading.rrsets[CNAME_KEY], reading.blockers) == (cname_rrset(TARGET_A), {})
         desired_rrsets = {r.key: r for r in (cname_rrset(TARGET_B), rrset(WWW, "192.0.2.1"))}
-        await apply_plan(backend.provider, plan_for(reading, desired_rrsets))
-        new_reading = await read_cnames(backend.provider, NEW_NAME)
+        await apply_plan(provider_harness.provider, plan_for(reading, desired_rrsets))
+        new_reading = await read_cnames(provider_harness.provider, NEW_NAME)
         assert dict(new_reading.rrsets) == {**reading.rrsets, **desired_rrsets}
 
     async def test_cname_edited_since_the_preparation_is_a_conflict(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
-        await backend.edit(CNAME_KEY, cname_rrset(TARGET_A))
-        reading = await read_cnames(backend.provider, NEW_NAME)
-        prepared_write = await backend.provider.prepare(
+        await provider_harness.edit(CNAME_KEY, cname_rrset(TARGET_A))
+        reading = await read_cnames(provider_harness.provider, NEW_NAME)
+        prepared_write = await provider_harness.provider.prepare(
             plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_B)}), TOKEN
         )
-        await backend.edit(CNAME_KEY, cname_rrset("theirs.example."))
+        await provider_harness.edit(CNAME_KEY, cname_rrset("theirs.example."))
         with pytest.raises(ProviderConflict):
             await prepared_write.send()
         await prepared_write.aclose()
-        assert (await read_cnames(backend.provider, NEW_NAME)).rrsets[CNAME_KEY] == cname_rrset(
-            "theirs.example."
-        )
+        assert (await read_cnames(provider_harness.provider, NEW_NAME)).rrsets[
+            CNAME_KEY
+        ] == cname_rrset("theirs.example.")
 
     async def test_apex_and_names_with_other_records_are_blocked_and_other_names_are_not(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
-        provider = backend.provider
-        await backend.edit(TEXT.key, TEXT)
-        foreign_records = await backend.foreign()
+        provider = provider_harness.provider
+        await provider_harness.edit(TEXT.key, TEXT)
+        foreign_records = await provider_harness.foreign()
         reading = await read_cnames(provider, ZONE, API, NEW_NAME, ALIAS)
         causes_by_name = {ZONE: "is the apex", API: "has A records", NEW_NAME: "has TXT records"}
         if self.allows_proxied_apex:
@@ -119,26 +121,26 @@ class CnameSuite:
                     provider, plan_for(reading, {key: cname_rrset(TARGET_A, key.name)})
                 )
         assert await read_cnames(provider, ZONE, API, NEW_NAME, ALIAS) == reading
-        assert await backend.foreign() == foreign_records
+        assert await provider_harness.foreign() == foreign_records
         new_cname = cname_rrset(TARGET_A, ALIAS)
         await apply_plan(provider, plan_for(reading, {new_cname.key: new_cname}))
         assert (await read_cnames(provider, ALIAS)).rrsets[new_cname.key] == new_cname
 
     async def test_record_that_appears_later_blocks_the_name_until_it_is_deleted(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
-        provider = backend.provider
+        provider = provider_harness.provider
         if self.allows_txt_with_cname:
-            await backend.edit(CNAME_KEY, cname_rrset(TARGET_A))
+            await provider_harness.edit(CNAME_KEY, cname_rrset(TARGET_A))
         reading = await read_cnames(provider, NEW_NAME)
         assert reading.blockers == {}
-        await backend.edit(TEXT.key, TEXT)
+        await provider_harness.edit(TEXT.key, TEXT)
         with pytest.raises(ProviderConflict):
             await apply_plan(provider, plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_B)}))
         blocked_reading = await read_cnames(provider, NEW_NAME)
         assert blocked_reading.rrsets == reading.rrsets
         assert "has TXT records" in blocked_reading.blockers[CNAME_KEY].cause
-        await backend.edit(TEXT.key, None)
+        await provider_harness.edit(TEXT.key, None)
         reading = await read_cnames(provider, NEW_NAME)
         assert reading.blockers == {}
         await apply_plan(provider, plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_B)}))

@@ -122,10 +122,10 @@ async def edit_externally(
 
 class ConvergenceSuite:
     async def test_no_further_write_follows_within_a_minute_of_each_change(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
         controller = await ControllerWithProvider(
-            backend.provider, balancer(WWW, A, IP_B, IP_C, ttl=60)
+            provider_harness.provider, balancer(WWW, A, IP_B, IP_C, ttl=60)
         ).start()
         await controller.assert_no_more_writes(write_count=1)
         await controller.vote(A, "down")
@@ -133,39 +133,43 @@ class ConvergenceSuite:
         await controller.configure(balancer(WWW, A, IP_B, IP_C, ttl=90))
         await controller.assert_no_more_writes(write_count=3)
         successor = ControllerWithProvider(
-            backend.provider, balancer(WWW, A, IP_B, IP_C, ttl=90), state=controller.sim.state
+            provider_harness.provider,
+            balancer(WWW, A, IP_B, IP_C, ttl=90),
+            state=controller.sim.state,
         )
         await successor.start(down_address=A)
         await successor.assert_no_more_writes(write_count=0)
 
     async def test_repeated_repairs_back_off_but_withdrawals_and_restorations_do_not(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
         high_limits = CallLimits((RateLimit(100_000, 1.0),))
         lb = balancer(WWW, A, IP_B, ttl=60)
-        controller = await ControllerWithProvider(backend.provider, lb, limits=high_limits).start()
+        controller = await ControllerWithProvider(
+            provider_harness.provider, lb, limits=high_limits
+        ).start()
         controller.write_times.clear()
         for _ in range(3):
-            await edit_externally(backend, controller, A, IP_B, FOREIGN_IP)
+            await edit_externally(provider_harness, controller, A, IP_B, FOREIGN_IP)
         assert len(controller.write_times) == 2
         assert "rival-writer" in controller.sim.alert_kinds()
-        await edit_externally(backend, controller)
+        await edit_externally(provider_harness, controller)
         assert len(controller.write_times) == 3
-        await edit_externally(backend, controller, A, IP_B, FOREIGN_IP)
+        await edit_externally(provider_harness, controller, A, IP_B, FOREIGN_IP)
         assert len(controller.write_times) == 3
         await controller.vote(A, "down")
-        current_rrset = await stored_rrset(backend.provider)
+        current_rrset = await stored_rrset(provider_harness.provider)
         assert current_rrset is not None
         assert current_rrset.values == (IP_B,)
         assert "rival-writer" in controller.sim.alert_kinds()
 
     async def test_routine_calls_use_at_most_half_of_the_limit(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
         limits = CallLimits((RateLimit(20, 60.0),))
         lb = balancer(WWW, A, IP_B, ttl=60)
         controller = await ControllerWithProvider(
-            backend.provider, lb, limits=limits, download_interval_s=1.0
+            provider_harness.provider, lb, limits=limits, download_interval_s=1.0
         ).start()
         controller.write_times.clear()
         await controller.wait(55)
@@ -175,7 +179,7 @@ class ConvergenceSuite:
         assert len(controller.write_times) == 1
 
     async def test_first_record_below_a_wildcard_is_held_until_approved(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
         served, sibling_name, parent_name = (
             f"{label}.wild.{ZONE}" for label in ("a.b", "x.ent", "ent")
@@ -186,10 +190,12 @@ class ConvergenceSuite:
             # Its parent is an empty non-terminal, which the wildcard does not cover.
             rrset(f"host.ent.wild.{ZONE}", FOREIGN_IP),
         ):
-            await backend.edit(seeded_rrset.key, seeded_rrset)
+            await provider_harness.edit(seeded_rrset.key, seeded_rrset)
         balancers = (balancer(name, A, ttl=60) for name in (served, sibling_name, parent_name))
-        controller = await ControllerWithProvider(backend.provider, *balancers).start()
-        reading = await backend.provider.read(ZONE, frozenset({served, sibling_name, parent_name}))
+        controller = await ControllerWithProvider(provider_harness.provider, *balancers).start()
+        reading = await provider_harness.provider.read(
+            ZONE, frozenset({served, sibling_name, parent_name})
+        )
         assert {key.name for key in reading.rrsets} == {sibling_name, parent_name}
         (alert,) = [
             alert for alert in controller.sim.status.attention if alert.kind == "held-wildcard"
@@ -201,5 +207,5 @@ class ConvergenceSuite:
         )
         assert controller.sim.command("approve", alert.subject).ok
         await controller.run_pending_io()
-        assert await stored_rrset(backend.provider, served) is not None
+        assert await stored_rrset(provider_harness.provider, served) is not None
         assert not controller.sim.held_ids()

@@ -88,9 +88,9 @@ class YamlHarness:
         return {name: records for name, records in records_by_name.items() if records}
 
 
-def octodns_with_bind(named: StartNamed) -> BindHarness:
+def octodns_with_bind(start_named: StartNamed) -> BindHarness:
     records = f'{ZONE_RECORDS_TEXT}_dnslb 300 TXT "{MARKER_TEXT}"\n'
-    server = named(NamedZone(ZONE, records), NamedZone(INNER_ZONE))
+    server = start_named(NamedZone(ZONE, records), NamedZone(INNER_ZONE))
     host, port = server.address
     settings = {
         "host": host,

@@ -1,8 +1,8 @@
 """The conformance suite that every provider must pass.
 
-A provider's test class derives from `ProviderSuite` and supplies a fixture ``backend``. The zone
-example.org must hold RECORDS and some unmanaged records, and sub.example.org must be a separate
-zone. A backend that cannot support one of these operations is not suitable as a provider.
+A provider's test class derives from `ProviderSuite` and supplies a fixture ``provider_harness``.
+The zone example.org must hold RECORDS and some unmanaged records, and sub.example.org must be a
+separate zone. A backend that cannot support one of these operations is not suitable as a provider.
 """
 
 from __future__ import annotations
@@ -89,17 +89,19 @@ LOOK_ALIKE_RRSETS = tuple(
 
 
 class ProviderSuite:
-    async def test_capability_limits_are_in_valid_ranges(self, backend: ProviderHarness) -> None:
-        capabilities = backend.provider.capabilities
+    async def test_capability_limits_are_in_valid_ranges(
+        self, provider_harness: ProviderHarness
+    ) -> None:
+        capabilities = provider_harness.provider.capabilities
         assert capabilities.batch_max >= 1
         assert capabilities.ttl_min >= 0
         assert capabilities.write_s_max >= 0
 
     async def test_unfenced_provider_with_a_marker_declares_a_write_time_limit(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
         """Rule 2.4: a new leader waits for that long."""
-        capabilities = backend.provider.capabilities
+        capabilities = provider_harness.provider.capabilities
         assert capabilities.fenced or not capabilities.marked or capabilities.write_s_max > 0
 
     @pytest.mark.parametrize(
@@ -117,44 +119,52 @@ class ProviderSuite:
         ],
     )
     async def test_zone_is_the_longest_match_by_labels(
-        self, backend: ProviderHarness, name: str, zone: str | None
+        self, provider_harness: ProviderHarness, name: str, zone: str | None
     ) -> None:
-        assert await backend.provider.find_zone(name) == zone
+        assert await provider_harness.provider.find_zone(name) == zone
 
     @pytest.mark.parametrize("scan", [False, True])
     async def test_read_returns_the_records_of_the_requested_names(
-        self, backend: ProviderHarness, scan: bool
+        self, provider_harness: ProviderHarness, scan: bool
     ) -> None:
-        reading = await backend.provider.read(ZONE, MANAGED_NAMES, scan=scan)
+        reading = await provider_harness.provider.read(ZONE, MANAGED_NAMES, scan=scan)
         assert (reading.zone, reading.names) == (ZONE, MANAGED_NAMES)
         assert dict(reading.rrsets) == {r.key: r for r in INITIAL_RRSETS}
         assert dict(reading.cnames) == {}
 
-    async def test_read_omits_names_that_were_not_requested(self, backend: ProviderHarness) -> None:
-        reading = await backend.provider.read(ZONE, frozenset({API}))
+    async def test_read_omits_names_that_were_not_requested(
+        self, provider_harness: ProviderHarness
+    ) -> None:
+        reading = await provider_harness.provider.read(ZONE, frozenset({API}))
         assert set(reading.rrsets) == {RRsetKey(API, "A")}
 
     async def test_read_reports_a_cname_both_as_an_alias_and_as_an_rrset(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
-        reading = await backend.provider.read(ZONE, frozenset({ALIAS}))
+        reading = await provider_harness.provider.read(ZONE, frozenset({ALIAS}))
         assert dict(reading.cnames) == {ALIAS: ALIAS_TARGET}
         values_by_key = {key: stored_rrset.values for key, stored_rrset in reading.rrsets.items()}
         assert values_by_key == {(ALIAS, "CNAME"): (f"{ALIAS_TARGET}.",)}
         assert reading.blockers == {}
 
-    async def test_unknown_zone_is_an_error_and_not_empty(self, backend: ProviderHarness) -> None:
+    async def test_unknown_zone_is_an_error_and_not_empty(
+        self, provider_harness: ProviderHarness
+    ) -> None:
         with pytest.raises(ProviderError, match=r"example\.net"):
-            await backend.provider.read("example.net", frozenset({"www.example.net"}))
+            await provider_harness.provider.read("example.net", frozenset({"www.example.net"}))
 
-    async def test_broken_zone_is_an_error_and_not_empty(self, backend: ProviderHarness) -> None:
-        reading = await backend.provider.read(ZONE, MANAGED_NAMES)
-        await backend.break_zone()
+    async def test_broken_zone_is_an_error_and_not_empty(
+        self, provider_harness: ProviderHarness
+    ) -> None:
+        reading = await provider_harness.provider.read(ZONE, MANAGED_NAMES)
+        await provider_harness.break_zone()
         with pytest.raises(ProviderError):
-            await backend.provider.read(ZONE, MANAGED_NAMES)
+            await provider_harness.provider.read(ZONE, MANAGED_NAMES)
         new_rrset = rrset(NEW_NAME, "192.0.2.30")
         with pytest.raises(ProviderError):
-            await apply_plan(backend.provider, plan_for(reading, {new_rrset.key: new_rrset}))
+            await apply_plan(
+                provider_harness.provider, plan_for(reading, {new_rrset.key: new_rrset})
+            )
 
     @pytest.mark.parametrize(
         "new_rrsets",
@@ -174,9 +184,9 @@ class ProviderSuite:
         ids=["withdraw", "add", "exchange", "ttl", "ipv6", "create", "several"],
     )
     async def test_write_applies_exactly_the_plan(
-        self, backend: ProviderHarness, new_rrsets: tuple[RRset, ...]
+        self, provider_harness: ProviderHarness, new_rrsets: tuple[RRset, ...]
     ) -> None:
-        provider, foreign_records = backend.provider, await backend.foreign()
+        provider, foreign_records = provider_harness.provider, await provider_harness.foreign()
         reading = await provider.read(ZONE, MANAGED_NAMES)
         plan = plan_for(reading, {r.key: r for r in new_rrsets})
         prepared_write = await provider.prepare(plan, TOKEN)
@@ -186,12 +196,12 @@ class ProviderSuite:
         assert receipt.notices == ()
         new_reading = await provider.read(ZONE, MANAGED_NAMES)
         assert dict(new_reading.rrsets) == {**reading.rrsets, **{r.key: r for r in new_rrsets}}
-        assert await backend.foreign() == foreign_records
+        assert await provider_harness.foreign() == foreign_records
 
     async def test_first_withdrawal_succeeds_if_the_readiness_check_passes(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
-        provider, foreign_records = backend.provider, await backend.foreign()
+        provider, foreign_records = provider_harness.provider, await provider_harness.foreign()
         reading = await provider.read(ZONE, MANAGED_NAMES)
         assert reading.blockers == {}
         assert dict(reading.rrsets) == {r.key: r for r in INITIAL_RRSETS}
@@ -201,27 +211,29 @@ class ProviderSuite:
         new_reading = await provider.read(ZONE, MANAGED_NAMES)
         assert dict(new_reading.rrsets) == {r.key: r for r in (*INITIAL_RRSETS, *new_rrsets)}
         assert new_reading.blockers == {}
-        assert await backend.foreign() == foreign_records
+        assert await provider_harness.foreign() == foreign_records
 
-    async def test_rrset_can_be_deleted_and_recreated(self, backend: ProviderHarness) -> None:
-        provider, foreign_records = backend.provider, await backend.foreign()
+    async def test_rrset_can_be_deleted_and_recreated(
+        self, provider_harness: ProviderHarness
+    ) -> None:
+        provider, foreign_records = provider_harness.provider, await provider_harness.foreign()
         key = RRsetKey(API, "A")
         await write_rrsets(provider, {key: None}, MANAGED_NAMES)
         assert key not in (await provider.read(ZONE, MANAGED_NAMES)).rrsets
         await write_rrsets(provider, {key: rrset(API, "192.0.2.9")}, MANAGED_NAMES)
         assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets[key] == rrset(API, "192.0.2.9")
-        assert await backend.foreign() == foreign_records
+        assert await provider_harness.foreign() == foreign_records
 
     @pytest.mark.parametrize("name", [WWW, ZONE], ids=["www", "apex"])
     async def test_names_that_resemble_ours_stay_unchanged(
-        self, backend: ProviderHarness, name: str
+        self, provider_harness: ProviderHarness, name: str
     ) -> None:
-        provider, key, names = backend.provider, RRsetKey(name, "A"), frozenset({name})
+        provider, key, names = provider_harness.provider, RRsetKey(name, "A"), frozenset({name})
         for look_alike in LOOK_ALIKE_RRSETS:
-            await backend.edit(look_alike.key, look_alike)
-        await backend.edit(key, None)
+            await provider_harness.edit(look_alike.key, look_alike)
+        await provider_harness.edit(key, None)
         foreign_records, other_rrsets = (
-            await backend.foreign(),
+            await provider_harness.foreign(),
             (await provider.read(ZONE, names)).rrsets,
         )
         assert key not in other_rrsets
@@ -234,14 +246,14 @@ class ProviderSuite:
                 desired_rrset and desired_rrset.values,
                 other_rrsets,
             )
-        assert await backend.foreign() == foreign_records
+        assert await provider_harness.foreign() == foreign_records
         reading = await provider.read(ZONE, frozenset(r.key.name for r in LOOK_ALIKE_RRSETS))
         assert {r.key: r for r in LOOK_ALIKE_RRSETS}.items() <= reading.rrsets.items()
 
     async def test_consecutive_writes_need_no_read_in_between(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
-        provider = backend.provider
+        provider = provider_harness.provider
         key = RRsetKey(WWW, "A")
         old_rrset = (await provider.read(ZONE, MANAGED_NAMES)).rrsets[key]
         for host in range(10, 15):
@@ -253,50 +265,62 @@ class ProviderSuite:
             (old_rrset,) = receipt.rrsets
         assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets[key] == new_rrset
 
-    async def test_change_since_the_reading_is_a_conflict(self, backend: ProviderHarness) -> None:
-        provider = backend.provider
+    async def test_change_since_the_reading_is_a_conflict(
+        self, provider_harness: ProviderHarness
+    ) -> None:
+        provider = provider_harness.provider
         reading = await provider.read(ZONE, MANAGED_NAMES)
         edited_rrset = rrset(WWW, "192.0.2.1", "192.0.2.200")
-        await backend.edit(edited_rrset.key, edited_rrset)
+        await provider_harness.edit(edited_rrset.key, edited_rrset)
         new_rrset = rrset(WWW, "192.0.2.1")
         with pytest.raises(ProviderConflict):
             await apply_plan(provider, plan_for(reading, {new_rrset.key: new_rrset}))
         assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets[edited_rrset.key] == edited_rrset
 
     async def test_change_since_the_preparation_is_a_conflict(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
-        provider = backend.provider
+        provider = provider_harness.provider
         reading = await provider.read(ZONE, MANAGED_NAMES)
         new_rrset = rrset(WWW, "192.0.2.1")
         prepared_write = await provider.prepare(
             plan_for(reading, {new_rrset.key: new_rrset}), TOKEN
         )
         edited_rrset = rrset(WWW, "192.0.2.1", "192.0.2.200")
-        await backend.edit(edited_rrset.key, edited_rrset)
+        await provider_harness.edit(edited_rrset.key, edited_rrset)
         with pytest.raises(ProviderConflict):
             await prepared_write.send()
         await prepared_write.aclose()
         assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets[edited_rrset.key] == edited_rrset
 
-    async def test_rrset_that_has_appeared_is_a_conflict(self, backend: ProviderHarness) -> None:
-        reading = await backend.provider.read(ZONE, MANAGED_NAMES)
+    async def test_rrset_that_has_appeared_is_a_conflict(
+        self, provider_harness: ProviderHarness
+    ) -> None:
+        reading = await provider_harness.provider.read(ZONE, MANAGED_NAMES)
         foreign_rrset = rrset(NEW_NAME, "192.0.2.201")
-        await backend.edit(foreign_rrset.key, foreign_rrset)
+        await provider_harness.edit(foreign_rrset.key, foreign_rrset)
         new_rrset = rrset(NEW_NAME, "192.0.2.30")
         with pytest.raises(ProviderConflict):
-            await apply_plan(backend.provider, plan_for(reading, {new_rrset.key: new_rrset}))
+            await apply_plan(
+                provider_harness.provider, plan_for(reading, {new_rrset.key: new_rrset})
+            )
 
-    async def test_cname_that_has_appeared_is_a_conflict(self, backend: ProviderHarness) -> None:
-        reading = await backend.provider.read(ZONE, MANAGED_NAMES)
-        await backend.set_cname(NEW_NAME, ALIAS_TARGET)
+    async def test_cname_that_has_appeared_is_a_conflict(
+        self, provider_harness: ProviderHarness
+    ) -> None:
+        reading = await provider_harness.provider.read(ZONE, MANAGED_NAMES)
+        await provider_harness.set_cname(NEW_NAME, ALIAS_TARGET)
         new_rrset = rrset(NEW_NAME, "192.0.2.30")
         with pytest.raises(ProviderConflict):
-            await apply_plan(backend.provider, plan_for(reading, {new_rrset.key: new_rrset}))
-        assert (await backend.provider.read(ZONE, MANAGED_NAMES)).cnames == {NEW_NAME: ALIAS_TARGET}
+            await apply_plan(
+                provider_harness.provider, plan_for(reading, {new_rrset.key: new_rrset})
+            )
+        assert (await provider_harness.provider.read(ZONE, MANAGED_NAMES)).cnames == {
+            NEW_NAME: ALIAS_TARGET
+        }
 
-    async def test_preparing_alone_changes_nothing(self, backend: ProviderHarness) -> None:
-        provider, foreign_records = backend.provider, await backend.foreign()
+    async def test_preparing_alone_changes_nothing(self, provider_harness: ProviderHarness) -> None:
+        provider, foreign_records = provider_harness.provider, await provider_harness.foreign()
         reading = await provider.read(ZONE, MANAGED_NAMES)
         new_rrset = rrset(WWW, "192.0.2.1")
         prepared_write = await provider.prepare(
@@ -305,12 +329,12 @@ class ProviderSuite:
         await prepared_write.aclose()
         await prepared_write.aclose()
         assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets == reading.rrsets
-        assert await backend.foreign() == foreign_records
+        assert await provider_harness.foreign() == foreign_records
 
     async def test_cancelled_write_is_applied_completely_or_not_at_all(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
-        provider = backend.provider
+        provider = provider_harness.provider
         reading = await provider.read(ZONE, MANAGED_NAMES)
         new_rrset = rrset(WWW, "192.0.2.1")
         prepared_write = await provider.prepare(
@@ -324,14 +348,16 @@ class ProviderSuite:
         assert current_rrsets in (reading.rrsets, {**reading.rrsets, new_rrset.key: new_rrset})
 
     async def test_plan_that_leaves_the_zone_or_empties_a_name_is_refused(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
-        reading = await backend.provider.read(ZONE, MANAGED_NAMES)
+        reading = await provider_harness.provider.read(ZONE, MANAGED_NAMES)
         out_of_zone = rrset("www.example.net", "192.0.2.1")
         with pytest.raises(PlanRefused):
-            await backend.provider.prepare(plan_for(reading, {out_of_zone.key: out_of_zone}), TOKEN)
+            await provider_harness.provider.prepare(
+                plan_for(reading, {out_of_zone.key: out_of_zone}), TOKEN
+            )
         key = RRsetKey(API, "A")
         deletion = Change(key, reading.rrsets[key], None, "a test", "health")
         with pytest.raises(PlanRefused):
-            await backend.provider.prepare(Plan(ZONE, (deletion,), TOKEN.term), TOKEN)
-        assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets == reading.rrsets
+            await provider_harness.provider.prepare(Plan(ZONE, (deletion,), TOKEN.term), TOKEN)
+        assert (await provider_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets == reading.rrsets

@@ -129,75 +129,81 @@ async def running_store(store: StateStore) -> AsyncIterator[PublishedStates]:
 
 
 class StateStoreSuite:
-    """The suite itself. Subclasses supply the fixture ``storage``."""
+    """The suite itself. Subclasses supply the fixture ``store_harness``."""
 
     @pytest.fixture
-    def storage(self) -> StateStoreHarness:
+    def store_harness(self) -> StateStoreHarness:
         pytest.fail("a suite needs a bench")
 
-    async def test_new_store_publishes_an_empty_state(self, storage: StateStoreHarness) -> None:
-        async with storage.open() as (_, states):
+    async def test_new_store_publishes_an_empty_state(
+        self, store_harness: StateStoreHarness
+    ) -> None:
+        async with store_harness.open() as (_, states):
             assert states == [(StoredState(), 0.0)]
 
-    async def test_proposed_state_survives_a_restart(self, storage: StateStoreHarness) -> None:
-        async with storage.open() as (store, _):
+    async def test_proposed_state_survives_a_restart(
+        self, store_harness: StateStoreHarness
+    ) -> None:
+        async with store_harness.open() as (store, _):
             state = await store.propose(CHANGES)
             assert state == state_after(*CHANGES)
-        async with storage.open() as (_, states):
+        async with store_harness.open() as (_, states):
             await states.wait_state(state)
 
-    async def test_proposals_build_on_each_other_in_order(self, storage: StateStoreHarness) -> None:
-        async with storage.open() as (store, _):
+    async def test_proposals_build_on_each_other_in_order(
+        self, store_harness: StateStoreHarness
+    ) -> None:
+        async with store_harness.open() as (store, _):
             for change_count in range(1, len(CHANGES) + 1):
                 assert await store.propose(CHANGES[change_count - 1 : change_count]) == state_after(
                     *CHANGES[:change_count]
                 )
-        async with storage.open() as (_, states):
+        async with store_harness.open() as (_, states):
             await states.wait_state(state_after(*CHANGES))
 
     async def test_two_concurrent_proposals_both_take_effect(
-        self, storage: StateStoreHarness
+        self, store_harness: StateStoreHarness
     ) -> None:
-        async with storage.open() as (store, _):
+        async with store_harness.open() as (store, _):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(store.propose, (DRAIN,))
                 nursery.start_soon(store.propose, (PAUSE,))
             assert await store.propose(()) in (state_after(DRAIN, PAUSE), state_after(PAUSE, DRAIN))
 
     async def test_guard_state_ages_while_the_store_is_closed(
-        self, storage: StateStoreHarness
+        self, store_harness: StateStoreHarness
     ) -> None:
-        async with storage.open() as (store, _):
+        async with store_harness.open() as (store, _):
             state = await store.propose((DECISIONS,))
-        storage.pass_time(100.0)
-        async with storage.open() as (store, states):
+        store_harness.pass_time(100.0)
+        async with store_harness.open() as (store, states):
             assert await states.wait_state(state) == pytest.approx(100.0, abs=5.0)
             # An operator's command does not reset the age of the guard's state.
             paused_state = await store.propose((PAUSE,))
-        storage.pass_time(100.0)
-        async with storage.open() as (_, states):
+        store_harness.pass_time(100.0)
+        async with store_harness.open() as (_, states):
             assert await states.wait_state(paused_state) == pytest.approx(200.0, abs=10.0)
 
-    async def test_failed_proposal_has_no_effect(self, storage: StateStoreHarness) -> None:
-        async with storage.open() as (store, _):
+    async def test_failed_proposal_has_no_effect(self, store_harness: StateStoreHarness) -> None:
+        async with store_harness.open() as (store, _):
             state = await store.propose((DRAIN,))
-            await storage.break_storage()
+            await store_harness.break_storage()
             with pytest.raises(StoreError) as exc_info:
                 await store.propose((PAUSE,))
             assert not isinstance(exc_info.value, StoreUncertain)
-            await storage.repair_storage()
+            await store_harness.repair_storage()
             assert await store.propose(()) == state
-        async with storage.open() as (_, states):
+        async with store_harness.open() as (_, states):
             await states.wait_state(state)
 
     async def test_corrupt_store_raises_an_error_instead_of_loading_as_empty(
-        self, storage: StateStoreHarness
+        self, store_harness: StateStoreHarness
     ) -> None:
-        async with storage.open() as (store, _):
+        async with store_harness.open() as (store, _):
             await store.propose(CHANGES)
-        await storage.damage()
+        await store_harness.damage()
         states = PublishedStates()
         with pytest.RaisesGroup(StoreError, flatten_subgroups=True, allow_unwrapped=True):
             with trio.fail_after(30):
-                await storage.start(states)
+                await store_harness.start(states)
         assert states == []

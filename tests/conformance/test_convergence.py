@@ -28,44 +28,44 @@ __all__ = ["pdns", "pdns_server"]
 
 class TestZoneFiles(ConvergenceSuite):
     @pytest.fixture
-    def backend(self, tmp_path: Path) -> ZoneFileHarness:
+    def provider_harness(self, tmp_path: Path) -> ZoneFileHarness:
         return ZoneFileHarness(tmp_path)
 
 
 class TestBind(ConvergenceSuite):
-    backend = BindFixtures.backend
+    provider_harness = BindFixtures.provider_harness
     options, uses_marker = INLINE_SIGNING_OPTIONS, True
 
 
 class TestBindWithTtlLimit:
-    backend = BindFixtures.backend
+    provider_harness = BindFixtures.provider_harness
     options, uses_marker = f"{UPDATE_POLICY} max-zone-ttl 3600;", True
 
     async def test_ttl_that_the_server_lowers_is_written_once(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
         controller = await ControllerWithProvider(
-            backend.provider, balancer(WWW, A, IP_B, ttl=7200)
+            provider_harness.provider, balancer(WWW, A, IP_B, ttl=7200)
         ).start()
         await controller.assert_no_more_writes(write_count=1)
-        assert await stored_rrset(backend.provider) == rrset(WWW, A, IP_B, ttl=3600)
+        assert await stored_rrset(provider_harness.provider) == rrset(WWW, A, IP_B, ttl=3600)
         await controller.configure(balancer(WWW, A, IP_B, ttl=9000))
         await controller.assert_no_more_writes(write_count=2)
 
 
 class TestPowerDns(ConvergenceSuite):
     @pytest.fixture
-    def backend(self, pdns: Pdns) -> PowerDnsHarness:
+    def provider_harness(self, pdns: Pdns) -> PowerDnsHarness:
         return PowerDnsHarness(pdns)
 
 
 class TestAutoDns(ConvergenceSuite):
-    backend = AutoDnsFixtures.backend
+    provider_harness = AutoDnsFixtures.provider_harness
     mock_time = AutoDnsFixtures.mock_time
 
 
-@pytest.mark.usefixtures("loaded_workers")
+@pytest.mark.usefixtures("fast_worker_startup")
 class TestOctodns(ConvergenceSuite):
     @pytest.fixture
-    def backend(self, tmp_path: Path) -> YamlHarness:
+    def provider_harness(self, tmp_path: Path) -> YamlHarness:
         return YamlHarness(tmp_path)

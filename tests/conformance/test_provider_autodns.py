@@ -17,15 +17,15 @@ from tests.providers.autodns.harness import (
 
 
 class TestAutoDnsProvider(AutoDnsFixtures, ProviderSuite, FenceSuite, CnameSuite):
-    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
-        assert isinstance(backend, AutoDnsProviderHarness)
-        backend.api.zones.records(ZONE).append(marker_record(token))
+    async def write_marker(self, provider_harness: FenceHarness, token: FencingToken) -> None:
+        assert isinstance(provider_harness, AutoDnsProviderHarness)
+        provider_harness.api.zones.records(ZONE).append(marker_record(token))
 
     async def test_free_text_line_of_any_type_blocks_a_cname(
-        self, backend: AutoDnsProviderHarness
+        self, provider_harness: AutoDnsProviderHarness
     ) -> None:
         lines = ['new IN TXT "text"', 'www IN TXT "harmless beside addresses"']
-        backend.api.zones.by_key[ZONE, "a.ns14.net"]["freeText"] = lines
-        blockers_by_rrset = (await read_cnames(backend.provider, NEW_NAME)).blockers
+        provider_harness.api.zones.by_key[ZONE, "a.ns14.net"]["freeText"] = lines
+        blockers_by_rrset = (await read_cnames(provider_harness.provider, NEW_NAME)).blockers
         assert set(blockers_by_rrset) == {CNAME_KEY}
         assert lines[0] in blockers_by_rrset[CNAME_KEY].cause

@@ -7,14 +7,14 @@ from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceHarness, FenceSuite
 from tests.conformance.provider import ProviderSuite
-from tests.providers.cloudflare.harness import CloudflareHarness, backend
+from tests.providers.cloudflare.harness import CloudflareHarness, provider_harness
 
-__all__ = ["backend"]
+__all__ = ["provider_harness"]
 
 
 class TestCloudflare(ProviderSuite, FenceSuite, CnameSuite, ConvergenceSuite):
     allows_proxied_apex = True
 
-    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
-        assert isinstance(backend, CloudflareHarness)
-        backend.write_marker(token)
+    async def write_marker(self, provider_harness: FenceHarness, token: FencingToken) -> None:
+        assert isinstance(provider_harness, CloudflareHarness)
+        provider_harness.write_marker(token)

@@ -102,12 +102,12 @@ class ScriptHarness:
 
 
 class TestExec(ProviderSuite, FenceSuite, CnameSuite):
-    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
-        assert isinstance(backend, ScriptHarness)
-        backend.write_marker(token)
+    async def write_marker(self, provider_harness: FenceHarness, token: FencingToken) -> None:
+        assert isinstance(provider_harness, ScriptHarness)
+        provider_harness.write_marker(token)
 
     @pytest.fixture
-    def backend(self, tmp_path: Path) -> ScriptHarness:
+    def provider_harness(self, tmp_path: Path) -> ScriptHarness:
         return ScriptHarness(tmp_path)
 
 
@@ -149,7 +149,7 @@ class HostsFileHarness:
 
 class TestHostsExample(ExampleSuite):
     @pytest.fixture
-    def backend(self, tmp_path: Path) -> HostsFileHarness:
+    def provider_harness(self, tmp_path: Path) -> HostsFileHarness:
         return HostsFileHarness(tmp_path / "hosts")
 
 
@@ -157,9 +157,9 @@ class TestNsupdateExample(ExampleSuite):
     """The real ``dig`` and ``nsupdate`` get the server's port, and TSIG instead of Kerberos."""
 
     @pytest.fixture
-    def backend(self, named: StartNamed, tmp_path: Path) -> BindHarness:
+    def provider_harness(self, start_named: StartNamed, tmp_path: Path) -> BindHarness:
         dig, nsupdate = require_program("dig"), require_program("nsupdate")
-        server = named(NamedZone(ZONE, ZONE_TEXT))
+        server = start_named(NamedZone(ZONE, ZONE_TEXT))
         host, port = server.address
         tsig_key_arg = f"hmac-sha256:{TSIG_KEY.name}:{base64.b64encode(TSIG_KEY.secret).decode()}"
         wrapper_script = f"""
@@ -174,7 +174,7 @@ class TestNsupdateExample(ExampleSuite):
 
 
 @pytest.fixture
-def lexicon(pdns: Pdns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PowerDnsHarness:
+def lexicon_harness(pdns: Pdns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PowerDnsHarness:
     if importlib.util.find_spec("lexicon") is None:
         pytest.skip("lexicon not found: install the PyPI package dns-lexicon")
     settings = tmp_path / "lexicon.yml"
@@ -187,11 +187,16 @@ def lexicon(pdns: Pdns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Powe
     return harness
 
 
-async def test_lexicon_example_replaces_an_address_at_powerdns(lexicon: PowerDnsHarness) -> None:
-    foreign_records, new_rrset = await lexicon.foreign(), rrset(WWW, "192.0.2.1", "192.0.2.3")
-    await write_rrsets(lexicon.provider, {new_rrset.key: new_rrset}, MANAGED_NAMES)
-    assert lexicon.server.records(ZONE)[new_rrset.key] == (60, list(new_rrset.values))
-    assert await lexicon.foreign() == foreign_records
+async def test_lexicon_example_replaces_an_address_at_powerdns(
+    lexicon_harness: PowerDnsHarness,
+) -> None:
+    foreign_records, new_rrset = (
+        await lexicon_harness.foreign(),
+        rrset(WWW, "192.0.2.1", "192.0.2.3"),
+    )
+    await write_rrsets(lexicon_harness.provider, {new_rrset.key: new_rrset}, MANAGED_NAMES)
+    assert lexicon_harness.server.records(ZONE)[new_rrset.key] == (60, list(new_rrset.values))
+    assert await lexicon_harness.foreign() == foreign_records
 
 
 _TTL_LIMITATION = "lexicon keeps the TTL of an existing RRset; dnslb reports that in a notice"
@@ -206,25 +211,29 @@ LEXICON_LIMITATIONS = {
 
 @pytest.mark.long
 class TestLexicon(ProviderSuite, FenceSuite):
-    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
-        assert isinstance(backend, PowerDnsHarness)
+    async def write_marker(self, provider_harness: FenceHarness, token: FencingToken) -> None:
+        assert isinstance(provider_harness, PowerDnsHarness)
         key = RRsetKey(MARKER_NAME, "TXT")
-        await backend.edit(key, RRset(key, 300, (f'"{marker.format_marker(token)}"',)))
+        await provider_harness.edit(key, RRset(key, 300, (f'"{marker.format_marker(token)}"',)))
 
     @pytest.fixture
-    def backend(self, lexicon: PowerDnsHarness, request: pytest.FixtureRequest) -> PowerDnsHarness:
+    def provider_harness(
+        self, lexicon_harness: PowerDnsHarness, request: pytest.FixtureRequest
+    ) -> PowerDnsHarness:
         if reason := LEXICON_LIMITATIONS.get(request.node.name):
             expected_error = pytest.RaisesGroup(AssertionError)
             request.applymarker(pytest.mark.xfail(reason=reason, raises=expected_error))
-        return lexicon
+        return lexicon_harness
 
     async def test_cname_is_refused_rather_than_deleted_first(
-        self, backend: ProviderHarness
+        self, provider_harness: ProviderHarness
     ) -> None:
         foreign_records, new_cname = (
-            await backend.foreign(),
+            await provider_harness.foreign(),
             cname_rrset("other.example.net.", ALIAS),
         )
         with pytest.raises(OutcomeUnknown, match="cannot replace a CNAME"):
-            await write_rrsets(backend.provider, {new_cname.key: new_cname}, frozenset({ALIAS}))
-        assert await backend.foreign() == foreign_records
+            await write_rrsets(
+                provider_harness.provider, {new_cname.key: new_cname}, frozenset({ALIAS})
+            )
+        assert await provider_harness.foreign() == foreign_records

@@ -13,11 +13,11 @@ from tests.conformance.zonefile_harness import TEXT, ZoneFileHarness
 
 class TestZoneFileProvider(ProviderSuite, CnameSuite):
     @pytest.fixture
-    def backend(self, tmp_path: Path) -> ZoneFileHarness:
+    def provider_harness(self, tmp_path: Path) -> ZoneFileHarness:
         return ZoneFileHarness(tmp_path)
 
 
 class TestZoneFileProviderWithCarriageReturns(ProviderSuite, CnameSuite):
     @pytest.fixture
-    def backend(self, tmp_path: Path) -> ZoneFileHarness:
+    def provider_harness(self, tmp_path: Path) -> ZoneFileHarness:
         return ZoneFileHarness(tmp_path, TEXT.replace("\n", "\r\n"))

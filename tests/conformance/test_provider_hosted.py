@@ -14,14 +14,19 @@ from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceHarness, FenceSuite
 from tests.conformance.provider import ProviderSuite
-from tests.providers.octodns.hosted_harness import PROVIDER_CLASS_BY_API, Host, HostedHarness, host
+from tests.providers.octodns.hosted_harness import (
+    PROVIDER_CLASS_BY_API,
+    Host,
+    HostedHarness,
+    service_host,
+)
 
-__all__ = ["host"]
+__all__ = ["service_host"]
 
 
 @pytest.fixture(params=PROVIDER_CLASS_BY_API, ids=lambda api_class: api_class.__name__)
-def backend(request: pytest.FixtureRequest, host: Host[Any]) -> HostedHarness[Any]:
-    return host(request.param())
+def provider_harness(request: pytest.FixtureRequest, service_host: Host[Any]) -> HostedHarness[Any]:
+    return service_host(request.param())
 
 
 class TestHostedServices:
@@ -44,6 +49,6 @@ class TestHostedServices:
 
 @pytest.mark.long
 class TestHostedServicesInFull(ProviderSuite, FenceSuite, ConvergenceSuite, CnameSuite):
-    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
-        assert isinstance(backend, HostedHarness)
-        backend.write_marker(token)
+    async def write_marker(self, provider_harness: FenceHarness, token: FencingToken) -> None:
+        assert isinstance(provider_harness, HostedHarness)
+        provider_harness.write_marker(token)

@@ -48,13 +48,13 @@ class MemoryProviderHarness:
 
 class TestMemoryProvider(ProviderSuite, CnameSuite):
     @pytest.fixture
-    def backend(self) -> MemoryProviderHarness:
+    def provider_harness(self) -> MemoryProviderHarness:
         return MemoryProviderHarness()
 
 
 class TestFencedMemoryProvider(ProviderSuite, FenceSuite):
     @pytest.fixture
-    async def backend(self) -> MemoryProviderHarness:
+    async def provider_harness(self) -> MemoryProviderHarness:
         harness = MemoryProviderHarness(Capabilities(fenced=True, marked=True, shared=True))
         await harness.provider.fence.take(ZONE, TOKEN)
         return harness

@@ -21,22 +21,22 @@ from tests.conformance.provider import (
 )
 from tests.system.servers.named import StartNamed
 
-pytestmark = pytest.mark.usefixtures("loaded_workers")
+pytestmark = pytest.mark.usefixtures("fast_worker_startup")
 
 
 class TestOctodnsProviderWithYaml(ProviderSuite, FenceSuite):
-    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
-        assert isinstance(backend, YamlHarness)
-        backend.write_marker(marker.format_marker(token))
+    async def write_marker(self, provider_harness: FenceHarness, token: FencingToken) -> None:
+        assert isinstance(provider_harness, YamlHarness)
+        provider_harness.write_marker(marker.format_marker(token))
 
     @pytest.fixture
-    def backend(self, tmp_path: Path) -> YamlHarness:
+    def provider_harness(self, tmp_path: Path) -> YamlHarness:
         return YamlHarness(tmp_path)
 
 
 @pytest.mark.long
 class TestOctodnsCnamesWithYaml(CnameSuite):
-    backend = TestOctodnsProviderWithYaml.backend
+    provider_harness = TestOctodnsProviderWithYaml.provider_harness
 
 
 class TestOctodnsProviderWithBind:
@@ -57,10 +57,10 @@ class TestOctodnsProviderWithBind:
     )
 
     @pytest.fixture
-    def backend(self, named: StartNamed) -> BindHarness:
-        return octodns_with_bind(named)
+    def provider_harness(self, start_named: StartNamed) -> BindHarness:
+        return octodns_with_bind(start_named)
 
 
 @pytest.mark.long
 class TestOctodnsProviderWithBindInFull(ProviderSuite):
-    backend = TestOctodnsProviderWithBind.backend
+    provider_harness = TestOctodnsProviderWithBind.provider_harness

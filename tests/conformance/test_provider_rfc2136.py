@@ -20,10 +20,10 @@ from tests.conformance.provider import (
     ZONE,
     ProviderSuite,
 )
-from tests.system.servers.knot import StartKnot, knot
+from tests.system.servers.knot import StartKnot, start_knot
 from tests.system.servers.named import CNAME_POLICY, KEY, UPDATE_POLICY
 
-__all__ = ["knot"]
+__all__ = ["start_knot"]
 SIGNED_ZONE_OPTIONS = UPDATE_POLICY + " dnssec-policy default;"
 
 
@@ -35,7 +35,7 @@ class TestRfc2136Cnames(CnameSuite):
     options = CNAME_POLICY
     uses_marker = True
     allows_txt_with_cname = False
-    backend = BindFixtures.backend
+    provider_harness = BindFixtures.provider_harness
 
 
 @pytest.mark.long
@@ -53,8 +53,8 @@ class TestRfc2136CnamesInZoneSignedByKnot(CnameSuite):
     allows_txt_with_cname = False
 
     @pytest.fixture
-    async def backend(self, knot: StartKnot) -> AsyncIterator[BindHarness]:
-        server = knot(ZONE, ZONE_RECORDS_TEXT)
+    async def provider_harness(self, start_knot: StartKnot) -> AsyncIterator[BindHarness]:
+        server = start_knot(ZONE, ZONE_RECORDS_TEXT)
         provider = Rfc2136Provider(server.address, KEY, TOKEN.owner_id)
         assert provider.fence is not None
         await provider.fence.take(ZONE, TOKEN)

@@ -9,17 +9,17 @@ from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceHarness, FenceSuite
 from tests.conformance.provider import ProviderSuite
-from tests.providers.route53.harness import Route53Harness, backend
+from tests.providers.route53.harness import Route53Harness, provider_harness
 
-__all__ = ["backend"]
+__all__ = ["provider_harness"]
 
 
 class TestRoute53(ProviderSuite, FenceSuite, CnameSuite):
     allows_txt_with_cname = False
 
-    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
-        assert isinstance(backend, Route53Harness)
-        backend.write_marker(token)
+    async def write_marker(self, provider_harness: FenceHarness, token: FencingToken) -> None:
+        assert isinstance(provider_harness, Route53Harness)
+        provider_harness.write_marker(token)
 
 
 @pytest.mark.long

@@ -134,12 +134,12 @@ class LexiconHarness:
     params=[Linode, DigitalOcean, Vultr, Hover],
     ids=lambda service_class: service_class.provider_name,
 )
-def backend(request: pytest.FixtureRequest, tmp_path: Path) -> LexiconHarness:
+def provider_harness(request: pytest.FixtureRequest, tmp_path: Path) -> LexiconHarness:
     return LexiconHarness(request.param(), tmp_path)
 
 
 @pytest.fixture
-def linode(tmp_path: Path) -> LexiconHarness:
+def linode_harness(tmp_path: Path) -> LexiconHarness:
     return LexiconHarness(Linode(), tmp_path)
 
 
@@ -149,57 +149,61 @@ class TestServices:
     test_marker_can_be_taken = FenceSuite.test_a_newer_token_takes_over_and_shuts_the_older_one_out
 
     async def test_name_is_never_empty_while_its_addresses_are_exchanged(
-        self, backend: LexiconHarness
+        self, provider_harness: LexiconHarness
     ) -> None:
-        await backend.write(rrset(WWW, "192.0.2.7"))
-        assert all(TWO_ADDRESS_RRSET.key in zone for zone in backend.api.history)
-        assert backend.api.rrsets()[TWO_ADDRESS_RRSET.key][1] == ["192.0.2.7"]
+        await provider_harness.write(rrset(WWW, "192.0.2.7"))
+        assert all(TWO_ADDRESS_RRSET.key in zone for zone in provider_harness.api.history)
+        assert provider_harness.api.rrsets()[TWO_ADDRESS_RRSET.key][1] == ["192.0.2.7"]
 
 
-async def test_failed_listing_is_an_error_and_not_an_empty_zone(linode: LexiconHarness) -> None:
-    linode.api.faults.append(Fault("GET", "/records", Reply(500, "broken")))
+async def test_failed_listing_is_an_error_and_not_an_empty_zone(
+    linode_harness: LexiconHarness,
+) -> None:
+    linode_harness.api.faults.append(Fault("GET", "/records", Reply(500, "broken")))
     with pytest.raises(ProviderError, match="500 Server Error"):
-        await linode.provider.read(ZONE, MANAGED_NAMES)
+        await linode_harness.provider.read(ZONE, MANAGED_NAMES)
 
 
 async def test_unknown_ttl_is_reported_as_a_day_and_failover_goes_on(
-    linode: LexiconHarness,
+    linode_harness: LexiconHarness,
 ) -> None:
     """lexicon creates Linode's records with the zone's default TTL, beside those with their own."""
-    await linode.write(rrset(WWW, *TWO_ADDRESS_RRSET.values, "192.0.2.3"))
-    assert (await linode.provider.read(ZONE, MANAGED_NAMES)).rrsets[
+    await linode_harness.write(rrset(WWW, *TWO_ADDRESS_RRSET.values, "192.0.2.3"))
+    assert (await linode_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets[
         TWO_ADDRESS_RRSET.key
     ].ttl == 86400
-    await linode.write(rrset(WWW, "192.0.2.3"))
-    assert linode.api.rrsets()[TWO_ADDRESS_RRSET.key] == (0, ["192.0.2.3"])
+    await linode_harness.write(rrset(WWW, "192.0.2.3"))
+    assert linode_harness.api.rrsets()[TWO_ADDRESS_RRSET.key] == (0, ["192.0.2.3"])
 
 
-async def test_nothing_is_deleted_if_an_accepted_record_is_missing(linode: LexiconHarness) -> None:
-    linode.api.faults.append(Fault("POST", "/records", Reply(200, {})))
+async def test_nothing_is_deleted_if_an_accepted_record_is_missing(
+    linode_harness: LexiconHarness,
+) -> None:
+    linode_harness.api.faults.append(Fault("POST", "/records", Reply(200, {})))
     with pytest.raises(OutcomeUnknown, match=r"could not add 192\.0\.2\.7, so nothing was deleted"):
-        await linode.write(rrset(WWW, "192.0.2.7"))
-    assert linode.api.rrsets()[TWO_ADDRESS_RRSET.key][1] == list(TWO_ADDRESS_RRSET.values)
+        await linode_harness.write(rrset(WWW, "192.0.2.7"))
+    assert linode_harness.api.rrsets()[TWO_ADDRESS_RRSET.key][1] == list(TWO_ADDRESS_RRSET.values)
 
 
 @pytest.mark.parametrize("identifier", [0, 1], ids=["none", "shared"])
 async def test_record_without_its_own_identifier_is_not_deleted(
-    linode: LexiconHarness, identifier: int
+    linode_harness: LexiconHarness, identifier: int
 ) -> None:
-    linode.api.records[1].id = identifier
+    linode_harness.api.records[1].id = identifier
     with pytest.raises(OutcomeUnknown, match="it has no unique identifier"):
-        await linode.write(rrset(WWW, "192.0.2.1", "192.0.2.7"))
-    assert linode.api.writes == []
+        await linode_harness.write(rrset(WWW, "192.0.2.1", "192.0.2.7"))
+    assert linode_harness.api.writes == []
 
 
-async def test_address_in_another_spelling_is_kept(linode: LexiconHarness) -> None:
-    linode.api.put(WWW, "AAAA", 60, ["2001:DB8:0::1", "2001:db8::2"])
-    await linode.write(rrset(WWW, "2001:db8::1"))
-    assert [request.method for request in linode.api.writes] == ["DELETE"]
+async def test_address_in_another_spelling_is_kept(linode_harness: LexiconHarness) -> None:
+    linode_harness.api.put(WWW, "AAAA", 60, ["2001:DB8:0::1", "2001:db8::2"])
+    await linode_harness.write(rrset(WWW, "2001:db8::1"))
+    assert [request.method for request in linode_harness.api.writes] == ["DELETE"]
 
 
-async def test_text_of_another_record_cannot_break_the_read(linode: LexiconHarness) -> None:
-    linode.api.put(WWW, "TXT", 60, ["", f"first\n{WWW} 60 A 192.0.2.66"])
-    assert (await linode.provider.read(ZONE, MANAGED_NAMES)).rrsets[
+async def test_text_of_another_record_cannot_break_the_read(linode_harness: LexiconHarness) -> None:
+    linode_harness.api.put(WWW, "TXT", 60, ["", f"first\n{WWW} 60 A 192.0.2.66"])
+    assert (await linode_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets[
         TWO_ADDRESS_RRSET.key
     ] == TWO_ADDRESS_RRSET
 
@@ -208,15 +212,18 @@ async def test_text_of_another_record_cannot_break_the_read(linode: LexiconHarne
     "name", ["namecheap", "gandi", "sakuracloud", "dnsimple", "auto", "linoed"]
 )
 async def test_unsafe_provider_is_refused_at_the_first_read(
-    linode: LexiconHarness, name: str
+    linode_harness: LexiconHarness, name: str
 ) -> None:
-    linode.settings.write_text(f"provider_name: {name}\n")
+    linode_harness.settings.write_text(f"provider_name: {name}\n")
     with pytest.raises(ProviderError, match=f"provider '{name}' is not known to list all records"):
-        await linode.provider.read(ZONE, MANAGED_NAMES)
+        await linode_harness.provider.read(ZONE, MANAGED_NAMES)
 
 
 async def test_label_is_not_taken_for_the_apex_if_that_is_listed_by_its_name(
-    linode: LexiconHarness,
+    linode_harness: LexiconHarness,
 ) -> None:
-    linode.api.records += [Record(98, ZONE, "NS", "ns1", 60), Record(99, "@", "A", "192.0.2.1", 60)]
-    assert (await linode.provider.read(ZONE, frozenset({ZONE}))).rrsets == {}
+    linode_harness.api.records += [
+        Record(98, ZONE, "NS", "ns1", 60),
+        Record(99, "@", "A", "192.0.2.1", 60),
+    ]
+    assert (await linode_harness.provider.read(ZONE, frozenset({ZONE}))).rrsets == {}

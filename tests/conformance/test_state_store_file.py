@@ -48,5 +48,5 @@ class FileStoreHarness:
 
 class TestStateFileStore(StateStoreSuite):
     @pytest.fixture
-    def storage(self, tmp_path: Path) -> FileStoreHarness:
+    def store_harness(self, tmp_path: Path) -> FileStoreHarness:
         return FileStoreHarness(tmp_path)

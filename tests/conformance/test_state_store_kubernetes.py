@@ -56,5 +56,5 @@ class KubernetesStoreHarness:
 
 class TestKubernetesStateStore(StateStoreSuite):
     @pytest.fixture
-    def storage(self) -> KubernetesStoreHarness:
+    def store_harness(self) -> KubernetesStoreHarness:
         return KubernetesStoreHarness()

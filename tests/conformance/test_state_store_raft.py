@@ -88,5 +88,5 @@ class RaftStoreHarness:
 
 class TestRaftStateStore(StateStoreSuite):
     @pytest.fixture
-    def storage(self, tmp_path: Path, autojump_clock: MockClock) -> RaftStoreHarness:
+    def store_harness(self, tmp_path: Path, autojump_clock: MockClock) -> RaftStoreHarness:
         return RaftStoreHarness(tmp_path)

@@ -40,7 +40,7 @@ SYNC_REQUEST = b'POST /v1/commands HTTP/1.0\r\nHost: x\r\nContent-Length: 15\r\n
 
 
 @pytest.fixture(scope="module")
-def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def pki_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("pki")
     create_ca(directory, 30, wall_s())
     return directory
@@ -50,9 +50,9 @@ def make_listener(raft_config: RaftConfig, name: str = "fra-1") -> RaftListener:
     return RaftListener(raft_config, name, Path("unused"), Counters())
 
 
-async def test_members_authenticate_each_other_by_certificate(pki: Path) -> None:
-    async with running_listener(config(ensure_tls_files(pki, "fra-1"))) as raft_port:
-        peer_listener = make_listener(config(ensure_tls_files(pki, "fra-2")), "fra-2")
+async def test_members_authenticate_each_other_by_certificate(pki_dir: Path) -> None:
+    async with running_listener(config(ensure_tls_files(pki_dir, "fra-1"))) as raft_port:
+        peer_listener = make_listener(config(ensure_tls_files(pki_dir, "fra-2")), "fra-2")
         await peer_listener.open()
         stream = await peer_listener.tls.with_tls(connect_tcp)(raft_port.address)
         await stream.send_all(MAGIC)
@@ -68,11 +68,11 @@ async def test_members_authenticate_each_other_by_certificate(pki: Path) -> None
     ]
 
 
-async def test_certificate_without_member_role_is_not_accepted_as_member(pki: Path) -> None:
-    async with running_listener(config(ensure_tls_files(pki, "fra-1"))) as raft_port:
+async def test_certificate_without_member_role_is_not_accepted_as_member(pki_dir: Path) -> None:
+    async with running_listener(config(ensure_tls_files(pki_dir, "fra-1"))) as raft_port:
         non_member_roles: tuple[Role, ...] = ("operator", "viewer", "agent")
         for role in non_member_roles:
-            stream = await dial_tls(raft_port.address, ensure_tls_files(pki, role, role))
+            stream = await dial_tls(raft_port.address, ensure_tls_files(pki_dir, role, role))
             await stream.send_all(MAGIC)
             assert await stream.receive_some() == MAGIC
             await trio.aclose_forcefully(stream)
@@ -87,8 +87,8 @@ async def test_certificate_without_member_role_is_not_accepted_as_member(pki: Pa
     )
 
 
-async def test_api_access_follows_certificate_role(pki: Path) -> None:
-    async with running_listener(config(ensure_tls_files(pki, "fra-1"))) as raft_port:
+async def test_api_access_follows_certificate_role(pki_dir: Path) -> None:
+    async with running_listener(config(ensure_tls_files(pki_dir, "fra-1"))) as raft_port:
         cases: list[tuple[Role, bytes, bytes]] = [
             ("operator", b" 200 ", b" 200 "),
             ("viewer", b" 200 ", b" 403 "),
@@ -96,7 +96,7 @@ async def test_api_access_follows_certificate_role(pki: Path) -> None:
             ("agent", b" 403 ", b" 403 "),
         ]
         for role, read_status, write_status in cases:
-            tls_paths = ensure_tls_files(pki, role, role)
+            tls_paths = ensure_tls_files(pki_dir, role, role)
             for request, expected_status in (
                 (STATUS_REQUEST, read_status),
                 (SYNC_REQUEST, write_status),
@@ -107,11 +107,11 @@ async def test_api_access_follows_certificate_role(pki: Path) -> None:
 
 
 async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
-    pki: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
+    pki_dir: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     create_ca(tmp_path, 30, wall_s())
-    foreign_paths = ensure_tls_files(tmp_path, "fra-2", ca=pki / "ca.crt")
-    async with running_listener(config(ensure_tls_files(pki, "fra-1"))) as raft_port:
+    foreign_paths = ensure_tls_files(tmp_path, "fra-2", ca=pki_dir / "ca.crt")
+    async with running_listener(config(ensure_tls_files(pki_dir, "fra-1"))) as raft_port:
         for _ in range(3):
             stream = await dial_tls(raft_port.address, foreign_paths)
             with pytest.raises(trio.BrokenResourceError) as exc_info:
@@ -129,7 +129,7 @@ async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
 
 
 async def test_renewed_certificate_is_used_for_new_connections(
-    pki: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
+    pki_dir: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     create_ca(tmp_path, 30, wall_s())
     tls_paths = ensure_tls_files(tmp_path, "fra-1")
@@ -188,9 +188,13 @@ async def test_insecure_warning_mentions_binding_to_all_addresses(
     assert "anyone who can reach port 0 on any address of this machine can" in caplog.text
 
 
-async def test_missing_certificate_or_port_in_use_fails_startup(pki: Path, tmp_path: Path) -> None:
+async def test_missing_certificate_or_port_in_use_fails_startup(
+    pki_dir: Path, tmp_path: Path
+) -> None:
     with pytest.raises(TlsError, match="none cannot be read"):
-        await make_listener(config(ensure_tls_files(pki, "fra-1", crt=tmp_path / "none"))).open()
+        await make_listener(
+            config(ensure_tls_files(pki_dir, "fra-1", crt=tmp_path / "none"))
+        ).open()
     (occupying_listener,) = await open_tcp_listeners(0)
     port = occupying_listener.socket.getsockname()[1]
     with pytest.raises(ListenError, match="already in use"):
@@ -210,34 +214,38 @@ async def test_missing_certificate_or_port_in_use_fails_startup(pki: Path, tmp_p
     ],
 )
 async def test_certificate_that_peers_would_reject_fails_startup(
-    pki: Path, name: str, role: Role, hosts: tuple[str, ...], instance_id: str, message: str
+    pki_dir: Path, name: str, role: Role, hosts: tuple[str, ...], instance_id: str, message: str
 ) -> None:
-    if not (pki / f"{name}.crt").exists():
-        CertificateAuthority(pki, wall_s()).issue_to_files(CertificateRequest(name, role, hosts))
+    if not (pki_dir / f"{name}.crt").exists():
+        CertificateAuthority(pki_dir, wall_s()).issue_to_files(
+            CertificateRequest(name, role, hosts)
+        )
     with pytest.raises(TlsError) as exc_info:
-        await make_listener(config(ensure_tls_files(pki, name)), instance_id).open()
-    assert str(exc_info.value).startswith(str(pki / f"{name}.crt"))
+        await make_listener(config(ensure_tls_files(pki_dir, name)), instance_id).open()
+    assert str(exc_info.value).startswith(str(pki_dir / f"{name}.crt"))
     assert message in str(exc_info.value)
     suggested_args = str(exc_info.value).partition("dnslb pki issue ")[2].split()
     for suffix in ("crt", "key"):
-        (pki / f"{suggested_args[0]}.{suffix}").unlink(missing_ok=True)
+        (pki_dir / f"{suggested_args[0]}.{suffix}").unlink(missing_ok=True)
     assert suggested_args[1:4] == ["--role", "member", "--host"]
-    CertificateAuthority(pki, wall_s()).issue_to_files(
+    CertificateAuthority(pki_dir, wall_s()).issue_to_files(
         CertificateRequest(suggested_args[0], "member", (suggested_args[4],))
     )
     make_listener(
-        config(ensure_tls_files(pki, suggested_args[0])), instance_id
+        config(ensure_tls_files(pki_dir, suggested_args[0])), instance_id
     ).tls.load_certificates()
 
 
-async def test_certificate_from_another_ca_fails_startup(pki: Path, tmp_path: Path) -> None:
+async def test_certificate_from_another_ca_fails_startup(pki_dir: Path, tmp_path: Path) -> None:
     create_ca(tmp_path, 30, wall_s())
     with pytest.raises(TlsError, match="it is not signed by"):
-        await make_listener(config(ensure_tls_files(tmp_path, "fra-1", ca=pki / "ca.crt"))).open()
+        await make_listener(
+            config(ensure_tls_files(tmp_path, "fra-1", ca=pki_dir / "ca.crt"))
+        ).open()
 
 
 async def test_replacement_certificate_of_another_member_is_not_loaded(
-    pki: Path, tmp_path: Path
+    pki_dir: Path, tmp_path: Path
 ) -> None:
     create_ca(tmp_path, 30, wall_s())
     tls_paths = ensure_tls_files(tmp_path, "fra-1")
@@ -266,7 +274,7 @@ async def test_replacement_certificate_of_another_member_is_not_loaded(
 DAY_S = 86_400.0
 
 
-async def test_expiring_certificate_raises_alert_in_advance(pki: Path, tmp_path: Path) -> None:
+async def test_expiring_certificate_raises_alert_in_advance(pki_dir: Path, tmp_path: Path) -> None:
     now = wall_s()
     create_ca(tmp_path, 400, now)
     alerts = ActiveAlerts(wall_s, lambda: None)

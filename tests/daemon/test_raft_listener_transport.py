@@ -69,16 +69,16 @@ async def running_members(*members: MemberHarness) -> AsyncIterator[None]:
 
 
 @pytest.fixture(scope="module")
-def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def pki_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("pki")
     create_ca(directory, 30, wall_s())
     return directory
 
 
 @pytest.mark.parametrize("uses_tls", [True, False])
-async def test_raft_traffic_and_control_api_share_one_port(pki: Path, uses_tls: bool) -> None:
-    member_1 = MemberHarness("fra-1", ensure_tls_files(pki, "fra-1") if uses_tls else None)
-    member_2 = MemberHarness("fra-2", ensure_tls_files(pki, "fra-2") if uses_tls else None)
+async def test_raft_traffic_and_control_api_share_one_port(pki_dir: Path, uses_tls: bool) -> None:
+    member_1 = MemberHarness("fra-1", ensure_tls_files(pki_dir, "fra-1") if uses_tls else None)
+    member_2 = MemberHarness("fra-2", ensure_tls_files(pki_dir, "fra-2") if uses_tls else None)
     async with running_members(member_1, member_2):
         member_2.transport.set_peers({"fra-1": member_1.address})
         await member_1.wait_for_event(("connected", "fra-2"))
@@ -88,16 +88,16 @@ async def test_raft_traffic_and_control_api_share_one_port(pki: Path, uses_tls: 
         await member_1.wait_for_event(("fra-2", RequestVote(4, 5, 6)))
         await member_2.wait_for_event(("fra-1", StaleTermMessage(3)))
         stream = await (
-            dial_tls(member_1.address, ensure_tls_files(pki, "viewer", "viewer"))
+            dial_tls(member_1.address, ensure_tls_files(pki_dir, "viewer", "viewer"))
             if uses_tls
             else dial_tcp(member_1.address)
         )
         assert b" 200 " in await send_request(stream, STATUS_REQUEST)
 
 
-async def test_member_cannot_impersonate_another(pki: Path) -> None:
-    member = MemberHarness("fra-1", ensure_tls_files(pki, "fra-1"))
-    impostor = MemberHarness("fra-2", ensure_tls_files(pki, "fra-2"), claimed_name="fra-3")
+async def test_member_cannot_impersonate_another(pki_dir: Path) -> None:
+    member = MemberHarness("fra-1", ensure_tls_files(pki_dir, "fra-1"))
+    impostor = MemberHarness("fra-2", ensure_tls_files(pki_dir, "fra-2"), claimed_name="fra-3")
     async with running_members(member, impostor):
         with pytest.raises(CommandRefused, match="is for member 'fra-2', not for 'fra-3'"):
             await impostor.transport.probe("fra-1", member.address)
@@ -111,20 +111,20 @@ async def test_member_cannot_impersonate_another(pki: Path) -> None:
 
 
 async def test_flood_with_another_certificate_does_not_evict_member(
-    pki: Path, monkeypatch: pytest.MonkeyPatch
+    pki_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Behind a NAT all share one address, but a slow handshake is evicted only by its own kind."""
     # The flood's handshakes may take a slow machine longer than a greeting may take.
     monkeypatch.setattr(transport, "GREETING_TIMEOUT_S", WAIT_TIMEOUT_S)
-    member = MemberHarness("fra-1", ensure_tls_files(pki, "fra-1"))
+    member = MemberHarness("fra-1", ensure_tls_files(pki_dir, "fra-1"))
     greeting = MAGIC + encode_greeting_frame(Hello("fra-2", "fra-1", "c1", "ab", 1))
     async with running_members(member):
-        slow_stream = await dial_tls(member.address, ensure_tls_files(pki, "fra-2"))
+        slow_stream = await dial_tls(member.address, ensure_tls_files(pki_dir, "fra-2"))
         await slow_stream.send_all(greeting[:-1])
         flood_streams = []
         for _ in range(3 * GREETINGS_PER_HOST_MAX):
             flood_streams.append(
-                await dial_tls(member.address, ensure_tls_files(pki, "agent", "agent"))
+                await dial_tls(member.address, ensure_tls_files(pki_dir, "agent", "agent"))
             )
             await flood_streams[-1].send_all(MAGIC)
         with trio.fail_after(WAIT_TIMEOUT_S), contextlib.suppress(trio.BrokenResourceError):
@@ -135,9 +135,9 @@ async def test_flood_with_another_certificate_does_not_evict_member(
             await trio.aclose_forcefully(stream)
 
 
-async def test_dialing_member_gets_reason_for_tls_rejection(pki: Path, tmp_path: Path) -> None:
+async def test_dialing_member_gets_reason_for_tls_rejection(pki_dir: Path, tmp_path: Path) -> None:
     create_ca(tmp_path, 30, wall_s())
-    member = MemberHarness("fra-1", ensure_tls_files(pki, "fra-1"))
+    member = MemberHarness("fra-1", ensure_tls_files(pki_dir, "fra-1"))
     foreign_paths = ensure_tls_files(tmp_path, "fra-2")
     foreign_member = MemberHarness("fra-2", foreign_paths)
     async with running_members(member, foreign_member):
@@ -145,6 +145,8 @@ async def test_dialing_member_gets_reason_for_tls_rejection(pki: Path, tmp_path:
             await foreign_member.transport.probe("fra-1", member.address)
         # Trusting both sides' CA, it gets as far as being refused itself.
         assert foreign_paths.ca is not None
-        foreign_paths.ca.write_bytes((pki / "ca.crt").read_bytes() + foreign_paths.ca.read_bytes())
+        foreign_paths.ca.write_bytes(
+            (pki_dir / "ca.crt").read_bytes() + foreign_paths.ca.read_bytes()
+        )
         with pytest.raises(CommandRefused, match="does not trust our CA"):
             await foreign_member.transport.probe("fra-1", member.address)

@@ -12,28 +12,32 @@ from tests.patience import poll_attempts
 from tests.system.kubernetes.kube_namespace import KubeObject, Namespace
 
 
-def dry_run_apply(kube: Namespace, manifest: KubeObject) -> httpx.Response:
+def dry_run_apply(kube_namespace: Namespace, manifest: KubeObject) -> httpx.Response:
     """Submit an object to the test's namespace by server-side apply, as Helm 4 and Flux do."""
-    metadata = {**manifest["metadata"], "namespace": kube.name}
-    return kube.admin.patch(
-        kube.path(manifest["kind"], metadata["name"]),
+    metadata = {**manifest["metadata"], "namespace": kube_namespace.name}
+    return kube_namespace.admin.patch(
+        kube_namespace.path(manifest["kind"], metadata["name"]),
         content=json.dumps({**manifest, "metadata": metadata}),
         params={"dryRun": "All", "fieldManager": "tests", "fieldValidation": "Strict"},
         headers={"Content-Type": "application/apply-patch+yaml"},
     )
 
 
-def assert_accepted(kube: Namespace, objects: Iterable[KubeObject]) -> None:
+def assert_accepted(kube_namespace: Namespace, objects: Iterable[KubeObject]) -> None:
     """Assert that the server accepts the objects, and their pods, without a warning."""
     for manifest in objects:
-        pods = [_prepare_pod(kube, manifest)] if "template" in manifest.get("spec", {}) else []
+        pods = (
+            [_prepare_pod(kube_namespace, manifest)]
+            if "template" in manifest.get("spec", {})
+            else []
+        )
         for resource in (manifest, *pods):
-            response = dry_run_apply(kube, resource)
+            response = dry_run_apply(kube_namespace, resource)
             assert response.is_success, response.text
             assert "Warning" not in response.headers, response.headers["Warning"]
 
 
-def _prepare_pod(kube: Namespace, workload: KubeObject) -> KubeObject:
+def _prepare_pod(kube_namespace: Namespace, workload: KubeObject) -> KubeObject:
     """Return the pod that the workload's controller would create; create its service account."""
     pod = {"apiVersion": "v1", "kind": "Pod", **copy.deepcopy(workload["spec"]["template"])}
     pod["metadata"]["name"] = f"{workload['metadata']['name']}-0"
@@ -41,12 +45,12 @@ def _prepare_pod(kube: Namespace, workload: KubeObject) -> KubeObject:
         name = claim["metadata"]["name"]
         pod["spec"]["volumes"].append({"name": name, "persistentVolumeClaim": {"claimName": name}})
     service_account_name = pod["spec"]["serviceAccountName"]
-    if kube.get("ServiceAccount", service_account_name) is None:
-        kube.create("ServiceAccount", service_account_name)
+    if kube_namespace.get("ServiceAccount", service_account_name) is None:
+        kube_namespace.create("ServiceAccount", service_account_name)
     return pod
 
 
-def define_prometheus_kinds(kube: Namespace) -> None:
+def define_prometheus_kinds(kube_namespace: Namespace) -> None:
     """Register the Prometheus operator's kinds, without their schemas. Tests may share them."""
     api_group = "monitoring.coreos.com"
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
@@ -58,9 +62,11 @@ def define_prometheus_kinds(kube: Namespace) -> None:
             "names": {"kind": kind, "plural": plural},
             "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
         }
-        response = kube.admin.post(
+        response = kube_namespace.admin.post(
             "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
             json={"metadata": {"name": f"{plural}.{api_group}"}, "spec": spec},
         )
         assert response.status_code in (201, 409), response.text
-        assert any(kube.admin.get(kube.path(kind)).is_success for _ in poll_attempts())
+        assert any(
+            kube_namespace.admin.get(kube_namespace.path(kind)).is_success for _ in poll_attempts()
+        )

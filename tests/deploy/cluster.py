@@ -40,17 +40,23 @@ class Cluster:
     """
 
     def __init__(
-        self, kube: Namespace, make_sandbox: Callable[..., Sandbox], switch: Switch, directory: Path
+        self,
+        kube_namespace: Namespace,
+        make_sandbox: Callable[..., Sandbox],
+        switch: Switch,
+        directory: Path,
     ) -> None:
-        self.kube = kube
+        self.kube = kube_namespace
         self._make_sandbox, self._switch, self._directory = make_sandbox, switch, directory
         self.pods_by_name: dict[str, RunningPod] = {}
         self.runs_pods = True
         self.persistent_dirs_by_pod: Mapping[str, Mapping[str, Path]] = {}
         self._template_history: list[Manifest] = []
-        self._relay = TcpRelay(kube.server.port, switch.netns_at(GATEWAY))
-        kube.create(
-            "ConfigMap", "kube-root-ca.crt", data={"ca.crt": kube.server.ca_file.read_text()}
+        self._relay = TcpRelay(kube_namespace.server.port, switch.netns_at(GATEWAY))
+        kube_namespace.create(
+            "ConfigMap",
+            "kube-root-ca.crt",
+            data={"ca.crt": kube_namespace.server.ca_file.read_text()},
         )
 
     def close(self) -> None:

@@ -16,15 +16,15 @@ NAME_SERVER, WEB_IPS = "10.0.0.53", ("10.0.0.81", "10.0.0.82")
 
 
 @pytest.fixture
-def network() -> Iterator[Switch]:
+def cluster_switch() -> Iterator[Switch]:
     switch = Switch(NAME_SERVER, *WEB_IPS)
     yield switch
     switch.close()
 
 
 @pytest.fixture
-def web(network: Switch) -> Iterator[list[Endpoint]]:
-    endpoints = [Endpoint(network.netns_at(address)) for address in WEB_IPS]
+def web_endpoints(cluster_switch: Switch) -> Iterator[list[Endpoint]]:
+    endpoints = [Endpoint(cluster_switch.netns_at(address)) for address in WEB_IPS]
     for endpoint in endpoints:
         endpoint.down()
         endpoint.port = 80

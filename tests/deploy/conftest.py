@@ -18,7 +18,7 @@ HostFactory = Callable[..., dict[str, Host]]
 
 
 @pytest.fixture
-def seal(tmp_path: Path) -> Iterator[SandboxFactory]:
+def make_sandbox(tmp_path: Path) -> Iterator[SandboxFactory]:
     """Create sandboxes that end with the test; skip the test if they are not supported."""
     require_sandbox()
     sandboxes: list[Sandbox] = []
@@ -36,7 +36,7 @@ def seal(tmp_path: Path) -> Iterator[SandboxFactory]:
 
 
 @pytest.fixture
-def boot(tmp_path: Path) -> Iterator[HostFactory]:
+def boot_host(tmp_path: Path) -> Iterator[HostFactory]:
     """Start hosts by name and address that end with the test; skip it if they are not supported."""
     require_program("systemd-nspawn")
     require_sandbox()
@@ -60,7 +60,7 @@ def boot(tmp_path: Path) -> Iterator[HostFactory]:
 
 
 @pytest.fixture
-def switch(seal: SandboxFactory) -> Iterator[Switch]:
+def switch(make_sandbox: SandboxFactory) -> Iterator[Switch]:
     """Provide a network between sandboxes, if they are supported."""
     network = Switch()
     yield network

@@ -18,18 +18,18 @@ from tests.deploy.cluster_network import (
     GUIDE_PATH,
     NAME_SERVER,
     WEB_IPS,
-    network,
-    web,
+    cluster_switch,
+    web_endpoints,
 )
 from tests.deploy.conftest import HostFactory
 from tests.deploy.guides import ProgramResult, Shell, are_voters, section_commands
 from tests.deploy.hosts import Host, read_command_blocks, wait_for
 from tests.deploy.virtual_network import Switch
 from tests.system.harness import Endpoint
-from tests.system.provider_setups import ZONE, BindSetup, StartNamed, named
+from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
 from tests.tidy import ROOT
 
-__all__ = ["named", "network", "web"]
+__all__ = ["cluster_switch", "start_named", "web_endpoints"]
 
 PAGE_PATH = "docs/guides/high-availability.md"
 SINGLE_INSTANCE_SCRIPT = """
@@ -74,12 +74,16 @@ class AdminHost:
 @pytest.mark.slow
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_cluster_guide_sets_up_three_hosts_from_host_files(
-    boot: HostFactory, network: Switch, web: list[Endpoint], named: StartNamed, tmp_path: Path
+    boot_host: HostFactory,
+    cluster_switch: Switch,
+    web_endpoints: list[Endpoint],
+    start_named: StartNamed,
+    tmp_path: Path,
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named, netns=network.netns_at(NAME_SERVER))
-    hosts_by_name = boot(ADDRESSES_BY_MEMBER)
+    dns_setup = BindSetup(tmp_path, start_named, netns=cluster_switch.netns_at(NAME_SERVER))
+    hosts_by_name = boot_host(ADDRESSES_BY_MEMBER)
     for name, address in ADDRESSES_BY_MEMBER.items():
-        network.connect(hosts_by_name[name], address)
+        cluster_switch.connect(hosts_by_name[name], address)
     install_script = next(read_command_blocks(GUIDE_PATH)).script
     with ThreadPoolExecutor() as pool:
         list(pool.map(Host.run, hosts_by_name.values(), repeat(install_script)))
@@ -100,7 +104,7 @@ def test_cluster_guide_sets_up_three_hosts_from_host_files(
         )
     )
     wait_for(lambda: dns_setup.markers() not in ([], [old_marker]))
-    web[0].down()
+    web_endpoints[0].down()
     wait_for(lambda: dns_setup.values(f"www.{ZONE}") == {WEB_IPS[1]})
     # It can be repeated, also while dnslb runs.
     output = admin.shell.run("ssh fra-2 sudo dnslb cluster join fra-2.dnslb")

@@ -195,8 +195,10 @@ class FakePodman:
 
 
 @pytest.mark.slow
-def test_container_guide_runs_a_single_instance(seal: SandboxFactory, tmp_path: Path) -> None:
-    podman = FakePodman(seal, tmp_path / "log", {"dnslb.toml": CONFIG}, set())
+def test_container_guide_runs_a_single_instance(
+    make_sandbox: SandboxFactory, tmp_path: Path
+) -> None:
+    podman = FakePodman(make_sandbox, tmp_path / "log", {"dnslb.toml": CONFIG}, set())
     shell = Shell(ROOT, {"podman": podman}, tmp_path)
     for heading in ("Build the image", "A single instance"):
         for script in section_commands(GUIDE_PATH, heading):
@@ -218,12 +220,12 @@ def test_container_guide_runs_a_single_instance(seal: SandboxFactory, tmp_path: 
 
 @pytest.mark.slow
 def test_container_guide_runs_a_three_member_cluster(
-    seal: SandboxFactory, switch: Switch, tmp_path: Path
+    make_sandbox: SandboxFactory, switch: Switch, tmp_path: Path
 ) -> None:
     """The three hosts are emulated by this test's ``ssh`` and ``scp``."""
     tags = {f"registry.example.org/dnslb:{__version__}"}
     podman_by_host = {
-        f"fra-{n}": FakePodman(seal, tmp_path / f"{n}.log", {}, tags) for n in (1, 2, 3)
+        f"fra-{n}": FakePodman(make_sandbox, tmp_path / f"{n}.log", {}, tags) for n in (1, 2, 3)
     }
     for octet, podman in enumerate(podman_by_host.values(), 1):
         podman.connect_network = partial(switch.connect, address=f"10.0.0.{octet}")
@@ -259,12 +261,14 @@ def test_container_guide_runs_a_three_member_cluster(
     shell.close()
 
 
-def test_container_runs_under_an_arbitrary_uid(seal: SandboxFactory, tmp_path: Path) -> None:
+def test_container_runs_under_an_arbitrary_uid(
+    make_sandbox: SandboxFactory, tmp_path: Path
+) -> None:
     """It runs in the directory that the image makes writable for group 0."""
     (run_script,) = [args for keyword, args in parse_stages()[-1] if keyword == "RUN"]
     assert "install -d -o 65532 -g 0 -m 0770 /var/lib/dnslb" in run_script
     state_dir = WritableDirectory("/var/lib/dnslb", Account("dnslb", 65_532, 0), 0o770)
-    sandbox = seal(
+    sandbox = make_sandbox(
         read_only_files=[ReadOnlyFile("/etc/dnslb/dnslb.toml", CONFIG, OPENSHIFT_USER)],
         writable_dirs=[state_dir, WritableDirectory("/tmp", OPENSHIFT_USER, 0o1777)],
     )

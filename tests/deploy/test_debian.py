@@ -25,10 +25,10 @@ from tests.doubles.hosted.api import API_TOKEN, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.route53_moto import KEY_ID, MotoRoute53
 from tests.system.faults.network import NetNamespace
-from tests.system.provider_setups import ZONE, BindSetup, StartNamed, named
+from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
 from tests.tidy import ROOT
 
-__all__ = ["named"]
+__all__ = ["start_named"]
 
 GUIDE_PATH = ROOT / "docs/deploy/systemd/README.md"
 BY_HAND_GUIDE_PATH = "docs/deploy/systemd/by-hand.md"
@@ -47,15 +47,15 @@ ASSUME_ROLE_RESPONSE = """\
 
 
 @pytest.fixture(scope="module")
-def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def deb_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
     require_build_tools()
     return build_package(tmp_path_factory.mktemp("debian"))
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(550)  # includes the build of the package
-def test_package_includes_the_manual_and_examples(package: Path, tmp_path: Path) -> None:
-    subprocess.run(["dpkg-deb", "--extract", package, tmp_path], check=True)
+def test_package_includes_the_manual_and_examples(deb_file: Path, tmp_path: Path) -> None:
+    subprocess.run(["dpkg-deb", "--extract", deb_file, tmp_path], check=True)
     (tmp_path / "usr/bin/python3").symlink_to(PYTHON)  # The package's link to it is relative.
     bin_dir = tmp_path / PACKAGE_FILES_DIR / "bin"
     assert_manual_is_installed(tmp_path / "usr", bin_dir / "python3", bin_dir / "dnslb")
@@ -84,10 +84,10 @@ class SingleHost:
         self.run(WEB_SERVERS_SCRIPT)
         (host.root_dir / "etc/bind/dnslb.key").write_bytes(dns_setup.key_file.read_bytes())
 
-    def install(self, package: Path) -> str:
+    def install(self, deb_file: Path) -> str:
         """Install the package, and return the output."""
-        (self.host.root_dir / "root" / package.name).write_bytes(package.read_bytes())
-        return self.run(f"cd /root && apt install ./{package.name}")
+        (self.host.root_dir / "root" / deb_file.name).write_bytes(deb_file.read_bytes())
+        return self.run(f"cd /root && apt install ./{deb_file.name}")
 
     @property
     def release_dir(self) -> str:
@@ -100,9 +100,11 @@ class SingleHost:
 
 
 @pytest.fixture
-def solo(package: Path, boot: HostFactory, named: StartNamed, tmp_path: Path) -> SingleHost:
-    host = boot({"solo": "127.0.0.1"}, has_packages=True)["solo"]
-    dns_setup = BindSetup(tmp_path, named, netns=NetNamespace(pid=int(host.pid)))
+def single_host(
+    deb_file: Path, boot_host: HostFactory, start_named: StartNamed, tmp_path: Path
+) -> SingleHost:
+    host = boot_host({"solo": "127.0.0.1"}, has_packages=True)["solo"]
+    dns_setup = BindSetup(tmp_path, start_named, netns=NetNamespace(pid=int(host.pid)))
     dns_setup.set_values(f"www.{ZONE}", IP_A, IP_B)
     return SingleHost(host, dns_setup)
 
@@ -110,62 +112,66 @@ def solo(package: Path, boot: HostFactory, named: StartNamed, tmp_path: Path) ->
 @pytest.mark.slow
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
-    solo: SingleHost, package: Path
+    single_host: SingleHost, deb_file: Path
 ) -> None:
     [block] = read_command_blocks(GUIDE_PATH)
     install_command, start_command = block.script.splitlines()
     assert install_command == f"apt install ./dnslb_{__version__}_amd64.deb"
-    solo.install(package)
+    single_host.install(deb_file)
     # The name server is at another port than usual, and not one that is configured on this host.
-    server_args = f"127.0.0.1:{solo.dns_setup.named.port} -bind-key-file /etc/bind/dnslb.key"
-    solo.run(start_command.replace(" -o ", f" -provider bind -bind-server {server_args} -o "))
+    server_args = f"127.0.0.1:{single_host.dns_setup.named.port} -bind-key-file /etc/bind/dnslb.key"
+    single_host.run(
+        start_command.replace(" -o ", f" -provider bind -bind-server {server_args} -o ")
+    )
     # An address that never responded is unknown, and stays.
-    wait_for(lambda: "2 of 2 up" in solo.run("dnslbctl status"))
-    solo.run(f"systemctl stop web-{IP_B}")
-    solo.wait_published(IP_A)
+    wait_for(lambda: "2 of 2 up" in single_host.run("dnslbctl status"))
+    single_host.run(f"systemctl stop web-{IP_B}")
+    single_host.wait_published(IP_A)
 
-    solo.run("sed -i '1i debug = true' /etc/dnslb/dnslb.toml")
-    output = solo.install(build_later_release(package, "9.0.0"))
+    single_host.run("sed -i '1i debug = true' /etc/dnslb/dnslb.toml")
+    output = single_host.install(build_later_release(deb_file, "9.0.0"))
     assert "9.0.0 rejects the configuration" in output
-    assert solo.release_dir == f"/usr/lib/dnslb/{__version__}"
-    solo.run("systemctl kill --signal=KILL dnslb && systemctl restart dnslb")
-    assert solo.release_dir == f"/usr/lib/dnslb/{__version__}"
-    solo.run("sed -i 's/debug/verbose/' /etc/dnslb/dnslb.toml && systemctl restart dnslb")
-    assert solo.release_dir == "/usr/lib/dnslb/9.0.0"
+    assert single_host.release_dir == f"/usr/lib/dnslb/{__version__}"
+    single_host.run("systemctl kill --signal=KILL dnslb && systemctl restart dnslb")
+    assert single_host.release_dir == f"/usr/lib/dnslb/{__version__}"
+    single_host.run("sed -i 's/debug/verbose/' /etc/dnslb/dnslb.toml && systemctl restart dnslb")
+    assert single_host.release_dir == "/usr/lib/dnslb/9.0.0"
 
-    assert "stay in DNS" in solo.run("apt purge dnslb")
-    assert solo.dns_setup.values(f"www.{ZONE}") == {IP_A}
+    assert "stay in DNS" in single_host.run("apt purge dnslb")
+    assert single_host.dns_setup.values(f"www.{ZONE}") == {IP_A}
     find_command = "find /etc /usr/lib /usr/bin /var/lib -name '*dnslb*' -not -path '/etc/bind/*'"
-    assert solo.run(find_command) == ""
+    assert single_host.run(find_command) == ""
 
 
 @pytest.mark.long
 @pytest.mark.timeout(550)  # as above
-def test_an_installation_by_hand_moves_to_the_package(solo: SingleHost, package: Path) -> None:
+def test_an_installation_by_hand_moves_to_the_package(
+    single_host: SingleHost, deb_file: Path
+) -> None:
     (install_script,) = section_commands(BY_HAND_GUIDE_PATH, "1. Install")
-    solo.run(install_script.replace(f"dnslb-{__version__}", "dnslb-0.2.0"))
+    single_host.run(install_script.replace(f"dnslb-{__version__}", "dnslb-0.2.0"))
     copy_script, to_start = section_commands(BY_HAND_GUIDE_PATH, "A single instance")
-    solo.run(copy_script)
-    to_start = to_start.replace('"10.0.0.53"', f'"127.0.0.1:{solo.dns_setup.named.port}"')
-    solo.run(re.sub(r"10\.0\.0\.8(\d)", r"192.0.2.\1", to_start))
-    solo.run(f"dnslbctl drain {IP_B} --reason disk")
-    solo.wait_published(IP_A)
+    single_host.run(copy_script)
+    to_start = to_start.replace('"10.0.0.53"', f'"127.0.0.1:{single_host.dns_setup.named.port}"')
+    single_host.run(re.sub(r"10\.0\.0\.8(\d)", r"192.0.2.\1", to_start))
+    single_host.run(f"dnslbctl drain {IP_B} --reason disk")
+    single_host.wait_published(IP_A)
 
-    output = solo.install(package)
+    output = single_host.install(deb_file)
     assert "dnslb.service.old" in output
-    assert solo.release_dir == f"/usr/lib/dnslb/{__version__}"
-    assert "disk" in solo.run("dnslbctl overrides")
-    assert solo.run("systemctl is-enabled dnslb") == "enabled\n"
-    assert solo.run("type -P dnslb") == "/usr/bin/dnslb\n"
+    assert single_host.release_dir == f"/usr/lib/dnslb/{__version__}"
+    assert "disk" in single_host.run("dnslbctl overrides")
+    assert single_host.run("systemctl is-enabled dnslb") == "enabled\n"
+    assert single_host.run("type -P dnslb") == "/usr/bin/dnslb\n"
 
 
 @pytest.mark.long
 @pytest.mark.timeout(550)  # as above
 def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
-    package: Path, boot: HostFactory
+    deb_file: Path, boot_host: HostFactory
 ) -> None:
     """One account uses the key that ``dnslb init`` saved, and the other a web identity, as IRSA."""
-    host, www_name = boot({"solo": "127.0.0.1"}, has_packages=True)["solo"], f"www.{ZONE}"
+    host, www_name = boot_host({"solo": "127.0.0.1"}, has_packages=True)["solo"], f"www.{ZONE}"
     apis = cloudflare, key_account, role_account = Cloudflare(), MotoRoute53(), MotoRoute53()
     role_account.credentials_by_key_id = {"ASIAROLE": ("role-secret", "role-token")}
     sts = MotoRoute53(faults=[Fault("POST", "/", Reply(200, ASSUME_ROLE_RESPONSE), times=100)])
@@ -177,8 +183,8 @@ def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
                 stack.enter_context(api.serving())
         for api in apis:
             api.put(www_name, "A", 60, [IP_A, IP_B])
-        (host.root_dir / "root" / package.name).write_bytes(package.read_bytes())
-        host.run(f"{WEB_SERVERS_SCRIPT}\ncd /root && apt install ./{package.name}")
+        (host.root_dir / "root" / deb_file.name).write_bytes(deb_file.read_bytes())
+        host.run(f"{WEB_SERVERS_SCRIPT}\ncd /root && apt install ./{deb_file.name}")
         cmd = f"dnslb init {www_name} -o /etc/dnslb/dnslb.toml --verify-servers off --provider"
         output = host.run(
             f"CLOUDFLARE_API_TOKEN={API_TOKEN} {cmd} cloudflare --cloudflare-url {cloudflare.url}\n"

@@ -31,8 +31,8 @@ ip address add {NAS_IPS[1]}/32 dev lo
 
 
 @pytest.mark.long
-def test_ping_checks_fail_over_in_dnsmasq(boot: HostFactory, tmp_path: Path) -> None:
-    host = boot({"fra-1": "127.0.0.1"})["fra-1"]
+def test_ping_checks_fail_over_in_dnsmasq(boot_host: HostFactory, tmp_path: Path) -> None:
+    host = boot_host({"fra-1": "127.0.0.1"})["fra-1"]
     host.run(section_commands(str(GUIDE_PATH), "1. Install")[0])
     host.run(SETUP_SCRIPT)
     write_certificates(host, tmp_path / "pki")

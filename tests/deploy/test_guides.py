@@ -27,10 +27,10 @@ from tests.deploy.pods import RunningPod
 from tests.deploy.sandbox import Account, ReadOnlyFile
 from tests.deploy.virtual_network import GATEWAY, Switch
 from tests.system.kubernetes.kube_namespace import Namespace
-from tests.system.provider_setups import ZONE, BindSetup, StartNamed, named
+from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
 from tests.tidy import ROOT
 
-__all__ = ["named"]
+__all__ = ["start_named"]
 
 HELM_GUIDE = "docs/deploy/helm/README.md"
 K8S_GUIDE = "docs/deploy/kubernetes/README.md"
@@ -93,11 +93,15 @@ class Workstation(NamedTuple):
 
 @pytest.fixture
 def workstation(
-    kube: Namespace, seal: SandboxFactory, switch: Switch, named: StartNamed, tmp_path: Path
+    kube_namespace: Namespace,
+    make_sandbox: SandboxFactory,
+    switch: Switch,
+    start_named: StartNamed,
+    tmp_path: Path,
 ) -> Iterator[Workstation]:
     source_dir, work_dir = tmp_path / "source", tmp_path / "cluster"
     shutil.copytree(ROOT / "docs/deploy", source_dir / "docs/deploy")
-    dns_setup = BindSetup(source_dir, named, netns=switch.netns_at(GATEWAY))
+    dns_setup = BindSetup(source_dir, start_named, netns=switch.netns_at(GATEWAY))
     # As an operator edits them.
     toml = (
         'owner-id = "tests"\nprovider = "bind"\n'
@@ -116,9 +120,11 @@ def workstation(
     agents_config.write_text(f'agents = ["fra-1"]\n{toml}')
     work_dir.mkdir()
     for path in source_dir.rglob("kustomization.yaml"):
-        path.write_text(path.read_text().replace("namespace: dns\n", f"namespace: {kube.name}\n"))
-    define_prometheus_kinds(kube)
-    cluster = Cluster(kube, seal, switch, work_dir)
+        path.write_text(
+            path.read_text().replace("namespace: dns\n", f"namespace: {kube_namespace.name}\n")
+        )
+    define_prometheus_kinds(kube_namespace)
+    cluster = Cluster(kube_namespace, make_sandbox, switch, work_dir)
     shell = Shell(source_dir, {"kubectl": cluster.kubectl, "helm": cluster.helm}, work_dir)
     yield Workstation(source_dir, shell, cluster, dns_setup)
     shell.close()
@@ -148,7 +154,7 @@ def has_agent_report(pod: RunningPod) -> bool:
 
 @pytest.mark.slow
 def test_kubernetes_guide_runs_three_members_and_an_agent(
-    workstation: Workstation, seal: SandboxFactory, switch: Switch
+    workstation: Workstation, make_sandbox: SandboxFactory, switch: Switch
 ) -> None:
     """The guide's changes for remote agents apply. A report to one member reaches the others."""
     workstation.run_section(K8S_GUIDE, PREREQUISITES_HEADING)
@@ -162,7 +168,7 @@ def test_kubernetes_guide_runs_three_members_and_an_agent(
     )
     workstation.cluster.pods_by_name["dnslb-0"].wait(workstation.has_three_voters)
     workstation.shell.run("dnslb pki issue fra-1 -role agent")
-    start_agent(workstation, seal, switch)
+    start_agent(workstation, make_sandbox, switch)
     pods_by_name = workstation.cluster.pods_by_name
     for pod in pods_by_name.values():
         pod.wait(partial(has_agent_report, pod))

@@ -189,7 +189,7 @@ def test_every_chart_value_is_in_the_schema_and_tested() -> None:
 
 
 @pytest.mark.parametrize("election", ELECTIONS)
-def test_every_value_takes_effect(kube: Namespace, election: str, tmp_path: Path) -> None:
+def test_every_value_takes_effect(kube_namespace: Namespace, election: str, tmp_path: Path) -> None:
     """Under another name, in which all names must agree."""
     path = tmp_path / "values.yaml"
     values = copy.deepcopy({"election": election, **ALL_VALUES})
@@ -200,7 +200,7 @@ def test_every_value_takes_effect(kube: Namespace, election: str, tmp_path: Path
     )
     assert helm_result.returncode == 0, helm_result.stderr
     objects = [manifest for manifest in yaml.safe_load_all(helm_result.stdout) if manifest]
-    assert_accepted(kube, objects)
+    assert_accepted(kube_namespace, objects)
     for manifest in objects:
         assert manifest["metadata"]["namespace"] == "n"
         assert manifest["metadata"]["labels"]["team"] == "dns"
@@ -323,10 +323,10 @@ def test_extra_args_reach_the_daemon() -> None:
 
 @pytest.mark.parametrize("election", ELECTIONS)
 def test_host_network_keeps_cluster_dns_and_needs_no_spare_node(
-    kube: Namespace, election: str
+    kube_namespace: Namespace, election: str
 ) -> None:
     manifest = find_workload(render_chart("--set", f"election={election},hostNetwork=true"))
-    response = dry_run_apply(kube, manifest)
+    response = dry_run_apply(kube_namespace, manifest)
     assert response.is_success, response.text
     spec = response.json()["spec"]
     assert spec["template"]["spec"]["hostNetwork"] is True
@@ -335,17 +335,17 @@ def test_host_network_keeps_cluster_dns_and_needs_no_spare_node(
         assert spec["strategy"]["rollingUpdate"] == {"maxSurge": 0, "maxUnavailable": 1}
 
 
-def test_replicas_rbac_and_spread_can_be_turned_off(kube: Namespace) -> None:
+def test_replicas_rbac_and_spread_can_be_turned_off(kube_namespace: Namespace) -> None:
     overrides = ("election=k8s,replicaCount=0,rbac.create=false", "topologySpreadConstraints=[]")
     manifests = render_chart("--set", overrides[0], "--set-json", overrides[1])
-    assert_accepted(kube, manifests)
+    assert_accepted(kube_namespace, manifests)
     assert find_workload(manifests)["spec"]["replicas"] == 0
     assert "topologySpreadConstraints" not in Pod(find_workload(manifests), "dnslb-a").spec
     kinds = {manifest["kind"] for manifest in manifests}
     assert kinds & {"Role", "RoleBinding", "ServiceAccount"} == {"ServiceAccount"}
 
 
-def test_values_that_look_like_other_yaml_stay_strings(kube: Namespace) -> None:
+def test_values_that_look_like_other_yaml_stay_strings(kube_namespace: Namespace) -> None:
     config = "  # indented\nowner-id = 'example'\n"
     flags = ("--set-string", "election=k8s,k8s.lockName=1", "--set-literal", f"config={config}")
     manifests = parse_manifests(
@@ -354,4 +354,6 @@ def test_values_that_look_like_other_yaml_stay_strings(kube: Namespace) -> None:
     assert {manifest["metadata"]["namespace"] for manifest in manifests} == {"53"}
     assert find_manifest(manifests, "ConfigMap")["data"]["dnslb.toml"] == config
     # The name of a Service must begin with a letter.
-    assert_accepted(kube, (manifest for manifest in manifests if manifest["kind"] != "Service"))
+    assert_accepted(
+        kube_namespace, (manifest for manifest in manifests if manifest["kind"] != "Service")
+    )

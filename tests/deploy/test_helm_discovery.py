@@ -29,65 +29,75 @@ API_GROUP_BY_RESOURCE = {
 }
 
 
-def grant_access(kube: Namespace, values: dict[str, object]) -> None:
+def grant_access(kube_namespace: Namespace, values: dict[str, object]) -> None:
     """Create the account and the roles that the chart renders for these ``discovery`` values."""
-    flags = ("--namespace", kube.name, "--set-json", f"discovery={json.dumps(values)}")
+    flags = ("--namespace", kube_namespace.name, "--set-json", f"discovery={json.dumps(values)}")
     objects = parse_manifests(helm("template", "dnslb", str(CHART_DIR), *flags).stdout)
     assert (
         find_workload(objects)["spec"]["template"]["spec"]["automountServiceAccountToken"] is True
     )
-    kube.create("ServiceAccount", "dnslb")
+    kube_namespace.create("ServiceAccount", "dnslb")
     for manifest in (obj for obj in objects if "Role" in obj["kind"]):
         assert all(rule["verbs"] == ["list", "watch"] for rule in manifest.get("rules", ()))
         namespace_path = (
-            "" if manifest["kind"].startswith("Cluster") else f"/namespaces/{kube.name}"
+            "" if manifest["kind"].startswith("Cluster") else f"/namespaces/{kube_namespace.name}"
         )
         path = f"{RBAC_PATH}{namespace_path}/{manifest['kind'].lower()}s?fieldValidation=Strict"
-        response = kube.admin.post(path, json=manifest)
+        response = kube_namespace.admin.post(path, json=manifest)
         assert response.is_success, response.text
 
 
-def test_rules_of_the_chart_allow_reading_only_the_listed_objects(kube: Namespace) -> None:
+def test_rules_of_the_chart_allow_reading_only_the_listed_objects(
+    kube_namespace: Namespace,
+) -> None:
     grant_access(
-        kube, {"nodes": True, **{resource: [f"{kube.name}/front"] for resource in RESOURCES}}
+        kube_namespace,
+        {"nodes": True, **{resource: [f"{kube_namespace.name}/front"] for resource in RESOURCES}},
     )
-    kube.wait_allowed({"namespace": "", "resource": "nodes", "verb": "watch"})
-    kube.wait_allowed({"resource": "services", "name": "front", "verb": "watch"})
-    kubeconfig = kube.server.write_kubeconfig(kube.directory / "pod", kube.token(), kube.name)
+    kube_namespace.wait_allowed({"namespace": "", "resource": "nodes", "verb": "watch"})
+    kube_namespace.wait_allowed({"resource": "services", "name": "front", "verb": "watch"})
+    kubeconfig = kube_namespace.server.write_kubeconfig(
+        kube_namespace.directory / "pod", kube_namespace.token(), kube_namespace.name
+    )
 
     def read_source(url: str) -> SourceWatch:
         watch = SourceWatch(parse_url(url), KubeconfigSelector(kubeconfig))
         trio.run(watch.read_once)
         return watch
 
-    nodes = Nodes(kube)
+    nodes = Nodes(kube_namespace)
     nodes.add(1)
     assert read_source(nodes.url).problem is None
     for resource in RESOURCES:
-        create_object(kube, resource, "front")
-        set_addresses(kube, resource, "front", "192.0.2.1")
-        assert read_source(f"k8s://{kube.name}/{resource}/front").problem is None
-        assert "returned 403" in str(read_source(f"k8s://{kube.name}/{resource}/other").problem)
+        create_object(kube_namespace, resource, "front")
+        set_addresses(kube_namespace, resource, "front", "192.0.2.1")
+        assert read_source(f"k8s://{kube_namespace.name}/{resource}/front").problem is None
+        assert "returned 403" in str(
+            read_source(f"k8s://{kube_namespace.name}/{resource}/other").problem
+        )
 
 
 @pytest.mark.parametrize("is_cluster_wide", [False, True], ids=["one namespace", "all"])
 @pytest.mark.parametrize("resource", ["ingresses", "httproutes"])
 def test_source_of_names_gets_only_the_access_that_it_needs(
-    kube: Namespace, resource: str, is_cluster_wide: bool
+    kube_namespace: Namespace, resource: str, is_cluster_wide: bool
 ) -> None:
-    grant_access(kube, {resource: ["*" if is_cluster_wide else kube.name]})
-    required_access = {(resource, kube.name), *([(resource, "")] if is_cluster_wide else ())}
+    grant_access(kube_namespace, {resource: ["*" if is_cluster_wide else kube_namespace.name]})
+    required_access = {
+        (resource, kube_namespace.name),
+        *([(resource, "")] if is_cluster_wide else ()),
+    }
     if resource == "httproutes":
-        required_access |= {("gateways", kube.name), ("gateways", "")}
+        required_access |= {("gateways", kube_namespace.name), ("gateways", "")}
     for resource_type, namespace in required_access:
         request = {
             "group": API_GROUP_BY_RESOURCE[resource_type],
             "resource": resource_type,
             "namespace": namespace,
         }
-        kube.wait_allowed({**request, "verb": "watch"})
-    with kube.server.client(kube.token()) as client:
-        for resource_type, namespace in product(API_GROUP_BY_RESOURCE, (kube.name, "")):
+        kube_namespace.wait_allowed({**request, "verb": "watch"})
+    with kube_namespace.server.client(kube_namespace.token()) as client:
+        for resource_type, namespace in product(API_GROUP_BY_RESOURCE, (kube_namespace.name, "")):
             namespace_path = f"/namespaces/{namespace}" if namespace else ""
             # Authorization comes first, so a missing CRD gives 404 only to an allowed request.
             status = client.get(

@@ -26,23 +26,27 @@ from tests.system.kubernetes.kube_namespace import Namespace
 
 
 @pytest.fixture(params=MODES)
-def objects(request: pytest.FixtureRequest) -> list[Manifest]:
+def manifests(request: pytest.FixtureRequest) -> list[Manifest]:
     return render_kustomize(request.param)
 
 
-def test_api_server_accepts_the_manifests(kube: Namespace, objects: list[Manifest]) -> None:
-    assert {"Service", "ConfigMap"} <= {manifest["kind"] for manifest in objects}
-    assert_accepted(kube, objects)
+def test_api_server_accepts_the_manifests(
+    kube_namespace: Namespace, manifests: list[Manifest]
+) -> None:
+    assert {"Service", "ConfigMap"} <= {manifest["kind"] for manifest in manifests}
+    assert_accepted(kube_namespace, manifests)
 
 
-def test_example_secrets_are_valid_and_hold_placeholders(kube: Namespace) -> None:
+def test_example_secrets_are_valid_and_hold_placeholders(kube_namespace: Namespace) -> None:
     secrets = parse_manifests((MANIFESTS_DIR / "secrets.example.yaml").read_text())
-    assert_accepted(kube, secrets)
+    assert_accepted(kube_namespace, secrets)
     assert all("PUT" in value for secret in secrets for value in secret["stringData"].values())
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_api_server_accepts_each_manifest_file_on_its_own(kube: Namespace, mode: str) -> None:
+def test_api_server_accepts_each_manifest_file_on_its_own(
+    kube_namespace: Namespace, mode: str
+) -> None:
     """Files that are only overlays are excluded."""
     directory = MANIFESTS_DIR / mode
     kustomization = yaml.safe_load((directory / "kustomization.yaml").read_text())
@@ -54,28 +58,30 @@ def test_api_server_accepts_each_manifest_file_on_its_own(kube: Namespace, mode:
         *patches,
     }
     for name in resources:
-        assert_accepted(kube, parse_manifests((directory / name).read_text()))
+        assert_accepted(kube_namespace, parse_manifests((directory / name).read_text()))
 
 
-def test_admission_check_fails_for_unknown_fields_and_unrestricted_pods(kube: Namespace) -> None:
+def test_admission_check_fails_for_unknown_fields_and_unrestricted_pods(
+    kube_namespace: Namespace,
+) -> None:
     bad_workload = copy.deepcopy(find_workload(render_kustomize("raft")))
     assert (
         "replicass"
         in dry_run_apply(
-            kube, {**bad_workload, "spec": {**bad_workload["spec"], "replicass": 3}}
+            kube_namespace, {**bad_workload, "spec": {**bad_workload["spec"], "replicass": 3}}
         ).text
     )
     del bad_workload["spec"]["template"]["spec"]["securityContext"]
     with pytest.raises(AssertionError, match="PodSecurity"):
-        assert_accepted(kube, [bad_workload])
+        assert_accepted(kube_namespace, [bad_workload])
 
 
 def test_objects_share_one_namespace_and_every_selector_matches_the_pods(
-    objects: list[Manifest],
+    manifests: list[Manifest],
 ) -> None:
-    labels = find_workload(objects)["spec"]["template"]["metadata"]["labels"]
-    selectors = [find_workload(objects)["spec"]["selector"]["matchLabels"]]
-    for manifest in objects:
+    labels = find_workload(manifests)["spec"]["template"]["metadata"]["labels"]
+    selectors = [find_workload(manifests)["spec"]["selector"]["matchLabels"]]
+    for manifest in manifests:
         assert manifest["metadata"]["namespace"] == "dns"
         spec = manifest.get("spec", {})
         if manifest["kind"] == "Service":
@@ -90,28 +96,28 @@ def test_objects_share_one_namespace_and_every_selector_matches_the_pods(
         assert selector.items() <= labels.items()
 
 
-def test_referenced_port_names_match_the_container_ports(objects: list[Manifest]) -> None:
-    pod = Pod(find_workload(objects), "dnslb-0")
+def test_referenced_port_names_match_the_container_ports(manifests: list[Manifest]) -> None:
+    pod = Pod(find_workload(manifests), "dnslb-0")
     port_names = {port["name"] for port in pod.container["ports"]}
-    policies = [manifest["spec"] for manifest in objects if manifest["kind"] == "NetworkPolicy"]
+    policies = [manifest["spec"] for manifest in manifests if manifest["kind"] == "NetworkPolicy"]
     rules = [rule for policy in policies for rule in policy["ingress"]]
     used_ports = {port["port"] for rule in rules for port in rule["ports"]}
-    for service in (o for o in objects if o["kind"] == "Service"):
+    for service in (o for o in manifests if o["kind"] == "Service"):
         used_ports |= {port["targetPort"] for port in service["spec"]["ports"]}
     assert used_ports == port_names
 
 
-def test_liveness_probe_matches_that_of_the_go_chart(objects: list[Manifest]) -> None:
+def test_liveness_probe_matches_that_of_the_go_chart(manifests: list[Manifest]) -> None:
     """It is that chart's only probe. `test_guides.py` sends it to running pods."""
-    assert Pod(find_workload(objects), "dnslb-0").probe_target("livenessProbe") == (
+    assert Pod(find_workload(manifests), "dnslb-0").probe_target("livenessProbe") == (
         8080,
         "/healthz",
     )
 
 
-def test_pods_are_confined_beyond_the_restricted_standard(objects: list[Manifest]) -> None:
+def test_pods_are_confined_beyond_the_restricted_standard(manifests: list[Manifest]) -> None:
     """The API server checks the standard itself."""
-    pod = Pod(find_workload(objects), "dnslb-0")
+    pod = Pod(find_workload(manifests), "dnslb-0")
     assert pod.spec["securityContext"]["runAsUser"] > 0
     assert pod.container["securityContext"] == {
         "allowPrivilegeEscalation": False,
@@ -146,15 +152,18 @@ def test_role_grants_only_the_required_permissions() -> None:
     assert Pod(find_workload(raft_objects), "dnslb-0").spec["automountServiceAccountToken"] is False
 
 
-def test_role_allows_the_lease_and_the_configmap_only(kube: Namespace) -> None:
+def test_role_allows_the_lease_and_the_configmap_only(kube_namespace: Namespace) -> None:
     for manifest in render_kustomize("lease"):
         if manifest["kind"] in ("ServiceAccount", "Role", "RoleBinding"):
-            fields = json.loads(json.dumps(manifest).replace('"dns"', f'"{kube.name}"'))
-            kube.create(fields.pop("kind"), "dnslb", **fields)
-    kube.wait_allowed({"verb": "create", "resource": "configmaps"})
-    with kube.server.client(kube.token()) as pod_client:
+            fields = json.loads(json.dumps(manifest).replace('"dns"', f'"{kube_namespace.name}"'))
+            kube_namespace.create(fields.pop("kind"), "dnslb", **fields)
+    kube_namespace.wait_allowed({"verb": "create", "resource": "configmaps"})
+    with kube_namespace.server.client(kube_namespace.token()) as pod_client:
         for kind in ("Lease", "ConfigMap"):
-            collection_path, object_path = kube.path(kind), kube.path(kind, "dnslb")
+            collection_path, object_path = (
+                kube_namespace.path(kind),
+                kube_namespace.path(kind, "dnslb"),
+            )
             create_response = pod_client.post(collection_path, json={"metadata": {"name": "dnslb"}})
             assert create_response.status_code == 201, create_response.text
             assert pod_client.get(object_path).status_code == 200
@@ -165,18 +174,18 @@ def test_role_allows_the_lease_and_the_configmap_only(kube: Namespace) -> None:
             )
             for response in (
                 pod_client.get(collection_path),
-                pod_client.get(kube.path(kind, "other")),
-                pod_client.get(object_path.replace(kube.name, "default")),
+                pod_client.get(kube_namespace.path(kind, "other")),
+                pod_client.get(object_path.replace(kube_namespace.name, "default")),
                 pod_client.delete(object_path),
                 pod_client.patch(object_path, json={}),
             ):
                 assert response.status_code == 403
-        assert pod_client.get(kube.path("Secret")).status_code == 403
+        assert pod_client.get(kube_namespace.path("Secret")).status_code == 403
 
 
-def test_daemon_takes_no_arguments_that_kubectl_exec_would_miss(objects: list[Manifest]) -> None:
+def test_daemon_takes_no_arguments_that_kubectl_exec_would_miss(manifests: list[Manifest]) -> None:
     """``kubectl exec`` has a pod's variables, but not the arguments of its process."""
-    manifest = find_workload(objects)
+    manifest = find_workload(manifests)
     if manifest["kind"] == "StatefulSet":
         assert Pod(manifest, "dnslb-0").daemon_flags({}) == []
     else:

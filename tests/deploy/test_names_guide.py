@@ -35,7 +35,7 @@ SHOP_NAME = "shop.apps.example.org"
 
 
 @pytest.fixture
-def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
+def daemon_harness(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness = DaemonHarness(tmp_path, endpoints=0)
     yield harness
     harness.close()
@@ -48,22 +48,22 @@ def _configure(harness: DaemonHarness, table_toml: str) -> None:
     )
 
 
-def test_tables_are_valid(instance: DaemonHarness) -> None:
-    (instance.directory / "names.json").write_text(NAMES_JSON)
-    _configure(instance, TWO_CLUSTERS_TOML + FILE_SOURCE_TOML + DELETE_AFTER_TOML)
-    check_result = daemons.run("check", "--offline", "--config", str(instance.config))
+def test_tables_are_valid(daemon_harness: DaemonHarness) -> None:
+    (daemon_harness.directory / "names.json").write_text(NAMES_JSON)
+    _configure(daemon_harness, TWO_CLUSTERS_TOML + FILE_SOURCE_TOML + DELETE_AFTER_TOML)
+    check_result = daemons.run("check", "--offline", "--config", str(daemon_harness.config))
     assert check_result.returncode == 0, check_result
 
 
-def test_targets_file_declares_its_name(instance: DaemonHarness) -> None:
-    instance.endpoints.append(endpoint := Endpoint())
+def test_targets_file_declares_its_name(daemon_harness: DaemonHarness) -> None:
+    daemon_harness.endpoints.append(endpoint := Endpoint())
     names_json = re.sub(r"192\.0\.2\.\d", f"127.0.0.1:{endpoint.port}", NAMES_JSON)
-    (instance.directory / "names.json").write_text(names_json)
-    _configure(instance, FILE_SOURCE_TOML)
-    instance.start()
-    instance.wait(lambda: instance.ctl("why", "wiki.vm.example.org").returncode == 0)
+    (daemon_harness.directory / "names.json").write_text(names_json)
+    _configure(daemon_harness, FILE_SOURCE_TOML)
+    daemon_harness.start()
+    daemon_harness.wait(lambda: daemon_harness.ctl("why", "wiki.vm.example.org").returncode == 0)
     assert re.search(
-        r"declared by .*names\.json", instance.ctl("why", "wiki.vm.example.org").stdout
+        r"declared by .*names\.json", daemon_harness.ctl("why", "wiki.vm.example.org").stdout
     )
 
 
@@ -82,9 +82,9 @@ def test_helm_values_grant_the_listed_rules_and_mount_the_kubeconfigs(tmp_path: 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("kube_apiserver")  # skips the test if the programs are missing
-def test_name_from_two_clusters_fails_over(instance: DaemonHarness) -> None:
+def test_name_from_two_clusters_fails_over(daemon_harness: DaemonHarness) -> None:
     def published_ips() -> set[str]:
-        rdataset = dns.zone.from_file(str(instance.zone), "example.org.").get_rdataset(
+        rdataset = dns.zone.from_file(str(daemon_harness.zone), "example.org.").get_rdataset(
             "shop.apps", "A"
         )
         return {record.to_text() for record in rdataset or ()}
@@ -93,8 +93,8 @@ def test_name_from_two_clusters_fails_over(instance: DaemonHarness) -> None:
         table_toml = f"{TWO_CLUSTERS_TOML}up-after = 0\n"
         servers_by_site = {}
         for site in ("fra", "ams"):
-            (instance.directory / site).mkdir()
-            servers_by_site[site] = KubeApiServer(instance.directory / site)
+            (daemon_harness.directory / site).mkdir()
+            servers_by_site[site] = KubeApiServer(daemon_harness.directory / site)
             stack.callback(servers_by_site[site].stop)
         for (site, server), address in zip(
             servers_by_site.items(), ("127.0.0.1", "127.0.0.2"), strict=True
@@ -105,25 +105,27 @@ def test_name_from_two_clusters_fails_over(instance: DaemonHarness) -> None:
             script = GRANT_ACCESS_SCRIPT.replace("fra.yaml", f"{site}.yaml")
             script += "kubectl create namespace shop\nkubectl apply -f -\n"
             script_result = kube.run(
-                "bash", "-ec", script, stdin=INGRESS_YAML, cwd=instance.directory
+                "bash", "-ec", script, stdin=INGRESS_YAML, cwd=daemon_harness.directory
             )
             assert script_result.returncode == 0, script_result.stderr
             kube.name = "shop"
             set_addresses(kube, "ingresses", "web", address)
-            instance.endpoints.append(ingress_endpoint := Endpoint(NetNamespace(address)))
+            daemon_harness.endpoints.append(ingress_endpoint := Endpoint(NetNamespace(address)))
             table_toml = table_toml.replace("https:443", f"http:{ingress_endpoint.port}", 1)
-        _configure(instance, table_toml)
-        script_result = daemons.run("check", "--config", str(instance.config))
+        _configure(daemon_harness, table_toml)
+        script_result = daemons.run("check", "--config", str(daemon_harness.config))
         assert script_result.returncode == 0, script_result
-        instance.start()
-        instance.wait(lambda: published_ips() == {"127.0.0.1"})
-        instance.wait(lambda: instance.ctl("why", SHOP_NAME).stdout.count("Ingress shop/web") == 2)
+        daemon_harness.start()
+        daemon_harness.wait(lambda: published_ips() == {"127.0.0.1"})
+        daemon_harness.wait(
+            lambda: daemon_harness.ctl("why", SHOP_NAME).stdout.count("Ingress shop/web") == 2
+        )
 
-        assert instance.ctl("drain", "site:fra", "--reason", "test").returncode == 0
-        instance.wait(lambda: published_ips() == {"127.0.0.2"})
-        assert instance.ctl("clear", "site:fra").returncode == 0
-        instance.wait(lambda: published_ips() == {"127.0.0.1"})
+        assert daemon_harness.ctl("drain", "site:fra", "--reason", "test").returncode == 0
+        daemon_harness.wait(lambda: published_ips() == {"127.0.0.2"})
+        assert daemon_harness.ctl("clear", "site:fra").returncode == 0
+        daemon_harness.wait(lambda: published_ips() == {"127.0.0.1"})
 
         servers_by_site["fra"].stop()
-        instance.endpoints[0].down()
-        instance.wait(lambda: published_ips() == {"127.0.0.2"})
+        daemon_harness.endpoints[0].down()
+        daemon_harness.wait(lambda: published_ips() == {"127.0.0.2"})

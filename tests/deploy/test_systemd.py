@@ -145,9 +145,9 @@ def test_every_drop_in_names_flags_and_credentials_that_exist() -> None:
 
 
 def test_systemd_guide_runs_zone_files_and_an_agent_on_one_host(
-    boot: HostFactory, tmp_path: Path
+    boot_host: HostFactory, tmp_path: Path
 ) -> None:
-    host = boot({"fra-1": "127.0.0.1"})["fra-1"]
+    host = boot_host({"fra-1": "127.0.0.1"})["fra-1"]
     (install_script,) = section_commands(str(GUIDE_PATH), "1. Install")
     host.run(install_script)
     host.run(SETUP_SCRIPT)

@@ -19,17 +19,17 @@ from tests.deploy.cluster_network import (
     GUIDE_PATH,
     NAME_SERVER,
     WEB_IPS,
-    network,
-    web,
+    cluster_switch,
+    web_endpoints,
 )
 from tests.deploy.conftest import HostFactory
 from tests.deploy.guides import ProgramResult, Shell, are_voters, section_commands
 from tests.deploy.hosts import Host, read_command_blocks, wait_for
 from tests.deploy.virtual_network import Switch
 from tests.system.harness import Endpoint
-from tests.system.provider_setups import ZONE, BindSetup, StartNamed, named
+from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
 
-__all__ = ["named", "network", "web"]
+__all__ = ["cluster_switch", "start_named", "web_endpoints"]
 
 UPGRADE_GUIDE = "docs/operations/upgrading.md"
 RECOVERY_GUIDE = "docs/operations/disaster-recovery.md"
@@ -104,10 +104,14 @@ class GuideDeployment:
 @pytest.mark.slow
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_systemd_guide_sets_up_and_upgrades_three_members(
-    boot: HostFactory, network: Switch, web: list[Endpoint], named: StartNamed, tmp_path: Path
+    boot_host: HostFactory,
+    cluster_switch: Switch,
+    web_endpoints: list[Endpoint],
+    start_named: StartNamed,
+    tmp_path: Path,
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named, netns=network.netns_at(NAME_SERVER))
-    deployment = GuideDeployment(boot, network, dns_setup, tmp_path)
+    dns_setup = BindSetup(tmp_path, start_named, netns=cluster_switch.netns_at(NAME_SERVER))
+    deployment = GuideDeployment(boot_host, cluster_switch, dns_setup, tmp_path)
     hosts_by_name = deployment.hosts_by_name
     with ThreadPoolExecutor() as pool:
         for block in read_command_blocks(GUIDE_PATH):
@@ -126,10 +130,10 @@ def test_systemd_guide_sets_up_and_upgrades_three_members(
         wait_for(deployment.has_members)
     hosts_by_name["fra-3"].run("systemctl is-active dnslb-agent")
     wait_for(lambda: "3 of 3 report" in hosts_by_name["fra-1"].run("dnslbctl status"))
-    web[0].down()
+    web_endpoints[0].down()
     wait_for(lambda: dns_setup.values(f"www.{ZONE}") == {WEB_IPS[1]})
     for address in ADDRESSES_BY_MEMBER.values():
-        wait_for(partial(network.probe_succeeds, address, 8080, "/metrics"))
+        wait_for(partial(cluster_switch.probe_succeeds, address, 8080, "/metrics"))
     restore_snapshot(hosts_by_name["fra-1"], [*hosts_by_name.values()])
     deployment.admin.close()
 

@@ -15,10 +15,10 @@ from tests.deploy.guides import section_commands
 from tests.deploy.hosts import read_command_blocks
 from tests.patience import poll_attempts
 from tests.system.faults.network import NetNamespace
-from tests.system.provider_setups import ZONE, BindSetup, StartNamed, named
+from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
 from tests.tidy import ROOT
 
-__all__ = ["named"]
+__all__ = ["start_named"]
 
 GUIDE = ROOT / "docs/operations/upgrading.md"
 UPGRADE_NOTES = "docs/operations/upgrade-notes.md"
@@ -29,10 +29,10 @@ INSTALL_GUIDE = "docs/deploy/systemd/by-hand.md"
 @pytest.mark.slow
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_backup_restore_upgrade_and_rollback_commands_work(
-    boot: HostFactory, named: StartNamed, tmp_path: Path
+    boot_host: HostFactory, start_named: StartNamed, tmp_path: Path
 ) -> None:
-    host = boot({"solo": "127.0.0.1"})["solo"]
-    dns_setup = BindSetup(tmp_path, named, netns=NetNamespace(pid=int(host.pid)))
+    host = boot_host({"solo": "127.0.0.1"})["solo"]
+    dns_setup = BindSetup(tmp_path, start_named, netns=NetNamespace(pid=int(host.pid)))
     (host.root_dir / "etc/bind/dnslb.key").write_bytes(dns_setup.key_file.read_bytes())
 
     def wait_published(*addresses: str) -> None:

@@ -19,7 +19,7 @@ def cli(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> C
 
 
 @pytest.fixture
-def plain(tmp_path: Path) -> Iterator[Member]:
+def plaintext_member(tmp_path: Path) -> Iterator[Member]:
     """A member without TLS, which leads."""
     status = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
     reply = ClusterReply(('id: "fra-1"',), {"id": "fra-1"})

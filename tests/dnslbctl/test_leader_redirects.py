@@ -259,7 +259,7 @@ def test_tcp_keepalive_is_enabled(
 
 
 def test_redirect_to_a_socket_is_followed_only_from_a_local_member(
-    plain: Member, cli: CliRunner, monkeypatch: pytest.MonkeyPatch
+    plaintext_member: Member, cli: CliRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class RemoteSocket(socket.socket):
         def getpeername(self) -> tuple[str, int]:
@@ -272,7 +272,7 @@ def test_redirect_to_a_socket_is_followed_only_from_a_local_member(
         return sock
 
     monkeypatch.setattr(socket, "create_connection", connect)
-    exit_code, stderr = cli.ctl_error("--address", plain.address, "sync")
+    exit_code, stderr = cli.ctl_error("--address", plaintext_member.address, "sync")
     assert exit_code == 1
-    assert f"send commands through the control socket {plain.socket_path}" in stderr
-    assert plain.fake_ops.commands == []
+    assert f"send commands through the control socket {plaintext_member.socket_path}" in stderr
+    assert plaintext_member.fake_ops.commands == []

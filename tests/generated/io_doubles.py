@@ -101,7 +101,11 @@ class FakeCheckBackend:
     is_busy = False
 
     def __init__(
-        self, truth: GroundTruth, nursery: trio.Nursery, trust: TrustStore, wake: Callable[[], None]
+        self,
+        truth: GroundTruth,
+        nursery: trio.Nursery,
+        trust_store: TrustStore,
+        wake: Callable[[], None],
     ) -> None:
         self._truth, self._nursery, self._wake = truth, nursery, wake
         self._agent = MEMBER.get()

@@ -125,7 +125,7 @@ class HttpServerHarness:
 
 
 def connect(
-    httpd: HttpServerHarness,
+    server_harness: HttpServerHarness,
     nursery: trio.Nursery,
     peer: PeerIdentity | None = None,
     received_bytes: bytes = b"",
@@ -134,7 +134,7 @@ def connect(
     client_end, server_end = trio.testing.memory_stream_pair()
 
     async def serve() -> None:
-        await httpd.server.serve_stream(server_end, received=received_bytes, peer=peer)
+        await server_harness.server.serve_stream(server_end, received=received_bytes, peer=peer)
 
     nursery.start_soon(serve)
     return client_end
@@ -149,7 +149,7 @@ async def read_all(stream: trio.abc.ReceiveStream) -> bytes:
 
 
 async def send_request(
-    httpd: HttpServerHarness,
+    server_harness: HttpServerHarness,
     nursery: trio.Nursery,
     raw_request: bytes,
     peer: PeerIdentity | None = None,
@@ -157,7 +157,7 @@ async def send_request(
     """Send ``raw_request`` on a new connection, and return everything received until the server
     closes it.
     """
-    stream = connect(httpd, nursery, peer)
+    stream = connect(server_harness, nursery, peer)
     await stream.send_all(raw_request)
     return await read_all(stream)
 

@@ -213,7 +213,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 
 @pytest.fixture(scope="module")
-def context(authority: Authority) -> ssl.SSLContext:
+def tls_context(authority: Authority) -> ssl.SSLContext:
     return server_context(authority.issue("server", HOST))
 
 
@@ -230,16 +230,16 @@ async def running_port(port: Port) -> AsyncIterator[int]:
 
 
 async def tls_stream(
-    port_number: int, context: ssl.SSLContext
+    port_number: int, tls_context: ssl.SSLContext
 ) -> trio.SSLStream[trio.SocketStream]:
     stream = await trio.open_tcp_stream("127.0.0.1", port_number)
-    return trio.SSLStream(stream, context, server_hostname=HOST)
+    return trio.SSLStream(stream, tls_context, server_hostname=HOST)
 
 
 async def test_protocol_is_selected_after_tls_handshake(
-    authority: Authority, context: ssl.SSLContext
+    authority: Authority, tls_context: ssl.SSLContext
 ) -> None:
-    port = Port(LONG_TIMEOUT_LIMITS, context)
+    port = Port(LONG_TIMEOUT_LIMITS, tls_context)
     client_tls_context = client_context(authority.issue("fra-1", "fra-1.example.org"))
     async with running_port(port) as port_number:
         async with await tls_stream(port_number, client_tls_context) as stream:
@@ -257,7 +257,7 @@ async def test_protocol_is_selected_after_tls_handshake(
 
 
 async def test_rejected_tls_client_receives_the_reason(
-    authority: Authority, context: ssl.SSLContext, tmp_path: Path
+    authority: Authority, tls_context: ssl.SSLContext, tmp_path: Path
 ) -> None:
     foreign_files = Authority.make(tmp_path / "foreign").issue("fra-1", "x")
     trusted_files = authority.issue("fra-1", "x")
@@ -278,7 +278,7 @@ async def test_rejected_tls_client_receives_the_reason(
             "the peer requires a certificate, but we presented none",
         ),
     ):
-        port = Port(LONG_TIMEOUT_LIMITS, context)
+        port = Port(LONG_TIMEOUT_LIMITS, tls_context)
         async with running_port(port) as port_number:
             stream = await tls_stream(port_number, client_context(files))
             # The request is under way before the server has judged: it must not cost the client
@@ -294,8 +294,8 @@ async def test_rejected_tls_client_receives_the_reason(
         assert port.http_harness.requests == []
 
 
-async def test_plain_http_on_tls_port_is_rejected(context: ssl.SSLContext) -> None:
-    port = Port(LONG_TIMEOUT_LIMITS, context)
+async def test_plain_http_on_tls_port_is_rejected(tls_context: ssl.SSLContext) -> None:
+    port = Port(LONG_TIMEOUT_LIMITS, tls_context)
     async with (
         running_port(port) as port_number,
         await trio.open_tcp_stream("127.0.0.1", port_number) as stream,
@@ -307,9 +307,9 @@ async def test_plain_http_on_tls_port_is_rejected(context: ssl.SSLContext) -> No
 
 
 async def test_incomplete_tls_handshake_times_out(
-    context: ssl.SSLContext, autojump_clock: MockClock
+    tls_context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
-    port = Port(SMALL_LIMITS, context)
+    port = Port(SMALL_LIMITS, tls_context)
     async with trio.open_nursery() as nursery:
         idle_stream, slow_stream = port.connect(nursery), port.connect(nursery, PEER_2)
         await slow_stream.send_all(b"\x16\x03\x01\x02\x00\x01")
@@ -320,14 +320,14 @@ async def test_incomplete_tls_handshake_times_out(
 
 
 async def test_handshakes_are_rate_limited_newest_first(
-    context: ssl.SSLContext, autojump_clock: MockClock
+    tls_context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
     """A hundred at once would block everything else for a tenth of a second.
 
     The newest goes first, because a flood evicts the oldest, which then have no time left to
     finish.
     """
-    port = Port(PortLimits(handshakes_per_s=2), context)
+    port = Port(PortLimits(handshakes_per_s=2), tls_context)
     completions: list[tuple[float, PeerIdentity]] = []
 
     async def send_junk(peer: PeerIdentity) -> None:
@@ -349,9 +349,9 @@ async def test_handshakes_are_rate_limited_newest_first(
 
 
 async def test_client_that_sends_nothing_after_handshake_times_out(
-    authority: Authority, context: ssl.SSLContext, autojump_clock: MockClock
+    authority: Authority, tls_context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
-    port = Port(SMALL_LIMITS, context)
+    port = Port(SMALL_LIMITS, tls_context)
     client_tls_context = client_context(authority.issue("fra-1", "x"))
     async with trio.open_nursery() as nursery:
         stream = trio.SSLStream(port.connect(nursery), client_tls_context, server_hostname=HOST)
@@ -363,9 +363,9 @@ async def test_client_that_sends_nothing_after_handshake_times_out(
 
 
 async def test_further_data_from_rejected_client_is_discarded(
-    context: ssl.SSLContext, autojump_clock: MockClock
+    tls_context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
-    port = Port(SMALL_LIMITS, context)
+    port = Port(SMALL_LIMITS, tls_context)
     async with trio.open_nursery() as nursery:
         stream = port.connect(nursery)
         await stream.send_all(b"\x16\x03\x01\x00\x05hello")
@@ -378,9 +378,9 @@ async def test_further_data_from_rejected_client_is_discarded(
 
 
 async def test_client_that_ignores_tls_alert_is_closed_promptly(
-    context: ssl.SSLContext, autojump_clock: MockClock
+    tls_context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
-    port = Port(SMALL_LIMITS, context)
+    port = Port(SMALL_LIMITS, tls_context)
     async with trio.open_nursery() as nursery:
         stream = port.connect(nursery)
         await stream.send_all(b"junk that is no handshake")

@@ -35,15 +35,17 @@ def authority(tmp_path: Path) -> Authority:
 
 
 @pytest.fixture
-def server_files(authority: Authority) -> TlsFiles:
+def server_tls_files(authority: Authority) -> TlsFiles:
     return authority.issue("server", HOST)
 
 
 async def test_mutual_tls_handshake_yields_client_names_and_roles(
-    authority: Authority, server_files: TlsFiles
+    authority: Authority, server_tls_files: TlsFiles
 ) -> None:
     client_files = authority.issue_with_uris("agent1", "agent1.example.org", "urn:dnslb:role:agent")
-    peer, *errors = await run_handshake(server_context(server_files), client_context(client_files))
+    peer, *errors = await run_handshake(
+        server_context(server_tls_files), client_context(client_files)
+    )
     assert errors == ["", ""]
     cert_names = peer.certificate
     assert cert_names is not None
@@ -72,16 +74,16 @@ async def test_an_intermediate_ca_is_trusted_without_its_root(
 
 
 async def test_invalid_client_certificate_is_rejected_with_reason(
-    authority: Authority, server_files: TlsFiles, tmp_path: Path
+    authority: Authority, server_tls_files: TlsFiles, tmp_path: Path
 ) -> None:
-    context = server_context(server_files)
+    context = server_context(server_tls_files)
     foreign_files = replace(
         Authority.make(tmp_path / "foreign").issue("agent1", "agent1.example.org"),
-        ca=server_files.ca,
+        ca=server_tls_files.ca,
     )
     expired_files = authority.issue("old", "old.example.org", not_after=PAST_DATE)
     for client_files, message in (
-        (TlsFiles(ca=server_files.ca), "the peer presented no certificate"),
+        (TlsFiles(ca=server_tls_files.ca), "the peer presented no certificate"),
         (foreign_files, "the peer's certificate comes from an unknown CA"),
         (expired_files, "the peer's certificate has expired"),
     ):
@@ -117,20 +119,20 @@ async def test_certificate_for_another_ip_address_is_rejected(authority: Authori
 
 
 async def test_revoked_client_certificate_is_rejected(
-    authority: Authority, server_files: TlsFiles
+    authority: Authority, server_tls_files: TlsFiles
 ) -> None:
     valid_files = authority.issue("good", "good.example.org")
     revoked_files = authority.issue("bad", "bad.example.org")
-    context = server_context(replace(server_files, crl=authority.write_crl(revoked_files)))
+    context = server_context(replace(server_tls_files, crl=authority.write_crl(revoked_files)))
     assert (await run_handshake(context, client_context(valid_files)))[1] == ""
     assert (await run_handshake(context, client_context(revoked_files)))[1] == (
         "the peer's certificate has been revoked"
     )
 
 
-async def test_no_session_is_resumed(authority: Authority, server_files: TlsFiles) -> None:
-    assert server_context(server_files).num_tickets == 0
-    assert server_context(server_files).minimum_version is ssl.TLSVersion.TLSv1_2
+async def test_no_session_is_resumed(authority: Authority, server_tls_files: TlsFiles) -> None:
+    assert server_context(server_tls_files).num_tickets == 0
+    assert server_context(server_tls_files).minimum_version is ssl.TLSVersion.TLSv1_2
 
 
 @pytest.mark.parametrize(
@@ -142,12 +144,12 @@ async def test_no_session_is_resumed(authority: Authority, server_files: TlsFile
     ],
 )
 async def test_non_tls_client_gets_specific_handshake_error(
-    server_files: TlsFiles, payload: bytes, message: str
+    server_tls_files: TlsFiles, payload: bytes, message: str
 ) -> None:
     client_end, server_end = trio.testing.memory_stream_pair()
     await client_end.send_all(payload)
     await client_end.aclose()
-    stream = trio.SSLStream(server_end, server_context(server_files), server_side=True)
+    stream = trio.SSLStream(server_end, server_context(server_tls_files), server_side=True)
     with pytest.raises(trio.BrokenResourceError) as exc_info:
         await stream.do_handshake()
     assert describe_handshake_error(exc_info.value) == message
@@ -164,108 +166,110 @@ def trusted_ca_count() -> int:
 
 
 def test_default_trust_store_honours_curl_environment_variables(
-    server_files: TlsFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    server_tls_files: TlsFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("SSL_CERT_FILE", str(server_files.ca))
+    monkeypatch.setenv("SSL_CERT_FILE", str(server_tls_files.ca))
     monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path / "none"))
     assert trusted_ca_count() == 1
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "none"))
     assert trusted_ca_count() == 0
-    monkeypatch.setenv("CURL_CA_BUNDLE", str(server_files.ca))
+    monkeypatch.setenv("CURL_CA_BUNDLE", str(server_tls_files.ca))
     assert trusted_ca_count() == 1
 
 
 def test_empty_default_trust_store_falls_back_to_system_bundle(
-    server_files: TlsFiles, monkeypatch: pytest.MonkeyPatch
+    server_tls_files: TlsFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("SSL_CERT_FILE", "SSL_CERT_DIR", "CURL_CA_BUNDLE"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr(tls, "trusts_any_ca", lambda context: False)
     monkeypatch.setattr(tls, "_SYSTEM_CA_BUNDLES", ())
     initial_ca_count = trusted_ca_count()
-    monkeypatch.setattr(tls, "_SYSTEM_CA_BUNDLES", ("/none", str(server_files.ca)))
+    monkeypatch.setattr(tls, "_SYSTEM_CA_BUNDLES", ("/none", str(server_tls_files.ca)))
     assert trusted_ca_count() == initial_ca_count + 1
 
 
 # ------------------------------------------------------------------------------ files at fault
 
 
-def test_missing_file_error_names_the_file(server_files: TlsFiles, tmp_path: Path) -> None:
+def test_missing_file_error_names_the_file(server_tls_files: TlsFiles, tmp_path: Path) -> None:
     for field_name in ("ca", "cert", "key", "crl"):
-        files = replace(server_files, **{field_name: tmp_path / "none"})
+        files = replace(server_tls_files, **{field_name: tmp_path / "none"})
         with pytest.raises(TlsError, match=r"none cannot be read: No such file"):
             server_context(files)
 
 
 @pytest.mark.parametrize("field_name", ["ca", "cert", "key", "crl"])
 def test_non_pem_file_error_names_the_file(
-    server_files: TlsFiles, tmp_path: Path, field_name: str
+    server_tls_files: TlsFiles, tmp_path: Path, field_name: str
 ) -> None:
     bad_file = tmp_path / "bad"
     bad_file.write_bytes(b"\x00junk")
     with pytest.raises(TlsError, match=r"bad: not a PEM file"):
-        server_context(replace(server_files, **{field_name: bad_file}))
+        server_context(replace(server_tls_files, **{field_name: bad_file}))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("field_name", ["ca", "cert", "key"])
 def test_byte_order_mark_error_names_the_file(
-    server_files: TlsFiles, tmp_path: Path, field_name: str, encoding: str
+    server_tls_files: TlsFiles, tmp_path: Path, field_name: str, encoding: str
 ) -> None:
     bad_file = tmp_path / "bad"
-    bad_file.write_text(getattr(server_files, field_name).read_text(), encoding=encoding)
+    bad_file.write_text(getattr(server_tls_files, field_name).read_text(), encoding=encoding)
     with pytest.raises(TlsError, match=r"bad: begins with a byte-order mark"):
-        server_context(replace(server_files, **{field_name: bad_file}))
+        server_context(replace(server_tls_files, **{field_name: bad_file}))
 
 
 @pytest.mark.parametrize("field_name", ["ca", "cert", "key", "crl"])
 def test_wrong_pem_type_error_names_the_file(
-    server_files: TlsFiles, tmp_path: Path, field_name: str
+    server_tls_files: TlsFiles, tmp_path: Path, field_name: str
 ) -> None:
     bad_file = tmp_path / "bad"
     bad_file.write_bytes(b"-----BEGIN DH PARAMETERS-----\nAAAA\n-----END DH PARAMETERS-----\n")
     with pytest.raises(TlsError, match=r"bad: contains no (certificate|private key|x509 crl)"):
-        server_context(replace(server_files, **{field_name: bad_file}))
+        server_context(replace(server_tls_files, **{field_name: bad_file}))
 
 
 @pytest.mark.parametrize("field_name", ["ca", "cert", "key"])
-def test_corrupt_pem_error_names_the_file(server_files: TlsFiles, field_name: str) -> None:
-    path = getattr(server_files, field_name)
+def test_corrupt_pem_error_names_the_file(server_tls_files: TlsFiles, field_name: str) -> None:
+    path = getattr(server_tls_files, field_name)
     lines = path.read_text().splitlines()
     path.write_text("\n".join([lines[0], *lines[2:]]))
     with pytest.raises(TlsError, match=f"{path}.*(damaged|not a usable PEM)"):
-        server_context(server_files)
+        server_context(server_tls_files)
 
 
 def test_key_that_does_not_match_certificate_is_rejected(
-    authority: Authority, server_files: TlsFiles
+    authority: Authority, server_tls_files: TlsFiles
 ) -> None:
     other_files = authority.issue("other", "other.example.org")
     with pytest.raises(TlsError, match=r"other\.key: the key does not belong to .*server\.pem"):
-        server_context(replace(server_files, key=other_files.key))
+        server_context(replace(server_tls_files, key=other_files.key))
 
 
-def test_encrypted_key_is_rejected_without_prompting(server_files: TlsFiles) -> None:
-    assert server_files.key is not None
-    encrypt_key(server_files.key)
+def test_encrypted_key_is_rejected_without_prompting(server_tls_files: TlsFiles) -> None:
+    assert server_tls_files.key is not None
+    encrypt_key(server_tls_files.key)
     with pytest.raises(TlsError, match=r"server\.key: the key is encrypted"):
-        server_context(server_files)
+        server_context(server_tls_files)
 
 
-def test_certificate_and_key_may_share_one_file(server_files: TlsFiles) -> None:
-    assert server_files.cert is not None
-    assert server_files.key is not None
-    server_files.cert.write_bytes(server_files.key.read_bytes() + server_files.cert.read_bytes())
-    server_context(replace(server_files, key=None))
+def test_certificate_and_key_may_share_one_file(server_tls_files: TlsFiles) -> None:
+    assert server_tls_files.cert is not None
+    assert server_tls_files.key is not None
+    server_tls_files.cert.write_bytes(
+        server_tls_files.key.read_bytes() + server_tls_files.cert.read_bytes()
+    )
+    server_context(replace(server_tls_files, key=None))
 
 
-def test_missing_ca_or_certificate_is_rejected(server_files: TlsFiles) -> None:
+def test_missing_ca_or_certificate_is_rejected(server_tls_files: TlsFiles) -> None:
     with pytest.raises(TlsError, match="CA file is required"):
-        server_context(replace(server_files, ca=None))
+        server_context(replace(server_tls_files, ca=None))
     with pytest.raises(TlsError, match="needs a certificate"):
-        server_context(replace(server_files, cert=None))
+        server_context(replace(server_tls_files, cert=None))
     with pytest.raises(TlsError, match="key was given without a certificate"):
-        client_context(replace(server_files, cert=None))
+        client_context(replace(server_tls_files, cert=None))
 
 
 # ------------------------------------------------------------------------------------ reloading
@@ -276,14 +280,16 @@ def set_mtime(path: Path | None, mtime: int) -> None:
     os.utime(path, (mtime, mtime))
 
 
-async def test_renewed_files_are_picked_up(authority: Authority, server_files: TlsFiles) -> None:
+async def test_renewed_files_are_picked_up(
+    authority: Authority, server_tls_files: TlsFiles
+) -> None:
     problems: list[TlsError] = []
-    reloader = ReloadingContext(server_files, server_context, on_problem=problems.append)
+    reloader = ReloadingContext(server_tls_files, server_context, on_problem=problems.append)
     old_context = reloader.context()
     assert reloader.context() is old_context
 
     authority.issue("server", HOST)
-    set_mtime(server_files.cert, 1)
+    set_mtime(server_tls_files.cert, 1)
     new_context = reloader.context()
     assert new_context is not old_context
     agent_context = client_context(authority.issue("agent1", "agent1.example.org"))
@@ -292,32 +298,32 @@ async def test_renewed_files_are_picked_up(authority: Authority, server_files: T
 
 
 def test_invalid_renewed_files_keep_previous_context(
-    authority: Authority, server_files: TlsFiles
+    authority: Authority, server_tls_files: TlsFiles
 ) -> None:
     problems: list[TlsError] = []
-    assert server_files.cert is not None
-    reloader = ReloadingContext(server_files, server_context, on_problem=problems.append)
+    assert server_tls_files.cert is not None
+    reloader = ReloadingContext(server_tls_files, server_context, on_problem=problems.append)
     old_context = reloader.context()
-    valid_cert = server_files.cert.read_bytes()
+    valid_cert = server_tls_files.cert.read_bytes()
 
-    server_files.cert.write_bytes(b"half a f")
+    server_tls_files.cert.write_bytes(b"half a f")
     assert reloader.context() is old_context
     assert reloader.context() is old_context
-    assert [str(problem) for problem in problems] == [f"{server_files.cert}: not a PEM file"]
+    assert [str(problem) for problem in problems] == [f"{server_tls_files.cert}: not a PEM file"]
     assert str(reloader.problem) == str(problems[0])
 
-    server_files.cert.unlink()
+    server_tls_files.cert.unlink()
     assert reloader.context() is old_context
     assert "cannot be read" in str(reloader.problem)
 
-    server_files.cert.write_bytes(valid_cert)
+    server_tls_files.cert.write_bytes(valid_cert)
     assert reloader.context() is not old_context
     assert reloader.problem is None
     assert len(problems) == 2
 
 
 def test_hung_file_read_blocks_event_loop_only_briefly_and_once(
-    server_files: TlsFiles, monkeypatch: pytest.MonkeyPatch
+    server_tls_files: TlsFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This happens on a network mount whose server fails and recovers."""
     unblock_event = threading.Event()
@@ -328,10 +334,10 @@ def test_hung_file_read_blocks_event_loop_only_briefly_and_once(
         return server_context(files)
 
     problems: list[TlsError] = []
-    reloader = ReloadingContext(server_files, build_context, on_problem=problems.append)
+    reloader = ReloadingContext(server_tls_files, build_context, on_problem=problems.append)
     old_context = reloader.context()
     unblock_event.clear()
-    set_mtime(server_files.cert, 1)
+    set_mtime(server_tls_files.cert, 1)
     monkeypatch.setattr(tls, "RELOAD_WAIT_S_MAX", 0.05)
     started_at = time.monotonic()
     for _ in range(1000):
@@ -343,7 +349,9 @@ def test_hung_file_read_blocks_event_loop_only_briefly_and_once(
     for _ in range(3):
         assert reloader.context() is old_context
     assert len(problems) == 1
-    assert str(problems[0]).startswith(f"{server_files.cert} cannot be read: file access timed out")
+    assert str(problems[0]).startswith(
+        f"{server_tls_files.cert} cannot be read: file access timed out"
+    )
     assert reloader.problem is problems[0]
 
     unblock_event.set()
@@ -353,9 +361,9 @@ def test_hung_file_read_blocks_event_loop_only_briefly_and_once(
     assert not reloader.is_reloading
 
 
-def test_invalid_initial_files_raise_error(server_files: TlsFiles) -> None:
+def test_invalid_initial_files_raise_error(server_tls_files: TlsFiles) -> None:
     with pytest.raises(TlsError):
-        ReloadingContext(replace(server_files, ca=None), server_context, on_problem=print)
+        ReloadingContext(replace(server_tls_files, ca=None), server_context, on_problem=print)
 
 
 # ------------------------------------------------------------------------------ names and roles

@@ -19,14 +19,20 @@ from tests.providers.autodns.harness import (
     marker_record,
     run_on_mock_clock,
 )
-from tests.system.providers.octodns_workers import loaded_workers
-from tests.system.servers.named import named
+from tests.system.providers.octodns_workers import fast_worker_startup
+from tests.system.servers.named import start_named
 
-__all__ = ["autodns", "loaded_workers", "mock_time", "named", "reachable"]
+__all__ = [
+    "autodns_harness",
+    "fast_worker_startup",
+    "mock_time",
+    "start_named",
+    "world_readable_dir",
+]
 
 
 @pytest.fixture
-def reachable() -> Iterator[Path]:
+def world_readable_dir() -> Iterator[Path]:
     """A directory that every user reaches, unlike `tmp_path`."""
     with tempfile.TemporaryDirectory() as name:
         Path(name).chmod(0o711)
@@ -40,7 +46,7 @@ def mock_time(request: pytest.FixtureRequest) -> None:
 
 
 @pytest.fixture
-async def autodns(mock_time: None, nursery: trio.Nursery) -> AutoDnsHarness:
+async def autodns_harness(mock_time: None, nursery: trio.Nursery) -> AutoDnsHarness:
     """AutoDNS with example.org in it: www has two addresses, the marker is ours."""
     api = AutoDns()
     await nursery.start(api.serve)

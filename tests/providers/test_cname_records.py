@@ -18,19 +18,21 @@ from tests.conformance.zonefile_harness import ZoneFileHarness
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.hosted.hetzner import Hetzner
 from tests.providers.bind.harness import provider_on
-from tests.providers.octodns.hosted_harness import Host, host
-from tests.system.servers.named import CNAME_POLICY, NamedZone, StartNamed, named
+from tests.providers.octodns.hosted_harness import Host, service_host
+from tests.system.servers.named import CNAME_POLICY, NamedZone, StartNamed, start_named
 from tests.system.servers.pdns import start_pdns
 
-__all__ = ["host", "named"]
+__all__ = ["service_host", "start_named"]
 
 ZONE_HEADER = "$TTL 300\n@ SOA ns hostmaster 1 2 3 4 5\n@ NS ns\nns A 192.0.2.53\n"
 
 # ------------------------------------------------------------------------------- dynamic updates
 
 
-async def test_missing_cname_grant_is_reported_with_the_rule_to_add(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, f"new CNAME {TARGET_A}\nwww CNAME theirs.example.\n"))
+async def test_missing_cname_grant_is_reported_with_the_rule_to_add(
+    start_named: StartNamed,
+) -> None:
+    server = start_named(NamedZone(ZONE, f"new CNAME {TARGET_A}\nwww CNAME theirs.example.\n"))
     async with provider_on(server, fence_token=TOKEN) as provider:
         reading = await read_cnames(provider, NEW_NAME)
         assert set(reading.blockers) == {CNAME_KEY}
@@ -43,7 +45,7 @@ async def test_missing_cname_grant_is_reported_with_the_rule_to_add(named: Start
 
 
 async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
-    named: StartNamed,
+    start_named: StartNamed,
 ) -> None:
     records_text = (
         "* CNAME theirs.example.\nbelow.new A 192.0.2.1\nmail MX 10 ns1\nmail A 192.0.2.2\n"
@@ -55,7 +57,7 @@ async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
         f"x.old.{ZONE}": "DNAME record",
         f"sub.{ZONE}": "NS or DNAME record",
     }
-    server = named(NamedZone(ZONE, records_text, CNAME_POLICY))
+    server = start_named(NamedZone(ZONE, records_text, CNAME_POLICY))
     async with provider_on(server, fence_token=TOKEN) as provider:
         # With 16 names or more, the zone is read by a transfer.
         for extra_names in ([], [f"n{i}.{ZONE}" for i in range(16)]):
@@ -78,18 +80,18 @@ async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
 @pytest.mark.long
 class TestOctodnsWithDynamicUpdates:
     @pytest.fixture
-    def backend(self, named: StartNamed) -> BindHarness:
-        return octodns_with_bind(named)
+    def provider_harness(self, start_named: StartNamed) -> BindHarness:
+        return octodns_with_bind(start_named)
 
     async def test_cname_is_refused_in_favour_of_the_native_provider(
-        self, backend: BindHarness
+        self, provider_harness: BindHarness
     ) -> None:
-        reading = await read_cnames(backend.provider, NEW_NAME)
+        reading = await read_cnames(provider_harness.provider, NEW_NAME)
         assert set(reading.blockers) == {CNAME_KEY}
         assert 'provider = "bind"' in reading.blockers[CNAME_KEY].fix
         with pytest.raises(ProviderConflict, match="deletes the old CNAME before"):
             await apply_plan(
-                backend.provider, plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_A)})
+                provider_harness.provider, plan_for(reading, {CNAME_KEY: cname_rrset(TARGET_A)})
             )
 
 
@@ -191,8 +193,10 @@ async def test_zone_file_accepts_a_cname_at_a_name_with_an_underscore(tmp_path: 
 # -------------------------------------------------------------------------------------- octoDNS
 
 
-async def test_cloudflare_cname_is_switched_in_place_and_keeps_its_comment(host: Host[Any]) -> None:
-    harness = host(Cloudflare())
+async def test_cloudflare_cname_is_switched_in_place_and_keeps_its_comment(
+    service_host: Host[Any],
+) -> None:
+    harness = service_host(Cloudflare())
     harness.api.add(NEW_NAME, TARGET_A[:-1], type="CNAME", ttl=60, comment="ours")
     old_record_ids = set(harness.api.records_by_id)
     reading = await read_cnames(harness.provider, NEW_NAME)
@@ -204,8 +208,8 @@ async def test_cloudflare_cname_is_switched_in_place_and_keeps_its_comment(host:
     )
 
 
-async def test_cloudflare_cname_stays_proxied(host: Host[Any]) -> None:
-    harness = host(Cloudflare())
+async def test_cloudflare_cname_stays_proxied(service_host: Host[Any]) -> None:
+    harness = service_host(Cloudflare())
     harness.api.add(NEW_NAME, TARGET_A[:-1], type="CNAME", ttl=1, proxied=True)
     reading = await read_cnames(harness.provider, NEW_NAME)
     assert (reading.proxied, reading.blockers) == ({NEW_NAME}, {})
@@ -217,8 +221,8 @@ async def test_cloudflare_cname_stays_proxied(host: Host[Any]) -> None:
     )
 
 
-async def test_zone_wide_blocker_is_reported_for_the_cname(host: Host[Any]) -> None:
-    harness = host(Hetzner())
+async def test_zone_wide_blocker_is_reported_for_the_cname(service_host: Host[Any]) -> None:
+    harness = service_host(Hetzner())
     await harness.edit(CNAME_KEY, cname_rrset(TARGET_A))
     harness.restart(apply_disabled=True)
     blockers_by_key = (await read_cnames(harness.provider, NEW_NAME)).blockers

@@ -50,8 +50,10 @@ class FakeZoneListener:
             await self._receive_channel.receive()
 
 
-async def test_denied_type_of_a_standby_is_a_blocker_before_it_exists(named: StartNamed) -> None:
-    server = named(
+async def test_denied_type_of_a_standby_is_a_blocker_before_it_exists(
+    start_named: StartNamed,
+) -> None:
+    server = start_named(
         NamedZone(ZONE, WWW_LINE, 'update-policy { grant "dnslb-key." zonesub A TXT; };')
     )
     a_key, aaaa_key = RRsetKey(WWW, "A"), RRsetKey(WWW, "AAAA")
@@ -77,8 +79,10 @@ async def start_named_without_keys(start_named: StartNamed, inline_signing: str)
     return server
 
 
-async def test_servfail_of_a_zone_without_private_keys_names_that_cause(named: StartNamed) -> None:
-    server = await start_named_without_keys(named, "no")
+async def test_servfail_of_a_zone_without_private_keys_names_that_cause(
+    start_named: StartNamed,
+) -> None:
+    server = await start_named_without_keys(start_named, "no")
     async with provider_on(server) as provider:
         with pytest.raises(ProviderRefusal, match=r"SERVFAIL.*'no active private keys'"):
             await fence_of(provider).take(ZONE, TOKEN)
@@ -86,11 +90,11 @@ async def test_servfail_of_a_zone_without_private_keys_names_that_cause(named: S
 
 
 async def test_inline_signed_zone_that_does_not_serve_the_marker_is_blocked(
-    named: StartNamed, monkeypatch: pytest.MonkeyPatch
+    start_named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("dnslb.providers.bind.dnssec_signing_check.POLL_INTERVAL_S", 0.02)
     server, clock, listener = (
-        await start_named_without_keys(named, "yes"),
+        await start_named_without_keys(start_named, "yes"),
         ShiftedClock(),
         FakeZoneListener(),
     )
@@ -123,11 +127,11 @@ async def check_provider(config: Config, clock: Clock) -> list[ProviderFinding]:
 
 @pytest.mark.parametrize("reload_command", ["", "true", "rndc"])
 async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
-    named: StartNamed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reload_command: str
+    start_named: StartNamed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reload_command: str
 ) -> None:
     monkeypatch.setattr("dnslb.providers.zonefile.reload_probe.POLL_INTERVAL_S", 0.02)
     server, clock, listener = (
-        named(NamedZone(ZONE, WWW_LINE, "")),
+        start_named(NamedZone(ZONE, WWW_LINE, "")),
         ShiftedClock(),
         FakeZoneListener(),
     )
@@ -178,9 +182,9 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
 
 
 async def test_check_provider_warns_of_a_name_covered_by_a_wildcard(
-    named: StartNamed, tmp_path: Path
+    start_named: StartNamed, tmp_path: Path
 ) -> None:
-    server = named(NamedZone(ZONE, "* A 192.0.2.9\n* MX 10 ns1\n", ""))
+    server = start_named(NamedZone(ZONE, "* A 192.0.2.9\n* MX 10 ns1\n", ""))
     findings = await check_provider(file_config(server, tmp_path), Clock())
     (finding,) = [finding for finding in findings if finding.subject == WWW]
     assert finding.level == "warning"
@@ -189,9 +193,9 @@ async def test_check_provider_warns_of_a_name_covered_by_a_wildcard(
 
 @pytest.mark.parametrize(("extra_records", "is_held"), [("", False), ("* MX 10 ns1\n", True)])
 async def test_check_provider_predicts_whether_adopt_existing_covers_a_wildcard(
-    named: StartNamed, tmp_path: Path, extra_records: str, is_held: bool
+    start_named: StartNamed, tmp_path: Path, extra_records: str, is_held: bool
 ) -> None:
-    server = named(NamedZone(ZONE, f"* A 192.0.2.9\n{extra_records}", ""))
+    server = start_named(NamedZone(ZONE, f"* A 192.0.2.9\n{extra_records}", ""))
     findings = await check_provider(file_config(server, tmp_path, "-adopt-existing"), Clock())
     (finding,) = [finding for finding in findings if finding.subject == WWW]
     assert finding.level == ("warning" if is_held else "info")
@@ -213,9 +217,9 @@ async def test_check_provider_predicts_whether_adopt_existing_covers_a_wildcard(
     ids=["no command", "failing command"],
 )
 def test_canary_fails_if_the_zone_file_is_not_reloaded(
-    named: StartNamed, capsys: pytest.CaptureFixture[str], flags: list[str], error: str
+    start_named: StartNamed, capsys: pytest.CaptureFixture[str], flags: list[str], error: str
 ) -> None:
-    server = named(NamedZone(ZONE, WWW_LINE, ""))
+    server = start_named(NamedZone(ZONE, WWW_LINE, ""))
     flags = [flag.format(port=server.port) for flag in flags]
     flags += ["-election", "singleton", "-provider", "file", "-file-dir", str(server.directory)]
     flags += ["-verify-timeout", "1", "--canary", f"canary.{ZONE}", "--json"]

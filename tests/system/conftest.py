@@ -3,23 +3,23 @@
 import pytest
 
 from tests.system import daemons
-from tests.system.faults.network import network
-from tests.system.faults.small_disk import small_disk
+from tests.system.faults.network import make_network
+from tests.system.faults.small_disk import make_small_disk
 from tests.system.kubernetes.harness import make_fleet
-from tests.system.provider_setups import dns_setup, unhurried
+from tests.system.provider_setups import dns_setup, no_rate_limit
 from tests.system.raft.harness import make_cluster
-from tests.system.servers.etcd import etcd
-from tests.system.servers.named import named
+from tests.system.servers.etcd import start_etcd
+from tests.system.servers.named import start_named
 
 __all__ = [
     "dns_setup",
-    "etcd",
     "make_cluster",
     "make_fleet",
-    "named",
-    "network",
-    "small_disk",
-    "unhurried",
+    "make_network",
+    "make_small_disk",
+    "no_rate_limit",
+    "start_etcd",
+    "start_named",
 ]
 
 

@@ -33,10 +33,10 @@ from tests.system.servers.named import (
     Named,
     NamedZone,
     StartNamed,
-    named,
+    start_named,
 )
 
-__all__ = ["AutoDnsSetup", "BindSetup", "ProviderSetup", "named"]
+__all__ = ["AutoDnsSetup", "BindSetup", "ProviderSetup", "start_named"]
 
 ZONE = "example.org"
 NAME_SERVER = "a.ns14.net"
@@ -223,7 +223,7 @@ class AutoDnsSetup:
 
 
 @pytest.fixture
-def unhurried(monkeypatch: pytest.MonkeyPatch) -> None:
+def no_rate_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """Remove this process's rate limit, for tests that do not concern timing."""
     monkeypatch.setattr(AutoDns, "starts_with_limiter", False)
     monkeypatch.setattr(rate_limit, "CALLS_PER_S_WITH_DAEMON", 1000.0)
@@ -236,7 +236,7 @@ def dns_setup(
     """Provide each kind of provider in turn."""
     monkeypatch.setenv("DNSLB_TEST_PASSWORD", PASSWORD)
     if request.param == "bind":
-        yield BindSetup(tmp_path, request.getfixturevalue("named"))
+        yield BindSetup(tmp_path, request.getfixturevalue("start_named"))
         return
     setup = AutoDnsSetup()
     yield setup

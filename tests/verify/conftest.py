@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from dnslb.verify.dns_query import NameServer
-from tests.system.servers.named import named
+from tests.system.servers.named import start_named
 from tests.verify.harness import VerifierHarness
 
-__all__ = ["named"]
+__all__ = ["start_named"]
 
 StartVerifier = Callable[..., VerifierHarness]
 

@@ -60,10 +60,10 @@ def start_secondary(start_named: StartNamed, primary: Named) -> Named:
 
 
 async def test_a_secondary_lags_until_it_transfers(
-    nursery: trio.Nursery, named: StartNamed
+    nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
-    primary = named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults=ALLOW_TRANSFER)
-    replica = start_secondary(named, primary)
+    primary = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults=ALLOW_TRANSFER)
+    replica = start_secondary(start_named, primary)
     verifier = LiveVerifier(nursery, finder_for(primary, replica))
     verifier.expect("192.0.2.1")
     await verifier.wait_until(lambda: verifier.verified_keys == [WWW_KEY])
@@ -80,12 +80,12 @@ async def test_a_secondary_lags_until_it_transfers(
 
 
 async def test_server_that_is_down_or_refuses_yields_no_records(
-    nursery: trio.Nursery, named: StartNamed
+    nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
-    primary = named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults=ALLOW_TRANSFER)
-    down_server = start_secondary(named, primary)
+    primary = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults=ALLOW_TRANSFER)
+    down_server = start_secondary(start_named, primary)
     down_server.stop()
-    other_server = named(NamedZone("example.net"))
+    other_server = start_named(NamedZone("example.net"))
     verifier = LiveVerifier(nursery, finder_for(primary, down_server, other_server))
     verifier.expect("192.0.2.1")
     await verifier.wait_until(lambda: len(verifier.lag_message_by_server) == 2)
@@ -104,11 +104,11 @@ async def test_server_that_is_down_or_refuses_yields_no_records(
 
 
 async def test_name_servers_and_addresses_are_discovered_from_primary(
-    nursery: trio.Nursery, named: StartNamed
+    nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
     """``ns9`` is in the delegation but has no address, so it is skipped and reported."""
     records = "www A 192.0.2.1\n@ NS ns9.example.net.\n"
-    primary = named(NamedZone(ZONE, records))
+    primary = start_named(NamedZone(ZONE, records))
     finder = ServerFinder(
         DnsQueryClient(),
         get_primary=lambda: primary.address,
@@ -125,9 +125,9 @@ async def test_name_servers_and_addresses_are_discovered_from_primary(
 
 
 async def test_zone_without_known_name_servers_is_unverified(
-    nursery: trio.Nursery, named: StartNamed
+    nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
-    primary = named(NamedZone("example.net"))
+    primary = start_named(NamedZone("example.net"))
     finder = ServerFinder(
         DnsQueryClient(),
         get_primary=lambda: primary.address,
@@ -143,9 +143,9 @@ async def test_zone_without_known_name_servers_is_unverified(
 
 
 async def test_delegated_name_gets_no_authoritative_response(
-    nursery: trio.Nursery, named: StartNamed
+    nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
-    primary = named(NamedZone(ZONE, "sub NS ns1\n"))
+    primary = start_named(NamedZone(ZONE, "sub NS ns1\n"))
     verifier = LiveVerifier(nursery, finder_for(primary))
     verifier.expect("192.0.2.1", name="www.sub.example.org")
     await verifier.wait_until(lambda: bool(verifier.lag_message_by_server))
@@ -153,22 +153,22 @@ async def test_delegated_name_gets_no_authoritative_response(
 
 
 async def test_response_too_long_for_udp_is_fetched_by_tcp(
-    nursery: trio.Nursery, named: StartNamed
+    nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
     addresses = tuple(f"192.0.2.{i}" for i in range(1, 101))
-    primary = named(NamedZone(ZONE, "".join(f"www A {address}\n" for address in addresses)))
+    primary = start_named(NamedZone(ZONE, "".join(f"www A {address}\n" for address in addresses)))
     verifier = LiveVerifier(nursery, finder_for(primary))
     verifier.expect(*addresses)
     await verifier.wait_until(lambda: verifier.verified_keys == [WWW_KEY])
 
 
 async def test_removed_name_counts_as_absent_despite_wildcard(
-    nursery: trio.Nursery, named: StartNamed
+    nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
-    primary = named(
+    primary = start_named(
         NamedZone(ZONE, "www A 192.0.2.1\n* A 192.0.2.99\n"), zone_defaults=ALLOW_TRANSFER
     )
-    replica = start_secondary(named, primary)
+    replica = start_secondary(start_named, primary)
     verifier = LiveVerifier(nursery, finder_for(primary, replica))
     verifier.expect("192.0.2.1")
     await verifier.wait_until(lambda: verifier.verified_keys == [WWW_KEY])

@@ -16,16 +16,18 @@ WWW = key().name
 
 
 @pytest.fixture
-def records() -> FakeRecords:
+def fake_records() -> FakeRecords:
     return FakeRecords(WWW)
 
 
 @pytest.fixture
-def verifier_harness(nursery: trio.Nursery, records: FakeRecords) -> VerifierHarness:
+def verifier_harness(nursery: trio.Nursery, fake_records: FakeRecords) -> VerifierHarness:
     harness = VerifierHarness(NS1, NS2)
     harness.servers.serve(NEW_IPS)
     nursery.start_soon(harness.watch.run, harness.record_report)
-    nursery.start_soon(PeriodicChecker(harness.watch, harness.servers, records, FakeClock()).run)
+    nursery.start_soon(
+        PeriodicChecker(harness.watch, harness.servers, fake_records, FakeClock()).run
+    )
     return harness
 
 
@@ -38,7 +40,7 @@ async def test_correct_record_costs_one_query_per_round_and_no_report(
 
 
 async def test_a_server_that_lost_a_record_lags_until_it_has_it(
-    verifier_harness: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
+    verifier_harness: VerifierHarness, fake_records: FakeRecords, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(SCAN_PERIOD_S + 1)
     verifier_harness.servers.serve(OLD, servers=(NS2,))
@@ -46,7 +48,7 @@ async def test_a_server_that_lost_a_record_lags_until_it_has_it(
     assert [(lag.server, lag.overdue) for lag in verifier_harness.lagging_servers] == [
         (str(NS2), False)
     ]
-    assert records.mismatched_zones == [ZONE]
+    assert fake_records.mismatched_zones == [ZONE]
     await trio.sleep(verifier_harness.watch.timeout_s + 10)
     assert verifier_harness.lagging_servers[0].overdue
     verifier_harness.servers.serve(NEW_IPS, servers=(NS2,))
@@ -58,13 +60,15 @@ async def test_a_server_that_lost_a_record_lags_until_it_has_it(
 
 
 async def test_unresponsive_primary_is_reported(
-    nursery: trio.Nursery, records: FakeRecords, autojump_clock: MockClock
+    nursery: trio.Nursery, fake_records: FakeRecords, autojump_clock: MockClock
 ) -> None:
     primary = NS1._replace(has_key=True)
     harness = VerifierHarness(primary)
     harness.servers.serve(NEW_IPS)
     nursery.start_soon(harness.watch.run, harness.record_report)
-    nursery.start_soon(PeriodicChecker(harness.watch, harness.servers, records, FakeClock()).run)
+    nursery.start_soon(
+        PeriodicChecker(harness.watch, harness.servers, fake_records, FakeClock()).run
+    )
     await trio.sleep(SCAN_PERIOD_S + 1)
     harness.servers.fixed_response_by_server[primary] = NO_RESPONSE
     await trio.sleep(SCAN_PERIOD_S + 5)
@@ -73,23 +77,25 @@ async def test_unresponsive_primary_is_reported(
 
 
 async def test_external_change_is_detected_within_seconds(
-    nursery: trio.Nursery, records: FakeRecords, autojump_clock: MockClock
+    nursery: trio.Nursery, fake_records: FakeRecords, autojump_clock: MockClock
 ) -> None:
     """This matters if the provider cannot be polled that often. A lagging server causes
     few reads.
     """
     harness = VerifierHarness(NS1, NS2)
     harness.servers.serve(NEW_IPS)
-    checker = PeriodicChecker(harness.watch, harness.servers, records, FakeClock(), is_quick=True)
+    checker = PeriodicChecker(
+        harness.watch, harness.servers, fake_records, FakeClock(), is_quick=True
+    )
     nursery.start_soon(harness.watch.run, harness.record_report)
     nursery.start_soon(checker.run)
     await trio.sleep(600)
-    assert records.mismatched_zones == []
+    assert fake_records.mismatched_zones == []
     harness.servers.serve(())
     await trio.sleep(QUICK_SCAN_PERIOD_S + 1)
-    assert records.mismatched_zones == [ZONE]
+    assert fake_records.mismatched_zones == [ZONE]
     await trio.sleep(3600)
-    assert len(records.mismatched_zones) < 20
+    assert len(fake_records.mismatched_zones) < 20
 
 
 async def test_single_lost_response_is_not_reported(
@@ -106,7 +112,7 @@ async def test_single_lost_response_is_not_reported(
 @pytest.mark.parametrize("scenario", ["changes", "is not known", "is written anew"])
 async def test_record_that_is_no_longer_desired_is_not_reported_missing(
     verifier_harness: VerifierHarness,
-    records: FakeRecords,
+    fake_records: FakeRecords,
     autojump_clock: MockClock,
     scenario: str,
 ) -> None:
@@ -114,11 +120,11 @@ async def test_record_that_is_no_longer_desired_is_not_reported_missing(
     await trio.sleep(SCAN_PERIOD_S + 5)
     assert len(verifier_harness.lagging_servers) == 2
     if scenario == "changes":
-        records.rrsets_by_name[WWW] = {key(): OLD}
+        fake_records.rrsets_by_name[WWW] = {key(): OLD}
     elif scenario == "is not known":
-        del records.rrsets_by_name[WWW]
+        del fake_records.rrsets_by_name[WWW]
     else:
-        records.rrsets_by_name[WWW] = {key(): OLD}
+        fake_records.rrsets_by_name[WWW] = {key(): OLD}
         verifier_harness.expect(values=OLD)
     await trio.sleep(3)
     assert verifier_harness.lagging_servers == ()
@@ -142,10 +148,10 @@ async def test_detected_lag_survives_other_updates_of_the_zone(
 
 
 async def test_query_rate_is_limited_for_many_names(
-    verifier_harness: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
+    verifier_harness: VerifierHarness, fake_records: FakeRecords, autojump_clock: MockClock
 ) -> None:
     names = [f"n{i}.{ZONE}" for i in range(1000)]
-    records.rrsets_by_name = FakeRecords(*names).rrsets_by_name
+    fake_records.rrsets_by_name = FakeRecords(*names).rrsets_by_name
     verifier_harness.servers.serve(NEW_IPS, *(RRsetKey(name, "A") for name in names))
     await trio.sleep(SCAN_PERIOD_S + 1)  # it may have begun with one name
     query_count = verifier_harness.servers.query_counts[NS1]
@@ -156,20 +162,23 @@ async def test_query_rate_is_limited_for_many_names(
 
 @pytest.mark.parametrize("rtype", ["A", "AAAA"])
 async def test_restored_address_is_noticed_within_20_s_among_many_names(
-    verifier_harness: VerifierHarness, records: FakeRecords, autojump_clock: MockClock, rtype: str
+    verifier_harness: VerifierHarness,
+    fake_records: FakeRecords,
+    autojump_clock: MockClock,
+    rtype: str,
 ) -> None:
     names = [*(f"n{i}.{ZONE}" for i in range(1000)), WWW]
-    records.rrsets_by_name = FakeRecords(*names).rrsets_by_name
-    records.rrsets_by_name[WWW] = {key(): NEW_IPS, key(rtype="AAAA"): ()}
-    records.withdrawn_by_name = {WWW: {*OLD, "2001:db8::1"}}
+    fake_records.rrsets_by_name = FakeRecords(*names).rrsets_by_name
+    fake_records.rrsets_by_name[WWW] = {key(): NEW_IPS, key(rtype="AAAA"): ()}
+    fake_records.withdrawn_by_name = {WWW: {*OLD, "2001:db8::1"}}
     verifier_harness.servers.serve(NEW_IPS, *(RRsetKey(name, "A") for name in names))
     await trio.sleep(41)
-    assert records.mismatched_zones == []
+    assert fake_records.mismatched_zones == []
     verifier_harness.servers.serve(
         OLD + NEW_IPS if rtype == "A" else ("2001:db8::1",), key(rtype=rtype)
     )
     await trio.sleep(22)
-    assert records.mismatched_zones == [ZONE]
+    assert fake_records.mismatched_zones == [ZONE]
     assert [rrset_key for rrset_key, _ in verifier_harness.reports[-1].served_ips] == [
         key(rtype=rtype)
     ]
@@ -179,11 +188,11 @@ async def test_restored_address_is_noticed_within_20_s_among_many_names(
 
 
 async def test_check_for_a_restored_address_is_not_skipped_during_a_write(
-    verifier_harness: VerifierHarness, records: FakeRecords, autojump_clock: MockClock
+    verifier_harness: VerifierHarness, fake_records: FakeRecords, autojump_clock: MockClock
 ) -> None:
-    records.rrsets_by_name, records.withdrawn_by_name = {}, {WWW: set(OLD)}
+    fake_records.rrsets_by_name, fake_records.withdrawn_by_name = {}, {WWW: set(OLD)}
     verifier_harness.servers.serve(OLD)
     await trio.sleep(22)
-    records.rrsets_by_name = FakeRecords(WWW).rrsets_by_name
+    fake_records.rrsets_by_name = FakeRecords(WWW).rrsets_by_name
     await trio.sleep(2)
-    assert records.mismatched_zones == [ZONE]
+    assert fake_records.mismatched_zones == [ZONE]

@@ -19,8 +19,8 @@ def make_querier(*servers: tuple[str, int]) -> ZoneSerialQuerier:
     return ZoneSerialQuerier(ServerFinder(client, configured_servers=servers), client)
 
 
-async def test_serial_or_failure_is_reported_for_each_server(named: StartNamed) -> None:
-    server, other_server = named(NamedZone(ZONE)), named(NamedZone("example.net"))
+async def test_serial_or_failure_is_reported_for_each_server(start_named: StartNamed) -> None:
+    server, other_server = start_named(NamedZone(ZONE)), start_named(NamedZone("example.net"))
     server.change(ZONE, lambda update: update.add(f"www.{ZONE}.", 60, "A", "192.0.2.1"))
     closed_address = ("127.0.0.1", free_port())
     server_serials = await make_querier(server.address, other_server.address, closed_address).query(
@@ -35,8 +35,8 @@ async def test_serial_or_failure_is_reported_for_each_server(named: StartNamed) 
     assert server_serials[0].server == f"127.0.0.1:{server.port}"
 
 
-async def test_parent_zone_soa_is_not_used_as_serial(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE))
+async def test_parent_zone_soa_is_not_used_as_serial(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE))
     (server_serial,) = await make_querier(server.address).query(f"inner.{ZONE}")
     assert server_serial.serial is None
     assert "it returns no SOA record" in server_serial.sentence

@@ -60,8 +60,8 @@ async def query_www(client: DnsQueryClient, server: NameServer) -> Answer:
     return await client.query(server, Question(WWW, "A"), 5.0)
 
 
-async def test_tsig_key_selects_the_view(named: StartNamed) -> None:
-    server = serve_views(named(), outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
+async def test_tsig_key_selects_the_view(start_named: StartNamed) -> None:
+    server = serve_views(start_named(), outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
     keyed_server = server._replace(has_key=True)
     assert await query_www(tsig_client(), keyed_server) == Records((OUTER_IP,), 60)
     assert await query_www(tsig_client(), server) == Records((OUTER_IP,), 60), (
@@ -71,17 +71,17 @@ async def test_tsig_key_selects_the_view(named: StartNamed) -> None:
 
 
 async def test_zone_missing_from_key_view_is_not_queried_in_another_view(
-    named: StartNamed,
+    start_named: StartNamed,
 ) -> None:
-    server = serve_views(named(), outer=(BY_KEY, None), inner=(BY_ADDRESS, INNER_IP))
+    server = serve_views(start_named(), outer=(BY_KEY, None), inner=(BY_ADDRESS, INNER_IP))
     client = tsig_client()
     assert await query_www(client, server._replace(has_key=True)) == QueryFailure("returns REFUSED")
     # A secondary may use the key for transfers alone.
     assert await query_www(client, server) == Records((INNER_IP,), 60)
 
 
-async def test_server_that_rejects_key_is_queried_unsigned(named: StartNamed) -> None:
-    server = serve_views(named(), only=(BY_ADDRESS, STATIC_IP))
+async def test_server_that_rejects_key_is_queried_unsigned(start_named: StartNamed) -> None:
+    server = serve_views(start_named(), only=(BY_ADDRESS, STATIC_IP))
     client = tsig_client(UNKNOWN_KEY)
     assert await query_www(client, server) == Records((STATIC_IP,), 60)
     keyed_server = server._replace(has_key=True)
@@ -96,8 +96,8 @@ async def test_server_that_rejects_key_is_queried_unsigned(named: StartNamed) ->
     assert "has the TSIG key" in lag_next_step(lag, "bind")
 
 
-async def test_rotated_key_is_used_for_next_query(named: StartNamed) -> None:
-    server = serve_views(named(), outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
+async def test_rotated_key_is_used_for_next_query(start_named: StartNamed) -> None:
+    server = serve_views(start_named(), outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
     signers = [UNKNOWN_KEY.signer]
     client = DnsQueryClient(lambda: signers[0])
     assert await query_www(client, server) == Records((INNER_IP,), 60)
@@ -149,9 +149,9 @@ async def test_server_that_drops_signed_queries_is_queried_unsigned(
 
 
 async def test_a_lost_packet_does_not_lead_to_another_view(
-    nursery: trio.Nursery, named: StartNamed
+    nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
-    server = serve_views(named(), outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
+    server = serve_views(start_named(), outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
     client = tsig_client()
     assert await query_www(client, server) == Records((OUTER_IP,), 60)
     await client.query(server, Question(WWW, "A"), 0.0)
@@ -175,13 +175,13 @@ async def test_response_with_forged_signature_is_ignored(nursery: trio.Nursery) 
 @pytest.mark.parametrize(("secondary_ip", "is_other_view"), [(INNER_IP, True), (STATIC_IP, False)])
 async def test_different_view_is_distinguished_from_lagging_server(
     nursery: trio.Nursery,
-    named: StartNamed,
+    start_named: StartNamed,
     monkeypatch: pytest.MonkeyPatch,
     secondary_ip: str,
     is_other_view: bool,
 ) -> None:
     monkeypatch.setattr(propagation, "REPORT_AFTER_S", 0.0)
-    primary, secondary = named(), named(keys=(ADMIN_KEY,))
+    primary, secondary = start_named(), start_named(keys=(ADMIN_KEY,))
     serve_views(primary, outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
     serve_views(secondary, only=(BY_ADDRESS, secondary_ip))
     client = tsig_client()

@@ -34,7 +34,7 @@ MEMBER_FLAGS = ("-role", "member", "-host", HOST, "--host=[2001:db8::1]", "-host
 
 
 @pytest.fixture
-def pki(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> Path:
+def pki_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> Path:
     """A CA as ``dnslb pki init`` makes it, in the directory where it is looked for."""
     monkeypatch.chdir(tmp_path)
     assert run(["pki", "init"]) == 0
@@ -76,18 +76,18 @@ def run_openssl(*args: object) -> subprocess.CompletedProcess[str]:
     ],
 )
 def test_openssl_verifies_each_role_for_its_purposes(
-    pki: Path, args: tuple[str, ...], purposes: set[str]
+    pki_dir: Path, args: tuple[str, ...], purposes: set[str]
 ) -> None:
     issue(*args)
     for purpose in ("sslserver", "sslclient"):
-        verify_args = ("verify", "-x509_strict", "-purpose", purpose, "-CAfile", pki / "ca.crt")
-        result = run_openssl(*verify_args, pki / f"{args[0]}.crt")
+        verify_args = ("verify", "-x509_strict", "-purpose", purpose, "-CAfile", pki_dir / "ca.crt")
+        result = run_openssl(*verify_args, pki_dir / f"{args[0]}.crt")
         assert (result.returncode == 0) is (purpose in purposes), result.stdout + result.stderr
 
 
-def test_certificates_have_the_expected_key_type_and_extensions(pki: Path) -> None:
+def test_certificates_have_the_expected_key_type_and_extensions(pki_dir: Path) -> None:
     issue("fra-1", *MEMBER_FLAGS)
-    output = run_openssl("x509", "-in", pki / "fra-1.crt", "-noout", "-text").stdout
+    output = run_openssl("x509", "-in", pki_dir / "fra-1.crt", "-noout", "-text").stdout
     for text in (
         "ASN1 OID: prime256v1",
         "X509v3 Basic Constraints: critical\n                CA:FALSE\n",
@@ -99,15 +99,15 @@ def test_certificates_have_the_expected_key_type_and_extensions(pki: Path) -> No
         "X509v3 Authority Key Identifier",
     ):
         assert text in output
-    output = run_openssl("x509", "-in", pki / "ca.crt", "-noout", "-text").stdout
+    output = run_openssl("x509", "-in", pki_dir / "ca.crt", "-noout", "-text").stdout
     assert "X509v3 Basic Constraints: critical\n                CA:TRUE, pathlen:0\n" in output
     assert "X509v3 Key Usage: critical\n                Certificate Sign, CRL Sign\n" in output
 
 
-async def test_member_certificates_complete_a_mutual_tls_handshake(pki: Path) -> None:
+async def test_member_certificates_complete_a_mutual_tls_handshake(pki_dir: Path) -> None:
     issue("fra-1", *MEMBER_FLAGS)
     issue("fra-2", *MEMBER_FLAGS)
-    server_files, client_files = tls_files(pki, "fra-1"), tls_files(pki, "fra-2")
+    server_files, client_files = tls_files(pki_dir, "fra-1"), tls_files(pki_dir, "fra-2")
     for host in (HOST, "2001:db8::1", "192.0.2.1"):
         peer, *errors = await run_handshake(
             server_context(server_files), client_context(client_files), host
@@ -122,10 +122,12 @@ async def test_member_certificates_complete_a_mutual_tls_handshake(pki: Path) ->
 
 
 @pytest.mark.parametrize("role", ["operator", "viewer", "agent"])
-async def test_other_roles_are_identified_and_cannot_act_as_members(pki: Path, role: str) -> None:
+async def test_other_roles_are_identified_and_cannot_act_as_members(
+    pki_dir: Path, role: str
+) -> None:
     issue("fra-1", *MEMBER_FLAGS)
     issue("fra-2", "-role", role)
-    member_files, other_files = tls_files(pki, "fra-1"), tls_files(pki, "fra-2")
+    member_files, other_files = tls_files(pki_dir, "fra-1"), tls_files(pki_dir, "fra-2")
     peer, *errors = await run_handshake(server_context(member_files), client_context(other_files))
     assert errors == ["", ""]
     certificate = peer.certificate
@@ -180,9 +182,9 @@ async def test_a_wrong_ca_and_a_wrong_time_are_refused(tmp_path: Path) -> None:
         assert client_error == f"the peer's certificate {reason}"
 
 
-async def test_a_host_that_was_not_named_is_refused(pki: Path) -> None:
+async def test_a_host_that_was_not_named_is_refused(pki_dir: Path) -> None:
     issue("fra-1", *MEMBER_FLAGS)
-    files = tls_files(pki, "fra-1")
+    files = tls_files(pki_dir, "fra-1")
     _, _, client_error = await run_handshake(
         server_context(files), client_context(files), "localhost"
     )
@@ -216,29 +218,29 @@ def read_files(directory: Path) -> dict[str, bytes]:
 
 
 @pytest.mark.parametrize("existing_file", ["a.crt", "a.key", "ca.crt", "ca.key"])
-def test_nothing_is_overwritten(pki: Path, existing_file: str, capsys: Capture) -> None:
+def test_nothing_is_overwritten(pki_dir: Path, existing_file: str, capsys: Capture) -> None:
     args = ["init"] if existing_file.startswith("ca.") else ["issue", "a", "-role", "agent"]
     if args == ["init"]:
         other_file = "ca.key" if existing_file == "ca.crt" else "ca.crt"
-        (pki / other_file).unlink()
-    (pki / existing_file).write_text("precious")
-    files_before = read_files(pki)
+        (pki_dir / other_file).unlink()
+    (pki_dir / existing_file).write_text("precious")
+    files_before = read_files(pki_dir)
     assert run(["pki", *args]) == 1
     assert f"pki/{existing_file} already exists" in capsys.readouterr().err
-    assert read_files(pki) == files_before
+    assert read_files(pki_dir) == files_before
 
 
-def test_a_link_is_not_followed(pki: Path, capsys: Capture) -> None:
-    (pki / "a.key").symlink_to(pki / "elsewhere")
+def test_a_link_is_not_followed(pki_dir: Path, capsys: Capture) -> None:
+    (pki_dir / "a.key").symlink_to(pki_dir / "elsewhere")
     assert run(["pki", "issue", "a", "-role", "agent"]) == 1
     assert "already exists" in capsys.readouterr().err
-    assert not (pki / "elsewhere").exists()
+    assert not (pki_dir / "elsewhere").exists()
 
 
 def test_full_disk_leaves_neither_key_nor_certificate(
-    pki: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
+    pki_dir: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
-    files_before, synced_fds, real_fsync = read_files(pki), list[int](), os.fsync
+    files_before, synced_fds, real_fsync = read_files(pki_dir), list[int](), os.fsync
 
     def fsync_until_full(descriptor: int) -> None:
         synced_fds.append(descriptor)
@@ -252,7 +254,7 @@ def test_full_disk_leaves_neither_key_nor_certificate(
         capsys.readouterr().err == "dnslb: pki/a.crt cannot be written: No space left on device\n"
     )
     assert len(synced_fds) == 2
-    assert read_files(pki) == files_before
+    assert read_files(pki_dir) == files_before
 
 
 # ------------------------------------------------------------------------------------ lifetimes
@@ -325,16 +327,16 @@ def test_certificate_lifetime_has_a_default_and_is_capped_by_the_ca(tmp_path: Pa
     ],
 )
 def test_invalid_input_gives_one_error_and_changes_nothing(
-    pki: Path, args: str, message: str, capsys: Capture
+    pki_dir: Path, args: str, message: str, capsys: Capture
 ) -> None:
-    files_before = read_files(pki)
+    files_before = read_files(pki_dir)
     assert run(["pki", *args.split()]) == 1
     captured = capsys.readouterr()
     assert captured.out == ""
     assert message in captured.err
     assert captured.err.startswith("dnslb: ")
     assert captured.err.replace("\nusage: ", "").count("\n") == 1
-    assert read_files(pki) == files_before
+    assert read_files(pki_dir) == files_before
 
 
 def corrupt_ca(pki_dir: Path, corruption: str) -> None:
@@ -378,13 +380,13 @@ def corrupt_ca(pki_dir: Path, corruption: str) -> None:
     ],
 )
 def test_issue_refuses_a_corrupt_ca(
-    pki: Path, corruption: str, message: str, capsys: Capture
+    pki_dir: Path, corruption: str, message: str, capsys: Capture
 ) -> None:
-    corrupt_ca(pki, corruption)
+    corrupt_ca(pki_dir, corruption)
     capsys.readouterr()
     assert run(["pki", "issue", "a", "-role", "agent"]) == 1
     assert capsys.readouterr().err == f"dnslb: {message}\n"
-    assert not (pki / "a.key").exists()
+    assert not (pki_dir / "a.key").exists()
 
 
 def test_issue_refuses_an_expired_ca(tmp_path: Path, capsys: Capture) -> None:
@@ -399,8 +401,8 @@ def test_init_reports_an_uncreatable_directory(tmp_path: Path, capsys: Capture) 
     assert "file/pki: Not a directory" in capsys.readouterr().err
 
 
-def test_world_readable_ca_key_gives_a_warning(pki: Path, capsys: Capture) -> None:
-    (pki / "ca.key").chmod(0o644)
+def test_world_readable_ca_key_gives_a_warning(pki_dir: Path, capsys: Capture) -> None:
+    (pki_dir / "ca.key").chmod(0o644)
     issue("a", "-role", "agent")
     assert "warning: 'pki/ca.key' holds a secret but is world-readable" in capsys.readouterr().err
 
@@ -408,7 +410,7 @@ def test_world_readable_ca_key_gives_a_warning(pki: Path, capsys: Capture) -> No
 # ----------------------------------------------------------------------------------- messages
 
 
-def test_issue_prints_the_flags_that_use_the_files(pki: Path, capsys: Capture) -> None:
+def test_issue_prints_the_flags_that_use_the_files(pki_dir: Path, capsys: Capture) -> None:
     for args, expected_text in (
         (
             ("fra-1", *MEMBER_FLAGS),

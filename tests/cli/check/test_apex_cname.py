@@ -8,16 +8,16 @@ from dnslb.cli.check import apex_cname_warning
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver
 from tests.patience import WAIT_TIMEOUT_S
-from tests.system.servers.named import NamedZone, StartNamed, named
+from tests.system.servers.named import NamedZone, StartNamed, start_named
 
-__all__ = ["named"]
+__all__ = ["start_named"]
 
 
 async def test_only_a_name_with_its_own_ns_records_is_an_apex(
-    named: StartNamed, monkeypatch: pytest.MonkeyPatch
+    start_named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr(apex_cname_warning, "LOOKUP_S_MAX", WAIT_TIMEOUT_S)
-    server = named(NamedZone("example.org", "www CNAME example.org.\n"))
+    server = start_named(NamedZone("example.org", "www CNAME example.org.\n"))
     resolver = SystemResolver(
         ResolvConf((server.address[0],), timeout_s=WAIT_TIMEOUT_S), server.port
     )

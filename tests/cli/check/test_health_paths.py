@@ -22,7 +22,7 @@ RunCheck = Callable[[str, Callable[[Monitor], Reason | None]], list[str]]
 
 
 @pytest.fixture
-def check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RunCheck:
+def run_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RunCheck:
     def get_failures(
         table_toml: str, get_failure_reason: Callable[[Monitor], Reason | None]
     ) -> list[str]:
@@ -64,15 +64,15 @@ async def test_host_header_is_advised_only_if_the_certificate_is_for_the_publish
     assert failure.sentence.partition("; ")[2] == advice
 
 
-def test_path_is_also_advised_on_the_default_port(check: RunCheck) -> None:
+def test_path_is_also_advised_on_the_default_port(run_check: RunCheck) -> None:
     def get_failure_reason(monitor: Monitor) -> Reason | None:
         return None if monitor.host_header else Reason("certificate", "it is for another address")
 
-    (failure,) = check('endpoints = ["https://127.0.0.1/health"]', get_failure_reason)
+    (failure,) = run_check('endpoints = ["https://127.0.0.1/health"]', get_failure_reason)
     assert failure.endswith(f'as "127.0.0.1" and set path = "/health", or {SET_HOST}')
 
 
-def test_options_request_is_tried_over_the_detected_protocol(check: RunCheck) -> None:
+def test_options_request_is_tried_over_the_detected_protocol(run_check: RunCheck) -> None:
     def get_failure_reason(monitor: Monitor) -> Reason | None:
         if monitor.protocol == "https":
             return Reason("refused")
@@ -80,6 +80,6 @@ def test_options_request_is_tried_over_the_detected_protocol(check: RunCheck) ->
         return Reason("status", status=502) if should_fail else None
 
     table_toml = 'endpoints = ["127.0.0.1", "127.0.0.2"]\noptions-path = "/api/x"'
-    assert check(table_toml, get_failure_reason) == [
+    assert run_check(table_toml, get_failure_reason) == [
         f"127.0.0.2: OPTIONS /api/x: {Reason('status', status=502)}"
     ]

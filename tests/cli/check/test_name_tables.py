@@ -14,7 +14,7 @@ TABLE_NAME = 'discover."apps.example.org"'
 
 
 @pytest.fixture
-def check(tmp_path, capsys):
+def run_check(tmp_path, capsys):
     def run_check(keys="", *flags, source=tmp_path / "names.json"):
         config_file = tmp_path / "dnslb.toml"
         config_file.write_text(
@@ -38,8 +38,8 @@ def check(tmp_path, capsys):
         ('headers = { X-Check = "dnslb" }', False),
     ],
 )
-def test_credentials_in_a_table_are_a_warning(check, extra_toml, is_secret):
-    report = check(extra_toml, "--offline")
+def test_credentials_in_a_table_are_a_warning(run_check, extra_toml, is_secret):
+    report = run_check(extra_toml, "--offline")
     assert report["ok"]
     assert ["its credentials reach every team" in warning for warning in report["warnings"]] == (
         [True] if is_secret else []
@@ -47,28 +47,28 @@ def test_credentials_in_a_table_are_a_warning(check, extra_toml, is_secret):
     assert "hunter2" not in str(report)
 
 
-def test_missing_zone_file_is_reported_for_the_table(check, tmp_path):
+def test_missing_zone_file_is_reported_for_the_table(run_check, tmp_path):
     (tmp_path / "example.org.zone").unlink()
-    [warning] = check("", "--offline")["warnings"]
+    [warning] = run_check("", "--offline")["warnings"]
     assert warning.startswith(f"{TABLE_NAME}: there is no zone file for it")
 
 
-def test_declared_name_that_named_would_reject_is_only_a_warning(check, tmp_path):
+def test_declared_name_that_named_would_reject_is_only_a_warning(run_check, tmp_path):
     target_group = {"targets": ["192.0.2.1:80"], "labels": {"name": "a_b.apps.example.org"}}
     (tmp_path / "names.json").write_text(json.dumps([target_group]))
-    report = check()
+    report = run_check()
     assert report["ok"]
     [warning] = report["warnings"]
     assert "a_b.apps.example.org" in warning
 
 
-def test_kubernetes_source_requires_the_package(check, monkeypatch):
+def test_kubernetes_source_requires_the_package(run_check, monkeypatch):
     monkeypatch.setattr(session, "is_kubernetes_installed", lambda: False)
-    report = check(source="k8s://*/ingresses?check=tcp:80")
+    report = run_check(source="k8s://*/ingresses?check=tcp:80")
     assert [error["place"] for error in report["errors"]] == [TABLE_NAME]
     assert report["warnings"] == []
 
 
-def test_invalid_source_of_a_cname_table_is_one_error(check):
-    [error] = check('record = "CNAME"', source="k8s://nodes")["errors"]
+def test_invalid_source_of_a_cname_table_is_one_error(run_check):
+    [error] = run_check('record = "CNAME"', source="k8s://nodes")["errors"]
     assert error["place"].endswith(f"{TABLE_NAME}.from")

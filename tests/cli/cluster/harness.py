@@ -69,7 +69,7 @@ def join_error(workdir: Path, name: str, capsys: Capture) -> str:
 
 
 @pytest.fixture
-def member(workdir: Path) -> Path:
+def member_dir(workdir: Path) -> Path:
     """The host of a, which belongs to a cluster."""
     new_cluster()
     run_cluster("join", "a.dnslb", "-dir", "there")

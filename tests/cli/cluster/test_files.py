@@ -21,7 +21,7 @@ from tests.cli.cluster.harness import (
     TSIG_KEY,
     Capture,
     join_error,
-    member,
+    member_dir,
     new_cluster,
     read_files,
     run_cluster,
@@ -29,7 +29,7 @@ from tests.cli.cluster.harness import (
     workdir,
 )
 
-__all__ = ["member", "workdir"]
+__all__ = ["member_dir", "workdir"]
 
 
 # ------------------------------------------------------------------------------------ the files
@@ -303,7 +303,7 @@ def test_join_refuses_a_corrupt_host_file(workdir: Path, corruption: str, capsys
 
 
 def test_join_refuses_a_file_of_another_cluster(
-    workdir: Path, member: Path, capsys: Capture
+    workdir: Path, member_dir: Path, capsys: Capture
 ) -> None:
     for name in "abc":
         (workdir / f"{name}.dnslb").unlink()
@@ -319,31 +319,31 @@ def test_join_refuses_a_file_of_another_cluster(
 
 
 def test_other_cluster_is_detected_with_a_relocated_state_directory(
-    workdir: Path, member: Path, capsys: Capture
+    workdir: Path, member_dir: Path, capsys: Capture
 ) -> None:
-    (member / "state").rename(workdir / "elsewhere")
-    path = member / "dnslb.toml"
-    path.write_text(path.read_text().replace(f"{member}/state", f"{workdir}/elsewhere"))
+    (member_dir / "state").rename(workdir / "elsewhere")
+    path = member_dir / "dnslb.toml"
+    path.write_text(path.read_text().replace(f"{member_dir}/state", f"{workdir}/elsewhere"))
     for name in "abc":
         (workdir / f"{name}.dnslb").unlink()
     new_cluster("-dir", "other")
     assert "a is a member of a different cluster" in join_error(workdir, "a.dnslb", capsys)
 
 
-def test_repeated_join_keeps_the_edited_configuration(workdir: Path, member: Path) -> None:
-    path = member / "dnslb.toml"
+def test_repeated_join_keeps_the_edited_configuration(workdir: Path, member_dir: Path) -> None:
+    path = member_dir / "dnslb.toml"
     path.write_text(path.read_text() + '"new.example.org" = ["http://10.0.0.83:80"]\n')
-    files_before = read_files(member)
+    files_before = read_files(member_dir)
     run_cluster("join", "a.dnslb", "-dir", "there")
-    assert read_files(member) == files_before
+    assert read_files(member_dir) == files_before
 
 
-def test_repeated_join_restores_a_lost_configuration(workdir: Path, member: Path) -> None:
-    files_before = read_files(member)
-    for path in (member / "dnslb.toml", member / "secrets/raft.key"):
+def test_repeated_join_restores_a_lost_configuration(workdir: Path, member_dir: Path) -> None:
+    files_before = read_files(member_dir)
+    for path in (member_dir / "dnslb.toml", member_dir / "secrets/raft.key"):
         path.unlink()
     run_cluster("join", "a.dnslb", "-dir", "there")
-    assert read_files(member) == files_before
+    assert read_files(member_dir) == files_before
 
 
 def test_join_refuses_while_a_single_instance_is_running(workdir: Path, capsys: Capture) -> None:

@@ -17,7 +17,7 @@ from tests.cli.cluster.harness import (
     TSIG_KEY,
     Capture,
     join_error,
-    member,
+    member_dir,
     new_cluster,
     read_files,
     run_cluster,
@@ -25,7 +25,7 @@ from tests.cli.cluster.harness import (
     workdir,
 )
 
-__all__ = ["member", "workdir"]
+__all__ = ["member_dir", "workdir"]
 
 ROTATED_KEY = TSIG_KEY.replace("c2VjcmV0", "cm90YXRl")
 
@@ -54,33 +54,33 @@ def read_embedded_config(path: Path) -> str:
 
 @pytest.mark.parametrize("has_state", [True, False])
 def test_renewal_keeps_a_rotated_key_a_ca_bundle_and_an_edited_configuration(
-    workdir: Path, member: Path, has_state: bool, capsys: Capture
+    workdir: Path, member_dir: Path, has_state: bool, capsys: Capture
 ) -> None:
     if not has_state:
-        (member / "state").rename(workdir / "lost")
-    (member / "secrets/tsig.key").write_text(ROTATED_KEY)
-    ca_bundle, path = member / "secrets/ca.crt", member / "dnslb.toml"
+        (member_dir / "state").rename(workdir / "lost")
+    (member_dir / "secrets/tsig.key").write_text(ROTATED_KEY)
+    ca_bundle, path = member_dir / "secrets/ca.crt", member_dir / "dnslb.toml"
     ca_bundle.write_bytes(ca_bundle.read_bytes().replace(b"\n", b"\r\n") * 2)
     replace_in_file(path, "10.0.0.81", "10.0.0.82")
     path.write_bytes(codecs.BOM_UTF8 + path.read_bytes().replace(b"\n", b"\r\n"))
-    assert renew_and_list_changes(member) == {"raft.crt", "raft.key"}
+    assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key"}
     output = capsys.readouterr().out
     assert "were not replaced: dnslb.toml, secrets/tsig.key.\n" in output
     assert "Delete a.dnslb from this host" in output
-    (member / "secrets/tsig.key").unlink()
-    assert renew_and_list_changes(member) == {"raft.crt", "raft.key", "tsig.key"}
+    (member_dir / "secrets/tsig.key").unlink()
+    assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key", "tsig.key"}
 
 
-def test_renewal_does_not_restore_a_retired_secret(member: Path) -> None:
-    (member / "secrets/tsig.key").rename(member / "secrets/second.key")
-    replace_in_file(member / "dnslb.toml", "tsig.key", "second.key")
-    assert renew_and_list_changes(member) == {"raft.crt", "raft.key"}
+def test_renewal_does_not_restore_a_retired_secret(member_dir: Path) -> None:
+    (member_dir / "secrets/tsig.key").rename(member_dir / "secrets/second.key")
+    replace_in_file(member_dir / "dnslb.toml", "tsig.key", "second.key")
+    assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key"}
 
 
-def test_restoring_a_lost_configuration_keeps_a_rotated_key(member: Path) -> None:
-    (member / "secrets/tsig.key").write_text(ROTATED_KEY)
-    (member / "dnslb.toml").unlink()
-    assert renew_and_list_changes(member) == {"raft.crt", "raft.key", "dnslb.toml"}
+def test_restoring_a_lost_configuration_keeps_a_rotated_key(member_dir: Path) -> None:
+    (member_dir / "secrets/tsig.key").write_text(ROTATED_KEY)
+    (member_dir / "dnslb.toml").unlink()
+    assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key", "dnslb.toml"}
 
 
 def test_first_join_keeps_a_copy_of_a_secret_that_it_replaces(workdir: Path) -> None:
@@ -129,15 +129,15 @@ def test_renewal_keeps_an_agent_port_certificate_of_another_ca(workdir: Path) ->
     ],
 )
 def test_join_refuses_a_certificate_that_the_member_could_not_start_with(
-    workdir: Path, member: Path, old_text: str, text: str, error: str, capsys: Capture
+    workdir: Path, member_dir: Path, old_text: str, text: str, error: str, capsys: Capture
 ) -> None:
-    replace_in_file(member / "dnslb.toml", old_text, text)
+    replace_in_file(member_dir / "dnslb.toml", old_text, text)
     run_cluster("renew", "a")
     assert error in join_error(workdir, "a.dnslb", capsys)
 
 
 def test_full_disk_leaves_the_old_certificate_with_its_key(
-    workdir: Path, member: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
+    workdir: Path, member_dir: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
     run_cluster("renew", "a")
     synced_fds: list[int] = []
@@ -152,12 +152,12 @@ def test_full_disk_leaves_the_old_certificate_with_its_key(
     assert "No space left on device" in join_error(workdir, "a.dnslb", capsys)
 
 
-def test_files_in_the_format_of_release_0_3_0_still_work(workdir: Path, member: Path) -> None:
+def test_files_in_the_format_of_release_0_3_0_still_work(workdir: Path, member_dir: Path) -> None:
     path = workdir / "pki/cluster.json"
     document = json.loads(path.read_text())
     old_keys = ("members", "agents", "first", "voting", "settings")
     path.write_text(json.dumps({key: document[key] for key in old_keys}))
-    assert renew_and_list_changes(member) == {"raft.crt", "raft.key"}
+    assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key"}
     fields = msgspec.structs.asdict(host_file.read(workdir / "a.dnslb"))
     del fields["former_addresses"]
     (workdir / "a.dnslb").write_bytes(host_file.to_bytes(fields))
@@ -168,25 +168,25 @@ def test_files_in_the_format_of_release_0_3_0_still_work(workdir: Path, member: 
 
 
 def test_move_changes_only_the_address_and_outdates_the_old_file(
-    workdir: Path, member: Path, capsys: Capture
+    workdir: Path, member_dir: Path, capsys: Capture
 ) -> None:
-    replace_in_file(member / "dnslb.toml", "10.0.0.81", "10.0.0.82")
-    old_settings = settings(member / "dnslb.toml")
+    replace_in_file(member_dir / "dnslb.toml", "10.0.0.81", "10.0.0.82")
+    old_settings = settings(member_dir / "dnslb.toml")
     (workdir / "a.dnslb").rename(workdir / "old.dnslb")
     run_cluster("move", "a=127.0.0.6")
     run_cluster("move", "a=127.0.0.7")
     run_cluster("join", "a.dnslb", "-dir", "there")
     assert "dnslbctl raft add-voter a 127.0.0.7:3648" in capsys.readouterr().out
     del old_settings["raft-first-members"]
-    assert settings(member / "dnslb.toml") == {**old_settings, "raft-address": "127.0.0.7:3648"}
+    assert settings(member_dir / "dnslb.toml") == {**old_settings, "raft-address": "127.0.0.7:3648"}
     assert "is the newest host file of a" in join_error(workdir, "old.dnslb", capsys)
-    assert renew_and_list_changes(member) == {"raft.crt", "raft.key"}
+    assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key"}
 
 
-def test_member_moved_by_hand_is_renewed_after_move_records_it(member: Path) -> None:
-    replace_in_file(member / "dnslb.toml", 'address = "127.0.0.1', 'address = "127.0.0.7')
+def test_member_moved_by_hand_is_renewed_after_move_records_it(member_dir: Path) -> None:
+    replace_in_file(member_dir / "dnslb.toml", 'address = "127.0.0.1', 'address = "127.0.0.7')
     run_cluster("move", "a=127.0.0.7")
-    assert renew_and_list_changes(member) == {"raft.crt", "raft.key"}
+    assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key"}
 
 
 def test_move_updates_the_agent_port_and_explains_a_lost_quorum(

@@ -53,7 +53,7 @@ def cloudflare(monkeypatch: pytest.MonkeyPatch) -> Iterator[Cloudflare]:
 
 
 @pytest.fixture
-def aws(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
+def moto_route53(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
     api = MotoRoute53()
     with api.serving():
         monkeypatch.setenv("ROUTE53_URL", api.url)
@@ -72,9 +72,11 @@ def delegate_to(monkeypatch: pytest.MonkeyPatch, host: str) -> None:
     monkeypatch.setattr(survey, "find_location", fake_find_location)
 
 
-def add_zone(aws: MotoRoute53, host: str, address: str, *, is_private: bool = False) -> str:
-    zone_id = aws.add_zone(ZONE, private=is_private)
-    zone = aws.backend.zones[zone_id]
+def add_zone(
+    moto_route53: MotoRoute53, host: str, address: str, *, is_private: bool = False
+) -> str:
+    zone_id = moto_route53.add_zone(ZONE, private=is_private)
+    zone = moto_route53.backend.zones[zone_id]
     zone.delete_rrset({"Name": f"{ZONE}.", "Type": "NS"})
     for name, rtype, value in ((ZONE, "NS", f"{host}."), (WWW, "A", address)):
         zone.add_rrset({"Name": f"{name}.", "Type": rtype, "TTL": 60, "ResourceRecords": [value]})
@@ -135,7 +137,7 @@ def test_entered_credentials_are_saved_in_a_private_file_and_never_shown(
         api.add(WWW, LOOPBACK)
     else:
         api, user_inputs, file_name = (
-            request.getfixturevalue("aws"),
+            request.getfixturevalue("moto_route53"),
             [KEY_ID, API_TOKEN],
             "aws-credentials",
         )
@@ -172,25 +174,27 @@ async def published_addresses(path: str) -> list[tuple[str, ...]]:
     return addresses
 
 
-def test_single_hosted_zone_needs_no_id(aws: MotoRoute53) -> None:
-    add_zone(aws, AWS_HOST, "192.0.2.1")
+def test_single_hosted_zone_needs_no_id(moto_route53: MotoRoute53) -> None:
+    add_zone(moto_route53, AWS_HOST, "192.0.2.1")
     assert generate_config().keys() == {"election", "provider", "route53-url", "owner-id", "lb"}
 
 
 @pytest.mark.parametrize("is_private", [False, True])
 def test_zone_that_dns_delegates_to_is_chosen_among_two_of_one_name(
-    aws: MotoRoute53, is_private: bool
+    moto_route53: MotoRoute53, is_private: bool
 ) -> None:
-    add_zone(aws, "ns-2.awsdns-02.com", "192.0.2.2", is_private=not is_private)
-    delegated_zone_id = add_zone(aws, AWS_HOST, "192.0.2.1", is_private=is_private)
+    add_zone(moto_route53, "ns-2.awsdns-02.com", "192.0.2.2", is_private=not is_private)
+    delegated_zone_id = add_zone(moto_route53, AWS_HOST, "192.0.2.1", is_private=is_private)
     config = generate_config()
     assert config["route53-zones"] == {ZONE: delegated_zone_id}
     assert config.get("verify-servers") == ("off" if is_private else None)
     assert "192.0.2.1" in str(config["lb"])
 
 
-def test_zone_that_dns_does_not_delegate_to_is_used_only_with_its_id(aws: MotoRoute53) -> None:
-    zone_id = add_zone(aws, "ns-2.awsdns-02.com", "192.0.2.2")
+def test_zone_that_dns_does_not_delegate_to_is_used_only_with_its_id(
+    moto_route53: MotoRoute53,
+) -> None:
+    zone_id = add_zone(moto_route53, "ns-2.awsdns-02.com", "192.0.2.2")
     with pytest.raises(DnslbError, match=f"clients would not see .* add --route53-zones {ZONE}=ID"):
         look_up_www()
     assert generate_config({"route53-zones": f"{ZONE}={zone_id}"})["route53-zones"] == {
@@ -198,9 +202,10 @@ def test_zone_that_dns_does_not_delegate_to_is_used_only_with_its_id(aws: MotoRo
     }
 
 
-def test_provider_flag_with_two_zones_of_one_name_lists_both(aws: MotoRoute53) -> None:
+def test_provider_flag_with_two_zones_of_one_name_lists_both(moto_route53: MotoRoute53) -> None:
     zone_ids = [
-        add_zone(aws, AWS_HOST, "192.0.2.1", is_private=is_private) for is_private in (False, True)
+        add_zone(moto_route53, AWS_HOST, "192.0.2.1", is_private=is_private)
+        for is_private in (False, True)
     ]
     with pytest.raises(
         DnslbError, match=f"{zone_ids[0]} .public.*{zone_ids[1]} .private.*--route53-zones"
@@ -209,47 +214,47 @@ def test_provider_flag_with_two_zones_of_one_name_lists_both(aws: MotoRoute53) -
 
 
 def test_policy_without_the_zone_list_gets_a_hint_about_the_zone_id_flag(
-    aws: MotoRoute53,
+    moto_route53: MotoRoute53,
 ) -> None:
-    aws.denied_actions.add("ListHostedZones")
+    moto_route53.denied_actions.add("ListHostedZones")
     with pytest.raises(DnslbError, match="--route53-zones ZONE=ID"):
         look_up_www()
 
 
-def test_flag_of_another_provider_is_rejected(aws: MotoRoute53) -> None:
+def test_flag_of_another_provider_is_rejected(moto_route53: MotoRoute53) -> None:
     with pytest.raises(DnslbError, match="--cloudflare-url cannot be used with"):
-        look_up_www({"cloudflare-url": aws.url})
+        look_up_www({"cloudflare-url": moto_route53.url})
 
 
-def test_alias_record_is_reported_as_an_alias(aws: MotoRoute53) -> None:
-    add_zone(aws, AWS_HOST, "192.0.2.1")
-    aws.put(WWW, "A", 0, [])
+def test_alias_record_is_reported_as_an_alias(moto_route53: MotoRoute53) -> None:
+    add_zone(moto_route53, AWS_HOST, "192.0.2.1")
+    moto_route53.put(WWW, "A", 0, [])
     alias_target = {
         "DNSName": "lb.example.net.",
         "HostedZoneId": "Z1",
         "EvaluateTargetHealth": False,
     }
-    aws.add(WWW, "A", 0, [], AliasTarget=alias_target)
+    moto_route53.add(WWW, "A", 0, [], AliasTarget=alias_target)
     (surveyed_name,) = look_up_www()
     assert "is an alias for lb.example.net and cannot fail over" in describe_findings(surveyed_name)
     assert "replace its record sets with a simple one" in describe_findings(surveyed_name)
 
 
 def test_temporary_aws_credentials_are_not_copied_for_the_service(
-    aws: MotoRoute53, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    moto_route53: MotoRoute53, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    add_zone(aws, AWS_HOST, "192.0.2.1")
-    aws.credentials_by_key_id[KEY_ID] = (API_TOKEN, "session-token")
+    add_zone(moto_route53, AWS_HOST, "192.0.2.1")
+    moto_route53.credentials_by_key_id[KEY_ID] = (API_TOKEN, "session-token")
     monkeypatch.setenv("AWS_SESSION_TOKEN", "session-token")
     with pytest.raises(DnslbError, match="credentials of this shell are temporary"):
         with_credentials_file(look_up_www(), {}, tmp_path, for_service=True)
 
 
-def test_two_aws_accounts_use_their_own_credentials_files(aws: MotoRoute53) -> None:
+def test_two_aws_accounts_use_their_own_credentials_files(moto_route53: MotoRoute53) -> None:
     other_account = MotoRoute53(credentials_by_key_id={"AKIDOTHER": ("another-secret", "")})
     text = 'election = "singleton"\nowner-id = "tests"\n'
     with other_account.serving():
-        for index, api in enumerate((aws, other_account), 1):
+        for index, api in enumerate((moto_route53, other_account), 1):
             add_zone(api, AWS_HOST, f"192.0.2.{index}")
             ((key_id, (secret, _)),) = api.credentials_by_key_id.items()
             Path(f"key{index}").write_text(

@@ -80,29 +80,29 @@ class DiscoveryHarness:
 
 
 @pytest.fixture
-async def discoverer(nursery: trio.Nursery) -> DiscoveryHarness:
+async def discovery_harness(nursery: trio.Nursery) -> DiscoveryHarness:
     harness = DiscoveryHarness(NAME, SRV_URL)
     nursery.start_soon(harness.discovery.run)
     return harness
 
 
 async def test_only_leader_resolves_name_and_tracks_its_changes(
-    discoverer: DiscoveryHarness, autojump_clock: MockClock
+    discovery_harness: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    discoverer.resolver.addresses_by_name[NAME] = (IP_A, IP_B)
+    discovery_harness.resolver.addresses_by_name[NAME] = (IP_A, IP_B)
     await trio.sleep(100)
-    assert not discoverer.results
-    discoverer.discovery.set_leading(True)
+    assert not discovery_harness.results
+    discovery_harness.discovery.set_leading(True)
     await trio.sleep(2)
-    assert discoverer.results == [{NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))}]
+    assert discovery_harness.results == [{NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))}]
     await trio.sleep(6000)
-    discoverer.resolver.addresses_by_name[NAME] = (IP_B, IP_C)
+    discovery_harness.resolver.addresses_by_name[NAME] = (IP_B, IP_C)
     await trio.sleep(121)
-    assert discoverer.hosts() == {IP_A, IP_B, IP_C}, (
+    assert discovery_harness.hosts() == {IP_A, IP_B, IP_C}, (
         "some servers give a part of their records in each answer"
     )
     await trio.sleep(60)
-    assert discoverer.hosts() == {IP_B, IP_C}
+    assert discovery_harness.hosts() == {IP_B, IP_C}
 
 
 @pytest.mark.parametrize(
@@ -142,84 +142,94 @@ async def test_withdrawn_address_is_not_forgotten_if_our_wildcard_may_answer_for
 
 
 async def test_address_missing_from_dns_is_dropped_sooner_if_unhealthy(
-    discoverer: DiscoveryHarness, autojump_clock: MockClock
+    discovery_harness: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    discoverer.resolver.addresses_by_name |= {
+    discovery_harness.resolver.addresses_by_name |= {
         NAME: (IP_A, IP_B),
         "web1.example": (IP_C,),
         "web2.example": (IP_D,),
     }
     web1_record, web2_record = SrvRecord("web1.example", 81, 0), SrvRecord("web2.example", 82, 0)
-    discoverer.resolver.srv_records = (web1_record, web2_record)
-    discoverer.discovery.set_leading(True)
+    discovery_harness.resolver.srv_records = (web1_record, web2_record)
+    discovery_harness.discovery.set_leading(True)
     await trio.sleep(2)
-    discoverer.resolver.addresses_by_name[NAME], discoverer.resolver.srv_records = (
+    discovery_harness.resolver.addresses_by_name[NAME], discovery_harness.resolver.srv_records = (
         (IP_B,),
         (web2_record,),
     )
-    discoverer.down_addresses = {IP_A, IP_C}
+    discovery_harness.down_addresses = {IP_A, IP_C}
     await trio.sleep(121)
-    assert (discoverer.hosts(), discoverer.hosts(SRV_URL)) == ({IP_A, IP_B}, {IP_C, IP_D})
+    assert (discovery_harness.hosts(), discovery_harness.hosts(SRV_URL)) == (
+        {IP_A, IP_B},
+        {IP_C, IP_D},
+    )
     await trio.sleep(60)
-    assert (discoverer.hosts(), discoverer.hosts(SRV_URL)) == ({IP_B}, {IP_D})
+    assert (discovery_harness.hosts(), discovery_harness.hosts(SRV_URL)) == ({IP_B}, {IP_D})
 
 
 @pytest.mark.parametrize("response", ["cannot be looked up", ()])
 async def test_failed_or_empty_lookup_keeps_discovered_endpoints(
-    discoverer: DiscoveryHarness, autojump_clock: MockClock, response: str | tuple[str, ...]
+    discovery_harness: DiscoveryHarness, autojump_clock: MockClock, response: str | tuple[str, ...]
 ) -> None:
-    discoverer.resolver.addresses_by_name[NAME] = (IP_A, IP_B)
-    discoverer.discovery.set_leading(True)
+    discovery_harness.resolver.addresses_by_name[NAME] = (IP_A, IP_B)
+    discovery_harness.discovery.set_leading(True)
     await trio.sleep(2)
-    discoverer.resolver.addresses_by_name[NAME] = response
+    discovery_harness.resolver.addresses_by_name[NAME] = response
     await trio.sleep(1000)
-    assert discoverer.hosts() == {IP_A, IP_B}
-    assert NAME in discoverer.alert_text
+    assert discovery_harness.hosts() == {IP_A, IP_B}
+    assert NAME in discovery_harness.alert_text
     assert (
-        "keeps using and health-checking 2 previously discovered endpoints" in discoverer.alert_text
+        "keeps using and health-checking 2 previously discovered endpoints"
+        in discovery_harness.alert_text
     )
-    discoverer.resolver.addresses_by_name[NAME] = (IP_A, IP_B)
-    discoverer.resolver.srv_records = (SrvRecord("web1.example", 8081, 1),)
-    discoverer.resolver.addresses_by_name["web1.example"] = (IP_C,)
+    discovery_harness.resolver.addresses_by_name[NAME] = (IP_A, IP_B)
+    discovery_harness.resolver.srv_records = (SrvRecord("web1.example", 8081, 1),)
+    discovery_harness.resolver.addresses_by_name["web1.example"] = (IP_C,)
     await trio.sleep(100)
-    assert not discoverer.alert_text
-    assert len(discoverer.results) == 2
+    assert not discovery_harness.alert_text
+    assert len(discovery_harness.results) == 2
 
 
 async def test_failed_lookup_of_one_address_family_keeps_its_endpoints(
-    discoverer: DiscoveryHarness, autojump_clock: MockClock
+    discovery_harness: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    discoverer.resolver.addresses_by_name[NAME] = (IP_A, IP_D)
-    discoverer.discovery.set_leading(True)
+    discovery_harness.resolver.addresses_by_name[NAME] = (IP_A, IP_D)
+    discovery_harness.discovery.set_leading(True)
     await trio.sleep(2)
-    discoverer.resolver.addresses_by_name[NAME], discoverer.resolver.failure = (IP_A,), "AAAA"
+    discovery_harness.resolver.addresses_by_name[NAME], discovery_harness.resolver.failure = (
+        (IP_A,),
+        "AAAA",
+    )
     await trio.sleep(1000)
-    assert discoverer.hosts() == {IP_A, IP_D}
+    assert discovery_harness.hosts() == {IP_A, IP_D}
 
 
 async def test_new_leader_starts_from_current_discovered_endpoints(
-    discoverer: DiscoveryHarness, autojump_clock: MockClock
+    discovery_harness: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    discoverer.discovery.set_stored_targets(
+    discovery_harness.discovery.set_stored_targets(
         {NAME: (Target(IP_A, name=NAME), Target(IP_B, name=NAME))}
     )
-    discoverer.resolver.addresses_by_name[NAME] = (IP_B,)
-    discoverer.discovery.set_leading(True)
+    discovery_harness.resolver.addresses_by_name[NAME] = (IP_B,)
+    discovery_harness.discovery.set_leading(True)
     await trio.sleep(2)
-    assert discoverer.hosts() == {IP_A, IP_B}
+    assert discovery_harness.hosts() == {IP_A, IP_B}
 
 
 async def test_services_have_ports_and_priorities_of_their_own(
-    discoverer: DiscoveryHarness, autojump_clock: MockClock
+    discovery_harness: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
-    discoverer.resolver.srv_records = (
+    discovery_harness.resolver.srv_records = (
         SrvRecord("web1.example", 8081, 1),
         SrvRecord("web2.example", 82, 70000),
     )
-    discoverer.resolver.addresses_by_name |= {"web1.example": (IP_A, IP_B), "web2.example": (IP_C,)}
-    discoverer.discovery.set_leading(True)
+    discovery_harness.resolver.addresses_by_name |= {
+        "web1.example": (IP_A, IP_B),
+        "web2.example": (IP_C,),
+    }
+    discovery_harness.discovery.set_leading(True)
     await trio.sleep(2)
-    assert discoverer.discovery.targets[SRV_URL] == (
+    assert discovery_harness.discovery.targets[SRV_URL] == (
         Target(IP_A, 8081, name="web1.example", priority=1),
         Target(IP_B, 8081, name="web1.example", priority=1),
         Target(IP_C, 82, name="web2.example", priority=1000),
@@ -293,23 +303,23 @@ async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
 
 
 async def test_too_many_addresses_change_nothing(
-    discoverer: DiscoveryHarness, autojump_clock: MockClock
+    discovery_harness: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
     addresses = tuple(f"198.18.{n // 250}.{n % 250}" for n in range(500))
-    discoverer.resolver.addresses_by_name |= {
+    discovery_harness.resolver.addresses_by_name |= {
         NAME: (IP_A,),
         "web1.example": addresses,
         "web2.example": addresses,
     }
-    discoverer.resolver.srv_records = (
+    discovery_harness.resolver.srv_records = (
         SrvRecord("web1.example", 80, 0),
         SrvRecord("web2.example", 80, 0),
     )
-    discoverer.discovery.set_leading(True)
+    discovery_harness.discovery.set_leading(True)
     await trio.sleep(2)
-    assert len(discoverer.discovery.targets[SRV_URL]) == 1000
-    assert not discoverer.alert_text
-    discoverer.resolver.addresses_by_name["web2.example"] = (*addresses, IP_B)
+    assert len(discovery_harness.discovery.targets[SRV_URL]) == 1000
+    assert not discovery_harness.alert_text
+    discovery_harness.resolver.addresses_by_name["web2.example"] = (*addresses, IP_B)
     await trio.sleep(61)
-    assert "1001 endpoints" in discoverer.alert_text
-    assert discoverer.hosts(SRV_URL) == set(addresses)
+    assert "1001 endpoints" in discovery_harness.alert_text
+    assert discovery_harness.hosts(SRV_URL) == set(addresses)

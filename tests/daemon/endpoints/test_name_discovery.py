@@ -42,7 +42,7 @@ def target_group(label, *hosts, **labels):
 
 
 @pytest.fixture
-def file(tmp_path, monkeypatch):
+def names_file(tmp_path, monkeypatch):
     async def run_inline(_file, func):
         await trio.lowlevel.checkpoint()
         return func()
@@ -58,21 +58,23 @@ def make_leader(names_file, **limits):
 
 
 async def test_only_changed_names_are_reported_and_an_empty_list_undeclares_all(
-    autojump_clock, file
+    autojump_clock, names_file
 ):
-    file.write(target_group("web", IP_A), target_group("WEB", IP_B), target_group("api", IP_A))
-    async with make_leader(file).run_as_leader() as leader:
+    names_file.write(
+        target_group("web", IP_A), target_group("WEB", IP_B), target_group("api", IP_A)
+    )
+    async with make_leader(names_file).run_as_leader() as leader:
         await leader.discovery.wait_for_sources()
         assert leader.addresses_by_label == {"web": [IP_A, IP_B], "api": [IP_A]}
-        await file.change(target_group("web"), target_group("api", IP_B))
+        await names_file.change(target_group("web"), target_group("api", IP_B))
         assert [list(report) for report in leader.reports[1:]] == [[f"{DECLARED}api.{DOMAIN}"]]
-        await file.change()
+        await names_file.change()
         assert (leader.addresses_by_label, leader.alert_texts()) == ({}, [])
 
 
-async def test_nothing_is_admitted_while_nothing_changes(autojump_clock, file, monkeypatch):
-    file.write(target_group("web", IP_A))
-    async with make_leader(file).run_as_leader() as leader:
+async def test_nothing_is_admitted_while_nothing_changes(autojump_clock, names_file, monkeypatch):
+    names_file.write(target_group("web", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
         await trio.sleep(5)
         monkeypatch.setattr(name_reader, "admit", lambda *_: pytest.fail("admitted while idle"))
         leader.store({})
@@ -80,11 +82,11 @@ async def test_nothing_is_admitted_while_nothing_changes(autojump_clock, file, m
 
 
 @pytest.mark.parametrize("text", ["", '[{"targets": ["192.0.', "{}"])
-async def test_unreadable_file_keeps_its_names_and_refusals(autojump_clock, file, text):
-    file.write(target_group("web", IP_A), target_group("*", IP_A))
-    async with make_leader(file).run_as_leader() as leader:
+async def test_unreadable_file_keeps_its_names_and_refusals(autojump_clock, names_file, text):
+    names_file.write(target_group("web", IP_A), target_group("*", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
         await leader.wait_until(lambda: leader.addresses_by_label)
-        await file.change(text=text)
+        await names_file.change(text=text)
         assert leader.addresses_by_label == {"web": [IP_A]}
         assert "keeps health-checking the 1 name" in leader.alert_texts("endpoints-from")[0]
         assert "is a wildcard" in leader.alert_texts("declaration-refused")[0]
@@ -104,27 +106,27 @@ async def test_unreadable_file_keeps_its_names_and_refusals(autojump_clock, file
         ([{**target_group("web"), "targets": 5}], "expected a list"),
     ],
 )
-async def test_bad_group_affects_only_its_name(autojump_clock, file, bad_groups, reason):
-    file.write(target_group("web", IP_A))
-    async with make_leader(file).run_as_leader() as leader:
+async def test_bad_group_affects_only_its_name(autojump_clock, names_file, bad_groups, reason):
+    names_file.write(target_group("web", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
         await leader.wait_until(lambda: leader.addresses_by_label)
-        await file.change(*bad_groups, target_group("api", IP_B))
+        await names_file.change(*bad_groups, target_group("api", IP_B))
         assert leader.addresses_by_label == {"web": [IP_A], "api": [IP_B]}
         (alert,) = leader.alert_texts()
         assert alert.startswith(f"a targets file cannot declare web.{DOMAIN}: ")
         assert reason in alert
-        assert "secret" not in alert.replace(str(file.path), "")
+        assert "secret" not in alert.replace(str(names_file.path), "")
 
 
 async def test_group_without_a_name_is_reported_and_still_serves_endpoints_from(
-    autojump_clock, file
+    autojump_clock, names_file
 ):
-    file.write({"targets": [f"{IP_B}:80"]}, target_group("web", IP_A, namespace="shop"))
-    assert [listed_target.target.host for listed_target in read_targets(str(file.path))] == [
+    names_file.write({"targets": [f"{IP_B}:80"]}, target_group("web", IP_A, namespace="shop"))
+    assert [listed_target.target.host for listed_target in read_targets(str(names_file.path))] == [
         IP_B,
         IP_A,
     ]
-    async with make_leader(file).run_as_leader() as leader:
+    async with make_leader(names_file).run_as_leader() as leader:
         await leader.discovery.wait_for_sources()
         assert leader.addresses_by_label == {"web": [IP_A]}
         assert "names.json:1: this group declares no name" in leader.alert_texts()[0]
@@ -140,20 +142,20 @@ def test_file_may_declare_a_thousand_names_with_two_targets_each(tmp_path):
 
 
 async def test_unstored_name_counts_towards_the_limits_and_is_reported_until_stored(
-    autojump_clock, file
+    autojump_clock, names_file
 ):
-    file.write(target_group("web", IP_A))
-    leader = make_leader(file, names_max=1)
+    names_file.write(target_group("web", IP_A))
+    leader = make_leader(names_file, names_max=1)
     leader.stores_reports = False
     async with leader.run_as_leader():
         await trio.sleep(3)
-        await file.change(target_group("api", IP_B), target_group("web", IP_A))
+        await names_file.change(target_group("api", IP_B), target_group("web", IP_A))
         assert len(leader.reports) > 3
         assert all(report == leader.reports[0] for report in leader.reports)
         assert "reached max-names (1)" in leader.alert_texts()[0]
         await leader.discovery.wait_for_sources()
         assert "could not save them within 15 s" in leader.alert_texts("endpoints-from")[0]
-        await file.change(target_group("api", IP_B))
+        await names_file.change(target_group("api", IP_B))
         # An early report is stored late, and must not stay.
         leader.stores_reports = True
         leader.store(leader.reports[0])
@@ -162,10 +164,10 @@ async def test_unstored_name_counts_towards_the_limits_and_is_reported_until_sto
 
 
 async def test_slow_lookup_delays_no_other_name_and_a_failed_one_keeps_its_addresses(
-    autojump_clock, file
+    autojump_clock, names_file
 ):
-    file.write(target_group("slow", "slow.example."), target_group("web", "lb.example."))
-    leader = make_leader(file)
+    names_file.write(target_group("slow", "slow.example."), target_group("web", "lb.example."))
+    leader = make_leader(names_file)
     leader.lookup_results_by_host = {"slow.example.": None, "lb.example.": (IP_B, IP_A)}
     async with leader.run_as_leader():
         await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_A, IP_B]})
@@ -178,16 +180,18 @@ async def test_slow_lookup_delays_no_other_name_and_a_failed_one_keeps_its_addre
         assert len(leader.reports) == 1
 
 
-async def test_only_the_leader_reads_and_a_removed_table_ends_its_alerts(autojump_clock, file):
-    async with make_leader(file).run_as_leader() as leader:
+async def test_only_the_leader_reads_and_a_removed_table_ends_its_alerts(
+    autojump_clock, names_file
+):
+    async with make_leader(names_file).run_as_leader() as leader:
         await leader.wait_until(leader.alert_texts)
         leader.discovery.set_leading(False)
-        await file.change(target_group("web", IP_A), target_group("*", IP_A))
+        await names_file.change(target_group("web", IP_A), target_group("*", IP_A))
         assert (leader.addresses_by_label, leader.alert_texts()) == ({}, [])
         leader.discovery.set_leading(True)
         await leader.wait_until(lambda: leader.addresses_by_label and leader.alert_texts())
         leader.configure()
-        await file.change()
+        await names_file.change()
         assert (leader.addresses_by_label, leader.alert_texts()) == ({"web": [IP_A]}, [])
 
 
@@ -201,10 +205,10 @@ def test_many_refusals_of_one_namespace_do_not_hide_those_of_another():
     assert "151 more objects" in overflow_text
 
 
-async def test_name_beyond_a_shared_limit_is_refused(autojump_clock, file, monkeypatch):
+async def test_name_beyond_a_shared_limit_is_refused(autojump_clock, names_file, monkeypatch):
     monkeypatch.setattr(name_capacity, "ENDPOINTS_MAX", 2)
-    file.write(target_group("api", IP_A), target_group("web", IP_A, IP_B))
-    async with make_leader(file).run_as_leader() as leader:
+    names_file.write(target_group("api", IP_A), target_group("web", IP_A, IP_B))
+    async with make_leader(names_file).run_as_leader() as leader:
         await trio.sleep(3)
         assert leader.addresses_by_label == {"api": [IP_A]}
         (alert,) = leader.alert_texts()
@@ -212,11 +216,13 @@ async def test_name_beyond_a_shared_limit_is_refused(autojump_clock, file, monke
         assert "| remove unused names or addresses" in alert
 
 
-async def test_name_that_is_added_to_a_json_file_is_reported_at_the_next_poll(autojump_clock, file):
-    file.write(target_group("web", IP_A))
-    async with make_leader(file).run_as_leader() as leader:
+async def test_name_that_is_added_to_a_json_file_is_reported_at_the_next_poll(
+    autojump_clock, names_file
+):
+    names_file.write(target_group("web", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
         await trio.sleep(3.1)
-        file.write(target_group("web", IP_A), target_group("api", IP_B))
+        names_file.write(target_group("web", IP_A), target_group("api", IP_B))
         await trio.sleep(0.5)
         assert leader.addresses_by_label == {"web": [IP_A], "api": [IP_B]}
 
@@ -224,42 +230,44 @@ async def test_name_that_is_added_to_a_json_file_is_reported_at_the_next_poll(au
 @pytest.mark.parametrize(
     "text", ["", "[]", '[{"targets": ["192.0.', json.dumps([target_group("web", IP_B)])]
 )
-async def test_intermediate_content_of_a_json_file_has_no_effect(autojump_clock, file, text):
-    file.write(target_group("web", IP_A))
-    async with make_leader(file).run_as_leader() as leader:
+async def test_intermediate_content_of_a_json_file_has_no_effect(autojump_clock, names_file, text):
+    names_file.write(target_group("web", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
         await trio.sleep(3.9)
-        file.write(text=text)
+        names_file.write(text=text)
         await trio.sleep(0.4)
         assert leader.alert_texts() == []
-        await file.change(target_group("web", IP_A))
+        await names_file.change(target_group("web", IP_A))
         assert len(leader.reports) == 1
 
 
 @pytest.mark.parametrize("name", ["names.yaml", "names.json"])
-async def test_truncated_yaml_declares_no_name(autojump_clock, file, monkeypatch, name):
-    file = NamesFile(file.path.with_name(name))
-    monkeypatch.setattr(name_tables, "FILE", str(file.path))
-    file.write()
-    async with make_leader(file).run_as_leader() as leader:
+async def test_truncated_yaml_declares_no_name(autojump_clock, names_file, monkeypatch, name):
+    names_file = NamesFile(names_file.path.with_name(name))
+    monkeypatch.setattr(name_tables, "FILE", str(names_file.path))
+    names_file.write()
+    async with make_leader(names_file).run_as_leader() as leader:
         await trio.sleep(3.9)
-        file.write(text=f"- labels: {{name: web.{DOMAIN}}}\n  targets:\n  - {IP_A}:8")
+        names_file.write(text=f"- labels: {{name: web.{DOMAIN}}}\n  targets:\n  - {IP_A}:8")
         await trio.sleep(0.9)
         assert leader.addresses_by_label == {}
 
 
-async def test_file_is_read_again_when_its_permissions_are_fixed(autojump_clock, file, monkeypatch):
+async def test_file_is_read_again_when_its_permissions_are_fixed(
+    autojump_clock, names_file, monkeypatch
+):
     def read_without_privileges(path, _limit):
-        if not file.path.stat().st_mode & 0o400:
+        if not names_file.path.stat().st_mode & 0o400:
             raise PermissionError(errno.EACCES, "Permission denied")
-        return file.path.read_bytes()
+        return names_file.path.read_bytes()
 
     monkeypatch.setattr("dnslb.config.file_sd.targets.read_file", read_without_privileges)
-    file.write(target_group("web", IP_A))
-    file.path.chmod(0)
-    async with make_leader(file).run_as_leader() as leader:
+    names_file.write(target_group("web", IP_A))
+    names_file.path.chmod(0)
+    async with make_leader(names_file).run_as_leader() as leader:
         await trio.sleep(3)
         assert "Permission denied" in leader.alert_texts()[0]
-        file.path.chmod(0o644)
+        names_file.path.chmod(0o644)
         await trio.sleep(3)
         assert (leader.addresses_by_label, leader.alert_texts()) == ({"web": [IP_A]}, [])
 

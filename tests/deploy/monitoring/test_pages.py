@@ -93,7 +93,7 @@ class MonitoringStack:
 
 
 @pytest.fixture
-def monitoring(tmp_path: Path) -> Iterator[MonitoringStack]:
+def monitoring_stack(tmp_path: Path) -> Iterator[MonitoringStack]:
     with ExitStack() as stack:
         yield MonitoringStack(tmp_path, stack)
 
@@ -103,18 +103,20 @@ def name_table(name: str, endpoint: Endpoint, address: str) -> str:
     return f'[lb."{name}.example.org"]\nup-after = 0.2\nendpoints = [{monitor}]\n'
 
 
-def start_instance(monitoring: MonitoringStack, tables_toml: str = "") -> tuple[DaemonHarness, int]:
-    harness, port = DaemonHarness(monitoring.directory), free_port()
-    monitoring.exit_stack.callback(harness.close)
-    harness.more = f"port = {port}\n{monitoring.notify_table}{tables_toml}"
+def start_instance(
+    monitoring_stack: MonitoringStack, tables_toml: str = ""
+) -> tuple[DaemonHarness, int]:
+    harness, port = DaemonHarness(monitoring_stack.directory), free_port()
+    monitoring_stack.exit_stack.callback(harness.close)
+    harness.more = f"port = {port}\n{monitoring_stack.notify_table}{tables_toml}"
     harness.configure()
     harness.start()
     harness.wait_octets("1", "2")
     return harness, port
 
 
-def start_cluster(monitoring: MonitoringStack, **endpoints_by_label: Endpoint) -> Cluster:
-    zone_dir = monitoring.directory / "zones"
+def start_cluster(monitoring_stack: MonitoringStack, **endpoints_by_label: Endpoint) -> Cluster:
+    zone_dir = monitoring_stack.directory / "zones"
     zone_dir.mkdir()
     (zone_dir / "example.org.zone").write_text(ZONE)
     tables = [
@@ -122,15 +124,15 @@ def start_cluster(monitoring: MonitoringStack, **endpoints_by_label: Endpoint) -
         for i, (label, endpoint) in enumerate(endpoints_by_label.items(), 1)
     ]
     cluster = Cluster(
-        monitoring.directory,
+        monitoring_stack.directory,
         provider_toml=f'provider = "file"\nfile-dir = "{zone_dir}"\nfile-shared = true',
-        lb_toml=monitoring.notify_table + "".join(tables),
+        lb_toml=monitoring_stack.notify_table + "".join(tables),
     )
-    monitoring.exit_stack.callback(cluster.close)
+    monitoring_stack.exit_stack.callback(cluster.close)
     for endpoint in endpoints_by_label.values():
-        monitoring.exit_stack.callback(endpoint.down)
+        monitoring_stack.exit_stack.callback(endpoint.down)
     cluster.bootstrap()
-    monitoring.start_prometheus(
+    monitoring_stack.start_prometheus(
         [member_host.metrics_port for member_host in cluster.hosts_by_name.values()]
     )
     cluster.wait(
@@ -138,7 +140,7 @@ def start_cluster(monitoring: MonitoringStack, **endpoints_by_label: Endpoint) -
             f"192.0.2.{len(endpoints_by_label)}\n" in (zone_dir / "example.org.zone").read_text()
         )
     )
-    monitoring.wait_until_evaluated("count(dnslb_leader_known == 1) == 3")
+    monitoring_stack.wait_until_evaluated("count(dnslb_leader_known == 1) == 3")
     return cluster
 
 
@@ -157,21 +159,23 @@ def dashboard_results(prometheus: Prometheus) -> dict[str, list[dict[str, str]]]
 
 
 def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
-    monitoring: MonitoringStack,
+    monitoring_stack: MonitoringStack,
 ) -> None:
-    harness, port = start_instance(monitoring)
+    harness, port = start_instance(monitoring_stack)
     assert harness.ctl("drain", "192.0.2.1", "--reason", "test").returncode == 0
     harness.endpoints[1].down()
-    monitoring.start_prometheus([port])
-    monitoring.wait_for_counts(1)
-    (page,), (webhook,) = monitoring.pages(), monitoring.critical_webhooks()
+    monitoring_stack.start_prometheus([port])
+    monitoring_stack.wait_for_counts(1)
+    (page,), (webhook,) = monitoring_stack.pages(), monitoring_stack.critical_webhooks()
     assert page["labels"].keys() == {"alertname", "job", "severity", "incident", "kind", "subject"}
     assert page["labels"]["incident"] == webhook["id"]
     assert "www.example.org" in page["annotations"]["summary"]
     assert f"Cause: {webhook['summary'][:100]}" in page["annotations"]["description"]
 
-    monitoring.wait_until(lambda: monitoring.prometheus.query("rate(general_errors_total[1m])"))
-    results_by_panel = dashboard_results(monitoring.prometheus)
+    monitoring_stack.wait_until(
+        lambda: monitoring_stack.prometheus.query("rate(general_errors_total[1m])")
+    )
+    results_by_panel = dashboard_results(monitoring_stack.prometheus)
     incident_series, name_series, server_series = list(results_by_panel.values())[:3]
     assert [(labels["id"], labels["subject"]) for labels in incident_series] == [
         (webhook["id"], "www.example.org")
@@ -186,16 +190,16 @@ def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
     ]
 
 
-def test_copy_of_the_rules_of_040_still_pages(monitoring: MonitoringStack) -> None:
-    harness, port = start_instance(monitoring)
+def test_copy_of_the_rules_of_040_still_pages(monitoring_stack: MonitoringStack) -> None:
+    harness, port = start_instance(monitoring_stack)
     for endpoint in harness.endpoints:
         endpoint.down()
     fast_evaluation_config = {"global": {"evaluation_interval": "1s"}}
     old_prometheus = Prometheus(
-        monitoring.directory / "old", [port], None, OLD_RULES_FILE, **fast_evaluation_config
+        monitoring_stack.directory / "old", [port], None, OLD_RULES_FILE, **fast_evaluation_config
     )
     with closing(old_prometheus):
-        monitoring.wait_until(lambda: old_prometheus.query('ALERTS{alertstate="firing"}'))
+        monitoring_stack.wait_until(lambda: old_prometheus.query('ALERTS{alertstate="firing"}'))
         (alert_labels,) = old_prometheus.query('ALERTS{alertstate="firing"}')
         assert old_prometheus.rule_errors() == []
     assert (alert_labels["alertname"], alert_labels["severity"]) == ("DnslbOutage", "critical")
@@ -204,64 +208,68 @@ def test_copy_of_the_rules_of_040_still_pages(monitoring: MonitoringStack) -> No
 
 @pytest.mark.long
 def test_overlapping_outages_page_and_resolve_separately_across_a_restart(
-    monitoring: MonitoringStack,
+    monitoring_stack: MonitoringStack,
 ) -> None:
     staging_endpoint = Endpoint()
-    harness, port = start_instance(monitoring, name_table("staging", staging_endpoint, "192.0.2.9"))
-    monitoring.start_prometheus([port])
+    harness, port = start_instance(
+        monitoring_stack, name_table("staging", staging_endpoint, "192.0.2.9")
+    )
+    monitoring_stack.start_prometheus([port])
     staging_endpoint.down()
-    monitoring.wait_for_counts(1)
+    monitoring_stack.wait_for_counts(1)
     for endpoint in harness.endpoints:
         endpoint.down()
-    monitoring.wait_for_counts(2)
-    subjects = [page["labels"]["subject"] for page in monitoring.pages()]
+    monitoring_stack.wait_for_counts(2)
+    subjects = [page["labels"]["subject"] for page in monitoring_stack.pages()]
     assert subjects == ["staging.example.org", "www.example.org"]
     harness.stop(signal.SIGKILL)
-    monitoring.wait_until_evaluated("up == 0")
+    monitoring_stack.wait_until_evaluated("up == 0")
     harness.start()
-    monitoring.wait_until_evaluated("up == 1")
+    monitoring_stack.wait_until_evaluated("up == 1")
     harness.endpoints[0].up()
-    monitoring.wait_for_counts(2, resolved_count=1)
-    assert monitoring.pages("resolved")[0]["labels"]["subject"] == "www.example.org"
+    monitoring_stack.wait_for_counts(2, resolved_count=1)
+    assert monitoring_stack.pages("resolved")[0]["labels"]["subject"] == "www.example.org"
 
 
 @pytest.mark.long
 def test_page_survives_leader_changes_and_followers_add_no_warning(
-    monitoring: MonitoringStack,
+    monitoring_stack: MonitoringStack,
 ) -> None:
     www_endpoint = Endpoint()
-    cluster = start_cluster(monitoring, www=www_endpoint)
+    cluster = start_cluster(monitoring_stack, www=www_endpoint)
     www_endpoint.down()
-    monitoring.wait_for_counts(1)
+    monitoring_stack.wait_for_counts(1)
     first_leader = cluster.leader()
     cluster.raft(first_leader, "leadership-transfer")
     second_leader = cluster.leader(exclude=first_leader)
     leader_query = (
         f'dnslb_lease_held{{instance="127.0.0.1:{cluster[second_leader].metrics_port}"}} == 1'
     )
-    monitoring.wait_until_evaluated(leader_query)
+    monitoring_stack.wait_until_evaluated(leader_query)
     cluster.stop(second_leader, signal.SIGKILL)
-    monitoring.wait_until_evaluated("up == 0")
+    monitoring_stack.wait_until_evaluated("up == 0")
     cluster.start(second_leader)
-    monitoring.wait_until_evaluated("min_over_time(dnslb_alerts[70s]) and dnslb_alerts offset 70s")
-    monitoring.wait_for_counts(1)
+    monitoring_stack.wait_until_evaluated(
+        "min_over_time(dnslb_alerts[70s]) and dnslb_alerts offset 70s"
+    )
+    monitoring_stack.wait_for_counts(1)
     www_endpoint.up()
-    monitoring.wait_for_counts(1, resolved_count=1)
-    assert monitoring.prometheus.query_range('ALERTS{alertname="DnslbStandbyWarns"}') == []
+    monitoring_stack.wait_for_counts(1, resolved_count=1)
+    assert monitoring_stack.prometheus.query_range('ALERTS{alertname="DnslbStandbyWarns"}') == []
 
 
 @pytest.mark.long
-def test_lost_quorum_is_one_page_and_one_resolution(monitoring: MonitoringStack) -> None:
-    cluster = start_cluster(monitoring, www=Endpoint())
+def test_lost_quorum_is_one_page_and_one_resolution(monitoring_stack: MonitoringStack) -> None:
+    cluster = start_cluster(monitoring_stack, www=Endpoint())
     leader = cluster.leader()
     stopped_members = [leader, next(name for name in cluster.hosts_by_name if name != leader)]
     for name in stopped_members:
         cluster.stop(name, signal.SIGKILL)
-    monitoring.wait_for_counts(1)
-    (page,) = monitoring.pages()
+    monitoring_stack.wait_for_counts(1)
+    (page,) = monitoring_stack.pages()
     assert page["labels"]["alertname"] == "DnslbNobodyMayWrite"
     assert "Cause: " in page["annotations"]["description"]
     for name in stopped_members:
         cluster.start(name)
-    monitoring.wait_for_counts(1, resolved_count=1)
-    assert monitoring.prometheus.query_range('ALERTS{alertname="DnslbStandbyWarns"}') == []
+    monitoring_stack.wait_for_counts(1, resolved_count=1)
+    assert monitoring_stack.prometheus.query_range('ALERTS{alertname="DnslbStandbyWarns"}') == []

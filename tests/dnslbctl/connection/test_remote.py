@@ -244,32 +244,35 @@ def test_world_readable_key_gives_one_warning(member: Member, pki: Pki, cli: Cli
 
 
 def test_without_tls_commands_are_redirected_to_the_control_socket(
-    plain: Member, cli: CliRunner
+    plaintext_member: Member, cli: CliRunner
 ) -> None:
-    flags = ["--address", plain.address]
+    flags = ["--address", plaintext_member.address]
     assert cli.ctl(*flags, "status")[0] == 0
     assert cli.ctl(*flags, "raft", "leader") == (0, 'id: "fra-1"\n', "")
     assert cli.ctl(*flags, "sync") == (0, "done\n", "")
     assert cli.ctl(*flags, "raft", "add_voter", "b", "b:1", "0")[0] == 0
     # Who steered is known by the socket: there is a user, where the port knows an address.
-    assert "127.0.0.1" not in plain.fake_ops.commands[0][0].by
-    assert [command.name for command in plain.fake_ops.cluster_commands] == ["leader", "add_voter"]
+    assert "127.0.0.1" not in plaintext_member.fake_ops.commands[0][0].by
+    assert [command.name for command in plaintext_member.fake_ops.cluster_commands] == [
+        "leader",
+        "add_voter",
+    ]
 
 
 def test_without_tls_command_fails_if_the_control_socket_is_missing(
-    plain: Member, cli: CliRunner
+    plaintext_member: Member, cli: CliRunner
 ) -> None:
-    plain.socket_path.unlink()
-    code, err = cli.ctl_error("--address", plain.address, "sync")
+    plaintext_member.socket_path.unlink()
+    code, err = cli.ctl_error("--address", plaintext_member.address, "sync")
     assert code == 3
-    assert f"socket {plain.socket_path} does not exist" in err
-    assert plain.fake_ops.commands == []
+    assert f"socket {plaintext_member.socket_path} does not exist" in err
+    assert plaintext_member.fake_ops.commands == []
 
 
 def test_tls_to_a_plaintext_member_suggests_trying_without_tls(
-    plain: Member, pki: Pki, cli: CliRunner
+    plaintext_member: Member, pki: Pki, cli: CliRunner
 ) -> None:
-    flags = ["--address", plain.address, *cert_flags(pki, "operator", "alice")]
+    flags = ["--address", plaintext_member.address, *cert_flags(pki, "operator", "alice")]
     code, err = cli.ctl_error(*flags, "sync")
     assert code == 3
     assert "it closed the connection; see its log, or try without TLS" in err
@@ -320,11 +323,13 @@ def test_addresses_and_member_lists_are_parsed() -> None:
         split_members("multi:///a:1,b")
 
 
-def test_destructive_commands_require_yes_without_a_terminal(plain: Member, cli: CliRunner) -> None:
+def test_destructive_commands_require_yes_without_a_terminal(
+    plaintext_member: Member, cli: CliRunner
+) -> None:
     for args in (["remove_server", "b", "0"], ["demote_voter", "b", "0"], ["shutdown"]):
-        code, err = cli.ctl_error("--address", plain.address, "raft", *args)
+        code, err = cli.ctl_error("--address", plaintext_member.address, "raft", *args)
         assert (code, err) == (
             1,
             f"dnslbctl: {args[0]} requires --yes when not run from a terminal\n",
         )
-    assert plain.fake_ops.cluster_commands == []
+    assert plaintext_member.fake_ops.cluster_commands == []

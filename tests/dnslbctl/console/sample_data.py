@@ -338,17 +338,17 @@ CLUSTER_VIEWS = {
 }
 
 
-def instance_info(election: str = "singleton") -> InstanceInfo:
+def instance_info(election_mode: str = "singleton") -> InstanceInfo:
     """Describe the watched instance. With ``long``, it uses Raft and has the widest header."""
-    if election == "long":
+    if election_mode == "long":
         return replace(instance_info("raft"), instance_id=LONG_IDS[0], is_fenced=False)
     return replace(
         INSTANCE_INFO,
         instance_id="fra-1",
         owner_id="example-eu",
-        election=election,
+        election=election_mode,
         provider="bind",
-        is_fenced=election != "k8s",
+        is_fenced=election_mode != "k8s",
     )
 
 

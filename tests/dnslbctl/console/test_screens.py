@@ -48,25 +48,27 @@ async def resize(driver: ConsoleDriver, size: tuple[int, int]) -> None:
     await driver.settle()
 
 
-@pytest.mark.parametrize("election", ["raft", "k8s", "singleton"])
-def test_panes_match_golden_screens_at_small_and_large_size(daemon: Daemon, election: str) -> None:
+@pytest.mark.parametrize("election_mode", ["raft", "k8s", "singleton"])
+def test_panes_match_golden_screens_at_small_and_large_size(
+    daemon: Daemon, election_mode: str
+) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         for key in "12345":
             await driver.press(key)
-            assert_matches_golden(driver, f"{election}-80-{key}")
+            assert_matches_golden(driver, f"{election_mode}-80-{key}")
         await resize(driver, LARGE_SIZE)
         await driver.press("2", "down", "down")
         await driver.wait_text(
             "fra-1  ✓ up", "not reporting; its last vote was up", "ttl 30  5f1c9a02"
         )
-        assert_matches_golden(driver, f"{election}-200")
+        assert_matches_golden(driver, f"{election_mode}-200")
         await resize(driver, SMALL_SIZE)
-        assert_matches_golden(driver, f"{election}-80-back")
+        assert_matches_golden(driver, f"{election_mode}-80-back")
 
     run_console(daemon.path, interact)
 
 
-@pytest.mark.parametrize("election", ["long"])
+@pytest.mark.parametrize("election_mode", ["long"])
 def test_a_lost_voter_is_seen_beside_long_ids(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("3")
@@ -247,7 +249,7 @@ def test_failed_addresses_still_in_dns_are_shown_prominently(daemon: Daemon) -> 
     run_console(daemon.path, interact)
 
 
-@pytest.mark.parametrize("election", ["k8s"])
+@pytest.mark.parametrize("election_mode", ["k8s"])
 def test_unknown_lease_holder_is_shown_as_unknown(daemon: Daemon) -> None:
     local_member = MemberView("fra-1", "", "voter", "candidate", True, "0.1.0")
     daemon.fake_ops.members = ClusterView("candidate", 7, None, (local_member,))
@@ -260,7 +262,7 @@ def test_unknown_lease_holder_is_shown_as_unknown(daemon: Daemon) -> None:
     run_console(daemon.path, interact)
 
 
-@pytest.mark.parametrize("election", ["raft"])
+@pytest.mark.parametrize("election_mode", ["raft"])
 def test_reopened_pane_never_shows_stale_content(
     daemon: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -99,7 +99,7 @@ class FakeJournal:
 
 
 @pytest.fixture(scope="module")
-def socket_for_sample(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Path]]:
+def get_sample_socket(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Path]]:
     """The control socket of the daemon of a scene. All end together, since each takes a second."""
     daemons_by_sample: dict[str, Daemon] = {}
 
@@ -126,7 +126,7 @@ def socket_for_sample(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Call
 @pytest.mark.parametrize("page", GOLDEN_PAGES, ids=lambda page: page.name)
 def test_output_matches_the_golden_file(
     page: GoldenPage,
-    socket_for_sample: Callable[[str], Path],
+    get_sample_socket: Callable[[str], Path],
     monkeypatch: pytest.MonkeyPatch,
     capfdbinary: pytest.CaptureFixture[bytes],
 ) -> None:
@@ -141,7 +141,7 @@ def test_output_matches_the_golden_file(
         "LC_ALL": "C.UTF-8",
         "NO_COLOR": "" if page.theme == "colour" else "1",
         "DNSLB_ASCII": str(int(page.theme == "ascii")),
-        "DNSLB_SOCKET": str(socket_for_sample(page.sample_name)),
+        "DNSLB_SOCKET": str(get_sample_socket(page.sample_name)),
     }.items():
         monkeypatch.setenv(name, value)
     exit_code = main(page.command_line.split())

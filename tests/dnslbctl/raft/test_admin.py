@@ -41,10 +41,10 @@ def set_cluster_reply(member: Member, **reply_values: Any) -> None:
 
 
 def test_membership_change_is_logged_as_two_calls_like_the_original(
-    plain: Member, cli: CliRunner
+    plaintext_member: Member, cli: CliRunner
 ) -> None:
-    set_cluster_reply(plain, index=3)
-    exit_code, out, err = cli.raftadmin(plain.address, "add_voter", "b", "b:3648", "0")
+    set_cluster_reply(plaintext_member, index=3)
+    exit_code, out, err = cli.raftadmin(plaintext_member.address, "add_voter", "b", "b:3648", "0")
     assert (exit_code, out) == (0, "for people\n")
     assert normalized_log(err) == (
         'Invoking AddVoter(id:  "b"\naddress:  "b:3648"\n)\n'
@@ -52,7 +52,7 @@ def test_membership_change_is_logged_as_two_calls_like_the_original(
         "Invoking Await(operation_token:  TOKEN\n)\n"
         "Response: index:  3\n"
     )
-    (command,) = plain.fake_ops.cluster_commands
+    (command,) = plaintext_member.fake_ops.cluster_commands
     assert (command.name, command.arguments) == ("add_voter", ("b", "b:3648", "0"))
 
 
@@ -84,24 +84,28 @@ def test_membership_change_is_logged_as_two_calls_like_the_original(
     ],
 )
 def test_responses_are_logged_in_the_original_format(
-    plain: Member, cli: CliRunner, command: str, reply_values: dict[str, Any], response: str
+    plaintext_member: Member,
+    cli: CliRunner,
+    command: str,
+    reply_values: dict[str, Any],
+    response: str,
 ) -> None:
-    set_cluster_reply(plain, **reply_values)
-    exit_code, out, err = cli.raftadmin(plain.address, *command.split())
+    set_cluster_reply(plaintext_member, **reply_values)
+    exit_code, out, err = cli.raftadmin(plaintext_member.address, *command.split())
     assert (exit_code, out) == (0, "for people\n")
     assert normalized_log(err).partition("Response: ")[2] == response
 
 
 @pytest.mark.parametrize("refusal", [CommandRefused("b does not lead."), NoLeader("none leads")])
 def test_refusal_is_logged_in_the_response_error_field(
-    plain: Member, cli: CliRunner, refusal: CommandRefused
+    plaintext_member: Member, cli: CliRunner, refusal: CommandRefused
 ) -> None:
-    plain.fake_ops.cluster_reply = refusal
-    exit_code, out, err = cli.raftadmin(plain.address, "remove_server", "b", "0")
+    plaintext_member.fake_ops.cluster_reply = refusal
+    exit_code, out, err = cli.raftadmin(plaintext_member.address, "remove_server", "b", "0")
     assert (exit_code, out) == (0, "")
     assert normalized_log(err).endswith(f'Response: error:  "{refusal}"\n')
     # There is no response that could report it.
-    exit_code, out, err = cli.raftadmin(plain.address, "last_contact")
+    exit_code, out, err = cli.raftadmin(plaintext_member.address, "last_contact")
     assert (exit_code, out) == (1, "")
     assert normalized_log(err).endswith(f"rpc error: {refusal}\n")
 
@@ -121,20 +125,22 @@ def test_permission_denied_exits_with_1(tmp_path: Path, cli: CliRunner) -> None:
         assert cli.raftadmin(member.address, "leader")[0] == 1
 
 
-def test_leader_json_and_async_options_are_supported(plain: Member, cli: CliRunner) -> None:
-    set_cluster_reply(plain, id="a", address="a:3648")
-    multi_address = f"multi:///{plain.address}"
+def test_leader_json_and_async_options_are_supported(
+    plaintext_member: Member, cli: CliRunner
+) -> None:
+    set_cluster_reply(plaintext_member, id="a", address="a:3648")
+    multi_address = f"multi:///{plaintext_member.address}"
     for args in (
         ("--leader", multi_address),
-        ("-leader", "--health_check_service", "Example", plain.address),
+        ("-leader", "--health_check_service", "Example", plaintext_member.address),
         ("-leader=true", "-health_check_service=quis.RaftLeader", multi_address),
-        ("-leader=false", "--", plain.address),
+        ("-leader=false", "--", plaintext_member.address),
     ):
         assert cli.raftadmin(*args, "leader")[0] == 0
-    exit_code, out, err = cli.raftadmin("-json", plain.address, "leader")
+    exit_code, out, err = cli.raftadmin("-json", plaintext_member.address, "leader")
     assert (exit_code, json.loads(out), err) == (0, {"id": "a", "address": "a:3648"}, "")
-    set_cluster_reply(plain, operation_token="4a86")
-    _, _, err = cli.raftadmin("-async", plain.address, "barrier")
+    set_cluster_reply(plaintext_member, operation_token="4a86")
+    _, _, err = cli.raftadmin("-async", plaintext_member.address, "barrier")
     assert normalized_log(err) == 'Invoking Barrier()\nResponse: operation_token:  "4a86"\n'
 
 
@@ -206,11 +212,15 @@ def test_script_started_before_the_member_waits_for_it(tmp_path: Path) -> None:
     ("redirection", "expected_count"), [("2>/dev/null", 1), ("2>&1", 0), ("&>out; cat out", 0)]
 )
 def test_response_appears_once_when_stdout_and_stderr_are_merged(
-    plain: Member, tmp_path: Path, redirection: str, expected_count: int
+    plaintext_member: Member, tmp_path: Path, redirection: str, expected_count: int
 ) -> None:
-    set_cluster_reply(plain, id="a", address="a:3648")
+    set_cluster_reply(plaintext_member, id="a", address="a:3648")
     stdout = subprocess.run(
-        ["bash", "-c", f"{RAFTADMIN_FUNCTION} raftadmin {plain.address} leader {redirection}"],
+        [
+            "bash",
+            "-c",
+            f"{RAFTADMIN_FUNCTION} raftadmin {plaintext_member.address} leader {redirection}",
+        ],
         cwd=tmp_path,
         env={**os.environ, "PYTHON": sys.executable, "PYTHONPATH": str(REPO_ROOT)},
         stdout=subprocess.PIPE,

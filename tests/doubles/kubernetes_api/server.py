@@ -2,7 +2,7 @@
 
 It exists for faults and timing that a real server cannot produce on demand: broken connections, odd
 responses, expired watches, tokens revoked at once. It authenticates, has no RBAC, and records every
-request. Everything else is tested with the `kube` fixture.
+request. Everything else is tested with the `kube_namespace` fixture.
 """
 
 from __future__ import annotations

@@ -76,7 +76,7 @@ class Member:
 
     def __init__(
         self,
-        server: MemoryServer,
+        api_server: MemoryServer,
         name: str,
         seed: int = 0,
         *,
@@ -84,7 +84,7 @@ class Member:
         clock: Clock | None = None,
     ) -> None:
         self.name = name
-        self.api_client = MemoryClient(server)
+        self.api_client = MemoryClient(api_server)
         self.store, self.workers, self.alerts = FakeTermStore(), FakeWorkers(), AlertRecorder()
         self.fake_clock = FakeClock()
         self.clock = clock or self.fake_clock
@@ -140,8 +140,8 @@ class Member:
         return self.lease is not None and self.lease.is_valid_at(self.clock.now().boot)
 
 
-def lease_spec(server: MemoryServer) -> dict[str, object]:
-    return dict(server.objects_by_key[ObjectKind.LEASE, "dnslb"].payload)
+def lease_spec(api_server: MemoryServer) -> dict[str, object]:
+    return dict(api_server.objects_by_key[ObjectKind.LEASE, "dnslb"].payload)
 
 
 async def wait_holder(*members: Member, timeout_s: float) -> Member:
@@ -165,9 +165,9 @@ async def running_members(*members: Member) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def running_holder(server: MemoryServer) -> AsyncIterator[Member]:
+async def running_holder(api_server: MemoryServer) -> AsyncIterator[Member]:
     """Run a single instance, and provide it as soon as it may write."""
-    member = Member(server, "a")
+    member = Member(api_server, "a")
     async with running_members(member):
         await wait_holder(member, timeout_s=16)
         yield member

@@ -57,9 +57,11 @@ class MemoryClient:
     """Implements `dnslb.election.kubernetes.api_codec.KubernetesObjects` for one instance."""
 
     def __init__(
-        self, server: MemoryServer, outcome_for: Callable[[str], CallOutcome] = lambda verb: "done"
+        self,
+        api_server: MemoryServer,
+        outcome_for: Callable[[str], CallOutcome] = lambda verb: "done",
     ):
-        self.server = server
+        self.server = api_server
         self.outcome_for = outcome_for
         self.delay_s = 0.002
         self.cut_off_event = trio.Event()

@@ -15,11 +15,11 @@ from tests.system.kubernetes.kube_namespace import KubeObject, Namespace
 
 @asynccontextmanager
 async def real_client(
-    kube: Namespace, rules: Sequence[KubeObject] | None = None
+    kube_namespace: Namespace, rules: Sequence[KubeObject] | None = None
 ) -> AsyncIterator[KubernetesClient]:
     """Yield a client whose service account has ``rules`` (default: the shipped Role)."""
     async with aclosing(
-        KubernetesClient(kube.name, make_connector(kube.kubeconfig(rules)))
+        KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig(rules)))
     ) as client:
         with trio.fail_after(WAIT_TIMEOUT_S):
             yield client

@@ -18,14 +18,14 @@ from tests.election.kubernetes.memory_api import MemoryServer
 
 
 @pytest.fixture
-def server() -> MemoryServer:
+def api_server() -> MemoryServer:
     return MemoryServer()
 
 
 async def test_resigned_instance_yields_the_lease_and_competes_again_later(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    member_a, member_b = Member(server, "a"), Member(server, "b")
+    member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
     async with running_members(member_a):
         await wait_holder(member_a, timeout_s=16)
         async with running_members(member_b):
@@ -42,11 +42,11 @@ async def test_resigned_instance_yields_the_lease_and_competes_again_later(
 
 
 async def test_lease_with_a_maxed_out_transition_counter_raises_an_alert(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     """The counter was manually set to its maximum."""
-    server.put(ObjectKind.LEASE, "dnslb", "uid-1", {"leaseTransitions": 2**31 - 1})
-    member = Member(server, "a")
+    api_server.put(ObjectKind.LEASE, "dnslb", "uid-1", {"leaseTransitions": 2**31 - 1})
+    member = Member(api_server, "a")
     async with running_members(member):
         await trio.sleep(20)
         assert not member.holds_lease()
@@ -54,15 +54,15 @@ async def test_lease_with_a_maxed_out_transition_counter_raises_an_alert(
             "leaseTransitions counter has reached the maximum"
             in member.alerts.active_alerts_by_kind["lease-stuck"][1]
         )
-        server.delete(ObjectKind.LEASE, "dnslb")
+        api_server.delete(ObjectKind.LEASE, "dnslb")
         await wait_holder(member, timeout_s=20)
         assert not member.alerts.active_alerts_by_kind
 
 
 async def test_single_instance_reacquires_the_lease_in_a_new_term_after_resigning(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with running_holder(server) as holder:
+    async with running_holder(api_server) as holder:
         for term, backoff_s in ((2, 10), (3, 20), (4, 40)):
             await holder.elector.resign("refused")
             await trio.sleep(backoff_s - 0.5)
@@ -73,10 +73,10 @@ async def test_single_instance_reacquires_the_lease_in_a_new_term_after_resignin
 
 
 async def test_resigning_just_after_lease_expiry_still_ends_the_term(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     """The right has just run out when it is given up: its term does not come back."""
-    async with running_holder(server) as holder:
+    async with running_holder(api_server) as holder:
         holder.api_client.is_cut_off = True
         await trio.sleep(11)
         assert holder.published_leases[-1] is None
@@ -88,29 +88,29 @@ async def test_resigning_just_after_lease_expiry_still_ends_the_term(
 
 
 async def test_lease_is_not_published_before_the_state_is_claimed(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    member = Member(server, "a")
+    member = Member(api_server, "a")
     member.store.is_broken = True
     async with running_members(member):
         await trio.sleep(18)
-        assert lease_spec(server)["holderIdentity"] == "a_n0"
+        assert lease_spec(api_server)["holderIdentity"] == "a_n0"
         assert member.published_leases == []
         assert (
             "ConfigMap dns/dnslb cannot be read"
             in member.alerts.active_alerts_by_kind["lease-state"][1]
         )
         await trio.sleep(10)
-        assert lease_spec(server)["holderIdentity"] == "", "another one may have more luck"
+        assert lease_spec(api_server)["holderIdentity"] == "", "another one may have more luck"
         member.store.is_broken = False
         await wait_holder(member, timeout_s=30)
         assert not member.alerts.active_alerts_by_kind
 
 
 async def test_state_claim_alert_resolves_once_another_instance_leads(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    member_a, member_b = Member(server, "a"), Member(server, "b")
+    member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
     member_a.store.is_broken = True
     async with running_members(member_a):
         await trio.sleep(18)
@@ -123,22 +123,22 @@ async def test_state_claim_alert_resolves_once_another_instance_leads(
 
 
 async def test_state_is_claimed_once_despite_concurrent_lease_updates(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    member = Member(server, "a")
+    member = Member(api_server, "a")
     member.store.delay_s = 3.0
     async with running_members(member):
         await trio.sleep(16)
-        server.edit(ObjectKind.LEASE, "dnslb")
+        api_server.edit(ObjectKind.LEASE, "dnslb")
         await wait_holder(member, timeout_s=4)
         await trio.sleep(10)
         assert len(member.store.claims) == 1
 
 
 async def test_resignation_back_off_resets_after_a_stable_period(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    member = Member(server, "a")
+    member = Member(api_server, "a")
     async with running_members(member):
         for stable_s in (0, 0, 700):
             await wait_holder(member, timeout_s=60)
@@ -153,9 +153,9 @@ async def test_resignation_back_off_resets_after_a_stable_period(
 
 
 async def test_resigning_instance_releases_the_lease_only_after_its_writes_finish(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    member = Member(server, "a")
+    member = Member(api_server, "a")
     member.workers.quiesce_delay_s = 5
     async with running_members(member):
         await wait_holder(member, timeout_s=16)
@@ -163,6 +163,6 @@ async def test_resigning_instance_releases_the_lease_only_after_its_writes_finis
             nursery.start_soon(member.elector.resign, "tried")
             await trio.sleep(4)
             assert not member.holds_lease()
-            assert lease_spec(server)["holderIdentity"] == "a_n0"
+            assert lease_spec(api_server)["holderIdentity"] == "a_n0"
             await trio.sleep(2)
-            assert lease_spec(server)["holderIdentity"] == ""
+            assert lease_spec(api_server)["holderIdentity"] == ""

@@ -32,8 +32,10 @@ from tests.system.kubernetes.kube_namespace import Namespace
 # --------------------------------------------------------------------------------- every call
 
 
-async def test_lease_spec_round_trips_through_create_read_and_replace(kube: Namespace) -> None:
-    async with real_client(kube) as client:
+async def test_lease_spec_round_trips_through_create_read_and_replace(
+    kube_namespace: Namespace,
+) -> None:
+    async with real_client(kube_namespace) as client:
         assert await client.read(ObjectKind.LEASE, NAME) is None
         new_lease = await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
         assert new_lease.payload == LEASE_SPEC
@@ -46,24 +48,24 @@ async def test_lease_spec_round_trips_through_create_read_and_replace(kube: Name
         assert await client.read(ObjectKind.LEASE, NAME) == updated_lease
 
 
-async def test_configmap_text_round_trips(kube: Namespace) -> None:
-    async with real_client(kube) as client:
+async def test_configmap_text_round_trips(kube_namespace: Namespace) -> None:
+    async with real_client(kube_namespace) as client:
         text = json.dumps({"ü": "\n\x7f"}) * 1000
         configmap = await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": text})
         assert configmap.payload == {"state": text}
         assert (await client.replace(configmap, {"state": "x"})).payload == {"state": "x"}
 
 
-async def test_replace_keeps_fields_added_by_other_clients(kube: Namespace) -> None:
-    async with real_client(kube) as client:
+async def test_replace_keeps_fields_added_by_other_clients(kube_namespace: Namespace) -> None:
+    async with real_client(kube_namespace) as client:
         await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": "x"})
-        kube.patch(
+        kube_namespace.patch(
             "ConfigMap", NAME, binaryData={"other": "AAAA"}, metadata={"labels": {"team": "dns"}}
         )
         configmap = await client.read(ObjectKind.CONFIG_MAP, NAME)
         assert configmap is not None
         await client.replace(configmap, {"state": "y"})
-        stored_configmap = kube.get("ConfigMap", NAME)
+        stored_configmap = kube_namespace.get("ConfigMap", NAME)
         assert stored_configmap["metadata"]["labels"]["team"] == "dns"
         assert (stored_configmap["binaryData"], stored_configmap["data"]) == (
             {"other": "AAAA"},
@@ -74,12 +76,12 @@ async def test_replace_keeps_fields_added_by_other_clients(kube: Namespace) -> N
 # ------------------------------------------------------------------------------ compare and set
 
 
-async def test_only_the_version_that_was_read_is_replaced(kube: Namespace) -> None:
-    async with real_client(kube) as client:
+async def test_only_the_version_that_was_read_is_replaced(kube_namespace: Namespace) -> None:
+    async with real_client(kube_namespace) as client:
         new_lease = await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
         await client.replace(new_lease, {**LEASE_SPEC, "leaseTransitions": 4})
         with pytest.raises(
-            KubernetesConflict, match=f"409 for the request to update Lease {kube.name}/"
+            KubernetesConflict, match=f"409 for the request to update Lease {kube_namespace.name}/"
         ):
             await client.replace(new_lease, LEASE_SPEC)
         with pytest.raises(KubernetesConflict, match="already exists"):
@@ -88,15 +90,15 @@ async def test_only_the_version_that_was_read_is_replaced(kube: Namespace) -> No
 
 @pytest.mark.parametrize("kind", list(ObjectKind))
 async def test_replace_of_a_deleted_or_recreated_object_is_a_conflict(
-    kube: Namespace, kind: ObjectKind
+    kube_namespace: Namespace, kind: ObjectKind
 ) -> None:
     kind_name = {ObjectKind.LEASE: "Lease", ObjectKind.CONFIG_MAP: "ConfigMap"}[kind]
-    async with real_client(kube) as client:
+    async with real_client(kube_namespace) as client:
         original_object = await client.create(kind, NAME, {})
-        kube.delete(kind_name, NAME)
+        kube_namespace.delete(kind_name, NAME)
         with pytest.raises(KubernetesConflict):
             await client.replace(original_object, {})
-        assert kube.get(kind_name, NAME) is None
+        assert kube_namespace.get(kind_name, NAME) is None
         recreated_object = await client.create(kind, NAME, {})
         stale_object = KubernetesObject(
             kind, NAME, original_object.uid, recreated_object.resource_version, {}, {}
@@ -190,22 +192,24 @@ async def test_server_certificate_from_an_untrusted_ca_is_rejected(tmp_path: Pat
     ("verb", "kind"), [("get", ObjectKind.LEASE), ("create", ObjectKind.CONFIG_MAP)]
 )
 async def test_forbidden_error_names_the_missing_permission(
-    kube: Namespace, verb: str, kind: ObjectKind
+    kube_namespace: Namespace, verb: str, kind: ObjectKind
 ) -> None:
-    async with real_client(kube, rules=[]) as client:
+    async with real_client(kube_namespace, rules=[]) as client:
         with pytest.raises(KubernetesRefusal) as exc_info:
             await (client.read(kind, NAME) if verb == "get" else client.create(kind, NAME, {}))
         message = str(exc_info.value)
-        assert f'{kube.name}:dnslb" cannot {verb} resource' in message
-        assert f"dnslb's Role in namespace {kube.name} must allow {verb}" in message
+        assert f'{kube_namespace.name}:dnslb" cannot {verb} resource' in message
+        assert f"dnslb's Role in namespace {kube_namespace.name} must allow {verb}" in message
         # The Role is for one name, and RBAC cannot restrict a create to a name.
-        assert (f"/{NAME} -n {kube.name}" in message) == (verb == "get")
-        assert (kube.directory / "dnslb.token").read_text() not in message
+        assert (f"/{NAME} -n {kube_namespace.name}" in message) == (verb == "get")
+        assert (kube_namespace.directory / "dnslb.token").read_text() not in message
 
 
-async def test_missing_namespace_is_reported_as_an_error(kube: Namespace) -> None:
+async def test_missing_namespace_is_reported_as_an_error(kube_namespace: Namespace) -> None:
     """Only an account with cluster-wide permissions gets this far."""
-    path = kube.server.write_kubeconfig(kube.directory / "admin", kube.server.admin_token, "absent")
+    path = kube_namespace.server.write_kubeconfig(
+        kube_namespace.directory / "admin", kube_namespace.server.admin_token, "absent"
+    )
     async with aclosing(KubernetesClient("absent", make_connector(path))) as client:
         with pytest.raises(KubernetesRefusal, match="Namespace absent does not exist"):
             await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
@@ -219,8 +223,8 @@ async def test_unrelated_404_is_not_treated_as_a_missing_lease(tmp_path: Path, b
             await kube_api.make_client().read(ObjectKind.LEASE, NAME)
 
 
-async def test_a_config_map_that_is_too_large_is_refused(kube: Namespace) -> None:
-    async with real_client(kube) as client:
+async def test_a_config_map_that_is_too_large_is_refused(kube_namespace: Namespace) -> None:
+    async with real_client(kube_namespace) as client:
         with pytest.raises(KubernetesRefusal, match=r"Too long: .* 1048576 bytes"):
             await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": "x" * 1024 * 1025})
         with pytest.raises(KubernetesRefusal, match="returned 413"):

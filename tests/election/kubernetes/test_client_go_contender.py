@@ -32,16 +32,18 @@ pytestmark = [
 class GoContender:
     """A kube-scheduler process. It has no pods to schedule."""
 
-    def __init__(self, kube: Namespace, name: str) -> None:
-        self._log = kube.directory / f"{name}.log"
-        kubeconfig = kube.server.write_kubeconfig(
-            self._log.with_suffix(".kubeconfig"), kube.server.admin_token, kube.name
+    def __init__(self, kube_namespace: Namespace, name: str) -> None:
+        self._log = kube_namespace.directory / f"{name}.log"
+        kubeconfig = kube_namespace.server.write_kubeconfig(
+            self._log.with_suffix(".kubeconfig"),
+            kube_namespace.server.admin_token,
+            kube_namespace.name,
         )
         flags = [
             f"--kubeconfig={kubeconfig}",
             "--secure-port=0",
             "--leader-elect-resource-name=dnslb",
-            f"--leader-elect-resource-namespace={kube.name}",
+            f"--leader-elect-resource-namespace={kube_namespace.name}",
             f"--leader-elect-lease-duration={TIMING.duration_s}s",
             "--leader-elect-renew-deadline=4s",
             "--leader-elect-retry-period=500ms",
@@ -58,8 +60,8 @@ class GoContender:
         self.process.wait()
 
 
-def holder_identity(kube: Namespace) -> str:
-    return kube.get("Lease", "dnslb")["spec"]["holderIdentity"]
+def holder_identity(kube_namespace: Namespace) -> str:
+    return kube_namespace.get("Lease", "dnslb")["spec"]["holderIdentity"]
 
 
 async def wait_for(condition: Callable[[], bool]) -> None:
@@ -68,23 +70,25 @@ async def wait_for(condition: Callable[[], bool]) -> None:
             await trio.sleep(0.01)
 
 
-async def test_lease_passes_between_dnslb_and_client_go_in_both_directions(kube: Namespace) -> None:
+async def test_lease_passes_between_dnslb_and_client_go_in_both_directions(
+    kube_namespace: Namespace,
+) -> None:
     """When either releases the Lease the other takes it; when either is killed, the other waits."""
-    client = KubernetesClient(kube.name, make_connector(kube.kubeconfig()))
-    first_contender = GoContender(kube, "first")
+    client = KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig()))
+    first_contender = GoContender(kube_namespace, "first")
     await wait_for(first_contender.has_led)
     member = Member(MemoryServer(), "ours", timing=TIMING, clock=Clock())
     member.use_objects(client)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(member.run)
-        await wait_for(lambda: member.election.holder == holder_identity(kube))
+        await wait_for(lambda: member.election.holder == holder_identity(kube_namespace))
         await trio.sleep(TIMING.duration_s + 1)
         assert not member.holds_lease()
         first_contender.stop(signal.SIGTERM)
         await wait_for(member.holds_lease)
         assert member.lease is not None
         assert member.lease.term == 1
-        second_contender = GoContender(kube, "second")
+        second_contender = GoContender(kube_namespace, "second")
         await trio.sleep(TIMING.duration_s + 1)
         assert member.holds_lease()
         assert not second_contender.has_led()
@@ -95,7 +99,7 @@ async def test_lease_passes_between_dnslb_and_client_go_in_both_directions(kube:
     successor.use_objects(client)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(successor.run)
-        await wait_for(lambda: successor.election.holder == holder_identity(kube))
+        await wait_for(lambda: successor.election.holder == holder_identity(kube_namespace))
         second_contender.stop(signal.SIGKILL)
         await wait_for(successor.holds_lease)
         assert successor.lease is not None

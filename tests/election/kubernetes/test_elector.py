@@ -25,21 +25,21 @@ CALL_OUTCOMES: tuple[CallOutcome, ...] = ("done", "done", "refused", "unknown", 
 
 
 @pytest.fixture
-def server() -> MemoryServer:
+def api_server() -> MemoryServer:
     return MemoryServer()
 
 
 async def test_first_start_creates_the_lease_and_waits_one_lease_duration(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    member = Member(server, "a")
+    member = Member(api_server, "a")
     async with running_members(member):
         await wait_holder(member, timeout_s=15.2)
         assert trio.current_time() > 15
         assert member.lease is not None
         assert member.lease.token == FencingToken("example", EPOCH + 1, 1, "n0")
-        assert lease_spec(server)["holderIdentity"] == "a_n0"
-        assert lease_spec(server)["leaseTransitions"] == 1
+        assert lease_spec(api_server)["holderIdentity"] == "a_n0"
+        assert lease_spec(api_server)["leaseTransitions"] == 1
         await trio.sleep(60)
         assert member.holds_lease()
         assert member.store.claims == [("uid-1", 1, "n0")]
@@ -51,10 +51,10 @@ async def test_first_start_creates_the_lease_and_waits_one_lease_duration(
 
 
 async def test_follower_takes_over_when_the_lease_of_a_killed_leader_expires(
-    server: MemoryServer,
+    api_server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    member_a, member_b = Member(server, "a"), Member(server, "b")
+    member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
     async with running_members(member_a, member_b):
         leader = await wait_holder(member_a, member_b, timeout_s=16)
         await trio.sleep(20)
@@ -67,9 +67,9 @@ async def test_follower_takes_over_when_the_lease_of_a_killed_leader_expires(
 
 
 async def test_follower_takes_over_immediately_after_a_graceful_shutdown(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    member_a, member_b = Member(server, "a"), Member(server, "b")
+    member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
     async with running_members(member_a):
         await wait_holder(member_a, timeout_s=16)
         async with running_members(member_b):
@@ -89,10 +89,10 @@ async def test_follower_takes_over_immediately_after_a_graceful_shutdown(
 
 
 async def test_a_lease_is_not_released_while_a_write_may_be_under_way(
-    server: MemoryServer,
+    api_server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    member = Member(server, "a")
+    member = Member(api_server, "a")
     member.workers.quiesce_delay_s = 60
     async with running_members(member):
         await wait_holder(member, timeout_s=16)
@@ -101,26 +101,26 @@ async def test_a_lease_is_not_released_while_a_write_may_be_under_way(
         assert trio.current_time() - shutdown_at < 3
         assert not member.holds_lease()
         await trio.sleep(30)
-        assert lease_spec(server)["holderIdentity"] == "a_n0"
+        assert lease_spec(api_server)["holderIdentity"] == "a_n0"
 
 
 async def test_shutdown_cancels_a_hanging_call_and_still_releases_the_lease(
-    server: MemoryServer,
+    api_server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    async with running_holder(server) as holder:
+    async with running_holder(api_server) as holder:
         holder.api_client.outcome_for = lambda verb: "hangs"
         await trio.sleep(3)
         holder.api_client.outcome_for = lambda verb: "done"
         await holder.elector.leave()
-        assert lease_spec(server)["holderIdentity"] == ""
-        assert lease_spec(server)["leaseDurationSeconds"] == 1
+        assert lease_spec(api_server)["holderIdentity"] == ""
+        assert lease_spec(api_server)["leaseDurationSeconds"] == 1
 
 
 async def test_shutdown_finishes_in_time_if_the_api_server_is_unreachable(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with running_holder(server) as holder:
+    async with running_holder(api_server) as holder:
         holder.api_client.is_cut_off = True
         shutdown_at = trio.current_time()
         await holder.elector.leave()
@@ -128,9 +128,9 @@ async def test_shutdown_finishes_in_time_if_the_api_server_is_unreachable(
 
 
 async def test_follower_shutdown_does_not_affect_the_leader(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    member_a, member_b = Member(server, "a"), Member(server, "b")
+    member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
     async with running_members(member_a):
         await wait_holder(member_a, timeout_s=16)
         async with running_members(member_b):
@@ -141,10 +141,10 @@ async def test_follower_shutdown_does_not_affect_the_leader(
 
 
 async def test_lease_expires_during_an_api_server_outage_and_resumes_afterwards(
-    server: MemoryServer,
+    api_server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    async with running_holder(server) as holder:
+    async with running_holder(api_server) as holder:
         await trio.sleep(10)
         holder.api_client.is_cut_off = True
         cut_off_at = trio.current_time()
@@ -163,9 +163,9 @@ async def test_lease_expires_during_an_api_server_outage_and_resumes_afterwards(
 
 
 async def test_single_failed_call_raises_no_alert(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with running_holder(server) as holder:
+    async with running_holder(api_server) as holder:
         holder.api_client.outcome_for = lambda verb: (
             "refused" if holder.error_count == 0 else "done"
         )
@@ -181,10 +181,10 @@ async def test_single_failed_call_raises_no_alert(
 
 
 async def test_wall_clock_step_suspends_the_lease_until_the_next_renewal(
-    server: MemoryServer,
+    api_server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    async with running_holder(server) as holder:
+    async with running_holder(api_server) as holder:
         await holder.wait_publication()
         await trio.sleep(0.1)
         holder.fake_clock.jump_wall(-5)
@@ -195,20 +195,20 @@ async def test_wall_clock_step_suspends_the_lease_until_the_next_renewal(
 
 
 async def test_manual_metadata_edit_does_not_interrupt_the_lease(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with running_holder(server) as holder:
+    async with running_holder(api_server) as holder:
         holder.published_leases.clear()
-        server.edit(ObjectKind.LEASE, "dnslb")
+        api_server.edit(ObjectKind.LEASE, "dnslb")
         await trio.sleep(15)
         assert holder.error_count == 0
         assert None not in holder.published_leases
 
 
 async def test_acquire_with_a_lost_response_is_confirmed_by_a_read(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    member_a, member_b = Member(server, "a"), Member(server, "b")
+    member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
     async with running_members(member_a):
         await wait_holder(member_a, timeout_s=16)
         async with running_members(member_b):
@@ -223,14 +223,14 @@ async def test_acquire_with_a_lost_response_is_confirmed_by_a_read(
 
 
 async def test_throttled_elector_honors_retry_after(
-    server: MemoryServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+    api_server: MemoryServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def throttled_read(kind: ObjectKind, name: str) -> None:
         member.api_client.requested_verbs.append("read")
         await trio.lowlevel.checkpoint()
         raise KubernetesThrottled("slow down", 7.0)
 
-    member = Member(server, "a")
+    member = Member(api_server, "a")
     monkeypatch.setattr(member.api_client, "read", throttled_read)
     async with running_members(member):
         await trio.sleep(20)
@@ -238,9 +238,9 @@ async def test_throttled_elector_honors_retry_after(
 
 
 async def test_lease_loss_is_published_at_expiry_not_at_the_next_retry(
-    server: MemoryServer, autojump_clock: MockClock
+    api_server: MemoryServer, autojump_clock: MockClock
 ) -> None:
-    async with running_holder(server) as holder:
+    async with running_holder(api_server) as holder:
         await trio.sleep(5)
         holder.api_client.outcome_for = lambda verb: "refused"
         lease = holder.lease
@@ -254,14 +254,14 @@ async def test_lease_loss_is_published_at_expiry_not_at_the_next_retry(
 
 
 async def test_deleted_lease_ends_leadership_immediately_and_is_recreated(
-    server: MemoryServer,
+    api_server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
-    member_a, member_b = Member(server, "a"), Member(server, "b")
+    member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
     async with running_members(member_a, member_b):
         first_holder = await wait_holder(member_a, member_b, timeout_s=16)
         await trio.sleep(5)
-        server.delete(ObjectKind.LEASE, "dnslb")
+        api_server.delete(ObjectKind.LEASE, "dnslb")
         deleted_at = trio.current_time()
         await trio.sleep(0.1)
         assert not first_holder.holds_lease()
@@ -272,12 +272,12 @@ async def test_deleted_lease_ends_leadership_immediately_and_is_recreated(
 
 
 async def test_instance_without_watch_permission_alerts_and_still_takes_over(
-    server: MemoryServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+    api_server: MemoryServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse_watch(kind: ObjectKind, name: str) -> None:
         raise KubernetesRefusal("leases may not be watched")
 
-    member_a, member_b = Member(server, "a"), Member(server, "b")
+    member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
     monkeypatch.setattr(member_b.api_client, "watch", refuse_watch)
     async with running_members(member_a):
         await wait_holder(member_a, timeout_s=16)
@@ -295,11 +295,11 @@ async def test_instance_without_watch_permission_alerts_and_still_takes_over(
 
 @pytest.mark.parametrize("seed", range(8))
 async def test_random_faults_never_produce_two_lease_holders(
-    server: MemoryServer, autojump_clock: MockClock, seed: int
+    api_server: MemoryServer, autojump_clock: MockClock, seed: int
 ) -> None:
     """These are a few of the simulation's runs, with the real elector around the state machine."""
     rng = random.Random(seed)
-    members = [Member(server, name, seed) for name in "abc"[: 2 + seed % 2]]
+    members = [Member(api_server, name, seed) for name in "abc"[: 2 + seed % 2]]
     async with running_members(*members):
         for _ in range(25):
             member = rng.choice(members)
@@ -308,8 +308,8 @@ async def test_random_faults_never_produce_two_lease_holders(
                     member.api_client.is_cut_off = not member.api_client.is_cut_off
                 case 1:
                     member.api_client.outcome_for = lambda verb: rng.choice(CALL_OUTCOMES)
-                case 2 if (ObjectKind.LEASE, "dnslb") in server.objects_by_key:
-                    server.delete(ObjectKind.LEASE, "dnslb")
+                case 2 if (ObjectKind.LEASE, "dnslb") in api_server.objects_by_key:
+                    api_server.delete(ObjectKind.LEASE, "dnslb")
                 case 3:
                     member.fake_clock.jump_wall(rng.choice((-10, 10)))
                 case 4:

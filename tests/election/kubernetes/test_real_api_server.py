@@ -22,8 +22,8 @@ from tests.system.kubernetes.kube_namespace import Namespace
 NAME = "dnslb"
 
 
-async def test_lease_can_be_created_replaced_and_watched(kube: Namespace) -> None:
-    client = KubernetesClient(kube.name, make_connector(kube.kubeconfig()))
+async def test_lease_can_be_created_replaced_and_watched(kube_namespace: Namespace) -> None:
+    client = KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig()))
     assert await client.read(ObjectKind.LEASE, NAME) is None
     with trio.fail_after(60):
         async with client.watch(ObjectKind.LEASE, NAME) as changes:
@@ -35,7 +35,7 @@ async def test_lease_can_be_created_replaced_and_watched(kube: Namespace) -> Non
             assert await anext(changes) == renewed_lease
             with pytest.raises(KubernetesConflict):
                 await client.replace(new_lease, LEASE_SPEC)
-            kube.delete("Lease", NAME)
+            kube_namespace.delete("Lease", NAME)
             assert await anext(changes) is None
             with pytest.raises(KubernetesConflict):
                 await client.replace(renewed_lease, LEASE_SPEC)
@@ -44,15 +44,15 @@ async def test_lease_can_be_created_replaced_and_watched(kube: Namespace) -> Non
     await client.aclose()
 
 
-async def test_the_state_goes_from_one_holder_to_the_next(kube: Namespace) -> None:
+async def test_the_state_goes_from_one_holder_to_the_next(kube_namespace: Namespace) -> None:
     harness = ConfigMapStoreHarness()
-    client = KubernetesClient(kube.name, make_connector(kube.kubeconfig()))
+    client = KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig()))
 
     def make_holder(name: str) -> LeaseHolder:
         new_holder = harness.add_holder(name)
         new_holder.store = KubernetesStateStore(
             client,
-            kube.name,
+            kube_namespace.name,
             NAME,
             Clock(),
             new_holder.alerts,
@@ -76,11 +76,16 @@ async def test_the_state_goes_from_one_holder_to_the_next(kube: Namespace) -> No
     await client.aclose()
 
 
-async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(kube: Namespace) -> None:
+async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(
+    kube_namespace: Namespace,
+) -> None:
     """The Lease is created without a holder, taken, released, and taken again at once."""
     timing = LeaseTiming(2, 1.5, 0.3)
     members = [Member(MemoryServer(), name, timing=timing, clock=Clock()) for name in "ab"]
-    clients = [KubernetesClient(kube.name, make_connector(kube.kubeconfig())) for _ in members]
+    clients = [
+        KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig()))
+        for _ in members
+    ]
     for member, client in zip(members, clients, strict=True):
         member.use_objects(client)
     with trio.fail_after(60):

@@ -30,15 +30,15 @@ NAME = "dnslb"
 class Replica:
     """A state store whose Lease the test writes, in place of an elector."""
 
-    def __init__(self, kube: Namespace, client: KubernetesClient, name: str) -> None:
-        self.kube, self.name = kube, name
+    def __init__(self, kube_namespace: Namespace, client: KubernetesClient, name: str) -> None:
+        self.kube, self.name = kube_namespace, name
         self.alerts, self.published_states = FakeAlerts(), PublishedStates()
         self.lease: Lease | None = None
         self.log_lines: list[str] = []
         self.marker_epoch = 0
         self.store = KubernetesStateStore(
             client,
-            kube.name,
+            kube_namespace.name,
             NAME,
             Clock(),
             self.alerts,
@@ -59,18 +59,20 @@ class Replica:
         return epoch
 
 
-def assign_lease(kube: Namespace, name: str, term: int) -> str:
-    write_object = kube.create if kube.get("Lease", NAME) is None else kube.patch
+def assign_lease(kube_namespace: Namespace, name: str, term: int) -> str:
+    write_object = (
+        kube_namespace.create if kube_namespace.get("Lease", NAME) is None else kube_namespace.patch
+    )
     spec = {"holderIdentity": f"pod_{name}", "leaseTransitions": term}
     return write_object("Lease", NAME, spec=spec)["metadata"]["uid"]
 
 
 @asynccontextmanager
 async def running_replica(
-    kube: Namespace, name: str, rules: list[KubeObject] | None = None
+    kube_namespace: Namespace, name: str, rules: list[KubeObject] | None = None
 ) -> AsyncIterator[Replica]:
-    client = KubernetesClient(kube.name, make_connector(kube.kubeconfig(rules)))
-    new_replica = Replica(kube, client, name)
+    client = KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig(rules)))
+    new_replica = Replica(kube_namespace, client, name)
     async with running_store(new_replica.store) as new_replica.published_states:
         yield new_replica
     await client.aclose()
@@ -82,33 +84,39 @@ async def wait_until(condition: Callable[[], object]) -> None:
             await trio.sleep(0.01)
 
 
-async def state_after_restart(kube: Namespace) -> StoredState:
-    async with running_replica(kube, "restarted") as new_replica:
+async def state_after_restart(kube_namespace: Namespace) -> StoredState:
+    async with running_replica(kube_namespace, "restarted") as new_replica:
         return new_replica.published_states[0][0]
 
 
-def read_configmap(kube: Namespace) -> KubeObject:
-    configmap = kube.get("ConfigMap", NAME)
+def read_configmap(kube_namespace: Namespace) -> KubeObject:
+    configmap = kube_namespace.get("ConfigMap", NAME)
     assert configmap is not None
     return configmap
 
 
-def restore_configmap(kube: Namespace, data: KubeObject) -> None:
-    kube.patch("ConfigMap", NAME, data=dict.fromkeys(read_configmap(kube)["data"]) | data)
+def restore_configmap(kube_namespace: Namespace, data: KubeObject) -> None:
+    kube_namespace.patch(
+        "ConfigMap", NAME, data=dict.fromkeys(read_configmap(kube_namespace)["data"]) | data
+    )
 
 
-def set_quota(kube: Namespace, configmap_limit: int) -> None:
+def set_quota(kube_namespace: Namespace, configmap_limit: int) -> None:
     """Allow so many ConfigMaps, with the status that the controller manager would write."""
     hard_limits = {"count/configmaps": str(configmap_limit)}
-    quota = kube.get("ResourceQuota", "few") or kube.create(
+    quota = kube_namespace.get("ResourceQuota", "few") or kube_namespace.create(
         "ResourceQuota", "few", spec={"hard": hard_limits}
     )
     quota["status"] = {"hard": hard_limits, "used": {"count/configmaps": "0"}}
-    kube.admin.put(f"{kube.path('ResourceQuota', 'few')}/status", json=quota).raise_for_status()
+    kube_namespace.admin.put(
+        f"{kube_namespace.path('ResourceQuota', 'few')}/status", json=quota
+    ).raise_for_status()
     body = {"metadata": {"name": "trial"}}
     for _ in poll_attempts():
         # Admission reads quotas from a cache.
-        response = kube.admin.post(kube.path("ConfigMap"), params={"dryRun": "All"}, json=body)
+        response = kube_namespace.admin.post(
+            kube_namespace.path("ConfigMap"), params={"dryRun": "All"}, json=body
+        )
         if response.is_success == (configmap_limit > 0):
             return
     pytest.fail("the quota has no effect")
@@ -117,64 +125,68 @@ def set_quota(kube: Namespace, configmap_limit: int) -> None:
 @pytest.mark.parametrize(
     "loss_kind", ["deleted", "emptied", "damaged", "newer format", "earlier term", "same term"]
 )
-async def test_idle_holder_rewrites_a_lost_configmap(kube: Namespace, loss_kind: str) -> None:
-    async with running_replica(kube, "a") as holder:
+async def test_idle_holder_rewrites_a_lost_configmap(
+    kube_namespace: Namespace, loss_kind: str
+) -> None:
+    async with running_replica(kube_namespace, "a") as holder:
         await holder.take_lease(1)
-        data_by_loss_kind = {"earlier term": read_configmap(kube)["data"]}
+        data_by_loss_kind = {"earlier term": read_configmap(kube_namespace)["data"]}
         await holder.take_lease(2)
-        data_by_loss_kind["same term"] = read_configmap(kube)["data"]
+        data_by_loss_kind["same term"] = read_configmap(kube_namespace)["data"]
         await holder.store.propose((DRAIN,))
-        intact_data = read_configmap(kube)["data"]
+        intact_data = read_configmap(kube_namespace)["data"]
         data_by_loss_kind["emptied"] = {}
         data_by_loss_kind["damaged"] = intact_data | {JSON_KEY: intact_data[JSON_KEY][:-10]}
         data_by_loss_kind["newer format"] = intact_data | {JSON_KEY: '{"format": 99}'}
         if loss_kind == "deleted":
-            kube.delete("ConfigMap", NAME)
+            kube_namespace.delete("ConfigMap", NAME)
         else:
-            restore_configmap(kube, data_by_loss_kind[loss_kind])
+            restore_configmap(kube_namespace, data_by_loss_kind[loss_kind])
         await wait_until(lambda: holder.log_lines)
         assert "rewritten from memory" in holder.log_lines[0]
-        assert await state_after_restart(kube) == state_after(DRAIN)
+        assert await state_after_restart(kube_namespace) == state_after(DRAIN)
         assert await holder.store.propose((PAUSE,)) == state_after(DRAIN, PAUSE)
         assert holder.alerts.raised_alerts == []
 
 
 async def test_deleted_configmap_is_not_rewritten_if_another_instance_holds_the_lease(
-    kube: Namespace,
+    kube_namespace: Namespace,
 ) -> None:
-    async with running_replica(kube, "a") as old_holder:
+    async with running_replica(kube_namespace, "a") as old_holder:
         await old_holder.take_lease(1)
-        assign_lease(kube, "b", 2)
-        kube.delete("ConfigMap", NAME)
+        assign_lease(kube_namespace, "b", 2)
+        kube_namespace.delete("ConfigMap", NAME)
         with pytest.raises(StoreError, match="no longer holds the Lease"):
             await old_holder.store.propose((DRAIN,))
-        assert kube.get("ConfigMap", NAME) is None
+        assert kube_namespace.get("ConfigMap", NAME) is None
 
 
-async def test_successor_writes_back_what_a_restored_backup_lacks(kube: Namespace) -> None:
-    async with running_replica(kube, "b") as successor:
-        async with running_replica(kube, "a") as holder:
+async def test_successor_writes_back_what_a_restored_backup_lacks(
+    kube_namespace: Namespace,
+) -> None:
+    async with running_replica(kube_namespace, "b") as successor:
+        async with running_replica(kube_namespace, "a") as holder:
             await holder.take_lease(1)
-            backup = read_configmap(kube)["data"]
+            backup = read_configmap(kube_namespace)["data"]
             await successor.published_states.wait_state(await holder.store.propose((DRAIN,)))
-        restore_configmap(kube, backup)
+        restore_configmap(kube_namespace, backup)
         await successor.take_lease(2)
-    assert await state_after_restart(kube) == state_after(DRAIN)
+    assert await state_after_restart(kube_namespace) == state_after(DRAIN)
 
 
 @pytest.mark.parametrize("saw_state", [False, True])
 async def test_takeover_without_the_deleted_state_warns_that_overrides_are_lost(
-    kube: Namespace, saw_state: bool
+    kube_namespace: Namespace, saw_state: bool
 ) -> None:
-    async with running_replica(kube, "a") as holder:
+    async with running_replica(kube_namespace, "a") as holder:
         epoch = await holder.take_lease(1)
         await holder.store.propose((DRAIN,))
         assert holder.alerts.raised_alerts == []
     if not saw_state:
-        kube.delete("ConfigMap", NAME)
-    async with running_replica(kube, "b") as successor:
+        kube_namespace.delete("ConfigMap", NAME)
+    async with running_replica(kube_namespace, "b") as successor:
         if saw_state:
-            kube.delete("ConfigMap", NAME)
+            kube_namespace.delete("ConfigMap", NAME)
         successor.marker_epoch = epoch
         await successor.take_lease(2)
         await successor.store.propose((PAUSE,))
@@ -188,20 +200,20 @@ async def test_takeover_without_the_deleted_state_warns_that_overrides_are_lost(
             )
 
 
-async def test_backup_restored_while_no_instance_runs_is_used(kube: Namespace) -> None:
-    async with running_replica(kube, "a") as holder:
+async def test_backup_restored_while_no_instance_runs_is_used(kube_namespace: Namespace) -> None:
+    async with running_replica(kube_namespace, "a") as holder:
         await holder.take_lease(1)
         await holder.store.propose((PAUSE,))
-        backup = read_configmap(kube)["data"]
+        backup = read_configmap(kube_namespace)["data"]
         await holder.store.propose((DRAIN,))
-    restore_configmap(kube, backup)
-    assert await state_after_restart(kube) == state_after(PAUSE)
+    restore_configmap(kube_namespace, backup)
+    assert await state_after_restart(kube_namespace) == state_after(PAUSE)
 
 
-async def test_lease_with_a_lowered_term_gets_a_new_epoch(kube: Namespace) -> None:
+async def test_lease_with_a_lowered_term_gets_a_new_epoch(kube_namespace: Namespace) -> None:
     async with (
-        running_replica(kube, "a") as first_replica,
-        running_replica(kube, "b") as second_replica,
+        running_replica(kube_namespace, "a") as first_replica,
+        running_replica(kube_namespace, "b") as second_replica,
     ):
         epoch = await first_replica.take_lease(7)
         await first_replica.store.propose((DRAIN,))
@@ -211,13 +223,13 @@ async def test_lease_with_a_lowered_term_gets_a_new_epoch(kube: Namespace) -> No
 
 
 async def test_quota_that_blocks_the_rewrite_is_critical_and_overrides_are_refused(
-    kube: Namespace,
+    kube_namespace: Namespace,
 ) -> None:
-    async with running_replica(kube, "a") as holder:
+    async with running_replica(kube_namespace, "a") as holder:
         await holder.take_lease(1)
         await holder.store.propose((DRAIN,))
-        set_quota(kube, 0)
-        kube.delete("ConfigMap", NAME)
+        set_quota(kube_namespace, 0)
+        kube_namespace.delete("ConfigMap", NAME)
         await wait_until(lambda: holder.alerts.active_alerts_by_kind)
         severity, message = holder.alerts.active_alerts_by_kind[STATE_ALERT]
         assert severity == "critical"
@@ -226,16 +238,18 @@ async def test_quota_that_blocks_the_rewrite_is_critical_and_overrides_are_refus
         assert "Role" not in message + holder.alerts.next_steps_by_kind[STATE_ALERT]
         with pytest.raises(StoreError, match="exceeded quota"):
             await holder.store.propose((PAUSE,))
-        set_quota(kube, 5)
+        set_quota(kube_namespace, 5)
         assert await holder.store.propose(()) == state_after(DRAIN)
         assert holder.alerts.active_alerts_by_kind == {}
 
 
 @pytest.mark.parametrize("verb", ["create", "update"])
-async def test_write_denied_by_rbac_points_to_the_role(kube: Namespace, verb: str) -> None:
+async def test_write_denied_by_rbac_points_to_the_role(
+    kube_namespace: Namespace, verb: str
+) -> None:
     rules = [{"apiGroups": [""], "resources": ["configmaps"], "verbs": ["get"]}]
-    client = KubernetesClient(kube.name, make_connector(kube.kubeconfig(rules)))
-    kube.create("ConfigMap", NAME)
+    client = KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig(rules)))
+    kube_namespace.create("ConfigMap", NAME)
     stored_configmap = await client.read(ObjectKind.CONFIG_MAP, NAME)
     assert stored_configmap is not None
     pending_write = (
@@ -245,58 +259,64 @@ async def test_write_denied_by_rbac_points_to_the_role(kube: Namespace, verb: st
     )
     with pytest.raises(KubernetesRefusal, match=f"must allow {verb} on configmaps") as exc_info:
         await pending_write
-    assert "dnslb's Role" in next_step(exc_info.value, kube.name)
+    assert "dnslb's Role" in next_step(exc_info.value, kube_namespace.name)
     await client.aclose()
 
 
-async def test_immutable_configmap_is_critical_until_it_is_deleted(kube: Namespace) -> None:
-    async with running_replica(kube, "a") as holder:
+async def test_immutable_configmap_is_critical_until_it_is_deleted(
+    kube_namespace: Namespace,
+) -> None:
+    async with running_replica(kube_namespace, "a") as holder:
         await holder.take_lease(1)
         await holder.store.propose((DRAIN,))
-        kube.patch("ConfigMap", NAME, immutable=True)
+        kube_namespace.patch("ConfigMap", NAME, immutable=True)
         await wait_until(lambda: holder.alerts.active_alerts_by_kind)
         assert holder.alerts.active_alerts_by_kind[STATE_ALERT][0] == "critical"
         with pytest.raises(StoreError, match="is immutable"):
             await holder.store.propose((PAUSE,))
         assert (
-            f"kubectl delete configmap {NAME} -n {kube.name}"
+            f"kubectl delete configmap {NAME} -n {kube_namespace.name}"
             in holder.alerts.next_steps_by_kind[STATE_ALERT]
         )
-        kube.delete("ConfigMap", NAME)
+        kube_namespace.delete("ConfigMap", NAME)
         await wait_until(lambda: not holder.alerts.active_alerts_by_kind)
-    assert await state_after_restart(kube) == state_after(DRAIN)
+    assert await state_after_restart(kube_namespace) == state_after(DRAIN)
 
 
-async def test_configmap_of_another_application_is_not_overwritten(kube: Namespace) -> None:
-    async with running_replica(kube, "a") as holder:
+async def test_configmap_of_another_application_is_not_overwritten(
+    kube_namespace: Namespace,
+) -> None:
+    async with running_replica(kube_namespace, "a") as holder:
         await holder.take_lease(1)
-        restore_configmap(kube, {"dnslb.toml": "debug = true"})
+        restore_configmap(kube_namespace, {"dnslb.toml": "debug = true"})
         await wait_until(lambda: holder.alerts.active_alerts_by_kind)
         assert holder.alerts.active_alerts_by_kind[STATE_ALERT][0] == "critical"
-        assert read_configmap(kube)["data"] == {"dnslb.toml": "debug = true"}
+        assert read_configmap(kube_namespace)["data"] == {"dnslb.toml": "debug = true"}
 
 
-async def test_empty_configmap_made_by_hand_needs_no_create_permission(kube: Namespace) -> None:
+async def test_empty_configmap_made_by_hand_needs_no_create_permission(
+    kube_namespace: Namespace,
+) -> None:
     labels = {"team": "dns", "app.kubernetes.io/managed-by": "Helm"}
-    kube.create("ConfigMap", NAME, metadata={"labels": labels})
+    kube_namespace.create("ConfigMap", NAME, metadata={"labels": labels})
     rules = [rule for rule in shipped_rules() if rule["verbs"] != ["create"]]
-    async with running_replica(kube, "a", rules) as holder:
+    async with running_replica(kube_namespace, "a", rules) as holder:
         await holder.take_lease(1)
         assert await holder.store.propose((DRAIN,)) == state_after(DRAIN)
     dnslb_labels = {"app.kubernetes.io/name": "dnslb", "app.kubernetes.io/component": "state"}
-    assert read_configmap(kube)["metadata"]["labels"] == labels | dnslb_labels
+    assert read_configmap(kube_namespace)["metadata"]["labels"] == labels | dnslb_labels
 
 
 @pytest.mark.parametrize(
     ("kind", "component"), [(ObjectKind.LEASE, "lease"), (ObjectKind.CONFIG_MAP, "state")]
 )
 async def test_new_objects_have_the_recommended_labels_except_instance(
-    kube: Namespace, kind: ObjectKind, component: str
+    kube_namespace: Namespace, kind: ObjectKind, component: str
 ) -> None:
-    client = KubernetesClient(kube.name, make_connector(kube.kubeconfig()))
+    client = KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig()))
     await client.create(kind, NAME, {})
     await client.aclose()
-    stored_object = kube.get(kind.value, NAME)
+    stored_object = kube_namespace.get(kind.value, NAME)
     assert stored_object is not None
     assert stored_object["metadata"]["labels"] == {
         "app.kubernetes.io/name": "dnslb",

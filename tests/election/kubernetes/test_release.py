@@ -27,9 +27,9 @@ from tests.election.kubernetes.lease_steps import (
     now_at,
     write_response,
 )
-from tests.system.servers.named import KEY, UPDATE_POLICY, NamedZone, StartNamed, named
+from tests.system.servers.named import KEY, UPDATE_POLICY, NamedZone, StartNamed, start_named
 
-__all__ = ["named"]
+__all__ = ["start_named"]
 
 RELEASE_FIELDS: dict[str, JsonValue] = {"holderIdentity": "", "leaseDurationSeconds": 1}
 
@@ -112,7 +112,7 @@ def test_holder_keeps_trying_to_renew_while_frequent_edits_outlast_its_tenure() 
 
 
 async def test_fence_stops_the_holder_after_an_exact_imitation_of_a_release(
-    named: StartNamed,
+    start_named: StartNamed,
 ) -> None:
     def token_of(election: LeaseElection) -> FencingToken:
         tenure = election.tenure_at(now_at(1).boot)
@@ -128,7 +128,7 @@ async def test_fence_stops_the_holder_after_an_exact_imitation_of_a_release(
     old_token, new_token = token_of(holder), token_of(contender)
 
     provider = Rfc2136Provider(
-        named(NamedZone(ZONE, "", UPDATE_POLICY)).address, KEY, TOKEN.owner_id
+        start_named(NamedZone(ZONE, "", UPDATE_POLICY)).address, KEY, TOKEN.owner_id
     )
     assert provider.fence is not None
     await provider.fence.take(ZONE, old_token)

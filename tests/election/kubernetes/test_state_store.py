@@ -63,52 +63,56 @@ UNKNOWN_OUTCOME_ERROR = KubernetesOutcomeUnknown("the line broke.")
 
 
 @pytest.fixture
-def storage() -> ConfigMapStoreHarness:
+def store_harness() -> ConfigMapStoreHarness:
     return ConfigMapStoreHarness()
 
 
-def stored_configmap(storage: ConfigMapStoreHarness) -> Document:
-    return storage.objects.get(CONFIG_MAPS, NAMESPACE, NAME)
+def stored_configmap(store_harness: ConfigMapStoreHarness) -> Document:
+    return store_harness.objects.get(CONFIG_MAPS, NAMESPACE, NAME)
 
 
-def edit_configmap(storage: ConfigMapStoreHarness, **data: str) -> None:
+def edit_configmap(store_harness: ConfigMapStoreHarness, **data: str) -> None:
     """Edit the object manually."""
-    document = stored_configmap(storage)
+    document = stored_configmap(store_harness)
     document["data"] = {**document["data"], **data}
-    storage.objects.replace(CONFIG_MAPS, NAMESPACE, NAME, document, 0)
+    store_harness.objects.replace(CONFIG_MAPS, NAMESPACE, NAME, document, 0)
 
 
 # ------------------------------------------------------------------------------ only the holder
 
 
-async def test_instance_without_the_lease_writes_nothing(storage: ConfigMapStoreHarness) -> None:
-    holder = storage.add_holder("a")
+async def test_instance_without_the_lease_writes_nothing(
+    store_harness: ConfigMapStoreHarness,
+) -> None:
+    holder = store_harness.add_holder("a")
     async with running_store(holder.store):
         with pytest.raises(StoreError, match="does not hold the Lease"):
             await holder.store.propose((DRAIN,))
-        assert storage.objects.documents_by_key == {}
+        assert store_harness.objects.documents_by_key == {}
         assert [request.verb for request in holder.api_client.calls] == ["get"]
 
 
 async def test_instance_with_an_expired_lease_writes_nothing(
-    storage: ConfigMapStoreHarness, autojump_clock: MockClock
+    store_harness: ConfigMapStoreHarness, autojump_clock: MockClock
 ) -> None:
-    holder = storage.add_holder("a")
+    holder = store_harness.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease(for_s=10.0)
         await holder.store.propose((DRAIN,))
         await trio.sleep(10.0)
-        configmap_before = stored_configmap(storage)
+        configmap_before = stored_configmap(store_harness)
         with pytest.raises(StoreError, match="does not hold the Lease"):
             await holder.store.propose((PAUSE,))
-        assert stored_configmap(storage) == configmap_before
+        assert stored_configmap(store_harness) == configmap_before
 
 
-async def test_new_holder_continues_from_the_newest_state(storage: ConfigMapStoreHarness) -> None:
+async def test_new_holder_continues_from_the_newest_state(
+    store_harness: ConfigMapStoreHarness,
+) -> None:
     """This also holds before its watch has delivered anything, because a takeover reads
     the state.
     """
-    first_holder, second_holder = storage.add_holder("a"), storage.add_holder("b")
+    first_holder, second_holder = store_harness.add_holder("a"), store_harness.add_holder("b")
     async with (
         running_store(first_holder.store),
         running_store(second_holder.store) as published_states,
@@ -121,17 +125,19 @@ async def test_new_holder_continues_from_the_newest_state(storage: ConfigMapStor
 
 
 async def test_follower_receives_the_state_that_the_holder_stores(
-    storage: ConfigMapStoreHarness,
+    store_harness: ConfigMapStoreHarness,
 ) -> None:
-    holder, follower = storage.add_holder("a"), storage.add_holder("b")
+    holder, follower = store_harness.add_holder("a"), store_harness.add_holder("b")
     async with running_store(holder.store), running_store(follower.store) as published_states:
         await holder.take_lease()
         await published_states.wait_state(await holder.store.propose((DRAIN,)))
         await published_states.wait_state(await holder.store.propose((PAUSE,)))
 
 
-async def test_own_writes_are_not_republished_to_the_holder(storage: ConfigMapStoreHarness) -> None:
-    holder = storage.add_holder("a")
+async def test_own_writes_are_not_republished_to_the_holder(
+    store_harness: ConfigMapStoreHarness,
+) -> None:
+    holder = store_harness.add_holder("a")
     async with running_store(holder.store) as published_states:
         await holder.take_lease()
         await wait_until_tasks_blocked()
@@ -145,27 +151,27 @@ async def test_own_writes_are_not_republished_to_the_holder(storage: ConfigMapSt
 # --------------------------------------------------------------------------- nothing late lands
 
 
-async def test_a_former_holder_can_change_nothing(storage: ConfigMapStoreHarness) -> None:
+async def test_a_former_holder_can_change_nothing(store_harness: ConfigMapStoreHarness) -> None:
     """It still believes that it holds the lease, because its clock stopped or it was
     partitioned.
     """
-    old_holder, now = storage.add_holder("a"), storage.add_holder("b")
+    old_holder, now = store_harness.add_holder("a"), store_harness.add_holder("b")
     async with running_store(old_holder.store), running_store(now.store):
         await old_holder.take_lease()
         await old_holder.store.propose((DRAIN,))
         await now.take_lease()
-        configmap_before = stored_configmap(storage)
+        configmap_before = stored_configmap(store_harness)
         for _ in range(2):
             with pytest.raises(StoreError, match="no longer holds the Lease") as exc_info:
                 await old_holder.store.propose((PAUSE,))
             assert not isinstance(exc_info.value, StoreUncertain)
-        assert stored_configmap(storage) == configmap_before
+        assert stored_configmap(store_harness) == configmap_before
 
 
 async def test_delayed_write_of_a_former_holder_is_not_applied(
-    storage: ConfigMapStoreHarness,
+    store_harness: ConfigMapStoreHarness,
 ) -> None:
-    old_holder, now = storage.add_holder("a"), storage.add_holder("b")
+    old_holder, now = store_harness.add_holder("a"), store_harness.add_holder("b")
     async with running_store(old_holder.store), running_store(now.store):
         await old_holder.take_lease()
         old_holder.api_client.call_faults = [
@@ -179,9 +185,9 @@ async def test_delayed_write_of_a_former_holder_is_not_applied(
 
 
 async def test_former_holder_adopts_the_successors_state_when_its_term_ends(
-    storage: ConfigMapStoreHarness,
+    store_harness: ConfigMapStoreHarness,
 ) -> None:
-    old_holder, now = storage.add_holder("a"), storage.add_holder("b")
+    old_holder, now = store_harness.add_holder("a"), store_harness.add_holder("b")
     async with running_store(old_holder.store) as published_states, running_store(now.store):
         await old_holder.take_lease()
         await now.take_lease()
@@ -191,62 +197,64 @@ async def test_former_holder_adopts_the_successors_state_when_its_term_ends(
         await published_states.wait_state(state_after(DRAIN))
 
 
-async def test_earlier_term_cannot_claim_the_state(storage: ConfigMapStoreHarness) -> None:
-    stale_holder, now = storage.add_holder("a"), storage.add_holder("b")
+async def test_earlier_term_cannot_claim_the_state(store_harness: ConfigMapStoreHarness) -> None:
+    stale_holder, now = store_harness.add_holder("a"), store_harness.add_holder("b")
     async with running_store(stale_holder.store), running_store(now.store):
-        lease_uid = storage.give_lease("a")
+        lease_uid = store_harness.give_lease("a")
         await now.take_lease()
-        configmap_before = stored_configmap(storage)
+        configmap_before = stored_configmap(store_harness)
         for term in (0, 1):
             with pytest.raises(StoreError, match="no longer holds the Lease"):
                 await stale_holder.store.begin_term(lease_uid, term, "a")
-        assert stored_configmap(storage) == configmap_before
+        assert stored_configmap(store_harness) == configmap_before
 
 
 # --------------------------------------------------------------------------------- the epoch
 
 
 async def test_recreated_lease_raises_the_epoch_and_the_same_lease_keeps_it(
-    storage: ConfigMapStoreHarness,
+    store_harness: ConfigMapStoreHarness,
 ) -> None:
-    first_holder, second_holder, third_holder = (storage.add_holder(name) for name in "abc")
+    first_holder, second_holder, third_holder = (store_harness.add_holder(name) for name in "abc")
     async with (
         running_store(first_holder.store),
         running_store(second_holder.store),
         running_store(third_holder.store),
     ):
-        start_wall = int(storage.clock.now().wall)
+        start_wall = int(store_harness.clock.now().wall)
         await first_holder.take_lease()
-        assert start_wall <= first_holder.epoch <= storage.clock.now().wall
-        storage.clock.jump_wall(1000.0)
+        assert start_wall <= first_holder.epoch <= store_harness.clock.now().wall
+        store_harness.clock.jump_wall(1000.0)
         await second_holder.take_lease()
         assert second_holder.epoch == first_holder.epoch
-        storage.clock.jump_wall(-100_000.0)
-        storage.objects.delete(LEASES, NAMESPACE, NAME)
-        storage.term = 0
+        store_harness.clock.jump_wall(-100_000.0)
+        store_harness.objects.delete(LEASES, NAMESPACE, NAME)
+        store_harness.term = 0
         await third_holder.take_lease()
         assert third_holder.epoch == first_holder.epoch + 1, (
             "a clock that was set back lowers no epoch"
         )
 
 
-async def test_a_new_epoch_is_newer_than_any_marker_of_ours(storage: ConfigMapStoreHarness) -> None:
+async def test_a_new_epoch_is_newer_than_any_marker_of_ours(
+    store_harness: ConfigMapStoreHarness,
+) -> None:
     """Raft or a singleton whose clock was ahead may have left one. Only creating an epoch
     reads it.
     """
-    holder = storage.add_holder("a")
+    holder = store_harness.add_holder("a")
     async with running_store(holder.store):
-        storage.newest_epoch = int(storage.clock.now().wall) + 7000
+        store_harness.newest_epoch = int(store_harness.clock.now().wall) + 7000
         await holder.take_lease()
-        assert (holder.epoch, holder.epoch_lookups) == (storage.newest_epoch + 1, 1)
+        assert (holder.epoch, holder.epoch_lookups) == (store_harness.newest_epoch + 1, 1)
         await holder.take_lease()
-        assert (holder.epoch, holder.epoch_lookups) == (storage.newest_epoch + 1, 1)
+        assert (holder.epoch, holder.epoch_lookups) == (store_harness.newest_epoch + 1, 1)
 
 
 async def test_a_second_try_at_the_same_claim_changes_no_epoch(
-    storage: ConfigMapStoreHarness,
+    store_harness: ConfigMapStoreHarness,
 ) -> None:
-    holder = storage.add_holder("a")
+    holder = store_harness.add_holder("a")
     async with running_store(holder.store):
         holder.api_client.call_faults = [
             CallFault("create", UNKNOWN_OUTCOME_ERROR, takes_effect=True),
@@ -254,9 +262,9 @@ async def test_a_second_try_at_the_same_claim_changes_no_epoch(
         ]
         with pytest.raises(StoreUncertain):
             await holder.take_lease()
-        expected_epoch = int(storage.clock.now().wall)
-        storage.clock.jump_wall(50.0)
-        storage.term -= 1
+        expected_epoch = int(store_harness.clock.now().wall)
+        store_harness.clock.jump_wall(50.0)
+        store_harness.term -= 1
         await holder.take_lease()
         assert holder.epoch == expected_epoch
 
@@ -265,9 +273,9 @@ async def test_a_second_try_at_the_same_claim_changes_no_epoch(
 
 
 async def test_write_with_a_lost_response_is_confirmed_by_a_read(
-    storage: ConfigMapStoreHarness,
+    store_harness: ConfigMapStoreHarness,
 ) -> None:
-    holder = storage.add_holder("a")
+    holder = store_harness.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         holder.api_client.call_faults = [
@@ -278,9 +286,9 @@ async def test_write_with_a_lost_response_is_confirmed_by_a_read(
 
 
 async def test_unconfirmed_write_is_uncertain_and_is_superseded_by_the_next_write(
-    storage: ConfigMapStoreHarness,
+    store_harness: ConfigMapStoreHarness,
 ) -> None:
-    holder = storage.add_holder("a")
+    holder = store_harness.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         holder.api_client.call_faults = [
@@ -294,9 +302,9 @@ async def test_unconfirmed_write_is_uncertain_and_is_superseded_by_the_next_writ
 
 
 async def test_uncertain_write_that_is_applied_later_is_published(
-    storage: ConfigMapStoreHarness,
+    store_harness: ConfigMapStoreHarness,
 ) -> None:
-    holder = storage.add_holder("a")
+    holder = store_harness.add_holder("a")
     async with running_store(holder.store) as published_states:
         await holder.take_lease()
         holder.api_client.call_faults = [
@@ -310,9 +318,9 @@ async def test_uncertain_write_that_is_applied_later_is_published(
 
 
 async def test_write_without_a_response_before_lease_expiry_is_uncertain(
-    storage: ConfigMapStoreHarness, autojump_clock: MockClock
+    store_harness: ConfigMapStoreHarness, autojump_clock: MockClock
 ) -> None:
-    holder = storage.add_holder("a")
+    holder = store_harness.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease(for_s=10.0)
         holder.api_client.call_faults = [CallFault("update", None)]
@@ -328,9 +336,9 @@ async def test_write_without_a_response_before_lease_expiry_is_uncertain(
     ids=lambda error: type(error).__name__,
 )
 async def test_refused_write_has_no_effect(
-    storage: ConfigMapStoreHarness, error: KubernetesTemporary
+    store_harness: ConfigMapStoreHarness, error: KubernetesTemporary
 ) -> None:
-    holder = storage.add_holder("a")
+    holder = store_harness.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         holder.api_client.call_faults = [CallFault("update", error)]
@@ -344,22 +352,22 @@ async def test_refused_write_has_no_effect(
 
 
 async def test_manually_added_labels_are_kept_and_do_not_block_writes(
-    storage: ConfigMapStoreHarness,
+    store_harness: ConfigMapStoreHarness,
 ) -> None:
-    holder = storage.add_holder("a")
+    holder = store_harness.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
-        document = stored_configmap(storage)
+        document = stored_configmap(store_harness)
         document["metadata"]["labels"] = {"team": "dns"}
-        storage.objects.replace(CONFIG_MAPS, NAMESPACE, NAME, document, 0)
+        store_harness.objects.replace(CONFIG_MAPS, NAMESPACE, NAME, document, 0)
         assert await holder.store.propose((DRAIN,)) == state_after(DRAIN)
-        assert stored_configmap(storage)["metadata"]["labels"]["team"] == "dns"
+        assert stored_configmap(store_harness)["metadata"]["labels"]["team"] == "dns"
 
 
 async def test_write_gives_up_after_five_consecutive_conflicts(
-    storage: ConfigMapStoreHarness,
+    store_harness: ConfigMapStoreHarness,
 ) -> None:
-    holder = storage.add_holder("a")
+    holder = store_harness.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         conflict = KubernetesConflict("changed.")
@@ -371,17 +379,17 @@ async def test_write_gives_up_after_five_consecutive_conflicts(
 
 
 async def test_a_deleted_config_map_is_written_again_with_all_that_is_known(
-    storage: ConfigMapStoreHarness,
+    store_harness: ConfigMapStoreHarness,
 ) -> None:
-    holder, follower = storage.add_holder("a"), storage.add_holder("b")
+    holder, follower = store_harness.add_holder("a"), store_harness.add_holder("b")
     async with running_store(holder.store), running_store(follower.store) as published_states:
         await holder.take_lease()
         await published_states.wait_state(await holder.store.propose((DRAIN,)))
-        storage.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
+        store_harness.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
         await wait_until_tasks_blocked()
         assert await holder.store.propose((PAUSE,)) == state_after(DRAIN, PAUSE)
         await published_states.wait_state(state_after(DRAIN, PAUSE))
-        storage.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
+        store_harness.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
         await follower.take_lease()
         assert follower.epoch == holder.epoch
         assert await follower.store.propose(()) == state_after(DRAIN, PAUSE)
@@ -398,17 +406,17 @@ CORRUPTIONS: dict[str, dict[str, str]] = {
 
 @pytest.mark.parametrize("corruption", CORRUPTIONS.values(), ids=CORRUPTIONS)
 async def test_corrupt_configmap_error_names_recovery_step(
-    storage: ConfigMapStoreHarness, corruption: dict[str, str]
+    store_harness: ConfigMapStoreHarness, corruption: dict[str, str]
 ) -> None:
-    holder, follower = storage.add_holder("a"), storage.add_holder("b")
+    holder, follower = store_harness.add_holder("a"), store_harness.add_holder("b")
     async with running_store(holder.store), running_store(follower.store) as published_states:
         await holder.take_lease()
         await published_states.wait_state(await holder.store.propose((DRAIN, DECISIONS)))
         holder.lose_lease()
-        intact_data = stored_configmap(storage)["data"]
+        intact_data = stored_configmap(store_harness)["data"]
         edited_data = {JSON_KEY: intact_data[JSON_KEY].replace("192.0.2.1", "192.0.2.9")}
         edit_configmap(
-            storage,
+            store_harness,
             **(edited_data if corruption[next(iter(corruption))] == "edited" else corruption),
         )
         await wait_until_tasks_blocked()
@@ -421,25 +429,25 @@ async def test_corrupt_configmap_error_names_recovery_step(
         )
         with pytest.raises(StoreError, match="dns/dnslb"):
             await follower.take_lease()
-        edit_configmap(storage, **intact_data)
+        edit_configmap(store_harness, **intact_data)
         await wait_until_tasks_blocked()
         assert STATE_ALERT not in follower.alerts.active_alerts_by_kind
-        storage.term += 1
+        store_harness.term += 1
         await follower.take_lease()
         assert await follower.store.propose((PAUSE,)) == state_after(DRAIN, DECISIONS, PAUSE)
 
 
-async def test_foreign_config_map_is_left_alone(storage: ConfigMapStoreHarness) -> None:
+async def test_foreign_config_map_is_left_alone(store_harness: ConfigMapStoreHarness) -> None:
     foreign_configmap = {
         "kind": "ConfigMap",
         "apiVersion": "v1",
         "metadata": {"name": NAME},
         "data": {"x": "y"},
     }
-    storage.objects.create(CONFIG_MAPS, NAMESPACE, foreign_configmap, 0)
+    store_harness.objects.create(CONFIG_MAPS, NAMESPACE, foreign_configmap, 0)
     with pytest.RaisesGroup(StoreError, flatten_subgroups=True, allow_unwrapped=True):
-        await storage.add_holder("a").store.run(PublishedStates())
-    assert stored_configmap(storage)["data"] == {"x": "y"}
+        await store_harness.add_holder("a").store.run(PublishedStates())
+    assert stored_configmap(store_harness)["data"] == {"x": "y"}
 
 
 def test_state_of_20000_flapping_endpoints_fits_in_the_configmap() -> None:
@@ -464,38 +472,42 @@ def test_state_of_20000_flapping_endpoints_fits_in_the_configmap() -> None:
 
 
 async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(
-    storage: ConfigMapStoreHarness,
+    store_harness: ConfigMapStoreHarness,
 ) -> None:
     """Releases that do not know the packed format refuse it, so it is used only while needed."""
     decisions = mass_withdrawal(4_000)
     guard = replace(decisions.guard, flaps={m: Flaps(3, None, 12.0) for m in decisions.guard.flaps})
     decisions = replace(decisions, guard=guard)
-    holder, follower = storage.add_holder("a"), storage.add_holder("b")
+    holder, follower = store_harness.add_holder("a"), store_harness.add_holder("b")
     async with running_store(holder.store):
         await holder.take_lease()
         state = await holder.store.propose((DRAIN, decisions))
         assert state == state_after(DRAIN, decisions)
-        data = stored_configmap(storage)["data"]
+        data = stored_configmap(store_harness)["data"]
         assert data.keys() == {XZ_KEY, CLAIM_KEY}
         assert sum(map(len, data.values())) < STATE_BYTES_MAX
         async with running_store(follower.store) as published_states:
             assert published_states[0][0] == state
         for corrupt_text in ("", "?", data[XZ_KEY][:-8], data[XZ_KEY][8:]):
-            edit_configmap(storage, **{XZ_KEY: corrupt_text})
+            edit_configmap(store_harness, **{XZ_KEY: corrupt_text})
             with pytest.RaisesGroup(StoreError, flatten_subgroups=True, allow_unwrapped=True):
-                await storage.add_holder("c").store.run(PublishedStates())
-        edit_configmap(storage, **data)
-        storage.term += 1
+                await store_harness.add_holder("c").store.run(PublishedStates())
+        edit_configmap(store_harness, **data)
+        store_harness.term += 1
         await holder.take_lease()
         shrink_command = RecordDecisions(dict.fromkeys(decisions.owned), GuardMemory())
         assert await holder.store.propose((shrink_command,)) == state_after(
             DRAIN, decisions, shrink_command
         )
-        assert stored_configmap(storage)["data"].keys() == {JSON_KEY, CLAIM_KEY, ADDITIONS_KEY}
+        assert stored_configmap(store_harness)["data"].keys() == {
+            JSON_KEY,
+            CLAIM_KEY,
+            ADDITIONS_KEY,
+        }
 
 
-async def test_a_state_that_is_too_large_is_refused(storage: ConfigMapStoreHarness) -> None:
-    holder = storage.add_holder("a")
+async def test_a_state_that_is_too_large_is_refused(store_harness: ConfigMapStoreHarness) -> None:
+    holder = store_harness.add_holder("a")
     async with running_store(holder.store):
         await holder.take_lease()
         rng = random.Random(1)
@@ -514,13 +526,13 @@ async def test_a_state_that_is_too_large_is_refused(storage: ConfigMapStoreHarne
 
 
 async def test_startup_waits_until_the_state_can_be_read(
-    storage: ConfigMapStoreHarness, autojump_clock: MockClock
+    store_harness: ConfigMapStoreHarness, autojump_clock: MockClock
 ) -> None:
-    first_holder = storage.add_holder("a")
+    first_holder = store_harness.add_holder("a")
     async with running_store(first_holder.store):
         await first_holder.take_lease()
         state = await first_holder.store.propose((DRAIN,))
-    second_holder, published_states = storage.add_holder("b"), PublishedStates()
+    second_holder, published_states = store_harness.add_holder("b"), PublishedStates()
     second_holder.api_client.call_faults = [
         CallFault("get", UNREACHABLE_ERROR),
         CallFault("get", KubernetesRefusal("403.")),
@@ -538,9 +550,9 @@ async def test_startup_waits_until_the_state_can_be_read(
 
 
 async def test_a_term_begins_only_once_the_state_is_loaded(
-    storage: ConfigMapStoreHarness, autojump_clock: MockClock
+    store_harness: ConfigMapStoreHarness, autojump_clock: MockClock
 ) -> None:
     with trio.move_on_after(30.0) as scope:
-        await storage.add_holder("a").take_lease()
+        await store_harness.add_holder("a").take_lease()
     assert scope.cancelled_caught
-    assert storage.holders[0].api_client.calls == []
+    assert store_harness.holders[0].api_client.calls == []

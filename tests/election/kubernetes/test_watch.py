@@ -46,33 +46,38 @@ def request_verbs(kube_api: ApiServerHarness) -> list[str]:
     return [request.verb for request in kube_api.api.requests]
 
 
-async def test_watch_yields_the_current_state_and_then_each_change(kube: Namespace) -> None:
-    async with real_client(kube) as client, client.watch(ObjectKind.LEASE, NAME) as changes:
+async def test_watch_yields_the_current_state_and_then_each_change(
+    kube_namespace: Namespace,
+) -> None:
+    async with (
+        real_client(kube_namespace) as client,
+        client.watch(ObjectKind.LEASE, NAME) as changes,
+    ):
         assert await anext(changes) is None
-        kube.create("Lease", NAME, spec={"leaseTransitions": 1})
+        kube_namespace.create("Lease", NAME, spec={"leaseTransitions": 1})
         created_lease = await anext(changes)
         assert isinstance(created_lease, KubernetesObject)
         assert created_lease.payload == {"leaseTransitions": 1}
-        kube.patch("Lease", NAME, spec={"leaseTransitions": 2})
+        kube_namespace.patch("Lease", NAME, spec={"leaseTransitions": 2})
         changed_lease = await anext(changes)
         assert changed_lease is not None
         assert (changed_lease.uid, changed_lease.payload) == (
             created_lease.uid,
             {"leaseTransitions": 2},
         )
-        kube.delete("Lease", NAME)
+        kube_namespace.delete("Lease", NAME)
         assert await anext(changes) is None
 
 
-async def test_watch_ignores_other_objects(kube: Namespace) -> None:
-    async with real_client(kube) as client:
-        kube.create("ConfigMap", NAME, data={"state": "x"})
+async def test_watch_ignores_other_objects(kube_namespace: Namespace) -> None:
+    async with real_client(kube_namespace) as client:
+        kube_namespace.create("ConfigMap", NAME, data={"state": "x"})
         async with client.watch(ObjectKind.CONFIG_MAP, NAME) as changes:
             first_change = await anext(changes)
             assert first_change is not None
             assert first_change.payload == {"state": "x"}
-            kube.create("ConfigMap", "other")
-            kube.patch("ConfigMap", NAME, data={"state": "y"})
+            kube_namespace.create("ConfigMap", "other")
+            kube_namespace.patch("ConfigMap", NAME, data={"state": "y"})
             second_change = await anext(changes)
             assert second_change is not None
             assert second_change.payload == {"state": "y"}

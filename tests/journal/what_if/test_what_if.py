@@ -37,7 +37,7 @@ def sim(tmp_path) -> ControllerSim:
 
 
 @pytest.fixture
-def run(tmp_path, sim, monkeypatch, capsys):
+def run_command(tmp_path, sim, monkeypatch, capsys):
     """Runs a command on a configuration with these options in each load balancer, as if it were
     called now in that simulation; returns its exit code and what it printed."""
 
@@ -62,7 +62,7 @@ def run(tmp_path, sim, monkeypatch, capsys):
     logger.setLevel(original_level)  # commands silence it, and this process runs other tests, too
 
 
-def test_replay_with_same_configuration_yields_same_changes(tmp_path, sim, run) -> None:
+def test_replay_with_same_configuration_yields_same_changes(tmp_path, sim, run_command) -> None:
     """This holds despite restarts, lease changes and DNS server errors."""
     began_wall = sim.now.wall
     directory = tmp_path / "state" / DIRECTORY
@@ -72,19 +72,21 @@ def test_replay_with_same_configuration_yields_same_changes(tmp_path, sim, run) 
         > 3
     )
     sim.now = last_sim.now
-    exit_code, text = run(replay, "--since", f"{last_sim.now.wall - began_wall:.0f}s", "--json")
+    exit_code, text = run_command(
+        replay, "--since", f"{last_sim.now.wall - began_wall:.0f}s", "--json"
+    )
     rows = json.loads(text)
     assert len(rows) > 15
     assert [row for row in rows if row["real_at"] is None or row["replayed_at"] is None] == []
     assert exit_code == 0
 
 
-def test_replay_with_longer_down_after_skips_short_outage(sim, run) -> None:
+def test_replay_with_longer_down_after_skips_short_outage(sim, run_command) -> None:
     sim.vote_all({"192.0.2.11": "down"})
     sim.wait(5)
     sim.vote_all("up")
     sim.wait(60)
-    exit_code, text = run(replay, "--since=2m", "--json", options="down-after = 10")
+    exit_code, text = run_command(replay, "--since=2m", "--json", options="down-after = 10")
     assert exit_code == 2
     withdrawal = next(
         row for row in json.loads(text) if row["after"] == ["192.0.2.12", "192.0.2.13"]
@@ -93,20 +95,20 @@ def test_replay_with_longer_down_after_skips_short_outage(sim, run) -> None:
     assert withdrawal["replayed_at"] is None
 
 
-def test_missing_journal_is_reported_with_its_directory(run, tmp_path) -> None:
+def test_missing_journal_is_reported_with_its_directory(run_command, tmp_path) -> None:
     state_dir_option = f"--state-dir={tmp_path / 'unused'}"
     for command_module, *argv in ((simulate, "--down", "site:fra"), (replay,)):
         with pytest.raises(DnslbError, match=r"no journal in .*unused/journal; start the daemon"):
-            run(command_module, state_dir_option, *argv)
+            run_command(command_module, state_dir_option, *argv)
 
 
-def test_simulated_outage_shows_withdrawals_and_held_changes(run) -> None:
-    exit_code, text = run(simulate, "--down", "192.0.2.11")
+def test_simulated_outage_shows_withdrawals_and_held_changes(run_command) -> None:
+    exit_code, text = run_command(simulate, "--down", "192.0.2.11")
     assert exit_code == 2
     assert "after 0.05 to 2.05 s  192.0.2.11 would be withdrawn from w1.example.org A; 2" in text
     assert "held" not in text
     down_args = [arg for name in NAMES for a in addresses(name)[:2] for arg in ("--down", a)]
-    exit_code, text = run(simulate, *down_args)
+    exit_code, text = run_command(simulate, *down_args)
     assert text.count("would be withdrawn") == 3
     assert text.count("\nheld for approval  ") == 1
 
@@ -119,16 +121,18 @@ class RapidWakeController(Controller):
         return self.status.at.mono + 1e-9
 
 
-def test_simulated_time_advances_even_if_deadline_is_always_due(sim, run, monkeypatch) -> None:
+def test_simulated_time_advances_even_if_deadline_is_always_due(
+    sim, run_command, monkeypatch
+) -> None:
     monkeypatch.setattr(simulation_module, "Controller", RapidWakeController)
     monkeypatch.setattr(outage_module, "OUTAGE_DURATION_S", 0.5)
     monkeypatch.setattr(outage_module, "WARM_UP_S", 0.5)
-    exit_code, _ = run(simulate, "--down", "agent:a1")
+    exit_code, _ = run_command(simulate, "--down", "agent:a1")
     assert exit_code == 0
 
 
-def test_simulated_agent_outage_does_not_change_dns(run) -> None:
-    exit_code, text = run(simulate, "--down", "agent:a1", "--down=agent:a2")
+def test_simulated_agent_outage_does_not_change_dns(run_command) -> None:
+    exit_code, text = run_command(simulate, "--down", "agent:a1", "--down=agent:a2")
     assert exit_code == 0
     assert "DNS would not change" in text
     assert "1 of 3 agents reporting (quorum 2)" in text
@@ -144,15 +148,15 @@ def test_simulated_agent_outage_does_not_change_dns(run) -> None:
         (["--down", "site:x"], "unknown site x; none is configured"),
     ],
 )
-def test_invalid_simulate_arguments_give_one_error(run, args, message) -> None:
+def test_invalid_simulate_arguments_give_one_error(run_command, args, message) -> None:
     with pytest.raises(DnslbError, match=message):
-        run(simulate, *args)
+        run_command(simulate, *args)
 
 
-def test_replay_start_is_clamped_to_journal_start(sim, run) -> None:
+def test_replay_start_is_clamped_to_journal_start(sim, run_command) -> None:
     sim.vote_all({"192.0.2.11": "down"})
     sim.wait(5)
-    exit_code, text = run(replay, "--since", "30d")
+    exit_code, text = run_command(replay, "--since", "30d")
     assert exit_code == 0
     assert ": 5 identical, " in text
 
@@ -165,6 +169,6 @@ def test_missing_configuration_error_names_the_flag(command, monkeypatch) -> Non
         command.run(["--down", "x"] if command is simulate else [])
 
 
-def test_invalid_since_time_is_rejected(run) -> None:
+def test_invalid_since_time_is_rejected(run_command) -> None:
     with pytest.raises(DnslbError, match="--since: invalid time 'soon'"):
-        run(replay, "--since", "soon")
+        run_command(replay, "--since", "soon")

@@ -17,10 +17,10 @@ from dnslb.net.dns.name_watcher import LookupFailed, LookupResult, SrvRecord
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver
 from tests.patience import WAIT_TIMEOUT_S
-from tests.system.servers.named import NamedZone, StartNamed, named
+from tests.system.servers.named import NamedZone, StartNamed, start_named
 from tests.verify.scripted_server import ScriptedServer
 
-__all__ = ["named"]
+__all__ = ["start_named"]
 RECORDS = """
 lb A 192.0.2.2
 lb A 192.0.2.1
@@ -35,8 +35,10 @@ IP_A, IP_B, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 IP_C = "192.0.2.9"
 
 
-async def test_records_are_resolved_and_errors_are_not_treated_as_empty(named: StartNamed) -> None:
-    server = named(NamedZone("example.org", RECORDS))
+async def test_records_are_resolved_and_errors_are_not_treated_as_empty(
+    start_named: StartNamed,
+) -> None:
+    server = start_named(NamedZone("example.org", RECORDS))
     conf = ResolvConf((server.address[0],), timeout_s=WAIT_TIMEOUT_S)
     resolver = SystemResolver(conf, server.port)
     assert await resolver.find_addresses("lb.example.org") == LookupResult((IP_A, IP_B, IPV6), 60)
@@ -58,9 +60,9 @@ async def test_records_are_resolved_and_errors_are_not_treated_as_empty(named: S
     assert await resolver.find_addresses("lb.example.org") == LookupResult(("192.0.2.3", IPV6), 60)
 
 
-async def test_zone_lookup_does_not_follow_cname(named: StartNamed) -> None:
+async def test_zone_lookup_does_not_follow_cname(start_named: StartNamed) -> None:
     zones = (NamedZone("example.org", "www CNAME example.net.\n"), NamedZone("example.net"))
-    server = named(*zones)
+    server = start_named(*zones)
     conf = ResolvConf((server.address[0],), timeout_s=WAIT_TIMEOUT_S)
     resolver = SystemResolver(conf, server.port)
     expected_zone = ("example.org", ("ns1.example.org",))

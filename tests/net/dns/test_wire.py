@@ -34,9 +34,17 @@ from dnslb.net.dns.wire import (
 )
 from dnslb.providers.bind.primary_server import TsigKey
 from dnslb.providers.bind.update_messages import DynamicUpdate, Prerequisite
-from tests.system.servers.named import ADMIN_KEY, KEY, Named, NamedZone, StartNamed, dns_key, named
+from tests.system.servers.named import (
+    ADMIN_KEY,
+    KEY,
+    Named,
+    NamedZone,
+    StartNamed,
+    dns_key,
+    start_named,
+)
 
-__all__ = ["named"]
+__all__ = ["start_named"]
 ZONE, WWW = "example.org", "www.example.org"
 RECORDS = (
     "www 60 A 192.0.2.1\nwww 60 A 192.0.2.2\nwww 60 AAAA 2001:db8::1\n"
@@ -96,9 +104,9 @@ def parse_with_dnspython(
 
 @pytest.mark.parametrize("key", [None, KEY, ADMIN_KEY], ids=["plain", "sha256", "sha512"])
 async def test_bind_responses_parse_the_same_as_with_dnspython(
-    named: StartNamed, key: TsigKey | None
+    start_named: StartNamed, key: TsigKey | None
 ) -> None:
-    server = named(NamedZone(ZONE, RECORDS))
+    server = start_named(NamedZone(ZONE, RECORDS))
     update = DynamicUpdate(ZONE)
     update.replace(WWW, "A", 60, [b"\x01\x02\x03\x04"])
     request_builders: list[Callable[[int], bytes]] = [

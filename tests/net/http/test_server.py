@@ -261,12 +261,14 @@ PIPELINED_REQUESTS = (
 )
 
 
-async def _send_and_interrupt(httpd: HttpServerHarness, byte_count: int, interruption: str) -> None:
+async def _send_and_interrupt(
+    server_harness: HttpServerHarness, byte_count: int, interruption: str
+) -> None:
     """Sends ``byte_count`` bytes, one by one, lets the server see each; then something happens."""
     async with trio.open_nursery() as nursery:
-        good_client = KeepAliveClient(connect(httpd, nursery, peer_at("192.0.2.7")))
+        good_client = KeepAliveClient(connect(server_harness, nursery, peer_at("192.0.2.7")))
         await assert_responds_promptly(good_client)
-        stream = connect(httpd, nursery, peer_at("192.0.2.66"))
+        stream = connect(server_harness, nursery, peer_at("192.0.2.66"))
         for offset in range(byte_count):
             await stream.send_all(PIPELINED_REQUESTS[offset : offset + 1])
             await wait_all_tasks_blocked()
@@ -279,13 +281,13 @@ async def _send_and_interrupt(httpd: HttpServerHarness, byte_count: int, interru
                 stream.send_stream.close()
                 stream.receive_stream.close()
             case "shutdown":
-                httpd.server.shutdown()
+                server_harness.server.shutdown()
             case "cancelled":
                 nursery.cancel_scope.cancel()
         await wait_all_tasks_blocked()
         if interruption not in {"shutdown", "cancelled"}:
             await assert_responds_promptly(good_client)
-            httpd.server.shutdown()
+            server_harness.server.shutdown()
 
 
 @pytest.mark.parametrize(

@@ -38,7 +38,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 
 @pytest.fixture(scope="module")
-def server_files(authority: Authority) -> TlsFiles:
+def server_tls_files(authority: Authority) -> TlsFiles:
     return authority.issue("server", HOST)
 
 
@@ -49,23 +49,25 @@ def agent_context(authority: Authority) -> ssl.SSLContext:
 
 @asynccontextmanager
 async def running_server(
-    httpd: HttpServerHarness, listeners: list[trio.abc.Listener[trio.abc.Stream]]
+    server_harness: HttpServerHarness, listeners: list[trio.abc.Listener[trio.abc.Stream]]
 ) -> AsyncIterator[trio.Nursery]:
     async with trio.open_nursery() as nursery:
-        await nursery.start(httpd.server.serve, listeners)
+        await nursery.start(server_harness.server.serve, listeners)
         yield nursery
-        httpd.server.shutdown()
-    assert httpd.server.stats.open_conns == 0
+        server_harness.server.shutdown()
+    assert server_harness.server.stats.open_conns == 0
 
 
 @asynccontextmanager
-async def running_tls_server(httpd: HttpServerHarness, tls_files: TlsFiles) -> AsyncIterator[int]:
+async def running_tls_server(
+    server_harness: HttpServerHarness, tls_files: TlsFiles
+) -> AsyncIterator[int]:
     get_context = ReloadingContext(
-        tls_files, server_context, on_problem=httpd.errors.append
+        tls_files, server_context, on_problem=server_harness.errors.append
     ).context
     listeners = await open_tcp_listeners(0)
     async with running_server(
-        httpd, [TlsListener(listener, get_context) for listener in listeners]
+        server_harness, [TlsListener(listener, get_context) for listener in listeners]
     ):
         yield bound_port(listeners[0])
 
@@ -120,10 +122,10 @@ async def test_status_413_is_delivered_while_client_is_still_sending(tmp_path: P
 
 
 async def test_tls_request_carries_client_certificate_names(
-    server_files: TlsFiles, agent_context: ssl.SSLContext
+    server_tls_files: TlsFiles, agent_context: ssl.SSLContext
 ) -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
-    async with running_tls_server(httpd, server_files) as port:
+    async with running_tls_server(httpd, server_tls_files) as port:
         stream = await tls_stream(port, agent_context)
         assert stream.selected_alpn_protocol() == "http/1.1"
         client = KeepAliveClient(stream)
@@ -138,10 +140,10 @@ async def test_tls_request_carries_client_certificate_names(
 
 
 async def test_tls_connection_ends_with_close_notify(
-    server_files: TlsFiles, agent_context: ssl.SSLContext
+    server_tls_files: TlsFiles, agent_context: ssl.SSLContext
 ) -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
-    async with running_tls_server(httpd, server_files) as port:
+    async with running_tls_server(httpd, server_tls_files) as port:
         stream = await tls_stream(port, agent_context)  # not https_compatible: a cut raises
         await stream.send_all(GET_CLOSE)
         assert (await read_all(stream)).endswith(b"fine\n")
@@ -152,10 +154,10 @@ async def test_tls_connection_ends_with_close_notify(
     "first_bytes", [b"junkjunkjunkjunk", b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01"]
 )
 async def test_garbage_instead_of_tls_handshake_closes_connection(
-    server_files: TlsFiles, agent_context: ssl.SSLContext, first_bytes: bytes
+    server_tls_files: TlsFiles, agent_context: ssl.SSLContext, first_bytes: bytes
 ) -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
-    async with running_tls_server(httpd, server_files) as port:
+    async with running_tls_server(httpd, server_tls_files) as port:
         for _ in range(20):
             junk_stream = await trio.open_tcp_stream("127.0.0.1", port)
             await junk_stream.send_all(first_bytes)
@@ -171,15 +173,15 @@ async def test_garbage_instead_of_tls_handshake_closes_connection(
 
 
 async def test_client_without_valid_certificate_is_disconnected(
-    server_files: TlsFiles, agent_context: ssl.SSLContext, tmp_path: Path
+    server_tls_files: TlsFiles, agent_context: ssl.SSLContext, tmp_path: Path
 ) -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
     foreign_files = Authority.make(tmp_path / "foreign").issue("agent1", "agent1.example.org")
-    anonymous_context = client_context(TlsFiles(ca=server_files.ca))
+    anonymous_context = client_context(TlsFiles(ca=server_tls_files.ca))
     wrong_ca_context = client_context(
-        TlsFiles(server_files.ca, foreign_files.cert, foreign_files.key)
+        TlsFiles(server_tls_files.ca, foreign_files.cert, foreign_files.key)
     )
-    async with running_tls_server(httpd, server_files) as port:
+    async with running_tls_server(httpd, server_tls_files) as port:
         for tls_context in (anonymous_context, wrong_ca_context):
             stream = await tls_stream(port, tls_context)  # TLS 1.3: this succeeds
             assert await read_to_end(stream) == b""
@@ -198,10 +200,10 @@ async def test_client_without_valid_certificate_is_disconnected(
 
 
 async def test_many_idle_connections_do_not_block_valid_client(
-    server_files: TlsFiles, agent_context: ssl.SSLContext
+    server_tls_files: TlsFiles, agent_context: ssl.SSLContext
 ) -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
-    async with running_tls_server(httpd, server_files) as port:
+    async with running_tls_server(httpd, server_tls_files) as port:
         idle_streams = [await trio.open_tcp_stream("127.0.0.1", port) for _ in range(100)]
         valid_stream = await tls_stream(port, agent_context)
         assert await KeepAliveClient(valid_stream).request() == (200, b"fine\n")
@@ -216,12 +218,12 @@ async def test_many_idle_connections_do_not_block_valid_client(
 
 
 async def test_tls_client_that_sends_nothing_times_out(
-    server_files: TlsFiles, autojump_clock: MockClock
+    server_tls_files: TlsFiles, autojump_clock: MockClock
 ) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
         client_end, server_end = trio.testing.memory_stream_pair()
-        stream = trio.SSLStream(server_end, server_context(server_files), server_side=True)
+        stream = trio.SSLStream(server_end, server_context(server_tls_files), server_side=True)
         nursery.start_soon(httpd.server.serve_stream, stream)
         good_client = KeepAliveClient(connect(httpd, nursery))
         assert (await good_client.request(), trio.current_time()) == ((200, b"fine\n"), 0)
@@ -232,12 +234,12 @@ async def test_tls_client_that_sends_nothing_times_out(
 
 
 async def test_shutdown_aborts_handshake_in_progress(
-    server_files: TlsFiles, autojump_clock: MockClock
+    server_tls_files: TlsFiles, autojump_clock: MockClock
 ) -> None:
     httpd = HttpServerHarness()
     async with trio.open_nursery() as nursery:
         client_end, server_end = trio.testing.memory_stream_pair()
-        stream = trio.SSLStream(server_end, server_context(server_files), server_side=True)
+        stream = trio.SSLStream(server_end, server_context(server_tls_files), server_side=True)
         nursery.start_soon(httpd.server.serve_stream, stream)
         await trio.testing.wait_all_tasks_blocked()
         httpd.server.shutdown()

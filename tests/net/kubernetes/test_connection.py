@@ -296,7 +296,7 @@ def test_cleanup_runs_once_whether_registered_before_or_after_abandonment() -> N
 @pytest.mark.parametrize("resource", ["leases", "configmaps"])
 @pytest.mark.parametrize("verb", ["create", "update", "get", "list", "watch"])
 async def test_each_permission_of_the_role_is_needed(
-    kube: Namespace, resource: str, verb: str
+    kube_namespace: Namespace, resource: str, verb: str
 ) -> None:
     kind = ObjectKind.LEASE if resource == "leases" else ObjectKind.CONFIG_MAP
 
@@ -312,6 +312,6 @@ async def test_each_permission_of_the_role_is_needed(
         for rule in shipped_rules()
         if rule["verbs"] != [verb]
     ]
-    async with real_client(kube, reduced_rules) as client:
+    async with real_client(kube_namespace, reduced_rules) as client:
         with pytest.raises(KubernetesRefusal, match=f"must allow {verb} on {resource}"):
             await use_all_permissions(client)

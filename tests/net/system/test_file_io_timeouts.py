@@ -14,7 +14,7 @@ from dnslb.net.system.file_io_timeouts import call_with_timeout, read_file
 
 
 @pytest.fixture
-def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_file_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(file_io_timeouts, "FILE_S_MAX", 0.1)
 
 
@@ -32,7 +32,7 @@ def test_read_error_is_propagated(tmp_path: Path, prepare_path: Callable[[Path],
         read_file(tmp_path / "x", 5)
 
 
-@pytest.mark.usefixtures("hasty")
+@pytest.mark.usefixtures("short_file_timeout")
 def test_reading_pipe_without_writer_times_out(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     started_at = time.monotonic()

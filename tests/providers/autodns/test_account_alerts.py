@@ -46,35 +46,40 @@ class FakeAlerts:
 
 
 @pytest.fixture
-async def alerts(autodns: AutoDnsHarness, nursery: trio.Nursery) -> FakeAlerts:
+async def alerts(autodns_harness: AutoDnsHarness, nursery: trio.Nursery) -> FakeAlerts:
     """The alerts of the running provider."""
     alerts = FakeAlerts()
-    autodns.provider = autodns.make_provider(
+    autodns_harness.provider = autodns_harness.make_provider(
         clock=FakeClock(wall_at=START_WALL), password=lambda: PASSWORD
     )
-    nursery.start_soon(autodns.provider.run, alerts)
+    nursery.start_soon(autodns_harness.provider.run, alerts)
     return alerts
 
 
-def set_password_expiry(autodns: AutoDnsHarness, days_left: float) -> None:
+def set_password_expiry(autodns_harness: AutoDnsHarness, days_left: float) -> None:
     expires_at = datetime.fromtimestamp(START_WALL + days_left * DAY_S, UTC)
-    autodns.api.login_data = {"passwordExpires": expires_at.isoformat(), "passwordExpired": False}
+    autodns_harness.api.login_data = {
+        "passwordExpires": expires_at.isoformat(),
+        "passwordExpired": False,
+    }
 
 
-def login_times(autodns: AutoDnsHarness) -> list[float]:
-    return [request.received_at for request in autodns.api.requests if request.path == "/login"]
+def login_times(autodns_harness: AutoDnsHarness) -> list[float]:
+    return [
+        request.received_at for request in autodns_harness.api.requests if request.path == "/login"
+    ]
 
 
 async def test_password_expiry_is_checked_daily_after_an_initial_delay(
-    autodns: AutoDnsHarness, alerts: FakeAlerts
+    autodns_harness: AutoDnsHarness, alerts: FakeAlerts
 ) -> None:
-    set_password_expiry(autodns, 31.5)
+    set_password_expiry(autodns_harness, 31.5)
     await trio.sleep(FIRST_CHECK_DELAY_S - 1)
-    assert login_times(autodns) == []
+    assert login_times(autodns_harness) == []
     await trio.sleep(5)
     assert alerts.by_kind == {}
     await trio.sleep(3 * (CHECK_INTERVAL_S + FIRST_CHECK_DELAY_S + 5))
-    assert len(login_times(autodns)) == 4
+    assert len(login_times(autodns_harness)) == 4
     severity, message, next_step = alerts.by_kind["password-expiry"]
     assert (severity, message.partition(";")[0]) == (
         "warning",
@@ -83,77 +88,77 @@ async def test_password_expiry_is_checked_daily_after_an_initial_delay(
     assert "reload (SIGHUP)" in next_step
     await trio.sleep(23 * DAY_S)
     assert alerts.by_kind["password-expiry"][0] == "critical"
-    assert autodns.api.open_session_count == 0
+    assert autodns_harness.api.open_session_count == 0
 
 
 async def test_password_expiry_is_rechecked_after_reload(
-    autodns: AutoDnsHarness, alerts: FakeAlerts
+    autodns_harness: AutoDnsHarness, alerts: FakeAlerts
 ) -> None:
-    set_password_expiry(autodns, 3)
+    set_password_expiry(autodns_harness, 3)
     await trio.sleep(FIRST_CHECK_DELAY_S + 5)
     assert alerts.by_kind["password-expiry"][0] == "critical"
-    autodns.api.password = "another"
-    set_password_expiry(autodns, 365)
-    autodns.provider.reload(lambda: "another")
+    autodns_harness.api.password = "another"
+    set_password_expiry(autodns_harness, 365)
+    autodns_harness.provider.reload(lambda: "another")
     await trio.sleep(FIRST_CHECK_DELAY_S + 5)
     assert alerts.by_kind == {}
 
 
 async def test_failed_password_check_leaves_alerts_unchanged(
-    autodns: AutoDnsHarness, alerts: FakeAlerts, caplog: pytest.LogCaptureFixture
+    autodns_harness: AutoDnsHarness, alerts: FakeAlerts, caplog: pytest.LogCaptureFixture
 ) -> None:
-    set_password_expiry(autodns, 20)
+    set_password_expiry(autodns_harness, 20)
     await trio.sleep(FIRST_CHECK_DELAY_S + 5)
     old_alerts_by_kind = dict(alerts.by_kind)
     assert old_alerts_by_kind
-    autodns.api.fail_next(status=502)
+    autodns_harness.api.fail_next(status=502)
     await trio.sleep(CHECK_INTERVAL_S + FIRST_CHECK_DELAY_S + 5)
     assert "could not check" in caplog.text
     assert alerts.by_kind == old_alerts_by_kind
     await trio.sleep(CHECK_RETRY_S + FIRST_CHECK_DELAY_S)
-    assert len(login_times(autodns)) == 3
-    autodns.api.login_status = 401
+    assert len(login_times(autodns_harness)) == 3
+    autodns_harness.api.login_status = 401
     await trio.sleep(CHECK_INTERVAL_S + FIRST_CHECK_DELAY_S + 5)
-    assert len(login_times(autodns)) == 4
+    assert len(login_times(autodns_harness)) == 4
     assert alerts.by_kind["password-expiry"][0] == "warning"
     await trio.sleep(CHECK_RETRY_S * 2)
-    assert len(login_times(autodns)) == 4, (
+    assert len(login_times(autodns_harness)) == 4, (
         "a refused login is not repeated soon: it may lock the account"
     )
 
 
 async def test_rejected_credentials_raise_critical_alert_until_reload(
-    autodns: AutoDnsHarness, alerts: FakeAlerts
+    autodns_harness: AutoDnsHarness, alerts: FakeAlerts
 ) -> None:
-    await autodns.provider.read(ZONE, NAMES)
+    await autodns_harness.provider.read(ZONE, NAMES)
     assert alerts.by_kind == {}
-    autodns.api.password = "changed elsewhere"
+    autodns_harness.api.password = "changed elsewhere"
     with pytest.raises(ProviderRefusal):
-        await autodns.provider.read(ZONE, NAMES)
+        await autodns_harness.provider.read(ZONE, NAMES)
     await trio.testing.wait_all_tasks_blocked()
     severity, message, next_step = alerts.by_kind["credentials-rejected"]
     assert severity == "critical"
     assert "requests are suspended" in message
     assert "SIGHUP" in next_step
-    request_count = len(autodns.api.requests)
+    request_count = len(autodns_harness.api.requests)
     await trio.sleep(3 * DAY_S)
-    assert len(autodns.api.requests) == request_count, "the daily look does not call either"
-    autodns.api.password = PASSWORD
-    autodns.provider.reload(None)
+    assert len(autodns_harness.api.requests) == request_count, "the daily look does not call either"
+    autodns_harness.api.password = PASSWORD
+    autodns_harness.provider.reload(None)
     await trio.testing.wait_all_tasks_blocked()
     assert alerts.by_kind == {}
-    await autodns.provider.read(ZONE, NAMES)
+    await autodns_harness.provider.read(ZONE, NAMES)
 
 
 async def test_name_servers_come_from_the_last_read_without_extra_call(
-    autodns: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness,
 ) -> None:
     name_servers = ("a.ns14.net", "b.ns14.net", "c.ns14.net", "d.ns14.net")
-    assert await autodns.provider.name_servers(ZONE) == name_servers
-    request_count = len(autodns.api.requests)
-    zone = autodns.api.zones.by_key[ZONE, "a.ns14.net"]
-    assert await autodns.provider.name_servers(ZONE) == name_servers
-    assert len(autodns.api.requests) == request_count
+    assert await autodns_harness.provider.name_servers(ZONE) == name_servers
+    request_count = len(autodns_harness.api.requests)
+    zone = autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"]
+    assert await autodns_harness.provider.name_servers(ZONE) == name_servers
+    assert len(autodns_harness.api.requests) == request_count
     zone["nameServers"] = [{"name": "A.ns14.net."}, {"name": "?"}, {"ttl": 5}, "x", {"name": None}]
-    await autodns.provider.read(ZONE, NAMES)
-    assert await autodns.provider.name_servers(ZONE) == ("a.ns14.net",)
+    await autodns_harness.provider.read(ZONE, NAMES)
+    assert await autodns_harness.provider.name_servers(ZONE) == ("a.ns14.net",)

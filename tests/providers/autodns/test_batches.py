@@ -50,15 +50,15 @@ class FakeZoneListener:
 class MultiZoneHarness:
     """Zones that share two addresses, each read by the provider, which watches."""
 
-    def __init__(self, autodns: AutoDnsHarness, zone_count: int) -> None:
-        self.api = autodns.api
+    def __init__(self, autodns_harness: AutoDnsHarness, zone_count: int) -> None:
+        self.api = autodns_harness.api
         self.zones = [f"z{n:04}.example" for n in range(zone_count)]
         for zone in self.zones:
             www_records = [record("www", "A", value, ttl=60) for value in (DOWN_IP, UP_IP)]
             self.api.zones.add(
                 zone, [*www_records, record("", "MX", "mail", pref=10), marker_record(TOKEN)]
             )
-        self.provider: AutoDnsProvider = autodns.make_provider(use_bulk=True)
+        self.provider: AutoDnsProvider = autodns_harness.make_provider(use_bulk=True)
         self.listener = FakeZoneListener(self.zones)
 
     async def read_all_zones(self) -> None:
@@ -119,9 +119,11 @@ class MultiZoneHarness:
 
 
 @pytest.fixture
-async def multi_zone(autodns: AutoDnsHarness, nursery: trio.Nursery) -> MultiZoneHarness:
+async def multi_zone_harness(
+    autodns_harness: AutoDnsHarness, nursery: trio.Nursery
+) -> MultiZoneHarness:
     """Five zones that were read under this lease."""
-    harness = MultiZoneHarness(autodns, 5)
+    harness = MultiZoneHarness(autodns_harness, 5)
     await harness.read_all_zones()
     nursery.start_soon(harness.provider.watch, harness.listener)
     await trio.testing.wait_all_tasks_blocked()
@@ -129,27 +131,29 @@ async def multi_zone(autodns: AutoDnsHarness, nursery: trio.Nursery) -> MultiZon
 
 
 async def test_zones_that_were_read_are_changed_in_one_call_and_read_back(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
-    results_by_zone = await multi_zone.write()
-    assert multi_zone.calls == ["GET", "5"]
-    for zone in multi_zone.zones:
+    results_by_zone = await multi_zone_harness.write()
+    assert multi_zone_harness.calls == ["GET", "5"]
+    for zone in multi_zone_harness.zones:
         receipt = results_by_zone[zone]
         assert isinstance(receipt, WriteReceipt)
         assert receipt.rrsets == (address_rrset(f"www.{zone}", UP_IP),)
-        assert multi_zone.stored_ips(zone) == {UP_IP}
-    await multi_zone.wait_confirmed()
-    read_paths = [request.path for request in multi_zone.api.requests[2:]]
-    assert sorted(read_paths) == [f"/zone/{zone}/a.ns14.net" for zone in multi_zone.zones]
-    assert not multi_zone.listener.changed_zones
-    assert multi_zone.api.throttled_count == 0
+        assert multi_zone_harness.stored_ips(zone) == {UP_IP}
+    await multi_zone_harness.wait_confirmed()
+    read_paths = [request.path for request in multi_zone_harness.api.requests[2:]]
+    assert sorted(read_paths) == [f"/zone/{zone}/a.ns14.net" for zone in multi_zone_harness.zones]
+    assert not multi_zone_harness.listener.changed_zones
+    assert multi_zone_harness.api.throttled_count == 0
 
 
 async def test_bulk_request_lists_only_record_changes_per_zone(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
-    await multi_zone.write()
-    (patch_request,) = [request for request in multi_zone.api.requests if request.method == "PATCH"]
+    await multi_zone_harness.write()
+    (patch_request,) = [
+        request for request in multi_zone_harness.api.requests if request.method == "PATCH"
+    ]
     assert set(patch_request.body) == {"objects"}
     assert sorted(patch_request.body["objects"], key=lambda zone_patch: zone_patch["origin"]) == [
         {
@@ -158,17 +162,19 @@ async def test_bulk_request_lists_only_record_changes_per_zone(
             "resourceRecordsAdd": [],
             "resourceRecordsRem": [record("www", "A", DOWN_IP, ttl=60)],
         }
-        for zone in multi_zone.zones
+        for zone in multi_zone_harness.zones
     ]
 
 
-async def test_single_zone_is_written_without_bulk_call(multi_zone: MultiZoneHarness) -> None:
-    await multi_zone.write(multi_zone.zones[0])
-    assert multi_zone.calls == ["GET", "PATCH", "GET"]
+async def test_single_zone_is_written_without_bulk_call(
+    multi_zone_harness: MultiZoneHarness,
+) -> None:
+    await multi_zone_harness.write(multi_zone_harness.zones[0])
+    assert multi_zone_harness.calls == ["GET", "PATCH", "GET"]
 
 
-async def test_without_watch_zones_are_written_one_by_one(autodns: AutoDnsHarness) -> None:
-    harness = MultiZoneHarness(autodns, 2)
+async def test_without_watch_zones_are_written_one_by_one(autodns_harness: AutoDnsHarness) -> None:
+    harness = MultiZoneHarness(autodns_harness, 2)
     await harness.read_all_zones()
     await harness.write()
     assert sorted(harness.calls) == ["GET"] * 4 + ["PATCH"] * 2
@@ -176,18 +182,18 @@ async def test_without_watch_zones_are_written_one_by_one(autodns: AutoDnsHarnes
 
 @pytest.mark.parametrize("nests_results", [False, True])
 async def test_bulk_results_are_evaluated_per_zone(
-    multi_zone: MultiZoneHarness, nests_results: bool
+    multi_zone_harness: MultiZoneHarness, nests_results: bool
 ) -> None:
-    multi_zone.api.zones.nests_results = nests_results
-    _, changed_zone, deleted_zone, *other_zones = multi_zone.zones
-    multi_zone.api.zones.records(changed_zone).remove(record("www", "A", DOWN_IP, ttl=60))
-    del multi_zone.api.zones.by_key[deleted_zone, "a.ns14.net"]
-    results_by_zone = await multi_zone.write()
+    multi_zone_harness.api.zones.nests_results = nests_results
+    _, changed_zone, deleted_zone, *other_zones = multi_zone_harness.zones
+    multi_zone_harness.api.zones.records(changed_zone).remove(record("www", "A", DOWN_IP, ttl=60))
+    del multi_zone_harness.api.zones.by_key[deleted_zone, "a.ns14.net"]
+    results_by_zone = await multi_zone_harness.write()
     assert isinstance(results_by_zone[changed_zone], ProviderConflict)
     assert isinstance(results_by_zone[deleted_zone], ProviderRefusal)
     for zone in other_zones:
         assert isinstance(results_by_zone[zone], WriteReceipt)
-        assert multi_zone.stored_ips(zone) == {UP_IP}
+        assert multi_zone_harness.stored_ips(zone) == {UP_IP}
 
 
 @pytest.mark.parametrize(
@@ -202,20 +208,20 @@ async def test_bulk_results_are_evaluated_per_zone(
     ],
 )
 async def test_bulk_call_without_response_has_unknown_outcome_for_every_zone(
-    multi_zone: MultiZoneHarness, fault_options: dict[str, Any]
+    multi_zone_harness: MultiZoneHarness, fault_options: dict[str, Any]
 ) -> None:
-    multi_zone.api.fail_next(method="PATCH", **fault_options)
-    results_by_zone = await multi_zone.write()
+    multi_zone_harness.api.fail_next(method="PATCH", **fault_options)
+    results_by_zone = await multi_zone_harness.write()
     assert {type(result) for result in results_by_zone.values()} == {OutcomeUnknown}
     assert len(results_by_zone) == 5
-    assert multi_zone.provider.unconfirmed_zone_count == 0
+    assert multi_zone_harness.provider.unconfirmed_zone_count == 0
 
 
 async def test_rate_limited_bulk_call_is_a_temporary_error_for_every_zone(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
-    multi_zone.api.fail_next(method="PATCH", status=429, headers={"Retry-After": "7"})
-    results_by_zone = await multi_zone.write()
+    multi_zone_harness.api.fail_next(method="PATCH", status=429, headers={"Retry-After": "7"})
+    results_by_zone = await multi_zone_harness.write()
     for result in results_by_zone.values():
         assert isinstance(result, ProviderTemporary)
         assert result.retry_after_s == 7.0
@@ -223,148 +229,162 @@ async def test_rate_limited_bulk_call_is_a_temporary_error_for_every_zone(
 
 @pytest.mark.parametrize("status", [400, 403, 404, 405])
 async def test_rejected_bulk_call_falls_back_to_per_zone_writes(
-    multi_zone: MultiZoneHarness, status: int
+    multi_zone_harness: MultiZoneHarness, status: int
 ) -> None:
     error_body = b'{"stid":"1","status":{"code":"E0202001","type":"ERROR","text":"nein"}}'
-    multi_zone.api.fail_next(method="PATCH", status=status, body=error_body)
-    results_by_zone = await multi_zone.write()
+    multi_zone_harness.api.fail_next(method="PATCH", status=status, body=error_body)
+    results_by_zone = await multi_zone_harness.write()
     assert {type(result) for result in results_by_zone.values()} == {OutcomeUnknown}
-    multi_zone.api.requests.clear()
-    results_by_zone = await multi_zone.write()
+    multi_zone_harness.api.requests.clear()
+    results_by_zone = await multi_zone_harness.write()
     assert {type(result) for result in results_by_zone.values()} == {WriteReceipt}
-    assert "/bulk/zone" not in {request.path for request in multi_zone.api.requests}
+    assert "/bulk/zone" not in {request.path for request in multi_zone_harness.api.requests}
 
 
 async def test_rejected_bulk_call_raises_warning_until_reload(
-    multi_zone: MultiZoneHarness, nursery: trio.Nursery
+    multi_zone_harness: MultiZoneHarness, nursery: trio.Nursery
 ) -> None:
     recorder = AlertRecorder()
-    nursery.start_soon(multi_zone.provider.run, recorder)
-    multi_zone.api.fail_next(method="PATCH", status=405, body=b'{"status":{"type":"ERROR"}}')
-    await multi_zone.write()
+    nursery.start_soon(multi_zone_harness.provider.run, recorder)
+    multi_zone_harness.api.fail_next(
+        method="PATCH", status=405, body=b'{"status":{"type":"ERROR"}}'
+    )
+    await multi_zone_harness.write()
     await trio.testing.wait_all_tasks_blocked()
     severity, message = recorder.alerts_by_key["bulk-refused", "autodns"]
     assert (severity, "HTTP 405" in message) == ("warning", True)
-    multi_zone.provider.reload()
+    multi_zone_harness.provider.reload()
     await trio.testing.wait_all_tasks_blocked()
     assert not recorder.alerts_by_key
-    multi_zone.api.requests.clear()
-    await multi_zone.write()
-    assert "5" in multi_zone.calls
+    multi_zone_harness.api.requests.clear()
+    await multi_zone_harness.write()
+    assert "5" in multi_zone_harness.calls
 
 
-async def test_domainsafe_zone_is_excluded_from_bulk_call(multi_zone: MultiZoneHarness) -> None:
-    protected_zone = multi_zone.zones[0]
-    multi_zone.api.zones.by_key[protected_zone, "a.ns14.net"]["domainsafe"] = True
-    await multi_zone.read_all_zones()
-    await multi_zone.write()
-    bulk_requests = [request for request in multi_zone.api.requests if request.path == "/bulk/zone"]
+async def test_domainsafe_zone_is_excluded_from_bulk_call(
+    multi_zone_harness: MultiZoneHarness,
+) -> None:
+    protected_zone = multi_zone_harness.zones[0]
+    multi_zone_harness.api.zones.by_key[protected_zone, "a.ns14.net"]["domainsafe"] = True
+    await multi_zone_harness.read_all_zones()
+    await multi_zone_harness.write()
+    bulk_requests = [
+        request for request in multi_zone_harness.api.requests if request.path == "/bulk/zone"
+    ]
     assert (
         sorted(zone_patch["origin"] for zone_patch in bulk_requests[0].body["objects"])
-        == multi_zone.zones[1:]
+        == multi_zone_harness.zones[1:]
     )
 
 
 async def test_zone_last_read_under_another_lease_is_reread_before_write(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
-    for zone in multi_zone.zones:
-        multi_zone.api.zones.records(zone)[-1] = marker_record(NEWER_TOKEN)
-    results_by_zone = await multi_zone.write(token=NEWER_TOKEN)
+    for zone in multi_zone_harness.zones:
+        multi_zone_harness.api.zones.records(zone)[-1] = marker_record(NEWER_TOKEN)
+    results_by_zone = await multi_zone_harness.write(token=NEWER_TOKEN)
     assert {type(result) for result in results_by_zone.values()} == {WriteReceipt}
-    assert multi_zone.calls == ["GET"] * 5 + ["5"]
+    assert multi_zone_harness.calls == ["GET"] * 5 + ["5"]
 
 
-async def test_markers_taken_by_newer_writer_abort_the_batch(multi_zone: MultiZoneHarness) -> None:
-    for zone in multi_zone.zones:
-        multi_zone.api.zones.records(zone)[-1] = marker_record(NEWER_TOKEN)
-    results_by_zone = await multi_zone.write()
+async def test_markers_taken_by_newer_writer_abort_the_batch(
+    multi_zone_harness: MultiZoneHarness,
+) -> None:
+    for zone in multi_zone_harness.zones:
+        multi_zone_harness.api.zones.records(zone)[-1] = marker_record(NEWER_TOKEN)
+    results_by_zone = await multi_zone_harness.write()
     assert {type(result) for result in results_by_zone.values()} == {FenceLost}
-    assert "PATCH" not in multi_zone.api.methods
+    assert "PATCH" not in multi_zone_harness.api.methods
 
 
 async def test_a_zone_that_was_written_is_read_before_it_is_written_again(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
-    await multi_zone.write()
-    multi_zone.api.requests.clear()
-    for zone in multi_zone.zones[:2]:
-        assert multi_zone.provider.unconfirmed_zone_count
+    await multi_zone_harness.write()
+    multi_zone_harness.api.requests.clear()
+    for zone in multi_zone_harness.zones[:2]:
+        assert multi_zone_harness.provider.unconfirmed_zone_count
         with pytest.raises(ProviderConflict):
-            await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
-    assert set(multi_zone.calls) == {"GET"}
+            await multi_zone_harness.provider.prepare(multi_zone_harness.plan(zone, UP_IP), TOKEN)
+    assert set(multi_zone_harness.calls) == {"GET"}
 
 
 async def test_zone_that_differs_on_read_back_is_reported_as_changed(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
-    drifted_zone = multi_zone.zones[3]
+    drifted_zone = multi_zone_harness.zones[3]
 
     def add_foreign_record(request: RecordedRequest) -> None:
         if request.method == "PATCH":
-            multi_zone.api.zones.records(drifted_zone).append(
+            multi_zone_harness.api.zones.records(drifted_zone).append(
                 record("www", "A", "192.0.2.66", ttl=60)
             )
 
-    multi_zone.api.after_request = add_foreign_record
-    await multi_zone.write()
-    await multi_zone.wait_confirmed()
-    assert multi_zone.listener.changed_zones == [drifted_zone]
+    multi_zone_harness.api.after_request = add_foreign_record
+    await multi_zone_harness.write()
+    await multi_zone_harness.wait_confirmed()
+    assert multi_zone_harness.listener.changed_zones == [drifted_zone]
 
 
 async def test_own_write_during_read_back_is_not_reported_as_drift(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
-    await multi_zone.write()
+    await multi_zone_harness.write()
 
     async def write_again(zone: str) -> None:
-        plan = multi_zone.plan(zone, DOWN_IP, old_ips=(UP_IP,))
-        prepared_write = await multi_zone.provider.prepare(plan, TOKEN)
+        plan = multi_zone_harness.plan(zone, DOWN_IP, old_ips=(UP_IP,))
+        prepared_write = await multi_zone_harness.provider.prepare(plan, TOKEN)
         await prepared_write.send()
         await prepared_write.aclose()
 
     async with trio.open_nursery() as nursery:
-        for zone in multi_zone.zones:
+        for zone in multi_zone_harness.zones:
             nursery.start_soon(write_again, zone)
-    await multi_zone.wait_confirmed()
-    assert not multi_zone.listener.changed_zones
+    await multi_zone_harness.wait_confirmed()
+    assert not multi_zone_harness.listener.changed_zones
 
 
 async def test_read_back_stops_when_zones_are_no_longer_watched(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
-    await multi_zone.write()
-    multi_zone.listener.zone_names = ()
-    await multi_zone.wait_confirmed()
-    assert len(multi_zone.calls) <= 3
+    await multi_zone_harness.write()
+    multi_zone_harness.listener.zone_names = ()
+    await multi_zone_harness.wait_confirmed()
+    assert len(multi_zone_harness.calls) <= 3
 
 
 async def test_zone_prepared_but_not_sent_is_excluded_from_bulk_call(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
-    unsent_zone, *other_zones = multi_zone.zones
+    unsent_zone, *other_zones = multi_zone_harness.zones
     receipts_by_zone: dict[str, WriteReceipt] = {}
 
     async def write_zone(zone: str) -> None:
-        prepared_write = await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
+        prepared_write = await multi_zone_harness.provider.prepare(
+            multi_zone_harness.plan(zone, UP_IP), TOKEN
+        )
         if zone != unsent_zone:
             receipts_by_zone[zone] = await prepared_write.send()
         await prepared_write.aclose()
 
     async with trio.open_nursery() as nursery:
-        for zone in multi_zone.zones:
+        for zone in multi_zone_harness.zones:
             nursery.start_soon(write_zone, zone)
     assert sorted(receipts_by_zone) == other_zones
-    assert multi_zone.stored_ips(unsent_zone) == {DOWN_IP, UP_IP}
-    assert multi_zone.calls[:2] == ["GET", "4"]
+    assert multi_zone_harness.stored_ips(unsent_zone) == {DOWN_IP, UP_IP}
+    assert multi_zone_harness.calls[:2] == ["GET", "4"]
 
 
-async def test_lease_loss_cancels_the_bulk_call_for_all_zones(multi_zone: MultiZoneHarness) -> None:
-    multi_zone.api.fail_next(method="PATCH", delay_s=5.0, takes_effect=True)
+async def test_lease_loss_cancels_the_bulk_call_for_all_zones(
+    multi_zone_harness: MultiZoneHarness,
+) -> None:
+    multi_zone_harness.api.fail_next(method="PATCH", delay_s=5.0, takes_effect=True)
     results_by_zone: dict[str, str] = {}
 
     async def write_zone(zone: str, scope: trio.CancelScope) -> None:
-        prepared_write = await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
+        prepared_write = await multi_zone_harness.provider.prepare(
+            multi_zone_harness.plan(zone, UP_IP), TOKEN
+        )
         with scope:
             try:
                 await prepared_write.send()
@@ -374,26 +394,28 @@ async def test_lease_loss_cancels_the_bulk_call_for_all_zones(multi_zone: MultiZ
         await prepared_write.aclose()
 
     async with trio.open_nursery() as nursery:
-        scopes = [trio.CancelScope() for _ in multi_zone.zones]
-        for zone, scope in zip(multi_zone.zones, scopes, strict=True):
+        scopes = [trio.CancelScope() for _ in multi_zone_harness.zones]
+        for zone, scope in zip(multi_zone_harness.zones, scopes, strict=True):
             nursery.start_soon(write_zone, zone, scope)
-        while "PATCH" not in multi_zone.api.methods:  # noqa: ASYNC110 - the double has no event
+        while "PATCH" not in multi_zone_harness.api.methods:  # noqa: ASYNC110 - the double has no event
             await trio.sleep(0.1)
         for scope in scopes:
             scope.cancel()
     assert len(results_by_zone) == 5
-    assert multi_zone.provider.unconfirmed_zone_count == 0
+    assert multi_zone_harness.provider.unconfirmed_zone_count == 0
 
 
 @pytest.mark.parametrize("cancel_after_s", [0.01, 1.0], ids=["before-request", "during-request"])
 async def test_cancelled_first_sender_leaves_other_zones_with_unknown_outcome(
-    multi_zone: MultiZoneHarness, cancel_after_s: float
+    multi_zone_harness: MultiZoneHarness, cancel_after_s: float
 ) -> None:
-    multi_zone.api.fail_next(method="PATCH", delay_s=5.0, takes_effect=True)
-    first_zone, *joining_zones, _ = multi_zone.zones
+    multi_zone_harness.api.fail_next(method="PATCH", delay_s=5.0, takes_effect=True)
+    first_zone, *joining_zones, _ = multi_zone_harness.zones
 
     async def write_zone(zone: str) -> None:
-        prepared_write = await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
+        prepared_write = await multi_zone_harness.provider.prepare(
+            multi_zone_harness.plan(zone, UP_IP), TOKEN
+        )
         if zone == first_zone:
             with trio.move_on_after(cancel_after_s):
                 await prepared_write.send()
@@ -406,33 +428,37 @@ async def test_cancelled_first_sender_leaves_other_zones_with_unknown_outcome(
         await prepared_write.aclose()
 
     async with trio.open_nursery() as nursery:
-        for zone in multi_zone.zones:
+        for zone in multi_zone_harness.zones:
             nursery.start_soon(write_zone, zone)
 
 
 async def test_bulk_call_is_sent_as_soon_as_all_zones_are_ready(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
     ready_times: list[float] = []
 
     async def write_zone(zone: str) -> None:
-        prepared_write = await multi_zone.provider.prepare(multi_zone.plan(zone, UP_IP), TOKEN)
+        prepared_write = await multi_zone_harness.provider.prepare(
+            multi_zone_harness.plan(zone, UP_IP), TOKEN
+        )
         ready_times.append(trio.current_time())
         await prepared_write.send()
         await prepared_write.aclose()
 
     async with trio.open_nursery() as nursery:
-        for zone in multi_zone.zones:
+        for zone in multi_zone_harness.zones:
             nursery.start_soon(write_zone, zone)
-    (patch_request,) = [request for request in multi_zone.api.requests if request.method == "PATCH"]
+    (patch_request,) = [
+        request for request in multi_zone_harness.api.requests if request.method == "PATCH"
+    ]
     assert {patch_request.received_at} == set(ready_times)
 
 
 async def test_batch_size_grows_while_calls_are_fast(
-    autodns: AutoDnsHarness, nursery: trio.Nursery
+    autodns_harness: AutoDnsHarness, nursery: trio.Nursery
 ) -> None:
-    autodns.api.zone_s = 0.1
-    harness = MultiZoneHarness(autodns, 100)
+    autodns_harness.api.zone_s = 0.1
+    harness = MultiZoneHarness(autodns_harness, 100)
     await harness.read_all_zones()
     nursery.start_soon(harness.provider.watch, harness.listener)
     await trio.testing.wait_all_tasks_blocked()
@@ -472,56 +498,60 @@ def marker_texts(harness: MultiZoneHarness, zone: str) -> list[str]:
     return [r["value"] for r in harness.api.zones.records(zone) if r["name"] == "_dnslb"]
 
 
-async def test_markers_are_taken_in_one_call(multi_zone: MultiZoneHarness) -> None:
-    assert set((await take_markers(multi_zone, NEWER_TOKEN)).values()) == {None}
-    assert multi_zone.calls == ["GET"] * 5 + ["5"]
-    for zone in multi_zone.zones:
-        assert marker_texts(multi_zone, zone) == [marker_record(NEWER_TOKEN)["value"]]
-        await multi_zone.provider.read(zone, frozenset({f"www.{zone}"}))
-    results_by_zone = await multi_zone.write(token=NEWER_TOKEN)
+async def test_markers_are_taken_in_one_call(multi_zone_harness: MultiZoneHarness) -> None:
+    assert set((await take_markers(multi_zone_harness, NEWER_TOKEN)).values()) == {None}
+    assert multi_zone_harness.calls == ["GET"] * 5 + ["5"]
+    for zone in multi_zone_harness.zones:
+        assert marker_texts(multi_zone_harness, zone) == [marker_record(NEWER_TOKEN)["value"]]
+        await multi_zone_harness.provider.read(zone, frozenset({f"www.{zone}"}))
+    results_by_zone = await multi_zone_harness.write(token=NEWER_TOKEN)
     assert {type(result) for result in results_by_zone.values()} == {WriteReceipt}
 
 
-async def test_single_marker_is_taken_without_bulk_call(multi_zone: MultiZoneHarness) -> None:
-    multi_zone.zones = multi_zone.zones[:1]
-    assert set((await take_markers(multi_zone, NEWER_TOKEN)).values()) == {None}
-    assert multi_zone.calls == ["GET", "PATCH", "GET"]
+async def test_single_marker_is_taken_without_bulk_call(
+    multi_zone_harness: MultiZoneHarness,
+) -> None:
+    multi_zone_harness.zones = multi_zone_harness.zones[:1]
+    assert set((await take_markers(multi_zone_harness, NEWER_TOKEN)).values()) == {None}
+    assert multi_zone_harness.calls == ["GET", "PATCH", "GET"]
 
 
-async def test_marker_already_owned_is_not_rewritten(multi_zone: MultiZoneHarness) -> None:
-    assert set((await take_markers(multi_zone, TOKEN)).values()) == {None}
-    assert set(multi_zone.calls) == {"GET"}
+async def test_marker_already_owned_is_not_rewritten(multi_zone_harness: MultiZoneHarness) -> None:
+    assert set((await take_markers(multi_zone_harness, TOKEN)).values()) == {None}
+    assert set(multi_zone_harness.calls) == {"GET"}
 
 
-async def test_foreign_marker_blocks_only_its_own_zone(multi_zone: MultiZoneHarness) -> None:
+async def test_foreign_marker_blocks_only_its_own_zone(
+    multi_zone_harness: MultiZoneHarness,
+) -> None:
     foreign_marker = marker_record(TOKEN._replace(owner_id="theirs"))
-    foreign_zone = multi_zone.zones[1]
-    multi_zone.api.zones.records(foreign_zone)[-1] = foreign_marker
-    errors_by_zone = await take_markers(multi_zone, NEWER_TOKEN)
+    foreign_zone = multi_zone_harness.zones[1]
+    multi_zone_harness.api.zones.records(foreign_zone)[-1] = foreign_marker
+    errors_by_zone = await take_markers(multi_zone_harness, NEWER_TOKEN)
     assert isinstance(errors_by_zone.pop(foreign_zone), ProviderRefusal)
     assert set(errors_by_zone.values()) == {None}
-    assert marker_texts(multi_zone, foreign_zone) == [foreign_marker["value"]]
+    assert marker_texts(multi_zone_harness, foreign_zone) == [foreign_marker["value"]]
 
 
 async def test_concurrent_first_marker_is_detected_on_next_read(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
     """If there was no marker, both write their own, and the following read reveals that."""
-    for zone in multi_zone.zones:
-        multi_zone.api.zones.records(zone).pop()
+    for zone in multi_zone_harness.zones:
+        multi_zone_harness.api.zones.records(zone).pop()
 
     def add_rival_marker(request: RecordedRequest) -> None:
         if request.method == "PATCH":
-            for zone in multi_zone.zones:
-                multi_zone.api.zones.records(zone).append(
+            for zone in multi_zone_harness.zones:
+                multi_zone_harness.api.zones.records(zone).append(
                     marker_record(NEWER_TOKEN._replace(term=3))
                 )
 
-    multi_zone.api.after_request = add_rival_marker
-    assert set((await take_markers(multi_zone, NEWER_TOKEN)).values()) == {None}
-    for zone in multi_zone.zones:
+    multi_zone_harness.api.after_request = add_rival_marker
+    assert set((await take_markers(multi_zone_harness, NEWER_TOKEN)).values()) == {None}
+    for zone in multi_zone_harness.zones:
         with pytest.raises(FenceLost):
-            await multi_zone.provider.read(zone, frozenset({f"www.{zone}"}))
+            await multi_zone_harness.provider.read(zone, frozenset({f"www.{zone}"}))
 
 
 # ------------------------------------------------------------------------------- comparisons
@@ -538,72 +568,84 @@ async def scan_zones(harness: MultiZoneHarness) -> dict[str, set[str]]:
     return values_by_zone
 
 
-async def test_comparison_uses_cached_zones_without_api_calls(multi_zone: MultiZoneHarness) -> None:
-    assert await scan_zones(multi_zone) == {zone: {DOWN_IP, UP_IP} for zone in multi_zone.zones}
-    assert not multi_zone.api.requests
+async def test_comparison_uses_cached_zones_without_api_calls(
+    multi_zone_harness: MultiZoneHarness,
+) -> None:
+    assert await scan_zones(multi_zone_harness) == {
+        zone: {DOWN_IP, UP_IP} for zone in multi_zone_harness.zones
+    }
+    assert not multi_zone_harness.api.requests
 
 
-async def test_read_that_raced_with_a_write_is_not_cached(multi_zone: MultiZoneHarness) -> None:
-    zone = multi_zone.zones[0]
+async def test_read_that_raced_with_a_write_is_not_cached(
+    multi_zone_harness: MultiZoneHarness,
+) -> None:
+    zone = multi_zone_harness.zones[0]
     stale_response = {
         "status": {"code": "S0205", "type": "SUCCESS"},
-        "data": [multi_zone.api.zones.by_key[zone, "a.ns14.net"]],
+        "data": [multi_zone_harness.api.zones.by_key[zone, "a.ns14.net"]],
     }
-    multi_zone.api.fail_next(
+    multi_zone_harness.api.fail_next(
         method="GET", status=200, body=json.dumps(stale_response).encode(), delay_s=10.0
     )
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(multi_zone.provider.read, zone, frozenset({f"www.{zone}"}))
+        nursery.start_soon(multi_zone_harness.provider.read, zone, frozenset({f"www.{zone}"}))
         await trio.sleep(1)
-        await multi_zone.write(zone)
-    assert (await scan_zones(multi_zone))[zone] == {UP_IP}
+        await multi_zone_harness.write(zone)
+    assert (await scan_zones(multi_zone_harness))[zone] == {UP_IP}
 
 
-async def test_a_listing_shows_which_zones_were_changed(multi_zone: MultiZoneHarness) -> None:
-    changed_zone = multi_zone.zones[2]
-    zone = multi_zone.api.zones.by_key[changed_zone, "a.ns14.net"]
+async def test_a_listing_shows_which_zones_were_changed(
+    multi_zone_harness: MultiZoneHarness,
+) -> None:
+    changed_zone = multi_zone_harness.zones[2]
+    zone = multi_zone_harness.api.zones.by_key[changed_zone, "a.ns14.net"]
     zone["resourceRecords"].append(record("www", "A", "192.0.2.66", ttl=60))
     zone["updated"] = "2024-11-20T08:15:01.000+0100"
     await trio.sleep(120)
-    assert multi_zone.listener.changed_zones == [changed_zone]
-    assert set(multi_zone.calls) == {"POST", "GET"}
-    assert multi_zone.calls.count("GET") == 1
-    assert (await scan_zones(multi_zone))[changed_zone] == {DOWN_IP, UP_IP, "192.0.2.66"}
+    assert multi_zone_harness.listener.changed_zones == [changed_zone]
+    assert set(multi_zone_harness.calls) == {"POST", "GET"}
+    assert multi_zone_harness.calls.count("GET") == 1
+    assert (await scan_zones(multi_zone_harness))[changed_zone] == {DOWN_IP, UP_IP, "192.0.2.66"}
 
 
 async def test_change_missing_from_listing_is_detected_within_an_hour(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
-    changed_zone = multi_zone.zones[2]
-    multi_zone.api.zones.records(changed_zone).append(record("www", "A", "192.0.2.66", ttl=60))
+    changed_zone = multi_zone_harness.zones[2]
+    multi_zone_harness.api.zones.records(changed_zone).append(
+        record("www", "A", "192.0.2.66", ttl=60)
+    )
     await trio.sleep(3700)
-    assert multi_zone.listener.changed_zones == [changed_zone]
+    assert multi_zone_harness.listener.changed_zones == [changed_zone]
 
 
 async def test_a_zone_that_changed_as_it_was_read_is_read_once_more(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
     """Timestamps are in whole seconds, so a later change in the same second would be missed."""
-    changed_zone = multi_zone.zones[2]
-    zone = multi_zone.api.zones.by_key[changed_zone, "a.ns14.net"]
+    changed_zone = multi_zone_harness.zones[2]
+    zone = multi_zone_harness.api.zones.by_key[changed_zone, "a.ns14.net"]
     zone["updated"] = f"{datetime.fromtimestamp(time.time(), UTC):%Y-%m-%dT%H:%M:%S}.000+0000"
-    await multi_zone.provider.read(changed_zone, frozenset({f"www.{changed_zone}"}))
-    multi_zone.api.requests.clear()
+    await multi_zone_harness.provider.read(changed_zone, frozenset({f"www.{changed_zone}"}))
+    multi_zone_harness.api.requests.clear()
     await trio.sleep(70)
-    assert [s.path for s in multi_zone.api.requests if s.method == "GET"] == [
+    assert [s.path for s in multi_zone_harness.api.requests if s.method == "GET"] == [
         f"/zone/{changed_zone}/a.ns14.net"
     ]
 
 
 async def test_cached_zones_stay_valid_for_a_limited_time_while_listing_fails(
-    multi_zone: MultiZoneHarness,
+    multi_zone_harness: MultiZoneHarness,
 ) -> None:
-    multi_zone.api.fail_next(1000, method="POST", status=502, body=BAD_GATEWAY_HTML)
+    multi_zone_harness.api.fail_next(1000, method="POST", status=502, body=BAD_GATEWAY_HTML)
     await trio.sleep(600)
-    multi_zone.api.requests.clear()
-    assert await scan_zones(multi_zone) == {zone: {DOWN_IP, UP_IP} for zone in multi_zone.zones}
-    assert not multi_zone.api.requests
+    multi_zone_harness.api.requests.clear()
+    assert await scan_zones(multi_zone_harness) == {
+        zone: {DOWN_IP, UP_IP} for zone in multi_zone_harness.zones
+    }
+    assert not multi_zone_harness.api.requests
     await trio.sleep(400)
-    multi_zone.api.requests.clear()
-    await scan_zones(multi_zone)
-    assert multi_zone.api.methods.count("GET") == len(multi_zone.zones)
+    multi_zone_harness.api.requests.clear()
+    await scan_zones(multi_zone_harness)
+    assert multi_zone_harness.api.methods.count("GET") == len(multi_zone_harness.zones)

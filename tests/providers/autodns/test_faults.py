@@ -24,36 +24,36 @@ NAMES = frozenset({WWW})
 WWW_RRSET = address_rrset(WWW, "192.0.2.1")
 
 
-async def test_single_process_never_hits_the_rate_limit(autodns: AutoDnsHarness) -> None:
+async def test_single_process_never_hits_the_rate_limit(autodns_harness: AutoDnsHarness) -> None:
     """The double enforces the documented limit, across all concurrent calls."""
     zones = [f"zone{n}.example" for n in range(8)]
     for zone in zones:
-        autodns.api.zones.add(zone)
+        autodns_harness.api.zones.add(zone)
 
     async def call_provider(zone: str) -> None:
         for _ in range(3):
-            await autodns.provider.read(zone, frozenset({f"www.{zone}"}))
+            await autodns_harness.provider.read(zone, frozenset({f"www.{zone}"}))
 
     async with trio.open_nursery() as nursery:
         for zone in zones:
             nursery.start_soon(call_provider, zone)
-        nursery.start_soon(autodns.write, WWW_RRSET)
-    assert autodns.api.throttled_count == 0
-    call_times = [request.received_at for request in autodns.api.requests]
+        nursery.start_soon(autodns_harness.write, WWW_RRSET)
+    assert autodns_harness.api.throttled_count == 0
+    call_times = [request.received_at for request in autodns_harness.api.requests]
     assert (
         min(next_time - prev_time for prev_time, next_time in itertools.pairwise(call_times))
         >= 0.4 - 1e-6
     )
 
 
-async def test_a_restart_loop_stays_below_the_limit(autodns: AutoDnsHarness) -> None:
+async def test_a_restart_loop_stays_below_the_limit(autodns_harness: AutoDnsHarness) -> None:
     for _ in range(12):
-        await autodns.make_provider().find_zone(WWW)
-    assert autodns.api.throttled_count == 0
+        await autodns_harness.make_provider().find_zone(WWW)
+    assert autodns_harness.api.throttled_count == 0
 
 
 async def test_slow_connect_does_not_shorten_the_gap_between_calls(
-    autodns: AutoDnsHarness, monkeypatch: pytest.MonkeyPatch
+    autodns_harness: AutoDnsHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real_connect, delays_s = trio.open_tcp_stream, [0.7]
 
@@ -64,9 +64,9 @@ async def test_slow_connect_does_not_shorten_the_gap_between_calls(
     monkeypatch.setattr(trio, "open_tcp_stream", delayed_connect)
     async with trio.open_nursery() as nursery:
         for _ in range(5):
-            nursery.start_soon(autodns.provider.read, ZONE, NAMES)
+            nursery.start_soon(autodns_harness.provider.read, ZONE, NAMES)
     assert not delays_s
-    call_times = [request.received_at for request in autodns.api.requests]
+    call_times = [request.received_at for request in autodns_harness.api.requests]
     assert (
         min(next_time - prev_time for prev_time, next_time in itertools.pairwise(call_times))
         >= 0.4 - 1e-6
@@ -74,41 +74,45 @@ async def test_slow_connect_does_not_shorten_the_gap_between_calls(
 
 
 async def test_providers_sharing_a_budget_stay_below_the_rate_limit(
-    autodns: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness,
 ) -> None:
     rate_limiter = AutoDnsRateLimiter()
-    providers = [autodns.make_provider(limiter=rate_limiter) for _ in range(3)]
+    providers = [autodns_harness.make_provider(limiter=rate_limiter) for _ in range(3)]
     async with trio.open_nursery() as nursery:
         for provider in providers:
             nursery.start_soon(provider.read, ZONE, NAMES)
-    assert autodns.api.throttled_count == 0
+    assert autodns_harness.api.throttled_count == 0
 
 
-async def test_repeated_429_responses_back_off_exponentially(autodns: AutoDnsHarness) -> None:
-    await autodns.provider.read(ZONE, NAMES)
+async def test_repeated_429_responses_back_off_exponentially(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    await autodns_harness.provider.read(ZONE, NAMES)
     retry_delays = []
     for _ in range(8):
-        autodns.api.fail_next(status=429, body=BAD_GATEWAY_HTML)
+        autodns_harness.api.fail_next(status=429, body=BAD_GATEWAY_HTML)
         with pytest.raises(ProviderTemporary, match="too many requests") as exc_info:
-            await autodns.provider.read(ZONE, NAMES)
+            await autodns_harness.provider.read(ZONE, NAMES)
         retry_delays.append(exc_info.value.retry_after_s)
     assert retry_delays == [1.5, 3, 6, 12, 24, 45, 45, 45]
-    await autodns.provider.read(ZONE, NAMES)
-    autodns.api.fail_next(status=429)
+    await autodns_harness.provider.read(ZONE, NAMES)
+    autodns_harness.api.fail_next(status=429)
     with pytest.raises(ProviderTemporary) as exc_info:
-        await autodns.provider.read(ZONE, NAMES)
+        await autodns_harness.provider.read(ZONE, NAMES)
     assert exc_info.value.retry_after_s == 1.5
 
 
-async def test_no_call_is_made_until_retry_after_has_passed(autodns: AutoDnsHarness) -> None:
-    await autodns.provider.read(ZONE, NAMES)
-    autodns.api.fail_next(status=429, headers={"Retry-After": "17"})
+async def test_no_call_is_made_until_retry_after_has_passed(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    await autodns_harness.provider.read(ZONE, NAMES)
+    autodns_harness.api.fail_next(status=429, headers={"Retry-After": "17"})
     with pytest.raises(ProviderTemporary) as exc_info:
-        await autodns.provider.read(ZONE, NAMES)
+        await autodns_harness.provider.read(ZONE, NAMES)
     assert exc_info.value.retry_after_s == 17
     refused_at = trio.current_time()
-    await autodns.provider.read(ZONE, NAMES)
-    assert autodns.api.requests[-1].received_at - refused_at == pytest.approx(17)
+    await autodns_harness.provider.read(ZONE, NAMES)
+    assert autodns_harness.api.requests[-1].received_at - refused_at == pytest.approx(17)
 
 
 # ------------------------------------------------------------------------------------- reading
@@ -132,57 +136,59 @@ READ_FAULTS: dict[str, dict[str, Any]] = {
 
 @pytest.mark.parametrize("fault", READ_FAULTS.values(), ids=READ_FAULTS)
 async def test_failed_read_is_a_temporary_error_not_an_empty_result(
-    autodns: AutoDnsHarness, fault: dict[str, Any]
+    autodns_harness: AutoDnsHarness, fault: dict[str, Any]
 ) -> None:
-    await autodns.provider.read(ZONE, NAMES)
-    autodns.api.fail_next(**fault)
+    await autodns_harness.provider.read(ZONE, NAMES)
+    autodns_harness.api.fail_next(**fault)
     start_time = trio.current_time()
     with pytest.raises(ProviderTemporary) as exc_info:
-        await autodns.provider.read(ZONE, NAMES)
+        await autodns_harness.provider.read(ZONE, NAMES)
     assert trio.current_time() - start_time < 21
     assert len(str(exc_info.value)) < 400
-    assert (await autodns.provider.read(ZONE, NAMES)).rrsets
+    assert (await autodns_harness.provider.read(ZONE, NAMES)).rrsets
 
 
-async def test_server_error_carries_a_retry_delay(autodns: AutoDnsHarness) -> None:
-    await autodns.provider.read(ZONE, NAMES)
+async def test_server_error_carries_a_retry_delay(autodns_harness: AutoDnsHarness) -> None:
+    await autodns_harness.provider.read(ZONE, NAMES)
     for fault_name, wait_s in (("bad-gateway", 5), ("unavailable", 9)):
-        autodns.api.fail_next(**READ_FAULTS[fault_name])
+        autodns_harness.api.fail_next(**READ_FAULTS[fault_name])
         with pytest.raises(ProviderTemporary) as exc_info:
-            await autodns.provider.read(ZONE, NAMES)
+            await autodns_harness.provider.read(ZONE, NAMES)
         assert exc_info.value.retry_after_s == wait_s
 
 
 @pytest.mark.parametrize("fault", READ_FAULTS.values(), ids=READ_FAULTS)
 async def test_failed_search_is_not_reported_as_missing_zone(
-    autodns: AutoDnsHarness, fault: dict[str, Any]
+    autodns_harness: AutoDnsHarness, fault: dict[str, Any]
 ) -> None:
     if fault == READ_FAULTS["no-data"]:
         # Nothing at all: more likely the wrong context than an account without zones.
         expected_error: type[ProviderError] = ProviderRefusal
     else:
         expected_error = ProviderTemporary
-    autodns.api.fail_next(**fault)
+    autodns_harness.api.fail_next(**fault)
     with pytest.raises(expected_error):
-        await autodns.provider.find_zone("www.example.net")
-    assert await autodns.provider.find_zone("www.example.net") is None
+        await autodns_harness.provider.find_zone("www.example.net")
+    assert await autodns_harness.provider.find_zone("www.example.net") is None
 
 
-async def test_a_redirection_is_not_followed(autodns: AutoDnsHarness) -> None:
-    await autodns.provider.read(ZONE, NAMES)
-    old_call_count = len(autodns.api.requests)
-    autodns.api.fail_next(status=302, headers={"Location": f"{autodns.api.url}/elsewhere"})
+async def test_a_redirection_is_not_followed(autodns_harness: AutoDnsHarness) -> None:
+    await autodns_harness.provider.read(ZONE, NAMES)
+    old_call_count = len(autodns_harness.api.requests)
+    autodns_harness.api.fail_next(
+        status=302, headers={"Location": f"{autodns_harness.api.url}/elsewhere"}
+    )
     with pytest.raises(ProviderRefusal, match="autodns-url"):
-        await autodns.provider.read(ZONE, NAMES)
-    assert len(autodns.api.requests) == old_call_count + 1
+        await autodns_harness.provider.read(ZONE, NAMES)
+    assert len(autodns_harness.api.requests) == old_call_count + 1
 
 
 async def test_proxy_refusal_is_attributed_to_the_proxy(
-    autodns: AutoDnsHarness, monkeypatch: pytest.MonkeyPatch
+    autodns_harness: AutoDnsHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The double opens no tunnel."""
-    monkeypatch.setenv("https_proxy", autodns.api.url)
-    provider = autodns.make_provider(url="https://autodns.test/v1")
+    monkeypatch.setenv("https_proxy", autodns_harness.api.url)
+    provider = autodns_harness.make_provider(url="https://autodns.test/v1")
     with pytest.raises(ProviderTemporary, match=r"the proxy returned .*; check that the proxy"):
         await provider.find_zone(WWW)
 
@@ -204,141 +210,153 @@ AMBIGUOUS_FAULTS: dict[str, dict[str, Any]] = {
 @pytest.mark.parametrize("is_applied", [False, True])
 @pytest.mark.parametrize("fault", AMBIGUOUS_FAULTS.values(), ids=AMBIGUOUS_FAULTS)
 async def test_ambiguous_write_has_unknown_outcome_and_converges_on_retry(
-    autodns: AutoDnsHarness, fault: dict[str, Any], is_applied: bool
+    autodns_harness: AutoDnsHarness, fault: dict[str, Any], is_applied: bool
 ) -> None:
-    autodns.api.fail_next(**fault, takes_effect=is_applied, method="PATCH")
+    autodns_harness.api.fail_next(**fault, takes_effect=is_applied, method="PATCH")
     with pytest.raises(OutcomeUnknown, match="unknown, so the zone will be read again"):
-        await autodns.write(WWW_RRSET)
-    reading = await autodns.provider.read(ZONE, NAMES)
+        await autodns_harness.write(WWW_RRSET)
+    reading = await autodns_harness.provider.read(ZONE, NAMES)
     assert (reading.rrsets[WWW_RRSET.key] == WWW_RRSET) is is_applied
     if not is_applied:
-        await autodns.write(WWW_RRSET)
-    assert autodns.values("www") == ["192.0.2.1"]
+        await autodns_harness.write(WWW_RRSET)
+    assert autodns_harness.values("www") == ["192.0.2.1"]
 
 
-async def test_stalled_write_times_out_within_write_s_max(autodns: AutoDnsHarness) -> None:
+async def test_stalled_write_times_out_within_write_s_max(autodns_harness: AutoDnsHarness) -> None:
     """This is the limit that ``write_s_max`` promises."""
-    prepared_write = await autodns.provider.prepare(await autodns.plan(WWW_RRSET), TOKEN)
-    autodns.api.fail_next(delay_s=3600.0, status=200, method="PATCH")
+    prepared_write = await autodns_harness.provider.prepare(
+        await autodns_harness.plan(WWW_RRSET), TOKEN
+    )
+    autodns_harness.api.fail_next(delay_s=3600.0, status=200, method="PATCH")
     start_time = trio.current_time()
     with pytest.raises(OutcomeUnknown, match="within 10 s"):
         await prepared_write.send()
-    assert trio.current_time() - start_time <= autodns.provider.capabilities.write_s_max
+    assert trio.current_time() - start_time <= autodns_harness.provider.capabilities.write_s_max
     await prepared_write.aclose()
 
 
 async def test_rate_limited_write_is_a_temporary_error_and_writes_nothing(
-    autodns: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness,
 ) -> None:
-    autodns.api.fail_next(status=429, method="PATCH")
+    autodns_harness.api.fail_next(status=429, method="PATCH")
     with pytest.raises(ProviderTemporary, match="too many requests"):
-        await autodns.write(WWW_RRSET)
-    assert autodns.api.zones.write_count == 0
+        await autodns_harness.write(WWW_RRSET)
+    assert autodns_harness.api.zones.write_count == 0
 
 
 async def test_an_accepted_write_that_cannot_be_read_back_is_unknown(
-    autodns: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness,
 ) -> None:
-    prepared_write = await autodns.provider.prepare(await autodns.plan(WWW_RRSET), TOKEN)
-    autodns.api.fail_next(status=503, method="GET")
+    prepared_write = await autodns_harness.provider.prepare(
+        await autodns_harness.plan(WWW_RRSET), TOKEN
+    )
+    autodns_harness.api.fail_next(status=503, method="GET")
     with pytest.raises(OutcomeUnknown, match="reading it back failed"):
         await prepared_write.send()
     await prepared_write.aclose()
-    assert autodns.values("www") == ["192.0.2.1"]
+    assert autodns_harness.values("www") == ["192.0.2.1"]
 
 
 @pytest.mark.parametrize("status", [200, 202])
 async def test_outcome_of_asynchronous_job_is_determined_by_read_back(
-    autodns: AutoDnsHarness, status: int
+    autodns_harness: AutoDnsHarness, status: int
 ) -> None:
     body = b'{"stid":"s","status":{"code":"N0202001","type":"NOTIFY"}}'
-    autodns.api.fail_next(status=status, body=body, method="PATCH")
+    autodns_harness.api.fail_next(status=status, body=body, method="PATCH")
     with pytest.raises(OutcomeUnknown, match="still returns the old records"):
-        await autodns.write(WWW_RRSET)
-    autodns.api.fail_next(status=status, body=body, takes_effect=True, method="PATCH")
-    assert (await autodns.write(WWW_RRSET)).rrsets == (WWW_RRSET,)
+        await autodns_harness.write(WWW_RRSET)
+    autodns_harness.api.fail_next(status=status, body=body, takes_effect=True, method="PATCH")
+    assert (await autodns_harness.write(WWW_RRSET)).rrsets == (WWW_RRSET,)
 
 
 async def test_send_does_not_reconnect_if_the_prepared_connection_closed(
-    autodns: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness,
 ) -> None:
-    prepared_write = await autodns.provider.prepare(await autodns.plan(WWW_RRSET), TOKEN)
+    prepared_write = await autodns_harness.provider.prepare(
+        await autodns_harness.plan(WWW_RRSET), TOKEN
+    )
     connection = prepared_write.session._session._connection  # type: ignore[attr-defined]
     await connection._client._client._transport.aclose()
-    old_call_count = len(autodns.api.requests)
+    old_call_count = len(autodns_harness.api.requests)
     with pytest.raises(ProviderTemporary, match="closed the connection before"):
         await prepared_write.send()
     await prepared_write.aclose()
-    assert len(autodns.api.requests) == old_call_count
-    assert autodns.api.zones.write_count == 0
+    assert len(autodns_harness.api.requests) == old_call_count
+    assert autodns_harness.api.zones.write_count == 0
 
 
 async def test_write_succeeds_when_server_does_not_keep_connections_alive(
-    autodns: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness,
 ) -> None:
-    autodns.api.keep_alive = False
-    assert (await autodns.write(WWW_RRSET)).rrsets == (WWW_RRSET,)
+    autodns_harness.api.keep_alive = False
+    assert (await autodns_harness.write(WWW_RRSET)).rrsets == (WWW_RRSET,)
 
 
-async def test_closing_an_unsent_write_returns_its_permit(autodns: AutoDnsHarness) -> None:
-    prepared_write = await autodns.provider.prepare(await autodns.plan(WWW_RRSET), TOKEN)
+async def test_closing_an_unsent_write_returns_its_permit(autodns_harness: AutoDnsHarness) -> None:
+    prepared_write = await autodns_harness.provider.prepare(
+        await autodns_harness.plan(WWW_RRSET), TOKEN
+    )
     await prepared_write.aclose()
     await prepared_write.aclose()
     start_time = trio.current_time()
-    await autodns.provider.read(ZONE, NAMES)
-    assert autodns.api.requests[-1].received_at - start_time < 0.4
+    await autodns_harness.provider.read(ZONE, NAMES)
+    assert autodns_harness.api.requests[-1].received_at - start_time < 0.4
     with pytest.raises(ProviderTemporary, match="was not sent"):
         await prepared_write.send()
 
 
-async def test_write_with_expired_permit_is_not_sent(autodns: AutoDnsHarness) -> None:
-    prepared_write = await autodns.provider.prepare(await autodns.plan(WWW_RRSET), TOKEN)
+async def test_write_with_expired_permit_is_not_sent(autodns_harness: AutoDnsHarness) -> None:
+    prepared_write = await autodns_harness.provider.prepare(
+        await autodns_harness.plan(WWW_RRSET), TOKEN
+    )
     await trio.sleep(5)
     with pytest.raises(ProviderTemporary, match="missed its time slot"):
         await prepared_write.send()
     await prepared_write.aclose()
-    assert autodns.api.zones.write_count == 0
+    assert autodns_harness.api.zones.write_count == 0
 
 
 @pytest.mark.parametrize("cancel_after_s", [0.0, 0.01, 0.2, 0.39, 0.5, 0.81, 1.0])
 async def test_cancelled_write_leaves_zone_consistent_and_releases_its_permit(
-    autodns: AutoDnsHarness, cancel_after_s: float
+    autodns_harness: AutoDnsHarness, cancel_after_s: float
 ) -> None:
-    plan = await autodns.plan(WWW_RRSET)
+    plan = await autodns_harness.plan(WWW_RRSET)
     with trio.move_on_after(cancel_after_s):
-        prepared_write = await autodns.provider.prepare(plan, TOKEN)
+        prepared_write = await autodns_harness.provider.prepare(plan, TOKEN)
         try:
             await prepared_write.send()
         finally:
             await prepared_write.aclose()
-    assert autodns.values("www") in (["192.0.2.1", "192.0.2.2"], ["192.0.2.1"])
+    assert autodns_harness.values("www") in (["192.0.2.1", "192.0.2.2"], ["192.0.2.1"])
     start_time = trio.current_time()
-    await autodns.provider.read(ZONE, NAMES)
+    await autodns_harness.provider.read(ZONE, NAMES)
     assert trio.current_time() - start_time < 1
 
 
 @pytest.mark.parametrize("seed", range(6))
-async def test_zone_converges_despite_random_faults(autodns: AutoDnsHarness, seed: int) -> None:
+async def test_zone_converges_despite_random_faults(
+    autodns_harness: AutoDnsHarness, seed: int
+) -> None:
     """The faults are 429, 502, resets and slow responses, before and after a change is applied."""
     rng = random.Random(seed)
-    other_records = [r for r in autodns.api.zones.records(ZONE) if r.get("name") != "www"]
+    other_records = [r for r in autodns_harness.api.zones.records(ZONE) if r.get("name") != "www"]
     for _ in range(25):
         fault = dict(rng.choice([{"status": 429}, *AMBIGUOUS_FAULTS.values()]))
-        autodns.api.fail_next(
+        autodns_harness.api.fail_next(
             **fault, takes_effect=fault.get("status") != 429 and rng.random() < 0.5
         )
     for attempt in range(200):
         desired_rrset = address_rrset(WWW, f"192.0.2.{min(attempt, 40) + 1}")
         try:
-            reading = await autodns.provider.read(ZONE, NAMES)
+            reading = await autodns_harness.provider.read(ZONE, NAMES)
             if reading.rrsets.get(desired_rrset.key) != desired_rrset:
-                await autodns.write(desired_rrset)
+                await autodns_harness.write(desired_rrset)
         except (ProviderTemporary, OutcomeUnknown, ProviderConflict):
             await trio.sleep(1)
             continue
         if attempt >= 40:
             break
-    assert not autodns.api.faults
-    assert autodns.values("www") == ["192.0.2.41"]
-    kept_records = [r for r in autodns.api.zones.records(ZONE) if r.get("name") != "www"]
+    assert not autodns_harness.api.faults
+    assert autodns_harness.values("www") == ["192.0.2.41"]
+    kept_records = [r for r in autodns_harness.api.zones.records(ZONE) if r.get("name") != "www"]
     assert kept_records == other_records

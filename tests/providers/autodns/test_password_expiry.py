@@ -15,20 +15,22 @@ from tests.providers.autodns.harness import WWW, ZONE, AutoDnsHarness
 DAY_S = 86_400.0
 
 
-async def test_password_check_logs_in_reads_expiry_and_logs_out(autodns: AutoDnsHarness) -> None:
-    autodns.api.login_data = {
+async def test_password_check_logs_in_reads_expiry_and_logs_out(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    autodns_harness.api.login_data = {
         "passwordExpires": "2027-01-31T12:00:00.000+0100",
         "passwordExpired": False,
     }
-    expiry = await fetch_password_expiry(autodns.provider.http)
+    expiry = await fetch_password_expiry(autodns_harness.provider.http)
     assert expiry.expires_wall == datetime(2027, 1, 31, 11, tzinfo=UTC).timestamp()
     assert not expiry.is_expired
-    login_request, logout_request = autodns.api.requests
+    login_request, logout_request = autodns_harness.api.requests
     assert (login_request.method, login_request.path) == ("POST", "/login")
     assert login_request.body == {"user": USER, "password": PASSWORD, "context": CONTEXT}
     assert (logout_request.method, logout_request.path) == ("DELETE", "/logout")
     assert "authorization" not in login_request.headers | logout_request.headers
-    assert autodns.api.open_session_count == 0
+    assert autodns_harness.api.open_session_count == 0
 
 
 @pytest.mark.parametrize(
@@ -43,34 +45,36 @@ async def test_password_check_logs_in_reads_expiry_and_logs_out(autodns: AutoDns
     ],
 )
 async def test_missing_expiry_fields_are_treated_as_unknown(
-    autodns: AutoDnsHarness, login_data: dict[str, Any], expiry: PasswordExpiry
+    autodns_harness: AutoDnsHarness, login_data: dict[str, Any], expiry: PasswordExpiry
 ) -> None:
-    autodns.api.login_data = login_data
-    assert await fetch_password_expiry(autodns.provider.http) == expiry
+    autodns_harness.api.login_data = login_data
+    assert await fetch_password_expiry(autodns_harness.provider.http) == expiry
 
 
-async def test_no_logout_is_sent_without_a_session(autodns: AutoDnsHarness) -> None:
-    autodns.api.sends_session = False
-    await fetch_password_expiry(autodns.provider.http)
-    assert [request.path for request in autodns.api.requests] == ["/login"]
+async def test_no_logout_is_sent_without_a_session(autodns_harness: AutoDnsHarness) -> None:
+    autodns_harness.api.sends_session = False
+    await fetch_password_expiry(autodns_harness.provider.http)
+    assert [request.path for request in autodns_harness.api.requests] == ["/login"]
 
 
 async def test_failed_logout_is_only_logged(
-    autodns: AutoDnsHarness, caplog: pytest.LogCaptureFixture
+    autodns_harness: AutoDnsHarness, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", logger="dnslb")
-    autodns.api.fail_next(status=502, method="DELETE")
-    await fetch_password_expiry(autodns.provider.http)
+    autodns_harness.api.fail_next(status=502, method="DELETE")
+    await fetch_password_expiry(autodns_harness.provider.http)
     assert "could not log out" in caplog.text
 
 
 @pytest.mark.parametrize("status", [401, 403])
-async def test_a_refused_login_stops_no_other_call(autodns: AutoDnsHarness, status: int) -> None:
-    autodns.api.login_status = status
+async def test_a_refused_login_stops_no_other_call(
+    autodns_harness: AutoDnsHarness, status: int
+) -> None:
+    autodns_harness.api.login_status = status
     with pytest.raises(ProviderError, match="DNS updates are not affected"):
-        await fetch_password_expiry(autodns.provider.http)
-    assert autodns.provider.http.credentials_error.value is None
-    assert (await autodns.provider.read(ZONE, frozenset({WWW}))).rrsets
+        await fetch_password_expiry(autodns_harness.provider.http)
+    assert autodns_harness.provider.http.credentials_error.value is None
+    assert (await autodns_harness.provider.read(ZONE, frozenset({WWW}))).rrsets
 
 
 @pytest.mark.parametrize(

@@ -37,21 +37,25 @@ from tests.providers.autodns.harness import (
 APEX = ZONE
 
 
-async def test_a_change_set_is_three_calls_on_one_connection(autodns: AutoDnsHarness) -> None:
-    plan = await autodns.plan(
+async def test_a_change_set_is_three_calls_on_one_connection(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    plan = await autodns_harness.plan(
         address_rrset(WWW, "192.0.2.1"), address_rrset(API, "192.0.2.8", "192.0.2.9", ttl=300)
     )
-    autodns.api.requests.clear()
-    old_connection_count = autodns.api.connection_count
-    prepared_write = await autodns.provider.prepare(plan, TOKEN)
-    assert autodns.api.methods == ["GET"]
+    autodns_harness.api.requests.clear()
+    old_connection_count = autodns_harness.api.connection_count
+    prepared_write = await autodns_harness.provider.prepare(plan, TOKEN)
+    assert autodns_harness.api.methods == ["GET"]
     receipt = await prepared_write.send()
     await prepared_write.aclose()
-    assert autodns.api.methods == ["GET", "PATCH", "GET"]
-    assert autodns.api.connection_count == old_connection_count + 1
+    assert autodns_harness.api.methods == ["GET", "PATCH", "GET"]
+    assert autodns_harness.api.connection_count == old_connection_count + 1
     assert set(receipt.rrsets) == {change.after for change in plan.changes}
-    get_request, patch_request, read_back_request = autodns.api.requests
-    assert {request.path for request in autodns.api.requests} == {"/zone/example.org/a.ns14.net"}
+    get_request, patch_request, read_back_request = autodns_harness.api.requests
+    assert {request.path for request in autodns_harness.api.requests} == {
+        "/zone/example.org/a.ns14.net"
+    }
     assert patch_request.body == {
         "resourceRecordsAdd": [record("api", "A", "192.0.2.8", ttl=300)],
         "resourceRecordsRem": [record("www", "A", "192.0.2.2", ttl=60)],
@@ -60,70 +64,84 @@ async def test_a_change_set_is_three_calls_on_one_connection(autodns: AutoDnsHar
     assert patch_request.received_at - get_request.received_at == pytest.approx(0.4)
 
 
-async def test_headers_are_as_documented(autodns: AutoDnsHarness) -> None:
-    plan = await autodns.plan(address_rrset(WWW, "192.0.2.1"))
-    await autodns.write(address_rrset(WWW, "192.0.2.1"))
-    for request in autodns.api.requests:
+async def test_headers_are_as_documented(autodns_harness: AutoDnsHarness) -> None:
+    plan = await autodns_harness.plan(address_rrset(WWW, "192.0.2.1"))
+    await autodns_harness.write(address_rrset(WWW, "192.0.2.1"))
+    for request in autodns_harness.api.requests:
         assert request.headers["user-agent"] == f"dnslb/{__version__}"
         assert request.headers["x-domainrobot-context"] == "4"
         assert request.headers["authorization"].startswith("Basic ")
-    patch_request = next(request for request in autodns.api.requests if request.method == "PATCH")
+    patch_request = next(
+        request for request in autodns_harness.api.requests if request.method == "PATCH"
+    )
     assert patch_request.headers["x-domainrobot-ctid"] == plan.id
 
 
-async def test_prepared_write_is_sent_without_delay(autodns: AutoDnsHarness) -> None:
+async def test_prepared_write_is_sent_without_delay(autodns_harness: AutoDnsHarness) -> None:
     """Between the gate and the first byte there is no wait (safety 1.8)."""
-    prepared_write = await autodns.provider.prepare(
-        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+    prepared_write = await autodns_harness.provider.prepare(
+        await autodns_harness.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
     )
     sent_at = trio.current_time()
     await prepared_write.send()
     await prepared_write.aclose()
-    patch_request = next(request for request in autodns.api.requests if request.method == "PATCH")
+    patch_request = next(
+        request for request in autodns_harness.api.requests if request.method == "PATCH"
+    )
     assert patch_request.received_at == sent_at
 
 
-async def test_removals_are_copied_exactly_as_they_were_read(autodns: AutoDnsHarness) -> None:
+async def test_removals_are_copied_exactly_as_they_were_read(
+    autodns_harness: AutoDnsHarness,
+) -> None:
     odd_record = {
         "name": "www.example.org.",
         "type": "A",
         "value": "192.0.2.77",
         "weird": [1, {"a": 2}],
     }
-    autodns.api.zones.records(ZONE)[:] = [
+    autodns_harness.api.zones.records(ZONE)[:] = [
         odd_record,
         {"name": "WWW", "ttl": 0, "type": "A", "value": "192.0.2.78"},
         marker_record(TOKEN),
     ]
-    await autodns.write(address_rrset(WWW, "192.0.2.1"))
-    patch_request = next(request for request in autodns.api.requests if request.method == "PATCH")
+    await autodns_harness.write(address_rrset(WWW, "192.0.2.1"))
+    patch_request = next(
+        request for request in autodns_harness.api.requests if request.method == "PATCH"
+    )
     assert patch_request.body["resourceRecordsRem"] == [
         odd_record,
         {"name": "WWW", "ttl": 0, "type": "A", "value": "192.0.2.78"},
     ]
-    assert autodns.values("www") == ["192.0.2.1"]
+    assert autodns_harness.values("www") == ["192.0.2.1"]
 
 
-async def test_ttl_change_replaces_the_records_in_one_request(autodns: AutoDnsHarness) -> None:
-    await autodns.write(address_rrset(WWW, "192.0.2.1", "192.0.2.2", ttl=30))
-    records = autodns.api.zones.records(ZONE)
+async def test_ttl_change_replaces_the_records_in_one_request(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    await autodns_harness.write(address_rrset(WWW, "192.0.2.1", "192.0.2.2", ttl=30))
+    records = autodns_harness.api.zones.records(ZONE)
     assert [r["ttl"] for r in records if r.get("name") == "www"] == [30, 30]
-    assert autodns.api.methods.count("PATCH") == 1
+    assert autodns_harness.api.methods.count("PATCH") == 1
 
 
-async def test_zero_or_missing_ttl_is_read_as_the_zone_default(autodns: AutoDnsHarness) -> None:
-    for zone_record in autodns.api.zones.records(ZONE):
+async def test_zero_or_missing_ttl_is_read_as_the_zone_default(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    for zone_record in autodns_harness.api.zones.records(ZONE):
         if zone_record.get("name") == "www":
             zone_record["ttl"] = 0
-    del autodns.api.zones.records(ZONE)[-2]["ttl"]
-    reading = await autodns.provider.read(ZONE, frozenset({WWW, API}))
+    del autodns_harness.api.zones.records(ZONE)[-2]["ttl"]
+    reading = await autodns_harness.provider.read(ZONE, frozenset({WWW, API}))
     assert {key.name: r.ttl for key, r in reading.rrsets.items()} == {WWW: 86400, API: 86400}
 
 
-async def test_foreign_records_survive_repeated_failovers(autodns: AutoDnsHarness) -> None:
+async def test_foreign_records_survive_repeated_failovers(autodns_harness: AutoDnsHarness) -> None:
     def unmanaged_records() -> list[Any]:
         managed_names = ("www", "new")
-        return [r for r in autodns.api.zones.records(ZONE) if r.get("name") not in managed_names]
+        return [
+            r for r in autodns_harness.api.zones.records(ZONE) if r.get("name") not in managed_names
+        ]
 
     records_before = copy.deepcopy(unmanaged_records())
     for failover_index in range(12):
@@ -131,72 +149,80 @@ async def test_foreign_records_survive_repeated_failovers(autodns: AutoDnsHarnes
             f"192.0.2.{failover_index * 7 % 5 + 1}",
             f"192.0.2.{failover_index * 11 % 5 + 11}",
         ]
-        await autodns.write(
+        await autodns_harness.write(
             address_rrset(WWW, *addresses), address_rrset("new.example.org", addresses[0])
         )
     assert unmanaged_records() == records_before
-    assert "PUT" not in autodns.api.methods
+    assert "PUT" not in autodns_harness.api.methods
 
 
 # ---------------------------------------------------------------------------- what it notices
 
 
 async def test_removing_a_concurrently_removed_record_is_a_conflict(
-    autodns: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness,
 ) -> None:
-    prepared_write = await autodns.provider.prepare(
-        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+    prepared_write = await autodns_harness.provider.prepare(
+        await autodns_harness.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
     )
-    autodns.api.zones.records(ZONE).remove(record("www", "A", "192.0.2.2", ttl=60))
+    autodns_harness.api.zones.records(ZONE).remove(record("www", "A", "192.0.2.2", ttl=60))
     with pytest.raises(ProviderConflict, match="EF02021"):
         await prepared_write.send()
     await prepared_write.aclose()
 
 
-async def test_adding_a_concurrently_added_record_is_a_conflict(autodns: AutoDnsHarness) -> None:
+async def test_adding_a_concurrently_added_record_is_a_conflict(
+    autodns_harness: AutoDnsHarness,
+) -> None:
     desired_rrset = address_rrset(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3")
-    prepared_write = await autodns.provider.prepare(await autodns.plan(desired_rrset), TOKEN)
-    autodns.api.zones.records(ZONE).append(record("www", "A", "192.0.2.3", ttl=60))
+    prepared_write = await autodns_harness.provider.prepare(
+        await autodns_harness.plan(desired_rrset), TOKEN
+    )
+    autodns_harness.api.zones.records(ZONE).append(record("www", "A", "192.0.2.3", ttl=60))
     with pytest.raises(ProviderConflict, match="EF02022"):
         await prepared_write.send()
     await prepared_write.aclose()
 
 
-async def test_concurrently_added_record_is_detected_on_read_back(autodns: AutoDnsHarness) -> None:
-    prepared_write = await autodns.provider.prepare(
-        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+async def test_concurrently_added_record_is_detected_on_read_back(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    prepared_write = await autodns_harness.provider.prepare(
+        await autodns_harness.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
     )
-    autodns.api.zones.records(ZONE).append(record("www", "A", "192.0.2.66", ttl=60))
+    autodns_harness.api.zones.records(ZONE).append(record("www", "A", "192.0.2.66", ttl=60))
     with pytest.raises(ProviderConflict, match="another writer is changing it"):
         await prepared_write.send()
     await prepared_write.aclose()
 
 
 async def test_ttl_that_the_service_stores_instead_is_accepted_and_reported(
-    autodns: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness,
 ) -> None:
     def override_ttls(request: RecordedRequest) -> None:
         if request.method == "PATCH":
-            for zone_record in autodns.api.zones.records(ZONE):
+            for zone_record in autodns_harness.api.zones.records(ZONE):
                 zone_record["ttl"] = 77
 
-    autodns.api.after_request = override_ttls
-    receipt = await autodns.write(address_rrset(WWW, "192.0.2.1"))
+    autodns_harness.api.after_request = override_ttls
+    receipt = await autodns_harness.write(address_rrset(WWW, "192.0.2.1"))
     assert receipt.rrsets == (address_rrset(WWW, "192.0.2.1", ttl=77),)
     assert "with TTL 77" in receipt.notices[0]
 
 
-async def test_write_missing_from_read_back_has_unknown_outcome(autodns: AutoDnsHarness) -> None:
-    prepared_write = await autodns.provider.prepare(
-        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+async def test_write_missing_from_read_back_has_unknown_outcome(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    prepared_write = await autodns_harness.provider.prepare(
+        await autodns_harness.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
     )
-    zone = copy.deepcopy(autodns.api.zones.by_key[ZONE, "a.ns14.net"])
+    zone = copy.deepcopy(autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"])
 
     def undo_write(request: RecordedRequest) -> None:
         if request.method == "PATCH":
-            autodns.api.zones.by_key[ZONE, "a.ns14.net"] = zone
+            autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"] = zone
 
-    autodns.api.after_request = undo_write
+    autodns_harness.api.after_request = undo_write
     with pytest.raises(OutcomeUnknown, match="still returns the old records"):
         await prepared_write.send()
     await prepared_write.aclose()
@@ -213,41 +239,43 @@ async def test_write_missing_from_read_back_has_unknown_outcome(autodns: AutoDns
     ],
 )
 async def test_nothing_is_written_under_another_marker(
-    autodns: AutoDnsHarness, stored_token: Any, error: type[Exception]
+    autodns_harness: AutoDnsHarness, stored_token: Any, error: type[Exception]
 ) -> None:
-    plan = await autodns.plan(address_rrset(WWW, "192.0.2.1"))
-    records = autodns.api.zones.records(ZONE)
+    plan = await autodns_harness.plan(address_rrset(WWW, "192.0.2.1"))
+    records = autodns_harness.api.zones.records(ZONE)
     records[-1:] = [marker_record(stored_token)] if stored_token else []
     with pytest.raises(error, match=r"example\.org"):
-        await autodns.provider.prepare(plan, TOKEN)
-    assert "PATCH" not in autodns.api.methods
+        await autodns_harness.provider.prepare(plan, TOKEN)
+    assert "PATCH" not in autodns_harness.api.methods
 
 
-async def test_marker_taken_over_during_write_raises_fence_lost(autodns: AutoDnsHarness) -> None:
-    prepared_write = await autodns.provider.prepare(
-        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+async def test_marker_taken_over_during_write_raises_fence_lost(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    prepared_write = await autodns_harness.provider.prepare(
+        await autodns_harness.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
     )
 
     def take_marker(request: RecordedRequest) -> None:
         if request.method == "PATCH":
-            records = autodns.api.zones.records(ZONE)
+            records = autodns_harness.api.zones.records(ZONE)
             old_marker = marker.format_marker(TOKEN)
             records[:] = [r for r in records if r["value"] != old_marker]
             records.append(marker_record(TOKEN._replace(term=2)))
 
-    autodns.api.after_request = take_marker
+    autodns_harness.api.after_request = take_marker
     with pytest.raises(FenceLost, match="newer instance"):
         await prepared_write.send()
     await prepared_write.aclose()
 
 
 async def test_invalid_marker_blocks_write_and_suggests_fence_reset(
-    autodns: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness,
 ) -> None:
-    plan = await autodns.plan(address_rrset(WWW, "192.0.2.1"))
-    autodns.api.zones.records(ZONE)[-1] = record("_dnslb", "TXT", "what is this", ttl=300)
+    plan = await autodns_harness.plan(address_rrset(WWW, "192.0.2.1"))
+    autodns_harness.api.zones.records(ZONE)[-1] = record("_dnslb", "TXT", "what is this", ttl=300)
     with pytest.raises(ProviderRefusal, match=r"dnslb fence reset example\.org"):
-        await autodns.provider.prepare(plan, TOKEN)
+        await autodns_harness.provider.prepare(plan, TOKEN)
 
 
 # ------------------------------------------------------------------------ what it cannot write
@@ -266,76 +294,87 @@ async def test_invalid_marker_blocks_write_and_suggests_fence_reset(
     ],
 )
 async def test_legacy_main_address_is_read_but_blocks_writes_to_its_names(
-    autodns: AutoDnsHarness, zone_fields: dict[str, Any], refused_names: set[str]
+    autodns_harness: AutoDnsHarness, zone_fields: dict[str, Any], refused_names: set[str]
 ) -> None:
-    autodns.api.zones.by_key[ZONE, "a.ns14.net"].update(zone_fields)
-    reading = await autodns.provider.read(ZONE, frozenset({APEX, WWW, API}))
-    assert set(await autodns.refusal_reasons(APEX, WWW, API)) == refused_names
+    autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"].update(zone_fields)
+    reading = await autodns_harness.provider.read(ZONE, frozenset({APEX, WWW, API}))
+    assert set(await autodns_harness.refusal_reasons(APEX, WWW, API)) == refused_names
     for name in refused_names:
         address = zone_fields["main"]["address"]
         rtype = "AAAA" if ":" in address else "A"
         assert address in reading.rrsets[RRsetKey(name, rtype)].values
         with pytest.raises(ProviderRefusal, match=r"legacy 'main' setting .* wwwInclude to false"):
-            await autodns.write(address_rrset(name, "192.0.2.50"))
-    await autodns.write(address_rrset(API, "192.0.2.50"))
-    assert autodns.values("api") == ["192.0.2.50"]
+            await autodns_harness.write(address_rrset(name, "192.0.2.50"))
+    await autodns_harness.write(address_rrset(API, "192.0.2.50"))
+    assert autodns_harness.values("api") == ["192.0.2.50"]
 
 
-async def test_patch_omits_the_legacy_main_address(autodns: AutoDnsHarness) -> None:
-    zone = autodns.api.zones.by_key[ZONE, "a.ns14.net"]
+async def test_patch_omits_the_legacy_main_address(autodns_harness: AutoDnsHarness) -> None:
+    zone = autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"]
     zone["main"] = {"address": "198.51.100.1", "ttl": 300}
-    await autodns.write(address_rrset(API, "192.0.2.50"))
-    patch_request = next(request for request in autodns.api.requests if request.method == "PATCH")
+    await autodns_harness.write(address_rrset(API, "192.0.2.50"))
+    patch_request = next(
+        request for request in autodns_harness.api.requests if request.method == "PATCH"
+    )
     assert set(patch_request.body) == {"resourceRecordsAdd", "resourceRecordsRem"}
 
 
 @pytest.mark.parametrize("rtype", ["ALIAS", "PROCEED"])
-async def test_name_with_alias_like_record_is_refused(autodns: AutoDnsHarness, rtype: str) -> None:
-    autodns.api.zones.records(ZONE).append(record("shop", rtype, "https://shop.example.net/"))
+async def test_name_with_alias_like_record_is_refused(
+    autodns_harness: AutoDnsHarness, rtype: str
+) -> None:
+    autodns_harness.api.zones.records(ZONE).append(
+        record("shop", rtype, "https://shop.example.net/")
+    )
     name = "shop.example.org"
-    reading = await autodns.provider.read(ZONE, frozenset({name}))
+    reading = await autodns_harness.provider.read(ZONE, frozenset({name}))
     assert set(reading.cnames) == {name}
     with pytest.raises(ProviderRefusal, match=rtype):
-        await autodns.write(address_rrset(name, "192.0.2.50"))
+        await autodns_harness.write(address_rrset(name, "192.0.2.50"))
 
 
-async def test_a_name_below_a_delegation_is_refused(autodns: AutoDnsHarness) -> None:
-    autodns.api.zones.records(ZONE).append(record("eu", "NS", "ns.example.net."))
+async def test_a_name_below_a_delegation_is_refused(autodns_harness: AutoDnsHarness) -> None:
+    autodns_harness.api.zones.records(ZONE).append(record("eu", "NS", "ns.example.net."))
     name = "www.eu.example.org"
-    assert set(await autodns.refusal_reasons(name, WWW)) == {name}
+    assert set(await autodns_harness.refusal_reasons(name, WWW)) == {name}
     with pytest.raises(ProviderRefusal, match=r"NS records of eu\.example\.org"):
-        await autodns.write(address_rrset(name, "192.0.2.50"))
+        await autodns_harness.write(address_rrset(name, "192.0.2.50"))
 
 
 async def test_refused_change_in_protected_zone_mentions_domainsafe(
-    autodns: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness,
 ) -> None:
-    autodns.api.zones.by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
+    autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
     body = b'{"stid":"s-1","status":{"code":"E0202001","type":"ERROR"}}'
-    autodns.api.fail_next(status=400, body=body, method="PATCH")
+    autodns_harness.api.fail_next(status=400, body=body, method="PATCH")
     with pytest.raises(ProviderRefusal, match=r"E0202001, stid s-1.*DomainSafe"):
-        await autodns.write(address_rrset(WWW, "192.0.2.1"))
+        await autodns_harness.write(address_rrset(WWW, "192.0.2.1"))
 
 
-async def test_read_reports_write_blockers_with_one_api_call(autodns: AutoDnsHarness) -> None:
+async def test_read_reports_write_blockers_with_one_api_call(
+    autodns_harness: AutoDnsHarness,
+) -> None:
     names, key = frozenset({WWW}), RRsetKey(WWW, "A")
-    assert (await autodns.provider.read(ZONE, names)).blockers == {}
-    autodns.api.zones.by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
-    old_call_count = len(autodns.api.methods)
+    assert (await autodns_harness.provider.read(ZONE, names)).blockers == {}
+    autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
+    old_call_count = len(autodns_harness.api.methods)
     assert (
-        "protected by DomainSafe" in (await autodns.provider.read(ZONE, names)).blockers[key].cause
+        "protected by DomainSafe"
+        in (await autodns_harness.provider.read(ZONE, names)).blockers[key].cause
     )
-    assert autodns.api.methods[old_call_count:] == ["GET"]
-    autodns.api.zones.records(ZONE).append(record("www", "ALIAS", "example.net."))
-    assert "of type ALIAS" in (await autodns.provider.read(ZONE, names)).blockers[key].cause
+    assert autodns_harness.api.methods[old_call_count:] == ["GET"]
+    autodns_harness.api.zones.records(ZONE).append(record("www", "ALIAS", "example.net."))
+    assert "of type ALIAS" in (await autodns_harness.provider.read(ZONE, names)).blockers[key].cause
 
 
-async def test_a_refusal_without_messages_is_still_a_refusal(autodns: AutoDnsHarness) -> None:
-    autodns.api.includes_messages = False
-    prepared_write = await autodns.provider.prepare(
-        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+async def test_a_refusal_without_messages_is_still_a_refusal(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    autodns_harness.api.includes_messages = False
+    prepared_write = await autodns_harness.provider.prepare(
+        await autodns_harness.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
     )
-    autodns.api.zones.records(ZONE).remove(record("www", "A", "192.0.2.2", ttl=60))
+    autodns_harness.api.zones.records(ZONE).remove(record("www", "A", "192.0.2.2", ttl=60))
     with pytest.raises(ProviderRefusal, match="HTTP 400, E0202001"):
         await prepared_write.send()
     await prepared_write.aclose()
@@ -367,33 +406,39 @@ ZONE_CORRUPTIONS: dict[str, Callable[[dict[str, Any]], object]] = {
 
 @pytest.mark.parametrize("corrupt_zone", ZONE_CORRUPTIONS.values(), ids=ZONE_CORRUPTIONS)
 async def test_malformed_zone_is_an_error_not_an_empty_result(
-    autodns: AutoDnsHarness, corrupt_zone: Callable[[dict[str, Any]], object]
+    autodns_harness: AutoDnsHarness, corrupt_zone: Callable[[dict[str, Any]], object]
 ) -> None:
-    await autodns.provider.read(ZONE, frozenset({WWW}))
-    corrupt_zone(autodns.api.zones.by_key[ZONE, "a.ns14.net"])
+    await autodns_harness.provider.read(ZONE, frozenset({WWW}))
+    corrupt_zone(autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"])
     with pytest.raises(ProviderTemporary, match=r"AutoDNS .*example\.org"):
-        await autodns.provider.read(ZONE, frozenset({WWW}))
+        await autodns_harness.provider.read(ZONE, frozenset({WWW}))
 
 
-async def test_a_zone_that_never_held_a_record_may_be_empty(autodns: AutoDnsHarness) -> None:
-    autodns.api.zones.add("new.example")
-    reading = await autodns.provider.read("new.example", frozenset({"www.new.example"}))
+async def test_a_zone_that_never_held_a_record_may_be_empty(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    autodns_harness.api.zones.add("new.example")
+    reading = await autodns_harness.provider.read("new.example", frozenset({"www.new.example"}))
     assert dict(reading.rrsets) == {}
 
 
-async def test_malformed_foreign_record_does_not_break_reads(autodns: AutoDnsHarness) -> None:
-    autodns.api.zones.records(ZONE).append(
+async def test_malformed_foreign_record_does_not_break_reads(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    autodns_harness.api.zones.records(ZONE).append(
         {"name": "other", "type": "A", "ttl": "x", "value": None}
     )
-    reading = await autodns.provider.read(ZONE, frozenset({WWW}))
+    reading = await autodns_harness.provider.read(ZONE, frozenset({WWW}))
     assert reading.rrsets[RRsetKey(WWW, "A")].values == ("192.0.2.1", "192.0.2.2")
 
 
-async def test_invalid_address_at_managed_name_blocks_writes(autodns: AutoDnsHarness) -> None:
-    autodns.api.zones.records(ZONE).append(record("www", "A", "192.0.2.999", ttl=60))
-    assert set(await autodns.refusal_reasons(WWW, API)) == {WWW}
+async def test_invalid_address_at_managed_name_blocks_writes(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    autodns_harness.api.zones.records(ZONE).append(record("www", "A", "192.0.2.999", ttl=60))
+    assert set(await autodns_harness.refusal_reasons(WWW, API)) == {WWW}
     with pytest.raises(ProviderRefusal, match=r"invalid address '192\.0\.2\.999"):
-        await autodns.write(address_rrset(WWW, "192.0.2.1"))
+        await autodns_harness.write(address_rrset(WWW, "192.0.2.1"))
 
 
 # ------------------------------------------------------------------------------- configuration

@@ -39,37 +39,37 @@ def zone_entry(origin: str, name_server: str = "a.ns14.net") -> dict[str, Any]:
     return {"origin": origin, "virtualNameServer": name_server}
 
 
-async def test_all_pages_are_read(autodns: AutoDnsHarness) -> None:
+async def test_all_pages_are_read(autodns_harness: AutoDnsHarness) -> None:
     for n in range(2500):
-        autodns.api.zones.add(f"zone{n:04}.example")
-    assert await autodns.provider.find_zone("www.zone2499.example") == "zone2499.example"
-    page_views = [request.body["view"] for request in autodns.api.requests]
+        autodns_harness.api.zones.add(f"zone{n:04}.example")
+    assert await autodns_harness.provider.find_zone("www.zone2499.example") == "zone2499.example"
+    page_views = [request.body["view"] for request in autodns_harness.api.requests]
     assert [view["offset"] for view in page_views] == [0, 1000, 2000]
     assert {view["limit"] for view in page_views} == {1000}
 
 
-async def test_pages_may_be_shorter_than_requested(autodns: AutoDnsHarness) -> None:
-    autodns.api.zones.page_max = 100
+async def test_pages_may_be_shorter_than_requested(autodns_harness: AutoDnsHarness) -> None:
+    autodns_harness.api.zones.page_max = 100
     for n in range(250):
-        autodns.api.zones.add(f"zone{n:04}.example")
-    assert await autodns.provider.find_zone("www.zone0249.example") == "zone0249.example"
-    assert len(autodns.api.requests) == 3
+        autodns_harness.api.zones.add(f"zone{n:04}.example")
+    assert await autodns_harness.provider.find_zone("www.zone0249.example") == "zone0249.example"
+    assert len(autodns_harness.api.requests) == 3
 
 
-async def test_concurrent_lookups_share_one_search(autodns: AutoDnsHarness) -> None:
+async def test_concurrent_lookups_share_one_search(autodns_harness: AutoDnsHarness) -> None:
     async with trio.open_nursery() as nursery:
         for n in range(30):
-            nursery.start_soon(autodns.provider.find_zone, f"host{n}.example.org")
-    assert len(autodns.api.requests) == 1
+            nursery.start_soon(autodns_harness.provider.find_zone, f"host{n}.example.org")
+    assert len(autodns_harness.api.requests) == 1
 
 
-async def test_failed_search_fails_all_waiting_lookups(autodns: AutoDnsHarness) -> None:
-    autodns.api.fail_next(status=502)
+async def test_failed_search_fails_all_waiting_lookups(autodns_harness: AutoDnsHarness) -> None:
+    autodns_harness.api.fail_next(status=502)
     errors = []
 
     async def find_zone(host_index: int) -> None:
         try:
-            await autodns.provider.find_zone(f"host{host_index}.example.org")
+            await autodns_harness.provider.find_zone(f"host{host_index}.example.org")
         except ProviderTemporary as error:
             errors.append(error)
 
@@ -77,27 +77,29 @@ async def test_failed_search_fails_all_waiting_lookups(autodns: AutoDnsHarness) 
         for n in range(10):
             nursery.start_soon(find_zone, n)
     assert len(errors) == 10
-    assert len(autodns.api.requests) == 1
-    assert await autodns.provider.find_zone(WWW) == ZONE
+    assert len(autodns_harness.api.requests) == 1
+    assert await autodns_harness.provider.find_zone(WWW) == ZONE
 
 
-async def test_new_zone_is_found_after_the_cache_expires(autodns: AutoDnsHarness) -> None:
-    assert await autodns.provider.find_zone("www.new.example") is None
-    assert await autodns.provider.find_zone("www.sub.example.org") == ZONE
-    autodns.api.zones.add("new.example")
-    autodns.api.zones.add("sub.example.org")
+async def test_new_zone_is_found_after_the_cache_expires(autodns_harness: AutoDnsHarness) -> None:
+    assert await autodns_harness.provider.find_zone("www.new.example") is None
+    assert await autodns_harness.provider.find_zone("www.sub.example.org") == ZONE
+    autodns_harness.api.zones.add("new.example")
+    autodns_harness.api.zones.add("sub.example.org")
     await trio.sleep(ZONE_MISS_AGE_S_MAX + 1)
-    assert await autodns.provider.find_zone("www.new.example") == "new.example"
+    assert await autodns_harness.provider.find_zone("www.new.example") == "new.example"
     await trio.sleep(ZONE_HIT_AGE_S_MAX + 1)
-    assert await autodns.provider.find_zone("www.sub.example.org") == "sub.example.org"
+    assert await autodns_harness.provider.find_zone("www.sub.example.org") == "sub.example.org"
 
 
-async def test_unusual_zone_origins_do_not_break_lookups(autodns: AutoDnsHarness) -> None:
+async def test_unusual_zone_origins_do_not_break_lookups(autodns_harness: AutoDnsHarness) -> None:
     for origin in ("0/25.2.0.192.in-addr.arpa", "EXAMPLE.com", "xn--bcher-kva.example"):
-        autodns.api.zones.add(origin)
-    assert await autodns.provider.find_zone("www.example.com") == "example.com"
-    assert await autodns.provider.find_zone("xn--bcher-kva.example") == "xn--bcher-kva.example"
-    assert await autodns.provider.find_zone(WWW) == ZONE
+        autodns_harness.api.zones.add(origin)
+    assert await autodns_harness.provider.find_zone("www.example.com") == "example.com"
+    assert (
+        await autodns_harness.provider.find_zone("xn--bcher-kva.example") == "xn--bcher-kva.example"
+    )
+    assert await autodns_harness.provider.find_zone(WWW) == ZONE
 
 
 # ----------------------------------------------------------------------- listings in doubt
@@ -127,97 +129,108 @@ INCONSISTENT_LISTINGS: dict[str, list[dict[str, Any]]] = {
 
 @pytest.mark.parametrize("pages", INCONSISTENT_LISTINGS.values(), ids=INCONSISTENT_LISTINGS)
 async def test_inconsistent_listing_is_a_temporary_error(
-    autodns: AutoDnsHarness, pages: list[dict[str, Any]]
+    autodns_harness: AutoDnsHarness, pages: list[dict[str, Any]]
 ) -> None:
     for page in pages:
-        autodns.api.fail_next(**page)
+        autodns_harness.api.fail_next(**page)
     with pytest.raises(
         ProviderTemporary, match=r"AutoDNS returned an (inconsistent|invalid) zone list"
     ):
-        await autodns.provider.find_zone("www.example.net")
-    assert await autodns.provider.find_zone(WWW) == ZONE
+        await autodns_harness.provider.find_zone("www.example.net")
+    assert await autodns_harness.provider.find_zone(WWW) == ZONE
 
 
-async def test_listing_without_total_is_read_until_an_empty_page(autodns: AutoDnsHarness) -> None:
+async def test_listing_without_total_is_read_until_an_empty_page(
+    autodns_harness: AutoDnsHarness,
+) -> None:
     for page in ([zone_entry("a.example")], [zone_entry("b.example")], []):
-        autodns.api.fail_next(**listing_response(*page))
-    assert await autodns.provider.find_zone("www.b.example") == "b.example"
+        autodns_harness.api.fail_next(**listing_response(*page))
+    assert await autodns_harness.provider.find_zone("www.b.example") == "b.example"
 
 
 @pytest.mark.parametrize("page", [listing_response(total_count=0), listing_response()])
 async def test_empty_zone_listing_is_refused_with_context_hint(
-    autodns: AutoDnsHarness, page: dict[str, Any]
+    autodns_harness: AutoDnsHarness, page: dict[str, Any]
 ) -> None:
-    autodns.api.fail_next(**page)
+    autodns_harness.api.fail_next(**page)
     with pytest.raises(ProviderRefusal, match=r"lists no zones.* autodns-context"):
-        await autodns.provider.find_zone(WWW)
+        await autodns_harness.provider.find_zone(WWW)
 
 
-async def test_listing_is_aborted_at_the_zone_limit(autodns: AutoDnsHarness) -> None:
+async def test_listing_is_aborted_at_the_zone_limit(autodns_harness: AutoDnsHarness) -> None:
     for n in range(100):
-        autodns.api.fail_next(**listing_response(zone_entry(f"zone{n}.example")))
+        autodns_harness.api.fail_next(**listing_response(zone_entry(f"zone{n}.example")))
     with pytest.raises(ProviderRefusal, match="more than 100 zones"):
-        await autodns.provider.find_zone(WWW)
+        await autodns_harness.provider.find_zone(WWW)
 
 
 # --------------------------------------------------------------------- where a zone stands
 
 
 async def test_zone_on_two_name_server_sets_is_refused_as_ambiguous(
-    autodns: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness,
 ) -> None:
-    autodns.api.zones.add(ZONE, [record("www", "A", "203.0.113.1")], OTHER_SERVER)
-    assert await autodns.provider.find_zone(WWW) == ZONE
+    autodns_harness.api.zones.add(ZONE, [record("www", "A", "203.0.113.1")], OTHER_SERVER)
+    assert await autodns_harness.provider.find_zone(WWW) == ZONE
     with pytest.raises(ProviderRefusal, match=r"a\.ns14\.net, b\.other\.net"):
-        await autodns.provider.read(ZONE, frozenset({WWW}))
+        await autodns_harness.provider.read(ZONE, frozenset({WWW}))
 
 
 async def test_configured_name_server_selects_among_duplicate_zones(
-    autodns: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness,
 ) -> None:
     records = [record("www", "A", "203.0.113.1", ttl=60), marker_record(TOKEN)]
-    autodns.api.zones.add(ZONE, records, OTHER_SERVER)
-    autodns.provider = autodns.make_provider(name_server="B.other.net.")
-    await autodns.write(address_rrset(WWW, "203.0.113.2"))
-    assert autodns.values("www") == ["192.0.2.1", "192.0.2.2"]
-    (www_record,) = [r for r in autodns.api.zones.records(ZONE, OTHER_SERVER) if r["type"] == "A"]
+    autodns_harness.api.zones.add(ZONE, records, OTHER_SERVER)
+    autodns_harness.provider = autodns_harness.make_provider(name_server="B.other.net.")
+    await autodns_harness.write(address_rrset(WWW, "203.0.113.2"))
+    assert autodns_harness.values("www") == ["192.0.2.1", "192.0.2.2"]
+    (www_record,) = [
+        r for r in autodns_harness.api.zones.records(ZONE, OTHER_SERVER) if r["type"] == "A"
+    ]
     assert www_record["value"] == "203.0.113.2"
 
 
-async def test_zone_moved_to_another_name_server_is_found_again(autodns: AutoDnsHarness) -> None:
-    await autodns.provider.read(ZONE, frozenset({WWW}))
-    zone = autodns.api.zones.by_key.pop((ZONE, "a.ns14.net"))
+async def test_zone_moved_to_another_name_server_is_found_again(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    await autodns_harness.provider.read(ZONE, frozenset({WWW}))
+    zone = autodns_harness.api.zones.by_key.pop((ZONE, "a.ns14.net"))
     zone["virtualNameServer"] = OTHER_SERVER
-    autodns.api.zones.by_key[ZONE, OTHER_SERVER] = zone
+    autodns_harness.api.zones.by_key[ZONE, OTHER_SERVER] = zone
     await trio.sleep(1)
-    assert (await autodns.provider.read(ZONE, frozenset({WWW}))).rrsets
+    assert (await autodns_harness.provider.read(ZONE, frozenset({WWW}))).rrsets
 
 
 async def test_a_write_to_a_zone_that_moved_fails_and_the_next_reading_finds_it(
-    autodns: AutoDnsHarness,
+    autodns_harness: AutoDnsHarness,
 ) -> None:
-    prepared_write = await autodns.provider.prepare(
-        await autodns.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
+    prepared_write = await autodns_harness.provider.prepare(
+        await autodns_harness.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
     )
-    zone = autodns.api.zones.by_key.pop((ZONE, "a.ns14.net"))
-    autodns.api.zones.by_key[ZONE, OTHER_SERVER] = {**zone, "virtualNameServer": OTHER_SERVER}
+    zone = autodns_harness.api.zones.by_key.pop((ZONE, "a.ns14.net"))
+    autodns_harness.api.zones.by_key[ZONE, OTHER_SERVER] = {
+        **zone,
+        "virtualNameServer": OTHER_SERVER,
+    }
     with pytest.raises(ProviderTemporary, match="HTTP 404"):
         await prepared_write.send()
     await prepared_write.aclose()
-    await autodns.write(address_rrset(WWW, "192.0.2.1"))
+    await autodns_harness.write(address_rrset(WWW, "192.0.2.1"))
 
 
-async def test_a_zone_that_was_deleted_is_an_error(autodns: AutoDnsHarness) -> None:
-    autodns.api.zones.add("left.example")
-    await autodns.provider.read(ZONE, frozenset({WWW}))
-    del autodns.api.zones.by_key[ZONE, "a.ns14.net"]
+async def test_a_zone_that_was_deleted_is_an_error(autodns_harness: AutoDnsHarness) -> None:
+    autodns_harness.api.zones.add("left.example")
+    await autodns_harness.provider.read(ZONE, frozenset({WWW}))
+    del autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"]
     await trio.sleep(1)
     with pytest.raises(ProviderRefusal, match=r"no zone example\.org in this account"):
-        await autodns.provider.read(ZONE, frozenset({WWW}))
+        await autodns_harness.provider.read(ZONE, frozenset({WWW}))
 
 
-async def test_a_zone_that_is_listed_and_not_found_is_an_error(autodns: AutoDnsHarness) -> None:
-    await autodns.provider.read(ZONE, frozenset({WWW}))
-    autodns.api.fail_next(status=404, method="GET")
+async def test_a_zone_that_is_listed_and_not_found_is_an_error(
+    autodns_harness: AutoDnsHarness,
+) -> None:
+    await autodns_harness.provider.read(ZONE, frozenset({WWW}))
+    autodns_harness.api.fail_next(status=404, method="GET")
     with pytest.raises(ProviderTemporary, match="but reports it as missing"):
-        await autodns.provider.read(ZONE, frozenset({WWW}))
+        await autodns_harness.provider.read(ZONE, frozenset({WWW}))

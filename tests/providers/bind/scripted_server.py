@@ -111,38 +111,50 @@ def response(
     return len(reply_bytes).to_bytes(2, "big") + reply_bytes
 
 
-async def respond(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
-    await stream.send_all(response(request_bytes, peer.key))
+async def respond(scripted_server: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
+    await stream.send_all(response(request_bytes, scripted_server.key))
 
 
-async def respond_bytewise(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
-    for byte in response(request_bytes, peer.key):
+async def respond_bytewise(
+    scripted_server: ScriptedServer, stream: Stream, request_bytes: bytes
+) -> None:
+    for byte in response(request_bytes, scripted_server.key):
         await stream.send_all(bytes([byte]))
         await trio.sleep(0.001)
 
 
-async def respond_and_close(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
-    await respond(peer, stream, request_bytes)
+async def respond_and_close(
+    scripted_server: ScriptedServer, stream: Stream, request_bytes: bytes
+) -> None:
+    await respond(scripted_server, stream, request_bytes)
     await stream.aclose()
 
 
-async def respond_twice(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
-    await stream.send_all(response(request_bytes, peer.key) * 2)
+async def respond_twice(
+    scripted_server: ScriptedServer, stream: Stream, request_bytes: bytes
+) -> None:
+    await stream.send_all(response(request_bytes, scripted_server.key) * 2)
 
 
-async def close_connection(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
+async def close_connection(
+    scripted_server: ScriptedServer, stream: Stream, request_bytes: bytes
+) -> None:
     await stream.aclose()
 
 
-async def never_respond(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
+async def never_respond(
+    scripted_server: ScriptedServer, stream: Stream, request_bytes: bytes
+) -> None:
     return
 
 
 def respond_with(**options: Any) -> MessageHandler:
     """Return a behaviour that replies to each message with `response` and these options."""
 
-    async def handler(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
-        await stream.send_all(response(request_bytes, peer.key, **options))
+    async def handler(
+        scripted_server: ScriptedServer, stream: Stream, request_bytes: bytes
+    ) -> None:
+        await stream.send_all(response(request_bytes, scripted_server.key, **options))
 
     return handler
 
@@ -150,8 +162,10 @@ def respond_with(**options: Any) -> MessageHandler:
 def only_for_opcode(opcode: dns.opcode.Opcode, opcode_handler: MessageHandler) -> MessageHandler:
     """Use ``opcode_handler`` for messages of this kind, and the normal response for the rest."""
 
-    async def dispatch(peer: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
+    async def dispatch(
+        scripted_server: ScriptedServer, stream: Stream, request_bytes: bytes
+    ) -> None:
         handler = opcode_handler if request_bytes[2] >> 3 & 15 == opcode else respond
-        await handler(peer, stream, request_bytes)
+        await handler(scripted_server, stream, request_bytes)
 
     return dispatch

@@ -16,11 +16,11 @@ from tests.system.servers.named import KEY, NamedZone, StartNamed, key_statement
 
 @pytest.mark.parametrize("dual_stack_labels", [(), ("api", "db")])
 async def test_check_provider_requires_only_the_address_families_in_use(
-    named: StartNamed, tmp_path: Path, dual_stack_labels: tuple[str, ...]
+    start_named: StartNamed, tmp_path: Path, dual_stack_labels: tuple[str, ...]
 ) -> None:
     policy = f'grant "dnslb-key." zonesub A TXT; grant "dnslb-key." name v6.{ZONE}. AAAA;'
     policy = f'update-policy {{ deny "dnslb-key." name v6.{ZONE}. A; {policy} }};'
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\n", policy))
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n", policy))
     key_file = tmp_path / "key"
     key_file.write_text(key_statement(KEY))
     flags = ["-election", "singleton", "-instance-id", "t1", "-provider", "bind", "-owner-id", "t"]

@@ -46,37 +46,41 @@ OTHER_KEY = TsigKey(KEY.name, KEY.algorithm, b"another secret, of anybody at all
 
 
 @pytest.fixture
-def peer(mock_time: None, nursery: trio.Nursery) -> ScriptedServer:
+def scripted_server(mock_time: None, nursery: trio.Nursery) -> ScriptedServer:
     return ScriptedServer(nursery)
 
 
-async def test_sequential_queries_reuse_one_connection(peer: ScriptedServer) -> None:
-    client = peer.make_client()
+async def test_sequential_queries_reuse_one_connection(scripted_server: ScriptedServer) -> None:
+    client = scripted_server.make_client()
     for _ in range(5):
         assert (await client.query(SOA_QUERY)).rcode == dns.rcode.NOERROR
-    assert (peer.connect_count, len(peer.requests), client.idle_count) == (1, 5, 1)
+    assert (scripted_server.connect_count, len(scripted_server.requests), client.idle_count) == (
+        1,
+        5,
+        1,
+    )
     await client.aclose()
     await trio.testing.wait_all_tasks_blocked()
-    assert (peer.open_connections, client.idle_count) == (0, 0)
+    assert (scripted_server.open_connections, client.idle_count) == (0, 0)
 
 
-async def test_fragmented_response_is_reassembled(peer: ScriptedServer) -> None:
-    peer.handler = respond_bytewise
-    client = peer.make_client()
+async def test_fragmented_response_is_reassembled(scripted_server: ScriptedServer) -> None:
+    scripted_server.handler = respond_bytewise
+    client = scripted_server.make_client()
     await client.query(SOA_QUERY)
     await client.query(SOA_QUERY)
-    assert peer.connect_count == 1
+    assert scripted_server.connect_count == 1
     await client.aclose()
 
 
 async def test_query_is_retried_on_new_connection_if_server_closed_the_idle_one(
-    peer: ScriptedServer,
+    scripted_server: ScriptedServer,
 ) -> None:
-    peer.handler = respond_and_close
-    client = peer.make_client()
+    scripted_server.handler = respond_and_close
+    client = scripted_server.make_client()
     await client.query(SOA_QUERY)
     await client.query(SOA_QUERY)
-    assert (peer.connect_count, len(peer.requests)) == (2, 2)
+    assert (scripted_server.connect_count, len(scripted_server.requests)) == (2, 2)
     await client.aclose()
 
 
@@ -85,10 +89,10 @@ async def test_query_is_retried_on_new_connection_if_server_closed_the_idle_one(
     [(respond, 0.0, True), (respond, ASSUME_ALIVE_S, False), (respond_and_close, 0.0, False)],
 )
 async def test_connection_is_assumed_alive_shortly_after_a_response(
-    peer: ScriptedServer, handler: MessageHandler, idle_s: float, is_assumed_alive: bool
+    scripted_server: ScriptedServer, handler: MessageHandler, idle_s: float, is_assumed_alive: bool
 ) -> None:
-    peer.handler, peer.make_stream_pair = handler, socket_stream_pair
-    client = peer.make_client()
+    scripted_server.handler, scripted_server.make_stream_pair = handler, socket_stream_pair
+    client = scripted_server.make_client()
     await client.query(SOA_QUERY)
     await trio.testing.wait_all_tasks_blocked()
     await trio.sleep(idle_s)
@@ -97,54 +101,62 @@ async def test_connection_is_assumed_alive_shortly_after_a_response(
     await client.aclose()
 
 
-async def test_query_that_fails_on_a_new_connection_is_not_retried(peer: ScriptedServer) -> None:
-    peer.handler = close_connection
-    client = peer.make_client()
+async def test_query_that_fails_on_a_new_connection_is_not_retried(
+    scripted_server: ScriptedServer,
+) -> None:
+    scripted_server.handler = close_connection
+    client = scripted_server.make_client()
     with pytest.raises(ProviderTemporary, match=r"gave no answer \(it closed the connection"):
         await client.query(SOA_QUERY)
-    assert (peer.connect_count, client.idle_count) == (1, 0)
+    assert (scripted_server.connect_count, client.idle_count) == (1, 0)
 
 
-async def test_connection_idle_for_too_long_is_not_reused(peer: ScriptedServer) -> None:
-    client = peer.make_client()
+async def test_connection_idle_for_too_long_is_not_reused(scripted_server: ScriptedServer) -> None:
+    client = scripted_server.make_client()
     await client.query(SOA_QUERY)
     await trio.sleep(IDLE_S_MAX - 1)
     await client.query(SOA_QUERY)
-    assert peer.connect_count == 1
+    assert scripted_server.connect_count == 1
     await trio.sleep(IDLE_S_MAX + 1)
     await client.query(SOA_QUERY)
-    assert peer.connect_count == 2
+    assert scripted_server.connect_count == 2
     await trio.testing.wait_all_tasks_blocked()
-    assert peer.open_connections == 1
+    assert scripted_server.open_connections == 1
     await client.aclose()
 
 
 @pytest.mark.parametrize("is_reused", [False, True])
-async def test_an_update_is_never_sent_twice(peer: ScriptedServer, is_reused: bool) -> None:
-    client = peer.make_client()
+async def test_an_update_is_never_sent_twice(
+    scripted_server: ScriptedServer, is_reused: bool
+) -> None:
+    client = scripted_server.make_client()
     if is_reused:
         await client.query(SOA_QUERY)
-    peer.handler = close_connection
+    scripted_server.handler = close_connection
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="did not respond to an update"):
             await checkout.send_update(client.sign(ENCODE_UPDATE))
-    assert (peer.update_count, peer.connect_count, client.idle_count) == (1, 1, 0)
+    assert (scripted_server.update_count, scripted_server.connect_count, client.idle_count) == (
+        1,
+        1,
+        0,
+    )
 
 
-async def test_update_that_times_out_has_unknown_outcome(peer: ScriptedServer) -> None:
-    peer.handler = never_respond
-    client = peer.make_client()
+async def test_update_that_times_out_has_unknown_outcome(scripted_server: ScriptedServer) -> None:
+    scripted_server.handler = never_respond
+    client = scripted_server.make_client()
     start_time = trio.current_time()
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match=r"after 10 s.*will be read again"):
             await checkout.send_update(client.sign(ENCODE_UPDATE))
     assert trio.current_time() - start_time == pytest.approx(UPDATE_S_MAX)
-    assert (peer.update_count, client.idle_count) == (1, 0)
+    assert (scripted_server.update_count, client.idle_count) == (1, 0)
 
 
-async def test_query_without_response_times_out(peer: ScriptedServer) -> None:
-    peer.handler = never_respond
-    client = peer.make_client()
+async def test_query_without_response_times_out(scripted_server: ScriptedServer) -> None:
+    scripted_server.handler = never_respond
+    client = scripted_server.make_client()
     start_time = trio.current_time()
     with pytest.raises(ProviderTemporary, match="timed out after 5 s"):
         await client.query(SOA_QUERY)
@@ -154,11 +166,11 @@ async def test_query_without_response_times_out(peer: ScriptedServer) -> None:
 
 @pytest.mark.parametrize("method", ["ask", "send"])
 async def test_connection_of_a_cancelled_query_is_discarded(
-    peer: ScriptedServer, method: str
+    scripted_server: ScriptedServer, method: str
 ) -> None:
-    client = peer.make_client()
+    client = scripted_server.make_client()
     await client.query(SOA_QUERY)
-    peer.handler = never_respond
+    scripted_server.handler = never_respond
     with trio.move_on_after(1) as scope:
         async with client.checkout() as checkout:
             if method == "ask":
@@ -167,18 +179,20 @@ async def test_connection_of_a_cancelled_query_is_discarded(
                 await checkout.send_update(client.sign(ENCODE_UPDATE))
     assert scope.cancelled_caught
     assert client.idle_count == 0
-    peer.handler = respond
+    scripted_server.handler = respond
     await client.query(SOA_QUERY)
-    assert peer.connect_count == 2
+    assert scripted_server.connect_count == 2
     await client.aclose()
 
 
-async def test_leftover_data_is_not_mistaken_for_the_next_response(peer: ScriptedServer) -> None:
-    peer.handler = respond_twice
-    client = peer.make_client()
+async def test_leftover_data_is_not_mistaken_for_the_next_response(
+    scripted_server: ScriptedServer,
+) -> None:
+    scripted_server.handler = respond_twice
+    client = scripted_server.make_client()
     for _ in range(3):
         await client.query(SOA_QUERY)
-    assert (peer.connect_count, client.idle_count) == (3, 0)
+    assert (scripted_server.connect_count, client.idle_count) == (3, 0)
 
 
 MISMATCHED_RESPONDERS: list[MessageHandler] = [
@@ -189,28 +203,33 @@ MISMATCHED_RESPONDERS: list[MessageHandler] = [
 
 @pytest.mark.parametrize("handler", MISMATCHED_RESPONDERS, ids=["another id", "no response"])
 async def test_response_that_does_not_match_the_request_is_discarded(
-    peer: ScriptedServer, handler: MessageHandler
+    scripted_server: ScriptedServer, handler: MessageHandler
 ) -> None:
-    peer.handler = handler
-    client = peer.make_client()
+    scripted_server.handler = handler
+    client = scripted_server.make_client()
     with pytest.raises(ProviderTemporary, match="response does not match the request"):
         await client.query(SOA_QUERY)
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="response does not match the request"):
             await checkout.send_update(client.sign(ENCODE_UPDATE))
-    assert (client.idle_count, peer.update_count) == (0, 1)
+    assert (client.idle_count, scripted_server.update_count) == (0, 1)
 
 
 async def respond_raw(
-    raw_response: bytes, peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+    raw_response: bytes,
+    scripted_server: ScriptedServer,
+    stream: trio.abc.Stream,
+    raw_request: bytes,
 ) -> None:
     await stream.send_all(len(raw_response).to_bytes(2, "big") + raw_response)
 
 
 @pytest.mark.parametrize("raw_response", [b"", b"x", b"\0" * 12, b"\xff" * 300])
-async def test_malformed_response_is_discarded(peer: ScriptedServer, raw_response: bytes) -> None:
-    peer.handler = partial(respond_raw, raw_response)
-    client = peer.make_client()
+async def test_malformed_response_is_discarded(
+    scripted_server: ScriptedServer, raw_response: bytes
+) -> None:
+    scripted_server.handler = partial(respond_raw, raw_response)
+    client = scripted_server.make_client()
     with pytest.raises(ProviderTemporary, match="discarded an untrusted response"):
         await client.query(SOA_QUERY)
     async with client.checkout() as checkout:
@@ -219,22 +238,26 @@ async def test_malformed_response_is_discarded(peer: ScriptedServer, raw_respons
 
 
 async def respond_unsigned(
-    peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+    scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
 ) -> None:
     await stream.send_all(response(raw_request, rcode=dns.rcode.REFUSED))
 
 
 async def respond_like_nsd(
-    peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+    scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
 ) -> None:
     await stream.send_all(response(raw_request, rcode=dns.rcode.NOTIMP))
 
 
 async def respond_with_stale_signature(
-    peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+    scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
 ) -> None:
     await stream.send_all(
-        response(peer.requests[0], KEY, id_change=id_difference(raw_request, peer.requests[0]))
+        response(
+            scripted_server.requests[0],
+            KEY,
+            id_change=id_difference(raw_request, scripted_server.requests[0]),
+        )
     )
 
 
@@ -242,26 +265,30 @@ def id_difference(raw_request: bytes, other_request: bytes) -> int:
     return int.from_bytes(raw_request[:2], "big") - int.from_bytes(other_request[:2], "big")
 
 
-async def test_unsigned_notauth_is_reported_as_a_rejected_key(peer: ScriptedServer) -> None:
+async def test_unsigned_notauth_is_reported_as_a_rejected_key(
+    scripted_server: ScriptedServer,
+) -> None:
     async def respond_like_powerdns(
-        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+        scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
         await stream.send_all(response(raw_request, rcode=dns.rcode.NOTAUTH))
 
-    client, peer.handler = peer.make_client(KEY), respond_like_powerdns
+    client, scripted_server.handler = scripted_server.make_client(KEY), respond_like_powerdns
     with pytest.raises(ProviderRefusal, match="an unknown key or a wrong secret"):
         await client.query(SOA_QUERY)
 
 
-async def test_response_is_accepted_only_with_a_valid_signature(peer: ScriptedServer) -> None:
-    client, peer.key = peer.make_client(KEY), KEY
+async def test_response_is_accepted_only_with_a_valid_signature(
+    scripted_server: ScriptedServer,
+) -> None:
+    client, scripted_server.key = scripted_server.make_client(KEY), KEY
     assert (await client.query(SOA_QUERY)).signed_at
     for handler, reason in (
         (respond_unsigned, r"not signed \(rcode REFUSED"),
         (respond_like_nsd, r"rcode NOTIMP: .* provider = .file"),
         (respond_with_stale_signature, "fails to verify|does not match the request"),
     ):
-        peer.handler = handler
+        scripted_server.handler = handler
         with pytest.raises(ProviderTemporary, match=reason):
             await client.query(SOA_QUERY)
         async with client.checkout() as checkout:
@@ -270,21 +297,25 @@ async def test_response_is_accepted_only_with_a_valid_signature(peer: ScriptedSe
     assert client.idle_count == 0
 
 
-async def test_response_signed_with_another_secret_is_discarded(peer: ScriptedServer) -> None:
+async def test_response_signed_with_another_secret_is_discarded(
+    scripted_server: ScriptedServer,
+) -> None:
     async def respond_forged(
-        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+        scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
         await stream.send_all(response(raw_request, KEY, signing_key=OTHER_KEY))
 
-    peer.handler = respond_forged
+    scripted_server.handler = respond_forged
     with pytest.raises(ProviderTemporary, match="discarded an untrusted response"):
-        await peer.make_client(KEY).query(SOA_QUERY)
+        await scripted_server.make_client(KEY).query(SOA_QUERY)
 
 
-async def test_badkey_response_to_an_update_has_unknown_outcome(peer: ScriptedServer) -> None:
+async def test_badkey_response_to_an_update_has_unknown_outcome(
+    scripted_server: ScriptedServer,
+) -> None:
     """That refusal carries no signature, so it proves nothing about what was sent before."""
-    client, peer.key = peer.make_client(KEY), KEY
-    peer.handler = respond_with(tsig_error=dns.rcode.BADKEY)
+    client, scripted_server.key = scripted_server.make_client(KEY), KEY
+    scripted_server.handler = respond_with(tsig_error=dns.rcode.BADKEY)
     with pytest.raises(ProviderRefusal, match="has no key of that name"):
         await client.query(SOA_QUERY)
     async with client.checkout() as checkout:
@@ -311,8 +342,8 @@ async def test_a_closed_port_is_unreachable() -> None:
         await DnsServerClient(PrimaryServer("127.0.0.1", free_port(), None)).query(SOA_QUERY)
 
 
-async def test_a_restart_of_named_between_requests_is_not_noticed(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE))
+async def test_a_restart_of_named_between_requests_is_not_noticed(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE))
     client = DnsServerClient(PrimaryServer(*server.address, KEY))
     first_response = await client.query(SOA_QUERY)
     assert client.idle_count == 1

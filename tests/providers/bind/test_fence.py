@@ -75,8 +75,8 @@ def marker_records_for(token: FencingToken) -> list[str]:
     return [f'TXT "{marker.format_marker(token)}"']
 
 
-async def test_a_marker_is_taken_read_and_reset(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
+async def test_a_marker_is_taken_read_and_reset(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
     records_before = await read_records(server)
     async with provider_on(server) as provider:
         fence = fence_of(provider)
@@ -90,8 +90,8 @@ async def test_a_marker_is_taken_read_and_reset(named: StartNamed) -> None:
     assert await read_records(server) == records_before
 
 
-async def test_marker_already_owned_is_not_rewritten(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE))
+async def test_marker_already_owned_is_not_rewritten(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE))
     async with provider_on(server, fence_token=TOKEN) as provider:
         serial = server.serial(ZONE)
         await fence_of(provider).take(ZONE, TOKEN)
@@ -110,9 +110,9 @@ SUCCESSION_CASES = [
 
 @pytest.mark.parametrize(("stored_token", "token", "is_newer"), SUCCESSION_CASES)
 async def test_marker_is_replaced_only_by_a_newer_token(
-    named: StartNamed, stored_token: FencingToken, token: FencingToken, is_newer: bool
+    start_named: StartNamed, stored_token: FencingToken, token: FencingToken, is_newer: bool
 ) -> None:
-    server = named(NamedZone(ZONE))
+    server = start_named(NamedZone(ZONE))
     async with provider_on(server, fence_token=stored_token) as provider:
         if is_newer:
             await fence_of(provider).take(ZONE, token)
@@ -124,8 +124,8 @@ async def test_marker_is_replaced_only_by_a_newer_token(
         )
 
 
-async def test_foreign_owner_is_refused_unless_named_in_takeover(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
+async def test_foreign_owner_is_refused_unless_named_in_takeover(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
     async with provider_on(server, fence_token=FOREIGN_TOKEN) as provider:
         fence = fence_of(provider)
         for previous_owner in (None, "others", "tests"):
@@ -141,9 +141,9 @@ async def test_foreign_owner_is_refused_unless_named_in_takeover(named: StartNam
 
 @pytest.mark.parametrize("stored_token", [None, TOKEN])
 async def test_exactly_one_of_many_concurrent_takes_succeeds(
-    named: StartNamed, stored_token: FencingToken | None
+    start_named: StartNamed, stored_token: FencingToken | None
 ) -> None:
-    server = named(NamedZone(ZONE))
+    server = start_named(NamedZone(ZONE))
     tokens = [NEXT_TOKEN._replace(nonce=f"n{i}") for i in range(8)]
     winning_tokens = []
 
@@ -186,9 +186,9 @@ def inject_before_write(fence: Fence, action: AsyncAction, monkeypatch: pytest.M
 
 
 async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(
-    named: StartNamed, monkeypatch: pytest.MonkeyPatch
+    start_named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    server = named(NamedZone(ZONE))
+    server = start_named(NamedZone(ZONE))
     newest_token = NEXT_TOKEN._replace(term=3)
     async with (
         provider_on(server, fence_token=TOKEN) as rival_provider,
@@ -207,15 +207,15 @@ async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(
 
 @pytest.mark.parametrize("rival_token", [NEXT_TOKEN, NEXT_TOKEN._replace(term=5), FOREIGN_TOKEN])
 async def test_marker_changed_between_query_and_update_is_reevaluated(
-    nursery: trio.Nursery, named: StartNamed, rival_token: FencingToken
+    nursery: trio.Nursery, start_named: StartNamed, rival_token: FencingToken
 ) -> None:
     """Another writer takes it between the query and the update, so the new marker is
     evaluated too.
     """
-    server, rival_take_count = named(NamedZone(ZONE)), 0
+    server, rival_take_count = start_named(NamedZone(ZONE)), 0
 
     async def forward_after_rival_take(
-        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+        scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
         nonlocal rival_take_count
         if is_change(raw_request) and not rival_take_count:
@@ -243,11 +243,13 @@ async def test_marker_changed_between_query_and_update_is_reevaluated(
     )
 
 
-async def test_a_marker_is_taken_in_two_exchanges(nursery: trio.Nursery, named: StartNamed) -> None:
-    server = named(NamedZone(ZONE))
+async def test_a_marker_is_taken_in_two_exchanges(
+    nursery: trio.Nursery, start_named: StartNamed
+) -> None:
+    server = start_named(NamedZone(ZONE))
 
     async def forward_request(
-        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+        scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
         await forward(server, stream, raw_request)
 
@@ -265,13 +267,15 @@ BOTH_NAMES = frozenset(TAKEOVER.names)
 
 
 async def test_records_are_read_along_with_the_marker(
-    nursery: trio.Nursery, named: StartNamed
+    nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
     """They are used once, only for the requested names, and only while they are recent."""
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\nwww A 192.0.2.2\napi AAAA 2001:db8::1\n"))
+    server = start_named(
+        NamedZone(ZONE, "www A 192.0.2.1\nwww A 192.0.2.2\napi AAAA 2001:db8::1\n")
+    )
 
     async def forward_request(
-        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+        scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
         await forward(server, stream, raw_request)
 
@@ -295,9 +299,11 @@ async def test_records_are_read_along_with_the_marker(
     await provider.aclose()
 
 
-async def test_take_does_not_prefetch_wildcard_or_child_zone_answers(named: StartNamed) -> None:
+async def test_take_does_not_prefetch_wildcard_or_child_zone_answers(
+    start_named: StartNamed,
+) -> None:
     """A wildcard covers one name, and the other is in another zone."""
-    server = named(NamedZone(ZONE, "* A 192.0.2.7\n"), NamedZone(API, "@ A 192.0.2.8\n"))
+    server = start_named(NamedZone(ZONE, "* A 192.0.2.7\n"), NamedZone(API, "@ A 192.0.2.8\n"))
     async with provider_on(server) as provider:
         await fence_of(provider).take(ZONE, TOKEN, TAKEOVER)
         assert await fence_of(provider).read(ZONE) == TOKEN
@@ -316,9 +322,9 @@ INVALID_MARKERS = [
 
 @pytest.mark.parametrize("marker_texts", INVALID_MARKERS, ids=["foreign", "empty", "cut", "two"])
 async def test_invalid_marker_is_not_treated_as_absent(
-    named: StartNamed, marker_texts: list[str]
+    start_named: StartNamed, marker_texts: list[str]
 ) -> None:
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
 
     def add_invalid_marker(update: dns.update.UpdateMessage) -> None:
         update.add(f"{MARKER_NAME}.", 60, "TXT", *(f'"{text}"' for text in marker_texts))
@@ -341,8 +347,8 @@ async def test_invalid_marker_is_not_treated_as_absent(
     assert await marker_records(server) == marker_records_for(TOKEN)
 
 
-async def test_cname_or_delegation_at_the_marker_name_is_refused(named: StartNamed) -> None:
-    server = named(
+async def test_cname_or_delegation_at_the_marker_name_is_refused(start_named: StartNamed) -> None:
+    server = start_named(
         NamedZone(ZONE, "_dnslb CNAME elsewhere.test.\n"),
         NamedZone("example.net", "_dnslb NS elsewhere.test.\n"),
         NamedZone("example.com", "* CNAME elsewhere.test.\n"),
@@ -360,9 +366,9 @@ async def test_cname_or_delegation_at_the_marker_name_is_refused(named: StartNam
         assert await fence.read("example.com") == TOKEN
 
 
-async def test_policy_without_the_marker_reports_the_missing_grant(named: StartNamed) -> None:
+async def test_policy_without_the_marker_reports_the_missing_grant(start_named: StartNamed) -> None:
     options = 'update-policy { grant "dnslb-key." zonesub A AAAA; };'
-    async with provider_on(named(NamedZone(ZONE, "", options))) as provider:
+    async with provider_on(start_named(NamedZone(ZONE, "", options))) as provider:
         with pytest.raises(
             ProviderRefusal,
             match=r'marker .* add .grant "dnslb-key." name _dnslb.example.org. TXT;',
@@ -370,9 +376,9 @@ async def test_policy_without_the_marker_reports_the_missing_grant(named: StartN
             await fence_of(provider).take(ZONE, TOKEN)
 
 
-async def test_marker_in_inline_signed_zone_is_never_read_stale(named: StartNamed) -> None:
+async def test_marker_in_inline_signed_zone_is_never_read_stale(start_named: StartNamed) -> None:
     options = UPDATE_POLICY + " dnssec-policy default; inline-signing yes;"
-    server = named(NamedZone(ZONE, "", options))
+    server = start_named(NamedZone(ZONE, "", options))
     async with provider_on(server) as provider:
         for term in range(1, 30):
             token = NEXT_TOKEN._replace(term=term)
@@ -381,13 +387,13 @@ async def test_marker_in_inline_signed_zone_is_never_read_stale(named: StartName
 
 
 async def test_lost_response_to_marker_update_has_unknown_outcome(
-    mock_time: None, nursery: trio.Nursery, named: StartNamed
+    mock_time: None, nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
     """named applies the marker's update, but its response is lost."""
-    server = named(NamedZone(ZONE))
+    server = start_named(NamedZone(ZONE))
 
     async def drop_update_response(
-        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+        scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
         raw_response = await query_server(server, raw_request)
         if is_change(raw_request):
@@ -401,8 +407,8 @@ async def test_lost_response_to_marker_update_has_unknown_outcome(
     assert await marker_records(server) == marker_records_for(TOKEN)
 
 
-async def test_unreachable_server_is_an_error_not_an_absent_marker(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE))
+async def test_unreachable_server_is_an_error_not_an_absent_marker(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE))
     async with provider_on(server, fence_token=TOKEN) as provider:
         await trio.to_thread.run_sync(server.stop)
         for operation in (fence_of(provider).read(ZONE), fence_of(provider).take(ZONE, NEXT_TOKEN)):
@@ -418,9 +424,9 @@ def test_empty_or_overlong_owner_id_is_rejected_at_construction() -> None:
 
 
 async def test_fence_operations_fail_for_a_zone_the_server_does_not_serve(
-    named: StartNamed,
+    start_named: StartNamed,
 ) -> None:
-    async with provider_on(named(NamedZone(ZONE))) as provider:
+    async with provider_on(start_named(NamedZone(ZONE))) as provider:
         for operation in (
             fence_of(provider).read("example.net"),
             fence_of(provider).take("example.net", TOKEN),

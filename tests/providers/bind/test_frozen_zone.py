@@ -15,9 +15,9 @@ from tests.system.servers.named import NamedZone, StartNamed
     "wildcard_record", [f"* 60 A {A}", "* A 192.0.2.98", "* MX 10 mail.example.net."]
 )
 async def test_freeze_and_thaw_do_not_bypass_the_wildcard_approval(
-    named: StartNamed, wildcard_record: str
+    start_named: StartNamed, wildcard_record: str
 ) -> None:
-    server = named(NamedZone(ZONE, f"{wildcard_record}\n"))
+    server = start_named(NamedZone(ZONE, f"{wildcard_record}\n"))
     server.rndc("freeze", ZONE)
     async with provider_on(server, uses_marker=False) as provider:
         harness = await ControllerWithProvider(

@@ -25,8 +25,10 @@ GRANT_ALL_BUT_ONE = (
 )
 
 
-async def test_permission_check_of_hundreds_of_names_changes_nothing(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, "n7 A 192.0.2.7\n", GRANT_ALL))
+async def test_permission_check_of_hundreds_of_names_changes_nothing(
+    start_named: StartNamed,
+) -> None:
+    server = start_named(NamedZone(ZONE, "n7 A 192.0.2.7\n", GRANT_ALL))
     zone_before = server.serial(ZONE), server.records(ZONE)
     provider = Rfc2136Provider(server.address, KEY, "tests")
     message = await provider.rehearse(ZONE, NAMES)
@@ -38,8 +40,10 @@ async def test_permission_check_of_hundreds_of_names_changes_nothing(named: Star
     await provider.aclose()
 
 
-async def test_failover_interrupts_the_search_for_denied_names_once(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, "", GRANT_ALL_BUT_ONE))
+async def test_failover_interrupts_the_search_for_denied_names_once(
+    start_named: StartNamed,
+) -> None:
+    server = start_named(NamedZone(ZONE, "", GRANT_ALL_BUT_ONE))
     provider, turn = Rfc2136Provider(server.address, KEY, "tests"), Turn()
     names = frozenset(NAMES[320:324])
     keys = frozenset(RRsetKey(name, "A") for name in names)
@@ -53,8 +57,8 @@ async def test_failover_interrupts_the_search_for_denied_names_once(named: Start
     await provider.aclose()
 
 
-async def test_the_one_name_that_is_denied_is_found(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, "", GRANT_ALL_BUT_ONE))
+async def test_the_one_name_that_is_denied_is_found(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE, "", GRANT_ALL_BUT_ONE))
     serial_before = server.serial(ZONE)
     provider = Rfc2136Provider(server.address, KEY, "tests")
     with pytest.raises(
@@ -71,7 +75,7 @@ async def test_permission_check_is_a_no_op_even_if_server_ignores_prerequisites(
     """A server that ignores prerequisites changes nothing either, and is found out."""
 
     async def accept_any_request(
-        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+        scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
         await stream.send_all(response(raw_request))
 
@@ -94,11 +98,11 @@ async def test_permission_check_is_a_no_op_even_if_server_ignores_prerequisites(
     await provider.aclose()
 
 
-async def test_reading_reports_what_the_policy_denies(named: StartNamed) -> None:
+async def test_reading_reports_what_the_policy_denies(start_named: StartNamed) -> None:
     """The key may write the marker in each zone, so taking it would reveal nothing."""
     marker_policy = 'update-policy { grant "dnslb-key." name _dnslb.%(zone)s. TXT; };'
     records = "".join(f"n{i} A 192.0.2.7\n" for i in range(450))
-    server = named(
+    server = start_named(
         NamedZone(ZONE, records, GRANT_ALL_BUT_ONE),
         NamedZone("example.net", records, marker_policy),
     )
@@ -125,13 +129,13 @@ async def test_reading_reports_what_the_policy_denies(named: StartNamed) -> None
 
 
 async def test_acl_denial_in_the_form_of_an_unknown_key_is_a_blocker(
-    named: StartNamed, nursery: trio.Nursery
+    start_named: StartNamed, nursery: trio.Nursery
 ) -> None:
     """Knot 3.2 responds with BADKEY to an update that its ACL denies for one name."""
-    server = named(NamedZone(ZONE, "n0 A 192.0.2.7\nn1 A 192.0.2.7\n", GRANT_ALL))
+    server = start_named(NamedZone(ZONE, "n0 A 192.0.2.7\nn1 A 192.0.2.7\n", GRANT_ALL))
 
     async def deny_one_name(
-        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+        scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
         message = dns.message.from_wire(raw_request, keyring=False)
         update_section = message.sections[2] if message.opcode() == dns.opcode.UPDATE else []

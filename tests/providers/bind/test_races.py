@@ -184,10 +184,10 @@ def make_rrset_edit(
     [20, pytest.param(300, marks=pytest.mark.long), pytest.param(1000, marks=pytest.mark.soak)],
 )
 async def test_a_deposed_writer_changes_nothing(
-    named: StartNamed, run_count: int, skips_dry_run: bool, monkeypatch: pytest.MonkeyPatch
+    start_named: StartNamed, run_count: int, skips_dry_run: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(connections, "ASSUME_ALIVE_S", math.inf if skips_dry_run else 0.0)
-    server = named(NamedZone(ZONE, "n0 A 192.0.2.1\nn1 AAAA 2001:db8::1\n"))
+    server = start_named(NamedZone(ZONE, "n0 A 192.0.2.1\nn1 AAAA 2001:db8::1\n"))
     token = FencingToken("tests", 1, 1, "first")
     async with (
         provider_on(server) as old_leader,

@@ -35,38 +35,38 @@ old DNAME new.example.net.
 """
 
 
-async def test_wildcard_is_not_taken_for_records_of_a_name(named: StartNamed) -> None:
-    provider = provider_of(named(NamedZone(ZONE, RECORDS)))
+async def test_wildcard_is_not_taken_for_records_of_a_name(start_named: StartNamed) -> None:
+    provider = provider_of(start_named(NamedZone(ZONE, RECORDS)))
     reading = await provider.read(ZONE, frozenset({WWW, ABSENT_NAME, f"x.alias.{ZONE}"}))
     await provider.aclose()
     assert set(reading.rrsets) == {RRsetKey(WWW, "A")}
     assert dict(reading.cnames) == {}
 
 
-async def test_looping_wildcard_does_not_fail_the_reading(named: StartNamed) -> None:
+async def test_looping_wildcard_does_not_fail_the_reading(start_named: StartNamed) -> None:
     records = "www A 192.0.2.1\n*.sub CNAME gone.sub\nmail.sub MX 10 www\n"
-    provider = provider_of(named(NamedZone(ZONE, records)))
+    provider = provider_of(start_named(NamedZone(ZONE, records)))
     reading = await provider.read(ZONE, frozenset({WWW, f"mail.sub.{ZONE}"}))
     await provider.aclose()
     assert (set(reading.rrsets), reading.wildcards) == ({RRsetKey(WWW, "A")}, {})
 
 
-async def test_wildcard_itself_can_be_read(named: StartNamed) -> None:
-    provider = provider_of(named(NamedZone(ZONE, RECORDS)))
+async def test_wildcard_itself_can_be_read(start_named: StartNamed) -> None:
+    provider = provider_of(start_named(NamedZone(ZONE, RECORDS)))
     reading = await provider.read(ZONE, frozenset({f"*.{ZONE}"}))
     await provider.aclose()
     assert {key.rtype for key in reading.rrsets} == {"A", "AAAA"}
 
 
-async def test_name_below_a_dname_is_shown_as_an_alias(named: StartNamed) -> None:
-    provider = provider_of(named(NamedZone(ZONE, RECORDS)))
+async def test_name_below_a_dname_is_shown_as_an_alias(start_named: StartNamed) -> None:
+    provider = provider_of(start_named(NamedZone(ZONE, RECORDS)))
     reading = await provider.read(ZONE, frozenset({f"a.old.{ZONE}"}))
     await provider.aclose()
     assert dict(reading.cnames) == {f"a.old.{ZONE}": "a.new.example.net"}
 
 
-async def test_delegated_name_does_not_belong_to_the_zone(named: StartNamed) -> None:
-    provider = provider_of(named(NamedZone(ZONE, RECORDS)))
+async def test_delegated_name_does_not_belong_to_the_zone(start_named: StartNamed) -> None:
+    provider = provider_of(start_named(NamedZone(ZONE, RECORDS)))
     with pytest.raises(ProviderRefusal, match=f"cut.{ZONE} is delegated by an NS or DNAME"):
         await provider.find_zone(DELEGATED_NAME)
     await provider.aclose()
@@ -86,7 +86,7 @@ SUBZONE_RECORDS = "www.sub A 192.0.2.5\n"
     ],
 )
 async def test_name_moved_to_another_zone_does_not_block_other_names(
-    named: StartNamed, records: str, should_scan: bool
+    start_named: StartNamed, records: str, should_scan: bool
 ) -> None:
     """BIND would accept an address for such a name, but never serve it."""
     extra_names = tuple(f"n{i}.{ZONE}" for i in range(TRANSFER_NAMES_MIN)) if should_scan else ()
@@ -95,7 +95,7 @@ async def test_name_moved_to_another_zone_does_not_block_other_names(
     if records.startswith(SUBZONE_RECORDS):
         moved_name = f"www.sub.{ZONE}"
         zones.append(NamedZone(f"sub.{ZONE}", "www A 192.0.2.7\n"))
-    server = named(*zones)
+    server = start_named(*zones)
     provider = provider_of(server)
     await fence_of(provider).take(ZONE, TOKEN)
     reading = await provider.read(
@@ -115,8 +115,10 @@ async def test_name_moved_to_another_zone_does_not_block_other_names(
     await provider.aclose()
 
 
-async def test_name_is_writable_again_after_its_delegation_is_removed(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, DELEGATION_RECORDS))
+async def test_name_is_writable_again_after_its_delegation_is_removed(
+    start_named: StartNamed,
+) -> None:
+    server = start_named(NamedZone(ZONE, DELEGATION_RECORDS))
     provider = provider_of(server)
     await fence_of(provider).take(ZONE, TOKEN)
     await provider.read(ZONE, frozenset({DELEGATED_NAME}))
@@ -132,8 +134,8 @@ async def test_name_is_writable_again_after_its_delegation_is_removed(named: Sta
     await provider.aclose()
 
 
-async def test_zone_that_is_gone_is_an_error_and_not_empty(named: StartNamed) -> None:
-    provider = provider_of(named(NamedZone("org", "")))
+async def test_zone_that_is_gone_is_an_error_and_not_empty(start_named: StartNamed) -> None:
+    provider = provider_of(start_named(NamedZone("org", "")))
     for names in ({WWW}, {WWW, f"x.{ZONE}"}):
         with pytest.raises(
             ProviderRefusal, match=f"no longer in {ZONE} .it is now in the zone org"
@@ -142,8 +144,8 @@ async def test_zone_that_is_gone_is_an_error_and_not_empty(named: StartNamed) ->
     await provider.aclose()
 
 
-async def test_zone_of_an_alias_is_that_of_its_own_name(named: StartNamed) -> None:
-    server = named(
+async def test_zone_of_an_alias_is_that_of_its_own_name(start_named: StartNamed) -> None:
+    server = start_named(
         NamedZone(ZONE, "alias CNAME www.other.test.\n"),
         NamedZone("other.test", "www A 192.0.2.1\n"),
     )
@@ -152,17 +154,17 @@ async def test_zone_of_an_alias_is_that_of_its_own_name(named: StartNamed) -> No
     await provider.aclose()
 
 
-async def test_refused_query_is_an_error_not_a_missing_zone(named: StartNamed) -> None:
+async def test_refused_query_is_an_error_not_a_missing_zone(start_named: StartNamed) -> None:
     options = UPDATE_POLICY + ' allow-query { key "admin-key."; };'
-    provider = provider_of(named(NamedZone(ZONE, "", options)))
+    provider = provider_of(start_named(NamedZone(ZONE, "", options)))
     with pytest.raises(ProviderRefusal, match="'allow-query'"):
         await provider.find_zone(WWW)
     assert await provider.find_zone("www.example.net") is None
     await provider.aclose()
 
 
-async def test_zone_that_is_not_loaded_is_an_error(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, "www A not-an-address\n"))
+async def test_zone_that_is_not_loaded_is_an_error(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE, "www A not-an-address\n"))
     provider = provider_of(server)
     for operation in (provider.find_zone(WWW), provider.read(ZONE, frozenset({WWW}))):
         with pytest.raises(ProviderTemporary, match="SERVFAIL"):
@@ -170,8 +172,8 @@ async def test_zone_that_is_not_loaded_is_an_error(named: StartNamed) -> None:
     await provider.aclose()
 
 
-async def test_frozen_zone_can_still_be_read(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
+async def test_frozen_zone_can_still_be_read(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
     provider = provider_of(server)
     server.rndc("freeze", ZONE)
     reading = await provider.read(ZONE, frozenset({WWW}))
@@ -204,7 +206,7 @@ WILDCARD_NAMES = frozenset(
 @pytest.mark.parametrize("refusal_cause", ["frozen", "static", "other key"])
 @pytest.mark.parametrize("uses_transfer", [False, True])
 async def test_zone_that_refuses_updates_reads_like_one_that_accepts_them(
-    named: StartNamed, refusal_cause: str, uses_transfer: bool
+    start_named: StartNamed, refusal_cause: str, uses_transfer: bool
 ) -> None:
     options_by_cause = {
         "frozen": UPDATE_POLICY,
@@ -212,7 +214,7 @@ async def test_zone_that_refuses_updates_reads_like_one_that_accepts_them(
         "other key": "allow-update { 192.0.2.9; };",
     }
     servers = [
-        named(NamedZone(ZONE, RECORDS + WILDCARD_RECORDS, policy))
+        start_named(NamedZone(ZONE, RECORDS + WILDCARD_RECORDS, policy))
         for policy in (UPDATE_POLICY, options_by_cause[refusal_cause])
     ]
     if refusal_cause == "frozen":
@@ -241,9 +243,12 @@ async def test_zone_that_refuses_updates_reads_like_one_that_accepts_them(
 
 
 async def test_wildcard_is_distinguished_from_an_identical_record_in_a_frozen_zone(
-    named: StartNamed,
+    start_named: StartNamed,
 ) -> None:
-    server, identical_name = named(NamedZone(ZONE, RECORDS + WILDCARD_RECORDS)), f"same.{ZONE}"
+    server, identical_name = (
+        start_named(NamedZone(ZONE, RECORDS + WILDCARD_RECORDS)),
+        f"same.{ZONE}",
+    )
     server.rndc("freeze", ZONE)
     async with provider_on(server) as provider:
         reading = await provider.read(ZONE, frozenset({identical_name, ABSENT_NAME}))
@@ -251,8 +256,8 @@ async def test_wildcard_is_distinguished_from_an_identical_record_in_a_frozen_zo
     assert reading.wildcards == {ABSENT_NAME: Wildcard(f"*.{ZONE}", ("A", "AAAA", "TXT"))}
 
 
-async def test_frozen_zone_still_shows_cname_conflicts(named: StartNamed) -> None:
-    server, mail_name = named(NamedZone(ZONE, RECORDS + WILDCARD_RECORDS)), f"mail.{ZONE}"
+async def test_frozen_zone_still_shows_cname_conflicts(start_named: StartNamed) -> None:
+    server, mail_name = start_named(NamedZone(ZONE, RECORDS + WILDCARD_RECORDS)), f"mail.{ZONE}"
     server.rndc("freeze", ZONE)
     names = frozenset({mail_name, ABSENT_NAME, f"real.alias.{ZONE}"})
     keys = frozenset(RRsetKey(name, "CNAME") for name in names)
@@ -263,17 +268,17 @@ async def test_frozen_zone_still_shows_cname_conflicts(named: StartNamed) -> Non
     }
 
 
-async def test_name_too_long_to_probe_in_a_frozen_zone_is_an_error(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, RECORDS))
+async def test_name_too_long_to_probe_in_a_frozen_zone_is_an_error(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE, RECORDS))
     server.rndc("freeze", ZONE)
     async with provider_on(server) as provider:
         with pytest.raises(ProviderTemporary, match="cannot tell whether"):
             await provider.read(ZONE, frozenset({".".join(["a" * 59] * 4 + [ZONE])}))
 
 
-async def test_inline_signed_zone_is_never_read_stale(named: StartNamed) -> None:
+async def test_inline_signed_zone_is_never_read_stale(start_named: StartNamed) -> None:
     options = UPDATE_POLICY + " dnssec-policy default; inline-signing yes;"
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\n", options))
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n", options))
     provider = provider_of(server)
     for host in range(1, 40):
         address = f"192.0.2.{host}"
@@ -300,18 +305,18 @@ async def test_inline_signed_zone_is_never_read_stale(named: StartNamed) -> None
     ],
 )
 async def test_error_for_wrong_key_names_the_cause(
-    named: StartNamed, key: TsigKey, error: type[ProviderError], message: str
+    start_named: StartNamed, key: TsigKey, error: type[ProviderError], message: str
 ) -> None:
-    provider = Rfc2136Provider(named(NamedZone(ZONE)).address, key, "tests")
+    provider = Rfc2136Provider(start_named(NamedZone(ZONE)).address, key, "tests")
     for operation in (provider.find_zone(WWW), provider.read(ZONE, frozenset({WWW}))):
         with pytest.raises(error, match=message):
             await operation
     await provider.aclose()
 
 
-async def test_many_names_share_few_connections(named: StartNamed) -> None:
+async def test_many_names_share_few_connections(start_named: StartNamed) -> None:
     names = [f"n{i}.{ZONE}" for i in range(300)]
-    server = named(NamedZone(ZONE, "".join(f"{n}. A 192.0.2.1\n" for n in names)))
+    server = start_named(NamedZone(ZONE, "".join(f"{n}. A 192.0.2.1\n" for n in names)))
     client = DnsServerClient(PrimaryServer(*server.address, ADMIN_KEY))
     observed_records = await PrimaryZoneReader(client).read_records(
         ZONE, dict.fromkeys(names, ("A", "AAAA"))

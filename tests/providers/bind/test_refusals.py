@@ -65,15 +65,17 @@ async def assert_refused(
 
 
 @pytest.fixture(params=["rehearsed", "hurried"])
-def manner(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+def with_and_without_dry_run(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A write that is sent without a trial update fails with the same errors."""
     skips_dry_run = request.param == "hurried"
     monkeypatch.setattr(connections, "ASSUME_ALIVE_S", math.inf if skips_dry_run else 0.0)
 
 
-@pytest.mark.usefixtures("manner")
-async def test_update_to_unserved_zone_is_refused_with_server_hint(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE))
+@pytest.mark.usefixtures("with_and_without_dry_run")
+async def test_update_to_unserved_zone_is_refused_with_server_hint(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE))
     async with provider_on(server) as provider:
         plan = make_plan("example.net", address_rrset("www.example.net", "192.0.2.2"), None)
         operation = apply_plan(provider, plan)
@@ -82,8 +84,8 @@ async def test_update_to_unserved_zone_is_refused_with_server_hint(named: StartN
         )
 
 
-async def test_refused_unsigned_update_suggests_a_key_file(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, WWW_RECORD))
+async def test_refused_unsigned_update_suggests_a_key_file(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, None, uses_marker=False) as provider:
         await assert_refused(
             server,
@@ -94,28 +96,30 @@ async def test_refused_unsigned_update_suggests_a_key_file(named: StartNamed) ->
         )
 
 
-async def test_update_allowed_by_source_address_needs_no_key(named: StartNamed) -> None:
+async def test_update_allowed_by_source_address_needs_no_key(start_named: StartNamed) -> None:
     options = f"allow-update {{ {HOST}; key admin-key.; }};"
     async with provider_on(
-        named(NamedZone(ZONE, WWW_RECORD, options)), None, fence_token=TOKEN
+        start_named(NamedZone(ZONE, WWW_RECORD, options)), None, fence_token=TOKEN
     ) as provider:
         await write_rrsets(provider, NEW_RRSET)
         assert (await provider.read(ZONE, frozenset({WWW}))).rrsets == {NEW_RRSET.key: NEW_RRSET}
 
 
-@pytest.mark.usefixtures("manner")
-async def test_refusal_by_static_zone_suggests_an_update_policy(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, WWW_RECORD, ""))
+@pytest.mark.usefixtures("with_and_without_dry_run")
+async def test_refusal_by_static_zone_suggests_an_update_policy(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE, WWW_RECORD, ""))
     async with provider_on(server) as provider:
         policy_hint = 'update-policy includes \'grant "dnslb-key." zonesub A AAAA;'
         for operation in (apply_plan(provider, make_plan()), fence_of(provider).take(ZONE, TOKEN)):
             await assert_refused(server, operation, ProviderRefusal, policy_hint, "'dnslb-key'")
 
 
-@pytest.mark.usefixtures("manner")
-async def test_refusal_for_ungranted_name_suggests_the_missing_grant(named: StartNamed) -> None:
+@pytest.mark.usefixtures("with_and_without_dry_run")
+async def test_refusal_for_ungranted_name_suggests_the_missing_grant(
+    start_named: StartNamed,
+) -> None:
     options = UPDATE_POLICY.replace("zonesub A AAAA", f"name api.{ZONE} A AAAA")
-    server = named(NamedZone(ZONE, WWW_RECORD, options))
+    server = start_named(NamedZone(ZONE, WWW_RECORD, options))
     async with provider_on(server, fence_token=TOKEN) as provider:
         await assert_refused(
             server,
@@ -129,14 +133,14 @@ async def test_refusal_for_ungranted_name_suggests_the_missing_grant(named: Star
         await write_rrsets(provider, address_rrset(f"api.{ZONE}", "192.0.2.1"))
 
 
-@pytest.mark.usefixtures("manner")
+@pytest.mark.usefixtures("with_and_without_dry_run")
 @pytest.mark.parametrize("ignores", [False, True])
 async def test_invalid_hostname_is_refused_unless_check_names_is_ignored(
-    named: StartNamed, ignores: bool
+    start_named: StartNamed, ignores: bool
 ) -> None:
     options = UPDATE_POLICY + (" check-names ignore;" if ignores else "")
     server, invalid_rrset = (
-        named(NamedZone(ZONE, WWW_RECORD, options)),
+        start_named(NamedZone(ZONE, WWW_RECORD, options)),
         address_rrset(f"my_app.{ZONE}", "192.0.2.1"),
     )
     async with provider_on(server, fence_token=TOKEN) as provider:
@@ -152,19 +156,21 @@ async def test_invalid_hostname_is_refused_unless_check_names_is_ignored(
         )
 
 
-@pytest.mark.usefixtures("manner")
-async def test_missing_grant_is_not_misattributed_to_an_invalid_hostname(named: StartNamed) -> None:
+@pytest.mark.usefixtures("with_and_without_dry_run")
+async def test_missing_grant_is_not_misattributed_to_an_invalid_hostname(
+    start_named: StartNamed,
+) -> None:
     invalid_rrset = address_rrset(f"my_app.{ZONE}", "192.0.2.1")
     options = UPDATE_POLICY.replace("zonesub A AAAA", f"name {invalid_rrset.key.name} A AAAA")
-    server = named(NamedZone(ZONE, "", f"{options} check-names ignore;"))
+    server = start_named(NamedZone(ZONE, "", f"{options} check-names ignore;"))
     async with provider_on(server, fence_token=TOKEN) as provider:
         operation = write_rrsets(provider, invalid_rrset, address_rrset(WWW, "192.0.2.1"))
         await assert_refused(server, operation, ProviderRefusal, f"name {WWW}. A AAAA;")
 
 
-@pytest.mark.usefixtures("manner")
-async def test_refusal_by_frozen_zone_suggests_rndc_thaw(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, WWW_RECORD))
+@pytest.mark.usefixtures("with_and_without_dry_run")
+async def test_refusal_by_frozen_zone_suggests_rndc_thaw(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, fence_token=TOKEN) as provider:
         server.rndc("freeze", ZONE)
         for operation in (
@@ -176,8 +182,8 @@ async def test_refusal_by_frozen_zone_suggests_rndc_thaw(named: StartNamed) -> N
         await write_rrsets(provider, NEW_RRSET)
 
 
-async def test_zone_frozen_after_prepare_suggests_rndc_thaw(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, WWW_RECORD))
+async def test_zone_frozen_after_prepare_suggests_rndc_thaw(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, fence_token=TOKEN) as provider:
         prepared_write = await provider.prepare(make_plan(), TOKEN)
         server.rndc("freeze", ZONE)
@@ -185,10 +191,12 @@ async def test_zone_frozen_after_prepare_suggests_rndc_thaw(named: StartNamed) -
         await prepared_write.aclose()
 
 
-@pytest.mark.usefixtures("manner")
-async def test_oversized_rrset_is_refused_with_max_records_per_type_hint(named: StartNamed) -> None:
+@pytest.mark.usefixtures("with_and_without_dry_run")
+async def test_oversized_rrset_is_refused_with_max_records_per_type_hint(
+    start_named: StartNamed,
+) -> None:
     """It is a refusal, so that the name is quarantined and the others in its zone continue."""
-    server = named(NamedZone(ZONE, WWW_RECORD))
+    server = start_named(NamedZone(ZONE, WWW_RECORD))
     oversized_rrset = address_rrset(WWW, *(f"10.0.0.{i}" for i in range(101)))
     async with provider_on(server, fence_token=TOKEN) as provider:
         await assert_refused(
@@ -201,10 +209,12 @@ async def test_oversized_rrset_is_refused_with_max_records_per_type_hint(named: 
         await write_rrsets(provider, address_rrset(WWW, *oversized_rrset.values[:100]))
 
 
-@pytest.mark.usefixtures("manner")
-async def test_notzone_error_reports_that_the_name_is_outside_the_zone(named: StartNamed) -> None:
+@pytest.mark.usefixtures("with_and_without_dry_run")
+async def test_notzone_error_reports_that_the_name_is_outside_the_zone(
+    start_named: StartNamed,
+) -> None:
     """No plan can contain such a name today, but a changed zone cut could cause this error."""
-    server = named(NamedZone(ZONE))
+    server = start_named(NamedZone(ZONE))
     client = DnsServerClient(PrimaryServer(*server.address, KEY))
     update = DynamicUpdate(ZONE)
     update.replace("www.example.net", "A", 60, [address_rdata("192.0.2.1")])
@@ -228,24 +238,24 @@ async def wait_served(provider: Rfc2136Provider) -> None:
     pytest.fail("the secondary never got its zone")
 
 
-@pytest.mark.usefixtures("manner")
-async def test_update_to_a_secondary_is_refused(named: StartNamed) -> None:
-    primary = named(NamedZone(ZONE, WWW_RECORD))
+@pytest.mark.usefixtures("with_and_without_dry_run")
+async def test_update_to_a_secondary_is_refused(start_named: StartNamed) -> None:
+    primary = start_named(NamedZone(ZONE, WWW_RECORD))
     options = f"primaries {{ {HOST} port {primary.port} key dnslb-key.; }};"
-    server = named(NamedZone(ZONE, "", options, kind="secondary"))
+    server = start_named(NamedZone(ZONE, "", options, kind="secondary"))
     async with provider_on(server) as provider:
         await wait_served(provider)
         for operation in (apply_plan(provider, make_plan()), fence_of(provider).take(ZONE, TOKEN)):
             await assert_refused(server, operation, ProviderRefusal, "not a secondary")
 
 
-async def test_update_through_a_forwarding_secondary_succeeds(named: StartNamed) -> None:
-    primary = named(NamedZone(ZONE, WWW_RECORD))
+async def test_update_through_a_forwarding_secondary_succeeds(start_named: StartNamed) -> None:
+    primary = start_named(NamedZone(ZONE, WWW_RECORD))
     options = (
         f"primaries {{ {HOST} port {primary.port} key dnslb-key.; }};"
         " allow-update-forwarding { any; };"
     )
-    server = named(NamedZone(ZONE, "", options, kind="secondary"))
+    server = start_named(NamedZone(ZONE, "", options, kind="secondary"))
     async with provider_on(server) as provider, provider_on(primary, fence_token=TOKEN):
         await wait_served(provider)
         await apply_plan(provider, make_plan())
@@ -274,9 +284,9 @@ WRONG_KEY_CASES = [
 @pytest.mark.parametrize("operation", OPERATIONS.values(), ids=OPERATIONS)
 @pytest.mark.parametrize(("key", "message"), WRONG_KEY_CASES, ids=["name", "algorithm", "secret"])
 async def test_wrong_key_is_refused_with_its_cause(
-    named: StartNamed, key: TsigKey, message: str, operation: Operation
+    start_named: StartNamed, key: TsigKey, message: str, operation: Operation
 ) -> None:
-    server = named(NamedZone(ZONE, WWW_RECORD))
+    server = start_named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, key) as provider:
         await assert_refused(server, operation(provider), ProviderRefusal, message, "same")
 
@@ -284,18 +294,18 @@ async def test_wrong_key_is_refused_with_its_cause(
 @pytest.mark.parametrize("operation", OPERATIONS.values(), ids=OPERATIONS)
 @pytest.mark.parametrize("skew_s", [-400.0, 400.0])
 async def test_clock_skew_is_a_temporary_error_that_suggests_ntp(
-    named: StartNamed, skew_s: float, operation: Operation
+    start_named: StartNamed, skew_s: float, operation: Operation
 ) -> None:
-    server = named(NamedZone(ZONE, WWW_RECORD))
+    server = start_named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, clock=ShiftedClock(wall_offset_s=skew_s)) as provider:
         await assert_refused(
             server, operation(provider), ProviderTemporary, "differ by more than 300 s", "NTP"
         )
 
 
-async def test_clock_jump_after_prepare_fails_only_later_requests(named: StartNamed) -> None:
+async def test_clock_jump_after_prepare_fails_only_later_requests(start_named: StartNamed) -> None:
     """A request that was signed before the jump is accepted; later ones are not."""
-    server = named(NamedZone(ZONE, WWW_RECORD))
+    server = start_named(NamedZone(ZONE, WWW_RECORD))
     clock = ShiftedClock()
     async with provider_on(server, fence_token=TOKEN, clock=clock) as provider:
         prepared_write = await provider.prepare(make_plan(), TOKEN)
@@ -352,10 +362,10 @@ async def test_lost_update_response_has_unknown_outcome(
     respond_noerror = respond_with(rcode=dns.rcode.NOERROR)
 
     async def ignore_real_updates(
-        peer: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
+        scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
         if raw_request[8:10] == b"\0\0":  # no changes: the rehearsal
-            await respond_noerror(peer, stream, raw_request)
+            await respond_noerror(scripted_server, stream, raw_request)
 
     peer = ScriptedServer(nursery, ignore_real_updates)
     provider = Rfc2136Provider(

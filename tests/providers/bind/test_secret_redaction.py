@@ -81,9 +81,9 @@ def test_secret_is_absent_from_requests() -> None:
 
 
 async def test_secret_is_absent_from_errors_and_logs(
-    named: StartNamed, caplog: pytest.LogCaptureFixture
+    start_named: StartNamed, caplog: pytest.LogCaptureFixture
 ) -> None:
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults="")
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults="")
     names = frozenset(f"n{i}.{ZONE}" for i in range(50))
     caplog.set_level(logging.DEBUG)
     for key in (WRONG_KEY, TsigKey("nobody", ALGORITHM, SECRET), KEY):

@@ -21,9 +21,11 @@ Servers = tuple[Named, Named]
 
 
 @pytest.fixture
-def servers(named: StartNamed) -> Servers:
+def servers(start_named: StartNamed) -> Servers:
     """Two servers with different records."""
-    return named(NamedZone(ZONE, "www A 192.0.2.1\n")), named(NamedZone(ZONE, "www A 192.0.2.9\n"))
+    return start_named(NamedZone(ZONE, "www A 192.0.2.1\n")), start_named(
+        NamedZone(ZONE, "www A 192.0.2.9\n")
+    )
 
 
 @pytest.fixture
@@ -65,9 +67,11 @@ async def test_read_that_spans_a_server_or_key_change_is_a_temporary_error(
         await read_during_switch(servers[1], replace(KEY, secret=b"x" * 32))
 
 
-async def test_rejected_key_is_reread_from_its_file(named: StartNamed, tmp_path: Path) -> None:
+async def test_rejected_key_is_reread_from_its_file(
+    start_named: StartNamed, tmp_path: Path
+) -> None:
     """`named` has had another key since its restart."""
-    server, key_file = named(NamedZone(ZONE, "www A 192.0.2.1\n")), tmp_path / "key"
+    server, key_file = start_named(NamedZone(ZONE, "www A 192.0.2.1\n")), tmp_path / "key"
     old_key = replace(KEY, secret=b"the secret before")
 
     key_file.write_text(key_statement(old_key))
@@ -93,12 +97,12 @@ async def test_rejected_key_is_reread_from_its_file(named: StartNamed, tmp_path:
 
 
 async def test_denied_update_advises_reload_if_the_key_file_has_changed(
-    named: StartNamed, tmp_path: Path
+    start_named: StartNamed, tmp_path: Path
 ) -> None:
     """A rotation: the server still knows the old key, and takes addresses from the new one only."""
     new_key, key_file = replace(ADMIN_KEY, name="new-key"), tmp_path / "key"
     policy = 'update-policy { grant "dnslb-key." name _dnslb.%(zone)s. TXT; };'
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\n", policy))
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n", policy))
 
     key_file.write_text(key_statement(KEY))
     provider = Rfc2136Provider(
@@ -143,11 +147,11 @@ async def test_update_that_spans_a_server_change_has_unknown_outcome(
     nursery: trio.Nursery,
 ) -> None:
     async def switch_during_update(
-        peer: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes
+        scripted_server: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes
     ) -> None:
-        if peer.update_count == 2:  # the first one is the rehearsal
+        if scripted_server.update_count == 2:  # the first one is the rehearsal
             provider.switch_server(("192.0.2.53", 53), None)
-        await respond(peer, stream, request_bytes)
+        await respond(scripted_server, stream, request_bytes)
 
     peer = ScriptedServer(nursery, switch_during_update)
     provider = Rfc2136Provider((HOST, PORT), None, "", uses_marker=False, connect=peer.connect)

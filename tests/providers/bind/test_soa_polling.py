@@ -77,16 +77,18 @@ class FakeZoneListener:
 
 
 @pytest.fixture
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def fast_polling(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("ROUND_S", "PAUSE_S_MAX", "UNRESPONSIVE_S"):
         monkeypatch.setattr(watch_module, name, 0.02)
     backoff = Backoff(initial_s=0.02, max_s=0.02, jitter=0.0)
     monkeypatch.setattr(watch_module, "_RETRY_BACKOFF", backoff)
 
 
-@pytest.mark.usefixtures("quick")
-async def test_external_changes_are_reported_and_own_changes_are_not(named: StartNamed) -> None:
-    server, listener = named(NamedZone(ZONE, "www A 192.0.2.1\n")), FakeZoneListener()
+@pytest.mark.usefixtures("fast_polling")
+async def test_external_changes_are_reported_and_own_changes_are_not(
+    start_named: StartNamed,
+) -> None:
+    server, listener = start_named(NamedZone(ZONE, "www A 192.0.2.1\n")), FakeZoneListener()
 
     async def read(provider: Rfc2136Provider) -> None:
         await provider.read(ZONE, frozenset({WWW, API}))
@@ -116,9 +118,9 @@ async def test_external_changes_are_reported_and_own_changes_are_not(named: Star
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.usefixtures("quick")
-async def test_zone_removed_from_the_server_is_reported(named: StartNamed) -> None:
-    server, listener = named(NamedZone(ZONE)), FakeZoneListener()
+@pytest.mark.usefixtures("fast_polling")
+async def test_zone_removed_from_the_server_is_reported(start_named: StartNamed) -> None:
+    server, listener = start_named(NamedZone(ZONE)), FakeZoneListener()
     config_file = server.directory / "named.conf"
     text = config_file.read_text()
     async with provider_on(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
@@ -133,14 +135,14 @@ async def test_zone_removed_from_the_server_is_reported(named: StartNamed) -> No
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.usefixtures("quick")
+@pytest.mark.usefixtures("fast_polling")
 async def test_unreachable_server_is_reported_as_outage_not_as_zone_change(
-    named: StartNamed,
+    start_named: StartNamed,
 ) -> None:
     """The state is then unknown, and an alert fires. Changes are reported when the server
     recovers.
     """
-    server, listener = named(NamedZone(ZONE)), FakeZoneListener()
+    server, listener = start_named(NamedZone(ZONE)), FakeZoneListener()
     async with provider_on(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
         nursery.start_soon(provider.watch, listener)
         await listener.collect_changes()
@@ -157,9 +159,14 @@ async def test_unreachable_server_is_reported_as_outage_not_as_zone_change(
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.usefixtures("quick")
-async def test_external_change_is_reported_if_every_name_is_a_cname(named: StartNamed) -> None:
-    server, listener = named(NamedZone(ZONE, "www CNAME a.cdn.example.\n")), FakeZoneListener()
+@pytest.mark.usefixtures("fast_polling")
+async def test_external_change_is_reported_if_every_name_is_a_cname(
+    start_named: StartNamed,
+) -> None:
+    server, listener = (
+        start_named(NamedZone(ZONE, "www CNAME a.cdn.example.\n")),
+        FakeZoneListener(),
+    )
     async with provider_on(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
         nursery.start_soon(provider.watch, listener)
         await listener.collect_changes()
@@ -170,9 +177,11 @@ async def test_external_change_is_reported_if_every_name_is_a_cname(named: Start
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.usefixtures("quick")
-async def test_what_others_change_after_the_marker_was_taken_is_read(named: StartNamed) -> None:
-    server, listener = named(NamedZone(ZONE, "www A 192.0.2.1\n")), FakeZoneListener()
+@pytest.mark.usefixtures("fast_polling")
+async def test_what_others_change_after_the_marker_was_taken_is_read(
+    start_named: StartNamed,
+) -> None:
+    server, listener = start_named(NamedZone(ZONE, "www A 192.0.2.1\n")), FakeZoneListener()
     async with provider_on(server, clock=FrozenClock()) as provider, trio.open_nursery() as nursery:
         await fence_of(provider).take(ZONE, TOKEN, Takeover(names=(API, WWW)))
         nursery.start_soon(provider.watch, listener)

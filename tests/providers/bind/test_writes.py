@@ -56,8 +56,10 @@ def make_names(count: int) -> list[str]:
     [UPDATE_POLICY, SIGNED_OPTIONS, INLINE_SIGNED_OPTIONS],
     ids=["plain", "signed", "inline"],
 )
-async def test_two_hundred_changes_are_one_update(named: StartNamed, zone_options: str) -> None:
-    server = named(NamedZone(ZONE, "n0 A 192.0.2.9\nother A 192.0.2.8\n", zone_options))
+async def test_two_hundred_changes_are_one_update(
+    start_named: StartNamed, zone_options: str
+) -> None:
+    server = start_named(NamedZone(ZONE, "n0 A 192.0.2.9\nother A 192.0.2.8\n", zone_options))
     rrsets = [
         address_rrset(name, f"192.0.2.{i}") for i, name in enumerate(make_names(BATCH_SIZE_MAX))
     ]
@@ -74,8 +76,10 @@ async def test_two_hundred_changes_are_one_update(named: StartNamed, zone_option
     )
 
 
-async def test_more_than_a_batch_is_refused_before_anything_is_sent(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE))
+async def test_more_than_a_batch_is_refused_before_anything_is_sent(
+    start_named: StartNamed,
+) -> None:
+    server = start_named(NamedZone(ZONE))
     async with provider_on(server, fence_token=TOKEN) as provider:
         with pytest.raises(ProviderRefusal, match="201 changes, and the limit is 200"):
             await write_rrsets(
@@ -88,8 +92,8 @@ def large_rrset(name: str, count: int = 100) -> RRset:
     return address_rrset(name, *(f"2001:db8::{i:x}" for i in range(1, count + 1)))
 
 
-async def test_plan_too_large_for_one_message_is_split(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE))
+async def test_plan_too_large_for_one_message_is_split(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE))
     rrsets = [large_rrset(name) for name in make_names(40)]
     async with provider_on(server, fence_token=TOKEN) as provider:
         serial = server.serial(ZONE)
@@ -101,9 +105,9 @@ async def test_plan_too_large_for_one_message_is_split(named: StartNamed) -> Non
 
 
 async def test_failure_partway_through_a_split_update_has_unknown_outcome(
-    named: StartNamed,
+    start_named: StartNamed,
 ) -> None:
-    server = named(NamedZone(ZONE))
+    server = start_named(NamedZone(ZONE))
     rrsets = [large_rrset(name) for name in make_names(40)]
     async with provider_on(server, fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset(make_names(40)))
@@ -119,14 +123,14 @@ async def test_failure_partway_through_a_split_update_has_unknown_outcome(
     assert reading_after.rrsets[rrsets[39].key].values == ("2001:db8::f",)
 
 
-async def test_an_rrset_that_no_message_can_hold_is_refused(named: StartNamed) -> None:
-    async with provider_on(named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
+async def test_an_rrset_that_no_message_can_hold_is_refused(start_named: StartNamed) -> None:
+    async with provider_on(start_named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
         with pytest.raises(ProviderRefusal, match="too many addresses for one DNS message"):
             await write_rrsets(provider, large_rrset(WWW, 2500))
 
 
-async def test_a_write_is_sent_once(named: StartNamed) -> None:
-    async with provider_on(named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
+async def test_a_write_is_sent_once(start_named: StartNamed) -> None:
+    async with provider_on(start_named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
         prepared_write = await provider.prepare(
             make_plan(reading, address_rrset(WWW, "192.0.2.1")), TOKEN
@@ -141,9 +145,9 @@ async def test_a_write_is_sent_once(named: StartNamed) -> None:
 # --------------------------------------------------------- what BIND takes without doing it
 
 
-async def test_cname_added_after_prepare_is_a_conflict(named: StartNamed) -> None:
+async def test_cname_added_after_prepare_is_a_conflict(start_named: StartNamed) -> None:
     """BIND would return NOERROR and add nothing."""
-    server = named(NamedZone(ZONE))
+    server = start_named(NamedZone(ZONE))
     async with provider_on(server, fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
         zone_plan = make_plan(
@@ -158,9 +162,9 @@ async def test_cname_added_after_prepare_is_a_conflict(named: StartNamed) -> Non
             await apply_plan(provider, zone_plan)
 
 
-async def test_removing_an_already_removed_rrset_is_a_conflict(named: StartNamed) -> None:
+async def test_removing_an_already_removed_rrset_is_a_conflict(start_named: StartNamed) -> None:
     """BIND would return NOERROR for removing an RRset that does not exist."""
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
     async with provider_on(server, fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
         delete_plan = make_plan(reading, deleted_keys=(KEY_A,))
@@ -171,9 +175,11 @@ async def test_removing_an_already_removed_rrset_is_a_conflict(named: StartNamed
         await prepared_write.aclose()
 
 
-async def test_addresses_dropped_by_update_policy_limit_are_detected(named: StartNamed) -> None:
+async def test_addresses_dropped_by_update_policy_limit_are_detected(
+    start_named: StartNamed,
+) -> None:
     """BIND would return NOERROR and keep only one."""
-    server = named(
+    server = start_named(
         NamedZone(ZONE, "api A 192.0.2.1\n", UPDATE_POLICY.replace(" A AAAA;", " A(1) AAAA;"))
     )
     oversized_rrset = address_rrset(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3")
@@ -192,10 +198,10 @@ async def test_addresses_dropped_by_update_policy_limit_are_detected(named: Star
         ).notices == ()
 
 
-async def test_a_ttl_beyond_the_zones_limit_is_noticed(named: StartNamed) -> None:
+async def test_a_ttl_beyond_the_zones_limit_is_noticed(start_named: StartNamed) -> None:
     """BIND would return NOERROR and store a smaller TTL."""
     zone_options = UPDATE_POLICY + " max-zone-ttl 120;"
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\n", zone_options))
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n", zone_options))
     async with provider_on(server, fence_token=TOKEN) as provider:
         assert (
             await write_rrsets(provider, address_rrset(WWW, "192.0.2.2", ttl=100))
@@ -222,8 +228,8 @@ async def test_a_ttl_that_cannot_be_read_back_does_not_undo_the_write(
     await provider.aclose()
 
 
-async def test_concurrent_ttl_change_is_not_a_conflict(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, "www 60 A 192.0.2.1\n"))
+async def test_concurrent_ttl_change_is_not_a_conflict(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE, "www 60 A 192.0.2.1\n"))
     async with provider_on(server, fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
         await edit_zone(server, lambda update: update.replace(f"{WWW}.", 300, "A", "192.0.2.1"))
@@ -249,9 +255,9 @@ def query_with_dnssec(server: Named, name: str) -> dns.message.Message:
     "zone_options", [SIGNED_OPTIONS, INLINE_SIGNED_OPTIONS], ids=["dnssec-policy", "inline-signing"]
 )
 async def test_change_of_a_signed_zone_is_served_with_its_signature(
-    named: StartNamed, zone_options: str
+    start_named: StartNamed, zone_options: str
 ) -> None:
-    server = named(NamedZone(ZONE, "www A 192.0.2.1\n", zone_options))
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n", zone_options))
     async with provider_on(server, fence_token=TOKEN) as provider:
         for host in range(2, 12):
             await write_rrsets(provider, address_rrset(WWW, f"192.0.2.{host}"))
@@ -278,8 +284,10 @@ def creation_plan(name: str = WWW) -> Plan:
     return Plan(ZONE, (Change(rrset.key, None, rrset, "a test", "health"),), TOKEN.term)
 
 
-def provider_of(peer: ScriptedServer) -> Rfc2136Provider:
-    return Rfc2136Provider(("ns.test", 53), None, "tests", uses_marker=False, connect=peer.connect)
+def provider_of(scripted_server: ScriptedServer) -> Rfc2136Provider:
+    return Rfc2136Provider(
+        ("ns.test", 53), None, "tests", uses_marker=False, connect=scripted_server.connect
+    )
 
 
 async def test_number_of_concurrent_updates_is_limited(
@@ -345,9 +353,13 @@ async def test_cancelled_write_leaks_no_connection(
 ) -> None:
     peer = ScriptedServer(nursery)
 
-    async def dispatch(peer: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes) -> None:
-        handler: MessageHandler = respond if len(peer.requests) <= response_count else never_respond
-        await handler(peer, stream, request_bytes)
+    async def dispatch(
+        scripted_server: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes
+    ) -> None:
+        handler: MessageHandler = (
+            respond if len(scripted_server.requests) <= response_count else never_respond
+        )
+        await handler(scripted_server, stream, request_bytes)
 
     peer.handler = dispatch
     provider = provider_of(peer)
@@ -364,8 +376,8 @@ async def test_cancelled_write_leaks_no_connection(
     await assert_no_leaks(provider)
 
 
-async def test_refused_write_releases_its_concurrency_slot(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE))
+async def test_refused_write_releases_its_concurrency_slot(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE))
     change = Change(
         KEY_A, address_rrset(WWW, "192.0.2.7"), address_rrset(WWW, "192.0.2.8"), "a test", "health"
     )
@@ -378,9 +390,9 @@ async def test_refused_write_releases_its_concurrency_slot(named: StartNamed) ->
         assert provider._client.idle_count >= 1
 
 
-async def test_many_writers_of_one_rrset_never_lose_a_change(named: StartNamed) -> None:
+async def test_many_writers_of_one_rrset_never_lose_a_change(start_named: StartNamed) -> None:
     """Each adds its own address to what it read, and retries after a conflict or a failed read."""
-    server = named(NamedZone(ZONE, "www A 192.0.2.100\n"))
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.100\n"))
 
     async def add_address(provider: Rfc2136Provider, address: str) -> None:
         while True:

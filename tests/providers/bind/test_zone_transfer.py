@@ -58,9 +58,9 @@ DENY_TRANSFER_OPTIONS = 'allow-transfer { key "admin-key."; };'
 
 
 @pytest.mark.slow
-async def test_a_large_zone_is_read_as_dnspython_reads_it(named: StartNamed) -> None:
+async def test_a_large_zone_is_read_as_dnspython_reads_it(start_named: StartNamed) -> None:
     zone_options = UPDATE_POLICY + " dnssec-policy default;"
-    server = named(NamedZone(ZONE, MEDIUM_ZONE + EXTRA_RECORDS, zone_options))
+    server = start_named(NamedZone(ZONE, MEDIUM_ZONE + EXTRA_RECORDS, zone_options))
     alias_names = [f"c{i}.{ZONE}" for i in range(1000)]
     names = frozenset([*NAMES[:1000], *alias_names, ZONE, WWW, f"*.{ZONE}"])
     client = DnsServerClient(PrimaryServer(*server.address, KEY))
@@ -133,8 +133,8 @@ async def record_transfer(server: Named, key: TsigKey | None = KEY) -> RecordedT
     return RecordedTransfer(request, messages)
 
 
-async def test_partial_transfer_is_never_accepted_as_complete(named: StartNamed) -> None:
-    transfer = await record_transfer(named(NamedZone(ZONE, MEDIUM_ZONE)))
+async def test_partial_transfer_is_never_accepted_as_complete(start_named: StartNamed) -> None:
+    transfer = await record_transfer(start_named(NamedZone(ZONE, MEDIUM_ZONE)))
     messages = transfer.messages
     assert len(messages) > 3
     assert transfer.replay(messages).is_done
@@ -152,8 +152,8 @@ async def test_partial_transfer_is_never_accepted_as_complete(named: StartNamed)
             transfer.replay(bad_messages)
 
 
-async def test_no_changed_byte_goes_unnoticed(named: StartNamed) -> None:
-    transfer = await record_transfer(named(NamedZone(ZONE, SMALL_ZONE)))
+async def test_no_changed_byte_goes_unnoticed(start_named: StartNamed) -> None:
+    transfer = await record_transfer(start_named(NamedZone(ZONE, SMALL_ZONE)))
     rng = random.Random(1)
     for _ in range(300):
         index = rng.randrange(len(transfer.messages))
@@ -164,8 +164,10 @@ async def test_no_changed_byte_goes_unnoticed(named: StartNamed) -> None:
             transfer.replay(bad_messages)
 
 
-async def test_unsigned_transfer_is_rejected_when_a_key_is_configured(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, LARGE_ZONE), zone_defaults="allow-transfer { any; };")
+async def test_unsigned_transfer_is_rejected_when_a_key_is_configured(
+    start_named: StartNamed,
+) -> None:
+    server = start_named(NamedZone(ZONE, LARGE_ZONE), zone_defaults="allow-transfer { any; };")
     transfer = await record_transfer(server, key=None)
     assert transfer.replay(transfer.messages).is_done
     transfer.request = replace(transfer.request, signer=KEY.signer)
@@ -173,8 +175,8 @@ async def test_unsigned_transfer_is_rejected_when_a_key_is_configured(named: Sta
         transfer.replay(transfer.messages)
 
 
-async def test_transfer_with_unsigned_last_message_is_rejected(named: StartNamed) -> None:
-    transfer = await record_transfer(named(NamedZone(ZONE, MEDIUM_ZONE)))
+async def test_transfer_with_unsigned_last_message_is_rejected(start_named: StartNamed) -> None:
+    transfer = await record_transfer(start_named(NamedZone(ZONE, MEDIUM_ZONE)))
     *earlier_messages, last_message = transfer.messages
     unsigned_message = (
         last_message[:10] + b"\0\0" + last_message[12 : last_message.rindex(b"\x09dnslb-key\0")]
@@ -294,7 +296,7 @@ async def test_truncated_transfer_reports_the_closed_connection(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
     async def send_truncated_transfer(
-        peer: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes
+        scripted_server: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes
     ) -> None:
         (message,) = make_messages([SOA, HOST], request=DnsRequest(request_bytes))
         await stream.send_all(len(message).to_bytes(2, "big") + message)
@@ -307,7 +309,7 @@ async def test_truncated_transfer_reports_the_closed_connection(
 
 async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -> None:
     async def send_slow_transfer(
-        peer: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes
+        scripted_server: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes
     ) -> None:
         soa_message, host_message = make_messages([SOA], [HOST], request=DnsRequest(request_bytes))
         while True:
@@ -330,9 +332,9 @@ async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -
     ],
 )
 async def test_refused_transfer_reports_what_is_missing(
-    named: StartNamed, key: TsigKey | None, zone: str, message: str
+    start_named: StartNamed, key: TsigKey | None, zone: str, message: str
 ) -> None:
-    server = named(NamedZone(ZONE), zone_defaults=DENY_TRANSFER_OPTIONS)
+    server = start_named(NamedZone(ZONE), zone_defaults=DENY_TRANSFER_OPTIONS)
     with pytest.raises(ProviderRefusal) as exc_info:
         await read_by_axfr(
             DnsServerClient(PrimaryServer(*server.address, key)), zone, query_types_for([WWW])
@@ -350,8 +352,10 @@ def transfer_count(server: Named) -> int:
 
 
 @pytest.mark.parametrize("should_scan", [False, True])
-async def test_reading_many_names_uses_one_transfer(named: StartNamed, should_scan: bool) -> None:
-    server = named(NamedZone(ZONE, LARGE_ZONE))
+async def test_reading_many_names_uses_one_transfer(
+    start_named: StartNamed, should_scan: bool
+) -> None:
+    server = start_named(NamedZone(ZONE, LARGE_ZONE))
     async with provider_on(server) as provider:
         names = NAMES[:500]
         full_reading = await provider.read(ZONE, frozenset(names), scan=should_scan)
@@ -366,10 +370,10 @@ async def test_reading_many_names_uses_one_transfer(named: StartNamed, should_sc
 
 
 async def test_stale_transfer_is_corrected(
-    named: StartNamed, monkeypatch: pytest.MonkeyPatch
+    start_named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """This can happen with an inline-signed zone, or a secondary that forwards updates."""
-    server = named(NamedZone(ZONE, SMALL_ZONE))
+    server = start_named(NamedZone(ZONE, SMALL_ZONE))
     names = frozenset(NAMES[:50])
     async with provider_on(server) as provider:
         stale_records = await read_by_axfr(provider._client, ZONE, query_types_for(sorted(names)))
@@ -389,9 +393,9 @@ async def test_stale_transfer_is_corrected(
 
 
 async def test_refused_transfer_is_logged_once_and_falls_back_to_queries(
-    named: StartNamed, caplog: pytest.LogCaptureFixture
+    start_named: StartNamed, caplog: pytest.LogCaptureFixture
 ) -> None:
-    server = named(NamedZone(ZONE, LARGE_ZONE), zone_defaults=DENY_TRANSFER_OPTIONS)
+    server = start_named(NamedZone(ZONE, LARGE_ZONE), zone_defaults=DENY_TRANSFER_OPTIONS)
     clock = ShiftedClock()
     names = frozenset(NAMES[:50])
     async with provider_on(server, clock=clock) as provider:
@@ -409,10 +413,10 @@ async def test_refused_transfer_is_logged_once_and_falls_back_to_queries(
 
 
 async def test_few_names_in_a_large_zone_are_queried_instead_of_transferred(
-    named: StartNamed,
+    start_named: StartNamed,
 ) -> None:
     names = frozenset(NAMES[:TRANSFER_NAMES_MIN])
-    server = named(NamedZone(ZONE, LARGE_ZONE))
+    server = start_named(NamedZone(ZONE, LARGE_ZONE))
     transfer_bytes = sum(map(len, (await record_transfer(server)).messages))
     assert transfer_bytes > len(names) * TRANSFER_BYTES_PER_NAME
     count_before = transfer_count(server)
@@ -423,8 +427,8 @@ async def test_few_names_in_a_large_zone_are_queried_instead_of_transferred(
     assert transfer_count(server) == count_before + 1
 
 
-async def test_scan_returns_current_records(named: StartNamed) -> None:
-    server = named(NamedZone(ZONE, SMALL_ZONE))
+async def test_scan_returns_current_records(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE, SMALL_ZONE))
     async with provider_on(server) as provider:
         names = frozenset(NAMES[:50])
         await provider.read(ZONE, names, scan=True)

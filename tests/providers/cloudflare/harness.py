@@ -29,7 +29,7 @@ class CloudflareHarness(HostedHarness[Cloudflare]):
 
 
 @pytest.fixture
-async def backend() -> AsyncIterator[CloudflareHarness]:
+async def provider_harness() -> AsyncIterator[CloudflareHarness]:
     api = Cloudflare()
     with api.serving():
         harness = CloudflareHarness(api, {}, [])

@@ -14,39 +14,39 @@ from tests.conformance.convergence import IP_B, IP_C, A, ControllerWithProvider
 from tests.conformance.provider import WWW, ZONE
 from tests.decide.controller_sim import balancer, endpoint
 from tests.doubles.hosted.cloudflare import Cloudflare
-from tests.providers.cloudflare.harness import CloudflareHarness, backend
+from tests.providers.cloudflare.harness import CloudflareHarness, provider_harness
 
-__all__ = ["backend"]
+__all__ = ["provider_harness"]
 IPV6, FOREIGN_IP = "2001:db8::2", "203.0.113.9"
 PRESERVED_FIELDS = ("ttl", "proxied", "comment", "tags", "settings")
 
 
 @pytest.fixture
-def api(backend: CloudflareHarness) -> Cloudflare:
+def cloudflare_api(provider_harness: CloudflareHarness) -> Cloudflare:
     """The double, without records at WWW."""
     for rtype in ("A", "AAAA"):
-        backend.api.put(WWW, rtype, 0, ())
-    return backend.api
+        provider_harness.api.put(WWW, rtype, 0, ())
+    return provider_harness.api
 
 
 async def start_controller(
-    backend: CloudflareHarness, *addresses: str, **policy: Any
+    provider_harness: CloudflareHarness, *addresses: str, **policy: Any
 ) -> ControllerWithProvider:
     harness = await ControllerWithProvider(
-        backend.provider, balancer(WWW, *addresses, **policy)
+        provider_harness.provider, balancer(WWW, *addresses, **policy)
     ).start()
     await harness.vote(IPV6, "up")
     return harness
 
 
 async def restart_controller(
-    backend: CloudflareHarness, harness: ControllerWithProvider
+    provider_harness: CloudflareHarness, harness: ControllerWithProvider
 ) -> ControllerWithProvider:
     """Start a new controller and provider on the stored state, with all endpoints up."""
     state = from_bytes(to_bytes(SavedState(harness.sim.state)), "state.json").state
-    backend.restart()
+    provider_harness.restart()
     new_harness = await ControllerWithProvider(
-        backend.provider, *harness.sim.settings.loadbalancers, state=state
+        provider_harness.provider, *harness.sim.settings.loadbalancers, state=state
     ).start()
     await new_harness.vote(IPV6, "up")
     await new_harness.wait(10)
@@ -58,49 +58,56 @@ async def restart_controller(
     [(True, (A, IPV6)), (False, (A, IPV6)), (False, (A, IP_B, IPV6))],
 )
 async def test_attributes_survive_a_withdrawal_and_a_restart(
-    backend: CloudflareHarness, api: Cloudflare, is_proxied: bool, failed_addresses: tuple[str, ...]
+    provider_harness: CloudflareHarness,
+    cloudflare_api: Cloudflare,
+    is_proxied: bool,
+    failed_addresses: tuple[str, ...],
 ) -> None:
-    api.add(f"shop.{ZONE}", IP_C, proxied=True)
-    api.add(WWW, A, proxied=is_proxied, comment="first", settings={"ipv4_only": True})
-    api.add(WWW, IP_B, proxied=is_proxied, tags=["site:b"])
-    api.add(WWW, IPV6, proxied=is_proxied, comment="six")
+    cloudflare_api.add(f"shop.{ZONE}", IP_C, proxied=True)
+    cloudflare_api.add(WWW, A, proxied=is_proxied, comment="first", settings={"ipv4_only": True})
+    cloudflare_api.add(WWW, IP_B, proxied=is_proxied, tags=["site:b"])
+    cloudflare_api.add(WWW, IPV6, proxied=is_proxied, comment="six")
     policy_options = {} if is_proxied else {"when_all_down": "none"}
-    harness = await start_controller(backend, A, IP_B, IPV6, keeps_ttl=True, **policy_options)
-    api.edit(WWW, A, comment="edited since the last read")
-    old_fields_by_content = api.fields_at(WWW, *PRESERVED_FIELDS)
+    harness = await start_controller(
+        provider_harness, A, IP_B, IPV6, keeps_ttl=True, **policy_options
+    )
+    cloudflare_api.edit(WWW, A, comment="edited since the last read")
+    old_fields_by_content = cloudflare_api.fields_at(WWW, *PRESERVED_FIELDS)
     for address in failed_addresses:
         await harness.vote(address, "down")
-    assert api.fields_at(WWW).keys() == old_fields_by_content.keys() - failed_addresses
-    await restart_controller(backend, harness)
-    assert api.fields_at(WWW, *PRESERVED_FIELDS) == old_fields_by_content
+    assert cloudflare_api.fields_at(WWW).keys() == old_fields_by_content.keys() - failed_addresses
+    await restart_controller(provider_harness, harness)
+    assert cloudflare_api.fields_at(WWW, *PRESERVED_FIELDS) == old_fields_by_content
 
 
 async def test_standby_and_primary_each_get_their_own_attributes_back(
-    backend: CloudflareHarness, api: Cloudflare
+    provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
-    api.add(WWW, A, comment="primary")
+    cloudflare_api.add(WWW, A, comment="primary")
     harness = await start_controller(
-        backend, A, keeps_ttl=True, when_all_down="fallback", fallback=(IP_B,)
+        provider_harness, A, keeps_ttl=True, when_all_down="fallback", fallback=(IP_B,)
     )
     await harness.vote(A, "down")
-    api.edit(WWW, IP_B, comment="standby", tags=["spare"], settings={"ipv6_only": True})
-    await restart_controller(backend, harness)
-    assert api.fields_at(WWW, *PRESERVED_FIELDS) == {
+    cloudflare_api.edit(WWW, IP_B, comment="standby", tags=["spare"], settings={"ipv6_only": True})
+    await restart_controller(provider_harness, harness)
+    assert cloudflare_api.fields_at(WWW, *PRESERVED_FIELDS) == {
         A: (1, False, "primary", [], {"ipv6_only": False})
     }
 
 
 @pytest.mark.parametrize("replacement_ips", [(), (FOREIGN_IP,)], ids=["deleted", "replaced"])
 async def test_proxied_name_is_restored_proxied_after_an_external_edit(
-    backend: CloudflareHarness, api: Cloudflare, replacement_ips: tuple[str, ...]
+    provider_harness: CloudflareHarness,
+    cloudflare_api: Cloudflare,
+    replacement_ips: tuple[str, ...],
 ) -> None:
-    api.add(WWW, A, proxied=True)
-    api.add(WWW, IP_B, proxied=True)
-    harness = await start_controller(backend, A, IP_B)
-    api.put(WWW, "A", 60, replacement_ips)
-    await restart_controller(backend, harness)
-    assert api.fields_at(WWW, "proxied") == {A: (True,), IP_B: (True,)}
-    assert "origin" not in api.served_outcomes(WWW)
+    cloudflare_api.add(WWW, A, proxied=True)
+    cloudflare_api.add(WWW, IP_B, proxied=True)
+    harness = await start_controller(provider_harness, A, IP_B)
+    cloudflare_api.put(WWW, "A", 60, replacement_ips)
+    await restart_controller(provider_harness, harness)
+    assert cloudflare_api.fields_at(WWW, "proxied") == {A: (True,), IP_B: (True,)}
+    assert "origin" not in cloudflare_api.served_outcomes(WWW)
 
 
 @pytest.mark.parametrize(
@@ -108,53 +115,56 @@ async def test_proxied_name_is_restored_proxied_after_an_external_edit(
     [(None, True, True), (None, False, False), (False, True, False), (True, False, True)],
 )
 async def test_proxied_key_applies_only_to_a_name_without_records(
-    backend: CloudflareHarness,
-    api: Cloudflare,
+    provider_harness: CloudflareHarness,
+    cloudflare_api: Cloudflare,
     is_record_proxied: bool | None,
     is_config_proxied: bool,
     expected_proxied: bool,
 ) -> None:
-    api.add(f"shop.{ZONE}", IP_C, proxied=True)
+    cloudflare_api.add(f"shop.{ZONE}", IP_C, proxied=True)
     if is_record_proxied is not None:
-        api.add(WWW, A, proxied=is_record_proxied)
-    harness = await start_controller(backend, A, IPV6, proxied=is_config_proxied)
+        cloudflare_api.add(WWW, A, proxied=is_record_proxied)
+    harness = await start_controller(provider_harness, A, IPV6, proxied=is_config_proxied)
     await harness.wait(5)
-    assert api.fields_at(WWW, "proxied") == {A: (expected_proxied,), IPV6: (expected_proxied,)}
+    assert cloudflare_api.fields_at(WWW, "proxied") == {
+        A: (expected_proxied,),
+        IPV6: (expected_proxied,),
+    }
     await harness.assert_no_more_writes(write_count=len(harness.write_times))
 
 
 async def test_proxy_that_the_operator_turns_off_stays_off(
-    backend: CloudflareHarness, api: Cloudflare
+    provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
-    api.add(WWW, A, proxied=True)
-    harness = await start_controller(backend, A)
-    api.edit(WWW, A, proxied=False)
+    cloudflare_api.add(WWW, A, proxied=True)
+    harness = await start_controller(provider_harness, A)
+    cloudflare_api.edit(WWW, A, proxied=False)
     await harness.feed(ZonesPossiblyChanged((ZONE,)))
     await harness.wait(5)
-    api.put(WWW, "A", 0, ())
-    await restart_controller(backend, harness)
-    assert api.fields_at(WWW, "ttl", "proxied") == {A: (60, False)}
+    cloudflare_api.put(WWW, "A", 0, ())
+    await restart_controller(provider_harness, harness)
+    assert cloudflare_api.fields_at(WWW, "ttl", "proxied") == {A: (60, False)}
 
 
 async def test_failover_does_not_undo_turning_the_proxy_off_since_the_last_read(
-    backend: CloudflareHarness, api: Cloudflare
+    provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
-    api.add(WWW, A, proxied=True)
+    cloudflare_api.add(WWW, A, proxied=True)
     harness = await start_controller(
-        backend, A, keeps_ttl=True, when_all_down="fallback", fallback=(IP_B,)
+        provider_harness, A, keeps_ttl=True, when_all_down="fallback", fallback=(IP_B,)
     )
-    api.edit(WWW, A, proxied=False)
+    cloudflare_api.edit(WWW, A, proxied=False)
     await harness.vote(A, "down")
-    assert api.fields_at(WWW, "proxied") == {IP_B: (False,)}
+    assert cloudflare_api.fields_at(WWW, "proxied") == {IP_B: (False,)}
 
 
 async def test_proxied_name_ignores_the_configured_ttl_and_is_verified_through_the_api(
-    backend: CloudflareHarness, api: Cloudflare
+    provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
-    api.add(WWW, A, proxied=True)
-    api.add(WWW, IP_B, proxied=True)
-    harness = await start_controller(backend, A, IP_B, ttl=3600)
-    assert api.writes == []
+    cloudflare_api.add(WWW, A, proxied=True)
+    cloudflare_api.add(WWW, IP_B, proxied=True)
+    harness = await start_controller(provider_harness, A, IP_B, ttl=3600)
+    assert cloudflare_api.writes == []
     await harness.vote(A, "down")
     await harness.assert_no_more_writes(write_count=1)
     status = harness.sim.status
@@ -165,48 +175,48 @@ async def test_proxied_name_ignores_the_configured_ttl_and_is_verified_through_t
 
 
 async def test_proxy_turned_on_since_the_last_read_is_noticed_by_the_write(
-    backend: CloudflareHarness, api: Cloudflare
+    provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
-    api.add(WWW, A)
-    api.add(WWW, IP_B)
-    harness = await start_controller(backend, A, IP_B, keeps_ttl=True)
-    api.edit(WWW, A, proxied=True)
+    cloudflare_api.add(WWW, A)
+    cloudflare_api.add(WWW, IP_B)
+    harness = await start_controller(provider_harness, A, IP_B, keeps_ttl=True)
+    cloudflare_api.edit(WWW, A, proxied=True)
     await harness.vote(A, "down")
-    assert api.fields_at(WWW, "proxied") == {IP_B: (True,)}
+    assert cloudflare_api.fields_at(WWW, "proxied") == {IP_B: (True,)}
     assert harness.sim.status.zones[ZONE].proxied_lbs == {WWW}
     assert [record.proxied for record in harness.sim.state.checkpoint.owned.values()] == [True]
 
 
 async def test_ttl_applies_to_a_proxied_name_in_a_paused_zone(
-    backend: CloudflareHarness, api: Cloudflare
+    provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
-    api.zones[0]["paused"] = True
-    api.add(WWW, A, proxied=True)
-    api.add(WWW, IP_B, proxied=True)
-    harness = await start_controller(backend, A, IP_B, ttl=60)
+    cloudflare_api.zones[0]["paused"] = True
+    cloudflare_api.add(WWW, A, proxied=True)
+    cloudflare_api.add(WWW, IP_B, proxied=True)
+    harness = await start_controller(provider_harness, A, IP_B, ttl=60)
     await harness.vote(A, "down")
     status = harness.sim.status
     assert status.zones[ZONE].proxied_lbs == frozenset()
     assert [(change.state, change.ttl_before) for change in status.changes] == [("applied", 300)]
     await harness.vote(A, "up")
     await harness.assert_no_more_writes(write_count=2)
-    assert api.fields_at(WWW, "proxied") == {A: (True,), IP_B: (True,)}
+    assert cloudflare_api.fields_at(WWW, "proxied") == {A: (True,), IP_B: (True,)}
 
 
 async def test_drain_notices_that_the_zone_was_paused_since_the_last_read(
-    backend: CloudflareHarness, api: Cloudflare
+    provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
-    api.add(WWW, A, proxied=True)
-    api.add(WWW, IP_B, proxied=True)
-    harness = await start_controller(backend, A, IP_B)
-    api.zones[0]["paused"] = True
+    cloudflare_api.add(WWW, A, proxied=True)
+    cloudflare_api.add(WWW, IP_B, proxied=True)
+    harness = await start_controller(provider_harness, A, IP_B)
+    cloudflare_api.zones[0]["paused"] = True
     assert harness.sim.command("drain", A).ok
     plan = harness.sim.queued_plans[0]
     with pytest.raises(ProviderConflict, match="was paused"):
         await harness.run_pending_io()
     await harness.feed(WriteEnded(WriteOutcome(plan, Failure("conflict", "was paused"))))
     await harness.wait(2)
-    assert list(api.fields_at(WWW)) == [IP_B]
+    assert list(cloudflare_api.fields_at(WWW)) == [IP_B]
     assert harness.sim.status.zones[ZONE].proxied_lbs == frozenset()
 
 
@@ -215,26 +225,26 @@ async def test_drain_notices_that_the_zone_was_paused_since_the_last_read(
     [(True, None, True), (None, True, True), (None, False, False), (False, True, False)],
 )
 async def test_cname_at_the_apex_fails_over_only_if_it_is_proxied(
-    backend: CloudflareHarness,
-    api: Cloudflare,
+    provider_harness: CloudflareHarness,
+    cloudflare_api: Cloudflare,
     is_record_proxied: bool | None,
     is_config_proxied: bool | None,
     is_managed: bool,
 ) -> None:
-    api.put(ZONE, "A", 0, ())
-    api.add(ZONE, "mail.example.net", type="MX")
+    cloudflare_api.put(ZONE, "A", 0, ())
+    cloudflare_api.add(ZONE, "mail.example.net", type="MX")
     if is_record_proxied is not None:
-        api.add(ZONE, "one.example", type="CNAME", proxied=is_record_proxied)
-    old_fields_by_content = api.fields_at(ZONE, "proxied")
+        cloudflare_api.add(ZONE, "one.example", type="CNAME", proxied=is_record_proxied)
+    old_fields_by_content = cloudflare_api.fields_at(ZONE, "proxied")
     endpoints = (
         endpoint(f"tcp://{A}:80", "one.example."),
         endpoint(f"tcp://{IP_B}:80", "two.example."),
     )
     lb = balancer(ZONE, *endpoints, record="CNAME", proxied=is_config_proxied)
-    harness = await ControllerWithProvider(backend.provider, lb).start()
+    harness = await ControllerWithProvider(provider_harness.provider, lb).start()
     await harness.vote(A, "down")
     failover_fields_by_content = {"mail.example.net": (False,), "two.example": (True,)}
-    assert api.fields_at(ZONE, "proxied") == (
+    assert cloudflare_api.fields_at(ZONE, "proxied") == (
         failover_fields_by_content if is_managed else old_fields_by_content
     )
     assert any("apex" in alert.sentence for alert in harness.sim.status.attention) != is_managed

@@ -21,7 +21,7 @@ WWW, IP_1, IP_2, IP_3 = f"www.{ZONE}", "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
 @pytest.fixture
-def api() -> Iterator[RateLimitedCloudflare]:
+def cloudflare_api() -> Iterator[RateLimitedCloudflare]:
     api = RateLimitedCloudflare(clock=lambda: 0.0)
     api.add(WWW, IP_1, proxied=True, comment="first", tags=["site:a"])
     api.add(WWW, IP_2, proxied=True)
@@ -36,38 +36,40 @@ def sdk() -> Any:
 
 
 @pytest.fixture
-def client(api: RateLimitedCloudflare, sdk: Any) -> Iterator[Any]:
+def sdk_client(cloudflare_api: RateLimitedCloudflare, sdk: Any) -> Iterator[Any]:
     http_client = sdk.DefaultHttpxClient(trust_env=False)
-    url = f"{api.url}/client/v4"
+    url = f"{cloudflare_api.url}/client/v4"
     with sdk.Cloudflare(
         api_token=API_TOKEN, base_url=url, max_retries=0, http_client=http_client
     ) as sdk_client:
         yield sdk_client
 
 
-def test_sdk_pages_through_zones_and_records(client: Any) -> None:
-    zones = list(client.zones.list(name=ZONE))
+def test_sdk_pages_through_zones_and_records(sdk_client: Any) -> None:
+    zones = list(sdk_client.zones.list(name=ZONE))
     assert [(zone.id, zone.status, zone.type) for zone in zones] == [(ZONE_ID, "active", "full")]
-    records = list(client.dns.records.list(zone_id=ZONE_ID, per_page=2))
+    records = list(sdk_client.dns.records.list(zone_id=ZONE_ID, per_page=2))
     assert [record.content for record in records] == [IP_1, IP_2, '"text"']
     for record in records:
         type(record).model_validate(record.to_dict())  # The SDK itself skips validation.
 
 
-def test_match_parameter_decides_how_filters_combine(client: Any) -> None:
+def test_match_parameter_decides_how_filters_combine(sdk_client: Any) -> None:
     name_filter = {"exact": WWW.upper(), "startswith": "_dnslb."}
-    assert len(list(client.dns.records.list(zone_id=ZONE_ID, name=name_filter, match="any"))) == 3
-    assert list(client.dns.records.list(zone_id=ZONE_ID, name=name_filter)) == []
+    assert (
+        len(list(sdk_client.dns.records.list(zone_id=ZONE_ID, name=name_filter, match="any"))) == 3
+    )
+    assert list(sdk_client.dns.records.list(zone_id=ZONE_ID, name=name_filter)) == []
 
 
 def test_patch_keeps_omitted_fields_and_put_resets_them(
-    api: RateLimitedCloudflare, client: Any
+    cloudflare_api: RateLimitedCloudflare, sdk_client: Any
 ) -> None:
     record_fields = {"zone_id": ZONE_ID, "name": WWW, "type": "A", "ttl": 60, "content": IP_3}
-    record_id = next(iter(api.records_by_id))
-    patch_result = client.dns.records.edit(record_id, **record_fields)
+    record_id = next(iter(cloudflare_api.records_by_id))
+    patch_result = sdk_client.dns.records.edit(record_id, **record_fields)
     assert (patch_result.proxied, patch_result.ttl, patch_result.comment) == (True, 1, "first")
-    put_result = client.dns.records.update(record_id, **record_fields)
+    put_result = sdk_client.dns.records.update(record_id, **record_fields)
     assert (put_result.proxied, put_result.ttl, put_result.comment, put_result.tags) == (
         False,
         60,
@@ -77,16 +79,16 @@ def test_patch_keeps_omitted_fields_and_put_resets_them(
 
 
 def test_batch_deletes_first_and_reaches_name_servers_in_steps(
-    api: RateLimitedCloudflare, client: Any
+    cloudflare_api: RateLimitedCloudflare, sdk_client: Any
 ) -> None:
-    first_id, second_id, _ = api.records_by_id
-    result = client.dns.records.batch(
+    first_id, second_id, _ = cloudflare_api.records_by_id
+    result = sdk_client.dns.records.batch(
         zone_id=ZONE_ID,
         posts=[{"name": "www", "type": "A", "ttl": 60, "content": IP_1}],
         deletes=[{"id": first_id}, {"id": second_id}],
     )
     assert [(record.name, record.id == first_id) for record in result.posts] == [(WWW, False)]
-    assert api.served_outcomes(WWW) == {"proxy", "nothing", "origin"}
+    assert cloudflare_api.served_outcomes(WWW) == {"proxy", "nothing", "origin"}
 
 
 @pytest.mark.parametrize(
@@ -101,30 +103,30 @@ def test_batch_deletes_first_and_reaches_name_servers_in_steps(
     ],
 )
 def test_failed_batch_changes_nothing(
-    api: RateLimitedCloudflare,
-    client: Any,
+    cloudflare_api: RateLimitedCloudflare,
+    sdk_client: Any,
     sdk: Any,
     operations: dict[str, object],
     error_code: int,
 ) -> None:
-    old_records_by_id = dict(api.records_by_id)
+    old_records_by_id = dict(cloudflare_api.records_by_id)
     with pytest.raises(sdk.APIStatusError) as exc_info:
-        client.dns.records.batch(
+        sdk_client.dns.records.batch(
             zone_id=ZONE_ID, deletes=[{"id": next(iter(old_records_by_id))}], **operations
         )
     assert [api_error.code for api_error in exc_info.value.errors] == [error_code]
-    assert (api.records_by_id, api.snapshots) == (old_records_by_id, [])
+    assert (cloudflare_api.records_by_id, cloudflare_api.snapshots) == (old_records_by_id, [])
 
 
 def test_sdk_recognizes_a_missing_permission_and_the_rate_limit(
-    api: RateLimitedCloudflare, client: Any, sdk: Any
+    cloudflare_api: RateLimitedCloudflare, sdk_client: Any, sdk: Any
 ) -> None:
-    api.is_read_only = True
+    cloudflare_api.is_read_only = True
     with pytest.raises(sdk.PermissionDeniedError):
-        client.dns.records.delete(next(iter(api.records_by_id)), zone_id=ZONE_ID)
-    api.call_times.extend([0.0] * CALLS_MAX)
+        sdk_client.dns.records.delete(next(iter(cloudflare_api.records_by_id)), zone_id=ZONE_ID)
+    cloudflare_api.call_times.extend([0.0] * CALLS_MAX)
     with pytest.raises(sdk.RateLimitError) as exc_info:
-        client.zones.list()
+        sdk_client.zones.list()
     assert exc_info.value.response.headers["Retry-After"] == "300"
-    api.clock = lambda: 300.0
-    assert len(client.zones.list().result) == 2
+    cloudflare_api.clock = lambda: 300.0
+    assert len(sdk_client.zones.list().result) == 2

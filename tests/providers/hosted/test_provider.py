@@ -87,12 +87,12 @@ class MemoryApiHarness:
 
 
 class TestReadByName(ProviderSuite, FenceSuite):
-    async def write_marker(self, backend: FenceHarness, token: FencingToken) -> None:
-        assert isinstance(backend, MemoryApiHarness)
-        backend.write_marker(token)
+    async def write_marker(self, provider_harness: FenceHarness, token: FencingToken) -> None:
+        assert isinstance(provider_harness, MemoryApiHarness)
+        provider_harness.write_marker(token)
 
     @pytest.fixture(params=[True, False], ids=["compares", "ids"])
-    def backend(self, request: pytest.FixtureRequest) -> MemoryApiHarness:
+    def provider_harness(self, request: pytest.FixtureRequest) -> MemoryApiHarness:
         return MemoryApiHarness(checks_condition=request.param, filler_count=50)
 
 

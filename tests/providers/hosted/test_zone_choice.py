@@ -12,9 +12,9 @@ from tests.conformance.provider import MANAGED_NAMES, TOKEN, WWW, ZONE, rrset, w
 from tests.decide.controller_sim import balancer
 from tests.doubles.hosted.api import Fault
 from tests.doubles.route53_moto import error
-from tests.providers.route53.harness import MARKER_NAME, Route53Harness, backend
+from tests.providers.route53.harness import MARKER_NAME, Route53Harness, provider_harness
 
-__all__ = ["backend"]
+__all__ = ["provider_harness"]
 EU_ZONE = f"eu.{ZONE}"
 NAME = f"www.{EU_ZONE}"
 RRSET_KEY = RRsetKey(NAME, "A")
@@ -55,16 +55,17 @@ def add_subzone(harness: Route53Harness, subzone_kind: str, *record_zones: str) 
     ],
 )
 async def test_zone_with_the_records_wins_and_then_the_longest_that_is_served(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
     subzone_kind: str,
     record_zones: tuple[str, ...],
     expected_zone: str,
     is_blocked: bool,
 ) -> None:
-    add_subzone(backend, subzone_kind, *record_zones)
-    assert await backend.provider.find_zone(NAME) == expected_zone
+    add_subzone(provider_harness, subzone_kind, *record_zones)
+    assert await provider_harness.provider.find_zone(NAME) == expected_zone
     assert (
-        bool((await backend.provider.read(expected_zone, frozenset({NAME}))).blockers) == is_blocked
+        bool((await provider_harness.provider.read(expected_zone, frozenset({NAME}))).blockers)
+        == is_blocked
     )
 
 
@@ -78,119 +79,136 @@ async def test_zone_with_the_records_wins_and_then_the_longest_that_is_served(
     ],
 )
 async def test_of_two_zones_with_records_the_one_with_the_endpoints_wins_or_neither(
-    backend: Route53Harness, public_ip: str, private_ip: str, expected_zone: str | None
+    provider_harness: Route53Harness, public_ip: str, private_ip: str, expected_zone: str | None
 ) -> None:
-    id_by_zone = add_subzone(backend, "private")
-    add_record(backend, id_by_zone[ZONE], NAME, value=public_ip)
-    add_record(backend, id_by_zone[EU_ZONE], NAME, value=private_ip)
-    backend.provider.configure([balancer(NAME, "tcp://192.0.2.1:80", "tcp://192.0.2.2:80")])
+    id_by_zone = add_subzone(provider_harness, "private")
+    add_record(provider_harness, id_by_zone[ZONE], NAME, value=public_ip)
+    add_record(provider_harness, id_by_zone[EU_ZONE], NAME, value=private_ip)
+    provider_harness.provider.configure(
+        [balancer(NAME, "tcp://192.0.2.1:80", "tcp://192.0.2.2:80")]
+    )
     if expected_zone is None:
         with pytest.raises(
             ProviderRefusal, match=rf"{id_by_zone[EU_ZONE]}, private.*route53-zones"
         ):
-            await backend.provider.find_zone(NAME)
-        backend.restart({ZONE: id_by_zone[ZONE]})
-    zone = await backend.provider.find_zone(NAME)
+            await provider_harness.provider.find_zone(NAME)
+        provider_harness.restart({ZONE: id_by_zone[ZONE]})
+    zone = await provider_harness.provider.find_zone(NAME)
     assert zone == (expected_zone or ZONE)
-    assert (await backend.provider.caveat(zone) is not None) == (zone == EU_ZONE)
+    assert (await provider_harness.provider.caveat(zone) is not None) == (zone == EU_ZONE)
 
 
 async def test_managed_name_stays_in_a_private_zone_without_its_endpoints(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
 ) -> None:
-    add_record(backend, add_subzone(backend, "private", ZONE)[EU_ZONE], NAME, value="10.0.0.1")
-    backend.provider.configure([balancer(NAME, "tcp://192.0.2.1:80")])
-    await backend.provider.read(EU_ZONE, frozenset({NAME}))
-    assert await backend.provider.find_zone(NAME) == EU_ZONE
+    add_record(
+        provider_harness,
+        add_subzone(provider_harness, "private", ZONE)[EU_ZONE],
+        NAME,
+        value="10.0.0.1",
+    )
+    provider_harness.provider.configure([balancer(NAME, "tcp://192.0.2.1:80")])
+    await provider_harness.provider.read(EU_ZONE, frozenset({NAME}))
+    assert await provider_harness.provider.find_zone(NAME) == EU_ZONE
 
 
 async def test_large_zone_is_searched_by_name(
-    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch
+    provider_harness: Route53Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("dnslb.providers.route53.zones.SMALL_ZONE_RRSETS_MAX", 0)
-    add_subzone(backend, "private", ZONE)
-    assert await backend.provider.find_zone(NAME) == ZONE
-    assert all("name" in call.query for call in backend.aws.calls if call.path.endswith("rrset"))
+    add_subzone(provider_harness, "private", ZONE)
+    assert await provider_harness.provider.find_zone(NAME) == ZONE
+    assert all(
+        "name" in call.query for call in provider_harness.aws.calls if call.path.endswith("rrset")
+    )
 
 
-async def test_configured_zone_wins_over_the_zone_with_the_records(backend: Route53Harness) -> None:
-    backend.restart(add_subzone(backend, "private", ZONE))
-    assert await backend.provider.find_zone(NAME) == EU_ZONE
+async def test_configured_zone_wins_over_the_zone_with_the_records(
+    provider_harness: Route53Harness,
+) -> None:
+    provider_harness.restart(add_subzone(provider_harness, "private", ZONE))
+    assert await provider_harness.provider.find_zone(NAME) == EU_ZONE
 
 
 async def test_managed_name_stays_in_an_undelegated_zone_and_is_reported(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
 ) -> None:
-    add_subzone(backend, "undelegated", ZONE, EU_ZONE)
-    reading = await backend.provider.read(EU_ZONE, frozenset({NAME}))
+    add_subzone(provider_harness, "undelegated", ZONE, EU_ZONE)
+    reading = await provider_harness.provider.read(EU_ZONE, frozenset({NAME}))
     assert f"{EU_ZONE} is not delegated" in reading.blockers[RRSET_KEY].cause
-    assert await backend.provider.find_zone(NAME) == EU_ZONE
+    assert await provider_harness.provider.find_zone(NAME) == EU_ZONE
 
 
 @pytest.mark.parametrize(
     ("owner_id", "expected_zone"), [(TOKEN.owner_id, EU_ZONE), ("other", ZONE)]
 )
 async def test_name_stays_in_the_zone_whose_marker_lists_it_as_ours(
-    backend: Route53Harness, owner_id: str, expected_zone: str
+    provider_harness: Route53Harness, owner_id: str, expected_zone: str
 ) -> None:
-    id_by_zone = add_subzone(backend, "undelegated", ZONE, EU_ZONE)
+    id_by_zone = add_subzone(provider_harness, "undelegated", ZONE, EU_ZONE)
     text = marker.format_marker(TOKEN._replace(owner_id=owner_id), EU_ZONE, (NAME,))
-    add_record(backend, id_by_zone[EU_ZONE], f"_dnslb.{EU_ZONE}", "TXT", f'"{text}"')
-    assert await backend.provider.find_zone(NAME) == expected_zone
+    add_record(provider_harness, id_by_zone[EU_ZONE], f"_dnslb.{EU_ZONE}", "TXT", f'"{text}"')
+    assert await provider_harness.provider.find_zone(NAME) == expected_zone
 
 
 async def test_name_stays_in_its_zone_if_the_first_claim_after_a_restart_is_denied(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
 ) -> None:
-    add_subzone(backend, "private", ZONE)
+    add_subzone(provider_harness, "private", ZONE)
     denied_reply = error(403, "AccessDenied", "not authorized")
-    backend.aws.faults.append(Fault("GET", f"{backend.zone_id}/rrset", denied_reply, float("inf")))
+    provider_harness.aws.faults.append(
+        Fault("GET", f"{provider_harness.zone_id}/rrset", denied_reply, float("inf"))
+    )
     with pytest.raises(ProviderRefusal):
-        await backend.provider.fence.take(ZONE, TOKEN, Takeover(names=(NAME,)))
-    assert await backend.provider.find_zone(NAME) == ZONE
+        await provider_harness.provider.fence.take(ZONE, TOKEN, Takeover(names=(NAME,)))
+    assert await provider_harness.provider.find_zone(NAME) == ZONE
 
 
 async def test_parent_that_may_not_be_read_is_not_taken_for_a_missing_delegation(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
 ) -> None:
-    add_subzone(backend, "delegated")
+    add_subzone(provider_harness, "delegated")
     denied_reply = error(403, "AccessDenied", "not authorized")
-    backend.aws.faults.append(Fault("GET", f"{backend.zone_id}/rrset", denied_reply, float("inf")))
-    assert await backend.provider.find_zone(NAME) == EU_ZONE
-    assert (await backend.provider.read(EU_ZONE, frozenset({NAME}))).blockers == {}
+    provider_harness.aws.faults.append(
+        Fault("GET", f"{provider_harness.zone_id}/rrset", denied_reply, float("inf"))
+    )
+    assert await provider_harness.provider.find_zone(NAME) == EU_ZONE
+    assert (await provider_harness.provider.read(EU_ZONE, frozenset({NAME}))).blockers == {}
 
 
 async def test_of_two_zones_of_one_name_only_the_one_with_the_records_is_used(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
 ) -> None:
-    private_zone_id = backend.aws.add_zone(ZONE, private=True)
-    add_record(backend, private_zone_id, f"internal.{ZONE}")
-    backend.aws.put(MARKER_NAME, "TXT", 0, ())
-    assert await backend.provider.find_zone(WWW) == ZONE
-    assert (await backend.api.hosted_zone(ZONE)).id == backend.zone_id
+    private_zone_id = provider_harness.aws.add_zone(ZONE, private=True)
+    add_record(provider_harness, private_zone_id, f"internal.{ZONE}")
+    provider_harness.aws.put(MARKER_NAME, "TXT", 0, ())
+    assert await provider_harness.provider.find_zone(WWW) == ZONE
+    assert (await provider_harness.api.hosted_zone(ZONE)).id == provider_harness.zone_id
     with pytest.raises(ProviderRefusal, match="route53-zones"):
-        await backend.provider.find_zone(f"internal.{ZONE}")
+        await provider_harness.provider.find_zone(f"internal.{ZONE}")
 
 
 async def test_of_two_zones_of_one_name_the_one_with_the_marker_is_used_after_a_restart(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
 ) -> None:
-    add_record(backend, backend.aws.add_zone(ZONE, private=True), WWW)
-    await backend.provider.read(ZONE, MANAGED_NAMES)
-    assert (await backend.api.hosted_zone(ZONE)).id == backend.zone_id
+    add_record(provider_harness, provider_harness.aws.add_zone(ZONE, private=True), WWW)
+    await provider_harness.provider.read(ZONE, MANAGED_NAMES)
+    assert (await provider_harness.api.hosted_zone(ZONE)).id == provider_harness.zone_id
 
 
-async def test_stale_zone_id_affects_only_its_own_zone(backend: Route53Harness) -> None:
-    backend.restart({"example.net": "ZGONE", "org": "ZGONE", ZONE: backend.zone_id})
-    assert await backend.provider.find_zone(WWW) == ZONE
+async def test_stale_zone_id_affects_only_its_own_zone(provider_harness: Route53Harness) -> None:
+    provider_harness.restart(
+        {"example.net": "ZGONE", "org": "ZGONE", ZONE: provider_harness.zone_id}
+    )
+    assert await provider_harness.provider.find_zone(WWW) == ZONE
     new_rrset = rrset(WWW, "192.0.2.1")
-    await write_rrsets(backend.provider, {new_rrset.key: new_rrset}, MANAGED_NAMES)
-    assert backend.aws.rrsets()[WWW, "A"][1] == ["192.0.2.1"]
+    await write_rrsets(provider_harness.provider, {new_rrset.key: new_rrset}, MANAGED_NAMES)
+    assert provider_harness.aws.rrsets()[WWW, "A"][1] == ["192.0.2.1"]
     with pytest.raises(ProviderRefusal, match="route53-zones"):
-        await backend.provider.find_zone("www.example.net")
+        await provider_harness.provider.find_zone("www.example.net")
 
 
-async def test_denied_write_names_the_change_actions(backend: Route53Harness) -> None:
-    backend.aws.is_read_only = True
+async def test_denied_write_names_the_change_actions(provider_harness: Route53Harness) -> None:
+    provider_harness.aws.is_read_only = True
     with pytest.raises(ProviderRefusal, match="with the actions CREATE and DELETE"):
-        await backend.provider.rehearse(ZONE, [WWW])
+        await provider_harness.provider.rehearse(ZONE, [WWW])

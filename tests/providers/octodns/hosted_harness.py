@@ -107,7 +107,7 @@ Host = Callable[[A], HostedHarness[A]]
 
 
 @pytest.fixture
-def host(monkeypatch: pytest.MonkeyPatch) -> Iterator[Host[Any]]:
+def service_host(monkeypatch: pytest.MonkeyPatch) -> Iterator[Host[Any]]:
     """Serve a double, and point its class at it."""
     sleeps_s: list[float] = []
     for name in [name for name in os.environ if "proxy" in name.lower() or "AWS_" in name]:

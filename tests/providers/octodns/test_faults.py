@@ -41,7 +41,7 @@ from tests.providers.octodns.harness import (
     worker_of,
 )
 
-pytestmark = pytest.mark.usefixtures("loaded_workers")
+pytestmark = pytest.mark.usefixtures("fast_worker_startup")
 NAMES = frozenset({WWW_KEY.name})
 
 

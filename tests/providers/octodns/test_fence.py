@@ -20,7 +20,7 @@ from tests.providers.octodns.harness import (
     plan,
 )
 
-pytestmark = pytest.mark.usefixtures("loaded_workers")
+pytestmark = pytest.mark.usefixtures("fast_worker_startup")
 NEXT_TOKEN = TOKEN._replace(term=2, nonce="two")
 
 

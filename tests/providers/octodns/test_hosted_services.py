@@ -23,10 +23,10 @@ from tests.providers.octodns.hosted_harness import (
     PROVIDER_CLASS_BY_API,
     Host,
     HostedHarness,
-    host,
+    service_host,
 )
 
-__all__ = ["host"]
+__all__ = ["service_host"]
 IP_1, IP_2, IP_3, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
 NEXT_TERM_TOKEN = TOKEN._replace(term=2)
 for_each_service = pytest.mark.parametrize(
@@ -45,8 +45,8 @@ def remove_records(api: HostedApi, *names: str) -> None:
 
 
 @for_each_service
-async def test_zone_without_records_works(host: Host[Any], double: type[HostedApi]) -> None:
-    harness = host(double())
+async def test_zone_without_records_works(service_host: Host[Any], double: type[HostedApi]) -> None:
+    harness = service_host(double())
     remove_records(harness.api)
     assert (await harness.read()).rrsets == {}
     await harness.fence.take(ZONE, TOKEN)
@@ -57,9 +57,9 @@ async def test_zone_without_records_works(host: Host[Any], double: type[HostedAp
 
 @for_each_service
 async def test_read_only_credentials_are_refused_at_the_marker(
-    host: Host[Any], double: type[HostedApi]
+    service_host: Host[Any], double: type[HostedApi]
 ) -> None:
-    harness = host(double(is_read_only=True))
+    harness = service_host(double(is_read_only=True))
     assert (await harness.read()).blockers == {}
     assert harness.api.writes == []
     with pytest.raises(ProviderRefusal, match="returned HTTP 403"):
@@ -68,9 +68,9 @@ async def test_read_only_credentials_are_refused_at_the_marker(
 
 @for_each_service
 async def test_name_is_never_empty_while_it_moves_to_ipv6(
-    host: Host[Any], double: type[HostedApi]
+    service_host: Host[Any], double: type[HostedApi]
 ) -> None:
-    harness = host(double())
+    harness = service_host(double())
     await harness.publish(API, IPV6)
     assert [key for key in harness.api.rrsets() if key[0] == API] == [(API, "AAAA")]
     assert all((API, "A") in zone or (API, "AAAA") in zone for zone in harness.api.history)
@@ -78,9 +78,9 @@ async def test_name_is_never_empty_while_it_moves_to_ipv6(
 
 @for_each_service
 async def test_one_bad_gateway_delays_a_failover_by_a_second_at_most(
-    host: Host[Any], double: type[HostedApi]
+    service_host: Host[Any], double: type[HostedApi]
 ) -> None:
-    harness = host(double())
+    harness = service_host(double())
     harness.api.faults.append(Fault("GET", "", Reply(502, "bad gateway")))
     await harness.publish(WWW, IP_2)
     assert harness.api.rrsets()[WWW, "A"] == (60, [IP_2])
@@ -88,8 +88,10 @@ async def test_one_bad_gateway_delays_a_failover_by_a_second_at_most(
 
 
 @for_each_service
-async def test_readiness_check_makes_no_api_call(host: Host[Any], double: type[HostedApi]) -> None:
-    harness = host(double())
+async def test_readiness_check_makes_no_api_call(
+    service_host: Host[Any], double: type[HostedApi]
+) -> None:
+    harness = service_host(double())
     await harness.fence.read(ZONE)
     calls_per_listing = len(harness.api.calls)
     await harness.read()
@@ -97,8 +99,10 @@ async def test_readiness_check_makes_no_api_call(host: Host[Any], double: type[H
 
 
 @for_each_service
-async def test_apply_disabled_blocks_all_names(host: Host[Any], double: type[HostedApi]) -> None:
-    harness = host(double())
+async def test_apply_disabled_blocks_all_names(
+    service_host: Host[Any], double: type[HostedApi]
+) -> None:
+    harness = service_host(double())
     harness.restart(apply_disabled=True)
     assert "apply_disabled" in (await harness.read()).blockers[RRsetKey(NEW_NAME, "A")].cause
     with pytest.raises(ProviderRefusal, match="apply_disabled"):
@@ -112,11 +116,14 @@ async def test_apply_disabled_blocks_all_names(host: Host[Any], double: type[Hos
 @pytest.mark.parametrize("uses_adapter", [True, False], ids=["with adapter", "general rule"])
 @pytest.mark.parametrize("failure_count", [2, float("inf")])
 async def test_failed_listing_does_not_overwrite_a_foreign_marker(
-    host: Host[Hetzner], monkeypatch: pytest.MonkeyPatch, uses_adapter: bool, failure_count: float
+    service_host: Host[Hetzner],
+    monkeypatch: pytest.MonkeyPatch,
+    uses_adapter: bool,
+    failure_count: float,
 ) -> None:
     if not uses_adapter:
         monkeypatch.setattr("dnslb.providers.octodns.adapters.selection._ADAPTERS", {})
-    harness = host(Hetzner())
+    harness = service_host(Hetzner())
     harness.write_marker(FencingToken("others", 1, 1, "abc"))
     harness.api.faults.append(
         Fault("GET", "/rrsets", hetzner.error(500, "server_error"), failure_count)
@@ -126,8 +133,8 @@ async def test_failed_listing_does_not_overwrite_a_foreign_marker(
     assert harness.api.writes == []
 
 
-async def test_empty_listing_is_confirmed_by_a_second_one(host: Host[Hetzner]) -> None:
-    harness = host(Hetzner())
+async def test_empty_listing_is_confirmed_by_a_second_one(service_host: Host[Hetzner]) -> None:
+    harness = service_host(Hetzner())
     harness.write_marker(FencingToken("others", 1, 1, "abc"))
     harness.api.faults.append(Fault("GET", "/rrsets", Reply(200, {"rrsets": []})))
     with pytest.raises(ProviderRefusal, match="belongs to the owner id 'others'"):
@@ -138,148 +145,159 @@ async def test_empty_listing_is_confirmed_by_a_second_one(host: Host[Hetzner]) -
 
 
 @pytest.fixture
-def cf_harness(host: Host[Cloudflare]) -> HostedHarness[Cloudflare]:
+def cloudflare_harness(service_host: Host[Cloudflare]) -> HostedHarness[Cloudflare]:
     """Cloudflare without records at WWW."""
-    harness = host(Cloudflare())
+    harness = service_host(Cloudflare())
     remove_records(harness.api, WWW)
     return harness
 
 
 async def test_cloudflare_records_keep_their_own_attributes(
-    cf_harness: HostedHarness[Cloudflare],
+    cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
-    cf_harness.api.add(WWW, IP_1, ttl=60, comment="first", settings={"ipv4_only": True})
-    cf_harness.api.add(WWW, IP_2, ttl=60, comment="second", tags=["site:b"])
+    cloudflare_harness.api.add(WWW, IP_1, ttl=60, comment="first", settings={"ipv4_only": True})
+    cloudflare_harness.api.add(WWW, IP_2, ttl=60, comment="second", tags=["site:b"])
     field_names = ("ttl", "comment", "tags", "settings")
-    old_fields_by_content = cf_harness.api.fields_at(WWW, *field_names)
-    await cf_harness.publish(WWW, IP_2)
-    assert cf_harness.api.fields_at(WWW, *field_names) == {IP_2: old_fields_by_content[IP_2]}
-    assert [call.method for call in cf_harness.api.writes] == ["DELETE"]
-    await cf_harness.publish(WWW, IP_1)
-    assert cf_harness.api.fields_at(WWW, *field_names) == {IP_1: old_fields_by_content[IP_1]}
-    await cf_harness.publish(WWW, IP_1, IP_2, IP_3)
-    assert cf_harness.api.fields_at(WWW, *field_names) == {
+    old_fields_by_content = cloudflare_harness.api.fields_at(WWW, *field_names)
+    await cloudflare_harness.publish(WWW, IP_2)
+    assert cloudflare_harness.api.fields_at(WWW, *field_names) == {
+        IP_2: old_fields_by_content[IP_2]
+    }
+    assert [call.method for call in cloudflare_harness.api.writes] == ["DELETE"]
+    await cloudflare_harness.publish(WWW, IP_1)
+    assert cloudflare_harness.api.fields_at(WWW, *field_names) == {
+        IP_1: old_fields_by_content[IP_1]
+    }
+    await cloudflare_harness.publish(WWW, IP_1, IP_2, IP_3)
+    assert cloudflare_harness.api.fields_at(WWW, *field_names) == {
         **old_fields_by_content,
         IP_3: (60, None, [], {}),
     }
 
 
 async def test_cloudflare_standby_inherits_the_attributes(
-    cf_harness: HostedHarness[Cloudflare],
+    cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
-    cf_harness.api.add(WWW, IP_1, ttl=60, comment="web")
-    await cf_harness.publish(WWW, IP_2)
-    assert cf_harness.api.fields_at(WWW, "comment") == {IP_2: ("web",)}
+    cloudflare_harness.api.add(WWW, IP_1, ttl=60, comment="web")
+    await cloudflare_harness.publish(WWW, IP_2)
+    assert cloudflare_harness.api.fields_at(WWW, "comment") == {IP_2: ("web",)}
 
 
 @pytest.mark.parametrize("standby_ips", [(IP_2,), (IPV6,), (IP_2, IP_3, IPV6)])
 async def test_proxied_name_stays_proxied_across_restarts(
-    cf_harness: HostedHarness[Cloudflare], standby_ips: tuple[str, ...]
+    cloudflare_harness: HostedHarness[Cloudflare], standby_ips: tuple[str, ...]
 ) -> None:
-    cf_harness.api.add(WWW, IP_1, proxied=True)
+    cloudflare_harness.api.add(WWW, IP_1, proxied=True)
     for addresses in (standby_ips, (IP_1,)):
-        cf_harness.restart()
-        await cf_harness.publish(WWW, *addresses)
-        assert cf_harness.api.fields_at(WWW, "proxied") == dict.fromkeys(addresses, (True,))
-        assert (await cf_harness.read()).proxied == {WWW}
+        cloudflare_harness.restart()
+        await cloudflare_harness.publish(WWW, *addresses)
+        assert cloudflare_harness.api.fields_at(WWW, "proxied") == dict.fromkeys(addresses, (True,))
+        assert (await cloudflare_harness.read()).proxied == {WWW}
 
 
 async def test_withdrawing_the_only_proxied_record_keeps_the_proxy(
-    cf_harness: HostedHarness[Cloudflare],
+    cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
-    cf_harness.api.add(WWW, IP_1, proxied=True)
-    cf_harness.api.add(WWW, IPV6, ttl=60)
-    await cf_harness.publish(WWW, IPV6)
-    assert cf_harness.api.fields_at(WWW, "proxied") == {IPV6: (True,)}
-    assert [call.method for call in cf_harness.api.writes] == ["PATCH", "DELETE"]
+    cloudflare_harness.api.add(WWW, IP_1, proxied=True)
+    cloudflare_harness.api.add(WWW, IPV6, ttl=60)
+    await cloudflare_harness.publish(WWW, IPV6)
+    assert cloudflare_harness.api.fields_at(WWW, "proxied") == {IPV6: (True,)}
+    assert [call.method for call in cloudflare_harness.api.writes] == ["PATCH", "DELETE"]
 
 
 async def test_proxied_name_that_others_deleted_is_restored_proxied(
-    cf_harness: HostedHarness[Cloudflare],
+    cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
-    cf_harness.api.add(WWW, IP_1, proxied=True)
-    await cf_harness.read()
-    remove_records(cf_harness.api, WWW)
-    await cf_harness.publish(WWW, IP_1)
-    assert cf_harness.api.fields_at(WWW, "proxied") == {IP_1: (True,)}
+    cloudflare_harness.api.add(WWW, IP_1, proxied=True)
+    await cloudflare_harness.read()
+    remove_records(cloudflare_harness.api, WWW)
+    await cloudflare_harness.publish(WWW, IP_1)
+    assert cloudflare_harness.api.fields_at(WWW, "proxied") == {IP_1: (True,)}
 
 
 async def test_new_provider_creates_a_name_proxied_if_the_plan_requests_it(
-    cf_harness: HostedHarness[Cloudflare],
+    cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
     restore_change = Change(
         RRsetKey(WWW, "A"), None, rrset(WWW, IP_1, IP_2), "test", "drift", proxied=True
     )
-    await apply_plan(cf_harness.provider, Plan(ZONE, (restore_change,), TOKEN.term))
-    assert cf_harness.api.fields_at(WWW, "proxied") == {IP_1: (True,), IP_2: (True,)}
-    assert [call.method for call in cf_harness.api.writes] == ["POST", "POST"]
+    await apply_plan(cloudflare_harness.provider, Plan(ZONE, (restore_change,), TOKEN.term))
+    assert cloudflare_harness.api.fields_at(WWW, "proxied") == {IP_1: (True,), IP_2: (True,)}
+    assert [call.method for call in cloudflare_harness.api.writes] == ["POST", "POST"]
 
 
 async def test_last_proxied_record_is_removed_only_by_a_release(
-    cf_harness: HostedHarness[Cloudflare],
+    cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
-    cf_harness.api.add(WWW, IP_1, proxied=True)
+    cloudflare_harness.api.add(WWW, IP_1, proxied=True)
     with pytest.raises(ProviderRefusal, match="and expose the origin server"):
-        await cf_harness.publish(WWW)
+        await cloudflare_harness.publish(WWW)
     key = RRsetKey(WWW, "A")
     release_change = Change(
-        key, (await cf_harness.read()).rrsets[key], None, "a test", "release", "released"
+        key, (await cloudflare_harness.read()).rrsets[key], None, "a test", "release", "released"
     )
-    await apply_plan(cf_harness.provider, Plan(ZONE, (release_change,), TOKEN.term))
-    assert cf_harness.api.fields_at(WWW) == {}
+    await apply_plan(cloudflare_harness.provider, Plan(ZONE, (release_change,), TOKEN.term))
+    assert cloudflare_harness.api.fields_at(WWW) == {}
 
 
 @pytest.mark.parametrize(("ttl", "stored_ttl"), [(300, 1), (60, 60), (30, 60)])
 async def test_auto_ttl_stays_unless_another_is_wanted(
-    cf_harness: HostedHarness[Cloudflare], ttl: int, stored_ttl: int
+    cloudflare_harness: HostedHarness[Cloudflare], ttl: int, stored_ttl: int
 ) -> None:
-    cf_harness.api.add(WWW, IP_1)
-    cf_harness.api.add(WWW, IP_2)
-    await cf_harness.publish(WWW, IP_2, IP_3, ttl=ttl)
-    assert cf_harness.api.fields_at(WWW, "ttl") == {IP_2: (stored_ttl,), IP_3: (stored_ttl,)}
+    cloudflare_harness.api.add(WWW, IP_1)
+    cloudflare_harness.api.add(WWW, IP_2)
+    await cloudflare_harness.publish(WWW, IP_2, IP_3, ttl=ttl)
+    assert cloudflare_harness.api.fields_at(WWW, "ttl") == {
+        IP_2: (stored_ttl,),
+        IP_3: (stored_ttl,),
+    }
 
 
-async def test_page_rule_does_not_block_a_name(cf_harness: HostedHarness[Cloudflare]) -> None:
-    cf_harness.api.add(WWW, IP_1, proxied=True)
-    cf_harness.restart(pagerules=True)
+async def test_page_rule_does_not_block_a_name(
+    cloudflare_harness: HostedHarness[Cloudflare],
+) -> None:
+    cloudflare_harness.api.add(WWW, IP_1, proxied=True)
+    cloudflare_harness.restart(pagerules=True)
     with pytest.raises(ProviderRefusal, match="/pagerules returned HTTP 403"):
-        await cf_harness.read()
+        await cloudflare_harness.read()
     rule_target = {"target": "url", "constraint": {"operator": "matches", "value": f"{WWW}/old*"}}
     rule_action = {"id": "forwarding_url", "value": {"url": f"https://{WWW}/", "status_code": 301}}
-    cf_harness.api.page_rules = [{"id": "p", "targets": [rule_target], "actions": [rule_action]}]
-    assert (await cf_harness.read()).blockers == {}
-    await cf_harness.publish(WWW, IP_2)
-    assert cf_harness.api.fields_at(WWW, "proxied") == {IP_2: (True,)}
+    cloudflare_harness.api.page_rules = [
+        {"id": "p", "targets": [rule_target], "actions": [rule_action]}
+    ]
+    assert (await cloudflare_harness.read()).blockers == {}
+    await cloudflare_harness.publish(WWW, IP_2)
+    assert cloudflare_harness.api.fields_at(WWW, "proxied") == {IP_2: (True,)}
 
 
 async def test_foreign_record_that_the_class_cannot_write_blocks_nothing(
-    cf_harness: HostedHarness[Cloudflare],
+    cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
-    cf_harness.api.add(f"child.{ZONE}", f"1 13 2 {'ab' * 32}", type="DS")
-    await cf_harness.publish(API, IP_1)
-    assert list(cf_harness.api.fields_at(API)) == [IP_1]
+    cloudflare_harness.api.add(f"child.{ZONE}", f"1 13 2 {'ab' * 32}", type="DS")
+    await cloudflare_harness.publish(API, IP_1)
+    assert list(cloudflare_harness.api.fields_at(API)) == [IP_1]
 
 
 async def test_rate_limit_is_temporary_and_names_the_wait(
-    cf_harness: HostedHarness[Cloudflare],
+    cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
     rate_limit_reply = cloudflare.error(429, 971, "Please wait")._replace(
         headers={"Retry-After": "120"}
     )
-    cf_harness.api.faults.append(Fault("POST", "", rate_limit_reply, float("inf")))
+    cloudflare_harness.api.faults.append(Fault("POST", "", rate_limit_reply, float("inf")))
     with pytest.raises(ProviderTemporary) as exc_info:
-        await cf_harness.publish(WWW, IP_1)
+        await cloudflare_harness.publish(WWW, IP_1)
     assert exc_info.value.retry_after_s == 120
 
 
 async def test_rejection_is_a_refusal_only_if_nothing_was_written(
-    cf_harness: HostedHarness[Cloudflare],
+    cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
-    cf_harness.api.add(WWW, IP_1, proxied=True)
+    cloudflare_harness.api.add(WWW, IP_1, proxied=True)
     with pytest.raises(ProviderRefusal, match="not allowed for a proxied record"):
-        await cf_harness.publish(WWW, "10.0.0.1")
+        await cloudflare_harness.publish(WWW, "10.0.0.1")
     with pytest.raises(OutcomeUnknown, match="not allowed for a proxied record"):
-        await cf_harness.publish(WWW, IP_1, IP_2, "192.168.0.1")
+        await cloudflare_harness.publish(WWW, IP_1, IP_2, "192.168.0.1")
 
 
 def test_defaults_apply_unless_the_user_or_a_subclass_sets_them() -> None:
@@ -309,11 +327,11 @@ def test_defaults_apply_unless_the_user_or_a_subclass_sets_them() -> None:
 
 
 async def test_class_without_an_adapted_method_is_refused(
-    cf_harness: HostedHarness[Cloudflare], monkeypatch: pytest.MonkeyPatch
+    cloudflare_harness: HostedHarness[Cloudflare], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delattr("octodns_cloudflare.CloudflareProvider._change_keyer")
     with pytest.raises(ProviderRefusal, match="version of CloudflareProvider is not supported"):
-        await cf_harness.read()
+        await cloudflare_harness.read()
 
 
 # ------------------------------------------------------------------------------------ Route 53
@@ -329,9 +347,9 @@ async def test_class_without_an_adapted_method_is_refused(
     ],
 )
 async def test_routing_policy_blocks_only_its_name(
-    host: Host[Route53], name: str, routing_fields: dict[str, str], cause: str
+    service_host: Host[Route53], name: str, routing_fields: dict[str, str], cause: str
 ) -> None:
-    harness = host(Route53())
+    harness = service_host(Route53())
     remove_records(harness.api, name)
     harness.api.add(name, "A", 60, [IP_1], **routing_fields)
     harness.api.add(name, "A", 60, [IP_3], **routing_fields | {"SetIdentifier": "b"})
@@ -349,9 +367,9 @@ async def test_routing_policy_blocks_only_its_name(
     [("Throttling", ProviderTemporary), ("InvalidChangeBatch", ProviderRefusal)],
 )
 async def test_route53_throttling_is_not_a_refusal(
-    host: Host[Route53], error_code: str, error: type[Exception]
+    service_host: Host[Route53], error_code: str, error: type[Exception]
 ) -> None:
-    harness = host(Route53())
+    harness = service_host(Route53())
     harness.api.faults.append(Fault("POST", "", route53.error(400, error_code, "no"), float("inf")))
     with pytest.raises(error, match=error_code):
         await harness.publish(WWW, IP_2)
@@ -360,8 +378,8 @@ async def test_route53_throttling_is_not_a_refusal(
 # --------------------------------------------------------------------------- Hetzner and deSEC
 
 
-async def test_hetzner_records_keep_their_comments(host: Host[Hetzner]) -> None:
-    harness = host(Hetzner())
+async def test_hetzner_records_keep_their_comments(service_host: Host[Hetzner]) -> None:
+    harness = service_host(Hetzner())
     records = [{"value": IP_1, "comment": "first"}, {"value": IP_2, "comment": "second"}]
     harness.api.rrsets_by_key["www", "A"]["records"] = records
     await harness.publish(WWW, IP_2, ttl=30)
@@ -370,8 +388,10 @@ async def test_hetzner_records_keep_their_comments(host: Host[Hetzner]) -> None:
     assert harness.api.rrsets_by_key["www", "A"]["records"] == records
 
 
-async def test_hetzner_protection_and_secondary_zone_show_on_reading(host: Host[Hetzner]) -> None:
-    harness = host(Hetzner())
+async def test_hetzner_protection_and_secondary_zone_show_on_reading(
+    service_host: Host[Hetzner],
+) -> None:
+    harness = service_host(Hetzner())
     harness.api.rrsets_by_key["www", "A"]["protection"] = {"change": True}
     blockers_by_key = (await harness.read()).blockers
     assert {key.name for key in blockers_by_key} == {WWW}
@@ -381,8 +401,8 @@ async def test_hetzner_protection_and_secondary_zone_show_on_reading(host: Host[
         await harness.read()
 
 
-async def test_desec_minimum_ttl_applies_to_marker_and_addresses(host: Host[Desec]) -> None:
-    harness = host(Desec(minimum_ttl=3600))
+async def test_desec_minimum_ttl_applies_to_marker_and_addresses(service_host: Host[Desec]) -> None:
+    harness = service_host(Desec(minimum_ttl=3600))
     await harness.publish(WWW, IP_2)
     await harness.fence.take(ZONE, NEXT_TERM_TOKEN)
     assert harness.api.rrsets()[WWW, "A"] == (3600, [IP_2])

@@ -20,7 +20,7 @@ from dnslb.providers.octodns.worker_pool import WorkerPool
 from dnslb.providers.octodns.worker_protocol import ProviderClass
 from tests.providers.octodns.harness import OctodnsHarness
 
-pytestmark = pytest.mark.usefixtures("loaded_workers")
+pytestmark = pytest.mark.usefixtures("fast_worker_startup")
 
 
 class ScriptedListingService(OctodnsService):

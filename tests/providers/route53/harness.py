@@ -39,15 +39,15 @@ AWS_ENVIRONMENT = {
 class Route53Harness:
     """Implements `ProviderHarness` and `FenceHarness`."""
 
-    def __init__(self, aws: MotoRoute53) -> None:
-        self.aws = aws
-        self.zone_id = aws.add_zone(ZONE)
-        aws.add_zone(INNER_ZONE)
-        aws.put(INNER_ZONE, "NS", 300, ["ns-2048.awsdns-64.com."])
+    def __init__(self, moto_route53: MotoRoute53) -> None:
+        self.aws = moto_route53
+        self.zone_id = moto_route53.add_zone(ZONE)
+        moto_route53.add_zone(INNER_ZONE)
+        moto_route53.put(INNER_ZONE, "NS", 300, ["ns-2048.awsdns-64.com."])
         for record_set in INITIAL_RRSETS:
-            aws.put(*record_set.key, record_set.ttl, record_set.values)
-        aws.put(ALIAS, "CNAME", 300, [ALIAS_TARGET])
-        aws.put(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
+            moto_route53.put(*record_set.key, record_set.ttl, record_set.values)
+        moto_route53.put(ALIAS, "CNAME", 300, [ALIAS_TARGET])
+        moto_route53.put(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
         self.write_marker(TOKEN)
         self.dump_lines: list[str] = []
         self.started_providers: list[Route53Provider] = []
@@ -96,7 +96,7 @@ def use_fake_aws_credentials(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-async def backend(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Route53Harness]:
+async def provider_harness(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Route53Harness]:
     use_fake_aws_credentials(monkeypatch)
     aws = MotoRoute53()
     with aws.serving():

@@ -19,16 +19,16 @@ from dnslb.errors import ProviderRefusal, ProviderTemporary
 from tests.conformance.provider import MANAGED_NAMES, ZONE
 from tests.doubles.hosted.api import API_TOKEN, Call, Reply
 from tests.doubles.route53_moto import KEY_ID, error
-from tests.providers.route53.harness import Route53Harness, backend
+from tests.providers.route53.harness import Route53Harness, provider_harness
 
-__all__ = ["backend"]
+__all__ = ["provider_harness"]
 UNUSED_SECRET = "a-secret-that-dnslb-has-never-seen"
 FAILING_SCRIPT = f"echo + key={UNUSED_SECRET} >&2; exit 1"
 
 
 @pytest.fixture
 def credential_script(
-    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    provider_harness: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> Path:
     """The profile's credential_process, which issues credentials that are due for a refresh."""
     expires_at = (datetime.now(UTC) + timedelta(minutes=5)).isoformat()
@@ -41,8 +41,8 @@ def credential_script(
     (path := tmp_path / "issue").write_text(f"echo '{credentials_json}'")
     (tmp_path / "config").write_text(f"[profile dns]\ncredential_process = sh {path}\n")
     monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
-    backend.aws.credentials_by_key_id = {KEY_ID: (API_TOKEN, "session-token")}
-    backend.restart(profile="dns")
+    provider_harness.aws.credentials_by_key_id = {KEY_ID: (API_TOKEN, "session-token")}
+    provider_harness.restart(profile="dns")
     return path
 
 
@@ -64,91 +64,91 @@ def hang_until(event: threading.Event, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def test_valid_credentials_stay_in_use_if_their_refresh_fails(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
     credential_script: Path,
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_WAIT_S_MAX", 60.0)
-    await backend.provider.read(ZONE, MANAGED_NAMES)
+    await provider_harness.provider.read(ZONE, MANAGED_NAMES)
     await trio.Path(credential_script).write_text(FAILING_SCRIPT)
-    assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets
+    assert (await provider_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets
     assert "credential_process" in caplog.text
     assert UNUSED_SECRET not in caplog.text
 
 
 async def test_valid_credentials_stay_in_use_if_their_refresh_hangs(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
     credential_script: Path,
     monkeypatch: pytest.MonkeyPatch,
     unblock_event: threading.Event,
 ) -> None:
-    await backend.provider.read(ZONE, MANAGED_NAMES)
+    await provider_harness.provider.read(ZONE, MANAGED_NAMES)
     monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_WAIT_S_MAX", 0.01)
     hang_until(unblock_event, monkeypatch)
-    assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets
+    assert (await provider_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets
 
 
 async def test_rejection_is_reported_if_reloading_the_credentials_hangs(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
     credential_script: Path,
     monkeypatch: pytest.MonkeyPatch,
     unblock_event: threading.Event,
 ) -> None:
     text = await trio.Path(credential_script).read_text()
     await trio.Path(credential_script).write_text(re.sub('"Expiration": "[^"]*", ', "", text))
-    await backend.provider.read(ZONE, MANAGED_NAMES)
+    await provider_harness.provider.read(ZONE, MANAGED_NAMES)
     monkeypatch.setattr("dnslb.providers.common.http_api.CREDENTIAL_RELOAD_S_MAX", 0.01)
     hang_until(unblock_event, monkeypatch)
-    backend.aws.credentials_by_key_id = {}
+    provider_harness.aws.credentials_by_key_id = {}
     with pytest.raises(ProviderRefusal, match="InvalidClientTokenId"):
-        await backend.provider.read(ZONE, MANAGED_NAMES)
+        await provider_harness.provider.read(ZONE, MANAGED_NAMES)
 
 
 async def test_output_of_a_failed_credential_process_is_not_shown(
-    backend: Route53Harness, credential_script: Path
+    provider_harness: Route53Harness, credential_script: Path
 ) -> None:
     await trio.Path(credential_script).write_text(FAILING_SCRIPT)
     with pytest.raises(ProviderTemporary, match="credential_process") as exc_info:
-        await backend.provider.read(ZONE, MANAGED_NAMES)
+        await provider_harness.provider.read(ZONE, MANAGED_NAMES)
     assert UNUSED_SECRET not in f"{exc_info.value} {exc_info.value.__cause__}"
 
 
 @pytest.mark.parametrize("env_name", ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN"])
 async def test_credential_with_a_line_break_is_explained_and_not_shown(
-    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, env_name: str
+    provider_harness: Route53Harness, monkeypatch: pytest.MonkeyPatch, env_name: str
 ) -> None:
     monkeypatch.setenv(env_name, f"{UNUSED_SECRET}\n")
     with pytest.raises(ProviderRefusal, match="line break") as exc_info:
-        await backend.provider.read(ZONE, MANAGED_NAMES)
-    assert UNUSED_SECRET not in f"{exc_info.value} {backend.dump_lines}"
+        await provider_harness.provider.read(ZONE, MANAGED_NAMES)
+    assert UNUSED_SECRET not in f"{exc_info.value} {provider_harness.dump_lines}"
 
 
 async def test_echoed_authorization_header_is_redacted(
-    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch
+    provider_harness: Route53Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def echo_authorization(request: Call) -> Reply:
         return error(
             400, "IncompleteSignature", f"Authorization={request.headers['Authorization']}"
         )
 
-    monkeypatch.setattr(backend.aws, "handle", echo_authorization)
+    monkeypatch.setattr(provider_harness.aws, "handle", echo_authorization)
     with pytest.raises(ProviderRefusal) as exc_info:
-        await backend.provider.read(ZONE, MANAGED_NAMES)
-    signature = backend.aws.calls[0].headers["Authorization"].rpartition("=")[2]
-    output = f"{exc_info.value} {backend.dump_lines}"
+        await provider_harness.provider.read(ZONE, MANAGED_NAMES)
+    signature = provider_harness.aws.calls[0].headers["Authorization"].rpartition("=")[2]
+    output = f"{exc_info.value} {provider_harness.dump_lines}"
     assert KEY_ID not in output
     assert signature not in output
 
 
 @pytest.mark.long
 async def test_web_identity_follows_a_rotated_token_and_survives_an_outage_of_sts(
-    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    provider_harness: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     from moto.moto_server.werkzeug_app import create_backend_app
 
     sts_client, presented_tokens = create_backend_app("sts").test_client(), list[str]()
-    handle_route53, is_sts_up = backend.aws.handle, True
+    handle_route53, is_sts_up = provider_harness.aws.handle, True
 
     def handle(req: Call) -> Reply:
         if req.path != "/":
@@ -165,25 +165,25 @@ async def test_web_identity_follows_a_rotated_token_and_survives_an_outage_of_st
             re.findall(f"<{tag}>(.*?)<", text)[0]
             for tag in ("AccessKeyId", "SecretAccessKey", "SessionToken")
         )
-        backend.aws.credentials_by_key_id[key_id] = (secret, token)
+        provider_harness.aws.credentials_by_key_id[key_id] = (secret, token)
         return Reply(200, text)
 
-    monkeypatch.setattr(backend.aws, "handle", handle)
+    monkeypatch.setattr(provider_harness.aws, "handle", handle)
     monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_WAIT_S_MAX", 60.0)
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
-    monkeypatch.setenv("AWS_ENDPOINT_URL_STS", backend.aws.url)
+    monkeypatch.setenv("AWS_ENDPOINT_URL_STS", provider_harness.aws.url)
     monkeypatch.setenv("AWS_ROLE_ARN", "arn:aws:iam::111122223333:role/dnslb")
     monkeypatch.setenv("AWS_WEB_IDENTITY_TOKEN_FILE", str(tmp_path / "token"))
     for token in ("first-web-token", "second-web-token"):
         (tmp_path / "token").write_text(token)
-        backend.aws.credentials_by_key_id = {}
-        assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets
+        provider_harness.aws.credentials_by_key_id = {}
+        assert (await provider_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets
         assert presented_tokens[-1] == token
     is_sts_up = False
-    assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets
-    dump = "\n".join(backend.dump_lines)
+    assert (await provider_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets
+    dump = "\n".join(provider_harness.dump_lines)
     assert not any(
         secret in dump
-        for credentials in backend.aws.credentials_by_key_id.values()
+        for credentials in provider_harness.aws.credentials_by_key_id.values()
         for secret in credentials
     )

@@ -40,11 +40,11 @@ from tests.doubles.route53_moto import KEY_ID, error
 from tests.providers.route53.harness import (
     MARKER_NAME,
     Route53Harness,
-    backend,
+    provider_harness,
     use_fake_aws_credentials,
 )
 
-__all__ = ["backend"]
+__all__ = ["provider_harness"]
 FAILOVER_RRSET = rrset(WWW, "192.0.2.1")
 SOA_XML = (
     f"<ResourceRecordSet><Name>{ZONE}.</Name><Type>SOA</Type><TTL>1</TTL><ResourceRecords>"
@@ -81,56 +81,56 @@ def stored_addresses(harness: Route53Harness, name: str = WWW) -> list[str]:
     [(0, ["GET", "POST", "GET"]), (2000, [f"GET {MARKER_NAME}.", "POST", f"GET {WWW}."])],
 )
 async def test_failover_takes_three_calls(
-    backend: Route53Harness, filler_count: int, expected_calls: list[str]
+    provider_harness: Route53Harness, filler_count: int, expected_calls: list[str]
 ) -> None:
-    backend.add_filler_names(filler_count)
-    assert await fail_over(backend, FAILOVER_RRSET) == expected_calls
-    assert stored_addresses(backend) == ["192.0.2.1"]
+    provider_harness.add_filler_names(filler_count)
+    assert await fail_over(provider_harness, FAILOVER_RRSET) == expected_calls
+    assert stored_addresses(provider_harness) == ["192.0.2.1"]
 
 
-async def test_fifty_names_share_one_batch(backend: Route53Harness) -> None:
-    backend.add_filler_names(50)
+async def test_fifty_names_share_one_batch(provider_harness: Route53Harness) -> None:
+    provider_harness.add_filler_names(50)
     rrsets = [rrset(f"host{i}.{ZONE}", "198.51.100.1") for i in range(50)]
-    assert await fail_over(backend, *rrsets) == ["GET", "POST", "GET"]
+    assert await fail_over(provider_harness, *rrsets) == ["GET", "POST", "GET"]
 
 
 @pytest.mark.long
 async def test_change_beyond_the_batch_limit_is_split_and_pages_are_followed(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
 ) -> None:
-    backend.add_filler_names(400)
+    provider_harness.add_filler_names(400)
     addresses = [f"192.0.2.{host}" for host in range(1, 9)]
     rrsets = [rrset(f"host{i}.{ZONE}", *addresses) for i in range(150)]
-    assert await fail_over(backend, *rrsets) == [
+    assert await fail_over(provider_harness, *rrsets) == [
         *(f"GET {MARKER_NAME}.", "POST", "POST", "GET"),
-        f"GET {backend.aws.calls[-1].query['name']}",
+        f"GET {provider_harness.aws.calls[-1].query['name']}",
     ]
-    assert stored_addresses(backend, f"host149.{ZONE}") == addresses
+    assert stored_addresses(provider_harness, f"host149.{ZONE}") == addresses
 
 
 async def test_takeover_between_read_and_batch_changes_nothing(
-    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch
+    provider_harness: Route53Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await fence_of(backend).take(ZONE, TOKEN)
-    real_send = backend.api.send
+    await fence_of(provider_harness).take(ZONE, TOKEN)
+    real_send = provider_harness.api.send
 
     async def take_over_first(batch: Batch) -> None:
-        backend.write_marker(TOKEN._replace(term=2))
+        provider_harness.write_marker(TOKEN._replace(term=2))
         await real_send(batch)
 
-    monkeypatch.setattr(backend.api, "send", take_over_first)
+    monkeypatch.setattr(provider_harness.api, "send", take_over_first)
     with pytest.raises(ProviderConflict, match="another writer changed"):
-        await fail_over(backend, FAILOVER_RRSET)
-    assert stored_addresses(backend) == ["192.0.2.1", "192.0.2.2"]
+        await fail_over(provider_harness, FAILOVER_RRSET)
+    assert stored_addresses(provider_harness) == ["192.0.2.1", "192.0.2.2"]
 
 
 async def test_zone_is_updated_without_the_condition_if_route53_rejects_it(
-    backend: Route53Harness, caplog: pytest.LogCaptureFixture
+    provider_harness: Route53Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    backend.aws.unchanged_set = "rejected"
-    await fence_of(backend).take(ZONE, TOKEN)
+    provider_harness.aws.unchanged_set = "rejected"
+    await fence_of(provider_harness).take(ZONE, TOKEN)
     assert "will send unconditional updates" in caplog.text
-    assert await fail_over(backend, FAILOVER_RRSET) == ["GET", "POST", "GET"]
+    assert await fail_over(provider_harness, FAILOVER_RRSET) == ["GET", "POST", "GET"]
 
 
 @pytest.mark.parametrize(
@@ -138,23 +138,25 @@ async def test_zone_is_updated_without_the_condition_if_route53_rejects_it(
     [("checked", "holds"), ("rejected", "unsupported"), ("ignored", "ignored")],
 )
 async def test_condition_probe_reports_what_the_service_does_and_never_sends_the_marker(
-    backend: Route53Harness, behaviour: str, expected_result: str
+    provider_harness: Route53Harness, behaviour: str, expected_result: str
 ) -> None:
-    vars(backend.aws)["unchanged_set"] = behaviour
-    probe = BatchConditionProbe(backend.api)
+    vars(provider_harness.aws)["unchanged_set"] = behaviour
+    probe = BatchConditionProbe(provider_harness.api)
     assert (await probe.run(ZONE, API)).verdict == expected_result
     await probe.clean(ZONE, API)
-    assert (API, "TXT") not in backend.aws.rrsets()
-    assert not any(b"_dnslb" in call.body for call in backend.aws.writes)
+    assert (API, "TXT") not in provider_harness.aws.rrsets()
+    assert not any(b"_dnslb" in call.body for call in provider_harness.aws.writes)
 
 
-async def test_condition_probe_leaves_a_foreign_txt_record_alone(backend: Route53Harness) -> None:
-    backend.aws.put(API, "TXT", 60, ['"theirs"'])
-    probe = BatchConditionProbe(backend.api)
+async def test_condition_probe_leaves_a_foreign_txt_record_alone(
+    provider_harness: Route53Harness,
+) -> None:
+    provider_harness.aws.put(API, "TXT", 60, ['"theirs"'])
+    probe = BatchConditionProbe(provider_harness.api)
     with pytest.raises(ProviderRefusal, match="already has a TXT record"):
         await probe.run(ZONE, API)
     await probe.clean(ZONE, API)
-    assert backend.aws.writes == []
+    assert provider_harness.aws.writes == []
 
 
 # ---------------------------------------------------------------------------- zones and records
@@ -162,12 +164,12 @@ async def test_condition_probe_leaves_a_foreign_txt_record_alone(backend: Route5
 
 @pytest.mark.parametrize("filler_count", [0, 700])
 async def test_wildcard_is_created_and_withdrawn(
-    backend: Route53Harness, filler_count: int
+    provider_harness: Route53Harness, filler_count: int
 ) -> None:
-    backend.add_filler_names(filler_count)
-    await fail_over(backend, rrset(f"*.{ZONE}", "192.0.2.1", "192.0.2.2"))
-    await fail_over(backend, rrset(f"*.{ZONE}", "192.0.2.2"))
-    assert stored_addresses(backend, rf"\052.{ZONE}") == ["192.0.2.2"]
+    provider_harness.add_filler_names(filler_count)
+    await fail_over(provider_harness, rrset(f"*.{ZONE}", "192.0.2.1", "192.0.2.2"))
+    await fail_over(provider_harness, rrset(f"*.{ZONE}", "192.0.2.2"))
+    assert stored_addresses(provider_harness, rf"\052.{ZONE}") == ["192.0.2.2"]
 
 
 @pytest.mark.parametrize(
@@ -179,75 +181,83 @@ async def test_wildcard_is_created_and_withdrawn(
     ],
 )
 async def test_special_record_set_blocks_only_its_name(
-    backend: Route53Harness, values: list[str], fields: dict[str, object], feature: str
+    provider_harness: Route53Harness, values: list[str], fields: dict[str, object], feature: str
 ) -> None:
-    backend.aws.add(NEW_NAME, "A", 60, values, **fields)
-    reading = await backend.provider.read(ZONE, MANAGED_NAMES)
+    provider_harness.aws.add(NEW_NAME, "A", 60, values, **fields)
+    reading = await provider_harness.provider.read(ZONE, MANAGED_NAMES)
     assert {key.name for key in reading.blockers} == {NEW_NAME}
     assert f"uses {feature}" in reading.blockers[RRsetKey(NEW_NAME, "A")].cause
     with pytest.raises(ProviderRefusal, match=feature):
-        await fail_over(backend, rrset(NEW_NAME, "192.0.2.8"))
-    assert backend.aws.writes == []
-    await fail_over(backend, FAILOVER_RRSET)
+        await fail_over(provider_harness, rrset(NEW_NAME, "192.0.2.8"))
+    assert provider_harness.aws.writes == []
+    await fail_over(provider_harness, FAILOVER_RRSET)
 
 
 async def test_ambiguous_zone_is_refused_until_its_id_is_configured(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
 ) -> None:
-    private_zone_id = backend.aws.add_zone(ZONE, private=True)
-    backend.aws.put(MARKER_NAME, "TXT", 0, ())
+    private_zone_id = provider_harness.aws.add_zone(ZONE, private=True)
+    provider_harness.aws.put(MARKER_NAME, "TXT", 0, ())
     with pytest.raises(ProviderRefusal, match=rf"{private_zone_id} \(private\).*route53-zones"):
-        await backend.provider.read(ZONE, MANAGED_NAMES)
-    backend.aws.denied_actions = {"ListHostedZones"}
-    backend.restart({ZONE: private_zone_id})
-    public_rrsets = backend.aws.rrsets()
-    await fence_of(backend).take(ZONE, TOKEN)
-    await fail_over(backend, FAILOVER_RRSET)
-    assert (await backend.api.hosted_zone(ZONE)).is_private
-    assert backend.aws.rrsets() == public_rrsets
+        await provider_harness.provider.read(ZONE, MANAGED_NAMES)
+    provider_harness.aws.denied_actions = {"ListHostedZones"}
+    provider_harness.restart({ZONE: private_zone_id})
+    public_rrsets = provider_harness.aws.rrsets()
+    await fence_of(provider_harness).take(ZONE, TOKEN)
+    await fail_over(provider_harness, FAILOVER_RRSET)
+    assert (await provider_harness.api.hosted_zone(ZONE)).is_private
+    assert provider_harness.aws.rrsets() == public_rrsets
 
 
-async def test_id_of_another_zone_is_refused(backend: Route53Harness) -> None:
-    backend.restart({ZONE: backend.aws.add_zone("example.net")})
+async def test_id_of_another_zone_is_refused(provider_harness: Route53Harness) -> None:
+    provider_harness.restart({ZONE: provider_harness.aws.add_zone("example.net")})
     with pytest.raises(ProviderRefusal, match=r"is example\.net, not example\.org"):
-        await backend.provider.find_zone(WWW)
+        await provider_harness.provider.find_zone(WWW)
 
 
 async def test_second_zone_of_the_same_name_does_not_stop_a_running_provider(
-    backend: Route53Harness, caplog: pytest.LogCaptureFixture
+    provider_harness: Route53Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    await backend.provider.read(ZONE, MANAGED_NAMES)
-    backend.aws.add_zone(ZONE, private=True)
-    await backend.api.zones.get(0.0)
-    await fail_over(backend, FAILOVER_RRSET)
-    assert stored_addresses(backend) == ["192.0.2.1"]
+    await provider_harness.provider.read(ZONE, MANAGED_NAMES)
+    provider_harness.aws.add_zone(ZONE, private=True)
+    await provider_harness.api.zones.get(0.0)
+    await fail_over(provider_harness, FAILOVER_RRSET)
+    assert stored_addresses(provider_harness) == ["192.0.2.1"]
     assert "route53-zones" in caplog.text
 
 
-async def test_recreated_zone_is_found_at_the_second_attempt(backend: Route53Harness) -> None:
-    await backend.provider.read(ZONE, MANAGED_NAMES)
-    await backend.break_zone()
-    backend.aws.add_zone(ZONE)
+async def test_recreated_zone_is_found_at_the_second_attempt(
+    provider_harness: Route53Harness,
+) -> None:
+    await provider_harness.provider.read(ZONE, MANAGED_NAMES)
+    await provider_harness.break_zone()
+    provider_harness.aws.add_zone(ZONE)
     with pytest.raises(ProviderRefusal, match="NoSuchHostedZone"):
-        await backend.provider.read(ZONE, MANAGED_NAMES)
-    assert (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets == {}
+        await provider_harness.provider.read(ZONE, MANAGED_NAMES)
+    assert (await provider_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets == {}
 
 
-async def test_name_servers_are_read_once(backend: Route53Harness) -> None:
-    assert "ns-2048.awsdns-64.com" in await backend.api.name_servers(ZONE)
-    backend.aws.calls.clear()
-    await backend.api.name_servers(ZONE)
-    assert backend.aws.calls == []
+async def test_name_servers_are_read_once(provider_harness: Route53Harness) -> None:
+    assert "ns-2048.awsdns-64.com" in await provider_harness.api.name_servers(ZONE)
+    provider_harness.aws.calls.clear()
+    await provider_harness.api.name_servers(ZONE)
+    assert provider_harness.aws.calls == []
 
 
-async def test_next_page_starts_at_the_set_identifier(backend: Route53Harness) -> None:
+async def test_next_page_starts_at_the_set_identifier(provider_harness: Route53Harness) -> None:
     pagination_xml = (
         f"<IsTruncated>true</IsTruncated><NextRecordName>{API}.</NextRecordName>"
         "<NextRecordType>A</NextRecordType><NextRecordIdentifier>a b+/</NextRecordIdentifier>"
     )
-    backend.aws.faults.append(Fault("GET", "/rrset", page_reply(pagination_xml=pagination_xml)))
-    assert RRsetKey(WWW, "A") in (await backend.provider.read(ZONE, MANAGED_NAMES)).rrsets
-    assert backend.aws.calls[-1].query == {"name": f"{API}.", "type": "A", "identifier": "a b+/"}
+    provider_harness.aws.faults.append(
+        Fault("GET", "/rrset", page_reply(pagination_xml=pagination_xml))
+    )
+    assert RRsetKey(WWW, "A") in (await provider_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets
+    assert provider_harness.aws.calls[-1].query == {
+        "name": f"{API}.",
+        "type": "A",
+        "identifier": "a b+/",
+    }
 
 
 # --------------------------------------------------------------------------------------- errors
@@ -270,11 +280,11 @@ async def test_next_page_starts_at_the_set_identifier(backend: Route53Harness) -
     ids=["empty", "html", "502", "no SOA", "no end", "no next", "loop", "bad TTL"],
 )
 async def test_unusable_listing_is_an_error_and_not_an_empty_zone(
-    backend: Route53Harness, reply: Reply
+    provider_harness: Route53Harness, reply: Reply
 ) -> None:
-    backend.aws.faults.append(Fault("GET", "/rrset", reply, times=3))
+    provider_harness.aws.faults.append(Fault("GET", "/rrset", reply, times=3))
     with pytest.raises(ProviderTemporary):
-        await backend.provider.read(ZONE, MANAGED_NAMES)
+        await provider_harness.provider.read(ZONE, MANAGED_NAMES)
 
 
 @pytest.mark.parametrize(
@@ -287,84 +297,96 @@ async def test_unusable_listing_is_an_error_and_not_an_empty_zone(
     ],
 )
 async def test_failed_batch_is_classified(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
     monkeypatch: pytest.MonkeyPatch,
     reply: Reply,
     error_type: type[ProviderError],
 ) -> None:
     monkeypatch.setattr("dnslb.providers.common.http_api.THROTTLE_PAUSES_S", (0.001,))
-    await fence_of(backend).take(ZONE, TOKEN)
-    backend.aws.faults.append(Fault("POST", "/rrset/", reply, times=2))
+    await fence_of(provider_harness).take(ZONE, TOKEN)
+    provider_harness.aws.faults.append(Fault("POST", "/rrset/", reply, times=2))
     with pytest.raises(error_type):
-        await fail_over(backend, FAILOVER_RRSET)
+        await fail_over(provider_harness, FAILOVER_RRSET)
 
 
 @pytest.mark.parametrize("error_code", ["Throttling", "PriorRequestNotComplete"])
 async def test_throttled_batch_is_repeated(
-    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, error_code: str
+    provider_harness: Route53Harness, monkeypatch: pytest.MonkeyPatch, error_code: str
 ) -> None:
     monkeypatch.setattr("dnslb.providers.common.http_api.THROTTLE_PAUSES_S", (0.001, 0.001))
-    backend.aws.faults.append(Fault("POST", "/rrset/", error(400, error_code, "busy"), times=2))
-    assert await fail_over(backend, FAILOVER_RRSET) == ["GET", "POST", "POST", "POST", "GET"]
+    provider_harness.aws.faults.append(
+        Fault("POST", "/rrset/", error(400, error_code, "busy"), times=2)
+    )
+    assert await fail_over(provider_harness, FAILOVER_RRSET) == [
+        "GET",
+        "POST",
+        "POST",
+        "POST",
+        "GET",
+    ]
 
 
-async def test_no_call_is_made_before_retry_after(backend: Route53Harness) -> None:
-    backend.aws.faults.append(Fault("GET", "", Reply(429, "slow down", {"Retry-After": "120"})))
+async def test_no_call_is_made_before_retry_after(provider_harness: Route53Harness) -> None:
+    provider_harness.aws.faults.append(
+        Fault("GET", "", Reply(429, "slow down", {"Retry-After": "120"}))
+    )
     for _ in range(2):
         with pytest.raises(ProviderTemporary) as exc_info:
-            await backend.provider.read(ZONE, MANAGED_NAMES)
+            await provider_harness.provider.read(ZONE, MANAGED_NAMES)
         assert 60 < (exc_info.value.retry_after_s or 0) <= 120
-    assert len(backend.aws.calls) == 1
+    assert len(provider_harness.aws.calls) == 1
 
 
 @pytest.mark.parametrize(
     "action",
     ["ListHostedZones", "GetHostedZone", "ListResourceRecordSets", "ChangeResourceRecordSets"],
 )
-async def test_missing_permission_is_named(backend: Route53Harness, action: str) -> None:
-    backend.aws.denied_actions = {action}
-    backend.restart({ZONE: backend.zone_id} if action == "GetHostedZone" else {})
+async def test_missing_permission_is_named(provider_harness: Route53Harness, action: str) -> None:
+    provider_harness.aws.denied_actions = {action}
+    provider_harness.restart({ZONE: provider_harness.zone_id} if action == "GetHostedZone" else {})
     with pytest.raises(ProviderRefusal, match=f"must allow route53:{action} on"):
-        await backend.provider.rehearse(ZONE, MANAGED_NAMES)
+        await provider_harness.provider.rehearse(ZONE, MANAGED_NAMES)
 
 
 async def test_rehearsal_changes_nothing_and_finds_a_name_that_the_policy_omits(
-    backend: Route53Harness,
+    provider_harness: Route53Harness,
 ) -> None:
-    old_rrsets = backend.aws.rrsets()
-    backend.aws.writable_names = {MARKER_NAME, *MANAGED_NAMES}
-    assert "IAM allows" in await backend.provider.rehearse(ZONE, MANAGED_NAMES)
-    backend.aws.writable_names = {MARKER_NAME}
+    old_rrsets = provider_harness.aws.rrsets()
+    provider_harness.aws.writable_names = {MARKER_NAME, *MANAGED_NAMES}
+    assert "IAM allows" in await provider_harness.provider.rehearse(ZONE, MANAGED_NAMES)
+    provider_harness.aws.writable_names = {MARKER_NAME}
     with pytest.raises(ProviderRefusal, match=f"for {MARKER_NAME} TXT, {API} A"):
-        await backend.provider.rehearse(ZONE, [API])
-    assert backend.aws.rrsets() == old_rrsets
+        await provider_harness.provider.rehearse(ZONE, [API])
+    assert provider_harness.aws.rrsets() == old_rrsets
 
 
 # ---------------------------------------------------------------------------------- credentials
 
 
 async def test_rotated_key_is_read_from_the_profile_after_a_rejection(
-    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    provider_harness: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     def rotate_key(key_id: str) -> None:
-        backend.aws.credentials_by_key_id = {key_id: (f"secret-of-{key_id}", "")}
+        provider_harness.aws.credentials_by_key_id = {key_id: (f"secret-of-{key_id}", "")}
         text = f"[dns]\naws_access_key_id={key_id}\naws_secret_access_key=secret-of-{key_id}\n"
         (tmp_path / "credentials").write_text(text)
 
     monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", str(tmp_path / "credentials"))
     rotate_key("OLD")
-    backend.restart(profile="dns")
-    await backend.provider.read(ZONE, MANAGED_NAMES)
+    provider_harness.restart(profile="dns")
+    await provider_harness.provider.read(ZONE, MANAGED_NAMES)
     rotate_key("NEW")
-    await write_rrsets(backend.provider, {FAILOVER_RRSET.key: FAILOVER_RRSET}, MANAGED_NAMES)
-    assert stored_addresses(backend) == ["192.0.2.1"]
+    await write_rrsets(
+        provider_harness.provider, {FAILOVER_RRSET.key: FAILOVER_RRSET}, MANAGED_NAMES
+    )
+    assert stored_addresses(provider_harness) == ["192.0.2.1"]
 
 
 async def test_expiring_credentials_are_refreshed(
-    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    provider_harness: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     def issue_credentials(token: str, expires_at: str) -> None:
-        backend.aws.credentials_by_key_id = {KEY_ID: (API_TOKEN, token)}
+        provider_harness.aws.credentials_by_key_id = {KEY_ID: (API_TOKEN, token)}
         credentials = {"AccessKeyId": KEY_ID, "SecretAccessKey": API_TOKEN, "SessionToken": token}
         (tmp_path / "issued").write_text(
             json.dumps({"Version": 1, "Expiration": expires_at, **credentials})
@@ -375,22 +397,22 @@ async def test_expiring_credentials_are_refreshed(
     monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
     monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_WAIT_S_MAX", 60.0)
     issue_credentials("first-token", (datetime.now(UTC) + timedelta(minutes=5)).isoformat())
-    backend.restart(profile="dns")
-    await backend.provider.read(ZONE, MANAGED_NAMES)
+    provider_harness.restart(profile="dns")
+    await provider_harness.provider.read(ZONE, MANAGED_NAMES)
     issue_credentials("second-token", "2999-01-01T00:00:00Z")
-    assert await fail_over(backend, FAILOVER_RRSET) == ["GET", "POST", "GET"]
-    assert not any(text.startswith("< 403") for text in backend.dump_lines)
+    assert await fail_over(provider_harness, FAILOVER_RRSET) == ["GET", "POST", "GET"]
+    assert not any(text.startswith("< 403") for text in provider_harness.dump_lines)
 
 
 async def test_wrong_secret_is_explained_and_no_secret_is_shown(
-    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch
+    provider_harness: Route53Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     token = "session/token+value=="
     monkeypatch.setenv("AWS_SESSION_TOKEN", token)
-    backend.aws.credentials_by_key_id = {KEY_ID: ("another secret", token)}
+    provider_harness.aws.credentials_by_key_id = {KEY_ID: ("another secret", token)}
     with pytest.raises(ProviderRefusal, match="check the AWS secret access key") as exc_info:
-        await backend.provider.read(ZONE, MANAGED_NAMES)
-    output = "\n".join([str(exc_info.value), *backend.dump_lines])
+        await provider_harness.provider.read(ZONE, MANAGED_NAMES)
+    output = "\n".join([str(exc_info.value), *provider_harness.dump_lines])
     assert "x-amz-security-token:***" in output
     assert not any(secret in output for secret in (token, API_TOKEN, "Signature="))
 
@@ -400,13 +422,16 @@ async def test_wrong_secret_is_explained_and_no_secret_is_shown(
     [(None, "no AWS credentials were found"), ("typo", "check route53-profile")],
 )
 async def test_missing_credentials_are_explained_without_a_call(
-    backend: Route53Harness, monkeypatch: pytest.MonkeyPatch, profile: str | None, text: str
+    provider_harness: Route53Harness,
+    monkeypatch: pytest.MonkeyPatch,
+    profile: str | None,
+    text: str,
 ) -> None:
     monkeypatch.delenv("AWS_ACCESS_KEY_ID")
-    backend.restart(profile=profile)
+    provider_harness.restart(profile=profile)
     with pytest.raises(ProviderError, match=text):
-        await backend.provider.read(ZONE, MANAGED_NAMES)
-    assert backend.aws.calls == []
+        await provider_harness.provider.read(ZONE, MANAGED_NAMES)
+    assert provider_harness.aws.calls == []
 
 
 @pytest.mark.parametrize(

@@ -107,7 +107,7 @@ async def zone_dir(
 
 
 @pytest.fixture
-def real() -> None:
+def require_checkconf() -> None:
     require_program("named-checkconf")
 
 
@@ -117,7 +117,7 @@ async def wait_until(condition: Callable[[], bool]) -> None:
             await trio.sleep(0.01)
 
 
-@pytest.mark.usefixtures("real")
+@pytest.mark.usefixtures("require_checkconf")
 async def test_syntax_error_raises_alert_without_blocking_writes(zone_dir: ZoneDirectory) -> None:
     zone_dir.start()
     await zone_dir.write_externally(BROKEN_TEXT)
@@ -137,7 +137,7 @@ async def test_syntax_error_raises_alert_without_blocking_writes(zone_dir: ZoneD
     await wait_until(lambda: not zone_dir.alerts())
 
 
-@pytest.mark.usefixtures("real")
+@pytest.mark.usefixtures("require_checkconf")
 async def test_included_file_is_found_where_named_finds_it(
     zone_dir: ZoneDirectory, tmp_path: Path
 ) -> None:
@@ -169,7 +169,7 @@ async def test_built_in_parser_validates_when_check_tools_are_missing(
     await wait_until(lambda: not zone_dir.alerts())
 
 
-@pytest.mark.usefixtures("real")
+@pytest.mark.usefixtures("require_checkconf")
 @pytest.mark.parametrize(
     ("line", "is_broken"),
     [
@@ -217,7 +217,7 @@ async def test_existing_errors_do_not_block_adding_a_name(
     assert "192.0.2.9\n" in file.read_text()
 
 
-@pytest.mark.usefixtures("real")
+@pytest.mark.usefixtures("require_checkconf")
 async def test_rrset_above_the_record_limit_raises_alert(zone_dir: ZoneDirectory) -> None:
     """Its tools do not count them."""
     zone_dir.listener.kept = [ZONE, "good.example"]
@@ -247,11 +247,11 @@ def test_name_above_the_type_limit_is_reported() -> None:
 
 
 async def test_file_unreadable_by_named_raises_alert(
-    zone_dir: ZoneDirectory, reachable: Path, monkeypatch: pytest.MonkeyPatch
+    zone_dir: ZoneDirectory, world_readable_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     other_user_process = NamedProcess(os.getuid() + 1, frozenset({os.getgid() + 1}))
     monkeypatch.setattr(checkzone_module, "running_named_processes", lambda: [other_user_process])
-    zone_dir.directory = reachable
+    zone_dir.directory = world_readable_dir
     file = zone_dir.directory / f"{ZONE}.zone"
     zone_dir.start()
     await zone_dir.write_externally(TEXT)
@@ -272,7 +272,7 @@ def serial_querier(serial: int | None) -> QuerySerials:
     return query_serials
 
 
-@pytest.mark.usefixtures("real")
+@pytest.mark.usefixtures("require_checkconf")
 @pytest.mark.parametrize(
     ("text", "ask", "severity"),
     [
@@ -299,7 +299,7 @@ async def test_alert_severity_depends_on_whether_the_server_loaded_the_file(
     assert zone_dir.alerts().get(ZONE, (None,))[0] == severity
 
 
-@pytest.mark.usefixtures("real")
+@pytest.mark.usefixtures("require_checkconf")
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_file_is_accepted_once_the_server_has_loaded_our_write(
     zone_dir: ZoneDirectory, tmp_path: Path, restarts: bool
@@ -334,7 +334,7 @@ async def test_file_is_accepted_once_the_server_has_loaded_our_write(
     assert ZONE not in zone_dir.alerts()
 
 
-@pytest.mark.usefixtures("real")
+@pytest.mark.usefixtures("require_checkconf")
 async def test_alerts_for_many_broken_files_are_capped(zone_dir: ZoneDirectory) -> None:
     zone_dir.listener.kept = [f"z{i}.example" for i in range(ALERTS_MAX + 3)]
     zone_dir.start()
@@ -372,52 +372,54 @@ class BlockingCheckconf:
 
 
 @pytest.fixture
-def checkconf(real: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> BlockingCheckconf:
+def blocking_checkconf(
+    require_checkconf: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> BlockingCheckconf:
     return BlockingCheckconf(tmp_path / "bin", monkeypatch)
 
 
 async def test_file_changed_during_validation_is_validated_again(
-    zone_dir: ZoneDirectory, checkconf: BlockingCheckconf
+    zone_dir: ZoneDirectory, blocking_checkconf: BlockingCheckconf
 ) -> None:
     zone_dir.start()
     await zone_dir.write_externally(BROKEN_TEXT)
-    await wait_until(lambda: checkconf.run_count == 1)
+    await wait_until(lambda: blocking_checkconf.run_count == 1)
     await zone_dir.write_externally(TEXT)
-    checkconf.gate_file.touch()
-    await wait_until(lambda: checkconf.run_count == 2)
+    blocking_checkconf.gate_file.touch()
+    await wait_until(lambda: blocking_checkconf.run_count == 2)
     await trio.sleep(0.1)
     assert not zone_dir.alerts()
 
 
 async def test_running_validation_does_not_delay_writes(
-    zone_dir: ZoneDirectory, checkconf: BlockingCheckconf
+    zone_dir: ZoneDirectory, blocking_checkconf: BlockingCheckconf
 ) -> None:
     zone_dir.start()
     await zone_dir.write_externally(BROKEN_TEXT)
-    await wait_until(lambda: checkconf.run_count == 1)
+    await wait_until(lambda: blocking_checkconf.run_count == 1)
     await zone_dir.replace_address(1, 2)  # does not wait
-    await wait_until(lambda: checkconf.run_count > 1)
-    checkconf.gate_file.touch()
+    await wait_until(lambda: blocking_checkconf.run_count > 1)
+    blocking_checkconf.gate_file.touch()
     await wait_until(lambda: bool(zone_dir.alerts()))
 
 
 async def test_valid_file_is_not_revalidated_after_own_writes(
-    zone_dir: ZoneDirectory, checkconf: BlockingCheckconf, monkeypatch: pytest.MonkeyPatch
+    zone_dir: ZoneDirectory, blocking_checkconf: BlockingCheckconf, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(checkzone_module, "RECHECK_INTERVAL_S", 1000.0)
-    checkconf.gate_file.touch()
+    blocking_checkconf.gate_file.touch()
     zone_dir.listener.kept = [ZONE, "broken.example"]
     zone_dir.start()
     await zone_dir.write_externally(TEXT)
     await zone_dir.write_externally(BROKEN_TEXT, "broken.example")
     await wait_until(lambda: bool(zone_dir.alerts()))
-    old_run_count = checkconf.run_count
+    old_run_count = blocking_checkconf.run_count
     await zone_dir.replace_address(1, 2)
     await trio.sleep(0.2)
-    assert checkconf.run_count == old_run_count
+    assert blocking_checkconf.run_count == old_run_count
 
 
-@pytest.mark.usefixtures("real")
+@pytest.mark.usefixtures("require_checkconf")
 async def test_new_files_are_validated_in_a_batch_and_the_broken_one_is_reported(
     tmp_path: Path,
 ) -> None:

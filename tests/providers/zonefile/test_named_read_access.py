@@ -20,8 +20,8 @@ SELF = NamedProcess(OWN_UID, frozenset({OWN_GID}))
 
 
 @pytest.fixture
-def zone_file(reachable: Path) -> Path:
-    path = reachable / "example.org.zone"
+def zone_file(world_readable_dir: Path) -> Path:
+    path = world_readable_dir / "example.org.zone"
     path.touch()
     return path
 

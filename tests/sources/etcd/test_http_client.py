@@ -48,7 +48,7 @@ def start_server(nursery: trio.Nursery) -> StartServer:
 
 
 @pytest.fixture
-async def http() -> AsyncIterator[EtcdHttp]:
+async def etcd_http() -> AsyncIterator[EtcdHttp]:
     etcd_http = EtcdHttp(("http://127.0.0.1:1",), TlsFiles())
     await etcd_http.reload_certificates()
     yield etcd_http
@@ -56,19 +56,19 @@ async def http() -> AsyncIterator[EtcdHttp]:
 
 
 async def test_redirect_is_not_followed_with_credentials(
-    http: EtcdHttp, start_server: StartServer
+    etcd_http: EtcdHttp, start_server: StartServer
 ) -> None:
     other_server = await start_server(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
     redirect = f"HTTP/1.1 302 Found\r\nLocation: {other_server.url}/\r\nContent-Length: 0\r\n\r\n"
     server = await start_server(redirect.encode())
-    response = await http.call(server.url, "GET", "/v2/keys/ams", headers=AUTH_HEADERS)
+    response = await etcd_http.call(server.url, "GET", "/v2/keys/ams", headers=AUTH_HEADERS)
     assert response.status == 302
     assert b"Basic c2VjcmV0" in server.requests[0]
     assert other_server.requests == []
 
 
 async def test_environment_proxy_is_not_used(
-    http: EtcdHttp, start_server: StartServer, monkeypatch: pytest.MonkeyPatch
+    etcd_http: EtcdHttp, start_server: StartServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     proxy = await start_server(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
     server = await start_server(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
@@ -76,35 +76,35 @@ async def test_environment_proxy_is_not_used(
         monkeypatch.setenv(name, proxy.url)
     monkeypatch.delenv("NO_PROXY", raising=False)
     monkeypatch.delenv("no_proxy", raising=False)
-    await http.aclose()
-    await http.reload_certificates()
-    await http.call(server.url, "GET", "/v2/keys/ams", headers=AUTH_HEADERS)
+    await etcd_http.aclose()
+    await etcd_http.reload_certificates()
+    await etcd_http.call(server.url, "GET", "/v2/keys/ams", headers=AUTH_HEADERS)
     assert len(server.requests) == 1
     assert proxy.requests == []
 
 
 async def test_oversized_response_is_aborted(
-    http: EtcdHttp, start_server: StartServer, monkeypatch: pytest.MonkeyPatch
+    etcd_http: EtcdHttp, start_server: StartServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client, "BODY_BYTES_MAX", 100_000)
     server = await start_server(b"HTTP/1.1 200 OK\r\nX-Etcd-Index: 9\r\n\r\n" + b" " * 1_000_000)
     with pytest.raises(EtcdResponseTooLarge, match="the response exceeds 100000 bytes") as exc_info:
-        await http.call(server.url, "GET", "/v2/keys/ams")
+        await etcd_http.call(server.url, "GET", "/v2/keys/ams")
     assert exc_info.value.headers["x-etcd-index"] == "9"
     with pytest.raises(EtcdResponseTooLarge):
-        async with http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch_stream:
+        async with etcd_http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch_stream:
             await watch_stream.read_line()
 
 
 async def test_stream_is_read_by_line_and_partial_line_is_dropped(
-    http: EtcdHttp, start_server: StartServer
+    etcd_http: EtcdHttp, start_server: StartServer
 ) -> None:
     server = await start_server(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\none\n\ntwo\n")
-    async with http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch_stream:
+    async with etcd_http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch_stream:
         assert [await watch_stream.read_line() for _ in range(3)] == [b"one", b"", b"two"]
         assert await watch_stream.read_line() is None
     server = await start_server(b"HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\none\nhal")
-    async with http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch_stream:
+    async with etcd_http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch_stream:
         assert [await watch_stream.read_line() for _ in range(2)] == [b"one", None]
 
 
@@ -116,7 +116,7 @@ async def test_stream_is_read_by_line_and_partial_line_is_dropped(
     ],
 )
 async def test_unresponsive_server_times_out_without_leaking_credentials(
-    http: EtcdHttp,
+    etcd_http: EtcdHttp,
     start_server: StartServer,
     response: bytes,
     message: str,
@@ -125,13 +125,13 @@ async def test_unresponsive_server_times_out_without_leaking_credentials(
     autojump_clock.autojump_threshold = 0.2  # sockets take their time
     server = await start_server(response)
     with pytest.raises(SourceError, match=message) as exc_info:
-        await http.call(server.url, "GET", "/v2/keys/ams", headers=AUTH_HEADERS)
+        await etcd_http.call(server.url, "GET", "/v2/keys/ams", headers=AUTH_HEADERS)
     assert trio.current_time() < 11
     assert server.url in str(exc_info.value)
     assert "c2VjcmV0" not in str(exc_info.value)
 
 
-async def test_concurrent_requests_are_limited(http: EtcdHttp, nursery: trio.Nursery) -> None:
+async def test_concurrent_requests_are_limited(etcd_http: EtcdHttp, nursery: trio.Nursery) -> None:
     """With a handshake for each of a hundred agents at once, all were too late on a busy host."""
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
@@ -152,8 +152,8 @@ async def test_concurrent_requests_are_limited(http: EtcdHttp, nursery: trio.Nur
                     all_done.set()
 
     async def read_and_watch_key() -> None:
-        await http.call(url, "GET", "/v2/keys/ams")
-        async with http.open(url, "GET", "/v2/keys/ams?wait=true"):
+        await etcd_http.call(url, "GET", "/v2/keys/ams")
+        async with etcd_http.open(url, "GET", "/v2/keys/ams?wait=true"):
             await trio.sleep_forever()
 
     nursery.start_soon(trio.serve_listeners, respond, [listener])

@@ -443,51 +443,55 @@ class IdlePoolHarness:
 
 
 @pytest.fixture
-def pool(monkeypatch: pytest.MonkeyPatch) -> Iterator[IdlePoolHarness]:
+def pool_harness(monkeypatch: pytest.MonkeyPatch) -> Iterator[IdlePoolHarness]:
     with contextlib.closing(IdlePoolHarness(monkeypatch)) as harness:
         yield harness
 
 
-def test_the_next_check_replaces_the_connection(pool: IdlePoolHarness) -> None:
-    first_socket = pool.simulate_check(http_monitor(80))
-    pool.now = 1.0
-    second_socket = pool.simulate_check(http_monitor(80))
+def test_the_next_check_replaces_the_connection(pool_harness: IdlePoolHarness) -> None:
+    first_socket = pool_harness.simulate_check(http_monitor(80))
+    pool_harness.now = 1.0
+    second_socket = pool_harness.simulate_check(http_monitor(80))
     assert first_socket is not None
     assert second_socket is not None
     assert first_socket.recv(1) == b""
-    assert len(pool.connections) == 1
-    assert pool.poll_recheck_keys() == []
+    assert len(pool_harness.connections) == 1
+    assert pool_harness.poll_recheck_keys() == []
     second_socket.close()
-    assert pool.poll_recheck_keys() == ["a"]
-    assert len(pool.connections) == 0
+    assert pool_harness.poll_recheck_keys() == ["a"]
+    assert len(pool_harness.connections) == 0
 
 
-def test_checks_of_same_address_and_port_share_one_idle_connection(pool: IdlePoolHarness) -> None:
+def test_checks_of_same_address_and_port_share_one_idle_connection(
+    pool_harness: IdlePoolHarness,
+) -> None:
     monitor = http_monitor(80, interval_s=1.0)
-    assert pool.simulate_check(monitor, "a")
-    assert pool.simulate_check(monitor, "b") is None
-    pool.now = 0.9
-    assert pool.simulate_check(monitor, "b") is None
-    pool.now = 1.1  # "a" is not checked any more
-    assert pool.simulate_check(monitor, "b")
-    assert len(pool.connections) == 1
-    assert pool.simulate_check(http_monitor(81), "c")
-    pool.connections.retain({("127.0.0.1", 81)}, lambda key: True)
-    assert len(pool.connections) == 1
+    assert pool_harness.simulate_check(monitor, "a")
+    assert pool_harness.simulate_check(monitor, "b") is None
+    pool_harness.now = 0.9
+    assert pool_harness.simulate_check(monitor, "b") is None
+    pool_harness.now = 1.1  # "a" is not checked any more
+    assert pool_harness.simulate_check(monitor, "b")
+    assert len(pool_harness.connections) == 1
+    assert pool_harness.simulate_check(http_monitor(81), "c")
+    pool_harness.connections.retain({("127.0.0.1", 81)}, lambda key: True)
+    assert len(pool_harness.connections) == 1
 
 
-def test_reload_closes_idle_connection_of_changed_check(pool: IdlePoolHarness) -> None:
+def test_reload_closes_idle_connection_of_changed_check(pool_harness: IdlePoolHarness) -> None:
     """No check would react to its closing, and `hold` may be off now."""
     changed_socket, kept_socket = (
-        pool.simulate_check(http_monitor(80), "old"),
-        pool.simulate_check(http_monitor(81), "same"),
+        pool_harness.simulate_check(http_monitor(80), "old"),
+        pool_harness.simulate_check(http_monitor(81), "same"),
     )
     assert changed_socket is not None
     assert kept_socket is not None
-    pool.connections.retain({("127.0.0.1", 80), ("127.0.0.1", 81)}, lambda key: key != "old")
+    pool_harness.connections.retain(
+        {("127.0.0.1", 80), ("127.0.0.1", 81)}, lambda key: key != "old"
+    )
     assert changed_socket.recv(1) == b""
-    assert len(pool.connections) == 1
-    assert pool.simulate_check(http_monitor(80), "new")
+    assert len(pool_harness.connections) == 1
+    assert pool_harness.simulate_check(http_monitor(80), "new")
 
 
 def test_number_of_idle_connections_is_limited(
@@ -500,201 +504,216 @@ def test_number_of_idle_connections_is_limited(
         assert pool.simulate_check(http_monitor(2))
 
 
-def test_backoff_grows_while_healthy_server_closes_idle_connections(pool: IdlePoolHarness) -> None:
+def test_backoff_grows_while_healthy_server_closes_idle_connections(
+    pool_harness: IdlePoolHarness,
+) -> None:
     attempt_times = []
-    while pool.now < 50_000:
-        if peer_socket := pool.simulate_check(http_monitor(80)):
-            attempt_times.append(pool.now)
+    while pool_harness.now < 50_000:
+        if peer_socket := pool_harness.simulate_check(http_monitor(80)):
+            attempt_times.append(pool_harness.now)
             peer_socket.close()
-            assert pool.poll_recheck_keys() == ["a"]
-        pool.now += 10
+            assert pool_harness.poll_recheck_keys() == ["a"]
+        pool_harness.now += 10
     gaps_s = [later_at - earlier_at for earlier_at, later_at in itertools.pairwise(attempt_times)]
     assert gaps_s[:4] == [10, BACKOFF_S, 2 * BACKOFF_S, 4 * BACKOFF_S]
     assert len(attempt_times) < 15
 
 
-def test_connection_is_kept_again_after_server_recovers(pool: IdlePoolHarness) -> None:
+def test_connection_is_kept_again_after_server_recovers(pool_harness: IdlePoolHarness) -> None:
     for _ in range(10):
-        peer_socket = pool.simulate_check(http_monitor(80))
+        peer_socket = pool_harness.simulate_check(http_monitor(80))
         assert peer_socket is not None
         peer_socket.close()
-        assert pool.poll_recheck_keys() == ["a"]
-        pool.simulate_check(http_monitor(80), is_healthy=False)
-        pool.now += 1
+        assert pool_harness.poll_recheck_keys() == ["a"]
+        pool_harness.simulate_check(http_monitor(80), is_healthy=False)
+        pool_harness.now += 1
 
 
-def test_data_on_idle_connection_is_discarded_up_to_a_limit(pool: IdlePoolHarness) -> None:
-    peer_socket = pool.simulate_check(http_monitor(80))
+def test_data_on_idle_connection_is_discarded_up_to_a_limit(pool_harness: IdlePoolHarness) -> None:
+    peer_socket = pool_harness.simulate_check(http_monitor(80))
     assert peer_socket is not None
     peer_socket.setblocking(False)
     peer_socket.sendall(b"x" * 10_000)
-    assert pool.poll_recheck_keys() == []
-    assert pool.poll_recheck_keys() == []
-    assert len(pool.connections) == 1
+    assert pool_harness.poll_recheck_keys() == []
+    assert pool_harness.poll_recheck_keys() == []
+    assert len(pool_harness.connections) == 1
     sent_bytes = 0
     with contextlib.suppress(BrokenPipeError, ConnectionResetError):
         while sent_bytes <= 2 * DROPPED_BYTES_MAX:
             sent_bytes += peer_socket.send(b"x" * 10_000)
-            assert pool.poll_recheck_keys() == []
-    assert len(pool.connections) == 0
+            assert pool_harness.poll_recheck_keys() == []
+    assert len(pool_harness.connections) == 0
     assert sent_bytes <= DROPPED_BYTES_MAX + 10_000
 
 
-def test_idle_connection_is_closed_to_unblock_waiting_check(pool: IdlePoolHarness) -> None:
+def test_idle_connection_is_closed_to_unblock_waiting_check(pool_harness: IdlePoolHarness) -> None:
     monitor = http_monitor(80)
-    peer_socket = pool.simulate_check(monitor)
+    peer_socket = pool_harness.simulate_check(monitor)
     assert peer_socket is not None
-    request = pool.connections.begin("b", monitor, 80)
-    pool.run(TRIAL_S / 2)
-    assert len(pool.connections) == 1
-    pool.run(TRIAL_S)
-    assert len(pool.connections) == 0
-    pool.connections.end(request, True)
-    pool.now += 1
-    assert pool.simulate_check(monitor) is None
-    pool.now += BACKOFF_S
-    assert pool.simulate_check(monitor)
+    request = pool_harness.connections.begin("b", monitor, 80)
+    pool_harness.run(TRIAL_S / 2)
+    assert len(pool_harness.connections) == 1
+    pool_harness.run(TRIAL_S)
+    assert len(pool_harness.connections) == 0
+    pool_harness.connections.end(request, True)
+    pool_harness.now += 1
+    assert pool_harness.simulate_check(monitor) is None
+    pool_harness.now += BACKOFF_S
+    assert pool_harness.simulate_check(monitor)
 
 
-def test_connection_is_kept_to_occasionally_slow_server(pool: IdlePoolHarness) -> None:
+def test_connection_is_kept_to_occasionally_slow_server(pool_harness: IdlePoolHarness) -> None:
     """Several monitors check it, and it has served others while an idle connection was open."""
     monitor, kept_open_s = http_monitor(80, interval_s=1.0), 0
     for second in range(1000):
-        pool.now = float(second)
+        pool_harness.now = float(second)
         if second % 50 == 49:
-            requests = [pool.connections.begin("a", monitor, 80) for _ in range(3)]
-            pool.run(2 * SLOW_CHECK_S)
+            requests = [pool_harness.connections.begin("a", monitor, 80) for _ in range(3)]
+            pool_harness.run(2 * SLOW_CHECK_S)
             for request in requests:
-                pool.connections.end(request, True)
+                pool_harness.connections.end(request, True)
         else:
-            pool.simulate_check(monitor)
-        kept_open_s += len(pool.connections)
+            pool_harness.simulate_check(monitor)
+        kept_open_s += len(pool_harness.connections)
     assert kept_open_s > 900
 
 
-def test_no_connection_is_kept_to_server_with_all_slots_busy(pool: IdlePoolHarness) -> None:
+def test_no_connection_is_kept_to_server_with_all_slots_busy(pool_harness: IdlePoolHarness) -> None:
     """It has several, but all are taken now."""
     monitor = http_monitor(80, interval_s=1.0)
     for second in range(10):
-        pool.now = float(second)
-        pool.simulate_check(monitor)
-    while pool.now < 20:
-        request = pool.connections.begin("a", monitor, 80)
-        pool.run(2 * SLOW_CHECK_S)
-        pool.connections.end(request, True)
-        pool.now += 0.5
-        pool.simulate_check(monitor)
-        pool.now += 1
-    assert len(pool.connections) == 0
+        pool_harness.now = float(second)
+        pool_harness.simulate_check(monitor)
+    while pool_harness.now < 20:
+        request = pool_harness.connections.begin("a", monitor, 80)
+        pool_harness.run(2 * SLOW_CHECK_S)
+        pool_harness.connections.end(request, True)
+        pool_harness.now += 0.5
+        pool_harness.simulate_check(monitor)
+        pool_harness.now += 1
+    assert len(pool_harness.connections) == 0
 
 
 def test_simultaneously_waiting_checks_do_not_prove_server_concurrency(
-    pool: IdlePoolHarness,
+    pool_harness: IdlePoolHarness,
 ) -> None:
     monitor = http_monitor(80)
-    assert pool.simulate_check(monitor)
-    requests = [pool.connections.begin(key, monitor, 80) for key in "ab"]
-    pool.run(2 * SLOW_CHECK_S)
-    assert len(pool.connections) == 0
+    assert pool_harness.simulate_check(monitor)
+    requests = [pool_harness.connections.begin(key, monitor, 80) for key in "ab"]
+    pool_harness.run(2 * SLOW_CHECK_S)
+    assert len(pool_harness.connections) == 0
     for request in requests:
-        pool.connections.end(request, True)
-    pool.now += BACKOFF_S
-    request = pool.connections.begin("a", monitor, 80)
+        pool_harness.connections.end(request, True)
+    pool_harness.now += BACKOFF_S
+    request = pool_harness.connections.begin("a", monitor, 80)
     local_socket, peer_socket = socket.socketpair()
-    pool.peer_sockets.append(peer_socket)
-    assert pool.connections.keep(request, "a", local_socket)  # It is checked again at once.
+    pool_harness.peer_sockets.append(peer_socket)
+    assert pool_harness.connections.keep(request, "a", local_socket)  # It is checked again at once.
 
 
-def test_failure_counts_only_if_no_idle_connection_was_open(pool: IdlePoolHarness) -> None:
+def test_failure_counts_only_if_no_idle_connection_was_open(pool_harness: IdlePoolHarness) -> None:
     monitor = http_monitor(80)
-    peer_socket = pool.simulate_check(monitor)
+    peer_socket = pool_harness.simulate_check(monitor)
     assert peer_socket is not None
-    other_request = pool.connections.begin("b", http_monitor(80, path="/b"), 80)
-    assert pool.connections.end(pool.connections.begin("a", monitor, 80), healthy=False)
+    other_request = pool_harness.connections.begin("b", http_monitor(80, path="/b"), 80)
+    assert pool_harness.connections.end(
+        pool_harness.connections.begin("a", monitor, 80), healthy=False
+    )
     assert peer_socket.recv(1) == b""
-    assert pool.connections.end(other_request, healthy=False), "it began beside the same connection"
-    assert pool.simulate_check(http_monitor(80, path="/c")) is None, (
+    assert pool_harness.connections.end(other_request, healthy=False), (
+        "it began beside the same connection"
+    )
+    assert pool_harness.simulate_check(http_monitor(80, path="/c")) is None, (
         "the repeated check must be alone"
     )
-    assert not pool.connections.end(pool.connections.begin("a", monitor, 80), healthy=False)
+    assert not pool_harness.connections.end(
+        pool_harness.connections.begin("a", monitor, 80), healthy=False
+    )
 
 
-def test_refusal_caused_by_idle_connection_suspends_keeping_one(pool: IdlePoolHarness) -> None:
+def test_refusal_caused_by_idle_connection_suspends_keeping_one(
+    pool_harness: IdlePoolHarness,
+) -> None:
     monitor = http_monitor(80)
     for _ in range(20):
-        assert pool.simulate_check(monitor)
-        pool.now += 1
-    assert pool.connections.end(pool.connections.begin("a", monitor, 80), healthy=False)
-    assert pool.simulate_check(monitor) is None
-    pool.now += 3500
-    assert pool.simulate_check(monitor) is None
-    pool.now += 500
-    assert pool.simulate_check(monitor)
+        assert pool_harness.simulate_check(monitor)
+        pool_harness.now += 1
+    assert pool_harness.connections.end(
+        pool_harness.connections.begin("a", monitor, 80), healthy=False
+    )
+    assert pool_harness.simulate_check(monitor) is None
+    pool_harness.now += 3500
+    assert pool_harness.simulate_check(monitor) is None
+    pool_harness.now += 500
+    assert pool_harness.simulate_check(monitor)
 
 
 def test_always_failing_monitor_does_not_close_shared_idle_connection(
-    pool: IdlePoolHarness,
+    pool_harness: IdlePoolHarness,
 ) -> None:
     monitor, failing_monitor = http_monitor(80), http_monitor(80, path="/404")
-    pool.simulate_check(failing_monitor, "b", is_healthy=False)
-    assert pool.simulate_check(monitor)
+    pool_harness.simulate_check(failing_monitor, "b", is_healthy=False)
+    assert pool_harness.simulate_check(monitor)
     for _ in range(10):
-        pool.now += 1
-        assert not pool.connections.end(
-            pool.connections.begin("b", failing_monitor, 80), healthy=False
+        pool_harness.now += 1
+        assert not pool_harness.connections.end(
+            pool_harness.connections.begin("b", failing_monitor, 80), healthy=False
         )
-        assert len(pool.connections) == 1
+        assert len(pool_harness.connections) == 1
 
 
-def test_backoff_grows_when_second_check_is_cancelled(pool: IdlePoolHarness) -> None:
+def test_backoff_grows_when_second_check_is_cancelled(pool_harness: IdlePoolHarness) -> None:
     """It started while the first one waited, whose response decides for both."""
     monitor, attempt_times = http_monitor(80), []
-    while pool.now < 50_000:
-        if pool.simulate_check(monitor):
-            attempt_times.append(pool.now)
+    while pool_harness.now < 50_000:
+        if pool_harness.simulate_check(monitor):
+            attempt_times.append(pool_harness.now)
             first_request, second_request = (
-                pool.connections.begin("a", monitor, 80) for _ in range(2)
+                pool_harness.connections.begin("a", monitor, 80) for _ in range(2)
             )
-            pool.run(2 * SLOW_CHECK_S)
-            pool.connections.end(first_request, True)
-            pool.connections.end(second_request, None)
-        pool.now += 10
+            pool_harness.run(2 * SLOW_CHECK_S)
+            pool_harness.connections.end(first_request, True)
+            pool_harness.connections.end(second_request, None)
+        pool_harness.now += 10
     assert 5 < len(attempt_times) < 15
 
 
-def test_local_stall_does_not_close_idle_connection(pool: IdlePoolHarness) -> None:
+def test_local_stall_does_not_close_idle_connection(pool_harness: IdlePoolHarness) -> None:
     monitor = http_monitor(80)
-    assert pool.simulate_check(monitor)
-    pool.connections.close_blocking_connections()
-    request = pool.connections.begin("a", monitor, 80)
-    pool.now += 3 * SLOW_CHECK_S
-    pool.connections.close_blocking_connections()  # There has been no time to read its response.
-    pool.connections.end(request, True)
-    pool.now += SLOW_CHECK_S
-    pool.connections.close_blocking_connections()
-    assert len(pool.connections) == 1
+    assert pool_harness.simulate_check(monitor)
+    pool_harness.connections.close_blocking_connections()
+    request = pool_harness.connections.begin("a", monitor, 80)
+    pool_harness.now += 3 * SLOW_CHECK_S
+    # There has been no time to read its response.
+    pool_harness.connections.close_blocking_connections()
+    pool_harness.connections.end(request, True)
+    pool_harness.now += SLOW_CHECK_S
+    pool_harness.connections.close_blocking_connections()
+    assert len(pool_harness.connections) == 1
 
 
-def test_local_stall_does_not_prove_that_server_has_spare_slots(pool: IdlePoolHarness) -> None:
+def test_local_stall_does_not_prove_that_server_has_spare_slots(
+    pool_harness: IdlePoolHarness,
+) -> None:
     monitor = http_monitor(80)
-    assert pool.simulate_check(monitor)
-    pool.connections.close_blocking_connections()
-    request = pool.connections.begin("a", monitor, 80)
-    pool.now += 3 * TRIAL_S
-    pool.connections.close_blocking_connections()  # It closes what took the places.
-    pool.connections.end(request, True)
-    request = pool.connections.begin("a", monitor, 80)
-    pool.run(TRIAL_S * 2)
-    pool.connections.end(request, True)
-    assert pool.simulate_check(monitor) is None
+    assert pool_harness.simulate_check(monitor)
+    pool_harness.connections.close_blocking_connections()
+    request = pool_harness.connections.begin("a", monitor, 80)
+    pool_harness.now += 3 * TRIAL_S
+    pool_harness.connections.close_blocking_connections()  # It closes what took the places.
+    pool_harness.connections.end(request, True)
+    request = pool_harness.connections.begin("a", monitor, 80)
+    pool_harness.run(TRIAL_S * 2)
+    pool_harness.connections.end(request, True)
+    assert pool_harness.simulate_check(monitor) is None
 
 
-def test_stalls_do_not_keep_a_check_waiting_until_it_fails(pool: IdlePoolHarness) -> None:
+def test_stalls_do_not_keep_a_check_waiting_until_it_fails(pool_harness: IdlePoolHarness) -> None:
     monitor = http_monitor(80)
-    peer_socket = pool.simulate_check(monitor)
+    peer_socket = pool_harness.simulate_check(monitor)
     assert peer_socket is not None
-    pool.connections.begin("a", monitor, 80)
+    pool_harness.connections.begin("a", monitor, 80)
     for _ in range(2):
-        pool.now += monitor.timeout_s / 4
-        pool.connections.close_blocking_connections()
-    assert len(pool.connections) == 0
+        pool_harness.now += monitor.timeout_s / 4
+        pool_harness.connections.close_blocking_connections()
+    assert len(pool_harness.connections) == 0

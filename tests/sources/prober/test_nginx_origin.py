@@ -76,7 +76,7 @@ class NginxSite(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NginxSite]:
+def nginx_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NginxSite]:
     directory = tmp_path_factory.mktemp("nginx")
     ports_by_name = dict(zip(PORT_NAMES, free_ports(len(PORT_NAMES)), strict=True))
     root_ca = trustme.CA()
@@ -123,9 +123,9 @@ async def run_prober(monitor: Monitor) -> AsyncIterator[tuple[Prober, ReportQueu
     ("path", "expected_notes"), [("/app", []), ("/index.html", ["file"]), ("/missing", ["proxy"])]
 )
 async def test_check_notes_what_responds_in_place_of_the_application(
-    site: NginxSite, path: str, expected_notes: list[str]
+    nginx_site: NginxSite, path: str, expected_notes: list[str]
 ) -> None:
-    monitor = replace(site.monitor("web", path), expect=(200, 404))
+    monitor = replace(nginx_site.monitor("web", path), expect=(200, 404))
     summary = await check_endpoints_once(balancers_for(monitor))
     assert (summary.failures, [note for _, note, _ in summary.origin_findings]) == (
         (),
@@ -133,29 +133,31 @@ async def test_check_notes_what_responds_in_place_of_the_application(
     )
 
 
-async def test_check_looks_at_a_404_that_auto_detection_accepts(site: NginxSite) -> None:
-    monitor = replace(site.monitor("web", "/missing"), expect=OK_RANGES)
+async def test_check_looks_at_a_404_that_auto_detection_accepts(nginx_site: NginxSite) -> None:
+    monitor = replace(nginx_site.monitor("web", "/missing"), expect=OK_RANGES)
     context = CheckContext(http.TrustStore())
     response = await accepted_response(monitor, await http.check(monitor), context)
     assert response is not None
     assert (response.status, response.origin_sign) == (404, "proxy")
 
 
-async def test_cached_page_is_reported_as_stale_once_the_application_fails(site: NginxSite) -> None:
-    monitor = site.monitor("web", "/cached")
+async def test_cached_page_is_reported_as_stale_once_the_application_fails(
+    nginx_site: NginxSite,
+) -> None:
+    monitor = nginx_site.monitor("web", "/cached")
     async with run_prober(monitor) as (_, reports):
         await reports.wait_for(lambda report: report.origins == {0: "cache"})
-        (site.directory / "down/cached").touch()
+        (nginx_site.directory / "down/cached").touch()
         report = await reports.wait_for(lambda report: report.origins == {0: "stale"})
     assert not report.reasons
     ((_, _, message),) = (await check_endpoints_once(balancers_for(monitor))).origin_findings
     assert "is a stale copy from a cache" in message
 
 
-async def test_page_that_turns_into_a_file_is_reported(site: NginxSite) -> None:
-    async with run_prober(site.monitor("web", "/maintained")) as (prober, reports):
+async def test_page_that_turns_into_a_file_is_reported(nginx_site: NginxSite) -> None:
+    async with run_prober(nginx_site.monitor("web", "/maintained")) as (prober, reports):
         assert not (await reports.wait_for(lambda _: prober.counts.passed_count >= 2)).origins
-        (site.directory / "maintenance.html").write_text("back soon")
+        (nginx_site.directory / "maintenance.html").write_text("back soon")
         report = await reports.wait_for(lambda report: report.origins)
     assert (report.origins, report.reasons) == ({0: "became-file"}, {})
 
@@ -170,9 +172,9 @@ async def test_page_that_turns_into_a_file_is_reported(site: NginxSite) -> None:
     ],
 )
 async def test_failure_names_its_cause_and_the_fix(
-    site: NginxSite, port: str, protocol: Protocol, cause: str, advice: str
+    nginx_site: NginxSite, port: str, protocol: Protocol, cause: str, advice: str
 ) -> None:
-    monitor = site.monitor(port, "/", protocol)
+    monitor = nginx_site.monitor(port, "/", protocol)
     (failure,) = (await check_endpoints_once(balancers_for(monitor))).failures
     assert cause in failure.sentence
     assert advice in failure.sentence
@@ -189,9 +191,9 @@ async def test_failure_names_its_cause_and_the_fix(
 
 
 async def test_full_chain_passes_and_a_foreign_ca_is_not_reported_as_a_missing_intermediate(
-    site: NginxSite,
+    nginx_site: NginxSite,
 ) -> None:
-    monitor = site.monitor("chain", protocol="https")
+    monitor = nginx_site.monitor("chain", protocol="https")
     assert (await http.check(monitor)).healthy
     foreign_options = HttpOptions(ca=SourcedValue("", trustme.CA().cert_pem.bytes().decode()))
     reason = (await http.check(replace(monitor, http=foreign_options))).reason
@@ -200,15 +202,15 @@ async def test_full_chain_passes_and_a_foreign_ca_is_not_reported_as_a_missing_i
 
 @pytest.mark.parametrize(("port", "protocol"), [("web", "http"), ("chain", "https")])
 async def test_other_hang_ups_are_not_blamed_on_the_proxy_protocol(
-    site: NginxSite, port: str, protocol: Protocol
+    nginx_site: NginxSite, port: str, protocol: Protocol
 ) -> None:
-    assert not await expects_proxy_protocol(site.monitor(port, "/hang-up", protocol))
+    assert not await expects_proxy_protocol(nginx_site.monitor(port, "/hang-up", protocol))
 
 
 async def test_idle_connection_trial_does_not_fail_a_server_with_a_rate_limit(
-    site: NginxSite,
+    nginx_site: NginxSite,
 ) -> None:
-    monitor = replace(site.monitor("web", "/limited"), interval_s=3600)
+    monitor = replace(nginx_site.monitor("web", "/limited"), interval_s=3600)
     async with run_prober(monitor) as (prober, reports):
         await reports.wait_for(lambda _: prober.counts.started >= 3)
         for _ in range(3):

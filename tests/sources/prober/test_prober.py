@@ -378,9 +378,9 @@ async def test_failure_and_recovery_are_detected_on_real_sockets() -> None:
     runners: list[CheckRunner[Check]] = []
 
     def open_runner(
-        nursery: trio.Nursery, trust: TrustStore, wake: Callable[[], None]
+        nursery: trio.Nursery, trust_store: TrustStore, wake: Callable[[], None]
     ) -> CheckRunner[Check]:
-        runners.append(CheckRunner(nursery, trust, wake))
+        runners.append(CheckRunner(nursery, trust_store, wake))
         return runners[-1]
 
     async def wait_votes(harness: ProberHarness, votes: list[int]) -> None:

@@ -32,7 +32,7 @@ from tests.sources.receiver.harness import (
 
 
 @pytest.fixture
-async def server(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
+async def receiver_harness(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
     async with running_receiver(
         ReceiverHarness(tmp_path, HTTP_MONITOR, TCP_MONITOR, IPV6_MONITOR)
     ) as harness:
@@ -42,49 +42,52 @@ async def server(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
 # ---------------------------------------------------------------------------------- who is heard
 
 
-async def test_agent_name_may_match_certificate_dns_name(server: ReceiverHarness) -> None:
-    tls_files = server.authority.issue("ams-1.example.org", common_name="something else")
-    async with server.client(tls_files, "ams-1.example.org") as client:
+async def test_agent_name_may_match_certificate_dns_name(receiver_harness: ReceiverHarness) -> None:
+    tls_files = receiver_harness.authority.issue("ams-1.example.org", common_name="something else")
+    async with receiver_harness.client(tls_files, "ams-1.example.org") as client:
         assert (await client.post("", json=[])).status_code == 200
-    assert server.reports[0].agent == "ams-1.example.org"
+    assert receiver_harness.reports[0].agent == "ams-1.example.org"
 
 
 async def test_agent_cannot_report_under_another_name(
-    server: ReceiverHarness, caplog: pytest.LogCaptureFixture
+    receiver_harness: ReceiverHarness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    tls_files = server.authority.issue(common_name="ams-1.example.org")
-    async with server.client(tls_files, "fra-1") as client:
+    tls_files = receiver_harness.authority.issue(common_name="ams-1.example.org")
+    async with receiver_harness.client(tls_files, "fra-1") as client:
         for _ in range(2):
             response = await client.post("", json=[])
             assert response.status_code == 403
             assert response.text == "The certificate is not for agent fra-1.\n"
-    assert server.reports == []
-    assert server.receiver.counters["refused_wrong_name"] == 2
-    (alert,) = server.alerts._alerts.values()
+    assert receiver_harness.reports == []
+    assert receiver_harness.receiver.counters["refused_wrong_name"] == 2
+    (alert,) = receiver_harness.alerts._alerts.values()
     message = "identifies as agent fra-1, but its certificate is for ams-1.example.org"
     assert message in alert.sentence
     assert caplog.records == [], "the alert is logged instead"
 
 
 async def test_rejected_agent_raises_alert_with_reason(
-    server: ReceiverHarness, monkeypatch: pytest.MonkeyPatch
+    receiver_harness: ReceiverHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def alert_texts() -> dict[str, str]:
-        return {subject: alert.sentence for (_, subject), alert in server.alerts._alerts.items()}
+        return {
+            subject: alert.sentence
+            for (_, subject), alert in receiver_harness.alerts._alerts.items()
+        }
 
     monkeypatch.setattr(refusals, "POLL_S", 0.01)
-    wrong_name_cert = server.authority.issue(common_name="ams-1.example.org")
-    async with server.client(wrong_name_cert, "fra-1") as client:
+    wrong_name_cert = receiver_harness.authority.issue(common_name="ams-1.example.org")
+    async with receiver_harness.client(wrong_name_cert, "fra-1") as client:
         await client.post("", json=[])
     assert alert_texts() == {
         "fra-1": "refused reports from 127.0.0.1, which identifies as agent fra-1, but its "
         "certificate is for ams-1.example.org"
     }
-    async with server.client() as client:
+    async with receiver_harness.client() as client:
         await client.post("", json=[])
     assert alert_texts() == {}, "the same machine has the right certificate now"
-    unlisted_agent_cert = server.authority.issue(common_name="waw-1")
-    async with server.client(unlisted_agent_cert, "waw-1") as client:
+    unlisted_agent_cert = receiver_harness.authority.issue(common_name="waw-1")
+    async with receiver_harness.client(unlisted_agent_cert, "waw-1") as client:
         await client.post("", json=[])
     assert "that is not listed in `agents`" in alert_texts()["waw-1"]
     monkeypatch.setattr(refusals, "ALERT_S", 0.0)
@@ -94,23 +97,25 @@ async def test_rejected_agent_raises_alert_with_reason(
         await trio.sleep(0.01)
 
 
-async def test_request_without_a_name_gets_400(server: ReceiverHarness) -> None:
-    async with server.client(name=None) as client:
+async def test_request_without_a_name_gets_400(receiver_harness: ReceiverHarness) -> None:
+    async with receiver_harness.client(name=None) as client:
         assert (await client.get("")).status_code == 400
         assert (await client.get("", headers={"X-Agent-Name": ""})).status_code == 400
-    assert server.receiver.counters["refused_no_name"] == 2
+    assert receiver_harness.receiver.counters["refused_no_name"] == 2
 
 
-async def test_duplicate_agent_name_header_returns_403(server: ReceiverHarness) -> None:
-    async with server.client(name=None) as client:
+async def test_duplicate_agent_name_header_returns_403(receiver_harness: ReceiverHarness) -> None:
+    async with receiver_harness.client(name=None) as client:
         headers = [("X-Agent-Name", "fra-1"), ("X-Agent-Name", "fra-1")]
         assert (await client.post("", headers=headers, json=[])).status_code == 403
 
 
 @pytest.mark.parametrize("name", ["monitors", "fra-2"])
-async def test_unconfigured_agent_is_rejected(server: ReceiverHarness, name: str) -> None:
+async def test_unconfigured_agent_is_rejected(receiver_harness: ReceiverHarness, name: str) -> None:
     """Not even the name under which healthd keeps its monitor list."""
-    async with server.client(server.authority.issue(common_name=name), name) as client:
+    async with receiver_harness.client(
+        receiver_harness.authority.issue(common_name=name), name
+    ) as client:
         for _ in range(3):
             response = await client.post("", json=[status(HTTP_MONITOR, False)])
             assert response.status_code == 403
@@ -118,14 +123,14 @@ async def test_unconfigured_agent_is_rejected(server: ReceiverHarness, name: str
                 response.text
                 == f"Agent {name} is not listed in `agents` in dnslb's configuration.\n"
             )
-        (alert,) = server.alerts._alerts.values()
+        (alert,) = receiver_harness.alerts._alerts.values()
         assert f"as agent {name}, a name that is not listed in `agents`" in alert.sentence
-        server.agents = server.agents | {name}
+        receiver_harness.agents = receiver_harness.agents | {name}
         assert (await client.post("", json=[status(HTTP_MONITOR, False)])).status_code == 200
-        server.agents = server.agents - {name}
+        receiver_harness.agents = receiver_harness.agents - {name}
         assert (await client.get("")).status_code == 403
-    assert server.receiver.counters["refused_not_configured"] == 4
-    assert [report.agent for report in server.reports] == [name]
+    assert receiver_harness.receiver.counters["refused_not_configured"] == 4
+    assert [report.agent for report in receiver_harness.reports] == [name]
 
 
 @pytest.mark.parametrize("role", ["viewer", "operator", "member"])
@@ -182,24 +187,24 @@ def expired_certificate(harness: ReceiverHarness) -> TlsFiles:
     ],
 )
 async def test_invalid_client_certificate_fails_handshake(
-    server: ReceiverHarness,
+    receiver_harness: ReceiverHarness,
     caplog: pytest.LogCaptureFixture,
     make_tls_files: Callable[[ReceiverHarness], TlsFiles],
     message: str,
 ) -> None:
-    async with server.client(make_tls_files(server)) as client:
+    async with receiver_harness.client(make_tls_files(receiver_harness)) as client:
         with pytest.raises(httpx.TransportError):
             await client.get("")
-    await server.wait_refused(RejectionReason.HANDSHAKE_FAILED)
-    assert server.receiver.http.requests == 0
+    await receiver_harness.wait_refused(RejectionReason.HANDSHAKE_FAILED)
+    assert receiver_harness.receiver.http.requests == 0
     (record,) = caplog.records
     assert record.getMessage().endswith(f": {message}")
 
 
-async def test_a_renewed_certificate_is_picked_up(server: ReceiverHarness) -> None:
+async def test_a_renewed_certificate_is_picked_up(receiver_harness: ReceiverHarness) -> None:
     async def fetch_cert_serial() -> object:
-        tls_context = client_context(server.authority.issue(common_name="fra-1"))
-        address = ("127.0.0.1", server.receiver.port)
+        tls_context = client_context(receiver_harness.authority.issue(common_name="fra-1"))
+        address = ("127.0.0.1", receiver_harness.receiver.port)
         stream = await trio.open_ssl_over_tcp_stream(*address, ssl_context=tls_context)
         await stream.do_handshake()
         certificate = stream.getpeercert()
@@ -209,5 +214,5 @@ async def test_a_renewed_certificate_is_picked_up(server: ReceiverHarness) -> No
 
     first_serial = await fetch_cert_serial()
     assert await fetch_cert_serial() == first_serial
-    server.authority.issue("127.0.0.1", "localhost", name="server")
+    receiver_harness.authority.issue("127.0.0.1", "localhost", name="server")
     assert await fetch_cert_serial() != first_serial

@@ -47,7 +47,7 @@ from tests.sources.receiver.harness import (
 
 
 @pytest.fixture
-async def server(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
+async def receiver_harness(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
     async with running_receiver(
         ReceiverHarness(tmp_path, HTTP_MONITOR, TCP_MONITOR, IPV6_MONITOR)
     ) as harness:
@@ -57,16 +57,16 @@ async def server(tmp_path: Path) -> AsyncIterator[ReceiverHarness]:
 # -------------------------------------------------------------------------------------- responses
 
 
-async def test_legacy_monitor_list_is_served_by_default(server: ReceiverHarness) -> None:
-    async with server.client() as client:
+async def test_legacy_monitor_list_is_served_by_default(receiver_harness: ReceiverHarness) -> None:
+    async with receiver_harness.client() as client:
         for accept_header in ("*/*", "application/json", ""):
             response = await client.get("any/path", headers={"Accept": accept_header})
             assert response.status_code == 200
             assert response.json() == ["http://10.0.0.1:80", "tcp://10.0.0.1:80"]
 
 
-async def test_rich_monitor_list_is_served_if_accepted(server: ReceiverHarness) -> None:
-    async with server.client() as client:
+async def test_rich_monitor_list_is_served_if_accepted(receiver_harness: ReceiverHarness) -> None:
+    async with receiver_harness.client() as client:
         accept_header = f"application/json;q=0.5, {MONITORS_MEDIA_TYPE}"
         response = await client.get("", headers={"Accept": accept_header})
     assert response.headers["content-type"] == MONITORS_MEDIA_TYPE
@@ -82,32 +82,34 @@ async def test_rich_monitor_list_is_served_if_accepted(server: ReceiverHarness) 
     ]
 
 
-async def test_agent_receives_failures_seen_by_other_agents(server: ReceiverHarness) -> None:
-    async with server.client() as client:
+async def test_agent_receives_failures_seen_by_other_agents(
+    receiver_harness: ReceiverHarness,
+) -> None:
+    async with receiver_harness.client() as client:
         list_response = await client.get("", headers={"Accept": MONITORS_MEDIA_TYPE})
         assert RECHECK_HEADER in list_response.headers
         await client.post("", json=[])
-        server.receiver.recheck_if_up([IPV6_MONITOR], "fra-1")
-        server.receiver.recheck_if_up([HTTP_MONITOR, TCP_MONITOR], "ams-1.example.org")
+        receiver_harness.receiver.recheck_if_up([IPV6_MONITOR], "fra-1")
+        receiver_harness.receiver.recheck_if_up([HTTP_MONITOR, TCP_MONITOR], "ams-1.example.org")
         response = await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})
     assert response.headers["content-type"] == RECHECK_MEDIA_TYPE
     assert response.json() == [HTTP_MONITOR.id, TCP_MONITOR.id]
 
 
 async def test_agent_that_has_not_posted_is_asked_for_a_report_once(
-    server: ReceiverHarness,
+    receiver_harness: ReceiverHarness,
 ) -> None:
-    async with server.client() as client:
+    async with receiver_harness.client() as client:
         assert (await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})).json() == [
             SEND_REPORT
         ]
-        server.receiver.recheck_if_up([HTTP_MONITOR], "ams-1.example.org")
+        receiver_harness.receiver.recheck_if_up([HTTP_MONITOR], "ams-1.example.org")
         assert (await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})).json() == [
             HTTP_MONITOR.id
         ]
 
 
-async def test_newer_recheck_poll_supersedes_older(server: ReceiverHarness) -> None:
+async def test_newer_recheck_poll_supersedes_older(receiver_harness: ReceiverHarness) -> None:
     queue, clock, unset_event = RecheckQueue(), Clock(), trio.Event()
     responses_by_poll: dict[int, list[str]] = {}
 
@@ -128,9 +130,9 @@ async def test_newer_recheck_poll_supersedes_older(server: ReceiverHarness) -> N
 
 
 async def test_monitors_omitted_for_legacy_agent_are_logged_once(
-    server: ReceiverHarness, caplog: pytest.LogCaptureFixture
+    receiver_harness: ReceiverHarness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with server.client() as client:
+    async with receiver_harness.client() as client:
         await client.get("")
         await client.get("")
     (record,) = caplog.records
@@ -141,20 +143,22 @@ async def test_monitors_omitted_for_legacy_agent_are_logged_once(
     )
 
 
-async def test_a_post_becomes_a_report_stamped_when_it_arrived(server: ReceiverHarness) -> None:
-    start_time = server.clock.now()
-    async with server.client() as client:
+async def test_a_post_becomes_a_report_stamped_when_it_arrived(
+    receiver_harness: ReceiverHarness,
+) -> None:
+    start_time = receiver_harness.clock.now()
+    async with receiver_harness.client() as client:
         await client.get("")
         body = [
             status(HTTP_MONITOR, False, Message="status code is `503`"),
             status(TCP_MONITOR, True),
         ]
         response = await client.post("", json=body)
-    end_time = server.clock.now()
+    end_time = receiver_harness.clock.now()
     assert (response.status_code, response.content) == (200, b"")
-    (report,) = server.reports
+    (report,) = receiver_harness.reports
     assert report.agent == "fra-1"
-    assert report.monitors is server.monitors.value
+    assert report.monitors is receiver_harness.monitors.value
     assert report.votes == bytes([DOWN, UP, UNKNOWN])
     assert reason_texts(report.reasons) == {0: "HTTP 503"}
     assert report.complete
@@ -164,8 +168,8 @@ async def test_a_post_becomes_a_report_stamped_when_it_arrived(server: ReceiverH
     assert (report.age_s, report.sent_wall, report.stored) == (0.0, None, False)
 
 
-async def test_rich_post_is_matched_by_monitor_id(server: ReceiverHarness) -> None:
-    async with server.client() as client:
+async def test_rich_post_is_matched_by_monitor_id(receiver_harness: ReceiverHarness) -> None:
+    async with receiver_harness.client() as client:
         body = [
             status(IPV6_MONITOR, True, id=IPV6_MONITOR.id),
             {**EMPTY_STATUS, "id": HTTP_MONITOR.id},
@@ -173,18 +177,18 @@ async def test_rich_post_is_matched_by_monitor_id(server: ReceiverHarness) -> No
         headers = {"Content-Type": f"{MONITORS_MEDIA_TYPE}; charset=utf-8"}
         response = await client.post("", content=json.dumps(body), headers=headers)
     assert response.status_code == 200
-    assert server.reports[0].votes == bytes([UNKNOWN, UNKNOWN, UP])
-    assert not server.reports[0].complete
+    assert receiver_harness.reports[0].votes == bytes([UNKNOWN, UNKNOWN, UP])
+    assert not receiver_harness.reports[0].complete
 
 
 async def test_an_unchanged_post_is_a_fresh_report_with_the_same_votes(
-    server: ReceiverHarness,
+    receiver_harness: ReceiverHarness,
 ) -> None:
-    async with server.client() as client:
+    async with receiver_harness.client() as client:
         for _ in range(3):
             await client.post("", json=[status(HTTP_MONITOR, True)])
         await client.post("", json=[status(HTTP_MONITOR, True, DidChange=True)])
-    first_report, second_report, third_report, fourth_report = server.reports
+    first_report, second_report, third_report, fourth_report = receiver_harness.reports
     assert (
         first_report.arrived_mono
         < second_report.arrived_mono
@@ -192,55 +196,59 @@ async def test_an_unchanged_post_is_a_fresh_report_with_the_same_votes(
         < fourth_report.arrived_mono
     )
     assert first_report.votes is second_report.votes is third_report.votes is fourth_report.votes
-    assert server.receiver.counters["posts"] == 4
-    assert server.receiver.counters["unchanged"] == 2
+    assert receiver_harness.receiver.counters["posts"] == 4
+    assert receiver_harness.receiver.counters["unchanged"] == 2
 
 
 async def test_positions_are_trusted_only_from_agents_that_fetched_current_list(
-    server: ReceiverHarness,
+    receiver_harness: ReceiverHarness,
 ) -> None:
     """HTTP and TCP share an address. After the two change places in the configuration, an agent
     that has not fetched the new list must not have its votes swapped."""
-    async with server.client() as client:
+    async with receiver_harness.client() as client:
         body = [status(HTTP_MONITOR, False), status(TCP_MONITOR, True)]
         await client.post("", json=body)
-        assert server.reports[-1].votes == bytes([UNKNOWN, UNKNOWN, UNKNOWN])
+        assert receiver_harness.reports[-1].votes == bytes([UNKNOWN, UNKNOWN, UNKNOWN])
         await client.get("")
         await client.post("", json=body)
-        assert server.reports[-1].votes == bytes([DOWN, UP, UNKNOWN])
-        server.monitors.set(monitor_list(TCP_MONITOR, HTTP_MONITOR))
+        assert receiver_harness.reports[-1].votes == bytes([DOWN, UP, UNKNOWN])
+        receiver_harness.monitors.set(monitor_list(TCP_MONITOR, HTTP_MONITOR))
         while True:
             await client.post("", json=body)
-            if len(server.reports[-1].votes) == 2:
+            if len(receiver_harness.reports[-1].votes) == 2:
                 break
-        assert server.reports[-1].votes == bytes([UNKNOWN, UNKNOWN])
+        assert receiver_harness.reports[-1].votes == bytes([UNKNOWN, UNKNOWN])
         await client.get("")
         await client.post("", json=[status(TCP_MONITOR, True), status(HTTP_MONITOR, False)])
-        assert server.reports[-1].votes == bytes([UP, DOWN])
+        assert receiver_harness.reports[-1].votes == bytes([UP, DOWN])
 
 
-async def test_reload_with_same_list_keeps_position_trust(server: ReceiverHarness) -> None:
-    async with server.client() as client:
+async def test_reload_with_same_list_keeps_position_trust(
+    receiver_harness: ReceiverHarness,
+) -> None:
+    async with receiver_harness.client() as client:
         await client.get("")
-        server.monitors.set(monitor_list(HTTP_MONITOR, TCP_MONITOR, IPV6_MONITOR))
+        receiver_harness.monitors.set(monitor_list(HTTP_MONITOR, TCP_MONITOR, IPV6_MONITOR))
         await trio.testing.wait_all_tasks_blocked()
         await client.post("", json=[status(HTTP_MONITOR, False), status(TCP_MONITOR, True)])
-    assert server.reports[-1].votes == bytes([DOWN, UP, UNKNOWN])
+    assert receiver_harness.reports[-1].votes == bytes([DOWN, UP, UNKNOWN])
 
 
 # ---------------------------------------------------------------------------------- what is refused
 
 
 @pytest.mark.parametrize("method", ["PUT", "DELETE", "PATCH", "OPTIONS", "HEAD"])
-async def test_other_methods_get_400(server: ReceiverHarness, method: str) -> None:
-    async with server.client() as client:
+async def test_other_methods_get_400(receiver_harness: ReceiverHarness, method: str) -> None:
+    async with receiver_harness.client() as client:
         assert (await client.request(method, "", content=b"[]")).status_code == 400
-    assert server.receiver.counters["refused_method"] == 1
+    assert receiver_harness.receiver.counters["refused_method"] == 1
 
 
 @pytest.mark.parametrize("body_size", [0, BODY_BYTES_MAX + 1])
-async def test_empty_or_oversized_body_returns_400(server: ReceiverHarness, body_size: int) -> None:
-    async with server.client() as client:
+async def test_empty_or_oversized_body_returns_400(
+    receiver_harness: ReceiverHarness, body_size: int
+) -> None:
+    async with receiver_harness.client() as client:
         response = await client.post(
             "", content=b"[" + b" " * (body_size - 2) + b"]" if body_size else b""
         )
@@ -248,45 +256,47 @@ async def test_empty_or_oversized_body_returns_400(server: ReceiverHarness, body
     assert response.text == f"Expected a body of 1 to {BODY_BYTES_MAX} bytes.\n"
 
 
-async def test_mass_failure_report_with_long_messages_is_accepted(server: ReceiverHarness) -> None:
+async def test_mass_failure_report_with_long_messages_is_accepted(
+    receiver_harness: ReceiverHarness,
+) -> None:
     reason = "Get http://10.0.0.1:80: ".ljust(MESSAGE_LENGTH_MAX, "x")
-    async with server.client() as client:
+    async with receiver_harness.client() as client:
         body = [status(HTTP_MONITOR, False, Message=reason)] * 10_000
         assert (await client.post("", json=body)).status_code == 200
-    assert server.reports[-1].votes == bytes([DOWN, DOWN, UNKNOWN])
+    assert receiver_harness.reports[-1].votes == bytes([DOWN, DOWN, UNKNOWN])
 
 
-async def test_body_of_maximum_size_is_accepted(server: ReceiverHarness) -> None:
-    async with server.client() as client:
+async def test_body_of_maximum_size_is_accepted(receiver_harness: ReceiverHarness) -> None:
+    async with receiver_harness.client() as client:
         body = b"[" + b" " * (BODY_BYTES_MAX - 2) + b"]"
         assert (await client.post("", content=body)).status_code == 200
 
 
-async def test_far_oversized_body_returns_413(server: ReceiverHarness) -> None:
-    async with server.client() as client:
+async def test_far_oversized_body_returns_413(receiver_harness: ReceiverHarness) -> None:
+    async with receiver_harness.client() as client:
         response = await client.post("", content=b" " * 2 * BODY_BYTES_MAX)
     assert response.status_code == 413
 
 
 async def test_a_malformed_post_changes_nothing(
-    server: ReceiverHarness, caplog: pytest.LogCaptureFixture
+    receiver_harness: ReceiverHarness, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with server.client() as client:
+    async with receiver_harness.client() as client:
         await client.post("", json=[status(HTTP_MONITOR, True)])
         for _ in range(2):
             response = await client.post("", json=[status(HTTP_MONITOR, True), {"IP": 1}])
             assert response.status_code == 400
             assert response.text == "status 2, IP: expected str, got int\n"
         await client.post("", json=[status(HTTP_MONITOR, True)])
-    assert len(server.reports) == 2
-    assert server.reports[0].votes is server.reports[1].votes
-    assert server.receiver.counters["refused_malformed"] == 2
+    assert len(receiver_harness.reports) == 2
+    assert receiver_harness.reports[0].votes is receiver_harness.reports[1].votes
+    assert receiver_harness.receiver.counters["refused_malformed"] == 2
     (record,) = caplog.records
     assert record.levelno == logging.WARNING
 
 
-async def test_agent_that_fetches_too_often_gets_429(server: ReceiverHarness) -> None:
-    async with server.client() as client:
+async def test_agent_that_fetches_too_often_gets_429(receiver_harness: ReceiverHarness) -> None:
+    async with receiver_harness.client() as client:
         status_codes = [(await client.get("")).status_code for _ in range(20)]
         assert status_codes == [200] * 20
 
@@ -334,14 +344,16 @@ async def test_a_burst_of_posts_ends_with_the_newest(tmp_path: Path) -> None:
 # ------------------------------------------------------------------------------- start and end
 
 
-async def test_port_in_use_raises_listen_error(server: ReceiverHarness, tmp_path: Path) -> None:
+async def test_port_in_use_raises_listen_error(
+    receiver_harness: ReceiverHarness, tmp_path: Path
+) -> None:
     second_receiver = HealthdReceiver(
         host="127.0.0.1",
-        port=server.receiver.port,
-        tls_files=server.server_files,
+        port=receiver_harness.receiver.port,
+        tls_files=receiver_harness.server_files,
         get_agents=set,
-        clock=server.clock,
-        alerts=server.alerts,
+        clock=receiver_harness.clock,
+        alerts=receiver_harness.alerts,
     )
     with pytest.raises(ListenError, match="already in use"):
         await second_receiver.open()

@@ -13,9 +13,9 @@ from dnslb.sources.prober.checks import ping
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, timed_out
-from tests.system.faults.network import MakeNetwork, Network, network
+from tests.system.faults.network import MakeNetwork, Network, make_network
 
-__all__ = ["network"]
+__all__ = ["make_network"]
 ROUTE = ("agent", "server")
 
 
@@ -25,8 +25,8 @@ def allow_ping(test_network: Network, group_range: str) -> None:
 
 
 @pytest.fixture
-def hosts(network: MakeNetwork) -> Network:
-    test_network = network(*ROUTE)
+def host_network(make_network: MakeNetwork) -> Network:
+    test_network = make_network(*ROUTE)
     allow_ping(test_network, "0 0")
     return test_network
 
@@ -41,18 +41,18 @@ def check_from_agent(
 
 
 @pytest.mark.parametrize("url", ["ping://10.0.2.2", "ping://[::1]"])
-def test_host_that_replies_is_healthy(hosts: Network, url: str) -> None:
-    assert check_from_agent(hosts, url) == PASS_RESULT
+def test_host_that_replies_is_healthy(host_network: Network, url: str) -> None:
+    assert check_from_agent(host_network, url) == PASS_RESULT
 
 
-def test_unreachable_host_times_out(hosts: Network) -> None:
-    hosts.partition(ROUTE)
+def test_unreachable_host_times_out(host_network: Network) -> None:
+    host_network.partition(ROUTE)
     assert check_from_agent(
-        hosts, "ping://10.0.2.2", MockClock(autojump_threshold=0.01)
+        host_network, "ping://10.0.2.2", MockClock(autojump_threshold=0.01)
     ) == timed_out(1)
 
 
-def test_lost_packet_is_repeated_within_the_timeout(hosts: Network) -> None:
+def test_lost_packet_is_repeated_within_the_timeout(host_network: Network) -> None:
     clock, results = MockClock(), []
 
     async def run_check() -> None:
@@ -64,23 +64,23 @@ def test_lost_packet_is_repeated_within_the_timeout(hosts: Network) -> None:
             nursery.start_soon(run_check)
             await wait_all_tasks_blocked(0.05)
             assert results == []
-            hosts.heal(ROUTE)
+            host_network.heal(ROUTE)
             clock.jump(0.5)
 
-    hosts.partition(ROUTE)
-    with hosts.hosts["agent"].inside():
+    host_network.partition(ROUTE)
+    with host_network.hosts["agent"].inside():
         trio.run(drop_first_ping, clock=clock)
     assert results == [PASS_RESULT]
 
 
 @pytest.mark.parametrize("url", ["ping://10.0.2.2", "ping://[::1]"])
-def test_forbidden_ping_gives_no_vote_and_names_the_sysctl(hosts: Network, url: str) -> None:
-    allow_ping(hosts, "1 0")
-    result = check_from_agent(hosts, url)
+def test_forbidden_ping_gives_no_vote_and_names_the_sysctl(host_network: Network, url: str) -> None:
+    allow_ping(host_network, "1 0")
+    result = check_from_agent(host_network, url)
     assert result == ping.PING_NOT_ALLOWED
     assert result.healthy is None
     assert "net.ipv4.ping_group_range" in result.message
 
 
-def test_missing_route_on_the_agent_gives_no_vote(hosts: Network) -> None:
-    assert check_from_agent(hosts, "ping://[2001:db8::1]").healthy is None
+def test_missing_route_on_the_agent_gives_no_vote(host_network: Network) -> None:
+    assert check_from_agent(host_network, "ping://[2001:db8::1]").healthy is None

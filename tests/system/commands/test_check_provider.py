@@ -23,7 +23,7 @@ from tests.system import harness
 from tests.system.provider_setups import ZONE, AutoDnsSetup, BindSetup, ProviderSetup
 from tests.system.servers.named import UPDATE_POLICY, StartNamed
 
-pytestmark = pytest.mark.usefixtures("unhurried")
+pytestmark = pytest.mark.usefixtures("no_rate_limit")
 Capture = pytest.CaptureFixture[str]
 WWW, CANARY = f"www.{ZONE}", f"canary.{ZONE}"
 OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
@@ -69,17 +69,17 @@ class ProviderCheckRunner:
 
 
 @pytest.fixture
-def check(dns_setup: ProviderSetup, tmp_path: Path, capsys: Capture) -> ProviderCheckRunner:
+def check_runner(dns_setup: ProviderSetup, tmp_path: Path, capsys: Capture) -> ProviderCheckRunner:
     return ProviderCheckRunner(dns_setup, tmp_path, capsys)
 
 
-def test_healthy_provider_passes_and_is_not_modified(check: ProviderCheckRunner) -> None:
-    dns_setup = check.dns_setup
+def test_healthy_provider_passes_and_is_not_modified(check_runner: ProviderCheckRunner) -> None:
+    dns_setup = check_runner.dns_setup
     dns_setup.set_values(WWW, "192.0.2.1", "192.0.2.2")
     dns_setup.set_marker(OWN_MARKER)
     zone_version = dns_setup.version()
-    exit_code, stdout = check.text()
-    assert exit_code == 0, stdout + check.stderr
+    exit_code, stdout = check_runner.text()
+    assert exit_code == 0, stdout + check_runner.stderr
     assert re.search(rf"ok +{WWW}: has A 192.0.2.1, 192.0.2.2 \(TTL 60\) in zone {ZONE}", stdout)
     assert re.search(
         rf"ok +{ZONE}: the ownership marker is ours \(epoch 1700000000, term 0\)", stdout
@@ -113,25 +113,25 @@ def test_all_problems_are_reported_at_once(
 
 
 def test_wrong_credentials_and_unreachable_server_are_errors(
-    check: ProviderCheckRunner, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+    check_runner: ProviderCheckRunner, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    if isinstance(check.dns_setup, AutoDnsSetup):
+    if isinstance(check_runner.dns_setup, AutoDnsSetup):
         monkeypatch.setenv("DNSLB_TEST_PASSWORD", "falsch")
-        (error,) = check.errors()
+        (error,) = check_runner.errors()
         assert "rejected the credentials" in error
         assert "falsch" not in error
-        (error,) = check.errors("-autodns-url=http://127.0.0.1:9")
+        (error,) = check_runner.errors("-autodns-url=http://127.0.0.1:9")
         assert "AutoDNS cannot be reached" in error
     else:
-        (error,) = check.errors("-bind-server=127.0.0.1:9")
+        (error,) = check_runner.errors("-bind-server=127.0.0.1:9")
         assert "cannot be reached by TCP (connection refused)" in error
 
 
 def test_a_policy_that_would_refuse_is_seen_without_writing(
-    named: StartNamed, tmp_path: Path, capsys: Capture
+    start_named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
     policy = UPDATE_POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")
-    dns_setup = BindSetup(tmp_path, named, policy)
+    dns_setup = BindSetup(tmp_path, start_named, policy)
     runner = ProviderCheckRunner(dns_setup, tmp_path, capsys, WWW, f"api.{ZONE}")
     zone_version = dns_setup.version()
     (error,) = runner.errors()
@@ -142,10 +142,10 @@ def test_a_policy_that_would_refuse_is_seen_without_writing(
 
 
 def test_policy_without_a_marker_grant_is_an_error(
-    named: StartNamed, tmp_path: Path, capsys: Capture
+    start_named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
     policy = 'update-policy { grant "admin-key." zonesub ANY; grant "dnslb-key." zonesub A AAAA; };'
-    runner = ProviderCheckRunner(BindSetup(tmp_path, named, policy), tmp_path, capsys)
+    runner = ProviderCheckRunner(BindSetup(tmp_path, start_named, policy), tmp_path, capsys)
     (error,) = runner.errors()
     assert f"add 'grant \"dnslb-key.\" name _dnslb.{ZONE}. TXT;'" in error
     assert runner.errors("-bind-ownership=off") == []
@@ -173,11 +173,11 @@ def test_provider_is_checked_even_without_load_balancers(
     assert len(runner.errors(*bad_flags)) == 1
 
 
-def test_clock_skew_gives_a_warning(check: ProviderCheckRunner) -> None:
-    if not isinstance(check.dns_setup, AutoDnsSetup):
+def test_clock_skew_gives_a_warning(check_runner: ProviderCheckRunner) -> None:
+    if not isinstance(check_runner.dns_setup, AutoDnsSetup):
         return
-    check.dns_setup.api.clock_ahead_s = -90.0
-    exit_code, stdout = check.text()
+    check_runner.dns_setup.api.clock_ahead_s = -90.0
+    exit_code, stdout = check_runner.text()
     assert exit_code == 0
     assert re.search(
         r"warning +autodns: the provider's clock is (89|90|91) s behind this machine's; "
@@ -191,12 +191,12 @@ def test_clock_skew_gives_a_warning(check: ProviderCheckRunner) -> None:
 
 @pytest.mark.parametrize("marker_text", [None, OWN_MARKER])
 def test_a_canary_is_written_measured_and_removed(
-    check: ProviderCheckRunner, marker_text: str | None
+    check_runner: ProviderCheckRunner, marker_text: str | None
 ) -> None:
-    dns_setup = check.dns_setup
+    dns_setup = check_runner.dns_setup
     dns_setup.set_marker(marker_text)
     foreign_records = dns_setup.foreign()
-    exit_code, report = check.run_json("--canary", CANARY)
+    exit_code, report = check_runner.run_json("--canary", CANARY)
     assert exit_code == 0, report
     canary_result = report["canary"]
     assert (canary_result["zone"], canary_result["left"]) == (ZONE, None)
@@ -237,35 +237,35 @@ def test_a_canary_is_written_measured_and_removed(
     ],
 )
 def test_canary_name_that_may_be_in_use_is_refused(
-    check: ProviderCheckRunner, name: str, message: str
+    check_runner: ProviderCheckRunner, name: str, message: str
 ) -> None:
-    zone_version = check.dns_setup.version()
-    exit_code, _ = check.text("--canary", name)
+    zone_version = check_runner.dns_setup.version()
+    exit_code, _ = check_runner.text("--canary", name)
     assert exit_code == 1
-    assert message in check.stderr
-    assert check.dns_setup.version() == zone_version
+    assert message in check_runner.stderr
+    assert check_runner.dns_setup.version() == zone_version
 
 
-def test_leftover_of_a_killed_canary_is_reported(check: ProviderCheckRunner) -> None:
-    check.dns_setup.set_values(CANARY, "192.0.2.1")
-    exit_code, _ = check.text("--canary", CANARY)
+def test_leftover_of_a_killed_canary_is_reported(check_runner: ProviderCheckRunner) -> None:
+    check_runner.dns_setup.set_values(CANARY, "192.0.2.1")
+    exit_code, _ = check_runner.text("--canary", CANARY)
     assert exit_code == 1
-    assert "left over from a killed canary test; remove it manually" in check.stderr
-    check.dns_setup.set_values(CANARY, "192.0.2.9")
-    check.text("--canary", CANARY)
-    assert "remove it" not in check.stderr
+    assert "left over from a killed canary test; remove it manually" in check_runner.stderr
+    check_runner.dns_setup.set_values(CANARY, "192.0.2.9")
+    check_runner.text("--canary", CANARY)
+    assert "remove it" not in check_runner.stderr
 
 
-def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: ProviderCheckRunner) -> None:
-    dns_setup = check.dns_setup
+def test_a_foreign_zone_and_a_dry_run_get_no_canary(check_runner: ProviderCheckRunner) -> None:
+    dns_setup = check_runner.dns_setup
     dns_setup.set_marker(OTHER_MARKER)
     zone_version = dns_setup.version()
-    errors = check.errors("--canary", CANARY)
+    errors = check_runner.errors("--canary", CANARY)
     assert "belongs to owner id 'them' (another installation), so the test record" in errors[-1]
-    exit_code, _ = check.text("--canary", CANARY, "-dry-run")
+    exit_code, _ = check_runner.text("--canary", CANARY, "-dry-run")
     assert exit_code == 1
-    assert "cannot be combined with --dry-run" in check.stderr
-    (error,) = check.errors("--canary", CANARY, "-dry-run", "-owner-id=them")
+    assert "cannot be combined with --dry-run" in check_runner.stderr
+    (error,) = check_runner.errors("--canary", CANARY, "-dry-run", "-owner-id=them")
     assert error.startswith(f"{CANARY}: --canary writes a test record")
     assert dns_setup.version() == zone_version
 
@@ -284,10 +284,10 @@ def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: ProviderCheckRunner) 
     ],
 )
 def test_an_interrupted_canary_is_removed(
-    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch, step_name: str
+    check_runner: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch, step_name: str
 ) -> None:
     """After Ctrl-C at any step, nothing is left behind, and the exit code reports a failure."""
-    foreign_records = check.dns_setup.foreign()
+    foreign_records = check_runner.dns_setup.foreign()
     original_step = getattr(CanaryTest, step_name)
 
     async def interrupt_step(canary: CanaryTest, *arguments: object) -> None:
@@ -296,15 +296,15 @@ def test_an_interrupted_canary_is_removed(
         await trio.sleep_forever()
 
     monkeypatch.setattr(CanaryTest, step_name, interrupt_step)
-    errors = check.errors("--canary", CANARY)
+    errors = check_runner.errors("--canary", CANARY)
     assert errors == [f"{CANARY}: the canary test was interrupted before it finished"]
-    assert check.dns_setup.values(CANARY) == set()
-    assert check.dns_setup.markers() == []
-    assert check.dns_setup.foreign() == foreign_records
+    assert check_runner.dns_setup.values(CANARY) == set()
+    assert check_runner.dns_setup.markers() == []
+    assert check_runner.dns_setup.foreign() == foreign_records
 
 
 def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
-    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
+    check_runner: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real_write = CanaryTest._write
 
@@ -314,7 +314,7 @@ def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
         return await real_write(canary, wanted, token)
 
     monkeypatch.setattr(CanaryTest, "_write", refuse_low_ttl)
-    exit_code, report = check.run_json("--canary", CANARY)
+    exit_code, report = check_runner.run_json("--canary", CANARY)
     assert exit_code == 0
     assert report["canary"]["ttl_stands"] == 60
     refusal_text = "; a TTL of 1 s was refused: at least 30 s"
@@ -322,10 +322,10 @@ def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
 
 
 def test_canary_that_the_policy_refuses_is_reported_once(
-    named: StartNamed, tmp_path: Path, capsys: Capture
+    start_named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
     policy = UPDATE_POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")
-    runner = ProviderCheckRunner(BindSetup(tmp_path, named, policy), tmp_path, capsys)
+    runner = ProviderCheckRunner(BindSetup(tmp_path, start_named, policy), tmp_path, capsys)
     exit_code, report = runner.run_json("--canary", CANARY)
     assert exit_code == 1
     problems = [f for f in report["findings"] if f["level"] != "ok"]
@@ -337,30 +337,30 @@ def test_canary_that_the_policy_refuses_is_reported_once(
 
 
 def test_a_canary_that_takes_too_long_is_removed(
-    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
+    check_runner: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def hang(canary: CanaryTest) -> None:
         await trio.sleep_forever()
 
     monkeypatch.setattr(CanaryTest, "_test_fencing", hang)
     monkeypatch.setattr(provider, "CHECK_S_MAX", 1.0)
-    exit_code, stdout = check.text("--canary", CANARY)
+    exit_code, stdout = check_runner.text("--canary", CANARY)
     assert exit_code == 1
-    assert "took longer than 1 s" in check.stderr
+    assert "took longer than 1 s" in check_runner.stderr
     assert "the canary test left nothing behind" in stdout
-    assert check.dns_setup.values(CANARY) == set()
-    assert check.dns_setup.markers() == []
+    assert check_runner.dns_setup.values(CANARY) == set()
+    assert check_runner.dns_setup.markers() == []
 
 
 def test_failed_canary_cleanup_reports_the_leftover_records(
-    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
+    check_runner: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def fail(canary: CanaryTest) -> float:
         raise ProviderTemporary("the disk is full")
 
     monkeypatch.setattr(CanaryTest, "_delete_canary", fail)
     monkeypatch.setattr(canary, "CLEANUP_S_MAX", 0.5)
-    exit_code, report = check.run_json("--canary", CANARY)
+    exit_code, report = check_runner.run_json("--canary", CANARY)
     assert (exit_code, report["canary"]["left"]) == (1, CANARY)
     messages = [f["sentence"] for f in report["findings"] if f["level"] == "error"]
     assert messages[0] == "the disk is full"
@@ -368,51 +368,51 @@ def test_failed_canary_cleanup_reports_the_leftover_records(
     assert "could not be removed (the disk is full)" in messages[1]
     assert messages[1].endswith("remove it manually")
     assert f"'dnslb fence reset {ZONE} --config FILE'" in messages[2]
-    assert check.dns_setup.values(CANARY) == {"192.0.2.1"}
+    assert check_runner.dns_setup.values(CANARY) == {"192.0.2.1"}
 
 
 def test_canary_cleanup_keeps_an_address_written_by_another_writer(
-    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
+    check_runner: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def write_externally(canary: CanaryTest) -> None:
-        await trio.to_thread.run_sync(check.dns_setup.set_values, CANARY, "198.51.100.9")
+        await trio.to_thread.run_sync(check_runner.dns_setup.set_values, CANARY, "198.51.100.9")
 
     monkeypatch.setattr(CanaryTest, "_test_fencing", write_externally)
     monkeypatch.setattr(canary, "CLEANUP_S_MAX", 0.5)
-    errors = check.errors("--canary", CANARY)
+    errors = check_runner.errors("--canary", CANARY)
     assert f"another writer changed {CANARY} A" in errors[0]
-    assert check.dns_setup.values(CANARY) == {"198.51.100.9"}
+    assert check_runner.dns_setup.values(CANARY) == {"198.51.100.9"}
 
 
 def test_an_instance_that_takes_the_zone_meanwhile_keeps_it(
-    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
+    check_runner: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def claim_zone(canary: CanaryTest) -> None:
-        await trio.to_thread.run_sync(check.dns_setup.set_marker, OWN_MARKER)
+        await trio.to_thread.run_sync(check_runner.dns_setup.set_marker, OWN_MARKER)
 
     monkeypatch.setattr(CanaryTest, "_test_fencing", claim_zone)
-    exit_code, report = check.run_json("--canary", CANARY)
+    exit_code, report = check_runner.run_json("--canary", CANARY)
     assert (exit_code, report["canary"]["left"]) == (1, None)
     assert "a running dnslb has claimed the zone" in report["findings"][-2]["sentence"]
-    assert check.dns_setup.markers() == [OWN_MARKER]
-    assert check.dns_setup.values(CANARY) == set()
+    assert check_runner.dns_setup.markers() == [OWN_MARKER]
+    assert check_runner.dns_setup.values(CANARY) == set()
 
 
 def test_ineffective_fencing_is_an_error(
-    check: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
+    check_runner: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The provider behaves as if it compared nothing, and accepts a foreign token as ours."""
     monkeypatch.setattr(FencingToken, "_replace", lambda token, **changes: token)
-    exit_code, report = check.run_json("--canary", CANARY)
+    exit_code, report = check_runner.run_json("--canary", CANARY)
     assert (exit_code, report["canary"]["fence"]) == (1, "broken")
-    assert check.dns_setup.values(CANARY) == set()
-    assert check.dns_setup.markers() == []
+    assert check_runner.dns_setup.values(CANARY) == set()
+    assert check_runner.dns_setup.markers() == []
 
 
 def test_wildcard_answer_after_the_deletion_is_correct(
-    named: StartNamed, tmp_path: Path, capsys: Capture
+    start_named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
-    runner = ProviderCheckRunner(BindSetup(tmp_path, named), tmp_path, capsys)
+    runner = ProviderCheckRunner(BindSetup(tmp_path, start_named), tmp_path, capsys)
     runner.dns_setup.set_values(f"*.{ZONE}", canary.ADDRESS)
     exit_code, report = runner.run_json("--canary", CANARY)
     assert (exit_code, report["canary"]["deleted"][0]["sentence"]) == (
@@ -426,16 +426,16 @@ def test_wildcard_answer_after_the_deletion_is_correct(
     [(0, "warning", "lags behind"), (9, "error", "did not drop the withdrawn address 192.0.2.3")],
 )
 def test_server_that_keeps_the_withdrawn_address_is_an_error_unless_its_serial_lags(
-    named: StartNamed,
+    start_named: StartNamed,
     tmp_path: Path,
     capsys: Capture,
     extra_change_count: int,
     level: str,
     text: str,
 ) -> None:
-    runner = ProviderCheckRunner(BindSetup(tmp_path, named), tmp_path, capsys)
+    runner = ProviderCheckRunner(BindSetup(tmp_path, start_named), tmp_path, capsys)
     (tmp_path / "copy").mkdir()
-    replica = BindSetup(tmp_path / "copy", named)
+    replica = BindSetup(tmp_path / "copy", start_named)
     replica.set_values(CANARY, canary.ADDRESS, canary.REMOVED_IP, ttl=1)
     for i in range(extra_change_count):
         replica.set_values(f"other{i}.{ZONE}", "198.51.100.1")

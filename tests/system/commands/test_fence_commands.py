@@ -14,7 +14,7 @@ from dnslb.providers.common import marker
 from tests.system.provider_setups import ZONE, BindSetup, ProviderSetup
 from tests.system.servers.named import UPDATE_POLICY, NamedZone, StartNamed
 
-pytestmark = pytest.mark.usefixtures("unhurried")
+pytestmark = pytest.mark.usefixtures("no_rate_limit")
 Capture = pytest.CaptureFixture[str]
 FOREIGN_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
@@ -159,9 +159,9 @@ def test_invalid_input_gives_one_error_and_changes_nothing(
 
 
 def test_commands_fail_for_a_provider_without_ownership_markers(
-    named: StartNamed, tmp_path: Path, capsys: Capture
+    start_named: StartNamed, tmp_path: Path, capsys: Capture
 ) -> None:
-    cli = CliRunner(BindSetup(tmp_path, named, UPDATE_POLICY), tmp_path, capsys)
+    cli = CliRunner(BindSetup(tmp_path, start_named, UPDATE_POLICY), tmp_path, capsys)
     assert cli.run("adopt", ZONE, "-bind-ownership=off") == 1
     assert "provider bind uses no ownership marker with --bind-ownership off" in cli.err
     file_provider_flags = ["-provider=file", f"-file-dir={tmp_path}"]
@@ -173,10 +173,12 @@ ZONES = (ZONE, "example.net", "example.com")
 
 
 @pytest.fixture
-def multi_zone_cli(named: StartNamed, tmp_path: Path, capsys: Capture) -> CliRunner:
+def multi_zone_cli(start_named: StartNamed, tmp_path: Path, capsys: Capture) -> CliRunner:
     """Three zones, each with a configured name, and a name that has none."""
     other_zones = [NamedZone(zone) for zone in ZONES[1:]]
-    dns_setup = BindSetup(tmp_path, lambda zone, place: named(zone, *other_zones, place=place))
+    dns_setup = BindSetup(
+        tmp_path, lambda zone, place: start_named(zone, *other_zones, place=place)
+    )
     cli = CliRunner(dns_setup, tmp_path, capsys)
     lb_lines = [
         f'"{host}.{zone}" = ["tcp://192.0.2.1:80"]\n' for zone in ZONES for host in ("www", "api")

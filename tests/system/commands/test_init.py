@@ -148,9 +148,9 @@ class Site:
 
 
 @pytest.fixture
-def sites(network: MakeNetwork, tmp_path: Path) -> Iterator[tuple[Site, Site]]:
+def sites(make_network: MakeNetwork, tmp_path: Path) -> Iterator[tuple[Site, Site]]:
     require_program("named")
-    namespaces_by_name = network("here", "away").hosts
+    namespaces_by_name = make_network("here", "away").hosts
     site_pair = tuple(Site(namespaces_by_name[name], tmp_path / name) for name in ("here", "away"))
     yield site_pair  # type: ignore[misc]
     for site in site_pair:

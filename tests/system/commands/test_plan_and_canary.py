@@ -26,18 +26,18 @@ STALL_TEXT = "(event loop stall)"
 FOREIGN_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 
 
-def run_dnslb(instance: DaemonHarness, *argv: str) -> subprocess.CompletedProcess[str]:
-    return daemons.run(*argv, "-cfg", str(instance.config))
+def run_dnslb(daemon_harness: DaemonHarness, *argv: str) -> subprocess.CompletedProcess[str]:
+    return daemons.run(*argv, "-cfg", str(daemon_harness.config))
 
 
-def run_plan(instance: DaemonHarness, *argv: str) -> subprocess.CompletedProcess[str]:
-    while STALL_TEXT in (result := run_dnslb(instance, "plan", *argv)).stderr:
+def run_plan(daemon_harness: DaemonHarness, *argv: str) -> subprocess.CompletedProcess[str]:
+    while STALL_TEXT in (result := run_dnslb(daemon_harness, "plan", *argv)).stderr:
         pass
     return result
 
 
 @pytest.fixture
-def instance(dns_setup: ProviderSetup, tmp_path: Path) -> Iterator[DaemonHarness]:
+def daemon_harness(dns_setup: ProviderSetup, tmp_path: Path) -> Iterator[DaemonHarness]:
     harness = DaemonHarness(tmp_path, publisher=dns_setup.toml)
     yield harness
     harness.close()
@@ -45,7 +45,7 @@ def instance(dns_setup: ProviderSetup, tmp_path: Path) -> Iterator[DaemonHarness
 
 @pytest.mark.parametrize("marker_text", [OWN_MARKER, FOREIGN_MARKER])
 def test_a_plan_takes_no_marker_and_writes_nothing(
-    dns_setup: ProviderSetup, instance: DaemonHarness, marker_text: str | None
+    dns_setup: ProviderSetup, daemon_harness: DaemonHarness, marker_text: str | None
 ) -> None:
     dns_setup.set_marker(marker_text)
     dns_setup.set_values(WWW, "192.0.2.1", "192.0.2.9")
@@ -53,7 +53,7 @@ def test_a_plan_takes_no_marker_and_writes_nothing(
     has_stalled = True
     while has_stalled:
         earlier_calls = [*dns_setup.api.methods] if isinstance(dns_setup, AutoDnsSetup) else []
-        result = run_dnslb(instance, "plan")
+        result = run_dnslb(daemon_harness, "plan")
         has_stalled = STALL_TEXT in result.stderr
     assert result.returncode == 2, result.stdout + result.stderr
     assert f"{WWW} A  (zone {ZONE})" in result.stdout
@@ -76,9 +76,9 @@ def test_a_plan_takes_no_marker_and_writes_nothing(
 
 @pytest.mark.parametrize("has_run_before", [False, True], ids=["never read", "read before"])
 def test_plan_with_unreachable_provider_fails_instead_of_showing_no_changes(
-    named: StartNamed, tmp_path: Path, has_run_before: bool
+    start_named: StartNamed, tmp_path: Path, has_run_before: bool
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     instance = DaemonHarness(tmp_path, publisher=dns_setup.toml)
     try:
         if has_run_before:
@@ -138,8 +138,8 @@ def test_a_plan_is_applied_as_it_was_shown(tmp_path: Path) -> None:
         instance.close()
 
 
-def test_canary_does_not_disturb_a_running_daemon(named: StartNamed, tmp_path: Path) -> None:
-    dns_setup = BindSetup(tmp_path, named)
+def test_canary_does_not_disturb_a_running_daemon(start_named: StartNamed, tmp_path: Path) -> None:
+    dns_setup = BindSetup(tmp_path, start_named)
     foreign_records = dns_setup.foreign()
     instance = DaemonHarness(tmp_path, publisher=dns_setup.toml)
     instance.more = f'verify-servers = "127.0.0.1:{dns_setup.named.port}"'
@@ -167,10 +167,10 @@ def test_canary_does_not_disturb_a_running_daemon(named: StartNamed, tmp_path: P
 
 
 def test_plan_on_a_raft_member_honours_its_stored_overrides(
-    named: StartNamed, tmp_path: Path
+    start_named: StartNamed, tmp_path: Path
 ) -> None:
     """Without the drain it would show the address coming back."""
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     cluster = Cluster(tmp_path, provider_toml=dns_setup.toml, size=1, endpoints=2)
     try:
         cluster.bootstrap()

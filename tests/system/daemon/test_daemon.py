@@ -21,269 +21,283 @@ from tests.system.harness import ZONE, DaemonHarness
 
 
 @pytest.fixture
-def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
+def daemon_harness(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness = DaemonHarness(tmp_path)
     yield harness
     harness.close()
 
 
-def has_round_trips(instance: DaemonHarness) -> list[bool]:
+def has_round_trips(daemon_harness: DaemonHarness) -> list[bool]:
     """Return for each endpoint whether a round-trip time is reported."""
-    endpoints = instance.json("endpoints")
+    endpoints = daemon_harness.json("endpoints")
     return [
         any("round_trip_seconds" in vote for vote in endpoint["votes"].values())
         for endpoint in endpoints
     ]
 
 
-def test_refusing_and_hanging_endpoints_leave_and_return(instance: DaemonHarness) -> None:
-    instance.start()
-    instance.wait_octets("1", "2")
-    instance.endpoints[1].down()
-    instance.wait_octets("1")
-    instance.endpoints[1].up()
-    instance.wait_octets("1", "2")
-    instance.endpoints[0].up(hangs=True)
-    instance.wait_octets("2")
-    instance.wait(lambda: has_round_trips(instance) == [False, True])
-    instance.endpoints[0].up()
-    instance.wait_octets("1", "2")
-    instance.wait(lambda: has_round_trips(instance) == [True, True])
-    assert all({*endpoint["history"]} - {*"9?"} for endpoint in instance.json("endpoints"))
-    text = instance.zone.read_text()
+def test_refusing_and_hanging_endpoints_leave_and_return(daemon_harness: DaemonHarness) -> None:
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    daemon_harness.endpoints[1].down()
+    daemon_harness.wait_octets("1")
+    daemon_harness.endpoints[1].up()
+    daemon_harness.wait_octets("1", "2")
+    daemon_harness.endpoints[0].up(hangs=True)
+    daemon_harness.wait_octets("2")
+    daemon_harness.wait(lambda: has_round_trips(daemon_harness) == [False, True])
+    daemon_harness.endpoints[0].up()
+    daemon_harness.wait_octets("1", "2")
+    daemon_harness.wait(lambda: has_round_trips(daemon_harness) == [True, True])
+    assert all({*endpoint["history"]} - {*"9?"} for endpoint in daemon_harness.json("endpoints"))
+    text = daemon_harness.zone.read_text()
     assert "; nobody touches this\nmail   IN   A   192.0.2.77   ; nor this\n" in text
-    assert instance.stop() == 0
+    assert daemon_harness.stop() == 0
 
 
-def test_addresses_stay_published_when_all_endpoints_fail(instance: DaemonHarness) -> None:
-    instance.start()
-    instance.wait_octets("1", "2")
-    for endpoint in instance.endpoints:
+def test_addresses_stay_published_when_all_endpoints_fail(daemon_harness: DaemonHarness) -> None:
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    for endpoint in daemon_harness.endpoints:
         endpoint.down()
-    instance.wait(lambda: instance.json("status")["loadbalancers"]["down"] == 1)
-    assert instance.zone_octets()
-    check_result = instance.ctl("status", "--check")
+    daemon_harness.wait(lambda: daemon_harness.json("status")["loadbalancers"]["down"] == 1)
+    assert daemon_harness.zone_octets()
+    check_result = daemon_harness.ctl("status", "--check")
     assert check_result.returncode == 1
     assert "www.example.org is down" in check_result.stdout
 
 
 @pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGTERM])
-def test_overrides_survive_a_restart(instance: DaemonHarness, signum: int) -> None:
-    instance.start()
-    instance.wait_octets("1", "2")
-    drain_result = instance.ctl("drain", "192.0.2.2", "--reason", "new disk")
+def test_overrides_survive_a_restart(daemon_harness: DaemonHarness, signum: int) -> None:
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    drain_result = daemon_harness.ctl("drain", "192.0.2.2", "--reason", "new disk")
     assert drain_result.returncode == 0, drain_result.stderr
     assert "192.0.2.2 was withdrawn from DNS" in drain_result.stdout
-    assert instance.ctl("pause", "--reason", "audit").returncode == 0
-    zone_before = instance.zone.read_bytes()
-    instance.stop(signum)
-    instance.start()
-    instance.wait(lambda: instance.json("endpoints")[0]["state"] == "up")
-    assert instance.json("overrides")[0]["reason"] == "new disk"
-    assert instance.json("status")["paused"] is True
-    assert instance.zone.read_bytes() == zone_before
-    assert instance.ctl("resume").returncode == 0
-    assert instance.ctl("clear", "192.0.2.2").returncode == 0
-    instance.wait_octets("1", "2")
+    assert daemon_harness.ctl("pause", "--reason", "audit").returncode == 0
+    zone_before = daemon_harness.zone.read_bytes()
+    daemon_harness.stop(signum)
+    daemon_harness.start()
+    daemon_harness.wait(lambda: daemon_harness.json("endpoints")[0]["state"] == "up")
+    assert daemon_harness.json("overrides")[0]["reason"] == "new disk"
+    assert daemon_harness.json("status")["paused"] is True
+    assert daemon_harness.zone.read_bytes() == zone_before
+    assert daemon_harness.ctl("resume").returncode == 0
+    assert daemon_harness.ctl("clear", "192.0.2.2").returncode == 0
+    daemon_harness.wait_octets("1", "2")
 
 
-def test_clear_from_before_a_restart_does_not_end_a_later_drain(instance: DaemonHarness) -> None:
+def test_clear_from_before_a_restart_does_not_end_a_later_drain(
+    daemon_harness: DaemonHarness,
+) -> None:
     """Rule 5.9 of `safety.md`."""
-    instance.start()
-    instance.wait_octets("1", "2")
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
     late_command, clear_request = IssuedCommand(), {"kind": "clear", "subjects": ["192.0.2.2"]}
-    assert instance.ctl("drain", "192.0.2.2", "--reason", "new disk").returncode == 0
-    instance.stop()
-    instance.start()
-    instance.wait(lambda: instance.json("status")["role"] == "leader")
-    client = Client(str(instance.socket), WAIT_TIMEOUT_S)
+    assert daemon_harness.ctl("drain", "192.0.2.2", "--reason", "new disk").returncode == 0
+    daemon_harness.stop()
+    daemon_harness.start()
+    daemon_harness.wait(lambda: daemon_harness.json("status")["role"] == "leader")
+    client = Client(str(daemon_harness.socket), WAIT_TIMEOUT_S)
     with pytest.raises(Refused, match="could undo a command that may be newer"):
         late_command.post(client, clear_request, WAIT_TIMEOUT_S)
-    assert instance.zone_octets() == {"1"}
+    assert daemon_harness.zone_octets() == {"1"}
     IssuedCommand().post(client, clear_request, WAIT_TIMEOUT_S)
-    instance.wait_octets("1", "2")
+    daemon_harness.wait_octets("1", "2")
 
 
-def test_drain_wait_returns_only_after_withdrawal_and_ttl_expiry(instance: DaemonHarness) -> None:
-    instance.lb_options["ttl"] = 1
-    instance.configure()
-    instance.start()
-    instance.wait_octets("1", "2")
+def test_drain_wait_returns_only_after_withdrawal_and_ttl_expiry(
+    daemon_harness: DaemonHarness,
+) -> None:
+    daemon_harness.lb_options["ttl"] = 1
+    daemon_harness.configure()
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
     started_at = time.monotonic()
-    drain_result = instance.ctl("drain", "192.0.2.2", "--reason", "new release", "--wait")
-    assert (drain_result.returncode, instance.zone_octets()) == (0, {"1"})
+    drain_result = daemon_harness.ctl("drain", "192.0.2.2", "--reason", "new release", "--wait")
+    assert (drain_result.returncode, daemon_harness.zone_octets()) == (0, {"1"})
     assert time.monotonic() - started_at >= 1, "resolvers have the address for so long"
-    instance.endpoints[1].down()
-    down_result = instance.ctl("clear", "192.0.2.2")
-    assert (down_result.returncode, instance.zone_octets()) == (0, {"1"})
+    daemon_harness.endpoints[1].down()
+    down_result = daemon_harness.ctl("clear", "192.0.2.2")
+    assert (down_result.returncode, daemon_harness.zone_octets()) == (0, {"1"})
     assert "connection refused" in down_result.stdout
-    timeout_result = instance.ctl("clear", "192.0.2.2", "--wait", "--timeout", "1")
+    timeout_result = daemon_harness.ctl("clear", "192.0.2.2", "--wait", "--timeout", "1")
     assert timeout_result.returncode == 1
     assert "connection refused" in timeout_result.stderr
-    instance.endpoints[1].up()
-    up_result = instance.ctl("clear", "192.0.2.2", "--wait")
-    assert (up_result.returncode, instance.zone_octets()) == (0, {"1", "2"})
+    daemon_harness.endpoints[1].up()
+    up_result = daemon_harness.ctl("clear", "192.0.2.2", "--wait")
+    assert (up_result.returncode, daemon_harness.zone_octets()) == (0, {"1", "2"})
 
 
-def test_healthy_endpoints_never_vanish_over_restarts(instance: DaemonHarness) -> None:
-    instance.start()
-    instance.wait_octets("1", "2")
+def test_healthy_endpoints_never_vanish_over_restarts(daemon_harness: DaemonHarness) -> None:
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
     for signum in (signal.SIGKILL, signal.SIGTERM, signal.SIGKILL):
-        instance.stop(signum)
-        instance.start()
+        daemon_harness.stop(signum)
+        daemon_harness.start()
         deadline = time.monotonic() + 1.5
         while time.monotonic() < deadline:
-            assert instance.zone_octets() == {"1", "2"}
+            assert daemon_harness.zone_octets() == {"1", "2"}
             time.sleep(0.01)
 
 
 def test_reload_applies_a_valid_file_and_keeps_old_config_for_an_invalid_one(
-    instance: DaemonHarness,
+    daemon_harness: DaemonHarness,
 ) -> None:
-    instance.start()
-    instance.wait_octets("1", "2")
-    assert instance.process is not None
-    instance.config.write_text(instance.config.read_text() + 'surprise = "yes"\n')
-    instance.process.send_signal(signal.SIGHUP)
-    instance.wait(lambda: "surprise" in instance.log)
-    assert instance.json("endpoints")[1]["state"] == "up"
-    removed_endpoint = instance.endpoints.pop()
-    refused_result = instance.ctl("reload")
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    assert daemon_harness.process is not None
+    daemon_harness.config.write_text(daemon_harness.config.read_text() + 'surprise = "yes"\n')
+    daemon_harness.process.send_signal(signal.SIGHUP)
+    daemon_harness.wait(lambda: "surprise" in daemon_harness.log)
+    assert daemon_harness.json("endpoints")[1]["state"] == "up"
+    removed_endpoint = daemon_harness.endpoints.pop()
+    refused_result = daemon_harness.ctl("reload")
     assert refused_result.returncode == 1
     assert "surprise" in refused_result.stderr
-    instance.configure()
-    result = instance.ctl("reload")
+    daemon_harness.configure()
+    result = daemon_harness.ctl("reload")
     assert (result.returncode, result.stderr) == (0, "")
     assert result.stdout.startswith("the configuration was reloaded: 1 load balancer")
-    instance.wait_octets("1")
+    daemon_harness.wait_octets("1")
     removed_endpoint.down()
 
 
 @pytest.mark.parametrize("file_kind", ["configuration", "secret"])
-def test_hanging_reload_does_not_block_shutdown(instance: DaemonHarness, file_kind: str) -> None:
+def test_hanging_reload_does_not_block_shutdown(
+    daemon_harness: DaemonHarness, file_kind: str
+) -> None:
     """A pipe without a writer hangs like a file on an unreachable mount."""
-    instance.start()
-    instance.wait_octets("1", "2")
-    assert instance.process is not None
-    pipe = instance.config if file_kind == "configuration" else instance.directory / "password"
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    assert daemon_harness.process is not None
+    pipe = (
+        daemon_harness.config
+        if file_kind == "configuration"
+        else daemon_harness.directory / "password"
+    )
     if file_kind == "secret":
-        instance.more = f'etcd-user = "u"\netcd-password = "file:{pipe}"'
-        instance.configure()
+        daemon_harness.more = f'etcd-user = "u"\netcd-password = "file:{pipe}"'
+        daemon_harness.configure()
     pipe.unlink(missing_ok=True)
     os.mkfifo(pipe)
 
     def retry_reload() -> bool:
-        assert instance.process is not None
-        instance.process.send_signal(signal.SIGHUP)
-        return "a reload is already running" in instance.log
+        assert daemon_harness.process is not None
+        daemon_harness.process.send_signal(signal.SIGHUP)
+        return "a reload is already running" in daemon_harness.log
 
-    instance.wait(retry_reload)
-    assert instance.stop() == 0
-    assert "reload rejected" not in instance.log
+    daemon_harness.wait(retry_reload)
+    assert daemon_harness.stop() == 0
+    assert "reload rejected" not in daemon_harness.log
 
 
-def test_second_instance_error_lists_all_conflicting_settings(instance: DaemonHarness) -> None:
+def test_second_instance_error_lists_all_conflicting_settings(
+    daemon_harness: DaemonHarness,
+) -> None:
     """This holds whichever of them is found to be in use first."""
-    instance.start()
-    state_flags = ("-state-dir", str(instance.config.parent / "second"))
+    daemon_harness.start()
+    state_flags = ("-state-dir", str(daemon_harness.config.parent / "second"))
     for extra_flags in ((), state_flags):
-        result = daemons.run("-cfg", str(instance.config), *extra_flags)
+        result = daemons.run("-cfg", str(daemon_harness.config), *extra_flags)
         assert result.returncode == 1
         assert "Traceback" not in result.stderr
         conflicts = result.stderr.partition("give each a different ")[2]
         for name in ("--instance-id", "--state-dir", "--control-socket"):
             assert name in conflicts
-    assert instance.ctl("status").returncode == 0
+    assert daemon_harness.ctl("status").returncode == 0
 
 
 def test_explicit_port_in_use_is_listed_as_a_conflicting_setting(
-    instance: DaemonHarness,
+    daemon_harness: DaemonHarness,
 ) -> None:
     """This also holds for the default port."""
-    instance.configure()
+    daemon_harness.configure()
     # The daemons of other tests take and release this port on 127.0.0.1 at any time.
     host = "127.0.80.80"
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):  # another program may have it on all addresses
             stack.enter_context(socket.create_server((host, 8080)))
-        result = daemons.run("-cfg", str(instance.config), "-listen", host, "-port", "8080")
+        result = daemons.run("-cfg", str(daemon_harness.config), "-listen", host, "-port", "8080")
     assert result.returncode == 1
     assert "--port" in result.stderr.partition("give each a different ")[2]
 
 
 def test_manual_edit_of_managed_record_is_reverted_and_foreign_one_is_kept(
-    instance: DaemonHarness,
+    daemon_harness: DaemonHarness,
 ) -> None:
-    instance.start()
-    instance.wait_octets("1", "2")
-    text = instance.zone.read_text()
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    text = daemon_harness.zone.read_text()
     edited_zone = text.replace("192.0.2.2\n", "192.0.2.99\n") + "new IN A 192.0.2.55\n"
     assert edited_zone != text
-    instance.zone.write_text(edited_zone)
-    instance.ctl("sync")
-    instance.wait_octets("1", "2")
-    assert "new IN A 192.0.2.55\n" in instance.zone.read_text()
+    daemon_harness.zone.write_text(edited_zone)
+    daemon_harness.ctl("sync")
+    daemon_harness.wait_octets("1", "2")
+    assert "new IN A 192.0.2.55\n" in daemon_harness.zone.read_text()
 
 
-def test_an_unknown_rrset_is_held_until_approved(instance: DaemonHarness) -> None:
-    instance.zone.write_text(ZONE + "www IN A 192.0.2.200\n")
-    instance.start()
+def test_an_unknown_rrset_is_held_until_approved(daemon_harness: DaemonHarness) -> None:
+    daemon_harness.zone.write_text(ZONE + "www IN A 192.0.2.200\n")
+    daemon_harness.start()
 
     def held_change_ids() -> list[str]:
         """The change to both addresses; it is another one while only the first is up."""
-        changes = [change for change in instance.json("changes") if change["state"] == "held"]
+        changes = [change for change in daemon_harness.json("changes") if change["state"] == "held"]
         return [change["id"] for change in changes if len(change["after"]) == 2]
 
-    instance.wait(lambda: len(held_change_ids()) == 1)
-    assert instance.zone_octets() == {"200"}
-    assert instance.ctl("approve", *held_change_ids()).returncode == 0
-    instance.wait_octets("1", "2")
+    daemon_harness.wait(lambda: len(held_change_ids()) == 1)
+    assert daemon_harness.zone_octets() == {"200"}
+    assert daemon_harness.ctl("approve", *held_change_ids()).returncode == 0
+    daemon_harness.wait_octets("1", "2")
 
 
-def test_a_cname_and_a_broken_file_are_left_alone(instance: DaemonHarness) -> None:
-    instance.zone.write_text(ZONE + "www IN CNAME elsewhere.example.net.\n")
-    instance.start()
-    instance.wait(
-        lambda: "cname" in [alert["kind"] for alert in instance.json("status")["attention"]]
+def test_a_cname_and_a_broken_file_are_left_alone(daemon_harness: DaemonHarness) -> None:
+    daemon_harness.zone.write_text(ZONE + "www IN CNAME elsewhere.example.net.\n")
+    daemon_harness.start()
+    daemon_harness.wait(
+        lambda: "cname" in [alert["kind"] for alert in daemon_harness.json("status")["attention"]]
     )
-    assert "CNAME elsewhere" in instance.zone.read_text()
+    assert "CNAME elsewhere" in daemon_harness.zone.read_text()
     broken_zone = ZONE + "www IN A not-an-address\n"
-    instance.zone.write_text(broken_zone)
-    instance.ctl("sync")
-    instance.wait(
-        lambda: "zone-error" in [alert["kind"] for alert in instance.json("status")["attention"]]
+    daemon_harness.zone.write_text(broken_zone)
+    daemon_harness.ctl("sync")
+    daemon_harness.wait(
+        lambda: (
+            "zone-error" in [alert["kind"] for alert in daemon_harness.json("status")["attention"]]
+        )
     )
-    assert instance.zone.read_text() == broken_zone
+    assert daemon_harness.zone.read_text() == broken_zone
 
 
-def test_a_dry_run_writes_nothing_and_shows_what_it_would(instance: DaemonHarness) -> None:
-    zone_before = instance.zone.read_bytes()
-    instance.start("-dry-run")
-    instance.wait(lambda: instance.json("status")["pending_changes"] == 1)
-    assert instance.zone.read_bytes() == zone_before
-    refused_result = instance.ctl("drain", "192.0.2.1", "--reason", "x")
+def test_a_dry_run_writes_nothing_and_shows_what_it_would(daemon_harness: DaemonHarness) -> None:
+    zone_before = daemon_harness.zone.read_bytes()
+    daemon_harness.start("-dry-run")
+    daemon_harness.wait(lambda: daemon_harness.json("status")["pending_changes"] == 1)
+    assert daemon_harness.zone.read_bytes() == zone_before
+    refused_result = daemon_harness.ctl("drain", "192.0.2.1", "--reason", "x")
     assert refused_result.returncode == 1
     assert "dry run" in refused_result.stderr
 
 
-def test_plan_shows_changes_without_applying_them(instance: DaemonHarness) -> None:
+def test_plan_shows_changes_without_applying_them(daemon_harness: DaemonHarness) -> None:
     def run_plan() -> subprocess.CompletedProcess[str]:
-        return daemons.run("plan", "-cfg", str(instance.config))
+        return daemons.run("plan", "-cfg", str(daemon_harness.config))
 
-    zone_before = instance.zone.read_bytes()
+    zone_before = daemon_harness.zone.read_bytes()
     result = run_plan()
     assert result.returncode == 2, result.stdout + result.stderr
     assert "+ 192.0.2.1" in result.stdout
-    assert instance.zone.read_bytes() == zone_before
-    instance.start()
-    instance.wait_octets("1", "2")
+    assert daemon_harness.zone.read_bytes() == zone_before
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
     assert run_plan().returncode == 0
-    instance.endpoints[0].down()
+    daemon_harness.endpoints[0].down()
     assert "connection refused" in run_plan().stdout, "a plan says what the checks said"
 
 
-def test_sigterm_exits_with_0_and_removes_the_socket(instance: DaemonHarness) -> None:
-    instance.start()
-    instance.wait_octets("1", "2")
-    assert instance.stop() == 0
-    assert not instance.socket.exists()
+def test_sigterm_exits_with_0_and_removes_the_socket(daemon_harness: DaemonHarness) -> None:
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    assert daemon_harness.stop() == 0
+    assert not daemon_harness.socket.exists()

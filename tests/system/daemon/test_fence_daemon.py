@@ -43,8 +43,8 @@ class FencedDeployment:
 
 
 @pytest.fixture
-def deployment(named: StartNamed, tmp_path: Path) -> Iterator[FencedDeployment]:
-    harness = FencedDeployment(named, tmp_path)
+def deployment(start_named: StartNamed, tmp_path: Path) -> Iterator[FencedDeployment]:
+    harness = FencedDeployment(start_named, tmp_path)
     yield harness
     harness.instance.close()
 
@@ -144,11 +144,13 @@ def test_marker_fences_out_one_of_two_singletons_until_fence_reset(
 
 
 @contextmanager
-def second_daemon(instance: DaemonHarness, state_dir: Path) -> Iterator[None]:
+def second_daemon(daemon_harness: DaemonHarness, state_dir: Path) -> Iterator[None]:
     """A second process of the same configuration, with another state directory."""
     config = state_dir.with_suffix(".toml")
-    text = instance.config.read_text().replace(str(instance.directory / "state"), str(state_dir))
-    config.write_text(text.replace(str(instance.socket), str(state_dir.with_suffix(".sock"))))
+    text = daemon_harness.config.read_text().replace(
+        str(daemon_harness.directory / "state"), str(state_dir)
+    )
+    config.write_text(text.replace(str(daemon_harness.socket), str(state_dir.with_suffix(".sock"))))
     with config.with_suffix(".log").open("wb") as log:
         process = daemons.Process("-cfg", str(config), stderr=log)
     try:

@@ -14,34 +14,34 @@ from tests.system.harness import DaemonHarness
 
 
 @pytest.fixture
-def instance(tmp_path):
+def daemon_harness(tmp_path):
     harness = DaemonHarness(tmp_path)
     yield harness
     harness.close()
 
 
-def test_an_outage_before_a_crash_is_explained_after_it(instance) -> None:
-    instance.start()
-    instance.wait_octets("1", "2")
-    instance.endpoints[1].down()
-    instance.wait_octets("1")
-    instance.wait(lambda: "withdrew 192.0.2.2" in instance.ctl("events").stdout)
+def test_an_outage_before_a_crash_is_explained_after_it(daemon_harness) -> None:
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    daemon_harness.endpoints[1].down()
+    daemon_harness.wait_octets("1")
+    daemon_harness.wait(lambda: "withdrew 192.0.2.2" in daemon_harness.ctl("events").stdout)
 
     def recent_changes() -> list[dict]:
-        return json.loads(instance.ctl("--json", "changes", "--since", "1h").stdout)
+        return json.loads(daemon_harness.ctl("--json", "changes", "--since", "1h").stdout)
 
-    instance.wait(lambda: bool(recent_changes()[1:]))
+    daemon_harness.wait(lambda: bool(recent_changes()[1:]))
     # Not the present time: the journal only covers a short while after its last line.
     outage_at = (
         max(from_time(change["applied_at"]) for change in recent_changes() if change["applied_at"])
         + 0.01
     )
-    instance.endpoints[1].up()
-    instance.stop(signal.SIGKILL)
-    instance.start()
-    instance.wait_octets("1", "2")
+    daemon_harness.endpoints[1].up()
+    daemon_harness.stop(signal.SIGKILL)
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
 
-    why_result = instance.ctl("--json", "why", "www.example.org", "--at", to_time(outage_at))
+    why_result = daemon_harness.ctl("--json", "why", "www.example.org", "--at", to_time(outage_at))
     assert why_result.returncode == 0, why_result.stderr
     explanation = json.loads(why_result.stdout)
     assert explanation["published"] == ["192.0.2.1"]
@@ -49,13 +49,17 @@ def test_an_outage_before_a_crash_is_explained_after_it(instance) -> None:
         "up",
         "down",
     ]
-    events_output = instance.ctl("events", "--since", "1h").stdout
+    events_output = daemon_harness.ctl("events", "--since", "1h").stdout
     assert events_output.count("DNS updates enabled") == 2
-    availability_rows = json.loads(instance.ctl("--json", "availability", "www.example.org").stdout)
+    availability_rows = json.loads(
+        daemon_harness.ctl("--json", "availability", "www.example.org").stdout
+    )
     assert [row["outages"] for row in availability_rows] == [0, 0, 1]
     assert availability_rows[2]["withdrawal_seconds"] < 60
 
-    assert instance.stop() == 0
-    decisions, replayed_decisions = recorded_and_replayed(instance.directory / "state" / DIRECTORY)
+    assert daemon_harness.stop() == 0
+    decisions, replayed_decisions = recorded_and_replayed(
+        daemon_harness.directory / "state" / DIRECTORY
+    )
     assert len(decisions) > 20
     assert replayed_decisions == decisions

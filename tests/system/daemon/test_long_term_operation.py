@@ -138,8 +138,8 @@ class DnsWatcher:
 
 
 @pytest.fixture
-def installation(tmp_path: Path, named: StartNamed) -> Iterator[Installation]:
-    harness = Installation(tmp_path, named)
+def installation(tmp_path: Path, start_named: StartNamed) -> Iterator[Installation]:
+    harness = Installation(tmp_path, start_named)
     harness.instance.start()
     yield harness
     harness.instance.close()

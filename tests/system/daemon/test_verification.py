@@ -20,25 +20,25 @@ from tests.system.servers.named import Named, NamedZone, StartNamed
 
 
 @pytest.fixture
-def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
+def daemon_harness(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness = DaemonHarness(tmp_path)
     yield harness
     harness.close()
 
 
-def serve_zone_file(instance: DaemonHarness, start_named: StartNamed) -> Named:
+def serve_zone_file(daemon_harness: DaemonHarness, start_named: StartNamed) -> Named:
     """Start a server that reads dnslb's zone files, and is reloaded after each write."""
     server = start_named(NamedZone("example.org", "", ""))
     zone_link = server.directory / "example.org.db"
     zone_link.unlink()
-    zone_link.symlink_to(instance.zone)
+    zone_link.symlink_to(daemon_harness.zone)
     server.rndc("reload", "example.org")
     reload_command = shlex.join(server.rndc_command("reload", "example.org"))
-    instance.more = (
+    daemon_harness.more = (
         f"file-reload-command = '{reload_command}'\nverify-servers = \"127.0.0.1:{server.port}\"\n"
         "verify-timeout = 1\n"
     )
-    instance.configure()
+    daemon_harness.configure()
     return server
 
 
@@ -49,29 +49,31 @@ def served_octets(server: Named) -> set[str]:
     return {r.to_text().rpartition(".")[2] for rrset in response.answer for r in rrset}
 
 
-def address_changes(instance: DaemonHarness) -> list[Any]:
+def address_changes(daemon_harness: DaemonHarness) -> list[Any]:
     """Return the changes of addresses, without the reload test, which may start at any time."""
-    return [change for change in instance.json("changes?all=1") if not change.get("serial_only")]
+    return [
+        change for change in daemon_harness.json("changes?all=1") if not change.get("serial_only")
+    ]
 
 
-def last_change(instance: DaemonHarness) -> Any:
+def last_change(daemon_harness: DaemonHarness) -> Any:
     """The newest change; one without a state while there is none."""
     placeholder = {"state": None, "after": None}
-    return max(address_changes(instance), key=lambda c: c["created_at"], default=placeholder)
+    return max(address_changes(daemon_harness), key=lambda c: c["created_at"], default=placeholder)
 
 
-def alert_kinds(instance: DaemonHarness) -> list[str]:
-    return [alert["kind"] for alert in instance.json("status")["attention"]]
+def alert_kinds(daemon_harness: DaemonHarness) -> list[str]:
+    return [alert["kind"] for alert in daemon_harness.json("status")["attention"]]
 
 
-def lagging_servers(instance: DaemonHarness) -> list[tuple[str, bool, bool]]:
+def lagging_servers(daemon_harness: DaemonHarness) -> list[tuple[str, bool, bool]]:
     """Return the zone's servers that do not serve the published records, for any reason."""
-    (zone,) = instance.json("status")["zones"]
+    (zone,) = daemon_harness.json("status")["zones"]
     return [(lag["server"], lag["silent"], lag["overdue"]) for lag in zone["lagging"]]
 
 
-def fetch_metrics(instance: DaemonHarness) -> str:
-    port = instance.json("status")["port"]
+def fetch_metrics(daemon_harness: DaemonHarness) -> str:
+    port = daemon_harness.json("status")["port"]
     with urllib.request.urlopen(
         f"http://127.0.0.1:{port}/metrics", timeout=WAIT_TIMEOUT_S
     ) as response:
@@ -79,81 +81,83 @@ def fetch_metrics(instance: DaemonHarness) -> str:
 
 
 def test_withdrawal_is_marked_published_once_the_server_serves_it(
-    instance: DaemonHarness, named: StartNamed
+    daemon_harness: DaemonHarness, start_named: StartNamed
 ) -> None:
-    server = serve_zone_file(instance, named)
-    instance.start()
-    instance.wait_octets("1", "2")
-    instance.wait(lambda: last_change(instance)["state"] == "published")
-    instance.endpoints[1].down()
-    instance.wait(lambda: last_change(instance)["after"] == ["192.0.2.1"])
-    instance.wait(lambda: last_change(instance)["state"] == "published")
+    server = serve_zone_file(daemon_harness, start_named)
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    daemon_harness.wait(lambda: last_change(daemon_harness)["state"] == "published")
+    daemon_harness.endpoints[1].down()
+    daemon_harness.wait(lambda: last_change(daemon_harness)["after"] == ["192.0.2.1"])
+    daemon_harness.wait(lambda: last_change(daemon_harness)["state"] == "published")
     assert served_octets(server) == {"1"}
-    change = last_change(instance)
+    change = last_change(daemon_harness)
     assert change["created_at"] <= change["applied_at"] <= change["published_at"]
-    instance.wait(lambda: "degraded" in alert_kinds(instance))
+    daemon_harness.wait(lambda: "degraded" in alert_kinds(daemon_harness))
 
 
 def test_server_that_is_down_delays_no_change_and_is_named_until_it_responds(
-    instance: DaemonHarness, named: StartNamed
+    daemon_harness: DaemonHarness, start_named: StartNamed
 ) -> None:
-    server = serve_zone_file(instance, named)
-    instance.start()
-    instance.wait_octets("1", "2")
-    instance.wait(lambda: last_change(instance)["state"] == "published")
+    server = serve_zone_file(daemon_harness, start_named)
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    daemon_harness.wait(lambda: last_change(daemon_harness)["state"] == "published")
     server.stop()
     for change_endpoint, octets in (
-        (instance.endpoints[1].down, ("1",)),
-        (instance.endpoints[1].up, ("1", "2")),
+        (daemon_harness.endpoints[1].down, ("1",)),
+        (daemon_harness.endpoints[1].up, ("1", "2")),
     ):
         change_endpoint()
-        instance.wait_octets(*octets)
-    alert = instance.wait_alert("not-published")
+        daemon_harness.wait_octets(*octets)
+    alert = daemon_harness.wait_alert("not-published")
     assert alert["severity"] == "warning"
     assert f"127.0.0.1:{server.port} does not respond (connection refused)" in alert["sentence"]
     assert "changes to example.org cannot be verified" in alert["sentence"]
-    instance.wait(lambda: last_change(instance)["state"] == "applied")
-    change_states = [change["state"] for change in address_changes(instance)]
+    daemon_harness.wait(lambda: last_change(daemon_harness)["state"] == "applied")
+    change_states = [change["state"] for change in address_changes(daemon_harness)]
     assert change_states[:2] == ["applied", "applied"]
     assert "published" in change_states[2:]
     server.start()
-    instance.wait(lambda: "not-published" not in alert_kinds(instance))
-    assert last_change(instance)["state"] == "published"
+    daemon_harness.wait(lambda: "not-published" not in alert_kinds(daemon_harness))
+    assert last_change(daemon_harness)["state"] == "published"
     assert served_octets(server) == {"1", "2"}
 
 
-def test_changes_are_written_while_a_server_never_responds(instance: DaemonHarness) -> None:
+def test_changes_are_written_while_a_server_never_responds(daemon_harness: DaemonHarness) -> None:
     """Verification hangs, which does not affect writes."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as unread_socket:
         unread_socket.bind(("127.0.0.1", 0))
-        instance.more = f'verify-servers = "127.0.0.1:{unread_socket.getsockname()[1]}"\n'
-        instance.configure()
-        instance.start()
-        instance.wait_octets("1", "2")
-        instance.endpoints[1].down()
-        instance.wait_octets("1")
-        instance.endpoints[1].up()
-        instance.wait_octets("1", "2")
-        assert len(address_changes(instance)) >= 3
-        instance.wait(
-            lambda: {change["state"] for change in address_changes(instance)} == {"applied"}
+        daemon_harness.more = f'verify-servers = "127.0.0.1:{unread_socket.getsockname()[1]}"\n'
+        daemon_harness.configure()
+        daemon_harness.start()
+        daemon_harness.wait_octets("1", "2")
+        daemon_harness.endpoints[1].down()
+        daemon_harness.wait_octets("1")
+        daemon_harness.endpoints[1].up()
+        daemon_harness.wait_octets("1", "2")
+        assert len(address_changes(daemon_harness)) >= 3
+        daemon_harness.wait(
+            lambda: {change["state"] for change in address_changes(daemon_harness)} == {"applied"}
         )
-        assert instance.stop() == 0
+        assert daemon_harness.stop() == 0
 
 
-def test_change_stays_applied_without_verification_servers(instance: DaemonHarness) -> None:
-    instance.start()
-    instance.wait_octets("1", "2")
-    instance.wait(lambda: last_change(instance)["state"] == "applied")
-    assert "not-published" not in alert_kinds(instance)
+def test_change_stays_applied_without_verification_servers(daemon_harness: DaemonHarness) -> None:
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    daemon_harness.wait(lambda: last_change(daemon_harness)["state"] == "applied")
+    assert "not-published" not in alert_kinds(daemon_harness)
 
 
-def test_a_secondary_of_bind_lags_until_it_transfers(tmp_path: Path, named: StartNamed) -> None:
+def test_a_secondary_of_bind_lags_until_it_transfers(
+    tmp_path: Path, start_named: StartNamed
+) -> None:
     """The primary has the change, but it is published only when every server returns it."""
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     primaries_clause = f'primaries port {dns_setup.named.port} {{ 127.0.0.1 key "admin-key."; }};'
     options = f"{primaries_clause} masterfile-format text;"
-    secondary = named(NamedZone("example.org", "", options, "secondary"))
+    secondary = start_named(NamedZone("example.org", "", options, "secondary"))
     secondary.rndc("retransfer", "example.org")
     (tmp_path / "instance").mkdir()
     instance = DaemonHarness(tmp_path / "instance", publisher=dns_setup.toml, ttl=1)

@@ -89,7 +89,7 @@ class EtcdSourceHarness:
 
 
 @pytest.fixture
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def fast_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the retry delays, for tests that do not concern timing."""
     monkeypatch.setattr(source, "STABLE_CONNECTION_S", 0.3)
     monkeypatch.setattr(source, "_RECONNECT_BACKOFF", Backoff(initial_s=0.05, max_s=0.2))

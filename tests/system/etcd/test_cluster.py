@@ -6,21 +6,21 @@ import pytest
 import trio
 
 from dnslb.sources.etcd import client
-from tests.system.etcd.harness import ADDR_A, ADDR_B, quick, running_source
+from tests.system.etcd.harness import ADDR_A, ADDR_B, fast_retries, running_source
 from tests.system.ports import free_port
 from tests.system.servers.etcd import EtcdStore, StartEtcd
 
-__all__ = ["quick"]
-pytestmark = pytest.mark.usefixtures("quick")
+__all__ = ["fast_retries"]
+pytestmark = pytest.mark.usefixtures("fast_retries")
 
 
 @pytest.mark.parametrize("api", ["v2", "v3"])
 async def test_one_member_may_fail_but_no_reports_are_accepted_without_quorum(
-    etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch, api: str
+    start_etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch, api: str
 ) -> None:
     monkeypatch.setattr(client, "HEAD_S_MAX", 1.0)
     peer_ports = [free_port() for _ in range(3)]
-    members = [etcd(v2=api == "v2", peer_ports=peer_ports, index=i) for i in range(3)]
+    members = [start_etcd(v2=api == "v2", peer_ports=peer_ports, index=i) for i in range(3)]
     for member in members:
         await trio.to_thread.run_sync(member.wait_ready)
     stores = [EtcdStore(member, api) for member in members]

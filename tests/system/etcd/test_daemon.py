@@ -17,7 +17,7 @@ from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd, report_json
 
 AGENTS = ("ams", "fra", "waw")
 # Which API is spoken makes no difference to a daemon; that both are alike is tried at the source.
-with_both_apis = pytest.mark.parametrize("installed", ["v2", "v3"], indirect=True)
+with_both_apis = pytest.mark.parametrize("installation", ["v2", "v3"], indirect=True)
 
 
 class Installation:
@@ -76,118 +76,120 @@ def created_installations() -> Iterator[list[Installation]]:
 
 
 @pytest.fixture
-def installed(
+def installation(
     request: pytest.FixtureRequest,
     tmp_path: Path,
-    etcd: StartEtcd,
+    start_etcd: StartEtcd,
     created_installations: list[Installation],
 ) -> Installation:
     """Return an installation that is not started yet, with the v2 API unless a test requests v3."""
     api_version: str = getattr(request, "param", "v2")
-    created_installations.append(Installation(tmp_path, etcd(v2=api_version == "v2"), api_version))
+    created_installations.append(
+        Installation(tmp_path, start_etcd(v2=api_version == "v2"), api_version)
+    )
     return created_installations[0]
 
 
 @with_both_apis
-def test_monitor_list_is_written_and_restored_after_an_edit(installed: Installation) -> None:
-    instance, store = installed.instance, installed.store
+def test_monitor_list_is_written_and_restored_after_an_edit(installation: Installation) -> None:
+    instance, store = installation.instance, installation.store
     instance.start()
-    installed.wait_monitor_list()
+    installation.wait_monitor_list()
     store.put("monitors", '["tcp://203.0.113.1:22"]')
-    installed.wait_monitor_list()
+    installation.wait_monitor_list()
     store.delete("monitors")
-    installed.wait_monitor_list()
+    installation.wait_monitor_list()
     removed_endpoint = instance.endpoints.pop()
-    installed.configure()
+    installation.configure()
     assert instance.process is not None
     instance.process.send_signal(signal.SIGHUP)
-    installed.wait_monitor_list()
+    installation.wait_monitor_list()
     removed_endpoint.down()
 
 
 @with_both_apis
-def test_two_of_three_agents_decide(installed: Installation) -> None:
-    instance = installed.instance
-    installed.vote(True, True)
+def test_two_of_three_agents_decide(installation: Installation) -> None:
+    instance = installation.instance
+    installation.vote(True, True)
     instance.start()
     instance.wait_octets("1", "2")
-    installed.vote(True, False, agents=("ams",))
-    installed.assert_stable("1", "2")
-    installed.vote(True, False, agents=("fra",))
+    installation.vote(True, False, agents=("ams",))
+    installation.assert_stable("1", "2")
+    installation.vote(True, False, agents=("fra",))
     instance.wait_octets("1")
-    installed.vote(True, True, agents=("waw", "fra"))
+    installation.vote(True, True, agents=("waw", "fra"))
     instance.wait_octets("1", "2")
 
 
-def test_five_minute_old_report_does_not_count(installed: Installation) -> None:
-    instance = installed.instance
-    installed.vote(True, True)
+def test_five_minute_old_report_does_not_count(installation: Installation) -> None:
+    instance = installation.instance
+    installation.vote(True, True)
     instance.start()
     instance.wait_octets("1", "2")
     instance.stop(signal.SIGKILL)
-    installed.vote(True, False, agents=("ams",))
-    installed.vote(True, False, agents=("fra",), age_s=300)
+    installation.vote(True, False, agents=("ams",))
+    installation.vote(True, False, agents=("fra",), age_s=300)
     instance.start()
     instance.wait(lambda: instance.json("endpoints")[1]["votes"]["ams"]["vote"] == "down")
-    installed.assert_stable("1", "2")
+    installation.assert_stable("1", "2")
     votes = instance.json("endpoints")[1]["votes"]
     assert votes["fra"]["vote"] == "unknown"
-    installed.vote(True, False, agents=("fra",))
+    installation.vote(True, False, agents=("fra",))
     instance.wait_octets("1")
 
 
-def test_all_down_leaves_the_name_alone(installed: Installation) -> None:
-    instance = installed.instance
-    installed.vote(True, True)
+def test_all_down_leaves_the_name_alone(installation: Installation) -> None:
+    instance = installation.instance
+    installation.vote(True, True)
     instance.start()
     instance.wait_octets("1", "2")
-    installed.vote(False, False)
+    installation.vote(False, False)
     instance.wait(lambda: instance.json("status")["loadbalancers"]["down"] == 1)
-    installed.assert_stable("1", "2")
+    installation.assert_stable("1", "2")
     assert instance.ctl("status", "--check").returncode == 1
 
 
-def test_etcd_outage_raises_an_alert_and_leaves_dns_unchanged(installed: Installation) -> None:
-    instance, server = installed.instance, installed.server
-    installed.vote(True, True)
+def test_etcd_outage_raises_an_alert_and_leaves_dns_unchanged(installation: Installation) -> None:
+    instance, server = installation.instance, installation.server
+    installation.vote(True, True)
     instance.start()
     instance.wait_octets("1", "2")
-    installed.wait_monitor_list()
+    installation.wait_monitor_list()
     server.wipe()
     alert = instance.wait_alert("etcd")
     assert "DNS is left unchanged" in alert["sentence"]
     assert alert["since"]
-    installed.assert_stable("1", "2")
+    installation.assert_stable("1", "2")
     server.start()
     # An empty etcd: the list is written again, and nothing is concluded from missing keys.
-    installed.wait_monitor_list()
-    installed.assert_stable("1", "2")
-    installed.vote(True, False)
+    installation.wait_monitor_list()
+    installation.assert_stable("1", "2")
+    installation.vote(True, False)
     instance.wait_octets("1")
     assert instance.stop() == 0
 
 
-def test_a_dry_run_writes_no_list(installed: Installation) -> None:
-    instance = installed.instance
-    installed.vote(True, True)
+def test_a_dry_run_writes_no_list(installation: Installation) -> None:
+    instance = installation.instance
+    installation.vote(True, True)
     instance.start("-dry-run")
     instance.wait(lambda: instance.json("endpoints")[0]["state"] == "up")
     time.sleep(1)
-    assert installed.store.get("monitors") is None
+    assert installation.store.get("monitors") is None
 
 
 def test_agent_with_wrong_clock_is_reported_and_its_votes_are_ignored(
-    installed: Installation,
+    installation: Installation,
 ) -> None:
-    instance = installed.instance
-    installed.vote(True, True)
+    instance = installation.instance
+    installation.vote(True, True)
     instance.start()
     instance.wait_octets("1", "2")
     stop_event = threading.Event()
 
     def keep_posting() -> None:
         while not stop_event.wait(0.1):
-            installed.vote(True, False, agents=("ams", "fra"), age_s=-60)
+            installation.vote(True, False, agents=("ams", "fra"), age_s=-60)
 
     post_thread = threading.Thread(target=keep_posting)
     post_thread.start()
@@ -203,24 +205,24 @@ def test_agent_with_wrong_clock_is_reported_and_its_votes_are_ignored(
             return bool(skew_match) and -61.5 < ams_agent["skew_seconds"] < -58.5
 
         instance.wait(is_skew_reported)
-        installed.assert_stable("1", "2")
+        installation.assert_stable("1", "2")
     finally:
         stop_event.set()
         post_thread.join()
 
 
 def test_daemon_starts_while_etcd_is_unreachable(
-    installed: Installation,
+    installation: Installation,
 ) -> None:
-    instance = installed.instance
-    installed.server.stop()
+    instance = installation.instance
+    installation.server.stop()
     instance.start()
-    instance.wait(lambda: "etcd" in installed.alert_texts_by_kind())
-    assert "connection refused" in installed.alert_texts_by_kind()["etcd"]
-    installed.server.start()
-    installed.vote(True, True)
+    instance.wait(lambda: "etcd" in installation.alert_texts_by_kind())
+    assert "connection refused" in installation.alert_texts_by_kind()["etcd"]
+    installation.server.start()
+    installation.vote(True, True)
     instance.wait_octets("1", "2")
-    installed.wait_monitor_list()
+    installation.wait_monitor_list()
 
 
 def test_simulated_go_reports_match_the_documented_format() -> None:

@@ -117,8 +117,10 @@ class Fleet:
 
 
 @pytest.fixture
-async def fleet(tmp_path: Path, etcd: StartEtcd, nursery: trio.Nursery) -> AsyncIterator[Fleet]:
-    new_fleet = Fleet(tmp_path, etcd())
+async def fleet(
+    tmp_path: Path, start_etcd: StartEtcd, nursery: trio.Nursery
+) -> AsyncIterator[Fleet]:
+    new_fleet = Fleet(tmp_path, start_etcd())
     await nursery.start(new_fleet.healthd.serve)
     yield new_fleet
     new_fleet.close()

@@ -18,14 +18,14 @@ from tests.system.etcd.harness import (
     AGENTS,
     MONITORS,
     EtcdSourceHarness,
+    fast_retries,
     monitor_list,
-    quick,
     running_source,
 )
 from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd
 
-__all__ = ["quick"]
-pytestmark = pytest.mark.usefixtures("quick")
+__all__ = ["fast_retries"]
+pytestmark = pytest.mark.usefixtures("fast_retries")
 with_both_apis = pytest.mark.parametrize("api", ["v2", "v3"])
 OWN_LIST_JSON = f'["http://{ADDR_A}","http://{ADDR_B}"]'
 
@@ -39,9 +39,9 @@ async def list_differs(harness: EtcdSourceHarness) -> bool:
 
 @with_both_apis
 async def test_list_is_written_if_missing_or_different_ignoring_whitespace(
-    etcd: StartEtcd, api: str
+    start_etcd: StartEtcd, api: str
 ) -> None:
-    server = etcd(v2=api == "v2")
+    server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
     async with running_source(server.url) as harness:
         await harness.wait_connected()
@@ -59,8 +59,10 @@ async def test_list_is_written_if_missing_or_different_ignoring_whitespace(
 
 
 @with_both_apis
-async def test_concurrently_changed_list_is_not_overwritten(etcd: StartEtcd, api: str) -> None:
-    server = etcd(v2=api == "v2")
+async def test_concurrently_changed_list_is_not_overwritten(
+    start_etcd: StartEtcd, api: str
+) -> None:
+    server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
     async with running_source(server.url) as harness:
         await harness.wait_connected()
@@ -77,8 +79,8 @@ async def test_concurrently_changed_list_is_not_overwritten(etcd: StartEtcd, api
             assert store.get("monitors") == '["tcp://203.0.113.2:22"]'
 
 
-async def test_an_empty_list_is_never_written(etcd: StartEtcd) -> None:
-    server = etcd()
+async def test_an_empty_list_is_never_written(start_etcd: StartEtcd) -> None:
+    server = start_etcd()
     server.put("monitors", OWN_LIST_JSON)
     for monitors in (MonitorList(), monitor_list("http://[2001:db8::1]:80")):
         async with running_source(server.url, monitors=monitors) as harness:
@@ -89,9 +91,9 @@ async def test_an_empty_list_is_never_written(etcd: StartEtcd) -> None:
 
 
 async def test_monitors_that_go_agents_cannot_parse_are_omitted_and_reported(
-    etcd: StartEtcd, caplog: pytest.LogCaptureFixture
+    start_etcd: StartEtcd, caplog: pytest.LogCaptureFixture
 ) -> None:
-    server = etcd()
+    server = start_etcd()
     monitors = monitor_list(f"http://{ADDR_A}", "http://[2001:db8::1]:80", f"http://{ADDR_B}/ready")
     async with running_source(server.url, monitors=monitors) as harness:
         await harness.wait_connected()
@@ -110,8 +112,10 @@ async def test_monitors_that_go_agents_cannot_parse_are_omitted_and_reported(
         assert "etcd-left-out" not in harness.alert_texts_by_kind
 
 
-async def test_v2_is_preferred_and_keys_in_both_stores_raise_an_alert(etcd: StartEtcd) -> None:
-    server = etcd()
+async def test_v2_is_preferred_and_keys_in_both_stores_raise_an_alert(
+    start_etcd: StartEtcd,
+) -> None:
+    server = start_etcd()
     EtcdStore(server, "v2").put_report("ams", {ADDR_A: True, ADDR_B: True})
     EtcdStore(server, "v3").put_report("ams", {ADDR_A: False, ADDR_B: False})
     EtcdStore(server, "v3").put_report("fra", {ADDR_A: False, ADDR_B: False})
@@ -134,8 +138,8 @@ async def test_v2_is_preferred_and_keys_in_both_stores_raise_an_alert(etcd: Star
         await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
-async def test_explicit_v3_is_used_and_v2_only_keys_raise_an_alert(etcd: StartEtcd) -> None:
-    server = etcd()
+async def test_explicit_v3_is_used_and_v2_only_keys_raise_an_alert(start_etcd: StartEtcd) -> None:
+    server = start_etcd()
     EtcdStore(server, "v2").put_report("ams", {ADDR_A: True, ADDR_B: True})
     EtcdStore(server, "v3").put_report("ams", {ADDR_A: False, ADDR_B: False})
     EtcdStore(server, "v2").put_report("fra", {ADDR_A: True, ADDR_B: True})
@@ -149,8 +153,8 @@ async def test_explicit_v3_is_used_and_v2_only_keys_raise_an_alert(etcd: StartEt
         )
 
 
-async def test_v2_without_a_gateway_is_enough(etcd: StartEtcd) -> None:
-    server = etcd(gateway=False)
+async def test_v2_without_a_gateway_is_enough(start_etcd: StartEtcd) -> None:
+    server = start_etcd(gateway=False)
     async with running_source(server.url, poll_interval_s=0.05) as harness:
         await harness.wait_connected()
         EtcdStore(server, "v2").put_report("ams", {ADDR_A: True, ADDR_B: True})
@@ -159,8 +163,8 @@ async def test_v2_without_a_gateway_is_enough(etcd: StartEtcd) -> None:
         assert harness.alert_texts_by_kind == {}
 
 
-async def test_etcd_without_v2_or_v3_gateway_raises_an_alert(etcd: StartEtcd) -> None:
-    server = etcd(v2=False, gateway=False)
+async def test_etcd_without_v2_or_v3_gateway_raises_an_alert(start_etcd: StartEtcd) -> None:
+    server = start_etcd(v2=False, gateway=False)
     async with running_source(server.url) as harness:
         await harness.wait_until(
             lambda: (
@@ -171,9 +175,9 @@ async def test_etcd_without_v2_or_v3_gateway_raises_an_alert(etcd: StartEtcd) ->
         assert not await list_differs(harness)
 
 
-async def test_v3_is_used_only_when_no_endpoint_serves_v2(etcd: StartEtcd) -> None:
+async def test_v3_is_used_only_when_no_endpoint_serves_v2(start_etcd: StartEtcd) -> None:
     """Endpoints of one cluster may be of several versions while it is upgraded."""
-    v3_server, v2_server = etcd(v2=False), etcd()
+    v3_server, v2_server = start_etcd(v2=False), start_etcd()
     EtcdStore(v2_server, "v2").put_report("ams", {ADDR_A: True, ADDR_B: True})
     EtcdStore(v3_server, "v3").put_report("ams", {ADDR_A: False, ADDR_B: False})
     async with running_source(v3_server.url, v2_server.url) as harness:
@@ -186,8 +190,8 @@ async def test_v3_is_used_only_when_no_endpoint_serves_v2(etcd: StartEtcd) -> No
 
 
 @with_both_apis
-async def test_user_and_password_authentication_works(etcd: StartEtcd, api: str) -> None:
-    server = etcd(v2=api == "v2")
+async def test_user_and_password_authentication_works(start_etcd: StartEtcd, api: str) -> None:
+    server = start_etcd(v2=api == "v2")
     _enable_auth(server, api)
     store = EtcdStore(server, api)
     async with running_source(server.url, user="root", password="geheim-1") as harness:
@@ -212,9 +216,9 @@ async def test_user_and_password_authentication_works(etcd: StartEtcd, api: str)
 @with_both_apis
 @pytest.mark.parametrize("user", ["root", None])
 async def test_wrong_password_raises_an_alert_without_showing_it(
-    etcd: StartEtcd, caplog: pytest.LogCaptureFixture, api: str, user: str | None
+    start_etcd: StartEtcd, caplog: pytest.LogCaptureFixture, api: str, user: str | None
 ) -> None:
-    server = etcd(v2=api == "v2")
+    server = start_etcd(v2=api == "v2")
     _enable_auth(server, api)
     async with running_source(server.url, user=user, password="geheim-2") as harness:
         await harness.wait_until(
@@ -228,8 +232,8 @@ async def test_wrong_password_raises_an_alert_without_showing_it(
         assert alert.next.startswith(next_step)
 
 
-async def test_permission_denied_alert_names_the_missing_permission(etcd: StartEtcd) -> None:
-    server = etcd(v2=False)
+async def test_permission_denied_alert_names_the_missing_permission(start_etcd: StartEtcd) -> None:
+    server = start_etcd(v2=False)
     server.call_v3("auth/user/add", name="dnslb", password="geheim-2")
     _enable_auth(server, "v3")
     async with running_source(server.url, user="dnslb", password="geheim-2") as harness:
@@ -250,8 +254,8 @@ async def test_permission_denied_alert_names_the_missing_permission(etcd: StartE
         await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
-async def test_source_logs_in_when_authentication_is_enabled_later(etcd: StartEtcd) -> None:
-    server = etcd(v2=False)
+async def test_source_logs_in_when_authentication_is_enabled_later(start_etcd: StartEtcd) -> None:
+    server = start_etcd(v2=False)
     store = EtcdStore(server, "v3")
     async with running_source(server.url, user="root", password="geheim-1") as harness:
         await harness.wait_connected()
@@ -266,9 +270,9 @@ async def test_source_logs_in_when_authentication_is_enabled_later(etcd: StartEt
 
 @with_both_apis
 async def test_changed_password_file_is_picked_up_without_reload(
-    etcd: StartEtcd, tmp_path: Path, api: str
+    start_etcd: StartEtcd, tmp_path: Path, api: str
 ) -> None:
-    server = etcd(v2=api == "v2")
+    server = start_etcd(v2=api == "v2")
     _enable_auth(server, api)
     store, password_file = EtcdStore(server, api), tmp_path / "password"
     store.put_report("ams", {ADDR_A: True, ADDR_B: True})
@@ -307,11 +311,13 @@ def _log_in_as_root(server: Etcd) -> None:
 
 @with_both_apis
 async def test_mutual_tls_works_and_certificate_errors_raise_an_alert(
-    etcd: StartEtcd, tmp_path: Path, api: str
+    start_etcd: StartEtcd, tmp_path: Path, api: str
 ) -> None:
     ca, other_ca = Authority(tmp_path / "pki"), Authority(tmp_path / "other")
     client_cert = ca.issue("dnslb.test", name="client")
-    server = etcd(v2=api == "v2", tls=ca.issue("127.0.0.1", name="server"), client=client_cert)
+    server = start_etcd(
+        v2=api == "v2", tls=ca.issue("127.0.0.1", name="server"), client=client_cert
+    )
     store = EtcdStore(server, api)
     async with running_source(server.url, tls_files=client_cert) as harness:
         await harness.wait_connected()

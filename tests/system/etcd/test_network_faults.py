@@ -11,12 +11,12 @@ import trio
 from dnslb.errors import SourceError
 from dnslb.sources.etcd import client, source
 from tests.doubles.proxy import BOGUS_RESPONSES, Proxy
-from tests.system.etcd.harness import ADDR_A, ADDR_B, quick, running_source
+from tests.system.etcd.harness import ADDR_A, ADDR_B, fast_retries, running_source
 from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd
 
-__all__ = ["quick"]
+__all__ = ["fast_retries"]
 
-pytestmark = pytest.mark.usefixtures("quick")
+pytestmark = pytest.mark.usefixtures("fast_retries")
 both_apis = pytest.mark.parametrize("api", ["v2", "v3"])
 StartProxy = Callable[[Etcd], Awaitable[Proxy]]
 
@@ -35,9 +35,9 @@ def start_proxy(nursery: trio.Nursery) -> StartProxy:
 
 @both_apis
 async def test_watch_resumes_after_a_dropped_connection(
-    etcd: StartEtcd, start_proxy: StartProxy, api: str
+    start_etcd: StartEtcd, start_proxy: StartProxy, api: str
 ) -> None:
-    server = etcd(v2=api == "v2")
+    server = start_etcd(v2=api == "v2")
     store, proxy = EtcdStore(server, api), await start_proxy(server)
     async with running_source(proxy.url) as harness:
         await harness.wait_connected()
@@ -63,10 +63,10 @@ async def test_watch_resumes_after_a_dropped_connection(
 
 
 async def test_alert_clears_only_after_the_new_connection_is_stable(
-    etcd: StartEtcd, start_proxy: StartProxy, monkeypatch: pytest.MonkeyPatch
+    start_etcd: StartEtcd, start_proxy: StartProxy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(source, "STABLE_CONNECTION_S", 3600)
-    server = etcd()
+    server = start_etcd()
     store, proxy = EtcdStore(server, "v2"), await start_proxy(server)
     async with running_source(proxy.url) as harness:
         await harness.wait_connected()
@@ -81,9 +81,9 @@ async def test_alert_clears_only_after_the_new_connection_is_stable(
 
 
 async def test_keys_are_reread_after_v3_history_compaction(
-    etcd: StartEtcd, start_proxy: StartProxy
+    start_etcd: StartEtcd, start_proxy: StartProxy
 ) -> None:
-    server = etcd(v2=False)
+    server = start_etcd(v2=False)
     store, proxy = EtcdStore(server, "v3"), await start_proxy(server)
     async with running_source(proxy.url) as harness:
         await harness.wait_connected()
@@ -110,9 +110,9 @@ async def test_keys_are_reread_after_v3_history_compaction(
 
 
 async def test_keys_are_reread_after_v2_event_history_overflows(
-    etcd: StartEtcd, start_proxy: StartProxy
+    start_etcd: StartEtcd, start_proxy: StartProxy
 ) -> None:
-    server = etcd()
+    server = start_etcd()
     store, proxy = EtcdStore(server, "v2"), await start_proxy(server)
     async with running_source(proxy.url) as harness:
         await harness.wait_connected()
@@ -131,9 +131,9 @@ async def test_keys_are_reread_after_v2_event_history_overflows(
 
 @both_apis
 async def test_bogus_responses_yield_neither_votes_nor_an_empty_monitor_list(
-    etcd: StartEtcd, start_proxy: StartProxy, api: str
+    start_etcd: StartEtcd, start_proxy: StartProxy, api: str
 ) -> None:
-    server = etcd(v2=api == "v2")
+    server = start_etcd(v2=api == "v2")
     store, proxy = EtcdStore(server, api), await start_proxy(server)
     async with running_source(proxy.url) as harness:
         await harness.wait_connected()
@@ -161,9 +161,9 @@ async def test_bogus_responses_yield_neither_votes_nor_an_empty_monitor_list(
 
 @both_apis
 async def test_unresponsive_endpoint_is_detected_and_another_is_used(
-    etcd: StartEtcd, start_proxy: StartProxy, monkeypatch: pytest.MonkeyPatch, api: str
+    start_etcd: StartEtcd, start_proxy: StartProxy, monkeypatch: pytest.MonkeyPatch, api: str
 ) -> None:
-    server = etcd(v2=api == "v2")
+    server = start_etcd(v2=api == "v2")
     store, proxy_a, proxy_b = (
         EtcdStore(server, api),
         await start_proxy(server),
@@ -188,9 +188,9 @@ async def test_unresponsive_endpoint_is_detected_and_another_is_used(
 
 @both_apis
 async def test_slow_connection_only_delays_reports(
-    etcd: StartEtcd, start_proxy: StartProxy, api: str
+    start_etcd: StartEtcd, start_proxy: StartProxy, api: str
 ) -> None:
-    server = etcd(v2=api == "v2")
+    server = start_etcd(v2=api == "v2")
     store, proxy = EtcdStore(server, api), await start_proxy(server)
     proxy.delay_s = 0.3
     async with running_source(proxy.url) as harness:
@@ -204,10 +204,10 @@ async def test_slow_connection_only_delays_reports(
 
 @both_apis
 async def test_paused_etcd_raises_an_alert_until_it_resumes(
-    etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch, api: str
+    start_etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch, api: str
 ) -> None:
     monkeypatch.setattr(client, "HEAD_S_MAX", 0.5)
-    server = etcd(v2=api == "v2")
+    server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
     async with running_source(server.url) as harness:
         await harness.wait_connected()
@@ -223,10 +223,10 @@ async def test_paused_etcd_raises_an_alert_until_it_resumes(
 
 @both_apis
 async def test_watch_position_is_not_reused_across_different_clusters(
-    etcd: StartEtcd, start_proxy: StartProxy, api: str
+    start_etcd: StartEtcd, start_proxy: StartProxy, api: str
 ) -> None:
     """This is a configuration error; a position in one cluster means nothing in the other."""
-    server_a, server_b = etcd(v2=api == "v2"), etcd(v2=api == "v2")
+    server_a, server_b = start_etcd(v2=api == "v2"), start_etcd(v2=api == "v2")
     proxy = await start_proxy(server_a)
     EtcdStore(server_b, api).put_report("ams", {ADDR_A: False, ADDR_B: False})
     for _ in range(50):

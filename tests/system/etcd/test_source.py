@@ -11,20 +11,27 @@ import trio
 from dnslb.sources.etcd import client
 from tests.patience import WAIT_TIMEOUT_S
 from tests.reasons import reason_texts
-from tests.system.etcd.harness import ADDR_A, ADDR_B, MONITORS, monitor_list, quick, running_source
+from tests.system.etcd.harness import (
+    ADDR_A,
+    ADDR_B,
+    MONITORS,
+    fast_retries,
+    monitor_list,
+    running_source,
+)
 from tests.system.servers.etcd import EtcdStore, StartEtcd, report_json_from_list
 
-__all__ = ["quick"]
+__all__ = ["fast_retries"]
 
-pytestmark = pytest.mark.usefixtures("quick")
+pytestmark = pytest.mark.usefixtures("fast_retries")
 both_apis = pytest.mark.parametrize("api", ["v2", "v3"])
 
 
 @both_apis
 async def test_existing_reports_are_marked_stored_and_updates_are_delivered(
-    etcd: StartEtcd, api: str
+    start_etcd: StartEtcd, api: str
 ) -> None:
-    server = etcd(v2=api == "v2")
+    server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
     reported_at = time.time() - 7
     store.put_report("ams", {ADDR_A: True, ADDR_B: False}, age_s=7)
@@ -52,8 +59,8 @@ async def test_existing_reports_are_marked_stored_and_updates_are_delivered(
 
 
 @both_apis
-async def test_rapid_updates_of_every_agent_are_delivered(etcd: StartEtcd, api: str) -> None:
-    server = etcd(v2=api == "v2")
+async def test_rapid_updates_of_every_agent_are_delivered(start_etcd: StartEtcd, api: str) -> None:
+    server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
     async with running_source(server.url) as harness:
         await harness.wait_connected()
@@ -66,8 +73,8 @@ async def test_rapid_updates_of_every_agent_are_delivered(etcd: StartEtcd, api: 
 
 
 @both_apis
-async def test_unchecked_slots_and_positions_are_honoured(etcd: StartEtcd, api: str) -> None:
-    server = etcd(v2=api == "v2")
+async def test_unchecked_slots_and_positions_are_honoured(start_etcd: StartEtcd, api: str) -> None:
+    server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
     async with running_source(
         server.url, monitors=monitor_list(f"http://{ADDR_A}", f"tcp://{ADDR_A}")
@@ -90,9 +97,9 @@ async def test_unchecked_slots_and_positions_are_honoured(etcd: StartEtcd, api: 
 
 @both_apis
 async def test_malformed_report_raises_an_alert_and_affects_only_its_agent(
-    etcd: StartEtcd, api: str
+    start_etcd: StartEtcd, api: str
 ) -> None:
-    server = etcd(v2=api == "v2")
+    server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
     async with running_source(server.url) as harness:
         await harness.wait_connected()
@@ -118,11 +125,11 @@ async def test_malformed_report_raises_an_alert_and_affects_only_its_agent(
 
 
 async def test_oversized_report_affects_only_its_agent(
-    etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch
+    start_etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The test uses v3, in which all keys share one watch."""
     monkeypatch.setattr(client, "BODY_BYTES_MAX", 500_000)
-    server = etcd(v2=False)
+    server = start_etcd(v2=False)
     store, huge_value = EtcdStore(server, "v3"), "x" * 450_000
     store.put("ams", huge_value)
     store.put_report("fra", {ADDR_A: True, ADDR_B: False})
@@ -165,9 +172,9 @@ async def test_oversized_report_affects_only_its_agent(
 
 @both_apis
 async def test_deleted_key_yields_no_vote_and_does_not_end_the_watch(
-    etcd: StartEtcd, api: str
+    start_etcd: StartEtcd, api: str
 ) -> None:
-    server = etcd(v2=api == "v2")
+    server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
     async with running_source(server.url) as harness:
         await harness.wait_connected()
@@ -181,8 +188,10 @@ async def test_deleted_key_yields_no_vote_and_does_not_end_the_watch(
 
 
 @both_apis
-async def test_report_of_the_maximum_healthd_size_is_accepted(etcd: StartEtcd, api: str) -> None:
-    server = etcd(v2=api == "v2")
+async def test_report_of_the_maximum_healthd_size_is_accepted(
+    start_etcd: StartEtcd, api: str
+) -> None:
+    server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
     urls = [f"tcp://10.{i >> 16}.{(i >> 8) & 255}.{i & 255}:65535" for i in range(9000)]
     async with running_source(server.url, monitors=monitor_list(*urls)) as harness:
@@ -197,8 +206,8 @@ async def test_report_of_the_maximum_healthd_size_is_accepted(etcd: StartEtcd, a
 
 
 @both_apis
-async def test_watched_agents_follow_configuration_changes(etcd: StartEtcd, api: str) -> None:
-    server = etcd(v2=api == "v2")
+async def test_watched_agents_follow_configuration_changes(start_etcd: StartEtcd, api: str) -> None:
+    server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
     store.put_report("new", {ADDR_A: True, ADDR_B: False})
     async with running_source(server.url) as harness:
@@ -214,9 +223,9 @@ async def test_watched_agents_follow_configuration_changes(etcd: StartEtcd, api:
 @pytest.mark.parametrize("signum", [9, 15])
 @both_apis
 async def test_missed_reports_are_read_after_an_etcd_restart(
-    etcd: StartEtcd, api: str, signum: int
+    start_etcd: StartEtcd, api: str, signum: int
 ) -> None:
-    server = etcd(v2=api == "v2")
+    server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
     async with running_source(server.url) as harness:
         await harness.wait_connected()
@@ -238,8 +247,10 @@ async def test_missed_reports_are_read_after_an_etcd_restart(
 
 
 @both_apis
-async def test_source_resynchronizes_after_etcd_loses_its_data(etcd: StartEtcd, api: str) -> None:
-    server = etcd(v2=api == "v2")
+async def test_source_resynchronizes_after_etcd_loses_its_data(
+    start_etcd: StartEtcd, api: str
+) -> None:
+    server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
     async with running_source(server.url) as harness:
         await harness.wait_connected()

@@ -176,7 +176,7 @@ MakeNetwork = Callable[..., Network]
 
 
 @pytest.fixture
-def network() -> Iterator[MakeNetwork]:
+def make_network() -> Iterator[MakeNetwork]:
     """Makes networks of the hosts named, and ends them all with the test."""
     _require_namespaces()
     networks: list[Network] = []

@@ -55,7 +55,7 @@ MakeDisk = Callable[[Path, str], SmallDisk]
 
 
 @pytest.fixture
-def small_disk() -> Iterator[MakeDisk]:
+def make_small_disk() -> Iterator[MakeDisk]:
     """Provide a function that creates a directory and mounts a disk on it, sized as for
     mount(8).
     """

@@ -128,10 +128,12 @@ def test_tutorial_and_discovery_guide_publish_the_documented_addresses(tmp_path:
 
 
 @pytest.mark.slow
-def test_tutorial_shows_the_output_of_its_commands(network: MakeNetwork, tmp_path: Path) -> None:
+def test_tutorial_shows_the_output_of_its_commands(
+    make_network: MakeNetwork, tmp_path: Path
+) -> None:
     page = "docs/getting-started.md"
     steps = [step for step in code_blocks(page, "sh") if re.search("dnslbctl (status|why)", step)]
-    user = TutorialUser(tmp_path, FIRST_ZONE_SCRIPT, network("host").hosts["host"])
+    user = TutorialUser(tmp_path, FIRST_ZONE_SCRIPT, make_network("host").hosts["host"])
     try:
         user.wait_for_octets(1, 2)
         for step, expected_output in zip(steps, code_blocks(page, "text"), strict=True):
@@ -158,10 +160,10 @@ def output_pattern(sample: str) -> str:
 
 @pytest.mark.slow
 def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
-    named: StartNamed, network: MakeNetwork, tmp_path: Path
+    start_named: StartNamed, make_network: MakeNetwork, tmp_path: Path
 ) -> None:
     """The status becomes HEALTHY only once named serves the file that the tutorial writes."""
-    host = network("host").hosts["host"]
+    host = make_network("host").hosts["host"]
     zone_copy = tmp_path / "copy.zone"
     zone_match = re.search(r"example\.org\.zone <<'END'\n(.*?)END\n", FIRST_ZONE_SCRIPT, re.DOTALL)
     assert zone_match is not None
@@ -203,7 +205,7 @@ def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
 class DefaultPortNamed:
     """named at the usual port of a host, with ``zone_file`` as example.org."""
 
-    def __init__(self, host: NetNamespace, zone_file: Path) -> None:
+    def __init__(self, net_namespace: NetNamespace, zone_file: Path) -> None:
         conf = zone_file.with_suffix(".conf")
         conf.write_text(
             f'options {{ directory "{zone_file.parent}"; pid-file none; session-keyfile none;'
@@ -213,7 +215,7 @@ class DefaultPortNamed:
         )
         # The profile of the packaged program keeps it out of our directory.
         program = shutil.copy(shutil.which("named") or "", zone_file.parent / "named")
-        command = [*host.command, str(program), "-g", "-n", "1", "-c", str(conf)]
+        command = [*net_namespace.command, str(program), "-g", "-n", "1", "-c", str(conf)]
         self._process = subprocess.Popen(command, stderr=subprocess.DEVNULL)
 
     def reload(self) -> None:
@@ -304,13 +306,13 @@ def read_if_exists(path: Path) -> str:
     return path.read_text() if path.exists() else ""
 
 
-def test_bind_guide_publishes_to_a_real_named(named: StartNamed, tmp_path: Path) -> None:
+def test_bind_guide_publishes_to_a_real_named(start_named: StartNamed, tmp_path: Path) -> None:
     (conf,) = code_blocks(BIND_GUIDE, "")
     policy_match = re.search(r"update-policy \{.*?\};\n", conf, re.DOTALL)
     assert policy_match is not None
     # Any other change to the zone in these tests is external.
     options = policy_match[0].replace("{", '{ grant "admin-key." zonesub ANY;', 1)
-    dns_setup = BindSetup(tmp_path, named, options)
+    dns_setup = BindSetup(tmp_path, start_named, options)
     foreign_records = dns_setup.foreign()
     (toml,) = code_blocks(BIND_GUIDE, "toml")
     config = tomllib.loads(toml)
@@ -357,11 +359,11 @@ def test_bind_guide_publishes_to_a_real_named(named: StartNamed, tmp_path: Path)
 
 
 def test_readme_configuration_fails_over_with_a_real_named(
-    named: StartNamed, network: MakeNetwork, tmp_path: Path
+    start_named: StartNamed, make_network: MakeNetwork, tmp_path: Path
 ) -> None:
     """The example's addresses exist in a private network, so only BIND's port and key differ."""
-    host = NetNamespace(pid=network("host").hosts["host"].pid)
-    dns_setup = BindSetup(tmp_path, named, netns=host)
+    host = NetNamespace(pid=make_network("host").hosts["host"].pid)
+    dns_setup = BindSetup(tmp_path, start_named, netns=host)
     (toml,) = code_blocks("README.md", "toml")
     config = tomllib.loads(toml)
     toml = toml.replace(f'"{config["bind-server"]}"', f'"127.0.0.1:{dns_setup.named.port}"')
@@ -385,7 +387,9 @@ def test_readme_configuration_fails_over_with_a_real_named(
         user.close()
 
 
-def test_bind_guide_key_command_creates_the_granted_key(tmp_path: Path, named: StartNamed) -> None:
+def test_bind_guide_key_command_creates_the_granted_key(
+    tmp_path: Path, start_named: StartNamed
+) -> None:
     command = code_blocks(BIND_GUIDE, "sh")[0].partition("|")[0].split()
     path = f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin"
     result = subprocess.run(
@@ -397,7 +401,7 @@ def test_bind_guide_key_command_creates_the_granted_key(tmp_path: Path, named: S
     assert f'grant "{key.name}." zonesub A AAAA;' in conf
 
 
-def test_bind_guide_zone_file_is_valid(tmp_path: Path, named: StartNamed) -> None:
+def test_bind_guide_zone_file_is_valid(tmp_path: Path, start_named: StartNamed) -> None:
     (text,) = code_blocks(BIND_GUIDE, "dns")
     (tmp_path / "zone").write_text(text)
     path = f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin:/usr/bin"

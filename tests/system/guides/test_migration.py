@@ -132,15 +132,15 @@ class MigrationHarness:
 
 
 @pytest.fixture
-def migration(tmp_path: Path, etcd: StartEtcd) -> Iterator[MigrationHarness]:
-    harness = MigrationHarness(tmp_path, etcd())
+def migration_harness(tmp_path: Path, start_etcd: StartEtcd) -> Iterator[MigrationHarness]:
+    harness = MigrationHarness(tmp_path, start_etcd())
     yield harness
     harness.close()
 
 
 @pytest.mark.slow
-def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration: MigrationHarness) -> None:
-    harness = migration
+def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration_harness: MigrationHarness) -> None:
+    harness = migration_harness
     # The Go program published both, and one more that has failed since.
     harness.autodns.set_values(f"www.{ZONE}", IP_A, IP_B, STALE_IP)
     foreign_records, version = harness.autodns.foreign(), harness.autodns.version()
@@ -166,51 +166,51 @@ def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration: MigrationHarne
     assert harness.autodns.foreign() == foreign_records
 
 
-def do_dry_run(migration: MigrationHarness) -> None:
+def do_dry_run(migration_harness: MigrationHarness) -> None:
     dry_run_cmd, *inspect_cmds = section_commands("4. Do a dry run")
-    migration.start(dry_run_cmd)
-    migration.wait(lambda: STALE_IP in migration.ctl_output("changes"))
+    migration_harness.start(dry_run_cmd)
+    migration_harness.wait(lambda: STALE_IP in migration_harness.ctl_output("changes"))
     for argv in inspect_cmds:
-        result = migration.run(argv)
+        result = migration_harness.run(argv)
         assert result.returncode == 0, (argv, result.stderr)
-    why_output = migration.ctl_output("--json", "why", f"www.{ZONE}")
+    why_output = migration_harness.ctl_output("--json", "why", f"www.{ZONE}")
     assert all(agent in why_output for agent in AGENTS)
-    assert "(-192.0.2.9)" in migration.ctl_output("why", f"www.{ZONE}")
-    assert "DRY RUN" in migration.run(["dnslbctl", "status"]).stdout
-    migration.stop()
+    assert "(-192.0.2.9)" in migration_harness.ctl_output("why", f"www.{ZONE}")
+    assert "DRY RUN" in migration_harness.run(["dnslbctl", "status"]).stdout
+    migration_harness.stop()
 
 
-def switch_over(migration: MigrationHarness) -> None:
+def switch_over(migration_harness: MigrationHarness) -> None:
     start_cmd, inspect_cmd, approve_cmd = section_commands("5. Switch")
-    migration.start(start_cmd)
-    migration.wait(lambda: re.search(r"\bheld\b", migration.ctl_output("changes")))
-    (marker,) = migration.autodns.markers()
+    migration_harness.start(start_cmd)
+    migration_harness.wait(lambda: re.search(r"\bheld\b", migration_harness.ctl_output("changes")))
+    (marker,) = migration_harness.autodns.markers()
     assert "owner=example-eu " in marker
-    assert migration.autodns.values(f"www.{ZONE}") == {IP_A, IP_B, STALE_IP}
-    output = migration.run(inspect_cmd).stdout
+    assert migration_harness.autodns.values(f"www.{ZONE}") == {IP_A, IP_B, STALE_IP}
+    output = migration_harness.run(inspect_cmd).stdout
     (held_line,) = [line for line in output.splitlines() if "held" in line]
-    migration.ctl_output(approve_cmd[1], held_line.split()[0])
-    migration.wait(lambda: migration.autodns.values(f"www.{ZONE}") == {IP_A, IP_B})
-    migration.vote(a_is_up=True, b_is_up=False)
-    migration.wait(lambda: migration.autodns.values(f"www.{ZONE}") == {IP_A})
-    assert migration.server.get("monitors") == MONITOR_LIST_JSON
-    migration.stop()
+    migration_harness.ctl_output(approve_cmd[1], held_line.split()[0])
+    migration_harness.wait(lambda: migration_harness.autodns.values(f"www.{ZONE}") == {IP_A, IP_B})
+    migration_harness.vote(a_is_up=True, b_is_up=False)
+    migration_harness.wait(lambda: migration_harness.autodns.values(f"www.{ZONE}") == {IP_A})
+    assert migration_harness.server.get("monitors") == MONITOR_LIST_JSON
+    migration_harness.stop()
 
 
-def roll_back(migration: MigrationHarness) -> None:
+def roll_back(migration_harness: MigrationHarness) -> None:
     (reset_cmd,) = section_commands("Rolling back")
-    assert migration.autodns.markers()
-    result = migration.run(reset_cmd)
+    assert migration_harness.autodns.markers()
+    result = migration_harness.run(reset_cmd)
     assert result.returncode == 0, result.stderr
-    assert migration.autodns.markers() == []
-    assert migration.autodns.values(f"www.{ZONE}") == {IP_A}
+    assert migration_harness.autodns.markers() == []
+    assert migration_harness.autodns.values(f"www.{ZONE}") == {IP_A}
 
 
 @pytest.mark.long
 def test_correct_records_of_the_go_program_are_adopted_without_approval(
-    migration: MigrationHarness,
+    migration_harness: MigrationHarness,
 ) -> None:
-    harness = migration
+    harness = migration_harness
     harness.autodns.set_values(f"www.{ZONE}", IP_A, IP_B)
     convert_cmd, _ = section_commands("2. Convert the file")
     assert harness.run(convert_cmd).returncode == 0

@@ -28,10 +28,10 @@ from tests.system.guides.code_blocks import code_blocks
 from tests.system.harness import DaemonHarness
 from tests.system.ports import HOST
 from tests.system.servers import geoip
-from tests.system.servers.named import KEY, ZONE_HEAD, StartNamed, key_statement, named
+from tests.system.servers.named import KEY, ZONE_HEAD, StartNamed, key_statement, start_named
 from tests.system.servers.pdns import API_KEY, Pdns, rrset, start_pdns, start_pdns_49
 
-__all__ = ["named"]
+__all__ = ["start_named"]
 
 GUIDE = "docs/guides/weights-and-geo.md"
 PLAIN_NAME_TOML, POOLS_TOML = code_blocks(GUIDE, "toml")
@@ -103,7 +103,7 @@ class PoolsHarness(DaemonHarness):
 
 
 @pytest.fixture
-def pools(tmp_path: Path) -> Iterator[PoolsHarness]:
+def pools_harness(tmp_path: Path) -> Iterator[PoolsHarness]:
     harness = PoolsHarness(tmp_path)
     yield harness
     harness.close()
@@ -181,7 +181,7 @@ class ApexHarness(DaemonHarness):
 
 
 @pytest.fixture
-def apex(tmp_path: Path) -> Iterator[ApexHarness]:
+def apex_harness(tmp_path: Path) -> Iterator[ApexHarness]:
     harness = ApexHarness(tmp_path)
     yield harness
     harness.close()
@@ -189,46 +189,46 @@ def apex(tmp_path: Path) -> Iterator[ApexHarness]:
 
 
 @pytest.mark.long
-def test_apex_is_split_by_weight_among_healthy_servers(apex: ApexHarness) -> None:
-    apex.start_with_records(WEIGHTED_RECORD)
-    counts_by_ip = apex.count_addresses(400)
+def test_apex_is_split_by_weight_among_healthy_servers(apex_harness: ApexHarness) -> None:
+    apex_harness.start_with_records(WEIGHTED_RECORD)
+    counts_by_ip = apex_harness.count_addresses(400)
     # The mean is 300 and the standard deviation 8.7, so chance fails this once in 10**11 runs.
     assert 240 < counts_by_ip[FRA_IP] < 360
     assert counts_by_ip[FRA_IP] + counts_by_ip[IAD_IP] == 400
-    apex.endpoints[0].down()
-    apex.wait_published(IAD_IP)
-    assert apex.count_addresses(50) == {IAD_IP: 50}
+    apex_harness.endpoints[0].down()
+    apex_harness.wait_published(IAD_IP)
+    assert apex_harness.count_addresses(50) == {IAD_IP: 50}
 
 
 @pytest.mark.long
-def test_canary_gets_its_share_and_weight_zero_is_a_last_resort(apex: ApexHarness) -> None:
-    apex.start_with_records(WEIGHTED_RECORD)
-    apex.shift_weights()
+def test_canary_gets_its_share_and_weight_zero_is_a_last_resort(apex_harness: ApexHarness) -> None:
+    apex_harness.start_with_records(WEIGHTED_RECORD)
+    apex_harness.shift_weights()
     # The mean is 50; chance fails this less than once in 10**13 runs. The old weights give 250.
-    assert 0 < apex.count_addresses(1000)[IAD_IP] < 120
-    apex.shift_weights(0, 100)
-    assert apex.count_addresses(50) == {IAD_IP: 50}
-    apex.endpoints[1].down()
-    apex.wait_published(FRA_IP)
-    assert apex.count_addresses(50) == {FRA_IP: 50}
+    assert 0 < apex_harness.count_addresses(1000)[IAD_IP] < 120
+    apex_harness.shift_weights(0, 100)
+    assert apex_harness.count_addresses(50) == {IAD_IP: 50}
+    apex_harness.endpoints[1].down()
+    apex_harness.wait_published(FRA_IP)
+    assert apex_harness.count_addresses(50) == {FRA_IP: 50}
 
 
 @pytest.mark.long
-def test_malformed_or_missing_weights_leave_the_apex_resolvable(apex: ApexHarness) -> None:
-    apex.server.append_zone_lines(ZONE, WEIGHTED_RECORD)
-    apex.server.change(ZONE, rrset(f"up.{ZONE}", "A", FRA_IP, IAD_IP))
+def test_malformed_or_missing_weights_leave_the_apex_resolvable(apex_harness: ApexHarness) -> None:
+    apex_harness.server.append_zone_lines(ZONE, WEIGHTED_RECORD)
+    apex_harness.server.change(ZONE, rrset(f"up.{ZONE}", "A", FRA_IP, IAD_IP))
     for weight in ("0.5", "-1", "", "3,", "five", "9" * 30):
-        apex.shift_weights(weight, weight)
-        assert apex.query() in ({FRA_IP}, {IAD_IP}, {FRA_IP, IAD_IP})
-    apex.server.change(ZONE, rrset(f"weights.{ZONE}", "TXT"))
-    assert apex.query() in ({FRA_IP}, {IAD_IP})
+        apex_harness.shift_weights(weight, weight)
+        assert apex_harness.query() in ({FRA_IP}, {IAD_IP}, {FRA_IP, IAD_IP})
+    apex_harness.server.change(ZONE, rrset(f"weights.{ZONE}", "TXT"))
+    assert apex_harness.query() in ({FRA_IP}, {IAD_IP})
 
 
-def test_drained_server_leaves_the_apex(apex: ApexHarness) -> None:
-    apex.start_with_records(WEIGHTED_RECORD)
-    assert apex.ctl("drain", FRA_IP, "--reason", "maintenance").returncode == 0
-    apex.wait_published(IAD_IP)
-    assert apex.count_addresses(50) == {IAD_IP: 50}
+def test_drained_server_leaves_the_apex(apex_harness: ApexHarness) -> None:
+    apex_harness.start_with_records(WEIGHTED_RECORD)
+    assert apex_harness.ctl("drain", FRA_IP, "--reason", "maintenance").returncode == 0
+    apex_harness.wait_published(IAD_IP)
+    assert apex_harness.count_addresses(50) == {IAD_IP: 50}
 
 
 @pytest.mark.long
@@ -238,21 +238,21 @@ def test_drained_server_leaves_the_apex(apex: ApexHarness) -> None:
     ids=["nearest", "order"],
 )
 def test_apex_is_steered_by_location_among_healthy_servers(
-    apex: ApexHarness, records: str, fallback_ip: str
+    apex_harness: ApexHarness, records: str, fallback_ip: str
 ) -> None:
     def query_each_subnet() -> list[set[str]]:
         return [
-            apex.query(subnet=subnet)
+            apex_harness.query(subnet=subnet)
             for subnet in (MADRID_NETWORK, CHICAGO_NETWORK, UNLISTED_NETWORK)
         ]
 
-    apex.start_with_records(records)
+    apex_harness.start_with_records(records)
     assert query_each_subnet() == [{FRA_IP}, {IAD_IP}, {fallback_ip}]
-    apex.endpoints[0].down()
-    apex.wait_published(IAD_IP)
+    apex_harness.endpoints[0].down()
+    apex_harness.wait_published(IAD_IP)
     assert query_each_subnet() == [{IAD_IP}] * 3
-    apex.endpoints[0].up()
-    apex.wait_published(FRA_IP, IAD_IP)
+    apex_harness.endpoints[0].up()
+    apex_harness.wait_published(FRA_IP, IAD_IP)
     assert query_each_subnet() == [{FRA_IP}, {IAD_IP}, {fallback_ip}]
 
 
@@ -262,20 +262,24 @@ def test_apex_is_steered_by_location_among_healthy_servers(
     [WEIGHTED_RECORD, NEAREST_RECORD, ORDERED_RECORD],
     ids=["weights", "nearest", "order"],
 )
-def test_ipv6_copy_returns_no_address_or_an_unlisted_one(apex: ApexHarness, records: str) -> None:
+def test_ipv6_copy_returns_no_address_or_an_unlisted_one(
+    apex_harness: ApexHarness, records: str
+) -> None:
     steering_record = records[records.index(f"{ZONE}. 30 IN LUA A ") :]
-    apex.server.append_zone_lines(ZONE, records + re.sub(r"\bA\b", "AAAA", steering_record))
-    apex.server.change(ZONE, rrset(f"up.{ZONE}", "A", FRA_IP))
-    assert (apex.query("A"), apex.query("AAAA")) == ({FRA_IP}, set())
-    apex.server.change(ZONE, rrset(f"up.{ZONE}", "A"), rrset(f"up.{ZONE}", "AAAA", "2001:db8::1"))
-    assert (apex.query("A"), apex.query("AAAA")) == (set(), {"2001:db8::1"})
+    apex_harness.server.append_zone_lines(ZONE, records + re.sub(r"\bA\b", "AAAA", steering_record))
+    apex_harness.server.change(ZONE, rrset(f"up.{ZONE}", "A", FRA_IP))
+    assert (apex_harness.query("A"), apex_harness.query("AAAA")) == ({FRA_IP}, set())
+    apex_harness.server.change(
+        ZONE, rrset(f"up.{ZONE}", "A"), rrset(f"up.{ZONE}", "AAAA", "2001:db8::1")
+    )
+    assert (apex_harness.query("A"), apex_harness.query("AAAA")) == (set(), {"2001:db8::1"})
 
 
 # ------------------------------------------------------------------------- PowerDNS with pools
 
 
 @pytest.fixture
-def powerdns(tmp_path: Path) -> Iterator[StartPdns]:
+def start_powerdns(tmp_path: Path) -> Iterator[StartPdns]:
     """Start PowerDNS with the guide's settings and one of its LUA records."""
     servers: list[Pdns] = []
 
@@ -296,44 +300,44 @@ def powerdns_provider_toml(server: Pdns) -> str:
 
 @pytest.mark.long
 def test_powerdns_splits_responses_by_weight_until_a_pool_fails(
-    pools: PoolsHarness, powerdns: StartPdns
+    pools_harness: PoolsHarness, start_powerdns: StartPdns
 ) -> None:
-    server = powerdns(WEIGHTED_POOL_RECORD)
-    pools.start_with_provider(powerdns_provider_toml(server))
+    server = start_powerdns(WEIGHTED_POOL_RECORD)
+    pools_harness.start_with_provider(powerdns_provider_toml(server))
     counts_by_ip = Counter(resolve(server.port) for _ in range(400))
     # The mean is 300 and the standard deviation 8.7, so chance fails this once in 10**11 runs.
     assert 240 < counts_by_ip[FRA_IP] < 360
     assert counts_by_ip[FRA_IP] + counts_by_ip[IAD_IP] == 400
-    pools.fail_fra()
+    pools_harness.fail_fra()
     assert {resolve(server.port) for _ in range(50)} == {IAD_IP}
 
 
 @pytest.mark.long
 def test_powerdns_steers_by_network_and_a_site_can_be_drained(
-    pools: PoolsHarness, powerdns: StartPdns
+    pools_harness: PoolsHarness, start_powerdns: StartPdns
 ) -> None:
-    server = powerdns(BY_NETWORK)
-    pools.start_with_provider(powerdns_provider_toml(server))
+    server = start_powerdns(BY_NETWORK)
+    pools_harness.start_with_provider(powerdns_provider_toml(server))
     subnets = ("10.1.2.0/24", "10.2.2.0/24")
     assert [resolve(server.port, subnet=subnet) for subnet in subnets] == [FRA_IP, IAD_IP]
-    assert pools.ctl("drain", "site:fra", "--reason", "maintenance").returncode == 0
+    assert pools_harness.ctl("drain", "site:fra", "--reason", "maintenance").returncode == 0
     assert [resolve(server.port, subnet=subnet) for subnet in subnets] == [IAD_IP, IAD_IP]
 
 
 @pytest.mark.long
 def test_powerdns_steers_by_continent_until_a_pool_fails(
-    pools: PoolsHarness, powerdns: StartPdns, tmp_path: Path
+    pools_harness: PoolsHarness, start_powerdns: StartPdns, tmp_path: Path
 ) -> None:
     require_program("libgeoipbackend.so")
-    server = powerdns(CONTINENT_POOL_RECORD, geoip_settings(tmp_path))
-    pools.start_with_provider(powerdns_provider_toml(server))
+    server = start_powerdns(CONTINENT_POOL_RECORD, geoip_settings(tmp_path))
+    pools_harness.start_with_provider(powerdns_provider_toml(server))
     assert [
         resolve(server.port, subnet=subnet) for subnet in (MADRID_NETWORK, UNLISTED_NETWORK)
     ] == [
         FRA_IP,
         IAD_IP,
     ]
-    pools.fail_fra()
+    pools_harness.fail_fra()
     assert [
         resolve(server.port, subnet=subnet) for subnet in (MADRID_NETWORK, UNLISTED_NETWORK)
     ] == [
@@ -344,9 +348,9 @@ def test_powerdns_steers_by_continent_until_a_pool_fails(
 
 @pytest.mark.long
 def test_bind_secondary_returns_an_empty_answer_for_a_lua_record(
-    powerdns: StartPdns, named: StartNamed
+    start_powerdns: StartPdns, start_named: StartNamed
 ) -> None:
-    primary, secondary = powerdns(WEIGHTED_POOL_RECORD), named()
+    primary, secondary = start_powerdns(WEIGHTED_POOL_RECORD), start_named()
     primary.change(ZONE, *(rrset(f"{site}.pool.{ZONE}", "A", FRA_IP) for site in ("fra", "iad")))
     with (secondary.directory / "named.conf").open("a") as conf:
         primaries_clause = f"primaries port {primary.port} {{ {HOST}; }};"
@@ -363,8 +367,10 @@ def test_bind_secondary_returns_an_empty_answer_for_a_lua_record(
 
 
 @pytest.mark.long
-def test_steering_name_in_the_configuration_is_refused(tmp_path: Path, powerdns: StartPdns) -> None:
-    server = powerdns(WEIGHTED_POOL_RECORD)
+def test_steering_name_in_the_configuration_is_refused(
+    tmp_path: Path, start_powerdns: StartPdns
+) -> None:
+    server = start_powerdns(WEIGHTED_POOL_RECORD)
     harness = DaemonHarness(
         tmp_path, publisher=f'owner-id = "tests"\n{powerdns_provider_toml(server)}'
     )
@@ -385,9 +391,9 @@ def test_steering_name_in_the_configuration_is_refused(tmp_path: Path, powerdns:
     ids=["dnslb in the second view", "dnslb in the first view"],
 )
 def test_bind_views_steer_by_network_until_a_pool_fails(
-    pools: PoolsHarness, named: StartNamed, fra_network: str
+    pools_harness: PoolsHarness, start_named: StartNamed, fra_network: str
 ) -> None:
-    server = named()
+    server = start_named()
     server_dir, zone_head = server.directory, re.sub(r"\bns1\b", "ns", ZONE_HEAD)
     (server_dir / f"pool.{ZONE}.db").write_text(zone_head)
     for view in ("fra", "iad"):
@@ -402,7 +408,7 @@ def test_bind_views_steer_by_network_until_a_pool_fails(
     (key_file := server_dir / "dnslb.key").write_text(key_statement(KEY))
     key_file.chmod(0o600)
     address = f"{HOST}:{server.port}"
-    pools.start_with_provider(
+    pools_harness.start_with_provider(
         f'provider = "bind"\nbind-server = "{address}"\nbind-key-file = "{key_file}"\n'
     )
     resolver_ips = ("127.1.0.53", "127.2.0.53")
@@ -410,7 +416,7 @@ def test_bind_views_steer_by_network_until_a_pool_fails(
         FRA_IP,
         IAD_IP,
     ]
-    pools.fail_fra()
+    pools_harness.fail_fra()
     assert [resolve(server.port, source_ip=resolver_ip) for resolver_ip in resolver_ips] == [
         IAD_IP,
         IAD_IP,
@@ -421,7 +427,7 @@ def test_bind_views_steer_by_network_until_a_pool_fails(
 
 
 @pytest.fixture
-def aws(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
+def moto_route53(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
     use_fake_aws_credentials(monkeypatch)
     account = MotoRoute53()
     with account.serving():
@@ -431,11 +437,11 @@ def aws(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
 @pytest.mark.long
 @pytest.mark.parametrize("routing", ROUTE53_BATCHES)
 def test_route53_pools_fail_over_and_the_steering_records_stay(
-    aws: MotoRoute53, pools: PoolsHarness, routing: str
+    moto_route53: MotoRoute53, pools_harness: PoolsHarness, routing: str
 ) -> None:
     """Follow the aliases in the stored records, because moto serves no DNS queries."""
-    zone_id = aws.add_zone(ZONE)
-    pools.start_with_provider(f'provider = "route53"\nroute53-url = "{aws.url}"\n')
+    zone_id = moto_route53.add_zone(ZONE)
+    pools_harness.start_with_provider(f'provider = "route53"\nroute53-url = "{moto_route53.url}"\n')
     batch = json.loads(ROUTE53_BATCHES[routing].replace("Z0EXAMPLE", zone_id))
     # The double's front accepts only simple record sets. Validate the batch against AWS's API
     # model, as the aws command does, and store it in moto directly.
@@ -445,10 +451,10 @@ def test_route53_pools_fail_over_and_the_steering_records_stay(
         .operation_model("ChangeResourceRecordSets")
     )
     validate_parameters({"HostedZoneId": zone_id, "ChangeBatch": batch}, operation.input_shape)
-    aws.backend.change_resource_record_sets(zone_id, batch["Changes"])
+    moto_route53.backend.change_resource_record_sets(zone_id, batch["Changes"])
 
     def steering_records() -> dict[str, Any]:
-        rrsets = aws.backend.zones[zone_id].rrsets
+        rrsets = moto_route53.backend.zones[zone_id].rrsets
         return {
             record.set_identifier: dict(vars(record))
             for record in rrsets
@@ -459,10 +465,10 @@ def test_route53_pools_fail_over_and_the_steering_records_stay(
         alias_by_pool = {
             pool: record["alias_target"]["DNSName"] for pool, record in steering_records().items()
         }
-        return {pool: aws.rrsets()[name, "A"][1] for pool, name in alias_by_pool.items()}
+        return {pool: moto_route53.rrsets()[name, "A"][1] for pool, name in alias_by_pool.items()}
 
     records_before = steering_records()
     assert addresses_by_pool() == {"fra": [FRA_IP], "iad": [IAD_IP]}
-    pools.fail_fra()
+    pools_harness.fail_fra()
     assert addresses_by_pool() == {"fra": [IAD_IP], "iad": [IAD_IP]}
     assert steering_records() == records_before

@@ -37,10 +37,10 @@ class RelayedApiServer:
     unreachable.
     """
 
-    def __init__(self, kube: Namespace) -> None:
-        self.namespace = kube.name
-        self._kube = kube
-        self._relay = TcpRelay(kube.server.port)
+    def __init__(self, kube_namespace: Namespace) -> None:
+        self.namespace = kube_namespace.name
+        self._kube = kube_namespace
+        self._relay = TcpRelay(kube_namespace.server.port)
 
     def kubeconfig(self, name: str) -> Path:
         """Return the kubeconfig of a replica, which has a service account of the same name."""
@@ -227,14 +227,18 @@ class Fleet:
 
 
 @pytest.fixture
-def make_fleet(kube: Namespace, tmp_path: Path) -> Iterator[Callable[..., Fleet]]:
+def make_fleet(kube_namespace: Namespace, tmp_path: Path) -> Iterator[Callable[..., Fleet]]:
     """Makes fleets, and ends them all with the test."""
     fleets: list[Fleet] = []
 
     def create_fleet(framing: Framing | None = None, **options: Any) -> Fleet:
         directory = tmp_path / f"fleet-{len(fleets)}"
         directory.mkdir()
-        server = FakeApiServer(directory / "api", framing) if framing else RelayedApiServer(kube)
+        server = (
+            FakeApiServer(directory / "api", framing)
+            if framing
+            else RelayedApiServer(kube_namespace)
+        )
         fleets.append(Fleet(directory, server, **options))
         return fleets[-1]
 

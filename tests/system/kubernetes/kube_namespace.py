@@ -1,4 +1,4 @@
-"""The `kube` fixture: one test's own namespace on the real API server.
+"""The `kube_namespace` fixture: one test's own namespace on the real API server.
 
 Its methods block and act as the cluster administrator. dnslb itself connects with
 `Namespace.kubeconfig`, as a service account that has only the Role of the shipped manifests.
@@ -163,7 +163,7 @@ def _success_json(response: httpx.Response) -> KubeObject:
 
 
 @pytest.fixture
-def kube(
+def kube_namespace(
     kube_apiserver: KubeApiServer, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Namespace]:
     with kube_apiserver.client(kube_apiserver.admin_token) as admin_client:

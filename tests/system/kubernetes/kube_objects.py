@@ -83,9 +83,9 @@ def node_status(addresses: list[tuple[str, str]], images: int = 0) -> KubeObject
 class Nodes:
     """One test's nodes. Nodes have no namespace, so their names and a label contain the test's."""
 
-    def __init__(self, kube: Namespace) -> None:
-        self._kube = kube
-        self.url = f"k8s://nodes?selector=test%3D{kube.name}"
+    def __init__(self, kube_namespace: Namespace) -> None:
+        self._kube = kube_namespace
+        self.url = f"k8s://nodes?selector=test%3D{kube_namespace.name}"
         self._heartbeat_count = 0
 
     def name(self, index: int) -> str:
@@ -129,40 +129,40 @@ class Nodes:
 
 
 def grant_cluster_role(
-    kube: Namespace,
+    kube_namespace: Namespace,
     group: str,
     resources: Sequence[str],
     verbs: Sequence[str] = ("list", "watch"),
     account: str = "dnslb",
 ) -> None:
     """Replace the cluster-wide permissions of an existing service account."""
-    name = f"{kube.name}-{account}"
+    name = f"{kube_namespace.name}-{account}"
     rules = [{"apiGroups": [group], "resources": list(resources), "verbs": list(verbs)}]
     role = {"metadata": {"name": name}, "rules": rules}
-    _success_json(kube.admin.put(f"{RBAC_PATH}/clusterroles/{name}", json=role))
+    _success_json(kube_namespace.admin.put(f"{RBAC_PATH}/clusterroles/{name}", json=role))
     binding = {
         "metadata": {"name": name},
         "roleRef": {"kind": "ClusterRole", "name": name},
-        "subjects": [{"kind": "ServiceAccount", "name": account, "namespace": kube.name}],
+        "subjects": [{"kind": "ServiceAccount", "name": account, "namespace": kube_namespace.name}],
     }
-    _success_json(kube.admin.put(f"{RBAC_PATH}/clusterrolebindings/{name}", json=binding))
+    _success_json(kube_namespace.admin.put(f"{RBAC_PATH}/clusterrolebindings/{name}", json=binding))
     request = {"namespace": "", "group": group, "resource": resources[-1], "verb": verbs[-1]}
-    kube.wait_allowed(request, account)
+    kube_namespace.wait_allowed(request, account)
 
 
-def object_path(kube: Namespace, resource: str, name: str = "") -> str:
-    return f"{_API_PATHS[resource]}/namespaces/{kube.name}/{resource}/{name}".rstrip("/")
+def object_path(kube_namespace: Namespace, resource: str, name: str = "") -> str:
+    return f"{_API_PATHS[resource]}/namespaces/{kube_namespace.name}/{resource}/{name}".rstrip("/")
 
 
-def create_object(kube: Namespace, resource: str, name: str) -> None:
+def create_object(kube_namespace: Namespace, resource: str, name: str) -> None:
     """Create a Service, Ingress or Gateway that has no address yet."""
     if resource == "gateways":
-        define_gateways(kube)
+        define_gateways(kube_namespace)
     body = {"metadata": {"name": name}, **_BODY_BY_RESOURCE[resource]}
-    _success_json(kube.admin.post(object_path(kube, resource), json=body))
+    _success_json(kube_namespace.admin.post(object_path(kube_namespace, resource), json=body))
 
 
-def set_addresses(kube: Namespace, resource: str, name: str, *values: str) -> None:
+def set_addresses(kube_namespace: Namespace, resource: str, name: str, *values: str) -> None:
     """Put IP addresses and host names, which end with a letter, into an object's status."""
     status: KubeObject
     if resource == "gateways":
@@ -175,10 +175,14 @@ def set_addresses(kube: Namespace, resource: str, name: str, *values: str) -> No
     else:
         ingress_entries = [{"hostname" if value[-1].isalpha() else "ip": value} for value in values]
         status = {"loadBalancer": {"ingress": ingress_entries}}
-    _merge_patch(kube.admin, f"{object_path(kube, resource, name)}/status", {"status": status})
+    _merge_patch(
+        kube_namespace.admin,
+        f"{object_path(kube_namespace, resource, name)}/status",
+        {"status": status},
+    )
 
 
-def define_gateways(kube: Namespace) -> None:
+def define_gateways(kube_namespace: Namespace) -> None:
     """Register a minimal Gateway CRD, which tests may share.
 
     Its ``status.addresses`` follows the type GatewayStatusAddress of the Gateway API, version v1.
@@ -194,12 +198,12 @@ def define_gateways(kube: Namespace) -> None:
         "spec": {"type": "object", "x-kubernetes-preserve-unknown-fields": True},
         "status": {"type": "object", "properties": {"addresses": addresses}},
     }
-    _define_crd(kube, "Gateway", properties)
+    _define_crd(kube_namespace, "Gateway", properties)
 
 
-def define_routes(kube: Namespace) -> None:
+def define_routes(kube_namespace: Namespace) -> None:
     """Register a minimal HTTPRoute CRD, with the defaults of the Gateway API's ParentReference."""
-    define_gateways(kube)
+    define_gateways(kube_namespace)
 
     def object_schema(**properties: KubeObject) -> KubeObject:
         return {"type": "object", "properties": properties}
@@ -229,13 +233,13 @@ def define_routes(kube: Namespace) -> None:
         hostnames=array_schema(string_schema), parentRefs=array_schema(parent_schema)
     )
     _define_crd(
-        kube,
+        kube_namespace,
         "HTTPRoute",
         {"spec": spec, "status": object_schema(parents=array_schema(parent_status_schema))},
     )
 
 
-def _define_crd(kube: Namespace, kind: str, properties: KubeObject) -> None:
+def _define_crd(kube_namespace: Namespace, kind: str, properties: KubeObject) -> None:
     plural = f"{kind.lower()}s"
     version = {
         "name": "v1",
@@ -258,30 +262,37 @@ def _define_crd(kube: Namespace, kind: str, properties: KubeObject) -> None:
         },
     }
     path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
-    response = kube.admin.post(path, json=definition)
+    response = kube_namespace.admin.post(path, json=definition)
     assert response.status_code in (201, 409), response.text
-    assert any(kube.admin.get(object_path(kube, plural)).is_success for _ in poll_attempts())
+    assert any(
+        kube_namespace.admin.get(object_path(kube_namespace, plural)).is_success
+        for _ in poll_attempts()
+    )
 
 
-def patch_object(kube: Namespace, resource: str, name: str, **fields: Any) -> None:
-    _merge_patch(kube.admin, object_path(kube, resource, name), fields)
+def patch_object(kube_namespace: Namespace, resource: str, name: str, **fields: Any) -> None:
+    _merge_patch(kube_namespace.admin, object_path(kube_namespace, resource, name), fields)
 
 
-def delete_object(kube: Namespace, resource: str, name: str) -> None:
-    _success_json(kube.admin.delete(object_path(kube, resource, name)))
+def delete_object(kube_namespace: Namespace, resource: str, name: str) -> None:
+    _success_json(kube_namespace.admin.delete(object_path(kube_namespace, resource, name)))
 
 
 def create_ingress(
-    kube: Namespace, name: str, hosts: Sequence[str], *addresses: str, **metadata: Any
+    kube_namespace: Namespace, name: str, hosts: Sequence[str], *addresses: str, **metadata: Any
 ) -> None:
     spec = {"rules": [{"host": host} for host in hosts]}
     body = {"metadata": {"name": name, **metadata}, "spec": spec}
-    _success_json(kube.admin.post(object_path(kube, "ingresses"), json=body))
-    set_addresses(kube, "ingresses", name, *addresses)
+    _success_json(kube_namespace.admin.post(object_path(kube_namespace, "ingresses"), json=body))
+    set_addresses(kube_namespace, "ingresses", name, *addresses)
 
 
 def create_route(
-    kube: Namespace, name: str, hosts: Sequence[str], *parents: KubeObject, **metadata: Any
+    kube_namespace: Namespace,
+    name: str,
+    hosts: Sequence[str],
+    *parents: KubeObject,
+    **metadata: Any,
 ) -> None:
     """Create an HTTPRoute that no parent has accepted yet; see `define_routes`."""
     body = {
@@ -290,11 +301,14 @@ def create_route(
         "metadata": {"name": name, **metadata},
         "spec": {"hostnames": hosts, "parentRefs": parents},
     }
-    _success_json(kube.admin.post(object_path(kube, "httproutes"), json=body))
+    _success_json(kube_namespace.admin.post(object_path(kube_namespace, "httproutes"), json=body))
 
 
 def accept_route(
-    kube: Namespace, name: str, *parents: KubeObject, refusing_parents: Sequence[KubeObject] = ()
+    kube_namespace: Namespace,
+    name: str,
+    *parents: KubeObject,
+    refusing_parents: Sequence[KubeObject] = (),
 ) -> None:
     """Write a route's status for its first generation."""
     parent_statuses = [
@@ -314,4 +328,6 @@ def accept_route(
         }
         for parent in (*parents, *refusing_parents)
     ]
-    patch_object(kube, "httproutes", f"{name}/status", status={"parents": parent_statuses})
+    patch_object(
+        kube_namespace, "httproutes", f"{name}/status", status={"parents": parent_statuses}
+    )

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.faults.network import NetNamespace, network
+from tests.system.faults.network import NetNamespace, make_network
 from tests.system.kubernetes.kube_namespace import Namespace
 from tests.system.kubernetes.kube_objects import create_object, set_addresses
 from tests.system.providers.signed_zones import (
@@ -16,24 +16,24 @@ from tests.system.providers.signed_zones import (
     ZONE,
     CnameDaemon,
     dynamic_zone,
-    host,
+    net_namespace,
     resolve_www,
     trust_anchors,
     zone_records_text,
 )
-from tests.system.servers.knot import StartKnot, knot
+from tests.system.servers.knot import StartKnot, start_knot
 from tests.system.servers.kube_apiserver import KubeApiServer
 from tests.system.servers.unbound import validating_unbound
 
-__all__ = ["host", "knot", "network"]
+__all__ = ["make_network", "net_namespace", "start_knot"]
 pytestmark = pytest.mark.long
 
 
 def test_host_names_in_a_kubernetes_status_are_cname_targets(
-    host: NetNamespace, knot: StartKnot, tmp_path: Path
+    net_namespace: NetNamespace, start_knot: StartKnot, tmp_path: Path
 ) -> None:
-    server = knot(ZONE, zone_records_text(host))
-    daemon = CnameDaemon(tmp_path, host, dynamic_zone(server.port, tmp_path))
+    server = start_knot(ZONE, zone_records_text(net_namespace))
+    daemon = CnameDaemon(tmp_path, net_namespace, dynamic_zone(server.port, tmp_path))
     with contextlib.ExitStack() as stack:
         # The API server that other tests share cannot be reached from this network.
         api = KubeApiServer(tmp_path)

@@ -64,9 +64,9 @@ class ReplicaDeployment:
 
 
 def test_dns_stays_correct_while_the_lease_changes_holders(
-    named: StartNamed, tmp_path: Path, make_fleet: Callable[..., Fleet]
+    start_named: StartNamed, tmp_path: Path, make_fleet: Callable[..., Fleet]
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named, members=("r1", "r2"))
+    dns_setup = BindSetup(tmp_path, start_named, members=("r1", "r2"))
     # As a singleton whose clock was decades ahead left it.
     dns_setup.set_marker(f"dnslb owner=tests epoch={LEFTOVER_EPOCH} term=0 nonce=ab")
     deployment = ReplicaDeployment(make_fleet(publisher=dns_setup.toml), dns_setup)
@@ -180,9 +180,9 @@ def pause_api_server(deployment: ReplicaDeployment) -> None:
 
 
 def test_dry_run_writes_neither_lease_nor_dns(
-    named: StartNamed, tmp_path: Path, make_fleet: Callable[..., Fleet]
+    start_named: StartNamed, tmp_path: Path, make_fleet: Callable[..., Fleet]
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     serial = dns_setup.version()
     fleet = make_fleet(publisher=dns_setup.toml, size=1)
     fleet.start("r1", flags=("-dry-run",))

@@ -80,10 +80,10 @@ class TwoClusterDeployment:
 
 
 @pytest.mark.long
-def test_two_clusters_declare_one_name(tmp_path, named, make_cluster):
+def test_two_clusters_declare_one_name(tmp_path, start_named, make_cluster):
     """The steps share their servers, because starting them is slow."""
     with ExitStack() as stack:
-        deployment = TwoClusterDeployment(stack, tmp_path, named, make_cluster)
+        deployment = TwoClusterDeployment(stack, tmp_path, start_named, make_cluster)
         foreign_records = deployment.dns_setup.foreign()
         declare_in_both_clusters(deployment)
         claim_from_another_namespace(deployment)

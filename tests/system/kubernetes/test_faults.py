@@ -31,8 +31,8 @@ EDITS_MAX = 400
 class Administrator:
     """An administrator who edits the objects."""
 
-    def __init__(self, kube: Namespace) -> None:
-        self.kube = kube
+    def __init__(self, kube_namespace: Namespace) -> None:
+        self.kube = kube_namespace
 
     def get(self, kind: str) -> Any:
         return self.kube.get(kind, "dnslb")
@@ -70,9 +70,9 @@ class Administrator:
 
 
 class ReplicaDeployment:
-    def __init__(self, fleet: Fleet, dns_setup: BindSetup, kube: Namespace) -> None:
+    def __init__(self, fleet: Fleet, dns_setup: BindSetup, kube_namespace: Namespace) -> None:
         self.fleet, self.dns_setup = fleet, dns_setup
-        self.admin = Administrator(kube)
+        self.admin = Administrator(kube_namespace)
         fleet.start(*fleet.replicas_by_name)
         self.wait_values(IP_A, IP_B)
         self.holder = fleet.wait_for_holder()
@@ -99,10 +99,13 @@ class ReplicaDeployment:
 
 @pytest.mark.long
 def test_leader_survives_token_rotation_and_edits_of_lease_and_state(
-    kube: Namespace, named: StartNamed, tmp_path: Path, make_fleet: Callable[..., Fleet]
+    kube_namespace: Namespace,
+    start_named: StartNamed,
+    tmp_path: Path,
+    make_fleet: Callable[..., Fleet],
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named)
-    deployment = ReplicaDeployment(make_fleet(publisher=dns_setup.toml), dns_setup, kube)
+    dns_setup = BindSetup(tmp_path, start_named)
+    deployment = ReplicaDeployment(make_fleet(publisher=dns_setup.toml), dns_setup, kube_namespace)
     term = deployment.lease_spec()["leaseTransitions"]
     rotate_tokens(deployment)
     edit_lease_continuously(deployment)

@@ -11,7 +11,7 @@ from tests.system.kubernetes.kube_namespace import Namespace
 
 
 def test_plan_reports_a_configmap_that_it_may_not_read(
-    kube: Namespace,
+    kube_namespace: Namespace,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
@@ -19,8 +19,8 @@ def test_plan_reports_a_configmap_that_it_may_not_read(
     monkeypatch.setattr("dnslb.cli.zones.plan.STATE_RETRY_S", 0.1)
     config = tmp_path / "dnslb.toml"
     config.write_text(
-        f'election = "k8s"\nowner-id = "example"\nk8s-lock-namespace = "{kube.name}"\n'
-        f'k8s-kubeconfig = "{kube.kubeconfig([])}"\n'
+        f'election = "k8s"\nowner-id = "example"\nk8s-lock-namespace = "{kube_namespace.name}"\n'
+        f'k8s-kubeconfig = "{kube_namespace.kubeconfig([])}"\n'
         f'provider = "file"\nfile-dir = "{tmp_path}"\nfile-shared = true\n'
         '[lb]\n"www.example.org" = ["tcp://127.0.0.1:1"]\n'
     )

@@ -19,9 +19,9 @@ ZONE = "$ORIGIN example.org.\n$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n
 
 @pytest.mark.long
 def test_new_leader_keeps_a_cordon_without_the_api_server_and_then_follows_the_uncordon(
-    make_cluster: Callable[..., Cluster], kube: Namespace, tmp_path: Path
+    make_cluster: Callable[..., Cluster], kube_namespace: Namespace, tmp_path: Path
 ) -> None:
-    nodes, kubeconfig = Nodes(kube), kube.kubeconfig([])
+    nodes, kubeconfig = Nodes(kube_namespace), kube_namespace.kubeconfig([])
     nodes.allow("list", "watch")
     nodes.add(1)
     nodes.add(2)

@@ -46,7 +46,7 @@ class ForkedProcess:
 
 
 @pytest.fixture
-def loaded_workers(monkeypatch: pytest.MonkeyPatch) -> None:
+def fast_worker_startup(monkeypatch: pytest.MonkeyPatch) -> None:
     """Workers of this process start at once."""
 
     async def start_forked_worker(scrubber: SecretScrubber) -> worker_pool.Worker:

@@ -35,19 +35,19 @@ class SignedZone(NamedTuple):
 
 
 @pytest.fixture
-def host(network: MakeNetwork) -> Iterator[NetNamespace]:
+def net_namespace(make_network: MakeNetwork) -> Iterator[NetNamespace]:
     """Move the test, and the threads and processes that it starts, into a private network."""
     # The block of ports and the fork server outlive this test, so create them outside.
     free_port()
     daemons.preload()
-    netns = network("host").hosts["host"]
+    netns = make_network("host").hosts["host"]
     with netns.inside():
         yield netns
 
 
-def zone_records_text(host: NetNamespace) -> str:
+def zone_records_text(net_namespace: NetNamespace) -> str:
     return f"{WWW} CNAME {TARGETS[0]}\n" + "".join(
-        f"{target} A {host.address}\n" for target in TARGETS
+        f"{target} A {net_namespace.address}\n" for target in TARGETS
     )
 
 
@@ -95,10 +95,10 @@ def resolve_www() -> str:
 class CnameDaemon(DaemonHarness):
     """The daemon with www as a CNAME load balancer, and with Unbound as its system resolver."""
 
-    def __init__(self, directory: Path, host: NetNamespace, zone: SignedZone) -> None:
+    def __init__(self, directory: Path, net_namespace: NetNamespace, zone: SignedZone) -> None:
         extra_toml = f'verify-servers = "{HOST}:{zone.port}"\nadopt-existing = true\n'
         super().__init__(directory, 0, f'owner-id = "tests"\n{zone.provider}{extra_toml}')
-        self.endpoints = [Endpoint(host) for _ in TARGETS]
+        self.endpoints = [Endpoint(net_namespace) for _ in TARGETS]
         targets_and_ports = zip(
             TARGETS, (endpoint.port for endpoint in self.endpoints), strict=True
         )

@@ -25,8 +25,8 @@ RIVAL_MARKER = marker.format_marker(FencingToken("tests", 10**12, 1, "rival"))
 
 
 @pytest.fixture
-def deployment(tmp_path: Path, named: StartNamed) -> Iterator[BindDeployment]:
-    harness = BindDeployment(tmp_path, named)
+def deployment(tmp_path: Path, start_named: StartNamed) -> Iterator[BindDeployment]:
+    harness = BindDeployment(tmp_path, start_named)
     yield harness
     harness.close()
 
@@ -170,10 +170,10 @@ def override_only_config(harness: DaemonHarness) -> str:
     [150, pytest.param(1000, marks=pytest.mark.long), pytest.param(3000, marks=pytest.mark.soak)],
 )
 def test_foreign_records_are_equal_after_many_random_flips(
-    tmp_path: Path, named: StartNamed, flip_count: int
+    tmp_path: Path, start_named: StartNamed, flip_count: int
 ) -> None:
     """Sixteen clients send overrides at once, so that changes to many names share one update."""
-    server = named(NamedZone("example.org", FOREIGN_RECORDS))
+    server = start_named(NamedZone("example.org", FOREIGN_RECORDS))
     harness = DaemonHarness(tmp_path, publisher=bind_toml(server, tmp_path))
     harness.config.write_text(override_only_config(harness))
 

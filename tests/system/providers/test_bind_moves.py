@@ -17,8 +17,8 @@ ROTATED_KEY = replace(KEY, secret=b"the secret that comes after it, as long")
 
 
 @pytest.fixture
-def deployment(tmp_path: Path, named: StartNamed) -> Iterator[BindDeployment]:
-    harness = BindDeployment(tmp_path, named)
+def deployment(tmp_path: Path, start_named: StartNamed) -> Iterator[BindDeployment]:
+    harness = BindDeployment(tmp_path, start_named)
     harness.instance.start()
     harness.wait_octets("1", "2")
     yield harness
@@ -55,11 +55,11 @@ def test_a_rotated_key_needs_no_restart(deployment: BindDeployment, tmp_path: Pa
 
 
 def test_a_moved_server_needs_no_restart(
-    deployment: BindDeployment, tmp_path: Path, named: StartNamed
+    deployment: BindDeployment, tmp_path: Path, start_named: StartNamed
 ) -> None:
     """The new server has the initial zone, in which nothing is known to be ours."""
     old_server = deployment.named
-    deployment.named = named(NamedZone("example.org"), keys=(ROTATED_KEY, ADMIN_KEY))
+    deployment.named = start_named(NamedZone("example.org"), keys=(ROTATED_KEY, ADMIN_KEY))
     reload_with_rotated_key(deployment, tmp_path, deployment.named, deployment.proxy.port)
     deployment.wait_octets("1", "2")
     assert_healthy(deployment)

@@ -17,7 +17,7 @@ PRESERVED_FIELDS = ("ttl", "proxied", "comment", "tags")
 
 
 @pytest.fixture
-def api() -> Iterator[Cloudflare]:
+def cloudflare_api() -> Iterator[Cloudflare]:
     api = Cloudflare()
     api.add(WWW, IP_A, proxied=True, comment="first")
     api.add(WWW, IP_B, proxied=True, comment="second", tags=["site:b"])
@@ -26,10 +26,11 @@ def api() -> Iterator[Cloudflare]:
 
 
 @pytest.fixture
-def instance(tmp_path: Path, api: Cloudflare) -> Iterator[DaemonHarness]:
+def daemon_harness(tmp_path: Path, cloudflare_api: Cloudflare) -> Iterator[DaemonHarness]:
     (tmp_path / "token").write_text(f"{API_TOKEN}\n")
     provider_toml = (
-        f'provider = "cloudflare"\nowner-id = "tests"\ncloudflare-url = "{api.url}/client/v4"\n'
+        f'provider = "cloudflare"\nowner-id = "tests"\n'
+        f'cloudflare-url = "{cloudflare_api.url}/client/v4"\n'
         f'cloudflare-token = "file:{tmp_path}/token"\n'
     )
     harness = DaemonHarness(tmp_path, publisher=provider_toml)
@@ -54,10 +55,10 @@ def check_provider(harness: DaemonHarness, *flags: str) -> tuple[int, str]:
 
 @pytest.mark.long
 def test_check_provider_names_the_missing_write_permission(
-    instance: DaemonHarness, api: Cloudflare
+    daemon_harness: DaemonHarness, cloudflare_api: Cloudflare
 ) -> None:
-    api.is_read_only = True
-    exit_code, output = check_provider(instance)
+    cloudflare_api.is_read_only = True
+    exit_code, output = check_provider(daemon_harness)
     assert exit_code == 1
     assert f"Zone:DNS:Edit for {ZONE}" in output
     assert "a failover does not wait for a TTL" in output
@@ -67,77 +68,96 @@ def test_check_provider_names_the_missing_write_permission(
 @pytest.mark.long
 @pytest.mark.parametrize("checks_batch_ids", [True, False])
 def test_canary_reports_whether_a_stale_batch_is_rejected(
-    instance: DaemonHarness, api: Cloudflare, checks_batch_ids: bool
+    daemon_harness: DaemonHarness, cloudflare_api: Cloudflare, checks_batch_ids: bool
 ) -> None:
-    api.checks_batch_ids, old_records_by_id = checks_batch_ids, dict(api.records_by_id)
-    exit_code, output = check_provider(instance, "--canary", f"canary.{ZONE}")
+    cloudflare_api.checks_batch_ids, old_records_by_id = (
+        checks_batch_ids,
+        dict(cloudflare_api.records_by_id),
+    )
+    exit_code, output = check_provider(daemon_harness, "--canary", f"canary.{ZONE}")
     assert exit_code == 0
     assert ("Cloudflare itself also refused a stale write" in output) == checks_batch_ids
     assert "instead of" not in output
-    assert api.records_by_id == old_records_by_id
+    assert cloudflare_api.records_by_id == old_records_by_id
 
 
 def test_provider_table_with_zone_ids_survives_a_restart_and_a_rotated_token(
-    instance: DaemonHarness, api: Cloudflare
+    daemon_harness: DaemonHarness, cloudflare_api: Cloudflare
 ) -> None:
-    api.may_list_zones, old_fields_by_content = False, api.fields_at(WWW, *PRESERVED_FIELDS)
-    instance.provider_toml = 'owner-id = "tests"\n'
-    instance.more = (
-        f'[provider.edge]\ntype = "cloudflare"\ncloudflare-url = "{api.url}"\n'
-        f'cloudflare-token = "file:{instance.directory}/token"\nverify-servers = "off"\n'
+    cloudflare_api.may_list_zones, old_fields_by_content = (
+        False,
+        cloudflare_api.fields_at(WWW, *PRESERVED_FIELDS),
+    )
+    daemon_harness.provider_toml = 'owner-id = "tests"\n'
+    daemon_harness.more = (
+        f'[provider.edge]\ntype = "cloudflare"\ncloudflare-url = "{cloudflare_api.url}"\n'
+        f'cloudflare-token = "file:{daemon_harness.directory}/token"\nverify-servers = "off"\n'
         f'cloudflare-zones = {{ "{ZONE}" = "{ZONE_ID}" }}\n'
     )
-    instance.configure()
-    start_and_adopt(instance, "--dump-http")
-    api.token = "a-rotated-token"
-    (instance.directory / "token").write_text(api.token)
-    instance.endpoints[1].down()
-    instance.wait(lambda: "verified through the provider's API" in instance.log)
-    assert list(api.fields_at(WWW)) == [IP_A]
-    assert instance.stop() == 0
-    instance.endpoints[1].up()
-    instance.start()
-    instance.wait(lambda: IP_B in api.fields_at(WWW))
-    assert api.fields_at(WWW, *PRESERVED_FIELDS) == old_fields_by_content
-    assert api.served_outcomes(WWW) == {"proxy"}
-    assert API_TOKEN not in instance.log
-    assert api.token not in instance.log
+    daemon_harness.configure()
+    start_and_adopt(daemon_harness, "--dump-http")
+    cloudflare_api.token = "a-rotated-token"
+    (daemon_harness.directory / "token").write_text(cloudflare_api.token)
+    daemon_harness.endpoints[1].down()
+    daemon_harness.wait(lambda: "verified through the provider's API" in daemon_harness.log)
+    assert list(cloudflare_api.fields_at(WWW)) == [IP_A]
+    assert daemon_harness.stop() == 0
+    daemon_harness.endpoints[1].up()
+    daemon_harness.start()
+    daemon_harness.wait(lambda: IP_B in cloudflare_api.fields_at(WWW))
+    assert cloudflare_api.fields_at(WWW, *PRESERVED_FIELDS) == old_fields_by_content
+    assert cloudflare_api.served_outcomes(WWW) == {"proxy"}
+    assert API_TOKEN not in daemon_harness.log
+    assert cloudflare_api.token not in daemon_harness.log
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("is_proxied", [True, False])
 def test_switch_from_octodns_changes_no_record_and_holds_no_change(
-    instance: DaemonHarness, api: Cloudflare, is_proxied: bool
+    daemon_harness: DaemonHarness, cloudflare_api: Cloudflare, is_proxied: bool
 ) -> None:
     for address in (IP_A, IP_B):
-        api.edit(WWW, address, proxied=is_proxied)
-    native_toml, instance.provider_toml = (
-        instance.provider_toml,
+        cloudflare_api.edit(WWW, address, proxied=is_proxied)
+    native_toml, daemon_harness.provider_toml = (
+        daemon_harness.provider_toml,
         (
             'provider = "octodns"\nowner-id = "tests"\n'
             'octodns-class = "octodns_cloudflare.CloudflareProvider"\n'
         ),
     )
-    instance.more = f'[octodns]\ntoken = "{API_TOKEN}"\napi_url = "{api.url}"\n'
-    instance.provider_toml += 'verify-servers = "off"\n'
-    instance.configure()
-    start_and_adopt(instance)
-    instance.endpoints[1].down()
-    instance.wait(lambda: "event=applied" in instance.log)
-    assert instance.stop() == 0
-    old_fields_by_content, api.snapshots = api.fields_at(WWW, "id", *PRESERVED_FIELDS), []
-
-    instance.provider_toml, instance.more = native_toml, ""
-    instance.configure()
-    instance.start()
-    instance.wait(lambda: len(api.snapshots) >= 3)  # The marker is deleted, posted and patched.
-    instance.endpoints[1].up()
-    instance.wait(lambda: IP_B in api.fields_at(WWW))
-    assert api.fields_at(WWW, "id", *PRESERVED_FIELDS)[IP_A] == old_fields_by_content[IP_A]
-    assert api.fields_at(WWW, "ttl", "proxied") == {IP_A: (1, is_proxied), IP_B: (1, is_proxied)}
-    assert all(
-        IP_A in {record["content"] for record in snapshot.values()} for snapshot in api.snapshots
+    daemon_harness.more = f'[octodns]\ntoken = "{API_TOKEN}"\napi_url = "{cloudflare_api.url}"\n'
+    daemon_harness.provider_toml += 'verify-servers = "off"\n'
+    daemon_harness.configure()
+    start_and_adopt(daemon_harness)
+    daemon_harness.endpoints[1].down()
+    daemon_harness.wait(lambda: "event=applied" in daemon_harness.log)
+    assert daemon_harness.stop() == 0
+    old_fields_by_content, cloudflare_api.snapshots = (
+        cloudflare_api.fields_at(WWW, "id", *PRESERVED_FIELDS),
+        [],
     )
-    assert len(api.snapshots) == 5  # The recovery adds one record, and patches the marker.
-    assert "event=held" not in instance.log
-    assert "unmanaged" not in instance.log
+
+    daemon_harness.provider_toml, daemon_harness.more = native_toml, ""
+    daemon_harness.configure()
+    daemon_harness.start()
+    daemon_harness.wait(
+        lambda: len(cloudflare_api.snapshots) >= 3
+    )  # The marker is deleted, posted and patched.
+    daemon_harness.endpoints[1].up()
+    daemon_harness.wait(lambda: IP_B in cloudflare_api.fields_at(WWW))
+    assert (
+        cloudflare_api.fields_at(WWW, "id", *PRESERVED_FIELDS)[IP_A] == old_fields_by_content[IP_A]
+    )
+    assert cloudflare_api.fields_at(WWW, "ttl", "proxied") == {
+        IP_A: (1, is_proxied),
+        IP_B: (1, is_proxied),
+    }
+    assert all(
+        IP_A in {record["content"] for record in snapshot.values()}
+        for snapshot in cloudflare_api.snapshots
+    )
+    assert (
+        len(cloudflare_api.snapshots) == 5
+    )  # The recovery adds one record, and patches the marker.
+    assert "event=held" not in daemon_harness.log
+    assert "unmanaged" not in daemon_harness.log

@@ -26,7 +26,7 @@ import pytest
 
 from tests.programs import require_program
 from tests.system import daemons
-from tests.system.faults.network import NetNamespace, network
+from tests.system.faults.network import NetNamespace, make_network
 from tests.system.providers.signed_zones import (
     TARGETS,
     WWW,
@@ -34,17 +34,17 @@ from tests.system.providers.signed_zones import (
     CnameDaemon,
     SignedZone,
     dynamic_zone,
-    host,
+    net_namespace,
     resolve_www,
     trust_anchors,
     zone_records_text,
 )
-from tests.system.servers.knot import Knot, StartKnot, knot
-from tests.system.servers.named import CNAME_POLICY, KEY, NamedZone, StartNamed, named
+from tests.system.servers.knot import Knot, StartKnot, start_knot
+from tests.system.servers.named import CNAME_POLICY, KEY, NamedZone, StartNamed, start_named
 from tests.system.servers.pdns import API_KEY, rrset, start_pdns
 from tests.system.servers.unbound import validating_unbound
 
-__all__ = ["host", "knot", "named", "network"]
+__all__ = ["make_network", "net_namespace", "start_knot", "start_named"]
 pytestmark = pytest.mark.long
 
 SWITCH_COUNT = 100
@@ -63,21 +63,23 @@ def allow_updates(powerdns_directory: Path) -> None:
 @pytest.fixture(params=["bind", "bind-inline-signing", "knot", "powerdns", "powerdns-rfc2136"])
 def signed_zone(
     request: pytest.FixtureRequest,
-    host: NetNamespace,
-    named: StartNamed,
-    knot: StartKnot,
+    net_namespace: NetNamespace,
+    start_named: StartNamed,
+    start_knot: StartKnot,
     tmp_path: Path,
 ) -> Iterator[SignedZone]:
     if request.param == "knot":
-        yield dynamic_zone(knot(ZONE, zone_records_text(host)).port, tmp_path)
+        yield dynamic_zone(start_knot(ZONE, zone_records_text(net_namespace)).port, tmp_path)
     elif request.param.startswith("bind"):
         inline_option = "inline-signing yes;" if request.param == "bind-inline-signing" else ""
         options = f"{CNAME_POLICY} dnssec-policy default; {inline_option}"
-        yield dynamic_zone(named(NamedZone(ZONE, zone_records_text(host), options)).port, tmp_path)
+        yield dynamic_zone(
+            start_named(NamedZone(ZONE, zone_records_text(net_namespace), options)).port, tmp_path
+        )
     else:
         server = start_pdns(tmp_path / "pdns", "dnsupdate=yes")
         try:
-            record_fields = (line.split() for line in zone_records_text(host).splitlines())
+            record_fields = (line.split() for line in zone_records_text(net_namespace).splitlines())
             rrsets = [rrset(name[:-1], rtype, value) for name, rtype, value in record_fields]
             server.add_zone(ZONE, *rrsets, dnssec=True, api_rectify=True)
             api_toml = f'provider = "powerdns"\npowerdns-url = "{server.url}"\n'
@@ -110,9 +112,9 @@ def continuous_queries() -> Iterator[list[str]]:
 
 
 def test_no_empty_or_bogus_response_during_100_failovers(
-    signed_zone: SignedZone, host: NetNamespace, tmp_path: Path
+    signed_zone: SignedZone, net_namespace: NetNamespace, tmp_path: Path
 ) -> None:
-    daemon, port = CnameDaemon(tmp_path, host, signed_zone), signed_zone.port
+    daemon, port = CnameDaemon(tmp_path, net_namespace, signed_zone), signed_zone.port
     with (
         validating_unbound(tmp_path, ZONE, port, trust_anchors(port)),
         continuous_queries() as results,
@@ -133,11 +135,11 @@ def test_no_empty_or_bogus_response_during_100_failovers(
 
 
 def test_record_that_displaces_the_cname_is_reported_and_blocks_only_that_name(
-    host: NetNamespace, knot: StartKnot, tmp_path: Path
+    net_namespace: NetNamespace, start_knot: StartKnot, tmp_path: Path
 ) -> None:
-    server = knot(ZONE, zone_records_text(host))
-    daemon = CnameDaemon(tmp_path, host, dynamic_zone(server.port, tmp_path))
-    urls = [f"http://{host.address}:{endpoint.port}/" for endpoint in daemon.endpoints]
+    server = start_knot(ZONE, zone_records_text(net_namespace))
+    daemon = CnameDaemon(tmp_path, net_namespace, dynamic_zone(server.port, tmp_path))
+    urls = [f"http://{net_namespace.address}:{endpoint.port}/" for endpoint in daemon.endpoints]
     api_endpoints_toml = ", ".join(
         f'{{ monitor = "{url}", address = "192.0.2.{i}" }}' for i, url in enumerate(urls)
     )
@@ -153,7 +155,7 @@ def test_record_that_displaces_the_cname_is_reported_and_blocks_only_that_name(
         ]
 
     def check_provider() -> tuple[int, str]:
-        result = daemons.run("check", "provider", "-cfg", str(daemon.config), netns=host)
+        result = daemons.run("check", "provider", "-cfg", str(daemon.config), netns=net_namespace)
         return result.returncode, " ".join(result.stdout.split())
 
     with (
@@ -192,8 +194,10 @@ def make_cname_adder(target: str) -> Callable[[dns.update.UpdateMessage], None]:
 
 
 @pytest.fixture
-def knot_behind_unbound(host: NetNamespace, knot: StartKnot, tmp_path: Path) -> Iterator[Knot]:
-    server = knot(ZONE, zone_records_text(host))
+def knot_behind_unbound(
+    net_namespace: NetNamespace, start_knot: StartKnot, tmp_path: Path
+) -> Iterator[Knot]:
+    server = start_knot(ZONE, zone_records_text(net_namespace))
     with validating_unbound(tmp_path, ZONE, server.port, trust_anchors(server.port)):
         assert resolve_www() == TARGETS[0]
         yield server
@@ -217,8 +221,11 @@ def test_knot_loses_a_signed_cname_that_one_update_deletes_and_adds(
 
 
 def test_resolver_rejects_signatures_of_an_untrusted_key(
-    host: NetNamespace, knot: StartKnot, tmp_path: Path
+    net_namespace: NetNamespace, start_knot: StartKnot, tmp_path: Path
 ) -> None:
-    server, other_server = knot(ZONE, zone_records_text(host)), knot(ZONE, zone_records_text(host))
+    server, other_server = (
+        start_knot(ZONE, zone_records_text(net_namespace)),
+        start_knot(ZONE, zone_records_text(net_namespace)),
+    )
     with validating_unbound(tmp_path, ZONE, server.port, trust_anchors(other_server.port)):
         assert resolve_www() == "SERVFAIL"

@@ -22,7 +22,7 @@ SCRIPT = Path(__file__).parents[3] / "docs/deploy/exec/hosts"
 
 
 @pytest.fixture
-def dnsmasq(tmp_path: Path) -> Iterator[int]:
+def dnsmasq_port(tmp_path: Path) -> Iterator[int]:
     """Start dnsmasq with the manual's settings and no upstream server, and yield its port."""
     program = require_program("dnsmasq")
     (tmp_path / "hosts.d").mkdir()
@@ -38,11 +38,11 @@ def dnsmasq(tmp_path: Path) -> Iterator[int]:
 
 
 @pytest.fixture
-def instance(tmp_path: Path, dnsmasq: int) -> Iterator[DaemonHarness]:
+def daemon_harness(tmp_path: Path, dnsmasq_port: int) -> Iterator[DaemonHarness]:
     provider_toml = (
         f'provider = "exec"\nowner-id = "tests"\nexec-command = "{SCRIPT} {tmp_path}/hosts.d/x"\n'
         f'exec-zones = ["example.org"]\nexec-ownership = "off"\n'
-        f'verify-servers = "{HOST}:{dnsmasq}"\n'
+        f'verify-servers = "{HOST}:{dnsmasq_port}"\n'
     )
     harness = DaemonHarness(tmp_path, publisher=provider_toml)
     yield harness
@@ -58,28 +58,30 @@ def served_addresses(port: int) -> set[str]:
     return {str(rdata) for rrset in response.answer for rdata in rrset}
 
 
-def test_failover_and_recovery_reach_dnsmasq(instance: DaemonHarness, dnsmasq: int) -> None:
+def test_failover_and_recovery_reach_dnsmasq(
+    daemon_harness: DaemonHarness, dnsmasq_port: int
+) -> None:
     # A first run that ends cleanly, so that the second need not wait for a predecessor's write.
-    instance.start()
-    assert instance.stop() == 0
-    instance.start()
-    instance.wait(lambda: served_addresses(dnsmasq) == {"192.0.2.1", "192.0.2.2"})
-    instance.wait(lambda: "event=published" in instance.log)
-    instance.endpoints[1].down()
-    instance.wait(lambda: served_addresses(dnsmasq) == {"192.0.2.1"})
-    instance.endpoints[1].up()
-    instance.wait(lambda: served_addresses(dnsmasq) == {"192.0.2.1", "192.0.2.2"})
+    daemon_harness.start()
+    assert daemon_harness.stop() == 0
+    daemon_harness.start()
+    daemon_harness.wait(lambda: served_addresses(dnsmasq_port) == {"192.0.2.1", "192.0.2.2"})
+    daemon_harness.wait(lambda: "event=published" in daemon_harness.log)
+    daemon_harness.endpoints[1].down()
+    daemon_harness.wait(lambda: served_addresses(dnsmasq_port) == {"192.0.2.1"})
+    daemon_harness.endpoints[1].up()
+    daemon_harness.wait(lambda: served_addresses(dnsmasq_port) == {"192.0.2.1", "192.0.2.2"})
 
 
-def test_canary_passes_with_dnsmasq(instance: DaemonHarness) -> None:
+def test_canary_passes_with_dnsmasq(daemon_harness: DaemonHarness) -> None:
     result = daemons.run(
-        "check", "provider", "-cfg", str(instance.config), "--canary", "canary.example.org"
+        "check", "provider", "-cfg", str(daemon_harness.config), "--canary", "canary.example.org"
     )
     assert result.returncode == 0, result.stdout + result.stderr
     assert "dropped the withdrawn address 192.0.2.3" in result.stdout
     assert "dropped the deleted test record after" in result.stdout
     assert result.stdout.count("serves the test record with a TTL of 60 s") == 1
-    assert (instance.directory / "hosts.d/x").read_text() == ""
+    assert (daemon_harness.directory / "hosts.d/x").read_text() == ""
 
 
 def test_settings_that_init_writes_for_exec_can_be_loaded() -> None:

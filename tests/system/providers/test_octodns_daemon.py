@@ -85,9 +85,9 @@ def test_failover_and_recovery_leave_foreign_records_unchanged(
 
 
 def test_externally_removed_records_are_detected_by_querying_name_servers(
-    tmp_path: Path, named: StartNamed
+    tmp_path: Path, start_named: StartNamed
 ) -> None:
-    server = named(NamedZone("example.org"))
+    server = start_named(NamedZone("example.org"))
     provider_toml = (
         'provider = "octodns"\nowner-id = "tests"\n'
         f'verify-servers = "127.0.0.1:{server.port}"\n'

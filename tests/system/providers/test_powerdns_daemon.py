@@ -16,7 +16,7 @@ ZONE, WWW_A_KEY = "example.org", ("www.example.org", "A")
 
 
 @pytest.fixture
-def instance(tmp_path: Path, pdns: Pdns) -> Iterator[DaemonHarness]:
+def daemon_harness(tmp_path: Path, pdns: Pdns) -> Iterator[DaemonHarness]:
     pdns.add_zone(ZONE, rrset("mail.example.org", "A", "198.51.100.25"))
     (tmp_path / "key").write_text(f"{API_KEY}\n")
     provider_toml = (
@@ -29,32 +29,32 @@ def instance(tmp_path: Path, pdns: Pdns) -> Iterator[DaemonHarness]:
 
 
 def test_failover_and_recovery_leave_foreign_records_unchanged(
-    instance: DaemonHarness, pdns: Pdns
+    daemon_harness: DaemonHarness, pdns: Pdns
 ) -> None:
     def wait_octets(*octets: int) -> None:
         expected_ips = [f"192.0.2.{octet}" for octet in octets]
-        instance.wait(lambda: pdns.records(ZONE).get(WWW_A_KEY, (0, []))[1] == expected_ips)
+        daemon_harness.wait(lambda: pdns.records(ZONE).get(WWW_A_KEY, (0, []))[1] == expected_ips)
 
     foreign_by_key = pdns.records(ZONE)
     # A first run that ends cleanly, so that the second need not wait for a predecessor's write.
-    instance.start()
-    assert instance.stop() == 0
-    instance.start()
+    daemon_harness.start()
+    assert daemon_harness.stop() == 0
+    daemon_harness.start()
     wait_octets(1, 2)
     # The name server itself was queried.
-    instance.wait(lambda: "event=published" in instance.log)
-    instance.endpoints[1].down()
+    daemon_harness.wait(lambda: "event=published" in daemon_harness.log)
+    daemon_harness.endpoints[1].down()
     wait_octets(1)
-    instance.endpoints[1].up()
+    daemon_harness.endpoints[1].up()
     wait_octets(1, 2)
-    status = instance.json("status")
+    status = daemon_harness.json("status")
     assert (status["provider"], status["fenced"]) == ("powerdns", False)
     assert foreign_by_key.items() <= pdns.records(ZONE).items()
-    assert API_KEY not in instance.log
+    assert API_KEY not in daemon_harness.log
 
 
-def test_check_provider_reports_write_permission_as_untested(instance: DaemonHarness) -> None:
-    result = daemons.run("check", "provider", "-cfg", str(instance.config))
+def test_check_provider_reports_write_permission_as_untested(daemon_harness: DaemonHarness) -> None:
+    result = daemons.run("check", "provider", "-cfg", str(daemon_harness.config))
     assert result.returncode == 0, result.stdout + result.stderr
     assert "write permission was not tested" in result.stdout
     assert API_KEY not in result.stdout + result.stderr

@@ -6,16 +6,16 @@ from pathlib import Path
 
 from tests.system.daemons import run
 from tests.system.harness import DaemonHarness
-from tests.system.servers.named import KEY, NamedZone, StartNamed, key_statement, named
+from tests.system.servers.named import KEY, NamedZone, StartNamed, key_statement, start_named
 
-__all__ = ["named"]
+__all__ = ["start_named"]
 DB_FQDN = "db.corp.example"
 
 
 def test_a_provider_that_is_down_delays_nothing_at_the_other(
-    tmp_path: Path, named: StartNamed
+    tmp_path: Path, start_named: StartNamed
 ) -> None:
-    server = named(NamedZone("corp.example"))
+    server = start_named(NamedZone("corp.example"))
     server.stop()
     key_path = tmp_path / "tsig.key"
     key_path.write_text(key_statement(KEY))

@@ -27,7 +27,7 @@ LB = f'[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n'
 
 
 @pytest.fixture
-def aws(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
+def moto_route53(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
     use_fake_aws_credentials(monkeypatch)
     # The client's rate limit would make each command take seconds.
     monkeypatch.setattr("dnslb.providers.common.call_budget.CallBudget._ready_mono", lambda *_: 0.0)
@@ -38,24 +38,26 @@ def aws(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
         yield account
 
 
-def provider_keys(aws: MotoRoute53) -> str:
-    return f'route53-url = "{aws.url}"\nverify-servers = "off"\n'
+def provider_keys(moto_route53: MotoRoute53) -> str:
+    return f'route53-url = "{moto_route53.url}"\nverify-servers = "off"\n'
 
 
 def check_provider(
-    aws: MotoRoute53, directory: Path, capsys: pytest.CaptureFixture[str], *flags: str
+    moto_route53: MotoRoute53, directory: Path, capsys: pytest.CaptureFixture[str], *flags: str
 ) -> tuple[int, Any]:
     path = directory / "dnslb.toml"
-    path.write_text(f'{TOP_LEVEL_TOML}[provider.aws]\ntype = "route53"\n{provider_keys(aws)}{LB}')
+    path.write_text(
+        f'{TOP_LEVEL_TOML}[provider.aws]\ntype = "route53"\n{provider_keys(moto_route53)}{LB}'
+    )
     exit_code = run(["check", "provider", "--config", str(path), "--json", *flags])
     return exit_code, json.loads(capsys.readouterr().out)
 
 
 def test_canary_tests_the_condition_and_leaves_nothing_behind(
-    aws: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    moto_route53: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    old_rrsets_by_key = aws.rrsets()
-    exit_code, report = check_provider(aws, tmp_path, capsys, "--canary", CANARY)
+    old_rrsets_by_key = moto_route53.rrsets()
+    exit_code, report = check_provider(moto_route53, tmp_path, capsys, "--canary", CANARY)
     assert (exit_code, report["canary"]["condition"], report["canary"]["left"]) == (
         0,
         "holds",
@@ -64,26 +66,27 @@ def test_canary_tests_the_condition_and_leaves_nothing_behind(
     messages = [finding["sentence"] for finding in report["findings"]]
     assert sum("also refused a stale write" in message for message in messages) == 1
     assert not any(message.startswith("unfenced") for message in messages)
-    assert aws.rrsets() == old_rrsets_by_key
+    assert moto_route53.rrsets() == old_rrsets_by_key
 
 
 def test_check_provider_names_the_missing_write_permission(
-    aws: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    moto_route53: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    aws.writable_names = {MARKER_NAME}
-    exit_code, report = check_provider(aws, tmp_path, capsys)
+    moto_route53.writable_names = {MARKER_NAME}
+    exit_code, report = check_provider(moto_route53, tmp_path, capsys)
     (error,) = (finding for finding in report["findings"] if finding["level"] == "error")
     assert exit_code == 1
     assert "must allow route53:ChangeResourceRecordSets" in error["sentence"]
 
 
 async def test_tables_select_the_public_and_the_private_zone_of_one_name(
-    aws: MotoRoute53, tmp_path: Path
+    moto_route53: MotoRoute53, tmp_path: Path
 ) -> None:
-    (public_id,) = aws.backend.zones
-    zone_ids = {"public": public_id, "private": aws.add_zone(ZONE, private=True)}
+    (public_id,) = moto_route53.backend.zones
+    zone_ids = {"public": public_id, "private": moto_route53.add_zone(ZONE, private=True)}
     tables = (
-        f'[provider.{name}]\ntype = "route53"\nzones = ["{ZONE}"]\nroute53-url = "{aws.url}"\n'
+        f'[provider.{name}]\ntype = "route53"\nzones = ["{ZONE}"]\n'
+        f'route53-url = "{moto_route53.url}"\n'
         f'route53-zones = {{ "{ZONE}" = "/hostedzone/{zone_id}" }}\n'
         for name, zone_id in zone_ids.items()
     )
@@ -117,20 +120,20 @@ def test_invalid_setting_is_rejected(tmp_path: Path, flag: str, value: str, erro
 
 @pytest.mark.long
 def test_switch_from_octodns_changes_no_record_and_holds_no_change(
-    aws: MotoRoute53, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    moto_route53: MotoRoute53, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def served_addresses() -> list[str]:
-        return aws.rrsets().get((WWW, "A"), (0, []))[1]
+        return moto_route53.rrsets().get((WWW, "A"), (0, []))[1]
 
     def record_history() -> list[object]:
         return [
             {key: rrset for key, rrset in zone.items() if key[0] != MARKER_NAME}
-            for zone in aws.history
+            for zone in moto_route53.history
         ]
 
-    monkeypatch.setenv("AWS_ENDPOINT_URL", aws.url)
+    monkeypatch.setenv("AWS_ENDPOINT_URL", moto_route53.url)
     monkeypatch.setenv("AWS_DEFAULT_REGION", "us-east-1")
-    aws.put(WWW, "A", 60, [])
+    moto_route53.put(WWW, "A", 60, [])
     octodns_toml = 'provider = "octodns"\noctodns-class = "octodns_route53.Route53Provider"\n'
     harness = DaemonHarness(tmp_path, endpoints=3, publisher=f'owner-id = "tests"\n{octodns_toml}')
     try:
@@ -140,12 +143,16 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
         harness.wait(lambda: len(harness.json(f"why/{WWW}")["published"] or ()) == 2)
         assert harness.stop() == 0
         old_records = record_history()[-1]
-        aws.history.clear()
-        harness.provider_toml = f'owner-id = "tests"\nprovider = "route53"\n{provider_keys(aws)}'
+        moto_route53.history.clear()
+        harness.provider_toml = (
+            f'owner-id = "tests"\nprovider = "route53"\n{provider_keys(moto_route53)}'
+        )
         harness.configure()
         harness.start()
         harness.wait(
-            lambda: aws.history != [] and harness.json(f"why/{WWW}")["published"] is not None
+            lambda: (
+                moto_route53.history != [] and harness.json(f"why/{WWW}")["published"] is not None
+            )
         )
         assert all(zone == old_records for zone in record_history())
         assert harness.json("status")["held_changes"] == 0
@@ -160,16 +167,16 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
 
 @pytest.mark.long
 def test_addresses_of_a_discovered_name_choose_among_its_zones(
-    aws: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    moto_route53: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    private_zone = aws.backend.zones[aws.add_zone(DOMAIN, private=True)]
+    private_zone = moto_route53.backend.zones[moto_route53.add_zone(DOMAIN, private=True)]
     private_zone.add_rrset(
         {"Name": f"{WEB}.", "Type": "A", "TTL": 60, "ResourceRecords": ["10.0.0.1"]}
     )
-    aws.put(WEB, "A", 60, ["192.0.2.1", "192.0.2.9"])
+    moto_route53.put(WEB, "A", 60, ["192.0.2.1", "192.0.2.9"])
     (path := tmp_path / "dnslb.toml").write_text(
-        f'{TOP_LEVEL_TOML}provider = "route53"\nstate-dir = "{tmp_path}"\n{provider_keys(aws)}'
-        + declare_names(tmp_path, [endpoint := Endpoint()], WEB)
+        f'{TOP_LEVEL_TOML}provider = "route53"\nstate-dir = "{tmp_path}"\n'
+        f"{provider_keys(moto_route53)}" + declare_names(tmp_path, [endpoint := Endpoint()], WEB)
     )
     run(["plan", "--config", str(path), "--json"])
     endpoint.down()

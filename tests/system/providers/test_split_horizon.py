@@ -20,10 +20,10 @@ from tests.system.servers.named import (
     StartNamed,
     dns_key,
     key_statement,
-    named,
+    start_named,
 )
 
-__all__ = ["named"]
+__all__ = ["start_named"]
 INTRANET_NAME = "intranet.example.org"
 
 
@@ -55,9 +55,9 @@ def make_split_horizon_instance(tmp_path: Path, server: Named) -> DaemonHarness:
 
 
 def test_both_views_follow_one_health_while_one_of_them_is_down(
-    tmp_path: Path, named: StartNamed
+    tmp_path: Path, start_named: StartNamed
 ) -> None:
-    server = named(NamedZone("example.org"))
+    server = start_named(NamedZone("example.org"))
     harness = make_split_horizon_instance(tmp_path, server)
     full_config = harness.config.read_text()
     config_prefix, config_suffix = full_config.split("[provider.inside]")
@@ -146,9 +146,9 @@ def served_octets(server: Named, view: str) -> set[str]:
 
 
 def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
-    tmp_path: Path, named: StartNamed
+    tmp_path: Path, start_named: StartNamed
 ) -> None:
-    server = named()
+    server = start_named()
     serve_views(server)
     harness = DaemonHarness(tmp_path, endpoints=4, publisher='owner-id = "tests"\n')
 

@@ -18,7 +18,7 @@ from tests.system.servers.named import Named, NamedZone, StartNamed
 
 
 @pytest.fixture
-def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
+def daemon_harness(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness = DaemonHarness(tmp_path)
     yield harness
     harness.close()
@@ -50,27 +50,27 @@ def served_octets(server: Named, name: str = "www.example.org") -> set[str]:
     "options", ["ixfr-from-differences yes;", "dnssec-policy default; inline-signing yes;"]
 )
 def test_failover_works_in_a_static_zone_with_a_journal(
-    instance: DaemonHarness, named: StartNamed, options: str
+    daemon_harness: DaemonHarness, start_named: StartNamed, options: str
 ) -> None:
-    server = serve_zone_file(instance, named, options)
-    instance.start()
-    instance.wait(lambda: served_octets(server) == {"1", "2"})
-    instance.endpoints[1].down()
-    instance.wait(lambda: served_octets(server) == {"1"})
-    assert Path(f"{instance.zone.resolve()}.jnl").exists()
-    instance.endpoints[1].up()
-    instance.wait(lambda: served_octets(server) == {"1", "2"})
+    server = serve_zone_file(daemon_harness, start_named, options)
+    daemon_harness.start()
+    daemon_harness.wait(lambda: served_octets(server) == {"1", "2"})
+    daemon_harness.endpoints[1].down()
+    daemon_harness.wait(lambda: served_octets(server) == {"1"})
+    assert Path(f"{daemon_harness.zone.resolve()}.jnl").exists()
+    daemon_harness.endpoints[1].up()
+    daemon_harness.wait(lambda: served_octets(server) == {"1", "2"})
 
 
 def test_records_are_restored_after_the_zone_template_is_redeployed(
-    instance: DaemonHarness, named: StartNamed
+    daemon_harness: DaemonHarness, start_named: StartNamed
 ) -> None:
-    server = serve_zone_file(instance, named)
-    template = instance.zone.read_text()
-    instance.start()
-    instance.wait(lambda: served_octets(server) == {"1", "2"})
-    instance.zone.write_text(template.replace("192.0.2.77", "192.0.2.78"))
-    instance.wait(
+    server = serve_zone_file(daemon_harness, start_named)
+    template = daemon_harness.zone.read_text()
+    daemon_harness.start()
+    daemon_harness.wait(lambda: served_octets(server) == {"1", "2"})
+    daemon_harness.zone.write_text(template.replace("192.0.2.77", "192.0.2.78"))
+    daemon_harness.wait(
         lambda: (
             served_octets(server) == {"1", "2"}
             and served_octets(server, "mail.example.org") == {"78"}
@@ -79,89 +79,95 @@ def test_records_are_restored_after_the_zone_template_is_redeployed(
 
 
 def test_reload_command_that_fails_is_critical_until_it_works(
-    instance: DaemonHarness, named: StartNamed
+    daemon_harness: DaemonHarness, start_named: StartNamed
 ) -> None:
-    server = serve_zone_file(instance, named)
+    server = serve_zone_file(daemon_harness, start_named)
     server.stop()
-    instance.start()
-    instance.wait_octets("1", "2")
-    instance.wait(lambda: alert_severities(instance, "reload-failed") == ["critical"])
-    assert instance.ctl("status", "--check").returncode != 0
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    daemon_harness.wait(lambda: alert_severities(daemon_harness, "reload-failed") == ["critical"])
+    assert daemon_harness.ctl("status", "--check").returncode != 0
     server.start()
-    instance.wait(lambda: alert_severities(instance, "reload-failed") == [])
+    daemon_harness.wait(lambda: alert_severities(daemon_harness, "reload-failed") == [])
     assert served_octets(server) == {"1", "2"}
 
 
 def test_reload_command_that_is_added_loads_what_was_written_before(
-    instance: DaemonHarness, named: StartNamed
+    daemon_harness: DaemonHarness, start_named: StartNamed
 ) -> None:
-    server = serve_zone_file(instance, named)
-    settings, instance.more = instance.more, ""
-    instance.configure()
-    instance.start()
-    instance.wait(lambda: "192.0.2.2\n" in instance.zone.read_text())
+    server = serve_zone_file(daemon_harness, start_named)
+    settings, daemon_harness.more = daemon_harness.more, ""
+    daemon_harness.configure()
+    daemon_harness.start()
+    daemon_harness.wait(lambda: "192.0.2.2\n" in daemon_harness.zone.read_text())
     assert served_octets(server) == set()
-    instance.more = settings
-    instance.configure()
-    assert instance.ctl("reload").returncode == 0
-    instance.wait(lambda: served_octets(server) == {"1", "2"})
+    daemon_harness.more = settings
+    daemon_harness.configure()
+    assert daemon_harness.ctl("reload").returncode == 0
+    daemon_harness.wait(lambda: served_octets(server) == {"1", "2"})
 
 
 def test_change_that_named_refuses_is_rolled_back(
-    instance: DaemonHarness, named: StartNamed
+    daemon_harness: DaemonHarness, start_named: StartNamed
 ) -> None:
     """The file has a TTL that this zone may not have, which only this server knows."""
-    server = serve_zone_file(instance, named, "max-zone-ttl 300;")
-    zone_before = instance.zone.read_text()
-    instance.lb_options["ttl"] = 600
-    instance.configure()
-    instance.start()
-    instance.wait(lambda: alert_severities(instance, "not-loaded") == ["critical"])
-    alert = instance.wait_alert("not-loaded")
+    server = serve_zone_file(daemon_harness, start_named, "max-zone-ttl 300;")
+    zone_before = daemon_harness.zone.read_text()
+    daemon_harness.lb_options["ttl"] = 600
+    daemon_harness.configure()
+    daemon_harness.start()
+    daemon_harness.wait(lambda: alert_severities(daemon_harness, "not-loaded") == ["critical"])
+    alert = daemon_harness.wait_alert("not-loaded")
     assert "the change to www.example.org" in alert["sentence"]
     assert "returns serial 7 instead of 8" in alert["sentence"]
-    instance.wait(lambda: instance.zone.read_text() == zone_before.replace(" 7 ", " 9 "))
-    assert instance.stop() == 0
+    daemon_harness.wait(
+        lambda: daemon_harness.zone.read_text() == zone_before.replace(" 7 ", " 9 ")
+    )
+    assert daemon_harness.stop() == 0
     server.stop()
     server.start()
     assert served_octets(server, "mail.example.org") == {"77"}
-    instance.lb_options["ttl"] = 60
-    instance.configure()
-    instance.start()
-    instance.wait(lambda: served_octets(server) == {"1", "2"})
+    daemon_harness.lb_options["ttl"] = 60
+    daemon_harness.configure()
+    daemon_harness.start()
+    daemon_harness.wait(lambda: served_octets(server) == {"1", "2"})
 
 
-def test_hanging_reload_command_does_not_block_shutdown(instance: DaemonHarness) -> None:
-    instance.more = 'file-reload-command = "sleep 60"\n'
-    instance.configure()
-    instance.start()
-    instance.wait(lambda: bool(instance.zone_octets()))
-    assert instance.stop() == 0
+def test_hanging_reload_command_does_not_block_shutdown(daemon_harness: DaemonHarness) -> None:
+    daemon_harness.more = 'file-reload-command = "sleep 60"\n'
+    daemon_harness.configure()
+    daemon_harness.start()
+    daemon_harness.wait(lambda: bool(daemon_harness.zone_octets()))
+    assert daemon_harness.stop() == 0
 
 
 def test_broken_zone_file_raises_an_alert_without_verification_servers(
-    instance: DaemonHarness, named: StartNamed
+    daemon_harness: DaemonHarness, start_named: StartNamed
 ) -> None:
     """There is no reload command and no `verify-servers`, and a line was edited manually."""
-    server = named(NamedZone("example.org"))
-    instance.zone.write_text(f"{instance.zone.read_text()}shop IN A 192.0.2.300\n")
-    instance.start()
-    instance.wait(lambda: alert_severities(instance, "broken-zone-file") == ["critical"])
-    assert instance.ctl("status", "--check").returncode != 0
-    instance.wait(lambda: "192.0.2.2\n" in instance.zone.read_text())
-    instance.endpoints[1].down()
-    instance.wait(lambda: "192.0.2.2\n" not in instance.zone.read_text())
-    alert = instance.wait_alert("broken-zone-file")
-    assert f"{instance.zone}: line 7: near '192.0.2.300'" in alert["sentence"]
+    server = start_named(NamedZone("example.org"))
+    daemon_harness.zone.write_text(f"{daemon_harness.zone.read_text()}shop IN A 192.0.2.300\n")
+    daemon_harness.start()
+    daemon_harness.wait(
+        lambda: alert_severities(daemon_harness, "broken-zone-file") == ["critical"]
+    )
+    assert daemon_harness.ctl("status", "--check").returncode != 0
+    daemon_harness.wait(lambda: "192.0.2.2\n" in daemon_harness.zone.read_text())
+    daemon_harness.endpoints[1].down()
+    daemon_harness.wait(lambda: "192.0.2.2\n" not in daemon_harness.zone.read_text())
+    alert = daemon_harness.wait_alert("broken-zone-file")
+    assert f"{daemon_harness.zone}: line 7: near '192.0.2.300'" in alert["sentence"]
     # This is what it is about.
-    (server.directory / "example.org.db").write_text(instance.zone.read_text())
+    (server.directory / "example.org.db").write_text(daemon_harness.zone.read_text())
     server.stop()
     server.start()
     query = dns.message.make_query("mail.example.org", "A")
     response = dns.query.udp(query, "127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S)
     assert response.rcode() == dns.rcode.SERVFAIL
-    instance.zone.write_text(instance.zone.read_text().replace("192.0.2.300", "192.0.2.30"))
-    instance.wait(lambda: alert_severities(instance, "broken-zone-file") == [])
+    daemon_harness.zone.write_text(
+        daemon_harness.zone.read_text().replace("192.0.2.300", "192.0.2.30")
+    )
+    daemon_harness.wait(lambda: alert_severities(daemon_harness, "broken-zone-file") == [])
 
 
 def alert_severities(harness: DaemonHarness, kind: str) -> list[str]:
@@ -170,21 +176,21 @@ def alert_severities(harness: DaemonHarness, kind: str) -> list[str]:
 
 
 def test_sync_check_after_deploying_a_template_waits_for_the_records_and_the_reload(
-    instance: DaemonHarness,
+    daemon_harness: DaemonHarness,
 ) -> None:
-    success_file = instance.directory / "works"
+    success_file = daemon_harness.directory / "works"
     success_file.touch()
-    instance.more = f'file-reload-command = "test -e {success_file}"\n'
-    instance.configure()
-    template = instance.zone.read_text()
-    instance.start()
-    instance.wait_octets("1", "2")
-    instance.zone.write_text(template)
-    result = instance.ctl("sync", "example.org", "--check")
-    assert (result.returncode, instance.zone_octets()) == (0, {"1", "2"}), result.stdout
+    daemon_harness.more = f'file-reload-command = "test -e {success_file}"\n'
+    daemon_harness.configure()
+    template = daemon_harness.zone.read_text()
+    daemon_harness.start()
+    daemon_harness.wait_octets("1", "2")
+    daemon_harness.zone.write_text(template)
+    result = daemon_harness.ctl("sync", "example.org", "--check")
+    assert (result.returncode, daemon_harness.zone_octets()) == (0, {"1", "2"}), result.stdout
     success_file.unlink()
-    instance.zone.write_text(template)
-    result = instance.ctl("sync", "example.org", "--check")
+    daemon_harness.zone.write_text(template)
+    result = daemon_harness.ctl("sync", "example.org", "--check")
     assert result.returncode == 1
     assert "critical: " in result.stdout
-    assert instance.ctl("sync").returncode == 0
+    assert daemon_harness.ctl("sync").returncode == 0

@@ -92,9 +92,9 @@ class ObservedDeployment:
 
 @pytest.fixture
 def deployment(
-    tmp_path: Path, named: StartNamed, make_cluster: Callable[..., Cluster]
+    tmp_path: Path, start_named: StartNamed, make_cluster: Callable[..., Cluster]
 ) -> Iterator[ObservedDeployment]:
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     proxy = HoldingProxy(dns_setup.named.address)
     toml = dns_setup.toml.replace(f":{dns_setup.named.port}", f":{proxy.port}")
     # A leader only has to be correct, so leaders may change any number of times.

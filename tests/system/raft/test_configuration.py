@@ -36,10 +36,10 @@ def reload_config(cluster: Cluster, name: str) -> None:
 
 
 def test_endpoint_missing_only_from_the_leader_config_is_not_withdrawn(
-    named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
+    start_named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
     """Then the change goes round all members, and is made by the last of them."""
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=3)
     cluster.omitted_indexes_by_member["m2"] = {3}
     deployment = RaftDeployment(cluster, dns_setup)
@@ -109,10 +109,10 @@ def test_membership_change_keeps_the_reloaded_agent_list(
 
 @pytest.mark.slow
 def test_leadership_returns_to_the_only_member_with_the_active_configuration(
-    named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
+    start_named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
     """Rule 3.5 of `safety.md`."""
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=3)
     deployment = RaftDeployment(cluster, dns_setup)
     hand_over(cluster, "m1")
@@ -133,9 +133,9 @@ def test_leadership_returns_to_the_only_member_with_the_active_configuration(
 
 @pytest.mark.long
 def test_leader_without_the_active_table_alerts_and_hands_over(
-    named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
+    start_named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=2)
     cluster.lb_toml = table_toml = declare_names(tmp_path, cluster.endpoints, WEB)
     cluster.bootstrap()

@@ -16,9 +16,9 @@ from tests.system.servers.named import StartNamed
 
 @pytest.mark.slow
 def test_dry_run_member_does_not_participate_and_reports_that(
-    named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
+    start_named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=2)
     deployment = RaftDeployment(cluster, dns_setup)
     result = cluster.ctl("m1", "force-up", "192.0.2.2", "--reason", "kept", "--for", "forever")

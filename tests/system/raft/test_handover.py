@@ -34,8 +34,10 @@ def fail_over_without_the_leader(members, dns_setup, proxy, leader, successor):
     assert f"{leader} handed the leadership over to {successor}" in members[leader].log
 
 
-def test_raft_leader_hands_over_to_the_member_that_reaches_bind(named, tmp_path, make_cluster):
-    dns_setup = BindSetup(tmp_path, named)
+def test_raft_leader_hands_over_to_the_member_that_reaches_bind(
+    start_named, tmp_path, make_cluster
+):
+    dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=2)
     with closing(HoldingProxy((HOST, dns_setup.named.port))) as proxy:
         cluster.start("m1", "-raft-bootstrap", *proxy_flags(proxy))
@@ -50,9 +52,9 @@ def test_raft_leader_hands_over_to_the_member_that_reaches_bind(named, tmp_path,
 
 
 def test_lease_holder_hands_over_to_the_replica_that_reaches_bind(
-    named, tmp_path, make_fleet, kube
+    start_named, tmp_path, make_fleet, kube_namespace
 ):
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     fleet = make_fleet(publisher=dns_setup.toml, size=3)
     with closing(HoldingProxy((HOST, dns_setup.named.port))) as proxy:
         fleet.start("r1", flags=proxy_flags(proxy))
@@ -60,6 +62,6 @@ def test_lease_holder_hands_over_to_the_replica_that_reaches_bind(
         fleet.start("r2", flags=proxy_flags(proxy))
         fleet.start("r3")
         fail_over_without_the_leader(fleet, dns_setup, proxy, "r1", "r3")
-    lease = kube.get("Lease", "dnslb")
+    lease = kube_namespace.get("Lease", "dnslb")
     assert lease["spec"]["leaseTransitions"] == 2, "r2 never held it"
     assert not lease["metadata"].get("annotations")

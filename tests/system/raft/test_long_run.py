@@ -47,9 +47,9 @@ def usage_of(cluster: Cluster, name: str) -> ResourceUsage:
 
 @pytest.mark.soak
 def test_resource_use_levels_off_during_an_hour_of_changes(
-    named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
+    start_named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(
         provider_toml=dns_setup.toml + GUARD_TOML, endpoints=ENDPOINT_COUNT, lb=LB
     )

@@ -35,10 +35,10 @@ _UPDATE_LOG_PATTERN = re.compile(rf"client \S+ (\S+)#\d+/key \S+: updating zone 
 class MultiHostDeployment:
     """Three members on three hosts; close it."""
 
-    def __init__(self, tmp_path: Path, named: StartNamed, make_network: MakeNetwork) -> None:
+    def __init__(self, tmp_path: Path, start_named: StartNamed, make_network: MakeNetwork) -> None:
         self.network = make_network(*MEMBERS, DNS_HOST, WEB_HOST)
         netns_by_host = self.network.hosts
-        self.dns_setup = BindSetup(tmp_path, named, netns=netns_by_host[DNS_HOST])
+        self.dns_setup = BindSetup(tmp_path, start_named, netns=netns_by_host[DNS_HOST])
         directory = tmp_path / "members"
         directory.mkdir()
         self.cluster = Cluster(
@@ -126,9 +126,9 @@ class MultiHostDeployment:
 
 @pytest.fixture
 def deployment(
-    tmp_path: Path, named: StartNamed, network: MakeNetwork
+    tmp_path: Path, start_named: StartNamed, make_network: MakeNetwork
 ) -> Iterator[MultiHostDeployment]:
-    harness = MultiHostDeployment(tmp_path, named, network)
+    harness = MultiHostDeployment(tmp_path, start_named, make_network)
     yield harness
     harness.print_state()
     harness.close()

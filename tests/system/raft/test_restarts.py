@@ -57,9 +57,9 @@ def held_change_ids(cluster: Cluster) -> set[str]:
 
 @pytest.mark.slow
 def test_start_transfers_and_rolling_restart_raise_no_critical_alert(
-    tmp_path: Path, named: StartNamed, make_cluster: MakeCluster
+    tmp_path: Path, start_named: StartNamed, make_cluster: MakeCluster
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=2)
     cluster.bootstrap()
     cluster.wait(lambda: len(dns_setup.values(WWW)) == 2)
@@ -83,13 +83,13 @@ def test_start_transfers_and_rolling_restart_raise_no_critical_alert(
 
 @pytest.mark.slow
 def test_a_rolling_restart_loses_no_decision(
-    tmp_path: Path, named: StartNamed, make_cluster: MakeCluster
+    tmp_path: Path, start_named: StartNamed, make_cluster: MakeCluster
 ) -> None:
     """A drain and a held withdrawal survive the restart of every member; then a disk is corrupted.
 
     One cluster serves for both, because starting processes is slow.
     """
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(
         provider_toml=dns_setup.toml, endpoints=4, lb='up-after = 0.2\nmax-withdraw = "25%"'
     )
@@ -124,9 +124,11 @@ def test_a_rolling_restart_loses_no_decision(
     assert dns_setup.foreign() == foreign_records
 
 
-def test_full_disk_affects_only_one_member(make_cluster: MakeCluster, small_disk: MakeDisk) -> None:
+def test_full_disk_affects_only_one_member(
+    make_cluster: MakeCluster, make_small_disk: MakeDisk
+) -> None:
     cluster = make_cluster(endpoints=4)
-    disk = small_disk(cluster.directory / SMALL_DISK_MEMBER, "6m")
+    disk = make_small_disk(cluster.directory / SMALL_DISK_MEMBER, "6m")
     cluster[SMALL_DISK_MEMBER].place = disk
     cluster.bootstrap()
     cluster.wait(lambda: all_endpoints_up(cluster))

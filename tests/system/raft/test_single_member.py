@@ -20,8 +20,8 @@ BOTH_IPS = {"192.0.2.1", "192.0.2.2"}
 
 
 @pytest.fixture
-def dns_setup(named: StartNamed, tmp_path: Path) -> BindSetup:
-    return BindSetup(tmp_path, named)
+def dns_setup(start_named: StartNamed, tmp_path: Path) -> BindSetup:
+    return BindSetup(tmp_path, start_named)
 
 
 @pytest.fixture

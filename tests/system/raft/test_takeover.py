@@ -20,13 +20,13 @@ from tests.system.servers.named import StartNamed
 
 
 def test_dns_stays_correct_across_leader_changes(
-    named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
+    start_named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
     """The steps share one cluster, because starting processes is slow.
 
     Each member has its own key (`safety.md` 3.8).
     """
-    dns_setup = BindSetup(tmp_path, named, members=("m1", "m2", "m3"))
+    dns_setup = BindSetup(tmp_path, start_named, members=("m1", "m2", "m3"))
     deployment = RaftDeployment(make_cluster(provider_toml=dns_setup.toml, endpoints=2), dns_setup)
     for name in deployment.cluster.hosts_by_name:
         deployment.cluster.wait(partial(reports_all_published, deployment.cluster, name))

@@ -46,9 +46,9 @@ def events_json(cluster: Cluster, name: str) -> str:
 
 @pytest.mark.slow
 def test_recovered_member_fences_out_the_surviving_old_cluster(
-    named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
+    start_named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=2)
     cluster.bootstrap()
     cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"})
@@ -102,10 +102,10 @@ def test_recovered_member_fences_out_the_surviving_old_cluster(
 
 
 def test_cluster_takes_over_from_a_single_instance_only_on_request(
-    named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
+    start_named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
     """The cluster does not know the single instance's markers, and its clock is behind them."""
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=2, size=1)
     (tmp_path / "single").mkdir(mode=0o700)
     future_state = state_codec.to_bytes(state_codec.SavedState(epoch=FUTURE_EPOCH))

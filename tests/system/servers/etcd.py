@@ -1,7 +1,7 @@
 """A real etcd on loopback, in a temporary directory, for the duration of one test.
 
 3.5 is the last release that serves both APIs, and v2 must be enabled. A conftest.py imports the
-fixture `etcd` from here; its tests are skipped if etcd is not on the PATH.
+fixture `start_etcd` from here; its tests are skipped if etcd is not on the PATH.
 """
 
 from __future__ import annotations
@@ -228,7 +228,7 @@ StartEtcd = Callable[..., Etcd]
 
 
 @pytest.fixture
-def etcd(tmp_path: Path) -> Iterator[StartEtcd]:
+def start_etcd(tmp_path: Path) -> Iterator[StartEtcd]:
     """Starts servers and ends them all with the test."""
     require_program("etcd")
     servers: list[Etcd] = []

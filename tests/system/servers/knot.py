@@ -74,7 +74,7 @@ StartKnot = Callable[[str, str], Knot]
 
 
 @pytest.fixture
-def knot(tmp_path: Path) -> Iterator[StartKnot]:
+def start_knot(tmp_path: Path) -> Iterator[StartKnot]:
     """Start servers with a zone and its records, and stop them at the end of the test."""
     servers: list[Knot] = []
 

@@ -3,7 +3,7 @@
 The main pytest process starts them after collection if a selected test needs them, and stops them
 after the last such test. Authentication, RBAC, admission and validation are real. There is no
 controller manager and no kubelet: pods never start, and deleted namespaces are never purged.
-Tests use the `kube` fixture of `kube_namespace.py`.
+Tests use the `kube_namespace` fixture of `kube_namespace.py`.
 """
 
 from __future__ import annotations

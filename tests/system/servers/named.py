@@ -1,7 +1,7 @@
 """A real BIND on loopback, in a temporary directory, for the duration of one test.
 
-A conftest.py imports the fixture `named` from here. tests/run installs BIND when it finds that
-fixture; without BIND, its tests are skipped.
+A conftest.py imports the fixture `start_named` from here. tests/run installs BIND; without
+BIND, its tests are skipped.
 """
 
 from __future__ import annotations
@@ -209,7 +209,7 @@ StartNamed = Callable[..., Named]
 
 
 @pytest.fixture
-def named(tmp_path: Path) -> Iterator[StartNamed]:
+def start_named(tmp_path: Path) -> Iterator[StartNamed]:
     """Starts servers, each with the zones given, and ends them all with the test."""
     require_program("named")
     require_program("rndc")

@@ -37,7 +37,7 @@ def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
 
 
 @pytest.fixture
-def instance(tmp_path: Path) -> Iterator[DaemonHarness]:
+def daemon_harness(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness = DaemonHarness(tmp_path, endpoints=6)
     harness.more = "port = 0"
     harness.configure()
@@ -75,58 +75,63 @@ def ips_from_octets(*last_octets: int) -> set[str]:
     indirect=True,
 )
 def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
-    instance: DaemonHarness, release: Release
+    daemon_harness: DaemonHarness, release: Release
 ) -> None:
-    old_ctl = partial(release.ctl, instance.socket)
+    old_ctl = partial(release.ctl, daemon_harness.socket)
 
     def restart(target_release: Release | None) -> None:
         """Restart with another release, which must keep all overrides and leave DNS unchanged."""
-        old_overrides, zone = stable_fields(instance.json("overrides")), instance.zone_octets()
-        assert instance.stop() == 0
-        instance.start(release=target_release)
-        instance.wait(lambda: stable_fields(instance.json("overrides")) == old_overrides)
-        instance.wait_octets(*zone)
+        old_overrides, zone = (
+            stable_fields(daemon_harness.json("overrides")),
+            daemon_harness.zone_octets(),
+        )
+        assert daemon_harness.stop() == 0
+        daemon_harness.start(release=target_release)
+        daemon_harness.wait(
+            lambda: stable_fields(daemon_harness.json("overrides")) == old_overrides
+        )
+        daemon_harness.wait_octets(*zone)
 
-    instance.start(release=release)
-    instance.wait_octets(*"123456")
+    daemon_harness.start(release=release)
+    daemon_harness.wait_octets(*"123456")
     run_ctl(old_ctl, "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
     run_ctl(old_ctl, "force-up", "192.0.2.6", "--reason", "broken check", "--for", "1h")
-    instance.endpoints[5].down()
-    instance.wait_octets(*"23456")
+    daemon_harness.endpoints[5].down()
+    daemon_harness.wait_octets(*"23456")
     run_ctl(old_ctl, "pause", WWW, "--reason", "dns work")
 
     restart(None)
-    assert f"dnslb {__version__} starting" in instance.log
-    assert "dns work" in instance.ctl("overrides").stdout
+    assert f"dnslb {__version__} starting" in daemon_harness.log
+    assert "dns work" in daemon_harness.ctl("overrides").stdout
     run_ctl(old_ctl, "resume", WWW)
     # The records are still ours, so neither change needs an approval.
-    instance.endpoints[1].down()
-    instance.wait_octets(*"3456")
-    run_ctl(instance.ctl, "drain", "192.0.2.3", "--reason", "disk")
-    instance.wait_octets(*"456")
+    daemon_harness.endpoints[1].down()
+    daemon_harness.wait_octets(*"3456")
+    run_ctl(daemon_harness.ctl, "drain", "192.0.2.3", "--reason", "disk")
+    daemon_harness.wait_octets(*"456")
 
     if release.name == "0.1.0":
         # It cannot read newer state, and must exit without changing anything.
-        assert instance.stop() == 0
-        files = (instance.zone, *(instance.directory / "state").glob("state*"))
+        assert daemon_harness.stop() == 0
+        files = (daemon_harness.zone, *(daemon_harness.directory / "state").glob("state*"))
         old_contents = [file.read_bytes() for file in files]
-        with (instance.directory / "log").open("ab") as log:
-            instance.process = release.start("-cfg", str(instance.config), stderr=log)
-        assert instance.process.wait(WAIT_TIMEOUT_S) == 1
+        with (daemon_harness.directory / "log").open("ab") as log:
+            daemon_harness.process = release.start("-cfg", str(daemon_harness.config), stderr=log)
+        assert daemon_harness.process.wait(WAIT_TIMEOUT_S) == 1
         assert [file.read_bytes() for file in files] == old_contents
         return
     restart(release)
-    instance.endpoints[1].up()
-    run_ctl(instance.ctl, "clear", "192.0.2.3")
-    instance.wait_octets(*"23456")
+    daemon_harness.endpoints[1].up()
+    run_ctl(daemon_harness.ctl, "clear", "192.0.2.3")
+    daemon_harness.wait_octets(*"23456")
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("release", COMMIT_BY_RELEASE, indirect=True)
 def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
-    make_cluster: Callable[..., Cluster], named: StartNamed, tmp_path: Path, release: Release
+    make_cluster: Callable[..., Cluster], start_named: StartNamed, tmp_path: Path, release: Release
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=6)
     ctl_for = partial(ctl_of, cluster)
 
@@ -198,9 +203,9 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
 @pytest.mark.long
 @pytest.mark.parametrize("release", COMMIT_BY_RELEASE, indirect=True)
 def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
-    make_fleet: Callable[..., Fleet], named: StartNamed, tmp_path: Path, release: Release
+    make_fleet: Callable[..., Fleet], start_named: StartNamed, tmp_path: Path, release: Release
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named, members=("r1", "r2"))
+    dns_setup = BindSetup(tmp_path, start_named, members=("r1", "r2"))
     fleet = make_fleet(publisher=dns_setup.toml, endpoints=6)
 
     def on_holder(*argv: str) -> subprocess.CompletedProcess[str]:
@@ -282,38 +287,41 @@ def member_versions(cluster: Cluster, name: str) -> list[str]:
 @pytest.mark.long
 @pytest.mark.parametrize("release", [PREVIOUS_RELEASE], indirect=True)
 def test_single_instance_rollback_leaves_discovered_names_unchanged(
-    instance: DaemonHarness, release: Release
+    daemon_harness: DaemonHarness, release: Release
 ) -> None:
     def start(extra_toml: str, target_release: Release | None) -> None:
-        instance.more = f"port = 0\n{extra_toml}"
-        instance.configure()
-        instance.start(release=target_release)
+        daemon_harness.more = f"port = 0\n{extra_toml}"
+        daemon_harness.configure()
+        daemon_harness.start(release=target_release)
 
     def published_ips() -> set[str]:
-        lines = instance.zone.read_text().splitlines()
+        lines = daemon_harness.zone.read_text().splitlines()
         return {line.split()[-1] for line in lines if line.startswith("web.apps")}
 
-    discover_toml = declare_names(instance.directory, instance.endpoints[:2], WEB)
+    discover_toml = declare_names(daemon_harness.directory, daemon_harness.endpoints[:2], WEB)
     start(discover_toml, None)
-    instance.wait(lambda: published_ips() == ips_from_octets(1, 2))
-    instance.wait_octets(*"123456")
-    assert instance.stop() == 0
-    instance.endpoints[0].down()
+    daemon_harness.wait(lambda: published_ips() == ips_from_octets(1, 2))
+    daemon_harness.wait_octets(*"123456")
+    assert daemon_harness.stop() == 0
+    daemon_harness.endpoints[0].down()
     start("", release)
-    instance.wait_octets(*"23456")
-    assert (instance.json("status")["released"], published_ips()) == ([WEB], ips_from_octets(1, 2))
-    assert instance.stop() == 0
+    daemon_harness.wait_octets(*"23456")
+    assert (daemon_harness.json("status")["released"], published_ips()) == (
+        [WEB],
+        ips_from_octets(1, 2),
+    )
+    assert daemon_harness.stop() == 0
     # The records are still ours, so the failover needs no approval.
     start(discover_toml, None)
-    instance.wait(lambda: published_ips() == ips_from_octets(2))
+    daemon_harness.wait(lambda: published_ips() == ips_from_octets(2))
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("release", [PREVIOUS_RELEASE], indirect=True)
 def test_older_member_and_cluster_rollback_leave_discovered_names_unchanged(
-    make_cluster: Callable[..., Cluster], named: StartNamed, tmp_path: Path, release: Release
+    make_cluster: Callable[..., Cluster], start_named: StartNamed, tmp_path: Path, release: Release
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(endpoints=3)
     discover_toml = declare_names(tmp_path, cluster.endpoints, WEB)
 
@@ -362,9 +370,9 @@ def test_older_member_and_cluster_rollback_leave_discovered_names_unchanged(
 @pytest.mark.long
 @pytest.mark.parametrize("release", [PREVIOUS_RELEASE], indirect=True)
 def test_older_lease_holder_leaves_discovered_names_unchanged(
-    make_fleet: Callable[..., Fleet], named: StartNamed, tmp_path: Path, release: Release
+    make_fleet: Callable[..., Fleet], start_named: StartNamed, tmp_path: Path, release: Release
 ) -> None:
-    dns_setup = BindSetup(tmp_path, named)
+    dns_setup = BindSetup(tmp_path, start_named)
     fleet = make_fleet(publisher=dns_setup.toml, endpoints=3)
     fleet.extra_toml = discover_toml = declare_names(tmp_path, fleet.endpoints, WEB)
     fleet.start("r1")

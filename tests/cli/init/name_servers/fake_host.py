@@ -14,7 +14,7 @@ WriteFile = Callable[..., Path]
 
 
 @pytest.fixture
-def write(tmp_path: Path) -> WriteFile:
+def write_file(tmp_path: Path) -> WriteFile:
     def write_file(text: str, name: str = "conf") -> Path:
         path = tmp_path / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -31,7 +31,7 @@ def add_process(proc_dir: Path, pid: int, *argv: str, network_namespace: str = "
 
 
 @pytest.fixture
-def proc(tmp_path: Path) -> Path:
+def proc_dir(tmp_path: Path) -> Path:
     (tmp_path / "proc/self/ns").mkdir(parents=True)
     (tmp_path / "proc/self/ns/net").symlink_to("ours")
     return tmp_path / "proc"

@@ -22,11 +22,11 @@ from tests.cli.init.name_servers.fake_host import (
     SECRET,
     WriteFile,
     add_process,
-    proc,
-    write,
+    proc_dir,
+    write_file,
 )
 
-__all__ = ["proc", "write"]
+__all__ = ["proc_dir", "write_file"]
 
 ZONE_READERS_BY_SERVER: dict[str, Callable[[Path], Iterable[LocalZone]]] = {
     "named": bind_zones,
@@ -83,10 +83,10 @@ def apply_edits(text: str, edits: list[tuple[int, str]]) -> str:
 @FUZZ_SETTINGS
 @given(edits=EDITS)
 def test_damaged_configuration_gives_usable_zones_or_one_error(
-    write: WriteFile, server: str, edits: list[tuple[int, str]]
+    write_file: WriteFile, server: str, edits: list[tuple[int, str]]
 ) -> None:
-    write(ZONE, "zones")
-    path = write(apply_edits(CONFIGS_BY_SERVER[server], edits))
+    write_file(ZONE, "zones")
+    path = write_file(apply_edits(CONFIGS_BY_SERVER[server], edits))
     try:
         zones = list(ZONE_READERS_BY_SERVER[server](path))
     except DnslbError as error:
@@ -120,10 +120,10 @@ def test_no_site_label_rejects_a_targets_file(site: str) -> None:
 @pytest.mark.parametrize("server", ZONE_READERS_BY_SERVER)
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
 def test_encoding_line_ends_and_keyword_case_do_not_change_the_result(
-    write: WriteFile, server: str, encoding: str
+    write_file: WriteFile, server: str, encoding: str
 ) -> None:
-    write(ZONE, "zones")
-    path = write(CONFIGS_BY_SERVER[server])
+    write_file(ZONE, "zones")
+    path = write_file(CONFIGS_BY_SERVER[server])
     [original_zone] = ZONE_READERS_BY_SERVER[server](path)
     assert (original_zone.zone, original_zone.file) == ("a.example", Path("/z/a"))
     assert original_zone.address == ("127.0.0.1", 5300)
@@ -160,16 +160,16 @@ def test_encoding_line_ends_and_keyword_case_do_not_change_the_result(
     ids=lambda value: value[:30],
 )
 def test_malformed_configuration_error_names_file_and_cause(
-    write: WriteFile, server: str, text: str, error: str
+    write_file: WriteFile, server: str, text: str, error: str
 ) -> None:
-    path = write(text)
+    path = write_file(text)
     with pytest.raises(DnslbError, match=re.escape(f"{path}{error}")):
         list(ZONE_READERS_BY_SERVER[server](path))
 
 
-def test_named_includes_start_at_its_directory_and_may_have_accents(write: WriteFile) -> None:
-    write('zone a.example { type primary; file "ü"; };', "zürich/zones")
-    path = write(
+def test_named_includes_start_at_its_directory_and_may_have_accents(write_file: WriteFile) -> None:
+    write_file('zone a.example { type primary; file "ü"; };', "zürich/zones")
+    path = write_file(
         'options { directory "HERE/zürich"; port 54# comment\n;\n'
         ' catalog-zones { zone "c" default-primaries { ::1; } in-memory no; }; };\n'
         'include "zones";'
@@ -178,9 +178,11 @@ def test_named_includes_start_at_its_directory_and_may_have_accents(write: Write
     assert (zone.file, zone.address) == (path.parent / "zürich/ü", ("127.0.0.1", 54))
 
 
-def test_knot_skips_sockets_and_uses_the_last_file_with_its_formatters(write: WriteFile) -> None:
+def test_knot_skips_sockets_and_uses_the_last_file_with_its_formatters(
+    write_file: WriteFile,
+) -> None:
     [zone] = knot_zones(
-        write(
+        write_file(
             "server:\n listen: [ /run/knot.sock, ::@54 ]\n"
             "zone:\n - domain : ab.example\n   file: old\n"
             '   file: "/%l[0]/%c[0-1]%l[5]/%%%s"\n'
@@ -189,35 +191,35 @@ def test_knot_skips_sockets_and_uses_the_last_file_with_its_formatters(write: Wr
     assert (zone.file, zone.address) == (Path("/example/ab/%ab.example"), ("::1", 54))
 
 
-def test_powerdns_reads_continued_lines_and_ports_of_addresses(write: WriteFile) -> None:
-    config = read_powerdns_conf(write("local-address=192.0.2.1,\\\n 127.0.0.1:54 # here\n"))
+def test_powerdns_reads_continued_lines_and_ports_of_addresses(write_file: WriteFile) -> None:
+    config = read_powerdns_conf(write_file("local-address=192.0.2.1,\\\n 127.0.0.1:54 # here\n"))
     assert config.address == ("127.0.0.1", 54)
 
 
 @pytest.mark.parametrize("args", ["-u bind -t JAIL", "-ftJAIL -c/etc/named.conf", "-D -c -gt JAIL"])
 def test_paths_of_a_chrooted_named_are_below_its_root(
-    write: WriteFile, proc: Path, tmp_path: Path, args: str
+    write_file: WriteFile, proc_dir: Path, tmp_path: Path, args: str
 ) -> None:
     jail = tmp_path / "jail"
-    key_file = write(KEY_STATEMENT, "jail/keys/dnslb.key")
-    write(
+    key_file = write_file(KEY_STATEMENT, "jail/keys/dnslb.key")
+    write_file(
         'options { directory "/var/named"; }; include "../../../etc/keys/*.key";\n'
         'zone a.example { type primary; file "a"; allow-update { key dnslb-key; }; };\n'
         'zone b.example { type primary; file "/b"; update-policy local; };',
         "jail/etc/named.conf",
     )
     (jail / "etc/keys").symlink_to("/keys")
-    add_process(proc, 7, "named", *args.replace("JAIL", str(jail)).split())
-    zone_a, zone_b = discover_local_servers(proc, tmp_path).zones
+    add_process(proc_dir, 7, "named", *args.replace("JAIL", str(jail)).split())
+    zone_a, zone_b = discover_local_servers(proc_dir, tmp_path).zones
     assert (zone_a.file, zone_a.key_files) == (jail / "var/named/a", (key_file,))
     assert (zone_b.file, zone_b.key_files) == (jail / "b", (jail / "run/named/session.key",))
 
 
 def test_no_zone_of_a_malformed_configuration_is_used(
-    write: WriteFile, proc: Path, tmp_path: Path
+    write_file: WriteFile, proc_dir: Path, tmp_path: Path
 ) -> None:
-    path = write(f"{ZONE}zone b {{ type; }};")
-    add_process(proc, 7, "named", "-c", str(path))
-    local_servers = discover_local_servers(proc, tmp_path)
+    path = write_file(f"{ZONE}zone b {{ type; }};")
+    add_process(proc_dir, 7, "named", "-c", str(path))
+    local_servers = discover_local_servers(proc_dir, tmp_path)
     assert local_servers.zones == []
     assert local_servers.problems == [f"{path}:2: expected one value and ';' after type"]

@@ -19,11 +19,11 @@ from tests.cli.init.name_servers.fake_host import (
     SECRET,
     WriteFile,
     add_process,
-    proc,
-    write,
+    proc_dir,
+    write_file,
 )
 
-__all__ = ["proc", "write"]
+__all__ = ["proc_dir", "write_file"]
 
 
 def read_single_zone(path: Path) -> LocalZone:
@@ -43,9 +43,9 @@ def read_single_zone(path: Path) -> LocalZone:
         "allow-update { !192.0.2.1; friends; };",
     ],
 )
-def test_named_zone_is_found_with_its_update_key_file(write: WriteFile, policy: str) -> None:
-    key_file = write(KEY_STATEMENT, "keys/dnslb.key")
-    path = write(
+def test_named_zone_is_found_with_its_update_key_file(write_file: WriteFile, policy: str) -> None:
+    key_file = write_file(KEY_STATEMENT, "keys/dnslb.key")
+    path = write_file(
         'include "HERE/keys/*.key"; // keys\n# more\n'
         'acl friends { { key "DNSLB-key."; }; };\n'
         'options { directory "/var/cache/bind"; listen-on port 5353 { 10.0.0.1; any; }; };\n'
@@ -58,14 +58,14 @@ def test_named_zone_is_found_with_its_update_key_file(write: WriteFile, policy: 
     assert zone.file == Path("/var/cache/bind/db.example")
 
 
-def test_named_update_policy_local_uses_the_session_key(write: WriteFile) -> None:
-    path = write('zone a.example { type master; file "/x/a"; update-policy local; };')
+def test_named_update_policy_local_uses_the_session_key(write_file: WriteFile) -> None:
+    path = write_file('zone a.example { type master; file "/x/a"; update-policy local; };')
     assert read_single_zone(path).key_files == (Path("/run/named/session.key"),)
 
 
-def test_static_named_zone_uses_rndc_reload(write: WriteFile) -> None:
+def test_static_named_zone_uses_rndc_reload(write_file: WriteFile) -> None:
     zone = read_single_zone(
-        write(
+        write_file(
             "options { port 54; listen-on { 192.0.2.53; }; };"
             'zone a.example { type master; file "a"; };'
         )
@@ -78,23 +78,25 @@ def test_static_named_zone_uses_rndc_reload(write: WriteFile) -> None:
     assert not zone.is_dynamic
 
 
-def test_named_zone_with_address_based_updates_is_dynamic_without_keys(write: WriteFile) -> None:
+def test_named_zone_with_address_based_updates_is_dynamic_without_keys(
+    write_file: WriteFile,
+) -> None:
     text = "zone a.example { type master; file a; allow-update { 127.0.0.1; }; };"
-    zone = read_single_zone(write(text))
+    zone = read_single_zone(write_file(text))
     assert (zone.key_files, zone.is_dynamic) == ((), True)
-    assert not read_single_zone(write(text.replace("127.0.0.1", "none"))).is_dynamic
+    assert not read_single_zone(write_file(text.replace("127.0.0.1", "none"))).is_dynamic
 
 
-def test_secondary_zone_lists_its_primaries(write: WriteFile) -> None:
-    path = write(
+def test_secondary_zone_lists_its_primaries(write_file: WriteFile) -> None:
+    path = write_file(
         "primaries ours { 192.0.2.7 port 54; 2001:db8::7; };\n"
         "zone a.example { type secondary; masters { ours; 192.0.2.8; }; };"
     )
     assert read_single_zone(path).primaries == ("192.0.2.7", "2001:db8::7", "192.0.2.8")
 
 
-def test_named_views_yield_one_zone_each_with_their_own_keys(write: WriteFile) -> None:
-    path = write(
+def test_named_views_yield_one_zone_each_with_their_own_keys(write_file: WriteFile) -> None:
+    path = write_file(
         f"view inside {{ {KEY_STATEMENT}"
         "zone a.example { type master; allow-update { key dnslb-key; }; }; };"
         'view outside { allow-update { none; }; zone a.example { type master; file "a"; }; };'
@@ -105,23 +107,25 @@ def test_named_views_yield_one_zone_each_with_their_own_keys(write: WriteFile) -
 
 
 def test_missing_recursive_or_malformed_configuration_is_an_error(
-    write: WriteFile, tmp_path: Path
+    write_file: WriteFile, tmp_path: Path
 ) -> None:
     with pytest.raises(DnslbError, match=r"cannot read .*none \(no such file"):
-        list(bind_zones(write('include "none";')))
+        list(bind_zones(write_file('include "none";')))
     with pytest.raises(DnslbError, match="conf includes itself"):
-        list(bind_zones(write('include "conf";')))
+        list(bind_zones(write_file('include "conf";')))
     with pytest.raises(DnslbError, match=":2: a quotation mark is never closed"):
-        list(bind_zones(write('options { };\nzone "a { };')))
+        list(bind_zones(write_file('options { };\nzone "a { };')))
 
 
 # ------------------------------------------------------------------------ NSD, Knot and PowerDNS
 
 
-def test_nsd_zones_are_read_from_configuration_includes_and_zone_list(write: WriteFile) -> None:
-    write("zone:\n  name: b.example.\n  include-pattern: copies\n", "more/b.conf")
-    write("# NSD zone list\nadd c.example dynamic\n", "zones/list")
-    path = write(
+def test_nsd_zones_are_read_from_configuration_includes_and_zone_list(
+    write_file: WriteFile,
+) -> None:
+    write_file("zone:\n  name: b.example.\n  include-pattern: copies\n", "more/b.conf")
+    write_file("# NSD zone list\nadd c.example dynamic\n", "zones/list")
+    path = write_file(
         'server:\n  ip-address: 127.0.0.1@5300\n  zonesdir: "HERE/zones" # there\n'
         "  zonelistfile: list\n"
         'key:\n  name: k\n  secret: "c2VjcmV0"\n'
@@ -142,17 +146,17 @@ def test_nsd_zones_are_read_from_configuration_includes_and_zone_list(write: Wri
     assert (zone_c.zone, zone_c.file) == ("c.example", zones_dir / "c/c.example.zone")
 
 
-def test_nsd_without_remote_control_is_reloaded_by_systemctl(write: WriteFile) -> None:
-    path = write("remote-control:\n  control-enable: no\nzone:\n  name: a.b\n  zonefile: a\n")
+def test_nsd_without_remote_control_is_reloaded_by_systemctl(write_file: WriteFile) -> None:
+    path = write_file("remote-control:\n  control-enable: no\nzone:\n  name: a.b\n  zonefile: a\n")
     (zone,) = nsd_zones(path)
     assert zone.reload_command == "systemctl reload nsd"
 
 
-def test_knot_zones_are_read_with_keys_files_and_primaries(write: WriteFile) -> None:
-    key_file = write(
+def test_knot_zones_are_read_with_keys_files_and_primaries(write_file: WriteFile) -> None:
+    key_file = write_file(
         f"key:\n  - id: k\n    algorithm: hmac-sha256\n    secret: {SECRET}\n", "key.conf"
     )
-    path = write(
+    path = write_file(
         "server:\n    listen: [ 0.0.0.0@5300, ::@5300 ]\n"
         "include: key.conf\n"
         "remote:\n  - id: first\n    address: 192.0.2.9@53\n"
@@ -175,11 +179,11 @@ def test_knot_zones_are_read_with_keys_files_and_primaries(write: WriteFile) -> 
     assert zone_c.primaries == ("192.0.2.9",)
 
 
-def test_powerdns_database_and_bind_backend_zones_are_detected(write: WriteFile) -> None:
-    write('zone "a.example" { type native; file "/x"; };', "none.conf")
-    write('zone "a.example" { type master; file "/zones/a"; };', "named.conf")
-    write("launch+=bind\nbind-config=HERE/named.conf\n", "more/bind.conf")
-    path = write("launch=gmysql:main\ninclude-dir=HERE/more\nlocal-port=5300\n", "pdns.conf")
+def test_powerdns_database_and_bind_backend_zones_are_detected(write_file: WriteFile) -> None:
+    write_file('zone "a.example" { type native; file "/x"; };', "none.conf")
+    write_file('zone "a.example" { type master; file "/zones/a"; };', "named.conf")
+    write_file("launch+=bind\nbind-config=HERE/named.conf\n", "more/bind.conf")
+    path = write_file("launch=gmysql:main\ninclude-dir=HERE/more\nlocal-port=5300\n", "pdns.conf")
     powerdns_config = read_powerdns_conf(path)
     assert (powerdns_config.address, powerdns_config.has_database) == (("127.0.0.1", 5300), True)
     assert not powerdns_config.accepts_updates
@@ -194,39 +198,44 @@ def test_powerdns_database_and_bind_backend_zones_are_detected(write: WriteFile)
 
 
 def test_configuration_path_is_taken_from_running_server_processes(
-    write: WriteFile, proc: Path, tmp_path: Path
+    write_file: WriteFile, proc_dir: Path, tmp_path: Path
 ) -> None:
-    first_config = write('zone a.example { type master; file "/a"; };', "first")
-    other_config = write('zone b.example { type master; file "/b"; };', "other")
-    add_process(proc, 7, "/usr/sbin/named", "-f", "-c", str(first_config))
+    first_config = write_file('zone a.example { type master; file "/a"; };', "first")
+    other_config = write_file('zone b.example { type master; file "/b"; };', "other")
+    add_process(proc_dir, 7, "/usr/sbin/named", "-f", "-c", str(first_config))
     add_process(
-        proc, 8, "/usr/sbin/named", "-c", str(other_config), network_namespace="that of a container"
+        proc_dir,
+        8,
+        "/usr/sbin/named",
+        "-c",
+        str(other_config),
+        network_namespace="that of a container",
     )
-    add_process(proc, 9, "bash", "-c", "named")
-    local_servers = discover_local_servers(proc, tmp_path)
+    add_process(proc_dir, 9, "bash", "-c", "named")
+    local_servers = discover_local_servers(proc_dir, tmp_path)
     assert [zone.zone for zone in local_servers.zones] == ["a.example"]
     assert local_servers.zones_for("www.a.example") == local_servers.zones
     assert local_servers.zones_for("www.b.example") == []
 
 
 def test_installed_configuration_is_used_if_no_server_is_running(
-    write: WriteFile, proc: Path, tmp_path: Path
+    write_file: WriteFile, proc_dir: Path, tmp_path: Path
 ) -> None:
-    write("zone:\n  name: a.example\n  zonefile: a\n", "etc/nsd/nsd.conf")
-    assert [zone.zone for zone in discover_local_servers(proc, tmp_path).zones] == ["a.example"]
+    write_file("zone:\n  name: a.example\n  zonefile: a\n", "etc/nsd/nsd.conf")
+    assert [zone.zone for zone in discover_local_servers(proc_dir, tmp_path).zones] == ["a.example"]
 
 
 def test_unreadable_configuration_is_reported_with_sudo_advice(
-    write: WriteFile, proc: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    write_file: WriteFile, proc_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    path = write("")
+    path = write_file("")
 
     def deny_access(*args: object) -> bytes:
         raise PermissionError(13, "Permission denied")
 
-    add_process(proc, 7, "named", "-c", str(path))
+    add_process(proc_dir, 7, "named", "-c", str(path))
     monkeypatch.setattr(kept_module, "read_file", deny_access)
     with pytest.raises(ConfigPermissionError):
         list(bind_zones(path))
-    (problem,) = discover_local_servers(proc, tmp_path).problems
+    (problem,) = discover_local_servers(proc_dir, tmp_path).problems
     assert problem == f"permission denied for {path}: run sudo {sys.argv[0]} init"

@@ -40,7 +40,7 @@ async def survey_port(port: int, path: str = "") -> SurveyedName:
 
 
 @pytest.fixture
-def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+def no_greeting_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     """Skip the waits for a greeting, for servers that send none."""
     monkeypatch.setattr(service_probe, "GREETING_WAIT_S", 0.0)
     monkeypatch.setattr(service_probe, "LATE_GREETING_WAIT_S", 0.0)
@@ -110,7 +110,7 @@ async def test_greeting_of_a_mail_proxy_gets_a_warning(greeting: bytes) -> None:
         pytest.param(b"never", b"", "tcp", {**INFREQUENT_CHECK, "send": "\x04"}, id="only-closes"),
     ],
 )
-@pytest.mark.usefixtures("no_waiting")
+@pytest.mark.usefixtures("no_greeting_wait")
 async def test_response_selects_the_check_on_any_port_without_alarming_redis(
     asked: bytes, response: bytes, scheme: str, keys: dict[str, object]
 ) -> None:
@@ -121,7 +121,7 @@ async def test_response_selects_the_check_on_any_port_without_alarming_redis(
     assert any(b"HTTP/" in data for data in requests) == (scheme == "tcp"), "HTTP is tried last"
 
 
-@pytest.mark.usefixtures("no_waiting")
+@pytest.mark.usefixtures("no_greeting_wait")
 async def test_python_http_server_gets_an_http_check(tmp_path: Path) -> None:
     """It responds to a malformed request with an HTML page that has no status line."""
     handler = partial(SimpleHTTPRequestHandler, directory=str(tmp_path))
@@ -131,7 +131,7 @@ async def test_python_http_server_gets_an_http_check(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("rejection", [b"", b"Bad Request\n", b"<html>"])
-@pytest.mark.usefixtures("no_waiting")
+@pytest.mark.usefixtures("no_greeting_wait")
 async def test_web_server_that_rejects_junk_without_a_status_line_gets_an_http_check(
     rejection: bytes,
 ) -> None:
@@ -143,13 +143,13 @@ async def test_web_server_that_rejects_junk_without_a_status_line_gets_an_http_c
         assert generated_check(await survey_port(port))[0] == "http"
 
 
-@pytest.mark.usefixtures("no_waiting")
+@pytest.mark.usefixtures("no_greeting_wait")
 async def test_html_without_any_http_response_gets_no_http_check() -> None:
     async with endpoints.run_endpoint(make_responder(b"", b"<html>", [])) as port:
         assert generated_check(await survey_port(port))[0] == "tcp"
 
 
-@pytest.mark.usefixtures("no_waiting")
+@pytest.mark.usefixtures("no_greeting_wait")
 async def test_web_server_on_another_port_gets_an_http_check() -> None:
     async with endpoints.run_endpoint(make_responder(b"", b"HTTP/1.1 401 No\r\n\r\n", [])) as port:
         settings = {
@@ -161,7 +161,7 @@ async def test_web_server_on_another_port_gets_an_http_check() -> None:
 
 
 @pytest.mark.parametrize("is_ping", [True, False])
-@pytest.mark.usefixtures("no_waiting")
+@pytest.mark.usefixtures("no_greeting_wait")
 async def test_service_inside_tls_is_checked_or_reported_as_unseen(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, is_ping: bool
 ) -> None:
@@ -182,7 +182,7 @@ async def test_service_inside_tls_is_checked_or_reported_as_unseen(
 
 
 @pytest.mark.parametrize("is_pooler", [True, False])
-@pytest.mark.usefixtures("no_waiting")
+@pytest.mark.usefixtures("no_greeting_wait")
 async def test_postgres_pooler_is_reported_and_checked_less_often(is_pooler: bool) -> None:
     async with endpoints.run_endpoint(postgres_server(is_pooler=is_pooler)) as port:
         surveyed_name = await survey_port(port)
@@ -215,7 +215,7 @@ async def test_mysql_handshake_is_finished_and_decides_the_note(response: bytes,
     ) == (1, True)
 
 
-@pytest.mark.usefixtures("no_waiting")
+@pytest.mark.usefixtures("no_greeting_wait")
 async def test_unresponsive_service_gets_no_check_because_it_may_be_a_hung_mysql(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

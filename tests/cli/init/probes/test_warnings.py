@@ -137,7 +137,9 @@ LAYOUTS = {
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[AutoCheck, Path]]:
+def nginx_check_and_proc_dir(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> Iterator[tuple[AutoCheck, Path]]:
     """Yield how to reach nginx, and a directory that lists it as /proc would."""
     directory = tmp_path_factory.mktemp("nginx")
     (directory / "index.html").write_text("<title>Shop</title>")
@@ -161,9 +163,12 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[AutoCheck
     + [(name, "remote") for name, layout in LAYOUTS.items() if not layout.needs_configuration],
 )
 def test_init_warns_exactly_if_the_check_misses_a_stopped_application(
-    server: tuple[AutoCheck, Path], monkeypatch: pytest.MonkeyPatch, name: str, proxy_location: str
+    nginx_check_and_proc_dir: tuple[AutoCheck, Path],
+    monkeypatch: pytest.MonkeyPatch,
+    name: str,
+    proxy_location: str,
 ) -> None:
-    (auto_check, directory), layout = server, LAYOUTS[name]
+    (auto_check, directory), layout = nginx_check_and_proc_dir, LAYOUTS[name]
     proc_dir = directory if proxy_location == "local" else directory / "none"
     monkeypatch.setattr(web_probe, "read_local_proxy", partial(read_local_proxy, proc_dir=proc_dir))
     check = find_check(auto_check, name, layout.path)

@@ -53,103 +53,115 @@ def fast_retries(monkeypatch):
     monkeypatch.setattr(name_discovery, "BATCH_INTERVAL_S", 0.01)
 
 
-def make_leader(kube, source):
-    return NameLeader([name_table(f"k8s://{kube.name}/{source}")], kube.kubeconfig([READ_ALL_RULE]))
+def make_leader(kube_namespace, source):
+    return NameLeader(
+        [name_table(f"k8s://{kube_namespace.name}/{source}")],
+        kube_namespace.kubeconfig([READ_ALL_RULE]),
+    )
 
 
-def set_path(kube, name, path):
-    patch_object(kube, "ingresses", name, metadata={"annotations": {"dnslb/path": path}})
+def set_path(kube_namespace, name, path):
+    patch_object(kube_namespace, "ingresses", name, metadata={"annotations": {"dnslb/path": path}})
 
 
-async def test_ingress_declares_its_hosts_until_it_is_deleted(kube):
-    create_ingress(kube, "web", [WEB, API, "other.example.net"], IP_A, "10.0.0.1")
-    async with make_leader(kube, "ingresses?site=fra&publish=external").run_as_leader() as leader:
+async def test_ingress_declares_its_hosts_until_it_is_deleted(kube_namespace):
+    create_ingress(kube_namespace, "web", [WEB, API, "other.example.net"], IP_A, "10.0.0.1")
+    async with make_leader(
+        kube_namespace, "ingresses?site=fra&publish=external"
+    ).run_as_leader() as leader:
         await leader.discovery.wait_for_sources()
         assert leader.addresses_by_label == {"web": [IP_A], "api": [IP_A]}
         (web_declaration,) = leader.declarations("web")
         assert (web_declaration.label, web_declaration.targets) == (
-            f"Ingress {kube.name}/web",
+            f"Ingress {kube_namespace.name}/web",
             (Target(IP_A, site="fra"),),
         )
-        set_addresses(kube, "ingresses", "web")
-        set_path(kube, "web", "/ready")
+        set_addresses(kube_namespace, "ingresses", "web")
+        set_path(kube_namespace, "web", "/ready")
         await leader.wait_until(lambda: leader.declarations("web")[0].path == "/ready")
         assert leader.addresses_by_label == {"web": [IP_A], "api": [IP_A]}
-        delete_object(kube, "ingresses", "web")
+        delete_object(kube_namespace, "ingresses", "web")
         await leader.wait_until(lambda: not leader.addresses_by_label)
         assert not leader.alert_texts()
 
 
-async def test_equally_named_objects_of_two_namespaces_are_kept_apart(kube):
+async def test_equally_named_objects_of_two_namespaces_are_kept_apart(kube_namespace):
     other_namespace, labels = (
-        Namespace(kube.server, kube.admin, kube.directory),
-        {"test": kube.name},
+        Namespace(kube_namespace.server, kube_namespace.admin, kube_namespace.directory),
+        {"test": kube_namespace.name},
     )
-    create_ingress(kube, "web", [WEB], IP_A, labels=labels)
-    create_ingress(kube, "unselected", [f"no.{DOMAIN}"], IP_A)
-    table = name_table(f"k8s://*/ingresses?selector=test%3D{kube.name}")
-    leader = NameLeader([table], kube.kubeconfig([]))
+    create_ingress(kube_namespace, "web", [WEB], IP_A, labels=labels)
+    create_ingress(kube_namespace, "unselected", [f"no.{DOMAIN}"], IP_A)
+    table = name_table(f"k8s://*/ingresses?selector=test%3D{kube_namespace.name}")
+    leader = NameLeader([table], kube_namespace.kubeconfig([]))
     async with leader.run_as_leader():
         await leader.wait_until(leader.alert_texts)
         assert (
             "kubectl create clusterrole dnslb-ingresses --verb=list,watch"
             in leader.alert_texts()[0]
         )
-        grant_cluster_role(kube, "networking.k8s.io", ["ingresses"])
+        grant_cluster_role(kube_namespace, "networking.k8s.io", ["ingresses"])
         await leader.wait_until(lambda: leader.addresses_by_label)
         create_ingress(other_namespace, "web", [WEB, API], IP_B, labels=labels)
         await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_A], "api": [IP_B]})
         (alert,) = leader.alert_texts()
         assert alert.startswith(f"Ingress {other_namespace.name}/web ")
-        assert f"cannot declare {WEB}: that name belongs to the namespace {kube.name}" in alert
+        assert (
+            f"cannot declare {WEB}: that name belongs to the namespace {kube_namespace.name}"
+            in alert
+        )
 
 
-async def test_invalid_annotation_keeps_the_last_declaration_and_warns_until_fixed(kube):
-    create_ingress(kube, "web", [WEB], IP_A, annotations={"dnslb/path": "/ready"})
-    async with make_leader(kube, "ingresses?site=fra").run_as_leader() as leader:
+async def test_invalid_annotation_keeps_the_last_declaration_and_warns_until_fixed(kube_namespace):
+    create_ingress(kube_namespace, "web", [WEB], IP_A, annotations={"dnslb/path": "/ready"})
+    async with make_leader(kube_namespace, "ingresses?site=fra").run_as_leader() as leader:
         await leader.wait_until(lambda: leader.addresses_by_label)
-        set_path(kube, "web", "/ HTTP/1.1\r\nHost: other\x1b[2J")
+        set_path(kube_namespace, "web", "/ HTTP/1.1\r\nHost: other\x1b[2J")
         await leader.wait_until(leader.alert_texts)
         (alert,) = leader.alert_texts("declaration-refused")
         assert alert.isprintable()
         assert "dnslb/path has an invalid path" in alert
         assert "its previous declaration stays in effect" in alert
         assert leader.declarations("web")[0].path == "/ready"
-        set_path(kube, "web", None)
+        set_path(kube_namespace, "web", None)
         await leader.wait_until(
             lambda: not leader.alert_texts() and not leader.declarations("web")[0].path
         )
 
 
-async def test_huge_objects_do_not_fail_the_list(kube, monkeypatch):
+async def test_huge_objects_do_not_fail_the_list(kube_namespace, monkeypatch):
     monkeypatch.setattr(connection, "BYTES_MAX", 100_000)
     for index in range(3):
-        create_ingress(kube, f"big{index}", [API], IP_B, annotations={"dnslb/path": "/" * 60_000})
-    create_ingress(kube, "web", [WEB], IP_A)
-    async with make_leader(kube, "ingresses?site=fra").run_as_leader() as leader:
+        create_ingress(
+            kube_namespace, f"big{index}", [API], IP_B, annotations={"dnslb/path": "/" * 60_000}
+        )
+    create_ingress(kube_namespace, "web", [WEB], IP_A)
+    async with make_leader(kube_namespace, "ingresses?site=fra").run_as_leader() as leader:
         await leader.discovery.wait_for_sources()
         assert leader.addresses_by_label == {"web": [IP_A]}
         assert len(leader.alert_texts("declaration-refused")) == len(leader.alert_texts()) == 3
 
 
 @pytest.mark.long
-async def test_object_that_json_inflates_sixfold_does_not_fail_the_watch(kube):
-    create_ingress(kube, "big", [API], IP_B)
-    async with make_leader(kube, "ingresses?site=fra").run_as_leader() as leader:
+async def test_object_that_json_inflates_sixfold_does_not_fail_the_watch(kube_namespace):
+    create_ingress(kube_namespace, "big", [API], IP_B)
+    async with make_leader(kube_namespace, "ingresses?site=fra").run_as_leader() as leader:
         await leader.wait_until(lambda: leader.addresses_by_label)
         backend = {"service": {"name": "web", "port": {"number": 80}}}
         path_rule = {"path": "/" + "<" * 1_500_000, "pathType": "Prefix", "backend": backend}
         rules = [{"host": WEB, "http": {"paths": [path_rule]}}]
-        patch_object(kube, "ingresses", "big", spec={"rules": rules})
+        patch_object(kube_namespace, "ingresses", "big", spec={"rules": rules})
         await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_B]})
         assert not leader.alert_texts()
 
 
-async def test_route_has_the_addresses_of_the_gateways_that_accepted_it(kube):
-    define_routes(kube)
-    infra_namespace = Namespace(kube.server, kube.admin, kube.directory)
+async def test_route_has_the_addresses_of_the_gateways_that_accepted_it(kube_namespace):
+    define_routes(kube_namespace)
+    infra_namespace = Namespace(
+        kube_namespace.server, kube_namespace.admin, kube_namespace.directory
+    )
     for namespace, name, address in (
-        (kube, "own", IP_A),
+        (kube_namespace, "own", IP_A),
         (infra_namespace, "shared", IP_B),
         (infra_namespace, "no", IP_C),
     ):
@@ -159,15 +171,24 @@ async def test_route_has_the_addresses_of_the_gateways_that_accepted_it(kube):
     refusing_ref = {"name": "no", "namespace": infra_namespace.name}
     service_ref = {**refusing_ref, "group": "", "kind": "Service"}
     create_route(
-        kube, "web", [WEB], own_ref, shared_ref, refusing_ref, service_ref, labels={"dnslb": "yes"}
+        kube_namespace,
+        "web",
+        [WEB],
+        own_ref,
+        shared_ref,
+        refusing_ref,
+        service_ref,
+        labels={"dnslb": "yes"},
     )
-    create_route(kube, "nameless", [], own_ref, labels={"dnslb": "yes"})
-    accept_route(kube, "nameless", own_ref)
-    accept_route(kube, "web", own_ref, shared_ref, service_ref, refusing_parents=[refusing_ref])
-    leader = make_leader(kube, "httproutes?selector=dnslb%3Dyes")
+    create_route(kube_namespace, "nameless", [], own_ref, labels={"dnslb": "yes"})
+    accept_route(kube_namespace, "nameless", own_ref)
+    accept_route(
+        kube_namespace, "web", own_ref, shared_ref, service_ref, refusing_parents=[refusing_ref]
+    )
+    leader = make_leader(kube_namespace, "httproutes?selector=dnslb%3Dyes")
     leader.store(
         stored_declarations(
-            API, declaration(f"k8s://{kube.name}/httproutes?selector=dnslb%3Dyes", IP_C)
+            API, declaration(f"k8s://{kube_namespace.name}/httproutes?selector=dnslb%3Dyes", IP_C)
         )
     )
     async with leader.run_as_leader():
@@ -176,30 +197,30 @@ async def test_route_has_the_addresses_of_the_gateways_that_accepted_it(kube):
         assert "kubectl create clusterrole dnslb-gateways" in alert
         assert "keeps health-checking the 1 name that it last declared" in alert
         assert leader.addresses_by_label == {"api": [IP_C]}
-        grant_cluster_role(kube, GATEWAY_GROUP, ["gateways"])
+        grant_cluster_role(kube_namespace, GATEWAY_GROUP, ["gateways"])
         await leader.wait_until(
             lambda: leader.addresses_by_label == {"web": [IP_A, IP_B]} and not leader.alert_texts()
         )
         set_addresses(infra_namespace, "gateways", "shared", IP_C)
         await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_A, IP_C]})
         # The status is now of an earlier generation, and lists a parent that the route has left.
-        patch_object(kube, "httproutes", "web", spec={"parentRefs": [shared_ref]})
+        patch_object(kube_namespace, "httproutes", "web", spec={"parentRefs": [shared_ref]})
         await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_C]})
 
 
-async def test_single_reading_resolves_host_names_except_those_in_the_domain(kube):
-    create_ingress(kube, "web", [WEB], "lb.cloud.example")
-    create_ingress(kube, "api", [API], API)
-    create_ingress(kube, "private", [f"private.{DOMAIN}"], "inside.cloud.example")
+async def test_single_reading_resolves_host_names_except_those_in_the_domain(kube_namespace):
+    create_ingress(kube_namespace, "web", [WEB], "lb.cloud.example")
+    create_ingress(kube_namespace, "api", [API], API)
+    create_ingress(kube_namespace, "private", [f"private.{DOMAIN}"], "inside.cloud.example")
     resolver = NameLeader([])
     resolver.lookup_results_by_host = {
         "lb.cloud.example.": (IP_A, "10.0.0.1"),
         "inside.cloud.example.": ("10.0.0.2",),
     }
     settings = Settings(
-        (), name_tables=(name_table(f"k8s://{kube.name}/ingresses?publish=external"),)
+        (), name_tables=(name_table(f"k8s://{kube_namespace.name}/ingresses?publish=external"),)
     )
-    kubeconfig_selector = KubeconfigSelector(kube.kubeconfig([READ_ALL_RULE]))
+    kubeconfig_selector = KubeconfigSelector(kube_namespace.kubeconfig([READ_ALL_RULE]))
     targets_by_source, problems = await read_names_once(
         settings, lambda: resolver, kubeconfig_selector
     )

@@ -117,7 +117,7 @@ def fast_retries(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def verbs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+def requested_verbs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The API verbs of the requests that have been sent."""
     sent_verbs: list[str] = []
     get_target = SourceRequest.target.fget
@@ -127,16 +127,18 @@ def verbs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return sent_verbs
 
 
-def create_readable_nodes(kube: Namespace, count: int) -> tuple[Nodes, Path]:
-    nodes, kubeconfig = Nodes(kube), kube.kubeconfig([])
+def create_readable_nodes(kube_namespace: Namespace, count: int) -> tuple[Nodes, Path]:
+    nodes, kubeconfig = Nodes(kube_namespace), kube_namespace.kubeconfig([])
     nodes.allow("list", "watch")
     for number in range(1, count + 1):
         nodes.add(number)
     return nodes, kubeconfig
 
 
-async def test_nodes_are_checked_internally_and_published_externally(kube: Namespace) -> None:
-    nodes, kubeconfig = create_readable_nodes(kube, 0)
+async def test_nodes_are_checked_internally_and_published_externally(
+    kube_namespace: Namespace,
+) -> None:
+    nodes, kubeconfig = create_readable_nodes(kube_namespace, 0)
     internal_addresses = [
         ("InternalIP", "10.0.0.1"),
         ("InternalIP", "10.0.9.1"),
@@ -164,13 +166,13 @@ async def test_nodes_are_checked_internally_and_published_externally(kube: Names
 
 
 async def test_one_paged_list_and_one_watch_report_changes_but_no_heartbeats(
-    kube: Namespace, verbs: list[str], monkeypatch: pytest.MonkeyPatch
+    kube_namespace: Namespace, requested_verbs: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(requests, "PAGE_SIZE", 2)
-    nodes, kubeconfig = create_readable_nodes(kube, 3)
+    nodes, kubeconfig = create_readable_nodes(kube_namespace, 3)
     async with running_leader(nodes.url, kubeconfig) as leader:
-        await leader.wait_until(lambda: "watch" in verbs and leader.targets)
-        initial_verbs = verbs.copy()
+        await leader.wait_until(lambda: "watch" in requested_verbs and leader.targets)
+        initial_verbs = requested_verbs.copy()
         for number in (1, 2, 3):
             nodes.heartbeat(number)
         nodes.cordon(2)
@@ -179,12 +181,14 @@ async def test_one_paged_list_and_one_watch_report_changes_but_no_heartbeats(
         assert len(leader.results) == 2
         nodes.patch(3, metadata={"labels": {"test": None}})
         await leader.wait_until(lambda: leader.addresses == [IP_A, IP_B])
-    assert verbs == initial_verbs
-    assert (verbs[:2], verbs.count("watch")) == (["list", "list"], 1)
+    assert requested_verbs == initial_verbs
+    assert (requested_verbs[:2], requested_verbs.count("watch")) == (["list", "list"], 1)
 
 
-async def test_address_that_moved_from_a_cordoned_node_is_not_drained(kube: Namespace) -> None:
-    nodes, kubeconfig = create_readable_nodes(kube, 1)
+async def test_address_that_moved_from_a_cordoned_node_is_not_drained(
+    kube_namespace: Namespace,
+) -> None:
+    nodes, kubeconfig = create_readable_nodes(kube_namespace, 1)
     nodes.cordon(1)
     nodes.add(2, [("InternalIP", "10.0.0.2"), ("ExternalIP", IP_A)])
     async with running_leader(nodes.url, kubeconfig) as leader:
@@ -193,28 +197,30 @@ async def test_address_that_moved_from_a_cordoned_node_is_not_drained(kube: Name
 
 @pytest.mark.parametrize("resource", ["services", "ingresses", "gateways"])
 async def test_status_addresses_are_followed_and_outlive_their_object(
-    kube: Namespace, resource: str
+    kube_namespace: Namespace, resource: str
 ) -> None:
-    create_object(kube, resource, "front")
-    create_object(kube, resource, "other")
-    set_addresses(kube, resource, "other", IP_B)
-    url = f"k8s://{kube.name}/{resource}/front?kubeconfig={kube.kubeconfig([READ_ALL_RULE])}"
+    create_object(kube_namespace, resource, "front")
+    create_object(kube_namespace, resource, "other")
+    set_addresses(kube_namespace, resource, "other", IP_B)
+    url = f"k8s://{kube_namespace.name}/{resource}/front?kubeconfig={kube_namespace.kubeconfig([READ_ALL_RULE])}"
     async with running_leader(url, None) as leader:
         await leader.wait_until(
             lambda: "has no load balancer address in its status" in leader.alert
         )
-        set_addresses(kube, resource, "front", IP_A, CLOUD_NAME)
+        set_addresses(kube_namespace, resource, "front", IP_A, CLOUD_NAME)
         await leader.wait_until(
             lambda: leader.targets == [Target(IP_A), Target(IP_C, name=CLOUD_NAME)]
         )
         assert not leader.alert
-        kube.admin.delete(object_path(kube, resource, "front"))
-        await leader.wait_until(lambda: f"{kube.name}/front does not exist" in leader.alert)
+        kube_namespace.admin.delete(object_path(kube_namespace, resource, "front"))
+        await leader.wait_until(
+            lambda: f"{kube_namespace.name}/front does not exist" in leader.alert
+        )
         assert leader.addresses == [IP_A, IP_C]
 
 
-async def test_empty_result_keeps_the_last_nodes(kube: Namespace) -> None:
-    nodes, kubeconfig = create_readable_nodes(kube, 1)
+async def test_empty_result_keeps_the_last_nodes(kube_namespace: Namespace) -> None:
+    nodes, kubeconfig = create_readable_nodes(kube_namespace, 1)
     async with running_leader(nodes.url, kubeconfig) as leader:
         await leader.wait_until(lambda: leader.targets)
         nodes.delete(1)
@@ -224,10 +230,10 @@ async def test_empty_result_keeps_the_last_nodes(kube: Namespace) -> None:
 
 
 async def test_cordons_of_known_nodes_apply_while_the_list_is_too_long(
-    kube: Namespace, monkeypatch: pytest.MonkeyPatch
+    kube_namespace: Namespace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(loadbalancer, "KUBERNETES_ADDRESSES_MAX", 2)
-    nodes, kubeconfig = create_readable_nodes(kube, 2)
+    nodes, kubeconfig = create_readable_nodes(kube_namespace, 2)
     async with running_leader(nodes.url, kubeconfig) as leader:
         await leader.wait_until(lambda: leader.targets)
         nodes.add(3)
@@ -239,12 +245,14 @@ async def test_cordons_of_known_nodes_apply_while_the_list_is_too_long(
 
 
 async def test_reload_that_adds_a_source_keeps_the_watch_and_the_alert_of_another(
-    kube: Namespace, verbs: list[str]
+    kube_namespace: Namespace, requested_verbs: list[str]
 ) -> None:
-    nodes, kubeconfig = create_readable_nodes(kube, 0)
+    nodes, kubeconfig = create_readable_nodes(kube_namespace, 0)
     async with running_leader(nodes.url, kubeconfig) as leader:
-        await leader.wait_until(lambda: "no node matches" in leader.alert and "watch" in verbs)
-        old_verbs = verbs.copy()
+        await leader.wait_until(
+            lambda: "no node matches" in leader.alert and "watch" in requested_verbs
+        )
+        old_verbs = requested_verbs.copy()
         sources = read_sources(f"{nodes.url}&check=tcp:80", {}, {})
         sources += (EndpointSource(f"{CLOUD_NAME}.", sources[0].patterns),)
         leader.discovery.configure(Settings((LoadBalancer("www.example", (), sources=sources),)))
@@ -252,27 +260,33 @@ async def test_reload_that_adds_a_source_keeps_the_watch_and_the_alert_of_anothe
         assert "no node matches" in leader.alert
         nodes.add(1)
         await leader.wait_until(lambda: leader.addresses == [IP_A])
-    assert verbs == old_verbs
+    assert requested_verbs == old_verbs
 
 
-async def test_missing_permission_is_named_and_the_advised_role_fixes_it(kube: Namespace) -> None:
-    create_object(kube, "ingresses", "front")
-    set_addresses(kube, "ingresses", "front", IP_A)
-    async with running_leader(f"k8s://{kube.name}/ingresses/front", kube.kubeconfig([])) as leader:
-        leader.discovery.set_stored_targets({f"k8s://{kube.name}/ingresses/front": (Target(IP_B),)})
+async def test_missing_permission_is_named_and_the_advised_role_fixes_it(
+    kube_namespace: Namespace,
+) -> None:
+    create_object(kube_namespace, "ingresses", "front")
+    set_addresses(kube_namespace, "ingresses", "front", IP_A)
+    async with running_leader(
+        f"k8s://{kube_namespace.name}/ingresses/front", kube_namespace.kubeconfig([])
+    ) as leader:
+        leader.discovery.set_stored_targets(
+            {f"k8s://{kube_namespace.name}/ingresses/front": (Target(IP_B),)}
+        )
         await leader.wait_until(lambda: 'cannot list resource "ingresses"' in leader.alert)
-        assert f"system:serviceaccount:{kube.name}:dnslb" in leader.alert
+        assert f"system:serviceaccount:{kube_namespace.name}:dnslb" in leader.alert
         assert leader.addresses == [IP_B]
         (command,) = re.findall("`(.*)`", leader.alert)
-        role_result = kube.run(*shlex.split(command), "-o", "json")
-        kube.grant(json.loads(role_result.stdout)["rules"])
+        role_result = kube_namespace.run(*shlex.split(command), "-o", "json")
+        kube_namespace.grant(json.loads(role_result.stdout)["rules"])
         await leader.wait_until(lambda: leader.addresses == [IP_A] and not leader.alert)
 
 
 async def test_missing_watch_permission_is_reported_while_lists_keep_working(
-    kube: Namespace,
+    kube_namespace: Namespace,
 ) -> None:
-    nodes, kubeconfig = Nodes(kube), kube.kubeconfig([])
+    nodes, kubeconfig = Nodes(kube_namespace), kube_namespace.kubeconfig([])
     nodes.allow("list")
     async with running_leader(nodes.url, kubeconfig) as leader:
         await leader.wait_until(lambda: 'cannot watch resource "nodes"' in leader.alert)
@@ -285,12 +299,12 @@ async def test_missing_watch_permission_is_reported_while_lists_keep_working(
 
 
 async def test_expired_version_causes_a_new_list_and_no_alert(
-    kube: Namespace, monkeypatch: pytest.MonkeyPatch
+    kube_namespace: Namespace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The server's history of Gateways begins with their CRD, so version 1 is always too old."""
-    create_object(kube, "gateways", "front")
-    set_addresses(kube, "gateways", "front", IP_A)
-    kubeconfig = kube.kubeconfig([READ_ALL_RULE])
+    create_object(kube_namespace, "gateways", "front")
+    set_addresses(kube_namespace, "gateways", "front", IP_A)
+    kubeconfig = kube_namespace.kubeconfig([READ_ALL_RULE])
     real_relist, real_raise_failure = SourceWatch._relist, SourceRequest.raise_failure
     statuses: list[int] = []
     failures: list[object] = []
@@ -299,7 +313,7 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
         version = await real_relist(self)
         if statuses:
             return version
-        set_addresses(kube, "gateways", "front", IP_A, IP_B)
+        set_addresses(kube_namespace, "gateways", "front", IP_A, IP_B)
         return "1"
 
     def record_and_raise(self: SourceRequest, response: ApiResponse) -> None:
@@ -309,18 +323,22 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
     monkeypatch.setattr(SourceWatch, "_relist", list_with_old_version)
     monkeypatch.setattr(SourceRequest, "raise_failure", record_and_raise)
     monkeypatch.setattr(SourceWatch, "_set_failure", lambda _, failure: failures.append(failure))
-    async with running_leader(f"k8s://{kube.name}/gateways/front", kubeconfig) as leader:
+    async with running_leader(f"k8s://{kube_namespace.name}/gateways/front", kubeconfig) as leader:
         await leader.wait_until(lambda: leader.addresses == [IP_A, IP_B])
-        set_addresses(kube, "gateways", "front", IP_A, IP_B, IP_C)
+        set_addresses(kube_namespace, "gateways", "front", IP_A, IP_B, IP_C)
         await leader.wait_until(lambda: leader.addresses == [IP_A, IP_B, IP_C])
     assert (statuses, any(failures)) == ([410], False)
 
 
-async def test_outage_keeps_the_nodes_and_missed_changes_arrive_afterwards(kube: Namespace) -> None:
-    nodes, kubeconfig = create_readable_nodes(kube, 2)
-    token = kube.token()
-    with closing(TcpRelay(kube.server.port)) as relay:
-        kube.server.write_kubeconfig(kubeconfig, token, kube.name, f"https://{HOST}:{relay.port}")
+async def test_outage_keeps_the_nodes_and_missed_changes_arrive_afterwards(
+    kube_namespace: Namespace,
+) -> None:
+    nodes, kubeconfig = create_readable_nodes(kube_namespace, 2)
+    token = kube_namespace.token()
+    with closing(TcpRelay(kube_namespace.server.port)) as relay:
+        kube_namespace.server.write_kubeconfig(
+            kubeconfig, token, kube_namespace.name, f"https://{HOST}:{relay.port}"
+        )
         async with running_leader(nodes.url, kubeconfig) as leader:
             await leader.wait_until(lambda: leader.targets)
             relay.pause()
@@ -328,58 +346,58 @@ async def test_outage_keeps_the_nodes_and_missed_changes_arrive_afterwards(kube:
             relay.drop_all()
             await leader.wait_until(lambda: "cannot connect to the API server at" in leader.alert)
             assert leader.addresses == [IP_A, IP_B]
-            kube.server.write_kubeconfig(kubeconfig, token, kube.name)
+            kube_namespace.server.write_kubeconfig(kubeconfig, token, kube_namespace.name)
             await leader.wait_until(lambda: leader.addresses == [IP_B] and not leader.alert)
 
 
 async def test_rejected_token_is_never_shown_and_a_new_one_is_used_without_a_restart(
-    kube: Namespace, caplog: pytest.LogCaptureFixture
+    kube_namespace: Namespace, caplog: pytest.LogCaptureFixture
 ) -> None:
-    nodes, kubeconfig = create_readable_nodes(kube, 1)
-    token_file, revoked_token = kubeconfig.with_suffix(".token"), kube.token()[:-8]
+    nodes, kubeconfig = create_readable_nodes(kube_namespace, 1)
+    token_file, revoked_token = kubeconfig.with_suffix(".token"), kube_namespace.token()[:-8]
     token_file.write_text(revoked_token)
     with caplog.at_level("DEBUG"):
         async with running_leader(nodes.url, kubeconfig) as leader:
             await leader.wait_until(lambda: "returned 401" in leader.alert)
             assert revoked_token[-40:] not in leader.alert + caplog.text
-            token_file.write_text(kube.token())
+            token_file.write_text(kube_namespace.token())
             await leader.wait_until(lambda: leader.addresses == [IP_A] and not leader.alert)
 
 
 @pytest.mark.long
 async def test_watch_resumes_with_a_rotated_token_and_without_a_new_list(
-    kube: Namespace, verbs: list[str], monkeypatch: pytest.MonkeyPatch
+    kube_namespace: Namespace, requested_verbs: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The API server caches a successful authentication for 10 s, so the test takes that long."""
     monkeypatch.setattr(connection, "WATCH_TIMEOUT_S", 6)
-    nodes, kubeconfig = create_readable_nodes(kube, 1)
-    kube.grant([], "next")
+    nodes, kubeconfig = create_readable_nodes(kube_namespace, 1)
+    kube_namespace.grant([], "next")
     nodes.allow("list", "watch", account="next")
     async with running_leader(nodes.url, kubeconfig) as leader:
-        await leader.wait_until(lambda: "watch" in verbs)
-        list_count = verbs.count("list")
-        kubeconfig.with_suffix(".token").write_text(kube.token("next"))
-        kube.delete("ServiceAccount", "dnslb")
-        await leader.wait_until(lambda: verbs.count("watch") >= 4)
+        await leader.wait_until(lambda: "watch" in requested_verbs)
+        list_count = requested_verbs.count("list")
+        kubeconfig.with_suffix(".token").write_text(kube_namespace.token("next"))
+        kube_namespace.delete("ServiceAccount", "dnslb")
+        await leader.wait_until(lambda: requested_verbs.count("watch") >= 4)
         nodes.add(2)
         await leader.wait_until(lambda: leader.addresses == [IP_A, IP_B])
-        assert (verbs.count("list"), leader.alert) == (list_count, "")
+        assert (requested_verbs.count("list"), leader.alert) == (list_count, "")
 
 
 async def test_source_in_a_pod_uses_the_service_account_once_it_is_mounted(
-    kube: Namespace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    kube_namespace: Namespace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    nodes, _ = Nodes(kube), kube.kubeconfig([])
+    nodes, _ = Nodes(kube_namespace), kube_namespace.kubeconfig([])
     nodes.add(1)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", HOST)
-    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kube.server.port))
+    monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kube_namespace.server.port))
     connect_in_pod = partial(connection.ApiServerConnection, service_account_dir=tmp_path)
     monkeypatch.setattr(connection, "ApiServerConnection", connect_in_pod)
     async with running_leader(nodes.url, None) as leader:
         await leader.wait_until(lambda: "in a pod, mount the service account token" in leader.alert)
-        (tmp_path / "ca.crt").write_bytes(kube.server.ca_file.read_bytes())
+        (tmp_path / "ca.crt").write_bytes(kube_namespace.server.ca_file.read_bytes())
         nodes.allow("list")
-        (tmp_path / "token").write_text(kube.token())
+        (tmp_path / "token").write_text(kube_namespace.token())
         await leader.wait_until(lambda: "discovery.nodes=true" in leader.alert)
         nodes.allow("list", "watch")
         await leader.wait_until(lambda: leader.addresses == [IP_A] and not leader.alert)
@@ -397,16 +415,16 @@ async def test_source_without_a_cluster_advises_a_kubeconfig(
 
 
 async def test_variable_is_used_outside_a_pod_and_its_first_context_is_kept(
-    kube: Namespace, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    kube_namespace: Namespace, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    nodes, kubeconfig = create_readable_nodes(kube, 1)
+    nodes, kubeconfig = create_readable_nodes(kube_namespace, 1)
     document = yaml.safe_load(kubeconfig.read_text())
     first_context = document["current-context"]
     document["users"].append({"name": "nobody", "user": {"token": "wrong"}})
     other_context = {**document["contexts"][0]["context"], "user": "nobody"}
     document["contexts"].append({"name": "other", "context": other_context})
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
-    monkeypatch.setenv("KUBECONFIG", f"{kube.directory}/missing:{kubeconfig}")
+    monkeypatch.setenv("KUBECONFIG", f"{kube_namespace.directory}/missing:{kubeconfig}")
     caplog.set_level("INFO")
     async with running_leader(nodes.url, None) as leader:
         await leader.wait_until(lambda: leader.addresses == [IP_A])
@@ -423,8 +441,8 @@ async def test_variable_is_used_outside_a_pod_and_its_first_context_is_kept(
         await leader.wait_until(lambda: "has no context 'typo'" in leader.alert)
 
 
-async def test_node_that_is_being_removed_counts_as_cordoned(kube: Namespace) -> None:
-    nodes, kubeconfig = create_readable_nodes(kube, 4)
+async def test_node_that_is_being_removed_counts_as_cordoned(kube_namespace: Namespace) -> None:
+    nodes, kubeconfig = create_readable_nodes(kube_namespace, 4)
     taint_keys = (
         "ToBeDeletedByClusterAutoscaler",
         "karpenter.sh/disrupted",
@@ -445,9 +463,9 @@ async def test_node_that_is_being_removed_counts_as_cordoned(kube: Namespace) ->
 
 
 async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_externally(
-    kube: Namespace,
+    kube_namespace: Namespace,
 ) -> None:
-    nodes, kubeconfig = create_readable_nodes(kube, 0)
+    nodes, kubeconfig = create_readable_nodes(kube_namespace, 0)
     for number, address in enumerate((IP_A, IP_B), 1):
         nodes.add(number, [("InternalIP", "10.0.0.1"), ("ExternalIP", address)], {"n": str(number)})
     first_url, second_url = f"{nodes.url},n=1", f"{nodes.url},n=2"
@@ -483,26 +501,28 @@ async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_e
     ],
 )
 async def test_status_entries_that_are_ignored_or_doubtful_are_reported(
-    kube: Namespace, query: str, status: tuple[str, ...], addresses: list[str], alert: str
+    kube_namespace: Namespace, query: str, status: tuple[str, ...], addresses: list[str], alert: str
 ) -> None:
-    create_object(kube, "services", "front")
-    set_addresses(kube, "services", "front", *status)
-    url = f"k8s://{kube.name}/services/front{query}"
-    async with running_leader(url, kube.kubeconfig([READ_ALL_RULE])) as leader:
+    create_object(kube_namespace, "services", "front")
+    set_addresses(kube_namespace, "services", "front", *status)
+    url = f"k8s://{kube_namespace.name}/services/front{query}"
+    async with running_leader(url, kube_namespace.kubeconfig([READ_ALL_RULE])) as leader:
         await leader.wait_until(
             lambda: leader.addresses == addresses and re.match(alert, leader.alert)
         )
 
 
-async def test_address_without_a_host_name_is_reported_for_a_cname(kube: Namespace) -> None:
-    create_object(kube, "services", "front")
-    set_addresses(kube, "services", "front", IP_A)
-    url, policy = f"k8s://{kube.name}/services/front", Policy(record="CNAME")
-    async with running_leader(url, kube.kubeconfig([READ_ALL_RULE]), policy) as leader:
+async def test_address_without_a_host_name_is_reported_for_a_cname(
+    kube_namespace: Namespace,
+) -> None:
+    create_object(kube_namespace, "services", "front")
+    set_addresses(kube_namespace, "services", "front", IP_A)
+    url, policy = f"k8s://{kube_namespace.name}/services/front", Policy(record="CNAME")
+    async with running_leader(url, kube_namespace.kubeconfig([READ_ALL_RULE]), policy) as leader:
         await leader.wait_until(
             lambda: re.match("warning: .* a CNAME needs a host name", leader.alert)
         )
-        set_addresses(kube, "services", "front", IP_A, CLOUD_NAME)
+        set_addresses(kube_namespace, "services", "front", IP_A, CLOUD_NAME)
         await leader.wait_until(
             lambda: re.match("info: .* a CNAME needs a host name", leader.alert)
         )

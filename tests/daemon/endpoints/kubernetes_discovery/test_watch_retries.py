@@ -60,13 +60,13 @@ class FakeApiSession:
 
 
 @pytest.fixture
-def server() -> FakeApiSession:
+def api_session() -> FakeApiSession:
     return FakeApiSession()
 
 
 @pytest.fixture
-def source(server: FakeApiSession, monkeypatch: pytest.MonkeyPatch) -> watch.SourceWatch:
-    monkeypatch.setattr(watch, "ApiSession", lambda _connect: server)
+def source_watch(api_session: FakeApiSession, monkeypatch: pytest.MonkeyPatch) -> watch.SourceWatch:
+    monkeypatch.setattr(watch, "ApiSession", lambda _connect: api_session)
     return watch.SourceWatch(KubernetesSource("nodes"), KubeconfigSelector())
 
 
@@ -76,46 +76,54 @@ async def run_for(source: watch.SourceWatch | KubernetesNameSource, seconds: flo
 
 
 async def test_throttled_page_is_repeated_after_the_requested_delay(
-    server, source, autojump_clock
+    api_session, source_watch, autojump_clock
 ) -> None:
-    server.throttle_every_nth = 3
-    await source.read_once()
-    assert server.requests == ["page 1", "page 2", "page 3", "page 3", "watch 5"]
-    assert (len(source.listing.rows), source.problem, trio.current_time()) == (3, None, 2)
+    api_session.throttle_every_nth = 3
+    await source_watch.read_once()
+    assert api_session.requests == ["page 1", "page 2", "page 3", "page 3", "watch 5"]
+    assert (len(source_watch.listing.rows), source_watch.problem, trio.current_time()) == (
+        3,
+        None,
+        2,
+    )
 
 
-async def test_lasting_throttling_is_reported(server, source, autojump_clock) -> None:
-    server.throttle_every_nth = 1
-    await run_for(source, 5)
-    assert "returned 429" in source.problem.sentence
+async def test_lasting_throttling_is_reported(api_session, source_watch, autojump_clock) -> None:
+    api_session.throttle_every_nth = 1
+    await run_for(source_watch, 5)
+    assert "returned 429" in source_watch.problem.sentence
 
 
-async def test_broken_watch_is_resumed_without_a_new_list(server, source, autojump_clock) -> None:
-    server.should_break_watch = True
-    await run_for(source, 130)
-    assert server.requests[3:] == ["watch 5", "watch 6", "watch 6"]
-    assert source.problem is None
+async def test_broken_watch_is_resumed_without_a_new_list(
+    api_session, source_watch, autojump_clock
+) -> None:
+    api_session.should_break_watch = True
+    await run_for(source_watch, 130)
+    assert api_session.requests[3:] == ["watch 5", "watch 6", "watch 6"]
+    assert source_watch.problem is None
 
 
 async def test_watches_that_end_at_once_are_spaced_out_and_reported(
-    server, source, autojump_clock
+    api_session, source_watch, autojump_clock
 ) -> None:
-    server.watch_duration_s = 0.0
-    await run_for(source, 75)
-    assert sum(request.startswith("watch") for request in server.requests) <= 16
-    assert "keeps being closed" in source.problem.sentence
-    server.watch_duration_s = 60.0
-    await run_for(source, 6)
-    assert source.problem is None
+    api_session.watch_duration_s = 0.0
+    await run_for(source_watch, 75)
+    assert sum(request.startswith("watch") for request in api_session.requests) <= 16
+    assert "keeps being closed" in source_watch.problem.sentence
+    api_session.watch_duration_s = 60.0
+    await run_for(source_watch, 6)
+    assert source_watch.problem is None
 
 
-@pytest.mark.usefixtures("source")
-async def test_names_follow_the_lists_while_watches_end_at_once(server, autojump_clock) -> None:
+@pytest.mark.usefixtures("source_watch")
+async def test_names_follow_the_lists_while_watches_end_at_once(
+    api_session, autojump_clock
+) -> None:
     name_source = KubernetesNameSource("k8s://*/ingresses", KubeconfigSelector(), lambda: None)
-    server.watch_duration_s = 0.0
+    api_session.watch_duration_s = 0.0
     await run_for(name_source, 75)
     assert "detected late" in name_source.problem.sentence
     assert name_source.objects is not None
-    server.throttle_every_nth = 1
+    api_session.throttle_every_nth = 1
     await run_for(name_source, 5)
     assert name_source.objects is None

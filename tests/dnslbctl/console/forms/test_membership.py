@@ -305,14 +305,14 @@ def test_transfer_form_warns_about_lagging_or_differing_target(daemon: Daemon) -
     run_console(daemon.path, scenario)
 
 
-@pytest.mark.parametrize("election", ["singleton", "k8s"])
-def test_membership_keys_show_notice_without_raft(daemon: Daemon, election: str) -> None:
+@pytest.mark.parametrize("election_mode", ["singleton", "k8s"])
+def test_membership_keys_show_notice_without_raft(daemon: Daemon, election_mode: str) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         for key in ("a", "n", "t", "m", "r"):
             await driver.press("3", key)
             assert driver.form_count == 0
             driver.clock_s[0] += 5
-        refusal = f"membership commands need Raft; this instance uses election = {election}"
+        refusal = f"membership commands need Raft; this instance uses election = {election_mode}"
         assert driver.notifications == [refusal] * 5
 
     run_console(daemon.path, scenario)

@@ -21,9 +21,9 @@ from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed, not_checked
 from dnslb.sources.receiver.codec import WireMonitors, parse_monitors
 from tests.patience import WAIT_TIMEOUT_S
-from tests.system.servers.named import NamedZone, StartNamed, named
+from tests.system.servers.named import NamedZone, StartNamed, start_named
 
-__all__ = ["named"]
+__all__ = ["start_named"]
 WWW = "www.example.org"
 RECORDS = """
 up A 127.0.0.1
@@ -53,10 +53,10 @@ async def respond(requests: list[bytes], stream: trio.SocketStream) -> None:
 
 
 async def test_target_is_checked_at_its_addresses_and_must_resolve(
-    named: StartNamed, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+    start_named: StartNamed, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr(resolver_module, "_is_unusable", lambda ip: False)
-    server, requests = named(NamedZone("example.org", RECORDS)), list[bytes]()
+    server, requests = start_named(NamedZone("example.org", RECORDS)), list[bytes]()
     resolver = SystemResolver(
         ResolvConf((server.address[0],), timeout_s=WAIT_TIMEOUT_S), server.port
     )

@@ -23,7 +23,7 @@ from tests.sources.statuses import HTTP_MONITOR, to_wire
 
 
 @pytest.fixture
-def plugin(tmp_path: Path) -> Path:
+def plugin_path(tmp_path: Path) -> Path:
     """Write a plugin that prints its arguments, and exits with the last of them."""
     path = tmp_path / "check_it"
     path.write_text('#!/bin/sh\necho "STATE - $1 $2$TOKEN | time=0.1"\nexit $3\n')
@@ -46,23 +46,23 @@ def monitor(text: str) -> Monitor:
     ],
 )
 async def test_exit_code_determines_health_and_message(
-    plugin: Path,
+    plugin_path: Path,
     exit_code: int,
     is_healthy: bool | None,
     message: str,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("TOKEN", "s3cret")
-    exec_monitor = monitor(f"exec://192.0.2.1:25{plugin} {{host}} '{{port}} a' {exit_code}")
+    exec_monitor = monitor(f"exec://192.0.2.1:25{plugin_path} {{host}} '{{port}} a' {exit_code}")
     result = await http_check_paths.check_without_task(exec_monitor)
-    assert health_and_message(result) == (is_healthy, message.format(plugin))
+    assert health_and_message(result) == (is_healthy, message.format(plugin_path))
 
 
-async def test_additional_exit_codes_can_be_configured_as_down(plugin: Path) -> None:
+async def test_additional_exit_codes_can_be_configured_as_down(plugin_path: Path) -> None:
     """Without a response, Debian's check_dig reports WARNING and its check_time UNKNOWN."""
     for exit_code, is_healthy in ((0, True), (1, False), (2, False), (3, False), (4, None)):
         exec_monitor = replace(
-            monitor(f"exec://192.0.2.1{plugin} a b {exit_code}"), dead_codes=(1, 3)
+            monitor(f"exec://192.0.2.1{plugin_path} a b {exit_code}"), dead_codes=(1, 3)
         )
         assert (await check_once(exec_monitor, CheckContext(TrustStore()))).healthy is is_healthy
 
@@ -83,7 +83,7 @@ async def test_slow_command_times_out() -> None:
 
 
 async def test_concurrent_commands_are_limited(
-    plugin: Path, monkeypatch: pytest.MonkeyPatch
+    plugin_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     running_count = peak_count = 0
 
@@ -97,7 +97,7 @@ async def test_concurrent_commands_are_limited(
 
     monkeypatch.setattr(exec_check, "check", fake_check)
     monitors = [
-        monitor(f"exec://192.0.2.1{plugin} {i}") for i in range(3 * exec_check.CONCURRENCY_MAX)
+        monitor(f"exec://192.0.2.1{plugin_path} {i}") for i in range(3 * exec_check.CONCURRENCY_MAX)
     ]
     assert len(await http_check_paths.check_all(monitors)) == len(monitors)
     assert peak_count == exec_check.CONCURRENCY_MAX

@@ -65,7 +65,7 @@ class NginxSite(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory) -> Iterator[NginxSite]:
+def nginx_site(tmp_path_factory) -> Iterator[NginxSite]:
     directory, ca = tmp_path_factory.mktemp("nginx"), trustme.CA()
     ports_by_name = dict(zip(PORT_NAMES, free_ports(len(PORT_NAMES)), strict=True))
     ca.cert_pem.write_to_path(directory / "ca.pem")
@@ -97,16 +97,19 @@ def as_received_by_agent(monitor):
     ("protocol", "path"), [("http", "/page"), ("https", "/page"), ("http", "/moved")]
 )
 async def test_every_http_connection_begins_with_the_header(
-    site, protocol, path, proxy_version, address
+    nginx_site, protocol, path, proxy_version, address
 ):
-    monitor = site.monitor(protocol, protocol, path, body=f"from [{address}]")
+    monitor = nginx_site.monitor(protocol, protocol, path, body=f"from [{address}]")
     assert (await check(monitor)).healthy is False
     assert (await check(replace(monitor, proxy_protocol=proxy_version))).healthy
 
 
-async def test_tls_and_scripted_checks_send_the_header(site):
+async def test_tls_and_scripted_checks_send_the_header(nginx_site):
     script_fields = {"send": "GET /page HTTP/1.0\r\n\r\n", "expect_text": "200 OK"}
-    for monitor in site.monitor("tls", "https"), site.monitor("tcp", "http", **script_fields):
+    for monitor in (
+        nginx_site.monitor("tls", "https"),
+        nginx_site.monitor("tcp", "http", **script_fields),
+    ):
         assert (await check(monitor)).healthy is False
         assert (await check(replace(monitor, proxy_protocol="v2"))).healthy
 
@@ -135,32 +138,32 @@ def test_every_auto_detected_check_keeps_the_header():
     assert [candidate.monitor.proxy_protocol for candidate in candidates] == ["v2"] * 3
 
 
-async def test_renewed_client_certificate_is_used_without_a_restart(site, tmp_path):
-    trust_store, cert_paths = TrustStore(), issue_client_cert(site.ca, tmp_path, "first")
+async def test_renewed_client_certificate_is_used_without_a_restart(nginx_site, tmp_path):
+    trust_store, cert_paths = TrustStore(), issue_client_cert(nginx_site.ca, tmp_path, "first")
     old_monitor, new_monitor = (
-        site.monitor("https", "mutual", "/", body=f"CN={name}", certificate=cert_paths)
+        nginx_site.monitor("https", "mutual", "/", body=f"CN={name}", certificate=cert_paths)
         for name in ("first", "second")
     )
     assert (await check(old_monitor, trust_store)).healthy
-    issue_client_cert(site.ca, tmp_path, "second")
+    issue_client_cert(nginx_site.ca, tmp_path, "second")
     with trio.fail_after(WAIT_TIMEOUT_S):
         while not (await check(new_monitor, trust_store)).healthy:
             pass  # The files are reloaded in the background.
 
 
 @pytest.mark.parametrize("cert_problem", ["expired", "other CA"])
-async def test_rejected_client_certificate_gives_no_vote(site, tmp_path, cert_problem):
+async def test_rejected_client_certificate_gives_no_vote(nginx_site, tmp_path, cert_problem):
     if cert_problem == "expired":
         cert_paths = issue_client_cert(
-            site.ca, tmp_path, not_after=datetime(2020, 1, 1, tzinfo=UTC)
+            nginx_site.ca, tmp_path, not_after=datetime(2020, 1, 1, tzinfo=UTC)
         )
     else:
         cert_paths = issue_client_cert(trustme.CA(), tmp_path)
     # nginx rejects a certificate with an error page, and other servers with a TLS alert.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(site.directory / "server.pem")
+    context.load_cert_chain(nginx_site.directory / "server.pem")
     context.verify_mode = ssl.CERT_REQUIRED
-    site.ca.configure_trust(context)
+    nginx_site.ca.configure_trust(context)
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
     def reject_one_client():
@@ -185,18 +188,22 @@ async def test_rejected_client_certificate_gives_no_vote(site, tmp_path, cert_pr
     async with listener, trio.open_nursery() as nursery:
         nursery.start_soon(trio.to_thread.run_sync, reject_one_client)
         for port in ("mutual", listener.socket.getsockname()[1]):
-            result = await check(site.monitor("https", port, "/", certificate=cert_paths))
+            result = await check(nginx_site.monitor("https", port, "/", certificate=cert_paths))
             assert result.healthy is None
             assert "rejects the check's client certificate" in result.message
 
 
 @pytest.mark.parametrize("protocol", ["https", "tls"])
 async def test_hang_up_fails_only_if_the_client_certificate_is_known_to_be_good(
-    site, tmp_path, protocol, monkeypatch
+    nginx_site, tmp_path, protocol, monkeypatch
 ):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(site.directory / "server.pem")
-    trust_store, cert_paths, responses = TrustStore(), issue_client_cert(site.ca, tmp_path), [b""]
+    context.load_cert_chain(nginx_site.directory / "server.pem")
+    trust_store, cert_paths, responses = (
+        TrustStore(),
+        issue_client_cert(nginx_site.ca, tmp_path),
+        [b""],
+    )
 
     async def serve(stream):
         await stream.receive_some()
@@ -204,7 +211,7 @@ async def test_hang_up_fails_only_if_the_client_certificate_is_known_to_be_good(
 
     async def is_healthy(port):
         script_fields = {"send": "GET\r\n"} if protocol == "tls" else {}
-        monitor = site.monitor(protocol, port, certificate=cert_paths, **script_fields)
+        monitor = nginx_site.monitor(protocol, port, certificate=cert_paths, **script_fields)
         return (await check(monitor, trust_store)).healthy
 
     async with endpoints.run_endpoint(serve, context) as port:
@@ -221,9 +228,9 @@ async def test_hang_up_fails_only_if_the_client_certificate_is_known_to_be_good(
         assert await is_healthy(port) is False
 
 
-async def test_alert_is_read_although_the_server_has_reset_the_connection(site, tmp_path):
+async def test_alert_is_read_although_the_server_has_reset_the_connection(nginx_site, tmp_path):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(site.directory / "server.pem")
+    context.load_cert_chain(nginx_site.directory / "server.pem")
     context.verify_mode = ssl.CERT_REQUIRED
     reset_sent = trio.Event()
 
@@ -241,8 +248,8 @@ async def test_alert_is_read_although_the_server_has_reset_the_connection(site, 
 
     with socket.create_server(("127.0.0.1", 0)) as server, trio.fail_after(WAIT_TIMEOUT_S):
         server.settimeout(WAIT_TIMEOUT_S)
-        monitor = site.monitor(
-            "tls", server.getsockname()[1], certificate=issue_client_cert(site.ca, tmp_path)
+        monitor = nginx_site.monitor(
+            "tls", server.getsockname()[1], certificate=issue_client_cert(nginx_site.ca, tmp_path)
         )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(trio.to_thread.run_sync, reject_one_client)
@@ -253,19 +260,19 @@ async def test_alert_is_read_although_the_server_has_reset_the_connection(site, 
 
 @pytest.mark.parametrize(("days_to_expiry", "warning_count"), [(3, 1), (30, 0), (30 * 365, 0)])
 async def test_dnslb_check_warns_before_the_client_certificate_expires(
-    site, tmp_path, days_to_expiry, warning_count
+    nginx_site, tmp_path, days_to_expiry, warning_count
 ):
     not_after = datetime.now(UTC) + timedelta(days_to_expiry)
-    cert_paths = issue_client_cert(site.ca, tmp_path, not_after=not_after)
-    monitor = site.monitor("https", "mutual", "/", certificate=cert_paths)
+    cert_paths = issue_client_cert(nginx_site.ca, tmp_path, not_after=not_after)
+    monitor = nginx_site.monitor("https", "mutual", "/", certificate=cert_paths)
     lb = LoadBalancer("www.example.org", (Endpoint(monitor, monitor.host),))
     notices = (await check_endpoints_once([lb])).notices
     text = f"{cert_paths[0]} has the expiry date {not_after:%Y-%m-%d %H:%M}Z"
     assert [text in notice.sentence for notice in notices] == [True] * warning_count
 
 
-async def test_agent_gets_no_paths_and_presents_its_own_certificate(site, tmp_path):
-    monitor = site.monitor(
+async def test_agent_gets_no_paths_and_presents_its_own_certificate(nginx_site, tmp_path):
+    monitor = nginx_site.monitor(
         "https", "mutual", "/", body="CN=agent", certificate=("/secret/a.crt", "/secret/a.key")
     )
     monitor_json, agent_monitor = as_received_by_agent(monitor)
@@ -274,24 +281,24 @@ async def test_agent_gets_no_paths_and_presents_its_own_certificate(site, tmp_pa
     no_cert_result = await check(agent_monitor)
     assert no_cert_result.healthy is None
     assert "--client-crt" in no_cert_result.message
-    trust_store = TrustStore(agent_certificate=issue_client_cert(site.ca, tmp_path, "agent"))
+    trust_store = TrustStore(agent_certificate=issue_client_cert(nginx_site.ca, tmp_path, "agent"))
     assert (await check(agent_monitor, trust_store)).healthy
 
 
-async def test_missing_certificate_file_gives_no_vote(site, tmp_path):
+async def test_missing_certificate_file_gives_no_vote(nginx_site, tmp_path):
     missing_path = str(tmp_path / "gone.pem")
     result = await check(
-        site.monitor("https", "mutual", "/", certificate=(missing_path, missing_path))
+        nginx_site.monitor("https", "mutual", "/", certificate=(missing_path, missing_path))
     )
     assert result.healthy is None
     assert missing_path in result.message
 
 
-def test_older_agents_find_no_url_for_these_checks(site):
+def test_older_agents_find_no_url_for_these_checks(nginx_site):
     for monitor in (
-        site.monitor("tcp", "http", proxy_protocol="v2"),
-        site.monitor("https", "https", proxy_protocol="v1"),
-        site.monitor("https", "mutual", certificate=AGENT_CERTIFICATE),
+        nginx_site.monitor("tcp", "http", proxy_protocol="v2"),
+        nginx_site.monitor("https", "https", proxy_protocol="v1"),
+        nginx_site.monitor("https", "mutual", certificate=AGENT_CERTIFICATE),
     ):
         monitor_json, agent_monitor = as_received_by_agent(monitor)
         assert not monitor_json.keys() & {"url", "check"}

@@ -37,36 +37,38 @@ server {
 
 
 @pytest.fixture(scope="module")
-def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
+def nginx_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     directory, (port,) = tmp_path_factory.mktemp("nginx"), free_ports(1)
     (directory / "latin.html.gz").write_bytes(gzip.compress("Grüße".encode("latin-1") * 20))
     with running_nginx(directory, NGINX_CONFIG_TEMPLATE % {"port": port}):
         yield port
 
 
-async def test_cookies_are_returned_within_the_redirects_of_a_check(port: int) -> None:
-    assert (await check_both_ways(Monitor("http", "127.0.0.1", port, "/login"))).healthy
+async def test_cookies_are_returned_within_the_redirects_of_a_check(nginx_port: int) -> None:
+    assert (await check_both_ways(Monitor("http", "127.0.0.1", nginx_port, "/login"))).healthy
 
 
-async def test_cookies_are_added_to_a_configured_cookie_header(port: int) -> None:
+async def test_cookies_are_added_to_a_configured_cookie_header(nginx_port: int) -> None:
     options = HttpOptions(headers=(("cookie", SourcedValue("", "a=1")),), body="a=1; seen=ü")
     assert (
-        await check_both_ways(Monitor("http", "127.0.0.1", port, "/login", http=options))
+        await check_both_ways(Monitor("http", "127.0.0.1", nginx_port, "/login", http=options))
     ).healthy
 
 
 @pytest.mark.parametrize(("text", "is_healthy"), [("Grüße", True), ("Größe", False)])
-async def test_body_is_decompressed_and_decoded(port: int, text: str, is_healthy: bool) -> None:
-    monitor = Monitor("http", "127.0.0.1", port, "/latin.html", http=HttpOptions(body=text))
+async def test_body_is_decompressed_and_decoded(
+    nginx_port: int, text: str, is_healthy: bool
+) -> None:
+    monitor = Monitor("http", "127.0.0.1", nginx_port, "/latin.html", http=HttpOptions(body=text))
     assert (await check_both_ways(monitor)).healthy is is_healthy
 
 
 @pytest.mark.parametrize(("address", "is_followed"), [("192.0.2.1", True), ("192.0.2.2", False)])
 async def test_redirect_is_followed_to_a_name_with_the_same_address(
-    port: int, address: str, is_followed: bool
+    nginx_port: int, address: str, is_followed: bool
 ) -> None:
-    apex_monitor = Monitor("http", "127.0.0.1", port, "/", host_header="example.org")
-    www_monitor = Monitor("tcp", "127.0.0.1", port)
+    apex_monitor = Monitor("http", "127.0.0.1", nginx_port, "/", host_header="example.org")
+    www_monitor = Monitor("tcp", "127.0.0.1", nginx_port)
     monitors = MonitorList.of(
         [
             LoadBalancer("example.org", (Endpoint(apex_monitor, "192.0.2.1"),)),

@@ -25,7 +25,7 @@ SERVE_OK = endpoints.make_responder(OK_RESPONSE)
 
 
 @pytest.fixture(scope="module")
-def trust(tmp_path_factory: pytest.TempPathFactory) -> TrustStore:
+def trust_store(tmp_path_factory: pytest.TempPathFactory) -> TrustStore:
     path = tmp_path_factory.mktemp("trust") / "ca.pem"
     TRUSTED_CA.cert_pem.write_to_path(path)
     return TrustStore(TlsFiles(ca=path))
@@ -42,25 +42,25 @@ async def run_check(
         return await http.check(monitor, trust_store)
 
 
-async def test_certificate_for_ip_address_is_accepted(trust: TrustStore) -> None:
-    result = await run_check(trust, TRUSTED_CA.issue_cert("127.0.0.1"))
+async def test_certificate_for_ip_address_is_accepted(trust_store: TrustStore) -> None:
+    result = await run_check(trust_store, TRUSTED_CA.issue_cert("127.0.0.1"))
     assert health_and_message(result) == (True, "success")
 
 
-async def test_certificate_for_host_header_is_accepted(trust: TrustStore) -> None:
+async def test_certificate_for_host_header_is_accepted(trust_store: TrustStore) -> None:
     certificate = TRUSTED_CA.issue_cert("www.example.org")
-    assert (await run_check(trust, certificate, "www.example.org")).healthy
-    assert (await run_check(trust, certificate, "www.example.org:8443")).healthy
+    assert (await run_check(trust_store, certificate, "www.example.org")).healthy
+    assert (await run_check(trust_store, certificate, "www.example.org:8443")).healthy
 
 
-async def test_the_host_header_is_the_server_name_sent(trust: TrustStore) -> None:
+async def test_the_host_header_is_the_server_name_sent(trust_store: TrustStore) -> None:
     ssl_context = endpoints.tls_context(TRUSTED_CA.issue_cert("www.example.org", "127.0.0.1"))
     server_names: list[str | None] = []
     ssl_context.sni_callback = lambda _, name, __: server_names.append(name)
     async with endpoints.run_endpoint(endpoints.make_responder(OK_RESPONSE), ssl_context) as port:
         for host_header in ("www.example.org", None):
             monitor = Monitor("https", "127.0.0.1", port, host_header=host_header)
-            assert (await http.check(monitor, trust)).healthy
+            assert (await http.check(monitor, trust_store)).healthy
     assert server_names == ["www.example.org", None]
 
 
@@ -97,20 +97,23 @@ async def test_the_host_header_is_the_server_name_sent(trust: TrustStore) -> Non
     ],
 )
 async def test_invalid_certificate_fails_check_with_reason(
-    trust: TrustStore, certificate: trustme.LeafCert, host_header: str | None, reason: str
+    trust_store: TrustStore, certificate: trustme.LeafCert, host_header: str | None, reason: str
 ) -> None:
-    assert health_and_message(await run_check(trust, certificate, host_header)) == (False, reason)
+    assert health_and_message(await run_check(trust_store, certificate, host_header)) == (
+        False,
+        reason,
+    )
 
 
 @pytest.mark.parametrize("now_wall", [0.0, 2e9])
 async def test_certificate_error_with_clock_years_behind_yields_unknown(
-    trust: TrustStore, now_wall: float, monkeypatch: pytest.MonkeyPatch
+    trust_store: TrustStore, now_wall: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a boot with an empty clock battery, every https endpoint would otherwise be down."""
     monkeypatch.setattr(http, "wall_s", lambda: now_wall)
     not_before = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=9)
     certificate = TRUSTED_CA.issue_cert("127.0.0.1", not_before=not_before)
-    assert (await run_check(trust, certificate)).healthy is (None if now_wall == 0 else False)
+    assert (await run_check(trust_store, certificate)).healthy is (None if now_wall == 0 else False)
 
 
 @pytest.mark.parametrize(
@@ -118,32 +121,32 @@ async def test_certificate_error_with_clock_years_behind_yields_unknown(
     [(60, 30, False), (80, 10, True), (3, 3, False), (5.5, 0.5, True)],
 )
 async def test_certificate_that_expires_soon_is_recorded(
-    trust: TrustStore, age_days: float, days_until_expiry: float, expires_soon: bool
+    trust_store: TrustStore, age_days: float, days_until_expiry: float, expires_soon: bool
 ) -> None:
     now = datetime.datetime.now(datetime.UTC)
     not_after = now + datetime.timedelta(days=days_until_expiry)
     certificate = TRUSTED_CA.issue_cert(
         "127.0.0.1", not_before=now - datetime.timedelta(days=age_days), not_after=not_after
     )
-    assert (await run_check(trust, certificate)).healthy
-    assert list(trust.expiries.values()) == [int(not_after.timestamp())] * expires_soon
-    trust.retain_expiries(())
-    assert not trust.expiries
+    assert (await run_check(trust_store, certificate)).healthy
+    assert list(trust_store.expiries.values()) == [int(not_after.timestamp())] * expires_soon
+    trust_store.retain_expiries(())
+    assert not trust_store.expiries
 
 
-async def test_endpoint_without_tls_fails_check(trust: TrustStore) -> None:
+async def test_endpoint_without_tls_fails_check(trust_store: TrustStore) -> None:
     async def serve(stream: trio.abc.Stream) -> None:
         await stream.receive_some(10)
         await stream.send_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
 
     async with endpoints.run_endpoint(serve) as port:
-        result = await http.check(Monitor("https", "127.0.0.1", port), trust)
+        result = await http.check(Monitor("https", "127.0.0.1", port), trust_store)
     assert health_and_message(result) == (False, "the peer does not speak TLS")
 
 
 @pytest.mark.parametrize("closes_before_handshake", [True, False])
 async def test_disconnect_before_response_fails_check(
-    trust: TrustStore, closes_before_handshake: bool
+    trust_store: TrustStore, closes_before_handshake: bool
 ) -> None:
     certificate = TRUSTED_CA.issue_cert("127.0.0.1")
 
@@ -151,12 +154,12 @@ async def test_disconnect_before_response_fails_check(
         if not closes_before_handshake:
             await stream.receive_some(4096)
 
-    result = await run_check(trust, certificate, serve=disconnect)
+    result = await run_check(trust_store, certificate, serve=disconnect)
     assert health_and_message(result) == (False, "connection closed without a response")
 
 
-async def test_host_header_invalid_as_server_name_yields_unknown(trust: TrustStore) -> None:
-    result = await run_check(trust, TRUSTED_CA.issue_cert("127.0.0.1"), ".example.org")
+async def test_host_header_invalid_as_server_name_yields_unknown(trust_store: TrustStore) -> None:
+    result = await run_check(trust_store, TRUSTED_CA.issue_cert("127.0.0.1"), ".example.org")
     assert result.healthy is None
     assert result.message == "not checked: '.example.org' is not a valid TLS server name"
 

@@ -67,7 +67,7 @@ async def open_site(
 
 
 @pytest.fixture(scope="module")
-def trust(tmp_path_factory: pytest.TempPathFactory) -> TrustStore:
+def trust_store(tmp_path_factory: pytest.TempPathFactory) -> TrustStore:
     path = tmp_path_factory.mktemp("trust") / "ca.pem"
     TRUSTED_CA.cert_pem.write_to_path(path)
     return TrustStore(TlsFiles(ca=path))
@@ -228,16 +228,18 @@ async def test_redirect_limit_matches_go_http_client() -> None:
         assert len(site.requests) == 10
 
 
-async def test_redirect_to_https_verifies_certificate_for_target_host(trust: TrustStore) -> None:
+async def test_redirect_to_https_verifies_certificate_for_target_host(
+    trust_store: TrustStore,
+) -> None:
     """The certificate has to be for the host that the redirect names, as for any https check."""
     async with open_site({"/": 200}, "www.example.org", "127.0.0.1") as https_site:
         for host in ("127.0.0.1", "www.example.org"):
             async with open_site({"/healthz": f"https://{host}:{https_site.port}/"}) as site:
-                assert health_and_message(await run_check(site, trust)) == (True, "success")
+                assert health_and_message(await run_check(site, trust_store)) == (True, "success")
     async with open_site({"/": 200}, "other.example.org") as https_site:
         location = f"https://127.0.0.1:{https_site.port}/"
         async with open_site({"/healthz": location}) as site:
-            assert health_and_message(await run_check(site, trust)) == (
+            assert health_and_message(await run_check(site, trust_store)) == (
                 False,
                 (
                     f"redirected to {location}: the certificate was rejected: "
