@@ -274,7 +274,7 @@ class Provider(Protocol):
         """
 
 
-class ConditionProbe(Protocol):
+class ConditionalWriteProbe(Protocol):
     """Tests whether a service refuses a write that depends on an outdated record.
 
     It uses a TXT record at ``name`` in place of the ownership marker. Raises `ProviderError`.
@@ -306,7 +306,7 @@ class ReportSource(Protocol):
 
 
 PublishState = Callable[[StoredState, float], None]
-"""Callback that receives the stored state and the age in seconds of its `GuardMemory`."""
+"""Callback that receives the stored state and the age in seconds of its `GuardState`."""
 
 
 class StateStore(Protocol):

@@ -23,7 +23,7 @@ EXIT_PIPE_CLOSED = 141
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run `dnslbctl` with the given arguments (default: `sys.argv`) and return the exit code."""
-    return _run_guarded(_run, [*(sys.argv[1:] if argv is None else argv)])
+    return _run_guarded(_run_dnslbctl, [*(sys.argv[1:] if argv is None else argv)])
 
 
 def _run_guarded(run: Callable[[list[str]], int], argv: list[str]) -> int:
@@ -48,11 +48,11 @@ def _run_guarded(run: Callable[[list[str]], int], argv: list[str]) -> int:
         return EXIT_OUTPUT_LOST
 
 
-def _run(argv: list[str]) -> int:
+def _run_dnslbctl(argv: list[str]) -> int:
     from dnslbctl import cli  # noqa: PLC0415 - a ^C during these imports is caught, too
 
     try:
-        return _dispatch(cli.parse(argv))
+        return _dispatch(cli.parse_args(argv))
     except cli.UsageError as error:
         spec = cli.find_command(error.command)
         usage = f"usage: {spec.usage}" if spec else "see dnslbctl --help for the list of commands"
@@ -73,7 +73,7 @@ def _dispatch(cmdline: Invocation) -> int:
         from dnslbctl import help_text  # noqa: PLC0415 - as above
 
         spec = cli.find_command(cmdline.command)
-        print(help_text.help_for(spec) if spec else help_text.main_help())
+        print(help_text.command_help(spec) if spec else help_text.main_help())
         return 0
     from dnslbctl.client import Failed  # noqa: PLC0415
     from dnslbctl.command import commands  # noqa: PLC0415 - help and usage need neither

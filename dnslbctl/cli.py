@@ -107,7 +107,7 @@ class Invocation:
 
     def get_seconds(self, option: str, default_s: float) -> float:
         """Return the value of a duration option in seconds, or `default_s` if it was not given."""
-        return duration_s(self.options[option]) if option in self.options else default_s
+        return parse_duration_s(self.options[option]) if option in self.options else default_s
 
 
 _OUTPUT_FORMATS = ("text", "json")
@@ -325,7 +325,7 @@ def find_option(name: str, options: Sequence[Option]) -> Option | None:
     return next((option for option in options if option.name in (name, f"-{name}")), None)
 
 
-def parse(argv: Sequence[str]) -> Invocation:
+def parse_args(argv: Sequence[str]) -> Invocation:
     """Parse the arguments after the program name, raising `UsageError` if they are invalid."""
     options: dict[str, str] = {}
     extra_args = _extract_options([*argv], OPTIONS, options, "", stop=True)
@@ -474,7 +474,7 @@ def check_options(invocation: Invocation) -> None:
     for name in ("--timeout", "--for"):
         if name in options and (name, options[name]) != ("--for", FOREVER):
             try:
-                duration_s(options[name])
+                parse_duration_s(options[name])
             except ValueError as error:
                 raise UsageError(f"{name}: {error}", command) from error
     target_flags = [name for name in ("--socket", "--address", "--leader") if name in options]
@@ -487,7 +487,7 @@ def check_options(invocation: Invocation) -> None:
         raise UsageError("--ca, --crt and --key must be given together", command)
 
 
-def duration_s(text: str) -> float:
+def parse_duration_s(text: str) -> float:
     """Convert a duration such as `90`, `1.5`, `30m`, `1h30m` or `7d` to seconds.
 
     Raises ValueError if it is malformed, zero or longer than ten years.

@@ -72,7 +72,7 @@ def complete_words(words: Sequence[str], connect: Callable[[Mapping[str, str]], 
     if option is None and word.startswith("-"):
         name, equals_sign, _ = word.partition("=")
         if not equals_sign:
-            return _lines(_option_candidates(command_line.options, word), word)
+            return _candidate_lines(_option_candidates(command_line.options, word), word)
         option, prefix = cli.find_option(name, command_line.options), f"{name}="
         if option is None:
             return []
@@ -82,7 +82,7 @@ def complete_words(words: Sequence[str], connect: Callable[[Mapping[str, str]], 
 
     if option is None:
         help_by_candidate = _arg_candidates(command_line, word, api_get)
-        return [FILES] if FILES in help_by_candidate else _lines(help_by_candidate, word)
+        return [FILES] if FILES in help_by_candidate else _candidate_lines(help_by_candidate, word)
     # These options take a comma-separated list, so complete only its last item.
     if option.choices or option.completion == "sites":
         prefix += word.removeprefix(prefix).rpartition(",")[0]
@@ -90,10 +90,10 @@ def complete_words(words: Sequence[str], connect: Callable[[Mapping[str, str]], 
     values = dict.fromkeys(option.choices, "") or candidates_of_kind(option.completion, api_get)
     if FILES in values:
         return [FILES]
-    return _lines({f"{prefix}{value}": text for value, text in values.items()}, word)
+    return _candidate_lines({f"{prefix}{value}": text for value, text in values.items()}, word)
 
 
-def _lines(help_by_candidate: Mapping[str, str], word: str) -> list[str]:
+def _candidate_lines(help_by_candidate: Mapping[str, str], word: str) -> list[str]:
     return [
         f"{candidate}\t{sanitize(text)}" if text else candidate
         for candidate, text in help_by_candidate.items()

@@ -45,13 +45,13 @@ def main_help() -> str:
     return "\n".join([*lines, *FOOTER_LINES])
 
 
-def help_for(spec: CommandSpec) -> str:
+def command_help(spec: CommandSpec) -> str:
     """Return the text of `dnslbctl COMMAND --help`."""
     details, *examples = COMMAND_HELP[spec.name]
     description = f"{spec.text[0].upper()}{spec.text[1:]}. {details}"
     lines = [f"usage: {spec.usage}", "", *textwrap.wrap(description, 80, break_on_hyphens=False)]
     if spec.name == "raft":
-        lines += ["", "commands:", *raft_usage.help_lines()]
+        lines += ["", "commands:", *raft_usage.command_list_lines()]
     if spec.options:
         lines += ["", "options:", *_option_lines(spec.options)]
     if spec.name not in (*cli.DELEGATED_COMMANDS, "completion"):

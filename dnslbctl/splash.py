@@ -12,7 +12,7 @@ from dnslbctl.client import Client, Failed
 from dnslbctl.pages.status import status_page
 from dnslbctl.text.output import Terminal
 
-_ENTER_SCREEN, _LEAVE_SCREEN = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?25l", "\x1b[?25h\x1b[?1049l"
+_ENTER_ALTERNATE_SCREEN, _LEAVE_SCREEN = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?25l", "\x1b[?25h\x1b[?1049l"
 """Escape sequences that enter and leave the alternate screen, hiding the cursor meanwhile."""
 
 
@@ -47,7 +47,7 @@ class SplashScreen:
         with self._lock:
             if not self._has_ended:
                 self._is_painted = True
-                sys.stdout.write(_ENTER_SCREEN + "\r\n".join(lines))
+                sys.stdout.write(_ENTER_ALTERNATE_SCREEN + "\r\n".join(lines))
                 sys.stdout.flush()
 
     def _restore_and_exit(self) -> None:

@@ -12,7 +12,7 @@ import ssl
 from dnslbctl.errors import Failed
 
 # Why we reject the member's certificate, by X509_V_ERR_* code (x509_vfy.h).
-_VERIFY_MESSAGES = {
+_CERT_VERIFY_ERROR_MESSAGES = {
     9: "is not valid yet (check the clocks)",
     10: "has expired",
     18: "is self-signed, not issued by the CA in --ca",
@@ -87,7 +87,7 @@ class Credentials:
     def explain_handshake_error(self, error: OSError) -> str:
         """Explain a failed handshake, or return "" if TLS was not the cause."""
         if isinstance(error, ssl.SSLCertVerificationError):
-            problem = _VERIFY_MESSAGES.get(error.verify_code, error.verify_message)
+            problem = _CERT_VERIFY_ERROR_MESSAGES.get(error.verify_code, error.verify_message)
             return f"its certificate {problem}"
         if isinstance(error, ConnectionError):
             return _CLOSED_MESSAGE

@@ -13,7 +13,7 @@ import pytest
 from dnslb.model.views.status import StatusAlert
 
 _ALERTING_MODULES = ("dnslb.decide", "dnslb.daemon", "dnslb.election", "dnslb.providers")
-_FLAW_PATTERN = re.compile(
+_TEXT_DEFECT_PATTERN = re.compile(
     r"""
     \ object\ at\ 0x | <class\ ' | <\w+\.\w+:\        # objects, classes and enum members
     | \b[A-Z]\w+\((\w+=|['"])                         # Name(field=...) and Error('...')
@@ -26,9 +26,9 @@ _FLAW_PATTERN = re.compile(
 
 
 @lru_cache(maxsize=4096)
-def find_flaw(text: str) -> str | None:
+def find_text_defect(text: str) -> str | None:
     """Return the first part of ``text`` that is not meant for an operator, or None."""
-    match = _FLAW_PATTERN.search(text)
+    match = _TEXT_DEFECT_PATTERN.search(text)
     return None if match is None else match[0]
 
 
@@ -40,7 +40,7 @@ def _flawed_alerts() -> Iterator[set[str]]:
 
     def checking_new(cls: type[StatusAlert], *args: Any, **kwargs: Any) -> StatusAlert:
         alert = original_new(cls, *args, **kwargs)
-        if find_flaw(alert.sentence) or find_flaw(alert.next):
+        if find_text_defect(alert.sentence) or find_text_defect(alert.next):
             # Alerts that a test writes itself, or that come from a journal, are inputs.
             caller_frame = sys._getframe(1)
             if caller_frame.f_code.co_name == "new":

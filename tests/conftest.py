@@ -23,7 +23,7 @@ from dnslb.net.dns import resolver as resolver_module
 from tests import scheduling, skip_ledger
 from tests.alert_texts import _flawed_alerts, _readable_alerts
 from tests.system.kubernetes.kube_namespace import kube_namespace
-from tests.system.servers.kube_apiserver import SharedServer, kube_apiserver
+from tests.system.servers.kube_apiserver import SharedKubeServerPlugin, kube_apiserver
 
 __all__ = ["_flawed_alerts", "_readable_alerts", "kube_apiserver", "kube_namespace"]
 
@@ -135,4 +135,4 @@ def pytest_configure(config: pytest.Config) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     skip_ledger.pytest_configure(config)
     config.pluginmanager.register(scheduling)
-    config.pluginmanager.register(SharedServer(config))
+    config.pluginmanager.register(SharedKubeServerPlugin(config))

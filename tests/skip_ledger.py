@@ -13,7 +13,9 @@ from pathlib import Path
 import pytest
 
 ALLOWED_SKIPS_FILE = Path(__file__).with_name("allowed-skips")
-DEFAULT_REASON = re.compile(r"(Skipped:?)?\s*(unconditional skip|got empty parameter set.*)?")
+DEFAULT_SKIP_REASON_RE = re.compile(
+    r"(Skipped:?)?\s*(unconditional skip|got empty parameter set.*)?"
+)
 """What pytest reports for a skip whose author gave no reason."""
 
 
@@ -22,7 +24,7 @@ class MalformedAllowance(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class Allowance:
+class AllowedSkip:
     """One line of tests/allowed-skips: a pattern of node ids, in which only ``*`` is special."""
 
     pattern: str
@@ -33,7 +35,7 @@ class Allowance:
         return re.fullmatch(".*".join(literals), nodeid) is not None
 
 
-def parse_allowances(text: str) -> tuple[Allowance, ...]:
+def parse_allowances(text: str) -> tuple[AllowedSkip, ...]:
     """Read lines ``nodeid-pattern  # reason``; blank lines and whole-line comments are nothing.
 
     Raises `MalformedAllowance` for a line without a pattern or without a reason.
@@ -45,7 +47,7 @@ def parse_allowances(text: str) -> tuple[Allowance, ...]:
         pattern, _, reason = (part.strip() for part in line.partition(" # "))
         if not pattern or not reason:
             raise MalformedAllowance(f"line {lineno}: wanted 'nodeid-pattern  # reason': {line!r}")
-        allowances.append(Allowance(pattern, reason))
+        allowances.append(AllowedSkip(pattern, reason))
     return tuple(allowances)
 
 
@@ -53,11 +55,11 @@ def parse_allowances(text: str) -> tuple[Allowance, ...]:
 class SkipLedger:
     """A pytest plugin that compares every skip with the allowances. It is compared by identity."""
 
-    allowances: tuple[Allowance, ...]
+    allowances: tuple[AllowedSkip, ...]
     requires_allowance: bool
     unexplained_skips: list[str] = field(default_factory=list)
     disallowed_skips: list[str] = field(default_factory=list)
-    used_allowances: set[Allowance] = field(default_factory=set)
+    used_allowances: set[AllowedSkip] = field(default_factory=set)
     nodeids: list[str] = field(default_factory=list)
 
     def record_skip(self, nodeid: str, reason: str) -> None:
@@ -65,12 +67,12 @@ class SkipLedger:
             allowance for allowance in self.allowances if allowance.covers(nodeid)
         ]
         self.used_allowances.update(matching_allowances)
-        if DEFAULT_REASON.fullmatch(reason):
+        if DEFAULT_SKIP_REASON_RE.fullmatch(reason):
             self.unexplained_skips.append(nodeid)
         elif self.requires_allowance and not matching_allowances:
             self.disallowed_skips.append(f"{nodeid}: {reason}")
 
-    def unused_allowances(self) -> list[str]:
+    def describe_unused_allowances(self) -> list[str]:
         """Return the allowances that this run did not need, each with the reason."""
         return [
             f"{allowance.pattern}: the test ran"
@@ -116,7 +118,7 @@ class SkipLedger:
             ),
             (
                 "tests/allowed-skips: not needed by this run",
-                self.unused_allowances(),
+                self.describe_unused_allowances(),
                 {"yellow": True},
             ),
         )

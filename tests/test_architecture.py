@@ -20,7 +20,7 @@ import grimp
 import pytest
 
 from tests import tidy
-from tests.tidy import ROOT, Source
+from tests.tidy import ROOT, SourceFile
 
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 CONTRACTS_BY_ID = {
@@ -52,7 +52,7 @@ for directory in sys.argv[1:]:
 """
 
 
-def broken_contracts(directories: Iterable[Path]) -> dict[str, set[str]]:
+def find_broken_contracts(directories: Iterable[Path]) -> dict[str, set[str]]:
     """Name of the directory → the contracts that the packages in it break."""
     directories = list(directories)
     subprocess.run(
@@ -96,7 +96,7 @@ def make_tree(directory: Path, text_by_path: dict[str, str]) -> Path:
     return directory
 
 
-VIOLATIONS = [
+CONTRACT_VIOLATIONS = [
     ("layers", "dnslb/net/bad.py", "import dnslb.sources"),
     ("layers", "dnslb/sources/bad.py", "from dnslb import decide"),
     ("layers", "dnslb/providers/bad.py", "def late():\n    import dnslb.verify"),
@@ -148,7 +148,7 @@ def test_forbidden_imports_break_their_contract_and_allowed_ones_do_not(tmp_path
     files_by_tree: dict[str, dict[str, str]] = {"liberties": ALLOWED_IMPORTS}
     expected_by_tree: dict[str, set[str]] = {"liberties": set()}
     count_by_contract = Counter[str]()
-    for contract_id, path, text in VIOLATIONS:
+    for contract_id, path, text in CONTRACT_VIOLATIONS:
         count_by_contract[contract_id] += 1
         name = f"breaches {count_by_contract[contract_id]}"
         files_by_tree.setdefault(name, {})[
@@ -160,11 +160,11 @@ def test_forbidden_imports_break_their_contract_and_allowed_ones_do_not(tmp_path
             module = f"{package.replace('/', '.')}.bad_{count_by_contract.total()}"
             files_by_tree[name][f"{package}/other.py"] = f"import {module}"
     trees = [make_tree(tmp_path / name, tree_files) for name, tree_files in files_by_tree.items()]
-    assert broken_contracts(trees) == expected_by_tree
+    assert find_broken_contracts(trees) == expected_by_tree
 
 
 def test_every_contract_can_fail() -> None:
-    assert {contract_id for contract_id, _, _ in VIOLATIONS} == set(CONTRACTS_BY_ID)
+    assert {contract_id for contract_id, _, _ in CONTRACT_VIOLATIONS} == set(CONTRACTS_BY_ID)
 
 
 # ----------------------------------------------------------------------------- the import graph
@@ -393,31 +393,35 @@ ALLOWED_CLOCK_READS = {
 }
 
 
-def violations(source: Source) -> Iterator[str]:
+def find_tidy_violations(source: SourceFile) -> Iterator[str]:
     yield from tidy.postponed_work(source)
-    yield from tidy.build_path(source)
+    yield from tidy.find_build_paths(source)
     if not source.path.endswith(".py"):
         return
-    yield from tidy.long_line(source)
-    yield from tidy.unimplemented_code(source)
-    yield from tidy.long_function(source)
-    yield from tidy.imported_test_module(source)
+    yield from tidy.find_long_lines(source)
+    yield from tidy.find_unimplemented_code(source)
+    yield from tidy.find_long_functions(source)
+    yield from tidy.find_test_module_imports(source)
     if source.path.partition("/")[0] in PACKAGES:
-        yield from tidy.missing_docstring(source)
+        yield from tidy.find_missing_docstring(source)
         if source.path != "dnslb/net/clock.py":
-            yield from tidy.clock_reads(source, ALLOWED_CLOCK_READS.get(source.path, frozenset()))
+            yield from tidy.find_clock_reads(
+                source, ALLOWED_CLOCK_READS.get(source.path, frozenset())
+            )
 
 
 def test_every_file_is_tidy() -> None:
     """One test applies all rules, because parsing the files takes longer than checking them."""
-    assert_no_offenders(offence for source in tidy.sources() for offence in violations(source))
+    assert_no_offenders(
+        offence for source in tidy.sources() for offence in find_tidy_violations(source)
+    )
 
 
 def test_top_level_init_files_contain_only_the_same_version() -> None:
     init_files = list(tidy.sources(*(f"{package}/__init__.py" for package in PACKAGES)))
     assert len(init_files) == len(PACKAGES)
     assert_no_offenders(
-        offence for source in init_files for offence in tidy.extra_init_code(source)
+        offence for source in init_files for offence in tidy.find_extra_init_code(source)
     )
     assert len({source.text.splitlines()[-1] for source in init_files}) == 1, (
         "the two versions differ"

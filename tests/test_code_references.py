@@ -13,10 +13,10 @@ import pytest
 from tests.tidy import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
-SOURCES = sorted(
+SOURCE_PATHS = sorted(
     path for package in ("dnslb", "dnslbctl") for path in (ROOT / package).rglob("*.py")
 )
-PYTHON_FILES = [*SOURCES, *(ROOT / "tests").rglob("*.py"), *(ROOT / "docs").rglob("*.py")]
+PYTHON_FILES = [*SOURCE_PATHS, *(ROOT / "tests").rglob("*.py"), *(ROOT / "docs").rglob("*.py")]
 SUBPACKAGE_PATTERN = "|".join(
     path.name for path in (ROOT / "dnslb").iterdir() if path.is_dir() and path.name[0] != "_"
 )
@@ -49,7 +49,7 @@ def path_suffixes() -> set[str]:
 def class_sources() -> dict[str, str]:
     """Return the source text of the source's classes and type aliases, by name."""
     source_by_class = defaultdict(str)
-    for path in SOURCES:
+    for path in SOURCE_PATHS:
         for match in re.finditer(
             r"(?m)^(?:class )?([A-Z]\w+)[(: ].*\n(?:[ )\]].*\n|\n)*", path.read_text()
         ):
@@ -102,7 +102,7 @@ def test_missing_file_class_and_method_are_found():
 def test_modules_that_the_source_names_exist():
     missing_modules = {
         f"{path.relative_to(ROOT)}: {span}"
-        for path in SOURCES
+        for path in SOURCE_PATHS
         for span in re.findall(r"(?<!`)`([^`\n]+)`(?!`)", path.read_text())
         if MODULE_PATTERN.fullmatch(span) and not module_exists(span)
     }

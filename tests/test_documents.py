@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.config.config import FLAGS_BY_KEY, TABLES
+from dnslb.config.config import FLAGS_BY_TOML_KEY, TABLES
 from tests.tidy import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
@@ -31,7 +31,7 @@ def test_link_targets_exist(document: Path) -> None:
     assert [link for link in links if not (document.parent / link).exists()] == []
 
 
-def anchors(text: str) -> set[str]:
+def heading_anchors(text: str) -> set[str]:
     """The headings as GitHub makes anchors of them."""
     prose = re.sub(r"(?ms)^ *```.*?^ *```$", "", text)
     headings = re.findall(r"(?m)^#+ (.+)$", prose)
@@ -43,7 +43,7 @@ def test_links_lead_to_headings_that_exist(document: Path) -> None:
     broken_links = []
     for path, anchor in re.findall(r"\]\(([^)#:\s]*)#([^)\s]+)\)", document.read_text()):
         page = document.parent / path if path else document
-        if page.suffix == ".md" and anchor not in anchors(page.read_text()):
+        if page.suffix == ".md" and anchor not in heading_anchors(page.read_text()):
             broken_links.append(f"{path}#{anchor}")
     assert broken_links == []
 
@@ -65,7 +65,7 @@ def test_referenced_paths_tests_and_metrics_exist(document: Path) -> None:
 def test_examples_have_keys_that_exist(document: Path) -> None:
     for example in re.findall(r"(?ms)^ *```toml\n(.*?)^ *```$", document.read_text()):
         keys = tomllib.loads(example).keys()
-        assert keys - {*FLAGS_BY_KEY, *TABLES, "ttl"} == set()
+        assert keys - {*FLAGS_BY_TOML_KEY, *TABLES, "ttl"} == set()
 
 
 def is_existing_test(name: str) -> bool:

@@ -14,10 +14,10 @@ import dns.rrset
 import pytest
 
 from tests.bench.side_by_side.endpoints import CLOSED_LISTENER, KILLED_PROCESS, UNREACHABLE_HOST
-from tests.bench.side_by_side.figures import Measurements, as_markdown, table_rows
+from tests.bench.side_by_side.figures import Measurements, render_markdown_table, table_rows
 from tests.bench.side_by_side.observer import (
     MalformedResponse,
-    Observer,
+    ResponseObserver,
     make_query,
     parse_response,
 )
@@ -45,41 +45,41 @@ def test_dns_responses_are_parsed_into_address_sets() -> None:
 
 
 def test_observer_measures_failover_and_recovery_time() -> None:
-    observer = Observer()
+    observer = ResponseObserver()
     observer.record_response(frozenset({1, 2, 3}), 0.0)
     observer.mark_published_as_up()
-    observer.note_failure(2, 10.0)
+    observer.record_failure(2, 10.0)
     observer.record_response(frozenset({1, 2, 3}), 10.1)
     assert observer.is_waiting
     observer.record_response(frozenset({1, 3}), 10.25)
     assert observer.withdrawal_times_s == [0.25]
-    observer.note_recovery(2, 20.0)
+    observer.record_recovery(2, 20.0)
     observer.record_response(frozenset({1, 3}), 20.1)
     observer.record_response(frozenset({1, 2, 3}), 20.5)
     assert observer.republish_times_s == [0.5]
     assert not observer.is_waiting
-    assert (observer.counts.healthy_missing, observer.counts.down_republished) == (0, 0)
+    assert (observer.counts.healthy_missing_count, observer.counts.down_republished_count) == (0, 0)
 
 
 def test_wrong_responses_are_counted() -> None:
-    observer = Observer()
+    observer = ResponseObserver()
     observer.record_response(frozenset({1, 2, 3}), 0.0)
     observer.mark_published_as_up()
     observer.record_response(frozenset({1, 2}), 1.0)
     observer.record_response(None, 1.1)
-    assert (observer.counts.response_count, observer.counts.healthy_missing) == (2, 1)
-    observer.note_failure(2, 2.0)
+    assert (observer.counts.response_count, observer.counts.healthy_missing_count) == (2, 1)
+    observer.record_failure(2, 2.0)
     observer.record_response(frozenset({1, 3}), 2.1)
     observer.record_response(frozenset({1, 2, 3}), 2.2)
-    assert (observer.counts.healthy_missing, observer.counts.down_republished) == (1, 1)
+    assert (observer.counts.healthy_missing_count, observer.counts.down_republished_count) == (1, 1)
 
 
 def test_undetected_failure_is_not_counted_as_a_recovery() -> None:
-    observer = Observer()
+    observer = ResponseObserver()
     observer.record_response(frozenset({1, 2}), 0.0)
     observer.mark_published_as_up()
-    observer.note_failure(2, 1.0)
-    observer.note_recovery(2, 2.0)
+    observer.record_failure(2, 1.0)
+    observer.record_recovery(2, 2.0)
     observer.record_response(frozenset({1, 2}), 2.1)
     assert (observer.withdrawal_times_s, observer.republish_times_s, observer.is_waiting) == (
         [],
@@ -94,7 +94,7 @@ def test_performance_page_has_every_row_of_the_benchmark_table() -> None:
     )
     for failure_kind in (KILLED_PROCESS, CLOSED_LISTENER, UNREACHABLE_HOST):
         measurements.withdrawal_times_s_by_kind[failure_kind].append(0.5)
-    table = as_markdown(list(table_rows({"dnslb + BIND": measurements.to_json()})))
+    table = render_markdown_table(list(table_rows({"dnslb + BIND": measurements.to_json()})))
     page = (ROOT / "docs/reference/performance.md").read_text()
     labels = [line.split(" | ")[0] for line in table.splitlines()[2:]]
     assert len(labels) > 8

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from tests.programs import PROGRAMS_BY_NAME, Program, needs_program, require_program
-from tests.skip_ledger import Allowance, MalformedAllowance, parse_allowances
+from tests.skip_ledger import AllowedSkip, MalformedAllowance, parse_allowances
 
 LEDGER_PLUGIN = Path(__file__).with_name("skip_ledger.py")
-SKIPPING_TESTS = """
+SKIPPING_TESTS_SOURCE = """
 import pytest
 
 def test_runs():
@@ -27,7 +27,7 @@ def test_skips(server):
 def test_expected_failure():
     raise AssertionError
 """
-REASONLESS_SKIP = """
+REASONLESS_SKIP_SOURCE = """
 import pytest
 
 def test_call():
@@ -45,7 +45,7 @@ def test_condition():
 def test_no_cases(case):
     pass
 """
-SKIPPED_MODULE = "import pytest\npytest.importorskip('no_such_module')"
+SKIPPED_MODULE_SOURCE = "import pytest\npytest.importorskip('no_such_module')"
 
 
 @pytest.fixture
@@ -81,8 +81,8 @@ def run_pytest(
 @pytest.mark.parametrize("worker_count", ["0", "2"])
 def test_skip_fails_the_run_when_require_real_is_set(tests_dir: Path, worker_count: str) -> None:
     """Unused allowances are also reported."""
-    (tests_dir / "test_some.py").write_text(SKIPPING_TESTS)
-    (tests_dir / "test_whole.py").write_text(SKIPPED_MODULE)
+    (tests_dir / "test_some.py").write_text(SKIPPING_TESTS_SOURCE)
+    (tests_dir / "test_whole.py").write_text(SKIPPED_MODULE_SOURCE)
     allowlist = "tests/test_some.py::test_runs  # once was hard\n*::test_gone  # gone since\n"
     exit_code, output = run_pytest(tests_dir, allowlist, "-p", "xdist.plugin", "-n", worker_count)
     assert exit_code == pytest.ExitCode.TESTS_FAILED
@@ -94,14 +94,14 @@ def test_skip_fails_the_run_when_require_real_is_set(tests_dir: Path, worker_cou
 
 
 def test_skip_passes_when_require_real_is_unset(tests_dir: Path) -> None:
-    (tests_dir / "test_some.py").write_text(SKIPPING_TESTS)
+    (tests_dir / "test_some.py").write_text(SKIPPING_TESTS_SOURCE)
     exit_code, output = run_pytest(tests_dir, "", requires_real=False)
     assert exit_code == pytest.ExitCode.OK, output
 
 
 @pytest.mark.parametrize("require_real", [False, True])
 def test_skip_without_a_reason_fails_the_run(tests_dir: Path, require_real: bool) -> None:
-    (tests_dir / "test_some.py").write_text(REASONLESS_SKIP)
+    (tests_dir / "test_some.py").write_text(REASONLESS_SKIP_SOURCE)
     exit_code, output = run_pytest(tests_dir, "*  # all are allowed", requires_real=require_real)
     assert exit_code == pytest.ExitCode.TESTS_FAILED
     assert output.partition("skipped without a reason")[2].count("test_some.py::") == 4
@@ -127,7 +127,7 @@ def test_undeclared_program_is_an_error_even_if_installed() -> None:
 
 
 def test_allowed_skip_and_unused_allowance_do_not_fail_the_run(tests_dir: Path) -> None:
-    (tests_dir / "test_some.py").write_text(SKIPPING_TESTS)
+    (tests_dir / "test_some.py").write_text(SKIPPING_TESTS_SOURCE)
     allowlist = "tests/test_some.py::test_skips[*]  # needs a name server\n*::test_gone  # gone\n"
     exit_code, output = run_pytest(tests_dir, allowlist)
     assert exit_code == pytest.ExitCode.OK, output
@@ -136,7 +136,7 @@ def test_allowed_skip_and_unused_allowance_do_not_fail_the_run(tests_dir: Path) 
 
 
 def test_an_allowance_without_a_reason_stops_the_run(tests_dir: Path) -> None:
-    (tests_dir / "test_some.py").write_text(SKIPPING_TESTS)
+    (tests_dir / "test_some.py").write_text(SKIPPING_TESTS_SOURCE)
     exit_code, output = run_pytest(tests_dir, "tests/test_some.py::test_skips*\n")
     assert exit_code == pytest.ExitCode.USAGE_ERROR
     assert "line 1: wanted 'nodeid-pattern  # reason'" in output
@@ -144,7 +144,7 @@ def test_an_allowance_without_a_reason_stops_the_run(tests_dir: Path) -> None:
 
 def test_star_is_the_only_wildcard_in_patterns() -> None:
     (allowance,) = parse_allowances("# a remark\n\ntests/test_a.py::test_b[*]  # why\n")
-    assert allowance == Allowance("tests/test_a.py::test_b[*]", "why")
+    assert allowance == AllowedSkip("tests/test_a.py::test_b[*]", "why")
     assert allowance.covers("tests/test_a.py::test_b[x-1]")
     assert not allowance.covers("tests/test_axpy::test_b[x]")
     assert not allowance.covers("tests/test_a.py::test_bx")

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from tests import tidy
-from tests.tidy import Source
+from tests.tidy import SourceFile
 
 FORBIDDEN_MARKER = "FIX" + "ME"
 
 
 def clock(text: str, *allowed_names: str) -> list[str]:
-    return list(tidy.clock_reads(Source("some.py", text), frozenset(allowed_names)))
+    return list(tidy.find_clock_reads(SourceFile("some.py", text), frozenset(allowed_names)))
 
 
 @pytest.mark.parametrize(
@@ -59,40 +59,44 @@ def test_allowed_clock_is_not_flagged() -> None:
 
 
 def test_missing_module_docstring_is_flagged() -> None:
-    assert list(tidy.missing_docstring(Source("dnslb/a.py", "x = 1")))
-    assert list(tidy.missing_docstring(Source("dnslb/model/__init__.py", "x = 1")))
-    assert not list(tidy.missing_docstring(Source("dnslb/a.py", '"""What it is."""')))
-    assert list(tidy.missing_docstring(Source("dnslb/model/__init__.py", "\n")))
+    assert list(tidy.find_missing_docstring(SourceFile("dnslb/a.py", "x = 1")))
+    assert list(tidy.find_missing_docstring(SourceFile("dnslb/model/__init__.py", "x = 1")))
+    assert not list(tidy.find_missing_docstring(SourceFile("dnslb/a.py", '"""What it is."""')))
+    assert list(tidy.find_missing_docstring(SourceFile("dnslb/model/__init__.py", "\n")))
 
 
 def test_init_file_with_more_than_a_version_is_flagged() -> None:
-    assert not list(tidy.extra_init_code(Source("a.py", '__version__ = "1"\n')))
-    assert list(tidy.extra_init_code(Source("a.py", '__version__ = "1"\nimport os')))
-    assert list(tidy.extra_init_code(Source("a.py", "")))
+    assert not list(tidy.find_extra_init_code(SourceFile("a.py", '__version__ = "1"\n')))
+    assert list(tidy.find_extra_init_code(SourceFile("a.py", '__version__ = "1"\nimport os')))
+    assert list(tidy.find_extra_init_code(SourceFile("a.py", "")))
 
 
 def test_long_functions_and_lines_are_flagged() -> None:
     function_source = "async def f():\n" + "    x = 1\n" * 69
-    assert not list(tidy.long_function(Source("a.py", function_source)))
-    assert list(tidy.long_function(Source("a.py", function_source + "    x = 1\n"))) == [
+    assert not list(tidy.find_long_functions(SourceFile("a.py", function_source)))
+    assert list(tidy.find_long_functions(SourceFile("a.py", function_source + "    x = 1\n"))) == [
         "a.py:1: f has 71 lines"
     ]
-    assert list(tidy.long_line(Source("a.py", "#" * 101))) == ["a.py:1: 101 columns"]
-    assert not list(tidy.long_line(Source("a.py", "#" * 100)))
+    assert list(tidy.find_long_lines(SourceFile("a.py", "#" * 101))) == ["a.py:1: 101 columns"]
+    assert not list(tidy.find_long_lines(SourceFile("a.py", "#" * 100)))
 
 
 def test_postponed_work_markers_and_stubs_are_flagged() -> None:
-    assert list(tidy.postponed_work(Source("a.py", f"x = 1  # {FORBIDDEN_MARKER}: later"))) == [
+    assert list(tidy.postponed_work(SourceFile("a.py", f"x = 1  # {FORBIDDEN_MARKER}: later"))) == [
         f"a.py:1: {FORBIDDEN_MARKER}"
     ]
-    assert not list(tidy.postponed_work(Source("a.py", "mktemp = 'dnslb.XXXXXX'")))
-    assert list(tidy.unimplemented_code(Source("a.py", "raise " + tidy.UNIMPLEMENTED_MARKER)))
+    assert not list(tidy.postponed_work(SourceFile("a.py", "mktemp = 'dnslb.XXXXXX'")))
+    assert list(
+        tidy.find_unimplemented_code(SourceFile("a.py", "raise " + tidy.UNIMPLEMENTED_MARKER))
+    )
 
 
 @pytest.mark.parametrize("prefix", ["/home", "/root", "/work", "/Users"])
 def test_build_machine_paths_are_flagged(prefix: str) -> None:
-    assert list(tidy.build_path(Source("a.py", f"here = '{prefix}/me/dnslb'")))
-    assert not list(tidy.build_path(Source("a.py", f"url = 'http://192.0.2.1{prefix}/me'")))
+    assert list(tidy.find_build_paths(SourceFile("a.py", f"here = '{prefix}/me/dnslb'")))
+    assert not list(
+        tidy.find_build_paths(SourceFile("a.py", f"url = 'http://192.0.2.1{prefix}/me'"))
+    )
 
 
 @pytest.mark.parametrize(
@@ -122,4 +126,4 @@ def test_vague_file_names_are_flagged(path: str, is_vague: bool) -> None:
     ],
 )
 def test_imports_of_test_modules_are_flagged(text: str, is_flagged: bool) -> None:
-    assert bool(list(tidy.imported_test_module(Source("tests/a.py", text)))) is is_flagged
+    assert bool(list(tidy.find_test_module_imports(SourceFile("tests/a.py", text)))) is is_flagged

@@ -22,15 +22,15 @@ COLUMNS_MAX = 100
 
 # Spelled in halves, so that this file does not offend against itself.
 _MARKER_HALVES = (("TO", "DO"), ("FIX", "ME"), ("X", "XX"), ("HA", "CK"))
-POSTPONED_MARKER = re.compile("|".join(rf"\b{a}{b}\b" for a, b in _MARKER_HALVES))
-_DEFINITION_START = re.compile(r"^ *(class|(?:async )?def|@)\b", re.MULTILINE)
+POSTPONED_MARKER_RE = re.compile("|".join(rf"\b{a}{b}\b" for a, b in _MARKER_HALVES))
+_DEFINITION_START_RE = re.compile(r"^ *(class|(?:async )?def|@)\b", re.MULTILINE)
 UNIMPLEMENTED_MARKER = "NotImplemented" + "Error"
 # Roots below which developers and build machines keep checkouts; no installed system has them.
-BUILD_PATH = re.compile(r"/(?<![\w.~-]/)(?:home|root|work|workspace|Users|github)/[\w.]")
-VAGUE_NAME = re.compile(r"manager|utils?(?![a-z])|helpers?(?![a-z])|common(?![a-z])")
+BUILD_PATH_RE = re.compile(r"/(?<![\w.~-]/)(?:home|root|work|workspace|Users|github)/[\w.]")
+VAGUE_NAME_RE = re.compile(r"manager|utils?(?![a-z])|helpers?(?![a-z])|common(?![a-z])")
 
 # Without one of these a file reads no clock, and need not be parsed.
-_CLOCK_WORD = re.compile(
+_CLOCK_WORD_RE = re.compile(
     r"^ *(?:import|from)\b.*\b(?:time|datetime|asyncio)\b|\bcurrent_(?:time|clock)\b|\btimes\b",
     re.MULTILINE,
 )
@@ -52,7 +52,7 @@ CLOCK_READERS = frozenset(
 
 
 @dataclass(frozen=True)
-class Source:
+class SourceFile:
     """One file of the project: its path from the root, and its text."""
 
     path: str
@@ -82,28 +82,28 @@ def project_files(*pathspecs: str, tracked_only: bool = False) -> list[str]:
     return [path for path in paths if (ROOT / path).is_file()]
 
 
-def sources(*pathspecs: str) -> Iterator[Source]:
+def sources(*pathspecs: str) -> Iterator[SourceFile]:
     """Text files that match, one at a time, since their syntax trees are large."""
     for path in project_files(*pathspecs):
         data = (ROOT / path).read_bytes()
         if b"\0" not in data:
-            yield Source(path, data.decode())
+            yield SourceFile(path, data.decode())
 
 
-def missing_docstring(source: Source) -> Iterator[str]:
+def find_missing_docstring(source: SourceFile) -> Iterator[str]:
     # To parse a file takes longer than all other rules.
     if not source.text.startswith('"""') and not ast.get_docstring(source.tree):
         yield f"{source.path}:1: no header that says what the module is"
 
 
-def extra_init_code(source: Source) -> Iterator[str]:
+def find_extra_init_code(source: SourceFile) -> Iterator[str]:
     match source.tree.body[bool(ast.get_docstring(source.tree)) :]:
         case [ast.Assign(targets=[ast.Name("__version__")], value=ast.Constant(str()))]:
             return
     yield f"{source.path}:1: holds more than a version"
 
 
-def long_function(source: Source) -> Iterator[str]:
+def find_long_functions(source: SourceFile) -> Iterator[str]:
     if not _may_have_long_function(source):
         return
     nodes: list[ast.AST] = [source.tree]
@@ -117,7 +117,7 @@ def long_function(source: Source) -> Iterator[str]:
                 yield f"{source.path}:{node.lineno}: {node.name} has {line_count} lines"
 
 
-def _may_have_long_function(source: Source) -> bool:
+def _may_have_long_function(source: SourceFile) -> bool:
     """Return whether a function could be too long, judged by the distance between definitions.
 
     This avoids parsing the file, which takes a hundred times as long.
@@ -125,7 +125,7 @@ def _may_have_long_function(source: Source) -> bool:
     open_defs: list[tuple[int, int]] = []
     definition_starts = [
         (match.start(1) - match.start(), match.start())
-        for match in _DEFINITION_START.finditer(source.text)
+        for match in _DEFINITION_START_RE.finditer(source.text)
     ]
     definition_starts.append((0, len(source.text)))
     for indent, offset in definition_starts:
@@ -137,31 +137,33 @@ def _may_have_long_function(source: Source) -> bool:
     return False
 
 
-def long_line(source: Source) -> Iterator[str]:
+def find_long_lines(source: SourceFile) -> Iterator[str]:
     for lineno, line in enumerate(source.lines, start=1):
         if len(line) > COLUMNS_MAX:
             yield f"{source.path}:{lineno}: {len(line)} columns"
 
 
-def postponed_work(source: Source) -> Iterator[str]:
-    yield from _matching_lines(source, POSTPONED_MARKER)
+def postponed_work(source: SourceFile) -> Iterator[str]:
+    yield from _matching_lines(source, POSTPONED_MARKER_RE)
 
 
-def unimplemented_code(source: Source) -> Iterator[str]:
+def find_unimplemented_code(source: SourceFile) -> Iterator[str]:
     yield from _matching_lines(source, re.compile(UNIMPLEMENTED_MARKER))
 
 
-def build_path(source: Source) -> Iterator[str]:
-    yield from _matching_lines(source, BUILD_PATH)
+def find_build_paths(source: SourceFile) -> Iterator[str]:
+    yield from _matching_lines(source, BUILD_PATH_RE)
 
 
 def has_vague_name(path: str) -> bool:
-    return VAGUE_NAME.search(Path(path).name.lower()) is not None
+    return VAGUE_NAME_RE.search(Path(path).name.lower()) is not None
 
 
-def clock_reads(source: Source, allowed_names: frozenset[str] = frozenset()) -> Iterator[str]:
+def find_clock_reads(
+    source: SourceFile, allowed_names: frozenset[str] = frozenset()
+) -> Iterator[str]:
     """Names that read a clock, however imported; `allowed_names` as in ``time.monotonic``."""
-    if not _CLOCK_WORD.search(source.text):
+    if not _CLOCK_WORD_RE.search(source.text):
         return
     imports_by_alias = _imported_names(source.tree)
     for node in ast.walk(source.tree):
@@ -176,7 +178,7 @@ def clock_reads(source: Source, allowed_names: frozenset[str] = frozenset()) -> 
                 yield f"{source.path}:{node.lineno}: {name}"
 
 
-def imported_test_module(source: Source) -> Iterator[str]:
+def find_test_module_imports(source: SourceFile) -> Iterator[str]:
     """Flag imports of test modules. Code that tests share belongs in a module without tests."""
     if not re.search(r"test_(?<!def test_)", source.text):  # Avoids parsing most files.
         return
@@ -220,7 +222,7 @@ def _qualified_name(node: ast.expr, imports_by_alias: dict[str, str]) -> str:
     return ""
 
 
-def _matching_lines(source: Source, pattern: re.Pattern[str]) -> Iterator[str]:
+def _matching_lines(source: SourceFile, pattern: re.Pattern[str]) -> Iterator[str]:
     for match in pattern.finditer(source.text):
         lineno = source.text.count("\n", 0, match.start()) + 1
         yield f"{source.path}:{lineno}: {match[0]}"

@@ -8,7 +8,7 @@ from typing import assert_never
 
 from dnslb.api.text import and_more
 from dnslb.model.balancers.auto_checks import BAD_HOST_CODES, DetectionResult
-from dnslb.model.checks.check_failure_reason import Cause
+from dnslb.model.checks.check_failure_reason import FailureCause
 
 _FAILURES_SHOWN_MAX = 3
 
@@ -22,7 +22,7 @@ def client_cert_expiry_warning(path: str, expires_wall: float) -> str:
     )
 
 
-def cause_advice(cause: Cause) -> str:
+def cause_advice(cause: FailureCause) -> str:
     """Return how to fix a check that fails because of ``cause``."""
     match cause:
         case "client-certificate":

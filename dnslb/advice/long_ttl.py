@@ -8,7 +8,7 @@ from dnslb.model.balancers.loadbalancer import Policy
 
 LONG_TTL = Kind.LONG_TTL
 """The kind of the alert about a long TTL."""
-TTL_S_MAX = 300
+LONG_TTL_THRESHOLD_S = 300
 """The longest TTL, in seconds, that raises no alert."""
 
 
@@ -17,7 +17,7 @@ def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> Conf
 
     ``ttl`` is the TTL in DNS. A TTL that a write is about to lower is not reported.
     """
-    if ttl <= TTL_S_MAX or (not policy.keeps_ttl and ttl <= policy.ttl):
+    if ttl <= LONG_TTL_THRESHOLD_S or (not policy.keeps_ttl and ttl <= policy.ttl):
         return None
     impact_text = f"{name} has a TTL of {ttl} s, so a failover can take that long to reach clients"
     if ttl <= provider_ttl_min:

@@ -10,7 +10,7 @@ import ipaddress
 from collections.abc import Iterable
 
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
-from dnslb.model.cname import is_target
+from dnslb.model.cname import is_cname_target
 from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.records import RRsetKey
 
@@ -26,7 +26,7 @@ _PRIVATE_NETWORKS = tuple(
 """Private networks. Cloudflare rejects a proxied record with an address in them (error 9003)."""
 
 
-def proxy_blockers(proxied_lbs: Iterable[LoadBalancer]) -> dict[RRsetKey, Blocker]:
+def find_proxy_blockers(proxied_lbs: Iterable[LoadBalancer]) -> dict[RRsetKey, Blocker]:
     """Return the configuration problems that would block a failover of these proxied names."""
     blockers: dict[RRsetKey, Blocker] = {}
     for lb in proxied_lbs:
@@ -42,7 +42,7 @@ def proxy_blockers(proxied_lbs: Iterable[LoadBalancer]) -> dict[RRsetKey, Blocke
 
 
 def _is_private(address: str) -> bool:
-    if is_target(address):
+    if is_cname_target(address):
         return False
     ip = ipaddress.ip_address(address)
     return any(ip in network for network in _PRIVATE_NETWORKS)

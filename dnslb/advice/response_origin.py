@@ -46,7 +46,7 @@ def origin_advice(origin: OriginNote, monitors: Collection[Monitor], status: int
             f"alternatively, {path_tip}"
         )
     login_hint = (
-        "correct the check's credentials" if any(map(_has_auth, monitors)) else LOGIN_ADVICE
+        "correct the check's credentials" if any(map(_has_auth_header, monitors)) else LOGIN_ADVICE
     )
     if status == 401:
         return login_hint
@@ -59,12 +59,12 @@ def origin_advice(origin: OriginNote, monitors: Collection[Monitor], status: int
     return f"{advice}; behind a login, {login_hint}" if origin == "proxy" and not status else advice
 
 
-def _has_auth(monitor: Monitor) -> bool:
+def _has_auth_header(monitor: Monitor) -> bool:
     headers = monitor.http.headers if monitor.http else ()
     return any(name.lower() == "authorization" for name, _ in headers)
 
 
-def checked_url(monitor: Monitor) -> str:
+def describe_check_url(monitor: Monitor) -> str:
     """Return the URL that a check requests, with the server's address if the URL has a name."""
     if monitor.host_header is None:
         return monitor.url
@@ -103,7 +103,7 @@ def summarize_origins(checks: Iterable[PassingCheck]) -> Iterator[tuple[OriginNo
             group_key = check.origin, check.status, is_page_check(check.monitor)
             groups.setdefault(group_key, {})[check.monitor] = None
     for (note, status, _), monitors in groups.items():
-        first_url, *extras = dict.fromkeys(map(checked_url, monitors))
+        first_url, *extras = dict.fromkeys(map(describe_check_url, monitors))
         urls = f"{first_url} (and {plural(len(extras), 'other URL')})" if extras else first_url
         group = [monitor for key, group in groups.items() if key[0] == note for monitor in group]
         group = [m for m in group if m in monitors or is_options_check(m)]

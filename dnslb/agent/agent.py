@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 
 import trio
 
-from dnslb.agent.upstream import MonitorListResponse, Upstream, UpstreamError
+from dnslb.agent.upstream import MonitorListResponse, UpstreamClient, UpstreamError
 from dnslb.api.text import plural
 from dnslb.errors import SourceError
 from dnslb.model.balancers.monitor_list import MonitorList
@@ -30,11 +30,11 @@ from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 from dnslb.ports import ReportSource
 from dnslb.sources.receiver.codec import (
-    FORCE_PREFIX,
-    SEND_REPORT,
+    RECHECK_PREFIX,
+    REPORT_REQUEST_ENTRY,
     FetchedMonitorList,
+    encode_statuses,
     parse_monitors,
-    write_statuses,
 )
 
 T = TypeVar("T")
@@ -49,7 +49,7 @@ class _UpstreamVotes(NamedTuple):
     """A report's votes on the monitors of one upstream."""
 
     votes: bytes
-    complete: bool
+    is_complete: bool
     """Whether every monitor in the upstream's list has been checked."""
     suspect_indices: frozenset[int] = frozenset()
     """The monitors that are still voted up although their last check failed.
@@ -70,20 +70,20 @@ class UpstreamSession:
     Votes are posted in the format and order of this upstream's own list.
     """
 
-    def __init__(self, upstream: Upstream, *, interval_s: float) -> None:
+    def __init__(self, upstream: UpstreamClient, *, interval_s: float) -> None:
         self.upstream = upstream
         self.check_list: FetchedMonitorList | None = None
         # When the monitor list is next due to be fetched.
-        self.sync_at_mono = 0.0
+        self.next_sync_mono = 0.0
         # When the votes are next due to be posted, even if unchanged.
-        self.post_at_mono = NEVER
+        self.next_post_mono = NEVER
         self.post_count = 0
         """The number of POSTs that the upstream has accepted."""
-        self.supports_rechecks = trio.Event()
+        self.recheck_support_event = trio.Event()
         """Set once the upstream is known to support long polls for recheck requests."""
         self._interval_s = interval_s
         self._list_response: MonitorListResponse | None = None
-        self._posted: _UpstreamVotes | None = None
+        self._posted_votes: _UpstreamVotes | None = None
         self._index_cache: tuple[MonitorList, MonitorList, list[int | None]] | None = None
         self._errors_by_operation: dict[str, str] = {}
 
@@ -112,7 +112,7 @@ class UpstreamSession:
     async def _sync_monitors(self) -> bool:
         response = await self.upstream.fetch_monitors()
         if response.supports_rechecks:
-            self.supports_rechecks.set()
+            self.recheck_support_event.set()
         if response == self._list_response:
             return False
         parse_list = partial(
@@ -127,7 +127,7 @@ class UpstreamSession:
             message = f"{self.name}: the response is invalid ({error})"
             raise UpstreamError(message, was_reached=True) from error
         self._list_response = response
-        self._posted = None
+        self._posted_votes = None
         if self.check_list is not None and fetched_list.monitors == self.check_list.monitors:
             # Keep the existing monitor list object, because the prober treats a new object as a
             # changed list.
@@ -153,8 +153,8 @@ class UpstreamSession:
 
     def on_upstream_restarted(self) -> None:
         """Make the monitor list and the votes due, because the upstream has lost our report."""
-        if self._posted is not None:
-            self._posted, self.sync_at_mono = None, 0.0
+        if self._posted_votes is not None:
+            self._posted_votes, self.next_sync_mono = None, 0.0
 
     def has_unposted_results(self, report: Report | None) -> bool:
         """Return whether ``report`` contains results that have not been posted to this upstream."""
@@ -162,7 +162,7 @@ class UpstreamSession:
             return False
         votes = self._votes_for_upstream(self.check_list, report)
         monitor_count = len(self.check_list.monitors)
-        last_post = self._posted or _UpstreamVotes(bytes(monitor_count), votes.complete)
+        last_post = self._posted_votes or _UpstreamVotes(bytes(monitor_count), votes.is_complete)
         return votes[:2] != last_post[:2] or not votes.suspect_indices <= last_post.suspect_indices
 
     async def post_votes(self, report: Report | None) -> None:
@@ -177,24 +177,24 @@ class UpstreamSession:
         if report is not None:
             new_post = self._votes_for_upstream(fetched_list, report)
             indices = self._report_indices(fetched_list, report)
-        last_post = self._posted
+        last_post = self._posted_votes
         changes = set()
         if last_post is not None and last_post.votes != new_post.votes:
             vote_pairs = zip(new_post.votes, last_post.votes, strict=True)
             changes = {i for i, (vote, posted_vote) in enumerate(vote_pairs) if vote != posted_vote}
-        body = write_statuses(
+        body = encode_statuses(
             fetched_list,
             new_post.votes,
             _reindex(report.reasons, indices) if report else {},
             changed_indexes=changes,
-            is_complete=new_post.complete,
+            is_complete=new_post.is_complete,
             expiries_by_index=_reindex(report.cert_expiries, indices) if report else {},
             origins_by_index=_reindex(report.origins, indices) if report else {},
             has_reasons=self._list_response is not None and self._list_response.accepts_reasons,
         )
         with self._logging_failures("send reports to"):
             await self.upstream.post_statuses(body, rich=fetched_list.is_rich)
-        self._posted = new_post
+        self._posted_votes = new_post
         self.post_count += 1
         log.debug(
             "%s accepted %d check results, %d changed", self.name, len(new_post.votes), len(changes)
@@ -271,7 +271,7 @@ async def resolve_host(host: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in address_infos))
 
 
-class ResolvedUpstream:
+class UpstreamSessionGroup:
     """Maintains an `UpstreamSession` to every address of one upstream URL, for upstream mode "all".
 
     For example, a headless Kubernetes service has one address per replica. An address is dropped
@@ -285,13 +285,13 @@ class ResolvedUpstream:
         url: str,
         open_session: Callable[[str], UpstreamSession],
         *,
-        resolve: HostResolver = resolve_host,
+        resolve_host: HostResolver = resolve_host,
         get_jitter: Callable[[], float] = random.random,
     ) -> None:
         self.url = url
         self._host = urlsplit(url).hostname or ""
         self._open_session = open_session
-        self._resolve = resolve
+        self._resolve_host = resolve_host
         self._get_jitter = get_jitter
         self._sessions: dict[str, UpstreamSession] = {}
         self._cancel_scopes_by_ip: dict[str, trio.CancelScope] = {}
@@ -312,7 +312,7 @@ class ResolvedUpstream:
             if line := session.status_line():
                 yield line
         if self._skipped_count:
-            yield self._skipped_message()
+            yield self._address_limit_message()
 
     def request_lookup(self) -> None:
         """Request an early DNS lookup after a session has failed, because its address may have
@@ -330,7 +330,7 @@ class ResolvedUpstream:
             while True:
                 self._lookup_requested = trio.Event()
                 try:
-                    addresses = await self._resolve(self._host)
+                    addresses = await self._resolve_host(self._host)
                 except ResolutionError as error:
                     failure_count += 1
                     self._record_lookup_failure(error)
@@ -377,10 +377,10 @@ class ResolvedUpstream:
             self._cancel_scopes_by_ip[address] = trio.CancelScope()
         prev_skipped_count, self._skipped_count = self._skipped_count, len(new_ips) - len(added_ips)
         if self._skipped_count and self._skipped_count != prev_skipped_count:
-            log.warning("%s", self._skipped_message())
+            log.warning("%s", self._address_limit_message())
         return added_ips
 
-    def _skipped_message(self) -> str:
+    def _address_limit_message(self) -> str:
         return (
             f"{self.url}: not reporting to {self._skipped_count} of this host name's "
             f"addresses; the limit is {ADDRESSES_MAX} addresses per host name"
@@ -406,7 +406,7 @@ log = logging.getLogger(__name__)
 
 FAILBACK_INTERVAL_S = 30.0
 """How often an agent that has failed over checks whether a preferred upstream has recovered."""
-POST_GAP_S = 0.05
+POST_INTERVAL_S_MIN = 0.05
 """The minimum time between two POSTs; changes in between are sent together."""
 
 
@@ -418,7 +418,7 @@ class HealthAgent:
     - ``sessions``: the upstreams for mode "first", used one at a time in order of preference.
     - ``groups``: the upstreams for mode "all". The agent reports to every address of each of them.
     - ``recheck_if_up``: called with the monitors that other agents see failing.
-    - ``recheck``: called with the monitors to check immediately, regardless of their votes.
+    - ``force_recheck``: called with the monitors to check immediately, regardless of their votes.
     """
 
     def __init__(
@@ -427,21 +427,21 @@ class HealthAgent:
         report_source: ReportSource,
         clock: Clock,
         *,
-        groups: Sequence[ResolvedUpstream] = (),
+        groups: Sequence[UpstreamSessionGroup] = (),
         sync_interval_s: float = 30.0,
         keep_alive_s: float = 30.0,
         get_jitter: Callable[[], float] = random.random,
         recheck_if_up: Callable[[Sequence[Monitor]], None] = lambda _: None,
-        recheck: Callable[[Sequence[Monitor]], None] = lambda _: None,
+        force_recheck: Callable[[Sequence[Monitor]], None] = lambda _: None,
     ) -> None:
         self._sessions = tuple(sessions)
         self._recheck_if_up = recheck_if_up
-        self._recheck = recheck
+        self._force_recheck = force_recheck
         self._report_source = report_source
         self._clock = clock
-        self._resolved_upstreams = tuple(groups)
+        self._session_groups = tuple(groups)
         self._sync_interval_s = sync_interval_s
-        self._keep_alive_s = keep_alive_s
+        self._keep_alive_interval_s = keep_alive_s
         self._get_jitter = get_jitter
         self._monitors: Watchable[MonitorList] = Watchable(MonitorList())
         self._active_monitor_lists: list[MonitorList] = []
@@ -451,7 +451,7 @@ class HealthAgent:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._report_source.run, self._publish_report, self._monitors)
-                for upstream in self._resolved_upstreams:
+                for upstream in self._session_groups:
                     nursery.start_soon(upstream.run, partial(self._serve_with_retries, upstream))
                 if self._sessions:
                     nursery.start_soon(self._serve_with_failover)
@@ -462,7 +462,7 @@ class HealthAgent:
     def status_line(self) -> str:
         """Return the status of all upstreams in one line."""
         lines = [session.status_line() for session in self._sessions]
-        lines += [line for upstream in self._resolved_upstreams for line in upstream.status_lines()]
+        lines += [line for upstream in self._session_groups for line in upstream.status_lines()]
         text = "; ".join(filter(None, lines))
         return text or "no dnslb instance has responded to this agent yet"
 
@@ -473,7 +473,7 @@ class HealthAgent:
     # ------------------------------------------------------------------------------ which upstream
 
     async def _serve_with_retries(
-        self, upstream: ResolvedUpstream, session: UpstreamSession
+        self, upstream: UpstreamSessionGroup, session: UpstreamSession
     ) -> None:
         """Report to one upstream forever, retrying with back-off (mode "all")."""
         failure_count = 0
@@ -541,16 +541,16 @@ class HealthAgent:
         """Keep fetching the list and posting votes, until a failure raises `UpstreamError`."""
         while True:
             now_mono = self._clock.now().mono
-            if session.check_list is None or now_mono >= session.sync_at_mono:
+            if session.check_list is None or now_mono >= session.next_sync_mono:
                 await self._sync_monitors(session)
             self._update_monitors(session)
             revision, report = self._latest_report.revision, self._latest_report.value
             has_changes = session.has_unposted_results(report)
-            if has_changes or self._clock.now().mono >= session.post_at_mono:
+            if has_changes or self._clock.now().mono >= session.next_post_mono:
                 await session.post_votes(report)
-                session.post_at_mono = self._clock.now().mono + self._keep_alive_s
-                await trio.sleep(POST_GAP_S)
-            due_at_mono = min(session.sync_at_mono, session.post_at_mono)
+                session.next_post_mono = self._clock.now().mono + self._keep_alive_interval_s
+                await trio.sleep(POST_INTERVAL_S_MIN)
+            due_at_mono = min(session.next_sync_mono, session.next_post_mono)
             with trio.move_on_after(max(0.0, due_at_mono - self._clock.now().mono)):
                 await self._latest_report.wait_changed(revision)
 
@@ -560,7 +560,7 @@ class HealthAgent:
         This only speeds up detection, and the first report after the upstream has restarted. If
         it fails, the regular checks and reports still do both.
         """
-        await session.supports_rechecks.wait()
+        await session.recheck_support_event.wait()
         poll_client, failure_count = session.upstream.new_long_poll_client(), 0
         try:
             while True:
@@ -572,14 +572,14 @@ class HealthAgent:
                     await trio.sleep(BACKOFF.delay_s(failure_count, self._get_jitter()))
                     continue
                 failure_count = 0
-                if SEND_REPORT in ids:
+                if REPORT_REQUEST_ENTRY in ids:
                     session.on_upstream_restarted()
                     self._latest_report.set(self._latest_report.value)  # Wakes `_serve_session`.
                 self._recheck_if_up(session.monitors_by_ids(ids))
-                prefixed_ids = (id_ for id_ in ids if id_.startswith(FORCE_PREFIX))
-                forced_ids = [id_.removeprefix(FORCE_PREFIX) for id_ in prefixed_ids]
-                self._recheck(session.monitors_by_ids(forced_ids))
-                await trio.sleep(POST_GAP_S)
+                prefixed_ids = (id_ for id_ in ids if id_.startswith(RECHECK_PREFIX))
+                forced_ids = [id_.removeprefix(RECHECK_PREFIX) for id_ in prefixed_ids]
+                self._force_recheck(session.monitors_by_ids(forced_ids))
+                await trio.sleep(POST_INTERVAL_S_MIN)
         finally:
             await poll_client.aclose()
 
@@ -596,16 +596,16 @@ class HealthAgent:
             # on: the upstream may still accept our votes.
             if session.check_list is None or not error.was_reached:
                 raise
-        session.sync_at_mono = self._clock.now().mono + self._sync_interval_s
-        if session.post_at_mono == NEVER:
+        session.next_sync_mono = self._clock.now().mono + self._sync_interval_s
+        if session.next_post_mono == NEVER:
             # Delay the first POST, so that it carries check results instead of blank statuses.
-            session.post_at_mono = self._clock.now().mono + self._keep_alive_s
+            session.next_post_mono = self._clock.now().mono + self._keep_alive_interval_s
 
     def _update_monitors(self, session: UpstreamSession) -> None:
         """Set the monitors to check: this upstream's list or, in mode "all", the union of all
         lists.
         """
-        sessions = [s for group in self._resolved_upstreams for s in group.sessions] or [session]
+        sessions = [s for group in self._session_groups for s in group.sessions] or [session]
         check_lists = [s.check_list.monitors for s in sessions if s.check_list is not None]
         if [id(m) for m in check_lists] == [id(m) for m in self._active_monitor_lists]:
             return

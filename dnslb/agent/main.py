@@ -22,9 +22,9 @@ import trio
 
 from dnslb import __version__
 from dnslb.advice.check_failures import client_cert_expiry_warning
-from dnslb.agent.agent import HealthAgent, ResolvedUpstream, UpstreamSession
+from dnslb.agent.agent import HealthAgent, UpstreamSession, UpstreamSessionGroup
 from dnslb.agent.options import HELP_PAGE, Options, read_options
-from dnslb.agent.upstream import Upstream
+from dnslb.agent.upstream import UpstreamClient
 from dnslb.config.syntax.arguments import requests_help
 from dnslb.config.syntax.errors import ProblemCollector
 from dnslb.config.syntax.value_parsing import is_world_readable, world_readable_warning
@@ -45,7 +45,7 @@ from dnslb.sources.prober.prober import Prober
 
 REPORT_MAX_AGE_S = 45.0
 """The default age at which both the Go dnslb and this one stop counting a report."""
-EXPIRY_CHECK_INTERVAL_S = 60.0
+CERT_EXPIRY_CHECK_INTERVAL_S = 60.0
 
 log = logging.getLogger(__name__)
 
@@ -99,7 +99,7 @@ async def _run(options: Options, tls_context: ReloadingContext, trust: TrustStor
     clock, notifier = Clock(), SystemdNotifier.from_environment()
 
     def open_session(url: str, address: str | None = None) -> UpstreamSession:
-        upstream = Upstream(url, options.name, tls_context.context, address=address)
+        upstream = UpstreamClient(url, options.name, tls_context.context, address=address)
         return UpstreamSession(upstream, interval_s=options.interval_s)
 
     failover_urls = () if options.mode == "all" else options.upstreams
@@ -113,18 +113,18 @@ async def _run(options: Options, tls_context: ReloadingContext, trust: TrustStor
         [open_session(url) for url in failover_urls],
         prober,
         clock,
-        groups=[ResolvedUpstream(url, partial(open_session, url)) for url in broadcast_urls],
+        groups=[UpstreamSessionGroup(url, partial(open_session, url)) for url in broadcast_urls],
         sync_interval_s=options.sync_interval_s,
         keep_alive_s=options.keep_alive_s,
         recheck_if_up=prober.recheck_if_up,
-        recheck=prober.recheck,
+        force_recheck=prober.recheck,
     )
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with trio.open_nursery() as nursery:
             if options.metrics_address is not None:
                 await nursery.start(_serve_metrics, options.metrics_address, prober)
             nursery.start_soon(agent.run)
-            nursery.start_soon(warn_of_expiry, prober)
+            nursery.start_soon(warn_of_cert_expiry, prober)
             log.info("agent %s started", options.name)
             # Readiness does not depend on reaching an upstream; the agent keeps retrying by itself.
             await notifier.notify_ready_with_retry(agent.status_line())
@@ -136,12 +136,12 @@ async def _run(options: Options, tls_context: ReloadingContext, trust: TrustStor
                 break
 
 
-async def warn_of_expiry(prober: Prober) -> None:
+async def warn_of_cert_expiry(prober: Prober) -> None:
     """Log a daily warning while the checks' client certificate expires soon or has expired."""
     while True:
         for path, expires_wall in (expiry_by_path := prober.expiring_client_certificates).items():
             log.warning("%s", client_cert_expiry_warning(path, expires_wall))
-        await trio.sleep(DAY_S if expiry_by_path else EXPIRY_CHECK_INTERVAL_S)
+        await trio.sleep(DAY_S if expiry_by_path else CERT_EXPIRY_CHECK_INTERVAL_S)
 
 
 async def _serve_metrics(

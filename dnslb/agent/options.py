@@ -55,7 +55,7 @@ def _parse_upstream_url(text: str) -> str:
     return text if url.path else text + "/"
 
 
-def _seconds_kind(min_s: float, max_s: float) -> ValueKind[float]:
+def _seconds_value_kind(min_s: float, max_s: float) -> ValueKind[float]:
     """Return the flag type for a duration given as a plain number of seconds, as in healthagent."""
 
     def parse(text: str) -> float:
@@ -122,19 +122,19 @@ class Options:
     )
     interval_s: Flag[float] = Flag(
         "interval",
-        _seconds_kind(0.1, 3600),
+        _seconds_value_kind(0.1, 3600),
         1.0,
         "seconds between health checks, unless dnslb sets an interval (default 1)",
     )
     sync_interval_s: Flag[float] = Flag(
         "sync-interval",
-        _seconds_kind(1, 86400),
+        _seconds_value_kind(1, 86400),
         30.0,
         "seconds between downloads of the list of health checks (default 30)",
     )
     keep_alive_s: Flag[float] = Flag(
         "keep-alive",
-        _seconds_kind(1, 86400),
+        _seconds_value_kind(1, 86400),
         30.0,
         "seconds after which an unchanged report is resent (default 30)",
     )

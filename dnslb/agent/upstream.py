@@ -14,7 +14,7 @@ import httpx
 
 from dnslb.api.version import VERSION_HEADER
 from dnslb.errors import SourceError
-from dnslb.model.sanitize_text import bounded_message
+from dnslb.model.sanitize_text import sanitize_message
 from dnslb.net.http.client import (
     ClientResponse,
     HttpClient,
@@ -28,12 +28,12 @@ from dnslb.sources.receiver.codec import (
     REASONS_HEADER,
     RECHECK_HEADER,
     RECHECK_MEDIA_TYPE,
-    RECHECK_WAIT_S,
+    RECHECK_POLL_TIMEOUT_S,
     decode_recheck_ids,
 )
 
 TIMEOUT_S = 3.0
-EXTRA_TIMEOUT_S = (0.0, 3.0, 9.0)
+EXTRA_TIMEOUTS_S = (0.0, 3.0, 9.0)
 """The seconds added to the request timeout after 0, 1, and 2 or more consecutive timeouts.
 
 With a fixed timeout, no request would ever succeed while the agent or its upstream is short of CPU.
@@ -67,7 +67,7 @@ class MonitorListResponse:
     """Whether a report to this upstream may say why a check was inconclusive."""
 
 
-class Upstream:
+class UpstreamClient:
     """An HTTPS client for one upstream, over a single connection.
 
     ``get_tls_context`` returns the current TLS context. ``address`` pins the connection to one
@@ -113,10 +113,10 @@ class Upstream:
             REASONS_HEADER in response.headers,
         )
 
-    def new_long_poll_client(self) -> Upstream:
+    def new_long_poll_client(self) -> UpstreamClient:
         """Return a second client for this upstream, with its own connection for `poll_rechecks`."""
-        timeout_s = RECHECK_WAIT_S + self._timeout_s
-        return Upstream(
+        timeout_s = RECHECK_POLL_TIMEOUT_S + self._timeout_s
+        return UpstreamClient(
             self.url, self._agent_name, self._get_tls, address=self._address, timeout_s=timeout_s
         )
 
@@ -145,7 +145,7 @@ class Upstream:
     ) -> ClientResponse:
         """Send a request and return its successful response, or raise `UpstreamError`."""
         await self._http_client.set_tls_context(self._get_tls())
-        extra_s = EXTRA_TIMEOUT_S[min(self._timeout_count, len(EXTRA_TIMEOUT_S) - 1)]
+        extra_s = EXTRA_TIMEOUTS_S[min(self._timeout_count, len(EXTRA_TIMEOUTS_S) - 1)]
         timeout_s = self._timeout_s + extra_s
         try:
             request = self._http_client.build_request(
@@ -175,7 +175,7 @@ class Upstream:
     def _raise_for_status(self, reply: ClientResponse) -> None:
         if 200 <= reply.status <= 299:
             return
-        body_text = bounded_message(reply.body[:1000].decode("utf-8", "replace")).rstrip(".")
+        body_text = sanitize_message(reply.body[:1000].decode("utf-8", "replace")).rstrip(".")
         response = f'HTTP {reply.status}, "{body_text}"' if body_text else f"HTTP {reply.status}"
         msg = {
             403: f"the server rejected agent {self._agent_name!r} ({response})",

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.help_pages import CONFIG_CONVERT_PAGE
-from dnslb.cli.framework.options import CONVERT_OWNER_FLAG, OUT_FLAG
-from dnslb.config.legacy.convert import convert
+from dnslb.cli.framework.options import CONVERT_OWNER_FLAG, OUTPUT_FILE_FLAG
+from dnslb.config.legacy.convert import convert_to_toml
 from dnslb.config.syntax.errors import ConfigProblems, Problem
 from dnslb.config.syntax.yaml_nodes import read_yaml
 from dnslb.errors import DnslbError
@@ -27,16 +27,16 @@ def run(argv: Sequence[str]) -> int:
     if action != "convert":
         hint = f", not {action[:80]!r}" if action else ""
         raise DnslbError(f"the only subcommand of 'dnslb config' is convert{hint}\nusage: {USAGE}")
-    options = (OUT_FLAG, CONVERT_OWNER_FLAG)
+    options = (OUTPUT_FILE_FLAG, CONVERT_OWNER_FLAG)
     arguments = parse_arguments(action_args, options, USAGE, takes_daemon_flags=False)
     arguments.reject_repeated_options()
     yaml_config = read_yaml(arguments.single_positional("file", USAGE))
     if isinstance(yaml_config, Problem):
         raise ConfigProblems((yaml_config,))
-    conversion = convert(yaml_config, arguments[CONVERT_OWNER_FLAG])
+    conversion = convert_to_toml(yaml_config, arguments[CONVERT_OWNER_FLAG])
     for warning in conversion.warnings:
         print(f"dnslb: warning: {warning}", file=sys.stderr)
-    path = arguments[OUT_FLAG]
+    path = arguments[OUTPUT_FILE_FLAG]
     if path is None:
         sys.stderr.flush()
         print(conversion.toml, end="")

@@ -15,8 +15,8 @@ import re
 from collections.abc import Mapping
 from functools import lru_cache
 
-from dnslb.model.checks.check_failure_reason import Cause, Reason, ReasonKind, join_cause
-from dnslb.model.sanitize_text import bounded_message
+from dnslb.model.checks.check_failure_reason import FailureCause, Reason, ReasonKind, join_cause
+from dnslb.model.sanitize_text import sanitize_message
 
 _REASON_PHRASES: Mapping[ReasonKind, str] = {
     "refused": "connection refused",
@@ -39,7 +39,7 @@ _REASON_PHRASES: Mapping[ReasonKind, str] = {
 }
 _KINDS = {phrase: kind for kind, phrase in _REASON_PHRASES.items()}
 # The text for each failure cause. Older releases show it as part of the reason's detail.
-_CAUSE_PHRASES: Mapping[Cause, str] = {
+_CAUSE_PHRASES: Mapping[FailureCause, str] = {
     "client-certificate": "the server requires a client certificate",
     "http2": "the server speaks only HTTP/2",
     "intermediate-certificate": "its intermediate certificate is missing, or its CA is unknown",
@@ -70,7 +70,7 @@ def encode_reason(reason: Reason) -> str:
         phrase = join_cause(phrase, _CAUSE_PHRASES[reason.cause])
     if reason.redirected_to:
         phrase = f"redirected to {reason.redirected_to}: {phrase}"
-    return bounded_message(phrase + reason.detail)
+    return sanitize_message(phrase + reason.detail)
 
 
 @lru_cache(4096)

@@ -18,7 +18,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import CommandRecord
 from dnslb.model.state.stored_state import (
     Flaps,
-    GuardMemory,
+    GuardState,
     HeldWithdrawals,
     LbAddress,
     OwnedRRset,
@@ -56,7 +56,7 @@ Older releases read such a key as a zone without managed records.
 _FINAL = "+"
 
 
-def encode_places(
+def encode_destinations_and_holders(
     destinations: Mapping[str, str], holders_by_zone: Mapping[str, ZoneHolder | None]
 ) -> dict[str, str]:
     """Merge ``holders_by_zone`` into a copy of ``destinations``, to store both in one field.
@@ -72,7 +72,7 @@ def encode_places(
 
 
 def decode_places(fields: Mapping[str, str]) -> tuple[dict[str, str], dict[str, ZoneHolder | None]]:
-    """Split the mapping that `encode_places` merged back into its two parts.
+    """Split the mapping that `encode_destinations_and_holders` merged back into its two parts.
 
     The first part has a digest of each zone's provider, server and owner id. The second has each
     zone's `ZoneHolder`.
@@ -90,7 +90,7 @@ def decode_places(fields: Mapping[str, str]) -> tuple[dict[str, str], dict[str, 
 
 @dataclass(frozen=True, slots=True)
 class StoredGuard:
-    """The form of `GuardMemory` in a Raft command."""
+    """The form of `GuardState` in a Raft command."""
 
     window: WithdrawalWindow | None = None
     held: Mapping[RRsetKey, HeldWithdrawals] = field(default_factory=dict)
@@ -109,20 +109,20 @@ class StoredDecisions:
     places: Mapping[str, str] = field(default_factory=dict)
 
 
-def encode_guard(guard: GuardMemory) -> StoredGuard:
+def encode_guard(guard: GuardState) -> StoredGuard:
     flaps = {member: encode_flaps(history) for member, history in guard.flaps.items()}
     return StoredGuard(guard.window, guard.held, flaps, guard.episodes, guard.lost, guard.kept_out)
 
 
 def encode_decisions(decisions: RecordDecisions) -> StoredDecisions:
-    encoded_places = encode_places(decisions.places, decisions.naming)
+    encoded_places = encode_destinations_and_holders(decisions.places, decisions.naming)
     return StoredDecisions(decisions.owned, encode_guard(decisions.guard), encoded_places)
 
 
 def decode_decisions(decisions: StoredDecisions) -> RecordDecisions:
     guard = decisions.guard
     flaps_by_member = {member: decode_flaps(history) for member, history in guard.flaps.items()}
-    guard_memory = GuardMemory(
+    guard_memory = GuardState(
         guard.window, guard.held, flaps_by_member, guard.episodes, guard.lost, guard.kept_out
     )
     return RecordDecisions(decisions.owned, guard_memory, *decode_places(decisions.places))

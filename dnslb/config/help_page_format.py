@@ -49,9 +49,9 @@ class HelpPage(NamedTuple):
         """
         # No-break spaces keep each [--option VALUE] on one line.
         usage = f"usage: {self.usage}".replace(" ", "\xa0").replace("\xa0[", " [")
-        lines = [line.replace("\xa0", " ") for line in wrap(usage, "", " " * 9)]
+        lines = [line.replace("\xa0", " ") for line in wrap_help_text(usage, "", " " * 9)]
         for paragraph in self.description.split("\n\n"):
-            lines += ["", *wrap(paragraph)]
+            lines += ["", *wrap_help_text(paragraph)]
         if self.options:
             rows = [(format_option(flag), flag.help) for flag in self.options]
             lines += ["", "Options:", *format_two_columns(rows)]
@@ -67,7 +67,7 @@ def format_option(flag: Flag[Any]) -> str:
     return f"{format_flag(flag.name)} {flag.kind.placeholder}".rstrip()
 
 
-def wrap(text: str, indent: str = "", next_indent: str = "") -> list[str]:
+def wrap_help_text(text: str, indent: str = "", next_indent: str = "") -> list[str]:
     """Wrap text to the terminal width with the given indents, without splitting flag names."""
     return textwrap.wrap(
         text, COLUMNS, initial_indent=indent, subsequent_indent=next_indent, break_on_hyphens=False
@@ -83,5 +83,5 @@ def format_two_columns(rows: Sequence[tuple[str, str]]) -> Iterator[str]:
             yield prefix.rstrip()
             prefix = " " * width
         for line in text.splitlines():
-            yield from wrap(line, prefix, " " * width)
+            yield from wrap_help_text(line, prefix, " " * width)
             prefix = " " * width

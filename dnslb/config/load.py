@@ -19,9 +19,9 @@ from dnslb.config.config import (
     KubernetesConfig,
     RaftConfig,
 )
-from dnslb.config.precedence import gather_values
+from dnslb.config.precedence import resolve_settings
 from dnslb.config.providers import (
-    ProviderParts,
+    ParsedProvider,
     providers_by_zone,
     read_provider,
     read_providers,
@@ -31,7 +31,7 @@ from dnslb.config.syntax.errors import Problem, ProblemCollector
 from dnslb.config.syntax.flag_types import Address, is_host_name
 from dnslb.config.syntax.raw_and_parsed_values import SettingValues
 from dnslb.config.syntax.toml import FromFile
-from dnslb.config.tables.guard_table import read_guard
+from dnslb.config.tables.guard_table import read_guard_table
 from dnslb.config.tables.http_options import health_check_secrets
 from dnslb.config.tables.loadbalancers import LoadBalancerReader
 from dnslb.config.tables.name_tables import read_name_tables
@@ -62,7 +62,7 @@ def load_config(
     Raises `ConfigProblems` with all errors and warnings.
     """
     problems = ProblemCollector()
-    values = gather_values(argv, environ, problems)
+    values = resolve_settings(argv, environ, problems)
     _set_default_instance_id(values, problems)
     loadbalancers, name_tables, errors = _read_names(values, environ, problems, tolerant=is_startup)
     lbs_and_templates = (*loadbalancers, *(lb for table in name_tables for lb in table.templates))
@@ -187,7 +187,7 @@ def _read_guard_and_octodns(
         return guard, octodns_table
     if "guard" in document.values:
         origin = FromFile(document, ("guard",))
-        guard = read_guard(document.values["guard"], origin, problems)
+        guard = read_guard_table(document.values["guard"], origin, problems)
     if "octodns" in document.values:
         origin = FromFile(document, ("octodns",))
         octodns_table = read_octodns_table(document.values["octodns"], origin, environ, problems)
@@ -208,14 +208,14 @@ def _build_config(
     values: SettingValues,
     loadbalancers: tuple[LoadBalancer, ...],
     guard: GuardSettings,
-    provider: ProviderParts,
+    provider: ParsedProvider,
     notify: NotifyConfig | None,
     environ: Mapping[str, str],
     problems: ProblemCollector,
 ) -> Config:
     """Build the `Config` from validated values; all required settings are known to be present."""
     election, instance_id = values[Config.election], values[Config.instance_id]
-    raft = _raft_config(values) if election == "raft" else None
+    raft = _build_raft_config(values) if election == "raft" else None
     secrets = [*provider.secrets, values[EtcdConfig.password], *health_check_secrets(loadbalancers)]
     if notify is not None:
         secrets += notify.secrets
@@ -234,7 +234,7 @@ def _build_config(
         if raft
         else values.get(Config.state_dir) or default_state_dir(environ),
         etcd=values.build_section(EtcdConfig) if values[EtcdConfig.urls] else None,
-        healthd=_healthd_config(values, raft) if values.get(HealthdConfig.listen) else None,
+        healthd=_build_healthd_config(values, raft) if values.get(HealthdConfig.listen) else None,
         raft=raft,
         kubernetes=values.build_section(KubernetesConfig) if election == "k8s" else None,
         notify=notify,
@@ -245,7 +245,7 @@ def _build_config(
     )
 
 
-def _healthd_config(values: SettingValues, raft: RaftConfig | None) -> HealthdConfig:
+def _build_healthd_config(values: SettingValues, raft: RaftConfig | None) -> HealthdConfig:
     """Return the settings of the agent report receiver.
 
     If it is configured on the member's host name, it listens on all interfaces, as Raft does.
@@ -256,7 +256,7 @@ def _healthd_config(values: SettingValues, raft: RaftConfig | None) -> HealthdCo
     return values.build_section(HealthdConfig, listen=listen_address)
 
 
-def _raft_config(values: SettingValues) -> RaftConfig:
+def _build_raft_config(values: SettingValues) -> RaftConfig:
     address: Address = values[RaftConfig.address]
     if is_host_name(address.host) and not is_loopback(address.host):
         # Listen on all interfaces instead of the member's host name. On its own host, that name may

@@ -51,10 +51,10 @@ class AccessPolicy:
         be parsed.
         """
         is_write = not is_read_only(request)
-        if request.peer.certificate is None:
+        if request.peer.certificate_names is None:
             self._check_plaintext(request.peer, is_write)
         else:
-            _check_roles(request.peer, request.peer.certificate.roles, is_write)
+            _check_roles(request.peer, request.peer.certificate_names.roles, is_write)
 
     def _check_plaintext(self, peer: PeerIdentity, is_write: bool) -> None:
         if not (self.allows_plaintext or _is_loopback(peer)):

@@ -20,7 +20,7 @@ def alert_message(alert: StatusAlert) -> messages.Attention:
     }
 
 
-def linked_alert_message(alert: StatusAlert, lb_names: Container[str]) -> messages.Attention:
+def alert_message_with_facts(alert: StatusAlert, lb_names: Container[str]) -> messages.Attention:
     """Return an alert with its cause and facts; ``lb_names`` has all load balancers."""
     message = alert_message(alert)
     message["part_of"], message["about"] = alert.part_of, alert_facts_message(alert, lb_names)

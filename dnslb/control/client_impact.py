@@ -16,9 +16,9 @@ _SHOWN_MAX = 3
 
 def client_impact(status: Status, failed_in_dns: messages.DeadInDns) -> messages.Impact:
     """Return the impact on clients; ``failed_in_dns`` has the failed addresses that DNS returns."""
-    if effects := [*_certain_effects(status, failed_in_dns)]:
+    if effects := [*_describe_certain_effects(status, failed_in_dns)]:
         return {"level": "affected", "sentence": f"clients are affected: {'; '.join(effects)}"}
-    if possible_effect := next(_possible_effects(status), None):
+    if possible_effect := next(_describe_possible_effects(status), None):
         return {"level": "possible", "sentence": f"clients may be affected: {possible_effect}"}
     text = "none known: no failed address is in DNS"
     if any(a.severity != "info" and entry_of(a.kind).stops_failover for a in status.attention):
@@ -26,7 +26,7 @@ def client_impact(status: Status, failed_in_dns: messages.DeadInDns) -> messages
     return {"level": "none", "sentence": text}
 
 
-def _phrase(names: Sequence[str], verb: str, plural_form: str) -> str:
+def _names_with_verb(names: Sequence[str], verb: str, plural_form: str) -> str:
     return f"{join_limited(sorted(names), _SHOWN_MAX)} {verb if len(names) == 1 else plural_form}"
 
 
@@ -34,10 +34,10 @@ def _alert_subjects(status: Status, kind: Kind) -> list[str]:
     return [alert.subject for alert in status.attention if alert.kind == kind]
 
 
-def _certain_effects(status: Status, failed_in_dns: messages.DeadInDns) -> Iterator[str]:
+def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns) -> Iterator[str]:
     lbs = status.loadbalancers
     if down_names := [name for name, lb_view in lbs.items() if lb_view.state == "down"]:
-        yield f"{_phrase(down_names, 'has', 'have')} no healthy server in DNS"
+        yield f"{_names_with_verb(down_names, 'has', 'have')} no healthy server in DNS"
     failures = [
         (o["name"], o["addresses"]) for o in failed_in_dns["of"] if lbs[o["name"]].state != "down"
     ]
@@ -57,7 +57,7 @@ def _certain_effects(status: Status, failed_in_dns: messages.DeadInDns) -> Itera
         yield f"validating resolvers cannot resolve {join_limited(zones, _SHOWN_MAX)}"
 
 
-def _possible_effects(status: Status) -> Iterator[str]:
+def _describe_possible_effects(status: Status) -> Iterator[str]:
     """Yield the reasons why dnslb cannot rule out an impact, the most serious first."""
     lbs = status.loadbalancers.values()
     if zones := [zone.name for zone in status.zones.values() if zone.silent]:
@@ -70,15 +70,15 @@ def _possible_effects(status: Status) -> Iterator[str]:
     if unserved_names := [lb_view.name for lb_view in lbs if lb_view.is_unserved]:
         yield f"DNS does not serve dnslb's records for {join_limited(unserved_names, _SHOWN_MAX)}"
     if not _alert_subjects(status, Kind.NO_PROVIDER):
-        yield from _record_uncertainties(status)
-    if degraded_lbs := [lb_view for lb_view in lbs if lb_view.families_lost]:
-        yield f"{degraded_lbs[0].name} has no healthy {degraded_lbs[0].families_lost[0]} address"
+        yield from _describe_uncertain_records(status)
+    if degraded_lbs := [lb_view for lb_view in lbs if lb_view.down_families]:
+        yield f"{degraded_lbs[0].name} has no healthy {degraded_lbs[0].down_families[0]} address"
     for alert in status.attention:
         if alert.severity != "info" and entry_of(alert.kind).may_affect_clients:
             yield entry_of(alert.kind).title
 
 
-def _record_uncertainties(status: Status) -> Iterator[str]:
+def _describe_uncertain_records(status: Status) -> Iterator[str]:
     lb_views = status.loadbalancers.values()
     if unconfirmed_names := [
         lb.name for lb in lb_views if any(addr.is_unconfirmed for addr in lb.down_addresses)
@@ -90,8 +90,8 @@ def _record_uncertainties(status: Status) -> Iterator[str]:
         wildcard_lbs = {change.key.name for change in status.changes if ids and change.id in ids}
         if bare_names := [*(empty_names - wildcard_lbs)]:
             predicates = "has no addresses of its own", "have no addresses of their own"
-            yield f"{_phrase(bare_names, *predicates)} in DNS"
-        yield f"{_phrase([*wildcard_lbs], 'is', 'are')} still answered by a wildcard"
+            yield f"{_names_with_verb(bare_names, *predicates)} in DNS"
+        yield f"{_names_with_verb([*wildcard_lbs], 'is', 'are')} still answered by a wildcard"
     for lb in lb_views:
         extra_ips = lb.published != lb.desired and {*(lb.published or ())} - {*lb.desired}
         if extra_ips and (strays := extra_ips.difference(e.endpoint.address for e in lb.endpoints)):
@@ -107,7 +107,7 @@ def _minority_votes_text(status: Status, unknown_lbs: Sequence[LoadBalancerView]
     if not agents or 2 * len(agents) > len(status.agents):
         return ""
     agent_names = [agent.name for agent in agents]
-    prefix = f" without a majority of agents; {_phrase(agent_names, 'reports', 'report')}"
+    prefix = f" without a majority of agents; {_names_with_verb(agent_names, 'reports', 'report')}"
     if not any(DOWN in agent.votes for agent in agents):
         return f"{prefix} that no check is failing"
     failures = (

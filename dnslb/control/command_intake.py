@@ -16,7 +16,7 @@ from dnslb.net.clock import mono_s
 from dnslb.net.http.messages import ServerRequest
 from dnslb.ports import Cluster, Operations
 
-PRESENCE_POLL_S = 0.2
+DISCONNECT_POLL_INTERVAL_S = 0.2
 _DISCONNECT_REASON = "the client has disconnected"
 
 
@@ -65,9 +65,9 @@ async def _run_while_connected(
     outcome: CommandReply | Exception = CommandRefused(_DISCONNECT_REASON)
 
     async def watch_connection() -> None:
-        await trio.sleep(PRESENCE_POLL_S)
+        await trio.sleep(DISCONNECT_POLL_INTERVAL_S)
         while not await request.has_left():  # noqa: ASYNC110 - trio cannot wait for a hangup alone
-            await trio.sleep(PRESENCE_POLL_S)
+            await trio.sleep(DISCONNECT_POLL_INTERVAL_S)
         nursery.cancel_scope.cancel()
 
     async with trio.open_nursery() as nursery:

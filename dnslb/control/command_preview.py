@@ -20,19 +20,19 @@ from dnslb.control.serializers import VoteLookup
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.balancers.loadbalancer import Endpoint
-from dnslb.model.balancers.site_names import site_in, to_subject
-from dnslb.model.cname import is_target
+from dnslb.model.balancers.site_names import site_in, site_selector
+from dnslb.model.cname import is_cname_target
 from dnslb.model.current_time import Now
-from dnslb.model.names import name_spellings, plain_name, to_qualified_name
+from dnslb.model.names import name_spellings, parse_qualified_name, plain_name
 from dnslb.model.operator_commands import Command, Cordon
-from dnslb.model.views.drain_safety import DrainRemainder, classify_remainder
+from dnslb.model.views.drain_safety import DrainRemainder, classify_drain_remainder
 from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
 
 ITEMS_SHOWN_MAX = 5
-_plural = partial(plural, grouped=True)
+_format_count = partial(plural, grouped=True)
 _join = partial(join_limited, most=ITEMS_SHOWN_MAX, keep_dots=True)
-_ADDRESSES_MAX = 6
-_HELD_ID_PATTERN = re.compile("[0-9a-f]{8}")
+_ADDRESSES_SHOWN_MAX = 6
+_HELD_CHANGE_ID_PATTERN = re.compile("[0-9a-f]{8}")
 _ENDPOINT_COMMANDS = ("drain", "force-up", "force-down", "clear")
 _STATE_PHRASES = {frozenset({"dead"}): "already down", frozenset({"drained"}): "already drained"}
 
@@ -64,10 +64,10 @@ class TargetedEndpoints(NamedTuple):
         return [e.endpoint for e in self.view.endpoints if e.endpoint.address in self.remaining_ips]
 
     @property
-    def remainder(self) -> DrainRemainder:
+    def remainder_after_drain(self) -> DrainRemainder:
         """Whether draining the targeted endpoints would leave enough addresses, too few or none."""
         lb_view = self.view
-        return classify_remainder(
+        return classify_drain_remainder(
             self.healthy_ips, self.targeted_addresses, lb_view.desired, lb_view.min_published
         )
 
@@ -81,7 +81,7 @@ def find_targets(commands: Sequence[Command], status: Status) -> Iterator[Target
     if commands[0].kind not in _ENDPOINT_COMMANDS:
         return
     selectors = [
-        (index, cmd.lb and to_qualified_name(cmd.lb), normalize_selector(cmd.subjects[0]))
+        (index, cmd.lb and parse_qualified_name(cmd.lb), normalize_selector(cmd.subjects[0]))
         for index, cmd in enumerate(commands)
     ]
     plain_names = {name and plain_name(name) for _, name, _ in selectors}
@@ -101,7 +101,7 @@ def _match_targets(
     """
     by_name: dict[str, list[EndpointView]] = {selector: [] for _, selector in selectors}
     for endpoint_view in lb.endpoints:
-        for selector in by_name.keys() & {*endpoint_view.endpoint.aliases}:
+        for selector in by_name.keys() & {*endpoint_view.endpoint.selectors}:
             by_name[selector].append(endpoint_view)
     indexes = tuple(i for i, selector in selectors if by_name[selector])
     if not indexes:
@@ -130,7 +130,7 @@ class PreviewBuilder:
         self._commands = commands
         self._matches = sorted(matches, key=lambda match: match.indexes)
         self._status = status
-        self._changes = {change["id"]: change for change in changes if change["state"] == "held"}
+        self._held_by_id = {change["id"]: change for change in changes if change["state"] == "held"}
         self._now = now
         self._preview: messages.Preview = {
             "effects": [],
@@ -200,12 +200,12 @@ class PreviewBuilder:
             if all(e.override and e.override.kind == "force-down" for e in match.endpoints):
                 state_text = "already forced down"
             self._add_effect(f"the endpoint is {state_text}, so no capacity is lost")
-            if match.remainder == "nothing":
+            if match.remainder_after_drain == "nothing":
                 self._preview["forbids"] = "cannot drain the last address in DNS"
         else:
             minimum = match.view.min_published
             self._add_effect(f"{_format_healthy_change(match)} (min-published {minimum})")
-            if match.remainder == "nothing":
+            if match.remainder_after_drain == "nothing":
                 self._preview["forbids"] = "cannot drain the last healthy endpoint"
             self._warn_below_minimum(match)
         if self._preview["forbids"] is None and any(e.published for e in match.endpoints):
@@ -220,7 +220,7 @@ class PreviewBuilder:
             self._warn_unapproved_failback(match)
 
     def _warn_below_minimum(self, match: TargetedEndpoints) -> None:
-        if match.remainder == "few":
+        if match.remainder_after_drain == "few":
             text = "the remaining healthy endpoints (fewer than min-published) take all the load"
             self._warn(text)
             self._preview["confirm"] = True
@@ -233,7 +233,7 @@ class PreviewBuilder:
         """
         priorities = [endpoint.priority for endpoint in match.remaining_endpoints]
         if priorities and min(priorities) > min(e.endpoint.priority for e in match.endpoints):
-            standby_text = _plural(priorities.count(min(priorities)), "endpoint")
+            standby_text = _format_count(priorities.count(min(priorities)), "endpoint")
             self._warn(f"priority {min(priorities)} takes over with {standby_text}")
 
     def _warn_unapproved_failback(self, match: TargetedEndpoints) -> None:
@@ -248,7 +248,7 @@ class PreviewBuilder:
         if not tiers or not endpoints_left or any(e.counts_as == "unknown" for e in lb.endpoints):
             return
         if any(
-            e.address in lb.desired or e.priority > min(tiers) or is_target(e.address)
+            e.address in lb.desired or e.priority > min(tiers) or is_cname_target(e.address)
             for e in endpoints_left
         ):
             return
@@ -259,7 +259,7 @@ class PreviewBuilder:
 
     def _preview_force_up(self, match: TargetedEndpoints) -> None:
         endpoint_view = match.endpoints[0]
-        if is_target(endpoint_view.endpoint.address):
+        if is_cname_target(endpoint_view.endpoint.address):
             self._add_effect(
                 "it counts as healthy, provided that agents have resolved its host name "
                 "before; the CNAME still points to only one target"
@@ -295,7 +295,7 @@ class PreviewBuilder:
         votes, state = self._vote_letters(endpoint_view), endpoint_view.verdict.state
         effect = "no DNS change"
         if state == "up" and not endpoint_view.published:
-            is_cname = is_target(endpoint_view.endpoint.address)
+            is_cname = is_cname_target(endpoint_view.endpoint.address)
             effect = "it can be published again" if is_cname else "it returns to DNS"
         elif state == "down" and endpoint_view.published:
             effect = "it leaves DNS"
@@ -333,7 +333,7 @@ class PreviewBuilder:
         matched_indexes = {i for match in self._matches for i in match.indexes}
         stale_indexes = [i for i in range(len(self._commands)) if i not in matched_indexes]
         if stale_indexes:
-            endpoints_text = _plural(len(stale_indexes), "endpoint")
+            endpoints_text = _format_count(len(stale_indexes), "endpoint")
             self._warn(f"skipping {endpoints_text} no longer in the configuration")
         self._preview["left_out"] = sorted({*self._preview["left_out"], *stale_indexes})
         if not matched_indexes:
@@ -346,7 +346,7 @@ class PreviewBuilder:
             )
 
     def _preview_batch_drain(self, match: TargetedEndpoints) -> None:
-        if match.remainder == "nothing":
+        if match.remainder_after_drain == "nothing":
             self._warn("skipped: no healthy endpoint would remain", match.name)
             self._preview["left_out"] += match.indexes
         else:
@@ -360,10 +360,10 @@ class PreviewBuilder:
     def _preview_batch_force(self, match: TargetedEndpoints, command_kind: str) -> None:
         if command_kind == "force-up":
             n_down = sum(endpoint_view.verdict.state != "up" for endpoint_view in match.endpoints)
-            endpoints_text = _plural(len(match.endpoints), "endpoint")
+            endpoints_text = _format_count(len(match.endpoints), "endpoint")
             self._add_effect(f"{endpoints_text} forced into DNS", match.name)
             if n_down:
-                down_text = _plural(n_down, "endpoint")
+                down_text = _format_count(n_down, "endpoint")
                 self._warn(f"clients will be sent to {down_text} not known to be healthy")
             self._preview["confirm"] |= n_down > 0
         else:
@@ -408,8 +408,8 @@ class PreviewBuilder:
     # ------------------------------------------------------------------------------- whole sites
 
     def _preview_site_drain(self) -> None:
-        endpoints = _plural(sum(len(match.endpoints) for match in self._matches), "endpoint")
-        names = _plural(len(self._matches), "name")
+        endpoints = _format_count(sum(len(match.endpoints) for match in self._matches), "endpoint")
+        names = _format_count(len(self._matches), "name")
         self._add_effect(
             f"withdraws {endpoints} from {names}; endpoints added to the site later are drained too"
         )
@@ -427,7 +427,7 @@ class PreviewBuilder:
         self._preview["confirm"] = True
 
     def _preview_site_clear(self, site: str) -> None:
-        if any(o.endpoint == to_subject(site) for o in self._status.operator.overrides.values()):
+        if any(o.endpoint == site_selector(site) for o in self._status.operator.overrides.values()):
             self._add_effect("health checks apply again to all of its endpoints")
         else:
             self._preview["forbids"] = "the site no longer has an override"
@@ -440,10 +440,10 @@ class PreviewBuilder:
         if site_in(subjects[0]) or subjects[0] in self._status.loadbalancers:
             self._preview_failback(kind, subjects[0])
             return
-        if not all(map(_HELD_ID_PATTERN.fullmatch, subjects)):
+        if not all(map(_HELD_CHANGE_ID_PATTERN.fullmatch, subjects)):
             raise InvalidValue(f"{kind}: expected the id of a held change, a name or a site")
-        held_changes = [self._changes[id_] for id_ in subjects if id_ in self._changes]
-        stale_indexes = [i for i, id_ in enumerate(subjects) if id_ not in self._changes]
+        held_changes = [self._held_by_id[id_] for id_ in subjects if id_ in self._held_by_id]
+        stale_indexes = [i for i, id_ in enumerate(subjects) if id_ not in self._held_by_id]
         self._preview["left_out"] = stale_indexes
         if not held_changes:
             reason = "is no longer held, or was replaced by another change"
@@ -456,7 +456,7 @@ class PreviewBuilder:
             self._preview_approve(held_changes)
             if stale_indexes:
                 reason = "no longer held, or replaced by another change"
-                self._add_effect(f"{_plural(len(stale_indexes), 'change')} skipped: {reason}")
+                self._add_effect(f"{_format_count(len(stale_indexes), 'change')} skipped: {reason}")
 
     def _preview_failback(self, command_kind: str, subject: str) -> None:
         """Preview approving or rejecting the held failback of a site or a load balancer."""
@@ -472,15 +472,15 @@ class PreviewBuilder:
         self._preview["confirm"] = True
         removed_count = sum(len({*c["before"]} - {*c["after"]}) for c in held_changes)
         added_count = sum(len({*c["after"]} - {*c["before"]}) for c in held_changes)
-        withdrawn_text = _plural(removed_count, "address", "addresses")
+        withdrawn_text = _format_count(removed_count, "address", "addresses")
         self._add_effect(f"applied immediately: {withdrawn_text} withdrawn, {added_count} added")
         emptying_changes = [change for change in held_changes if not change["after"]]
         for change in emptying_changes[:3]:
-            addresses_text = ", ".join(change["before"][:_ADDRESSES_MAX])
+            addresses_text = ", ".join(change["before"][:_ADDRESSES_SHOWN_MAX])
             record = f"{change['name']} {change['type']}"
             self._warn(f"deletes the record {record} with {addresses_text}")
         if len(emptying_changes) > 3:
-            self._warn(f"and deletes {_plural(len(emptying_changes) - 3, 'more record')}")
+            self._warn(f"and deletes {_format_count(len(emptying_changes) - 3, 'more record')}")
         if removed_count:
             self._warn("approving overrides the safety check that held this withdrawal")
         self._add_effect("the approval covers exactly these addresses and expires in ten minutes")

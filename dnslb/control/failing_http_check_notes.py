@@ -20,7 +20,7 @@ def failing_check_notes(status: Status, lb_view: LoadBalancerView) -> list[str]:
     """Return the Host headers that got a bad response, and whether a rate limit may be at fault."""
     failures = list(_bad_responses(status, lb_view))
     notes = []
-    if hosts := [f'"Host: {host}"' for host in dict.fromkeys(_host(m) for m, _ in failures)]:
+    if hosts := [f'"Host: {host}"' for host in dict.fromkeys(_host_header(m) for m, _ in failures)]:
         suffix = ", ..." if hosts[_HOSTS_SHOWN_MAX:] else ""
         notes.append(f"the failing HTTP checks send {', '.join(hosts[:_HOSTS_SHOWN_MAX])}{suffix}")
     limit_codes = sorted({reason.status for _, reason in failures if reason.may_be_rate_limit})
@@ -38,5 +38,5 @@ def _bad_responses(status: Status, lb_view: LoadBalancerView) -> Iterator[tuple[
                 yield monitor, reason
 
 
-def _host(monitor: Monitor) -> str:
+def _host_header(monitor: Monitor) -> str:
     return monitor.host_header or monitor.host_port.removesuffix(f":{HTTP_PORTS[monitor.protocol]}")

@@ -51,7 +51,7 @@ from dnslb.control.serializers import (
     to_json,
 )
 from dnslb.control.served_records import served_dns_message
-from dnslb.control.watch import ForwardToLeader, LeaderCache, WatchStreams, with_leader_data
+from dnslb.control.watch import ForwardToLeader, LeaderCache, WatchStreamer, with_leader_data
 from dnslb.control.why import parse_past_time, why_message_at
 from dnslb.errors import (
     CommandRefused,
@@ -64,18 +64,18 @@ from dnslb.errors import (
 )
 from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.election.cluster import Backup
-from dnslb.model.names import plain_name, to_qualified_name
+from dnslb.model.names import parse_qualified_name, plain_name
 from dnslb.model.operator_commands import CommandReply
 from dnslb.model.views.status import LoadBalancerView, LogEntry, Status
 from dnslb.net.clock import Clock, mono_s
-from dnslb.net.http.messages import SSE_TYPE, HttpError, Response, Routes, ServerRequest
+from dnslb.net.http.messages import SSE_TYPE, HttpError, Response, Router, ServerRequest
 from dnslb.net.listeners import PeerIdentity
 from dnslb.ports import Cluster, Operations
 
 WATCHERS_MAX = 32
 FOLLOW_HEARTBEAT_S = 1.0
-NAME_LOOKUP_TIMEOUT_S = 1.0
-NAMES_MAX = 256
+USER_LOOKUP_TIMEOUT_S = 1.0
+CACHED_USER_NAMES_MAX = 256
 STAMP_TIMEOUT_S = 0.5
 JSON_LINES = "application/x-ndjson"
 _KINDS = {400: "bad-request", 404: "not-found", 405: "bad-request", 409: "refused", 503: "busy"}
@@ -112,12 +112,12 @@ class ControlHandlers:
         self._forward = forward_to_leader
         self._built_in_agent = BuiltInAgent(info.instance_id, get_round_trip_s, get_http_status)
         self._leader_cache = LeaderCache(forward_to_leader, cluster, clock)
-        self._watchers = WatchStreams(operations, cluster, info, clock, self._leader_cache)
+        self._streams = WatchStreamer(operations, cluster, info, clock, self._leader_cache)
         self._user_names_by_uid: dict[int, str] = {}
         self._reload_config = reload_config
         self._history_queries = history
         self._take_snapshot = take_snapshot
-        self._routes = Routes(
+        self._routes = Router(
             {
                 ("GET", f"{PREFIX}/status"): self.get_status,
                 ("GET", f"{PREFIX}/members"): self.get_members,
@@ -166,7 +166,7 @@ class ControlHandlers:
         Raises `HistoryUnavailable` if the journal cannot be read.
         """
         if self._history_queries is not None:
-            self._watchers.older_changes = await load_recent_changes(
+            self._streams.older_changes = await load_recent_changes(
                 self._history_queries, self._leader_cache.received_changes, self._clock.now().wall
             )
 
@@ -185,7 +185,7 @@ class ControlHandlers:
 
     async def get_endpoints(self, request: ServerRequest) -> Response:
         parameters = request.parameters
-        lb = _to_name(parameters["lb"]) if "lb" in parameters else None
+        lb = _parse_lb_name(parameters["lb"]) if "lb" in parameters else None
         status, now = self._operations.status.value, self._clock.now()
         if lb is not None and not status.matching_names(lb, status.loadbalancers):
             raise _unknown_name_error(lb, status)
@@ -213,7 +213,7 @@ class ControlHandlers:
             for change in self._operations.status.value.changes
             if include_all or serializers.is_listed_by_default(change, now)
         )
-        return json_list_chunks(append_older_changes(local_changes, self._watchers.older_changes))
+        return json_list_chunks(append_older_changes(local_changes, self._streams.older_changes))
 
     async def get_overrides(self, request: ServerRequest) -> Response:
         active_commands = serializers.active_command_messages(self._operations.status.value)
@@ -239,7 +239,7 @@ class ControlHandlers:
         message = why_message_at(status, lb, at_wall, now, self._built_in_agent)
         if parse_flag_parameter(parameters, "services"):
             for endpoint, endpoint_view in zip(message["endpoints"], lb.endpoints, strict=False):
-                serializers.add_service(endpoint, endpoint_view)
+                serializers.add_service_field(endpoint, endpoint_view)
         return iter((to_json(message) + b"\n",))
 
     async def get_availability(self, request: ServerRequest) -> Response:
@@ -247,7 +247,7 @@ class ControlHandlers:
         since_wall = parse_past_time(parameters.get("since", "7d"), now)
         rows, gap_warning = await self._history.query_availability(since_wall, now.wall)
         if "lb" in parameters:
-            name = _to_name(parameters["lb"])
+            name = _parse_lb_name(parameters["lb"])
             names = self._operations.status.value.matching_names(name, {row["lb"] for row in rows})
             rows = [row for row in rows if row["lb"] in names]
             if not rows:
@@ -343,10 +343,10 @@ class ControlHandlers:
         elif tail is not None:
             after_seq = max(after_seq, revision - tail)
         backlog = result.value if tail is None else result.value[max(0, len(result.value) - tail) :]
-        body = self._event_lines(after_seq, should_follow, request.stop_event, backlog)
+        body = self._stream_event_lines(after_seq, should_follow, request.stop_event, backlog)
         return _with_gap_warning(Response(200, body, JSON_LINES, self._headers()), result.missing)
 
-    async def _event_lines(
+    async def _stream_event_lines(
         self, after_seq: int, follow: bool, stop_event: trio.Event, backlog: Sequence[LogEntry] = ()
     ) -> AsyncIterator[bytes]:
         """Yield one JSON line for each event whose sequence number is greater than ``after_seq``.
@@ -378,10 +378,10 @@ class ControlHandlers:
                 yield b"\n"
 
     async def watch(self, request: ServerRequest) -> Response:
-        if self._watchers.stream_count >= WATCHERS_MAX:
+        if self._streams.stream_count >= WATCHERS_MAX:
             message = f"too many consoles are connected (limit {WATCHERS_MAX}); close one"
             raise HttpError(503, message)
-        return Response(200, self._watchers.stream(request.stop_event), SSE_TYPE, self._headers())
+        return Response(200, self._streams.stream(request.stop_event), SSE_TYPE, self._headers())
 
     # -------------------------------------------------------------------------------- commands
 
@@ -409,7 +409,7 @@ class ControlHandlers:
 
     async def post_command(self, request: ServerRequest) -> Response:
         arrived_mono = mono_s()
-        issuer = await self._client_name(request.peer)
+        issuer = await self._resolve_client_name(request.peer)
         command, timeout_s = parse_command(request.body, issuer, self._clock.now().wall)
         try:
             reply = await run_command(
@@ -427,7 +427,7 @@ class ControlHandlers:
         return self._json(body, 200 if reply.ok else 409)
 
     async def post_raft_command(self, request: ServerRequest) -> Response:
-        command = parse_cluster_command(request.body, await self._client_name(request.peer))
+        command = parse_cluster_command(request.body, await self._resolve_client_name(request.peer))
         try:
             reply = await self._cluster.execute(command)
         except (NoLeader, NotLeader, CommandRefused) as error:
@@ -443,18 +443,18 @@ class ControlHandlers:
             return self._error(409, "\n".join(reply.sentences))
         return self._json({"ok": True, "sentences": list(reply.sentences)})
 
-    async def _client_name(self, peer: PeerIdentity) -> str:
+    async def _resolve_client_name(self, peer: PeerIdentity) -> str:
         """Return the client's user name for the audit log."""
-        if peer.certificate is not None:
-            return peer.certificate.common_name or str(peer)
+        if peer.certificate_names is not None:
+            return peer.certificate_names.common_name or str(peer)
         if peer.credentials is None:
             return str(peer)
         uid = peer.credentials.uid
         if uid not in self._user_names_by_uid:
-            if len(self._user_names_by_uid) >= NAMES_MAX:
+            if len(self._user_names_by_uid) >= CACHED_USER_NAMES_MAX:
                 self._user_names_by_uid.clear()
             # The user database may be remote (LDAP, for example), so the lookup can hang or fail.
-            with trio.move_on_after(NAME_LOOKUP_TIMEOUT_S) as timeout_scope:
+            with trio.move_on_after(USER_LOOKUP_TIMEOUT_S) as timeout_scope:
                 name = await trio.to_thread.run_sync(_user_name, uid, abandon_on_cancel=True)
             if timeout_scope.cancelled_caught:
                 return f"uid {uid}"
@@ -469,7 +469,7 @@ class ControlHandlers:
         An unknown name is returned as it is. Raises `ObjectNotFound` if several providers have the
         name.
         """
-        name, status = _to_name(text), self._operations.status.value
+        name, status = _parse_lb_name(text), self._operations.status.value
         if name in status.loadbalancers:
             return name
         name, *other_names = status.matching_names(name, status.loadbalancers) or [name]
@@ -543,9 +543,9 @@ def _unknown_name_error(name: str, status: Status) -> ObjectNotFound:
     return ObjectNotFound(f"unknown load balancer {name}; see dnslbctl endpoints")
 
 
-def _to_name(text: str) -> str:
+def _parse_lb_name(text: str) -> str:
     try:
-        return to_qualified_name(text)
+        return parse_qualified_name(text)
     except InvalidValue as error:
         raise Malformed(str(error)) from error
 

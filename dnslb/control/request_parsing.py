@@ -17,7 +17,7 @@ from dnslb.model.election.cluster import ClusterCommand
 from dnslb.model.operator_commands import COMMAND_KINDS, Command, CommandKind
 
 TEXT_LENGTH_MAX = 1000
-DATA_LENGTH_MAX = 64 * 1024
+APPLY_LOG_ARG_LENGTH_MAX = 64 * 1024
 """Maximum length of an argument of ``apply_log``, which the Raft log stores as a no-op.
 
 The cluster enforces its own limit in bytes.
@@ -29,7 +29,7 @@ PREVIEWABLE_KINDS = ("drain", "force-up", "force-down", "clear", "approve", "dro
 TIMEOUT_DEFAULT_S = 30.0
 TIMEOUT_S_MAX = 3600.0
 _AGE_S_MAX = 1e9
-_COMMAND_ID = re.compile(r"[0-9A-Za-z-]{0,64}")
+_COMMAND_ID_PATTERN = re.compile(r"[0-9A-Za-z-]{0,64}")
 _KEYS = frozenset(
     (
         *("kind", "subjects", "reason", "lb", "expires_at", "for_seconds"),
@@ -65,7 +65,7 @@ def parse_command_parameters(parameters: Mapping[str, str]) -> tuple[str, Stamp 
     They are query parameters because older releases ignore those, but reject unknown keys.
     """
     command_id, text = parameters.get("id", ""), parameters.get("stamp")
-    if not _COMMAND_ID.fullmatch(command_id):
+    if not _COMMAND_ID_PATTERN.fullmatch(command_id):
         raise Malformed("id: expected at most 64 letters, digits and hyphens")
     try:
         stamp = None if text is None else Stamp.from_text(text)
@@ -112,16 +112,16 @@ def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tup
         subjects=subjects,
         by=issuer,
         reason=_parse_reason(fields),
-        lb=_text(fields, "lb") or None,
+        lb=_parse_text_field(fields, "lb") or None,
         expires_wall=_parse_expiry(fields, wall_s),
-        insist=_flag(fields, "insist"),
-        delete=_flag(fields, "delete"),
-        wait=_flag(fields, "wait"),
-        for_s=_number_field(fields, "for_seconds"),
+        insist=_bool(fields, "insist"),
+        delete=_bool(fields, "delete"),
+        wait=_bool(fields, "wait"),
+        for_s=_parse_seconds_field(fields, "for_seconds"),
     )
     if command.wait and kind not in ("drain", "clear"):
         raise Malformed("wait: only drain and clear can wait for DNS propagation")
-    timeout_s = _number_field(fields, "timeout")
+    timeout_s = _parse_seconds_field(fields, "timeout")
     return command, min(timeout_s or TIMEOUT_DEFAULT_S, TIMEOUT_S_MAX)
 
 
@@ -134,11 +134,11 @@ def parse_cluster_command(body: bytes, issuer: str) -> ClusterCommand:
     for key in fields:
         if key not in ("command", "arguments", "async"):
             raise Malformed(f"unknown key {key[:40]!r}; valid keys: arguments, async, command")
-    name = _text(fields, "command")
+    name = _parse_text_field(fields, "command")
     if not name:
         raise Malformed("command: expected the name of a raft command")
-    limit = DATA_LENGTH_MAX if name == "apply_log" else TEXT_LENGTH_MAX
-    return ClusterCommand(name, _texts(fields, "arguments", limit), issuer, _flag(fields, "async"))
+    limit = APPLY_LOG_ARG_LENGTH_MAX if name == "apply_log" else TEXT_LENGTH_MAX
+    return ClusterCommand(name, _texts(fields, "arguments", limit), issuer, _bool(fields, "async"))
 
 
 def parse_flag_parameter(parameters: Mapping[str, str], name: str) -> bool:
@@ -167,13 +167,13 @@ def _decode_object(body: bytes) -> dict[str, object]:
     return value
 
 
-def _text(fields: Mapping[str, object], key: str) -> str:
+def _parse_text_field(fields: Mapping[str, object], key: str) -> str:
     value = fields.get(key)
     return "" if value is None else _check_text(value, key)
 
 
 def _parse_reason(fields: Mapping[str, object]) -> str:
-    text = _text(fields, "reason")
+    text = _parse_text_field(fields, "reason")
     return text if without_joiners(text).strip() else ""
 
 
@@ -199,14 +199,14 @@ def _check_text(value: object, key: str, length_max: int = TEXT_LENGTH_MAX) -> s
     return value
 
 
-def _flag(fields: Mapping[str, object], key: str) -> bool:
+def _bool(fields: Mapping[str, object], key: str) -> bool:
     value = fields.get(key)
     if value is None or isinstance(value, bool):
         return bool(value)
     raise Malformed(f"{key}: expected true or false")
 
 
-def _number_field(fields: Mapping[str, object], key: str) -> float | None:
+def _parse_seconds_field(fields: Mapping[str, object], key: str) -> float | None:
     value = fields.get(key)
     if value is None:
         return None
@@ -219,8 +219,8 @@ def _number_field(fields: Mapping[str, object], key: str) -> float | None:
 
 def _parse_expiry(fields: Mapping[str, object], wall_s: float) -> float | None:
     """Return the wall-clock time at which the override expires, or None if it never does."""
-    for_s = _number_field(fields, "for_seconds")
-    expiry_text = _text(fields, "expires_at")
+    for_s = _parse_seconds_field(fields, "for_seconds")
+    expiry_text = _parse_text_field(fields, "expires_at")
     if for_s is not None and expiry_text:
         raise Malformed("expires_at and for_seconds are mutually exclusive")
     if for_s is not None:

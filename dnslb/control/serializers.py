@@ -20,12 +20,12 @@ from dnslb.api import messages
 from dnslb.api.codec import to_time
 from dnslb.api.messages import AgentVote, Vote
 from dnslb.compat.address_override_encoding import encode_subject
-from dnslb.control.alert_facts import linked_alert_message
+from dnslb.control.alert_facts import alert_message_with_facts
 from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.balancers.loadbalancer import Endpoint
-from dnslb.model.checks.exec_check import EXEC, NOT_RUN_BY_AGENTS
+from dnslb.model.checks.exec_check import EXEC, NOT_RUN_BY_AGENTS_TEXT
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
 from dnslb.model.election.cluster import ClusterView
@@ -45,10 +45,10 @@ from dnslb.model.votes.availability import AvailabilityStats
 from dnslb.model.votes.health import UNKNOWN, Report
 
 UNHEALTHY_SHOWN_MAX = 20
-OVERRIDES_MAX = 20
+OVERRIDES_SHOWN_MAX = 20
 ENDED_DISPLAY_S = 3600.0
 STATE_ORDER = ("down", "unknown", "degraded", "healthy")
-_OPEN_STATES = frozenset({"pending", "held", "applying", "failed"})
+_OPEN_CHANGE_STATES = frozenset({"pending", "held", "applying", "failed"})
 
 
 @dataclass(slots=True)
@@ -109,7 +109,7 @@ def status_message(
         "held_changes": change_states.count("held"),
         "withdrawing": sum(map(_is_withdrawing, lbs)),
         "stale": leader is None,
-        "attention": [linked_alert_message(a, status.loadbalancers) for a in status.attention],
+        "attention": [alert_message_with_facts(a, status.loadbalancers) for a in status.attention],
         "at": to_time(now.wall),
         "revision": status.revision,
         "cluster_id": cluster.cluster_id,
@@ -122,7 +122,7 @@ def status_message(
         },
         "published_addresses": sum(len(view.published or ()) for view in lbs),
         "unread_names": sum(view.published is None for view in lbs),
-        "troubled": [summary_message(view) for view in unhealthy_lbs[:UNHEALTHY_SHOWN_MAX]],
+        "troubled": [lb_summary_message(view) for view in unhealthy_lbs[:UNHEALTHY_SHOWN_MAX]],
         "agents": [agent_message(agent, now) for agent in status.agents],
         "zones": [zone_message(zone) for zone in status.zones.values()],
         "pauses": [pause_message(pause) for pause in status.operator.pauses.values()],
@@ -130,7 +130,7 @@ def status_message(
         "released": list(status.released_names),
         "sites": [site_message(site) for site in status.sites],
         **served_dns_message(status),
-        "overrides": [override_list_entry(o, status) for o in overrides[:OVERRIDES_MAX]],
+        "overrides": [override_list_entry(o, status) for o in overrides[:OVERRIDES_SHOWN_MAX]],
         "overrides_total": len(overrides),
         "flapping": flapping_message(status),
     }
@@ -161,7 +161,7 @@ def site_message(site: SiteView) -> messages.Site:
     }
 
 
-def summary_message(view: LoadBalancerView) -> messages.LoadBalancerSummary:
+def lb_summary_message(view: LoadBalancerView) -> messages.LoadBalancerSummary:
     return {
         "name": view.name,
         "zone": view.zone,
@@ -275,7 +275,7 @@ def endpoint_message(lb: str, view: EndpointView, vote_lookup: VoteLookup) -> me
     return message
 
 
-def add_service(message: messages.Endpoint, view: EndpointView) -> None:
+def add_service_field(message: messages.Endpoint, view: EndpointView) -> None:
     """Name the service that the endpoint's check speaks, which its ``tcp://`` URL omits."""
     if service := view.endpoint.monitor.service:
         message["service"] = service
@@ -307,7 +307,7 @@ def is_listed_by_default(change: ChangeView, now: Now) -> bool:
     It does if the change is unfinished, finished within the last hour, or replaced records that
     resolvers may still have cached.
     """
-    if change.state in _OPEN_STATES:
+    if change.state in _OPEN_CHANGE_STATES:
         return True
     ended_wall = change.published_wall or change.applied_wall or change.created_wall
     is_cached = change.cached_until_wall is not None and now.wall < change.cached_until_wall
@@ -363,7 +363,7 @@ def override_list_entry(override: Override, status: Status) -> messages.Standing
     entry: messages.StandingOrder = {
         "kind": override.kind,
         "subject": override.endpoint,
-        "label": status.display_name(override.lb, override.endpoint),
+        "label": status.get_display_name(override.lb, override.endpoint),
         "lb": override.lb or None,
         "endpoint": None if override.site else encode_subject(override.endpoint),
         "reason": override.reason,
@@ -451,7 +451,7 @@ def _no_vote_reason(report: Report, index: int) -> str:
     """Explain why an agent cast no vote, when its report gives no reason (as in older releases)."""
     monitor = report.monitors.monitors[index]
     if monitor.protocol == EXEC:
-        return NOT_RUN_BY_AGENTS
+        return NOT_RUN_BY_AGENTS_TEXT
     if not report.complete:
         return "not checked yet"
     if monitor.is_go_compatible:
@@ -489,7 +489,7 @@ class VoteLookup:
         ]
 
     @cached_property
-    def _letters_by_agent(self) -> list[str]:
+    def _vote_letters_per_agent(self) -> list[str]:
         """The votes of each agent, as a string with one letter per monitor.
 
         The string is empty if the agent's report is based on a different list of monitors.
@@ -555,7 +555,7 @@ class VoteLookup:
         return "".join(
             [
                 letters[index] if letters else VOTE_LETTERS[self._latest_vote(agent, index)[0] or 0]
-                for letters, agent in zip(self._letters_by_agent, self._agents, strict=True)
+                for letters, agent in zip(self._vote_letters_per_agent, self._agents, strict=True)
             ]
         )
 
@@ -593,7 +593,7 @@ def endpoint_chunks(
 
     ``lb`` restricts the list to one load balancer, at every provider that the name refers to.
     ``selector`` restricts it to the matching endpoints. With ``with_services``, each
-    endpoint names its service; see `add_service`.
+    endpoint names its service; see `add_service_field`.
     """
     lb_names = None if lb is None else status.matching_names(lb, status.loadbalancers)
     vote_lookup = VoteLookup(status, now, built_in_agent)
@@ -610,7 +610,7 @@ def endpoint_chunks(
                 if view.published is None:
                     message["unread"] = True
                 if with_services:
-                    add_service(message, endpoint)
+                    add_service_field(message, endpoint)
                 json_items.append(to_json(message))
             if len(json_items) >= chunk_size:
                 yield separator + b",\n".join(json_items)

@@ -15,12 +15,12 @@ from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.views.status import NO_PROVIDER, LoadBalancerView, Status, ZoneView
 
-NAMES_MAX = 20
+LISTED_NAMES_MAX = 20
 
 
 def served_dns_message(status: Status) -> messages.Answers:
     """Summarize whether DNS serves what dnslb wrote, and which failed addresses it returns."""
-    failed_in_dns = _to_message([*_failed_addresses_in_dns(status)])
+    failed_in_dns = _failed_in_dns_message([*_failed_addresses_in_dns(status)])
     return {
         "dns": _dns_state(status),
         "dead_in_dns": failed_in_dns,
@@ -65,7 +65,7 @@ def _failed_addresses_in_dns(status: Status) -> Iterator[_FailedAddresses]:
         addresses = [a for a in lb.down_since if a in served_addresses(lb, rtype_of(a), zone)]
         if addresses:
             down_since_wall = min(lb.down_since[address] for address in addresses)
-            is_observed = bool(zone and zone.is_observed)
+            is_observed = bool(zone and zone.has_responding_server)
             yield _FailedAddresses(down_since_wall, lb.name, tuple(addresses), is_observed)
 
 
@@ -76,7 +76,7 @@ def served_addresses(lb: LoadBalancerView, rtype: str, zone: ZoneView | None) ->
     return ips_by_rrset.get(RRsetKey(lb.name, rtype), tuple(written_values))
 
 
-def _to_message(failures: list[_FailedAddresses]) -> messages.DeadInDns:
+def _failed_in_dns_message(failures: list[_FailedAddresses]) -> messages.DeadInDns:
     """Summarize the addresses that are down but still in DNS.
 
     If the name servers were seen to return some of them, only those are reported. Otherwise the
@@ -94,6 +94,6 @@ def _to_message(failures: list[_FailedAddresses]) -> messages.DeadInDns:
                 "addresses": list(failure.addresses),
                 "since": to_time(failure.down_since_wall),
             }
-            for failure in entries[:NAMES_MAX]
+            for failure in entries[:LISTED_NAMES_MAX]
         ],
     }

@@ -32,10 +32,10 @@ from dnslb.model.views.status import AgentView, EndpointView, LoadBalancerView, 
 from dnslb.net.clock import Clock
 from dnslb.ports import Cluster, Operations
 
-COMPARED_PER_SENT_ROW = 8
+COMPARISONS_PER_SENT_ROW = 8
 """How many endpoint rows can be compared for the cost of sending one; used to size chunks."""
 INITIAL_EVENTS_MAX = 200
-_SUMMARY_FIELDS = attrgetter(
+_get_summary_fields = attrgetter(
     *("zone", "state", "published", "desired", "rule", "sentence", "frozen", "ttl"),
     "min_published",
     "sources",
@@ -73,7 +73,7 @@ class EndpointIndex:
 
     def __init__(self) -> None:
         self._monitors: MonitorList | None = None
-        self._by_monitor: dict[int, list[EndpointKey]] = {}
+        self._endpoints_by_monitor: dict[int, list[EndpointKey]] = {}
 
     def rebuild(self, status: Status) -> Iterator[None]:
         """Rebuild the index if the configuration changed, yielding after each load balancer so that
@@ -88,13 +88,13 @@ class EndpointIndex:
                     if monitor is not None:
                         by_monitor.setdefault(monitor, []).append((lb.name, i))
             yield
-        self._monitors, self._by_monitor = status.monitors, by_monitor
+        self._monitors, self._endpoints_by_monitor = status.monitors, by_monitor
 
     def is_current(self, status: Status) -> bool:
         return status.monitors is self._monitors
 
     def endpoints_of(self, monitor_index: int) -> list[EndpointKey]:
-        return self._by_monitor.get(monitor_index, [])
+        return self._endpoints_by_monitor.get(monitor_index, [])
 
 
 def snapshot_chunks(seq: int, state: WatchState) -> Iterator[bytes]:
@@ -162,7 +162,7 @@ class Delta:
         chunk_size = serializers.endpoints_per_chunk(self.new_status)
         chunk_parts: list[bytes] = []
         separator, compared_count = b',"rows":{', 0
-        for lb in self._changed_views():
+        for lb in self._changed_lb_views():
             changed_indexes = self._diff_rows(lb, lookup, encoded_lbs)
             for position, row_index in enumerate(changed_indexes):
                 prefix = b"," if position else separator + serializers.to_json(lb.name) + b":{"
@@ -175,12 +175,12 @@ class Delta:
                 chunk_parts.append(b"}")
                 separator = b","
             compared_count += lb.total
-            if compared_count >= COMPARED_PER_SENT_ROW * chunk_size:
+            if compared_count >= COMPARISONS_PER_SENT_ROW * chunk_size:
                 yield b"".join(chunk_parts)
                 chunk_parts, compared_count = [], 0
         yield b"".join(chunk_parts) + (b"}" if separator == b"," else b"")
 
-    def _changed_views(self) -> Iterator[LoadBalancerView]:
+    def _changed_lb_views(self) -> Iterator[LoadBalancerView]:
         yield from self.changed_lbs
         vote_only_names = self.vote_changes.keys() - {lb.name for lb in self.changed_lbs}
         yield from (self.new_status.loadbalancers[name] for name in sorted(vote_only_names))
@@ -203,7 +203,7 @@ class Delta:
             lb_fields = {**serializers.watch_lb_fields(lb), "rows": rows}
             lbs.append(name + serializers.to_json(lb_fields))
             return []
-        if _SUMMARY_FIELDS(old_lb) != _SUMMARY_FIELDS(lb):
+        if _get_summary_fields(old_lb) != _get_summary_fields(lb):
             lbs.append(name + serializers.to_json(serializers.watch_lb_fields(lb)))
         return sorted(voted_indexes.union(indexes)) if voted_indexes else indexes
 
@@ -291,7 +291,7 @@ def _monitors_with_changed_votes(old_status: Status, new: Status) -> list[int] |
     for old_agent, now in zip(old_status.agents, new.agents, strict=True):
         if old_agent is now:
             continue
-        if not _are_comparable(old_agent, now):
+        if not _are_votes_comparable(old_agent, now):
             return None
         if old_agent.report is not None and now.report is not None:
             old_votes, new_votes = old_agent.report.votes, now.report.votes
@@ -301,7 +301,7 @@ def _monitors_with_changed_votes(old_status: Status, new: Status) -> list[int] |
     return sorted(indexes)
 
 
-def _are_comparable(old_agent: AgentView, now: AgentView) -> bool:
+def _are_votes_comparable(old_agent: AgentView, now: AgentView) -> bool:
     if old_agent.name != now.name or old_agent.fresh != now.fresh:
         return False
     if old_agent.report is None or now.report is None:
@@ -337,7 +337,7 @@ def _event_messages_after(state: WatchState, after_seq: int) -> list[dict[str, o
 
 
 POLL_INTERVAL_S, POLL_TIMEOUT_S = 1.0, 0.5
-CACHE_FRESH_S = 3.0
+CACHE_TTL_S = 3.0
 """How long the leader's last response counts as current; enough to bridge an election."""
 ForwardToLeader = Callable[[str, Mapping[str, str]], Awaitable[bytes | None]]
 """Forwards a read request (path and parameters) to the leader and returns the response body.
@@ -359,7 +359,7 @@ class LeaderCache:
     """A follower's cache of what only the leader knows: its DNS changes and what DNS serves.
 
     The leader is polled at most once per second, with a short timeout, and its last response is
-    used in between, for at most `CACHE_FRESH_S`. After that, only its applied changes are kept, and
+    used in between, for at most `CACHE_TTL_S`. After that, only its applied changes are kept, and
     the member reports its own view of DNS. ``forward`` is None if there are no other instances.
     """
 
@@ -424,9 +424,9 @@ class LeaderCache:
                 served_dns = None if reply is None else await self._fetch_served_dns(self._forward)
                 self.served_dns = self.served_dns if served_dns == self.served_dns else served_dns
                 self._dns_fetched_at = now
-        if now > self._dns_fetched_at + CACHE_FRESH_S:
+        if now > self._dns_fetched_at + CACHE_TTL_S:
             self.served_dns = None
-        if self._changes and now > self._changes_fetched_at + CACHE_FRESH_S:
+        if self._changes and now > self._changes_fetched_at + CACHE_TTL_S:
             applied_changes = [change for change in self._changes if change.get("applied_at")]
             self._changes = self._changes if applied_changes == self._changes else applied_changes
         return self._changes
@@ -478,7 +478,7 @@ def with_leader_data(
     return new_status
 
 
-HEARTBEAT_S = 1.0
+HEARTBEAT_INTERVAL_S = 1.0
 """Maximum interval between events.
 
 After twice this time, a client may assume that the daemon hangs.
@@ -489,7 +489,7 @@ CLIENT_LAG_S_MAX = 5.0
 """A client that takes longer than this to read an event gets a new snapshot."""
 
 
-class WatchStreams:
+class WatchStreamer:
     """Creates the watch streams, which share one endpoint index and one serialized status."""
 
     def __init__(
@@ -527,17 +527,17 @@ class WatchStreams:
             sent_at, consumed_at = prev_state.now.mono, self._clock.now().mono
             ages_sent_at = sent_at
             while not close_event.is_set():
-                await self._wait_for_update(prev_state, sent_at + HEARTBEAT_S)
+                await self._wait_for_update(prev_state, sent_at + HEARTBEAT_INTERVAL_S)
                 state = await self._capture_state()
                 is_client_lagging = consumed_at - sent_at > CLIENT_LAG_S_MAX
-                with_ages = state.now.mono >= ages_sent_at + HEARTBEAT_S
+                with_ages = state.now.mono >= ages_sent_at + HEARTBEAT_INTERVAL_S
                 delta = (
                     None
                     if is_client_lagging
                     else delta_between(prev_state, state, self._endpoint_index, with_ages=with_ages)
                 )
                 prev_state = state
-                if delta and delta.is_empty and state.now.mono < sent_at + HEARTBEAT_S:
+                if delta and delta.is_empty and state.now.mono < sent_at + HEARTBEAT_INTERVAL_S:
                     continue
                 seq += 1
                 sent_at = state.now.mono

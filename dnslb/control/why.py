@@ -29,8 +29,8 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import qualify_name
 from dnslb.model.views.status import ChangeView, LoadBalancerView, Status, ZoneView
 
-_UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
-CHANGES_MAX = 20
+_SECONDS_BY_UNIT = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+LISTED_CHANGES_MAX = 20
 _CLOCK_SKEW_S_MAX = 10.0
 """Tolerance for a client whose clock is ahead of the daemon's."""
 
@@ -59,7 +59,7 @@ def why_message(
         "frozen": lb.frozen,
         "gate": status.gate,
         "pauses": [pause_message(pause) for pause in status.pauses_covering(lb.zone, lb.name)],
-        "changes": listed_changes[:CHANGES_MAX],
+        "changes": listed_changes[:LISTED_CHANGES_MAX],
         "history": [decision_message(decision) for decision in lb.history],
         "provider": "" if zone is None else zone.provider,
         "sources": list(lb.sources),
@@ -137,7 +137,7 @@ def why_message_at(
         "frozen": None,
         "gate": None,
         "pauses": [],
-        "changes": [change_message(c) for c in past_changes][:CHANGES_MAX],
+        "changes": [change_message(c) for c in past_changes][:LISTED_CHANGES_MAX],
         "history": [decision_message(past_decision) for past_decision in past_decisions[:-1]],
         "sources": [],
     }
@@ -157,8 +157,8 @@ def parse_past_time(text: str, now: Now) -> float:
 
 def _parse_time(text: str, now: Now) -> float:
     try:
-        if text[-1:] in _UNIT_SECONDS and text[:-1].isascii() and text[:-1].isdecimal():
-            return now.wall - int(text[:-1][:9]) * _UNIT_SECONDS[text[-1]]
+        if text[-1:] in _SECONDS_BY_UNIT and text[:-1].isascii() and text[:-1].isdecimal():
+            return now.wall - int(text[:-1][:9]) * _SECONDS_BY_UNIT[text[-1]]
         if len(text) <= 12 and text[2:3] == ":":
             time_wall = now.wall - now.wall % 86400 + to_second_of_day(text.removesuffix("Z"))
             return time_wall if time_wall <= now.wall else time_wall - 86400

@@ -51,7 +51,7 @@ from dnslb.decide.events_and_actions import (
 )
 from dnslb.errors import StoreError, StoreUncertain
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
-from dnslb.model.balancers.provider_suffix_rules import Naming
+from dnslb.model.balancers.provider_suffix_rules import HolderMap
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import ExpectedRRset, RRsetKey
 from dnslb.model.state.decision_settings import Settings
@@ -184,10 +184,10 @@ class Mailbox:
         self._urgent_event_arrived = trio.Event()
         self._batchable_types: UnionType = ZoneResult
         # The number of queued reports that were replaced by a newer one.
-        self.coalesced_count = 0
+        self.coalesced_report_count = 0
         # The number of reports that were dropped because ``reporters_max`` other agents already had
         # a report queued. That limit is too high for configured agents alone to reach.
-        self.refused_count = 0
+        self.refused_report_count = 0
 
     def __len__(self) -> int:
         return len(self._queue)
@@ -209,19 +209,19 @@ class Mailbox:
         agent = event.report.agent
         old_event = self._queue.pop(agent, None)
         if isinstance(old_event, ReportArrived):
-            self.coalesced_count += 1
-            if old_event.report.seen_mono > event.report.seen_mono:
+            self.coalesced_report_count += 1
+            if old_event.report.produced_mono > event.report.produced_mono:
                 # The report that just arrived was delayed in transit, and the one already queued is
                 # more recent. Keep the queued one (`safety.md` 4.2).
                 event = old_event
         elif self._queued_report_count >= self._reporters_max:
-            self.refused_count += 1
+            self.refused_report_count += 1
             return
         else:
             self._queued_report_count += 1
         self._queue[agent] = event
 
-    async def deliver(self, report: Report) -> None:
+    async def deliver_report(self, report: Report) -> None:
         """Queue a health report without blocking. Implements `dnslb.ports.DeliverReport`."""
         self.put_nowait(ReportArrived(report))
         await trio.lowlevel.checkpoint()
@@ -337,7 +337,7 @@ class CommitQueue:
 
 TIME_SLICE_S = 0.005
 """How long the controller may run before it yields to other tasks."""
-_YIELDS_AFTER_START = 8
+_YIELDS_AFTER_IO_START = 8
 """The number of event loop iterations to yield after starting a commit or write.
 
 This lets it get under way before the next event is handled. The iterations take 0.2 ms on an idle
@@ -373,8 +373,9 @@ class Reconciler:
 
     - ``publish_status``: receives each new status.
     - ``deliver_reply``: receives the reply to each operator command.
-    - ``use_endpoints``: receives the settings whose checks must run, and the discovered endpoints.
-    - ``use_names``: receives the choice of which provider's names have no ``@provider`` suffix.
+    - ``apply_endpoints``: receives the settings whose checks must run, and the discovered
+      endpoints.
+    - ``apply_naming``: receives the choice of which provider's names have no ``@provider`` suffix.
     - ``monitor_list_worker``: writes the stored monitor list. It is None if the settings disable
       that list; the controller then never asks to write it.
     """
@@ -391,8 +392,8 @@ class Reconciler:
         log: EventLog,
         publish_status: Callable[[Status], None],
         deliver_reply: Callable[[RespondToCommand], None],
-        use_endpoints: Callable[[Settings, DiscoveredTargets], None],
-        use_names: Callable[[Naming], None] = lambda naming: None,
+        apply_endpoints: Callable[[Settings, DiscoveredTargets], None],
+        apply_naming: Callable[[HolderMap], None] = lambda naming: None,
         monitor_list_worker: MonitorListWorker | None = None,
     ) -> None:
         self._controller = controller
@@ -404,8 +405,8 @@ class Reconciler:
         self._log = log
         self._publish_status = publish_status
         self._deliver_reply = deliver_reply
-        self._use_endpoints = use_endpoints
-        self._use_names = use_names
+        self._apply_endpoints = apply_endpoints
+        self._apply_naming = apply_naming
         self._monitor_list_worker = monitor_list_worker
         self._nursery: trio.Nursery | None = None
         self._batch_until_mono = float("-inf")
@@ -435,7 +436,7 @@ class Reconciler:
                     )
             actions = await self._run_pass(self._mailbox.get_batch_nowait() or DeadlineReached())
             if any(isinstance(action, Commit | ApplyPlan) for action in actions):
-                for _ in range(_YIELDS_AFTER_START):
+                for _ in range(_YIELDS_AFTER_IO_START):
                     await trio.lowlevel.checkpoint()
 
     async def _run_pass(self, event: Event) -> list[Action]:
@@ -481,13 +482,13 @@ class Reconciler:
             case Log(log_entry):
                 self._log.append(log_entry)
             case ApplyPlan(plan):
-                self._dispatcher.get_or_start_worker(plan.zone).apply_nowait(plan)
+                self._dispatcher.get_or_start_worker(plan.zone).apply_plan_nowait(plan)
             case CancelWrite(zone):
                 self._dispatcher.cancel_plan_nowait(zone)
             case ExpediteZone(zone):
                 self._dispatcher.get_or_start_worker(zone).expedite_nowait()
             case ClaimMarker(zone, token, names):
-                self._dispatcher.get_or_start_worker(zone).take_fence_nowait(token, names)
+                self._dispatcher.get_or_start_worker(zone).claim_marker_nowait(token, names)
             case ReadZone(zone) | ReadMarker(zone):
                 self._dispatcher.get_or_start_worker(zone).read_nowait(action)
             case FindZones(names):
@@ -498,10 +499,10 @@ class Reconciler:
                 assert self._monitor_list_worker is not None
                 self._monitor_list_worker.publish_nowait(action)
             case UseEndpoints(settings, targets_by_source):
-                self._use_endpoints(settings, targets_by_source)
+                self._apply_endpoints(settings, targets_by_source)
             case UseNames(settings):
                 self._dispatcher.settings = settings
-                self._use_names(settings.naming)
+                self._apply_naming(settings.naming)
             case Commit():
                 self._commit_queue.propose_nowait(action)
             case RespondToCommand():

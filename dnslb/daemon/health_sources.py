@@ -12,9 +12,9 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
 from dnslb.control.metrics.families import CheckCounters, Counters
-from dnslb.daemon.alerting.endpoint_cert_alerts import ExpiringCertificates
-from dnslb.daemon.alerting.shallow_http_check_alerts import ResponseOriginAlerts
-from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckAlerts
+from dnslb.daemon.alerting.endpoint_cert_alerts import CertificateExpiryAlerter
+from dnslb.daemon.alerting.shallow_http_check_alerts import ResponseOriginAlerter
+from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckAlerter
 from dnslb.daemon.source_factory import LocalSource, make_prober, make_receiver, make_store_source
 from dnslb.decide.selection.overrides import find_override
 from dnslb.model.balancers.monitor_list import MonitorList
@@ -28,11 +28,11 @@ from dnslb.ports import Alerts, DeliverReport, MonitorListStore, ReportSource
 
 CHECKS_LATE = Kind.CHECKS_LATE
 CHECK_S_MAX = 5.0
-REPORT_DELAY_S = 0.1
+REPORT_WAIT_S = 0.1
 """How long to wait for the other agents' reports after asking them to recheck an endpoint."""
 
 
-class HealthSources:
+class HealthSourceManager:
     """The health sources of one instance: the built-in prober, the agent receiver and etcd.
 
     The prober only runs while this instance is one of the agents. Each report goes to
@@ -57,9 +57,9 @@ class HealthSources:
         self._deliver_report = deliver_report
         self._share_report = share_report
         self._failure_detector = NewFailureDetector()
-        self._certificate_alerts = ExpiringCertificates(alerts)
-        self._origin_alerts = ResponseOriginAlerts(alerts)
-        self._check_alerts = ServiceCheckAlerts(alerts)
+        self._certificate_alerts = CertificateExpiryAlerter(alerts)
+        self._origin_alerts = ResponseOriginAlerter(alerts)
+        self._check_alerts = ServiceCheckAlerter(alerts)
         self._extra_sources = extra_sources
         self._monitors: Watchable[MonitorList] = Watchable(settings.monitors)
         self._agents: Watchable[tuple[str, ...]] = Watchable(settings.agents)
@@ -123,7 +123,7 @@ class HealthSources:
         self._share_report(report)
         self._certificate_alerts.add_report(report, self._settings.agents)
         if self._prober is not None:
-            self._certificate_alerts.set_own_expiries(self._prober.expiring_client_certificates)
+            self._certificate_alerts.set_client_expiries(self._prober.expiring_client_certificates)
         self._origin_alerts.add_report(report, self._settings.agents, self._settings.loadbalancers)
         self._check_alerts.add_report(report, self._settings.agents)
         if newly_failed_monitors := self._failure_detector.add_report(report):
@@ -170,11 +170,11 @@ class HealthSources:
         if self._receiver is not None:
             self._receiver.recheck(monitors)
         longest_timeout_s = max((monitor.timeout_s for monitor in monitors), default=0.0)
-        with trio.move_on_after(min(longest_timeout_s, CHECK_S_MAX) + REPORT_DELAY_S):
+        with trio.move_on_after(min(longest_timeout_s, CHECK_S_MAX) + REPORT_WAIT_S):
             if self._prober is not None:
                 await self._prober.recheck_and_wait(monitors)
             if len(self._settings.agents) > 1:
-                await trio.sleep(REPORT_DELAY_S)
+                await trio.sleep(REPORT_WAIT_S)
 
     def recheck_ended_overrides(self, old_state: OperatorState, new_state: OperatorState) -> None:
         """Immediately recheck the endpoints whose override has ended, since they may have just
@@ -222,7 +222,7 @@ class HealthSources:
             self._prober_scope.cancel()
             self._prober = None
             self._report_late_checks(None)
-            self._certificate_alerts.set_own_expiries({})
+            self._certificate_alerts.set_client_expiries({})
         if self._prober is not None:
             agents = sorted(self._settings.agents)
             self._prober.stagger(agents.index(self._config.instance_id), len(agents))

@@ -32,7 +32,7 @@ from dnslb.net.system.sdnotify import SystemdNotifier
 log = logging.getLogger(__name__)
 
 EXIT_TIMEOUT_S = 4.8
-FINAL_LOG_S_MAX = 0.1
+FINAL_LOG_TIMEOUT_S = 0.1
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 ConfigLoader = Callable[[], Config]
@@ -121,8 +121,8 @@ async def _announce_ready(instance: Instance, notifier: SystemdNotifier) -> None
     gc.freeze()
     trim_heap()
     config = instance.config
-    summary = f"{config.names_text}, provider {config.provider_text or 'none'}"
-    port = instance.listeners.info.port
+    summary = f"{config.names_summary}, provider {config.provider_text or 'none'}"
+    port = instance.listeners.instance_info.port
     log.info("ready: %s, control socket %s, metrics port %d", summary, config.control_socket, port)
     await notifier.notify_ready_with_retry(supervisor_status(instance))
 
@@ -186,7 +186,7 @@ class _ExitWatchdog:
         time.sleep(EXIT_TIMEOUT_S)
         with contextlib.suppress(TimeoutError):
             # Limit the time for the last log line, since a hung thread may hold the log's lock.
-            BackgroundCall(_log_forced_exit).result(FINAL_LOG_S_MAX / 2)
+            BackgroundCall(_log_forced_exit).result(FINAL_LOG_TIMEOUT_S / 2)
         _exit_now()
 
 
@@ -195,5 +195,5 @@ def _log_forced_exit() -> None:
 
 
 def _exit_now() -> None:
-    drain_stderr(FINAL_LOG_S_MAX / 2)
+    drain_stderr(FINAL_LOG_TIMEOUT_S / 2)
     os._exit(1)

@@ -17,7 +17,7 @@ from dnslb.model.state.decision_settings import ProviderSettings
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence, Verifier
 
-CLOSE_S_MAX = 30.0
+CLOSE_TIMEOUT_S = 30.0
 
 
 class ProviderSet:
@@ -102,7 +102,7 @@ class ProviderSet:
 
     async def close(self, bundle: ProviderBundle) -> None:
         """Close a provider that a reload has removed."""
-        with trio.move_on_after(CLOSE_S_MAX):
+        with trio.move_on_after(CLOSE_TIMEOUT_S):
             await bundle.aclose()
         self._unclosed_bundles = [b for b in self._unclosed_bundles if b is not bundle]
 

@@ -125,7 +125,7 @@ def summarize_status(status: Status) -> str:
 
 
 log = logging.getLogger(__name__)
-RESTART_KIND = Kind.CONFIG_RESTART
+RESTART_ALERT_KIND = Kind.CONFIG_RESTART
 
 
 @dataclass(eq=False)
@@ -206,16 +206,16 @@ async def reload(instance: Instance, load_config: Callable[[], Config]) -> Comma
     except DnslbError as error:
         return _reject_with_cause(instance, error, "correct the configuration, then reload again")
     instance.alerts.clear(CONFIG_REFUSED)
-    instance.alerts.clear(RESTART_KIND)
+    instance.alerts.clear(RESTART_ALERT_KIND)
     for warning in config.warnings:
         log.warning("%s", warning)
     restart_notes_by_setting = differences_needing_restart(running_config, config)
     next_step = "restart this instance when convenient"
     for setting, note in restart_notes_by_setting.items():
-        instance.alerts.put("info", RESTART_KIND, setting, note, next_step)
+        instance.alerts.put("info", RESTART_ALERT_KIND, setting, note, next_step)
     instance.counters.reload_count += 1
     restart_count = len(restart_notes_by_setting)
-    message = f"the configuration was reloaded: {config.names_text}"
+    message = f"the configuration was reloaded: {config.names_summary}"
     if leader_id := leader_with_other_config(instance.cluster_view(), config.digest):
         message += f"; it takes effect when the leader ({leader_id}) reloads the same configuration"
     # Only the event counts the settings, because the reply lists them.
@@ -254,7 +254,7 @@ def _reject_with_cause(instance: Instance, cause: str | DnslbError, next_step: s
 
 def _report_rejection(instance: Instance, message: str, next_step: str) -> None:
     config_label = str(instance.config.source or "the configuration")
-    instance.counters.reloads_refused += 1
+    instance.counters.refused_reload_count += 1
     instance.record_event(CONFIG_REFUSED, message)
     instance.alerts.put("warning", CONFIG_REFUSED, config_label, message, next_step)
 

@@ -100,7 +100,7 @@ def make_receiver(
         host=healthd.listen.host,
         port=healthd.listen.port,
         tls_files=TlsFiles(ca=healthd.ca, cert=healthd.crt, key=healthd.key),
-        get_agents=get_agents,
+        get_agent_names=get_agents,
         clock=clock,
         alerts=alerts,
     )
@@ -134,5 +134,5 @@ def make_store_source(
         omitted_severity="warning" if config.healthd is None else "info",
         login=Credentials(etcd.user, get_password, secret_file_of(etcd.password)),
         on_error=counters.count_etcd_error,
-        observe_read_s=lambda seconds: counters.etcd_sync_ms.observe(seconds * 1000),
+        observe_read_s=lambda seconds: counters.etcd_sync_histogram_ms.observe(seconds * 1000),
     )

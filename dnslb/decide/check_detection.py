@@ -34,7 +34,7 @@ from dnslb.model.state.stored_state import RecordAutoChecks
 
 REDETECT_S = 30.0
 """How long all servers must be down and respond differently before their check is replaced."""
-_RETRY_S = 5.0
+_COMMIT_RETRY_DELAY_S = 5.0
 _NAMES_PER_BATCH = 100
 _NAMES_PER_S = 500.0
 
@@ -97,7 +97,7 @@ class CheckDetector:
         self._paths_by_name: dict[str, str] = {}
         self._quorum = 1
         # Detected checks that are not stored yet.
-        self._unstored_by_name: dict[str, StoredAutoCheck] = {}
+        self._unstored_checks: dict[str, StoredAutoCheck] = {}
         # The candidate check of each name whose responses changed, and when it was first seen.
         self._candidates_by_name: dict[str, tuple[AutoCheck, float]] = {}
         self._commit_ticket: int | None = None
@@ -121,7 +121,7 @@ class CheckDetector:
         self._last_ballots = []
         for name in self._candidates_by_name.keys() - self._configured_names:
             del self._candidates_by_name[name]
-        self._unstored_by_name.clear()
+        self._unstored_checks.clear()
         for name in self.problems_by_name.keys() - self._configured_names:
             self._set_problem(name, None)
 
@@ -151,7 +151,7 @@ class CheckDetector:
             names = names.union(self._incomplete_lbs_by_name)
         for name in sorted(names.union(self._candidates_by_name)):
             problem = self._detect_lb_check(balancers_by_name[name], vote_details, now)
-            if name in self._unstored_by_name and self._commit_error:
+            if name in self._unstored_checks and self._commit_error:
                 problem = CheckNotSaved(self._commit_error)
             self._set_problem(name, problem)
 
@@ -181,7 +181,7 @@ class CheckDetector:
             if not self._is_stable(lb.name, check if may_be_brief else None, now) and may_be_brief:
                 return RecentHttpResponse()
             if check is not None and (stored_check is None or check.protocol != "tcp"):
-                self._unstored_by_name[lb.name] = _to_detected_check(check, results)
+                self._unstored_checks[lb.name] = _to_detected_check(check, results)
             elif stored_check is not None:
                 self._record_first_pass(balancer, stored_check)
             has_page = check is not None and check.protocol != "tcp"
@@ -199,7 +199,7 @@ class CheckDetector:
         up_addresses = [a for a in balancer.lb.visits.unseen if balancer.dampers[a].state == "up"]
         if up_addresses:
             passed_hosts = tuple(sorted({*stored_check.lived, *up_addresses}))
-            self._unstored_by_name[balancer.lb.name] = stored_check._replace(lived=passed_hosts)
+            self._unstored_checks[balancer.lb.name] = stored_check._replace(lived=passed_hosts)
 
     def _agreed_responses(self, lb: LoadBalancer, votes: VoteDetails) -> list[DetectionResult]:
         """Return the majority's result for each HTTP check of the load balancer's servers.
@@ -227,7 +227,7 @@ class CheckDetector:
         if check is None or is_weaker(check, old_check) or not works_for_majority(check, results):
             self._candidates_by_name.pop(lb.name, None)
         elif self._is_stable(lb.name, check, now):
-            self._unstored_by_name[lb.name] = _to_detected_check(check, results)
+            self._unstored_checks[lb.name] = _to_detected_check(check, results)
 
     def _is_stable(self, name: str, check: AutoCheck | None, now: Now) -> bool:
         """Return whether detection has given the same new check for at least `REDETECT_S`."""
@@ -253,7 +253,7 @@ class CheckDetector:
 
         A dry run uses this to apply new checks without storing them.
         """
-        checks_by_name, self._unstored_by_name = self._unstored_by_name, {}
+        checks_by_name, self._unstored_checks = self._unstored_checks, {}
         return {**self.checks, **checks_by_name}
 
     def propose(self, store: StoreClient, now: Now) -> list[Commit]:
@@ -265,12 +265,12 @@ class CheckDetector:
             return []
         changes_by_name: dict[str, StoredAutoCheck | None] = {
             name: check
-            for name, check in self._unstored_by_name.items()
+            for name, check in self._unstored_checks.items()
             if self.checks.get(name) != check
         }
         if store.may_delete_unused:
             changes_by_name |= dict.fromkeys(self.checks.keys() - self._configured_names)
-        self._unstored_by_name.clear()
+        self._unstored_checks.clear()
         if not changes_by_name:
             return []
         commit = store.propose(RecordAutoChecks(changes_by_name))
@@ -304,7 +304,7 @@ class CheckDetector:
         if self._commit_ticket != ticket:
             return False
         self._commit_ticket, self._commit_error, self._last_ballots = None, error, []
-        self._next_commit_mono = now.mono + _RETRY_S
+        self._next_commit_mono = now.mono + _COMMIT_RETRY_DELAY_S
         return True
 
 

@@ -59,10 +59,10 @@ from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.status.event_log import EventLog
 from dnslb.decide.status.plan_text import describe_reason
 from dnslb.decide.status.status_builder import FencedOutLease, StatusBuilder
-from dnslb.decide.status.write_log import WriteLog
-from dnslb.decide.writes.ownership_after_migration import RelocatedOwnership
-from dnslb.decide.writes.provider_results import ProviderResults
-from dnslb.decide.writes.rejection_expiry import lapsed_rejections
+from dnslb.decide.status.write_log import WriteLogger
+from dnslb.decide.writes.ownership_after_migration import RelocatedOwnershipResolver
+from dnslb.decide.writes.provider_results import ProviderResultHandler
+from dnslb.decide.writes.rejection_expiry import find_lapsed_rejections
 from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher, flap_history
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.request_scheduler import RequestScheduler
@@ -129,15 +129,15 @@ class Controller:
         self._store = store = StoreClient()
         self._gate = StartupGate()
         self._log = EventLog()
-        self._stalls = StallTracker()
+        self._stall_tracker = StallTracker()
         presenter = BalancerPresenter(zones, store, self._log)
         self._balancers = BalancerSet(self._agents, zones, store, presenter)
-        self._history = ChangeHistory(self._balancers.failing_for_s)
-        self._write_log = log = WriteLog(self._log, self._history, self._balancers)
+        self._history = ChangeHistory(self._balancers.failure_duration_s)
+        self._write_log = log = WriteLogger(self._log, self._history, self._balancers)
         planner = Planner(describe_reason)
         self._writer = WriteDispatcher(zones, store, self._balancers, planner, self._history, log)
-        self._relocation = RelocatedOwnership(zones, store, log)
-        self._provider_results = ProviderResults(
+        self._relocation = RelocatedOwnershipResolver(zones, store, log)
+        self._provider_result_handler = ProviderResultHandler(
             zones, store, self._writer, self._relocation, self._balancers, log, self._stop_if_fenced
         )
         self._status_builder = StatusBuilder(
@@ -179,7 +179,7 @@ class Controller:
         self._actions = []
         if clock_jump_s := self._store.expiry.detect_clock_step(now):
             self._log.on_clock_step(clock_jump_s, now)
-        if stalled_s := self._stalls.check_deadline(self._last_deadline, now):
+        if stalled_s := self._stall_tracker.check_deadline(self._last_deadline, now):
             self._balancers.discount_stall(stalled_s, now)
         if isinstance(event, SettingsChanged):
             yield from self._configure(event.settings, now)
@@ -232,18 +232,18 @@ class Controller:
                 for result in results:
                     self._dispatch_event(result, now)
             case ZoneLookupEnded():
-                self._provider_results.on_zone_lookup_ended(event, now)
+                self._provider_result_handler.on_zone_lookup_ended(event, now)
             case MarkerClaimEnded():
-                self._provider_results.on_marker_claim_ended(event, now)
+                self._provider_result_handler.on_marker_claim_ended(event, now)
             case MarkerRead():
-                self._provider_results.on_marker_read(event, now)
+                self._provider_result_handler.on_marker_read(event, now)
             case ZoneRead():
-                self._provider_results.on_zone_read(event, now)
+                self._provider_result_handler.on_zone_read(event, now)
             case WriteEnded():
-                self._provider_results.on_write_ended(event, now)
+                self._provider_result_handler.on_write_ended(event, now)
             case PublicationChecked(verification):
                 self._verifier_reported_zones.add(verification.zone)
-                self._writer.tracker.record_report(verification, now)
+                self._writer.propagation.record_report(verification, now)
             case ZonesPossiblyChanged(zones):
                 self._zones.mark_possibly_changed(zones)
                 self._request_marker_reads(zones)
@@ -262,7 +262,7 @@ class Controller:
             case EndpointsDiscovered():
                 self._on_discovered(event, now)
             case MemberConfigsCompared(digest, members_without_cname):
-                self._writer.members_without_cname = members_without_cname
+                self._writer.members_without_cname_support = members_without_cname
                 self._writer.active_configuration.set_agreed_digest(digest)
             case SettingsChanged() | DeadlineReached():
                 pass
@@ -279,7 +279,7 @@ class Controller:
         self._on_commit_ended(result, now)
         self._discovery.on_commit_ended(ticket)
         self._log.on_checks_detected(self._check_detector.on_committed(ticket), now)
-        self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.ways, now)
+        self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.checks, now)
 
     def _on_commit_failed(self, event: CommitFailed, now: Now) -> None:
         """Pass a failed commit to the component that proposed it."""
@@ -298,7 +298,7 @@ class Controller:
             self._log.on_peer_checkpoint(self._store.checkpoint, state.checkpoint, now)
         self._store.load(state, guard_age_s, now, force=self._lease is None)
         self._on_state_replaced(now)
-        self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.ways, now)
+        self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.checks, now)
 
     def _on_discovered(self, event: EndpointsDiscovered, now: Now) -> None:
         """Queue discovery results for storing; a dry run uses them at once."""
@@ -317,7 +317,7 @@ class Controller:
         again.
         """
         self._log.on_stall(event.stalled_s, now)
-        self._balancers.discount_stall(self._stalls.record_stall(event.stalled_s), now)
+        self._balancers.discount_stall(self._stall_tracker.record_stall(event.stalled_s), now)
         if event.stalled_s >= LONG_STALL_S and not self._gate.is_waiting:
             self._agents.reset_full_rounds()
             self._gate.on_stall(min(event.ended_mono, now.mono))
@@ -382,7 +382,7 @@ class Controller:
             return
         command, acceptance = result.command, result.accepted_command
         if acceptance.reread_zones:
-            self._zones.reread(acceptance.reread_zones)
+            self._zones.schedule_reread(acceptance.reread_zones)
             self._writer.planner.repair_backoff.reset(acceptance.reread_zones)
         if command.kind == "release":
             released_names = (*self._released_names, *acceptance.lbs, *acceptance.names_to_forget)
@@ -400,7 +400,7 @@ class Controller:
             operator=self._store.operator,
             held_changes_by_id=self._writer.queue.held_changes,
             own_rrsets=self._store.decisions.owned,
-            active_config_with=self._writer.active_configuration.digests_after_approving,
+            get_digests_after_approval=self._writer.active_configuration.digests_after_approving,
             missing_names=self._writer.active_configuration.missing_names,
             released_names=self._released_names,
             settings=self._settings,
@@ -553,17 +553,17 @@ class Controller:
         if self._settings.providers:
             self._actions += self._relocation.due_marker_reads(is_leader, now)
             token = None if self._lease is None else self._lease.token
-            self._actions += self._scheduler.due_requests(token, now, self._store.operator.pauses)
+            self._actions += self._scheduler.start_requests(token, now, self._store.operator.pauses)
             yield
             self._actions += yield from self._writer.plan(evaluated_names, self._pass_context(now))
             self._write_log.log_held_changes(self._writer.queue.held_changes, now)
-            has_pending_work |= self._writer.has_pending_work or bool(self._zones.to_request)
+            has_pending_work |= self._writer.has_pending_work or bool(self._zones.zones_to_request)
         if is_leader:
             self._actions += self._discovery.propose(self._base_settings, self._store, now)
             self._actions += self._check_detector.propose(self._store, now)
             operator_state, guard = self._store.operator, self._store.decisions.guard
             queue, name_tracker = self._balancers.queue, self._store.undeclared
-            lapsed_ids = lapsed_rejections(
+            lapsed_ids = find_lapsed_rejections(
                 operator_state, self._writer, guard, queue, name_tracker, self._pass_context(now)
             )
             self._actions += self._store.propose_cleanup(lapsed_ids, now)
@@ -576,7 +576,7 @@ class Controller:
         status = yield from self._status_builder.build(
             self._pass_context(now),
             evaluated_names,
-            self._balancers.vote_count,
+            self._balancers.vote_tally,
             self._fenced_out_lease,
             self._log.counters,
             self._actions,
@@ -593,12 +593,12 @@ class Controller:
         due = [
             self._agents.next_expiry_mono(),
             self._balancers.due_times.earliest_due,
-            self._scheduler.next_due(now.mono),
+            self._scheduler.next_due_mono(now.mono),
             self._check_detector.next_due_mono(now),
             self._status_builder.next_due_mono(now),
         ]
         if self._lease is not None:
-            due += [self._writer.queue.due_times.earliest_due, self._writer.tracker.due_mono]
+            due += [self._writer.queue.replan_times.earliest_due, self._writer.propagation.due_mono]
             due.append(self._store.next_due_mono(now))
         # Ignore due times that are not in the future. This pass has already handled them, so waking
         # up again at once would achieve nothing.

@@ -52,7 +52,7 @@ class HandoverPolicy:
         self._handover_count = 0
         self._last_handover_mono = -math.inf
         self._backoff_until_mono = -math.inf
-        self._tried_mono: dict[str, float] = {}
+        self._attempt_mono: dict[str, float] = {}
         """The time of the last handover attempt to each other member."""
 
     def record_failure(self, provider: str, round_began_mono: float) -> None:
@@ -69,7 +69,7 @@ class HandoverPolicy:
 
         ``previous_count`` is the number of recent handovers that preceded this one.
         """
-        self._handover_count = max(previous_count, self.recent_handovers(now_mono)) + 1
+        self._handover_count = max(previous_count, self.handover_count(now_mono)) + 1
         self._last_handover_mono = now_mono
         self._backoff_until_mono = now_mono + _BACKOFF.delay_s(self._handover_count, 0.0)
 
@@ -84,10 +84,10 @@ class HandoverPolicy:
         """
         self.record_handover(0, now)
         # Drop old entries, because a Kubernetes replica has a new identity after each restart.
-        times = {peer: ts for peer, ts in self._tried_mono.items() if now - ts < _BACKOFF_RESET_S}
-        self._tried_mono = times | {member: now}
+        times = {peer: ts for peer, ts in self._attempt_mono.items() if now - ts < _BACKOFF_RESET_S}
+        self._attempt_mono = times | {member: now}
 
-    def recent_handovers(self, now_mono: float) -> int:
+    def handover_count(self, now_mono: float) -> int:
         """Return the number of handovers since the backoff was last reset."""
         return self._handover_count if now_mono - self._last_handover_mono < _BACKOFF_RESET_S else 0
 
@@ -132,7 +132,7 @@ class HandoverPolicy:
             for member, reply in replies_by_peer.items()
             if all(map(reply.successes.get, reachable_providers))
         }
-        times = self._tried_mono
+        times = self._attempt_mono
         successor = max(
             gains, key=lambda peer: (gains[peer], -times.get(peer, -math.inf)), default=None
         )

@@ -11,16 +11,16 @@ from dnslb.model.current_time import Now
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import wall_jump_s
 
-WALL_JUMP_S = 1.0
+WALL_JUMP_S_MAX = 1.0
 """A wall clock jump larger than this invalidates the lease. NTP slewing stays far below it."""
 
-PAUSE_S_MIN, PAUSE_S_MAX = 10.0, 300.0
-_PAUSE_BACKOFF = Backoff(initial_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX, jitter=0.0)
+BACKOFF_S_MIN, PAUSE_S_MAX = 10.0, 300.0
+_RESIGNATION_BACKOFF = Backoff(initial_s=BACKOFF_S_MIN, max_s=PAUSE_S_MAX, jitter=0.0)
 
 
 def did_clock_jump(previous_now: Now, now: Now) -> bool:
     """Return whether the wall clock jumped enough to invalidate a lease (`safety.md` 1.1)."""
-    return abs(wall_jump_s(previous_now, now)) > WALL_JUMP_S
+    return abs(wall_jump_s(previous_now, now)) > WALL_JUMP_S_MAX
 
 
 class ResignationBackoff:
@@ -38,7 +38,7 @@ class ResignationBackoff:
         """Record a resignation; return the backoff in seconds and a message for the event log."""
         is_streak_over = now_mono - self._last_resigned_at > 2 * PAUSE_S_MAX
         self._count, self._last_resigned_at = 1 if is_streak_over else self._count + 1, now_mono
-        pause_s = _PAUSE_BACKOFF.delay_s(self._count, 0.0)
+        pause_s = _RESIGNATION_BACKOFF.delay_s(self._count, 0.0)
         text = (
             f"this instance gave up the lease and will not update DNS for {pause_s:.0f} s: {reason}"
         )

@@ -107,7 +107,7 @@ class SlotFile:
         self._current_slot = Slot(0, 0, b"")
         self._file_exists = False
         self._is_mirrored = True
-        self._capacity = 0
+        self._slot_capacity_bytes = 0
         self._own_stamp: FileStamp | None = None
 
     def read(self) -> bytes | None:
@@ -127,7 +127,7 @@ class SlotFile:
             self._current_slot = Slot(0, 0, data)
             return data
         self._current_slot, self._is_mirrored = slot, False
-        self._capacity, self._own_stamp = len(data) // 2, FileStamp.from_stat(file_stat)
+        self._slot_capacity_bytes, self._own_stamp = len(data) // 2, FileStamp.from_stat(file_stat)
         return slot.value
 
     def write(self, value: bytes) -> None:
@@ -135,7 +135,7 @@ class SlotFile:
         if len(value) > VALUE_BYTES_MAX:
             raise OSError(f"the state exceeds the limit of {VALUE_BYTES_MAX} bytes")
         slot = Slot(self._current_slot.sequence + 1, 1 - self._current_slot.slot_index, value)
-        fits_in_slot = _HEADER_BYTES + len(value) <= self._capacity
+        fits_in_slot = _HEADER_BYTES + len(value) <= self._slot_capacity_bytes
         descriptor = self._open_if_unchanged() if fits_in_slot else None
         if descriptor is None:
             self._replace(slot)
@@ -215,8 +215,8 @@ class SlotFile:
         return None
 
     def _overwrite(self, descriptor: int, slot: Slot) -> None:
-        data = encode_slot(self._capacity, slot.sequence, slot.value)
-        _write_at(descriptor, data, slot.slot_index * self._capacity)
+        data = encode_slot(self._slot_capacity_bytes, slot.sequence, slot.value)
+        _write_at(descriptor, data, slot.slot_index * self._slot_capacity_bytes)
         os.fdatasync(descriptor)
         self._own_stamp = FileStamp.from_stat(os.fstat(descriptor))
 
@@ -224,13 +224,13 @@ class SlotFile:
 
     def _replace(self, slot: Slot) -> None:
         needed_bytes = _HEADER_BYTES + len(slot.value)
-        capacity = self._capacity
+        capacity = self._slot_capacity_bytes
         if needed_bytes > capacity:
             capacity = -(-int(needed_bytes * _CAPACITY_FACTOR) // _BLOCK_BYTES) * _BLOCK_BYTES
         slot_bytes = encode_slot(capacity, slot.sequence, slot.value).ljust(capacity, b"\0")
         file_stat = self._replace_file(slot_bytes + slot_bytes)
         self._current_slot, self._is_mirrored, self._file_exists = slot, True, True
-        self._capacity, self._own_stamp = capacity, FileStamp.from_stat(file_stat)
+        self._slot_capacity_bytes, self._own_stamp = capacity, FileStamp.from_stat(file_stat)
 
     def _replace_file(self, data: bytes) -> os.stat_result:
         temp_path = self._path.with_name(self._path.name + ".new")
@@ -275,8 +275,8 @@ def _write_synced(path: Path, data: bytes) -> os.stat_result:
         os.close(descriptor)
 
 
-STATE_NAME = "state.json"
-RUNS_MAX = 64
+STATE_FILE_NAME = "state.json"
+NONCES_MAX = 64
 """How many nonces of earlier dnslb processes the state file remembers.
 
 The nonces detect an ownership marker that was written from a copy of the state directory. If dnslb
@@ -291,7 +291,7 @@ The delay keeps a change that follows immediately from having to wait for the co
 
 
 @dataclass(frozen=True, slots=True)
-class RunStart:
+class StartupState:
     """The facts from the state file that a newly started dnslb process needs for its lease."""
 
     epoch: int
@@ -338,10 +338,10 @@ class StateFileStore:
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
         async with self._lock:
             saved_state = (await self._load()).with_changes(changes, self._clock.now().wall)
-            await self._store(replace(saved_state, clean_stop=False))
+            await self._save(replace(saved_state, clean_stop=False))
             return saved_state.state
 
-    async def begin_run(self, random_text: str = "") -> RunStart:
+    async def begin_run(self, random_text: str = "") -> StartupState:
         """Record in the state file that a new dnslb process has started. Call this once, before any
         other write.
 
@@ -353,21 +353,21 @@ class StateFileStore:
             epoch = saved_state.epoch or next_epoch(self._clock.now().wall, UNOWNED_EPOCH)
             run_nonces = saved_state.runs
             if random_text:
-                run_nonces = (*run_nonces, next_run_nonce(run_nonces, random_text))[-RUNS_MAX:]
-            await self._store(replace(saved_state, epoch=epoch, clean_stop=False, runs=run_nonces))
-            return RunStart(epoch, saved_state.clean_stop, run_nonces)
+                run_nonces = (*run_nonces, next_run_nonce(run_nonces, random_text))[-NONCES_MAX:]
+            await self._save(replace(saved_state, epoch=epoch, clean_stop=False, runs=run_nonces))
+            return StartupState(epoch, saved_state.clean_stop, run_nonces)
 
     async def record_clean_stop(self) -> None:
         """Set the clean shutdown flag. No write may be in flight or start afterwards."""
         async with self._lock:
-            await self._store(replace(await self._load(), clean_stop=True))
+            await self._save(replace(await self._load(), clean_stop=True))
         await self._mirror()
 
     async def is_in_place(self) -> bool:
         async with self._lock:
             # A hung mount must not keep the process from shutting down.
             return await trio.to_thread.run_sync(
-                lambda: self._is_locked() and self._file.is_in_place(), abandon_on_cancel=True
+                lambda: self._is_dir_locked() and self._file.is_in_place(), abandon_on_cancel=True
             )
 
     async def is_replaced(self) -> bool:
@@ -385,7 +385,7 @@ class StateFileStore:
             except OSError as e:
                 raise StoreError(f"{self._path} cannot be written: {e.strerror or e}.") from e
 
-    def _is_locked(self) -> bool:
+    def _is_dir_locked(self) -> bool:
         return self._directory is None or self._directory.is_locked()
 
     async def _mirror(self) -> None:
@@ -400,7 +400,7 @@ class StateFileStore:
             self._saved_state = await trio.to_thread.run_sync(self._read)
         return self._saved_state
 
-    async def _store(self, saved_state: SavedState) -> None:
+    async def _save(self, saved_state: SavedState) -> None:
         saved_state = replace(saved_state, saved_wall=self._clock.now().wall)
         await trio.to_thread.run_sync(self._write, saved_state)
         self._saved_state = saved_state
@@ -419,7 +419,7 @@ class StateFileStore:
         return from_bytes(data, f"The state file {self._path}")
 
     def _write(self, saved_state: SavedState) -> None:
-        if not self._is_locked():
+        if not self._is_dir_locked():
             raise StoreError(f"The state directory {self._path.parent} was removed or replaced.")
         data = to_bytes(saved_state)
         try:

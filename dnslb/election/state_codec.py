@@ -22,8 +22,8 @@ from dnslb.compat.stored_state import (
     decode_flaps,
     decode_places,
     encode_auto_checks,
+    encode_destinations_and_holders,
     encode_flaps,
-    encode_places,
     is_auto_check_source,
 )
 from dnslb.errors import StoreError
@@ -34,7 +34,7 @@ from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.state.stored_state import (
     Checkpoint,
     ConfigDigests,
-    GuardMemory,
+    GuardState,
     HeldWithdrawals,
     LbAddress,
     OwnedRRset,
@@ -153,10 +153,10 @@ def to_bytes(saved_state: SavedState, *, was_stored: bool = False) -> bytes:
     ``was_stored`` skips that check, which is half the work, for a state that has already passed it.
     """
     try:
-        document = _to_content(saved_state)
+        document = _to_document(saved_state)
         content = _encoder.encode(document)
-        # Leave the owned records out of the round-trip check: `_to_row` verified each record when
-        # it was first encoded.
+        # Leave the owned records out of the round-trip check: `_encode_row` verified each record
+        # when it was first encoded.
         owned_rrsets = saved_state.state.checkpoint.owned
         if not was_stored and _from_content(_decoder.decode(content), owned_rrsets) != saved_state:
             raise StoreError(
@@ -180,7 +180,7 @@ def from_bytes(data: bytes, origin: str, recovery_step: str = FILE_RECOVERY_STEP
         "dnslb never resets its state automatically, because that would lose overrides, "
         f"pauses and held changes; {recovery_step}"
     )
-    return _decode(data, origin, "is damaged", advice)
+    return _decode_state(data, origin, "is damaged", advice)
 
 
 def from_snapshot(data: bytes, origin: str) -> SavedState:
@@ -190,10 +190,10 @@ def from_snapshot(data: bytes, origin: str) -> SavedState:
         _format_decoder.decode(data)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise StoreError(f"{origin} is not a valid snapshot, or is truncated. {advice}.") from error
-    return _decode(data, origin, "is not a valid snapshot", advice)
+    return _decode_state(data, origin, "is not a valid snapshot", advice)
 
 
-def _decode(data: bytes, origin: str, error_phrase: str, advice: str) -> SavedState:
+def _decode_state(data: bytes, origin: str, error_phrase: str, advice: str) -> SavedState:
     try:
         version = _format_decoder.decode(data).format
         if not 1 <= version <= FORMAT_MAX:
@@ -228,7 +228,7 @@ def join_formats(base_state: SavedState, extra_state: SavedState) -> SavedState:
         guard=guard,
         places=extras.places,
         found=extras.found,
-        ways=extras.ways,
+        checks=extras.checks,
         naming=extras.naming,
     )
     state = StoredState(base_state.state.operator, merged_checkpoint, extra_state.state.incidents)
@@ -239,17 +239,17 @@ def _digest(content: bytes) -> str:
     return hashlib.blake2b(content, digest_size=16).hexdigest()
 
 
-def _to_content(saved_state: SavedState) -> _StateDocument:
+def _to_document(saved_state: SavedState) -> _StateDocument:
     operator, checkpoint = saved_state.state.operator, saved_state.state.checkpoint
     guard, active_config = checkpoint.guard, checkpoint.precedent
     stored_window = None
     if (window := guard.window) is not None:
         stored_window = _StoredWindow(window.age_s, dict(window.base), sorted(window.withdrawn))
-    checks_by_source = {p: t for p, t in encode_auto_checks(checkpoint.ways).items() if t}
+    checks_by_source = {p: t for p, t in encode_auto_checks(checkpoint.checks).items() if t}
     commands = operator.history or msgspec.UNSET
     additions = _Additions(
         lost=[(*member, age_s) for member, age_s in guard.lost.items()],
-        places=encode_places(checkpoint.places, checkpoint.naming),
+        places=encode_destinations_and_holders(checkpoint.places, checkpoint.naming),
         runs=list(saved_state.runs),
         incidents=list(saved_state.state.incidents),
         kept_out=sorted(guard.kept_out),
@@ -265,7 +265,7 @@ def _to_content(saved_state: SavedState) -> _StateDocument:
         approvals=dict(operator.approvals),
         dropped=dict(operator.dropped),
         deletions=dict(operator.deletions),
-        owned=msgspec.Raw(b"[%b]" % b",".join(starmap(_to_row, checkpoint.owned.items()))),
+        owned=msgspec.Raw(b"[%b]" % b",".join(starmap(_encode_row, checkpoint.owned.items()))),
         window=stored_window,
         held=[(*key, hold) for key, hold in guard.held.items()],
         flaps=[(*member, encode_flaps(flaps)) for member, flaps in guard.flaps.items()],
@@ -276,7 +276,7 @@ def _to_content(saved_state: SavedState) -> _StateDocument:
 
 
 @lru_cache(_ROW_CACHE_MAX)
-def _to_row(key: RRsetKey, rrset: OwnedRRset) -> bytes:
+def _encode_row(key: RRsetKey, rrset: OwnedRRset) -> bytes:
     row = _encoder.encode((*key, rrset))
     if _owned_row_decoder.decode(row) != (*key, rrset):
         raise StoreError(
@@ -291,7 +291,7 @@ def _from_content(document: _StateDocument, rrsets: Mapping[RRsetKey, OwnedRRset
     if (stored := document.window) is not None:
         window = WithdrawalWindow(stored.age_s, stored.base, frozenset(stored.withdrawn))
     additions = document.additions or _Additions()
-    guard = GuardMemory(
+    guard = GuardState(
         window=window,
         held={RRsetKey(name, rtype): hold for name, rtype, hold in document.held},
         flaps={(lb, address): decode_flaps(flaps) for lb, address, flaps in document.flaps},

@@ -14,7 +14,7 @@ from dnslb.errors import LocalError
 from dnslb.net.system.file_io_timeouts import call_with_timeout, check_can_create, sync_directory
 from dnslb.net.system.path_checks import is_dir
 
-LOCK_NAME = "lock"
+LOCK_FILE_NAME = "lock"
 REPLACED_SUFFIX = ".replaced"
 """If someone replaces a state file while dnslb is running, dnslb keeps their file under this suffix
 and rewrites its own.
@@ -114,7 +114,7 @@ def check_usable(path: Path) -> None:
 def is_in_use(path: Path) -> bool:
     """Return whether any process holds the directory's lock."""
     try:
-        descriptor = os.open(path / LOCK_NAME, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW)
+        descriptor = os.open(path / LOCK_FILE_NAME, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW)
     except OSError:
         return False
     try:
@@ -146,7 +146,7 @@ class StateDirectory:
     def is_locked(self) -> bool:
         """Return whether the lock file at the path is still the one that this process holds."""
         try:
-            return os.path.samestat(os.stat(self.path / LOCK_NAME), os.fstat(self._lock_fd))
+            return os.path.samestat(os.stat(self.path / LOCK_FILE_NAME), os.fstat(self._lock_fd))
         except OSError:
             return False
 
@@ -172,7 +172,7 @@ class StateDirectory:
 
     def _open_and_lock(self) -> int:
         _make_directory(self.path, 0o700)
-        descriptor = open_and_chown(self.path / LOCK_NAME, os.O_RDWR | os.O_CREAT)
+        descriptor = open_and_chown(self.path / LOCK_FILE_NAME, os.O_RDWR | os.O_CREAT)
         try:
             self._lock_and_write_pid(descriptor)
         except BaseException:

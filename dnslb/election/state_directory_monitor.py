@@ -30,7 +30,7 @@ from dnslb.net.clock import next_tick
 from dnslb.ports import Alerts, Elector, PublishLease
 
 CHECK_INTERVAL_S = 1.0
-STATE_DIRECTORY = Kind.STATE_DIRECTORY
+STATE_DIRECTORY_KIND = Kind.STATE_DIRECTORY
 """The alert kind for a lost state directory."""
 
 
@@ -74,7 +74,7 @@ class StateDirectoryMonitor:
         self._has_given_up = False
         self.is_locked_by_other = False
         """Whether another process has locked the directory, so this one must not write to DNS."""
-        self.on_change: Callable[[], None] = lambda: None
+        self.on_lock_change: Callable[[], None] = lambda: None
         """Called when `is_locked_by_other` has changed."""
 
     async def run(self) -> None:
@@ -97,7 +97,7 @@ class StateDirectoryMonitor:
             try:
                 await self._repair()
             except LocalError as error:
-                self._set_directory_taken(self.is_locked_by_other or error.in_use)
+                self._set_locked_by_other(self.is_locked_by_other or error.in_use)
                 self._raise_alert(error)
 
     async def _repair(self) -> None:
@@ -110,8 +110,8 @@ class StateDirectoryMonitor:
         await trio.to_thread.run_sync(self._directory.relock_if_lost)
         backup_path = await self._files.rewrite()
         self._problem = None
-        self._alerts.clear(STATE_DIRECTORY)
-        self._set_directory_taken(False)
+        self._alerts.clear(STATE_DIRECTORY_KIND)
+        self._set_locked_by_other(False)
         text = (
             f"files in the state directory {path} were removed or replaced while dnslb was "
             "running; dnslb has restored its lock and the current state"
@@ -120,10 +120,10 @@ class StateDirectoryMonitor:
             text += f". dnslb found a different state file there and kept it as {backup_path}"
         self._record_event("state-store", text)
 
-    def _set_directory_taken(self, is_locked_by_other: bool) -> None:
+    def _set_locked_by_other(self, is_locked_by_other: bool) -> None:
         if is_locked_by_other != self.is_locked_by_other:
             self.is_locked_by_other = is_locked_by_other
-            self.on_change()
+            self.on_lock_change()
 
     def _raise_alert(self, error: LocalError) -> None:
         path = self._directory.path
@@ -140,7 +140,7 @@ class StateDirectoryMonitor:
             advice += "; this instance resumes writing only after a restart"
         self._problem = f"the state directory {path} was removed or replaced {text}. {error}"
         advice += f". If you must stop this instance before this is fixed, {self._restart_advice}"
-        self._alerts.put("critical", STATE_DIRECTORY, str(path), self._problem, advice)
+        self._alerts.put("critical", STATE_DIRECTORY_KIND, str(path), self._problem, advice)
 
 
 class DirectoryGuardedElector:
@@ -160,7 +160,7 @@ class DirectoryGuardedElector:
 
         # When the lease is restored, mark it as not a clean start: the process that locked our
         # directory may have written to DNS in the meantime.
-        self._monitor.on_change = lambda: publish(grant and replace(grant, clean_start=False))
+        self._monitor.on_lock_change = lambda: publish(grant and replace(grant, clean_start=False))
         await self._elector.run(publish)
 
     async def resign(self, reason: str) -> None:

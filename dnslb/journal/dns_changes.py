@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from dnslb.decide.events_and_actions import Committed, StateLoaded
 from dnslb.decide.status.peer_changes import changes_between
-from dnslb.journal.codec.input_codec import EventReader, is_cluster_settings
+from dnslb.journal.codec.input_codec import EventDecoder, is_cluster_settings
 from dnslb.journal.codec.line_format import (
     AnyLine,
     DnsChangeLine,
@@ -15,7 +15,7 @@ from dnslb.journal.codec.line_format import (
     SettingsLine,
     StoredStateLine,
 )
-from dnslb.journal.codec.output_codec import OPEN_STATES
+from dnslb.journal.codec.output_codec import UNFINISHED_CHANGE_STATES
 from dnslb.journal.reader import JournalFile, read_lines
 from dnslb.model.dns.records import Plan, RRsetKey
 from dnslb.model.state.stored_state import Checkpoint
@@ -34,7 +34,7 @@ class ChangeCollector:
         self._checkpoint: Checkpoint | None = None
         self._last_line_wall = 0.0
         self._leader = ""
-        self._is_behind = self._has_members = False
+        self._is_behind = self._is_clustered = False
         self._last_values: dict[RRsetKey, tuple[str, ...]] = {}
         self._in_flight_changes_by_key: dict[RRsetKey, ChangeView] = {}
 
@@ -43,11 +43,11 @@ class ChangeCollector:
         return [*reversed(self._changes_by_id.values())]
 
     def add_file(self, file: JournalFile) -> None:
-        reader = EventReader(lambda zone, id_: Plan(zone, (), 0))
+        reader = EventDecoder(lambda zone, id_: Plan(zone, (), 0))
         for line in read_lines(file.path, ("began", "settings", "change", "state", "log")):
             self._add_line(line, reader)
 
-    def _add_line(self, line: AnyLine, reader: EventReader) -> None:
+    def _add_line(self, line: AnyLine, reader: EventDecoder) -> None:
         if isinstance(line, LogEntryLine):
             self._last_line_wall = line.wall
         match line:
@@ -57,7 +57,7 @@ class ChangeCollector:
             case LogEntryLine(kind="election", fields={"leader": str(leader)}):
                 self._leader, self._is_behind = leader, False
             case SettingsLine(settings=raw_settings):
-                self._has_members = is_cluster_settings(raw_settings)
+                self._is_clustered = is_cluster_settings(raw_settings)
             case DnsChangeLine(change=change):
                 self._add_change(change)
                 self._track_write(change)
@@ -68,7 +68,7 @@ class ChangeCollector:
                     checkpoint = event.state.checkpoint
                     # A cluster member starts from its stored state, which may be older than what it
                     # had already seen. Ignore that state until the member has found a leader.
-                    if self._checkpoint is None or not (self._is_behind and self._has_members):
+                    if self._checkpoint is None or not (self._is_behind and self._is_clustered):
                         self._add_checkpoint(checkpoint, now.wall, isinstance(event, StateLoaded))
             case _:
                 pass
@@ -95,7 +95,7 @@ class ChangeCollector:
         afresh.
         """
         for key, change in self._changes_by_id.items():
-            if change.state in OPEN_STATES:
+            if change.state in UNFINISHED_CHANGE_STATES:
                 self._changes_by_id[key] = replace(change, state="superseded")
 
     def _track_write(self, change: ChangeView) -> None:

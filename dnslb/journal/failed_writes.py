@@ -63,7 +63,7 @@ class SimulatedWriteOutcome(NamedTuple):
     """
 
 
-class FailedWrites:
+class WriteFailureSimulator:
     """The write failures in a set of journal files, so that a simulation can reproduce them."""
 
     def __init__(self, files: Sequence[JournalFile]) -> None:
@@ -87,11 +87,11 @@ class FailedWrites:
         for _, key, began_wall, ended_wall in self._periods_by_zone.get(plan.zone, ()):
             if key in keys and began_wall <= at_wall < ended_wall:
                 failure = Failure("refused" if key else "unknown", "the DNS update failed")
-                applied_wall = None if key else self._pop_unconfirmed(plan.zone, at_wall)
+                applied_wall = None if key else self._pop_confirmation_time(plan.zone, at_wall)
                 return SimulatedWriteOutcome(failure, applied_wall)
         return SimulatedWriteOutcome(None, at_wall)
 
-    def _pop_unconfirmed(self, zone: str, at_wall: float) -> float | None:
+    def _pop_confirmation_time(self, zone: str, at_wall: float) -> float | None:
         """Find a write to ``zone`` that was applied, but whose outcome was unknown at ``at_wall``.
 
         Returns the time at which it was confirmed, or None if there is no such write. Each write is

@@ -72,7 +72,7 @@ class DnsUpdateTime(NamedTuple):
     If name servers are not queried, the time ends when the provider accepts the change.
     """
 
-    span: DurationRange
+    duration: DurationRange
     sample_count: int
     """The number of changes that were measured."""
 

@@ -89,7 +89,7 @@ class JournalFileWriter:
         self._directory = directory
         self._bytes_max = bytes_max
         self._age_s_max = age_s_max
-        self._open_path: Path | None = None
+        self._current_path: Path | None = None
         self._write_queue: deque[bytes] = deque()
         self._lock = threading.Lock()
 
@@ -98,7 +98,7 @@ class JournalFileWriter:
 
         Pass 0 as ``now_wall`` right after a clock jump, so that no file is deleted for its age.
         """
-        if self._open_path is None:
+        if self._current_path is None:
             # With a Kubernetes Lease, nothing else creates the state directory.
             self._directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._directory.mkdir(mode=0o700, exist_ok=True)
@@ -113,11 +113,11 @@ class JournalFileWriter:
         os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, 0o600))
         sync_directory(self._directory)
         with self._lock:
-            self._open_path = path
+            self._current_path = path
             self._write_queue.clear()
         for older_file in older_files:
             if older_file.suffix != ".gz":
-                _compress(older_file)
+                _compress_file(older_file)
         self._prune_old_files(now_wall)
 
     def enqueue(self, data: bytes) -> None:
@@ -127,16 +127,16 @@ class JournalFileWriter:
     def flush(self) -> None:
         """Write the queued data in order. Safe to call from several threads."""
         with self._lock:
-            assert self._open_path is not None
+            assert self._current_path is not None
             self._free_disk_space()
-            with self._open_path.open("ab") as file:
+            with self._current_path.open("ab") as file:
                 while self._write_queue:
                     file.write(self._write_queue.popleft())
 
     def sync(self) -> None:
         """Make the written data durable. This can be slow, so `flush` may run concurrently."""
-        assert self._open_path is not None
-        with self._open_path.open("rb") as file:
+        assert self._current_path is not None
+        with self._current_path.open("rb") as file:
             os.fdatasync(file.fileno())
 
     def _prune_old_files(self, now_wall: float) -> None:
@@ -174,7 +174,7 @@ class JournalFileWriter:
         return fs_stats.f_bavail * fs_stats.f_frsize >= free_bytes_min
 
 
-def _compress(path: Path) -> None:
+def _compress_file(path: Path) -> None:
     """Compress a file, keeping its modification time, which dates its last line.
 
     After a power failure, either the original or the compressed file is intact.

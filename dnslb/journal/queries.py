@@ -39,7 +39,7 @@ class JournalArchive:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         # The time since which the journal could not be written, or None if it is up to date.
-        self.unwritten_since_wall: float | None = None
+        self.unwritable_since_wall: float | None = None
 
     def status_at(self, wall: float) -> tuple[Status, Now]:
         """Return the status at a past time, and that time on all clocks.
@@ -50,7 +50,7 @@ class JournalArchive:
 
     def state_at(self, wall: float) -> ReconstructedState:
         """Reconstruct the controller's state at a past time. Raises `HistoryUnavailable`."""
-        since_wall = self.unwritten_since_wall
+        since_wall = self.unwritable_since_wall
         if since_wall is not None and wall > since_wall:
             raise HistoryUnavailable(
                 f"no history is available after {to_time(since_wall)}, because journal writes "
@@ -138,7 +138,7 @@ class JournalArchive:
         reader = TimelineReader(since_wall)
         for file in files_since(self.directory, since_wall):
             reader.add_file(file)
-        if ended or self.unwritten_since_wall is not None:
+        if ended or self.unwritable_since_wall is not None:
             reader.close_timelines()
         return reader.timelines_by_lb
 

@@ -17,7 +17,7 @@ from dnslb.decide.events_and_actions import (
     ZoneResultBatch,
 )
 from dnslb.decide.status.peer_changes import changes_between
-from dnslb.journal.codec.input_codec import EventReader
+from dnslb.journal.codec.input_codec import EventDecoder
 from dnslb.journal.codec.line_format import (
     AgentsLine,
     AgentStatusEntry,
@@ -58,7 +58,7 @@ from dnslb.model.views.status import (
 )
 from dnslb.model.votes.health import Report, Verdict
 
-DECISIONS_MAX = 20
+DECISIONS_PER_LB_MAX = 20
 CHANGES_MAX = 1000
 
 
@@ -73,8 +73,8 @@ class ReconstructedState:
         # Whether the lines being added belong to the snapshot at the start of a file.
         self.is_in_snapshot = False
         # When the withdrawal guard's stored state was last updated.
-        self.guard_wall = 0.0
-        self._event_reader = EventReader(lambda zone, plan_id: Plan(zone, (), 0))
+        self.guard_updated_wall = 0.0
+        self._event_reader = EventDecoder(lambda zone, plan_id: Plan(zone, (), 0))
         self.settings = Settings()
         self._lease: Lease | None = None
         self._verifications_by_zone: dict[str, VerificationReport] = {}
@@ -144,21 +144,21 @@ class ReconstructedState:
             case ReportArrived(report):
                 self.reports_by_agent[report.agent] = report
             case StateLoaded(state, guard_age_s):
-                self.guard_wall = self.now.wall - guard_age_s
+                self.guard_updated_wall = self.now.wall - guard_age_s
                 if self._leader and not self.is_in_snapshot:
                     reason = f"applied by {self._leader}"
                     checkpoint, at_wall = state.checkpoint, self.now.wall
                     for change in changes_between(old_checkpoint, checkpoint, at_wall, reason):
                         self._add_change(change)
             case Committed(_, state) if state.checkpoint.guard != old_checkpoint.guard:
-                self.guard_wall = self.now.wall
+                self.guard_updated_wall = self.now.wall
 
     def _add_loadbalancer(self, line: LoadBalancerLine) -> None:
         self._lines_by_lb[line.name] = line
         lines_by_endpoint = self._endpoint_lines.setdefault(line.name, {})
         lines_by_endpoint.update((endpoint.id, endpoint) for endpoint in line.endpoints)
         decision = Decision(line.wall, tuple(line.desired), line.rule, line.sentence)
-        history = self._decisions_by_lb.setdefault(line.name, deque(maxlen=DECISIONS_MAX))
+        history = self._decisions_by_lb.setdefault(line.name, deque(maxlen=DECISIONS_PER_LB_MAX))
         if not history or replace(history[-1], at_wall=decision.at_wall) != decision:
             history.append(decision)
 
@@ -183,7 +183,7 @@ class ReconstructedState:
         return {line.name: line.zone for line in self._lines_by_lb.values()}
 
     @property
-    def published_addresses(self) -> dict[str, tuple[str, ...]]:
+    def published_addresses_by_lb(self) -> dict[str, tuple[str, ...]]:
         """The addresses in DNS for each load balancer whose records are known."""
         by_name = {line.name: self.published_ips(line) for line in self._lines_by_lb.values()}
         return {name: addresses for name, addresses in by_name.items() if addresses is not None}
@@ -192,7 +192,7 @@ class ReconstructedState:
     def expanded_settings(self) -> Settings:
         """The settings with the stored discovered names, endpoints and auto-detected checks."""
         checkpoint = self.stored_state.checkpoint
-        return self.settings.with_discovery(checkpoint.found, checkpoint.ways)
+        return self.settings.with_discovery(checkpoint.found, checkpoint.checks)
 
     def status(self, at_wall: float) -> tuple[Status, Now]:
         """Return the status and the clock readings at time ``at_wall``.
@@ -229,7 +229,7 @@ class ReconstructedState:
     def _agent_view(self, agent: AgentStatusEntry) -> AgentView:
         name, is_fresh, is_suspect, up_count, message = agent
         report = self.reports_by_agent.get(name)
-        seen_mono = None if report is None else report.seen_mono
+        seen_mono = None if report is None else report.produced_mono
         return AgentView(name, is_fresh, is_suspect, seen_mono, report, up_count, None, message)
 
     def _lb_view(

@@ -43,14 +43,14 @@ Syncing more often would slow the state writes that decisions wait for.
 """
 TIME_SLICE_S = 0.001
 RETRY_S = 60.0
-FILE_BYTES_MIN = 4 << 20
+ROTATION_BYTES_MIN = 4 << 20
 ROTATION_SIZE_FACTOR = 4
 """A file is rotated when it reaches this multiple of the size of its initial snapshot."""
 FINAL_FLUSH_S_MAX = 1.0
 CLOCK_JUMP_S_MIN = 1.0
 
 
-class _Step(NamedTuple):
+class _ControllerStep(NamedTuple):
     event: Event
     now: Now
     actions: list[Action]
@@ -105,7 +105,7 @@ class JournalRecorder:
         self._clock = clock
         self._alerts = alerts
         self._run_id = ""
-        self._queue: deque[_Step | LogEntry] = deque()
+        self._queue: deque[_ControllerStep | LogEntry] = deque()
         self._not_empty_event = trio.Event()
         self._has_gap = False
         self._wall_offset_s = 0.0
@@ -117,13 +117,13 @@ class JournalRecorder:
 
     def record_step(self, event: Event, now: Now, actions: list[Action]) -> None:
         """Queue a controller step without blocking."""
-        self._enqueue(_Step(event, now, actions))
+        self._enqueue(_ControllerStep(event, now, actions))
 
     def record_log_entry(self, entry: LogEntry) -> None:
         """Queue an event log entry that does not come from the controller."""
         self._enqueue(entry)
 
-    def _enqueue(self, item: _Step | LogEntry) -> None:
+    def _enqueue(self, item: _ControllerStep | LogEntry) -> None:
         self._queue.append(item)
         self._not_empty_event.set()
         if len(self._queue) >= QUEUE_LENGTH_MAX:
@@ -138,7 +138,7 @@ class JournalRecorder:
         self._has_gap = True
         while self._queue:
             item = self._queue.popleft()
-            if isinstance(item, _Step):
+            if isinstance(item, _ControllerStep):
                 self._step_encoder.track_state(*item)
 
     async def run(self) -> None:
@@ -151,11 +151,11 @@ class JournalRecorder:
             try:
                 await self._start_file(is_first_file=is_first_file)
                 self._alerts.clear(Kind.JOURNAL)
-                self.archive.unwritten_since_wall = None
+                self.archive.unwritable_since_wall = None
                 await self._write_until_rotation()
             except Exception as error:  # noqa: BLE001 - the journal must never end the daemon
                 self._report_error(error)
-                self.archive.unwritten_since_wall = self._last_write_wall
+                self.archive.unwritable_since_wall = self._last_write_wall
                 await trio.sleep(RETRY_S)
                 self._drop_queued()
             is_first_file = False
@@ -190,7 +190,7 @@ class JournalRecorder:
         lines = [header] if is_first_file else chain([header], self._step_encoder.snapshot_lines())
         data = await self._encode_lines(iter(lines))
         self._file_bytes = len(data)
-        self._file_bytes_max = max(FILE_BYTES_MIN, ROTATION_SIZE_FACTOR * len(data))
+        self._file_bytes_max = max(ROTATION_BYTES_MIN, ROTATION_SIZE_FACTOR * len(data))
         await self._append(data)
 
     async def _write_until_rotation(self) -> None:

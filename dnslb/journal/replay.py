@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import Action, ApplyPlan
-from dnslb.journal.codec.input_codec import EventReader
+from dnslb.journal.codec.input_codec import EventDecoder
 from dnslb.journal.codec.line_format import (
     AnyLine,
     CorruptionMarker,
@@ -46,7 +46,7 @@ class SkippedFile(NamedTuple):
     reason: str
 
 
-def replay(directory: Path) -> Iterator[ReplayedStep | SkippedFile]:
+def replay_journal(directory: Path) -> Iterator[ReplayedStep | SkippedFile]:
     """Replay a whole journal and yield the result of each step. Uses blocking file I/O."""
     process_replay: _ProcessReplay | None = None
     for file in readable_files(directory):
@@ -84,7 +84,7 @@ class _ProcessReplay:
     def replay_file(self, file: JournalFile) -> Iterator[ReplayedStep]:
         """Replay the process's next file and yield each step's result. Raises `UnreadableLine`."""
         self._file_number = file_number(file.path)
-        reader = EventReader(lambda zone, plan_id: self._plans_by_key[zone, plan_id])
+        reader = EventDecoder(lambda zone, plan_id: self._plans_by_key[zone, plan_id])
         is_in_snapshot = not file.header.first
         pending_step: ReplayedStep | None = None
         for line in read_lines(file.path):

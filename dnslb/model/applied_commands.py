@@ -12,7 +12,7 @@ from dnslb.model.command_stamp import Stamp
 from dnslb.model.operator_commands import HISTORY_MAX, OperatorState
 
 
-class AppliedCommands:
+class RevisionTimeline:
     """The times at which the operator state reached its recent revisions on this instance."""
 
     def __init__(self) -> None:

@@ -23,7 +23,7 @@ MANAGED_RTYPES = (*ADDRESS_RTYPES, CNAME)
 """All record types that a load balancer can publish."""
 
 
-def is_target(value: str) -> bool:
+def is_cname_target(value: str) -> bool:
     """Return whether a canonical record value is a CNAME target rather than an address."""
     return value.endswith(".")
 

@@ -128,7 +128,7 @@ def provider_of(name: str) -> str:
     return name.partition("@")[2]
 
 
-def to_qualified_name(text: str) -> str:
+def parse_qualified_name(text: str) -> str:
     """Normalize a name like `to_name`, but allow an ``@provider`` suffix."""
     name, separator, provider = text.strip().partition("@")
     return qualify_name(to_name(name), provider) if separator else to_name(name)

@@ -11,13 +11,13 @@ _SECRET_PATTERN = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNORE
 
 def safe_excerpt(response: str) -> str:
     """Return the start of a server's response as one line; "" if it might contain a secret."""
-    text = bounded_message(response)
+    text = sanitize_message(response)
     if _SECRET_PATTERN.search(text[: 2 * EXCERPT_LENGTH_MAX]):
         return ""
     return truncate(text, EXCERPT_LENGTH_MAX)
 
 
-def bounded_message(text: str) -> str:
+def sanitize_message(text: str) -> str:
     """Return the text as one printable line of at most `MESSAGE_LENGTH_MAX` characters."""
     return truncate(single_line(text[: MESSAGE_LENGTH_MAX * 2]), MESSAGE_LENGTH_MAX)
 

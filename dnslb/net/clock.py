@@ -122,29 +122,30 @@ It is longer than Raft's default heartbeat interval, so the detector does not wa
 class StallDetector(trio.abc.Instrument):
     """Detects event loop stalls, caused by a long-running task or by the process being stopped.
 
-    ``on_stall`` is called with the duration of each stall longer than ``limit_s``. Durations use
-    CLOCK_MONOTONIC, so a system suspend is not a stall. The loop is woken at least every
-    ``period_s``, so that a stop during an idle wait is also detected. Up to that much of such a
-    stop goes unmeasured. A wakeup costs 0.2 ms, so the loop is woken only if nothing else does so.
+    ``on_stall`` is called with the duration of each stall longer than ``stall_threshold_s``.
+    Durations use CLOCK_MONOTONIC, so a system suspend is not a stall. The loop is woken at least
+    every ``period_s``, so that a stop during an idle wait is also detected. Up to that much of such
+    a stop goes unmeasured. A wakeup costs 0.2 ms, so the loop is woken only if nothing else does
+    so.
     """
 
     def __init__(
         self,
         on_stall: Callable[[float], None],
         *,
-        limit_s: float = 0.1,
+        stall_threshold_s: float = 0.1,
         period_s: float = IDLE_WAIT_S_MAX,
         read_clock_s: Callable[[], float] = time.monotonic,
     ) -> None:
-        if limit_s <= 0 or period_s <= 0:
+        if stall_threshold_s <= 0 or period_s <= 0:
             raise ValueError("limit_s and period_s must be above 0")
         self._on_stall = on_stall
-        self._limit_s = limit_s
+        self._stall_threshold_s = stall_threshold_s
         self.period_s = period_s
         self._read_clock_s = read_clock_s
         self._woke_at = math.inf
         self._due_at = math.inf
-        self._late_s = 0.0
+        self._stall_duration_s = 0.0
         self._stall_detected = trio.Event()
         self._sleep_scope = trio.CancelScope()
 
@@ -159,7 +160,7 @@ class StallDetector(trio.abc.Instrument):
                 with trio.CancelScope(deadline=mono_s() + self.period_s) as self._sleep_scope:
                     await self._stall_detected.wait()
                 if self._stall_detected.is_set():
-                    late_s, self._late_s = self._late_s, 0.0
+                    late_s, self._stall_duration_s = self._stall_duration_s, 0.0
                     self._stall_detected = trio.Event()
                     self._on_stall(late_s)
         finally:
@@ -168,17 +169,17 @@ class StallDetector(trio.abc.Instrument):
     def before_io_wait(self, timeout: float) -> None:
         """Record how long the tasks ran; trio calls this just before it waits for I/O."""
         now = self._read_clock_s()
-        self._late_s = max(self._late_s, now - self._woke_at)
+        self._stall_duration_s = max(self._stall_duration_s, now - self._woke_at)
         self._due_at = now + timeout
 
     def after_io_wait(self, timeout: float) -> None:
         """Check whether the wait overran; trio calls this after the wait, before any task runs."""
         now = self._woke_at = self._read_clock_s()
-        self._late_s = max(self._late_s, now - self._due_at)
-        if self._late_s > self._limit_s:
+        self._stall_duration_s = max(self._stall_duration_s, now - self._due_at)
+        if self._stall_duration_s > self._stall_threshold_s:
             self._stall_detected.set()
         else:
-            self._late_s = 0.0
+            self._stall_duration_s = 0.0
             # The iterations that follow one wakeup need not each move the deadline.
             move_deadline(self._sleep_scope, mono_s() + self.period_s, self.period_s / 8)
 
@@ -192,7 +193,7 @@ class ChangeThrottle:
         # Whether a change is waiting to be reported. The caller sets this, and `take_if_due` clears
         # it.
         self.is_pending = False
-        self._initial_s = self._pause_s = initial_s
+        self._initial_pause_s = self._pause_s = initial_s
         self._max_s = max_s
         self._reported_mono = -math.inf
 
@@ -203,5 +204,5 @@ class ChangeThrottle:
             return False
         self.is_pending, self._reported_mono = False, now_mono
         is_repeat = elapsed_s < 2 * self._pause_s
-        self._pause_s = min(2 * self._pause_s, self._max_s) if is_repeat else self._initial_s
+        self._pause_s = min(2 * self._pause_s, self._max_s) if is_repeat else self._initial_pause_s
         return True

@@ -26,8 +26,8 @@ from dnslb.model.names import to_name
 from dnslb.net.system.path_checks import exists
 from dnslb.net.tls import CertificateNames
 
-LOOPBACK = "127.0.0.1"
-PATH_BYTES_MAX = 107  # The longest Unix socket path: sun_path without its NUL (unix(7)).
+LOOPBACK_IP = "127.0.0.1"
+SOCKET_PATH_BYTES_MAX = 107  # The longest Unix socket path: sun_path without its NUL (unix(7)).
 LOCK_WAIT_S = 5.0
 
 
@@ -35,7 +35,7 @@ class ListenError(LocalError):
     """A listening socket could not be opened. The message names its address."""
 
 
-def split_address(text: str, *, host: str = LOOPBACK) -> tuple[str, int]:
+def split_address(text: str, *, host: str = LOOPBACK_IP) -> tuple[str, int]:
     """Split ``host:port``, ``[v6]:port``, ``:port`` or ``port`` into host and port.
 
     ``host`` is the default if the text has none. Raises ValueError for invalid input.
@@ -61,7 +61,7 @@ def join_address(host: str, port: int) -> str:
 
 
 async def open_tcp_listeners(
-    port: int, host: str = LOOPBACK, *, backlog: int = 128
+    port: int, host: str = LOOPBACK_IP, *, backlog: int = 128
 ) -> list[trio.SocketListener]:
     """Listen on the same port at every address of ``host``, or on all interfaces if it is "".
 
@@ -92,10 +92,10 @@ async def open_tcp_listeners(
         for listener in listeners:
             listener.socket.close()
         if isinstance(error, OSError):
-            raise _tcp_error(address_text, error) from error
+            raise _tcp_listen_error(address_text, error) from error
         raise
     if not listeners:
-        raise _tcp_error(address_text, unavailable_error) from unavailable_error
+        raise _tcp_listen_error(address_text, unavailable_error) from unavailable_error
     return listeners
 
 
@@ -139,7 +139,7 @@ def _open_listener(family: int, address: tuple[object, ...], backlog: int) -> tr
     return trio.SocketListener(trio.socket.from_stdlib_socket(sock))
 
 
-def _tcp_error(address: str, error: OSError | None) -> ListenError:
+def _tcp_listen_error(address: str, error: OSError | None) -> ListenError:
     code = error.errno if error else errno.EADDRNOTAVAIL
     reason = {
         errno.EADDRINUSE: "the port is already in use by another process",
@@ -182,12 +182,12 @@ async def open_unix_listener(
     but never one that is in use. Raises `ListenError`.
     """
     path = Path(path)
-    if len(os.fsencode(path)) > PATH_BYTES_MAX:
+    if len(os.fsencode(path)) > SOCKET_PATH_BYTES_MAX:
         raise ListenError(
-            f"cannot listen on {path}: the path is longer than {PATH_BYTES_MAX} bytes"
+            f"cannot listen on {path}: the path is longer than {SOCKET_PATH_BYTES_MAX} bytes"
         )
     try:
-        gid = group_id(group)
+        gid = resolve_group_id(group)
         _make_directory(path.parent, gid)
         # Hold a lock from checking the old socket until the new one listens, so that if two daemons
         # start together, the second detects the first. Locking the directory itself leaves no lock
@@ -204,7 +204,7 @@ async def open_unix_listener(
         raise ListenError(f"cannot listen on {path}: {reason}") from error
 
 
-def group_id(group: str | int | None) -> int | None:
+def resolve_group_id(group: str | int | None) -> int | None:
     """Resolve a group name or number to a gid. Raises `ListenError` for an unknown group."""
     if group is None or isinstance(group, int):
         return group
@@ -316,17 +316,17 @@ def _device_and_inode(path: Path) -> tuple[int, int]:
     return file_stat.st_dev, file_stat.st_ino
 
 
-class ConnectionSlots:
-    """Limits unauthenticated connections to ``total_max``, and to ``per_account_max`` per peer.
+class ConnectionLimiter:
+    """Limits unauthenticated connections to ``total_max``, and to ``per_peer_max`` per peer.
 
     A new connection always gets a slot. If none is free, the oldest connection of the peer with the
     most slots is closed. A flood therefore hurts its own sender, while a prompt new client is still
     served.
     """
 
-    def __init__(self, total_max: int, per_account_max: int) -> None:
+    def __init__(self, total_max: int, per_peer_max: int) -> None:
         self._total_max = total_max
-        self._per_account_max = per_account_max
+        self._per_peer_max = per_peer_max
         # Occupied slots by `PeerIdentity.limit_key`, in order of arrival.
         self._scopes_by_peer: dict[Hashable, dict[trio.CancelScope, None]] = {}
 
@@ -334,7 +334,7 @@ class ConnectionSlots:
         return sum(map(len, self._scopes_by_peer.values()))
 
     @contextmanager
-    def occupy(self, peer_key: Hashable) -> Iterator[trio.CancelScope]:
+    def occupy_slot(self, peer_key: Hashable) -> Iterator[trio.CancelScope]:
         """Occupy a slot. The yielded scope is cancelled if another connection needs the slot."""
         self._evict_if_full(peer_key)
         scope = trio.CancelScope()
@@ -355,7 +355,7 @@ class ConnectionSlots:
 
     def _evict_if_full(self, peer_key: Hashable) -> None:
         peer_slots = self._scopes_by_peer.get(peer_key, {})
-        if len(peer_slots) >= self._per_account_max:
+        if len(peer_slots) >= self._per_peer_max:
             _evict_oldest(peer_slots)
         elif len(self) >= self._total_max:
             slot_counts = {key: len(scopes) for key, scopes in self._scopes_by_peer.items()}
@@ -371,7 +371,7 @@ def _evict_oldest(scopes: dict[trio.CancelScope, None]) -> None:
             return
 
 
-_UCRED = struct.Struct("3i")
+_UCRED_STRUCT = struct.Struct("3i")
 
 
 @dataclass(frozen=True, slots=True)
@@ -391,7 +391,7 @@ class PeerIdentity:
     """The host and port, for a TCP connection."""
     credentials: UnixCredentials | None = None
     """The process credentials, for a Unix socket."""
-    certificate: CertificateNames | None = None
+    certificate_names: CertificateNames | None = None
     """The names in the client certificate, after a mutual TLS handshake."""
 
     @property
@@ -405,17 +405,17 @@ class PeerIdentity:
         return _limit_key_for_ip(self.address[0]) if self.address else ""
 
     @property
-    def owner_key(self) -> Hashable:
+    def identity_key(self) -> Hashable:
         """The peer's certificate names, regardless of its address, or `limit_key` if it has no
         certificate.
         """
-        return self.certificate or self.limit_key
+        return self.certificate_names or self.limit_key
 
     def __str__(self) -> str:
         address_text = join_address(*self.address) if self.address else "an unnamed peer"
         if self.credentials is not None:
             address_text = f"process {self.credentials.pid} of user {self.credentials.uid}"
-        name = self.certificate.common_name if self.certificate else None
+        name = self.certificate_names.common_name if self.certificate_names else None
         return f"{name!r} at {address_text}" if name else address_text
 
 
@@ -440,14 +440,14 @@ def read_peer_identity(stream: trio.abc.Stream) -> PeerIdentity:
             certificate = CertificateNames.from_peercert(stream.getpeercert())
         stream = stream.transport_stream
     if not isinstance(stream, trio.SocketStream):
-        return PeerIdentity(certificate=certificate)
+        return PeerIdentity(certificate_names=certificate)
     sock = stream.socket
     if sock.family == socket.AF_UNIX:
-        raw_credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size)
-        credentials = UnixCredentials(*_UCRED.unpack(raw_credentials))
-        return PeerIdentity(credentials=credentials, certificate=certificate)
+        raw_credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED_STRUCT.size)
+        credentials = UnixCredentials(*_UCRED_STRUCT.unpack(raw_credentials))
+        return PeerIdentity(credentials=credentials, certificate_names=certificate)
     host, port = sock.getpeername()[:2]
-    return PeerIdentity(address=(host, port), certificate=certificate)
+    return PeerIdentity(address=(host, port), certificate_names=certificate)
 
 
 def _is_handshake_done(stream: trio.SSLStream[trio.abc.Stream]) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-_PEM_BOUNDARY = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]+)-----")
+_PEM_BOUNDARY_PATTERN = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]+)-----")
 
 
 def describe_broken_block(content: bytes, *, allow_inline_begin: bool = False) -> str | None:
@@ -13,7 +13,7 @@ def describe_broken_block(content: bytes, *, allow_inline_begin: bool = False) -
     Set ``allow_inline_begin`` if the consumer accepts a BEGIN marker in the middle of a line.
     """
     open_block: tuple[int, str] | None = None
-    for match in _PEM_BOUNDARY.finditer(content):
+    for match in _PEM_BOUNDARY_PATTERN.finditer(content):
         line_number, label = content.count(b"\n", 0, match.start()) + 1, match[2].decode().lower()
         if match[1] == b"END":
             open_block = None

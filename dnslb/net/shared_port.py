@@ -1,7 +1,7 @@
 """Serves two protocols on one port, distinguished by the first byte after any TLS handshake.
 
 HTTP starts with an uppercase letter (RFC 9110 9.1); the other protocol declares its own first
-bytes. Until its protocol is known, a connection occupies one of the `ConnectionSlots`, for a few
+bytes. Until its protocol is known, a connection occupies one of the `ConnectionLimiter`, for a few
 seconds at most.
 """
 
@@ -17,17 +17,17 @@ import trio
 from dnslb.net.clock import mono_s
 from dnslb.net.http.server_connection import OnRefused, RejectionReason
 from dnslb.net.http2_preface import HTTP2_PREFACE, peek_is_preface, read_first_bytes
-from dnslb.net.listeners import ConnectionSlots, PeerIdentity, read_peer_identity, serve_until
+from dnslb.net.listeners import ConnectionLimiter, PeerIdentity, read_peer_identity, serve_until
 from dnslb.net.tls import accept_tls, describe_handshake_error
 
 HTTP_FIRST_BYTES = bytes(range(ord("A"), ord("Z") + 1))
 TLS_FIRST_BYTE = b"\x16"  # The first byte of a TLS handshake (RFC 8446 5.1).
 _NO_HTTP2_MESSAGE = "the client uses gRPC or HTTP/2, which this port does not support"
-_CLOSED_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
+_CONNECTION_CLOSED_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
 
 
 @dataclass(frozen=True, slots=True)
-class PortLimits:
+class PendingConnectionLimits:
     """Limits for connections whose protocol is not yet known."""
 
     handshake_timeout_s: float = 5.0
@@ -68,7 +68,7 @@ class SharedPort:
         serve_other: StreamHandler,
         other_first_bytes: bytes = b"\0",
         get_tls_context: Callable[[], ssl.SSLContext] | None = None,
-        limits: PortLimits = PortLimits(),
+        limits: PendingConnectionLimits = PendingConnectionLimits(),
         on_refused: OnRefused = lambda kind, peer, sentence: None,
     ) -> None:
         if not other_first_bytes or set(other_first_bytes) & {*HTTP_FIRST_BYTES, *TLS_FIRST_BYTE}:
@@ -82,14 +82,14 @@ class SharedPort:
         self._limits = limits
         self._on_refused = on_refused
         self._shutdown_event = trio.Event()
-        self._slots = ConnectionSlots(limits.pending_max, limits.undecided_per_peer_max)
-        self._waiters: list[_HandshakeWaiter] = []
+        self._conn_limiter = ConnectionLimiter(limits.pending_max, limits.undecided_per_peer_max)
+        self._handshake_waiters: list[_HandshakeWaiter] = []
         self._next_handshake_mono = 0.0
 
     @property
     def pending_count(self) -> int:
         """The number of connections whose protocol is not yet known."""
-        return len(self._slots)
+        return len(self._conn_limiter)
 
     async def serve(
         self,
@@ -103,7 +103,7 @@ class SharedPort:
     def shutdown(self) -> None:
         """Stop accepting connections, and close those whose protocol is not yet known."""
         self._shutdown_event.set()
-        self._slots.cancel_all()
+        self._conn_limiter.cancel_all()
 
     async def serve_stream(
         self, stream: trio.abc.Stream, *, peer: PeerIdentity | None = None
@@ -128,7 +128,7 @@ class SharedPort:
         except OSError:
             return None  # the client has already disconnected
         detection = None
-        with self._slots.occupy(peer.limit_key) as scope:
+        with self._conn_limiter.occupy_slot(peer.limit_key) as scope:
             if not self._shutdown_event.is_set():
                 detection = await self._detect_protocol(stream, peer)
         if scope.cancelled_caught and not self._shutdown_event.is_set():
@@ -149,7 +149,7 @@ class SharedPort:
                 stream, peer = tls_stream, read_peer_identity(tls_stream)
             with trio.move_on_after(self._limits.first_byte_timeout_s) as timeout_scope:
                 first_bytes = await read_first_bytes(stream)
-        except _CLOSED_ERRORS:
+        except _CONNECTION_CLOSED_ERRORS:
             return None
         if timeout_scope.cancelled_caught:
             message = "the client connected but sent no data"
@@ -179,7 +179,7 @@ class SharedPort:
                     self._on_refused(RejectionReason.HTTP2, peer, _NO_HTTP2_MESSAGE)
                     return None
                 return await accept_tls(stream, context)
-            except _CLOSED_ERRORS as error:
+            except _CONNECTION_CLOSED_ERRORS as error:
                 message = describe_handshake_error(error, "client")
                 self._on_refused(RejectionReason.HANDSHAKE_FAILED, peer, message)
                 return None
@@ -192,19 +192,19 @@ class SharedPort:
         A flood evicts the oldest connections, so in FIFO order none would survive until its turn.
         """
         waiter = _HandshakeWaiter()
-        self._waiters.append(waiter)
+        self._handshake_waiters.append(waiter)
         try:
-            while self._waiters[-1] is not waiter or mono_s() < self._next_handshake_mono:
-                if self._waiters[-1] is not waiter:
+            while self._handshake_waiters[-1] is not waiter or mono_s() < self._next_handshake_mono:
+                if self._handshake_waiters[-1] is not waiter:
                     waiter.wakeup_event = trio.Event()
                     await waiter.wakeup_event.wait()
                 else:
                     await trio.sleep_until(self._next_handshake_mono)
             self._next_handshake_mono = mono_s() + 1 / self._limits.handshakes_per_s
         finally:
-            self._waiters.remove(waiter)
-            if self._waiters:
-                self._waiters[-1].wakeup_event.set()
+            self._handshake_waiters.remove(waiter)
+            if self._handshake_waiters:
+                self._handshake_waiters[-1].wakeup_event.set()
 
 
 class _HandshakeWaiter:

@@ -25,8 +25,8 @@ from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall, call_w
 
 log = logging.getLogger(__name__)
 
-ROLE_PREFIX = "urn:dnslb:role:"
-INSTANCE_PREFIX = "urn:dnslb:instance:"
+ROLE_URI_PREFIX = "urn:dnslb:role:"
+INSTANCE_URI_PREFIX = "urn:dnslb:instance:"
 MEMBER_ROLE = "member"
 AGENT_ROLE = "agent"
 RELOAD_WAIT_S_MAX = 0.05
@@ -72,16 +72,16 @@ class CertificateNames:
 
         No role implies another.
         """
-        return self._uri_suffixes(ROLE_PREFIX)
+        return self._uri_suffixes(ROLE_URI_PREFIX)
 
     @property
     def member_ids(self) -> frozenset[str]:
         """The member ids that the certificate is valid for, from its ``urn:dnslb:instance:ID``
         URIs.
         """
-        return self._uri_suffixes(INSTANCE_PREFIX)
+        return self._uri_suffixes(INSTANCE_URI_PREFIX)
 
-    def member_problem(self, instance_id: str) -> str | None:
+    def rejection_reason(self, instance_id: str) -> str | None:
         """Return why the certificate does not identify the member ``instance_id``, or None if it
         does.
 
@@ -99,7 +99,7 @@ class CertificateNames:
             return f"the certificate is for member {ids_text}, not for {instance_id!r}"
         return None
 
-    def agent_problem(self) -> str | None:
+    def agent_rejection_reason(self) -> str | None:
         """Return why the certificate is not valid for a health agent, or None if it is.
 
         Only dnslb's own CA issues roles, so a certificate without any is judged by its names alone.
@@ -292,7 +292,7 @@ or the error from loading them. The second item is None if the files are unchang
 """
 
 
-def _log_problem(error: TlsError) -> None:
+def _log_reload_error(error: TlsError) -> None:
     log.error("%s; keeping the previous certificate", error)
 
 
@@ -309,11 +309,11 @@ class ReloadingContext:
         files: TlsFiles,
         build_context: Callable[[TlsFiles], ssl.SSLContext],
         *,
-        on_problem: Callable[[TlsError], None] = _log_problem,
+        on_problem: Callable[[TlsError], None] = _log_reload_error,
     ) -> None:
         self._files = files
         self._build_context = build_context
-        self._on_problem = on_problem
+        self._on_reload_error = on_problem
         self._seen_signature: object = None
         self._pending_reload: BackgroundCall[_ReloadResult] | None = None
         self._reload_began_boot = 0.0
@@ -322,7 +322,7 @@ class ReloadingContext:
         try:
             self._seen_signature, context_or_error = call_with_timeout(self._rebuild_if_changed)
         except TimeoutError as error:
-            raise self._describe_timeout(error) from error
+            raise self._make_timeout_error(error) from error
         if isinstance(context_or_error, TlsError):
             raise context_or_error
         assert context_or_error is not None
@@ -354,8 +354,8 @@ class ReloadingContext:
             signature, context_or_error = self._pending_reload.result(wait_s)
         except TimeoutError as error:
             if self._timeout_error is None and boot_s() - self._reload_began_boot >= FILE_S_MAX:
-                self._timeout_error = self._describe_timeout(error)
-                self._on_problem(self._timeout_error)
+                self._timeout_error = self._make_timeout_error(error)
+                self._on_reload_error(self._timeout_error)
             return self._context
         self._pending_reload = self._timeout_error = None
         # Remember this version of the certificate files even if it is invalid, so that it is not
@@ -366,10 +366,10 @@ class ReloadingContext:
             self._context, self._load_error = context_or_error, None
         elif context_or_error is not None:
             self._load_error = context_or_error
-            self._on_problem(context_or_error)
+            self._on_reload_error(context_or_error)
         return self._context
 
-    def _describe_timeout(self, error: TimeoutError) -> TlsError:
+    def _make_timeout_error(self, error: TimeoutError) -> TlsError:
         return TlsError(f"{self._files.cert or self._files.ca} cannot be read: {error.strerror}")
 
     def _rebuild_if_changed(self) -> _ReloadResult:
@@ -462,7 +462,7 @@ _CERTIFICATE_FAULTS = {
 _UNTRUSTED_CA_CODES = frozenset({2, 18, 19, 20, 21})
 
 
-def is_hang_up(error: ssl.SSLError) -> bool:
+def is_unexpected_eof(error: ssl.SSLError) -> bool:
     """Return whether the peer closed the connection.
 
     Python 3.11.2 has no specific error for this.
@@ -514,7 +514,7 @@ def describe_handshake_error(error: BaseException, peer: str = "peer") -> str:
     if isinstance(cause, ssl.SSLCertVerificationError):
         fault = _certificate_fault(cause) or f"was rejected: {describe_verify_error(cause)}"
         return f"the {peer}'s certificate {fault}"
-    if cause is None or is_hang_up(cause):
+    if cause is None or is_unexpected_eof(cause):
         return "the peer closed the connection during the TLS handshake"
     # Only errors from OpenSSL have a `reason` attribute.
     reason = getattr(cause, "reason", None) or ""
@@ -588,7 +588,7 @@ async def _send_alert(transport: trio.abc.Stream, alert: bytes) -> None:
 
 
 # OpenSSL's X509_V_FLAG_NO_CHECK_TIME (x509_vfy.h), which Python does not export.
-NO_CHECK_TIME = 0x200000
+X509_V_FLAG_NO_CHECK_TIME = 0x200000
 HANDSHAKE_ROUNDS_MAX = 10
 
 
@@ -601,7 +601,7 @@ class OwnCertificate:
     """The names and validity period (in Unix time) of this instance's certificate."""
 
     names: CertificateNames
-    begins_wall: float
+    start_wall: float
     expires_wall: float
 
 
@@ -615,7 +615,7 @@ def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
     """
     contexts = server_context(files), client_context(files)
     for context in contexts:
-        context.verify_flags |= NO_CHECK_TIME
+        context.verify_flags |= X509_V_FLAG_NO_CHECK_TIME
     to_server_bio, to_client_bio = ssl.MemoryBIO(), ssl.MemoryBIO()
     server = contexts[0].wrap_bio(to_server_bio, to_client_bio, server_side=True)
     client = contexts[1].wrap_bio(to_client_bio, to_server_bio, server_hostname=host)

@@ -62,7 +62,7 @@ class Watchable(Generic[T]):
         return self._value
 
 
-async def wait_first(*events: trio.Event) -> None:
+async def wait_any_event(*events: trio.Event) -> None:
     """Wait until at least one of the events is set."""
 
     async def wait_then_cancel(event: trio.Event) -> None:

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Protocol, runtime_checkable
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.readiness import Caveat
 from dnslb.model.dns.records import Plan, Rollback
-from dnslb.ports import Alerts, ConditionProbe, Fence, ZoneChangeListener
+from dnslb.ports import Alerts, ConditionalWriteProbe, Fence, ZoneChangeListener
 
 if TYPE_CHECKING:
-    from dnslb.net.dns.wire import Signer
+    from dnslb.net.dns.wire import TsigSigner
 
 
 @runtime_checkable
-class OwnershipMarkers(Protocol):
+class SupportsOwnershipMarkers(Protocol):
     """Can keep an ownership marker in each zone."""
 
     fence: Fence | None
@@ -27,7 +27,7 @@ class OwnershipMarkers(Protocol):
 
 
 @runtime_checkable
-class PermissionCheck(Protocol):
+class SupportsPermissionCheck(Protocol):
     """Can test its write permission without changing a record."""
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
@@ -35,7 +35,7 @@ class PermissionCheck(Protocol):
 
 
 @runtime_checkable
-class Caveats(Protocol):
+class ReportsCaveats(Protocol):
     """Knows of failover preconditions that only a real write can verify."""
 
     async def caveat(self, zone: str) -> Caveat | None:
@@ -43,10 +43,10 @@ class Caveats(Protocol):
 
 
 @runtime_checkable
-class ConditionalWrites(Protocol):
+class SupportsConditionalWrites(Protocol):
     """Lets the canary test whether the service itself refuses the writes of a former leader."""
 
-    condition_probe: ConditionProbe
+    condition_probe: ConditionalWriteProbe
 
 
 @runtime_checkable
@@ -67,7 +67,7 @@ class NameServers(Protocol):
 
 
 @runtime_checkable
-class ZoneTransfers(Protocol):
+class UsesZoneTransfers(Protocol):
     """Has some zones that secondary servers get by zone transfer."""
 
     def is_transferred(self, zone: str) -> bool:
@@ -75,7 +75,7 @@ class ZoneTransfers(Protocol):
 
 
 @runtime_checkable
-class DynamicUpdates(Protocol):
+class UsesDynamicUpdates(Protocol):
     """Sends its writes to the primary name server."""
 
     @property
@@ -83,7 +83,7 @@ class DynamicUpdates(Protocol):
         """The host and port of that server."""
 
     @property
-    def signer(self) -> Signer | None:
+    def signer(self) -> TsigSigner | None:
         """The TSIG key that the server accepts."""
 
 
@@ -126,7 +126,7 @@ class Watcher(Protocol):
 
 
 @runtime_checkable
-class LoadBalancers(Protocol):
+class NeedsLoadBalancers(Protocol):
     """Needs to know its load balancers, including discovered ones."""
 
     def configure(self, loadbalancers: Iterable[LoadBalancer]) -> None:

@@ -38,20 +38,20 @@ from dnslb.verify.dns_query import (
 from dnslb.verify.servers import QUERY_S_MAX, NameResolver, resolve_addresses, resolve_name_servers
 
 TICK_S, INTERVAL_S = 60.0, 3600.0
-ZONE_S = 5.0
+PAUSE_BETWEEN_ZONES_S = 5.0
 """The pause between the checks of two zones."""
-HOSTS_MAX = 3
+NAME_SERVERS_TRIED_MAX = 3
 """The maximum number of name servers to try, in the parent zone or in the delegation."""
 EXPIRY_GRACE_S = 300.0
 """The grace period after a signature's expiry, to allow for clock skew."""
 DELEGATED_ELSEWHERE, SIGNATURES_EXPIRED = Kind.DELEGATED_ELSEWHERE, Kind.SIGNATURES_ENDED
 
-SendQuery = Callable[[str, Question], Awaitable[DnsResponse | None]]
+SendQueryFn = Callable[[str, Question], Awaitable[DnsResponse | None]]
 """Sends a query to an address; returns the response, or None if there is none."""
-FindServers = Callable[[str], Awaitable[tuple[NameServer, ...]]]
+FindServersFn = Callable[[str], Awaitable[tuple[NameServer, ...]]]
 
 
-async def query(address: str, question: Question) -> DnsResponse | None:
+async def query_name_server(address: str, question: Question) -> DnsResponse | None:
     response = await DnsQueryClient().exchange(NameServer(address), question, QUERY_S_MAX)
     return None if isinstance(response, QueryFailure) else response
 
@@ -74,21 +74,21 @@ class DelegationChecker:
 
     def __init__(
         self,
-        find_servers: FindServers,
+        find_servers: FindServersFn,
         published_records: PublishedRecords,
         alerts: Alerts,
         clock: Clock,
         *,
-        query: SendQuery = query,
+        query: SendQueryFn = query_name_server,
         name_servers: NameResolver = resolve_name_servers,
         look_up_addresses: NameResolver = resolve_addresses,
     ) -> None:
         self._find_servers = find_servers
-        self._records = published_records
+        self._published = published_records
         self._alerts = alerts
         self._clock = clock
         self._send_query = query
-        self._name_servers = name_servers
+        self._look_up_name_servers = name_servers
         self._resolve_ips = look_up_addresses
         self._firing_alerts: set[tuple[Kind, str]] = set()
 
@@ -98,8 +98,8 @@ class DelegationChecker:
         while True:
             await trio.sleep(TICK_S)
             zones: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {}
-            for name in self._records.names():
-                if (zone_records := self._records.records(name)) is not None and zone_records[1]:
+            for name in self._published.names():
+                if (zone_records := self._published.records(name)) is not None and zone_records[1]:
                     zones.setdefault(*zone_records)
             for kind, zone in [alert for alert in self._firing_alerts if alert[1] not in zones]:
                 self._set_alert(kind, zone, "", "")
@@ -111,7 +111,7 @@ class DelegationChecker:
                 # fix.
                 is_alerting = any(zone == alert_zone for _, alert_zone in self._firing_alerts)
                 due_by_zone[zone] = self._clock.now().mono + (TICK_S if is_alerting else INTERVAL_S)
-                await trio.sleep(ZONE_S)
+                await trio.sleep(PAUSE_BETWEEN_ZONES_S)
 
     async def _check_zone(self, zone: str, records: Mapping[RRsetKey, tuple[str, ...]]) -> None:
         try:
@@ -156,8 +156,8 @@ class DelegationChecker:
         """
         parent, hosts = zone, tuple[str, ...]()
         while not hosts and (parent := parent.partition(".")[2]):
-            hosts = await self._name_servers(parent)
-        _, response = await self._first_response(hosts, Question(zone, "NS", dnssec_ok=True))
+            hosts = await self._look_up_name_servers(parent)
+        _, response = await self._query_until_response(hosts, Question(zone, "NS", dnssec_ok=True))
         if response is None:
             return None
         rrsets_by_type = {rrset.rtype: rrset for rrset in _records_at(zone, response)}
@@ -166,13 +166,13 @@ class DelegationChecker:
         targets = (decode_name(rdata).lower() for rdata in rrsets_by_type[NS].rdatas)
         return Referral(frozenset(targets), DS in rrsets_by_type)
 
-    async def _first_response(
+    async def _query_until_response(
         self, hosts: Iterable[str], question: Question
     ) -> tuple[str, DnsResponse | None]:
         """Query the hosts in turn, and return the first one that responds together with its
         response.
         """
-        for host in sorted(hosts)[:HOSTS_MAX]:
+        for host in sorted(hosts)[:NAME_SERVERS_TRIED_MAX]:
             for address in (await self._resolve_ips(host))[:1]:
                 if (response := await self._send_query(address, question)) is not None:
                     return host, response
@@ -199,7 +199,7 @@ class DelegationChecker:
         if not ips.isdisjoint(await self._resolve_ips(key.name)):
             return ""
         question = Question(*key)
-        host, response = await self._first_response(referral.hosts, question)
+        host, response = await self._query_until_response(referral.hosts, question)
         answer = None if response is None else to_answer(question, response)
         has_our_records = isinstance(answer, Records) and set(answer.values) == set(records[key])
         return "" if answer is None or has_our_records else f"{host}, which {answer} for {key}"

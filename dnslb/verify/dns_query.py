@@ -24,8 +24,8 @@ from dnslb.net.dns.client import query_tcp, query_udp
 from dnslb.net.dns.wire import (
     AAAA,
     AUTHORITATIVE,
+    CLASS_IN,
     CNAME,
-    IN,
     NS,
     SOA,
     TRUNCATED,
@@ -33,11 +33,11 @@ from dnslb.net.dns.wire import (
     BadMessage,
     DnsResponse,
     NotSigned,
-    Signer,
     TsigRejected,
+    TsigSigner,
     decode_name,
     encode_query,
-    sign,
+    sign_request,
 )
 from dnslb.net.listeners import join_address
 
@@ -89,7 +89,7 @@ class Question(NamedTuple):
 
     name: str
     rtype: str
-    rclass: int = IN
+    rclass: int = CLASS_IN
     dnssec_ok: bool = False
 
 
@@ -125,7 +125,7 @@ def to_serial(question: Question, response: DnsResponse) -> int | QueryFailure:
     return int.from_bytes(soa_rrset.rdatas[0][-20:-16], "big")
 
 
-def to_targets(question: Question, response: DnsResponse) -> tuple[str, ...]:
+def parse_ns_hosts(question: Question, response: DnsResponse) -> tuple[str, ...]:
     """Return the host names in a response to an NS query."""
     ns_rrset = response.find_rrset(question.name, NS)
     return () if ns_rrset is None else tuple(map(decode_name, ns_rrset.rdatas))
@@ -163,16 +163,16 @@ class TsigKeyPolicy:
     immediately.
     """
 
-    def __init__(self, key: Callable[[], Signer | None]) -> None:
+    def __init__(self, key: Callable[[], TsigSigner | None]) -> None:
         self._get_key = key
-        self._accepted_key_by_address: dict[SocketAddress, Signer] = {}
-        self._key_refused_until: dict[SocketAddress, tuple[Signer, float]] = {}
+        self._accepted_key_by_address: dict[SocketAddress, TsigSigner] = {}
+        self._key_refused_until: dict[SocketAddress, tuple[TsigSigner, float]] = {}
 
     @property
     def has_key(self) -> bool:
         return self._get_key() is not None
 
-    def key_for(self, socket_address: SocketAddress, *, owns_key: bool) -> Signer | None:
+    def key_for(self, socket_address: SocketAddress, *, owns_key: bool) -> TsigSigner | None:
         """Return the TSIG key with which to sign a query to the server at ``socket_address``, or
         None to send it unsigned.
 
@@ -185,13 +185,13 @@ class TsigKeyPolicy:
         refused_key, refused_until = self._key_refused_until.get(socket_address, (None, 0.0))
         return None if refused_key == key and mono_s() < refused_until else key
 
-    def record_accepted(self, socket_address: SocketAddress, key: Signer) -> None:
+    def record_accepted(self, socket_address: SocketAddress, key: TsigSigner) -> None:
         self._put(self._accepted_key_by_address, socket_address, key)
 
-    def record_refused(self, socket_address: SocketAddress, key: Signer) -> None:
+    def record_refused(self, socket_address: SocketAddress, key: TsigSigner) -> None:
         self._put(self._key_refused_until, socket_address, (key, mono_s() + KEY_REFUSED_S))
 
-    def record_timeout(self, socket_address: SocketAddress, key: Signer | None) -> None:
+    def record_timeout(self, socket_address: SocketAddress, key: TsigSigner | None) -> None:
         """Record a query timeout. ``key`` is the key that the query was signed with, if any."""
         if key is None:
             self._key_refused_until.pop(socket_address, None)
@@ -206,7 +206,7 @@ class TsigKeyPolicy:
 
 
 SOCKETS_MAX = 64
-SERVER_SOCKETS_MAX = 8
+SOCKETS_PER_SERVER_MAX = 8
 _UNREACHABLE_ERRNOS = frozenset(
     {errno.ENETUNREACH, errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL, errno.EPROTONOSUPPORT}
 )
@@ -219,7 +219,7 @@ class NameServer(NamedTuple):
     port: int = 53
     name: str | None = None
     """The server's host name, if known."""
-    has_key: bool = False
+    owns_key: bool = False
     """Whether this is the primary, which owns the TSIG key."""
     detected: bool = False
     """Whether the server was auto-detected, so that it is not required to respond to this machine.
@@ -238,7 +238,7 @@ class DnsQueryClient:
     accepts it (see `TsigKeyPolicy`).
     """
 
-    def __init__(self, key: Callable[[], Signer | None] = lambda: None) -> None:
+    def __init__(self, key: Callable[[], TsigSigner | None] = lambda: None) -> None:
         self._socket_limiter = trio.CapacityLimiter(SOCKETS_MAX)
         # Weak references, so that a server's limiter only exists while it is in use.
         self._limiters = WeakValueDictionary[tuple[str, int], trio.CapacityLimiter]()
@@ -266,10 +266,10 @@ class DnsQueryClient:
         ``signed=False`` omits the TSIG key.
         """
         socket_address = server.address, server.port
-        key = self._key_policy.key_for(socket_address, owns_key=server.has_key) if signed else None
+        key = self._key_policy.key_for(socket_address, owns_key=server.owns_key) if signed else None
         limiter = self._limiters.get(socket_address)
         if limiter is None:
-            limiter = self._limiters[socket_address] = trio.CapacityLimiter(SERVER_SOCKETS_MAX)
+            limiter = self._limiters[socket_address] = trio.CapacityLimiter(SOCKETS_PER_SERVER_MAX)
         # Acquire the per-server socket limit before the global one, so that queries waiting for a
         # slow server do not hold global slots.
         async with limiter, self._socket_limiter:
@@ -286,7 +286,7 @@ class DnsQueryClient:
                 return _to_query_failure(error)
 
     async def _query_with_key(
-        self, server: NameServer, question: Question, key: Signer, timeout_s: float
+        self, server: NameServer, question: Question, key: TsigSigner, timeout_s: float
     ) -> DnsResponse | QueryFailure:
         """Send a signed query, and retry unsigned if a server other than the primary gives no
         usable response.
@@ -295,32 +295,32 @@ class DnsQueryClient:
         try:
             reply = await _exchange(server, question, key, timeout_s)
         except (NotSigned, TsigRejected) as err:
-            if server.has_key:
+            if server.owns_key:
                 rejection = isinstance(err, TsigRejected) and f"rejects the TSIG key ({err.code})"
                 reason = rejection or "returns a response that is not signed with the TSIG key"
-                return QueryFailure(reason, rcode=KEY_REFUSED, not_serving=not rejection)
+                return QueryFailure(reason, rcode=KEY_REFUSED_RCODE, not_serving=not rejection)
             self._key_policy.record_refused(socket_address, key)
         else:
             self._key_policy.record_accepted(socket_address, key)
-            if server.has_key or (isinstance(reply, DnsResponse) and is_authoritative(reply)):
+            if server.owns_key or (isinstance(reply, DnsResponse) and is_authoritative(reply)):
                 return reply
         return await _exchange(server, question, None, timeout_s)
 
 
-TCP_FAILED, KEY_REFUSED = "TRUNCATED", "KEY REFUSED"
+TCP_FAILED, KEY_REFUSED_RCODE = "TRUNCATED", "KEY REFUSED"
 """Pseudo response codes: the response was truncated and TCP failed, or the server rejected our TSIG
 key.
 """
 
 
 async def _exchange(
-    server: NameServer, question: Question, key: Signer | None, timeout_s: float
+    server: NameServer, question: Question, key: TsigSigner | None, timeout_s: float
 ) -> DnsResponse | QueryFailure:
     """Send a query over UDP, and over TCP if truncated. Raises `NotSigned` or `TsigRejected`."""
     name, rtype, rclass, dnssec_ok = question
     message_id = secrets.randbits(16)
     query_bytes = encode_query(name, rtype, message_id, rclass, edns=True, dnssec_ok=dnssec_ok)
-    request = sign(query_bytes, key, wall_s())
+    request = sign_request(query_bytes, key, wall_s())
     reply = await query_udp(server.address, server.port, request)
     if not reply.flags & TRUNCATED:
         return reply

@@ -15,12 +15,12 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.errors import NameServersUnknown
 from dnslb.net.dns.wire import HTTPS, QUESTION_STRUCT, name_end_offset
 from dnslb.ports import Alerts, PublishedRecords
-from dnslb.verify.delegation import FindServers
+from dnslb.verify.delegation import FindServersFn
 from dnslb.verify.dns_query import DnsQueryClient, QueryFailure, Question
 from dnslb.verify.servers import QUERY_S_MAX
 
-INTERVAL_S = 10.0
-NAME_S = 0.1
+CHECK_INTERVAL_S = 10.0
+PAUSE_BETWEEN_NAMES_S = 0.1
 """The pause between the queries for two names."""
 STALE_HINT_KIND = Kind.DEAD_HINT
 _HINT_ADDRESS_BYTES = {4: 4, 6: 16}
@@ -35,7 +35,7 @@ class HttpsHintChecker:
     """
 
     def __init__(
-        self, find: FindServers, client: DnsQueryClient, records: PublishedRecords, alerts: Alerts
+        self, find: FindServersFn, client: DnsQueryClient, records: PublishedRecords, alerts: Alerts
     ) -> None:
         self._find_servers = find
         self._client = client
@@ -50,7 +50,7 @@ class HttpsHintChecker:
         Runs until cancelled.
         """
         while True:
-            await trio.sleep(INTERVAL_S)
+            await trio.sleep(CHECK_INTERVAL_S)
             down_by_name = self._published_records.withdrawn_as_down()
             for name in self._alerted_names - down_by_name.keys():
                 self._set_alert(name, set())
@@ -59,7 +59,7 @@ class HttpsHintChecker:
                 hints = await self._query_hints(zone_records[0], name) if zone_records else None
                 if hints is not None:
                     self._set_alert(name, hints & set(addresses))
-                await trio.sleep(NAME_S)
+                await trio.sleep(PAUSE_BETWEEN_NAMES_S)
 
     async def _query_hints(self, zone: str, name: str) -> set[str] | None:
         """Return the address hints served by the first name server that responds, or None if none

@@ -28,7 +28,7 @@ SCAN_PERIOD_S, QUICK_SCAN_PERIOD_S = 10.0, 3.0
 
 Quick mode is for providers that cannot detect external changes within seconds themselves.
 """
-NAME_S_MIN, QUICK_NAME_S_MIN = 0.5, 0.05
+QUERY_INTERVAL_S_MIN, QUICK_QUERY_INTERVAL_S_MIN = 0.5, 0.05
 REREAD_DELAY_S, REREAD_DELAY_S_MAX = 10.0, 300.0
 """The initial and maximum interval between rereads of a zone whose servers keep returning other
 records.
@@ -58,7 +58,7 @@ class PeriodicChecker:
         is_quick: bool = False,
     ) -> None:
         self._scan_period_s = QUICK_SCAN_PERIOD_S if is_quick else SCAN_PERIOD_S
-        self._name_s_min = QUICK_NAME_S_MIN if is_quick else NAME_S_MIN
+        self._name_interval_s_min = QUICK_QUERY_INTERVAL_S_MIN if is_quick else QUERY_INTERVAL_S_MIN
         self._throttles_by_zone = defaultdict[str, ChangeThrottle](
             lambda: ChangeThrottle(REREAD_DELAY_S, REREAD_DELAY_S_MAX)
         )
@@ -77,7 +77,7 @@ class PeriodicChecker:
                 end_mono = self._clock.now().mono + WITHDRAWN_CHECK_INTERVAL_S
                 for name in self._published_records.watched_names():
                     nursery.start_soon(self._check_when_settled, name)
-                    await trio.sleep(QUICK_NAME_S_MIN)
+                    await trio.sleep(QUICK_QUERY_INTERVAL_S_MIN)
                 await trio.sleep_until(end_mono)
 
     async def _check_when_settled(self, name: str) -> None:
@@ -92,15 +92,15 @@ class PeriodicChecker:
         while True:
             names = self._published_records.names()
             if not names:
-                await self._pause(POLL_INTERVAL_S)
+                await self._sleep_and_prune_mismatches(POLL_INTERVAL_S)
                 continue
-            pause_s = max(self._scan_period_s / len(names), self._name_s_min)
+            pause_s = max(self._scan_period_s / len(names), self._name_interval_s_min)
             async with trio.open_nursery() as nursery:
                 for name in names:
-                    await self._pause(pause_s)
+                    await self._sleep_and_prune_mismatches(pause_s)
                     nursery.start_soon(self._check_name, name)
 
-    async def _pause(self, pause_s: float) -> None:
+    async def _sleep_and_prune_mismatches(self, pause_s: float) -> None:
         end_mono = self._clock.now().mono + pause_s
         while self._clock.now().mono < end_mono:
             await trio.sleep_until(min(end_mono, next_tick(POLL_INTERVAL_S)))

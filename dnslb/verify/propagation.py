@@ -50,7 +50,7 @@ from dnslb.verify.servers import (
 )
 
 BATCH_MAX = 8
-BATCHES_MAX = 32
+BATCHES_PER_ROUND_MAX = 32
 """The maximum number of query batches in one round.
 
 New records are added and results are reported between rounds.
@@ -70,7 +70,7 @@ REPORT_AFTER_S = 1.0
 
 A NOTIFY and zone transfer normally take less.
 """
-SLOW_POLL_S = 10.0
+SLOW_POLL_INTERVAL_S = 10.0
 """The longest interval between polling rounds once all missing records are overdue."""
 REPORT_INTERVAL_S_MIN = 30.0
 """The minimum interval between two reports if the only change is which outdated addresses the
@@ -130,7 +130,7 @@ class ServerWatch:
         self._replaced_versions: dict[RRsetKey, list[ExpectedRRset]] = {}
         self.attempt = 0
         self.route_failure: QueryFailure | None = None
-        self.wakeup = trio.Event()
+        self.wakeup_event = trio.Event()
         self._zone = zone
         self._client = client
         self._was_read = was_read
@@ -138,7 +138,7 @@ class ServerWatch:
         self._mismatches: dict[RRsetKey, Mismatch] = {}
         self._last_mismatch = Mismatch("has not been queried yet")
         self._is_other_view = False
-        self._serials: SerialComparison | None = None
+        self._serial_comparison: SerialComparison | None = None
         self._has_older_serial = False
 
     def expect(
@@ -172,7 +172,7 @@ class ServerWatch:
                     del self._mismatches[key]
             self.attempt = 0
             self.route_failure = None
-            self.wakeup.set()
+            self.wakeup_event.set()
 
     def _forget(self, key: RRsetKey) -> None:
         self.missing.pop(key, None)
@@ -182,10 +182,11 @@ class ServerWatch:
     async def poll_once(self) -> bool:
         """Query this server for the records that it lacked, until a response is unexpected.
 
-        Returns whether all responses were as expected. At most `BATCHES_MAX` batches are sent.
+        Returns whether all responses were as expected. At most `BATCHES_PER_ROUND_MAX` batches are
+        sent.
         """
         batch_size, has_mismatch = 1, False
-        for _ in range(BATCHES_MAX):
+        for _ in range(BATCHES_PER_ROUND_MAX):
             batch = list(islice(self.missing.values(), batch_size))
             if not batch or has_mismatch:
                 break
@@ -195,7 +196,7 @@ class ServerWatch:
             batch_size = BATCH_MAX
             if self.missing and all(expectation.plan_id is None for expectation in batch):
                 with trio.move_on_after(BATCH_PAUSE_S):
-                    await self.wakeup.wait()
+                    await self.wakeup_event.wait()
         self.attempt = self.attempt + 1 if has_mismatch else 0
         return not has_mismatch
 
@@ -314,7 +315,7 @@ class ServerWatch:
         """Diagnose an overdue record: check whether the server shows another view, or else compare
         serials.
         """
-        self._is_other_view, self._serials, self._has_older_serial = False, None, False
+        self._is_other_view, self._serial_comparison, self._has_older_serial = False, None, False
         if not self.missing or not self._mismatches or not self._is_overdue(now_mono, timeout_s):
             return
         key = min(self._mismatches)
@@ -323,9 +324,9 @@ class ServerWatch:
             return
         self._is_other_view = await zone.views.is_explained_by_view(self.server, rrset, answer)
         if not self._is_other_view and (serial := await self.query_serial()) is not None:
-            self._has_older_serial = zone.had_serial(serial)
-            if (newest_serial := await zone.newest_serial(self)) is not None:
-                self._serials = SerialComparison(serial, *newest_serial)
+            self._has_older_serial = zone.is_in_file_serial_range(serial)
+            if (newest_serial := await zone.fetch_newest_serial(self)) is not None:
+                self._serial_comparison = SerialComparison(serial, *newest_serial)
 
     def _is_overdue(self, now_mono: float, timeout_s: float) -> bool:
         return now_mono - self._oldest_missing().applied_mono >= timeout_s
@@ -345,7 +346,7 @@ class ServerWatch:
             return DETECTED_SERVER_POLL_S
         newest_mono = max(expected_rrset.applied_mono for expected_rrset in self.missing.values())
         if now_mono - newest_mono >= timeout_s:
-            return max(min(SLOW_POLL_S, timeout_s), _POLL_BACKOFF.max_s)
+            return max(min(SLOW_POLL_INTERVAL_S, timeout_s), _POLL_BACKOFF.max_s)
         return _POLL_BACKOFF.delay_s(max(self.attempt, 1), jitter)
 
     def served_values(self) -> dict[RRsetKey, tuple[str, ...]]:
@@ -401,19 +402,19 @@ class ServerWatch:
             since_wall=oldest_rrset.applied_wall,
             overdue=lag_s >= timeout_s,
             other_view=self._is_other_view and not mismatch.is_unanswered,
-            serials=None if mismatch.is_unanswered else self._serials,
+            serials=None if mismatch.is_unanswered else self._serial_comparison,
             is_fault=not self.server.detected or (lag_s >= reload_s and self._has_our_zone()),
             is_here=self.is_local and not is_new_here,
             rcode=mismatch.answer.rcode if isinstance(mismatch.answer, QueryFailure) else "",
         )
 
 
-SERVERS_S_MAX = 300.0
+SERVER_CACHE_TTL_S = 300.0
 """How long a zone's list of name servers is cached."""
 _SERVER_LOOKUP_BACKOFF = Backoff(initial_s=1.0, max_s=60.0, factor=2.0, jitter=0.2)
 
-Jitter = Callable[[], float]
-FileSerials = Callable[[str], tuple[int, int] | None]
+JitterFn = Callable[[], float]
+FileSerialsLookup = Callable[[str], tuple[int, int] | None]
 """Returns the oldest known and the latest serial of a zone's file, or None if it has no file."""
 
 
@@ -426,16 +427,16 @@ class PropagationWatcher:
 
     def __init__(
         self,
-        finder: ServerFinder,
+        server_finder: ServerFinder,
         client: DnsQueryClient,
         clock: Clock,
         timeout_s: float,
-        jitter: Jitter = random.random,
+        jitter: JitterFn = random.random,
         *,
-        get_file_serials: FileSerials = lambda zone: None,
+        get_file_serials: FileSerialsLookup = lambda zone: None,
         reload_s: float = 0.0,
     ) -> None:
-        self._finder = finder
+        self._server_finder = server_finder
         self._client = client
         self._clock = clock
         self.timeout_s = timeout_s
@@ -445,13 +446,13 @@ class PropagationWatcher:
         self._is_serving_by_zone: dict[str, dict[NameServer, bool]] = {}
         self._watches_by_zone: dict[str, ZoneWatch] = {}
         self._servers_by_zone: dict[str, tuple[ZoneServers, float]] = {}
-        self.view_detector = SplitViewDetector(finder, client)
+        self.view_detector = SplitViewDetector(server_finder, client)
         self._nursery: trio.Nursery | None = None
         self._send_report: OnReport | None = None
 
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Replace the records expected in a zone; see `dnslb.ports.Verifier.expect_nowait`."""
-        if (watch := self._zone(zone, should_create=bool(expected))) is not None:
+        if (watch := self._get_zone_watch(zone, should_create=bool(expected))) is not None:
             watch.expect(expected)
             if not expected:
                 watch.reset_last_report()
@@ -460,7 +461,7 @@ class PropagationWatcher:
         """Set the records that must be queried again because a name server may have stopped serving
         them.
         """
-        if (watch := self._zone(zone, should_create=bool(suspects))) is not None:
+        if (watch := self._get_zone_watch(zone, should_create=bool(suspects))) is not None:
             watch.set_suspects(suspects)
 
     def suspects_in(self, zone: str) -> Collection[RRsetKey]:
@@ -477,7 +478,7 @@ class PropagationWatcher:
         """
         return not server.detected or self._is_serving_by_zone.get(zone, {}).get(server, False)
 
-    def _zone(self, zone: str, *, should_create: bool) -> ZoneWatch | None:
+    def _get_zone_watch(self, zone: str, *, should_create: bool) -> ZoneWatch | None:
         watch = self._watches_by_zone.get(zone)
         if watch is None and should_create:
             watch = self._watches_by_zone[zone] = ZoneWatch(zone, self)
@@ -511,7 +512,7 @@ class PropagationWatcher:
 
     async def find_primary(self) -> tuple[NameServer, ...]:
         try:
-            return await self._finder.find_primary()
+            return await self._server_finder.find_primary()
         except NameServersUnknown:
             return ()
 
@@ -524,10 +525,10 @@ class PropagationWatcher:
         Raises `NameServersUnknown` if the lookup fails and nothing is cached.
         """
         cache_entry = self._servers_by_zone.get(zone)
-        if cache_entry is not None and self.now_mono() < cache_entry[1] + SERVERS_S_MAX:
+        if cache_entry is not None and self.now_mono() < cache_entry[1] + SERVER_CACHE_TTL_S:
             return cache_entry[0]
         try:
-            zone_servers = await self._finder.find(zone)
+            zone_servers = await self._server_finder.find(zone)
         except NameServersUnknown:
             if cache_entry is None:
                 raise
@@ -548,14 +549,14 @@ class ZoneWatch:
         self._watch = watcher
         self._expected: dict[RRsetKey, ExpectedRRset] = {}
         self.suspect_rrsets: dict[RRsetKey, ExpectedRRset] = {}
-        self._by_server: dict[NameServer, ServerWatch] = {}
+        self._watches: dict[NameServer, ServerWatch] = {}
         self._skipped_reasons: tuple[str, ...] = ()
         self._last_report = VerificationReport(zone)
         self._reported_mono = float("-inf")
         self._done_event = trio.Event()
         self.views = watcher.view_detector
 
-    def had_serial(self, serial: int) -> bool:
+    def is_in_file_serial_range(self, serial: int) -> bool:
         """Return whether the SOA serial lies between the first and the newest serial seen in the
         zone file.
         """
@@ -564,13 +565,13 @@ class ZoneWatch:
         first_serial, last_serial = serials
         return not (is_newer_serial(first_serial, serial) or is_newer_serial(serial, last_serial))
 
-    async def newest_serial(self, lagging_server: ServerWatch) -> tuple[int, str] | None:
+    async def fetch_newest_serial(self, lagging_server: ServerWatch) -> tuple[int, str] | None:
         """Return the zone's current serial and its source: the zone file, or a server other than
         ``lagging_server``.
         """
         if (serials := self._watch.get_file_serials(self.zone)) is not None:
             return serials[1], "the zone file"
-        current_servers = [watch for watch in self._by_server.values() if not watch.missing]
+        current_servers = [watch for watch in self._watches.values() if not watch.missing]
         current_servers += (
             self._watch.watch_server(self.zone, server, was_read=False)
             for server in await self._watch.find_primary()
@@ -614,7 +615,7 @@ class ZoneWatch:
         # identity.
         old_rrsets = {k: e for k, e in self._expected.items() if k in rrsets and k not in updates}
         self._expected = {**updates, **old_rrsets}
-        for server in self._by_server.values():
+        for server in self._watches.values():
             server.expect(updates, removed_keys, self.suspect_rrsets)
         if not self._expected:
             self._done_event.set()
@@ -646,32 +647,32 @@ class ZoneWatch:
         """Poll the servers until all records are verified or the server list is due to be
         refreshed.
         """
-        old_watches_by_server, self._by_server = self._by_server, {}
+        old_watches_by_server, self._watches = self._watches, {}
         self._skipped_reasons = zone_servers.skip_reasons
         # If the primary name server has several addresses, they may be different machines, and the
         # zone was read from only one of them.
-        has_one_key = sum(server.has_key for server in zone_servers.servers) == 1
+        has_one_key = sum(server.owns_key for server in zone_servers.servers) == 1
         for server in zone_servers.servers:
             watch = old_watches_by_server.get(server)
             if watch is None:
-                was_read = server.has_key and has_one_key
+                was_read = server.owns_key and has_one_key
                 watch = self._watch.watch_server(self.zone, server, was_read=was_read)
                 watch.expect(self._expected, set(), self.suspect_rrsets)
-            self._by_server[server] = watch
+            self._watches[server] = watch
         # Re-evaluate the records now, because the only lagging server may have left the list.
         self._finish_verified_records()
         if not self._expected:
             return
         async with trio.open_nursery() as nursery:
-            for watch in self._by_server.values():
+            for watch in self._watches.values():
                 nursery.start_soon(self._poll_server, watch)
-            with trio.move_on_after(SERVERS_S_MAX):
+            with trio.move_on_after(SERVER_CACHE_TTL_S):
                 await self._done_event.wait()
             nursery.cancel_scope.cancel()
 
     async def _poll_server(self, server: ServerWatch) -> None:
         while True:
-            server.wakeup = trio.Event()
+            server.wakeup_event = trio.Event()
             pause_s = float("inf")
             watcher = self._watch
             if server.missing:
@@ -682,12 +683,12 @@ class ZoneWatch:
             if server.missing:
                 pause_s = server.pause_s(watcher.now_mono(), watcher.timeout_s, watcher.jitter())
             with trio.move_on_after(pause_s):
-                await server.wakeup.wait()
+                await server.wakeup_event.wait()
 
     def _finish_verified_records(self) -> None:
         """Stop watching records that all reachable servers have returned, and report changes."""
         now_mono = self._watch.now_mono()
-        servers = [server for server in self._by_server.values() if server.route_failure is None]
+        servers = [server for server in self._watches.values() if server.route_failure is None]
         confirmations: list[ConfirmedRRset] = []
         if servers:
             missing_keys = set().union(*(server.missing for server in servers))
@@ -695,7 +696,7 @@ class ZoneWatch:
                 rrset = self._expected.pop(key)
                 self.suspect_rrsets.pop(key, None)
                 confirmations.append(ConfirmedRRset(rrset, now_mono - rrset.applied_mono))
-                for server in self._by_server.values():
+                for server in self._watches.values():
                     server.expect({}, {key})
         self._report_state(self._verification_report(servers, now_mono), tuple(confirmations))
         if not self._expected:
@@ -707,7 +708,7 @@ class ZoneWatch:
         """Describe the zone's name servers, of which ``servers`` are the reachable ones."""
         failures = [
             (f"{server.server} {server.route_failure}", server.route_failure.not_serving)
-            for server in self._by_server.values()
+            for server in self._watches.values()
             # Do not report an unusable name server on this machine if other servers serve the zone.
             if server.route_failure is not None and not (servers and server.server == LOCAL_SERVER)
         ]

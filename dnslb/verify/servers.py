@@ -18,7 +18,7 @@ from dnslb.model.dns.records import ExpectedRRset, ServerSerial
 from dnslb.model.names import is_ip_address
 from dnslb.net.concurrency import gather
 from dnslb.net.dns.name_watcher import LookupFailed
-from dnslb.net.dns.wire import CHAOS
+from dnslb.net.dns.wire import CLASS_CHAOS
 from dnslb.net.local_address import is_local_address
 from dnslb.verify.dns_query import (
     DnsQueryClient,
@@ -27,8 +27,8 @@ from dnslb.verify.dns_query import (
     Question,
     Records,
     is_authoritative,
+    parse_ns_hosts,
     to_serial,
-    to_targets,
 )
 
 SERVERS_MAX = 32
@@ -154,7 +154,7 @@ class ServerFinder:
         dnsmasq forwards even non-recursive queries and returns the responses as authoritative.
         Other resolvers reveal that they do not serve the zone.
         """
-        question = Question("version.bind", "TXT", CHAOS)
+        question = Question("version.bind", "TXT", CLASS_CHAOS)
         response = await self._client.exchange(server, question, QUERY_S_MAX)
         if isinstance(response, QueryFailure):
             return False
@@ -170,9 +170,9 @@ class ServerFinder:
             return ()
         host, port = sockaddr
         if is_ip_address(host):
-            return (NameServer(host, port, has_key=True),)
+            return (NameServer(host, port, owns_key=True),)
         addresses = await self._look_up_addresses(host)
-        return tuple(NameServer(address, port, host, has_key=True) for address in addresses)
+        return tuple(NameServer(address, port, host, owns_key=True) for address in addresses)
 
     async def _resolve(
         self,
@@ -189,7 +189,7 @@ class ServerFinder:
         skip_reasons: list[str] = []
         for host, port in hosts:
             name = None if is_ip_address(host) else host
-            addresses = (host,) if name is None else await self._addresses_of(host, queried_server)
+            addresses = (host,) if name is None else await self._resolve_host(host, queried_server)
             if not addresses:
                 skip_reasons.append(f"{host} has no address")
             for address in addresses:
@@ -207,7 +207,7 @@ class ServerFinder:
             raise NameServersUnknown("; ".join(skip_reasons))
         return ZoneServers(selected_servers, tuple(skip_reasons))
 
-    async def _addresses_of(self, host: str, primary: NameServer | None) -> tuple[str, ...]:
+    async def _resolve_host(self, host: str, primary: NameServer | None) -> tuple[str, ...]:
         if primary is not None:
             answers = [await self._query(primary, host, rtype) for rtype in ("A", "AAAA")]
             addresses = tuple(v for f in answers if isinstance(f, Records) for v in f.values)
@@ -220,7 +220,7 @@ class ServerFinder:
         response = await self._client.exchange(primary, question, QUERY_S_MAX)
         if isinstance(response, QueryFailure) or not is_authoritative(response):
             return ()
-        return to_targets(question, response)
+        return parse_ns_hosts(question, response)
 
     async def _fetch_provider_servers(self, zone: str) -> tuple[str, ...]:
         if self._get_provider_servers is None:
@@ -334,7 +334,7 @@ class SplitViewDetector:
         unsigned one. This is not proof: ``server`` may also be lagging, with old records that equal
         those of the other view.
         """
-        if server.has_key or not self._client.has_key:
+        if server.owns_key or not self._client.has_key:
             return False
         try:
             primary_servers = await self._finder.find_primary()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 
 from dnslb.errors import NameServersUnknown
-from dnslb.model.dns.records import ServedText
+from dnslb.model.dns.records import TxtQueryResult
 from dnslb.net.dns.wire import TXT
 from dnslb.verify.dns_query import (
     DnsQueryClient,
@@ -27,20 +27,20 @@ class TxtRecordQuerier:
         self._finder = finder
         self._client = client
 
-    async def query(self, zone: str, name: str) -> list[ServedText]:
+    async def query(self, zone: str, name: str) -> list[TxtQueryResult]:
         """Return the response of each server that is authoritative for ``zone``."""
         try:
             zone_servers = await self._finder.find(zone)
         except NameServersUnknown:
             return []  # The verifier already reports that the name servers are unknown.
-        served_texts: list[ServedText] = []
+        served_texts: list[TxtQueryResult] = []
         async with trio.open_nursery() as nursery:
             for server in zone_servers.servers:
-                nursery.start_soon(self._query, server, zone, name, served_texts)
+                nursery.start_soon(self._collect_served_text, server, zone, name, served_texts)
         return served_texts
 
-    async def _query(
-        self, server: NameServer, zone: str, name: str, served_texts: list[ServedText]
+    async def _collect_served_text(
+        self, server: NameServer, zone: str, name: str, served_texts: list[TxtQueryResult]
     ) -> None:
         question = Question(zone, "SOA")
         response = await self._client.exchange(server, question, QUERY_S_MAX)
@@ -53,4 +53,4 @@ class TxtRecordQuerier:
         rrset = response.find_rrset(name, TXT)
         # Strip the length byte. Only TXT records that consist of a single string matter here.
         texts = tuple(rdata[1:].decode("latin-1") for rdata in rrset.rdatas) if rrset else ()
-        served_texts.append(ServedText(serial, texts, server.detected))
+        served_texts.append(TxtQueryResult(serial, texts, server.detected))

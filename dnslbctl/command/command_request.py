@@ -45,7 +45,7 @@ def send_command(
     if lb := invocation.options.get("--lb"):
         request["lb"] = lb
     if (duration := invocation.options.get("--for")) and duration != cli.FOREVER:
-        request["for_seconds"] = cli.duration_s(duration)
+        request["for_seconds"] = cli.parse_duration_s(duration)
     if invocation.has("--yes"):
         request["insist"] = True
     if wait:

@@ -122,7 +122,7 @@ def run_raft(session: CommandSession) -> int:
         args, is_confirmed = args[:-1], True
     command = " ".join(args[:-1])
     if args[-1:] in (["--help"], ["-h"]) and command in (*raft_usage.COMMANDS, "snapshot save"):
-        streams.print_lines(raft_usage.help_for(command))
+        streams.print_lines(raft_usage.command_help_lines(command))
         return 0
     if args[:2] == ["snapshot", "save"]:
         return save_snapshot(session, args[2:])

@@ -31,13 +31,13 @@ def run_events(session: CommandSession) -> int:
     params = query(follow=follow, since=options.get("--since"), last=count)
     printer, last_error = EventPrinter(session), ""
 
-    def warn_about_missing(message: str) -> None:
+    def warn_missing_events(message: str) -> None:
         if not printer.resume_time:
             sys.stderr.write(f"{sanitize(message)}\n")
 
     while True:
         try:
-            printer.print_events(session.client().lines(f"/events{params}", warn_about_missing))
+            printer.print_events(session.client().lines(f"/events{params}", warn_missing_events))
             message = SHUTDOWN_MESSAGE
         except Failed as error:
             if not (should_watch and printer.resume_time) or isinstance(error, Refused):

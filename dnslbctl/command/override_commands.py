@@ -41,7 +41,7 @@ def run_override(session: CommandSession) -> int:
     if kind == "drain" and session.call.has("--wait") and sys.stderr.isatty():
         sys.stderr.write(f"{_WAIT_MESSAGE}\n")
     if len(subjects) > 1:
-        _send_each(session, kind, subjects)
+        _send_per_subject(session, kind, subjects)
         return 0
     try:
         show_reply(session, send_command(session, kind, subjects, wait=session.call.has("--wait")))
@@ -122,7 +122,7 @@ def _confirm_ambiguous_subjects(
         session.restart_timeout()
 
 
-def _send_each(session: CommandSession, kind: str, subjects: list[str]) -> None:
+def _send_per_subject(session: CommandSession, kind: str, subjects: list[str]) -> None:
     """Send the command for each subject, and report how far it got if one fails.
 
     With --wait, all are applied before waiting for any, so that their TTLs elapse together.

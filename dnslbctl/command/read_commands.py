@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 
-OPTIONAL_TIMEOUT_S = 1.0
+OPTIONAL_FETCH_TIMEOUT_S = 1.0
 WIDE_COLUMNS = 120
 """The terminal width from which the endpoint table has room for a NAME column."""
 
@@ -63,7 +63,7 @@ def _fetch_optional(session: CommandSession, api_path: str) -> list[Any]:
     The short timeout keeps a hung leader from delaying the page.
     """
     client = session.client()
-    timeout_s, client.timeout_s = client.timeout_s, min(client.timeout_s, OPTIONAL_TIMEOUT_S)
+    timeout_s, client.timeout_s = client.timeout_s, min(client.timeout_s, OPTIONAL_FETCH_TIMEOUT_S)
     try:
         return client.get(api_path).value  # type: ignore[no-any-return]
     except Failed:
@@ -99,7 +99,7 @@ def fetch_endpoints(session: CommandSession) -> CommandOutput:
         reply.value = endpoint_filters.sort_endpoints(matches, keys)
         if not reply.value and (states or sites):
             return CommandOutput(reply, lambda: ["no endpoints match the filter"])
-    return _endpoints_view(session, reply, all_endpoints, is_mixed=keys[:1] not in ([], ["name"]))
+    return _endpoints_output(session, reply, all_endpoints, is_mixed=keys[:1] not in ([], ["name"]))
 
 
 def _services_flag(session: CommandSession) -> str | None:
@@ -111,7 +111,7 @@ def _fetch_endpoints(session: CommandSession, lb: str | None, name: str | None =
     return session.get("/endpoints" + query(lb=lb, called=name, services=_services_flag(session)))
 
 
-def _endpoints_view(
+def _endpoints_output(
     session: CommandSession, reply: Reply, all_endpoints: list[messages.Endpoint], *, is_mixed: bool
 ) -> CommandOutput:
     """Build the view of the endpoint table.
@@ -121,7 +121,7 @@ def _endpoints_view(
     """
     from dnslbctl.pages.endpoints import endpoints_page  # noqa: PLC0415 - few commands need it
 
-    unread_reason = "" if session.json else _unread_reason(session, reply.value)
+    unread_reason = "" if session.json else _fetch_unread_reason(session, reply.value)
     has_unpublished = any(
         endpoint["counts_as"] == "living" and not endpoint["published"] for endpoint in reply.value
     )
@@ -145,14 +145,14 @@ def _endpoints_view(
     return CommandOutput(reply, render_page, top_lines=render_page)
 
 
-def _unread_reason(session: CommandSession, endpoints: list[messages.Endpoint]) -> str:
+def _fetch_unread_reason(session: CommandSession, endpoints: list[messages.Endpoint]) -> str:
     """Return why none of the endpoints' DNS records are known, or "" if some are."""
     if not endpoints or not all(endpoint.get("unread") for endpoint in endpoints):
         return ""
-    from dnslbctl.pages.status import unread_reason  # noqa: PLC0415 - rare
+    from dnslbctl.pages.status import unread_records_reason  # noqa: PLC0415 - rare
 
     summary: Any = _fetch_optional(session, "/status")
-    return unread_reason(summary) if summary else ""
+    return unread_records_reason(summary) if summary else ""
 
 
 def fetch_changes(session: CommandSession) -> CommandOutput:
@@ -196,7 +196,7 @@ def fetch_explanation(session: CommandSession) -> CommandOutput:
         if not session.get("/endpoints" + query(called=session.call.arguments[0])).value:
             raise
         return _explain_endpoint(session)
-    return _why_output(session, reply)
+    return _build_why_output(session, reply)
 
 
 def _fetch_why(session: CommandSession, name: str) -> Reply:
@@ -204,7 +204,7 @@ def _fetch_why(session: CommandSession, name: str) -> Reply:
     return session.get(f"/why/{quote(name)}" + query(at=at_time, services=_services_flag(session)))
 
 
-def _why_output(session: CommandSession, reply: Reply) -> CommandOutput:
+def _build_why_output(session: CommandSession, reply: Reply) -> CommandOutput:
     from dnslbctl.pages.alerts import rejected_change_ids  # noqa: PLC0415 - few commands
     from dnslbctl.pages.why import why_page  # noqa: PLC0415 - only this command
 
@@ -239,7 +239,7 @@ def _explain_endpoint(session: CommandSession) -> CommandOutput:
         endpoint_ids = {endpoint["endpoint"] for endpoint in reply.value}
         all_endpoints = why_reply.value["endpoints"]
         why_reply.value["endpoints"] = [e for e in all_endpoints if e["endpoint"] in endpoint_ids]
-        return _why_output(session, why_reply)
+        return _build_why_output(session, why_reply)
     if session.call.has("--at"):
         raise Refused(
             f"--at needs a single load balancer, but {text} belongs to {len(lb_names)}; specify "
@@ -248,7 +248,7 @@ def _explain_endpoint(session: CommandSession) -> CommandOutput:
     reply.value = sort_endpoints(reply.value, ["state"])
     may_be_standby = any(e["priority"] and not e["published"] for e in reply.value)
     lb_endpoints = session.get("/endpoints" + query(lb=lb)).value if may_be_standby else reply.value
-    return _endpoints_view(session, reply, lb_endpoints, is_mixed=True)
+    return _endpoints_output(session, reply, lb_endpoints, is_mixed=True)
 
 
 def _query_by_partial_name(session: CommandSession, fetch: Callable[[str], Reply]) -> Reply:

@@ -42,14 +42,14 @@ _ENTER_SCREEN, _LEAVE_SCREEN = "\x1b[?1049h\x1b[?7l\x1b[?25l", "\x1b[?25h\x1b[?7
 class RefreshResult:
     """The result of one refresh: the latest view and any warnings about it.
 
-    `missing_note` describes what the response lacks, and `failure` why it may be out of date. Both
-    are "" if there is nothing to report.
+    `missing_note` describes what the response lacks, and `stale_reason` why it may be out of date.
+    Both are "" if there is nothing to report.
     """
 
-    __slots__ = ("failure", "missing_note", "view")
+    __slots__ = ("missing_note", "stale_reason", "view")
 
     def __init__(self, view: CommandOutput, missing_note: str, failure: str) -> None:
-        self.view, self.missing_note, self.failure = view, missing_note, failure
+        self.view, self.missing_note, self.stale_reason = view, missing_note, failure
 
     def render_lines(self, terminal: Terminal, height: int | None = None) -> list[str]:
         """Render the watched page, with any warning above it.
@@ -75,10 +75,10 @@ def watch(session: CommandSession, fetch: FetchView) -> int:
 
 def _refresh(session: CommandSession, fetch: FetchView) -> RefreshResult:
     output = fetch(session)
-    return RefreshResult(output, session.missing_note, session.stale_note)
+    return RefreshResult(output, session.missing_data_warning, session.stale_data_warning)
 
 
-def poll_view(
+def poll_output(
     session: CommandSession, fetch: FetchView, first: RefreshResult, pause: Callable[[float], bool]
 ) -> Iterator[RefreshResult]:
     """Yield the result of each refresh, until `pause` returns False."""
@@ -108,9 +108,9 @@ def print_on_change(session: CommandSession, fetch: FetchView, first_result: Ref
 
     last_value: object = None
     failure = ""
-    for result in poll_view(session, fetch, first_result, pause):
-        if result.failure != failure:
-            failure = result.failure
+    for result in poll_output(session, fetch, first_result, pause):
+        if result.stale_reason != failure:
+            failure = result.stale_reason
             text = f"{sanitize(failure)}; retrying" if failure else "the daemon is responding again"
             sys.stderr.write(f"dnslbctl: {text}\n")
         if (stable_value := without_volatile_fields(result.view.value)) != last_value:
@@ -145,7 +145,7 @@ def redraw_loop(session: CommandSession, fetch: FetchView, first_result: Refresh
     previous_lines: list[str] = []
     last_size = (0, 0)
     with AlternateScreen() as screen:
-        for result in poll_view(session, fetch, first_result, screen.wait_for_refresh):
+        for result in poll_output(session, fetch, first_result, screen.wait_for_refresh):
             now = screen.size()
             lines = render(result, session, *now)
             is_resized = now != last_size
@@ -164,8 +164,8 @@ def render(result: RefreshResult, session: CommandSession, width: int, height: i
     """Return at most `height` lines: a heading, the page, and a count of hidden lines."""
     terminal: Terminal = session.terminal
     time_text = clock(result.view.at)
-    if result.failure:
-        text = f"{terminal.symbol('bad')} last updated {time_text}: {sanitize(result.failure)}"
+    if result.stale_reason:
+        text = f"{terminal.symbol('bad')} last updated {time_text}: {sanitize(result.stale_reason)}"
         heading = terminal.paint(text[:width], "bad")
     else:
         cmd = sanitize(" ".join([session.call.command, *session.call.arguments]))

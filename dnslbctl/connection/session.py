@@ -41,9 +41,9 @@ class CommandSession:
         self.call = invocation
         self._should_warn = should_warn
         self.json = invocation.has("--json")
-        self.stale_note = ""
+        self.stale_data_warning = ""
         """Why the last response may be out of date, or ""."""
-        self.missing_note = ""
+        self.missing_data_warning = ""
         """What may be missing from the last response and why, or ""."""
         self._client: Client | None = None
         self._timeout_start_mono = time.monotonic()
@@ -131,7 +131,7 @@ class CommandSession:
         options = self.call.options
         option = "--address" if "--address" in options else "--leader"
         try:
-            members = [options[option]] if option == "--address" else split_members(options[option])
+            members = [options[option]] if option == "--address" else parse_members(options[option])
             split_address(members[0])
         except ValueError as error:
             raise cli.UsageError(f"{option}: {error}", self.call.command) from error
@@ -148,9 +148,9 @@ class CommandSession:
     def get(self, target: str) -> Reply:
         """Send a GET request, and warn on standard error if the response is stale or partial."""
         reply = self.client().get(target)
-        self.stale_note = reply.stale and f"this data may be out of date: {reply.stale}"
-        self.missing_note = reply.missing
-        for warning in (self.stale_note, self.missing_note):
+        self.stale_data_warning = reply.stale and f"this data may be out of date: {reply.stale}"
+        self.missing_data_warning = reply.missing
+        for warning in (self.stale_data_warning, self.missing_data_warning):
             if warning and not self.call.has("--watch"):
                 sys.stderr.write(f"{output.sanitize(warning)}\n")
         return reply
@@ -168,7 +168,7 @@ class CommandSession:
             streams.print_lines(render_lines())
 
 
-def split_members(text: str) -> list[str]:
+def parse_members(text: str) -> list[str]:
     """Return the unique addresses in `multi:///A,B,C`, raising ValueError if it is malformed."""
     addresses = [part.strip() for part in text.removeprefix(MULTI_PREFIX).split(",")]
     if not text.startswith(MULTI_PREFIX) or not all(addresses) or len(addresses) > MEMBERS_MAX:

@@ -17,7 +17,7 @@ from dnslbctl.client import Ambiguous, Broken, Client, Unreached
 
 PROBE_S = 2.0
 _AMBIGUOUS_MESSAGE = "several instances are running on this host; select one with --socket PATH:"
-_NOT_RESPONDING_INFO = {"instance_id": "?", "election": "not responding", "role": ""}
+_NOT_RESPONDING_STATUS = {"instance_id": "?", "election": "not responding", "role": ""}
 
 
 def find_instance(environ: Mapping[str, str], timeout_s: float) -> Client:
@@ -116,7 +116,7 @@ def choose_instance(paths: list[str], timeout_s: float) -> Client:
         except Unreached as error:
             last_error = error
             if isinstance(error, Broken) or isinstance(error.__cause__, TimeoutError):
-                instances.append((path, _NOT_RESPONDING_INFO))
+                instances.append((path, _NOT_RESPONDING_STATUS))
     candidates = [entry for entry in instances if entry[1].get("role") != "waiting"] or instances
     if not candidates:
         raise last_error or Unreached("cannot reach the daemon")

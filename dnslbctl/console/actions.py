@@ -24,15 +24,15 @@ from dnslbctl.console.forms import active_overrides, approvals, bulk, membership
 from dnslbctl.console.forms.base import Form, FormEvaluation
 from dnslbctl.console.forms.preview import UNKNOWN_PREVIEW, commands_per_choice, preview_cache_key
 from dnslbctl.console.panes.multiselect import MARKED_MAX
-from dnslbctl.console.panes.pane_lists import PaneLists
-from dnslbctl.console.panes.selection import Selection
+from dnslbctl.console.panes.pane_lists import PaneManager
+from dnslbctl.console.panes.selection import SelectionResolver
 from dnslbctl.console.recovery_advice import RecoveryAdvisor
 from dnslbctl.console.rows import (
-    CLEAR,
+    CLEAR_LABEL,
     EXTEND_LABEL,
-    RELEASE,
-    RESUME,
-    SYNC,
+    RELEASE_LABEL,
+    RESUME_LABEL,
+    SYNC_LABEL,
     TROUBLESHOOT_LABEL,
     RowFormatter,
 )
@@ -87,7 +87,7 @@ class CommandActions:
         self,
         app: App[None],
         feed: StateFeed,
-        pane_lists: PaneLists,
+        pane_lists: PaneManager,
         formatter: RowFormatter,
         styler: TextStyler,
         repaint: Callable[[], None],
@@ -97,7 +97,7 @@ class CommandActions:
     ) -> None:
         self._app = app
         self._feed, self._model = feed, feed.model
-        self._lists, self._selection = pane_lists, Selection(pane_lists, formatter)
+        self._lists, self._selection = pane_lists, SelectionResolver(pane_lists, formatter)
         self._formatter, self._styler = formatter, styler
         self._repaint, self._notify = repaint, notify
         self._read_only = read_only
@@ -181,7 +181,7 @@ class CommandActions:
             self._is_fetching_preview = True
             background.spawn(self._app, fetch_until_current)
 
-    async def _open_for_endpoints(
+    async def _open_endpoint_form(
         self,
         make_single_form: Callable[[RowKey, EndpointRow], Form | str],
         make_bulk_form: Callable[[Sequence[RowKey]], Form],
@@ -209,16 +209,16 @@ class CommandActions:
         def make_single_form(key: RowKey, row: EndpointRow) -> Form:
             if (drain := row.override) and drain["kind"] == "drain" and "node" not in drain:
                 return active_overrides.active_drain_form(key, drain, self._model)
-            return overrides.drain_form(key, row)
+            return overrides.build_drain_form(key, row)
 
         if (site := self._selection.site()) and self._selection.endpoint() is None:
             if self._check_can_send_commands():
-                await self.open_form(overrides.drain_site_form(site))
+                await self.open_form(overrides.build_drain_site_form(site))
             return
-        await self._open_for_endpoints(make_single_form, bulk.drain_form)
+        await self._open_endpoint_form(make_single_form, bulk.build_bulk_drain_form)
 
     async def action_force(self) -> None:
-        await self._open_for_endpoints(overrides.force_form, bulk.force_form)
+        await self._open_endpoint_form(overrides.build_force_form, bulk.build_bulk_force_form)
 
     async def action_clear(self) -> None:
         def make_single_form(key: RowKey, row: EndpointRow) -> Form | str:
@@ -229,27 +229,27 @@ class CommandActions:
                     "this endpoint is drained because its Kubernetes node is cordoned or being "
                     f"removed; to end a cordon, run kubectl uncordon {sanitize(node)}"
                 )
-            return active_overrides.clear_form(key, row.override, self._model)
+            return active_overrides.build_clear_form(key, row.override, self._model)
 
-        await self._open_for_endpoints(make_single_form, bulk.clear_form)
+        await self._open_endpoint_form(make_single_form, bulk.build_bulk_clear_form)
 
     async def action_pause(self) -> None:
         if not self._check_can_send_commands():
             return
         if self._model.status["pauses"]:
-            await self.open_form(overrides.resume_form(self._model))
+            await self.open_form(overrides.build_resume_form(self._model))
             return
         name = self._selection.balancer_name()
         scopes = [("", "everything")]
         if name is not None and name in self._model.lbs:
             zone = self._model.lbs[name].head["zone"]
             scopes += [(scope, sanitize(scope)) for scope in dict.fromkeys((name, zone)) if scope]
-        await self.open_form(overrides.pause_form(tuple(scopes)))
+        await self.open_form(overrides.build_pause_form(tuple(scopes)))
 
     async def action_resume(self) -> None:
         if self._check_can_send_commands():
             if self._model.status["pauses"]:
-                await self.open_form(overrides.resume_form(self._model))
+                await self.open_form(overrides.build_resume_form(self._model))
             else:
                 self._notify("DNS updates are not paused")
 
@@ -260,18 +260,18 @@ class CommandActions:
             return
         alert = self._selection.alert()
         handlers = {
-            RELEASE: self.action_release,
-            RESUME: self.action_resume,
-            CLEAR: self.action_clear,
+            RELEASE_LABEL: self.action_release,
+            RESUME_LABEL: self.action_resume,
+            CLEAR_LABEL: self.action_clear,
             EXTEND_LABEL: self.action_drain,
-            SYNC: self.action_sync,
+            SYNC_LABEL: self.action_sync,
             TROUBLESHOOT_LABEL: self.action_repair,
         }
         if alert is not None and (handler := handlers.get(self._formatter.action_label(alert))):
             await handler()
             return
-        if alert is not None and alert["kind"] == approvals.HELD_RETURN:
-            await self.open_form(approvals.republish_form(alert))
+        if alert is not None and alert["kind"] == approvals.HELD_FAILBACK_KIND:
+            await self.open_form(approvals.build_republish_form(alert))
             return
         if alert is not None:
             changes = self._model.held_changes_of_alert(alert)
@@ -281,13 +281,13 @@ class CommandActions:
         holds = [c for c in self._model.changes if c["state"] == "held"]
         if len(changes) > 1:
             title = "" if alert is None else alert["sentence"]
-            await self.open_form(approvals.bulk_approval_form(title, changes))
+            await self.open_form(approvals.build_bulk_approval_form(title, changes))
         elif not changes and (self._lists.active in ("now", "changes") or not holds):
             self._notify(
                 "the selected row has no held change" if holds else "no change is awaiting approval"
             )
         else:
-            await self.open_form(approvals.approval_form((changes or holds)[0], self._model))
+            await self.open_form(approvals.build_approval_form((changes or holds)[0], self._model))
 
     def _held_changes(self, keys: Iterable[object]) -> list[messages.Change]:
         return [change for key in keys if (change := self._model.held_change(str(key)))]
@@ -319,15 +319,15 @@ class CommandActions:
         alert = self._selection.alert()
         released_names = self._model.status["released"]
         if alert is not None and alert["subject"] in released_names:
-            await self.open_form(approvals.release_form(alert["subject"]))
+            await self.open_form(approvals.build_release_form(alert["subject"]))
         elif released_names:
-            await self.open_form(approvals.release_form(released_names[0]))
+            await self.open_form(approvals.build_release_form(released_names[0]))
         else:
             self._notify("nothing to release: no name is left over from an earlier configuration")
 
     async def action_sync(self) -> None:
         if self._check_can_send_commands():
-            await self.open_form(overrides.sync_form(self._model))
+            await self.open_form(overrides.build_sync_form(self._model))
 
     # -------------------------------------------------------------------------------------- members
 
@@ -355,23 +355,23 @@ class CommandActions:
         return membership.PREVIOUS_INDEX, str(reply.value["values"]["index"])
 
     async def action_add_voter(self) -> None:
-        await self._open_add_form("add_voter")
+        await self._open_add_member_form("add_voter")
 
     async def action_add_nonvoter(self) -> None:
-        await self._open_add_form("add_nonvoter")
+        await self._open_add_member_form("add_nonvoter")
 
-    async def _open_add_form(self, command: str) -> None:
+    async def _open_add_member_form(self, command: str) -> None:
         if self._check_can_change_membership():
-            form = membership.add_member_form(self._model, command)
+            form = membership.build_add_member_form(self._model, command)
             await self.open_form(form, self._fetch_configuration_index)
 
     async def action_demote(self) -> None:
-        await self._open_removal_form("demote_voter")
+        await self._open_demote_or_remove_form("demote_voter")
 
     async def action_remove(self) -> None:
-        await self._open_removal_form("remove_server")
+        await self._open_demote_or_remove_form("remove_server")
 
-    async def _open_removal_form(self, name: str) -> None:
+    async def _open_demote_or_remove_form(self, name: str) -> None:
         if not self._check_can_change_membership():
             return
         if (member := self._selection.member()) is None:
@@ -392,7 +392,7 @@ class CommandActions:
 
     async def action_snapshot(self) -> None:
         if self._check_can_change_membership():
-            await self.open_form(membership.snapshot_form())
+            await self.open_form(membership.build_snapshot_form())
 
     # --------------------------------------------------------------------------------- explanations
 
@@ -410,7 +410,7 @@ class CommandActions:
         await self.open_page(f"$ dnslbctl why {shlex.quote(sanitize(name))}", fetch_page)
 
     async def open_page(self, title: str, fetch_page: FetchPage) -> None:
-        await self._app.push_screen(TextPageScreen(self._styler.displayable(title), fetch_page))
+        await self._app.push_screen(TextPageScreen(self._styler.to_displayable(title), fetch_page))
 
     async def action_overrides(self) -> None:
         async def fetch_page(width: int) -> Text:
@@ -422,4 +422,4 @@ class CommandActions:
     def _render_cli_page(self, render_page: Callable[[Terminal], list[str]], width: int) -> Text:
         """Render a page exactly as the corresponding `dnslbctl` command prints it."""
         terminal = Terminal(width=width, colour=self._styler.colour, unicode=self._styler.unicode)
-        return Text.from_ansi(self._styler.displayable("\n".join(render_page(terminal))))
+        return Text.from_ansi(self._styler.to_displayable("\n".join(render_page(terminal))))

@@ -1,7 +1,7 @@
 """The console application: assembles the console's parts, and routes keys and events to them.
 
-`StateFeed` holds the daemon's state, `PaneLists` the listed rows, `PaneLayout` the main screen, and
-`CommandActions` the forms.
+`StateFeed` holds the daemon's state, `PaneManager` the listed rows, `PaneLayout` the main screen,
+and `CommandActions` the forms.
 
 The console repaints at most a few times per second. While disconnected, it marks the data as stale
 and disables all commands.
@@ -39,8 +39,8 @@ from dnslbctl.console.feed import StateFeed
 from dnslbctl.console.help import help_text
 from dnslbctl.console.pane_layout import PaneLayout
 from dnslbctl.console.panes import details, row_filter_sort
-from dnslbctl.console.panes.pane_lists import PaneLists
-from dnslbctl.console.panes.selection import Selection
+from dnslbctl.console.panes.pane_lists import PaneManager
+from dnslbctl.console.panes.selection import SelectionResolver
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.console.screens.base import BaseScreen
 from dnslbctl.console.screens.form import FormScreen
@@ -135,8 +135,8 @@ class Console(App[None]):
         self.styler = styler = TextStyler(
             colour=terminal.has_colour, unicode=terminal.unicode, light=terminal.is_light_theme
         )
-        self.lists = lists = PaneLists(rows, styler, clock)
-        self.selection = Selection(lists, rows)
+        self.lists = lists = PaneManager(rows, styler, clock)
+        self.selection = SelectionResolver(lists, rows)
         self.pane_layout = PaneLayout(feed, lists, rows, styler, self.paint, read_only=read_only)
         self.commands = CommandActions(
             self, feed, lists, rows, styler, self.paint, self._notify_once, read_only=read_only
@@ -168,10 +168,10 @@ class Console(App[None]):
 
     def watch_theme(self, name: str) -> None:
         """Apply the theme that the user chose in the command palette."""
-        palette = theme.PALETTES.get(name)
+        palette = theme.PALETTES_BY_THEME_NAME.get(name)
         if palette is not None and palette is not self.styler.palette:
             self.styler.set_palette(palette)
-            self.pane_layout.lay_out()
+            self.pane_layout.lay_out_columns()
 
     def on_mount(self) -> None:
         for app_theme in theme.build_themes():
@@ -221,7 +221,7 @@ class Console(App[None]):
         if last_message == message and now - notified_at < self.NOTIFICATION_TIMEOUT:
             return
         self._last_notification = (message, now)
-        self.notify(self.styler.displayable(message), severity="warning", markup=False)
+        self.notify(self.styler.to_displayable(message), severity="warning", markup=False)
 
     # ----------------------------------------------------------------------------------------- keys
 
@@ -265,7 +265,7 @@ class Console(App[None]):
             self.rows.forget_events()
         self._changed_parts |= changed_parts
         if is_first_event or "names" in changed_parts or "agents" in changed_parts:
-            self.pane_layout.lay_out()
+            self.pane_layout.lay_out_columns()
         elif self._clock() - self._painted_at >= REPAINT_INTERVAL_S:
             self.paint()
         elif not self._is_paint_scheduled:
@@ -292,7 +292,7 @@ class Console(App[None]):
         self.pane_layout.action_pane(row_filter_sort.PANES[index % len(row_filter_sort.PANES)])
 
     @on(DescendantFocus)
-    def _follow_focus(self) -> None:
+    def _activate_focused_pane(self) -> None:
         # This event may be outdated, so read the current focus instead.
         widget = self.pane_layout.screen.focused
         if isinstance(widget, RowList) and widget.id and widget.id != self.lists.active:
@@ -328,8 +328,8 @@ class Console(App[None]):
             self.pane_layout.show_marks()
 
     @on(HeadingClicked)
-    def _sort_by(self, event: HeadingClicked) -> None:
-        self.lists.sort_by(str(event.row_list.id), event.column)
+    def _sort_by_clicked_column(self, event: HeadingClicked) -> None:
+        self.lists.sort_by(str(event.row_list.id), event.column_title)
 
     @on(Input.Changed, "#words")
     def _on_filter_changed(self, event: Input.Changed) -> None:
@@ -376,7 +376,7 @@ class Console(App[None]):
             case "endpoints" if isinstance(key, str):
                 self.lists.action_fold(key not in self.rows.folded_lbs)
             case "endpoints":
-                await self._open_endpoint(key)
+                await self._open_endpoint_page(key)
             case pane:
                 title = str(pane).capitalize().removesuffix("s")
                 lines = self.pane_layout.detail_page_lines(str(pane), key)
@@ -409,7 +409,7 @@ class Console(App[None]):
 
         await self.commands.open_page(title, fetch_page)
 
-    async def _open_endpoint(self, key: tuple[str, str]) -> None:
+    async def _open_endpoint_page(self, key: tuple[str, str]) -> None:
         async def fetch_page(_: int) -> Text:
             votes_by_agent = await self.feed.fetch_votes(key) or details.NO_VOTES
             return self.styler.text(details.endpoint_details(self.rows, key, votes_by_agent))

@@ -15,7 +15,7 @@ _ENDPOINT_WIDTH_MIN = 26
 """The width of an indented endpoint such as `https://198.51.100.1:443`."""
 _WIDTH_WITHOUT_VOTES = 83
 """The width that the endpoints pane needs for all columns except the agents' votes."""
-_HISTORY_MINUTES_BY_WIDTH = ((15, 95), (10, 78), (6, 0))
+_HISTORY_MINUTES_BREAKPOINTS = ((15, 95), (10, 78), (6, 0))
 """Pairs of (minutes of health history shown, minimum pane width)."""
 
 
@@ -75,7 +75,7 @@ _MEMBER_COLUMNS = (
 def _endpoint_columns(formatter: RowFormatter, width: int) -> Sequence[Column]:
     agents = [agent["name"] for agent in formatter.model.agents]
     formatter.minutes = next(
-        minutes for minutes, cutoff in _HISTORY_MINUTES_BY_WIDTH if width >= cutoff
+        minutes for minutes, cutoff in _HISTORY_MINUTES_BREAKPOINTS if width >= cutoff
     )
     ellipsis_mark = "…" if formatter.terminal.unicode else "~"
     heads = [_agent_heading(name, agents, ellipsis_mark) for name in agents]

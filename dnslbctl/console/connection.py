@@ -82,7 +82,7 @@ async def _run_in_thread(blocking_call: Callable[[], T]) -> T:
     loop = asyncio.get_running_loop()
     future: asyncio.Future[T] = loop.create_future()
 
-    def settle(set_outcome: Callable[[], None]) -> None:
+    def resolve_future(set_outcome: Callable[[], None]) -> None:
         if not future.done():  # The future is already done if the caller was cancelled.
             set_outcome()
 
@@ -94,7 +94,7 @@ async def _run_in_thread(blocking_call: Callable[[], T]) -> T:
         else:
             set_outcome = partial(future.set_result, result)
         with suppress(RuntimeError):  # Raised if the event loop is already closed.
-            loop.call_soon_threadsafe(settle, set_outcome)
+            loop.call_soon_threadsafe(resolve_future, set_outcome)
 
     threading.Thread(target=run, daemon=True).start()
     return await future

@@ -12,7 +12,7 @@ from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.panes import details, header_content
 from dnslbctl.state.viewmodel import RowKey, ViewModel
 
-RETRY_S, RETRY_S_MAX = 0.25, 4.0
+RETRY_S, RECONNECT_DELAY_S_MAX = 0.25, 4.0
 
 
 class StateFeed:
@@ -54,7 +54,7 @@ class StateFeed:
                 on_disconnect()
                 self.connection.switch_to_next_daemon()
             await asyncio.sleep(delay_s)
-            delay_s = min(delay_s * 2, RETRY_S_MAX)
+            delay_s = min(delay_s * 2, RECONNECT_DELAY_S_MAX)
 
     def apply_event(self, event: dict[str, Any]) -> frozenset[str]:
         """Apply one event to the view model, and return the names of the parts that changed."""
@@ -65,7 +65,7 @@ class StateFeed:
         self._last_event_at, self.offline = self._clock(), ""
         return changed_parts
 
-    async def fetch_votes(self, key: RowKey) -> details.Votes | None:
+    async def fetch_votes(self, key: RowKey) -> details.VotesByAgent | None:
         try:
             reply = await self.connection.get("/endpoints" + query(lb=key[0], called=key[1]))
         except Failed:

@@ -20,8 +20,8 @@ from dnslbctl.console.feed import StateFeed
 from dnslbctl.console.panes import details, header_content
 from dnslbctl.console.panes.header_text import BarRenderer
 from dnslbctl.console.panes.pane_heights import HeightDemand, allocate_heights
-from dnslbctl.console.panes.pane_lists import PaneLists
-from dnslbctl.console.panes.selection import Selection
+from dnslbctl.console.panes.pane_lists import PaneManager
+from dnslbctl.console.panes.selection import SelectionResolver
 from dnslbctl.console.rows import TROUBLESHOOT_LABEL, RowFormatter
 from dnslbctl.console.screens.base import BaseScreen
 from dnslbctl.console.terminal.styles import TextStyler
@@ -52,7 +52,7 @@ class PaneLayout:
     def __init__(
         self,
         feed: StateFeed,
-        lists: PaneLists,
+        lists: PaneManager,
         formatter: RowFormatter,
         styler: TextStyler,
         repaint: Callable[[], None],
@@ -61,14 +61,14 @@ class PaneLayout:
     ) -> None:
         self.screen = BaseScreen(id="_default")
         self._feed, self._model = feed, feed.model
-        self._lists, self._selection = lists, Selection(lists, formatter)
+        self._lists, self._selection = lists, SelectionResolver(lists, formatter)
         self._formatter = formatter
         self._repaint = repaint
         self._read_only = read_only
         self._bar_renderer = BarRenderer(formatter, styler, read_only=read_only)
         self._is_zoomed = self._is_wide = False
         self._arrangement: tuple[bool, str, bool] | None = None
-        self._votes_by_row: dict[RowKey, details.Votes] = {}
+        self._votes_by_row: dict[RowKey, details.VotesByAgent] = {}
         """The detailed votes on the endpoint for which they were last fetched."""
         bar_names = ("header", "tabs", "banner", "keys")
         self._bars = {name: StyledText(styler, name=name, classes="bar") for name in bar_names}
@@ -146,7 +146,7 @@ class PaneLayout:
         ]
         # Events get a fifth of the screen, and whatever the other panes leave unused.
         sides = (left_demands, right_demands)
-        needed_lines = max(sum(demand.full for demand in side) for side in sides)
+        needed_lines = max(sum(demand.full_height for demand in side) for side in sides)
         events_height = max(total_height // 5, total_height - needed_lines)
         heights = [
             *allocate_heights(total_height - events_height, left_demands),
@@ -165,11 +165,11 @@ class PaneLayout:
     def _is_visible(self, pane: str) -> bool:
         return self._is_wide or pane == self._lists.active
 
-    def lay_out(self) -> None:
+    def lay_out_columns(self) -> None:
         """Recompute the columns of all panes and repaint, for example after the agents changed."""
         for pane in self._lists.panes.values():
             pane.paint_frame()
-            pane.rows.lay_out()
+            pane.rows.lay_out_columns()
         self._repaint()
 
     def action_pane(self, name: str) -> None:
@@ -235,13 +235,13 @@ class PaneLayout:
 
     def _paint_bars(self, disconnection: header_content.Disconnection | None) -> None:
         width = self.screen.size.width
-        self._bars["header"].show_text(self._bar_renderer.header(width, disconnection))
-        self._bars["tabs"].show_text(self._bar_renderer.tab_bar(width, self._lists.active))
+        self._bars["header"].show_text(self._bar_renderer.render_header(width, disconnection))
+        self._bars["tabs"].show_text(self._bar_renderer.render_tab_bar(width, self._lists.active))
         self.paint_key_bar()
         bar = self._bars["banner"]
         banner = None
         if self._model.has_data or disconnection is not None:
-            banner = header_content.banner(self._formatter, disconnection)
+            banner = header_content.build_banner(self._formatter, disconnection)
         bar.set_class(banner is not None, "shown")
         for tone in ("bad", "held", "warn"):
             bar.set_class(banner is not None and banner[1] == tone, tone)
@@ -272,7 +272,7 @@ class PaneLayout:
     def paint_details(self) -> None:
         for name, pane in self._lists.panes.items():
             if pane.detail.display and self._is_visible(name):
-                pane.detail.show(self._detail_of(name, pane.rows.key))
+                pane.detail.show(self._detail_lines(name, pane.rows.key))
         if self._is_wide:
             self._summary.show_table(self._summary_lines())
         self._size_panes()
@@ -312,9 +312,9 @@ class PaneLayout:
     def detail_page_lines(self, pane: str, key: Any) -> list[Line]:
         """Return the full-page details of a row, which for a member include its hidden columns."""
         member_lines = details.member_details(self._formatter, key) if pane == "members" else []
-        return [*member_lines, *self._detail_of(pane, key)]
+        return [*member_lines, *self._detail_lines(pane, key)]
 
-    def _detail_of(self, pane: str, key: Any) -> list[Line]:
+    def _detail_lines(self, pane: str, key: Any) -> list[Line]:
         match pane:
             case "members":
                 return details.cluster_summary(self._formatter)

@@ -17,7 +17,7 @@ from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable
 from dnslbctl.state.viewmodel import EndpointRow, ViewModel
 from dnslbctl.text.output import sanitize
 
-_AGENTS_MAX = 5
+_LISTED_AGENTS_MAX = 5
 _ENDPOINTS_MAX = 3
 _CONFIG = "/etc/dnslb/dnslb.toml"
 
@@ -57,11 +57,11 @@ class RecoveryAdvisor:
                 return self._agent_restart_steps([alert["subject"]])
             case "restart-agent":
                 stale_agents = [agent["name"] for agent in self.model.agents if not agent["fresh"]]
-                return self._agent_restart_steps(stale_agents[:_AGENTS_MAX])
+                return self._agent_restart_steps(stale_agents[:_LISTED_AGENTS_MAX])
             case "diagnose-agent":
                 return self._agent_diagnosis_steps(alert["subject"])
             case "start-dns-server":
-                return self._start_server(alert["about"].get("server"))
+                return self._dns_server_start_steps(alert["about"].get("server"))
             case "renew-certificate":
                 member = alert["subject"]
                 ca_location = "in the directory where the cluster's certificates were created"
@@ -117,12 +117,12 @@ class RecoveryAdvisor:
             ]
         for member in self.model.members:
             if member["id"] != name and not is_unreachable(member):
-                steps.append(self._step_on(member["id"], "open a console", "dnslbctl"))
+                steps.append(self._host_step(member["id"], "open a console", "dnslbctl"))
         return steps
 
     def _member_restart_steps(self, subject: str) -> list[RecoveryStep]:
         leader = self.model.status["leader"]
-        if leader is not None and self._address(subject) is not None:
+        if leader is not None and self._member_address(subject) is not None:
             down_ids = [subject]
         else:
             members = self.model.members
@@ -158,7 +158,7 @@ class RecoveryAdvisor:
         it.
         """
         leader = self.model.status["leader"]
-        host = (self._address(member) or "").rpartition(":")[0].strip("[]")
+        host = (self._member_address(member) or "").rpartition(":")[0].strip("[]")
         if leader is None or not host:
             return []
         on_leader = f"on {self._name_with_host(leader['id'])}: compare the configuration files"
@@ -177,10 +177,10 @@ class RecoveryAdvisor:
         network.
         """
         row = self._disputed_endpoint(name)
-        steps = [self._step_on(name, "check its routes", "ip", "route")]
+        steps = [self._host_step(name, "check its routes", "ip", "route")]
         if row:
             purpose = "test an endpoint that other agents report as up"
-            steps.insert(0, self._step_on(name, purpose, *_manual_check_command(row)))
+            steps.insert(0, self._host_step(name, purpose, *_manual_check_command(row)))
         return [*steps, self._logs_step(name, "check the agent's logs")]
 
     def _disputed_endpoint(self, name: str) -> EndpointRow | None:
@@ -189,11 +189,11 @@ class RecoveryAdvisor:
         rows = (row for lb in self.model.lbs.values() for row in lb.rows if "u" in row.votes)
         return next((row for row in rows if index is not None and row.votes[index] == "d"), None)
 
-    def _start_server(self, server: str | None) -> list[RecoveryStep]:
+    def _dns_server_start_steps(self, server: str | None) -> list[RecoveryStep]:
         if server is None:
-            return _bind_steps("the DNS server")
+            return _bind_start_steps("the DNS server")
         host, port = _split_host_port(server)
-        steps, zones = _bind_steps(host), self.model.status["zones"]
+        steps, zones = _bind_start_steps(host), self.model.status["zones"]
         return steps + self._dig_step(host, port, zones[0]["name"], "SOA") if zones else steps
 
     def _name_server_diagnosis_steps(self, zone: str, server: str) -> list[RecoveryStep]:
@@ -207,7 +207,7 @@ class RecoveryAdvisor:
         missing_record = lag["names"][0].split() if lag and lag["names"] else [zone, "SOA"]
         steps = self._dig_step(host, port, *missing_record)
         if lag is None or lag["silent"]:
-            return [*_bind_steps(host, "start the name server (for BIND)"), *steps]
+            return [*_bind_start_steps(host, "start the name server (for BIND)"), *steps]
         purpose = f"on {host}: check the logs for zone transfer errors"
         return [*steps, _step(purpose, *_journalctl_command("named"))]
 
@@ -218,36 +218,36 @@ class RecoveryAdvisor:
         if (leader := self.model.status["leader"]) is None:
             return []
         argv = ("dig", "+tcp", "+norecurse", f"@{host}", "-p", port, name, rtype)
-        return [self._step_on(leader["id"], "query the name server", *argv)]
+        return [self._host_step(leader["id"], "query the name server", *argv)]
 
     # ------------------------------------------------------------------------- members and agents
 
-    def _step_on(self, name: str, purpose: str, *argv: str) -> RecoveryStep:
+    def _host_step(self, name: str, purpose: str, *argv: str) -> RecoveryStep:
         """Build a step to run on the host of a member or agent."""
         return _step(f"on {self._name_with_host(name)}: {purpose}", *argv)
 
     def _start_step(self, name: str) -> RecoveryStep:
         if self._is_pod(name):
             return _step(f"restart {name}", "kubectl", "-n", "dns", "delete", "pod", name)
-        return self._step_on(name, "start it", "systemctl", "start", self._systemd_unit(name))
+        return self._host_step(name, "start it", "systemctl", "start", self._systemd_unit(name))
 
     def _logs_step(self, name: str, purpose: str) -> RecoveryStep:
         if self._is_pod(name):
             return _step(purpose, "kubectl", "-n", "dns", "logs", "--tail", "50", name)
-        return self._step_on(name, purpose, *_journalctl_command(self._systemd_unit(name)))
+        return self._host_step(name, purpose, *_journalctl_command(self._systemd_unit(name)))
 
     def _is_pod(self, name: str) -> bool:
-        return self.in_k8s and self._address(name) is not None
+        return self.in_k8s and self._member_address(name) is not None
 
     def _systemd_unit(self, name: str) -> str:
         """Return the systemd unit that runs an agent; a member has its agent built in."""
-        return "dnslb-agent" if self._address(name) is None else "dnslb"
+        return "dnslb-agent" if self._member_address(name) is None else "dnslb"
 
     def _name_with_host(self, name: str) -> str:
-        host = (self._address(name) or "").rpartition(":")[0].strip("[]")
+        host = (self._member_address(name) or "").rpartition(":")[0].strip("[]")
         return f"{name} ({host})" if host else name
 
-    def _address(self, name: str) -> str | None:
+    def _member_address(self, name: str) -> str | None:
         """Return a member's Raft address, or None if `name` is not a member."""
         return next((m["address"] for m in self.model.members if m["id"] == name), None)
 
@@ -264,7 +264,7 @@ def _split_host_port(server: str) -> tuple[str, str]:
     return address, "53"
 
 
-def _bind_steps(host: str, purpose: str = "start BIND") -> list[RecoveryStep]:
+def _bind_start_steps(host: str, purpose: str = "start BIND") -> list[RecoveryStep]:
     return [
         _step(f"on {host}: {purpose}", "systemctl", "start", "named"),
         _step(f"on {host}: check the logs for why it stopped", *_journalctl_command("named")),

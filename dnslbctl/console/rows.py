@@ -21,15 +21,15 @@ from dnslbctl.pages.members import display_role
 from dnslbctl.state.viewmodel import BalancerModel, EndpointRow, RowKey, ViewModel
 from dnslbctl.text import display_terms as words, sparkline
 from dnslbctl.text.display_terms import OVERRIDE_LABELS, SEVERITY_STYLES, STATE_STYLE, RenderContext
-from dnslbctl.text.output import Span, Terminal, sanitize, short_duration, time_left
+from dnslbctl.text.output import Span, Terminal, format_time_left, sanitize, short_duration
 
 LAG_WARNING_ENTRIES = 100
 """The replication lag, in log entries, at which a member is shown as catching up."""
 VOTES = {"u": ("good", "dim"), "d": ("bad", "bad"), "?": ("unknown", "dim")}
 CHANGES = {**words.CHANGE_STYLES, "applying": ("to", "key"), "applied": ("good", "ok")}
 """The symbol and tone of each change state; the console highlights changes in progress."""
-REVIEW_LABEL, CLEAR, RELEASE = "Review", "Clear", "Release"
-RESUME, SYNC, EXTEND_LABEL = "Resume", "Sync", "Extend"
+REVIEW_LABEL, CLEAR_LABEL, RELEASE_LABEL = "Review", "Clear", "Release"
+RESUME_LABEL, SYNC_LABEL, EXTEND_LABEL = "Resume", "Sync", "Extend"
 """The labels for what the `x` key does on an alert.
 
 Compare with these constants, not with string literals.
@@ -38,11 +38,11 @@ TROUBLESHOOT_LABEL = "Troubleshoot"
 """The label of `x` for alerts that have no form, where it shows suggested shell commands."""
 _LABEL_OF_COMMAND = {
     "approve": REVIEW_LABEL,
-    "clear": CLEAR,
+    "clear": CLEAR_LABEL,
     "drain": EXTEND_LABEL,
-    "release": RELEASE,
-    "resume": RESUME,
-    "sync": SYNC,
+    "release": RELEASE_LABEL,
+    "resume": RESUME_LABEL,
+    "sync": SYNC_LABEL,
 }
 _ERROR_EVENTS = frozenset({"frozen", "write-failed", "zone-error", "state-store", "resigned"})
 _WARNING_EVENTS = frozenset({"held", "notice", "stall", "config-refused", "config-problem"})
@@ -121,7 +121,7 @@ class RowFormatter(RenderContext):
             balancer = self.model.lbs.get(key)
             return () if balancer is None else self._heading_cells(balancer)
         row = self.model.find_endpoint(key)
-        return () if row is None else self._endpoint(key[0], row)
+        return () if row is None else self._endpoint_row_cells(key[0], row)
 
     def _heading_cells(self, balancer: BalancerModel) -> Sequence[Span]:
         lb_summary = balancer.head
@@ -145,13 +145,13 @@ class RowFormatter(RenderContext):
             ("", ""),
         )
 
-    def _endpoint(self, lb: str, row: EndpointRow) -> Sequence[Span]:
+    def _endpoint_row_cells(self, lb: str, row: EndpointRow) -> Sequence[Span]:
         symbol_name, tone = STATE_STYLE[row.state]
         label: str = row.state
         if row.override is not None:
             symbol_name, tone, label = "held", "held", OVERRIDE_LABELS[row.override["kind"]]
         elif row.settles_at is not None and row.state != "unknown":
-            label = f"{label} in {time_left(from_time(row.settles_at) - self.now_s)}"
+            label = f"{label} in {format_time_left(from_time(row.settles_at) - self.now_s)}"
         levels = row.recent_history(int(self.now_s // 60), self.minutes)
         return (
             (f"  {sanitize(self.model.display_name((lb, row.id)))}", ""),
@@ -193,7 +193,7 @@ class RowFormatter(RenderContext):
             if (is_removed and row.published) or (is_added and not row.published):
                 if change["error"] or change["state"] == "failed":
                     return f"still {label}", "bad"
-                if self.state_of(change) == "rejected":
+                if self.state_label(change) == "rejected":
                     return f"still {label}", "warn"
                 next_state = "held" if change["state"] == "held" else "out" if is_removed else "in"
                 return f"{label} {self.symbol('to')} {next_state}", CHANGES[change["state"]][1]
@@ -209,7 +209,7 @@ class RowFormatter(RenderContext):
         own = next((m for m in self.model.members if m["self"]), member)
         is_leader = display_role(member) == "leader"
         age_s = member["last_contact_seconds"]
-        symbol_name, label, tone = member_state(member)
+        symbol_name, label, tone = member_state_style(member)
         lag, digest = member["lag"], member["config_digest"]
         lag_tone = "warn" if (lag or 0) >= LAG_WARNING_ENTRIES else "dim"
         return (
@@ -226,7 +226,7 @@ class RowFormatter(RenderContext):
 
     # ----------------------------------------------------------------------------------- changes
 
-    def state_of(self, change: messages.Change) -> str:
+    def state_label(self, change: messages.Change) -> str:
         """Return a change's state for display, which is "rejected" if an operator rejected it."""
         is_held = change["state"] == "held"
         is_rejected = is_held and change["id"] in rejected_change_ids(self.model.status)
@@ -238,7 +238,7 @@ class RowFormatter(RenderContext):
             return ()
         symbol_name, tone = CHANGES[change["state"]]
         return (
-            (f"{self.symbol(symbol_name)} {self.state_of(change)}", tone),
+            (f"{self.symbol(symbol_name)} {self.state_label(change)}", tone),
             (f"{sanitize(change['name'])} {change['type']}", ""),
             (sanitize(summarize_address_diff(change)), tone if tone != "ok" else ""),
             self.timing_cell(change),
@@ -248,11 +248,11 @@ class RowFormatter(RenderContext):
         """Return a change's timing cell: its remaining wait, its age, or how long it took to
         publish.
         """
-        match self.state_of(change):
+        match self.state_label(change):
             case "held":
                 return "needs approval", "held"
             case "pending" if change["not_before"]:
-                return f"in {time_left(from_time(change['not_before']) - self.now_s)}", ""
+                return f"in {format_time_left(from_time(change['not_before']) - self.now_s)}", ""
             case "published" if change["published_at"]:
                 duration_s = from_time(change["published_at"]) - from_time(change["created_at"])
                 return f"{self.age_of(change['published_at'])} ago, in {duration_s:.1f}s", "dim"
@@ -263,13 +263,13 @@ class RowFormatter(RenderContext):
 
     # ------------------------------------------------------------------------------------ events
 
-    def event_of(self, seq: int) -> dict[str, Any] | None:
+    def find_event(self, seq: int) -> dict[str, Any] | None:
         if seq not in self._events_by_seq:
             self._events_by_seq = {event["seq"]: event for event in self.model.events}
         return self._events_by_seq.get(seq)
 
     def event_cells(self, seq: int) -> Sequence[Span]:
-        event = self.event_of(seq)
+        event = self.find_event(seq)
         if event is None:
             return ()
         kind = str(event.get("kind", ""))
@@ -291,7 +291,7 @@ def is_lagging(member: messages.Member) -> bool:
     return is_reachable and (member["lag"] or 0) >= LAG_WARNING_ENTRIES
 
 
-def member_state(member: messages.Member) -> tuple[str, str, str]:
+def member_state_style(member: messages.Member) -> tuple[str, str, str]:
     """Return the symbol, label and tone of a member's connection state."""
     if member["self"]:
         return "good", "this member", "ok"

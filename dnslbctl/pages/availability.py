@@ -12,7 +12,7 @@ from dnslbctl.text.output import Cell, Terminal, duration_text, sanitize, table
 if TYPE_CHECKING:
     from dnslb.api import messages
 
-_HEADER = (
+_TABLE_HEADER = (
     *("NAME / ENDPOINT", "AVAILABLE", "OUTAGES", "LONGEST"),
     *("DOWN", "UNKNOWN", "TIME TO WITHDRAW"),
 )
@@ -29,7 +29,7 @@ def availability_page(rows: Sequence[messages.Availability], terminal: Terminal)
     ]
     shared_keys = shared_addresses(rows)
     cells = (_row_cells(row, is_shared=(row["lb"], row["address"]) in shared_keys) for row in rows)
-    return table(_HEADER, cells, terminal, right=range(1, len(_HEADER) - 1))
+    return table(_TABLE_HEADER, cells, terminal, right=range(1, len(_TABLE_HEADER) - 1))
 
 
 def _row_cells(row: messages.Availability, *, is_shared: bool) -> Sequence[Cell]:

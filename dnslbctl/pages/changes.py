@@ -17,11 +17,11 @@ from dnslbctl.text.output import (
     clock,
     count,
     duration_text,
+    format_time_left,
     paragraph,
     record_value,
     sanitize,
     table,
-    time_left,
 )
 
 if TYPE_CHECKING:
@@ -221,7 +221,7 @@ def change_lines(
             key_hint: Line = [("x", "key"), (" approves or drops it", "held")]
             lines.append([("when  ", "dim"), ("after approval: ", "held"), *key_hint])
         case "pending" if change["not_before"]:
-            wait_text = time_left(from_time(change["not_before"]) - context.now_s)
+            wait_text = format_time_left(from_time(change["not_before"]) - context.now_s)
             lines.append([("when  ", "dim"), (f"in {wait_text}, if nothing changes", "")])
         case "published" | "applied":
             lines.append([("when  ", "dim"), (_timeline_text(change, context.updated_at), "")])

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from dnslb.api import messages
     from dnslbctl.state.viewmodel import EndpointRow
 
-    Votes = Mapping[str, messages.AgentVote]
+    VotesByAgent = Mapping[str, messages.AgentVote]
 
 _VOTE_BY_LETTER = {"u": "up", "d": "down", "?": "unknown"}
 
@@ -105,11 +105,11 @@ def _row(endpoint: messages.Endpoint, now: str, terminal: Terminal, minutes: int
         # Under an override, omit the age of the health state, which would be mistaken for the age
         # of the override.
         "-" if endpoint["override"] else age_of(endpoint["since"], now),
-        *((_down_cell(endpoint["history"][-minutes:], terminal),) if minutes else ()),
+        *((_down_history_cell(endpoint["history"][-minutes:], terminal),) if minutes else ()),
     )
 
 
-def _down_cell(history: str, terminal: Terminal) -> Span:
+def _down_history_cell(history: str, terminal: Terminal) -> Span:
     """Return the cell for the DOWN column: a sparkline of recent down votes.
 
     If there were no down votes, show "none", because even the lowest bar would suggest some.
@@ -186,11 +186,11 @@ def namer(endpoints: Iterable[messages.Endpoint]) -> Callable[[messages.Endpoint
     """Return a function that names each of these endpoints, with its check if that is needed."""
     shared_keys = shared_addresses(endpoints)
 
-    def name(endpoint: messages.Endpoint) -> str:
+    def label_endpoint(endpoint: messages.Endpoint) -> str:
         check = check_url(endpoint) if (endpoint["lb"], endpoint["address"]) in shared_keys else ""
         return endpoint_name(endpoint["address"], check, endpoint.get("site"))
 
-    return name
+    return label_endpoint
 
 
 def summarize_votes(endpoint: messages.Endpoint) -> str:
@@ -209,7 +209,7 @@ def endpoint_lines(
     name: str,
     row: EndpointRow,
     agents: Sequence[messages.Agent],
-    votes_by_agent: Votes,
+    votes_by_agent: VotesByAgent,
     context: RenderContext,
     dns_state: str,
 ) -> list[Line]:
@@ -240,7 +240,7 @@ def endpoint_lines(
         if has_rtt:
             rtt = f"{format_ms(report.get('round_trip_seconds')) if report else '':>7}  "
         name = f"  {sanitize(agent['name']):{width}}  "
-        report_spans = _agent_report(agent, report, rtt, context)
+        report_spans = _agent_report_line(agent, report, rtt, context)
         lines.append([(name, ""), *_vote_spans(letter, context), *report_spans])
     return lines
 
@@ -251,7 +251,7 @@ def _vote_spans(letter: str, context: RenderContext) -> Line:
     return [(f"{context.symbol(symbol)} {label:8}", "bad" if label == "down" else "dim")]
 
 
-def _agent_report(
+def _agent_report_line(
     agent: messages.Agent, report: messages.AgentVote | None, rtt: str, context: RenderContext
 ) -> Line:
     """Render an agent's report: its age, round-trip time, recent history and message."""

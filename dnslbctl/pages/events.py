@@ -35,7 +35,7 @@ def event_line(event: Mapping[str, object], now: str, terminal: Terminal) -> str
     return f"{timestamp}  {sanitize(event_label(event)):<12}  {message}"
 
 
-def event_lines(event: Mapping[str, object]) -> list[Line]:
+def event_detail_lines(event: Mapping[str, object]) -> list[Line]:
     """Render one event with all its fields, for the console's details pane."""
     lines: list[Line] = [
         [(sanitize(event.get("at", "")), "dim"), (f"  {sanitize(event_label(event))}", "bold")],

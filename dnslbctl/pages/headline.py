@@ -13,9 +13,9 @@ from dnslbctl.text.output import count
 if TYPE_CHECKING:
     from dnslb.api import messages
 
-ACTION_REQUIRED = "ACTION REQUIRED"
+ACTION_REQUIRED_LABEL = "ACTION REQUIRED"
 
-HEALTHY, DRY_RUN = "HEALTHY", "DRY RUN"
+HEALTHY_LABEL, DRY_RUN_LABEL = "HEALTHY", "DRY RUN"
 """The headline labels that other modules test for.
 
 Compare with these constants, not with string literals.
@@ -35,23 +35,23 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
 
     HEALTHY means that clients get correct answers and that the next failover will work.
     """
-    base_headline = _blocking_headline(status) or _endpoint_state(status) or _dns_state(status)
+    base_headline = _blocking_headline(status) or _health_headline(status) or _dns_headline(status)
     # Check the voters directly, because the alert about an unreachable voter fires only after some
     # seconds.
     voters = voters_of(members)
     down_ids = [member["id"] for member in voters if is_unreachable(member)]
-    if base_headline.label == HEALTHY and down_ids:
+    if base_headline.label == HEALTHY_LABEL and down_ids:
         return Headline("DEGRADED", "warn", f"Unreachable voters: {', '.join(down_ids)}.")
     # Older daemons omit the `reached` field.
     unseen_ids = [m["id"] for m in voters if not m["self"] and m.get("reached", True) is None]
-    if base_headline.label == HEALTHY and unseen_ids and status["election"] == "raft":
+    if base_headline.label == HEALTHY_LABEL and unseen_ids and status["election"] == "raft":
         detail = f"Voters that have not responded since the last election: {', '.join(unseen_ids)}."
         return Headline("DEGRADED", "warn", detail)
     alert_kinds = {alert["kind"] for alert in status["attention"]}
-    if base_headline.label == HEALTHY and Kind.DROPPED in alert_kinds:
+    if base_headline.label == HEALTHY_LABEL and Kind.DROPPED in alert_kinds:
         detail = "A change was rejected, so DNS differs from the desired records."
         return Headline("DEGRADED", "warn", detail)
-    if base_headline.label == HEALTHY and Kind.RELOAD_UNTESTED in alert_kinds:
+    if base_headline.label == HEALTHY_LABEL and Kind.RELOAD_UNTESTED in alert_kinds:
         detail = "All names are healthy, but dnslb has not verified zone file reloads."
         return Headline("UNVERIFIED", "warn", detail)
     return base_headline
@@ -74,9 +74,9 @@ def _blocking_headline(status: messages.Status) -> Headline | None:
     """Return the headline if DNS updates have stopped or an alert needs the operator."""
     severities = {alert["severity"] for alert in status["attention"]}
     if status["role"] == "removed":
-        return Headline(ACTION_REQUIRED, "bad", "This instance was removed from its cluster.")
+        return Headline(ACTION_REQUIRED_LABEL, "bad", "This instance was removed from its cluster.")
     if status["dry_run"] or status["role"] == "dry-run":
-        return Headline(DRY_RUN, "warn", "This instance does not write to DNS.")
+        return Headline(DRY_RUN_LABEL, "warn", "This instance does not write to DNS.")
     if status["leader"] is None and status["role"] == "waiting":
         detail = "This member is waiting to bootstrap or join a cluster, and does not update DNS."
         return Headline("NO LEADER", "bad", detail)
@@ -89,15 +89,15 @@ def _blocking_headline(status: messages.Status) -> Headline | None:
     if status["stale"]:
         return Headline("STALE", "bad", "The leader is not responding; this data may be outdated.")
     if "critical" in severities:
-        return Headline(ACTION_REQUIRED, "bad", _count_alerts(status))
+        return Headline(ACTION_REQUIRED_LABEL, "bad", _describe_alert_counts(status))
     if any(not pause["scope"] for pause in status["pauses"]):
         return Headline("PAUSED", "held", "There is no failover until the pause ends.")
     if "warning" in severities:
-        return Headline(ACTION_REQUIRED, "warn", _count_alerts(status))
+        return Headline(ACTION_REQUIRED_LABEL, "warn", _describe_alert_counts(status))
     return None
 
 
-def _count_alerts(status: messages.Status) -> str:
+def _describe_alert_counts(status: messages.Status) -> str:
     levels = [alert["severity"] for alert in root_cause_alerts(status)]
     nouns = {"critical": "critical alert", "warning": "warning"}
     count_texts = [count(levels.count(key), noun) for key, noun in nouns.items() if key in levels]
@@ -106,7 +106,7 @@ def _count_alerts(status: messages.Status) -> str:
     return f"Failover is waiting for the agents to report. {text}" if is_starting else text
 
 
-def _endpoint_state(status: messages.Status) -> Headline | None:
+def _health_headline(status: messages.Status) -> Headline | None:
     """Return the headline for unhealthy, unknown or missing load balancers; None if all are
     healthy.
     """
@@ -139,7 +139,7 @@ def _unknown_reason(status: messages.Status) -> str:
     return f"{count(unknown_count, 'name')} {verb} not known to be healthy; see below."
 
 
-def _dns_state(status: messages.Status) -> Headline:
+def _dns_headline(status: messages.Status) -> Headline:
     """Return the headline for when all names are healthy, which depends on what DNS returns."""
     tag, tone = "UNVERIFIED", ""
     if names_may_not_resolve(status):
@@ -149,7 +149,7 @@ def _dns_state(status: messages.Status) -> Headline:
         case "answered" | "unwritten" if status["gate"] and status["role"] == "leader":
             tag, tone, msg = "STARTING", "warn", "failover begins once enough agents have reported"
         case "answered":
-            tag, tone, msg = HEALTHY, "ok", "the name servers return the expected records"
+            tag, tone, msg = HEALTHY_LABEL, "ok", "the name servers return the expected records"
         case "unanswered" if any(zone["lagging"] for zone in status["zones"]):
             tag, tone, msg = "UPDATING", "warn", "a name server does not return the records yet"
         case "unanswered":  # A new leader, for example, has not queried them yet.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dnslbctl.text.display_terms import match_note, override_target
+from dnslbctl.text.display_terms import override_target, unmatched_note
 from dnslbctl.text.output import Terminal, format_expiry, table
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ def overrides_page(
     rows = [
         (
             override["kind"],
-            override_target(override) + match_note(override),
+            override_target(override) + unmatched_note(override),
             override["lb"] or "",
             override["by"],
             format_expiry(override["expires_at"], now),

@@ -12,7 +12,7 @@ from dnslbctl.pages.status import describe_failed_addresses, describe_flapping, 
 from dnslbctl.text import sparkline
 from dnslbctl.text.display_terms import OVERRIDE_LABELS, STATE_STYLE, override_target
 from dnslbctl.text.failover_times import describe_cached_failures
-from dnslbctl.text.output import address_list, count, sanitize, short_duration, time_left
+from dnslbctl.text.output import address_list, count, format_time_left, sanitize, short_duration
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -165,6 +165,6 @@ def _overrides_line(overrides: Sequence[messages.StandingOrder], context: Render
         return spans
     next_to_expire = min(timed_overrides, key=lambda override: override["expires_at"] or "")
     target = sanitize(override_target(next_to_expire).partition(" (")[0]) or "all updates"
-    expires_in = time_left(from_time(next_to_expire["expires_at"] or "") - context.now_s)
+    expires_in = format_time_left(from_time(next_to_expire["expires_at"] or "") - context.now_s)
     expiry_text = f"; {next_to_expire['kind']} of {target} expires"
     return [*spans, (expiry_text, ""), (f" in {expires_in}", "bold")]

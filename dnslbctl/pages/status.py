@@ -21,10 +21,10 @@ from dnslbctl.pages.members import quorum_summary
 from dnslbctl.text.display_terms import (
     OVERRIDE_LABELS,
     STATE_STYLE,
-    attribution,
-    match_note,
+    format_attribution,
+    format_up_count,
     override_target,
-    up_count,
+    unmatched_note,
     zone_label,
 )
 from dnslbctl.text.failover_times import describe_cached_failures, failover_times_s
@@ -86,7 +86,7 @@ def status_page(
     rows += [("site", _site_cell(site, status)) for site in status.get("sites", ())[:20]]
     rows += _cluster_rows(status, members)
     rows += _change_rows(status, changes)
-    rows += [("zone", _zone(zone, status)) for zone in status["zones"][:20]]
+    rows += [("zone", _zone_cell(zone, status)) for zone in status["zones"][:20]]
     if status["gate"] and status["role"] == "leader":
         rows.append(("startup", (status["gate"], "warn")))
     rows += [("notice", text) for text in _other_notices(root_causes)]
@@ -153,7 +153,7 @@ def _endpoint_rows(
     """
     if not status["endpoints"]["total"]:
         return []
-    health_text, records_text = _endpoint_counts(status), dns_addresses_text(status)
+    health_text, records_text = _format_endpoint_counts(status), dns_addresses_text(status)
     if holds or status["loadbalancers"]["unknown"] or status["unread_names"]:
         described_ids = [alert.get("about", {}).get("held") for alert in alerts]
         if any([change["id"]] not in described_ids for change in holds):
@@ -162,7 +162,7 @@ def _endpoint_rows(
     return [("endpoints", f"{health_text}; {records_text}")]
 
 
-def _endpoint_counts(status: messages.Status) -> str:
+def _format_endpoint_counts(status: messages.Status) -> str:
     num_up, total = status["endpoints"]["living"], status["endpoints"]["total"]
     if is_health_unknown(status):
         return f"{total:,}, health unknown"
@@ -189,8 +189,8 @@ def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
         scope = f" in {entry['lb']}" if entry["lb"] else ""
         ends = format_expiry(entry["expires_at"], now)
         age = age_of(entry["created_at"], now)
-        target = f"{override_target(entry)}{scope}{match_note(entry)}"
-        text = f"{target}, {attribution(entry, age)}, {ends}"
+        target = f"{override_target(entry)}{scope}{unmatched_note(entry)}"
+        text = f"{target}, {format_attribution(entry, age)}, {ends}"
         rows.append((OVERRIDE_LABELS[entry["kind"]], (text, "" if entry["expires_at"] else "warn")))
     if (extra_count := status.get("overrides_total", 0) - len(overrides)) > 0:
         rows.append(("", f"and {count(extra_count, 'more override')}; see dnslbctl overrides"))
@@ -235,7 +235,7 @@ def dns_addresses_text(status: messages.Status, *, is_stale: bool = False) -> st
     if status["provider"] is None:
         return "nothing is published (no provider)"
     if unread_count == lb_count:
-        return unread_reason(status)
+        return unread_records_reason(status)
     text = format_published_count(status)
     if is_stale or any(zone["error"] for zone in status["zones"]):
         text += " (last known state)"
@@ -246,7 +246,7 @@ def dns_addresses_text(status: messages.Status, *, is_stale: bool = False) -> st
     return text
 
 
-def unread_reason(status: messages.Status) -> str:
+def unread_records_reason(status: messages.Status) -> str:
     """Explain why this instance does not know the DNS records."""
     if status["provider"] is None:
         return "no provider is configured"
@@ -322,7 +322,7 @@ def _status_header_lines(
         scope = sanitize(pause["scope"]) or "all DNS updates"
         expiry = format_expiry(pause["expires_at"], status["at"])
         age = age_of(pause["created_at"], status["at"])
-        text = f"PAUSED: {scope}, {sanitize(attribution(pause, age))}, {expiry}"
+        text = f"PAUSED: {scope}, {sanitize(format_attribution(pause, age))}, {expiry}"
         lines += paragraph(text, terminal)
     return lines
 
@@ -420,7 +420,7 @@ def _names_blocked_by_zone_errors(status: messages.Status) -> list[messages.Load
     ]
 
 
-def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
+def _zone_cell(zone: messages.Zone, status: messages.Status) -> Cell:
     now = status["at"]
     writer = None if status["role"] == "leader" else status["leader"]
     # Say why the zone's writes are blocked only if changes are pending or the zone has an error.
@@ -477,7 +477,7 @@ def _unhealthy_names_table(status: messages.Status, terminal: Terminal) -> list[
         symbol, tone = STATE_STYLE[lb["state"]]
         state_cell = (f"{terminal.symbol(symbol)} {lb['state']}", tone)
         counts = lb["endpoints"]
-        up_text = f"{up_count(lb['state'], counts['living'])} of {counts['total']}"
+        up_text = f"{format_up_count(lb['state'], counts['living'])} of {counts['total']}"
         dns_text = "?" if lb["published"] is None else str(len(lb["published"]))
         rows.append((lb["name"], state_cell, up_text, dns_text, lb["frozen"] or lb["sentence"]))
     lines = table(("NAME", "STATE", "UP", "IN DNS", "REASON"), rows, terminal)

@@ -19,9 +19,9 @@ from dnslbctl.text.display_terms import (
     RULE_LABELS,
     STATE_STYLE,
     RenderContext,
-    attribution,
     effective_state_suffix,
-    up_count,
+    format_attribution,
+    format_up_count,
     zone_label,
 )
 from dnslbctl.text.output import (
@@ -43,9 +43,9 @@ if TYPE_CHECKING:
     from dnslb.api import messages
     from dnslbctl.state.viewmodel import BalancerModel
 
-_OPEN_STATES = ("held", "failed", "applying", "pending")
+_UNFINISHED_STATES = ("held", "failed", "applying", "pending")
 _PAST_DECISIONS_MAX = 8
-_CHECKS_MAX = 4
+_CHECKS_SHOWN_MAX = 4
 
 
 def why_page(
@@ -68,7 +68,7 @@ def why_page(
     open_changes = [
         change
         for change in resp["changes"]
-        if change["state"] in _OPEN_STATES and not (is_past or is_rejected(change, rejected))
+        if change["state"] in _UNFINISHED_STATES and not (is_past or is_rejected(change, rejected))
     ]
     if open_changes:
         lines += ["", terminal.paint("changes in progress", "bold")]
@@ -182,8 +182,8 @@ def _summary_rows(report: messages.Why, now: str, *, is_past: bool) -> list[Sequ
     if served is not None:
         rows.insert(1, ("returned", (f"{address_list(served)} (across all name servers)", "warn")))
     rows += _source_rows(report)
-    if checks := [*dict.fromkeys(map(_check_pattern, report["endpoints"]))]:
-        rows.append(("check", address_list(checks, _CHECKS_MAX)))
+    if checks := [*dict.fromkeys(map(_check_url_template, report["endpoints"]))]:
+        rows.append(("check", address_list(checks, _CHECKS_SHOWN_MAX)))
     if writes := [change for change in report["changes"] if change["applied_at"]]:
         newest_write = max(writes, key=lambda change: change["applied_at"] or "")
         rows.append(("log", f"search for id={newest_write['id']}"))
@@ -194,11 +194,11 @@ def _summary_rows(report: messages.Why, now: str, *, is_past: bool) -> list[Sequ
     for pause in report["pauses"]:
         scope = pause["scope"] or "all DNS updates"
         expiry = format_expiry(pause["expires_at"], now)
-        rows.append(("paused", (f"{scope}, {attribution(pause)}, {expiry}", "warn")))
+        rows.append(("paused", (f"{scope}, {format_attribution(pause)}, {expiry}", "warn")))
     return rows
 
 
-def _check_pattern(endpoint: messages.Endpoint) -> str:
+def _check_url_template(endpoint: messages.Endpoint) -> str:
     """Return an endpoint's check with a placeholder for its address, such as `tcp://ADDRESS:25`."""
     address = endpoint["address"]
     host = f"[{address}]" if ":" in address else address
@@ -305,7 +305,7 @@ def balancer_lines(
     `delays_s` are its latest failover times.
     """
     head = balancer.head
-    up_text = f"  {up_count(head['state'], balancer.up_count)} of {len(balancer.rows)} up"
+    up_text = f"  {format_up_count(head['state'], balancer.up_count)} of {len(balancer.rows)} up"
     zone = sanitize(head["zone"] or "none")
     settings_text = f", min-published {head['min_published']}, ttl {head['ttl']} s, zone {zone}"
     lines: list[Line] = [

@@ -37,7 +37,7 @@ from dnslbctl.usage.raft_usage import (
     MULTI_PREFIX,
     RAFTADMIN_PREFIX,
     RaftUsageError,
-    help_lines,
+    command_list_lines,
     parse_raft_command,
 )
 
@@ -85,7 +85,7 @@ def run(argv: Sequence[str]) -> int:
         options, positionals = _parse_options([*argv])
         command, invocation = _parse_invocation(options, positionals)
     except _HelpRequested:
-        commands = help_lines(RAFTADMIN_PREFIX)
+        commands = command_list_lines(RAFTADMIN_PREFIX)
         sys.stderr.write("\n".join([_USAGE, *commands, ""]))
         return 2
     except RaftUsageError as error:
@@ -95,7 +95,7 @@ def run(argv: Sequence[str]) -> int:
         log(str(error))
         return 2
     try:
-        _invoke(command, invocation)
+        _invoke_command(command, invocation)
     except cli.UsageError as error:
         log(str(error))
         return 1
@@ -168,7 +168,7 @@ def _parse_invocation(flags: dict[str, str], positionals: list[str]) -> tuple[st
     return command, invocation
 
 
-def to_camel(word: str) -> str:
+def to_pascal(word: str) -> str:
     """Convert `add_voter`, `add-voter`, `add.voter` or `addVoter` to `AddVoter`."""
     for separator in "-. ":
         word = word.replace(separator, "_")
@@ -177,13 +177,13 @@ def to_camel(word: str) -> str:
 
 def canonical_command(command: str) -> str:
     """Return the canonical snake_case name of a command, or `command` itself if it is unknown."""
-    return next((name for name in COMMANDS if to_camel(name) == to_camel(command)), command)
+    return next((name for name in COMMANDS if to_pascal(name) == to_pascal(command)), command)
 
 
 # --------------------------------------------------------------------------------------- the call
 
 
-def _invoke(command: str, invocation: cli.Invocation) -> None:
+def _invoke_command(command: str, invocation: cli.Invocation) -> None:
     """Send the command, and log the call and the response as the Go raftadmin does.
 
     Raises `Failed` if there is no response, and `cli.UsageError` for a malformed address.
@@ -201,7 +201,7 @@ def _invoke(command: str, invocation: cli.Invocation) -> None:
         return
     fields = zip(COMMANDS[command], arguments, strict=True)
     request_text = to_protobuf_text([(name, _format_argument(name, text)) for name, text in fields])
-    log(f"Invoking {to_camel(command)}({request_text})")
+    log(f"Invoking {to_pascal(command)}({request_text})")
     is_two_step = command in ASYNC_COMMANDS and not invocation.has("--async")
     if is_two_step:
         # The Go raftadmin starts an operation and then awaits it by token. It discards that token
@@ -219,7 +219,7 @@ def _invoke(command: str, invocation: cli.Invocation) -> None:
             raise
         log(f"Response: {to_protobuf_text([('error', quote(str(error)))])}")
         return
-    log(f"Response: {to_protobuf_text(_response(command, reply['values']))}")
+    log(f"Response: {to_protobuf_text(_response_fields(command, reply['values']))}")
     if not streams.stdout_is_stderr():
         streams.print_lines(map(output.sanitize, reply["lines"]))
 
@@ -293,7 +293,7 @@ def _format_argument(name: str, argument: str) -> str:
     return argument.lstrip("0") if name == "previous_index" else quote(argument)
 
 
-def _response(command: str, values: Mapping[str, Any]) -> list[tuple[str, Any]]:
+def _response_fields(command: str, values: Mapping[str, Any]) -> list[tuple[str, Any]]:
     """Select the values of dnslb's response that the Go raftadmin's response also has."""
     if "operation_token" in values:
         return [("operation_token", quote(values["operation_token"]))]

@@ -33,12 +33,12 @@ def filter_endpoints(
     return [
         endpoint
         for endpoint in endpoints
-        if (not states or not _filter_states(endpoint).isdisjoint(states))
+        if (not states or not _matching_state_filters(endpoint).isdisjoint(states))
         and (not sites or (endpoint.get("site") or "").casefold() in sites)
     ]
 
 
-def _filter_states(endpoint: messages.Endpoint) -> set[str]:
+def _matching_state_filters(endpoint: messages.Endpoint) -> set[str]:
     """Return the --state values that match an endpoint: its health state and any override."""
     states: set[str] = {endpoint["state"]}
     if override := endpoint["override"]:

@@ -112,7 +112,7 @@ class BalancerModel:
         self._health_cache: tuple[int, list[float | None]] = (0, [])
         self._search_texts: list[str] = []
 
-    def update_head(self, head: messages.WatchLoadBalancer) -> None:
+    def update_lb_fields(self, head: messages.WatchLoadBalancer) -> None:
         """Update the load balancer's own fields, keeping its rows."""
         self.head = head
         self._urgency = None
@@ -226,7 +226,7 @@ class ViewModel:
         or a similar error.
         """
         if "row" in event:
-            self._to_row = _row_decoder(event["row"])
+            self._to_row = _make_row_decoder(event["row"])
             self.has_history = "history" in event["row"]
             self._drop_unrelated_events(event["events"])
         self.timestamp = event["at"]
@@ -250,7 +250,7 @@ class ViewModel:
                 for index, values in rows.items():
                     balancer.update_row(int(index), self._row(values))
         if "status" in event:
-            self._backfill_alerts()
+            self._backfill_alert_about()
         self.has_data = True
         return changed_parts
 
@@ -262,7 +262,7 @@ class ViewModel:
             if change["state"] in OPEN_STATES:
                 self._open_changes_by_lb.setdefault(change["name"], []).append(change)
 
-    def _backfill_alerts(self) -> None:
+    def _backfill_alert_about(self) -> None:
         """Add the `about` field to alerts from older daemons, which do not send it."""
         for alert in self.status["attention"]:
             if "about" not in alert:
@@ -289,7 +289,7 @@ class ViewModel:
             rows = head.pop("rows", None)
             balancer = self.lbs.get(name)
             if balancer is not None:
-                balancer.update_head(head)
+                balancer.update_lb_fields(head)
             if rows is not None and not (balancer and self._update_rows(balancer, rows)):
                 self.lbs[name] = BalancerModel(name, head, [self._row(values) for values in rows])
                 lists_changed = True
@@ -350,7 +350,7 @@ class ViewModel:
         """Return the latest failover times of this name or of all, the newest last."""
         return failover_times_s(change for change in self.changes if name in (None, change["name"]))
 
-    def dns_state(self, lb: str, row: EndpointRow) -> str:
+    def describe_dns_state(self, lb: str, row: EndpointRow) -> str:
         """Return whether the endpoint's address is in DNS, in words."""
         if self.lbs[lb].head["published"] is None:
             return "DNS state unknown"
@@ -434,7 +434,7 @@ def _up_fraction(series: list[tuple[str, int]], index: int) -> float | None:
     return n_up / sum([weight for _, weight in samples])
 
 
-def _row_decoder(column_names: list[str]) -> Callable[[list[Any]], EndpointRow]:
+def _make_row_decoder(column_names: list[str]) -> Callable[[list[Any]], EndpointRow]:
     """Return a function that converts a list of values with these field names to an `EndpointRow`.
 
     The daemon may send additional fields, in any order. Older daemons omit the newest fields.

@@ -75,7 +75,7 @@ def describe_override(override: messages.EndpointOverride | messages.StandingOrd
     return f"{OVERRIDE_LABELS[override['kind']]} by {override['by']}, {expiry}"
 
 
-def attribution(
+def format_attribution(
     command: messages.Pause | messages.EndpointOverride | messages.StandingOrder, age: str = ""
 ) -> str:
     """Describe who set an override and why, such as `by kim 5m ago (reason "disk swap")`."""
@@ -96,7 +96,7 @@ def override_target(override: messages.StandingOrder) -> str:
     return override.get("label", override["subject"])
 
 
-def match_note(override: messages.StandingOrder) -> str:
+def unmatched_note(override: messages.StandingOrder) -> str:
     """Return the note that follows the subject of an override that matches no endpoint, or ""."""
     return " (matches nothing)" if override.get("unmatched") else ""
 
@@ -109,7 +109,7 @@ def shared_addresses(
     return {key for key, count in counts.items() if count > 1}
 
 
-def up_count(state: str, up_total: int) -> str:
+def format_up_count(state: str, up_total: int) -> str:
     """Format how many endpoints of a load balancer are up.
 
     If none is up and the state is unknown, return "?", because 0 would suggest an outage.

@@ -6,12 +6,12 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
-from dnslbctl.text.output import record_value, sanitize, time_left
+from dnslbctl.text.output import format_time_left, record_value, sanitize
 
 if TYPE_CHECKING:
     from dnslb.api import messages
 
-FAILOVERS_MAX = 15
+FAILOVER_SAMPLES_MAX = 15
 
 
 def failover_times_s(changes: Iterable[messages.Change]) -> list[float]:
@@ -21,7 +21,7 @@ def failover_times_s(changes: Iterable[messages.Change]) -> list[float]:
         for change in changes
         if (seconds := change.get("failover_seconds")) is not None
     )
-    return [seconds for _, seconds in samples[-FAILOVERS_MAX:]]
+    return [seconds for _, seconds in samples[-FAILOVER_SAMPLES_MAX:]]
 
 
 def describe_cached_failures(changes: Iterable[messages.Change], now_s: float) -> str:
@@ -42,6 +42,6 @@ def describe_cached_failures(changes: Iterable[messages.Change], now_s: float) -
     if not entries:
         return ""
     last_expiry_s, (name, address) = entries[-1]
-    wait_text = time_left(last_expiry_s - now_s)
+    wait_text = format_time_left(last_expiry_s - now_s)
     subject = f"{len(entries):,} withdrawn addresses" if len(entries) > 1 else record_value(address)
     return f"resolvers may still return {subject} for up to {wait_text} (TTL of {sanitize(name)})"

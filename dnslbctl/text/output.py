@@ -31,7 +31,7 @@ _SYMBOLS = {
     "open": ("▾", "v"),
 }
 """Each symbol in Unicode and in ASCII."""
-_FLEXIBLE_WIDTH_MIN = 28
+_LAST_COLUMN_WIDTH_MIN = 28
 
 
 class Terminal:
@@ -136,7 +136,7 @@ def short_duration(seconds: float) -> str:
     return f"{whole_s // 3600}h" if whole_s < 172_800 else f"{whole_s // 86400}d"
 
 
-def time_left(seconds: float) -> str:
+def format_time_left(seconds: float) -> str:
     """Format a countdown, with two units where `short_duration` would show 1h59m as `1h`."""
     return short_duration(seconds) if seconds < 100 else duration_text(seconds)
 
@@ -255,7 +255,7 @@ def table(
     widths = [max(display_width(row[i][0]) for row in all_rows) for i in range(fixed_count)]
     used = indent + sum(widths) + 2 * fixed_count
     left = (terminal.width - used) if terminal.width else 10**9
-    if titles and left < _FLEXIBLE_WIDTH_MIN:
+    if titles and left < _LAST_COLUMN_WIDTH_MIN:
         texts = [row[fixed_count][0] for row in cell_rows]
         if not any(texts) or max(map(display_width, [*texts, titles[-1][0]])) > left:
             # Omit the title of the last column, because its text is printed below each row.
@@ -282,7 +282,7 @@ def _row_lines(
 ) -> Iterator[str]:
     """Yield a table row: ``prefix``, which is ``col`` columns wide, and the wrapped last cell."""
     text, tone = last_cell
-    if room >= _FLEXIBLE_WIDTH_MIN or display_width(text) <= room:
+    if room >= _LAST_COLUMN_WIDTH_MIN or display_width(text) <= room:
         text_lines = wrap(text, room) if terminal.width else [text]
         margin = " " * col
     else:  # The last column does not fit beside the others, so print it below them.

@@ -64,7 +64,7 @@ MULTI_PREFIX = "multi:///"
 DNSLBCTL_PREFIX = "dnslbctl raft"
 DESTRUCTIVE_COMMANDS = ("apply_log", "demote_voter", "remove_server", "shutdown")
 """Destructive commands, which dnslbctl runs only after confirmation or with --yes."""
-OFFLINE_HINT = (
+RECOVER_OFFLINE_HINT = (
     "recover works offline: stop the member, then run on its host: dnslb raft recover --config FILE"
 )
 
@@ -90,7 +90,7 @@ def _help_lines_for(usage: str, text: str) -> list[str]:
     return [f"usage: {DNSLBCTL_PREFIX} {usage}", "", f"{text[0].upper()}{text[1:]}."]
 
 
-def help_for(command: str) -> list[str]:
+def command_help_lines(command: str) -> list[str]:
     """Return the lines of `dnslbctl raft COMMAND --help`."""
     if command == "snapshot save":
         return [*_help_lines_for(SAVE_USAGE, SAVE_HELP), *_example("snapshot save dnslb.snapshot")]
@@ -111,7 +111,7 @@ def _example(arguments: str) -> list[str]:
     return ["", "example:", f"  {DNSLBCTL_PREFIX} {arguments}"]
 
 
-def help_lines(program: str = DNSLBCTL_PREFIX) -> list[str]:
+def command_list_lines(program: str = DNSLBCTL_PREFIX) -> list[str]:
     """Return the list of Raft commands for the help of `dnslbctl raft` or `raftadmin`."""
     rows = [(usage_of(command, program), HELP[command]) for command in COMMANDS]
     if program == DNSLBCTL_PREFIX:
@@ -137,7 +137,7 @@ def parse_raft_command(argv: list[str], program: str) -> tuple[str, list[str]]:
         raise RaftUsageError(f"Usage: {program} <command> <args...>\nCommands: {commands}{hint}")
     command, arguments = canonical_name(argv[0]), argv[1:]
     if command == "recover":
-        raise RaftUsageError(OFFLINE_HINT)
+        raise RaftUsageError(RECOVER_OFFLINE_HINT)
     if (argument_names := COMMANDS.get(command)) is None:
         commands = ", ".join(sorted(COMMANDS))
         raise RaftUsageError(f"Unknown command {command!r}\nCommands: {commands}")

@@ -8,7 +8,7 @@ from dnslb.advice.response_origin import PassingCheck, summarize_origins
 from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.response_origin import OriginNote
-from dnslb.sources.prober.checks.web.http import request_target
+from dnslb.sources.prober.checks.web.http import fill_unique_query
 
 
 @pytest.mark.parametrize(
@@ -52,5 +52,5 @@ def test_login_of_the_web_server_gets_advice_on_credentials(
 
 
 def test_only_a_path_with_the_unique_parameter_changes_between_requests() -> None:
-    assert request_target("/?a&dnslb-unique") != request_target("/?a&dnslb-unique")
-    assert request_target("/dnslb-unique") == "/dnslb-unique"
+    assert fill_unique_query("/?a&dnslb-unique") != fill_unique_query("/?a&dnslb-unique")
+    assert fill_unique_query("/dnslb-unique") == "/dnslb-unique"

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.agent.upstream import Upstream, UpstreamError
+from dnslb.agent.upstream import UpstreamClient, UpstreamError
 from dnslb.net.listeners import bound_port, open_tcp_listeners
 from dnslb.net.tls import TlsFiles, TlsListener, client_context, server_context
 from tests.doubles.pki import Authority
@@ -26,13 +26,13 @@ class UpstreamFactory:
         self.untrusted_authority = Authority(directory / "stranger")
         self.server_files = self.authority.issue("127.0.0.1", name="server")
         self.agent_files = self.authority.issue(common_name="fra-1")
-        self.upstreams: list[Upstream] = []
+        self.upstreams: list[UpstreamClient] = []
 
     def make_upstream(
         self, url: str, tls_files: TlsFiles | None = None, *, timeout_s: float = WAIT_TIMEOUT_S
-    ) -> Upstream:
+    ) -> UpstreamClient:
         tls_context = client_context(tls_files or self.agent_files)
-        upstream = Upstream(url, "fra-1", lambda: tls_context, timeout_s=timeout_s)
+        upstream = UpstreamClient(url, "fra-1", lambda: tls_context, timeout_s=timeout_s)
         self.upstreams.append(upstream)
         return upstream
 
@@ -68,7 +68,7 @@ async def start_tls_server(
     return f"https://127.0.0.1:{bound_port(listener)}/"
 
 
-async def expect_failure(upstream: Upstream) -> tuple[str, bool]:
+async def expect_fetch_failure(upstream: UpstreamClient) -> tuple[str, bool]:
     """Return the error message without the URL, and whether the upstream was reached."""
     with pytest.raises(UpstreamError) as exc_info:
         await upstream.fetch_monitors()

@@ -10,8 +10,8 @@ from typing import Any
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from dnslb.agent.agent import HealthAgent, ResolutionError, ResolvedUpstream, UpstreamSession
-from dnslb.agent.upstream import MonitorListResponse, Upstream, UpstreamError
+from dnslb.agent.agent import HealthAgent, ResolutionError, UpstreamSession, UpstreamSessionGroup
+from dnslb.agent.upstream import MonitorListResponse, UpstreamClient, UpstreamError
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
@@ -29,7 +29,7 @@ def fail_on_connect() -> ssl.SSLContext:
     raise AssertionError("no connection is made here")
 
 
-class ScriptedUpstream(Upstream):
+class ScriptedUpstream(UpstreamClient):
     """An in-memory upstream. If ``failure_message`` is set, every request fails with it. Times
     are trio's.
     """
@@ -42,11 +42,11 @@ class ScriptedUpstream(Upstream):
         self.post_delay_s = 0.0
         self.fetch_times: list[float] = []
         self.posts: list[tuple[float, list[dict[str, Any]]]] = []
-        self.rich_flags: list[bool] = []
+        self.is_rich_per_post: list[bool] = []
         self.is_closed = False
-        self.announce(*monitors)
+        self.set_monitors(*monitors)
 
-    def announce(self, *monitors: Monitor) -> None:
+    def set_monitors(self, *monitors: Monitor) -> None:
         wire_monitors = WireMonitors(MonitorList(monitors, tuple(range(len(monitors)))))
         self.monitor_list_body = (
             wire_monitors.rich_body if self.is_rich else wire_monitors.legacy_body
@@ -62,7 +62,7 @@ class ScriptedUpstream(Upstream):
         await trio.sleep(self.post_delay_s)
         self._maybe_fail(self.failure_message or self.post_failure_message)
         self.posts.append((trio.current_time(), json.loads(body)))
-        self.rich_flags.append(rich)
+        self.is_rich_per_post.append(rich)
 
     def _maybe_fail(self, failure_message: str | None) -> None:
         if failure_message is not None:
@@ -152,11 +152,11 @@ class AgentHarness:
         )
 
 
-def resolved_upstream_for(session: UpstreamSession) -> ResolvedUpstream:
-    return ResolvedUpstream(
+def resolved_upstream_for(session: UpstreamSession) -> UpstreamSessionGroup:
+    return UpstreamSessionGroup(
         session.name,
         lambda _: session,
-        resolve=ScriptedResolver("192.0.2.1"),
+        resolve_host=ScriptedResolver("192.0.2.1"),
         get_jitter=lambda: 1.0,
     )
 

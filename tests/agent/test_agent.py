@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.agent.agent import POST_GAP_S
+from dnslb.agent.agent import POST_INTERVAL_S_MIN
 from tests.agent.scripted import (
     IPV6_MONITOR,
     MONITOR_1,
@@ -97,7 +97,7 @@ async def test_changes_in_quick_succession_go_out_together(
         await agent_run.source.report_votes(vote_letters)
     await trio.sleep(1)
     assert upstream.posted_votes == ["U-", "DD"]
-    assert upstream.posts[1][0] - upstream.posts[0][0] == pytest.approx(POST_GAP_S)
+    assert upstream.posts[1][0] - upstream.posts[0][0] == pytest.approx(POST_INTERVAL_S_MIN)
 
 
 async def test_the_newest_replaces_what_was_queued_behind_a_slow_post(
@@ -132,7 +132,7 @@ async def test_a_changed_list_changes_what_is_checked_and_the_order_of_posts(
     upstream = ScriptedUpstream("a", MONITOR_1, MONITOR_2)
     agent_run = await start_agent(upstream, sync_interval_s=5.0)
     await agent_run.source.report_votes("UD")
-    upstream.announce(MONITOR_2, MONITOR_1)
+    upstream.set_monitors(MONITOR_2, MONITOR_1)
     await trio.sleep(6)
     assert agent_run.source.monitor_lists[-1].monitors == (MONITOR_2, MONITOR_1)
     # Known results are sent in the new order at once, before any new check.
@@ -145,7 +145,7 @@ async def test_a_new_monitor_is_blank_until_it_was_checked(
     upstream = ScriptedUpstream("a", MONITOR_1)
     agent_run = await start_agent(upstream, sync_interval_s=5.0)
     await agent_run.source.report_votes("U")
-    upstream.announce(MONITOR_2, MONITOR_1)
+    upstream.set_monitors(MONITOR_2, MONITOR_1)
     await trio.sleep(6)
     await agent_run.source.report_votes("DU")
     assert upstream.posted_votes == ["U", "-U", "DU"]
@@ -157,7 +157,7 @@ async def test_rich_format_list_gets_rich_format_report(
     upstream = ScriptedUpstream("a", MONITOR_1, IPV6_MONITOR, is_rich=True)
     agent_run = await start_agent(upstream)
     await agent_run.source.report_votes("UD")
-    assert upstream.rich_flags == [True]
+    assert upstream.is_rich_per_post == [True]
     assert [status["id"] for status in upstream.posts[0][1]] == [MONITOR_1.id, IPV6_MONITOR.id]
 
 

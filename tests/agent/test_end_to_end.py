@@ -14,11 +14,11 @@ import trio
 from dnslb.agent.agent import (
     HealthAgent,
     HostResolver,
-    ResolvedUpstream,
     UpstreamSession,
+    UpstreamSessionGroup,
     resolve_host,
 )
-from dnslb.agent.upstream import Upstream
+from dnslb.agent.upstream import UpstreamClient
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
@@ -29,7 +29,7 @@ from dnslb.net.tls import client_context
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.receiver.receiver import HealthdReceiver
-from tests.doubles.healthd import GoHealthd
+from tests.doubles.healthd import FakeGoHealthd
 from tests.doubles.pki import Authority
 from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober.endpoints import make_responder, run_endpoint
@@ -59,7 +59,7 @@ class AgentPipeline:
         self.authority = Authority(directory)
         self.clock = Clock()
         self.alerts = ActiveAlerts(lambda: 0.0, lambda: None)
-        self.server_files = self.authority.issue("127.0.0.1", name="server")
+        self.server_tls_files = self.authority.issue("127.0.0.1", name="server")
         self.reports: list[Report] = []
         self._report_event = trio.Event()
 
@@ -67,8 +67,8 @@ class AgentPipeline:
         return HealthdReceiver(
             host=host,
             port=port,
-            tls_files=self.server_files,
-            get_agents=lambda: {"fra-1"},
+            tls_files=self.server_tls_files,
+            get_agent_names=lambda: {"fra-1"},
             clock=self.clock,
             alerts=self.alerts,
         )
@@ -76,7 +76,7 @@ class AgentPipeline:
     def make_session(self, url: str, address: str | None = None) -> UpstreamSession:
         tls_context = client_context(self.authority.issue(common_name="fra-1"))
         return UpstreamSession(
-            Upstream(url, "fra-1", lambda: tls_context, address=address), interval_s=0.1
+            UpstreamClient(url, "fra-1", lambda: tls_context, address=address), interval_s=0.1
         )
 
     def make_agent(self, *urls: str, **options: Any) -> HealthAgent:
@@ -87,13 +87,14 @@ class AgentPipeline:
             prober,
             self.clock,
             recheck_if_up=prober.recheck_if_up,
-            recheck=prober.recheck,
+            force_recheck=prober.recheck,
             **options,
         )
 
-    def agent_for_upstreams(self, *urls: str, resolve: HostResolver = resolve_host) -> HealthAgent:
+    def make_fan_out_agent(self, *urls: str, resolve: HostResolver = resolve_host) -> HealthAgent:
         resolved_upstreams = [
-            ResolvedUpstream(url, partial(self.make_session, url), resolve=resolve) for url in urls
+            UpstreamSessionGroup(url, partial(self.make_session, url), resolve_host=resolve)
+            for url in urls
         ]
         prober = Prober("fra-1", clock=self.clock)
         return HealthAgent(
@@ -184,7 +185,7 @@ async def test_what_another_agent_sees_fail_is_checked_at_once(
             agent = (
                 pipeline.make_agent(url)
                 if upstream_mode == "first"
-                else pipeline.agent_for_upstreams(url)
+                else pipeline.make_fan_out_agent(url)
             )
             nursery.start_soon(agent.run)
             await pipeline.wait_votes(UP)
@@ -250,8 +251,8 @@ async def test_go_healthd_receives_reports_in_legacy_format(
 ) -> None:
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with endpoint() as up_server, endpoint() as failing_server:
-            healthd = GoHealthd(
-                pipeline.server_files,
+            healthd = FakeGoHealthd(
+                pipeline.server_tls_files,
                 [
                     f"tcp://127.0.0.1:{up_server.port}",
                     "none://192.0.2.1:1",
@@ -262,9 +263,9 @@ async def test_go_healthd_receives_reports_in_legacy_format(
             await nursery.start(healthd.serve)
             agent = pipeline.make_agent(healthd.url, sync_interval_s=0.3, keep_alive_s=0.2)
             nursery.start_soon(agent.run)
-            await healthd.wait_statuses("fra-1", True, True, True, True)
+            await healthd.wait_for_statuses("fra-1", True, True, True, True)
             await failing_server.close()
-            statuses = await healthd.wait_statuses("fra-1", True, True, False, True)
+            statuses = await healthd.wait_for_statuses("fra-1", True, True, False, True)
             assert statuses[0] == {
                 "IP": "127.0.0.1",
                 "Port": up_server.port,
@@ -276,14 +277,14 @@ async def test_go_healthd_receives_reports_in_legacy_format(
             assert "refused" in statuses[2]["Message"]
             # Kept alive without a change, and the list fetched again and again.
             post_count, fetch_count = len(healthd.posts_by_agent["fra-1"]), healthd.fetch_count
-            await healthd.wait_posts("fra-1", post_count + 3)
+            await healthd.wait_for_posts("fra-1", post_count + 3)
             while healthd.fetch_count < fetch_count + 2:
                 await healthd.request_event.wait()
             healthd.monitors = [
                 f"tcp://127.0.0.1:{failing_server.port}",
                 f"tcp://127.0.0.1:{up_server.port}",
             ]
-            await healthd.wait_statuses("fra-1", False, True)
+            await healthd.wait_for_statuses("fra-1", False, True)
     assert healthd.refusals == []
     nursery.cancel_scope.cancel()
 
@@ -294,15 +295,15 @@ async def test_second_upstream_takes_over_while_the_first_fails(
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with endpoint() as failing_server:
             monitors = [f"tcp://127.0.0.1:{failing_server.port}"]
-            primary = GoHealthd(pipeline.server_files, monitors)
-            secondary = GoHealthd(pipeline.server_files, monitors)
+            primary = FakeGoHealthd(pipeline.server_tls_files, monitors)
+            secondary = FakeGoHealthd(pipeline.server_tls_files, monitors)
             await nursery.start(primary.serve)
             await nursery.start(secondary.serve)
             nursery.start_soon(pipeline.make_agent(primary.url, secondary.url).run)
-            await primary.wait_statuses("fra-1", True)
+            await primary.wait_for_statuses("fra-1", True)
             primary.failure_status = 500
             await failing_server.close()
-            await secondary.wait_statuses("fra-1", False)
+            await secondary.wait_for_statuses("fra-1", False)
     assert primary.posts_by_agent["fra-1"][-1][0]["Healthy"]
     nursery.cancel_scope.cancel()
 
@@ -314,18 +315,20 @@ async def test_mode_all_reports_to_every_upstream(
     await receiver.open()
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with endpoint() as failing_server:
-            healthd = GoHealthd(pipeline.server_files, [f"tcp://127.0.0.1:{failing_server.port}"])
+            healthd = FakeGoHealthd(
+                pipeline.server_tls_files, [f"tcp://127.0.0.1:{failing_server.port}"]
+            )
             await nursery.start(healthd.serve)
             watchable_monitors = Watchable(
                 MonitorList((failing_server.monitor(interval_s=0.1),), (0,))
             )
             nursery.start_soon(receiver.run, pipeline.deliver, watchable_monitors)
             urls = (healthd.url, f"https://127.0.0.1:{receiver.port}/")
-            nursery.start_soon(pipeline.agent_for_upstreams(*urls).run)
-            await healthd.wait_statuses("fra-1", True)
+            nursery.start_soon(pipeline.make_fan_out_agent(*urls).run)
+            await healthd.wait_for_statuses("fra-1", True)
             await pipeline.wait_votes(UP)
             await failing_server.close()
-            await healthd.wait_statuses("fra-1", False)
+            await healthd.wait_for_statuses("fra-1", False)
             await pipeline.wait_votes(DOWN)
     assert healthd.refusals == []
     nursery.cancel_scope.cancel()
@@ -335,7 +338,7 @@ async def test_mode_all_reports_to_every_address_of_a_host(
     pipeline: AgentPipeline, nursery: trio.Nursery
 ) -> None:
     """Two receivers at one port of two addresses; certificates name the host alone."""
-    pipeline.server_files = pipeline.authority.issue("lb.example.org", name="service")
+    pipeline.server_tls_files = pipeline.authority.issue("lb.example.org", name="service")
     first_receiver = pipeline.make_receiver()
     await first_receiver.open()
     second_receiver = pipeline.make_receiver("127.0.0.2", first_receiver.port)
@@ -373,7 +376,7 @@ async def test_mode_all_reports_to_every_address_of_a_host(
             start_receiver(first_receiver, "first")
             start_receiver(second_receiver, "second")
             url = f"https://lb.example.org:{first_receiver.port}/"
-            nursery.start_soon(pipeline.agent_for_upstreams(url, resolve=resolve).run)
+            nursery.start_soon(pipeline.make_fan_out_agent(url, resolve=resolve).run)
             await wait_reported({"first": UP, "second": UP})
             await failing_server.close()
             await wait_reported({"first": DOWN, "second": DOWN})
@@ -393,8 +396,8 @@ async def test_a_receiver_that_starts_late_is_found(
             receiver = HealthdReceiver(
                 host="127.0.0.1",
                 port=port_holder.port,
-                tls_files=pipeline.server_files,
-                get_agents=lambda: {"fra-1"},
+                tls_files=pipeline.server_tls_files,
+                get_agent_names=lambda: {"fra-1"},
                 clock=pipeline.clock,
                 alerts=pipeline.alerts,
             )

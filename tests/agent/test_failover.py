@@ -134,7 +134,7 @@ async def test_report_format_follows_current_upstream(
     await agent_run.source.report_votes("DD")
     await trio.sleep(1)
     await agent_run.source.report_votes("D")
-    assert (primary.rich_flags, secondary.rich_flags) == ([True], [False])
+    assert (primary.is_rich_per_post, secondary.is_rich_per_post) == ([True], [False])
     assert secondary.posted_votes == ["D"]
 
 

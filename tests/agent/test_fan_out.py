@@ -16,8 +16,8 @@ from dnslb.agent.agent import (
     MISSED_LOOKUPS_MAX,
     RESOLVE_INTERVAL_S,
     ResolutionError,
-    ResolvedUpstream,
     UpstreamSession,
+    UpstreamSessionGroup,
     resolve_host,
 )
 from tests.agent.scripted import (
@@ -32,15 +32,15 @@ from tests.agent.scripted import (
 IP_A, IP_B, IP_C = "10.1.0.1", "10.1.0.2", "10.1.0.3"
 
 
-class Replicas:
+class UpstreamReplicas:
     """The upstreams behind one name, each created when the agent first connects to its address."""
 
     def __init__(self, *addresses: str) -> None:
         self.resolver = ScriptedResolver(*addresses)
         self.upstreams_by_address: dict[str, list[ScriptedUpstream]] = defaultdict(list)
         self.failing_addresses: set[str] = set()
-        self.resolved_upstream = ResolvedUpstream(
-            "https://lb/", self._open_session, resolve=self.resolver, get_jitter=lambda: 1.0
+        self.resolved_upstream = UpstreamSessionGroup(
+            "https://lb/", self._open_session, resolve_host=self.resolver, get_jitter=lambda: 1.0
         )
 
     def _open_session(self, address: str) -> UpstreamSession:
@@ -67,7 +67,7 @@ def logged_warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
 async def test_reports_are_posted_to_every_address(
     start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(IP_A, IP_B, IP_A)
+    replicas = UpstreamReplicas(IP_A, IP_B, IP_A)
     agent_run = await start_agent(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     await trio.sleep(1)
@@ -88,7 +88,7 @@ async def test_reports_are_posted_to_every_address(
 async def test_new_address_gets_reports_after_next_lookup(
     start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(IP_A)
+    replicas = UpstreamReplicas(IP_A)
     agent_run = await start_agent(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     replicas.resolver.addresses = (IP_A, IP_B)
@@ -104,7 +104,7 @@ async def test_new_address_gets_reports_after_next_lookup(
 async def test_address_removed_from_dns_stops_getting_reports(
     start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(IP_A, IP_B)
+    replicas = UpstreamReplicas(IP_A, IP_B)
     agent_run = await start_agent(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     replicas.resolver.addresses = (IP_A,)
@@ -128,7 +128,7 @@ async def test_address_removed_from_dns_stops_getting_reports(
 async def test_address_missing_from_one_response_is_kept(
     start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(IP_A, IP_B)
+    replicas = UpstreamReplicas(IP_A, IP_B)
     await start_agent(groups=[replicas.resolved_upstream])
     for _ in range(4):
         for addresses in ((IP_A,), (IP_A, IP_B)):
@@ -142,7 +142,7 @@ async def test_address_missing_from_one_response_is_kept(
 async def test_failing_address_is_dropped_after_two_responses_without_it(
     start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(IP_A, IP_B)
+    replicas = UpstreamReplicas(IP_A, IP_B)
     replicas.failing_addresses = {IP_B}
     await start_agent(groups=[replicas.resolved_upstream])
     replicas.resolver.addresses = (IP_A,)
@@ -155,7 +155,7 @@ async def test_failing_address_is_dropped_after_two_responses_without_it(
 async def test_a_failing_resolver_keeps_the_last_addresses(
     start_agent: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    replicas = Replicas(IP_A, IP_B)
+    replicas = UpstreamReplicas(IP_A, IP_B)
     agent_run = await start_agent(groups=[replicas.resolved_upstream])
     replicas.resolver.failure_message = "name or service not known"
     await trio.sleep(20 * RESOLVE_INTERVAL_S)
@@ -179,7 +179,7 @@ async def test_a_failing_resolver_keeps_the_last_addresses(
 async def test_unresolvable_name_is_retried_until_it_resolves(
     start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(IP_A)
+    replicas = UpstreamReplicas(IP_A)
     replicas.resolver.failure_message = "name or service not known"
     agent_run = await start_agent(groups=[replicas.resolved_upstream])
     assert agent_run.agent.status_line().endswith("not known); no reports are sent meanwhile")
@@ -196,7 +196,7 @@ async def test_unresolvable_name_is_retried_until_it_resolves(
 async def test_failing_upstream_triggers_early_rate_limited_lookup(
     start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(IP_A, IP_B)
+    replicas = UpstreamReplicas(IP_A, IP_B)
     agent_run = await start_agent(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
     await trio.sleep(LOOKUP_INTERVAL_S_MIN + 1)
@@ -222,7 +222,7 @@ async def test_failing_upstream_triggers_early_rate_limited_lookup(
 async def test_each_address_has_a_back_off_of_its_own(
     start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(IP_A, IP_B)
+    replicas = UpstreamReplicas(IP_A, IP_B)
     replicas.failing_addresses = {IP_A}
     agent_run = await start_agent(groups=[replicas.resolved_upstream])
     await agent_run.source.report_votes("U")
@@ -240,7 +240,7 @@ async def test_the_number_of_addresses_is_bounded(
     start_agent: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     addresses = [f"10.2.0.{i}" for i in range(ADDRESSES_MAX + 3)]
-    replicas = Replicas(*addresses)
+    replicas = UpstreamReplicas(*addresses)
     agent_run = await start_agent(groups=[replicas.resolved_upstream])
     # The same addresses in another order change nothing.
     replicas.resolver.addresses = tuple(reversed(addresses))
@@ -263,9 +263,9 @@ async def test_the_number_of_addresses_is_bounded(
 async def test_monitors_announced_only_by_removed_address_are_dropped(
     start_agent: StartAgent, autojump_clock: MockClock
 ) -> None:
-    replicas = Replicas(IP_A, IP_B)
+    replicas = UpstreamReplicas(IP_A, IP_B)
     agent_run = await start_agent(groups=[replicas.resolved_upstream], sync_interval_s=5.0)
-    replicas.upstream_at(IP_B).announce(MONITOR_1, MONITOR_2)
+    replicas.upstream_at(IP_B).set_monitors(MONITOR_1, MONITOR_2)
     await trio.sleep(6)
     assert agent_run.source.monitor_lists[-1].monitors == (MONITOR_1, MONITOR_2)
     replicas.resolver.addresses = (IP_A,)
@@ -275,7 +275,7 @@ async def test_monitors_announced_only_by_removed_address_are_dropped(
 
 
 async def test_shutdown_closes_connections_to_all_addresses(autojump_clock: MockClock) -> None:
-    replicas = Replicas(IP_A, IP_B)
+    replicas = UpstreamReplicas(IP_A, IP_B)
     agent_run = AgentHarness(groups=[replicas.resolved_upstream])
     with trio.move_on_after(5):
         await agent_run.agent.run()

@@ -16,9 +16,9 @@ import pytest
 import trio
 
 from dnslb import __version__
-from dnslb.agent.main import run, warn_of_expiry
+from dnslb.agent.main import run, warn_of_cert_expiry
 from dnslb.net.tls import TlsFiles
-from tests.doubles.healthd import GoHealthd
+from tests.doubles.healthd import FakeGoHealthd
 from tests.doubles.pki import Authority
 from tests.patience import WAIT_TIMEOUT_S
 
@@ -78,7 +78,7 @@ async def test_signal_stops_agent_with_exit_code_0(
     tmp_path: Path, nursery: trio.Nursery, signum: signal.Signals
 ) -> None:
     authority = Authority(tmp_path)
-    healthd = GoHealthd(authority.issue("127.0.0.1", name="server"), ["none://192.0.2.1:80"])
+    healthd = FakeGoHealthd(authority.issue("127.0.0.1", name="server"), ["none://192.0.2.1:80"])
     await nursery.start(healthd.serve)
     arguments = agent_flags(authority.issue(common_name="fra-1"), healthd.url)
     notify_socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -102,7 +102,7 @@ async def test_signal_stops_agent_with_exit_code_0(
     )
     try:
         with trio.fail_after(WAIT_TIMEOUT_S):
-            await healthd.wait_statuses("fra-1", True)
+            await healthd.wait_for_statuses("fra-1", True)
             process.send_signal(signum)
             assert await process.wait() == 0
             assert process.stderr is not None
@@ -183,5 +183,5 @@ async def test_expiring_client_certificate_is_logged_daily(
     caplog: pytest.LogCaptureFixture, autojump_clock: object
 ) -> None:
     with trio.move_on_after(1.5 * 86_400):
-        await warn_of_expiry(Mock(expiring_client_certificates={"/a.pem": 0.0}))
+        await warn_of_cert_expiry(Mock(expiring_client_certificates={"/a.pem": 0.0}))
     assert caplog.text.count("/a.pem has the expiry date 1970-01-01") == 2

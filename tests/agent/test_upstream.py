@@ -10,7 +10,12 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.agent.upstream import RESPONSE_BYTES_MAX, MonitorListResponse, Upstream, UpstreamError
+from dnslb.agent.upstream import (
+    RESPONSE_BYTES_MAX,
+    MonitorListResponse,
+    UpstreamClient,
+    UpstreamError,
+)
 from dnslb.net.http.messages import Response, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp_listeners
@@ -19,10 +24,10 @@ from dnslb.sources.receiver.codec import MONITORS_MEDIA_TYPE
 from tests.agent.loopback import (
     DISCONNECTED_MESSAGE,
     UpstreamFactory,
-    expect_failure,
+    expect_fetch_failure,
     start_tls_server,
 )
-from tests.doubles.healthd import GoHealthd
+from tests.doubles.healthd import FakeGoHealthd
 
 
 @pytest.fixture
@@ -31,8 +36,8 @@ def upstream_factory(tmp_path: Path) -> UpstreamFactory:
 
 
 @pytest.fixture
-async def healthd(upstream_factory: UpstreamFactory, nursery: trio.Nursery) -> GoHealthd:
-    server = GoHealthd(upstream_factory.server_files, ["tcp://10.0.0.1:80"])
+async def healthd(upstream_factory: UpstreamFactory, nursery: trio.Nursery) -> FakeGoHealthd:
+    server = FakeGoHealthd(upstream_factory.server_files, ["tcp://10.0.0.1:80"])
     await nursery.start(server.serve)
     return server
 
@@ -41,7 +46,7 @@ async def healthd(upstream_factory: UpstreamFactory, nursery: trio.Nursery) -> G
 
 
 async def test_list_and_post_with_a_go_healthd(
-    upstream_factory: UpstreamFactory, healthd: GoHealthd
+    upstream_factory: UpstreamFactory, healthd: FakeGoHealthd
 ) -> None:
     upstream = upstream_factory.make_upstream(healthd.url)
     assert await upstream.fetch_monitors() == MonitorListResponse(
@@ -102,8 +107,8 @@ async def test_pinned_address_does_not_affect_sni_or_host_header(
     port = bound_port(listener)
     agent_context = client_context(upstream_factory.agent_files)
 
-    def make_upstream(url: str) -> Upstream:
-        return Upstream(url, "fra-1", lambda: agent_context, address="127.0.0.2")
+    def make_upstream(url: str) -> UpstreamClient:
+        return UpstreamClient(url, "fra-1", lambda: agent_context, address="127.0.0.2")
 
     matching_upstream = make_upstream(f"https://lb.example.org:{port}/")
     await matching_upstream.fetch_monitors()
@@ -119,7 +124,7 @@ async def test_pinned_address_does_not_affect_sni_or_host_header(
 
 
 async def test_a_proxy_in_the_environment_is_not_used(
-    upstream_factory: UpstreamFactory, healthd: GoHealthd, monkeypatch: pytest.MonkeyPatch
+    upstream_factory: UpstreamFactory, healthd: FakeGoHealthd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:1")
     monkeypatch.setenv("ALL_PROXY", "http://127.0.0.1:1")
@@ -146,7 +151,7 @@ async def test_renewed_client_certificate_is_used_for_later_requests(
     reloading_context = ReloadingContext(
         upstream_factory.agent_files, client_context, on_problem=lambda error: None
     )
-    upstream = Upstream(url, "fra-1", reloading_context.context)
+    upstream = UpstreamClient(url, "fra-1", reloading_context.context)
     await upstream.fetch_monitors()
     await upstream.fetch_monitors()
     upstream_factory.authority.issue(common_name="fra-1")
@@ -193,7 +198,7 @@ async def test_a_fresh_connection_that_is_closed_is_a_failure(
     upstream = upstream_factory.make_upstream(
         await start_tls_server(nursery, upstream_factory.server_files, close_without_response)
     )
-    assert await expect_failure(upstream) == (DISCONNECTED_MESSAGE, False)
+    assert await expect_fetch_failure(upstream) == (DISCONNECTED_MESSAGE, False)
     assert accepted_connections == [0]
     await upstream_factory.aclose()
 
@@ -240,7 +245,7 @@ async def test_invalid_list_response_is_reported_with_reason(
     upstream = upstream_factory.make_upstream(
         await start_tls_server(nursery, upstream_factory.server_files, handler)
     )
-    assert await expect_failure(upstream) == (message, True)
+    assert await expect_fetch_failure(upstream) == (message, True)
     await upstream_factory.aclose()
 
 
@@ -257,7 +262,7 @@ async def test_non_http_response_counts_as_unreachable(
     upstream = upstream_factory.make_upstream(
         await start_tls_server(nursery, upstream_factory.server_files, handler)
     )
-    assert (await expect_failure(upstream))[1] is False
+    assert (await expect_fetch_failure(upstream))[1] is False
     await upstream_factory.aclose()
 
 
@@ -284,7 +289,7 @@ async def test_slow_upstream_times_out_and_timeout_increases(
     url = await start_tls_server(nursery, upstream_factory.server_files, handler)
     upstream = upstream_factory.make_upstream(url, timeout_s=3.0)
     for timeout_s in (3, 6, 12, 12):
-        assert await expect_failure(upstream) == (f"{message} {timeout_s} s", False)
+        assert await expect_fetch_failure(upstream) == (f"{message} {timeout_s} s", False)
     await upstream_factory.aclose()
 
 
@@ -297,7 +302,7 @@ async def test_closed_port_is_reported_as_connection_refused(
     (listener,) = await open_tcp_listeners(0)
     url = f"https://127.0.0.1:{bound_port(listener)}/"
     await listener.aclose()
-    assert await expect_failure(upstream_factory.make_upstream(url)) == (
+    assert await expect_fetch_failure(upstream_factory.make_upstream(url)) == (
         "connection refused",
         False,
     )
@@ -313,7 +318,7 @@ async def test_unresolvable_host_name_is_reported(upstream_factory: UpstreamFact
 
     trio.socket.set_custom_hostname_resolver(FailingResolver())
     upstream = upstream_factory.make_upstream("https://healthd.example.org/")
-    assert await expect_failure(upstream) == ("the host name cannot be resolved", False)
+    assert await expect_fetch_failure(upstream) == ("the host name cannot be resolved", False)
 
 
 async def test_plain_http_server_is_reported_as_not_speaking_tls(
@@ -326,4 +331,4 @@ async def test_plain_http_server_is_reported_as_not_speaking_tls(
     (listener,) = await open_tcp_listeners(0)
     nursery.start_soon(trio.serve_listeners, handler, [listener])
     upstream = upstream_factory.make_upstream(f"https://127.0.0.1:{bound_port(listener)}/")
-    assert await expect_failure(upstream) == ("the peer does not speak TLS", False)
+    assert await expect_fetch_failure(upstream) == ("the peer does not speak TLS", False)

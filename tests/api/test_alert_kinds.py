@@ -89,7 +89,7 @@ def documented_commands(program: str) -> list[str]:
 @pytest.mark.parametrize("command", documented_commands("dnslbctl"))
 def test_dnslbctl_accepts_the_commands_on_the_page(command: str):
     argv = command.split()
-    cli.check_options(cli.parse(argv))
+    cli.check_options(cli.parse_args(argv))
     if argv[0] == "raft":
         parse_raft_command(argv[1:], "dnslbctl raft")
 

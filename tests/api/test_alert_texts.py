@@ -11,20 +11,20 @@ import requests
 from dnslb.api import legacy_text
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.model.dns.records import Failure, RRsetKey
-from dnslb.providers.octodns.class_loader import _text
-from tests.alert_texts import find_flaw
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from dnslb.providers.octodns.class_loader import _error_text
+from tests.alert_texts import find_text_defect
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.tidy import ROOT
 
 
 def test_reprs_are_recognized():
     values = [("a", "b"), ("a",), ["a"], {"a"}, {"a": "b"}, b"a", object(), int]
     values += [repr(RRsetKey("a", "A")), repr(KeyError("a")), OSError(2, "No such file")]
-    assert [value for value in values if not find_flaw(f"cannot write: {value}")] == []
+    assert [value for value in values if not find_text_defect(f"cannot write: {value}")] == []
 
 
 def test_alert_with_a_repr_is_caught_in_any_test(_flawed_alerts):  # noqa: PT019
-    sim = ControllerSim(settings(balancer("www.example.org", "192.0.2.1"))).start()
+    sim = ControllerSim(settings(make_balancer("www.example.org", "192.0.2.1"))).start()
     sim.refuse_writes(Failure("refused", f"cannot write {['a', 'b']}"))
     sim.vote_all("up")
     sim.wait(30)
@@ -33,7 +33,7 @@ def test_alert_with_a_repr_is_caught_in_any_test(_flawed_alerts):  # noqa: PT019
 
 
 def test_internal_error_keeps_its_python_details_out_of_the_alert(monkeypatch):
-    sim = ControllerSim(settings(balancer("www.example.org", "192.0.2.1"))).start()
+    sim = ControllerSim(settings(make_balancer("www.example.org", "192.0.2.1"))).start()
     monkeypatch.setattr(Balancer, "evaluate", lambda *_: {}["a", "b"])
     sim.vote_all("up")
     (alert,) = (alert for alert in sim.status.attention if alert.kind == "frozen")
@@ -47,8 +47,8 @@ def test_connection_error_of_an_octodns_provider_is_reduced_to_its_cause():
         session.trust_env = False
         with pytest.raises(requests.ConnectionError) as exc_info:
             session.get(f"http://127.0.0.1:{closed_socket.getsockname()[1]}/", timeout=10)
-    assert find_flaw(str(exc_info.value))
-    assert _text(exc_info.value) == "ConnectionError: Connection refused"
+    assert find_text_defect(str(exc_info.value))
+    assert _error_text(exc_info.value) == "ConnectionError: Connection refused"
 
 
 def test_advice_spells_raft_commands_with_dashes():

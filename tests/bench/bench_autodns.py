@@ -24,7 +24,7 @@ from dnslb.model.views.status import Status
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import FakeClock
 from dnslb.ports import DeliverReport, Observable
-from tests.doubles.autodns.server import CONTEXT, PASSWORD, USER, AutoDns
+from tests.doubles.autodns.server import ACCOUNT_CONTEXT, PASSWORD, USER, FakeAutoDns
 from tests.doubles.autodns.zones import record
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
@@ -60,7 +60,7 @@ def write_config(directory: Path, zones: list[str], url: str, use_bulk: bool) ->
     path.write_text(
         f'election = "singleton"\ninstance-identifier = "b"\nagents = ["a1"]\n'
         f'provider = "autodns"\nowner-id = "bench"\nautodns-username = "{USER}"\n'
-        f'autodns-password = "env:PW"\nautodns-context = {CONTEXT}\nautodns-url = "{url}"\n'
+        f'autodns-password = "env:PW"\nautodns-context = {ACCOUNT_CONTEXT}\nautodns-url = "{url}"\n'
         f'autodns-bulk = {str(use_bulk).lower()}\nstate-dir = "{directory / "state"}"\n'
         f'control-socket = "{directory / "s.sock"}"\nverify-servers = "off"\n'
         f'[guard]\nmax-withdraw-total = "100%"\n{lb_tables}'
@@ -71,8 +71,8 @@ def write_config(directory: Path, zones: list[str], url: str, use_bulk: bool) ->
 class AutoDnsBenchmark:
     def __init__(self, zone_count: int, zone_s: float) -> None:
         self.zones = [f"z{n:05}.example" for n in range(zone_count)]
-        self.api = AutoDns()
-        self.api.zone_s = zone_s
+        self.api = FakeAutoDns()
+        self.api.zone_update_duration_s = zone_s
         for zone in self.zones:
             self.api.zones.add(
                 zone, [record("www", "A", ip, ttl=60) for ip in (SHARED_ADDRESS, OTHER_IP)]
@@ -87,14 +87,14 @@ class AutoDnsBenchmark:
             and all(zone.last_read_wall and not (zone.blocked or zone.error) for zone in zones)
         )
 
-    def count_remaining_zones(self) -> int:
+    def count_zones_with_shared_address(self) -> int:
         """Zones that still have the shared address."""
         return sum(
             any(r["value"] == SHARED_ADDRESS for r in self.api.zones.records(zone))
             for zone in self.zones
         )
 
-    def count_unread_zones(self, first_request_index: int) -> int:
+    def count_unconfirmed_zones(self, first_request_index: int) -> int:
         """Zones that were not read since they were written."""
         written_zones: set[str] = set()
         for request in self.api.requests[first_request_index:]:
@@ -121,28 +121,28 @@ class AutoDnsBenchmark:
             start_time = trio.current_time()
             await instance.ready.wait()
             await self.wait_until(lambda: self.is_idle(instance.status.value))
-            self.print_step("all markers taken, all zones read", start_time, 0)
+            self.print_step_timing("all markers taken, all zones read", start_time, 0)
             start_index, start_time = len(self.api.requests), trio.current_time()
             source.votes_by_host[SHARED_ADDRESS] = DOWN
-            await self.wait_until(lambda: not self.count_remaining_zones())
-            self.print_step("the shared address is out of all", start_time, start_index)
-            await self.wait_until(lambda: not self.count_unread_zones(start_index))
-            self.print_step("all of them read back", start_time, start_index)
+            await self.wait_until(lambda: not self.count_zones_with_shared_address())
+            self.print_step_timing("the shared address is out of all", start_time, start_index)
+            await self.wait_until(lambda: not self.count_unconfirmed_zones(start_index))
+            self.print_step_timing("all of them read back", start_time, start_index)
             start_index, start_time = len(self.api.requests), trio.current_time()
             source.votes_by_host[SHARED_ADDRESS] = UP
-            await self.wait_until(lambda: self.count_remaining_zones() == len(self.zones))
-            self.print_step("it lives again, and is back in all", start_time, start_index)
+            await self.wait_until(lambda: self.count_zones_with_shared_address() == len(self.zones))
+            self.print_step_timing("it lives again, and is back in all", start_time, start_index)
             await trio.sleep(60)
             start_index, start_time = len(self.api.requests), trio.current_time()
             source.votes_by_host[SHARED_ADDRESS] = DOWN
-            await self.wait_until(lambda: not self.count_remaining_zones())
-            self.print_step("it dies a minute later, and is out", start_time, start_index)
+            await self.wait_until(lambda: not self.count_zones_with_shared_address())
+            self.print_step_timing("it dies a minute later, and is out", start_time, start_index)
             print(f"    refused as too many calls: {self.api.throttled_count}")
             instance.stop()
             await trio.sleep(5)
             nursery.cancel_scope.cancel()
 
-    def print_step(self, label: str, start_time: float, calls: int) -> None:
+    def print_step_timing(self, label: str, start_time: float, calls: int) -> None:
         elapsed_s = trio.current_time() - start_time
         print(
             f"  {label:36} {elapsed_s:7.1f} s, {len(self.api.requests) - calls:5} calls", flush=True

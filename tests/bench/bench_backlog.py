@@ -34,7 +34,7 @@ from dnslb.model.dns.records import Plan
 from tests.doubles.hosted import cloudflare
 from tests.doubles.hosted.api import ZONE, Call, Reply
 from tests.generated import hosted
-from tests.generated.__main__ import ENVIRONMENT
+from tests.generated.__main__ import ENV_OVERRIDES
 from tests.generated.dns_script import DnsScript
 from tests.generated.ground_truth import GroundTruth
 from tests.generated.io_doubles import JumpingClock
@@ -42,14 +42,14 @@ from tests.generated.name_servers import PrimaryServer
 from tests.generated.scenario import Name, Scenario
 from tests.generated.simulation import Simulation, patched_io
 
-CALL_S = {"exec": 1.0, "cloudflare": 0.15, "route53": 0.15, "bind": 0.15}
+CALL_DURATIONS_S = {"exec": 1.0, "cloudflare": 0.15, "route53": 0.15, "bind": 0.15}
 """How long each call takes."""
 WWW = Name("www", (1, 2), existing="same", interval=0.1)  # A failure is detected within one call.
 FAILING_SERVER, REFUSED_SERVER = 2, 9
 """The server of `WWW` that fails, and the one whose address the provider refuses."""
 OTHER_ZONES = [f"customer{index:02}.example" for index in range(29)]
 SETTLE_S = 25.0
-SERVING_METHODS = (
+PROVIDER_HANDLER_METHODS = (
     (DnsScript, "run"),
     (hosted.HostedService, "respond"),
     (PrimaryServer, "_respond"),
@@ -59,26 +59,28 @@ SERVING_METHODS = (
 class Backlog(NamedTuple):
     names: tuple[Name, ...]
     """The names besides `WWW`. Those marked ``later`` are added by a reload."""
-    offsets: tuple[float, ...]
+    failure_offsets: tuple[float, ...]
     """When the server fails, in calls since the backlog began."""
 
 
-def make_late_names(count: int, server: int) -> tuple[Name, ...]:
+def make_names_added_on_reload(count: int, server: int) -> tuple[Name, ...]:
     return tuple(Name(f"app{index:03}", (server,), later=True) for index in range(count))
 
 
-OFFSETS = (0.0, 0.7, 1.4, 2.1, 3.5, 7.5)
+FAILURE_OFFSETS = (0.0, 0.7, 1.4, 2.1, 3.5, 7.5)
 BACKLOGS = {
     "none": Backlog((), (0.5,)),
-    "200 new names": Backlog(make_late_names(200, 3), OFFSETS),
+    "200 new names": Backlog(make_names_added_on_reload(200, 3), FAILURE_OFFSETS),
     "30 zones after a start": Backlog(
         tuple(Name("www", (3, 4), zone=zone) for zone in OTHER_ZONES), (0.0, 1.0, 2.5, 7.5)
     ),
-    "20 refused names": Backlog(make_late_names(20, REFUSED_SERVER), (*OFFSETS, 15.5, 30.5)),
+    "20 refused names": Backlog(
+        make_names_added_on_reload(20, REFUSED_SERVER), (*FAILURE_OFFSETS, 15.5, 30.5)
+    ),
 }
 
 
-class Failover(NamedTuple):
+class FailoverMeasurement(NamedTuple):
     duration_s: float
     """From the change of the health state to the withdrawal."""
     write_calls: int
@@ -129,14 +131,14 @@ class FailoverRecorder(logging.Handler):
     def __init__(self) -> None:
         super().__init__()
         self.calls: set[tuple[float, str, str]] = set()
-        """When each call began, its zone, and the field of `Failover` that counts it."""
-        self.decided_at = math.inf
+        """When each call began, its zone, and the field of `FailoverMeasurement` that counts it."""
+        self.health_changed_at = math.inf
         self._job_label: ContextVar[tuple[str, str] | None] = ContextVar("job", default=None)
 
     def emit(self, record: logging.LogRecord) -> None:
         fields = getattr(record, "fields", {})
         if (fields.get("event"), fields.get("lb")) == ("verdict", WWW.fqdn):
-            self.decided_at = trio.current_time()
+            self.health_changed_at = trio.current_time()
 
     def _wrap_with_recording(self, serve: Callable[..., Any]) -> Callable[..., Any]:
         """Wrap the function with which a double serves a call; it runs in the caller's task."""
@@ -165,7 +167,7 @@ class FailoverRecorder(logging.Handler):
         logger.handlers, logger.propagate = [self], False
         logger.setLevel(logging.INFO)
         with ExitStack() as stack:
-            for double_class, name in SERVING_METHODS:
+            for double_class, name in PROVIDER_HANDLER_METHODS:
                 serve = self._wrap_with_recording(getattr(double_class, name))
                 stack.enter_context(mock.patch.object(double_class, name, serve))
             stack.enter_context(mock.patch.object(ZoneWorker, "_run_job", run_labelled_job))
@@ -200,7 +202,7 @@ async def start_backlog(simulation: Simulation) -> None:
 
 async def run_failover(
     simulation: Simulation, recorder: FailoverRecorder, offset_calls: float
-) -> Failover:
+) -> FailoverMeasurement:
     trio.socket.set_custom_socket_factory(simulation.network)
     trio.socket.set_custom_hostname_resolver(simulation)
     truth, call_s, withdrawal_event = simulation.truth, simulation.scenario.call_s, trio.Event()
@@ -220,21 +222,23 @@ async def run_failover(
         with trio.fail_after(900):
             await start_backlog(simulation)
             await trio.sleep(offset_calls * call_s)
-            truth.set_state(FAILING_SERVER, "refused")
+            truth.set_server_state(FAILING_SERVER, "refused")
             await withdrawal_event.wait()
-        start_time, end_time = recorder.decided_at, trio.current_time()
+        start_time, end_time = recorder.health_changed_at, trio.current_time()
         call_counts = Counter(
             kind for call_time, _, kind in recorder.calls if call_time >= start_time
         )
         simulation.nursery.cancel_scope.cancel()
-    return Failover(
+    return FailoverMeasurement(
         end_time - start_time, call_counts["write"], call_counts["own_zone"], call_counts["added"]
     )
 
 
-def measure_failover(provider: str, backlog: Backlog, offset_calls: float) -> Failover:
+def measure_failover(provider: str, backlog: Backlog, offset_calls: float) -> FailoverMeasurement:
     seed = round(10 * offset_calls)  # It decides the order of tasks, and so of the other zones.
-    scenario = Scenario(seed, (WWW, *backlog.names), provider=provider, call_s=CALL_S[provider])
+    scenario = Scenario(
+        seed, (WWW, *backlog.names), provider=provider, call_s=CALL_DURATIONS_S[provider]
+    )
     # Verification would query the same server, and does not delay a write.
     scenario = replace(scenario, verifies=provider == "route53")
     clock, recorder = JumpingClock(), FailoverRecorder()
@@ -245,15 +249,17 @@ def measure_failover(provider: str, backlog: Backlog, offset_calls: float) -> Fa
 
 
 def main() -> None:
-    if any(os.environ.get(name) != value for name, value in ENVIRONMENT.items()):
+    if any(os.environ.get(name) != value for name, value in ENV_OVERRIDES.items()):
         kept_environment = {
             name: os.environ[name] for name in ("PATH", "PYTHONPATH") if name in os.environ
         }
-        os.execve(sys.executable, sys.orig_argv, kept_environment | ENVIRONMENT)
+        os.execve(sys.executable, sys.orig_argv, kept_environment | ENV_OVERRIDES)
     print("provider    backlog                  seconds  write  claim and read  added")
-    for provider in sys.argv[1:] or CALL_S:
+    for provider in sys.argv[1:] or CALL_DURATIONS_S:
         for title, backlog in BACKLOGS.items():
-            failovers = [measure_failover(provider, backlog, offset) for offset in backlog.offsets]
+            failovers = [
+                measure_failover(provider, backlog, offset) for offset in backlog.failure_offsets
+            ]
             time_s, write, own_zone, other_calls = map(max, zip(*failovers, strict=True))
             row = f"{provider:11} {title:24} {time_s:7.2f} {write:6} {own_zone:15} {other_calls:6}"
             print(row, flush=True)

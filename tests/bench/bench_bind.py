@@ -39,8 +39,15 @@ from dnslb.net.dns.wire import encode_query
 from dnslb.ports import DeliverReport, Observable
 from dnslb.providers.bind.provider import BATCH_SIZE_MAX, Rfc2136Provider
 from dnslb.providers.bind.update_messages import DynamicUpdate, address_rdata
-from tests.providers.bind.harness import TOKEN, WWW, ZONE, address_rrset, provider_on
-from tests.system.servers.named import HOST, KEY, Named, NamedZone, dns_key, key_statement
+from tests.providers.bind.harness import TOKEN, WWW, ZONE, address_rrset, open_provider
+from tests.system.servers.named import (
+    DNSLB_TSIG_KEY,
+    HOST,
+    Named,
+    NamedZone,
+    key_statement,
+    to_dnspython_key,
+)
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
@@ -74,7 +81,7 @@ async def time_ms(operation: Awaitable[object]) -> float:
 
 
 @contextmanager
-def bind_server(records: str) -> Iterator[Named]:
+def running_bind_server(records: str) -> Iterator[Named]:
     with tempfile.TemporaryDirectory() as directory:
         server = Named(Path(directory), NamedZone(ZONE, records))
         try:
@@ -128,7 +135,7 @@ async def measure_one_change(server: Named) -> float:
     )
     old_rrset = address_rrset(WWW, "192.0.2.1")
     async with (
-        provider_on(server, fence_token=TOKEN) as provider,
+        open_provider(server, fence_token=TOKEN) as provider,
         udp_querier(server) as send_query,
     ):
         client = provider._client
@@ -139,7 +146,7 @@ async def measure_one_change(server: Named) -> float:
                 bare_ms.append(await time_ms(checkout.send_update(request)))
 
             async def update_with_dnspython(octet: int = octet + 1) -> None:
-                update = dns.update.UpdateMessage(ZONE, keyring=dns_key(KEY))
+                update = dns.update.UpdateMessage(ZONE, keyring=to_dnspython_key(DNSLB_TSIG_KEY))
                 update.replace(f"{WWW}.", 60, "A", f"192.0.2.{octet}")
                 await dns.asyncquery.tcp(update, HOST, port=server.port, backend=backend)
 
@@ -183,7 +190,7 @@ async def measure_thousand_names(server: Named) -> None:
         NAMES[start : start + BATCH_SIZE_MAX] for start in range(0, len(NAMES), BATCH_SIZE_MAX)
     ]
     bare_ms, provider_ms = list[float](), list[float]()
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         client = provider._client
 
         async def send_bare_updates(octet: int) -> None:
@@ -209,7 +216,7 @@ async def measure_thousand_names(server: Named) -> None:
 # ---------------------------------------------------------------------------- the drift scan
 
 
-class LoopTimer(trio.abc.Instrument):
+class LoopIterationTimer(trio.abc.Instrument):
     """Measures the longest event loop iteration in thread CPU time, which ignores other load."""
 
     def __init__(self) -> None:
@@ -228,7 +235,7 @@ class LoopTimer(trio.abc.Instrument):
 
 async def time_with_loop_timer(operation: Callable[[], Awaitable[object]]) -> tuple[float, float]:
     """Return the total time and the longest event loop iteration, in milliseconds."""
-    loop_timer = LoopTimer()
+    loop_timer = LoopIterationTimer()
     trio.lowlevel.add_instrument(loop_timer)
     await trio.sleep(0.001)
     total_ms = await time_ms(operation())
@@ -242,11 +249,11 @@ async def measure_drift_scan(server: Named) -> None:
 
     async def transfer_with_dnspython() -> None:
         zone = dns.zone.Zone(ZONE)
-        request, _ = dns.xfr.make_query(zone, keyring=dns_key(KEY))
+        request, _ = dns.xfr.make_query(zone, keyring=to_dnspython_key(DNSLB_TSIG_KEY))
         backend = dns.asyncbackend.get_backend("trio")
         await dns.asyncquery.inbound_xfr(HOST, zone, request, port=server.port, backend=backend)
 
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
 
         async def scan() -> None:
             assert len((await provider.read(ZONE, names, scan=True)).rrsets) == SCAN_RECORD_COUNT
@@ -292,7 +299,7 @@ class ScriptedSource:
 
 def write_config(directory: Path, server: Named, names: tuple[str, ...]) -> Path:
     (directory / "state").mkdir()
-    (directory / "tsig.key").write_text(key_statement(KEY))
+    (directory / "tsig.key").write_text(key_statement(DNSLB_TSIG_KEY))
     lb_tables = "\n".join(
         f'[lb."{name}"]\nendpoints = ["tcp://192.0.2.1:80", "tcp://192.0.2.2:80"]\nup-after = 0'
         for name in names
@@ -310,7 +317,7 @@ def write_config(directory: Path, server: Named, names: tuple[str, ...]) -> Path
 
 
 @asynccontextmanager
-async def daemon_on(
+async def running_daemon(
     server: Named, names: tuple[str, ...]
 ) -> AsyncIterator[tuple[Callable[[str, int], Awaitable[None]], Instance]]:
     """Run a daemon whose agents the benchmark plays.
@@ -358,7 +365,7 @@ async def wait_for_publication_state(
 
 async def measure_decisions(server: Named, baseline_ms: float) -> None:
     times_ms = []
-    async with daemon_on(server, (WWW,)) as (send_vote, _), udp_querier(server) as send_query:
+    async with running_daemon(server, (WWW,)) as (send_vote, _), udp_querier(server) as send_query:
         vote = UP
         for _ in range(ROUNDS):
             await trio.sleep(0.02)
@@ -378,7 +385,7 @@ async def measure_decisions(server: Named, baseline_ms: float) -> None:
 
 async def measure_thousand_decisions(server: Named) -> None:
     times_ms = []
-    async with daemon_on(server, NAMES) as (send_vote, instance):
+    async with running_daemon(server, NAMES) as (send_vote, instance):
         vote = UP
         for _ in range(6):
             await trio.sleep(0.5)
@@ -402,14 +409,16 @@ async def measure_thousand_decisions(server: Named) -> None:
 
 
 def main() -> None:
-    with bind_server(RECORDS) as server:
+    with running_bind_server(RECORDS) as server:
         baseline_ms = trio.run(measure_one_change, server)
         trio.run(measure_thousand_names, server)
-    with bind_server("".join(f"s{i} 60 A 192.0.2.1\n" for i in range(SCAN_RECORD_COUNT))) as server:
+    with running_bind_server(
+        "".join(f"s{i} 60 A 192.0.2.1\n" for i in range(SCAN_RECORD_COUNT))
+    ) as server:
         trio.run(measure_drift_scan, server)
-    with bind_server("") as server:
+    with running_bind_server("") as server:
         trio.run(partial(measure_decisions, server, baseline_ms))
-    with bind_server("") as server:
+    with running_bind_server("") as server:
         trio.run(measure_thousand_decisions, server)
 
 

@@ -20,7 +20,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
 from dnslb.sources.etcd.codec import KeyVersion
 from dnslb.sources.etcd.source import AgentKeyReader, ReceivedValue
-from dnslb.sources.receiver.codec import WireMonitors, parse_monitors, write_statuses
+from dnslb.sources.receiver.codec import WireMonitors, encode_statuses, parse_monitors
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
@@ -37,7 +37,7 @@ def best_time_ms(work: Callable[[], object], round_count: int = 30) -> float:
     return min(times_s) * 1e3
 
 
-def etcd_values(
+def make_etcd_readers(
     wire_monitors: WireMonitors, legacy_body: bytes
 ) -> tuple[Callable[[], object], ...]:
     """Reads what a healthd stored: always the same statuses, or two lists in turn."""
@@ -80,10 +80,10 @@ def main() -> None:
     votes = bytes([1]) * (COUNT - 1) + bytes([2])
     legacy_list = parse_monitors(wire_monitors.legacy_body, is_rich=False)
     rich_list = parse_monitors(wire_monitors.rich_body, is_rich=True)
-    legacy_body = write_statuses(legacy_list, votes, {COUNT - 1: Reason("refused")})
-    rich = write_statuses(rich_list, votes, {COUNT - 1: Reason("refused")})
+    legacy_body = encode_statuses(legacy_list, votes, {COUNT - 1: Reason("refused")})
+    rich = encode_statuses(rich_list, votes, {COUNT - 1: Reason("refused")})
     body_copy = bytes(bytearray(legacy_body))
-    read_unchanged, read_changed = etcd_values(wire_monitors, legacy_body)
+    read_unchanged, read_changed = make_etcd_readers(wire_monitors, legacy_body)
     cases: list[tuple[str, Callable[[], object]]] = [
         ("json.loads, legacy body (baseline)", lambda: json.loads(legacy_body)),
         ("json.loads, rich body (baseline)", lambda: json.loads(rich)),
@@ -99,8 +99,8 @@ def main() -> None:
         ("compare an unchanged body", lambda: legacy_body == body_copy),
         ("a value in etcd, only its Time is new", read_unchanged),
         ("a value in etcd, one status is new", read_changed),
-        ("write legacy statuses", lambda: write_statuses(legacy_list, votes, {})),
-        ("write rich statuses", lambda: write_statuses(rich_list, votes, {})),
+        ("write legacy statuses", lambda: encode_statuses(legacy_list, votes, {})),
+        ("write rich statuses", lambda: encode_statuses(rich_list, votes, {})),
         ("read a rich list", lambda: parse_monitors(wire_monitors.rich_body, is_rich=True)),
     ]
     print(f"{COUNT} statuses, legacy body {len(legacy_body)} bytes, rich body {len(rich)} bytes")

@@ -46,8 +46,8 @@ from tests.doubles.operations import (
     INSTANCE_INFO,
     FakeOperations,
     ep,
-    lb,
     make_agent_view,
+    make_lb_view,
     make_status,
 )
 
@@ -55,7 +55,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 
 ROOT = Path(__file__).resolve().parents[2]
-NAMES, PER_LB, FLIPS_PER_TICK = 1000, 10, 500
+N_LBS, PER_LB, FLIPS_PER_TICK = 1000, 10, 500
 TICK_S = 0.5
 HEALTHY_TEXT, PANES_TEXT = b"HEALTHY", b"Endpoints"
 KEYS_BY_ACTION = {
@@ -72,7 +72,7 @@ KEYS_BY_ACTION = {
 ROUNDS = 12
 QUIET_S = 0.05
 """A key press counts as handled when nothing was drawn for this long."""
-PROGRAM = f"""
+DNSLBCTL_SCRIPT = f"""
 import sys
 sys.path.insert(0, {str(ROOT)!r})
 from dnslbctl.__main__ import main
@@ -85,11 +85,11 @@ sys.exit(main(sys.argv[1:]))
 
 def large_status() -> Status:
     lbs = [
-        lb(
+        make_lb_view(
             f"n{i:04}.example.org",
             *(ep(f"https://10.{i >> 8}.{i & 255}.{j}:443") for j in range(1, PER_LB + 1)),
         )
-        for i in range(NAMES)
+        for i in range(N_LBS)
     ]
     status = make_status(*lbs)
     votes = bytes(status.agents[0].report.votes)  # type: ignore[union-attr]
@@ -106,7 +106,7 @@ def flip_endpoints(status: Status, tick: int, name_count: int) -> Status:
     lbs = dict(status.loadbalancers)
     all_names = [*lbs]
     for index in range(name_count):
-        view = lbs[all_names[(tick * name_count + index) % NAMES]]
+        view = lbs[all_names[(tick * name_count + index) % N_LBS]]
         flips_per_name = FLIPS_PER_TICK // name_count
         endpoints = tuple(
             endpoint._replace(
@@ -120,7 +120,7 @@ def flip_endpoints(status: Status, tick: int, name_count: int) -> Status:
     return replace(status, loadbalancers=lbs)
 
 
-def serve(path: str, flipped_name_count: int) -> None:
+def serve_control_api(path: str, flipped_name_count: int) -> None:
     async def run() -> None:
         operations = FakeOperations(large_status())
         server = ControlServer(
@@ -164,7 +164,7 @@ class TerminalProcess:
         self.output += data
         return data
 
-    def wait_for(self, text: bytes, timeout_s: float = 30.0) -> float:
+    def wait_for_output(self, text: bytes, timeout_s: float = 30.0) -> float:
         """Return the seconds from the program's start until ``text`` appeared."""
         deadline = time.perf_counter() + timeout_s
         while text not in self.output:
@@ -179,7 +179,7 @@ class TerminalProcess:
         os.close(self.fd)
 
 
-def cpu_s(pid: int) -> float:
+def process_cpu_time_s(pid: int) -> float:
     """Return the CPU time of all its running threads."""
     stat_files = Path(f"/proc/{pid}/task").glob("*/schedstat")
     return sum(int(stat_file.read_text().split()[0]) for stat_file in stat_files) / 1e9
@@ -194,8 +194,8 @@ def memory_mb(pid: int) -> float:
 
 
 def measure_startup(environ: dict[str, str], round_count: int) -> None:
-    console_argv = ["-c", PROGRAM]
-    status = ["-c", PROGRAM, "status"]
+    console_argv = ["-c", DNSLBCTL_SCRIPT]
+    status = ["-c", DNSLBCTL_SCRIPT, "status"]
     times_by_case: dict[str, list[float]] = {}
 
     def record_time(name: str, seconds: float, round_index: int) -> None:
@@ -208,8 +208,8 @@ def measure_startup(environ: dict[str, str], round_count: int) -> None:
             subprocess.run([sys.executable, *argv], env=environ, check=True, capture_output=True)
             record_time(name, time.perf_counter() - start_time, round_index)
         console = TerminalProcess(console_argv, environ, (80, 24))
-        record_time("console: first paint", console.wait_for(HEALTHY_TEXT), round_index)
-        record_time("console: takes keys", console.wait_for(PANES_TEXT), round_index)
+        record_time("console: first paint", console.wait_for_output(HEALTHY_TEXT), round_index)
+        record_time("console: takes keys", console.wait_for_output(PANES_TEXT), round_index)
         console.kill()
     baseline_s = statistics.median(times_by_case["python3 -c pass"])
     print(f"{'after exec':28}{'median':>9}{'worst':>9}{'ratio':>8}")
@@ -218,27 +218,31 @@ def measure_startup(environ: dict[str, str], round_count: int) -> None:
         print(f"{name:28}{median * 1e3:7.0f}ms{max(times) * 1e3:7.0f}ms{median / baseline_s:7.1f}x")
 
 
-def measure_watching(environ: dict[str, str], server_pid: int, duration_s: float) -> None:
-    start_time, start_cpu_s = time.perf_counter(), cpu_s(server_pid)
+def measure_watch_overhead(environ: dict[str, str], server_pid: int, duration_s: float) -> None:
+    start_time, start_cpu_s = time.perf_counter(), process_cpu_time_s(server_pid)
     time.sleep(duration_s)
-    idle_share = (cpu_s(server_pid) - start_cpu_s) / (time.perf_counter() - start_time)
-    console_argv = ["-c", PROGRAM]
+    idle_share = (process_cpu_time_s(server_pid) - start_cpu_s) / (time.perf_counter() - start_time)
+    console_argv = ["-c", DNSLBCTL_SCRIPT]
     console = TerminalProcess(console_argv, environ, (200, 60))
-    console.wait_for(PANES_TEXT)
+    console.wait_for_output(PANES_TEXT)
     settle_deadline = time.perf_counter() + 3
     while time.perf_counter() < settle_deadline:
         console.read(0.1)
     start_time = time.perf_counter()
-    start_cpu_s, server_cpu_s = cpu_s(console.pid), cpu_s(server_pid)
+    start_cpu_s, server_cpu_s = process_cpu_time_s(console.pid), process_cpu_time_s(server_pid)
     output_bytes = 0
     while time.perf_counter() < start_time + duration_s:
         output_bytes += len(console.read(0.1))
     elapsed_s = time.perf_counter() - start_time
-    cpu_share = (cpu_s(console.pid) - start_cpu_s) / elapsed_s
-    server_share = (cpu_s(server_pid) - server_cpu_s) / elapsed_s
-    start_time, start_cpu_s = time.perf_counter(), cpu_s(console.pid)
-    latencies_s = [key_latency_s(console, b"21"[i % 2 : i % 2 + 1]) for i in range(40)]
-    keys_cpu_s = cpu_s(console.pid) - start_cpu_s - cpu_share * (time.perf_counter() - start_time)
+    cpu_share = (process_cpu_time_s(console.pid) - start_cpu_s) / elapsed_s
+    server_share = (process_cpu_time_s(server_pid) - server_cpu_s) / elapsed_s
+    start_time, start_cpu_s = time.perf_counter(), process_cpu_time_s(console.pid)
+    latencies_s = [measure_key_latency_s(console, b"21"[i % 2 : i % 2 + 1]) for i in range(40)]
+    keys_cpu_s = (
+        process_cpu_time_s(console.pid)
+        - start_cpu_s
+        - cpu_share * (time.perf_counter() - start_time)
+    )
     print(f"console           {cpu_share:7.1%} of a core {memory_mb(console.pid):6.0f} MB resident")
     print(f"to the terminal   {output_bytes / elapsed_s / 1024:7.1f} kB/s")
     quantiles = statistics.quantiles(latencies_s, n=20)
@@ -251,7 +255,7 @@ def measure_watching(environ: dict[str, str], server_pid: int, duration_s: float
     console.kill()
 
 
-def key_latency_s(console: TerminalProcess, key: bytes) -> float:
+def measure_key_latency_s(console: TerminalProcess, key: bytes) -> float:
     """Return the time from a key that switches panes until the tabs show the switch."""
     quiet_deadline = time.perf_counter() + 0.07
     while time.perf_counter() < quiet_deadline:
@@ -267,8 +271,8 @@ def key_latency_s(console: TerminalProcess, key: bytes) -> float:
 
 
 def measure_key_presses(environ: dict[str, str]) -> None:
-    console = TerminalProcess(["-c", PROGRAM], environ, (200, 60))
-    console.wait_for(PANES_TEXT)
+    console = TerminalProcess(["-c", DNSLBCTL_SCRIPT], environ, (200, 60))
+    console.wait_for_output(PANES_TEXT)
     load_deadline = time.perf_counter() + 2
     while time.perf_counter() < load_deadline:
         console.read(0.1)
@@ -292,12 +296,12 @@ def time_key_press(console: TerminalProcess, key: bytes) -> tuple[float, float]:
     """Measure a key press until the first output, and until the last."""
     while console.read(QUIET_S):
         pass
-    start_cpu_s = cpu_s(console.pid)
+    start_cpu_s = process_cpu_time_s(console.pid)
     os.write(console.fd, key)
     console.read(5.0)
-    first_output_s = last_output_s = cpu_s(console.pid) - start_cpu_s
+    first_output_s = last_output_s = process_cpu_time_s(console.pid) - start_cpu_s
     while console.read(QUIET_S):
-        last_output_s = cpu_s(console.pid) - start_cpu_s
+        last_output_s = process_cpu_time_s(console.pid) - start_cpu_s
     return first_output_s, last_output_s
 
 
@@ -327,10 +331,10 @@ def main(
                 if names == 50:
                     measure_startup(environ, start_rounds)
                 print(
-                    f"\n{NAMES * PER_LB:,} endpoints, {FLIPS_PER_TICK} of {names} names turn every "
+                    f"\n{N_LBS * PER_LB:,} endpoints, {FLIPS_PER_TICK} of {names} names turn every "
                     f"{TICK_S:g} s, at 200 x 60"
                 )
-                measure_watching(environ, server_process.pid, watch_s)
+                measure_watch_overhead(environ, server_process.pid, watch_s)
             finally:
                 server_process.kill()
                 server_process.wait()
@@ -340,7 +344,7 @@ def main(
 if __name__ == "__main__":
     match sys.argv[1:]:
         case ["serve", path, name_count]:
-            serve(path, int(name_count))
+            serve_control_api(path, int(name_count))
         case ["keys"]:
             main(0, 0, flipped_name_counts=(0,))
         case arguments:

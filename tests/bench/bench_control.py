@@ -23,20 +23,20 @@ from dnslb.control.serializers import (
     to_json,
 )
 from dnslb.control.watch import EndpointIndex, WatchState, delta_between, snapshot_chunks
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.doubles.operations import INSTANCE_INFO, SINGLETON_CLUSTER
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 
-SHAPES = ((2000, 5), (10, 1000))
-ROUNDS = 5
+WORKLOAD_SHAPES = ((2000, 5), (10, 1000))
+ROUND_COUNT = 5
 
 
 def sim(lb_count: int, endpoints_per_lb: int) -> ControllerSim:
     addresses = (f"10.{n >> 16}.{n >> 8 & 255}.{n & 255}" for n in range(1, 1_000_000))
     balancers = [
-        balancer(f"name-{i}.example.org", *(next(addresses) for _ in range(endpoints_per_lb)))
+        make_balancer(f"name-{i}.example.org", *(next(addresses) for _ in range(endpoints_per_lb)))
         for i in range(lb_count)
     ]
     controller = ControllerSim(
@@ -47,12 +47,12 @@ def sim(lb_count: int, endpoints_per_lb: int) -> ControllerSim:
     return controller
 
 
-def watch_state(controller: ControllerSim) -> WatchState:
+def make_watch_state(controller: ControllerSim) -> WatchState:
     message = status_message(INSTANCE_INFO, controller.status, SINGLETON_CLUSTER, controller.now)
     return WatchState(controller.status, 1, SINGLETON_CLUSTER, (), 0, message, controller.now)
 
 
-def chunk_times_ms(chunks: Iterator[object]) -> list[float]:
+def measure_chunk_times_ms(chunks: Iterator[object]) -> list[float]:
     """Return the time that each part takes to produce."""
     times_ms: list[float] = []
     while True:
@@ -64,10 +64,10 @@ def chunk_times_ms(chunks: Iterator[object]) -> list[float]:
 
 
 def print_timings(name: str, measure: Callable[[], list[float]]) -> None:
-    times_by_round = [measure() for _ in range(ROUNDS)]
+    times_by_round = [measure() for _ in range(ROUND_COUNT)]
     longest_ms, total_ms = (
         max(map(max, times_by_round)),
-        sorted(map(sum, times_by_round))[ROUNDS // 2],
+        sorted(map(sum, times_by_round))[ROUND_COUNT // 2],
     )
     print(f"  {name:34}{longest_ms:9.1f} ms{total_ms:9.1f} ms")
 
@@ -85,7 +85,7 @@ def delta_chunk_times_ms(
     delta = delta_between(old_state, new_state, index)
     diff_ms = (time.perf_counter() - start_time) * 1e3
     assert delta is not None
-    return [diff_ms, *chunk_times_ms(delta.chunks(1))]
+    return [diff_ms, *measure_chunk_times_ms(delta.chunks(1))]
 
 
 def naive_dump(controller: ControllerSim) -> str:
@@ -100,7 +100,7 @@ def naive_dump(controller: ControllerSim) -> str:
 
 def measure_shape(controller: ControllerSim) -> None:
     build_info = BuildInfo("0", "singleton", "memory", "here", controller.now)
-    old_state = watch_state(controller)
+    old_state = make_watch_state(controller)
 
     def metric_chunks() -> Iterator[str]:
         for family in collect_metrics(
@@ -110,11 +110,14 @@ def measure_shape(controller: ControllerSim) -> None:
 
     print_timings("baseline: json.dumps at once", lambda: time_once(lambda: naive_dump(controller)))
     print_timings(
-        "endpoints", lambda: chunk_times_ms(endpoint_chunks(controller.status, controller.now))
+        "endpoints",
+        lambda: measure_chunk_times_ms(endpoint_chunks(controller.status, controller.now)),
     )
-    print_timings("status", lambda: time_once(lambda: to_json(watch_state(controller).status_msg)))
-    print_timings("watch: snapshot", lambda: chunk_times_ms(snapshot_chunks(1, old_state)))
-    print_timings("metrics", lambda: chunk_times_ms(metric_chunks()))
+    print_timings(
+        "status", lambda: time_once(lambda: to_json(make_watch_state(controller).status_msg))
+    )
+    print_timings("watch: snapshot", lambda: measure_chunk_times_ms(snapshot_chunks(1, old_state)))
+    print_timings("metrics", lambda: measure_chunk_times_ms(metric_chunks()))
     endpoint_index = EndpointIndex()
     list(endpoint_index.rebuild(controller.status))
     monitors = controller.status.monitors.monitors
@@ -122,12 +125,12 @@ def measure_shape(controller: ControllerSim) -> None:
         controller.vote("agent-0", {m.host: "down" for m in monitors[: vote_count * 2 : 2]})
         print_timings(
             f"watch: delta of {vote_count} votes",
-            partial(delta_chunk_times_ms, old_state, watch_state(controller), endpoint_index),
+            partial(delta_chunk_times_ms, old_state, make_watch_state(controller), endpoint_index),
         )
 
 
 def main() -> None:
-    for shape in SHAPES:
+    for shape in WORKLOAD_SHAPES:
         print(f"{shape[0]} x {shape[1]} endpoints{'longest turn':>28}{'whole':>12}")
         measure_shape(sim(*shape))
 

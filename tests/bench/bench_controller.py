@@ -16,7 +16,7 @@ from pathlib import Path
 
 from dnslb.decide.events_and_actions import DeadlineReached, ReportArrived
 from dnslb.model.votes.health import DOWN, UP, Report
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
@@ -42,7 +42,7 @@ def time_calls(action: Callable[[], object], round_count: int = 1) -> list[float
 class ControllerBenchmark:
     def __init__(self, lb_count: int, endpoints_per_lb: int) -> None:
         lbs = [
-            balancer(
+            make_balancer(
                 f"lb{i}.example.org",
                 *[f"10.{i // 200}.{i % 200}.{j}" for j in range(endpoints_per_lb)],
             )
@@ -59,7 +59,7 @@ class ControllerBenchmark:
         now = self.sim.now
         return Report(agent, self.monitors, votes, now.mono, now.wall)
 
-    def step(self, agent: str, votes: bytes) -> None:
+    def deliver_report(self, agent: str, votes: bytes) -> None:
         self.sim.controller.step(ReportArrived(self.make_report(agent, votes)), self.sim.now)
 
     def flipped_votes(self, index: int) -> bytes:
@@ -71,7 +71,7 @@ class ControllerBenchmark:
         """Flip three agents' votes at once, and time each step until the controller is idle."""
         for agent in AGENTS[:2]:
             self.sim.feed(ReportArrived(self.make_report(agent, votes)))
-        times_s = time_calls(lambda: self.step(AGENTS[2], votes))
+        times_s = time_calls(lambda: self.deliver_report(AGENTS[2], votes))
         while self.sim.controller.deadline() == self.sim.now.mono:
             times_s += time_calls(lambda: self.sim.controller.step(DeadlineReached(), self.sim.now))
         return times_s
@@ -89,17 +89,18 @@ def measure_baseline(monitor_count: int) -> list[float]:
     return time_calls(count_votes, 5)
 
 
-def measure(benchmark: ControllerBenchmark) -> None:
+def run_benchmark(benchmark: ControllerBenchmark) -> None:
     print_timings(
         "baseline: votes counted in dictionaries", measure_baseline(len(benchmark.monitors))
     )
     print_timings(
-        "an unchanged report", time_calls(lambda: benchmark.step("a1", benchmark.all_up_votes), 100)
+        "an unchanged report",
+        time_calls(lambda: benchmark.deliver_report("a1", benchmark.all_up_votes), 100),
     )
     vote_sequence = iter([benchmark.flipped_votes(7), benchmark.all_up_votes] * 25)
     print_timings(
         "a report with one change",
-        time_calls(lambda: benchmark.step("a1", next(vote_sequence)), 50),
+        time_calls(lambda: benchmark.deliver_report("a1", next(vote_sequence)), 50),
     )
     for label, votes in (
         ("all down", bytes([DOWN]) * len(benchmark.all_up_votes)),
@@ -116,7 +117,7 @@ def measure(benchmark: ControllerBenchmark) -> None:
 def main() -> None:
     for lb_count, lb_size in ((100, 100), (2500, 4)):
         print(f"{lb_count} load balancers of {lb_size} endpoints, {len(AGENTS)} agents")
-        measure(ControllerBenchmark(lb_count, lb_size))
+        run_benchmark(ControllerBenchmark(lb_count, lb_size))
         peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
         print(f"  peak memory so far {peak_mb:.0f} MB")
 

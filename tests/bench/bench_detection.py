@@ -19,7 +19,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from tests.bench.side_by_side.command import parse_bounded_count, run_round
 from tests.bench.side_by_side.endpoints import CLOSED_LISTENER, UNREACHABLE_HOST
-from tests.bench.side_by_side.figures import Measurements, as_text, table_rows
+from tests.bench.side_by_side.figures import Measurements, render_text_table, table_rows
 from tests.bench.side_by_side.network import NetworkNamespace, NetworkSetupError
 from tests.bench.side_by_side.programs import BareChecker, Dnslb, Program, Site
 
@@ -64,7 +64,7 @@ def main() -> None:
         str(sum(map(len, measurements.withdrawal_times_s_by_kind.values())))
         for measurements in results_by_program.values()
     )
-    print(as_text([header, *table, ["deaths that were noticed", *detection_counts]]))
+    print(render_text_table([header, *table, ["deaths that were noticed", *detection_counts]]))
 
 
 if __name__ == "__main__":

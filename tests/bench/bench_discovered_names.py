@@ -30,9 +30,9 @@ from statistics import median
 import dnslb
 from tests.bench.bench_nodes import ZONE, seconds_until
 from tests.bench.side_by_side.endpoints import WebServerProcess
-from tests.bench.side_by_side.figures import as_text
+from tests.bench.side_by_side.figures import render_text_table
 from tests.bench.side_by_side.programs import cpu_s
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.ports import free_port
 from tests.system.servers.kube_apiserver import KubeApiServer
 
@@ -91,8 +91,8 @@ class Daemon:
 class NameDeclarer:
     """Declares the names ``n0``, ``n1`` and so on in each of the three ways."""
 
-    def __init__(self, kube_namespace: Namespace, port: int, interval_s: int) -> None:
-        self._kube, self._port, self._policy_toml = (
+    def __init__(self, kube_namespace: KubeNamespace, port: int, interval_s: int) -> None:
+        self._kube_namespace, self._port, self._policy_toml = (
             kube_namespace,
             port,
             f"interval = {interval_s}\n",
@@ -108,8 +108,8 @@ class NameDeclarer:
         paths = [{"path": "/", "pathType": "Prefix", "backend": backend}]
         rules = [{"host": f"n{index}.{DOMAIN}", "http": {"paths": paths}}]
         ingress = {"metadata": {"name": f"n{index}"}, "spec": {"rules": rules}}
-        self._kube.admin.post(self._path, json=ingress).raise_for_status()
-        self._kube.admin.patch(
+        self._kube_namespace.admin.post(self._path, json=ingress).raise_for_status()
+        self._kube_namespace.admin.patch(
             f"{self._path}/n{index}/status",
             json={
                 "status": {"loadBalancer": {"ingress": [{"ip": address} for address in ADDRESSES]}}
@@ -117,7 +117,7 @@ class NameDeclarer:
             headers={"Content-Type": "application/merge-patch+json"},
         ).raise_for_status()
 
-    def write_file(self, name_count: int) -> None:
+    def write_targets_file(self, name_count: int) -> None:
         targets = [f"http://{address}:{self._port}/" for address in ADDRESSES]
         groups = [
             {"targets": targets, "labels": {"name": f"n{n}.{DOMAIN}"}} for n in range(name_count)
@@ -126,7 +126,7 @@ class NameDeclarer:
         self._targets_file.with_suffix(".new").replace(self._targets_file)
 
     def config_tables(self, case: str, name_count: int) -> str:
-        ingresses_url = f"k8s://{self._kube.name}/ingresses"
+        ingresses_url = f"k8s://{self._kube_namespace.name}/ingresses"
         if case in (FILE_CASE, INGRESS_CASE):
             source = self._targets_file if case == FILE_CASE else f"{ingresses_url}?{self._query}"
             limits_toml = "max-names = 5000\nmax-names-per-namespace = 5000\n"
@@ -163,7 +163,9 @@ def compare_idle_usage(
         ]
         for case, daemon in daemons_by_case.items()
     ]
-    print(as_text([[f"{name_count} names", "of a core", "memory", "CPU to start"], *rows]))
+    print(
+        render_text_table([[f"{name_count} names", "of a core", "memory", "CPU to start"], *rows])
+    )
     for case, baseline in (
         (FILE_CASE, CONFIGURED_CASE),
         (INGRESS_CASE, CONFIGURED_CASE),
@@ -177,7 +179,7 @@ def compare_idle_usage(
     return cores_by_case
 
 
-def add_names(
+def measure_adding_names(
     declarer: NameDeclarer,
     daemons_by_case: dict[str, Daemon],
     initial_count: int,
@@ -191,7 +193,7 @@ def add_names(
             if case == INGRESS_CASE:
                 declarer.create_ingress(name_count - 1)
             elif case == FILE_CASE:
-                declarer.write_file(name_count)
+                declarer.write_targets_file(name_count)
             else:
                 daemon.configure(declarer.config_tables(case, name_count))
                 daemon.process.send_signal(signal.SIGHUP)
@@ -223,9 +225,11 @@ def main() -> None:
         stack.callback(web_server.stop)
         web_server.send_command("open")
         server.wait_ready()
-        kube = Namespace(server, stack.enter_context(server.client(server.admin_token)), directory)
+        kube = KubeNamespace(
+            server, stack.enter_context(server.client(server.admin_token)), directory
+        )
         declarer = NameDeclarer(kube, port, options.interval)
-        declarer.write_file(options.names)
+        declarer.write_targets_file(options.names)
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(declarer.create_ingress, range(options.names)))
         daemons_by_case = {}
@@ -238,7 +242,7 @@ def main() -> None:
             daemons_by_case[case].start_cpu_s = daemons_by_case[case].cpu_s
         idle_cores_by_case = compare_idle_usage(daemons_by_case, options.names, options.seconds)
         daemons_by_case.pop(K8S_CASE).close()
-        add_names(declarer, daemons_by_case, options.names, idle_cores_by_case)
+        measure_adding_names(declarer, daemons_by_case, options.names, idle_cores_by_case)
 
 
 if __name__ == "__main__":

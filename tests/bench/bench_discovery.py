@@ -30,7 +30,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from dnslb.cli import main as command_line
 from dnslb.daemon.alerting.registry import ActiveAlerts
-from dnslb.daemon.endpoints.discovery import Discovery
+from dnslb.daemon.endpoints.discovery import EndpointDiscovery
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.state.decision_settings import Settings
@@ -38,10 +38,10 @@ from dnslb.net.clock import Clock
 from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.dns.resolver import SystemResolver
 from tests.bench.side_by_side.observer import make_query
-from tests.decide.controller_sim import ControllerSim, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_endpoint, settings
 from tests.system.ports import HOST, free_port
 
-TTL_S, CONCURRENCY, SECONDS_MAX = 5, 20, 25.0
+TTL_S, CONCURRENCY, DURATION_S_MAX = 5, 20, 25.0
 A, AAAA, SRV = 1, 28, 33
 
 
@@ -61,7 +61,7 @@ RESPONSE_SIZES = (
 )
 
 
-def serve(port: int, size: ResponseSize) -> None:
+def serve_dns(port: int, size: ResponseSize) -> None:
     """Run a name server whose UDP responses are always truncated."""
     rdatas_by_type = {
         A: [bytes([198, 18]) + n.to_bytes(2) for n in range(size.n_ipv4)],
@@ -100,7 +100,7 @@ def serve(port: int, size: ResponseSize) -> None:
             udp_socket.sendto(build_response(query, is_complete=False), client)
 
 
-class LoopTimer(trio.abc.Instrument):
+class LoopStallTimer(trio.abc.Instrument):
     """Measures the longest time between two polls of the event loop."""
 
     def __init__(self) -> None:
@@ -132,22 +132,24 @@ async def run_baseline(port: int, size: ResponseSize, duration_s: float) -> None
             await trio.sleep(TTL_S)
 
 
-async def discover(port: int, alerts: ActiveAlerts, duration_s: float) -> None:
+async def run_discovery(port: int, alerts: ActiveAlerts, duration_s: float) -> None:
     def on_targets(targets: DiscoveredTargets) -> None:
         raise SystemExit("the addresses were accepted")
 
-    discovery = Discovery(
+    discovery = EndpointDiscovery(
         Clock(), alerts, on_targets, lambda: SystemResolver(ResolvConf((HOST,)), port)
     )
-    source = EndpointSource("srv://_x._tcp.web.test", (endpoint(f"tcp://{ANY_ADDRESS}:80"),))
+    source = EndpointSource("srv://_x._tcp.web.test", (make_endpoint(f"tcp://{ANY_ADDRESS}:80"),))
     discovery.configure(Settings((LoadBalancer("www.example", (), sources=(source,)),)))
     discovery.set_leading(True)
     with trio.move_on_after(duration_s):
         await discovery.run()
 
 
-def measure(title: str, work: Callable[[float], Awaitable[None]], duration_s: float) -> None:
-    loop_timer, start_cpu_s = LoopTimer(), time.process_time()
+def measure_loop_stalls(
+    title: str, work: Callable[[float], Awaitable[None]], duration_s: float
+) -> None:
+    loop_timer, start_cpu_s = LoopStallTimer(), time.process_time()
     trio.run(work, duration_s, instruments=[loop_timer])
     print(
         f"  {title:6} longest turn {loop_timer.longest_s * 1e3:5.0f} ms, "
@@ -160,18 +162,18 @@ def measure(title: str, work: Callable[[float], Awaitable[None]], duration_s: fl
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--seconds", type=float, default=14.0, help="for each shape")
-    duration_s = min(parser.parse_args().seconds, SECONDS_MAX)
+    duration_s = min(parser.parse_args().seconds, DURATION_S_MAX)
     gc.freeze()  # as the daemon does
     gc.set_threshold(*command_line.GC_THRESHOLDS)
     for size in RESPONSE_SIZES:
         print(f"{size.n_targets} targets with {size.n_ipv4} IPv4 and {size.n_ipv6} IPv6 addresses")
         port, alerts = free_port(), ActiveAlerts(lambda: 0.0, lambda: None)
-        server_process = multiprocessing.Process(target=serve, args=(port, size), daemon=True)
+        server_process = multiprocessing.Process(target=serve_dns, args=(port, size), daemon=True)
         server_process.start()
         try:
             time.sleep(0.5)
-            measure("bare", partial(run_baseline, port, size), TTL_S)
-            measure("dnslb", partial(discover, port, alerts), duration_s)
+            measure_loop_stalls("bare", partial(run_baseline, port, size), TTL_S)
+            measure_loop_stalls("dnslb", partial(run_discovery, port, alerts), duration_s)
         finally:
             server_process.kill()
             server_process.join()

@@ -28,8 +28,8 @@ from tests.doubles.operations import (
     SINGLETON_CLUSTER,
     FakeOperations,
     ep,
-    lb,
     make_alert,
+    make_lb_view,
     make_status,
 )
 
@@ -53,11 +53,13 @@ print(len(json.loads(data.split(b"\\r\\n\\r\\n", 1)[1])))
 """
 
 
-def serve(path: str, ready_event: threading.Event) -> None:
+def serve_status(path: str, ready_event: threading.Event) -> None:
     """Serve a fixed status from a separate thread, whose work is not measured."""
 
     async def run() -> None:
-        balancers = [lb(f"name-{i}.example.org", ep(f"tcp://192.0.2.{i}:80")) for i in range(1, 21)]
+        balancers = [
+            make_lb_view(f"name-{i}.example.org", ep(f"tcp://192.0.2.{i}:80")) for i in range(1, 21)
+        ]
         operations = FakeOperations(
             make_status(*balancers, attention=(make_alert(),)), members=SINGLETON_CLUSTER
         )
@@ -73,7 +75,7 @@ def serve(path: str, ready_event: threading.Event) -> None:
     trio.run(run)
 
 
-def measure(
+def time_commands(
     arguments_by_case: dict[str, list[str]], round_count: int, environ: dict[str, str]
 ) -> dict[str, list[float]]:
     times_by_case: dict[str, list[float]] = {name: [] for name in arguments_by_case}
@@ -93,12 +95,12 @@ def main(round_count: int) -> None:
     with tempfile.TemporaryDirectory() as directory:
         path = f"{directory}/here.sock"
         ready_event = threading.Event()
-        threading.Thread(target=serve, args=(path, ready_event), daemon=True).start()
+        threading.Thread(target=serve_status, args=(path, ready_event), daemon=True).start()
         ready_event.wait(10)
         preamble = f"import sys; sys.path.insert(0, {str(ROOT)!r}); import dnslbctl.__main__ as m; "
         environ = {**os.environ, "DNSLB_SOCKET": path, "PYTHONPYCACHEPREFIX": f"{directory}/cache"}
         environ.pop("PYTHONDONTWRITEBYTECODE", None)
-        times_by_case = measure(
+        times_by_case = time_commands(
             {
                 "python3 -c pass": ["-c", "pass"],
                 "argparse + socket + json": ["-c", BASELINE_SCRIPT, "--socket", path, "status"],

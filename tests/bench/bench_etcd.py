@@ -27,8 +27,8 @@ from tests.system.servers.etcd import Etcd, report_json
 FLIP_COUNT = 300
 AGENTS = ("a1", "a2", "a3")
 NAME = "www.example.org"
-Put = Callable[[], Awaitable[None]]
-MakePut = Callable[[str, str], Put]
+PutSender = Callable[[], Awaitable[None]]
+PutFactory = Callable[[str, str], PutSender]
 
 
 def make_addresses(count: int) -> list[str]:
@@ -56,13 +56,13 @@ def write_config(directory: Path, url: str, api_version: str, endpoint_count: in
 
 
 @asynccontextmanager
-async def put_factory(url: str, api_version: str) -> AsyncIterator[MakePut]:
+async def open_put_factory(url: str, api_version: str) -> AsyncIterator[PutFactory]:
     """Send puts over one connection as a healthd does, encoded beforehand as if by
     another process.
     """
     async with httpx.AsyncClient(base_url=url, trust_env=False) as client:
 
-        def make_put(key: str, value: str) -> Put:
+        def make_put(key: str, value: str) -> PutSender:
             if api_version == "v2":
                 request = client.build_request("PUT", f"/v2/keys/{key}", data={"value": value})
             else:
@@ -96,7 +96,7 @@ async def measure_decisions(
             {**dict.fromkeys(all_addresses, True), all_addresses[0]: is_up}, at=time.time()
         )
 
-    async with put_factory(url, api_version) as make_put, trio.open_nursery() as nursery:
+    async with open_put_factory(url, api_version) as make_put, trio.open_nursery() as nursery:
         nursery.start_soon(instance.run)
         await instance.ready.wait()
         for agent in AGENTS:
@@ -146,7 +146,7 @@ async def measure_baseline(url: str, api_version: str, endpoint_count: int) -> l
                             change_event.set()
 
     watch_started = trio.Event()
-    async with put_factory(url, api_version) as make_put, trio.open_nursery() as nursery:
+    async with open_put_factory(url, api_version) as make_put, trio.open_nursery() as nursery:
         nursery.start_soon(watch)
         await watch_started.wait()
         for _ in range(FLIP_COUNT if endpoint_count < 1000 else FLIP_COUNT // 10):

@@ -26,7 +26,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
 from dnslb.model.votes.health import VOTE_STATES
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
-from dnslb.sources.prober.scheduling.schedule import Schedule
+from dnslb.sources.prober.scheduling.schedule import CheckScheduler
 
 HOUR_S = 3600.0
 REFUSED_RESULT = CheckResult(False, decode_reason("connection refused"))
@@ -83,7 +83,7 @@ def count_dns_changes(pattern: FlapPattern, policy: Policy | None = None) -> int
     """Count how often a long-published address enters or leaves DNS in an hour."""
     policy, rng = policy or default_policy(), random.Random(1)
     monitor = Monitor("http", "192.0.2.1", 80)
-    schedule, damper = Schedule(10), FlapDamper()
+    schedule, damper = CheckScheduler(10), FlapDamper()
     schedule.set_monitors(MonitorList((monitor,), ()), 0.0)
     start_s = 2 * HOUR_S
     transitions = _transitions(pattern(rng), start_s)

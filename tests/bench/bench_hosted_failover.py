@@ -25,19 +25,19 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.bench.bench_shared_server import SHARED_IP, Daemon, own_ip, wait_until
-from tests.doubles.hosted.api import API_TOKEN, ZONE, Call, Fault, HostedApi, Reply
+from tests.doubles.hosted.api import API_TOKEN, ZONE, Call, FakeHostedApi, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.route53_moto import XMLNS, MotoRoute53
 from tests.providers.route53.harness import AWS_ENVIRONMENT
 from tests.system.harness import Endpoint
 
-CALL_S = 0.1
+API_LATENCY_S = 0.1
 WORKLOADS = ((20, 1), (2000, 1), (2000, 50))
 """The number of records in the zone, and the number of names that fail together."""
 SYNC_INTERVAL_S = 300.0
 """The default of ``zone-sync-interval-download``."""
 QUIET_S = 3.0
-NO_HEALTH_CHECKS = (
+EMPTY_HEALTH_CHECKS_XML = (
     f'<ListHealthChecksResponse xmlns="{XMLNS}"><HealthChecks/><IsTruncated>false</IsTruncated>'
     "<MaxItems>100</MaxItems></ListHealthChecksResponse>"
 )
@@ -58,7 +58,9 @@ class FailoverTiming(NamedTuple):
     confirmed_s: float
 
 
-def make_fake_api(service: str, record_count: int, name_count: int) -> tuple[HostedApi, list[str]]:
+def make_fake_api(
+    service: str, record_count: int, name_count: int
+) -> tuple[FakeHostedApi, list[str]]:
     """Return a double with ``record_count`` RRsets, and the managed names, spread over the zone."""
     api: Cloudflare | MotoRoute53
     if service == "cloudflare":
@@ -67,7 +69,9 @@ def make_fake_api(service: str, record_count: int, name_count: int) -> tuple[Hos
         api = MotoRoute53()
         api.add_zone(ZONE)
         # Release 0.3.0 lists the account's health checks before each change.
-        api.faults.append(Fault("GET", "/healthcheck", Reply(200, NO_HEALTH_CHECKS), math.inf))
+        api.faults.append(
+            Fault("GET", "/healthcheck", Reply(200, EMPTY_HEALTH_CHECKS_XML), math.inf)
+        )
     hosts = [f"host{index:04}.{ZONE}" for index in range(record_count)]
     managed_names = hosts[record_count // name_count - 1 :: record_count // name_count]
     for host in hosts:
@@ -84,7 +88,7 @@ def make_fake_api(service: str, record_count: int, name_count: int) -> tuple[Hos
     return api, managed_names
 
 
-def provider_settings(service: str, url: str, *, is_native: bool) -> str:
+def provider_toml(service: str, url: str, *, is_native: bool) -> str:
     if is_native:
         token_line = f'cloudflare-token = "{API_TOKEN}"\n' if service == "cloudflare" else ""
         return f'provider = "{service}"\n{service}-url = "{url}"\n{token_line}'
@@ -119,7 +123,7 @@ class BenchmarkCase:
         self.daemon = Daemon(
             Path(stack.enter_context(tempfile.TemporaryDirectory())),
             'owner-id = "bench"\njson-logging = true\nverify-servers = "off"\n'
-            + provider_settings(service, self.api.url, is_native=path == "native"),
+            + provider_toml(service, self.api.url, is_native=path == "native"),
             "\n".join(
                 f'"{name}" = {{ up-after = "0s", endpoints = ["none://{own_ip(i)}:80", {shared}] }}'
                 for i, name in enumerate(self.managed_names)
@@ -130,19 +134,19 @@ class BenchmarkCase:
         self.daemon.start()
 
     def _install_call_timer(self) -> None:
-        """Record each call, and make it take `CALL_S`, including the double's own work."""
+        """Record each call, and make it take `API_LATENCY_S`, including the double's own work."""
         reply_to = self.api.reply_to
 
         def timed_handler(call: Call) -> Reply:
             start_time = time.time()
             reply = reply_to(call)
-            time.sleep(max(0.0, start_time + CALL_S - time.time()))
+            time.sleep(max(0.0, start_time + API_LATENCY_S - time.time()))
             self.calls.append(TimedCall(start_time, time.time(), call.method != "GET"))
             return reply
 
         self.api.reply_to = timed_handler  # type: ignore[method-assign]
 
-    def _log_times(self, event: str, start_time: float) -> list[float]:
+    def _read_event_times(self, event: str, start_time: float) -> list[float]:
         """Return the times at which the daemon has logged ``event`` since that time."""
         lines = (self.daemon.directory / "log").read_text().split("\n")[:-1]
         entries = (json.loads(line) for line in lines if f'"event": "{event}"' in line)
@@ -160,15 +164,15 @@ class BenchmarkCase:
         is_restored = bool(self.api.history) and self._shared_ip_presence() == {True}
         return is_restored and bool(self.calls) and time.time() > self.calls[-1].ended_at + QUIET_S
 
-    def fail_over(self) -> FailoverTiming:
+    def measure_failover(self) -> FailoverTiming:
         start_time = time.time()
         self.endpoint.down()
         wait_until(lambda: self._shared_ip_presence() == {False})
         wait_until(lambda: len(self.calls) == len(self.api.calls))
         written_at = max(call.ended_at for call in self.calls if call.is_write)
-        wait_until(lambda: bool(self._log_times("applied", written_at - CALL_S)))
-        decided_at = self._log_times("verdict", start_time)[0]
-        confirmed_at = self._log_times("applied", written_at - CALL_S)[0]
+        wait_until(lambda: bool(self._read_event_times("applied", written_at - API_LATENCY_S)))
+        decided_at = self._read_event_times("verdict", start_time)[0]
+        confirmed_at = self._read_event_times("applied", written_at - API_LATENCY_S)[0]
         calls = [call for call in self.calls if decided_at <= call.began_at <= confirmed_at]
         step_times = (calls[0].began_at, written_at, confirmed_at)
         return FailoverTiming(len(calls), *(step_time - decided_at for step_time in step_times))
@@ -227,7 +231,7 @@ def main() -> None:
         time.sleep(30)  # A new leader waits up to 20 s before its first write.
         for _ in range(options.runs):
             for case in cases:
-                case.results.append(case.fail_over())
+                case.results.append(case.measure_failover())
             for case in cases:
                 case.endpoint.up()
             for case in cases:

@@ -24,20 +24,20 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 import dnslb
 from tests.bench.side_by_side.baseline import add_baseline_option, baseline_title, with_baselines
 from tests.bench.side_by_side.command import (
+    BenchmarkRound,
     ProgramError,
-    Round,
     describe_machine,
     find_installed_programs,
     parse_bounded_count,
     print_progress,
 )
 from tests.bench.side_by_side.endpoints import CLOSED_LISTENER
-from tests.bench.side_by_side.figures import as_text
+from tests.bench.side_by_side.figures import render_text_table
 from tests.bench.side_by_side.programs import (
     BareChecker,
-    CheckTask,
-    Cluster,
+    CheckWorkload,
     Dnslb,
+    DnslbCluster,
     PowerDns,
     Program,
 )
@@ -53,8 +53,8 @@ UsageSample = tuple[float, float]
 def run_round(program_classes: Sequence[type[Program]], duration_s: float) -> list[UsageSample]:
     """Start all programs, and return what each uses while nothing fails and nobody queries."""
     with tempfile.TemporaryDirectory(prefix="dnslb-idle-") as name, ExitStack() as stack:
-        bench_round = Round(stack, [CLOSED_LISTENER] * 3, None, seed=0)
-        task = CheckTask(bench_round.sites, bench_round.port, interval_s=1)
+        bench_round = BenchmarkRound(stack, [CLOSED_LISTENER] * 3, None, seed=0)
+        task = CheckWorkload(bench_round.sites, bench_round.port, interval_s=1)
         programs = [c(Path(name) / f"program-{n}", task) for n, c in enumerate(program_classes)]
         for program in programs:
             stack.callback(program.stop)
@@ -87,14 +87,15 @@ def format_report(samples_by_title: dict[str, Sequence[UsageSample]]) -> str:
         )
     title_pairs = [(Dnslb.title, PowerDns.title)]
     title_pairs += [
-        (program_class.title, baseline_title(program_class)) for program_class in (Dnslb, Cluster)
+        (program_class.title, baseline_title(program_class))
+        for program_class in (Dnslb, DnslbCluster)
     ]
     ratio_lines = [
         f"{title} uses {cpu_by_title[title] / cpu_by_title[baseline]:.2f} × the CPU of {baseline}."
         for title, baseline in title_pairs
         if {title, baseline} <= cpu_by_title.keys()
     ]
-    return "\n".join([as_text(table), "", *ratio_lines])
+    return "\n".join([render_text_table(table), "", *ratio_lines])
 
 
 def main() -> None:
@@ -110,7 +111,7 @@ def main() -> None:
     if not 1 <= options.seconds <= 600:
         parser.error("--seconds must be between 1 and 600")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
-    program_classes, versions, notes = find_installed_programs([Dnslb, Cluster, PowerDns])
+    program_classes, versions, notes = find_installed_programs([Dnslb, DnslbCluster, PowerDns])
     if Dnslb not in program_classes:
         raise SystemExit("\n".join(notes))
     program_classes.append(BareChecker)

@@ -19,7 +19,7 @@ from dnslb.journal.files import JournalFileWriter
 from dnslb.journal.recorder import SYNC_INTERVAL_S, WRITE_INTERVAL_S
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.votes.health import DOWN, UP, Report
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 AGENTS = ("a1", "a2", "a3", "a4", "a5")
 ENDPOINT_COUNT = 10_000
@@ -29,13 +29,13 @@ DURATION_S = 60
 class JournalBenchmark:
     def __init__(self) -> None:
         lbs = [
-            balancer(f"lb{i}.example.org", *(f"10.{i // 200}.{i % 200}.{j}" for j in range(4)))
+            make_balancer(f"lb{i}.example.org", *(f"10.{i // 200}.{i % 200}.{j}" for j in range(4)))
             for i in range(ENDPOINT_COUNT // 4)
         ]
         self.sim = ControllerSim(settings(*lbs, agents=AGENTS)).start()
         self.encoder = StepEncoder()
         self.step(ReportArrived(self.make_report("a1", bytes([UP]) * ENDPOINT_COUNT)))
-        self.deciding_s = self.recording_s = 0.0
+        self.decision_cpu_s = self.recording_cpu_s = 0.0
         self.written_lines: list[bytes] = []
 
     def make_report(self, agent: str, votes: bytes) -> Report:
@@ -50,12 +50,12 @@ class JournalBenchmark:
         decided_cpu_s = time.process_time()
         lines = [to_bytes(line) for line in self.encoder.encode(event, now, actions)]
         if hasattr(self, "written_lines"):
-            self.deciding_s += decided_cpu_s - start_cpu_s
-            self.recording_s += time.process_time() - decided_cpu_s
+            self.decision_cpu_s += decided_cpu_s - start_cpu_s
+            self.recording_cpu_s += time.process_time() - decided_cpu_s
             self.written_lines += lines
 
     def run(self, votes_at: Callable[[int], bytes]) -> None:
-        self.deciding_s, self.recording_s, self.written_lines = 0.0, 0.0, []
+        self.decision_cpu_s, self.recording_cpu_s, self.written_lines = 0.0, 0.0, []
         for second in range(DURATION_S):
             votes = votes_at(second)
             for agent in AGENTS:
@@ -63,7 +63,7 @@ class JournalBenchmark:
                 self.step(ReportArrived(self.make_report(agent, votes)))
 
 
-def write_cpu_s(all_lines: list[bytes]) -> float:
+def measure_write_cpu_s(all_lines: list[bytes]) -> float:
     """CPU seconds for the files: as often as `JournalRecorder` writes and syncs them, and
     compressed at the end.
     """
@@ -106,9 +106,9 @@ def main() -> None:
         benchmark.run(votes_at)
         journal_bytes = b"\n".join(benchmark.written_lines)
         gzip_mb_per_day = len(gzip.compress(journal_bytes)) / DURATION_S * 86400 / 1e6
-        recording_s = benchmark.recording_s + write_cpu_s(benchmark.written_lines)
+        recording_s = benchmark.recording_cpu_s + measure_write_cpu_s(benchmark.written_lines)
         print(
-            f"{label:20} deciding {benchmark.deciding_s / DURATION_S:7.2%} of a core, "
+            f"{label:20} deciding {benchmark.decision_cpu_s / DURATION_S:7.2%} of a core, "
             f"recording {recording_s / DURATION_S:7.2%}, {gzip_mb_per_day:6.0f} MB a day"
         )
 

@@ -24,15 +24,23 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from tests.system.harness import DAEMON_COMMAND
-from tests.system.kubernetes.harness import DEADLINE_S, LEASE_S, RETRY_S, Fleet, RelayedApiServer
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.harness import (
+    LEASE_DURATION_S,
+    RENEW_DEADLINE_S,
+    RETRY_S,
+    Fleet,
+    RelayedApiServer,
+)
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.ports import free_port
 from tests.system.servers.kube_apiserver import KubeApiServer
 
 DEFAULT_ROUND_COUNT = 10
 IDLE_S = 20.0
 START_COUNT = 10
-LEASE_LOG = re.compile(r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE)
+LEASE_ACQUIRED_RE = re.compile(
+    r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE
+)
 
 
 def print_timings(label: str, durations_s: list[float]) -> None:
@@ -48,7 +56,7 @@ def newest_term(fleet: Fleet) -> int:
     terms = [
         int(term)
         for replica in fleet.replicas_by_name.values()
-        for _, term in LEASE_LOG.findall(replica.log)
+        for _, term in LEASE_ACQUIRED_RE.findall(replica.log)
     ]
     return max(terms, default=-1)
 
@@ -57,7 +65,7 @@ def wait_for_lease(fleet: Fleet, old_term: int) -> datetime:
     """Wait until a replica logs that it may write in a newer term, and return that time."""
     while True:
         for replica in fleet.replicas_by_name.values():
-            for timestamp, logged_term in LEASE_LOG.findall(replica.log):
+            for timestamp, logged_term in LEASE_ACQUIRED_RE.findall(replica.log):
                 if int(logged_term) > old_term:
                     return datetime.fromisoformat(timestamp)
         time.sleep(0.005)
@@ -161,7 +169,7 @@ def main() -> None:
         provider_toml = f'provider = "file"\nfile-dir = "{zone_dir}"\nfile-shared = true\n'
         api = KubeApiServer(directory / "api")
         api.wait_ready()
-        kube = Namespace(api, api.client(api.admin_token), directory)
+        kube = KubeNamespace(api, api.client(api.admin_token), directory)
         fleet = Fleet(directory, RelayedApiServer(kube), publisher=provider_toml)
         try:
             measure_startup(directory, fleet)
@@ -173,7 +181,11 @@ def main() -> None:
                 assert fleet.server.lease() is not None
                 read_times_s.append(time.monotonic() - started_at)
             print_timings("a bare read of the Lease", read_times_s)
-            print(json.dumps({"lease": LEASE_S, "deadline": DEADLINE_S, "retry": RETRY_S}))
+            print(
+                json.dumps(
+                    {"lease": LEASE_DURATION_S, "deadline": RENEW_DEADLINE_S, "retry": RETRY_S}
+                )
+            )
             print_timings(
                 "kill -9 of the holder, until another may write",
                 time_takeovers(fleet, signal.SIGKILL, round_count),

@@ -52,12 +52,12 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.dns.records import RRset, RRsetKey, ZoneReading
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.bench.bench_shared_server import Daemon, ZoneFileSetup, own_ip, wait_until
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.system.harness import DAEMON_COMMAND, Endpoint
 
 ENDPOINT_COUNT = 20_000
-SHAPES = {"zones": (2000, 1, 10), "names": (1, 5000, 4), "both": (2000, 5, 2)}
-SHAPES["refused"] = SHAPES["names"]
+WORKLOAD_SHAPES = {"zones": (2000, 1, 10), "names": (1, 5000, 4), "both": (2000, 5, 2)}
+WORKLOAD_SHAPES["refused"] = WORKLOAD_SHAPES["names"]
 """Zones, names in each, addresses of each."""
 FAILURES_MAX, FAILURE_GAP_S = 8, 1.5
 ZONE_HEADER = (
@@ -74,7 +74,7 @@ def print_result(label: str, value: float, unit: str, baseline: float, baseline_
 
 
 def addresses_by_name(shape: str) -> dict[str, list[str]]:
-    zone_count, name_count, ip_count = SHAPES[shape]
+    zone_count, name_count, ip_count = WORKLOAD_SHAPES[shape]
     return {
         f"n{n}.z{z}.example": [own_ip((z * name_count + n) * ip_count + a) for a in range(ip_count)]
         for z in range(zone_count)
@@ -89,7 +89,7 @@ class Installation:
     """
 
     def __init__(self, directory: Path, shape: str) -> None:
-        zone_count = SHAPES[shape][0]
+        zone_count = WORKLOAD_SHAPES[shape][0]
         self.files = ZoneFileSetup(directory, zone_count)
         for path in self.files.paths:
             path.write_text(ZONE_HEADER)
@@ -108,7 +108,9 @@ class Installation:
             table = f'{{ interval = 0.1, endpoints = ["none://192.0.2.1:80", {monitor}] }}'
             lb_lines.append(f'"www.old{i}.example" = {table}')
         # Their endpoints count for the limit, too.
-        for name in list(self.addresses_by_name)[: math.ceil(2 * FAILURES_MAX / SHAPES[shape][2])]:
+        for name in list(self.addresses_by_name)[
+            : math.ceil(2 * FAILURES_MAX / WORKLOAD_SHAPES[shape][2])
+        ]:
             del self.addresses_by_name[name], lb_lines[0]
         if shape == "refused":
             name = list(self.addresses_by_name)[len(lb_lines) // 3]
@@ -154,7 +156,7 @@ def measure_cpu_s(work: Callable[[], object]) -> float:
     return time.process_time() - start_cpu_s
 
 
-def parser_memory_mb(config: Path) -> float:
+def measure_parser_memory_mb(config: Path) -> float:
     """Return the memory of an interpreter that has only parsed the configuration."""
     code = "import sys, tomllib; _ = tomllib.load(open(sys.argv[1], 'rb')); print(); input()"
     pipe_kwargs = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
@@ -203,14 +205,18 @@ def measure_publish(installation: Installation) -> None:
                 "one file",
             )
     print_result(
-        "memory", used_mb, "MB", parser_memory_mb(installation.config), "the parsed configuration"
+        "memory",
+        used_mb,
+        "MB",
+        measure_parser_memory_mb(installation.config),
+        "the parsed configuration",
     )
     print_result(
         "reload, CPU", reload_s, "s", measure_cpu_s(lambda: tomllib.loads(text)), "parsing it"
     )
 
 
-def command_cpu_s(directory: Path, *args: str | Path, exit_code: int) -> tuple[float, bytes]:
+def measure_command(directory: Path, *args: str | Path, exit_code: int) -> tuple[float, bytes]:
     """Return a command's CPU time and output, with precompiled bytecode as in an installation."""
     environment = {**os.environ, "PYTHONPYCACHEPREFIX": str(directory / "compiled")}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -227,7 +233,7 @@ def command_cpu_s(directory: Path, *args: str | Path, exit_code: int) -> tuple[f
 
 def measure_plan(installation: Installation) -> None:
     config = installation.config
-    plan_cpu_s, output = command_cpu_s(config.parent, "plan", "-cfg", config, exit_code=2)
+    plan_cpu_s, output = measure_command(config.parent, "plan", "-cfg", config, exit_code=2)
     assert output.count(b"  + 198.18.") == sum(map(len, installation.addresses_by_name.values()))
     baseline_s = measure_cpu_s(lambda: tomllib.loads(config.read_text()))
     baseline_s += measure_cpu_s(lambda: [path.read_bytes() for path in installation.files.paths])
@@ -240,16 +246,16 @@ class RecordingSim(ControllerSim):
     def start_recording(self, directory: Path) -> None:
         self.writer = JournalFileWriter(directory, 1 << 30, 1e9)
         self.encoder = StepEncoder()
-        self.begin_file(is_first=True)
+        self.start_journal_file(is_first=True)
 
-    def begin_file(self, *, is_first: bool) -> None:
+    def start_journal_file(self, *, is_first: bool) -> None:
         self.writer.rotate(self.now.wall)
         header = HeaderLine(FORMAT_VERSION, "run", "here", "bench", self.now.wall, is_first)
         bytes_written = self.write_lines(
             [header] if is_first else [header, *self.encoder.snapshot_lines()]
         )
-        self.bytes_left = (
-            max(recorder.FILE_BYTES_MIN, recorder.ROTATION_SIZE_FACTOR * bytes_written)
+        self.bytes_until_rotation = (
+            max(recorder.ROTATION_BYTES_MIN, recorder.ROTATION_SIZE_FACTOR * bytes_written)
             - bytes_written
         )
 
@@ -269,7 +275,9 @@ class RecordingSim(ControllerSim):
             else:
                 event = queue.popleft() if queue else DeadlineReached()
             actions = self.controller.step(event, self.now)
-            self.bytes_left -= self.write_lines(self.encoder.encode(event, self.now, actions))
+            self.bytes_until_rotation -= self.write_lines(
+                self.encoder.encode(event, self.now, actions)
+            )
             for action in actions:
                 if isinstance(action, FindZones):
                     queue += [
@@ -277,9 +285,9 @@ class RecordingSim(ControllerSim):
                     ]
                 elif not isinstance(action, PublishStatus):
                     queue += self._execute(action)
-        if self.bytes_left <= 0:
+        if self.bytes_until_rotation <= 0:
             self.writer.flush()
-            self.begin_file(is_first=False)
+            self.start_journal_file(is_first=False)
         return []
 
     def _read(self, zone: str, names: frozenset[str]) -> ZoneReading:
@@ -289,7 +297,7 @@ class RecordingSim(ControllerSim):
 
 def record_a_day(directory: Path) -> None:
     ips_by_name = addresses_by_name("zones")
-    lbs = [balancer(name, *addresses) for name, addresses in ips_by_name.items()]
+    lbs = [make_balancer(name, *addresses) for name, addresses in ips_by_name.items()]
     records_by_key = {
         RRsetKey(name, "A"): (60, tuple(sorted(ips))) for name, ips in ips_by_name.items()
     }
@@ -319,7 +327,7 @@ def record_a_day(directory: Path) -> None:
 def measure_replay(directory: Path) -> None:
     journal_dir = directory / "journal"
     record_a_day(journal_dir)
-    replay_cpu_s, _ = command_cpu_s(directory, "replay", "--journal", journal_dir, exit_code=0)
+    replay_cpu_s, _ = measure_command(directory, "replay", "--journal", journal_dir, exit_code=0)
 
     def parse_journal() -> None:
         for path in list_journal_files(journal_dir):

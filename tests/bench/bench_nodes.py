@@ -28,8 +28,8 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from statistics import median
 
-from tests.system.kubernetes.kube_namespace import Namespace
-from tests.system.kubernetes.kube_objects import NODES_PATH, Nodes, node_status
+from tests.system.kubernetes.kube_namespace import KubeNamespace
+from tests.system.kubernetes.kube_objects import NODES_PATH, NodeManager, node_status
 from tests.system.ports import free_port
 from tests.system.servers.kube_apiserver import KubeApiServer
 
@@ -43,7 +43,7 @@ def address(prefix: str, index: int) -> str:
 
 
 def create_nodes(
-    kube_namespace: Namespace, nodes: Nodes, node_count: int, selected_count: int
+    kube_namespace: KubeNamespace, nodes: NodeManager, node_count: int, selected_count: int
 ) -> None:
     """Create the nodes; the first ``selected_count`` have the label edge."""
 
@@ -121,7 +121,7 @@ class Daemon:
     def wait_published(self, address_count: int) -> float:
         return seconds_until(lambda: self._zone.read_text().count("198.18.") == address_count)
 
-    def peak_mb(self) -> float:
+    def peak_rss_mb(self) -> float:
         lines = Path(f"/proc/{self._process.pid}/status").read_text().splitlines()
         return next(int(line.split()[1]) for line in lines if line.startswith("VmHWM")) * 0.001024
 
@@ -139,9 +139,11 @@ class Daemon:
         self._process.wait()
 
 
-def measure(kube_namespace: Namespace, nodes: Nodes, port: int, edge_count: int) -> None:
+def measure_node_discovery(
+    kube_namespace: KubeNamespace, nodes: NodeManager, port: int, edge_count: int
+) -> None:
     kubeconfig = kube_namespace.kubeconfig([])
-    nodes.allow("list", "watch")
+    nodes.grant_verbs("list", "watch")
     source_prefix = (
         f'endpoints-from = "k8s://nodes?check=tcp:{port}&kubeconfig={kubeconfig}&selector='
     )
@@ -152,7 +154,7 @@ def measure(kube_namespace: Namespace, nodes: Nodes, port: int, edge_count: int)
     ):
         with closing(Daemon(kube_namespace.directory / title[4:8], line)) as daemon:
             daemon.wait_published(1)
-            print(f"memory with {title}: {daemon.peak_mb():.1f} MB", flush=True)
+            print(f"memory with {title}: {daemon.peak_rss_mb():.1f} MB", flush=True)
     # dnslb writes more than 100 records in one RRset only if the zone file already has as many.
     with closing(
         Daemon(
@@ -160,10 +162,10 @@ def measure(kube_namespace: Namespace, nodes: Nodes, port: int, edge_count: int)
         )
     ) as daemon:
         print(f"{edge_count} nodes published after {daemon.wait_published(edge_count):.1f} s")
-        print(f"memory then: {daemon.peak_mb():.1f} MB", flush=True)
+        print(f"memory then: {daemon.peak_rss_mb():.1f} MB", flush=True)
         old_count = daemon.discovery_count()
         for index in range(edge_count):
-            nodes.heartbeat(index)
+            nodes.send_heartbeat(index)
         time.sleep(3)
         cpu_s = daemon.cpu_s()
         time.sleep(10)
@@ -177,7 +179,7 @@ def measure(kube_namespace: Namespace, nodes: Nodes, port: int, edge_count: int)
         cpu_s = daemon.cpu_s() - cpu_s - idle_share * (time.monotonic() - started_at)
         print(f"CPU: {idle_share:.0%} of a core when idle, and {cpu_s / ROUNDS:.2f} s per cordon")
         print(f"cordon to zone file: median {median(times_s):.2f} s, maximum {max(times_s):.2f} s")
-        print(f"memory with {edge_count} nodes: {daemon.peak_mb():.1f} MB")
+        print(f"memory with {edge_count} nodes: {daemon.peak_rss_mb():.1f} MB")
 
 
 def main() -> None:
@@ -193,12 +195,16 @@ def main() -> None:
         server = KubeApiServer(directory)
         stack.callback(server.stop)
         server.wait_ready()
-        kube = Namespace(server, stack.enter_context(server.client(server.admin_token)), directory)
-        nodes = Nodes(kube)
+        kube = KubeNamespace(
+            server, stack.enter_context(server.client(server.admin_token)), directory
+        )
+        nodes = NodeManager(kube)
         create_nodes(kube, nodes, args.nodes, args.selected)
         node_bytes = len(kube.admin.get(f"{NODES_PATH}/{nodes.name(0)}").content)
         print(f"{args.nodes} nodes of {node_bytes / 1000:.1f} kB each", flush=True)
-        measure(kube, nodes, stack.enter_context(serve_health_port(args.selected)), args.selected)
+        measure_node_discovery(
+            kube, nodes, stack.enter_context(serve_health_port(args.selected)), args.selected
+        )
 
 
 if __name__ == "__main__":

@@ -27,7 +27,7 @@ from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from dnslb.providers.octodns.provider import OctodnsProvider
-from tests.system.servers.named import KEY, Named, NamedZone
+from tests.system.servers.named import DNSLB_TSIG_KEY, Named, NamedZone
 
 ZONE = "example.org"
 TOKEN = FencingToken("bench", 1, 1, "n")
@@ -44,14 +44,19 @@ def running_server(record_count: int) -> Iterator[dict[str, Any]]:
     with tempfile.TemporaryDirectory() as directory:
         named = Named(Path(directory), NamedZone(ZONE, text))
         try:
-            secret = base64.b64encode(KEY.secret).decode()
+            secret = base64.b64encode(DNSLB_TSIG_KEY.secret).decode()
             host, port = named.address
-            yield {"host": host, "port": port, "key_name": f"{KEY.name}.", "key_secret": secret}
+            yield {
+                "host": host,
+                "port": port,
+                "key_name": f"{DNSLB_TSIG_KEY.name}.",
+                "key_secret": secret,
+            }
         finally:
             named.stop()
 
 
-def median_ms(operation: Callable[[int], object]) -> float:
+def measure_median_ms(operation: Callable[[int], object]) -> float:
     durations_s = []
     for run_index in range(RUNS):
         started_at = time.perf_counter()
@@ -94,18 +99,18 @@ async def dnslb_read(provider: OctodnsProvider) -> None:
     await provider.read(ZONE, frozenset({WWW_KEY.name}))
 
 
-def measure(settings: dict[str, Any]) -> dict[str, tuple[float, float]]:
+def compare_with_baseline(settings: dict[str, Any]) -> dict[str, tuple[float, float]]:
     """Return the times of the baseline and of dnslb, in milliseconds."""
     baseline_provider = Rfc2136Provider("bench", **settings)
     dnslb_provider = OctodnsProvider("octodns_bind.Rfc2136Provider", settings, TOKEN.owner_id)
     return {
         "read": (
-            median_ms(lambda n: baseline_read(baseline_provider)),
-            median_ms(lambda n: trio.run(dnslb_read, dnslb_provider)),
+            measure_median_ms(lambda n: baseline_read(baseline_provider)),
+            measure_median_ms(lambda n: trio.run(dnslb_read, dnslb_provider)),
         ),
         "read, then change": (
-            median_ms(lambda n: baseline_change(baseline_provider, n)),
-            median_ms(lambda n: trio.run(dnslb_change, dnslb_provider, n)),
+            measure_median_ms(lambda n: baseline_change(baseline_provider, n)),
+            measure_median_ms(lambda n: trio.run(dnslb_change, dnslb_provider, n)),
         ),
     }
 
@@ -114,7 +119,7 @@ def main() -> None:
     print(f"medians of {RUNS}                        bare       ours   ratio")
     for size in ZONE_SIZES:
         with running_server(size) as settings:
-            times_by_operation = measure(settings)
+            times_by_operation = compare_with_baseline(settings)
         for operation, (baseline_ms, dnslb_ms) in times_by_operation.items():
             label = f"{size} records: {operation}"
             print(

@@ -2,10 +2,10 @@
 
     python tests/bench/bench_prober.py [--http|--held] [--seconds S] [--interval S] [--rates R ...]
 
-``trio_baseline`` is one task that connects, waits until writable and closes, sequentially at the
-given rate; with ``--http`` it also sends a request and reads the response. ``task`` starts a task
-with a timeout for each check. ``epoll`` makes the same calls concurrently without trio, which is
-nearly all kernel time. ``prober`` is dnslb's, with one endpoint per check (rate × interval of
+``measure_trio_baseline`` is one task that connects, waits until writable and closes, sequentially
+at the given rate; with ``--http`` it also sends a request and reads the response. ``task`` starts a
+task with a timeout for each check. ``epoll`` makes the same calls concurrently without trio, which
+is nearly all kernel time. ``prober`` is dnslb's, with one endpoint per check (rate × interval of
 them), including state, votes and reports. Costs are this process's CPU time per check, including
 the kernel. ``gap`` is the time between two checks of one endpoint, as a multiple of its interval.
 Targets are on loopback, served by a separate process. With ``--http`` it closes each connection.
@@ -40,17 +40,17 @@ from dnslb.net.system.fd_limit_and_malloc import raise_descriptor_limit
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.prober.idle_connections import IdleConnections
+from dnslb.sources.prober.idle_connections import IdleConnectionManager
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import CheckResult, RunningCheck
 from dnslb.sources.prober.scheduling.probe import Check
-from dnslb.sources.prober.scheduling.schedule import Schedule
+from dnslb.sources.prober.scheduling.schedule import CheckScheduler
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 
-SECONDS_MAX = 60.0
-RATE_MAX = 30_000
+RUN_DURATION_S_MAX = 60.0
+CHECKS_PER_S_MAX = 30_000
 WARM_UP_S = 2.5
 BATCH_SIZE = 50
 Protocol = Literal["tcp", "http"]
@@ -106,7 +106,7 @@ while True:
 """
 
 
-class Cost(NamedTuple):
+class RunCost(NamedTuple):
     """The cost of one run: the number of checks, CPU seconds and wall seconds."""
 
     checks: int
@@ -168,9 +168,9 @@ async def connect_with_timeout(port: int, protocol: str) -> None:
         await connect_bare(port, protocol)
 
 
-async def trio_baseline(
+async def measure_trio_baseline(
     port: int, protocol: str, rate: int, duration_s: float, *, use_tasks: bool
-) -> Cost:
+) -> RunCost:
     check_count = int(rate * duration_s)
     start_at, start_cpu_s = trio.current_time(), time.process_time()
     async with trio.open_nursery() as nursery:
@@ -180,10 +180,10 @@ async def trio_baseline(
                 nursery.start_soon(connect_with_timeout, port, protocol)
             else:
                 await connect_bare(port, protocol)
-    return Cost(check_count, time.process_time() - start_cpu_s, trio.current_time() - start_at)
+    return RunCost(check_count, time.process_time() - start_cpu_s, trio.current_time() - start_at)
 
 
-def epoll_baseline(port: int, protocol: str, rate: int, duration_s: float) -> Cost:
+def measure_epoll_baseline(port: int, protocol: str, rate: int, duration_s: float) -> RunCost:
     check_count = int(rate * duration_s) // BATCH_SIZE * BATCH_SIZE
     start_at, start_cpu_s = time.monotonic(), time.process_time()
     with select.epoll() as epoll:
@@ -204,21 +204,21 @@ def epoll_baseline(port: int, protocol: str, rate: int, duration_s: float) -> Co
                     else:
                         assert protocol == "tcp" or sockets_by_fd[fd].recv(4096)
                         sockets_by_fd.pop(fd).close()
-    return Cost(check_count, time.process_time() - start_cpu_s, time.monotonic() - start_at)
+    return RunCost(check_count, time.process_time() - start_cpu_s, time.monotonic() - start_at)
 
 
 class TimingCheckRunner(CheckRunner[Check]):
     """Checks that note when each starts."""
 
     start_times_by_check: dict[Check, float]
-    gaps: list[float]
+    interval_ratios: list[float]
 
     def start(
         self, key: Check, monitor: Monitor, names: Collection[str] = ()
     ) -> RunningCheck | CheckResult:
         now, start_times_by_check = time.monotonic(), self.start_times_by_check
         if key in start_times_by_check:
-            self.gaps.append((now - start_times_by_check[key]) / monitor.interval_s)
+            self.interval_ratios.append((now - start_times_by_check[key]) / monitor.interval_s)
         start_times_by_check[key] = now
         return super().start(key, monitor, names)
 
@@ -244,14 +244,14 @@ def make_monitors(
     )
 
 
-async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[Cost, str]:
+async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[RunCost, str]:
     gaps: list[float] = []
 
     def make_runner(
         nursery: trio.Nursery, trust_store: TrustStore, wake: Callable[[], None]
     ) -> TimingCheckRunner:
         runner = TimingCheckRunner(nursery, trust_store, wake)
-        runner.start_times_by_check, runner.gaps = {}, gaps
+        runner.start_times_by_check, runner.interval_ratios = {}, gaps
         return runner
 
     prober = Prober("bench", open_backend=make_runner)
@@ -270,7 +270,7 @@ async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[Cost
         initial_start_count, initial_skip_count = prober.counts.started, prober.counts.skipped_count
         start_at, start_cpu_s = trio.current_time(), time.process_time()
         await trio.sleep(duration_s)
-        cost = Cost(
+        cost = RunCost(
             max(1, prober.counts.started - initial_start_count),
             time.process_time() - start_cpu_s,
             trio.current_time() - start_at,
@@ -287,9 +287,9 @@ async def measure_prober(monitors: MonitorList, duration_s: float) -> tuple[Cost
     return cost, note
 
 
-def adoption_ms(monitor_count: int) -> dict[str, float]:
+def measure_monitor_switch_ms(monitor_count: int) -> dict[str, float]:
     """Return how long adopting ``monitor_count`` monitors at once blocks the event loop."""
-    schedule = Schedule(concurrency=1000)
+    schedule = CheckScheduler(concurrency=1000)
     monitor_list, equal_list = (
         make_monitors(1, monitor_count, 30.0),
         make_monitors(1, monitor_count, 30.0),
@@ -315,12 +315,12 @@ def memory_kb() -> int:
     return page_count * resource.getpagesize() // 1024
 
 
-async def idle_connection_costs(count: int) -> str:
+async def measure_idle_connections(count: int) -> str:
     """Measure ``count`` idle connections, and then the failure of their server."""
     with running_listener("keep") as (port, server_process), select.epoll() as epoll:
-        # Another port each time, as far as `IdleConnections` knows.
+        # Another port each time, as far as `IdleConnectionManager` knows.
         monitors = [Monitor("https", "127.0.0.1", index + 1) for index in range(count)]
-        idle_connections = IdleConnections[Monitor](epoll, count)
+        idle_connections = IdleConnectionManager[Monitor](epoll, count)
         initial_rss_kb = memory_kb()
         for monitor in monitors:
             request = idle_connections.begin(monitor, monitor, monitor.port)
@@ -340,7 +340,9 @@ async def idle_connection_costs(count: int) -> str:
         return f"{count} held connections: {used_kb / 1024:.1f} MB; all lost: {cpu_s:.2f} s of CPU"
 
 
-def print_row(rate: int, name: str, cost: Cost, baseline: Cost | None, note: str = "") -> None:
+def print_row(
+    rate: int, name: str, cost: RunCost, baseline: RunCost | None, note: str = ""
+) -> None:
     ratio = f"{cost.us_per_check / baseline.us_per_check:5.2f} ×" if baseline else "       "
     print(
         f"{rate:6} /s  {name:7} {cost.us_per_check:6.0f} µs a check {ratio}  "
@@ -357,31 +359,40 @@ def main() -> None:
     parser.add_argument("--interval", type=float, default=1.0)
     parser.add_argument("--rates", type=int, nargs="+", default=[1000, 2000, 4000, 8000, 12000])
     args = parser.parse_args()
-    duration_s = min(args.seconds, SECONDS_MAX)
+    duration_s = min(args.seconds, RUN_DURATION_S_MAX)
     protocol: Protocol = "http" if args.http or args.held else "tcp"
     raise_descriptor_limit()
     with running_listener("held" if args.held else protocol) as (port, _):
-        for rate in (min(rate, RATE_MAX) for rate in args.rates):
+        for rate in (min(rate, CHECKS_PER_S_MAX) for rate in args.rates):
             baseline = trio.run(
-                functools.partial(trio_baseline, port, protocol, rate, duration_s, use_tasks=False)
+                functools.partial(
+                    measure_trio_baseline, port, protocol, rate, duration_s, use_tasks=False
+                )
             )
             print_row(rate, "bare", baseline, None)
             task_cost = trio.run(
-                functools.partial(trio_baseline, port, protocol, rate, duration_s, use_tasks=True)
+                functools.partial(
+                    measure_trio_baseline, port, protocol, rate, duration_s, use_tasks=True
+                )
             )
             print_row(rate, "task", task_cost, baseline)
-            print_row(rate, "epoll", epoll_baseline(port, protocol, rate, duration_s), baseline)
+            print_row(
+                rate, "epoll", measure_epoll_baseline(port, protocol, rate, duration_s), baseline
+            )
             monitor_count = int(rate * args.interval)
             monitors = make_monitors(
                 port, monitor_count, args.interval, protocol, distinct_hosts=args.held
             )
             cost, note = trio.run(measure_prober, monitors, duration_s)
             print_row(rate, "prober", cost, baseline, note)
-    summary = ", ".join(f"{name} {ms:.1f} ms" for name, ms in adoption_ms(10_000).items())
+    summary = ", ".join(
+        f"{name} {ms:.1f} ms" for name, ms in measure_monitor_switch_ms(10_000).items()
+    )
     print(f"10,000 monitors: {summary}")
     print(
         trio.run(
-            idle_connection_costs, min(10_000, resource.getrlimit(resource.RLIMIT_NOFILE)[0] - 100)
+            measure_idle_connections,
+            min(10_000, resource.getrlimit(resource.RLIMIT_NOFILE)[0] - 100),
         )
     )
     print(f"peak memory {resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024:.0f} MB")

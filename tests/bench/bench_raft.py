@@ -33,7 +33,9 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 ROUNDS = 40
 CALL_COUNT = 500
 IDLE_DURATION_S = 20.0
-LEASE_LOG = re.compile(r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE)
+LEASE_LOG_PATTERN = re.compile(
+    r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE
+)
 BASELINE_SCRIPT = "import trio; trio.run(trio.sleep_forever)"
 
 
@@ -56,7 +58,7 @@ def time_calls(call: Callable[[], object], count: int) -> list[float]:
     return durations_s
 
 
-def raft_command(cluster: Cluster, name: str, command: str, *arguments: str) -> object:
+def run_raft_command(cluster: Cluster, name: str, command: str, *arguments: str) -> object:
     body = {"command": command, "arguments": list(arguments)}
     return cluster.client(name, 10).post("/raft", body).value
 
@@ -69,7 +71,7 @@ def wait_commit(cluster: Cluster, survivor: str, old_leader: str, started_at: fl
     while True:
         with contextlib.suppress(Failed):
             if (cluster.status(survivor)["leader"] or {"id": old_leader})["id"] != old_leader:
-                raft_command(cluster, survivor, "barrier")
+                run_raft_command(cluster, survivor, "barrier")
                 return time.monotonic() - started_at
         time.sleep(0.002)
 
@@ -78,7 +80,7 @@ def wait_for_lease(cluster: Cluster, names: list[str], term: int, began_wall: fl
     """Return the seconds until a member logs that it may write in a newer term."""
     while True:
         for name in names:
-            for timestamp, logged_term in LEASE_LOG.findall(cluster[name].log):
+            for timestamp, logged_term in LEASE_LOG_PATTERN.findall(cluster[name].log):
                 if int(logged_term) > term:
                     acquired_at = datetime.fromisoformat(timestamp)
                     return (acquired_at - datetime.fromtimestamp(began_wall, UTC)).total_seconds()
@@ -90,7 +92,7 @@ def time_takeovers(cluster: Cluster, round_count: int, signum: signal.Signals) -
     for _ in range(round_count):
         leader = cluster.leader()
         followers = [name for name in cluster.hosts_by_name if name != leader]
-        raft_command(cluster, leader, "barrier")
+        run_raft_command(cluster, leader, "barrier")
         term = cluster.status(leader)["term"]
         started_at, began_wall = time.monotonic(), time.time()
         cluster.send_signal(leader, signum)
@@ -150,12 +152,12 @@ def measure_operations(cluster: Cluster, round_count: int) -> None:
     sqlite_ms = print_timings(
         "bare sqlite commit (baseline)", time_sqlite_commits(cluster.directory)
     )
-    durations_s = time_calls(lambda: raft_command(cluster, leader, "barrier"), CALL_COUNT)
+    durations_s = time_calls(lambda: run_raft_command(cluster, leader, "barrier"), CALL_COUNT)
     barrier_ms = print_timings("barrier: committed by a majority", durations_s)
     print(f"{'   ratio to both together':46} {barrier_ms / (status_ms + sqlite_ms):.2f}")
     barrier_ms = print_timings(
         "verify_leader",
-        time_calls(lambda: raft_command(cluster, leader, "verify_leader"), CALL_COUNT),
+        time_calls(lambda: run_raft_command(cluster, leader, "verify_leader"), CALL_COUNT),
     )
     print(f"{'   ratio to the status':46} {barrier_ms / status_ms:.2f}")
 
@@ -164,7 +166,7 @@ def measure_operations(cluster: Cluster, round_count: int) -> None:
         leader = cluster.leader()
         time.sleep(2 * LAN_TIMINGS.lease_s)
         started_at = time.perf_counter()
-        raft_command(cluster, leader, "leadership_transfer")
+        run_raft_command(cluster, leader, "leadership_transfer")
         durations_s.append(time.perf_counter() - started_at)
     print_timings("leadership_transfer", durations_s)
 

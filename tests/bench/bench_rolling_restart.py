@@ -38,14 +38,14 @@ import dns.message
 import dns.rdatatype
 
 from dnslbctl.client import Client
-from tests.bench.side_by_side.programs import CheckTask, Dnslb, Site
+from tests.bench.side_by_side.programs import CheckWorkload, Dnslb, Site
 from tests.system.ports import HOST, free_port
 from tests.system.servers.web_servers import WebServers
 
 N_SITES, SIZE = 20, 10
 DOWNTIMES_S = (0.0, 0.02, 0.3, 1.0, 3.0)
-READY_S_MAX, RECOVERY_S_MAX = 120.0, 60.0
-POLL_S_MIN = 3.0
+READY_TIMEOUT_S, RECOVERY_TIMEOUT_S = 120.0, 60.0
+POLL_DURATION_S_MIN = 3.0
 """The minimum time for which an address is polled in DNS after its server recovers."""
 POLL_INTERVAL_S = 0.01
 SLOWDOWN_S_MAX = 0.25
@@ -59,7 +59,7 @@ class Resolver:
         self._socket.connect((HOST, port))
         self._socket.settimeout(5)
 
-    def addresses(self, site: Site) -> set[str]:
+    def query_addresses(self, site: Site) -> set[str]:
         try:
             self._socket.send(encode_query(site.name, "A", 7))
             response = dns.message.from_wire(self._socket.recv(4096))
@@ -82,7 +82,7 @@ class Restart:
     address: str
     is_drained: bool
     began_wall: float = 0.0
-    opened_at: float = 0.0
+    recovered_at: float = 0.0
     last_missing_at: float = 0.0
 
     @property
@@ -90,7 +90,7 @@ class Restart:
         """Return the time to republish; 0 if the address was in DNS ever since its server
         recovered.
         """
-        return max(0.0, self.last_missing_at - self.opened_at)
+        return max(0.0, self.last_missing_at - self.recovered_at)
 
 
 class RestartTracker:
@@ -111,11 +111,11 @@ class RestartTracker:
     def _run(self) -> None:
         while True:
             for restart in self._pending_restarts[:]:
-                is_missing = restart.address not in self._resolver.addresses(restart.site)
+                is_missing = restart.address not in self._resolver.query_addresses(restart.site)
                 now = time.monotonic()
                 if is_missing:
                     restart.last_missing_at = now
-                elif now > restart.opened_at + POLL_S_MIN:
+                elif now > restart.recovered_at + POLL_DURATION_S_MIN:
                     self._pending_restarts.remove(restart)
             time.sleep(POLL_INTERVAL_S)
 
@@ -137,14 +137,14 @@ class RolloutWatcher:
 
     def count_addresses(self, site: Site) -> int:
         """Return the number of addresses that its name has."""
-        return len(self._resolver.addresses(site))
+        return len(self._resolver.query_addresses(site))
 
     def is_fully_published(self) -> bool:
-        return all(self.count_addresses(site) == SIZE for site in self.daemon.task.sites)
+        return all(self.count_addresses(site) == SIZE for site in self.daemon.workload.sites)
 
     def poll(self) -> None:
         self.poll_count += 1
-        self.fewest = min(self.fewest, *map(self.count_addresses, self.daemon.task.sites))
+        self.fewest = min(self.fewest, *map(self.count_addresses, self.daemon.workload.sites))
         for change in self.client.get("/changes?all=1").value:
             if change["state"] == "held":
                 self.held_ids.add(change["id"])
@@ -167,7 +167,9 @@ class RolloutWatcher:
             since_restart_s = applied_wall - restart.began_wall if restart is not None else -1.0
             if (
                 restart is None
-                or not 0 <= since_restart_s < max(DOWNTIMES_S) + POLL_S_MIN + restart.republish_s
+                or not 0
+                <= since_restart_s
+                < max(DOWNTIMES_S) + POLL_DURATION_S_MIN + restart.republish_s
             ):
                 problems.append(
                     f"{address} left DNS {since_restart_s:.1f} s after its restart: {reason}\n"
@@ -206,11 +208,11 @@ def run_rollout(minutes: float, seed: int) -> RolloutWatcher:
     ]
     servers = WebServers(port, [restart.address for restart in restarts])
     with tempfile.TemporaryDirectory(prefix="dnslb-rolling-") as name:
-        daemon = Dnslb(Path(name) / "dnslb", CheckTask(sites, port, 1))
+        daemon = Dnslb(Path(name) / "dnslb", CheckWorkload(sites, port, 1))
         daemon.start()
         try:
             watcher, tracker = RolloutWatcher(daemon), RestartTracker(daemon.port)
-            watcher.wait_until(watcher.is_fully_published, READY_S_MAX)
+            watcher.wait_until(watcher.is_fully_published, READY_TIMEOUT_S)
             pause_s = minutes * 60 / len(restarts)
             start_at = time.monotonic()
             for index, restart in enumerate(restarts):
@@ -222,13 +224,13 @@ def run_rollout(minutes: float, seed: int) -> RolloutWatcher:
                 servers.close(restart.address)
                 time.sleep(rng.choice(DOWNTIMES_S))
                 servers.open(restart.address)
-                restart.opened_at = time.monotonic()
+                restart.recovered_at = time.monotonic()
                 tracker.track(restart)
                 if restart.is_drained:
                     watcher.send_override("clear", restart.address)
                 watcher.poll()
             watcher.wait_until(
-                lambda: watcher.is_fully_published() and tracker.is_done, RECOVERY_S_MAX
+                lambda: watcher.is_fully_published() and tracker.is_done, RECOVERY_TIMEOUT_S
             )
             watcher.poll()
             watcher.save_flap_log()

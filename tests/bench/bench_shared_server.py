@@ -21,7 +21,7 @@ from pathlib import Path
 
 from dnslb.net.dns.wire import encode_query
 from tests.system.harness import DAEMON_COMMAND, Endpoint
-from tests.system.servers.named import HOST, KEY, Named, NamedZone, key_statement
+from tests.system.servers.named import DNSLB_TSIG_KEY, HOST, Named, NamedZone, key_statement
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
@@ -84,7 +84,7 @@ class BindSetup:
         self.query_socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.query_socket.connect((HOST, self.server.port))
         self.query_socket.settimeout(5)
-        (directory / "tsig.key").write_text(key_statement(KEY))
+        (directory / "tsig.key").write_text(key_statement(DNSLB_TSIG_KEY))
         self.settings = (
             f'provider = "bind"\nowner-id = "bench"\nbind-server = "{HOST}:{self.server.port}"\n'
             f'bind-key-file = "{directory / "tsig.key"}"\n'
@@ -101,11 +101,11 @@ class BindSetup:
         import dns.message
         import dns.update
 
-        from tests.system.servers.named import ADMIN_KEY, dns_key
+        from tests.system.servers.named import ADMIN_KEY, to_dnspython_key
 
         messages = []
         for name in self.names:
-            update = dns.update.UpdateMessage(name, keyring=dns_key(ADMIN_KEY))
+            update = dns.update.UpdateMessage(name, keyring=to_dnspython_key(ADMIN_KEY))
             update.replace("bare", 60, "A", f"192.0.2.{concurrency}")
             update_bytes = update.to_wire()
             messages.append(len(update_bytes).to_bytes(2, "big") + update_bytes)
@@ -183,7 +183,7 @@ def wait_until(condition: Callable[[], bool], timeout_s: float = 300) -> None:
         time.sleep(0.02)
 
 
-def measure(provider: str, zones: int) -> None:
+def measure_provider(provider: str, zones: int) -> None:
     print(f"{provider}, {zones} zones")
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
@@ -242,7 +242,7 @@ def main() -> None:
     zone_counts = [int(a) for a in sys.argv[1:] if a.isdigit()] or [100, 1000]
     for provider in providers:
         for zone_count in zone_counts:
-            measure(provider, zone_count)
+            measure_provider(provider, zone_count)
 
 
 if __name__ == "__main__":

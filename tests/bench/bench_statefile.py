@@ -50,7 +50,7 @@ def replace_by_rename(directory: Path, data: bytes) -> None:
     os.close(directory_fd)
 
 
-async def measure(directory: Path) -> None:
+async def measure_state_writes(directory: Path) -> None:
     timings_by_case: dict[str, list[float]] = {"bare": [], "rename": [], "thread": [], "ours": []}
     store = StateFileStore(directory / "state.json", Clock())
     await store.propose(STATE_CHANGES)
@@ -81,7 +81,7 @@ async def measure(directory: Path) -> None:
 
 def main() -> None:
     with tempfile.TemporaryDirectory(dir=Path.cwd()) as name:
-        trio.run(measure, Path(name))
+        trio.run(measure_state_writes, Path(name))
 
 
 if __name__ == "__main__":

@@ -34,7 +34,7 @@ def expected_rrsets(name_count: int) -> dict[RRsetKey, ExpectedRRset]:
     return {k: ExpectedRRset(k, RRset(k, 60, ADDRESSES), "plan", now.mono, now.wall) for k in keys}
 
 
-def baseline_times(server: Named, repeat_count: int) -> list[float]:
+def time_bare_queries(server: Named, repeat_count: int) -> list[float]:
     """Time one query and response on a raw socket."""
     durations_s = []
     for _ in range(repeat_count):
@@ -69,7 +69,7 @@ class VerificationBenchmark:
         durations_s = []
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watcher.run, self._handle_report)
-            nursery.start_soon(StallDetector(self.stalls.append, limit_s=0.005).run)
+            nursery.start_soon(StallDetector(self.stalls.append, stall_threshold_s=0.005).run)
             for _ in range(repeat_count):
                 self._unverified_count, self._all_verified_event = name_count, trio.Event()
                 started_at = time.perf_counter()
@@ -99,7 +99,7 @@ def run_name_servers(count: int) -> Iterator[list[Named]]:
 
 def main() -> None:
     with run_name_servers(3) as name_servers:
-        udp_s = statistics.median(baseline_times(name_servers[0], N_CHANGES))
+        udp_s = statistics.median(time_bare_queries(name_servers[0], N_CHANGES))
         print(f"bare question and answer          {udp_s * 1000:8.2f} ms (median of {N_CHANGES})")
         for server_count in (1, 3):
             durations_s = trio.run(
@@ -114,7 +114,7 @@ def main() -> None:
         start_cpu_s = time.process_time()
         (elapsed_s,) = trio.run(benchmark.time_changes, NAME_COUNT, 1)
         cpu_s, query_count = time.process_time() - start_cpu_s, 3 * NAME_COUNT
-        baseline_s = sum(baseline_times(name_servers[0], NAME_COUNT)) * 3
+        baseline_s = sum(time_bare_queries(name_servers[0], NAME_COUNT)) * 3
         stall_ms = max(benchmark.stalls, default=0.0) * 1000
         print(
             f"{NAME_COUNT} changes at once, 3 servers   {elapsed_s * 1000:8.0f} ms, "

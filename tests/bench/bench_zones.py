@@ -37,7 +37,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Failure, RRset, RRsetKey, ZoneReading
 from dnslb.model.state.decision_settings import GuardSettings
 from dnslb.model.votes.health import DOWN, UP, Report
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
@@ -71,7 +71,7 @@ class ZonesBenchmark:
         zone_names = [f"z{i}.example" for i in range(zone_count)]
         shared_endpoint = Endpoint(Monitor.from_url(f"tcp://{SHARED_IP}:80"), SHARED_IP)
         lbs = [
-            balancer(f"www.{name}", f"none://{unique_ip(i)}:80", shared_endpoint)
+            make_balancer(f"www.{name}", f"none://{unique_ip(i)}:80", shared_endpoint)
             for i, name in enumerate(zone_names)
         ]
         guard = GuardSettings(max_withdraw_total=1.0)
@@ -90,7 +90,7 @@ class ZonesBenchmark:
         for event in (SettingsChanged(sim.settings), StateLoaded(sim.state, 0.0)):
             self.run(event)
         self.startup_timings = self.run(LeaseChanged(lease))
-        self.shared_index = self.sim.settings.monitors.index_of[shared_endpoint.monitor]
+        self.shared_monitor_index = self.sim.settings.monitors.index_of[shared_endpoint.monitor]
 
     def run_pass(self, event: Event) -> tuple[list[Action], list[float]]:
         """Run a pass, and also return the time of its longest step and of all the others."""
@@ -129,33 +129,37 @@ class ZonesBenchmark:
                     queue.extend(sim._execute(action))
         return timings
 
-    def report_event(self, *, is_up: bool) -> Event:
+    def make_report_event(self, *, is_up: bool) -> Event:
         sim = self.sim
         votes = bytearray([UP]) * len(sim.settings.monitors)
-        votes[self.shared_index] = UP if is_up else DOWN
+        votes[self.shared_monitor_index] = UP if is_up else DOWN
         now = sim.now
         agent = sim.settings.agents[0]
         return ReportArrived(Report(agent, sim.settings.monitors, bytes(votes), now.mono, now.wall))
 
 
-def measure(zone_count: int) -> dict[str, list[list[float]]]:
+def measure_passes(zone_count: int) -> dict[str, list[list[float]]]:
     gc.set_threshold(*command_line.GC_THRESHOLDS)
     benchmark = ZonesBenchmark(zone_count)
     timings_by_label = {
         "a start": benchmark.startup_timings,
-        "the first report": benchmark.run(benchmark.report_event(is_up=True)),
+        "the first report": benchmark.run(benchmark.make_report_event(is_up=True)),
     }
     gc.collect()
     gc.freeze()
     timings_by_label["an unchanged report"] = [
-        timing for _ in range(20) for timing in benchmark.run(benchmark.report_event(is_up=True))
+        timing
+        for _ in range(20)
+        for timing in benchmark.run(benchmark.make_report_event(is_up=True))
     ]
     benchmark.sim.now = benchmark.sim.now._replace(mono=benchmark.sim.now.mono + 5)
-    timings_by_label["the shared address dies"] = benchmark.run(benchmark.report_event(is_up=False))
+    timings_by_label["the shared address dies"] = benchmark.run(
+        benchmark.make_report_event(is_up=False)
+    )
     shared_count = sum(SHARED_IP in values for _, values in benchmark.sim.records.values())
     assert not shared_count, f"{shared_count} zones still have it"
     sim, lbs = benchmark.sim, benchmark.sim.settings.loadbalancers
-    changed_lb = balancer(lbs[0].name, "none://10.9.9.9:80", lbs[0].endpoints[1])
+    changed_lb = make_balancer(lbs[0].name, "none://10.9.9.9:80", lbs[0].endpoints[1])
     sim.settings = replace(sim.settings, loadbalancers=(changed_lb, *lbs[1:]))
     assert sim.settings.monitors  # The daemon builds the list before it notifies the controller.
     timings_by_label["a reload"] = benchmark.run(SettingsChanged(sim.settings))
@@ -168,7 +172,7 @@ def main() -> None:
     baselines_by_label: dict[str, float] = {}
     for zone_count in zone_counts:
         print(f"{zone_count} zones")
-        for label, pass_timings in measure(zone_count).items():
+        for label, pass_timings in measure_passes(zone_count).items():
             totals_s, step_ms = (
                 [sum(timing) for timing in pass_timings],
                 max(timing[1] for timing in pass_timings) * 1e3,

@@ -20,7 +20,7 @@ from dnslb.config.config import Config
 from dnslb.daemon import process
 from dnslb.errors import LocalError
 
-ROOT = Path(__file__).resolve().parents[2]
+REPO_ROOT = Path(__file__).resolve().parents[2]
 Capture = pytest.CaptureFixture[str]
 
 
@@ -161,7 +161,7 @@ def test_closed_stdout_pipe_prints_no_traceback() -> None:
     code = "import sys; from dnslb.cli.main import run; sys.exit(run(['help']))"
     process = subprocess.Popen(
         [sys.executable, "-c", code],
-        cwd=ROOT,
+        cwd=REPO_ROOT,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
@@ -179,7 +179,7 @@ def test_unencodable_output_is_escaped_without_traceback(tmp_path: Path) -> None
     code = f"import sys; from dnslb.cli.main import run; sys.exit(run({argv!r}))"
     result = subprocess.run(
         [sys.executable, "-W", "error", "-c", code],
-        cwd=ROOT,
+        cwd=REPO_ROOT,
         env={"PYTHONIOENCODING": "ascii", "PYTHONUTF8": "1"},
         capture_output=True,
         text=True,
@@ -196,6 +196,6 @@ def test_check_imports_no_heavy_dependencies() -> None:
         "print([m for m in ('trio', 'httpx', 'dns', 'ssl', 'msgspec') if m in sys.modules])"
     )
     result = subprocess.run(
-        [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True
+        [sys.executable, "-c", code], cwd=REPO_ROOT, capture_output=True, text=True, check=True
     )
     assert result.stdout.splitlines()[-1] == "[]"

@@ -62,7 +62,7 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
     },
     "members": {
         "greeting": handshake.Greeting,
-        "run-check": handshake.RunCheck,
+        "run-check": handshake.CloneCheckMessage,
         "raft": messages.Message,
         "peer": peer_messages.PeerMessage,
         "probe-request": ProbeRequest,
@@ -167,7 +167,7 @@ def current_facts(name: str, seen_types: set[type] | None = None) -> set[str]:
     return format_facts
 
 
-def published_facts(name: str) -> set[str]:
+def read_published_facts(name: str) -> set[str]:
     path = DIRECTORY / f"{name}.txt"
     return set(path.read_text().splitlines()) if path.exists() else set()
 
@@ -203,7 +203,7 @@ FORMAT_NAMES = sorted({*TYPES_BY_FORMAT, *JSON_TUPLES_BY_FORMAT})
 if __name__ == "__main__":
     DIRECTORY.mkdir(exist_ok=True)
     for name in FORMAT_NAMES:
-        old_facts, new_facts = published_facts(name), current_facts(name)
+        old_facts, new_facts = read_published_facts(name), current_facts(name)
         if problems := breaking_changes(old_facts, new_facts):
             raise SystemExit("\n".join([f"the format {name} is no longer compatible:", *problems]))
         kept_facts = {fact for fact in old_facts if POSITION_SEPARATOR not in fact}

@@ -10,7 +10,7 @@ import pytest
 from dnslb.control.serializers import override_list_entry
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.election import state_codec
-from dnslb.election.raft.storage.state_machine import from_bytes, to_bytes
+from dnslb.election.raft.storage.state_machine import decode_cmd, encode_cmd
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import ClearOverrides, Override, SetOverrides
@@ -39,13 +39,13 @@ def test_state_file_and_raft_commands_have_an_endpoint_id(subject: str, stored_i
     assert json.loads(encoded_bytes)["content"]["overrides"][0]["endpoint"] == stored_id
     assert state_codec.from_bytes(encoded_bytes, "it") == saved_state
 
-    encoded_bytes = to_bytes(changes, proposer="a", now_wall=1.0)
+    encoded_bytes = encode_cmd(changes, proposer="a", now_wall=1.0)
     _, _, [(_, set_payload), (_, clear_payload)] = msgspec.msgpack.decode(encoded_bytes)
     assert (set_payload["overrides"][0]["endpoint"], clear_payload["keys"]) == (
         stored_id,
         [[WWW, stored_id]],
     )
-    assert from_bytes(encoded_bytes)[2] == changes
+    assert decode_cmd(encoded_bytes)[2] == changes
 
 
 @pytest.mark.parametrize(("subject", "stored_id"), SUBJECTS_AND_STORED_IDS)

@@ -13,7 +13,7 @@ from tests.compat.schema import (
     FORMAT_NAMES,
     breaking_changes,
     current_facts,
-    published_facts,
+    read_published_facts,
     schema_facts,
 )
 from tests.tidy import ROOT
@@ -37,13 +37,13 @@ EXEMPT_STRUCT_PREFIXES = (
 
 @pytest.mark.parametrize("name", FORMAT_NAMES)
 def test_published_names_types_and_defaults_are_unchanged(name: str) -> None:
-    assert published_facts(name)
-    assert breaking_changes(published_facts(name), current_facts(name)) == []
+    assert read_published_facts(name)
+    assert breaking_changes(read_published_facts(name), current_facts(name)) == []
 
 
 @pytest.mark.parametrize("name", FORMAT_NAMES)
 def test_new_fields_are_recorded(name: str) -> None:
-    new_facts = sorted(current_facts(name) - published_facts(name))
+    new_facts = sorted(current_facts(name) - read_published_facts(name))
     assert new_facts == [], "record them with: python -m tests.compat.schema"
 
 

@@ -10,14 +10,14 @@ from dnslb.election import state_codec
 from dnslb.election.raft.storage.state_machine import (
     DELTA_VERSION,
     ReplicatedStateMachine,
-    to_bytes,
+    encode_cmd,
     version_needed,
 )
 from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
 from dnslb.model.balancers.provider_suffix_rules import ZoneHolder
 from dnslb.model.state.stored_state import (
     Flaps,
-    GuardMemory,
+    GuardState,
     RecordAutoChecks,
     RecordDecisions,
     StoredState,
@@ -26,7 +26,7 @@ from dnslb.model.state.stored_state import (
 FLAP_KEY = ("www.example.org", "192.0.2.1")
 RECORD_DECISIONS = RecordDecisions(
     {},
-    GuardMemory(flaps={FLAP_KEY: Flaps(0, None, 5.0, failures=3)}),
+    GuardState(flaps={FLAP_KEY: Flaps(0, None, 5.0, failures=3)}),
     {"": "p1"},
     {"": ZoneHolder("in"), "example.org": ZoneHolder("out", is_final=True)},
 )
@@ -61,7 +61,7 @@ def test_format_1_part_of_a_split_state_has_no_holders() -> None:
 
 def test_raft_command_keeps_the_spelling_of_older_releases() -> None:
     _, _, [(change_type, payload)] = msgspec.msgpack.decode(
-        to_bytes((RECORD_DECISIONS,), proposer="a", now_wall=1.0)
+        encode_cmd((RECORD_DECISIONS,), proposer="a", now_wall=1.0)
     )
     assert (change_type, [*payload]) == ("decisions", ["owned", "guard", "places"])
     assert [*payload["guard"]] == ["window", "held", "flaps", "episodes", "lost", "kept_out"]
@@ -72,16 +72,16 @@ def test_raft_command_keeps_the_spelling_of_older_releases() -> None:
 
 
 def test_holders_alone_need_the_command_version_of_places() -> None:
-    decisions = RecordDecisions({}, GuardMemory(), naming=RECORD_DECISIONS.naming)
+    decisions = RecordDecisions({}, GuardState(), naming=RECORD_DECISIONS.naming)
     assert version_needed((decisions,)) == DELTA_VERSION
 
 
 def test_raft_steps_carry_a_new_failure_count_and_a_removed_holder() -> None:
-    guard = GuardMemory(flaps={FLAP_KEY: Flaps(0, None, 5.0, failures=4)})
+    guard = GuardState(flaps={FLAP_KEY: Flaps(0, None, 5.0, failures=4)})
     state_machine = ReplicatedStateMachine()
     for decisions in (RECORD_DECISIONS, RecordDecisions({}, guard, naming={"example.org": None})):
         diff = state_machine.as_diff(decisions)
-        state_machine.apply(1, to_bytes((diff,), proposer="a", now_wall=1.0))
+        state_machine.apply(1, encode_cmd((diff,), proposer="a", now_wall=1.0))
     assert (diff.flaps, diff.places) == ({FLAP_KEY: (-4, None, 5.0)}, {"@example.org": ""})
     checkpoint = state_machine.state.checkpoint
     assert (checkpoint.guard, checkpoint.places) == (guard, {"": "p1"})

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.config.loading import Loader
+from tests.config.loading import ConfigLoader
 
 
 @pytest.fixture
-def loader(tmp_path: Path) -> Loader:
-    return Loader(tmp_path)
+def loader(tmp_path: Path) -> ConfigLoader:
+    return ConfigLoader(tmp_path)

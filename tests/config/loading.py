@@ -15,7 +15,7 @@ from dnslb.config.syntax.errors import ConfigProblems
 MINIMAL_ARGV = ("-election", "singleton", "-instance-id", "one")
 
 
-class Loader:
+class ConfigLoader:
     """Writes a file and loads it; ``problems`` shortens the file's path to its name."""
 
     def __init__(self, directory: Path) -> None:

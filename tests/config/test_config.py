@@ -16,12 +16,12 @@ from dnslb.config.tables.octodns_table import OctodnsTable, reveal_secrets
 from dnslb.errors import ConfigError
 from dnslb.model.dns.records import Capabilities
 from dnslb.model.state.decision_settings import GuardSettings
-from tests.config.loading import MINIMAL_ARGV, Loader
+from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 
 INVALID_CONFIG_DIR = Path(__file__).with_name("invalid")
 
 
-def test_all_errors_are_reported_at_once_with_their_locations(loader: Loader) -> None:
+def test_all_errors_are_reported_at_once_with_their_locations(loader: ConfigLoader) -> None:
     argv = ["-prot", "5", "--listen=1.2.3", "extra"]
     problems = loader.problems((INVALID_CONFIG_DIR / "dnslb.toml").read_text(), argv)
     assert problems == (INVALID_CONFIG_DIR / "errors.txt").read_text().splitlines()
@@ -43,7 +43,9 @@ def test_all_errors_are_reported_at_once_with_their_locations(loader: Loader) ->
         ("owner-id = 2024", "write it in quotation marks"),
     ],
 )
-def test_syntax_of_other_formats_gets_toml_advice(loader: Loader, toml: str, advice: str) -> None:
+def test_syntax_of_other_formats_gets_toml_advice(
+    loader: ConfigLoader, toml: str, advice: str
+) -> None:
     (problem,) = loader.problems(toml)
     assert problem.endswith(f"; {advice}")
     assert "hunter2" not in problem
@@ -53,7 +55,7 @@ def test_syntax_of_other_formats_gets_toml_advice(loader: Loader, toml: str, adv
     "table_header", ["[lb]", '[lb."www.example.org"]', "[guard]", "[octodns]\nport = 53"]
 )
 def test_top_level_key_inside_a_table_gets_advice_to_move_it(
-    loader: Loader, table_header: str
+    loader: ConfigLoader, table_header: str
 ) -> None:
     endpoints_line = 'endpoints = ["http://192.0.2.1:80"]\n' if "www" in table_header else ""
     problems = loader.problems(f'{table_header}\n{endpoints_line}owner-id = "one"\n')
@@ -62,7 +64,7 @@ def test_top_level_key_inside_a_table_gets_advice_to_move_it(
     ]
 
 
-def test_top_level_list_under_lb_is_not_taken_for_a_load_balancer(loader: Loader) -> None:
+def test_top_level_list_under_lb_is_not_taken_for_a_load_balancer(loader: ConfigLoader) -> None:
     problems = loader.problems('[lb]\netcd = ["http://10.0.0.1:2379"]\n')
     assert (
         "dnslb.toml:2: lb.etcd: this is a top-level key; move it above the first [table] header"
@@ -70,14 +72,14 @@ def test_top_level_list_under_lb_is_not_taken_for_a_load_balancer(loader: Loader
     )
 
 
-def test_config_problems_are_raised_as_one_config_error(loader: Loader) -> None:
+def test_config_problems_are_raised_as_one_config_error(loader: ConfigLoader) -> None:
     with pytest.raises(ConfigError) as exc_info:
         loader.load(argv=["-port", "x", "-listen", "y z"])
     assert isinstance(exc_info.value, ConfigProblems)
     assert str(exc_info.value).count("\n") == 2
 
 
-def test_number_of_reported_errors_is_capped(loader: Loader) -> None:
+def test_number_of_reported_errors_is_capped(loader: ConfigLoader) -> None:
     toml = "\n".join(f"x{i} = 1" for i in range(PROBLEMS_MAX + 7))
     problems = loader.problems(toml)
     assert problems[0] == "dnslb.toml:1: x0: unknown key"
@@ -85,7 +87,7 @@ def test_number_of_reported_errors_is_capped(loader: Loader) -> None:
     assert problems[-1] == "7 more errors are not shown"
 
 
-def test_flag_overrides_environment_which_overrides_file(loader: Loader) -> None:
+def test_flag_overrides_environment_which_overrides_file(loader: ConfigLoader) -> None:
     toml = 'port = 1\nlisten = "127.0.0.2"\ndrift = "hold"\n'
     environ = {"PORT": "2", "LISTEN": "127.0.0.3"}
     config = loader.load(toml, [*MINIMAL_ARGV, "-port", "3"], environ)
@@ -94,21 +96,21 @@ def test_flag_overrides_environment_which_overrides_file(loader: Loader) -> None
 
 
 def test_cfg_variable_selects_the_file_and_empty_variables_are_ignored(
-    loader: Loader,
+    loader: ConfigLoader,
 ) -> None:
     loader.file.write_text('election = "singleton"\ninstance-identifier = "two"\n')
     config = load_config([], {"CFG": str(loader.file), "PORT": "", "INSTANCE_ID": ""})
     assert (config.instance_id, config.port, config.is_port_explicit) == ("two", 8080, False)
 
 
-def test_invalid_file_value_is_reported_even_if_a_flag_overrides_it(loader: Loader) -> None:
+def test_invalid_file_value_is_reported_even_if_a_flag_overrides_it(loader: ConfigLoader) -> None:
     assert loader.problems("port = -1", [*MINIMAL_ARGV, "-port", "3"]) == [
         "dnslb.toml:1: port: expected a whole number from 0 to 65535, found -1"
     ]
 
 
 def test_invalid_environment_value_is_ignored_if_a_flag_overrides_it(
-    loader: Loader,
+    loader: ConfigLoader,
 ) -> None:
     """Other programs set variables of such names too."""
     environ = {"PORT": "tcp://10.0.0.1:80"}
@@ -121,7 +123,7 @@ def test_invalid_environment_value_is_ignored_if_a_flag_overrides_it(
     ]
 
 
-def test_list_values_are_parsed_from_the_environment(loader: Loader) -> None:
+def test_list_values_are_parsed_from_the_environment(loader: ConfigLoader) -> None:
     environ = {
         "AGENT": "a, b,c",
         "LB": "x.example=http://192.0.2.1:80,tcp://192.0.2.2:1; y.example=none://192.0.2.3:9",
@@ -131,7 +133,7 @@ def test_list_values_are_parsed_from_the_environment(loader: Loader) -> None:
     assert [lb.name for lb in config.loadbalancers] == ["x.example", "y.example"]
 
 
-def test_minimal_configuration_has_the_expected_defaults(loader: Loader) -> None:
+def test_minimal_configuration_has_the_expected_defaults(loader: ConfigLoader) -> None:
     config = loader.load()
     assert config.agents == ("one",)
     assert config.local_agent == "one"
@@ -147,7 +149,7 @@ def test_minimal_configuration_has_the_expected_defaults(loader: Loader) -> None
 
 
 def test_instance_id_defaults_to_the_host_name(
-    loader: Loader, monkeypatch: pytest.MonkeyPatch
+    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(socket, "gethostname", lambda: "fra-1.example.org")
     assert loader.load(argv=["-election", "singleton"]).instance_id == "fra-1.example.org"
@@ -160,13 +162,13 @@ def test_instance_id_defaults_to_the_host_name(
     ]
 
 
-def test_explicit_port_sets_port_given(loader: Loader) -> None:
+def test_explicit_port_sets_port_given(loader: ConfigLoader) -> None:
     assert loader.load(argv=[*MINIMAL_ARGV, "-port", "8080"]).is_port_explicit
     assert loader.load("port = 8080").is_port_explicit
     assert loader.load(environ={"PORT": "8080"}).is_port_explicit
 
 
-def test_config_converts_to_controller_settings(loader: Loader) -> None:
+def test_config_converts_to_controller_settings(loader: ConfigLoader) -> None:
     toml = """
         agents = ["one", "two", "three"]
         report-max-age = 60
@@ -194,7 +196,7 @@ def test_config_converts_to_controller_settings(loader: Loader) -> None:
     assert settings.dry_run
 
 
-FILE_TOML = 'provider = "file"\nfile-dir = "{a}"\nzone-sync-interval-upload = 5\n'
+FILE_PROVIDER_TOML = 'provider = "file"\nfile-dir = "{a}"\nzone-sync-interval-upload = 5\n'
 BIND_TOML = (
     'provider = "bind"\nbind-server = "192.0.2.53"\nowner-id = "o"\nbind-key-file = "{key}"\n'
 )
@@ -210,9 +212,9 @@ OCTODNS_TOML = (
 @pytest.mark.parametrize(
     ("toml", "replacements", "is_same_destination"),
     [
-        (FILE_TOML, {"upload = 5": "upload = 6"}, True),
-        (FILE_TOML, {"{a}": "{b}/../a"}, True),
-        (FILE_TOML, {"{a}": "{b}"}, False),
+        (FILE_PROVIDER_TOML, {"upload = 5": "upload = 6"}, True),
+        (FILE_PROVIDER_TOML, {"{a}": "{b}/../a"}, True),
+        (FILE_PROVIDER_TOML, {"{a}": "{b}"}, False),
         (BIND_TOML, {'"192.0.2.53"': '"192.0.2.54"'}, False),
         (BIND_TOML, {'"192.0.2.53"': '"192.0.2.53:54"'}, False),
         (BIND_TOML, {'"o"': '"p"'}, False),
@@ -225,7 +227,7 @@ OCTODNS_TOML = (
     ],
 )
 def test_write_destination_changes_only_with_relevant_settings(
-    loader: Loader,
+    loader: ConfigLoader,
     tmp_path: Path,
     toml: str,
     replacements: dict[str, str],
@@ -256,18 +258,18 @@ def test_write_destination_changes_only_with_relevant_settings(
     assert (destination_digest(toml) == destination_digest(changed_toml)) == is_same_destination
 
 
-def test_write_destination_is_empty_without_a_provider(loader: Loader) -> None:
+def test_write_destination_is_empty_without_a_provider(loader: ConfigLoader) -> None:
     assert loader.load("").destination_digest == ""
 
 
-def test_no_local_agent_if_the_instance_is_not_in_agents(loader: Loader) -> None:
+def test_no_local_agent_if_the_instance_is_not_in_agents(loader: ConfigLoader) -> None:
     config = loader.load('agents = ["a", "b", "c"]')
     assert config.local_agent is None
     settings = config.to_settings()
     assert (settings.local_agent, settings.unlisted) == (None, config.instance_id)
 
 
-def test_raft_voters_are_the_default_agents(loader: Loader, tmp_path: Path) -> None:
+def test_raft_voters_are_the_default_agents(loader: ConfigLoader, tmp_path: Path) -> None:
     argv = ["-election=raft", "-instance-id=a", "-raft-address=localhost:3648"]
     config = loader.load(argv=[*argv, f"-raft-dir={tmp_path}", "-raft-bootstrap"])
     assert config.agents == ()
@@ -280,7 +282,7 @@ def test_raft_voters_are_the_default_agents(loader: Loader, tmp_path: Path) -> N
     assert config.raft.tls is None
 
 
-def test_each_part_gets_its_own_settings(loader: Loader, tmp_path: Path) -> None:
+def test_each_part_gets_its_own_settings(loader: ConfigLoader, tmp_path: Path) -> None:
     for name in ("ca", "crt", "key"):
         (tmp_path / name).touch()
     toml = f"""
@@ -318,7 +320,7 @@ def test_each_part_gets_its_own_settings(loader: Loader, tmp_path: Path) -> None
     assert "geheim" not in repr(config)
 
 
-def test_international_host_names_are_converted_to_punycode(loader: Loader) -> None:
+def test_international_host_names_are_converted_to_punycode(loader: ConfigLoader) -> None:
     config = loader.load('verify-servers = ["ns.straße.example", "straße.example:54"]')
     assert config.verify.servers == (
         Address("ns.xn--strae-oqa.example", 53),
@@ -338,7 +340,7 @@ def test_international_host_names_are_converted_to_punycode(loader: Loader) -> N
     assert "Joiner U+200D not allowed" in problem
 
 
-def test_octodns_settings_are_loaded_and_hidden_from_repr(loader: Loader) -> None:
+def test_octodns_settings_are_loaded_and_hidden_from_repr(loader: ConfigLoader) -> None:
     toml = """
         provider = "octodns"
         owner-id = "o"
@@ -359,7 +361,9 @@ def test_octodns_settings_are_loaded_and_hidden_from_repr(loader: Loader) -> Non
     assert "192.0.2.53" not in repr(config)
 
 
-def test_dnslb_keys_in_octodns_table_are_separated_from_provider_settings(loader: Loader) -> None:
+def test_dnslb_keys_in_octodns_table_are_separated_from_provider_settings(
+    loader: ConfigLoader,
+) -> None:
     toml = 'provider = "octodns"\nowner-id = "o"\noctodns-class = "a.B"\n[octodns]\ntoken = "t"\n'
     config = loader.load(toml)
     assert config.octodns is not None
@@ -381,7 +385,7 @@ def test_dnslb_keys_in_octodns_table_are_separated_from_provider_settings(loader
     ]
 
 
-def test_octodns_env_syntax_and_world_readable_secret_give_warnings(loader: Loader) -> None:
+def test_octodns_env_syntax_and_world_readable_secret_give_warnings(loader: ConfigLoader) -> None:
     toml = (
         'provider = "octodns"\nowner-id = "o"\noctodns-class = "a.B"\n'
         f'[octodns]\na = "env/AWS_KEY"\nb = "file:{loader.directory}/open"'
@@ -396,7 +400,7 @@ def test_octodns_env_syntax_and_world_readable_secret_give_warnings(loader: Load
     assert any("octodns.b: " in text and "is world-readable" in text for text in warnings)
 
 
-def test_octodns_table_errors_do_not_show_values(loader: Loader) -> None:
+def test_octodns_table_errors_do_not_show_values(loader: ConfigLoader) -> None:
     toml = '[octodns]\na = "env:NOT_SET"\nb = 2020-01-01\nc = {d = "file:/nonexistent/x"}\n'
     problems = loader.problems(toml + "e = " + "[" * 9 + "]" * 9)
     assert problems == [
@@ -410,7 +414,7 @@ def test_octodns_table_errors_do_not_show_values(loader: Loader) -> None:
     ]
 
 
-def test_non_table_value_for_a_table_key_is_rejected(loader: Loader) -> None:
+def test_non_table_value_for_a_table_key_is_rejected(loader: ConfigLoader) -> None:
     assert loader.problems("lb = 1\nguard = []\noctodns = true") == [
         "dnslb.toml:1: lb: expected a table [lb], found 1",
         "dnslb.toml:2: guard: expected a table [guard], found a list",
@@ -418,7 +422,7 @@ def test_non_table_value_for_a_table_key_is_rejected(loader: Loader) -> None:
     ]
 
 
-def test_file_zones_maps_zones_to_paths(loader: Loader) -> None:
+def test_file_zones_maps_zones_to_paths(loader: ConfigLoader) -> None:
     zones_line = 'file-zones = { "example.org" = "/etc/x", www.example.net = "y" }'
     config = loader.load(f'provider = "file"\nfile-dir = "{loader.directory}"\n{zones_line}')
     assert config.file is not None
@@ -430,7 +434,7 @@ def test_file_zones_maps_zones_to_paths(loader: Loader) -> None:
     assert problem.startswith("dnslb.toml:1: file-zones: expected zones and their files, such as")
 
 
-def test_verification_can_be_switched_off(loader: Loader) -> None:
+def test_verification_can_be_switched_off(loader: ConfigLoader) -> None:
     config = loader.load('verify-servers = "off"')
     assert not config.verify.enabled
     assert config.unverified_reason(Capabilities(verifiable=True)) == "verify-servers is off"
@@ -439,7 +443,7 @@ def test_verification_can_be_switched_off(loader: Loader) -> None:
     ]
 
 
-def test_verification_needs_a_verifiable_provider_or_explicit_servers(loader: Loader) -> None:
+def test_verification_needs_a_verifiable_provider_or_explicit_servers(loader: ConfigLoader) -> None:
     config = loader.load("")
     assert config.unverified_reason(Capabilities(verifiable=True)) is None
     assert "set --verify-servers" in str(config.unverified_reason(Capabilities()))
@@ -448,23 +452,23 @@ def test_verification_needs_a_verifiable_provider_or_explicit_servers(loader: Lo
 
 
 class TestFile:
-    def test_missing_file_is_reported(self, loader: Loader) -> None:
+    def test_missing_file_is_reported(self, loader: ConfigLoader) -> None:
         assert loader.problems(argv=["-cfg", str(loader.file)]) == [
             "cannot read dnslb.toml (no such file or directory)"
         ]
 
-    def test_directory_as_file_is_reported_with_other_errors(self, loader: Loader) -> None:
+    def test_directory_as_file_is_reported_with_other_errors(self, loader: ConfigLoader) -> None:
         loader.file.mkdir()
         assert loader.problems(argv=["-cfg", str(loader.file), "-port", "x"]) == [
             "cannot read dnslb.toml (is a directory)",
             "--port: expected a whole number from 0 to 65535, found 'x'",
         ]
 
-    def test_file_over_4_mib_is_rejected(self, loader: Loader) -> None:
+    def test_file_over_4_mib_is_rejected(self, loader: ConfigLoader) -> None:
         assert loader.problems("#" * (4 * 1024 * 1024)) == []
         assert loader.problems("#" * (4 * 1024 * 1024 + 1)) == ["dnslb.toml: is larger than 4 MiB"]
 
-    def test_invalid_utf_8_is_reported_with_its_line(self, loader: Loader) -> None:
+    def test_invalid_utf_8_is_reported_with_its_line(self, loader: ConfigLoader) -> None:
         loader.file.write_bytes(b"# one\n# two \xff")
         assert loader.problems(argv=["-cfg", str(loader.file)]) == [
             "dnslb.toml:2: invalid UTF-8; save the file as UTF-8"
@@ -472,7 +476,7 @@ class TestFile:
 
     @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
     def test_windows_encodings_and_line_endings_are_accepted(
-        self, loader: Loader, encoding: str
+        self, loader: ConfigLoader, encoding: str
     ) -> None:
         loader.file.write_bytes("port = 1234\r\nx = 1\r\n".encode(encoding))
         argv = ["-cfg", str(loader.file), *MINIMAL_ARGV]
@@ -500,30 +504,34 @@ class TestFile:
             ("a = " + "[" * 5000, "dnslb.toml: invalid TOML: lists or tables are nested"),
         ],
     )
-    def test_invalid_toml_gives_one_error(self, loader: Loader, toml: str, message: str) -> None:
+    def test_invalid_toml_gives_one_error(
+        self, loader: ConfigLoader, toml: str, message: str
+    ) -> None:
         (problem,) = loader.problems(toml)
         assert problem.startswith(message)
 
-    def test_pasted_unicode_character_is_named_in_the_error(self, loader: Loader) -> None:
+    def test_pasted_unicode_character_is_named_in_the_error(self, loader: ConfigLoader) -> None:
         (problem,) = loader.problems("a =\u00a01\n")
         assert "; the text contains a no-break space (U+00A0)" in problem
         (problem,) = loader.problems("a = 1\nb = \u201cx\u201d\n")
         assert "; the text contains a left double quotation mark (U+201C)" in problem
 
-    def test_yaml_file_error_suggests_config_convert(self, loader: Loader) -> None:
+    def test_yaml_file_error_suggests_config_convert(self, loader: ConfigLoader) -> None:
         loader.file = loader.file.with_suffix(".yaml")
         (problem,) = loader.problems("port: 8080\n")
         assert problem.startswith("dnslb.yaml:1: invalid TOML: ")
         assert problem.endswith("run: dnslb config convert dnslb.yaml")
 
-    def test_huge_number_is_not_echoed_in_the_error(self, loader: Loader) -> None:
+    def test_huge_number_is_not_echoed_in_the_error(self, loader: ConfigLoader) -> None:
         huge_number = "0x" + "f" * 5000
         problems = loader.problems(f"port = {huge_number}\nreport-max-age = {huge_number}\n")
         assert [problem.rpartition(", ")[2] for problem in problems] == [
             "found a number that is too large"
         ] * 2
 
-    def test_key_in_the_wrong_table_gets_advice_where_it_belongs(self, loader: Loader) -> None:
+    def test_key_in_the_wrong_table_gets_advice_where_it_belongs(
+        self, loader: ConfigLoader
+    ) -> None:
         toml = """
             down-after = 5
             window = 60
@@ -542,14 +550,16 @@ class TestFile:
             "this key belongs in [notify]",
         ]
 
-    def test_misplaced_ttl_may_be_meant_as_the_default(self, loader: Loader) -> None:
+    def test_misplaced_ttl_may_be_meant_as_the_default(self, loader: ConfigLoader) -> None:
         (problem,) = loader.problems("[lb]\nttl = 30")
         assert problem.endswith("or, as the default for all names, above the first table")
 
-    def test_unknown_receiver_points_to_the_alerting_guide(self, loader: Loader) -> None:
+    def test_unknown_receiver_points_to_the_alerting_guide(self, loader: ConfigLoader) -> None:
         assert loader.problems('[notify]\nslack = "x"')[-1].endswith("operations/alerting.md")
 
-    def test_flag_names_used_as_file_keys_are_rejected_with_a_hint(self, loader: Loader) -> None:
+    def test_flag_names_used_as_file_keys_are_rejected_with_a_hint(
+        self, loader: ConfigLoader
+    ) -> None:
         assert loader.problems('cfg = "x"\ninstance-id = "y"\nagent = ["z"]') == [
             "dnslb.toml:1: cfg: a configuration file cannot include another file",
             "dnslb.toml:2: instance-id: unknown key; did you mean instance-identifier?",

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from hypothesis import given, strategies as st
 
-from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, TABLES, Config
+from dnslb.config.config import FLAGS, FLAGS_BY_NAME, FLAGS_BY_TOML_KEY, TABLES, Config
 from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import ConfigProblems, format_key_path
 from dnslb.config.syntax.flag_types import Flag
@@ -39,7 +39,7 @@ def load_and_check(argv: Sequence[str], environ: Mapping[str, str] | None = None
     return config
 
 
-def check_file(content: bytes, argv: Sequence[str] = MINIMAL_ARGV) -> None:
+def load_and_check_file(content: bytes, argv: Sequence[str] = MINIMAL_ARGV) -> None:
     with tempfile.NamedTemporaryFile(suffix=".toml") as file:
         file.write(content)
         file.flush()
@@ -71,7 +71,9 @@ TOML_SCALARS = st.one_of(
     st.just("0x" + "f" * 5000),
 )
 TOML_KEYS = st.one_of(
-    st.sampled_from([*FLAGS_BY_KEY, *FLAGS_BY_NAME, *TABLES, *ALL_LB_KEYS, "monitor", "address"]),
+    st.sampled_from(
+        [*FLAGS_BY_TOML_KEY, *FLAGS_BY_NAME, *TABLES, *ALL_LB_KEYS, "monitor", "address"]
+    ),
     st.sampled_from(["max-withdraw-total", "window", "priority", "x.example", "X.example."]),
     TOML_TEXTS,
 ).map(toml_string)
@@ -92,24 +94,24 @@ TOML_DOCUMENTS = st.dictionaries(TOML_KEYS, TOML_VALUES, max_size=8).map(
 
 @given(TOML_DOCUMENTS)
 def test_any_toml_document_loads_or_gives_clean_errors(document: str) -> None:
-    check_file(document.encode())
+    load_and_check_file(document.encode())
 
 
 @given(st.dictionaries(st.sampled_from(ALL_LB_KEYS).map(toml_string), TOML_VALUES, max_size=6))
 def test_any_load_balancer_table_loads_or_gives_clean_errors(table: dict[str, str]) -> None:
     table_body = "\n".join(f"{key} = {value}" for key, value in table.items())
     endpoints_line = "" if '"endpoints"' in table_body else 'endpoints = ["http://192.0.2.1:80"]\n'
-    check_file(f'[lb."www.example.org"]\n{endpoints_line}{table_body}'.encode())
+    load_and_check_file(f'[lb."www.example.org"]\n{endpoints_line}{table_body}'.encode())
 
 
 @given(st.binary(max_size=60))
 def test_any_file_bytes_load_or_give_clean_errors(content: bytes) -> None:
-    check_file(content)
+    load_and_check_file(content)
 
 
 @given(st.text("[]{}=\"'.,#\\ \nab1-", max_size=60))
 def test_any_toml_like_text_loads_or_gives_clean_errors(text: str) -> None:
-    check_file(text.encode())
+    load_and_check_file(text.encode())
 
 
 FLAG_NAMES = st.sampled_from([flag.name for flag in FLAGS if flag.name != "cfg"])
@@ -158,10 +160,10 @@ def test_errors_never_show_secrets(hiding: tuple[Flag[object], str], value: str)
     load_and_check([*MINIMAL_ARGV, f"-{flag.name}x={text}"])
     load_and_check([*MINIMAL_ARGV, f"-{flag.name}x", text])
     load_and_check([*MINIMAL_ARGV], {flag.env_variable: text})
-    check_file(f"{flag.key}x = {toml_string(text)}".encode())
-    check_file(f"{flag.key} = {toml_string(text)}".encode())
-    check_file(f"{flag.key} = [{value}, {toml_string(text)}]".encode())
-    check_file(f"{flag.key} = {{ x = {toml_string(text)} }}".encode())
+    load_and_check_file(f"{flag.key}x = {toml_string(text)}".encode())
+    load_and_check_file(f"{flag.key} = {toml_string(text)}".encode())
+    load_and_check_file(f"{flag.key} = [{value}, {toml_string(text)}]".encode())
+    load_and_check_file(f"{flag.key} = {{ x = {toml_string(text)} }}".encode())
 
 
 @given(st.lists(st.one_of(st.text(), st.integers(0, 99)), min_size=1))

@@ -11,7 +11,7 @@ import pytest
 from dnslb.cli.check.main import run
 from dnslb.config.syntax.errors import ConfigProblems
 from dnslb.daemon.reload import differences_needing_restart
-from tests.config.loading import Loader
+from tests.config.loading import ConfigLoader
 
 SECRET = "c2VjcmV0LW9mLXRoaXJ0eS10d28tY2hhcmFjdGVycw=="
 KEY_FILE_TEXT = f'key "dnslb-key" {{\n\talgorithm hmac-sha256;\n\tsecret "{SECRET}";\n}};\n'
@@ -32,10 +32,12 @@ def write_key_file(tmp_path: Path) -> Callable[[str, int], Path]:
     return write_key_file
 
 
-KeyFile = Callable[..., Path]
+KeyFileWriter = Callable[..., Path]
 
 
-def test_the_key_is_read_with_the_configuration(loader: Loader, write_key_file: KeyFile) -> None:
+def test_the_key_is_read_with_the_configuration(
+    loader: ConfigLoader, write_key_file: KeyFileWriter
+) -> None:
     config = loader.load(BIND_TOML.format(write_key_file(KEY_FILE_TEXT)))
     assert config.bind is not None
     assert (config.bind.key.name, config.bind.key.algorithm) == ("dnslb-key", "hmac-sha256")
@@ -46,7 +48,7 @@ def test_the_key_is_read_with_the_configuration(loader: Loader, write_key_file: 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_key_file_with_windows_encoding_is_read(
-    loader: Loader, write_key_file: KeyFile, encoding: str
+    loader: ConfigLoader, write_key_file: KeyFileWriter, encoding: str
 ) -> None:
     path = write_key_file("")
     path.write_bytes(KEY_FILE_TEXT.replace("\n", "\r\n").encode(encoding))
@@ -64,8 +66,8 @@ def test_key_file_with_windows_encoding_is_read(
     ],
 )
 def test_invalid_key_is_reported_with_its_configuration_line(
-    loader: Loader,
-    write_key_file: KeyFile,
+    loader: ConfigLoader,
+    write_key_file: KeyFileWriter,
     capsys: pytest.CaptureFixture[str],
     text: str,
     message: str,
@@ -81,13 +83,15 @@ def test_invalid_key_is_reported_with_its_configuration_line(
 
 
 def test_missing_key_file_is_reported_with_its_configuration_line(
-    loader: Loader, tmp_path: Path
+    loader: ConfigLoader, tmp_path: Path
 ) -> None:
     (problem,) = loader.problems(BIND_TOML.format(tmp_path / "none"))
     assert problem.startswith("dnslb.toml:4: bind-key-file: cannot read none (")
 
 
-def test_world_readable_key_file_gives_a_warning(loader: Loader, write_key_file: KeyFile) -> None:
+def test_world_readable_key_file_gives_a_warning(
+    loader: ConfigLoader, write_key_file: KeyFileWriter
+) -> None:
     def warnings_for(mode: int) -> list[str]:
         warnings = loader.warnings(BIND_TOML.format(write_key_file(KEY_FILE_TEXT, mode)))
         return [text for text in warnings if "bind-key-file" in text]
@@ -100,7 +104,7 @@ def test_world_readable_key_file_gives_a_warning(loader: Loader, write_key_file:
 
 @pytest.mark.parametrize("name", ["etcd-key", "healthd-key", "raft-key"])
 def test_world_readable_private_key_gives_a_warning(
-    loader: Loader, write_key_file: KeyFile, name: str
+    loader: ConfigLoader, write_key_file: KeyFileWriter, name: str
 ) -> None:
     def has_warning(mode: int) -> bool:
         try:
@@ -113,7 +117,9 @@ def test_world_readable_private_key_gives_a_warning(
     assert not has_warning(0o640)
 
 
-def test_world_readable_password_gives_a_warning(loader: Loader, write_key_file: KeyFile) -> None:
+def test_world_readable_password_gives_a_warning(
+    loader: ConfigLoader, write_key_file: KeyFileWriter
+) -> None:
     def warnings_for(password: str, mode: int = 0o600) -> list[str]:
         loader.file.touch()
         loader.file.chmod(mode)
@@ -139,7 +145,9 @@ def test_world_readable_password_gives_a_warning(loader: Loader, write_key_file:
         ("http://api.demo.autodns.com/v1", False),
     ],
 )
-def test_a_password_goes_over_tls_or_loopback(loader: Loader, url: str, is_valid: bool) -> None:
+def test_a_password_goes_over_tls_or_loopback(
+    loader: ConfigLoader, url: str, is_valid: bool
+) -> None:
     problems = loader.problems(
         AUTODNS_TOML.format("env:PW") + f'autodns-url = "{url}"', environ={"PW": "x"}
     )
@@ -147,7 +155,7 @@ def test_a_password_goes_over_tls_or_loopback(loader: Loader, url: str, is_valid
     assert [text.startswith(prefix) for text in problems] == ([] if is_valid else [True])
 
 
-def test_a_new_key_needs_no_restart(loader: Loader, write_key_file: KeyFile) -> None:
+def test_a_new_key_needs_no_restart(loader: ConfigLoader, write_key_file: KeyFileWriter) -> None:
     toml = BIND_TOML.format(write_key_file(KEY_FILE_TEXT))
     old_config = loader.load(toml)
     write_key_file(KEY_FILE_TEXT.replace("dnslb-key", "other-key"))

@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.config.provider_sections import PROVIDER_TYPES
 from dnslb.config.syntax.flag_types import URL, flags_of
-from tests.config.loading import MINIMAL_ARGV, Loader
+from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 
 PROVIDER_FLAGS = [
     (name, flag) for name, section in PROVIDER_TYPES.items() for flag in flags_of(section)
@@ -20,7 +20,7 @@ def test_every_provider_has_a_builder() -> None:
 
 
 @pytest.mark.parametrize("name", PROVIDER_TYPES)
-def test_flags_documented_as_required_are_enforced(loader: Loader, name: str) -> None:
+def test_flags_documented_as_required_are_enforced(loader: ConfigLoader, name: str) -> None:
     problems = loader.problems(argv=[*MINIMAL_ARGV, "--provider", name, "--owner-id", "x"])
     assert problems == [
         f"--{flag.name}: required with provider {name}"
@@ -32,7 +32,7 @@ def test_flags_documented_as_required_are_enforced(loader: Loader, name: str) ->
 @pytest.mark.parametrize(
     "flag_name", [flag.name for _, flag in PROVIDER_FLAGS if flag.kind.is_secret]
 )
-def test_every_secret_flag_is_masked(loader: Loader, flag_name: str) -> None:
+def test_every_secret_flag_is_masked(loader: ConfigLoader, flag_name: str) -> None:
     config = loader.load(argv=[*MINIMAL_ARGV, f"--{flag_name}", "not-a-real-secret"])
     assert [secret.reveal() for secret in config.secrets] == ["not-a-real-secret"]
 
@@ -40,7 +40,7 @@ def test_every_secret_flag_is_masked(loader: Loader, flag_name: str) -> None:
 @pytest.mark.parametrize(
     ("name", "flag_name"), [(n, f.name) for n, f in PROVIDER_FLAGS if f.kind is URL]
 )
-def test_every_api_url_must_be_encrypted(loader: Loader, name: str, flag_name: str) -> None:
+def test_every_api_url_must_be_encrypted(loader: ConfigLoader, name: str, flag_name: str) -> None:
     problems = loader.problems(
         argv=[*MINIMAL_ARGV, "--provider", name, f"--{flag_name}", "http://192.0.2.1"]
     )

@@ -9,7 +9,7 @@ import pytest
 from dnslb.config.provider_sections import AutodnsConfig
 from dnslb.daemon.reload import differences_needing_restart, provider_change_error
 from dnslb.model.dns.records import Capabilities
-from tests.config.loading import Loader
+from tests.config.loading import ConfigLoader
 
 LBS_TOML = (
     '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n"db.corp.example" = ["tcp://192.0.2.2:80"]\n'
@@ -22,7 +22,9 @@ PUBLIC_TABLE = (
 ENVIRON = {"AUTODNS_PASSWORD": "geheim"}
 
 
-def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path: Path) -> None:
+def test_each_provider_gets_its_own_settings_and_names(
+    loader: ConfigLoader, tmp_path: Path
+) -> None:
     toml = f'owner-id = "o"\n{LBS_TOML}{INTERNAL_TABLE.format(tmp_path)}{PUBLIC_TABLE}'
     config = loader.load(toml, environ=ENVIRON)
     assert config.provider_text == "internal (file), public (autodns)"
@@ -102,14 +104,14 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
     ],
 )
 def test_error_is_reported_with_its_location(
-    loader: Loader, tmp_path: Path, toml: str, message: str
+    loader: ConfigLoader, tmp_path: Path, toml: str, message: str
 ) -> None:
     problems = loader.problems(toml.replace("{0}", str(tmp_path)))
     assert any(problem.startswith(f"dnslb.toml:{message}") for problem in problems), problems
 
 
 def test_two_providers_with_the_same_destination_are_rejected(
-    loader: Loader, tmp_path: Path
+    loader: ConfigLoader, tmp_path: Path
 ) -> None:
     toml = f'{INTERNAL_TABLE}[provider.b]\ntype = "file"\nfile-dir = "{{0}}"'.format(tmp_path)
     (problem,) = loader.problems(toml)
@@ -119,7 +121,7 @@ def test_two_providers_with_the_same_destination_are_rejected(
     )
 
 
-def test_settings_without_effect_give_warnings(loader: Loader, tmp_path: Path) -> None:
+def test_settings_without_effect_give_warnings(loader: ConfigLoader, tmp_path: Path) -> None:
     top_level_keys = 'verify-servers = "off"\nfile-shared = true\n'
     toml = f"{top_level_keys}{INTERNAL_TABLE.format(tmp_path)}bind-ownership = false\n"
     warnings = loader.warnings(toml, environ=ENVIRON)
@@ -131,7 +133,7 @@ def test_settings_without_effect_give_warnings(loader: Loader, tmp_path: Path) -
     assert not any("AUTODNS_PASSWORD" in text for text in warnings)
 
 
-def test_provider_flag_overrides_provider_tables(loader: Loader, tmp_path: Path) -> None:
+def test_provider_flag_overrides_provider_tables(loader: ConfigLoader, tmp_path: Path) -> None:
     argv = ["-election=singleton", "-provider=file", f"-file-dir={tmp_path}"]
     config = loader.load(INTERNAL_TABLE.format(tmp_path), argv)
     assert (config.provider, config.providers) == ("file", ())
@@ -139,7 +141,7 @@ def test_provider_flag_overrides_provider_tables(loader: Loader, tmp_path: Path)
 
 
 def test_reload_can_change_zones_and_reports_changes_that_need_a_restart(
-    loader: Loader, tmp_path: Path
+    loader: ConfigLoader, tmp_path: Path
 ) -> None:
     toml = INTERNAL_TABLE.format(tmp_path)
     old_config = loader.load(toml)

@@ -13,12 +13,12 @@ import pytest
 import trustme
 
 from dnslb.config.file_sd.targets import read_targets
-from tests.config.loading import Loader
+from tests.config.loading import ConfigLoader
 from tests.tidy import ROOT
 
-PAGE_TEXT = (ROOT / "docs/guides/recipes.md").read_text()
-RECIPES = re.findall(r"```toml\n(.*?)```", PAGE_TEXT, re.DOTALL)
-HOST_WARNINGS = (
+RECIPES_PAGE_TEXT = (ROOT / "docs/guides/recipes.md").read_text()
+RECIPES = re.findall(r"```toml\n(.*?)```", RECIPES_PAGE_TEXT, re.DOTALL)
+HOST_DEPENDENT_WARNINGS = (
     "no provider is configured",
     "grpc_health_probe",
     "/usr/bin/",
@@ -32,13 +32,13 @@ def test_there_are_recipes() -> None:
 
 
 @pytest.mark.parametrize("recipe", RECIPES, ids=map(str, range(len(RECIPES))))
-def test_each_recipe_loads_without_warnings(loader: Loader, recipe: str) -> None:
+def test_each_recipe_loads_without_warnings(loader: ConfigLoader, recipe: str) -> None:
     (loader.directory / "intern-password").write_text("s3cret\n")
     warnings = loader.warnings(recipe.replace("/etc/dnslb", str(loader.directory)))
-    assert [w for w in warnings if not any(text in w for text in HOST_WARNINGS)] == []
+    assert [w for w in warnings if not any(text in w for text in HOST_DEPENDENT_WARNINGS)] == []
 
 
-def test_tutorial_configuration_is_valid(loader: Loader) -> None:
+def test_tutorial_configuration_is_valid(loader: ConfigLoader) -> None:
     page_text = (ROOT / "docs/getting-started.md").read_text()
     examples = re.findall(r"```toml\n(.*?)```", page_text, re.DOTALL)
     (full_example,) = (example for example in examples if "provider" in example)
@@ -48,10 +48,10 @@ def test_tutorial_configuration_is_valid(loader: Loader) -> None:
     for directory in ("/etc/bind", "/etc/ssl"):
         full_example = full_example.replace(directory, str(loader.directory))
     warnings = loader.warnings(full_example, ["-instance-id", "one"])
-    assert [w for w in warnings if not any(text in w for text in HOST_WARNINGS)] == []
+    assert [w for w in warnings if not any(text in w for text in HOST_DEPENDENT_WARNINGS)] == []
 
 
-def test_docker_recipe_writes_a_valid_target_file(loader: Loader) -> None:
+def test_docker_recipe_writes_a_valid_target_file(loader: ConfigLoader) -> None:
     """Two containers; the second one has two networks."""
     fake_docker = loader.directory / "docker"
     fake_docker.write_text(
@@ -63,7 +63,9 @@ def test_docker_recipe_writes_a_valid_target_file(loader: Loader) -> None:
     )
     fake_docker.chmod(0o755)
     (script,) = (
-        text for text in re.findall(r"```sh\n(.*?)```", PAGE_TEXT, re.DOTALL) if "docker" in text
+        text
+        for text in re.findall(r"```sh\n(.*?)```", RECIPES_PAGE_TEXT, re.DOTALL)
+        if "docker" in text
     )
     path = f"{loader.directory}:{os.environ['PATH']}"
     script = script.replace("/etc/dnslb", str(loader.directory))

@@ -12,14 +12,14 @@ from pathlib import Path
 from dnslb.config.config import FLAGS, FLAGS_BY_NAME
 from dnslb.config.help_page_format import format_option
 from dnslb.config.reference import (
-    discover_table,
     flag_sections,
-    flag_tables,
     help_lines,
-    loadbalancer_table,
+    render_discover_table,
+    render_flag_tables,
+    render_loadbalancer_table,
 )
 from dnslb.config.syntax.errors import ProblemCollector
-from dnslb.config.syntax.toml import Document, FromFile
+from dnslb.config.syntax.toml import FromFile, TomlDocument
 from dnslb.config.tables.loadbalancers import LoadBalancerReader
 from dnslb.config.tables.table_keys import GUARD_KEYS
 from dnslb.model.state.decision_settings import GuardSettings
@@ -31,9 +31,9 @@ REFERENCE_PAGE = REPO_ROOT / "docs" / "reference" / "configuration.md"
 def regenerate_tables(text: str) -> str:
     """Return ``text`` with the part between its markers regenerated."""
     tables_by_marker = {
-        "flags": flag_tables(),
-        "load balancer": loadbalancer_table(),
-        "discover": discover_table(),
+        "flags": render_flag_tables(),
+        "load balancer": render_loadbalancer_table(),
+        "discover": render_discover_table(),
     }
     for marker, table in tables_by_marker.items():
         section_pattern = re.compile(
@@ -101,7 +101,7 @@ def test_the_example_defines_a_primary_and_a_standby() -> None:
     example = toml_example()
     collector = ProblemCollector()
     reader = LoadBalancerReader(collector)
-    reader.add_table(example["lb"], FromFile(Document("", "", example), ("lb",)))
+    reader.add_table(example["lb"], FromFile(TomlDocument("", "", example), ("lb",)))
     collector.raise_if_errors()
     (www_lb,) = (lb for lb in reader.loadbalancers if lb.name == "www.example.org")
     assert [(e.address, e.priority, e.site) for e in www_lb.endpoints] == [

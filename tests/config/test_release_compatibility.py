@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.decide.changes.active_config import load_balancer_digests
-from tests.config.loading import Loader
+from tests.config.loading import ConfigLoader
 
 GENERAL_TOML = """
 instance-identifier = "m1"
@@ -30,7 +30,7 @@ debug = true
 json-logging = true
 dump-http = true
 """
-ELECTIONS = {
+TOML_BY_ELECTION = {
     "singleton": "",
     "raft": """
 raft-address = "localhost:3648"
@@ -180,7 +180,7 @@ failback = "manual"
     ],
 )
 def test_digests_match_those_of_earlier_releases(
-    loader: Loader, text: str, config_digest: str, lb_digests: str
+    loader: ConfigLoader, text: str, config_digest: str, lb_digests: str
 ) -> None:
     """Otherwise a rolling upgrade of a cluster would hold changes for approval."""
     raft_flags = ("-election", "raft", "-raft-address", "127.0.0.1:1", "-raft-dir", "/")
@@ -211,7 +211,7 @@ def test_digests_match_those_of_earlier_releases(
     ],
 )
 def test_write_destination_matches_release_0_2_0(
-    loader: Loader, tmp_path: Path, provider: str, expected_digest: str
+    loader: ConfigLoader, tmp_path: Path, provider: str, expected_digest: str
 ) -> None:
     """Otherwise all records would be unmanaged after the upgrade."""
     key_file = tmp_path / "key"
@@ -225,12 +225,12 @@ def test_write_destination_matches_release_0_2_0(
 
 @pytest.mark.parametrize("health_source", TOML_BY_SOURCE)
 @pytest.mark.parametrize("provider", TOML_BY_PROVIDER)
-@pytest.mark.parametrize("election", ELECTIONS)
+@pytest.mark.parametrize("election", TOML_BY_ELECTION)
 def test_configuration_with_all_keys_of_release_0_1_0_loads(
     election: str,
     provider: str,
     health_source: str,
-    loader: Loader,
+    loader: ConfigLoader,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -241,7 +241,8 @@ def test_configuration_with_all_keys_of_release_0_1_0_loads(
         'key "k" { algorithm hmac-sha256; secret "YWJjZGVmZ2hpamtsbW5vcHFyc3R1dnd4"; };'
     )
     key_file.chmod(0o600)
-    text = f'election = "{election}"\nprovider = "{provider}"\n{GENERAL_TOML}{ELECTIONS[election]}'
+    text = f'election = "{election}"\nprovider = "{provider}"\n{GENERAL_TOML}'
+    text += TOML_BY_ELECTION[election]
     text += TOML_BY_PROVIDER[provider] + TOML_BY_SOURCE[health_source] + "\n" + TABLES_TOML
     text += OCTODNS_TOML if provider == "octodns" else ""
     config = loader.load(text, ())

@@ -9,10 +9,10 @@ import pytest
 from dnslb.config.config import FLAGS
 from dnslb.daemon.reload import differences_needing_restart, leader_with_other_config
 from dnslb.model.election.cluster import ClusterView, MemberView
-from tests.config.loading import MINIMAL_ARGV, Loader
+from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 
 
-def test_unchanged_configuration_needs_no_restart(loader: Loader) -> None:
+def test_unchanged_configuration_needs_no_restart(loader: ConfigLoader) -> None:
     assert differences_needing_restart(loader.load("port = 1"), loader.load("port = 1")) == {}
 
 
@@ -29,12 +29,12 @@ def test_unchanged_configuration_needs_no_restart(loader: Loader) -> None:
         "port = 8080",
     ],
 )
-def test_reloadable_changes_need_no_restart(loader: Loader, toml: str) -> None:
+def test_reloadable_changes_need_no_restart(loader: ConfigLoader, toml: str) -> None:
     assert differences_needing_restart(loader.load(""), loader.load(toml)) == {}
 
 
 def test_non_reloadable_changes_are_listed_as_needing_restart(
-    loader: Loader, tmp_path: Path
+    loader: ConfigLoader, tmp_path: Path
 ) -> None:
     old_config = loader.load("port = 1\ndry-run = true\n")
     new_config = loader.load(
@@ -52,7 +52,7 @@ def test_non_reloadable_changes_are_listed_as_needing_restart(
     )
 
 
-def test_restart_notices_do_not_show_secret_values(loader: Loader) -> None:
+def test_restart_notices_do_not_show_secret_values(loader: ConfigLoader) -> None:
     def make_toml(secret: str) -> str:
         return (
             f'provider = "octodns"\nowner-id = "o"\noctodns-class = "a.B"\n'
@@ -78,7 +78,7 @@ def test_only_the_expected_flags_are_reloadable() -> None:
     }
 
 
-def test_different_file_path_alone_needs_no_restart(loader: Loader, tmp_path: Path) -> None:
+def test_different_file_path_alone_needs_no_restart(loader: ConfigLoader, tmp_path: Path) -> None:
     (tmp_path / "other.toml").write_text("")
     other_config = loader.load(argv=[*MINIMAL_ARGV, f"-cfg={tmp_path}/other.toml"])
     assert differences_needing_restart(loader.load(""), other_config) == {}

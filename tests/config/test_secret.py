@@ -27,12 +27,16 @@ class _SecretHolder:
 def test_secret_is_hidden_in_repr_str_and_logs() -> None:
     secret = Secret(PASSWORD)
     renderings = [repr(secret), str(secret), f"{secret}", f"{secret:>40}", f"{secret!r}"]
-    renderings += [repr(_SecretHolder(secret)), str([secret]), _log_record(secret).getMessage()]
+    renderings += [
+        repr(_SecretHolder(secret)),
+        str([secret]),
+        _make_log_record(secret).getMessage(),
+    ]
     assert not [text for text in renderings if PASSWORD in text]
     assert secret.reveal() == PASSWORD
 
 
-def _log_record(secret: Secret) -> logging.LogRecord:
+def _make_log_record(secret: Secret) -> logging.LogRecord:
     return logging.LogRecord("dnslb", logging.INFO, "", 0, "password %s", (secret,), None)
 
 

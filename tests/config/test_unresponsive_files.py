@@ -12,7 +12,7 @@ from dnslb.cli.check import main
 from dnslb.config import validation
 from dnslb.errors import DnslbError
 from dnslb.net.system import file_io_timeouts
-from tests.config.loading import Loader
+from tests.config.loading import ConfigLoader
 
 BIND_TOML = 'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\n'
 TIMEOUT_TEXT = "file access timed out"
@@ -41,7 +41,7 @@ def fifo_path(tmp_path: Path) -> Path:
     ],
 )
 def test_hanging_referenced_file_is_reported_with_its_location(
-    loader: Loader, fifo_path: Path, toml: str, location: str
+    loader: ConfigLoader, fifo_path: Path, toml: str, location: str
 ) -> None:
     (problem,) = [text for text in loader.problems(toml.format(fifo_path)) if TIMEOUT_TEXT in text]
     assert location in problem
@@ -57,7 +57,7 @@ def test_hanging_configuration_file_is_reported(
 
 
 def test_many_hanging_paths_share_one_timeout(
-    loader: Loader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    loader: ConfigLoader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def hang(path: Path) -> str | None:
         return file_io_timeouts.read_file(tmp_path / "pipe", 1).decode()

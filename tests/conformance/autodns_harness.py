@@ -10,7 +10,7 @@ import trio
 
 from dnslb.model.dns.records import RRset, RRsetKey
 from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW_NAME, TOKEN, WWW, ZONE
-from tests.doubles.autodns.server import AutoDns
+from tests.doubles.autodns.server import FakeAutoDns
 from tests.doubles.autodns.zones import record
 from tests.providers.autodns.harness import (
     AutoDnsHarness,
@@ -28,7 +28,7 @@ def owner_name(record_data: dict[str, Any]) -> str:
 
 
 class AutoDnsProviderHarness:
-    def __init__(self, api: AutoDns) -> None:
+    def __init__(self, api: FakeAutoDns) -> None:
         self.api = api
         self.provider = AutoDnsHarness(api).provider
 
@@ -52,7 +52,7 @@ class AutoDnsProviderHarness:
         )
 
     async def foreign(self) -> object:
-        zone = copy.deepcopy(self.api.zones.by_key[ZONE, "a.ns14.net"])
+        zone = copy.deepcopy(self.api.zones.zones_by_key[ZONE, "a.ns14.net"])
         del zone["updated"]
         zone["resourceRecords"] = [
             record_data
@@ -71,7 +71,7 @@ class AutoDnsFixtures:
 
     @pytest.fixture
     async def provider_harness(self, nursery: trio.Nursery) -> AutoDnsProviderHarness:
-        api = AutoDns()
+        api = FakeAutoDns()
         await nursery.start(api.serve)
         records = [
             *foreign_records(20),

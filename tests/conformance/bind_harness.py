@@ -13,7 +13,7 @@ from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.conformance.fence import FencedProvider
 from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW_NAME, TOKEN, WWW, ZONE
 from tests.system.servers.knot import Knot
-from tests.system.servers.named import KEY, UPDATE_POLICY, Named, NamedZone, StartNamed
+from tests.system.servers.named import DNSLB_TSIG_KEY, UPDATE_POLICY, Named, NamedZone, StartNamed
 
 ZONE_RECORDS_TEXT = f"""\
 www 60 A 192.0.2.1
@@ -75,7 +75,7 @@ class BindFixtures:
         server = start_named(
             NamedZone(ZONE, ZONE_RECORDS_TEXT, self.options), NamedZone(INNER_ZONE)
         )
-        provider = Rfc2136Provider(server.address, KEY, TOKEN.owner_id, self.uses_marker)
+        provider = Rfc2136Provider(server.address, DNSLB_TSIG_KEY, TOKEN.owner_id, self.uses_marker)
         if provider.fence is not None:
             await provider.fence.take(ZONE, TOKEN)
         yield BindHarness(server, provider)

@@ -12,16 +12,16 @@ from dnslb.errors import PlanRefused, ProviderConflict
 from dnslb.model.dns.records import RRset, RRsetKey, ZoneReading
 from dnslb.ports import Provider
 from tests.conformance.provider import (
-    ALIAS,
+    ALIAS_NAME,
     API,
     NEW_NAME,
     TOKEN,
     WWW,
     ZONE,
     ProviderHarness,
+    address_rrset,
     apply_plan,
     plan_for,
-    rrset,
 )
 
 TARGET_A, TARGET_B = "a.cdn.example.", "b.cdn.example."
@@ -76,7 +76,9 @@ class CnameSuite:
         await provider_harness.edit(CNAME_KEY, cname_rrset("A.Cdn.Example."))
         reading = await read_cnames(provider_harness.provider, NEW_NAME)
         assert (reading.rrsets[CNAME_KEY], reading.blockers) == (cname_rrset(TARGET_A), {})
-        desired_rrsets = {r.key: r for r in (cname_rrset(TARGET_B), rrset(WWW, "192.0.2.1"))}
+        desired_rrsets = {
+            r.key: r for r in (cname_rrset(TARGET_B), address_rrset(WWW, "192.0.2.1"))
+        }
         await apply_plan(provider_harness.provider, plan_for(reading, desired_rrsets))
         new_reading = await read_cnames(provider_harness.provider, NEW_NAME)
         assert dict(new_reading.rrsets) == {**reading.rrsets, **desired_rrsets}
@@ -103,7 +105,7 @@ class CnameSuite:
         provider = provider_harness.provider
         await provider_harness.edit(TEXT.key, TEXT)
         foreign_records = await provider_harness.foreign()
-        reading = await read_cnames(provider, ZONE, API, NEW_NAME, ALIAS)
+        reading = await read_cnames(provider, ZONE, API, NEW_NAME, ALIAS_NAME)
         causes_by_name = {ZONE: "is the apex", API: "has A records", NEW_NAME: "has TXT records"}
         if self.allows_proxied_apex:
             del causes_by_name[ZONE]
@@ -120,11 +122,11 @@ class CnameSuite:
                 await apply_plan(
                     provider, plan_for(reading, {key: cname_rrset(TARGET_A, key.name)})
                 )
-        assert await read_cnames(provider, ZONE, API, NEW_NAME, ALIAS) == reading
+        assert await read_cnames(provider, ZONE, API, NEW_NAME, ALIAS_NAME) == reading
         assert await provider_harness.foreign() == foreign_records
-        new_cname = cname_rrset(TARGET_A, ALIAS)
+        new_cname = cname_rrset(TARGET_A, ALIAS_NAME)
         await apply_plan(provider, plan_for(reading, {new_cname.key: new_cname}))
-        assert (await read_cnames(provider, ALIAS)).rrsets[new_cname.key] == new_cname
+        assert (await read_cnames(provider, ALIAS_NAME)).rrsets[new_cname.key] == new_cname
 
     async def test_record_that_appears_later_blocks_the_name_until_it_is_deleted(
         self, provider_harness: ProviderHarness

@@ -19,8 +19,8 @@ from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.records import Capabilities, ReadOutcome, RRset, RRsetKey, WriteOutcome
 from dnslb.model.state.stored_state import StoredState
 from dnslb.ports import Provider
-from tests.conformance.provider import TOKEN, WWW, ZONE, ProviderHarness, rrset
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.conformance.provider import TOKEN, WWW, ZONE, ProviderHarness, address_rrset
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 A, IP_B, IP_C, FOREIGN_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3", "203.0.113.9"
 WWW_KEY = RRsetKey(WWW, "A")
@@ -50,7 +50,7 @@ class ControllerWithProvider:
         self.sim.holds_reads = True
         self.write_times: list[float] = []
         """When each write was made."""
-        self.reads: list[tuple[float, int]] = []
+        self.read_times_and_calls: list[tuple[float, int]] = []
         """When each read was made, and its calls."""
 
     async def start(self, down_address: str = "") -> ControllerWithProvider:
@@ -67,7 +67,7 @@ class ControllerWithProvider:
             if sim.pending_reads:
                 request = sim.pending_reads.pop(0)
                 reading = await self._provider.read(request.zone, request.names, scan=request.scan)
-                self.reads.append((sim.now.mono, reading.calls))
+                self.read_times_and_calls.append((sim.now.mono, reading.calls))
                 sim.feed(ZoneRead(ReadOutcome(request.zone, reading)))
                 continue
             plan = sim.queued_plans.pop(0)
@@ -79,7 +79,7 @@ class ControllerWithProvider:
             self.write_times.append(sim.now.mono)
             sim.feed(WriteEnded(WriteOutcome(plan, receipt)))
 
-    async def feed(self, event: Event) -> None:
+    async def feed_event(self, event: Event) -> None:
         self.sim.feed(event)
         await self.run_pending_io()
 
@@ -96,19 +96,19 @@ class ControllerWithProvider:
 
     async def configure(self, *balancers: LoadBalancer) -> None:
         self.sim.settings = replace(self.sim.settings, loadbalancers=balancers)
-        await self.feed(SettingsChanged(self.sim.settings))
+        await self.feed_event(SettingsChanged(self.sim.settings))
 
     async def assert_no_more_writes(self, write_count: int) -> None:
         """Check that there have been so many writes, and that a minute adds none."""
         assert len(self.write_times) == write_count
-        read_count = len(self.reads)
+        read_count = len(self.read_times_and_calls)
         await self.wait(60)
-        assert len(self.reads) > read_count
+        assert len(self.read_times_and_calls) > read_count
         assert len(self.write_times) == write_count
         assert not {"drift", "drift-restored", "rival-writer"} & set(self.sim.alert_kinds())
 
 
-async def stored_rrset(provider: Provider, name: str = WWW) -> RRset | None:
+async def read_stored_rrset(provider: Provider, name: str = WWW) -> RRset | None:
     return (await provider.read(ZONE, frozenset({name}))).rrsets.get(RRsetKey(name, "A"))
 
 
@@ -116,8 +116,8 @@ async def edit_externally(
     harness: ProviderHarness, controller: ControllerWithProvider, *addresses: str
 ) -> None:
     """Replace the addresses at WWW behind the controller's back, and let it notice."""
-    await harness.edit(WWW_KEY, rrset(WWW, *addresses) if addresses else None)
-    await controller.feed(ZonesPossiblyChanged((ZONE,)))
+    await harness.edit(WWW_KEY, address_rrset(WWW, *addresses) if addresses else None)
+    await controller.feed_event(ZonesPossiblyChanged((ZONE,)))
 
 
 class ConvergenceSuite:
@@ -125,16 +125,16 @@ class ConvergenceSuite:
         self, provider_harness: ProviderHarness
     ) -> None:
         controller = await ControllerWithProvider(
-            provider_harness.provider, balancer(WWW, A, IP_B, IP_C, ttl=60)
+            provider_harness.provider, make_balancer(WWW, A, IP_B, IP_C, ttl=60)
         ).start()
         await controller.assert_no_more_writes(write_count=1)
         await controller.vote(A, "down")
         await controller.assert_no_more_writes(write_count=2)
-        await controller.configure(balancer(WWW, A, IP_B, IP_C, ttl=90))
+        await controller.configure(make_balancer(WWW, A, IP_B, IP_C, ttl=90))
         await controller.assert_no_more_writes(write_count=3)
         successor = ControllerWithProvider(
             provider_harness.provider,
-            balancer(WWW, A, IP_B, IP_C, ttl=90),
+            make_balancer(WWW, A, IP_B, IP_C, ttl=90),
             state=controller.sim.state,
         )
         await successor.start(down_address=A)
@@ -144,7 +144,7 @@ class ConvergenceSuite:
         self, provider_harness: ProviderHarness
     ) -> None:
         high_limits = CallLimits((RateLimit(100_000, 1.0),))
-        lb = balancer(WWW, A, IP_B, ttl=60)
+        lb = make_balancer(WWW, A, IP_B, ttl=60)
         controller = await ControllerWithProvider(
             provider_harness.provider, lb, limits=high_limits
         ).start()
@@ -158,7 +158,7 @@ class ConvergenceSuite:
         await edit_externally(provider_harness, controller, A, IP_B, FOREIGN_IP)
         assert len(controller.write_times) == 3
         await controller.vote(A, "down")
-        current_rrset = await stored_rrset(provider_harness.provider)
+        current_rrset = await read_stored_rrset(provider_harness.provider)
         assert current_rrset is not None
         assert current_rrset.values == (IP_B,)
         assert "rival-writer" in controller.sim.alert_kinds()
@@ -167,14 +167,14 @@ class ConvergenceSuite:
         self, provider_harness: ProviderHarness
     ) -> None:
         limits = CallLimits((RateLimit(20, 60.0),))
-        lb = balancer(WWW, A, IP_B, ttl=60)
+        lb = make_balancer(WWW, A, IP_B, ttl=60)
         controller = await ControllerWithProvider(
             provider_harness.provider, lb, limits=limits, download_interval_s=1.0
         ).start()
         controller.write_times.clear()
         await controller.wait(55)
-        assert sum(call_count for _, call_count in controller.reads[1:]) <= 10
-        assert len(controller.reads) > 2
+        assert sum(call_count for _, call_count in controller.read_times_and_calls[1:]) <= 10
+        assert len(controller.read_times_and_calls) > 2
         await controller.vote(A, "down")
         assert len(controller.write_times) == 1
 
@@ -185,13 +185,13 @@ class ConvergenceSuite:
             f"{label}.wild.{ZONE}" for label in ("a.b", "x.ent", "ent")
         )
         for seeded_rrset in (
-            rrset(f"*.wild.{ZONE}", FOREIGN_IP),
-            rrset(f"*.wild.{ZONE}", "2001:db8::9"),
+            address_rrset(f"*.wild.{ZONE}", FOREIGN_IP),
+            address_rrset(f"*.wild.{ZONE}", "2001:db8::9"),
             # Its parent is an empty non-terminal, which the wildcard does not cover.
-            rrset(f"host.ent.wild.{ZONE}", FOREIGN_IP),
+            address_rrset(f"host.ent.wild.{ZONE}", FOREIGN_IP),
         ):
             await provider_harness.edit(seeded_rrset.key, seeded_rrset)
-        balancers = (balancer(name, A, ttl=60) for name in (served, sibling_name, parent_name))
+        balancers = (make_balancer(name, A, ttl=60) for name in (served, sibling_name, parent_name))
         controller = await ControllerWithProvider(provider_harness.provider, *balancers).start()
         reading = await provider_harness.provider.read(
             ZONE, frozenset({served, sibling_name, parent_name})
@@ -207,5 +207,5 @@ class ConvergenceSuite:
         )
         assert controller.sim.command("approve", alert.subject).ok
         await controller.run_pending_io()
-        assert await stored_rrset(provider_harness.provider, served) is not None
+        assert await read_stored_rrset(provider_harness.provider, served) is not None
         assert not controller.sim.held_ids()

@@ -14,7 +14,15 @@ from dnslb.errors import FenceLost, MarkerChanged, ProviderConflict, ProviderRef
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.ports import Fence, Provider
-from tests.conformance.provider import MANAGED_NAMES, TOKEN, WWW, ZONE, apply_plan, plan_for, rrset
+from tests.conformance.provider import (
+    MANAGED_NAMES,
+    TOKEN,
+    WWW,
+    ZONE,
+    address_rrset,
+    apply_plan,
+    plan_for,
+)
 
 NEXT_TOKEN = TOKEN._replace(term=2, nonce="next")
 FOREIGN_TOKEN = FencingToken("others", 1, 1, "x")
@@ -57,9 +65,9 @@ class FenceSuite:
             await fence.take(ZONE, TOKEN)
         reading = await provider_harness.provider.read(ZONE, MANAGED_NAMES)
         # Where no write compares the marker, each reading has to show it.
-        assert reading.shows_marker or provider_harness.provider.capabilities.fenced
-        assert reading.marker == (NEXT_TOKEN if reading.shows_marker else None)
-        new_rrset = rrset(WWW, "192.0.2.1")
+        assert reading.includes_marker or provider_harness.provider.capabilities.fenced
+        assert reading.marker == (NEXT_TOKEN if reading.includes_marker else None)
+        new_rrset = address_rrset(WWW, "192.0.2.1")
         plan = plan_for(reading, {new_rrset.key: new_rrset})
         with pytest.raises(FenceLost):
             await apply_plan(provider_harness.provider, plan)
@@ -118,7 +126,7 @@ class FenceSuite:
         fence, names = fence_of(provider_harness), (WWW, "old.example.org")
         assert await fence.take(ZONE, NEXT_TOKEN, Takeover(names=names)) == ()
         assert await fence.read(ZONE) == NEXT_TOKEN
-        new_rrset = rrset(WWW, "192.0.2.1")
+        new_rrset = address_rrset(WWW, "192.0.2.1")
         plan = plan_for(
             await provider_harness.provider.read(ZONE, MANAGED_NAMES), {new_rrset.key: new_rrset}
         )
@@ -152,7 +160,7 @@ class FenceSuite:
     ) -> None:
         old_rrsets = await current_rrsets(provider_harness)
         await fence_of(provider_harness).reset(ZONE)
-        new_rrset = rrset(WWW, "192.0.2.1")
+        new_rrset = address_rrset(WWW, "192.0.2.1")
         plan = plan_for(
             await provider_harness.provider.read(ZONE, MANAGED_NAMES), {new_rrset.key: new_rrset}
         )

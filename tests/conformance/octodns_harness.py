@@ -12,7 +12,7 @@ from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.providers.octodns.provider import OctodnsProvider
 from tests.conformance.bind_harness import ZONE_RECORDS_TEXT, BindHarness
 from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW_NAME, TOKEN, WWW, ZONE
-from tests.system.servers.named import KEY, NamedZone, StartNamed
+from tests.system.servers.named import DNSLB_TSIG_KEY, NamedZone, StartNamed
 
 MARKER_TEXT = "dnslb owner=tests epoch=1 term=1 nonce=nonce"
 TEXT = f"""\
@@ -50,12 +50,15 @@ class YamlHarness:
             accepted_behaviour="zone",
         )
 
-    def _zone(self) -> dict[str, list[dict[str, Any]]]:
+    def _read_zone(self) -> dict[str, list[dict[str, Any]]]:
         zone = yaml.safe_load(self.zone_file.read_text())
         return {name: r if isinstance(r, list) else [r] for name, r in zone.items()}
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        records_by_name, relative_name = self._zone(), key.name.removesuffix(ZONE).removesuffix(".")
+        records_by_name, relative_name = (
+            self._read_zone(),
+            key.name.removesuffix(ZONE).removesuffix("."),
+        )
         records = [r for r in records_by_name.get(relative_name, []) if r["type"] != key.rtype]
         if rrset is not None and key.rtype == "CNAME":
             records.append({"type": key.rtype, "ttl": rrset.ttl, "value": rrset.values[0]})
@@ -66,10 +69,13 @@ class YamlHarness:
     async def set_cname(self, name: str, target: str) -> None:
         record = {"type": "CNAME", "value": f"{target}."}
         relative_name = name.removesuffix(f".{ZONE}")
-        self.zone_file.write_text(yaml.safe_dump({**self._zone(), relative_name: [record]}))
+        self.zone_file.write_text(yaml.safe_dump({**self._read_zone(), relative_name: [record]}))
 
     def write_marker(self, text: str) -> None:
-        records_by_name = {**self._zone(), "_dnslb": [{"type": "TXT", "ttl": 300, "value": text}]}
+        records_by_name = {
+            **self._read_zone(),
+            "_dnslb": [{"type": "TXT", "ttl": 300, "value": text}],
+        }
         self.zone_file.write_text(yaml.safe_dump(records_by_name))
 
     async def break_zone(self) -> None:
@@ -83,20 +89,20 @@ class YamlHarness:
                 for record in records
                 if name not in managed_names or record["type"] not in ("A", "AAAA")
             ]
-            for name, records in self._zone().items()
+            for name, records in self._read_zone().items()
         }
         return {name: records for name, records in records_by_name.items() if records}
 
 
-def octodns_with_bind(start_named: StartNamed) -> BindHarness:
+def start_octodns_bind_harness(start_named: StartNamed) -> BindHarness:
     records = f'{ZONE_RECORDS_TEXT}_dnslb 300 TXT "{MARKER_TEXT}"\n'
     server = start_named(NamedZone(ZONE, records), NamedZone(INNER_ZONE))
     host, port = server.address
     settings = {
         "host": host,
         "port": port,
-        "key_name": f"{KEY.name}.",
-        "key_secret": base64.b64encode(KEY.secret).decode(),
+        "key_name": f"{DNSLB_TSIG_KEY.name}.",
+        "key_secret": base64.b64encode(DNSLB_TSIG_KEY.secret).decode(),
     }
     provider = OctodnsProvider(
         "octodns_bind.Rfc2136Provider", settings, TOKEN.owner_id, zones=(ZONE, INNER_ZONE)

@@ -6,7 +6,7 @@ from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.providers.common import marker
 from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService
 from tests.conformance.provider import (
-    ALIAS,
+    ALIAS_NAME,
     ALIAS_TARGET,
     API,
     INITIAL_RRSETS,
@@ -16,7 +16,7 @@ from tests.conformance.provider import (
     WWW,
     ZONE,
 )
-from tests.system.servers.pdns import API_KEY, Pdns, rrset
+from tests.system.servers.pdns import API_KEY, Pdns, make_api_rrset
 
 MARKER_NAME = f"_dnslb.{ZONE}"
 
@@ -27,13 +27,13 @@ class PowerDnsHarness:
         server.add_zone(
             ZONE,
             *(
-                rrset(*initial_rrset.key, *initial_rrset.values, ttl=initial_rrset.ttl)
+                make_api_rrset(*initial_rrset.key, *initial_rrset.values, ttl=initial_rrset.ttl)
                 for initial_rrset in INITIAL_RRSETS
             ),
-            rrset(ALIAS, "CNAME", f"{ALIAS_TARGET}."),
-            rrset(MARKER_NAME, "TXT", f'"{marker.format_marker(TOKEN)}"', ttl=300),
-            rrset(WWW, "TXT", '"at our name, yet not ours"'),
-            rrset(f"other.{ZONE}", "A", "198.51.100.2"),
+            make_api_rrset(ALIAS_NAME, "CNAME", f"{ALIAS_TARGET}."),
+            make_api_rrset(MARKER_NAME, "TXT", f'"{marker.format_marker(TOKEN)}"', ttl=300),
+            make_api_rrset(WWW, "TXT", '"at our name, yet not ours"'),
+            make_api_rrset(f"other.{ZONE}", "A", "198.51.100.2"),
         )
         server.add_zone(INNER_ZONE)
         self.provider = PowerDnsProvider(
@@ -42,10 +42,10 @@ class PowerDnsHarness:
 
     async def edit(self, key: RRsetKey, rrset_: RRset | None) -> None:
         values, ttl = (rrset_.values, rrset_.ttl) if rrset_ else ((), 60)
-        self.server.change(ZONE, rrset(*key, *values, ttl=ttl))
+        self.server.change(ZONE, make_api_rrset(*key, *values, ttl=ttl))
 
     async def set_cname(self, name: str, target: str) -> None:
-        self.server.change(ZONE, rrset(name, "CNAME", f"{target}."))
+        self.server.change(ZONE, make_api_rrset(name, "CNAME", f"{target}."))
 
     async def break_zone(self) -> None:
         self.server.call_api("DELETE", f"/{ZONE}.")

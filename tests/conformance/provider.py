@@ -23,19 +23,19 @@ INNER_ZONE = "sub.example.org"
 WWW = "www.example.org"
 API = "api.example.org"
 NEW_NAME = "new.example.org"
-ALIAS = "alias.example.org"
+ALIAS_NAME = "alias.example.org"
 TOKEN = FencingToken("tests", 1, 1, "nonce")
 
 
-def rrset(name: str, *addresses: str, ttl: int = 60) -> RRset:
+def address_rrset(name: str, *addresses: str, ttl: int = 60) -> RRset:
     rtype = "AAAA" if ":" in addresses[0] else "A"
     return RRset(RRsetKey(name, rtype), ttl, tuple(sorted(addresses)))
 
 
 INITIAL_RRSETS = (
-    rrset(WWW, "192.0.2.1", "192.0.2.2"),
-    rrset(WWW, "2001:db8::1"),
-    rrset(API, "192.0.2.9", ttl=300),
+    address_rrset(WWW, "192.0.2.1", "192.0.2.2"),
+    address_rrset(WWW, "2001:db8::1"),
+    address_rrset(API, "192.0.2.9", ttl=300),
 )
 ALIAS_TARGET = "elsewhere.example.net"
 
@@ -82,7 +82,7 @@ async def apply_plan(provider: Provider, plan: Plan, token: FencingToken = TOKEN
 
 MANAGED_NAMES = frozenset({WWW, API, NEW_NAME})
 LOOK_ALIKE_RRSETS = tuple(
-    rrset(f"{label}.{ZONE}", "192.0.2.1", "192.0.2.2", "192.0.2.3")
+    address_rrset(f"{label}.{ZONE}", "192.0.2.1", "192.0.2.2", "192.0.2.3")
     for label in ("www2", "mywww", "a.www", "ww", "*", "example", "shop")
 )
 """Unmanaged records that a loose comparison could take for those of WWW or the apex."""
@@ -141,10 +141,10 @@ class ProviderSuite:
     async def test_read_reports_a_cname_both_as_an_alias_and_as_an_rrset(
         self, provider_harness: ProviderHarness
     ) -> None:
-        reading = await provider_harness.provider.read(ZONE, frozenset({ALIAS}))
-        assert dict(reading.cnames) == {ALIAS: ALIAS_TARGET}
+        reading = await provider_harness.provider.read(ZONE, frozenset({ALIAS_NAME}))
+        assert dict(reading.cnames) == {ALIAS_NAME: ALIAS_TARGET}
         values_by_key = {key: stored_rrset.values for key, stored_rrset in reading.rrsets.items()}
-        assert values_by_key == {(ALIAS, "CNAME"): (f"{ALIAS_TARGET}.",)}
+        assert values_by_key == {(ALIAS_NAME, "CNAME"): (f"{ALIAS_TARGET}.",)}
         assert reading.blockers == {}
 
     async def test_unknown_zone_is_an_error_and_not_empty(
@@ -160,7 +160,7 @@ class ProviderSuite:
         await provider_harness.break_zone()
         with pytest.raises(ProviderError):
             await provider_harness.provider.read(ZONE, MANAGED_NAMES)
-        new_rrset = rrset(NEW_NAME, "192.0.2.30")
+        new_rrset = address_rrset(NEW_NAME, "192.0.2.30")
         with pytest.raises(ProviderError):
             await apply_plan(
                 provider_harness.provider, plan_for(reading, {new_rrset.key: new_rrset})
@@ -169,16 +169,16 @@ class ProviderSuite:
     @pytest.mark.parametrize(
         "new_rrsets",
         [
-            (rrset(WWW, "192.0.2.1"),),
-            (rrset(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3"),),
-            (rrset(WWW, "192.0.2.77"),),
-            (rrset(WWW, "192.0.2.1", "192.0.2.2", ttl=61),),
-            (rrset(WWW, "2001:db8::1", "2001:db8::ffff"),),
-            (rrset(NEW_NAME, "192.0.2.30"),),
+            (address_rrset(WWW, "192.0.2.1"),),
+            (address_rrset(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3"),),
+            (address_rrset(WWW, "192.0.2.77"),),
+            (address_rrset(WWW, "192.0.2.1", "192.0.2.2", ttl=61),),
+            (address_rrset(WWW, "2001:db8::1", "2001:db8::ffff"),),
+            (address_rrset(NEW_NAME, "192.0.2.30"),),
             (
-                rrset(NEW_NAME, "192.0.2.30"),
-                rrset(NEW_NAME, "2001:db8::30"),
-                rrset(API, "192.0.2.8"),
+                address_rrset(NEW_NAME, "192.0.2.30"),
+                address_rrset(NEW_NAME, "2001:db8::30"),
+                address_rrset(API, "192.0.2.8"),
             ),
         ],
         ids=["withdraw", "add", "exchange", "ttl", "ipv6", "create", "several"],
@@ -206,7 +206,7 @@ class ProviderSuite:
         assert reading.blockers == {}
         assert dict(reading.rrsets) == {r.key: r for r in INITIAL_RRSETS}
         # One address of two leaves; a standby replaces an only address.
-        new_rrsets = [rrset(WWW, "192.0.2.1"), rrset(WWW, "2001:db8::2")]
+        new_rrsets = [address_rrset(WWW, "192.0.2.1"), address_rrset(WWW, "2001:db8::2")]
         await apply_plan(provider, plan_for(reading, {r.key: r for r in new_rrsets}))
         new_reading = await provider.read(ZONE, MANAGED_NAMES)
         assert dict(new_reading.rrsets) == {r.key: r for r in (*INITIAL_RRSETS, *new_rrsets)}
@@ -220,8 +220,10 @@ class ProviderSuite:
         key = RRsetKey(API, "A")
         await write_rrsets(provider, {key: None}, MANAGED_NAMES)
         assert key not in (await provider.read(ZONE, MANAGED_NAMES)).rrsets
-        await write_rrsets(provider, {key: rrset(API, "192.0.2.9")}, MANAGED_NAMES)
-        assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets[key] == rrset(API, "192.0.2.9")
+        await write_rrsets(provider, {key: address_rrset(API, "192.0.2.9")}, MANAGED_NAMES)
+        assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets[key] == address_rrset(
+            API, "192.0.2.9"
+        )
         assert await provider_harness.foreign() == foreign_records
 
     @pytest.mark.parametrize("name", [WWW, ZONE], ids=["www", "apex"])
@@ -237,8 +239,11 @@ class ProviderSuite:
             (await provider.read(ZONE, names)).rrsets,
         )
         assert key not in other_rrsets
-        two_ip_rrset, one_ip_rrset = rrset(name, "192.0.2.1", "192.0.2.2"), rrset(name, "192.0.2.1")
-        for desired_rrset in (two_ip_rrset, one_ip_rrset, rrset(name, "192.0.2.3"), None):
+        two_ip_rrset, one_ip_rrset = (
+            address_rrset(name, "192.0.2.1", "192.0.2.2"),
+            address_rrset(name, "192.0.2.1"),
+        )
+        for desired_rrset in (two_ip_rrset, one_ip_rrset, address_rrset(name, "192.0.2.3"), None):
             await write_rrsets(provider, {key: desired_rrset}, names)
             rrsets_by_key = dict((await provider.read(ZONE, names)).rrsets)
             stored_rrset = rrsets_by_key.pop(key, None)
@@ -257,7 +262,7 @@ class ProviderSuite:
         key = RRsetKey(WWW, "A")
         old_rrset = (await provider.read(ZONE, MANAGED_NAMES)).rrsets[key]
         for host in range(10, 15):
-            new_rrset = rrset(WWW, f"192.0.2.{host}", f"192.0.2.{host + 1}")
+            new_rrset = address_rrset(WWW, f"192.0.2.{host}", f"192.0.2.{host + 1}")
             change = Change(key, old_rrset, new_rrset, "a test", "health")
             prepared_write = await provider.prepare(Plan(ZONE, (change,), TOKEN.term), TOKEN)
             receipt = await prepared_write.send()
@@ -270,9 +275,9 @@ class ProviderSuite:
     ) -> None:
         provider = provider_harness.provider
         reading = await provider.read(ZONE, MANAGED_NAMES)
-        edited_rrset = rrset(WWW, "192.0.2.1", "192.0.2.200")
+        edited_rrset = address_rrset(WWW, "192.0.2.1", "192.0.2.200")
         await provider_harness.edit(edited_rrset.key, edited_rrset)
-        new_rrset = rrset(WWW, "192.0.2.1")
+        new_rrset = address_rrset(WWW, "192.0.2.1")
         with pytest.raises(ProviderConflict):
             await apply_plan(provider, plan_for(reading, {new_rrset.key: new_rrset}))
         assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets[edited_rrset.key] == edited_rrset
@@ -282,11 +287,11 @@ class ProviderSuite:
     ) -> None:
         provider = provider_harness.provider
         reading = await provider.read(ZONE, MANAGED_NAMES)
-        new_rrset = rrset(WWW, "192.0.2.1")
+        new_rrset = address_rrset(WWW, "192.0.2.1")
         prepared_write = await provider.prepare(
             plan_for(reading, {new_rrset.key: new_rrset}), TOKEN
         )
-        edited_rrset = rrset(WWW, "192.0.2.1", "192.0.2.200")
+        edited_rrset = address_rrset(WWW, "192.0.2.1", "192.0.2.200")
         await provider_harness.edit(edited_rrset.key, edited_rrset)
         with pytest.raises(ProviderConflict):
             await prepared_write.send()
@@ -297,9 +302,9 @@ class ProviderSuite:
         self, provider_harness: ProviderHarness
     ) -> None:
         reading = await provider_harness.provider.read(ZONE, MANAGED_NAMES)
-        foreign_rrset = rrset(NEW_NAME, "192.0.2.201")
+        foreign_rrset = address_rrset(NEW_NAME, "192.0.2.201")
         await provider_harness.edit(foreign_rrset.key, foreign_rrset)
-        new_rrset = rrset(NEW_NAME, "192.0.2.30")
+        new_rrset = address_rrset(NEW_NAME, "192.0.2.30")
         with pytest.raises(ProviderConflict):
             await apply_plan(
                 provider_harness.provider, plan_for(reading, {new_rrset.key: new_rrset})
@@ -310,7 +315,7 @@ class ProviderSuite:
     ) -> None:
         reading = await provider_harness.provider.read(ZONE, MANAGED_NAMES)
         await provider_harness.set_cname(NEW_NAME, ALIAS_TARGET)
-        new_rrset = rrset(NEW_NAME, "192.0.2.30")
+        new_rrset = address_rrset(NEW_NAME, "192.0.2.30")
         with pytest.raises(ProviderConflict):
             await apply_plan(
                 provider_harness.provider, plan_for(reading, {new_rrset.key: new_rrset})
@@ -322,7 +327,7 @@ class ProviderSuite:
     async def test_preparing_alone_changes_nothing(self, provider_harness: ProviderHarness) -> None:
         provider, foreign_records = provider_harness.provider, await provider_harness.foreign()
         reading = await provider.read(ZONE, MANAGED_NAMES)
-        new_rrset = rrset(WWW, "192.0.2.1")
+        new_rrset = address_rrset(WWW, "192.0.2.1")
         prepared_write = await provider.prepare(
             plan_for(reading, {new_rrset.key: new_rrset}), TOKEN
         )
@@ -336,7 +341,7 @@ class ProviderSuite:
     ) -> None:
         provider = provider_harness.provider
         reading = await provider.read(ZONE, MANAGED_NAMES)
-        new_rrset = rrset(WWW, "192.0.2.1")
+        new_rrset = address_rrset(WWW, "192.0.2.1")
         prepared_write = await provider.prepare(
             plan_for(reading, {new_rrset.key: new_rrset}), TOKEN
         )
@@ -351,7 +356,7 @@ class ProviderSuite:
         self, provider_harness: ProviderHarness
     ) -> None:
         reading = await provider_harness.provider.read(ZONE, MANAGED_NAMES)
-        out_of_zone = rrset("www.example.net", "192.0.2.1")
+        out_of_zone = address_rrset("www.example.net", "192.0.2.1")
         with pytest.raises(PlanRefused):
             await provider_harness.provider.prepare(
                 plan_for(reading, {out_of_zone.key: out_of_zone}), TOKEN

@@ -20,7 +20,7 @@ from dnslb.model.operator_commands import Approval, Approve, Override, Pause, Se
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.state.stored_state import (
     Flaps,
-    GuardMemory,
+    GuardState,
     HeldWithdrawals,
     OwnedRRset,
     RecordAutoChecks,
@@ -34,7 +34,7 @@ from dnslb.model.state.stored_state import (
 from dnslb.ports import StateStore
 
 WWW_KEY = RRsetKey("www.example.org", "A")
-GUARD_MEMORY = GuardMemory(
+GUARD_MEMORY = GuardState(
     WithdrawalWindow(1.0, {"www.example.org": 2}, frozenset({("www.example.org", "192.0.2.2")})),
     {WWW_KEY: HeldWithdrawals(3, 2.0, frozenset({"192.0.2.3"}))},
     {("www.example.org", "192.0.2.1"): Flaps(1, 5.0, 6.0)},
@@ -108,7 +108,7 @@ class PublishedStates(list[tuple[StoredState, float]]):
         self.update_event.set()
         self.update_event = trio.Event()
 
-    async def wait_state(self, state: StoredState) -> float:
+    async def wait_for_state(self, state: StoredState) -> float:
         """Wait for the state, and return its age."""
         with trio.fail_after(30):
             while not self or self[-1][0] != state:
@@ -148,7 +148,7 @@ class StateStoreSuite:
             state = await store.propose(CHANGES)
             assert state == state_after(*CHANGES)
         async with store_harness.open() as (_, states):
-            await states.wait_state(state)
+            await states.wait_for_state(state)
 
     async def test_proposals_build_on_each_other_in_order(
         self, store_harness: StateStoreHarness
@@ -159,7 +159,7 @@ class StateStoreSuite:
                     *CHANGES[:change_count]
                 )
         async with store_harness.open() as (_, states):
-            await states.wait_state(state_after(*CHANGES))
+            await states.wait_for_state(state_after(*CHANGES))
 
     async def test_two_concurrent_proposals_both_take_effect(
         self, store_harness: StateStoreHarness
@@ -177,12 +177,12 @@ class StateStoreSuite:
             state = await store.propose((DECISIONS,))
         store_harness.pass_time(100.0)
         async with store_harness.open() as (store, states):
-            assert await states.wait_state(state) == pytest.approx(100.0, abs=5.0)
+            assert await states.wait_for_state(state) == pytest.approx(100.0, abs=5.0)
             # An operator's command does not reset the age of the guard's state.
             paused_state = await store.propose((PAUSE,))
         store_harness.pass_time(100.0)
         async with store_harness.open() as (_, states):
-            assert await states.wait_state(paused_state) == pytest.approx(200.0, abs=10.0)
+            assert await states.wait_for_state(paused_state) == pytest.approx(200.0, abs=10.0)
 
     async def test_failed_proposal_has_no_effect(self, store_harness: StateStoreHarness) -> None:
         async with store_harness.open() as (store, _):
@@ -194,7 +194,7 @@ class StateStoreSuite:
             await store_harness.repair_storage()
             assert await store.propose(()) == state
         async with store_harness.open() as (_, states):
-            await states.wait_state(state)
+            await states.wait_for_state(state)
 
     async def test_corrupt_store_raises_an_error_instead_of_loading_as_empty(
         self, store_harness: StateStoreHarness

@@ -13,13 +13,13 @@ from tests.conformance.convergence import (
     A,
     ControllerWithProvider,
     ConvergenceSuite,
-    stored_rrset,
+    read_stored_rrset,
 )
 from tests.conformance.octodns_harness import YamlHarness
 from tests.conformance.powerdns_harness import PowerDnsHarness
-from tests.conformance.provider import WWW, ProviderHarness, rrset
+from tests.conformance.provider import WWW, ProviderHarness, address_rrset
 from tests.conformance.zonefile_harness import ZoneFileHarness
-from tests.decide.controller_sim import balancer
+from tests.decide.controller_sim import make_balancer
 from tests.system.servers.named import UPDATE_POLICY
 from tests.system.servers.pdns import Pdns, pdns, pdns_server
 
@@ -45,11 +45,13 @@ class TestBindWithTtlLimit:
         self, provider_harness: ProviderHarness
     ) -> None:
         controller = await ControllerWithProvider(
-            provider_harness.provider, balancer(WWW, A, IP_B, ttl=7200)
+            provider_harness.provider, make_balancer(WWW, A, IP_B, ttl=7200)
         ).start()
         await controller.assert_no_more_writes(write_count=1)
-        assert await stored_rrset(provider_harness.provider) == rrset(WWW, A, IP_B, ttl=3600)
-        await controller.configure(balancer(WWW, A, IP_B, ttl=9000))
+        assert await read_stored_rrset(provider_harness.provider) == address_rrset(
+            WWW, A, IP_B, ttl=3600
+        )
+        await controller.configure(make_balancer(WWW, A, IP_B, ttl=9000))
         await controller.assert_no_more_writes(write_count=2)
 
 

@@ -25,7 +25,7 @@ class TestAutoDnsProvider(AutoDnsFixtures, ProviderSuite, FenceSuite, CnameSuite
         self, provider_harness: AutoDnsProviderHarness
     ) -> None:
         lines = ['new IN TXT "text"', 'www IN TXT "harmless beside addresses"']
-        provider_harness.api.zones.by_key[ZONE, "a.ns14.net"]["freeText"] = lines
+        provider_harness.api.zones.zones_by_key[ZONE, "a.ns14.net"]["freeText"] = lines
         blockers_by_rrset = (await read_cnames(provider_harness.provider, NEW_NAME)).blockers
         assert set(blockers_by_rrset) == {CNAME_KEY}
         assert lines[0] in blockers_by_rrset[CNAME_KEY].cause

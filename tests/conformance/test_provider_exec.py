@@ -23,7 +23,7 @@ from tests.conformance.cname import CnameSuite, cname_rrset
 from tests.conformance.fence import FenceHarness, FenceSuite
 from tests.conformance.powerdns_harness import MARKER_NAME, PowerDnsHarness
 from tests.conformance.provider import (
-    ALIAS,
+    ALIAS_NAME,
     ALIAS_TARGET,
     API,
     INITIAL_RRSETS,
@@ -35,16 +35,16 @@ from tests.conformance.provider import (
     ZONE,
     ProviderHarness,
     ProviderSuite,
-    rrset,
+    address_rrset,
     write_rrsets,
 )
 from tests.programs import require_program
-from tests.system.servers.named import KEY as TSIG_KEY, NamedZone, StartNamed
+from tests.system.servers.named import DNSLB_TSIG_KEY as TSIG_KEY, NamedZone, StartNamed
 from tests.system.servers.pdns import API_KEY, Pdns, pdns, pdns_server
 
 __all__ = ["pdns", "pdns_server"]
 EXAMPLES_DIR = Path(__file__).parents[2] / "docs/deploy/exec"
-SCRIPT = r"""
+PROVIDER_SCRIPT_TEXT = r"""
 set -euf
 file=$1/$3 action=$2
 shift 3
@@ -65,10 +65,12 @@ class ScriptHarness:
     def __init__(self, directory: Path) -> None:
         self.zone_file = directory / ZONE
         self.zone_file.write_text(f'{WWW} 60 TXT "at our name"\nother.{ZONE} 60 A 198.51.100.2\n')
-        for initial_rrset in (*INITIAL_RRSETS, cname_rrset(f"{ALIAS_TARGET}.", ALIAS)):
+        for initial_rrset in (*INITIAL_RRSETS, cname_rrset(f"{ALIAS_TARGET}.", ALIAS_NAME)):
             self._store_rrset(initial_rrset.key, initial_rrset)
         self.write_marker(TOKEN)
-        command = DnsCommand(shlex.join(["sh", "-c", SCRIPT, "script", str(directory)]))
+        command = DnsCommand(
+            shlex.join(["sh", "-c", PROVIDER_SCRIPT_TEXT, "script", str(directory)])
+        )
         self.provider = ExecProvider(command, (ZONE, INNER_ZONE), TOKEN.owner_id)
 
     def _keys_by_line(self) -> dict[str, tuple[str, str]]:
@@ -111,7 +113,7 @@ class TestExec(ProviderSuite, FenceSuite, CnameSuite):
         return ScriptHarness(tmp_path)
 
 
-class ExampleSuite:
+class ExampleScriptSuite:
     """The tests that depend on a script's own reads and writes of addresses."""
 
     test_read_is_exact = ProviderSuite.test_read_returns_the_records_of_the_requested_names
@@ -147,13 +149,13 @@ class HostsFileHarness:
         ]
 
 
-class TestHostsExample(ExampleSuite):
+class TestHostsExample(ExampleScriptSuite):
     @pytest.fixture
     def provider_harness(self, tmp_path: Path) -> HostsFileHarness:
         return HostsFileHarness(tmp_path / "hosts")
 
 
-class TestNsupdateExample(ExampleSuite):
+class TestNsupdateExample(ExampleScriptSuite):
     """The real ``dig`` and ``nsupdate`` get the server's port, and TSIG instead of Kerberos."""
 
     @pytest.fixture
@@ -192,7 +194,7 @@ async def test_lexicon_example_replaces_an_address_at_powerdns(
 ) -> None:
     foreign_records, new_rrset = (
         await lexicon_harness.foreign(),
-        rrset(WWW, "192.0.2.1", "192.0.2.3"),
+        address_rrset(WWW, "192.0.2.1", "192.0.2.3"),
     )
     await write_rrsets(lexicon_harness.provider, {new_rrset.key: new_rrset}, MANAGED_NAMES)
     assert lexicon_harness.server.records(ZONE)[new_rrset.key] == (60, list(new_rrset.values))
@@ -230,10 +232,10 @@ class TestLexicon(ProviderSuite, FenceSuite):
     ) -> None:
         foreign_records, new_cname = (
             await provider_harness.foreign(),
-            cname_rrset("other.example.net.", ALIAS),
+            cname_rrset("other.example.net.", ALIAS_NAME),
         )
         with pytest.raises(OutcomeUnknown, match="cannot replace a CNAME"):
             await write_rrsets(
-                provider_harness.provider, {new_cname.key: new_cname}, frozenset({ALIAS})
+                provider_harness.provider, {new_cname.key: new_cname}, frozenset({ALIAS_NAME})
             )
         assert await provider_harness.foreign() == foreign_records

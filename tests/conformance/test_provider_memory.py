@@ -9,30 +9,30 @@ from dnslb.model.dns.records import Capabilities, RRset, RRsetKey
 from tests.conformance.cname import CnameSuite
 from tests.conformance.fence import FenceSuite
 from tests.conformance.provider import (
-    ALIAS,
+    ALIAS_NAME,
     ALIAS_TARGET,
     INITIAL_RRSETS,
     INNER_ZONE,
     TOKEN,
     ZONE,
     ProviderSuite,
-    rrset,
+    address_rrset,
 )
 from tests.doubles.memory_provider import MemoryProvider
 
-OTHER_RRSET = rrset("other.example.org", "198.51.100.1")
+OTHER_RRSET = address_rrset("other.example.org", "198.51.100.1")
 
 
 class MemoryProviderHarness:
     def __init__(self, capabilities: Capabilities | None = None) -> None:
         self.provider = MemoryProvider(
             {ZONE: [*INITIAL_RRSETS, OTHER_RRSET], INNER_ZONE: []},
-            cname_targets_by_name={ALIAS: ALIAS_TARGET},
+            cname_targets_by_name={ALIAS_NAME: ALIAS_TARGET},
             capabilities=capabilities,
         )
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        self.provider.edit(key, rrset)
+        self.provider.edit_rrset(key, rrset)
 
     async def set_cname(self, name: str, target: str) -> None:
         self.provider.set_cname(name, target)

@@ -15,7 +15,7 @@ from dnslb.providers.common import marker
 from tests.conformance.bind_harness import BindHarness
 from tests.conformance.cname import CnameSuite
 from tests.conformance.fence import FenceHarness, FenceSuite
-from tests.conformance.octodns_harness import YamlHarness, octodns_with_bind
+from tests.conformance.octodns_harness import YamlHarness, start_octodns_bind_harness
 from tests.conformance.provider import (
     ProviderSuite,
 )
@@ -58,7 +58,7 @@ class TestOctodnsProviderWithBind:
 
     @pytest.fixture
     def provider_harness(self, start_named: StartNamed) -> BindHarness:
-        return octodns_with_bind(start_named)
+        return start_octodns_bind_harness(start_named)
 
 
 @pytest.mark.long

@@ -21,7 +21,7 @@ from tests.conformance.provider import (
     ProviderSuite,
 )
 from tests.system.servers.knot import StartKnot, start_knot
-from tests.system.servers.named import CNAME_POLICY, KEY, UPDATE_POLICY
+from tests.system.servers.named import CNAME_UPDATE_POLICY, DNSLB_TSIG_KEY, UPDATE_POLICY
 
 __all__ = ["start_knot"]
 SIGNED_ZONE_OPTIONS = UPDATE_POLICY + " dnssec-policy default;"
@@ -32,7 +32,7 @@ class TestRfc2136Provider(BindFixtures, ProviderSuite, FenceSuite):
 
 
 class TestRfc2136Cnames(CnameSuite):
-    options = CNAME_POLICY
+    options = CNAME_UPDATE_POLICY
     uses_marker = True
     allows_txt_with_cname = False
     provider_harness = BindFixtures.provider_harness
@@ -40,12 +40,12 @@ class TestRfc2136Cnames(CnameSuite):
 
 @pytest.mark.long
 class TestRfc2136CnamesInSignedZone(TestRfc2136Cnames):
-    options = CNAME_POLICY + " dnssec-policy default;"
+    options = CNAME_UPDATE_POLICY + " dnssec-policy default;"
 
 
 @pytest.mark.long
 class TestRfc2136CnamesInInlineSignedZone(TestRfc2136Cnames):
-    options = CNAME_POLICY + " dnssec-policy default; inline-signing yes;"
+    options = CNAME_UPDATE_POLICY + " dnssec-policy default; inline-signing yes;"
 
 
 @pytest.mark.long
@@ -55,7 +55,7 @@ class TestRfc2136CnamesInZoneSignedByKnot(CnameSuite):
     @pytest.fixture
     async def provider_harness(self, start_knot: StartKnot) -> AsyncIterator[BindHarness]:
         server = start_knot(ZONE, ZONE_RECORDS_TEXT)
-        provider = Rfc2136Provider(server.address, KEY, TOKEN.owner_id)
+        provider = Rfc2136Provider(server.address, DNSLB_TSIG_KEY, TOKEN.owner_id)
         assert provider.fence is not None
         await provider.fence.take(ZONE, TOKEN)
         yield BindHarness(server, provider)

@@ -35,7 +35,7 @@ from tests.conformance.provider import (
     WWW,
     ZONE,
     ProviderSuite,
-    rrset,
+    address_rrset,
     write_rrsets,
 )
 from tests.doubles.hosted.api import API_TOKEN, Call, Fault, Reply
@@ -49,7 +49,7 @@ from tests.doubles.hosted.record_services import (
 )
 
 SCRIPT_PATH = Path(__file__).parents[2] / "docs/deploy/exec/lexicon"
-TWO_ADDRESS_RRSET = rrset(WWW, "192.0.2.1", "192.0.2.2")
+TWO_ADDRESS_RRSET = address_rrset(WWW, "192.0.2.1", "192.0.2.2")
 
 
 class InProcessLexiconCommand(DnsCommand):
@@ -104,16 +104,16 @@ class LexiconHarness:
         name = api.provider_name
         self.settings.write_text(json.dumps({"provider_name": name, name: credentials}))
         for initial_rrset in INITIAL_RRSETS:
-            api.put(*initial_rrset.key, initial_rrset.ttl, initial_rrset.values)
-        api.put(ZONE, "MX", 300, [f"10 mail.{ZONE}"])
-        api.put(WWW, "TXT", 300, ['"at our name, yet not ours"'])
-        api.put(f"_dnslb.{ZONE}", "TXT", 300, [f'"{marker.format_marker(TOKEN)}"'])
+            api.put_rrset(*initial_rrset.key, initial_rrset.ttl, initial_rrset.values)
+        api.put_rrset(ZONE, "MX", 300, [f"10 mail.{ZONE}"])
+        api.put_rrset(WWW, "TXT", 300, ['"at our name, yet not ours"'])
+        api.put_rrset(f"_dnslb.{ZONE}", "TXT", 300, [f'"{marker.format_marker(TOKEN)}"'])
         self.provider = ExecProvider(
             InProcessLexiconCommand(self.settings, api), [ZONE], TOKEN.owner_id
         )
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        self.api.put(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
+        self.api.put_rrset(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
 
     async def foreign(self) -> object:
         managed_keys = {(name, rtype) for name in MANAGED_NAMES for rtype in ("A", "AAAA")}
@@ -151,7 +151,7 @@ class TestServices:
     async def test_name_is_never_empty_while_its_addresses_are_exchanged(
         self, provider_harness: LexiconHarness
     ) -> None:
-        await provider_harness.write(rrset(WWW, "192.0.2.7"))
+        await provider_harness.write(address_rrset(WWW, "192.0.2.7"))
         assert all(TWO_ADDRESS_RRSET.key in zone for zone in provider_harness.api.history)
         assert provider_harness.api.rrsets()[TWO_ADDRESS_RRSET.key][1] == ["192.0.2.7"]
 
@@ -168,11 +168,11 @@ async def test_unknown_ttl_is_reported_as_a_day_and_failover_goes_on(
     linode_harness: LexiconHarness,
 ) -> None:
     """lexicon creates Linode's records with the zone's default TTL, beside those with their own."""
-    await linode_harness.write(rrset(WWW, *TWO_ADDRESS_RRSET.values, "192.0.2.3"))
+    await linode_harness.write(address_rrset(WWW, *TWO_ADDRESS_RRSET.values, "192.0.2.3"))
     assert (await linode_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets[
         TWO_ADDRESS_RRSET.key
     ].ttl == 86400
-    await linode_harness.write(rrset(WWW, "192.0.2.3"))
+    await linode_harness.write(address_rrset(WWW, "192.0.2.3"))
     assert linode_harness.api.rrsets()[TWO_ADDRESS_RRSET.key] == (0, ["192.0.2.3"])
 
 
@@ -181,7 +181,7 @@ async def test_nothing_is_deleted_if_an_accepted_record_is_missing(
 ) -> None:
     linode_harness.api.faults.append(Fault("POST", "/records", Reply(200, {})))
     with pytest.raises(OutcomeUnknown, match=r"could not add 192\.0\.2\.7, so nothing was deleted"):
-        await linode_harness.write(rrset(WWW, "192.0.2.7"))
+        await linode_harness.write(address_rrset(WWW, "192.0.2.7"))
     assert linode_harness.api.rrsets()[TWO_ADDRESS_RRSET.key][1] == list(TWO_ADDRESS_RRSET.values)
 
 
@@ -191,18 +191,18 @@ async def test_record_without_its_own_identifier_is_not_deleted(
 ) -> None:
     linode_harness.api.records[1].id = identifier
     with pytest.raises(OutcomeUnknown, match="it has no unique identifier"):
-        await linode_harness.write(rrset(WWW, "192.0.2.1", "192.0.2.7"))
+        await linode_harness.write(address_rrset(WWW, "192.0.2.1", "192.0.2.7"))
     assert linode_harness.api.writes == []
 
 
 async def test_address_in_another_spelling_is_kept(linode_harness: LexiconHarness) -> None:
-    linode_harness.api.put(WWW, "AAAA", 60, ["2001:DB8:0::1", "2001:db8::2"])
-    await linode_harness.write(rrset(WWW, "2001:db8::1"))
+    linode_harness.api.put_rrset(WWW, "AAAA", 60, ["2001:DB8:0::1", "2001:db8::2"])
+    await linode_harness.write(address_rrset(WWW, "2001:db8::1"))
     assert [request.method for request in linode_harness.api.writes] == ["DELETE"]
 
 
 async def test_text_of_another_record_cannot_break_the_read(linode_harness: LexiconHarness) -> None:
-    linode_harness.api.put(WWW, "TXT", 60, ["", f"first\n{WWW} 60 A 192.0.2.66"])
+    linode_harness.api.put_rrset(WWW, "TXT", 60, ["", f"first\n{WWW} 60 A 192.0.2.66"])
     assert (await linode_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets[
         TWO_ADDRESS_RRSET.key
     ] == TWO_ADDRESS_RRSET

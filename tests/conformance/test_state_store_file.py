@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.election.singleton import STATE_NAME, StateFileStore
+from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
 from dnslb.net.clock import FakeClock
 from dnslb.ports import StateStore
 from tests.conformance.state_store import PublishedStates, StateStoreSuite, running_store
@@ -17,7 +17,7 @@ from tests.conformance.state_store import PublishedStates, StateStoreSuite, runn
 
 class FileStoreHarness:
     def __init__(self, directory: Path) -> None:
-        self.path = directory / "state" / STATE_NAME
+        self.path = directory / "state" / STATE_FILE_NAME
         self.path.parent.mkdir()
         self.clock = FakeClock()
 

@@ -13,10 +13,10 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.control.server import ControlServer
 from dnslb.net.clock import FakeClock
 from dnslb.net.listeners import open_unix_listener
-from tests.doubles.operations import INSTANCE_INFO, FakeOperations, ep, lb, make_status
+from tests.doubles.operations import INSTANCE_INFO, FakeOperations, ep, make_lb_view, make_status
 
 STATUS = make_status(
-    lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down"))
+    make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down"))
 )
 
 

@@ -36,7 +36,7 @@ def request(spec: RequestSpec, peer: PeerIdentity) -> ServerRequest:
 
 def peer_with_roles(*roles: str) -> PeerIdentity:
     uris = tuple(f"urn:dnslb:role:{role}" for role in roles)
-    return PeerIdentity(("192.0.2.9", 9), certificate=CertificateNames("alice", (), uris))
+    return PeerIdentity(("192.0.2.9", 9), certificate_names=CertificateNames("alice", (), uris))
 
 
 def expect_denied(
@@ -92,7 +92,7 @@ def test_denial_names_actual_and_required_role() -> None:
 
 def test_loopback_grants_no_extra_access_to_certificate() -> None:
     peer = PeerIdentity(
-        ("127.0.0.1", 9), certificate=CertificateNames("a", (), ("urn:dnslb:role:agent",))
+        ("127.0.0.1", 9), certificate_names=CertificateNames("a", (), ("urn:dnslb:role:agent",))
     )
     assert expect_denied(STATUS, peer).kind == "denied"
 

@@ -17,12 +17,12 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.control.history.queries import HistoryQueries
 from dnslb.control.serializers import change_message
 from dnslb.control.watch import (
-    CACHE_FRESH_S,
-    HEARTBEAT_S,
+    CACHE_TTL_S,
+    HEARTBEAT_INTERVAL_S,
     POLL_INTERVAL_S,
     POLL_TIMEOUT_S,
     LeaderCache,
-    WatchStreams,
+    WatchStreamer,
 )
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.journal.queries import JournalArchive
@@ -47,13 +47,13 @@ HELD_CHANGE, PENDING_CHANGE = make_change("h1", state="held"), make_change("p1",
 class FakeLeader:
     """A leader that returns ``changes`` after ``delay_s``, unless it is unreachable.
 
-    If ``answers`` is None, it is a release that does not report the served records.
+    If ``served_dns`` is None, it is a release that does not report the served records.
     """
 
     def __init__(self) -> None:
         self.requests: list[tuple[str, Mapping[str, str]]] = []
         self.changes = [change_message(HELD_CHANGE), change_message(PENDING_CHANGE)]
-        self.answers: Answers | None = None
+        self.served_dns: Answers | None = None
         self.delay_s = 0.0
         self.is_unreachable = False
         self.is_full_list_too_large = False
@@ -64,9 +64,9 @@ class FakeLeader:
             await trio.lowlevel.checkpoint()
             if self.is_unreachable:
                 raise NoLeader("no leader is known")
-            if self.answers is None:
+            if self.served_dns is None:
                 raise CommandRefused("unknown load balancer answers; see dnslbctl endpoints")
-            return json.dumps(self.answers).encode()
+            return json.dumps(self.served_dns).encode()
         self.requests.append((path, parameters))
         await trio.sleep(self.delay_s)
         if self.is_unreachable:
@@ -100,7 +100,7 @@ async def test_follower_status_counts_changes_of_the_leader(autojump_clock: Cloc
 async def test_follower_status_takes_dns_health_from_leader(autojump_clock: Clock) -> None:
     leader, operations = FakeLeader(), follower_operations()
     down_in_dns: DeadInDns = {"addresses": 1, "names": 1, "since": "x", "observed": True, "of": []}
-    leader.answers = {"dns": "unasked", "dead_in_dns": down_in_dns, "asked_zones": 2}
+    leader.served_dns = {"dns": "unasked", "dead_in_dns": down_in_dns, "asked_zones": 2}
     handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FakeClock(), leader)
     status = json.loads(
         await read_body(await handlers(ServerRequest("GET", "/v1/status", "", peer=LOCAL_PEER)))
@@ -116,7 +116,7 @@ async def test_watch_stream_on_follower_includes_changes_of_the_leader(
     leader, operations, clock = FakeLeader(), follower_operations(), FakeClock()
     cache = LeaderCache(leader, operations, clock)
     async with aclosing(
-        WatchStreams(operations, operations, INSTANCE_INFO, clock, cache).stream(trio.Event())
+        WatchStreamer(operations, operations, INSTANCE_INFO, clock, cache).stream(trio.Event())
     ) as stream:
         reader = EventReader(stream)
         await reader.next_event()
@@ -126,7 +126,7 @@ async def test_watch_stream_on_follower_includes_changes_of_the_leader(
         began_at = trio.current_time()
         while change_ids(reader.client_state.other_fields["changes"]) != ["p1"]:
             await reader.next_event()
-        assert trio.current_time() - began_at <= POLL_INTERVAL_S + HEARTBEAT_S
+        assert trio.current_time() - began_at <= POLL_INTERVAL_S + HEARTBEAT_INTERVAL_S
         assert reader.client_state.other_fields["status"]["held_changes"] == 0
         operations.members = SINGLETON_CLUSTER
         while change_ids(reader.client_state.other_fields["changes"]) != ["mine"]:
@@ -182,7 +182,7 @@ async def test_outdated_leader_response_is_not_presented_as_current(
     )
     down_in_dns: DeadInDns = {"addresses": 0, "names": 0, "since": None, "observed": True, "of": []}
     impact: Impact = {"level": "none", "sentence": "as the leader saw it"}
-    leader.answers = {"dns": "answered", "dead_in_dns": down_in_dns, "impact": impact}
+    leader.served_dns = {"dns": "answered", "dead_in_dns": down_in_dns, "impact": impact}
     handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FakeClock(), leader)
 
     async def fetch_status_summary() -> tuple[bool, str, int, int]:
@@ -194,7 +194,7 @@ async def test_outdated_leader_response_is_not_presented_as_current(
     if failure == "none":
         operations.members = replace(FOLLOWER_VIEW, role="candidate", leader=None)
     leader.is_unreachable, leader.delay_s = failure == "refuses", 60 if failure == "hangs" else 0
-    await trio.sleep(CACHE_FRESH_S + 1)
+    await trio.sleep(CACHE_TTL_S + 1)
     assert await fetch_status_summary() == (False, "unknown", 0, 0)
     assert change_ids(await handlers._leader_cache.poll_changes()) == ["done"]
     operations.members, leader.is_unreachable, leader.delay_s = FOLLOWER_VIEW, False, 0

@@ -24,7 +24,14 @@ from dnslb.net.http.messages import ServerRequest
 from dnslb.net.listeners import PeerIdentity, UnixCredentials
 from dnslb.net.tls import CertificateNames
 from tests.control.handler_harness import LOCAL_PEER, STATUS, FrozenClock, read_body
-from tests.doubles.operations import INSTANCE_INFO, FakeOperations, ep, lb, log_entry, make_status
+from tests.doubles.operations import (
+    INSTANCE_INFO,
+    FakeOperations,
+    ep,
+    make_lb_view,
+    make_log_entry,
+    make_status,
+)
 
 
 def make_handlers(operations: FakeOperations) -> ControlHandlers:
@@ -202,7 +209,7 @@ async def test_client_supplied_by_field_is_rejected() -> None:
     [
         (PeerIdentity(credentials=UnixCredentials(1, 4_000_000_000, 1)), "uid 4000000000"),
         (PeerIdentity(address=("192.0.2.9", 1)), "192.0.2.9:1"),
-        (PeerIdentity(certificate=CertificateNames("ops-1", ())), "ops-1"),
+        (PeerIdentity(certificate_names=CertificateNames("ops-1", ())), "ops-1"),
     ],
 )
 async def test_command_author_is_derived_from_available_peer_identity(
@@ -276,7 +283,7 @@ async def fetch_json_lines(operations: FakeOperations, request_target: str) -> l
 async def test_event_sequence_numbers_survive_buffer_truncation() -> None:
     operations = FakeOperations(STATUS)
     for seq in range(1, 501):
-        operations.append_log(log_entry(f"event {seq}"), entries_max=300)
+        operations.append_log(make_log_entry(f"event {seq}"), entries_max=300)
     events = await fetch_json_lines(operations, "/v1/events")
     assert [event["seq"] for event in events] == list(range(201, 501))
     assert events[0]["message"] == "event 201"
@@ -292,7 +299,7 @@ async def test_event_sequence_numbers_survive_buffer_truncation() -> None:
 
 
 async def test_followed_events_come_as_they_happen(autojump_clock: trio.abc.Clock) -> None:
-    operations = FakeOperations(STATUS, entries=(log_entry("first"),))
+    operations = FakeOperations(STATUS, entries=(make_log_entry("first"),))
     stop_event = trio.Event()
     request = ServerRequest("GET", "/v1/events", "follow=1", stop_event=stop_event)
     response = await make_handlers(operations)(request)
@@ -300,10 +307,10 @@ async def test_followed_events_come_as_they_happen(autojump_clock: trio.abc.Cloc
     stream = aiter(response.body)
     assert b'"first"' in await anext(stream)
     assert await anext(stream) == b"\n", "a heartbeat tells quiet from dead"
-    operations.append_log(log_entry("second"))
+    operations.append_log(make_log_entry("second"))
     assert b'"second"' in await anext(stream)
     stop_event.set()
-    operations.append_log(log_entry("last"))
+    operations.append_log(make_log_entry("last"))
     assert [chunk async for chunk in stream] != [], "what happened before the end is told"
 
 
@@ -329,7 +336,7 @@ async def test_watcher_beyond_limit_gets_503() -> None:
 
 async def test_endpoint_search_yields_to_event_loop() -> None:
     large_status = make_status(
-        *(lb(f"n{i}.example.org", ep(f"tcp://10.0.0.{i}:80")) for i in range(1, 200))
+        *(make_lb_view(f"n{i}.example.org", ep(f"tcp://10.0.0.{i}:80")) for i in range(1, 200))
     )
     loop_iterations = 0
 

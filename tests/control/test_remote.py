@@ -16,9 +16,9 @@ from dnslb.net.clock import FakeClock
 from dnslb.net.http.server_connection import HttpStats
 from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp_listeners, open_unix_listener
 from dnslb.net.shared_port import SharedPort
-from tests.doubles.operations import INSTANCE_INFO, FakeOperations, ep, lb, make_status
+from tests.doubles.operations import INSTANCE_INFO, FakeOperations, ep, make_lb_view, make_status
 
-STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
+STATUS = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")))
 WATCH_REQUEST = b"GET /v1/watch HTTP/1.1\r\nHost: x\r\n\r\n"
 
 
@@ -74,7 +74,7 @@ async def running_listeners(path: Path) -> AsyncIterator[DaemonListeners]:
     assert daemon.errors == []
 
 
-def get_request(path: str) -> bytes:
+def raw_get_request(path: str) -> bytes:
     return f"GET {path} HTTP/1.0\r\nHost: x\r\n\r\n".encode()
 
 
@@ -85,10 +85,10 @@ def raw_post_request(path: str, body: bytes) -> bytes:
 
 async def test_shared_port_serves_control_api(tmp_path: Path) -> None:
     async with running_listeners(tmp_path / "s") as daemon:
-        head, _, body = (await daemon.request(get_request("/v1/status"))).partition(b"\r\n\r\n")
+        head, _, body = (await daemon.request(raw_get_request("/v1/status"))).partition(b"\r\n\r\n")
         assert b"dnslb-version: " in head.lower()
         assert b'"instance_id":"here"' in body
-        assert b" 404 " in await daemon.request(get_request("/v1/nothing"))
+        assert b" 404 " in await daemon.request(raw_get_request("/v1/nothing"))
         head, _, body = (
             await daemon.request(raw_post_request("/v1/commands", b'{"kind":"sync"}'))
         ).partition(b"\r\n\r\n")
@@ -120,7 +120,7 @@ async def test_malformed_data_closes_only_its_own_connection(tmp_path: Path, dat
         except trio.BrokenResourceError:
             response = b""  # closed with bytes of ours unread: a reset
         assert response[:10] in (b"", b"HTTP/1.1 4")
-        assert b" 200 " in await daemon.request(get_request("/v1/status"))
+        assert b" 200 " in await daemon.request(raw_get_request("/v1/status"))
     assert daemon.operations.commands == []
     assert daemon.operations.cluster_commands == []
 

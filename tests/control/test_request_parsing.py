@@ -20,12 +20,12 @@ from dnslb.control.request_parsing import (
 from dnslb.model.operator_commands import COMMAND_KINDS, Command
 
 
-def parse_fields(**fields: object) -> tuple[Command, float]:
+def parse_command_fields(**fields: object) -> tuple[Command, float]:
     return parse_command(json.dumps(fields).encode(), "kim", 1000.0)
 
 
 def test_command_with_all_fields_is_parsed() -> None:
-    parsed_command, timeout_s = parse_fields(
+    parsed_command, timeout_s = parse_command_fields(
         kind="drain",
         subjects=["192.0.2.1"],
         reason="kernel update",
@@ -49,14 +49,16 @@ def test_command_with_all_fields_is_parsed() -> None:
 
 
 def test_omitted_fields_use_defaults() -> None:
-    parsed_command, timeout_s = parse_fields(kind="sync")
+    parsed_command, timeout_s = parse_command_fields(kind="sync")
     assert parsed_command == Command("sync", (), "kim")
     assert timeout_s == TIMEOUT_DEFAULT_S
-    assert parse_fields(kind="sync", timeout=1e9)[1] == TIMEOUT_S_MAX
+    assert parse_command_fields(kind="sync", timeout=1e9)[1] == TIMEOUT_S_MAX
 
 
 def test_expires_at_is_parsed_as_absolute_time() -> None:
-    parsed_command, _ = parse_fields(kind="pause", reason="r", expires_at="1970-01-01T01:00:00Z")
+    parsed_command, _ = parse_command_fields(
+        kind="pause", reason="r", expires_at="1970-01-01T01:00:00Z"
+    )
     assert parsed_command.expires_wall == 3600.0
 
 
@@ -92,7 +94,7 @@ def test_expires_at_is_parsed_as_absolute_time() -> None:
 )
 def test_invalid_command_error_names_the_key(fields: dict[str, object], message: str) -> None:
     with pytest.raises(Malformed) as exc_info:
-        parse_fields(**fields)
+        parse_command_fields(**fields)
     assert message in str(exc_info.value)
 
 
@@ -106,11 +108,11 @@ def test_invalid_command_error_names_the_key(fields: dict[str, object], message:
     ],
 )
 def test_reason_accepts_any_writing_system(reason: str) -> None:
-    assert parse_fields(kind="sync", reason=reason)[0].reason == reason
+    assert parse_command_fields(kind="sync", reason=reason)[0].reason == reason
 
 
 def test_reason_of_invisible_characters_is_treated_as_empty() -> None:
-    assert parse_fields(kind="sync", reason=" \u200d\u00ad")[0].reason == ""
+    assert parse_command_fields(kind="sync", reason=" \u200d\u00ad")[0].reason == ""
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b"null", b'"sync"', b"{", b"\xff", b"[" * 9999])

@@ -21,11 +21,11 @@ from tests.doubles.operations import (
     NOW_WALL,
     SINGLETON_CLUSTER,
     ep,
-    lb,
-    log_entry,
     make_agent_view,
     make_alert,
     make_change,
+    make_lb_view,
+    make_log_entry,
     make_status,
 )
 
@@ -48,7 +48,7 @@ MEMBER_KEYS = {
 }
 
 
-def endpoints_of(status: Status, **filters: str) -> list[dict[str, object]]:
+def endpoint_messages(status: Status, **filters: str) -> list[dict[str, object]]:
     endpoints = decode(b"".join(endpoint_chunks(status, NOW, None, **filters)))
     assert isinstance(endpoints, list)
     return endpoints
@@ -56,9 +56,9 @@ def endpoints_of(status: Status, **filters: str) -> list[dict[str, object]]:
 
 def test_status_matches_api_schema() -> None:
     status = make_status(
-        lb("a.example.org", ep("tcp://192.0.2.1:80")),
-        lb("b.example.org", ep("tcp://192.0.2.2:80", "down"), state="down"),
-        lb("c.example.org", ep("tcp://192.0.2.3:80", "unknown"), state="unknown"),
+        make_lb_view("a.example.org", ep("tcp://192.0.2.1:80")),
+        make_lb_view("b.example.org", ep("tcp://192.0.2.2:80", "down"), state="down"),
+        make_lb_view("c.example.org", ep("tcp://192.0.2.3:80", "unknown"), state="unknown"),
         changes=(
             make_change(),
             make_change("c2", state="held"),
@@ -108,7 +108,7 @@ def test_status_does_not_build_endpoint_views() -> None:
     def build_endpoints() -> tuple[()]:
         raise AssertionError("ten thousand endpoints would be drawn for one status")
 
-    status = make_status(lb("a.example.org", ep("tcp://192.0.2.1:80")))
+    status = make_status(make_lb_view("a.example.org", ep("tcp://192.0.2.1:80")))
     lazy_view = replace(status.loadbalancers["a.example.org"], build=build_endpoints, state="down")
     status = replace(status, loadbalancers={"a.example.org": lazy_view})
     assert serializers.status_message(INSTANCE_INFO, status, SINGLETON_CLUSTER, NOW)[
@@ -121,9 +121,11 @@ def test_status_does_not_build_endpoint_views() -> None:
 
 def test_troubled_list_is_sorted_worst_first_and_capped() -> None:
     endpoint = ep("tcp://192.0.2.1:80")
-    degraded_lbs = [lb(f"n{i:02}.example.org", endpoint, state="degraded") for i in range(40)]
-    down_lb = lb("z.example.org", endpoint, state="down")
-    frozen_lb = lb("y.example.org", endpoint, state="unknown", frozen="a defect")
+    degraded_lbs = [
+        make_lb_view(f"n{i:02}.example.org", endpoint, state="degraded") for i in range(40)
+    ]
+    down_lb = make_lb_view("z.example.org", endpoint, state="down")
+    frozen_lb = make_lb_view("y.example.org", endpoint, state="unknown", frozen="a defect")
     message = serializers.status_message(
         INSTANCE_INFO, make_status(*degraded_lbs, down_lb, frozen_lb), SINGLETON_CLUSTER, NOW
     )
@@ -137,13 +139,13 @@ def test_endpoints_match_api_schema() -> None:
         "www.example.org", "tcp://192.0.2.2:80", "drain", "kernel", "kim", NOW_WALL, NOW_WALL + 60
     )
     status = make_status(
-        lb(
+        make_lb_view(
             "www.example.org",
             ep("tcp://192.0.2.1:80"),
             ep("tcp://192.0.2.2:80", "down", override=override),
         )
     )
-    first_endpoint, second_endpoint = endpoints_of(status)
+    first_endpoint, second_endpoint = endpoint_messages(status)
     assert set(first_endpoint) >= ENDPOINT_KEYS
     assert first_endpoint["endpoint"] == "tcp://192.0.2.1:80"
     assert first_endpoint["since"] == "2025-12-31T23:59:00Z"
@@ -162,27 +164,29 @@ def test_endpoints_match_api_schema() -> None:
 
 def test_endpoints_can_be_filtered_by_address_and_load_balancer() -> None:
     status = make_status(
-        lb("a.example.org", ep("tcp://192.0.2.1:80"), ep("http://192.0.2.2:8080/ready")),
-        lb("b.example.org", ep("tcp://192.0.2.1:80")),
+        make_lb_view("a.example.org", ep("tcp://192.0.2.1:80"), ep("http://192.0.2.2:8080/ready")),
+        make_lb_view("b.example.org", ep("tcp://192.0.2.1:80")),
     )
-    assert [e["lb"] for e in endpoints_of(status, selector="192.0.2.1")] == [
+    assert [e["lb"] for e in endpoint_messages(status, selector="192.0.2.1")] == [
         "a.example.org",
         "b.example.org",
     ]
-    assert [e["lb"] for e in endpoints_of(status, selector="192.0.2.1", lb="b.example.org")] == [
-        "b.example.org"
-    ]
-    assert len(endpoints_of(status, selector="192.0.2.2:8080")) == 1
-    assert endpoints_of(status, selector="192.0.2.9") == []
+    assert [
+        e["lb"] for e in endpoint_messages(status, selector="192.0.2.1", lb="b.example.org")
+    ] == ["b.example.org"]
+    assert len(endpoint_messages(status, selector="192.0.2.2:8080")) == 1
+    assert endpoint_messages(status, selector="192.0.2.9") == []
 
 
 @pytest.mark.parametrize("endpoint_count", [0, 1, 149, 150, 151, 450])
 def test_streamed_chunks_join_to_valid_json_for_any_length(endpoint_count: int) -> None:
     endpoint_views = [ep(f"tcp://10.0.{i >> 8}.{i & 255}:80") for i in range(endpoint_count)]
     status = (
-        make_status(lb("www.example.org", *endpoint_views)) if endpoint_views else make_status()
+        make_status(make_lb_view("www.example.org", *endpoint_views))
+        if endpoint_views
+        else make_status()
     )
-    endpoints = endpoints_of(status)
+    endpoints = endpoint_messages(status)
     assert [e["endpoint"] for e in endpoints] == [e.endpoint.label for e in endpoint_views]
     assert decode(b"".join(json_list_chunks(range(endpoint_count), 150))) == list(
         range(endpoint_count)
@@ -190,11 +194,11 @@ def test_streamed_chunks_join_to_valid_json_for_any_length(endpoint_count: int) 
 
 
 def test_agent_that_is_not_reporting_votes_unknown_with_reason() -> None:
-    status = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
+    status = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")))
     stale_agent = replace(status.agents[0], fresh=False, seen_mono=NOW.mono - 100)
     unseen_agent = replace(status.agents[1], fresh=False, seen_mono=None, report=None)
     status = replace(status, agents=(stale_agent, unseen_agent, status.agents[2]))
-    votes = endpoints_of(status)[0]["votes"]
+    votes = endpoint_messages(status)[0]["votes"]
     assert votes == {
         "a1": {
             "vote": "unknown",
@@ -209,13 +213,13 @@ def test_agent_that_is_not_reporting_votes_unknown_with_reason() -> None:
     ignored_agent = replace(
         stale_agent, is_disregarded=True, sentence="a1 sees none of its anchors"
     )
-    votes = endpoints_of(replace(status, agents=(ignored_agent,)))[0]["votes"]
+    votes = endpoint_messages(replace(status, agents=(ignored_agent,)))[0]["votes"]
     assert votes["a1"]["message"] == "sees none of its anchors; its last vote was up"
 
 
 def test_votes_for_older_monitor_list_are_matched_by_monitor() -> None:
     status = make_status(
-        lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down"))
+        make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down"))
     )
     # This agent still reports on a list in another order, which lacks the first monitor.
     old_monitors = MonitorList(
@@ -223,7 +227,7 @@ def test_votes_for_older_monitor_list_are_matched_by_monitor() -> None:
     )
     lagging_agent = make_agent_view("a1", old_monitors, bytes([UP, DOWN]))
     status = replace(status, agents=(lagging_agent, *status.agents[1:]))
-    first_endpoint, second_endpoint = endpoints_of(status)
+    first_endpoint, second_endpoint = endpoint_messages(status)
     assert first_endpoint["votes"]["a1"]["vote"] == "unknown"  # type: ignore[index]
     assert first_endpoint["votes"]["a1"]["message"] == "not checked yet"  # type: ignore[index]
     assert second_endpoint["votes"]["a1"]["vote"] == "down"  # type: ignore[index]
@@ -282,7 +286,7 @@ def test_all_overrides_are_listed() -> None:
 
 
 def test_event_fields_never_overwrite_common_fields() -> None:
-    message = serializers.event_message(7, log_entry("text", kind="lie", lb="www.example.org"))
+    message = serializers.event_message(7, make_log_entry("text", kind="lie", lb="www.example.org"))
     assert message == {
         "seq": 7,
         "at": "2026-01-01T00:00:00Z",

@@ -15,12 +15,12 @@ from hypothesis import given, strategies as st
 from dnslb.control.serializers import VoteLookup, watch_lb_fields, watch_row
 from dnslb.control.watch import (
     CLIENT_LAG_S_MAX,
-    HEARTBEAT_S,
+    HEARTBEAT_INTERVAL_S,
     SEND_INTERVAL_S,
     EndpointIndex,
     LeaderCache,
     WatchState,
-    WatchStreams,
+    WatchStreamer,
     delta_between,
     snapshot_chunks,
 )
@@ -41,9 +41,9 @@ from tests.doubles.operations import (
     SINGLETON_CLUSTER,
     FakeOperations,
     ep,
-    lb,
-    log_entry,
     make_change,
+    make_lb_view,
+    make_log_entry,
     make_status,
 )
 
@@ -60,7 +60,7 @@ def expected_lbs(status: Status) -> dict[str, Any]:
     return json.loads(json.dumps(lbs_by_name))  # type: ignore[no-any-return]
 
 
-VOTES = st.sampled_from((UNKNOWN, UP, DOWN))
+VOTE_STRATEGY = st.sampled_from((UNKNOWN, UP, DOWN))
 
 
 def make_rows_getter(rows: tuple[EndpointView, ...]) -> Callable[[], tuple[EndpointView, ...]]:
@@ -68,11 +68,11 @@ def make_rows_getter(rows: tuple[EndpointView, ...]) -> Callable[[], tuple[Endpo
 
 
 @st.composite
-def next_statuses(draw: st.DrawFn) -> Status:
+def status_strategy(draw: st.DrawFn) -> Status:
     """Any status of the same configuration: views are new objects only where they differ."""
     monitor_count = len(BASE_STATUS.monitors)
     votes_by_agent = {
-        name: bytes(draw(st.lists(VOTES, min_size=monitor_count, max_size=monitor_count)))
+        name: bytes(draw(st.lists(VOTE_STRATEGY, min_size=monitor_count, max_size=monitor_count)))
         for name in draw(st.sets(st.sampled_from(("a1", "a2", "a3"))))
     }
     status = with_votes(BASE_STATUS, votes_by_agent)
@@ -103,7 +103,7 @@ def delta_message(old_state: WatchState, new_state: WatchState, index: EndpointI
     return json.loads(b"".join(delta.chunks(1)).partition(b"data: ")[2])
 
 
-@given(st.lists(next_statuses(), max_size=4))
+@given(st.lists(status_strategy(), max_size=4))
 def test_applying_deltas_gives_the_newest_status(statuses: list[Status]) -> None:
     index, client_state = EndpointIndex(), ClientState()
     old_state = watch_state(BASE_STATUS)
@@ -173,15 +173,15 @@ def test_incomparable_votes_require_new_snapshot(difference: str) -> None:
 # --------------------------------------------------------------------------------- the stream
 
 
-def make_watch_streams(operations: FakeOperations) -> WatchStreams:
+def make_watch_streams(operations: FakeOperations) -> WatchStreamer:
     clock = FakeClock()
-    return WatchStreams(
+    return WatchStreamer(
         operations, operations, INSTANCE_INFO, clock, LeaderCache(None, operations, clock)
     )
 
 
 async def test_stream_sends_snapshot_then_heartbeats(autojump_clock: trio.abc.Clock) -> None:
-    operations = FakeOperations(BASE_STATUS, entries=(log_entry(), log_entry()))
+    operations = FakeOperations(BASE_STATUS, entries=(make_log_entry(), make_log_entry()))
     streams = make_watch_streams(operations)
     async with aclosing(streams.stream(trio.Event())) as stream:
         reader = EventReader(stream)
@@ -192,7 +192,7 @@ async def test_stream_sends_snapshot_then_heartbeats(autojump_clock: trio.abc.Cl
         began_at = trio.current_time()
         for _ in range(3):
             assert await reader.next_event() == "delta"
-        assert trio.current_time() - began_at == pytest.approx(3 * HEARTBEAT_S)
+        assert trio.current_time() - began_at == pytest.approx(3 * HEARTBEAT_INTERVAL_S)
         assert reader.client_state.lbs == expected_lbs(BASE_STATUS)
     assert streams.stream_count == 0
 
@@ -213,12 +213,12 @@ async def test_changes_are_sent_immediately_but_rate_limited(
 
 
 async def test_new_events_arrive_with_next_heartbeat(autojump_clock: trio.abc.Clock) -> None:
-    operations = FakeOperations(BASE_STATUS, entries=(log_entry(),))
+    operations = FakeOperations(BASE_STATUS, entries=(make_log_entry(),))
     async with aclosing(make_watch_streams(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
         await reader.next_event()
-        operations.append_log(log_entry("second"))
-        operations.append_log(log_entry("third"))
+        operations.append_log(make_log_entry("second"))
+        operations.append_log(make_log_entry("third"))
         await reader.next_event()
         assert reader.client_state.events == [1, 2, 3]
 
@@ -264,7 +264,7 @@ async def test_a_stream_that_waits_ends_within_a_heartbeat(
             began_at = trio.current_time()
         with pytest.raises(StopAsyncIteration):
             await reader.next_event()
-        assert trio.current_time() - began_at <= HEARTBEAT_S
+        assert trio.current_time() - began_at <= HEARTBEAT_INTERVAL_S
     assert streams.stream_count == 0
 
 
@@ -275,7 +275,9 @@ async def test_reload_sends_snapshot_and_deltas_resume(
     async with aclosing(make_watch_streams(operations).stream(trio.Event())) as stream:
         reader = EventReader(stream)
         await reader.next_event()
-        reloaded_status = make_status(lb("new", ep("tcp://10.1.1.1:80"), ep("tcp://10.1.1.2:80")))
+        reloaded_status = make_status(
+            make_lb_view("new", ep("tcp://10.1.1.1:80"), ep("tcp://10.1.1.2:80"))
+        )
         operations.set_status(reloaded_status)
         assert await reader.next_event() == "snapshot"
         operations.set_status(with_votes(reloaded_status, {"a2": bytes([DOWN, UP])}))
@@ -314,5 +316,5 @@ async def test_age_only_updates_are_sent_with_heartbeat(autojump_clock: trio.abc
                     reader.client_state.other_fields["members"][1]["last_contact_seconds"]
                 )
             nursery.cancel_scope.cancel()
-        assert trio.current_time() - began_at >= 3 * HEARTBEAT_S
+        assert trio.current_time() - began_at >= 3 * HEARTBEAT_INTERVAL_S
         assert len({*contact_ages}) == 3

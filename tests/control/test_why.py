@@ -12,12 +12,12 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.views.status import Decision
-from tests.doubles.operations import NOW, NOW_WALL, ep, lb, make_change, make_status
+from tests.doubles.operations import NOW, NOW_WALL, ep, make_change, make_lb_view, make_status
 
 REQUIRED_KEYS = {"name", "published", "desired", "rule", "endpoints", "term", "plan_id", "sentence"}
 AAAA_KEY = RRsetKey("www.example.org", "AAAA")
 STATUS = make_status(
-    lb(
+    make_lb_view(
         "www.example.org",
         ep("tcp://192.0.2.1:80"),
         ep("tcp://192.0.2.2:80", "down"),
@@ -85,7 +85,7 @@ def test_explanation_of_current_state_matches_api_schema() -> None:
 
 def test_response_from_a_cache_is_noted_for_healthy_endpoints_only() -> None:
     endpoints = ep("http://192.0.2.1:80/"), ep("http://192.0.2.2:80/", "down")
-    status = make_status(lb("www.example.org", *endpoints))
+    status = make_status(make_lb_view("www.example.org", *endpoints))
     lb_view, (agent, *other_agents) = status.loadbalancers["www.example.org"], status.agents
     assert "notes" not in why_message(status, lb_view, NOW)
     agent = replace(agent, report=replace(agent.report, origins={0: "cache", 1: "cache"}))
@@ -95,7 +95,7 @@ def test_response_from_a_cache_is_noted_for_healthy_endpoints_only() -> None:
 
 def test_bad_response_is_noted_with_the_host_header_and_a_possible_rate_limit() -> None:
     endpoints = ep("http://192.0.2.1:80/"), ep("http://192.0.2.2:80/", "down")
-    status = make_status(lb("www.example.org", *endpoints))
+    status = make_status(make_lb_view("www.example.org", *endpoints))
     lb_view, (first_agent, *_) = status.loadbalancers["www.example.org"], status.agents
 
     def notes_for(reason: Reason) -> list[str]:
@@ -110,7 +110,7 @@ def test_bad_response_is_noted_with_the_host_header_and_a_possible_rate_limit() 
 
 
 def test_published_is_null_if_zone_was_never_read() -> None:
-    status = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"), published=None))
+    status = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"), published=None))
     assert why_message(status, status.loadbalancers["www.example.org"], NOW)["published"] is None
 
 

@@ -11,7 +11,14 @@ from dnslb.api.messages import WATCH_ROW
 from dnslb.control.serializers import status_message
 from dnslb.control.watch import WatchState
 from dnslb.model.views.status import LoadBalancerView, Status
-from tests.doubles.operations import INSTANCE_INFO, NOW, SINGLETON_CLUSTER, ep, lb, make_status
+from tests.doubles.operations import (
+    INSTANCE_INFO,
+    NOW,
+    SINGLETON_CLUSTER,
+    ep,
+    make_lb_view,
+    make_status,
+)
 
 
 @dataclass
@@ -68,7 +75,9 @@ def with_votes(
 
 BASE_STATUS = make_status(
     *(
-        lb(f"n{i}", *(ep(f"tcp://10.0.{i}.{j}:80") for j in range(1, 4)), ep("tcp://10.9.9.9:80"))
+        make_lb_view(
+            f"n{i}", *(ep(f"tcp://10.0.{i}.{j}:80") for j in range(1, 4)), ep("tcp://10.9.9.9:80")
+        )
         for i in range(3)
     )
 )

@@ -57,7 +57,7 @@ class RaftListenerHarness:
         self.listener = RaftListener(
             raft_config, "fra-1", Path("/run/dnslb/here.sock"), self.counters
         )
-        self.peer_identities: list[tuple[str | None, ...]] = []
+        self.peer_verification_results: list[tuple[str | None, ...]] = []
         self.handlers = ControlHandlers(
             self.operations, self.operations, INSTANCE_INFO, FakeClock()
         )
@@ -67,7 +67,7 @@ class RaftListenerHarness:
         return f"127.0.0.1:{self.listener.port}"
 
     async def accept(self, stream: trio.abc.Stream, prefix: bytes) -> None:
-        self.peer_identities.append(
+        self.peer_verification_results.append(
             tuple(self.listener.tls.verify_peer(stream, name) for name in ("fra-1", "fra-2"))
         )
         await stream.send_all(prefix + bytes(await stream.receive_some()))

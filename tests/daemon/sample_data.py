@@ -15,13 +15,13 @@ from dnslb.model.votes.health import Report
 ZONE = "example.org"
 
 
-def change(name: str = "www.example.org", *addresses: str) -> Change:
+def make_change(name: str = "www.example.org", *addresses: str) -> Change:
     key = RRsetKey(name, "A")
     return Change(key, None, RRset(key, 60, addresses or ("192.0.2.1",)), "for a test", "health")
 
 
 def plan(*changes: Change, term: int = 0, zone: str = ZONE, basis: object = None) -> Plan:
-    return Plan(zone, changes or (change(),), term, basis)
+    return Plan(zone, changes or (make_change(),), term, basis)
 
 
 def lease(term: int = 0, nonce: str = "n1", until_boot: float = float("inf")) -> Lease:

@@ -68,7 +68,7 @@ def make_reconciler(controller: Any, mailbox: Mailbox, store: Any = None) -> Rec
         log=placeholder,  # type: ignore[arg-type]
         publish_status=placeholder,
         deliver_reply=placeholder,
-        use_endpoints=placeholder,
+        apply_endpoints=placeholder,
     )
 
 

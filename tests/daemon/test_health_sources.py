@@ -11,7 +11,7 @@ import trio
 import trio.testing
 
 from dnslb.control.metrics.families import Counters
-from dnslb.daemon.health_sources import HealthSources
+from dnslb.daemon.health_sources import HealthSourceManager
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
@@ -20,7 +20,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import DeliverReport
-from tests.config.loading import Loader
+from tests.config.loading import ConfigLoader
 
 ONE_AGENT_SETTINGS = Settings(agents=("m2",))
 THREE_AGENT_SETTINGS = replace(ONE_AGENT_SETTINGS, agents=("m2", "m3", "m1"))
@@ -56,7 +56,7 @@ class FakeProber:
             self.is_running = False
 
 
-def endpoint(last_octet: int, site: str) -> Endpoint:
+def make_endpoint(last_octet: int, site: str) -> Endpoint:
     address = f"192.0.2.{last_octet}"
     return Endpoint(Monitor("tcp", address, 80), address, site=site)
 
@@ -65,18 +65,18 @@ def make_drain(lb: str, endpoint: str) -> Override:
     return Override(lb, endpoint, "drain", "new disk", "kim", 1.0)
 
 
-def operator_state(*overrides: Override) -> OperatorState:
+def make_operator_state(*overrides: Override) -> OperatorState:
     return OperatorState(overrides={override.key: override for override in overrides})
 
 
 async def test_endpoint_is_rechecked_when_its_override_ends(
-    loader: Loader, monkeypatch: pytest.MonkeyPatch
+    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     prober = FakeProber()
     monkeypatch.setattr("dnslb.daemon.health_sources.make_prober", lambda *_: prober)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
     www_lb, api_lb = (
-        LoadBalancer(name, tuple(endpoint(n, site) for n, site in octets_and_sites))
+        LoadBalancer(name, tuple(make_endpoint(n, site) for n, site in octets_and_sites))
         for name, octets_and_sites in {
             "www.example.org": [(1, "fra"), (2, "")],
             "api.example.org": [(3, "fra"), (4, "ham")],
@@ -84,7 +84,7 @@ async def test_endpoint_is_rechecked_when_its_override_ends(
     )
     settings = replace(ONE_AGENT_SETTINGS, loadbalancers=(www_lb, api_lb))
     mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
-    sources = HealthSources(config, Clock(), settings, *mocks, Counters())
+    sources = HealthSourceManager(config, Clock(), settings, *mocks, Counters())
     www_drain, site_drain = (
         make_drain(www_lb.name, "tcp://192.0.2.2:80"),
         make_drain("", "site:fra"),
@@ -93,22 +93,23 @@ async def test_endpoint_is_rechecked_when_its_override_ends(
     async with trio.open_nursery() as nursery:
         await nursery.start(sources.run)
         sources.recheck_ended_overrides(
-            operator_state(), operator_state(www_drain, site_drain, api_drain)
+            make_operator_state(), make_operator_state(www_drain, site_drain, api_drain)
         )
         assert prober.rechecked_hosts == []
         sources.recheck_ended_overrides(
-            operator_state(www_drain, site_drain, api_drain), operator_state(site_drain, api_drain)
+            make_operator_state(www_drain, site_drain, api_drain),
+            make_operator_state(site_drain, api_drain),
         )
         assert prober.rechecked_hosts == ["192.0.2.2"]
         sources.recheck_ended_overrides(
-            operator_state(site_drain, api_drain), operator_state(api_drain)
+            make_operator_state(site_drain, api_drain), make_operator_state(api_drain)
         )
         assert prober.rechecked_hosts == ["192.0.2.2", "192.0.2.1"], "another order is still on 3"
         sources.stop()
 
 
 async def test_failure_rechecks_the_withdrawn_addresses_of_the_same_name(
-    loader: Loader, monkeypatch: pytest.MonkeyPatch
+    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     prober = FakeProber()
     monkeypatch.setattr("dnslb.daemon.health_sources.make_prober", lambda *_: prober)
@@ -121,7 +122,7 @@ async def test_failure_rechecks_the_withdrawn_addresses_of_the_same_name(
     )
     settings = replace(ONE_AGENT_SETTINGS, loadbalancers=lbs)
     mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
-    sources = HealthSources(config, Clock(), settings, *mocks, Counters())
+    sources = HealthSourceManager(config, Clock(), settings, *mocks, Counters())
     async with trio.open_nursery() as nursery:
         await nursery.start(sources.run)
         await trio.testing.wait_all_tasks_blocked()
@@ -138,7 +139,7 @@ async def test_failure_rechecks_the_withdrawn_addresses_of_the_same_name(
 
 
 async def test_built_in_prober_runs_only_while_instance_is_an_agent(
-    loader: Loader, monkeypatch: pytest.MonkeyPatch
+    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     probers: list[FakeProber] = []
 
@@ -149,7 +150,7 @@ async def test_built_in_prober_runs_only_while_instance_is_an_agent(
     monkeypatch.setattr("dnslb.daemon.health_sources.make_prober", make_prober)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
     mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
-    sources = HealthSources(config, Clock(), ONE_AGENT_SETTINGS, *mocks, Counters())
+    sources = HealthSourceManager(config, Clock(), ONE_AGENT_SETTINGS, *mocks, Counters())
     async with trio.open_nursery() as nursery:
         await nursery.start(sources.run)
         sources.reconfigure(THREE_AGENT_SETTINGS)

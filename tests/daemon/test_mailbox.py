@@ -53,7 +53,7 @@ def test_the_newest_report_of_an_agent_replaces_its_older_one_and_goes_last() ->
         LoopStalled(0.2),
         ReportArrived(newer_report),
     ]
-    assert mailbox.coalesced_count == 1
+    assert mailbox.coalesced_report_count == 1
 
 
 def test_delayed_report_does_not_replace_newer_one() -> None:
@@ -76,9 +76,9 @@ def test_reports_of_more_agents_than_can_be_configured_are_refused_and_counted()
     for agent_index in range(5):
         mailbox.put_nowait(ReportArrived(report(f"agent-{agent_index}", 1.0)))
     assert len(mailbox) == 3
-    assert mailbox.refused_count == 2
+    assert mailbox.refused_report_count == 2
     mailbox.put_nowait(ReportArrived(report("agent-0", 2.0)))
-    assert mailbox.coalesced_count == 1
+    assert mailbox.coalesced_report_count == 1
     take_events(mailbox)
     mailbox.put_nowait(ReportArrived(report("agent-4", 1.0)))
     assert len(mailbox) == 1
@@ -108,5 +108,5 @@ async def test_wait_filled_returns_on_first_event(autojump_clock: MockClock) -> 
 async def test_delivering_a_report_is_a_checkpoint() -> None:
     mailbox = Mailbox()
     with trio.testing.assert_checkpoints():
-        await mailbox.deliver(report("a", 1.0))
+        await mailbox.deliver_report(report("a", 1.0))
     assert len(mailbox) == 1

@@ -13,7 +13,7 @@ import pytest
 
 from tests.patience import WAIT_TIMEOUT_S
 
-HUNG_SCRIPT = """
+HANGING_PROCESS_SCRIPT = """
 import logging, os, sys
 import trio
 from dnslb.daemon import process
@@ -43,7 +43,7 @@ def test_stop_signal_ends_process_even_if_event_loop_hangs(
         os.mkfifo(tmp_path / "pipe")
         hang_cause = str(tmp_path / "pipe")
     read_fd, write_fd = os.pipe()
-    command = [sys.executable, "-c", HUNG_SCRIPT, hang_cause]
+    command = [sys.executable, "-c", HANGING_PROCESS_SCRIPT, hang_cause]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=write_fd, text=True) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == "ready\n"

@@ -10,25 +10,25 @@ from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
-from tests.config.loading import MINIMAL_ARGV, Loader
+from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 
 TSIG_KEY_TEXT = 'key "k" { algorithm hmac-sha256; secret "c2VjcmV0"; };'
 
 
 def make_bundle(
-    loader: Loader, toml: str, environ: Mapping[str, str] | None = None
+    loader: ConfigLoader, toml: str, environ: Mapping[str, str] | None = None
 ) -> ProviderBundle:
     return factory.make_provider_bundle(loader.load(toml, environ=environ), Clock())
 
 
-async def test_zone_files_keep_no_marker(loader: Loader, tmp_path: Path) -> None:
+async def test_zone_files_keep_no_marker(loader: ConfigLoader, tmp_path: Path) -> None:
     bundle = make_bundle(loader, f'provider = "file"\nfile-dir = "{tmp_path}"')
     assert bundle.fence is None
     assert not bundle.provider.capabilities.shared
     await bundle.aclose()
 
 
-async def test_a_dry_run_runs_no_reload_command(loader: Loader, tmp_path: Path) -> None:
+async def test_a_dry_run_runs_no_reload_command(loader: ConfigLoader, tmp_path: Path) -> None:
     """Rule 3.7: it runs neither at startup nor on reload, even if something were written."""
     ran, zone_path = tmp_path / "ran", tmp_path / "zones" / "example.org.zone"
     zone_path.parent.mkdir()
@@ -51,7 +51,7 @@ async def test_a_dry_run_runs_no_reload_command(loader: Loader, tmp_path: Path) 
     await bundle.aclose()
 
 
-async def test_bind_is_fenced_by_default(loader: Loader, tmp_path: Path) -> None:
+async def test_bind_is_fenced_by_default(loader: ConfigLoader, tmp_path: Path) -> None:
     path = tmp_path / "k"
     path.write_text(TSIG_KEY_TEXT)
     toml = (
@@ -68,7 +68,7 @@ async def test_bind_is_fenced_by_default(loader: Loader, tmp_path: Path) -> None
     await bundle.aclose()
 
 
-async def test_autodns_keeps_a_marker_and_is_not_fenced(loader: Loader) -> None:
+async def test_autodns_keeps_a_marker_and_is_not_fenced(loader: ConfigLoader) -> None:
     toml = 'provider = "autodns"\nowner-id = "o"\nautodns-username = "u"\nautodns-password = "p"'
     bundle = make_bundle(loader, toml)
     assert bundle.fence is not None
@@ -77,7 +77,7 @@ async def test_autodns_keeps_a_marker_and_is_not_fenced(loader: Loader) -> None:
     await bundle.aclose()
 
 
-async def test_octodns_keeps_a_marker_by_default(loader: Loader) -> None:
+async def test_octodns_keeps_a_marker_by_default(loader: ConfigLoader) -> None:
     toml = (
         'provider = "octodns"\nowner-id = "o"\noctodns-class = "a.B"\n'
         '[octodns]\ntoken = "env:TOKEN"\ndnslb-zones = ["example.org"]\n'

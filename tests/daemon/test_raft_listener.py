@@ -35,7 +35,7 @@ from tests.daemon.raft_listener_harness import (
 )
 from tests.doubles.operations import make_status
 
-MAGIC = b"\x00dnslb\x00\x01"
+RAFT_MAGIC_BYTES = b"\x00dnslb\x00\x01"
 SYNC_REQUEST = b'POST /v1/commands HTTP/1.0\r\nHost: x\r\nContent-Length: 15\r\n\r\n{"kind":"sync"}'
 
 
@@ -55,15 +55,15 @@ async def test_members_authenticate_each_other_by_certificate(pki_dir: Path) -> 
         peer_listener = make_listener(config(ensure_tls_files(pki_dir, "fra-2")), "fra-2")
         await peer_listener.open()
         stream = await peer_listener.tls.with_tls(connect_tcp)(raft_port.address)
-        await stream.send_all(MAGIC)
-        assert await stream.receive_some() == MAGIC
+        await stream.send_all(RAFT_MAGIC_BYTES)
+        assert await stream.receive_some() == RAFT_MAGIC_BYTES
         assert peer_listener.tls.verify_peer(stream, "fra-1") is None
         assert peer_listener.tls.verify_peer(stream, "fra-2") == (
             "the certificate is for member 'fra-1', not for 'fra-2'"
         )
         await trio.aclose_forcefully(stream)
         await peer_listener.aclose()
-    assert raft_port.peer_identities == [
+    assert raft_port.peer_verification_results == [
         ("the certificate is for member 'fra-2', not for 'fra-1'", None)
     ]
 
@@ -73,12 +73,12 @@ async def test_certificate_without_member_role_is_not_accepted_as_member(pki_dir
         non_member_roles: tuple[Role, ...] = ("operator", "viewer", "agent")
         for role in non_member_roles:
             stream = await dial_tls(raft_port.address, ensure_tls_files(pki_dir, role, role))
-            await stream.send_all(MAGIC)
-            assert await stream.receive_some() == MAGIC
+            await stream.send_all(RAFT_MAGIC_BYTES)
+            assert await stream.receive_some() == RAFT_MAGIC_BYTES
             await trio.aclose_forcefully(stream)
             assert all(
                 reason and f"has role {role}, but the role member is" in reason
-                for reason in raft_port.peer_identities[-1]
+                for reason in raft_port.peer_verification_results[-1]
             )
     plaintext_stream, _ = trio.testing.memory_stream_pair()
     assert (
@@ -137,17 +137,17 @@ async def test_renewed_certificate_is_used_for_new_connections(
     async with running_listener(config(tls_paths)) as raft_port:
         tls_paths.crt.write_text("half a f")
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(try_connect, raft_port)
+            nursery.start_soon(assert_status_request_succeeds, raft_port)
         assert "not a PEM file" in str(raft_port.listener.tls.server_ctx.problem)
         assert caplog.records == [], "the alert is logged instead"
         tls_paths.crt.unlink()
         os.unlink(str(tls_paths.key))
         ensure_tls_files(tmp_path, "fra-1")
-        await try_connect(raft_port)
+        await assert_status_request_succeeds(raft_port)
         assert raft_port.listener.tls.server_ctx.problem is None
 
 
-async def try_connect(raft_port: RaftListenerHarness) -> None:
+async def assert_status_request_succeeds(raft_port: RaftListenerHarness) -> None:
     stream = await raft_port.listener.tls.with_tls(connect_tcp)(raft_port.address)
     assert b" 200 " in await send_request(stream, STATUS_REQUEST)
 
@@ -155,8 +155,8 @@ async def try_connect(raft_port: RaftListenerHarness) -> None:
 async def test_without_tls_api_is_local_and_read_only(caplog: pytest.LogCaptureFixture) -> None:
     async with running_listener(config()) as raft_port:
         stream = await raft_port.listener.tls.with_tls(connect_tcp)(raft_port.address)
-        await stream.send_all(MAGIC)
-        assert await stream.receive_some() == MAGIC
+        await stream.send_all(RAFT_MAGIC_BYTES)
+        assert await stream.receive_some() == RAFT_MAGIC_BYTES
         await stream.aclose()
         assert b" 200 " in await send_request(await connect_tcp(raft_port.address), STATUS_REQUEST)
         response = await send_request(await connect_tcp(raft_port.address), SYNC_REQUEST)
@@ -165,7 +165,7 @@ async def test_without_tls_api_is_local_and_read_only(caplog: pytest.LogCaptureF
         assert (
             await raft_port.handlers(remote_request, access_policy=raft_port.listener.access_policy)
         ).status == 403
-    assert raft_port.peer_identities == [(None, None)]
+    assert raft_port.peer_verification_results == [(None, None)]
     assert raft_port.operations.commands == []
     assert caplog.records == []
 
@@ -265,10 +265,10 @@ async def test_replacement_certificate_of_another_member_is_not_loaded(
         assert "the certificate is for member 'fra-2', not for 'fra-1'" in alert.sentence
         # As a client, too, it goes on with the old one.
         stream = await raft_port.listener.tls.with_tls(connect_tcp)(raft_port.address)
-        await stream.send_all(MAGIC)
-        assert await stream.receive_some() == MAGIC
+        await stream.send_all(RAFT_MAGIC_BYTES)
+        assert await stream.receive_some() == RAFT_MAGIC_BYTES
         await trio.aclose_forcefully(stream)
-        assert raft_port.peer_identities[-1][0] is None
+        assert raft_port.peer_verification_results[-1][0] is None
 
 
 DAY_S = 86_400.0

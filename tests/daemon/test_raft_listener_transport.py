@@ -17,8 +17,8 @@ from dnslb.control.metrics.families import Counters
 from dnslb.daemon.listeners.raft import RaftListener
 from dnslb.election.raft.consensus.messages import RequestVote, StaleTermMessage
 from dnslb.election.raft.network import transport
-from dnslb.election.raft.network.handshake import MAGIC, Hello, encode_greeting_frame
-from dnslb.election.raft.network.transport import GREETINGS_PER_HOST_MAX, Transport, dial_tcp
+from dnslb.election.raft.network.handshake import PROTOCOL_MAGIC, Hello, encode_handshake_frame
+from dnslb.election.raft.network.transport import HANDSHAKES_PER_HOST_MAX, Transport, dial_tcp
 from dnslb.errors import CommandRefused
 from dnslb.net.clock import wall_s
 from tests.daemon.raft_listener_harness import (
@@ -29,7 +29,7 @@ from tests.daemon.raft_listener_harness import (
     ensure_tls_files,
     send_request,
 )
-from tests.election.raft.memory_network import RecordingHandler, identity
+from tests.election.raft.memory_network import RecordingHandler, make_identity
 from tests.patience import WAIT_TIMEOUT_S
 
 
@@ -39,9 +39,9 @@ class MemberHarness(RaftListenerHarness):
     def __init__(self, name: str, tls_paths: TlsPaths | None, claimed_name: str = "") -> None:
         super().__init__(config(tls_paths))
         self.listener = RaftListener(config(tls_paths), name, Path("/run/dnslb/x.sock"), Counters())
-        self.driver = RecordingHandler(identity(claimed_name or name))
+        self.handler = RecordingHandler(make_identity(claimed_name or name))
         self.transport = Transport(
-            self.driver,
+            self.handler,
             dial=self.listener.tls.with_tls(dial_tcp),
             verify_peer=self.listener.tls.verify_peer,
             rng=random.Random(7),
@@ -49,7 +49,7 @@ class MemberHarness(RaftListenerHarness):
 
     async def wait_for_event(self, event: object) -> None:
         with trio.fail_after(WAIT_TIMEOUT_S):
-            while event not in self.driver.events:  # noqa: ASYNC110  # the double has no event
+            while event not in self.handler.events:  # noqa: ASYNC110  # the double has no event
                 await trio.sleep(0.002)
 
 
@@ -106,7 +106,7 @@ async def test_member_cannot_impersonate_another(pki_dir: Path) -> None:
             CommandRefused, match=r"identity of fra-3 .* cannot be verified.*'fra-2'"
         ):
             await member.transport.probe("fra-3", impostor.address)
-    [message] = member.driver.refusal_messages()
+    [message] = member.handler.refusal_messages()
     assert "the certificate is for member 'fra-2', not for 'fra-3'" in message
 
 
@@ -117,16 +117,16 @@ async def test_flood_with_another_certificate_does_not_evict_member(
     # The flood's handshakes may take a slow machine longer than a greeting may take.
     monkeypatch.setattr(transport, "GREETING_TIMEOUT_S", WAIT_TIMEOUT_S)
     member = MemberHarness("fra-1", ensure_tls_files(pki_dir, "fra-1"))
-    greeting = MAGIC + encode_greeting_frame(Hello("fra-2", "fra-1", "c1", "ab", 1))
+    greeting = PROTOCOL_MAGIC + encode_handshake_frame(Hello("fra-2", "fra-1", "c1", "ab", 1))
     async with running_members(member):
         slow_stream = await dial_tls(member.address, ensure_tls_files(pki_dir, "fra-2"))
         await slow_stream.send_all(greeting[:-1])
         flood_streams = []
-        for _ in range(3 * GREETINGS_PER_HOST_MAX):
+        for _ in range(3 * HANDSHAKES_PER_HOST_MAX):
             flood_streams.append(
                 await dial_tls(member.address, ensure_tls_files(pki_dir, "agent", "agent"))
             )
-            await flood_streams[-1].send_all(MAGIC)
+            await flood_streams[-1].send_all(PROTOCOL_MAGIC)
         with trio.fail_after(WAIT_TIMEOUT_S), contextlib.suppress(trio.BrokenResourceError):
             assert await flood_streams[0].receive_some() == b""
         await slow_stream.send_all(greeting[-1:])

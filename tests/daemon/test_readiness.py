@@ -36,7 +36,9 @@ async def test_ready_once_config_is_corrected(tmp_path: Path, correction_time: s
             await instance.ready.wait()
             if correction_time == "after startup":
                 instance.reconfigure(load_test_config())
-            response = await client.get(f"http://127.0.0.1:{instance.listeners.info.port}/readyz")
+            response = await client.get(
+                f"http://127.0.0.1:{instance.listeners.instance_info.port}/readyz"
+            )
             instance.stop()
     status, text = (
         (503, instance.config.lb_errors[0]) if correction_time == "never" else (200, "ready")

@@ -74,7 +74,7 @@ def test_a_mass_failure_is_left_to_the_regular_checks() -> None:
     )
 
 
-class Cluster:
+class AgentGroup:
     """Three agents that check the same endpoints, each on its own schedule."""
 
     def __init__(self, monitors: MonitorList, rng: random.Random) -> None:
@@ -136,7 +136,7 @@ async def measure_detection_times(
     delays_s = []
     monitors = MonitorList(tuple(tcp_monitor(n) for n in range(1, 100)))
     async with trio.open_nursery() as nursery:
-        cluster = Cluster(monitors, rng)
+        cluster = AgentGroup(monitors, rng)
         await nursery.start(cluster.run)
         for monitor in monitors.monitors:
             await trio.sleep(rng.uniform(0.0, 1.0))

@@ -15,9 +15,9 @@ from trio.testing import MockClock
 from dnslb.daemon import reload as reloading
 from dnslb.daemon.reload import summarize_status
 from dnslb.net.system.sdnotify import SystemdNotifier
-from tests.doubles.operations import ep, lb, make_alert, make_status
+from tests.doubles.operations import ep, make_alert, make_lb_view, make_status
 
-HEALTHY_STATUS = make_status(lb("a.example.org", ep("tcp://192.0.2.1:80")), attention=())
+HEALTHY_STATUS = make_status(make_lb_view("a.example.org", ep("tcp://192.0.2.1:80")), attention=())
 
 
 def test_status_line_shows_write_authority_and_health_counts() -> None:

@@ -15,7 +15,7 @@ from tests.reasons import decode_reasons
 WWW = "www.example.org"
 REFUSED_MESSAGE = "connection refused"
 CLOSED_MESSAGE = "closed since the last page"
-Responses = Mapping[str, tuple[str, str]]
+ResponsesByHost = Mapping[str, tuple[str, str]]
 
 
 def auto_checked_balancer(*addresses: str, name: str = WWW, **policy: object) -> LoadBalancer:
@@ -25,7 +25,7 @@ def auto_checked_balancer(*addresses: str, name: str = WWW, **policy: object) ->
     return LoadBalancer(name, auto_checks.checks, lb_policy, visits=auto_checks)
 
 
-def check_message(monitor: Monitor, responses: tuple[str, str]) -> str:
+def check_result_message(monitor: Monitor, responses: tuple[str, str]) -> str:
     """Return a check's message for a server with these https and http responses; "" if it passes.
 
     A number is a status code.
@@ -42,11 +42,11 @@ def check_message(monitor: Monitor, responses: tuple[str, str]) -> str:
     return "" if is_expected else f"status code is `{response}`"
 
 
-def report_responses(sim: ControllerSim, responses_by_host: Responses, *agents: str) -> None:
+def report_responses(sim: ControllerSim, responses_by_host: ResponsesByHost, *agents: str) -> None:
     """Build a report from ``responses_by_host``, the https and http responses by address."""
     monitors = sim.status.monitors
     messages_by_index = {
-        i: check_message(monitor, responses_by_host[monitor.host])
+        i: check_result_message(monitor, responses_by_host[monitor.host])
         for i, monitor in enumerate(monitors.monitors)
     }
     votes = bytes(DOWN if text else UP for text in messages_by_index.values())

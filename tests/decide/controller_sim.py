@@ -67,7 +67,7 @@ from dnslb.model.state.stored_state import ActivateConfig, StoredState
 from dnslb.model.views.status import Status
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from dnslb.providers.common import marker
-from dnslbctl.cli import UsageError, parse
+from dnslbctl.cli import UsageError, parse_args
 from tests.reasons import decode_reasons
 
 _FAILURE_KIND_BY_ERROR: dict[type[ProviderError], FailureKind] = {
@@ -78,27 +78,29 @@ _FAILURE_KIND_BY_ERROR: dict[type[ProviderError], FailureKind] = {
 VOTE_BY_NAME = {"up": UP, "down": DOWN, "unknown": UNKNOWN}
 
 
-def endpoint(url: str, address: str | None = None, priority: int = 0) -> Endpoint:
+def make_endpoint(url: str, address: str | None = None, priority: int = 0) -> Endpoint:
     monitor = Monitor.from_url(url)
     return Endpoint(monitor, address or monitor.host, priority)
 
 
-def balancer(name: str, *endpoints: str | Endpoint, **policy: object) -> LoadBalancer:
+def make_balancer(name: str, *endpoints: str | Endpoint, **policy: object) -> LoadBalancer:
     """Build a load balancer from bare addresses (checked by tcp on port 80), URLs or endpoints."""
     entries = []
     for spec in endpoints:
         if isinstance(spec, Endpoint):
             entries.append(spec)
         elif "://" in spec:
-            entries.append(endpoint(spec))
+            entries.append(make_endpoint(spec))
         else:
-            entries.append(endpoint(f"tcp://[{spec}]:80" if ":" in spec else f"tcp://{spec}:80"))
+            entries.append(
+                make_endpoint(f"tcp://[{spec}]:80" if ":" in spec else f"tcp://{spec}:80")
+            )
     defaults = {"returns_at_once": "up_after_s" not in policy}
     return LoadBalancer(name, tuple(entries), Policy(**defaults | policy))  # type: ignore[arg-type]
 
 
 @cache
-def check_commands(next_step: str) -> None:
+def assert_commands_are_valid(next_step: str) -> None:
     """Assert that `dnslbctl` accepts each command in an alert's next step, ignoring
     trailing words.
     """
@@ -107,7 +109,7 @@ def check_commands(next_step: str) -> None:
         error_text = ""
         for arg_count in range(1, len(args) + 1):
             try:
-                if parse(args[:arg_count]).command:
+                if parse_args(args[:arg_count]).command:
                     break
             except UsageError as error:
                 error_text = str(error)
@@ -120,15 +122,15 @@ class ControllerSim:
     """A controller with in-memory DNS, store and agents.
 
     - ``records``: the content of DNS, as (name, type) → (ttl, values).
-    - ``write_failures``, ``read_failures``, ``fence_failures``, ``marker_failures``,
+    - ``write_failures``, ``read_failures``, ``fence_failures``, ``marker_read_failures``,
       ``commit_errors``: the errors that the next such operations return. ``is_commit_uncertain``:
       whether a commit's outcome is in doubt.
     - ``has_serial_decreased``: the serial has decreased until the next write, as can happen with a
       zone file.
     - ``lookup_error``: the error for every zone lookup, until it is set to None.
     - ``holds_writes``: writes wait for `finish_writes`.
-    - ``markers_by_zone``: each zone's token. ``fence_count``: the number of attempts to take a
-      marker.
+    - ``markers_by_zone``: each zone's token. ``marker_claim_count``: the number of attempts to take
+      a marker.
     """
 
     settings: Settings
@@ -147,7 +149,7 @@ class ControllerSim:
     holds_writes: bool = False
     markers_by_zone: dict[str, FencingToken] = field(default_factory=dict)
     fence_failures: deque[Failure] = field(default_factory=deque)
-    marker_failures: deque[Failure] = field(default_factory=deque)
+    marker_read_failures: deque[Failure] = field(default_factory=deque)
 
     def __post_init__(self) -> None:
         self.controller = Controller()
@@ -164,9 +166,9 @@ class ControllerSim:
         self.holds_reads = False
         self.pending_reads: list[ReadZone] = []
         self.refused_write_count = 0
-        self.listed: dict[str, tuple[str, ...]] = {}
-        self.runs: frozenset[str] | None = None
-        self.fence_count = 0
+        self.listed_names_by_zone: dict[str, tuple[str, ...]] = {}
+        self.run_nonces: frozenset[str] | None = None
+        self.marker_claim_count = 0
         self.checked_monitors = MonitorList()
         self._lost_write_applied_flags: deque[bool] = deque()
         self._read_error: str | None = None
@@ -217,7 +219,7 @@ class ControllerSim:
                     "the agents check another monitor list"
                 )
                 for alert in status.attention:
-                    check_commands(alert.next)
+                    assert_commands_are_valid(alert.next)
                     assert alert.severity in entry_of(alert.kind).severities
             case FindZones(names):
                 failure = Failure("temporary", self.lookup_error) if self.lookup_error else None
@@ -226,12 +228,15 @@ class ControllerSim:
                     for name in names
                 ]
             case ClaimMarker(zone, token, names):
-                failure, listed_names = self._claim_marker(zone, token), self.listed.get(zone, ())
+                failure, listed_names = (
+                    self._claim_marker(zone, token),
+                    self.listed_names_by_zone.get(zone, ()),
+                )
                 if failure is None:
-                    self.listed[zone] = names
+                    self.listed_names_by_zone[zone] = names
                 return [MarkerClaimEnded(zone, token, failure, () if failure else listed_names)]
             case ReadMarker(zone):
-                failure = self.marker_failures.popleft() if self.marker_failures else None
+                failure = self.marker_read_failures.popleft() if self.marker_read_failures else None
                 return [
                     MarkerRead(zone, None if failure else self.markers_by_zone.get(zone), failure)
                 ]
@@ -275,12 +280,12 @@ class ControllerSim:
         return []
 
     def _claim_marker(self, zone: str, token: FencingToken) -> Failure | None:
-        self.fence_count += 1
+        self.marker_claim_count += 1
         if self.fence_failures:
             return self.fence_failures.popleft()
         try:
             marker.check_can_acquire(
-                zone, self.markers_by_zone.get(zone), token, Takeover(runs=self.runs)
+                zone, self.markers_by_zone.get(zone), token, Takeover(runs=self.run_nonces)
             )
         except FenceLost as error:
             return Failure("fenced", str(error))
@@ -307,7 +312,7 @@ class ControllerSim:
             rrsets_by_key,
             cname_targets_by_name,
             hidden=names & self.hidden,
-            shows_marker=capabilities.marked and not capabilities.fenced,
+            includes_marker=capabilities.marked and not capabilities.fenced,
             marker=self.markers_by_zone.get(zone),
             serial_fell=self.has_serial_decreased,
         )

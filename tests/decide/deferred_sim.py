@@ -56,7 +56,7 @@ from dnslb.model.state.stored_state import StoredState
 from dnslb.model.views.status import Status
 from dnslb.model.votes.health import UNKNOWN, Report
 from dnslb.providers.common import marker
-from tests.decide.controller_sim import balancer, endpoint
+from tests.decide.controller_sim import make_balancer, make_endpoint
 
 ZONES = ("example.org", "example.net")
 AGENTS = ("a1", "a2", "a3")
@@ -68,31 +68,37 @@ FOREIGN_RECORDS = {
 STEPS_AT_ONCE_MAX = 3000
 
 
-def configurations() -> list[tuple[LoadBalancer, ...]]:
+def make_reload_configurations() -> list[tuple[LoadBalancer, ...]]:
     """Return the configurations for reloads, with differing names, addresses and policies."""
     www_addresses = [f"192.0.2.{i}" for i in range(1, 6)]
     tiered_endpoints = [
-        endpoint(f"tcp://192.0.2.{i}:80", priority=i // 12) for i in (10, 11, 12, 13)
+        make_endpoint(f"tcp://192.0.2.{i}:80", priority=i // 12) for i in (10, 11, 12, 13)
     ]
-    api_lb = balancer("api.example.org", *tiered_endpoints, max_withdraw=0.5)
-    net_lb = balancer("www.example.net", "198.51.100.1", "2001:db8::1", min_published=1)
-    fail_closed_lb = balancer("x.example.net", "198.51.100.7", "198.51.100.8", when_all_down="none")
-    fallback_lb = balancer(
+    api_lb = make_balancer("api.example.org", *tiered_endpoints, max_withdraw=0.5)
+    net_lb = make_balancer("www.example.net", "198.51.100.1", "2001:db8::1", min_published=1)
+    fail_closed_lb = make_balancer(
+        "x.example.net", "198.51.100.7", "198.51.100.8", when_all_down="none"
+    )
+    fallback_lb = make_balancer(
         "x.example.net", "198.51.100.7", when_all_down="fallback", fallback=("203.0.113.1",)
     )
     return [
         (
-            balancer("www.example.org", *www_addresses, max_withdraw=0.5),
+            make_balancer("www.example.org", *www_addresses, max_withdraw=0.5),
             api_lb,
             net_lb,
             fail_closed_lb,
         ),
         (
-            balancer("www.example.org", *www_addresses[1:], "192.0.2.6", min_published=2),
+            make_balancer("www.example.org", *www_addresses[1:], "192.0.2.6", min_published=2),
             api_lb,
             net_lb,
         ),
-        (balancer("www.example.org", *www_addresses, when_all_down="all"), net_lb, fallback_lb),
+        (
+            make_balancer("www.example.org", *www_addresses, when_all_down="all"),
+            net_lb,
+            fallback_lb,
+        ),
         (api_lb, net_lb, fail_closed_lb),
     ]
 
@@ -126,14 +132,14 @@ class DeferredControllerSim:
         self.records: dict[RRsetKey, tuple[int, tuple[str, ...]]] = dict(FOREIGN_RECORDS)
         self.state = StoredState()
         self.last_commit_at = self.now
-        self.configurations = configurations()
-        self.settings = self._settings(self.configurations[0])
+        self.configurations = make_reload_configurations()
+        self.settings = self._make_settings(self.configurations[0])
         self.all_names = {lb.name for lb in self.settings.loadbalancers}
         self.term = 0
-        self.applied_count = 0
+        self.applied_plan_count = 0
         self.start_process()
 
-    def _settings(self, lbs: tuple[LoadBalancer, ...]) -> Settings:
+    def _make_settings(self, lbs: tuple[LoadBalancer, ...]) -> Settings:
         guard = GuardSettings(max_withdraw_total=0.5, window_s=60.0, total_from=6)
         return Settings(
             lbs,
@@ -190,10 +196,10 @@ class DeferredControllerSim:
             case ReadZone(zone, _):
                 # A paused zone is read without its marker, which may not be written.
                 if {"", zone}.isdisjoint(self.state.operator.pauses):
-                    self.check_marker(zone)
+                    self.assert_marker_owned(zone)
                 self.workers_by_zone.setdefault(zone, _ZoneWorker()).jobs.append(action)
             case ApplyPlan(plan):
-                self.check_marker(plan.zone)
+                self.assert_marker_owned(plan.zone)
                 self.on_plan(plan)
                 replaced_plan = self.workers_by_zone.setdefault(plan.zone, _ZoneWorker()).apply(
                     plan
@@ -218,7 +224,7 @@ class DeferredControllerSim:
                 )
                 self.lease = None
 
-    def check_marker(self, zone: str) -> None:
+    def assert_marker_owned(self, zone: str) -> None:
         """Assert that no read or write happens before the marker is known to belong to
         this lease.
         """
@@ -293,7 +299,7 @@ class DeferredControllerSim:
                 self.records.pop(change.key, None)
             else:
                 self.records[change.key] = (change.after.ttl, change.after.values)
-        self.applied_count += 1
+        self.applied_plan_count += 1
         return WriteReceipt()
 
     def is_paused(self, plan: Plan) -> bool:
@@ -386,7 +392,7 @@ class DeferredControllerSim:
         self.step(CommandReceived(self.ticket_count, command))
 
     def reload(self, lbs: tuple[LoadBalancer, ...]) -> None:
-        self.settings = self._settings(lbs)
+        self.settings = self._make_settings(lbs)
         self.all_names |= {lb.name for lb in lbs}
         self.step(SettingsChanged(self.settings))
         for agent in sorted(self.reports_by_agent.keys() - self.muted_agents):

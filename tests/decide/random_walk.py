@@ -25,7 +25,7 @@ class RandomWalk(DeferredControllerSim):
     def __init__(self, seed: int, should_compare: bool = True, is_fenced: bool = False) -> None:
         self.rng = random.Random(seed)
         self.trace: list[str] = []
-        self.ever_published: set[str] = set()
+        self.ever_published_ips: set[str] = set()
         self.ips_failed_after_publication: set[str] = set()
         super().__init__(should_compare, is_fenced)
 
@@ -108,9 +108,9 @@ class RandomWalk(DeferredControllerSim):
                 else RRsetKey(lb.name, other_rtype) in known_rrsets_by_key
             )
             assert other_rrset_stays or lb.policy.when_all_down == "none", f"empties {change.key}"
-        self.check_charges(lb, change, override_kind_by_ip)
+        self.check_withdrawals_counted(lb, change, override_kind_by_ip)
 
-    def check_charges(
+    def check_withdrawals_counted(
         self, lb: LoadBalancer, change: Change, override_kind_by_ip: Mapping[str, str]
     ) -> None:
         """Check that health-based withdrawals are durably charged to the guard before dispatch."""
@@ -148,7 +148,7 @@ class RandomWalk(DeferredControllerSim):
         super().step(event)
 
     def record_failures(self) -> None:
-        self.ever_published.update(*(record_ips for _, record_ips in self.records.values()))
+        self.ever_published_ips.update(*(record_ips for _, record_ips in self.records.values()))
         for lb in self.settings.by_name.values():
             # A failback ends when the address is in DNS without a standby beside it.
             _, published_ips = self.records.get(RRsetKey(lb.name, "A"), (0, ()))
@@ -158,7 +158,7 @@ class RandomWalk(DeferredControllerSim):
                     for ip in published_ips
                     if ip in lb.addresses and self.health_state(lb, ip) == "up"
                 )
-            addresses = self.ever_published.intersection(lb.addresses)
+            addresses = self.ever_published_ips.intersection(lb.addresses)
             self.ips_failed_after_publication |= {
                 ip for ip in addresses if self.health_state(lb, ip) == "down"
             }
@@ -178,7 +178,7 @@ class RandomWalk(DeferredControllerSim):
             "more than half of api.example.org"
         )
 
-    def latched_addresses(self) -> set[tuple[RRsetKey, str]]:
+    def held_addresses(self) -> set[tuple[RRsetKey, str]]:
         episodes_by_key = self.controller._store.decisions.guard.episodes
         return {(key, a) for key, episode in episodes_by_key.items() for a in episode.addresses}
 
@@ -204,16 +204,16 @@ class RandomWalk(DeferredControllerSim):
         ]
         for _ in range(step_count):
             name, action = self.rng.choice(actions)
-            previously_held = self.latched_addresses()
+            previously_held = self.held_addresses()
             self.trace.append(name)
             action()
             if name == "wait":
-                self.check_latch(previously_held)
+                self.check_holds_do_not_expire(previously_held)
             self.check_invariants()
 
-    def check_latch(self, previously_held: set[tuple[RRsetKey, str]]) -> None:
+    def check_holds_do_not_expire(self, previously_held: set[tuple[RRsetKey, str]]) -> None:
         """Check that no latch was released by time alone."""
-        for key, address in previously_held - self.latched_addresses():
+        for key, address in previously_held - self.held_addresses():
             _, published_ips = self.records.get(key, (0, ()))
             lb = self.settings.by_name.get(key.name)
             has_recovered = (
@@ -245,9 +245,9 @@ class RandomWalk(DeferredControllerSim):
             ("renewed", 1, lambda: self.step(LeaseChanged(self.lease))),
             ("restart", 1, self.start_process),
             ("reload", 2, lambda: self.reload(rng.choice(self.configurations))),
-            ("steer", 5, self._random_command),
+            ("steer", 5, self._send_random_command),
             ("edit", 2, self._edit_externally),
-            ("stall", 1, self._stall),
+            ("stall", 1, self._stall_event_loop),
             ("rival", 1, lambda: self.steal_marker(rng.choice(ZONES))),
         ]
 
@@ -286,7 +286,7 @@ class RandomWalk(DeferredControllerSim):
             self.lease = None
             self.step(LeaseChanged(None))
 
-    def _random_command(self) -> None:
+    def _send_random_command(self) -> None:
         rng, lb = self.rng, self.rng.choice(self.settings.loadbalancers)
         address, expires_wall = rng.choice(lb.addresses), rng.choice((None, self.now.wall + 30))
         command_kind: CommandKind = rng.choice(
@@ -326,12 +326,12 @@ class RandomWalk(DeferredControllerSim):
         else:
             self.records.pop(key, None)
 
-    def _stall(self) -> None:
+    def _stall_event_loop(self) -> None:
         self.step(LoopStalled(0.5))  # too short to make any report stale
         self.reporters_since_stall = set()
         self.step(LoopStalled(5.0))
 
-    def heal(self) -> None:
+    def end_faults_and_check_convergence(self) -> None:
         """End all faults and overrides, and check that the controller converges.
 
         Everything that can be published must be, with no pending work and no stale state.
@@ -378,4 +378,4 @@ class RandomWalk(DeferredControllerSim):
         assert not writer.in_flight.approvals
         assert not store._pending_commands
         assert not store._consumed_ids
-        assert not self.latched_addresses()
+        assert not self.held_addresses()

@@ -17,7 +17,7 @@ from dnslb.decide.events_and_actions import (
     ZonesPossiblyChanged,
 )
 from dnslb.model.dns.records import Failure
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.tidy import ROOT
 
 WWW = "www.example.org"
@@ -34,7 +34,7 @@ def overwrite_repeatedly(sim: ControllerSim) -> None:
 @pytest.mark.parametrize("options", [{}, {"providers": ()}])
 def test_override_expires_on_time(options: dict[str, object]) -> None:
     """Health states and overrides also work without a provider."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), **options)).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B), **options)).start()
     sim.vote_all("up")
     sim.command("force-up", IP_A, expires_wall=sim.now.wall + 30)
     sim.wait(29)
@@ -45,7 +45,7 @@ def test_override_expires_on_time(options: dict[str, object]) -> None:
 
 def test_deadlines_keep_advancing_without_the_lease() -> None:
     """An expiry that only the lease holder may act on must not cause a busy loop in the others."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.command("force-up", IP_A, expires_wall=sim.now.wall + 30)
@@ -56,7 +56,7 @@ def test_deadlines_keep_advancing_without_the_lease() -> None:
 
 
 def test_deadlines_keep_advancing_while_a_zone_is_unreadable() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
     overwrite_repeatedly(sim)
@@ -67,7 +67,9 @@ def test_deadlines_keep_advancing_while_a_zone_is_unreadable() -> None:
 
 
 def test_override_without_expiry_raises_a_reminder_alert_on_time() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), download_interval_s=86400.0)).start()
+    sim = ControllerSim(
+        settings(make_balancer(WWW, IP_A, IP_B), download_interval_s=86400.0)
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.command("force-up", IP_A).ok
@@ -84,7 +86,7 @@ def test_override_without_expiry_raises_a_reminder_alert_on_time() -> None:
 
 
 def test_drain_raises_a_warning_before_it_expires() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.command("drain", IP_A, expires_wall=sim.now.wall + 600).ok
@@ -105,7 +107,7 @@ def test_drain_raises_a_warning_before_it_expires() -> None:
 @pytest.mark.parametrize("operation", ["read", "write"])
 def test_fenced_out_instance_stops_writing(operation: str) -> None:
     """This also holds before the elector gives up the lease, however often that is extended."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
     failure = Failure("fenced", "the marker of example.org holds the token of another writer")
@@ -125,7 +127,10 @@ def test_fenced_out_instance_stops_writing(operation: str) -> None:
 
 def test_zone_without_managed_names_is_forgotten_with_its_alerts_and_held_changes() -> None:
     """Its error, held changes and reads could otherwise never be resolved."""
-    removed_lb, kept_lb = balancer("www.old.org", IP_A, IP_B, max_withdraw=0.0), balancer(WWW, IP_B)
+    removed_lb, kept_lb = (
+        make_balancer("www.old.org", IP_A, IP_B, max_withdraw=0.0),
+        make_balancer(WWW, IP_B),
+    )
     sim = ControllerSim(settings(removed_lb, kept_lb), zones=("example.org", "old.org")).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -146,7 +151,7 @@ def test_zone_without_managed_names_is_forgotten_with_its_alerts_and_held_change
 
 def test_follower_lists_no_held_changes() -> None:
     """Held changes are requested from the lease holder; a follower's copy would become stale."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, max_withdraw=0.0))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({IP_A: "down"})
@@ -161,7 +166,7 @@ def test_follower_lists_no_held_changes() -> None:
 
 def test_check_round_reported_just_before_a_stall_is_discarded() -> None:
     """Even if reported at the same instant, checks that were in flight prove nothing."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.holds_writes = True
@@ -179,7 +184,7 @@ def test_check_round_reported_just_before_a_stall_is_discarded() -> None:
 
 
 def test_short_stalls_are_logged_once_a_minute() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     for stall_s in (0.2, 0.5, 0.3, 2.5):
         sim.feed(LoopStalled(stall_s))
     sim.feed(LoopStalled(0.2))
@@ -205,7 +210,7 @@ def stall_logs(sim: ControllerSim) -> list[tuple[str, str]]:
 
 
 def test_change_of_the_healthy_set_increments_its_counter_once() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(60)
     old_count = sim.status.counters["living_changes"]
@@ -218,7 +223,7 @@ def test_change_of_the_healthy_set_increments_its_counter_once() -> None:
 
 def test_report_passes_only_through_stages_listed_in_the_architecture_doc() -> None:
     """A reader who wants to understand a decision needs only these files."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
     entered_files = set[str]()

@@ -19,23 +19,23 @@ from dnslb.decide.events_and_actions import (
 from dnslb.model.dns.records import Capabilities, Failure, ZoneReading
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.state.decision_settings import ProviderSettings
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.healthy_setup import NAME, THREE_IPS, start_sim
 
 FENCING_CAPABILITIES = Capabilities(fenced=True, marked=True, shared=True)
-NET_NAME = "www.example.net"
+EXAMPLE_NET_NAME = "www.example.net"
 FOREIGN_TOKEN = FencingToken("others", 9, 9, "x")
 
 
 def two_zone_sim(capabilities: Capabilities = FENCING_CAPABILITIES) -> ControllerSim:
-    balancers = balancer(NAME, *THREE_IPS), balancer(NET_NAME, *THREE_IPS)
+    balancers = make_balancer(NAME, *THREE_IPS), make_balancer(EXAMPLE_NET_NAME, *THREE_IPS)
     sim = ControllerSim(
         settings(*balancers, capabilities=capabilities), ("example.org", "example.net")
     )
     sim.start()
     sim.vote_all("up")
     sim.wait(4)
-    assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS, THREE_IPS)
+    assert (sim.dns(NAME), sim.dns(EXAMPLE_NET_NAME)) == (THREE_IPS, THREE_IPS)
     return sim
 
 
@@ -53,7 +53,7 @@ def test_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
     assert sim.alert_kinds()[0] == "resigned"
     sim.vote_all({"192.0.2.2": "down"})
     sim.wait(600)
-    assert (sim.dns(NAME), len(sim.fence_out_reasons), sim.fence_count) == (THREE_IPS, 1, 1)
+    assert (sim.dns(NAME), len(sim.fence_out_reasons), sim.marker_claim_count) == (THREE_IPS, 1, 1)
     del sim.markers_by_zone["example.org"]
     sim.feed(LeaseChanged(sim.make_lease(term=2, nonce="n3")))
     sim.wait(4)
@@ -68,15 +68,15 @@ def test_marker_is_acquired_once_per_lease() -> None:
     sim.wait(900)
     sim.command("sync")
     sim.settings = settings(
-        balancer(NAME, *THREE_IPS),
-        balancer("api.example.org", "192.0.2.9"),
+        make_balancer(NAME, *THREE_IPS),
+        make_balancer("api.example.org", "192.0.2.9"),
         capabilities=FENCING_CAPABILITIES,
     )
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(4)
     assert sim.dns("api.example.org") == ("192.0.2.9",)
-    assert sim.fence_count == 1
+    assert sim.marker_claim_count == 1
 
 
 @pytest.mark.parametrize(
@@ -89,14 +89,14 @@ def test_missing_or_older_marker_is_reacquired(
 ) -> None:
     """Rule 2.2: a recreated or restored zone affects only that zone, and needs no operator."""
     sim = two_zone_sim()
-    sim.runs = frozenset({"r1.before", sim.token.nonce})
+    sim.run_nonces = frozenset({"r1.before", sim.token.nonce})
     sim.markers_by_zone.pop("example.org")
     if token is not None:
         sim.markers_by_zone["example.org"] = token
     sim.publish(NAME)
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
-    assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS[1:], THREE_IPS[1:])
+    assert (sim.dns(NAME), sim.dns(EXAMPLE_NET_NAME)) == (THREE_IPS[1:], THREE_IPS[1:])
     assert sim.markers_by_zone["example.org"] == sim.token
     assert sim.fence_out_reasons == []
     assert {*sim.alert_kinds()} == {"drift-restored", "outage", "degraded"}
@@ -105,7 +105,7 @@ def test_missing_or_older_marker_is_reacquired(
 def test_marker_from_a_cloned_state_directory_fences_this_instance_out() -> None:
     """Rule 2.2: the clone took the marker with our epoch and term, so one of the two must stop."""
     sim = two_zone_sim()
-    sim.runs = frozenset({"r1.before", sim.token.nonce})
+    sim.run_nonces = frozenset({"r1.before", sim.token.nonce})
     clone_token = sim.markers_by_zone["example.org"] = sim.token._replace(nonce="r2.copy")
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(600)
@@ -123,7 +123,7 @@ def test_foreign_marker_blocks_writes_only_in_its_zone() -> None:
     sim.markers_by_zone["example.org"] = FOREIGN_TOKEN
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
-    assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS, THREE_IPS[1:])
+    assert (sim.dns(NAME), sim.dns(EXAMPLE_NET_NAME)) == (THREE_IPS, THREE_IPS[1:])
     assert (sim.markers_by_zone["example.org"], sim.fence_out_reasons) == (FOREIGN_TOKEN, [])
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
     assert "dnslb adopt example.org --config FILE" in alert.sentence
@@ -138,7 +138,7 @@ def test_a_foreign_marker_is_noticed_before_a_failover() -> None:
     assert "dnslb adopt example.org --config FILE" in alert.sentence
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(300)
-    assert (sim.dns(NAME), sim.dns(NET_NAME)) == (THREE_IPS, THREE_IPS[1:])
+    assert (sim.dns(NAME), sim.dns(EXAMPLE_NET_NAME)) == (THREE_IPS, THREE_IPS[1:])
     assert (sim.markers_by_zone["example.org"], sim.fence_out_reasons) == (FOREIGN_TOKEN, [])
 
 
@@ -149,7 +149,7 @@ def test_periodic_read_checks_the_marker_if_writes_are_not_fenced(
     """Rule 2.2 of `safety.md`."""
     sim = two_zone_sim(Capabilities(marked=True, shared=True))
     sim.wait(900)
-    assert (sim.alert_kinds(), sim.fence_count) == ([], 2)
+    assert (sim.alert_kinds(), sim.marker_claim_count) == ([], 2)
     if token is None:
         del sim.markers_by_zone["example.org"]
     else:
@@ -175,39 +175,43 @@ def test_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing() -> None
     old_kinds = sim.alert_kinds()
     sim.feed(ZonesPossiblyChanged(("example.org", "example.net")))
     sim.markers_by_zone["example.org"] = FOREIGN_TOKEN
-    sim.marker_failures.append(Failure("temporary", "the server is busy"))
+    sim.marker_read_failures.append(Failure("temporary", "the server is busy"))
     sim.feed(ZonesPossiblyChanged(("example.org",)))
-    assert not sim.marker_failures
-    assert (sim.alert_kinds(), sim.fence_out_reasons, sim.fence_count) == (old_kinds, [], 2)
+    assert not sim.marker_read_failures
+    assert (sim.alert_kinds(), sim.fence_out_reasons, sim.marker_claim_count) == (old_kinds, [], 2)
     sim.markers_by_zone["example.org"] = sim.token
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(4)
-    assert (sim.dns(NAME), sim.fence_count) == (THREE_IPS[1:], 2)
+    assert (sim.dns(NAME), sim.marker_claim_count) == (THREE_IPS[1:], 2)
 
 
 def test_newer_marker_found_during_acquisition_fences_out_without_retry() -> None:
     """Rule 2.2 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES))
+    sim = ControllerSim(
+        settings(make_balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES)
+    )
     sim.markers_by_zone["example.org"] = FencingToken("owner", 1, 5, "n9")
     sim.start()
     sim.vote_all("up")
     sim.wait(600)
-    assert (sim.applied_plans, sim.fence_count, len(sim.fence_out_reasons)) == ([], 1, 1)
+    assert (sim.applied_plans, sim.marker_claim_count, len(sim.fence_out_reasons)) == ([], 1, 1)
 
 
 def test_marker_acquisition_with_unknown_outcome_is_retried() -> None:
     """Rule 2.2 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES))
+    sim = ControllerSim(
+        settings(make_balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES)
+    )
     sim.fence_failures.append(Failure("unknown", "sent, and no answer came"))
     sim.start()
     sim.vote_all("up")
     sim.wait(10)
-    assert (sim.dns(NAME), sim.fence_count) == (THREE_IPS, 2)
+    assert (sim.dns(NAME), sim.marker_claim_count) == (THREE_IPS, 2)
 
 
 def test_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
     """Rule 2.3 of `safety.md`."""
-    balancers = balancer(NAME, *THREE_IPS), balancer("www.example.net", "192.0.2.9")
+    balancers = make_balancer(NAME, *THREE_IPS), make_balancer("www.example.net", "192.0.2.9")
     sim = ControllerSim(
         settings(*balancers, capabilities=FENCING_CAPABILITIES), ("example.org", "example.net")
     )
@@ -229,12 +233,14 @@ def test_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
 
 def test_the_marker_is_taken_before_the_zone_is_read() -> None:
     """Rule 3.1 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES))
+    sim = ControllerSim(
+        settings(make_balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES)
+    )
     sim.fence_failures.append(Failure("temporary", "the server is busy"))
     actions: list[Action] = sim.start(with_lease=False).feed(LeaseChanged(sim.make_lease()))
     assert [type(i) for i in actions if isinstance(i, ClaimMarker | ReadZone)] == [ClaimMarker]
     sim.wait(0.3)
-    assert sim.fence_count == 1
+    assert sim.marker_claim_count == 1
     sim.vote_all("up")
     sim.wait(4)
     assert sim.dns(NAME) == THREE_IPS
@@ -270,7 +276,7 @@ def test_a_zone_is_read_again_after_its_marker_was_taken_again() -> None:
 def test_the_marker_is_taken_at_once_and_the_zone_read_after_the_wait() -> None:
     """Rule 2.4: a predecessor that is still running is fenced out during the wait."""
     capabilities = Capabilities(marked=True, shared=True, write_s_max=10.0)
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=capabilities)).start(
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS), capabilities=capabilities)).start(
         with_lease=False
     )
     sim.vote_all("up")
@@ -296,7 +302,7 @@ class SlowFenceSim(ControllerSim):
 
 def test_slow_marker_acquisition_is_requested_once_per_lease() -> None:
     """Rule 2.2: the response to an older lease's request does not count for the newer lease."""
-    sim = SlowFenceSim(settings(balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES))
+    sim = SlowFenceSim(settings(make_balancer(NAME, *THREE_IPS), capabilities=FENCING_CAPABILITIES))
     sim.start()
     sim.wait(60)
     old_token = sim.token
@@ -313,7 +319,7 @@ def test_slow_marker_acquisition_is_requested_once_per_lease() -> None:
 def test_nothing_is_written_while_the_marker_is_being_taken_again() -> None:
     """Rule 3.1 of `safety.md`."""
     capabilities = Capabilities(marked=True, shared=True)
-    sim = SlowFenceSim(settings(balancer(NAME, *THREE_IPS), capabilities=capabilities))
+    sim = SlowFenceSim(settings(make_balancer(NAME, *THREE_IPS), capabilities=capabilities))
     sim.start()
     sim.markers_by_zone["example.org"] = sim.token
     sim.feed(MarkerClaimEnded("example.org", sim.token, None))
@@ -333,6 +339,6 @@ def test_nothing_is_written_while_the_marker_is_being_taken_again() -> None:
 def test_marker_lists_all_names_even_if_their_zone_lookups_finish_separately() -> None:
     names = ("old.example.org", "www.example.org")
     provider = ProviderSettings("bind", capabilities=Capabilities(fenced=True, marked=True))
-    lbs = [balancer(name, "192.0.2.1") for name in names]
+    lbs = [make_balancer(name, "192.0.2.1") for name in names]
     sim = ControllerSim(settings(*lbs, providers=(provider,))).start()
-    assert sim.listed["example.org"] == names
+    assert sim.listed_names_by_zone["example.org"] == names

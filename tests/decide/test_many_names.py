@@ -18,7 +18,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.decision_settings import GuardSettings
 from dnslb.model.votes.health import DOWN, UP, Report
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.zones.rejecting_sim import RejectingSim
 
 OLD_NAME, IP_A, IP_B = "www.old.example", "192.0.2.1", "192.0.2.2"
@@ -30,13 +30,13 @@ def address_of(i: int) -> str:
 
 
 def other_lbs(zone: str = "example.org", count: int = NAME_COUNT) -> list:
-    return [balancer(f"n{i}.{zone}", address_of(i)) for i in range(count)]
+    return [make_balancer(f"n{i}.{zone}", address_of(i)) for i in range(count)]
 
 
 def start_sim(
     *extra_lbs, sim_class: type[ControllerSim] = ControllerSim, **options
 ) -> ControllerSim:
-    lbs = (balancer(OLD_NAME, IP_A, IP_B), *extra_lbs)
+    lbs = (make_balancer(OLD_NAME, IP_A, IP_B), *extra_lbs)
     sim = sim_class(settings(*lbs, agents=("a1",), **options), zones=("old.example", "example.org"))
     sim.start().vote_all("up")
     sim.wait(5)
@@ -48,7 +48,7 @@ def reload_config(sim: ControllerSim, lbs, **options) -> None:
     sim.feed(SettingsChanged(sim.settings))
 
 
-def report_event(sim: ControllerSim, *down_hosts: str) -> ReportArrived:
+def make_report_event(sim: ControllerSim, *down_hosts: str) -> ReportArrived:
     monitors, now = sim.settings.monitors, sim.now
     votes = bytes(DOWN if m.host in down_hosts else UP for m in monitors.monitors)
     return ReportArrived(Report("a1", monitors, votes, now.mono, now.wall))
@@ -66,30 +66,31 @@ def count_steps_until(sim: ControllerSim, event: Event, is_done) -> int:
 
 def test_failover_does_not_wait_for_new_names() -> None:
     sim = start_sim()
-    reload_config(sim, [balancer(OLD_NAME, IP_A, IP_B), *other_lbs(count=1000)])
+    reload_config(sim, [make_balancer(OLD_NAME, IP_A, IP_B), *other_lbs(count=1000)])
     # One report has the first votes on all new names, and the failure.
     assert (
-        count_steps_until(sim, report_event(sim, IP_A), lambda: sim.dns(OLD_NAME) == (IP_B,)) == 2
+        count_steps_until(sim, make_report_event(sim, IP_A), lambda: sim.dns(OLD_NAME) == (IP_B,))
+        == 2
     )
 
 
 def test_simultaneous_failures_are_evaluated_together_despite_queued_new_names() -> None:
     """Of two failed addresses one may be withdrawn: that of the name which keeps a healthy one."""
-    single_address_lb = balancer(
+    single_address_lb = make_balancer(
         "lone.example.org", "192.0.2.3", when_all_down="none", min_published=0
     )
     sim = start_sim(single_address_lb, guard=GuardSettings(max_withdraw_total=0.3, total_from=1))
     reload_config(
-        sim, [balancer(OLD_NAME, IP_A, IP_B), single_address_lb, *other_lbs("old.example")]
+        sim, [make_balancer(OLD_NAME, IP_A, IP_B), single_address_lb, *other_lbs("old.example")]
     )
-    sim.feed(report_event(sim, IP_A, "192.0.2.3"))
+    sim.feed(make_report_event(sim, IP_A, "192.0.2.3"))
     assert (sim.dns(OLD_NAME), sim.dns(single_address_lb.name)) == ((IP_B,), ("192.0.2.3",))
 
 
 def test_failover_does_not_wait_while_a_rejected_name_is_isolated() -> None:
     sim = start_sim(sim_class=RejectingSim)
     sim.denylist, sim.holds_writes = ("n7.old.example",), True
-    reload_config(sim, [balancer(OLD_NAME, IP_A, IP_B), *other_lbs("old.example")])
+    reload_config(sim, [make_balancer(OLD_NAME, IP_A, IP_B), *other_lbs("old.example")])
     sim.vote_all("up")
     sim.wait(4)
     sim.finish_writes()
@@ -108,7 +109,7 @@ def test_failover_does_not_wait_while_a_rejected_name_is_isolated() -> None:
 def test_reload_does_not_reevaluate_unchanged_healthy_names() -> None:
     sim = start_sim(*other_lbs())
     old_views_by_name = sim.status.loadbalancers
-    reload_config(sim, [balancer(OLD_NAME, IP_A, "192.0.2.9"), *other_lbs()])
+    reload_config(sim, [make_balancer(OLD_NAME, IP_A, "192.0.2.9"), *other_lbs()])
     sim.wait(1)
     new_views_by_name = sim.status.loadbalancers
     assert [
@@ -118,7 +119,7 @@ def test_reload_does_not_reevaluate_unchanged_healthy_names() -> None:
 
 def test_reload_updates_the_monitor_index_of_every_endpoint() -> None:
     sim = start_sim(*other_lbs(count=3))
-    reload_config(sim, [balancer(OLD_NAME, IP_A, IP_B, "192.0.2.9"), *other_lbs(count=3)])
+    reload_config(sim, [make_balancer(OLD_NAME, IP_A, IP_B, "192.0.2.9"), *other_lbs(count=3)])
     for lb_view in sim.status.loadbalancers.values():
         for endpoint_view in lb_view.endpoints:
             assert (
@@ -152,7 +153,7 @@ def test_status_updates_are_throttled_except_after_a_command() -> None:
 
     sim.now = sim.now.advanced_by(1)
     assert publishes_status(DeadlineReached())
-    assert not publishes_status(report_event(sim, address_of(0)))
+    assert not publishes_status(make_report_event(sim, address_of(0)))
     assert sim.controller.deadline() <= sim.now.mono + 0.2
     assert publishes_status(CommandReceived(1, Command("sync", (), "kim")))
     assert sim.status.loadbalancers["n0.example.org"].state == "down"
@@ -170,7 +171,7 @@ def test_a_single_write_is_shown_while_it_is_under_way() -> None:
 def test_each_change_of_a_large_write_is_listed_as_applied_once() -> None:
     """The journal knows changes from the status."""
     sim = start_sim()
-    reload_config(sim, [balancer(OLD_NAME, IP_A, IP_B), *other_lbs()])
+    reload_config(sim, [make_balancer(OLD_NAME, IP_A, IP_B), *other_lbs()])
     sim.vote_all("up")
     sim.wait(4)
     applied_names = {c.key.name for c in sim.status.changes if c.state == "applied"}

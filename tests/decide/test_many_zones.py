@@ -19,7 +19,7 @@ from dnslb.model.dns.records import VerificationReport
 from dnslb.model.state.decision_settings import GuardSettings
 from dnslb.model.state.stored_state import RecordDecisions
 from dnslb.model.votes.health import DOWN, UP, Report
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 SHARED_IP = "192.0.2.1"
 ZONE_COUNT = 130
@@ -28,9 +28,9 @@ ZONE_COUNT = 130
 def many_zones_sim(withdrawal_limit: float = 1.0) -> ControllerSim:
     """Simulate so many zones that planning takes several steps; all share an address."""
     zones = tuple(f"z{i}.example" for i in range(ZONE_COUNT))
-    shared_endpoint = endpoint(f"tcp://{SHARED_IP}:80")
+    shared_endpoint = make_endpoint(f"tcp://{SHARED_IP}:80")
     lbs = [
-        balancer(f"www.{zone}", f"none://10.0.{i // 250}.{i % 250 + 1}:80", shared_endpoint)
+        make_balancer(f"www.{zone}", f"none://10.0.{i // 250}.{i % 250 + 1}:80", shared_endpoint)
         for i, zone in enumerate(zones)
     ]
     guard = GuardSettings(max_withdraw_total=withdrawal_limit)
@@ -45,7 +45,7 @@ def published_count(sim: ControllerSim) -> int:
     return sum(SHARED_IP in values for _, values in sim.records.values())
 
 
-def report_event(sim: ControllerSim, vote: int = DOWN) -> ReportArrived:
+def make_report_event(sim: ControllerSim, vote: int = DOWN) -> ReportArrived:
     """Build a report with ``vote`` on the shared address."""
     monitors, now = sim.settings.monitors, sim.now
     votes = bytes(vote if m.host == SHARED_IP else UP for m in monitors.monitors)
@@ -58,7 +58,7 @@ def test_withdrawals_complete_despite_repeated_stalls() -> None:
     sim = many_zones_sim()
     for _ in range(60):
         # The agents are heard again, and there is time for one more step before the next stall.
-        queue: deque[Event] = deque([LoopStalled(2.0), report_event(sim), DeadlineReached()])
+        queue: deque[Event] = deque([LoopStalled(2.0), make_report_event(sim), DeadlineReached()])
         while queue:
             for action in sim.controller.step(queue.popleft(), sim.now):
                 queue.extend(sim._execute(action))
@@ -71,20 +71,20 @@ def test_withdrawal_limit_covers_a_mass_failure_that_spans_many_steps(
     withdrawal_limit: float,
 ) -> None:
     sim = many_zones_sim(withdrawal_limit)
-    sim.feed(report_event(sim))
+    sim.feed(make_report_event(sim))
     assert ZONE_COUNT - published_count(sim) == round(withdrawal_limit * 2 * ZONE_COUNT)
 
 
 @pytest.mark.slow
 def test_nothing_is_withdrawn_after_a_stall_that_comes_between_two_steps() -> None:
     sim = many_zones_sim()
-    sim.controller.step(report_event(sim), sim.now)
+    sim.controller.step(make_report_event(sim), sim.now)
     sim.controller.step(DeadlineReached(), sim.now)
     assert sim.controller.deadline() == sim.now.mono
     actions = sim.feed(LoopStalled(2.0))
     assert not [action for action in actions if isinstance(action, ApplyPlan)]
     assert published_count(sim) == ZONE_COUNT
-    sim.feed(report_event(sim))
+    sim.feed(make_report_event(sim))
     assert published_count(sim) == 0
 
 
@@ -95,8 +95,8 @@ def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> Non
     """
     sim = many_zones_sim()
     sim.holds_commits = True
-    sim.feed(report_event(sim))
-    sim.controller.step(report_event(sim, UP), sim.now)
+    sim.feed(make_report_event(sim))
+    sim.controller.step(make_report_event(sim, UP), sim.now)
     assert sim.controller.deadline() == sim.now.mono
     sim.finish_commits()
     assert published_count(sim) == ZONE_COUNT
@@ -109,7 +109,7 @@ def test_many_writes_are_batched_into_few_state_store_records() -> None:
     """Each record carries the whole memory of the guard."""
     sim = many_zones_sim()
     commit_count = len(sim.commits)
-    sim.feed(report_event(sim))
+    sim.feed(make_report_event(sim))
     assert published_count(sim) == 0
     records = [change for commit in sim.commits[commit_count:] for change in commit.changes]
     assert all(isinstance(record, RecordDecisions) for record in records)
@@ -123,7 +123,7 @@ def test_name_server_responses_do_not_delay_writes() -> None:
     verification_batch = ZoneResultBatch(
         tuple(PublicationChecked(VerificationReport(zone, unasked=("ns",))) for zone in sim.zones)
     )
-    queue: deque[Event] = deque([report_event(sim)])
+    queue: deque[Event] = deque([make_report_event(sim)])
     for _ in range(60):
         for event in (queue.popleft() if queue else DeadlineReached(), verification_batch):
             for action in sim.controller.step(event, sim.now):

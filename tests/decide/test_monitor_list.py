@@ -12,10 +12,10 @@ from dnslb.decide.events_and_actions import (
 )
 from dnslb.model.state.decision_settings import Settings
 from tests.decide.auto_check_servers import auto_checked_balancer
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
-WWW_LB = balancer("www.example.org", "192.0.2.1", "192.0.2.2")
-API_LB = balancer("api.example.org", "192.0.2.3")
+WWW_LB = make_balancer("www.example.org", "192.0.2.1", "192.0.2.2")
+API_LB = make_balancer("api.example.org", "192.0.2.3")
 
 
 def monitor_list_settings(*lbs: object, **options: object) -> Settings:

@@ -15,7 +15,7 @@ from hypothesis import HealthCheck, given, settings as bounds, strategies as st
 from dnslb.decide.health.votes import count_votes
 from dnslb.model.dns.records import Failure, Plan, RRsetKey
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 NAME = "www.example.org"
 ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::1")
@@ -78,7 +78,7 @@ def test_one_agent_of_three_or_more_never_decides_alone(agent_count: int) -> Non
 def test_agents_that_stop_reporting_never_change_dns(agent_count: int) -> None:
     agent_names = tuple(f"a{i}" for i in range(agent_count))
     for unreachable_count in range(1, agent_count + 1):
-        sim = ControllerSim(settings(balancer(NAME, *ADDRESSES), agents=agent_names)).start()
+        sim = ControllerSim(settings(make_balancer(NAME, *ADDRESSES), agents=agent_names)).start()
         sim.vote_all("up")
         sim.wait(5)
         old_records_by_key = dict(sim.records)
@@ -89,7 +89,7 @@ def test_agents_that_stop_reporting_never_change_dns(agent_count: int) -> None:
         assert sim.records == old_records_by_key
 
 
-def walks() -> st.SearchStrategy[list[tuple[object, ...]]]:
+def step_sequences() -> st.SearchStrategy[list[tuple[object, ...]]]:
     agents = st.sampled_from(["a1", "a2", "a3"])
     votes = st.sampled_from(["up", "down", "unknown"])
     addresses = st.sampled_from(ADDRESSES)
@@ -124,7 +124,7 @@ class RandomWalk:
 
     def _new_sim(self, old_sim: ControllerSim | None) -> ControllerSim:
         new_sim = ControllerSim(
-            settings(balancer(NAME, *ADDRESSES, **self.policy)), records=dict(FOREIGN_RECORDS)
+            settings(make_balancer(NAME, *ADDRESSES, **self.policy)), records=dict(FOREIGN_RECORDS)
         )
         if old_sim is not None:
             new_sim.records, new_sim.state, new_sim.now = (
@@ -176,7 +176,7 @@ class RandomWalk:
 
 
 @WALK_SETTINGS
-@given(walks())
+@given(step_sequences())
 def test_no_event_sequence_changes_foreign_records_or_empties_the_name(
     steps: list[tuple[object, ...]],
 ) -> None:
@@ -186,7 +186,7 @@ def test_no_event_sequence_changes_foreign_records_or_empties_the_name(
 
 
 @WALK_SETTINGS
-@given(walks())
+@given(step_sequences())
 def test_healthy_addresses_are_republished_after_any_event_sequence(
     steps: list[tuple[object, ...]],
 ) -> None:
@@ -217,7 +217,10 @@ def test_result_is_independent_of_the_order_of_agents_and_addresses(
     outcomes = []
     for agent_order, address_order in ((range(3), range(4)), (agents, addresses)):
         shuffled_ips = [ADDRESSES[i] for i in address_order]
-        lbs = [balancer(NAME, *shuffled_ips), balancer("api.example.org", *reversed(shuffled_ips))]
+        lbs = [
+            make_balancer(NAME, *shuffled_ips),
+            make_balancer("api.example.org", *reversed(shuffled_ips)),
+        ]
         if address_order is not range(4):
             lbs.reverse()
         sim = ControllerSim(settings(*lbs)).start()
@@ -236,7 +239,7 @@ def test_result_is_independent_of_the_order_of_agents_and_addresses(
 @given(st.sets(st.integers(1, 20)), st.sampled_from([0.0, 0.25, 0.5, 0.9]))
 def test_withdrawals_per_window_never_exceed_the_limit(dead: set[int], share: float) -> None:
     addresses = [f"192.0.2.{i}" for i in range(1, 21)]
-    base_settings = settings(balancer(NAME, *addresses))
+    base_settings = settings(make_balancer(NAME, *addresses))
     guard = replace(base_settings.guard, max_withdraw_total=share)
     sim = ControllerSim(replace(base_settings, guard=guard)).start()
     sim.vote_all("up")

@@ -17,7 +17,7 @@ def run_walk(seed: int, step_count: int) -> RandomWalk:
     try:
         random_walk.run_events(step_count)
         random_walk.trace.append("heal")
-        random_walk.heal()
+        random_walk.end_faults_and_check_convergence()
     except AssertionError as error:
         trace = ", ".join(random_walk.trace[-40:])
         raise AssertionError(

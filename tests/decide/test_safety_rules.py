@@ -18,14 +18,14 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.dns.records import Capabilities, Change, Plan, RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.votes.health import Report
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.healthy_setup import NAME, THREE_IPS, start_sim
 
 
 def test_new_leader_waits_for_old_writes_to_time_out_before_writing() -> None:
     """Rule 2.4 of `safety.md`."""
     capabilities = Capabilities(shared=True, write_s_max=10.0)
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), capabilities=capabilities)).start(
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS), capabilities=capabilities)).start(
         with_lease=False
     )
     sim.vote_all("up")
@@ -39,7 +39,7 @@ def test_new_leader_waits_for_old_writes_to_time_out_before_writing() -> None:
 
 def test_new_lease_rereads_the_zone_even_without_a_marker() -> None:
     """Rule 3.1 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS))).start()
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.feed(LeaseChanged(None))
@@ -55,7 +55,7 @@ def test_new_lease_rereads_the_zone_even_without_a_marker() -> None:
 
 def test_follower_neither_reads_nor_writes_zones() -> None:
     """Rule 3.1 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS)))
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS)))
     sim.holds_reads = True
     sim.start(with_lease=False)
     sim.vote_all("up")
@@ -67,7 +67,7 @@ def test_follower_neither_reads_nor_writes_zones() -> None:
 
 def test_nothing_is_written_before_a_full_round_of_a_quorum() -> None:
     """Rule 3.2 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS))).start()
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS))).start()
     sim.vote("a1", "up")
     sim.vote("a2", "up", complete=False)
     sim.wait(4)
@@ -118,7 +118,7 @@ def test_stalled_time_does_not_count_toward_down_after(
     stall_after_s: float, is_stall_reported_first: bool
 ) -> None:
     """Rule 3.2 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, down_after_s=2.0))).start()
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, down_after_s=2.0))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
@@ -135,7 +135,7 @@ def test_stalled_time_does_not_count_toward_down_after(
 
 def test_repeated_short_stalls_do_not_postpone_down_after_forever() -> None:
     """Rule 3.2 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, down_after_s=2.0))).start()
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, down_after_s=2.0))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
@@ -148,7 +148,7 @@ def test_repeated_short_stalls_do_not_postpone_down_after_forever() -> None:
 @pytest.mark.parametrize("adopt_existing", [False, True])
 def test_unmanaged_record_is_held_unless_adopt_existing_is_set(adopt_existing: bool) -> None:
     """Rule 3.3 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), adopt_existing=adopt_existing))
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS), adopt_existing=adopt_existing))
     sim.publish(NAME, "198.51.100.1")
     sim.start()
     sim.vote_all("up")
@@ -159,7 +159,7 @@ def test_unmanaged_record_is_held_unless_adopt_existing_is_set(adopt_existing: b
 def test_name_removed_from_the_config_keeps_its_records() -> None:
     """Rule 3.4 of `safety.md`."""
     sim = start_sim()
-    sim.settings = settings(balancer("api.example.org", "192.0.2.9"))
+    sim.settings = settings(make_balancer("api.example.org", "192.0.2.9"))
     sim.feed(SettingsChanged(sim.settings))
     sim.wait(600)
     assert sim.dns(NAME) == THREE_IPS
@@ -171,7 +171,7 @@ def test_name_removed_from_the_config_keeps_its_records() -> None:
 
 def test_records_shadowed_by_another_zone_stay_owned() -> None:
     """Rule 3.10 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, when_all_down="none"))).start()
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, when_all_down="none"))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.hidden = frozenset((NAME,))
@@ -186,7 +186,9 @@ def test_records_shadowed_by_another_zone_stay_owned() -> None:
 
 def test_dry_run_writes_nothing_stores_nothing_and_refuses_commands() -> None:
     """Rule 3.7 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), dry_run=True)).start(with_lease=False)
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS), dry_run=True)).start(
+        with_lease=False
+    )
     sim.vote_all("up")
     sim.wait(4)
     assert (sim.applied_plans, sim.commits) == ([], [])
@@ -196,14 +198,16 @@ def test_dry_run_writes_nothing_stores_nothing_and_refuses_commands() -> None:
 
 def test_dry_run_writes_nothing_even_with_the_lease() -> None:
     """Rule 3.7 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS), dry_run=True)).start(with_lease=True)
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS), dry_run=True)).start(
+        with_lease=True
+    )
     sim.vote_all("up")
     sim.wait(4)
     assert sim.applied_plans == []
 
 
 def make_report(**options: object) -> Report:
-    monitors = MonitorList.of([balancer(NAME, *THREE_IPS)])
+    monitors = MonitorList.of([make_balancer(NAME, *THREE_IPS)])
     fields: dict[str, object] = {"arrived_mono": 1000.0, "arrived_wall": 5000.0, **options}
     return Report("a1", monitors, b"\1\1\1", **fields)  # type: ignore[arg-type]
 
@@ -256,7 +260,7 @@ def test_pause_takes_precedence_over_force_and_force_over_health() -> None:
 def test_force_takes_precedence_over_drain() -> None:
     """Rule 4.3: the endpoints of one address have different overrides."""
     web_url, mail_url = "tcp://192.0.2.1:80", "tcp://192.0.2.1:25"
-    sim = ControllerSim(settings(balancer(NAME, web_url, mail_url, *THREE_IPS[1:]))).start()
+    sim = ControllerSim(settings(make_balancer(NAME, web_url, mail_url, *THREE_IPS[1:]))).start()
     sim.vote_all("up")
     sim.wait(4)
     assert sim.command("drain", web_url).ok
@@ -269,7 +273,7 @@ def test_force_takes_precedence_over_drain() -> None:
 
 def test_min_published_keeps_the_most_recently_healthy_addresses() -> None:
     """Rule 4.3 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, min_published=2))).start()
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, min_published=2))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
@@ -280,7 +284,7 @@ def test_min_published_keeps_the_most_recently_healthy_addresses() -> None:
 
 def test_drain_is_exempt_from_the_withdrawal_limit() -> None:
     """Rule 4.4 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
@@ -322,7 +326,7 @@ def test_plan_that_waited_for_its_commit_keeps_its_creation_time() -> None:
     sim.wait(1)
     sim.finish_commits()
     assert sim.dns(NAME) == ("192.0.2.2", "192.0.2.3")
-    assert sim.applied_plans[-1].made_boot == created_boot
+    assert sim.applied_plans[-1].created_boot == created_boot
 
 
 @pytest.mark.parametrize(
@@ -340,12 +344,12 @@ def test_unchanged_plan_keeps_its_creation_time(second_failed_ip: str, is_new_pl
     sim.vote(third_agent, {"192.0.2.1": "down", second_failed_ip: "down"})
     sim.finish_commits()
     assert "192.0.2.1" not in sim.dns(NAME)
-    assert sim.applied_plans[-1].made_boot == created_boot + (0.01 if is_new_plan else 0.0)
+    assert sim.applied_plans[-1].created_boot == created_boot + (0.01 if is_new_plan else 0.0)
 
 
 def test_an_approval_is_for_exactly_what_was_shown() -> None:
     """Rule 4.6 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
@@ -361,7 +365,7 @@ def test_an_approval_is_for_exactly_what_was_shown() -> None:
 
 def test_change_that_is_held_again_needs_a_new_approval() -> None:
     """Rule 4.6 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(4)
     held_ids = []
@@ -375,7 +379,7 @@ def test_change_that_is_held_again_needs_a_new_approval() -> None:
 
 def test_approval_expires_after_ten_minutes() -> None:
     """Rule 4.6 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
+    sim = ControllerSim(settings(make_balancer(NAME, *THREE_IPS, max_withdraw=0.0))).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({"192.0.2.1": "down"})
@@ -409,7 +413,10 @@ def test_exception_in_one_load_balancer_freezes_only_that_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Rule 4.8 of `safety.md`."""
-    lbs = (balancer(NAME, *THREE_IPS), balancer("api.example.org", "192.0.2.9", "192.0.2.10"))
+    lbs = (
+        make_balancer(NAME, *THREE_IPS),
+        make_balancer("api.example.org", "192.0.2.9", "192.0.2.10"),
+    )
     sim = ControllerSim(settings(*lbs)).start()
     sim.vote_all("up")
     sim.wait(4)
@@ -449,26 +456,31 @@ def test_without_the_lease_nothing_is_written() -> None:
     assert sim.dns(NAME) == THREE_IPS
 
 
-KEY = RRsetKey(NAME, "A")
+RRSET_KEY = RRsetKey(NAME, "A")
 
 
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        (Change(KEY, RRset(KEY, 60, ("192.0.2.1",)), None, "r", "health"), "without a reason"),
         (
-            Change(RRsetKey("x.example.org", "A"), None, RRset(KEY, 60, THREE_IPS), "r", "health"),
+            Change(RRSET_KEY, RRset(RRSET_KEY, 60, ("192.0.2.1",)), None, "r", "health"),
+            "without a reason",
+        ),
+        (
+            Change(
+                RRsetKey("x.example.org", "A"), None, RRset(RRSET_KEY, 60, THREE_IPS), "r", "health"
+            ),
             "does not manage",
         ),
         (
-            Change(RRsetKey(NAME, "MX"), None, RRset(KEY, 60, THREE_IPS), "r", "health"),
+            Change(RRsetKey(NAME, "MX"), None, RRset(RRSET_KEY, 60, THREE_IPS), "r", "health"),
             "not an A, AAAA or CNAME record",
         ),
         (
-            Change(KEY, None, RRset(KEY, 60, ("2001:db8::1",)), "r", "health"),
+            Change(RRSET_KEY, None, RRset(RRSET_KEY, 60, ("2001:db8::1",)), "r", "health"),
             "missing or invalid addresses",
         ),
-        (Change(KEY, None, None, "r", "health"), "no-op change"),
+        (Change(RRSET_KEY, None, None, "r", "health"), "no-op change"),
     ],
 )
 def test_plan_check_rejects_invalid_changes(change: Change, message: str) -> None:
@@ -477,6 +489,6 @@ def test_plan_check_rejects_invalid_changes(change: Change, message: str) -> Non
 
 
 def test_plan_check_rejects_a_name_outside_its_zone() -> None:
-    change = Change(KEY, None, RRset(KEY, 60, THREE_IPS), "r", "health")
+    change = Change(RRSET_KEY, None, RRset(RRSET_KEY, 60, THREE_IPS), "r", "health")
     with pytest.raises(PlanRefused, match="outside"):
         Plan("example.net", (change,), 0).validate({NAME})

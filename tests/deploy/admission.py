@@ -9,10 +9,10 @@ from collections.abc import Iterable
 import httpx
 
 from tests.patience import poll_attempts
-from tests.system.kubernetes.kube_namespace import KubeObject, Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace, KubeObject
 
 
-def dry_run_apply(kube_namespace: Namespace, manifest: KubeObject) -> httpx.Response:
+def dry_run_apply(kube_namespace: KubeNamespace, manifest: KubeObject) -> httpx.Response:
     """Submit an object to the test's namespace by server-side apply, as Helm 4 and Flux do."""
     metadata = {**manifest["metadata"], "namespace": kube_namespace.name}
     return kube_namespace.admin.patch(
@@ -23,7 +23,7 @@ def dry_run_apply(kube_namespace: Namespace, manifest: KubeObject) -> httpx.Resp
     )
 
 
-def assert_accepted(kube_namespace: Namespace, objects: Iterable[KubeObject]) -> None:
+def assert_accepted(kube_namespace: KubeNamespace, objects: Iterable[KubeObject]) -> None:
     """Assert that the server accepts the objects, and their pods, without a warning."""
     for manifest in objects:
         pods = (
@@ -37,7 +37,7 @@ def assert_accepted(kube_namespace: Namespace, objects: Iterable[KubeObject]) ->
             assert "Warning" not in response.headers, response.headers["Warning"]
 
 
-def _prepare_pod(kube_namespace: Namespace, workload: KubeObject) -> KubeObject:
+def _prepare_pod(kube_namespace: KubeNamespace, workload: KubeObject) -> KubeObject:
     """Return the pod that the workload's controller would create; create its service account."""
     pod = {"apiVersion": "v1", "kind": "Pod", **copy.deepcopy(workload["spec"]["template"])}
     pod["metadata"]["name"] = f"{workload['metadata']['name']}-0"
@@ -50,7 +50,7 @@ def _prepare_pod(kube_namespace: Namespace, workload: KubeObject) -> KubeObject:
     return pod
 
 
-def define_prometheus_kinds(kube_namespace: Namespace) -> None:
+def define_prometheus_kinds(kube_namespace: KubeNamespace) -> None:
     """Register the Prometheus operator's kinds, without their schemas. Tests may share them."""
     api_group = "monitoring.coreos.com"
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}

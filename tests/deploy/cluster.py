@@ -16,10 +16,10 @@ from tests.deploy.guides import ProgramResult
 from tests.deploy.manifests import Manifest, Pod
 from tests.deploy.pods import RunningPod
 from tests.deploy.sandbox import Sandbox
-from tests.deploy.virtual_network import GATEWAY, Switch
+from tests.deploy.virtual_network import GATEWAY, VirtualSwitch
 from tests.patience import poll_attempts
 from tests.system.faults.tcp_relay import TcpRelay
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.raft.harness import RETRYABLE_ERROR_PATTERN
 from tests.system.servers.kube_apiserver import IN_CLUSTER_NAME
 
@@ -31,7 +31,7 @@ SHORT_LEASE_ENV = {"K8S_LEASE_DURATION": "5", "K8S_RENEW_DEADLINE": "4", "K8S_RE
 RETRY_PATTERN = re.compile(f"{RETRYABLE_ERROR_PATTERN.pattern}|after an event loop stall")
 
 
-class Cluster:
+class EmulatedCluster:
     """The objects of one namespace, and their pods.
 
     ``pods_by_name`` are the workload's, by name. ``runs_pods`` is whether they are started; a
@@ -41,12 +41,12 @@ class Cluster:
 
     def __init__(
         self,
-        kube_namespace: Namespace,
+        kube_namespace: KubeNamespace,
         make_sandbox: Callable[..., Sandbox],
-        switch: Switch,
+        switch: VirtualSwitch,
         directory: Path,
     ) -> None:
-        self.kube = kube_namespace
+        self.kube_namespace = kube_namespace
         self._make_sandbox, self._switch, self._directory = make_sandbox, switch, directory
         self.pods_by_name: dict[str, RunningPod] = {}
         self.runs_pods = True
@@ -63,7 +63,7 @@ class Cluster:
         self._relay.close()
 
     def helm(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
-        return self._run("helm", argv, directory, stdin)
+        return self._run_and_reconcile("helm", argv, directory, stdin)
 
     def kubectl(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         """Run the command, or emulate it if it needs a controller or a kubelet."""
@@ -80,10 +80,10 @@ class Cluster:
                     pod.wait_probes(self._switch)
             case ["rollout", "undo", resource_ref]:
                 self._assert_workload_exists(resource_ref)
-                (workload,) = self._workloads()
+                (workload,) = self._list_workloads()
                 workload["spec"]["template"] = self._template_history[-2]
-                path = self.kube.path(workload["kind"], workload["metadata"]["name"])
-                self.kube.admin.put(path, json=workload).raise_for_status()
+                path = self.kube_namespace.path(workload["kind"], workload["metadata"]["name"])
+                self.kube_namespace.admin.put(path, json=workload).raise_for_status()
             case ["patch", "pvc", name, "-p", patch]:
                 assert name.removeprefix("data-") in self.pods_by_name
                 json.loads(patch)
@@ -97,22 +97,24 @@ class Cluster:
             case ["delete", "pvc", *names, "--wait=false"]:
                 assert {name.removeprefix("data-") for name in names} < self.pods_by_name.keys()
             case ["delete", "statefulset", name, "--cascade=orphan"]:
-                self.kube.delete("StatefulSet", name)
+                self.kube_namespace.delete("StatefulSet", name)
             case _:
-                return self._run("kubectl", argv, directory, stdin)
+                return self._run_and_reconcile("kubectl", argv, directory, stdin)
         return ProgramResult()
 
-    def _run(self, program: str, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
-        namespace = self.kube.name
+    def _run_and_reconcile(
+        self, program: str, argv: list[str], directory: Path, stdin: str
+    ) -> ProgramResult:
+        namespace = self.kube_namespace.name
         args = [namespace if arg == "dns" else arg for arg in argv]
-        result = self.kube.run(program, *args, stdin=stdin, cwd=directory)
+        result = self.kube_namespace.run(program, *args, stdin=stdin, cwd=directory)
         self._reconcile()
         output = result.stdout.replace(f"-n {namespace} ", "-n dns ")
         return ProgramResult(result.returncode, output, result.stderr)
 
     def _assert_workload_exists(self, workload_ref: str) -> None:
         """Assert that there is such a workload."""
-        (workload,) = self._workloads()
+        (workload,) = self._list_workloads()
         assert workload_ref == f"{workload['kind'].lower()}/{workload['metadata']['name']}"
 
     def _exec_in_pod(self, resource_ref: str, command: list[str]) -> ProgramResult:
@@ -134,11 +136,15 @@ class Cluster:
 
     # ------------------------------------------------------------------------ what controllers do
 
-    def _workloads(self) -> list[Manifest]:
-        return [workload for kind in WORKLOAD_KINDS for workload in self.kube.list_objects(kind)]
+    def _list_workloads(self) -> list[Manifest]:
+        return [
+            workload
+            for kind in WORKLOAD_KINDS
+            for workload in self.kube_namespace.list_objects(kind)
+        ]
 
     def _reconcile(self) -> None:
-        for workload in self._workloads():
+        for workload in self._list_workloads():
             if workload["spec"]["template"] not in self._template_history[-1:]:
                 self._template_history.append(workload["spec"]["template"])
             if not self.pods_by_name:
@@ -155,14 +161,14 @@ class Cluster:
             f"{name}.{service}": address for name, address in addresses_by_pod.items()
         }
         for name, address in addresses_by_pod.items():
-            pod = Pod(workload, name, self.kube.name)
+            pod = Pod(workload, name, self.kube_namespace.name)
             self.pods_by_name[name] = RunningPod(
                 self._make_sandbox,
                 pod,
-                self.kube.list_objects("ConfigMap"),
+                self.kube_namespace.list_objects("ConfigMap"),
                 address,
                 self._directory / f"{name}.log",
-                files_by_secret=self._secrets(),
+                files_by_secret=self._read_secrets(),
                 extra_files=self._service_account_files(pod),
                 addresses_by_hostname={**addresses_by_hostname, IN_CLUSTER_NAME: GATEWAY},
                 persistent_dirs_by_mount=self.persistent_dirs_by_pod.get(name),
@@ -171,22 +177,22 @@ class Cluster:
     def _start_pods(self) -> None:
         config_maps_by_name = {
             config_map["metadata"]["name"]: config_map["data"]
-            for config_map in self.kube.list_objects("ConfigMap")
+            for config_map in self.kube_namespace.list_objects("ConfigMap")
         }
-        (workload,) = self._workloads()
+        (workload,) = self._list_workloads()
         extra_env = {
             "KUBERNETES_SERVICE_HOST": IN_CLUSTER_NAME,
             "KUBERNETES_SERVICE_PORT": str(self._relay.port),
             **(SHORT_LEASE_ENV if workload["kind"] == "Deployment" else {}),
         }
         for name, pod in self.pods_by_name.items() if self.runs_pods else ():
-            pod.pod = Pod(workload, name, self.kube.name)
+            pod.pod = Pod(workload, name, self.kube_namespace.name)
             pod.start(self._switch, config_maps=config_maps_by_name, extra_env=extra_env)
 
-    def _secrets(self) -> dict[str, dict[str, bytes]]:
+    def _read_secrets(self) -> dict[str, dict[str, bytes]]:
         return {
             secret["metadata"]["name"]: {k: base64.b64decode(v) for k, v in secret["data"].items()}
-            for secret in self.kube.list_objects("Secret")
+            for secret in self.kube_namespace.list_objects("Secret")
         }
 
     def _service_account_files(self, pod: Pod) -> dict[str, bytes]:
@@ -194,9 +200,9 @@ class Cluster:
         if not pod.spec["automountServiceAccountToken"]:
             return {}
         text_by_filename = {
-            "token": self.kube.token(pod.spec["serviceAccountName"]),
-            "ca.crt": self.kube.server.ca_file.read_text(),
-            "namespace": self.kube.name,
+            "token": self.kube_namespace.token(pod.spec["serviceAccountName"]),
+            "ca.crt": self.kube_namespace.server.ca_file.read_text(),
+            "namespace": self.kube_namespace.name,
         }
         return {
             f"{SERVICE_ACCOUNT_DIR}/{name}": text.encode()

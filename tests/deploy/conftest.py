@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from tests.deploy.hosts import BootError, Host
+from tests.deploy.hosts import BootError, SystemdHost
 from tests.deploy.sandbox import Sandbox, require_sandbox
-from tests.deploy.virtual_network import Switch
+from tests.deploy.virtual_network import VirtualSwitch
 from tests.programs import require_program
 
 SandboxFactory = Callable[..., Sandbox]
-HostFactory = Callable[..., dict[str, Host]]
+HostFactory = Callable[..., dict[str, SystemdHost]]
 
 
 @pytest.fixture
@@ -40,11 +40,13 @@ def boot_host(tmp_path: Path) -> Iterator[HostFactory]:
     """Start hosts by name and address that end with the test; skip it if they are not supported."""
     require_program("systemd-nspawn")
     require_sandbox()
-    hosts_by_name: dict[str, Host] = {}
+    hosts_by_name: dict[str, SystemdHost] = {}
 
-    def start_hosts(addresses: Mapping[str, str], *, has_packages: bool = False) -> dict[str, Host]:
+    def start_hosts(
+        addresses: Mapping[str, str], *, has_packages: bool = False
+    ) -> dict[str, SystemdHost]:
         for name in addresses:
-            hosts_by_name[name] = Host(
+            hosts_by_name[name] = SystemdHost(
                 tmp_path / "hosts", name, addresses, has_packages=has_packages
             )
         try:
@@ -60,8 +62,8 @@ def boot_host(tmp_path: Path) -> Iterator[HostFactory]:
 
 
 @pytest.fixture
-def switch(make_sandbox: SandboxFactory) -> Iterator[Switch]:
+def switch(make_sandbox: SandboxFactory) -> Iterator[VirtualSwitch]:
     """Provide a network between sandboxes, if they are supported."""
-    network = Switch()
+    network = VirtualSwitch()
     yield network
     network.close()

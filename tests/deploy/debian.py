@@ -41,7 +41,7 @@ def build_package(directory: Path) -> Path:
         "PYTHONS": version_result.stdout.strip(),
         "DPKG_DEB_COMPRESSOR_TYPE": "none",
     }
-    dependencies = list(_dependencies("dnslb"))
+    dependencies = list(_installed_dependencies("dnslb"))
     is_our_python = (
         version_result.stdout.strip() == f"{sys.version_info.major}.{sys.version_info.minor}"
     )
@@ -59,7 +59,7 @@ def build_package(directory: Path) -> Path:
     return package
 
 
-def _dependencies(name: str) -> Iterator[Distribution]:
+def _installed_dependencies(name: str) -> Iterator[Distribution]:
     """Return a package's installed dependencies, except those that only `kubernetes` needs."""
     pending_names, seen_names = [name], {"kubernetes"}
     yield distribution("kubernetes")

@@ -85,7 +85,7 @@ def are_voters(members: Iterable[str], output: str) -> bool:
     return all(re.search(rf"(?m)^{m} .* voter .* {__version__} ", output) for m in members)
 
 
-class Shell:
+class StubbedShell:
     """Runs blocks in ``directory``; each of ``stubs_by_program`` is a function of the test."""
 
     def __init__(
@@ -109,7 +109,7 @@ class Shell:
                 _STUB_TEMPLATE.format(python=sys.executable, path=str(path), name=name)
             )
             stub_path.chmod(0o755)
-        self._thread = threading.Thread(target=self._serve, daemon=True)
+        self._thread = threading.Thread(target=self._serve_stub_calls, daemon=True)
         self._thread.start()
 
     def close(self) -> None:
@@ -133,7 +133,7 @@ class Shell:
         assert result.returncode == 0, f"{script}\n{result.stdout}\n{result.stderr}"
         return result.stdout
 
-    def _serve(self) -> None:
+    def _serve_stub_calls(self) -> None:
         while True:
             try:
                 connection, _ = self._socket.accept()

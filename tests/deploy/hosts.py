@@ -19,14 +19,14 @@ from dataclasses import dataclass
 from importlib.metadata import distribution
 from pathlib import Path
 
-from tests.deploy.sandbox import KILL_WITH_PARENT
+from tests.deploy.sandbox import KILL_WITH_PARENT_ARGV
 from tests.deploy.supervisor import FakeSupervisor
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.tidy import ROOT
 
 SOURCE_DIR = "/opt/source"
 # The services see neither /root nor /tmp, where both of these may be.
-PYTHON_DIR, PACKAGES_DIR = Path("/opt/python"), "/opt/packages"
+PYTHON_DIR, SITE_PACKAGES_DIR = Path("/opt/python"), "/opt/packages"
 PATH = "/stand-ins:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _HOSTS_COMMENT_PATTERN = re.compile(r"# on ([\w, -]+)\n")
 _BOOT_ATTEMPTS_MAX = 3
@@ -65,7 +65,7 @@ test "$1 $2" = "install -y"
 set -e
 test "$1 $2" = "-m venv"
 {PYTHON_DIR / "bin/python3"} -m venv --without-pip "$3"
-printf '%s\\n' {SOURCE_DIR} {PACKAGES_DIR} >"$(echo "$3"/lib/python3*/site-packages)/tests.pth"
+printf '%s\\n' {SOURCE_DIR} {SITE_PACKAGES_DIR} >"$(echo "$3"/lib/python3*/site-packages)/tests.pth"
 cat >"$3/bin/pip" <<END
 #!/bin/bash
 set -e
@@ -100,7 +100,7 @@ class BootError(Exception):
     """Systemd cannot run here, for example in a container without its own control groups."""
 
 
-class Host:
+class SystemdHost:
     """A host that runs systemd. The caller closes it.
 
     ``directory`` is shared by all hosts of a test. ``names`` maps other hosts to their addresses.
@@ -119,7 +119,7 @@ class Host:
         site_packages_dir = next(Path(path) for path in sys.path if path.endswith("site-packages"))
         read_only_source_by_target = {
             SOURCE_DIR: ROOT,
-            PACKAGES_DIR: site_packages_dir,
+            SITE_PACKAGES_DIR: site_packages_dir,
             PYTHON_DIR: sys.base_prefix,
             "/stand-ins": stub_dir,
         }
@@ -149,7 +149,7 @@ class Host:
         with self._log.open("w") as log:
             self._nspawn_process = subprocess.Popen(
                 [
-                    *(*KILL_WITH_PARENT, "unshare", "--net", "sh", "-c", _BOOT_SCRIPT, "boot"),
+                    *(*KILL_WITH_PARENT_ARGV, "unshare", "--net", "sh", "-c", _BOOT_SCRIPT, "boot"),
                     *(
                         f"--directory={self.root_dir}",
                         f"--hostname={self.name}",

@@ -18,9 +18,9 @@ from tests.tidy import ROOT
 
 MANIFESTS_DIR = ROOT / "docs/deploy/kubernetes"
 CHART_DIR = ROOT / "docs/deploy/helm/dnslb"
-MODES = ("raft", "raft-with-agents", "lease")
+DEPLOYMENT_MODES = ("raft", "raft-with-agents", "lease")
 Manifest = dict[str, Any]
-_ENV_REFERENCE = re.compile(r"\$\((\w+)\)")
+_ENV_REFERENCE_PATTERN = re.compile(r"\$\((\w+)\)")
 
 
 def render_kustomize(mode: str) -> list[Manifest]:
@@ -32,11 +32,11 @@ def render_kustomize(mode: str) -> list[Manifest]:
 def render_chart(*args: str) -> list[Manifest]:
     """The chart, in the namespace and under the name that the plain manifests have."""
     return parse_manifests(
-        helm("template", "dnslb", str(CHART_DIR), "--namespace", "dns", *args).stdout
+        run_helm("template", "dnslb", str(CHART_DIR), "--namespace", "dns", *args).stdout
     )
 
 
-def helm(*args: str) -> subprocess.CompletedProcess[str]:
+def run_helm(*args: str) -> subprocess.CompletedProcess[str]:
     program = require_program("helm")
     return subprocess.run([program, *args], capture_output=True, text=True, check=False)
 
@@ -72,7 +72,7 @@ class Pod:
         self.container = self.spec["containers"][0]
         self._downward_api_fields = {"metadata.name": name, "metadata.namespace": namespace}
 
-    def environ(self, config_maps_by_name: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
+    def build_environ(self, config_maps_by_name: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
         """Return the environment. Any ConfigMap outside ``config_maps_by_name`` must be
         optional.
         """
@@ -100,7 +100,7 @@ class Pod:
 
     def daemon_flags(self, config_maps_by_name: Mapping[str, Mapping[str, str]]) -> list[str]:
         """The flags that reach the daemon through the pod's shell script."""
-        environ = self.environ(config_maps_by_name)
+        environ = self.build_environ(config_maps_by_name)
         command = self.command(environ, ())
         command[2] = command[2].replace("exec dnslb", r"printf '%s\n' dnslb")
         environ["PATH"] = "/usr/bin:/bin"
@@ -125,4 +125,4 @@ class Pod:
 
 def _expand_env(text: str, environ: Mapping[str, str]) -> str:
     """Expand ``$(NAME)`` as Kubernetes does, leaving unknown names unchanged."""
-    return _ENV_REFERENCE.sub(lambda match: environ.get(match[1], match[0]), text)
+    return _ENV_REFERENCE_PATTERN.sub(lambda match: environ.get(match[1], match[0]), text)

@@ -19,13 +19,13 @@ from tests.deploy.sandbox import (
     WritableDirectory,
     wait_until,
 )
-from tests.deploy.virtual_network import Switch
+from tests.deploy.virtual_network import VirtualSwitch
 from tests.patience import WAIT_TIMEOUT_S
 
 ENTRYPOINT = ("/opt/dnslb/bin/dnslb",)
 """The image's entry point, which is on its PATH."""
-PROBES = ("startupProbe", "readinessProbe", "livenessProbe")
-ContentsByName = Mapping[str, bytes]
+PROBE_KEYS = ("startupProbe", "readinessProbe", "livenessProbe")
+ContentsByFileName = Mapping[str, bytes]
 
 
 class RunningPod:
@@ -44,8 +44,8 @@ class RunningPod:
         address: str,
         log: Path,
         *,
-        files_by_secret: Mapping[str, ContentsByName],
-        extra_files: ContentsByName | None = None,
+        files_by_secret: Mapping[str, ContentsByFileName],
+        extra_files: ContentsByFileName | None = None,
         addresses_by_hostname: Mapping[str, str] | None = None,
         persistent_dirs_by_mount: Mapping[str, Path] | None = None,
     ) -> None:
@@ -98,7 +98,7 @@ class RunningPod:
 
     def start(
         self,
-        switch: Switch,
+        switch: VirtualSwitch,
         *,
         config_maps: Mapping[str, Mapping[str, str]] | None = None,
         extra_env: Mapping[str, str] | None = None,
@@ -108,8 +108,8 @@ class RunningPod:
         ``extra_env`` has the variables that a kubelet sets implicitly.
         """
         if self._process is None:
-            switch.connect(self.sandbox, self.address)
-        self._environ = {**(extra_env or {}), **self.pod.environ(config_maps or {})}
+            switch.attach_host(self.sandbox, self.address)
+        self._environ = {**(extra_env or {}), **self.pod.build_environ(config_maps or {})}
         command = self.pod.command(self._environ, ENTRYPOINT)
         self._process = self.sandbox.start(command, self.account, self._environ, self.log_file)
 
@@ -121,9 +121,9 @@ class RunningPod:
         assert self._process is not None
         wait_until(condition, self._process, self.log_file)
 
-    def wait_probes(self, switch: Switch) -> None:
+    def wait_probes(self, switch: VirtualSwitch) -> None:
         """Wait until each probe succeeds when sent from the node."""
-        for probe in PROBES:
+        for probe in PROBE_KEYS:
             self.wait(partial(switch.probe_succeeds, self.address, *self.pod.probe_target(probe)))
 
     def run(self, *args: str) -> subprocess.CompletedProcess[str]:

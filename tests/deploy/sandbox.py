@@ -25,7 +25,7 @@ from tests.tidy import ROOT
 
 SEARCH_PATH = "/opt/dnslb/bin:/usr/bin:/bin:/usr/sbin:/sbin"
 PROGRAMS = ("dnslb", "dnslbctl", "raftadmin")
-KILL_WITH_PARENT = ("setpriv", "--pdeathsig=KILL")
+KILL_WITH_PARENT_ARGV = ("setpriv", "--pdeathsig=KILL")
 """Makes the process that holds a sandbox or network exit with the tests, even if they are
 killed.
 """
@@ -112,7 +112,7 @@ class Sandbox:
         seed_dir = self.directory / "seed"
         root = self.directory / "root"
         root.mkdir()
-        self._write_seed(seed_dir)
+        self._write_seed_files(seed_dir)
         bind_mounts = [ROOT, Path(sys.prefix), Path(sys.base_prefix), Path("/usr")]
         bind_mounts += [
             path for path in (Path("/etc/ssl"), Path("/etc/ld.so.cache")) if path.exists()
@@ -136,7 +136,7 @@ class Sandbox:
         with log.open("w") as log_file:
             self._namespace_holder = subprocess.Popen(
                 [
-                    *KILL_WITH_PARENT,
+                    *KILL_WITH_PARENT_ARGV,
                     "unshare",
                     "--mount",
                     "--net",
@@ -163,7 +163,7 @@ class Sandbox:
             f"chown {owner} {path}\n"
         )
 
-    def _write_seed(self, seed_dir: Path) -> None:
+    def _write_seed_files(self, seed_dir: Path) -> None:
         accounts = [ROOT_ACCOUNT, *self.accounts]
         ips_by_host = {"localhost": "127.0.0.1", **self.hosts}
         lines_by_path = {
@@ -207,8 +207,8 @@ class Sandbox:
         groups = ",".join(map(str, account.groups))
         return [
             *("nsenter", f"--target={self.pid}", "--mount", "--net", "--"),
-            *(_path("chroot") or "chroot", str(self.directory / "root")),
-            _path("setpriv") or "setpriv",
+            *(_find_program("chroot") or "chroot", str(self.directory / "root")),
+            _find_program("setpriv") or "setpriv",
             *(f"--reuid={account.uid}", f"--regid={account.gid}"),
             f"--groups={groups}" if groups else "--clear-groups",
             *("--inh-caps=-all", "--bounding-set=-all", "--no-new-privs", "--"),
@@ -255,7 +255,7 @@ def require_sandbox() -> None:
         pytest.skip("cannot create namespaces: run as root with CAP_SYS_ADMIN")
 
 
-def _path(program: str) -> str | None:
+def _find_program(program: str) -> str | None:
     """Return a program's absolute path, which is independent of the sandbox's PATH."""
     return shutil.which(program, path=os.environ["PATH"] + ":/usr/sbin:/sbin")
 

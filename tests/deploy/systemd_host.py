@@ -5,14 +5,14 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from tests.deploy.hosts import Host
+from tests.deploy.hosts import SystemdHost
 from tests.deploy.unitfile import DIRECTORY
 from tests.doubles.pki import Authority
 
 GUIDE_PATH = DIRECTORY / "by-hand.md"
 
 
-def write_certificates(host: Host, directory: Path) -> None:
+def write_certificates(host: SystemdHost, directory: Path) -> None:
     """Write the certificates of the receiver and of the agent."""
     authority = Authority(directory)
     for stem, cert_files in {

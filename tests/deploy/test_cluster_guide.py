@@ -16,22 +16,22 @@ import pytest
 from tests.deploy.cluster_network import (
     ADDRESSES_BY_MEMBER,
     GUIDE_PATH,
-    NAME_SERVER,
+    NAME_SERVER_IP,
     WEB_IPS,
     cluster_switch,
     web_endpoints,
 )
 from tests.deploy.conftest import HostFactory
-from tests.deploy.guides import ProgramResult, Shell, are_voters, section_commands
-from tests.deploy.hosts import Host, read_command_blocks, wait_for
-from tests.deploy.virtual_network import Switch
+from tests.deploy.guides import ProgramResult, StubbedShell, are_voters, section_commands
+from tests.deploy.hosts import SystemdHost, read_command_blocks, wait_for
+from tests.deploy.virtual_network import VirtualSwitch
 from tests.system.harness import Endpoint
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
 from tests.tidy import ROOT
 
 __all__ = ["cluster_switch", "start_named", "web_endpoints"]
 
-PAGE_PATH = "docs/guides/high-availability.md"
+HA_GUIDE_PATH = "docs/guides/high-availability.md"
 SINGLE_INSTANCE_SCRIPT = """
 install -m 600 ~/tsig.key /etc/dnslb/secrets/
 sed 's:"tsig.key":"/etc/dnslb/secrets/tsig.key":' ~/dnslb.toml >/etc/dnslb/dnslb.toml
@@ -46,18 +46,18 @@ class AdminHost:
     """The operator's machine, with the files that the guide expects in its directory."""
 
     def __init__(
-        self, hosts_by_name: dict[str, Host], dns_setup: BindSetup, directory: Path
+        self, hosts_by_name: dict[str, SystemdHost], dns_setup: BindSetup, directory: Path
     ) -> None:
         self._hosts_by_name = hosts_by_name
         self.work_dir = directory / "admin"
         self.work_dir.mkdir()
         shutil.copy(dns_setup.key_file, self.work_dir / "tsig.key")
-        settings, *_ = re.findall(r"(?s)```toml\n(.*?)```", (ROOT / PAGE_PATH).read_text())
+        settings, *_ = re.findall(r"(?s)```toml\n(.*?)```", (ROOT / HA_GUIDE_PATH).read_text())
         # On a busy machine heartbeats are late.
         text = 'raft-profile = "wan"\n' + settings
-        text = text.replace(f'"{NAME_SERVER}"', f'"{NAME_SERVER}:{dns_setup.named.port}"')
+        text = text.replace(f'"{NAME_SERVER_IP}"', f'"{NAME_SERVER_IP}:{dns_setup.named.port}"')
         (self.work_dir / "dnslb.toml").write_text(text)
-        self.shell = Shell(self.work_dir, {"scp": self._scp, "ssh": self._ssh}, directory)
+        self.shell = StubbedShell(self.work_dir, {"scp": self._scp, "ssh": self._ssh}, directory)
 
     def _scp(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         source_file, destination = argv
@@ -75,18 +75,18 @@ class AdminHost:
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_cluster_guide_sets_up_three_hosts_from_host_files(
     boot_host: HostFactory,
-    cluster_switch: Switch,
+    cluster_switch: VirtualSwitch,
     web_endpoints: list[Endpoint],
     start_named: StartNamed,
     tmp_path: Path,
 ) -> None:
-    dns_setup = BindSetup(tmp_path, start_named, netns=cluster_switch.netns_at(NAME_SERVER))
+    dns_setup = BindSetup(tmp_path, start_named, netns=cluster_switch.netns_at(NAME_SERVER_IP))
     hosts_by_name = boot_host(ADDRESSES_BY_MEMBER)
     for name, address in ADDRESSES_BY_MEMBER.items():
-        cluster_switch.connect(hosts_by_name[name], address)
+        cluster_switch.attach_host(hosts_by_name[name], address)
     install_script = next(read_command_blocks(GUIDE_PATH)).script
     with ThreadPoolExecutor() as pool:
-        list(pool.map(Host.run, hosts_by_name.values(), repeat(install_script)))
+        list(pool.map(SystemdHost.run, hosts_by_name.values(), repeat(install_script)))
     admin = AdminHost(hosts_by_name, dns_setup, tmp_path)
     first_host = hosts_by_name["fra-1"]
     admin.shell.run("scp dnslb.toml fra-1: && scp tsig.key fra-1:")
@@ -94,7 +94,7 @@ def test_cluster_guide_sets_up_three_hosts_from_host_files(
     wait_for(lambda: dns_setup.values(f"www.{ZONE}") == set(WEB_IPS))
     [old_marker] = dns_setup.markers()
 
-    [setup_script] = section_commands(PAGE_PATH, "Set up three nodes")
+    [setup_script] = section_commands(HA_GUIDE_PATH, "Set up three nodes")
     output = admin.shell.run(setup_script)
     assert f"the cluster can now claim {ZONE}" in output
     assert "fra-3 is the leader" in output or "fra-3 has joined the cluster" in output

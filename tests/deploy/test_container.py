@@ -17,10 +17,10 @@ import pytest
 from dnslb import __version__
 from tests.deploy.cluster import RETRY_PATTERN
 from tests.deploy.conftest import SandboxFactory
-from tests.deploy.guides import ProgramResult, Shell, are_voters, section_commands
+from tests.deploy.guides import ProgramResult, StubbedShell, are_voters, section_commands
 from tests.deploy.hosts import wait_for
 from tests.deploy.sandbox import Account, ReadOnlyFile, Sandbox, WritableDirectory, wait_until
-from tests.deploy.virtual_network import Switch
+from tests.deploy.virtual_network import VirtualSwitch
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
 from tests.tidy import ROOT
@@ -110,7 +110,7 @@ CONFIG = b'election = "singleton"\ninstance-identifier = "c1"\n'
 
 class FakePodman:
     """``podman`` on a host, as the guide calls it: with the image's settings, and a process for a
-    container. ``contents_by_name``: the files in /etc/dnslb. ``tags``: the registry's images."""
+    container. ``config_files_by_name``: those in /etc/dnslb. ``tags``: the registry's images."""
 
     def __init__(
         self,
@@ -119,7 +119,7 @@ class FakePodman:
         contents_by_name: dict[str, bytes],
         tags: set[str],
     ) -> None:
-        self._make_sandbox, self.log, self.contents_by_name, self._tags = (
+        self._make_sandbox, self.log, self.config_files_by_name, self._image_tags = (
             make_sandbox,
             log,
             contents_by_name,
@@ -133,11 +133,11 @@ class FakePodman:
         match argv:
             case ["build", "--format", "docker", "-f", file, "-t", tag, "."]:
                 assert (directory / file).samefile(CONTAINERFILE)
-                self._tags.add(tag)
+                self._image_tags.add(tag)
             case ["push", tag]:
-                assert tag in self._tags
+                assert tag in self._image_tags
             case ["run", "-d", "--name", "dnslb", *options, tag]:
-                assert tag in self._tags
+                assert tag in self._image_tags
                 self._start_container(options)
             case ["exec", "dnslb", *command]:
                 return self._exec_in_container(command)
@@ -174,7 +174,7 @@ class FakePodman:
                 assert source == path == "/etc/dnslb"
                 read_only_files = [
                     ReadOnlyFile(f"{path}/{file_name}", data, IMAGE_USER)
-                    for file_name, data in self.contents_by_name.items()
+                    for file_name, data in self.config_files_by_name.items()
                 ]
             else:
                 writable_dirs.append(WritableDirectory(path, IMAGE_USER, 0o700))
@@ -199,7 +199,7 @@ def test_container_guide_runs_a_single_instance(
     make_sandbox: SandboxFactory, tmp_path: Path
 ) -> None:
     podman = FakePodman(make_sandbox, tmp_path / "log", {"dnslb.toml": CONFIG}, set())
-    shell = Shell(ROOT, {"podman": podman}, tmp_path)
+    shell = StubbedShell(ROOT, {"podman": podman}, tmp_path)
     for heading in ("Build the image", "A single instance"):
         for script in section_commands(GUIDE_PATH, heading):
             shell.run(script)
@@ -220,7 +220,7 @@ def test_container_guide_runs_a_single_instance(
 
 @pytest.mark.slow
 def test_container_guide_runs_a_three_member_cluster(
-    make_sandbox: SandboxFactory, switch: Switch, tmp_path: Path
+    make_sandbox: SandboxFactory, switch: VirtualSwitch, tmp_path: Path
 ) -> None:
     """The three hosts are emulated by this test's ``ssh`` and ``scp``."""
     tags = {f"registry.example.org/dnslb:{__version__}"}
@@ -228,7 +228,7 @@ def test_container_guide_runs_a_three_member_cluster(
         f"fra-{n}": FakePodman(make_sandbox, tmp_path / f"{n}.log", {}, tags) for n in (1, 2, 3)
     }
     for octet, podman in enumerate(podman_by_host.values(), 1):
-        podman.connect_network = partial(switch.connect, address=f"10.0.0.{octet}")
+        podman.connect_network = partial(switch.attach_host, address=f"10.0.0.{octet}")
 
     def ssh(argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         host, *command = argv
@@ -242,13 +242,13 @@ def test_container_guide_runs_a_three_member_cluster(
         host, path = destination.split(":")
         for source in sources:
             name = path.removeprefix("/etc/dnslb/") or Path(source).name
-            podman_by_host[host].contents_by_name[name] = (directory / source).read_bytes()
+            podman_by_host[host].config_files_by_name[name] = (directory / source).read_bytes()
         return ProgramResult()
 
     work_dir = tmp_path / "here"
     work_dir.mkdir()
     (work_dir / "tsig.key").write_text('key "k." { algorithm hmac-sha256; secret "c2VjcmV0"; };')
-    shell = Shell(work_dir, {"ssh": ssh, "scp": scp}, tmp_path)
+    shell = StubbedShell(work_dir, {"ssh": ssh, "scp": scp}, tmp_path)
     files_script, start_script = section_commands(GUIDE_PATH, "Three members")
     # The usual profile is for quiet machines.
     shell.run(files_script.replace("<<END\n", '<<END\nraft-profile = "wan"\n'))

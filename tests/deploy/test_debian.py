@@ -19,11 +19,11 @@ from tests.deploy.debian import (
     require_build_tools,
 )
 from tests.deploy.guides import section_commands
-from tests.deploy.hosts import Host, read_command_blocks, wait_for
+from tests.deploy.hosts import SystemdHost, read_command_blocks, wait_for
 from tests.deploy.manual import assert_manual_is_installed
 from tests.doubles.hosted.api import API_TOKEN, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
-from tests.doubles.route53_moto import KEY_ID, MotoRoute53
+from tests.doubles.route53_moto import ACCESS_KEY_ID, MotoRoute53
 from tests.system.faults.network import NetNamespace
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
 from tests.tidy import ROOT
@@ -78,7 +78,7 @@ def test_start_wrapper_survives_sighup_while_it_checks_the_configuration(tmp_pat
 class SingleHost:
     """A host with two web servers, whose name server is beside it."""
 
-    def __init__(self, host: Host, dns_setup: BindSetup) -> None:
+    def __init__(self, host: SystemdHost, dns_setup: BindSetup) -> None:
         self.host, self.dns_setup = host, dns_setup
         self.run = host.run
         self.run(WEB_SERVERS_SCRIPT)
@@ -174,7 +174,9 @@ def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
     host, www_name = boot_host({"solo": "127.0.0.1"}, has_packages=True)["solo"], f"www.{ZONE}"
     apis = cloudflare, key_account, role_account = Cloudflare(), MotoRoute53(), MotoRoute53()
     role_account.credentials_by_key_id = {"ASIAROLE": ("role-secret", "role-token")}
-    sts = MotoRoute53(faults=[Fault("POST", "/", Reply(200, ASSUME_ROLE_RESPONSE), times=100)])
+    sts = MotoRoute53(
+        faults=[Fault("POST", "/", Reply(200, ASSUME_ROLE_RESPONSE), remaining_count=100)]
+    )
     for aws_account in (key_account, role_account):
         aws_account.add_zone(ZONE)
     with ExitStack() as stack:
@@ -182,7 +184,7 @@ def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
             with NetNamespace(pid=int(host.pid)).inside():
                 stack.enter_context(api.serving())
         for api in apis:
-            api.put(www_name, "A", 60, [IP_A, IP_B])
+            api.put_rrset(www_name, "A", 60, [IP_A, IP_B])
         (host.root_dir / "root" / deb_file.name).write_bytes(deb_file.read_bytes())
         host.run(f"{WEB_SERVERS_SCRIPT}\ncd /root && apt install ./{deb_file.name}")
         cmd = f"dnslb init {www_name} -o /etc/dnslb/dnslb.toml --verify-servers off --provider"
@@ -191,7 +193,7 @@ def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
             "mv /etc/dnslb/dnslb.toml /tmp/cloudflare.toml"
         )
         output += host.run(
-            f"export AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={API_TOKEN}\n"
+            f"export AWS_ACCESS_KEY_ID={ACCESS_KEY_ID} AWS_SECRET_ACCESS_KEY={API_TOKEN}\n"
             f"AWS_EC2_METADATA_DISABLED=true {cmd} route53 --route53-url {key_account.url}"
         )
         output += host.run("cat /tmp/cloudflare.toml /etc/dnslb/dnslb.toml")

@@ -20,13 +20,13 @@ from dnslb.election.raft.consensus.log import (
 )
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from tests.deploy.admission import define_prometheus_kinds
-from tests.deploy.cluster import Cluster
+from tests.deploy.cluster import EmulatedCluster
 from tests.deploy.conftest import SandboxFactory
-from tests.deploy.guides import Shell, headings_with_commands, section_commands
+from tests.deploy.guides import StubbedShell, headings_with_commands, section_commands
 from tests.deploy.pods import RunningPod
 from tests.deploy.sandbox import Account, ReadOnlyFile
-from tests.deploy.virtual_network import GATEWAY, Switch
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.deploy.virtual_network import GATEWAY, VirtualSwitch
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
 from tests.tidy import ROOT
 
@@ -67,8 +67,8 @@ class Workstation(NamedTuple):
     """The machine on which a guide starts, with the source, a key and access to a cluster."""
 
     directory: Path
-    shell: Shell
-    cluster: Cluster
+    shell: StubbedShell
+    cluster: EmulatedCluster
     dns_setup: BindSetup
 
     def run_section(self, page: str, heading: str, **replacements: str) -> str:
@@ -93,9 +93,9 @@ class Workstation(NamedTuple):
 
 @pytest.fixture
 def workstation(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
     make_sandbox: SandboxFactory,
-    switch: Switch,
+    switch: VirtualSwitch,
     start_named: StartNamed,
     tmp_path: Path,
 ) -> Iterator[Workstation]:
@@ -124,14 +124,16 @@ def workstation(
             path.read_text().replace("namespace: dns\n", f"namespace: {kube_namespace.name}\n")
         )
     define_prometheus_kinds(kube_namespace)
-    cluster = Cluster(kube_namespace, make_sandbox, switch, work_dir)
-    shell = Shell(source_dir, {"kubectl": cluster.kubectl, "helm": cluster.helm}, work_dir)
+    cluster = EmulatedCluster(kube_namespace, make_sandbox, switch, work_dir)
+    shell = StubbedShell(source_dir, {"kubectl": cluster.kubectl, "helm": cluster.helm}, work_dir)
     yield Workstation(source_dir, shell, cluster, dns_setup)
     shell.close()
     cluster.close()
 
 
-def start_agent(workstation: Workstation, make_sandbox: SandboxFactory, switch: Switch) -> None:
+def start_agent(
+    workstation: Workstation, make_sandbox: SandboxFactory, switch: VirtualSwitch
+) -> None:
     """Outside of the cluster; it reports to the second member."""
     account = Account("agent", 1000, 1000)
     file_names = ("ca.crt", "fra-1.crt", "fra-1.key")
@@ -141,7 +143,7 @@ def start_agent(workstation: Workstation, make_sandbox: SandboxFactory, switch: 
     ]
     ips_by_host = {AGENTS_HOST: workstation.cluster.pods_by_name["dnslb-1"].address}
     sandbox = make_sandbox(accounts=(account,), read_only_files=read_only_files, hosts=ips_by_host)
-    switch.connect(sandbox, "10.1.0.100")
+    switch.attach_host(sandbox, "10.1.0.100")
     args = ("dnslb", "agent", "-name", "fra-1", "-upstream", f"https://{AGENTS_HOST}:8443")
     ca_path, crt_path, key_path = (f"/agent/{name}" for name in file_names)
     command = [*args, "-ca", ca_path, "-crt", crt_path, "-key", key_path]
@@ -154,7 +156,7 @@ def has_agent_report(pod: RunningPod) -> bool:
 
 @pytest.mark.slow
 def test_kubernetes_guide_runs_three_members_and_an_agent(
-    workstation: Workstation, make_sandbox: SandboxFactory, switch: Switch
+    workstation: Workstation, make_sandbox: SandboxFactory, switch: VirtualSwitch
 ) -> None:
     """The guide's changes for remote agents apply. A report to one member reaches the others."""
     workstation.run_section(K8S_GUIDE, PREREQUISITES_HEADING)
@@ -174,7 +176,7 @@ def test_kubernetes_guide_runs_three_members_and_an_agent(
         pod.wait(partial(has_agent_report, pod))
     pods_by_name["dnslb-0"].wait(workstation.is_published)
     workstation.run_section(K8S_GUIDE, "Monitor it")
-    assert workstation.cluster.kube.get("PrometheusRule", "dnslb")
+    assert workstation.cluster.kube_namespace.get("PrometheusRule", "dnslb")
     workstation.run_section(K8S_GUIDE, "Change it")
     for pod in pods_by_name.values():
         pod.terminate()
@@ -218,7 +220,7 @@ def test_kubernetes_guide_runs_two_replicas_with_a_lease(workstation: Workstatio
     pods = [*workstation.cluster.pods_by_name.values()]
     pods[0].wait(workstation.is_published)
     ordered_pods: list[RunningPod] = []
-    pods[0].wait(lambda: bool(ordered_pods.extend(leader_first(pods)) or ordered_pods))
+    pods[0].wait(lambda: bool(ordered_pods.extend(sort_leader_first(pods)) or ordered_pods))
     leader, standby = ordered_pods
     output = workstation.run_section(K8S_GUIDE, "Use the tools in the pod")
     assert "instance:        dnslb-0, election k8s" in output
@@ -230,7 +232,7 @@ def test_kubernetes_guide_runs_two_replicas_with_a_lease(workstation: Workstatio
         assert "secret" not in pod.log
 
 
-def leader_first(pods: list[RunningPod]) -> list[RunningPod]:
+def sort_leader_first(pods: list[RunningPod]) -> list[RunningPod]:
     """Return the members with the leader first, once the other one knows it."""
     statuses = [pod.status() for pod in pods]
     leaders = [
@@ -252,7 +254,9 @@ def test_helm_guide_commands_run_as_written(workstation: Workstation) -> None:
         assert f"  {command}\n" in output + "\n", "what it prints is what the guide says"
     workstation.run_section(HELM_GUIDE, "Monitor it")
     for kind in ("PrometheusRule", "ServiceMonitor"):
-        assert workstation.cluster.kube.get(kind, "dnslb")["metadata"]["labels"]["release"]
+        assert workstation.cluster.kube_namespace.get(kind, "dnslb")["metadata"]["labels"][
+            "release"
+        ]
     workstation.shell.run("helm uninstall dnslb -n dns")
     workstation.cluster.pods_by_name.clear()
     workstation.run_section(HELM_GUIDE, "Two replicas with a Lease")

@@ -15,17 +15,17 @@ import yaml
 from tests.deploy.admission import assert_accepted, dry_run_apply
 from tests.deploy.manifests import (
     CHART_DIR,
-    MODES,
+    DEPLOYMENT_MODES,
     Manifest,
     Pod,
     find_manifest,
     find_workload,
-    helm,
     parse_manifests,
     render_chart,
     render_kustomize,
+    run_helm,
 )
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.tidy import ROOT
 
 HELM_LABELS = {"app.kubernetes.io/version", "app.kubernetes.io/managed-by", "helm.sh/chart"}
@@ -56,7 +56,7 @@ def normalize_manifests(objects: list[Manifest]) -> list[Manifest]:
     return sorted(manifests, key=lambda manifest: (manifest["kind"], manifest["metadata"]["name"]))
 
 
-@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("mode", DEPLOYMENT_MODES)
 def test_chart_renders_the_same_objects_as_the_plain_manifests(mode: str) -> None:
     config = find_manifest(render_kustomize(mode), "ConfigMap")["data"]["dnslb.toml"]
     manifests = render_chart("--set", VALUES_BY_MODE[mode], "--set-literal", f"config={config}")
@@ -83,7 +83,7 @@ def test_default_config_matches_the_plain_manifests() -> None:
 
 def test_helm_finds_nothing_wrong() -> None:
     for election in ELECTIONS:
-        lint_result = helm(
+        lint_result = run_helm(
             "lint", "--strict", "--quiet", str(CHART_DIR), "--set", f"election={election}"
         )
         assert lint_result.returncode == 0, lint_result.stdout
@@ -108,13 +108,13 @@ def test_helm_finds_nothing_wrong() -> None:
     ],
 )
 def test_wrong_values_are_refused(setting: str, expected_error: str) -> None:
-    helm_result = helm("template", "dnslb", str(CHART_DIR), "--set", setting)
+    helm_result = run_helm("template", "dnslb", str(CHART_DIR), "--set", setting)
     assert helm_result.returncode != 0
     assert expected_error in helm_result.stderr
 
 
 IMAGE_DIGEST = f"sha256:{'0a' * 32}"
-SIDECAR = {
+SIDECAR_CONTAINER = {
     "name": "sidecar",
     "image": "r.example.org/s",
     "volumeMounts": [{"name": "more", "mountPath": "/more"}],
@@ -123,8 +123,8 @@ SIDECAR = {
 SPREAD_CONSTRAINT = {"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway"}
 ALL_VALUES: dict[str, Any] = {
     "component": "public",
-    "extraContainers": [SIDECAR],
-    "extraInitContainers": [{**SIDECAR, "name": "init"}],
+    "extraContainers": [SIDECAR_CONTAINER],
+    "extraInitContainers": [{**SIDECAR_CONTAINER, "name": "init"}],
     "dnsPolicy": "None",
     "dnsConfig": {"nameservers": ["192.0.2.53"]},
     "topologySpreadConstraints": [
@@ -189,13 +189,15 @@ def test_every_chart_value_is_in_the_schema_and_tested() -> None:
 
 
 @pytest.mark.parametrize("election", ELECTIONS)
-def test_every_value_takes_effect(kube_namespace: Namespace, election: str, tmp_path: Path) -> None:
+def test_every_value_takes_effect(
+    kube_namespace: KubeNamespace, election: str, tmp_path: Path
+) -> None:
     """Under another name, in which all names must agree."""
     path = tmp_path / "values.yaml"
     values = copy.deepcopy({"election": election, **ALL_VALUES})
     values["agents"]["enabled"] = election == "raft"
     path.write_text(yaml.safe_dump(values))
-    helm_result = helm(
+    helm_result = run_helm(
         "template", "east", str(CHART_DIR), "--values", str(path), "--namespace", "n"
     )
     assert helm_result.returncode == 0, helm_result.stderr
@@ -217,7 +219,7 @@ def test_every_value_takes_effect(kube_namespace: Namespace, election: str, tmp_
     assert pod.container["env"][-1] == {"name": "AUTODNS_USERNAME", "value": "u"}
     for key in PASS_THROUGH_KEYS:
         assert pod.spec[key] == ALL_VALUES[key]
-    assert pod.spec["containers"][1:] == [SIDECAR]
+    assert pod.spec["containers"][1:] == [SIDECAR_CONTAINER]
     assert pod.spec["initContainers"] == ALL_VALUES["extraInitContainers"]
     spread_selectors = [
         constraint["labelSelector"] for constraint in pod.spec["topologySpreadConstraints"]
@@ -238,13 +240,13 @@ def test_every_value_takes_effect(kube_namespace: Namespace, election: str, tmp_
     if election == "raft":
         assert pod.mounts["/etc/dnslb/tls"][1]["secret"]["secretName"] == "t"
         assert chart_workload["spec"]["serviceName"] in names
-        address = pod.environ({})["RAFT_ADDRESS"]
+        address = pod.build_environ({})["RAFT_ADDRESS"]
         assert address == f"east-dnslb-0.{chart_workload['spec']['serviceName']}:3648"
         (claim,) = chart_workload["spec"]["volumeClaimTemplates"]
         assert claim["spec"]["storageClassName"] == "fast"
         assert find_manifest(objects, "Service", "agents")["spec"]["type"] == "LoadBalancer"
     else:
-        assert pod.environ({})["K8S_LOCK_NAME"] == "lock"
+        assert pod.build_environ({})["K8S_LOCK_NAME"] == "lock"
         lock_names = {
             name
             for rule in find_manifest(objects, "Role")["rules"]
@@ -309,7 +311,9 @@ def test_service_monitor_and_prometheus_rule_are_rendered() -> None:
 
 def test_a_lock_may_have_dots() -> None:
     manifests = render_chart("--set", "election=k8s,k8s.lockName=dnslb.eu-1")
-    assert Pod(find_workload(manifests), "dnslb-a").environ({})["K8S_LOCK_NAME"] == "dnslb.eu-1"
+    assert (
+        Pod(find_workload(manifests), "dnslb-a").build_environ({})["K8S_LOCK_NAME"] == "dnslb.eu-1"
+    )
 
 
 def test_extra_args_reach_the_daemon() -> None:
@@ -323,7 +327,7 @@ def test_extra_args_reach_the_daemon() -> None:
 
 @pytest.mark.parametrize("election", ELECTIONS)
 def test_host_network_keeps_cluster_dns_and_needs_no_spare_node(
-    kube_namespace: Namespace, election: str
+    kube_namespace: KubeNamespace, election: str
 ) -> None:
     manifest = find_workload(render_chart("--set", f"election={election},hostNetwork=true"))
     response = dry_run_apply(kube_namespace, manifest)
@@ -335,7 +339,7 @@ def test_host_network_keeps_cluster_dns_and_needs_no_spare_node(
         assert spec["strategy"]["rollingUpdate"] == {"maxSurge": 0, "maxUnavailable": 1}
 
 
-def test_replicas_rbac_and_spread_can_be_turned_off(kube_namespace: Namespace) -> None:
+def test_replicas_rbac_and_spread_can_be_turned_off(kube_namespace: KubeNamespace) -> None:
     overrides = ("election=k8s,replicaCount=0,rbac.create=false", "topologySpreadConstraints=[]")
     manifests = render_chart("--set", overrides[0], "--set-json", overrides[1])
     assert_accepted(kube_namespace, manifests)
@@ -345,11 +349,11 @@ def test_replicas_rbac_and_spread_can_be_turned_off(kube_namespace: Namespace) -
     assert kinds & {"Role", "RoleBinding", "ServiceAccount"} == {"ServiceAccount"}
 
 
-def test_values_that_look_like_other_yaml_stay_strings(kube_namespace: Namespace) -> None:
+def test_values_that_look_like_other_yaml_stay_strings(kube_namespace: KubeNamespace) -> None:
     config = "  # indented\nowner-id = 'example'\n"
     flags = ("--set-string", "election=k8s,k8s.lockName=1", "--set-literal", f"config={config}")
     manifests = parse_manifests(
-        helm("template", "2026", str(CHART_DIR), "--namespace", "53", *flags).stdout
+        run_helm("template", "2026", str(CHART_DIR), "--namespace", "53", *flags).stdout
     )
     assert {manifest["metadata"]["namespace"] for manifest in manifests} == {"53"}
     assert find_manifest(manifests, "ConfigMap")["data"]["dnslb.toml"] == config

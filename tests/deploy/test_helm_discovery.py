@@ -11,17 +11,17 @@ import trio
 from dnslb.config.tables.kubernetes_source import parse_url
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
-from tests.deploy.manifests import CHART_DIR, find_workload, helm, parse_manifests, render_chart
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.deploy.manifests import CHART_DIR, find_workload, parse_manifests, render_chart, run_helm
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.kubernetes.kube_objects import (
     GATEWAY_GROUP,
     RBAC_PATH,
-    Nodes,
+    NodeManager,
     create_object,
     set_addresses,
 )
 
-RESOURCES = ("services", "ingresses", "gateways")
+RESOURCE_TYPES = ("services", "ingresses", "gateways")
 API_GROUP_BY_RESOURCE = {
     "ingresses": "networking.k8s.io",
     "httproutes": GATEWAY_GROUP,
@@ -29,10 +29,10 @@ API_GROUP_BY_RESOURCE = {
 }
 
 
-def grant_access(kube_namespace: Namespace, values: dict[str, object]) -> None:
+def grant_access(kube_namespace: KubeNamespace, values: dict[str, object]) -> None:
     """Create the account and the roles that the chart renders for these ``discovery`` values."""
     flags = ("--namespace", kube_namespace.name, "--set-json", f"discovery={json.dumps(values)}")
-    objects = parse_manifests(helm("template", "dnslb", str(CHART_DIR), *flags).stdout)
+    objects = parse_manifests(run_helm("template", "dnslb", str(CHART_DIR), *flags).stdout)
     assert (
         find_workload(objects)["spec"]["template"]["spec"]["automountServiceAccountToken"] is True
     )
@@ -48,11 +48,14 @@ def grant_access(kube_namespace: Namespace, values: dict[str, object]) -> None:
 
 
 def test_rules_of_the_chart_allow_reading_only_the_listed_objects(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     grant_access(
         kube_namespace,
-        {"nodes": True, **{resource: [f"{kube_namespace.name}/front"] for resource in RESOURCES}},
+        {
+            "nodes": True,
+            **{resource: [f"{kube_namespace.name}/front"] for resource in RESOURCE_TYPES},
+        },
     )
     kube_namespace.wait_allowed({"namespace": "", "resource": "nodes", "verb": "watch"})
     kube_namespace.wait_allowed({"resource": "services", "name": "front", "verb": "watch"})
@@ -65,10 +68,10 @@ def test_rules_of_the_chart_allow_reading_only_the_listed_objects(
         trio.run(watch.read_once)
         return watch
 
-    nodes = Nodes(kube_namespace)
+    nodes = NodeManager(kube_namespace)
     nodes.add(1)
     assert read_source(nodes.url).problem is None
-    for resource in RESOURCES:
+    for resource in RESOURCE_TYPES:
         create_object(kube_namespace, resource, "front")
         set_addresses(kube_namespace, resource, "front", "192.0.2.1")
         assert read_source(f"k8s://{kube_namespace.name}/{resource}/front").problem is None
@@ -80,7 +83,7 @@ def test_rules_of_the_chart_allow_reading_only_the_listed_objects(
 @pytest.mark.parametrize("is_cluster_wide", [False, True], ids=["one namespace", "all"])
 @pytest.mark.parametrize("resource", ["ingresses", "httproutes"])
 def test_source_of_names_gets_only_the_access_that_it_needs(
-    kube_namespace: Namespace, resource: str, is_cluster_wide: bool
+    kube_namespace: KubeNamespace, resource: str, is_cluster_wide: bool
 ) -> None:
     grant_access(kube_namespace, {resource: ["*" if is_cluster_wide else kube_namespace.name]})
     required_access = {
@@ -119,7 +122,7 @@ def test_ingresses_of_one_namespace_need_no_cluster_role() -> None:
 
 @pytest.mark.parametrize("setting", ["ingresses={*/front}", "httproutes={a/b}", "gateways={*}"])
 def test_entry_that_matches_no_source_is_refused(setting: str) -> None:
-    helm_result = helm("template", "dnslb", str(CHART_DIR), "--set", f"discovery.{setting}")
+    helm_result = run_helm("template", "dnslb", str(CHART_DIR), "--set", f"discovery.{setting}")
     assert helm_result.returncode != 0
     assert f"/discovery/{setting.partition('=')[0]}" in helm_result.stderr
 

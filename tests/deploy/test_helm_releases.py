@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.deploy.manifests import CHART_DIR, Pod
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 
 RELEASED_CHARTS_DIR = Path(__file__).with_name("charts")
 """The charts of earlier releases, made by `helm package`."""
@@ -18,14 +18,14 @@ WORKLOAD_KIND_BY_ELECTION = {"raft": "StatefulSet", "k8s": "Deployment"}
 
 
 @pytest.fixture(autouse=True)
-def _prerequisites(kube_namespace: Namespace) -> None:
+def _prerequisites(kube_namespace: KubeNamespace) -> None:
     """Create the guide's Secrets, and the ConfigMap that a controller puts in every namespace."""
     kube_namespace.create("ConfigMap", "kube-root-ca.crt")
     for name in ("dnslb-provider", "dnslb-tls"):
         kube_namespace.create("Secret", name)
 
 
-def deploy(kube_namespace: Namespace, *arguments: str, chart: Path = CHART_DIR) -> str:
+def deploy_chart(kube_namespace: KubeNamespace, *arguments: str, chart: Path = CHART_DIR) -> str:
     """Install or upgrade the release "dnslb", and return what Helm printed."""
     helm_result = kube_namespace.run(
         "helm", "upgrade", "--install", "dnslb", str(chart), *arguments
@@ -35,7 +35,7 @@ def deploy(kube_namespace: Namespace, *arguments: str, chart: Path = CHART_DIR) 
     return helm_result.stdout
 
 
-def deploy_error(kube_namespace: Namespace, *arguments: str) -> str:
+def deploy_expecting_error(kube_namespace: KubeNamespace, *arguments: str) -> str:
     helm_result = kube_namespace.run(
         "helm", "upgrade", "--install", "dnslb", str(CHART_DIR), *arguments
     )
@@ -58,7 +58,7 @@ def write_parent_chart(directory: Path, *dependencies: dict[str, str]) -> Path:
     return directory
 
 
-def create_volume_claim(kube_namespace: Namespace, pod: str) -> None:
+def create_volume_claim(kube_namespace: KubeNamespace, pod: str) -> None:
     """Create a member's claim as the StatefulSet controller does."""
     labels = kube_namespace.get("StatefulSet", "dnslb")["spec"]["selector"]["matchLabels"]
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
@@ -72,15 +72,15 @@ def create_volume_claim(kube_namespace: Namespace, pod: str) -> None:
 )
 @pytest.mark.parametrize("chart_version", [pytest.param("0.3.0", marks=pytest.mark.long), "0.4.0"])
 def test_upgrade_from_the_previous_chart_keeps_the_workload(
-    kube_namespace: Namespace, election: str, reuse_flag: str, chart_version: str
+    kube_namespace: KubeNamespace, election: str, reuse_flag: str, chart_version: str
 ) -> None:
     """With --reuse-values, the defaults of values that were added since are not set."""
     values = f"election={election},replicas=5,nameOverride=dns,commonLabels.team=a,image.tag=t"
-    deploy(
+    deploy_chart(
         kube_namespace, "--set", values, chart=RELEASED_CHARTS_DIR / f"dnslb-{chart_version}.tgz"
     )
     old_workload = kube_namespace.get(WORKLOAD_KIND_BY_ELECTION[election], "dnslb")
-    deploy(kube_namespace, reuse_flag)
+    deploy_chart(kube_namespace, reuse_flag)
     new_workload = kube_namespace.get(WORKLOAD_KIND_BY_ELECTION[election], "dnslb")
     assert (new_workload["metadata"]["uid"], new_workload["spec"]) == (
         old_workload["metadata"]["uid"],
@@ -90,44 +90,47 @@ def test_upgrade_from_the_previous_chart_keeps_the_workload(
 
 
 def test_upgrade_keeps_a_variable_that_the_previous_chart_rendered_twice(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     """Only client-side apply accepted that; it is what Helm 3 always uses."""
     has_flag = "--server-side" in kube_namespace.run("helm", "upgrade", "--help").stdout
     flags = ("--set-json", 'extraEnv=[{"name": "LISTEN", "value": "::"}]')
-    deploy(
+    deploy_chart(
         kube_namespace,
         *flags,
         *["--server-side=false"] * has_flag,
         chart=RELEASED_CHARTS_DIR / "dnslb-0.3.0.tgz",
     )
-    deploy(kube_namespace, *flags)
-    assert Pod(kube_namespace.get("StatefulSet", "dnslb"), "dnslb-0").environ({})["LISTEN"] == "::"
+    deploy_chart(kube_namespace, *flags)
+    assert (
+        Pod(kube_namespace.get("StatefulSet", "dnslb"), "dnslb-0").build_environ({})["LISTEN"]
+        == "::"
+    )
 
 
 def test_chart_version_with_build_metadata_installs(
-    kube_namespace: Namespace, tmp_path: Path
+    kube_namespace: KubeNamespace, tmp_path: Path
 ) -> None:
     """Flux appends the revision. This one is so long that the label is cut after a dot."""
     chart_dir = shutil.copytree(CHART_DIR, tmp_path / "chart")
     version = f"1.2.3+{'a' * 50}.b"
     text = (chart_dir / "Chart.yaml").read_text()
     (chart_dir / "Chart.yaml").write_text(re.sub(r"(?m)^version: .*", f"version: {version}", text))
-    deploy(kube_namespace, chart=chart_dir)
+    deploy_chart(kube_namespace, chart=chart_dir)
     labels = kube_namespace.get("StatefulSet", "dnslb")["metadata"]["labels"]
     assert labels["helm.sh/chart"] == f"dnslb-1.2.3_{'a' * 50}"
 
 
-def test_extra_env_replaces_the_charts_variables(kube_namespace: Namespace) -> None:
+def test_extra_env_replaces_the_charts_variables(kube_namespace: KubeNamespace) -> None:
     extra_env = [
         {"name": "ANY", "value": "::"},
         {"name": "LISTEN", "value": "$(ANY)"},
         {"name": "RAFT_LISTEN", "value": "[::]:3648"},
         {"name": "POD_NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}},
     ]
-    deploy(kube_namespace, "--set-json", f"extraEnv={json.dumps(extra_env)}")
+    deploy_chart(kube_namespace, "--set-json", f"extraEnv={json.dumps(extra_env)}")
     pod = Pod(kube_namespace.get("StatefulSet", "dnslb"), "dnslb-0")
-    environ = pod.environ({})
+    environ = pod.build_environ({})
     names = [variable["name"] for variable in pod.container["env"]]
     assert len(names) == len(set(names))
     assert (environ["LISTEN"], environ["RAFT_LISTEN"]) == ("::", "[::]:3648")
@@ -135,21 +138,25 @@ def test_extra_env_replaces_the_charts_variables(kube_namespace: Namespace) -> N
 
 
 def test_dependency_enabled_by_an_upgrade_bootstraps(
-    kube_namespace: Namespace, tmp_path: Path
+    kube_namespace: KubeNamespace, tmp_path: Path
 ) -> None:
     parent_chart_dir = write_parent_chart(tmp_path, {"condition": "dnslb.enabled"})
-    deploy(kube_namespace, "--set", "dnslb.enabled=false,global.region=eu", chart=parent_chart_dir)
+    deploy_chart(
+        kube_namespace, "--set", "dnslb.enabled=false,global.region=eu", chart=parent_chart_dir
+    )
     assert kube_namespace.get("StatefulSet", "dnslb") is None
-    deploy(kube_namespace, "--set", "dnslb.enabled=true,global.region=eu", chart=parent_chart_dir)
+    deploy_chart(
+        kube_namespace, "--set", "dnslb.enabled=true,global.region=eu", chart=parent_chart_dir
+    )
     assert kube_namespace.get("StatefulSet", "dnslb")["spec"]["replicas"] == 3
     assert kube_namespace.get("ConfigMap", "dnslb-founder")["data"]["pod"] == "dnslb-0"
 
 
 def test_aliases_with_components_select_only_their_own_pods(
-    kube_namespace: Namespace, tmp_path: Path
+    kube_namespace: KubeNamespace, tmp_path: Path
 ) -> None:
     parent_chart_dir = write_parent_chart(tmp_path, {"alias": "internalZones"}, {"alias": "public"})
-    deploy(
+    deploy_chart(
         kube_namespace,
         "--set",
         "internalZones.component=a,public.component=b",
@@ -171,44 +178,51 @@ def test_aliases_with_components_select_only_their_own_pods(
 
 
 @pytest.mark.slow
-def test_scaling_up_from_zero_bootstraps_only_without_volumes(kube_namespace: Namespace) -> None:
-    notes = deploy(kube_namespace, "--set", "replicaCount=0")
+def test_scaling_up_from_zero_bootstraps_only_without_volumes(
+    kube_namespace: KubeNamespace,
+) -> None:
+    notes = deploy_chart(kube_namespace, "--set", "replicaCount=0")
     assert kube_namespace.get("StatefulSet", "dnslb")["spec"]["replicas"] == 0
     assert "has no replicas" in notes
     kube_namespace.delete("ConfigMap", "dnslb-founder")
-    deploy(kube_namespace, "--set", "replicaCount=3")
+    deploy_chart(kube_namespace, "--set", "replicaCount=3")
     assert kube_namespace.get("ConfigMap", "dnslb-founder") is not None
 
     create_volume_claim(kube_namespace, "dnslb-2")
     kube_namespace.delete("ConfigMap", "dnslb-founder")
-    deploy(kube_namespace, "--set", "replicas=0")
+    deploy_chart(kube_namespace, "--set", "replicas=0")
     assert kube_namespace.get("StatefulSet", "dnslb")["spec"]["replicas"] == 0
-    deploy(kube_namespace, "--set", "replicas=3")
+    deploy_chart(kube_namespace, "--set", "replicas=3")
     assert kube_namespace.get("ConfigMap", "dnslb-founder") is None
-    deploy(kube_namespace, "--set", "fullnameOverride=renamed")
+    deploy_chart(kube_namespace, "--set", "fullnameOverride=renamed")
     assert kube_namespace.get("ConfigMap", "renamed-founder") is None
 
 
 @pytest.mark.parametrize("secret_name", ["dnslb-provider", "dnslb-tls"])
 def test_installation_without_a_secret_is_refused(
-    kube_namespace: Namespace, secret_name: str
+    kube_namespace: KubeNamespace, secret_name: str
 ) -> None:
     """The pods would wait for it, and report that only in their events."""
     kube_namespace.delete("Secret", secret_name)
-    assert f"Secret {secret_name} not found in namespace {kube_namespace.name}" in deploy_error(
-        kube_namespace
+    assert (
+        f"Secret {secret_name} not found in namespace {kube_namespace.name}"
+        in deploy_expecting_error(kube_namespace)
     )
 
 
-def test_bootstrap_configmap_created_by_hand_is_left_unchanged(kube_namespace: Namespace) -> None:
+def test_bootstrap_configmap_created_by_hand_is_left_unchanged(
+    kube_namespace: KubeNamespace,
+) -> None:
     config_map = kube_namespace.create("ConfigMap", "dnslb-founder", data={"pod": "dnslb-1"})
-    deploy(kube_namespace)
+    deploy_chart(kube_namespace)
     assert kube_namespace.get("ConfigMap", "dnslb-founder") == config_map
 
 
-def test_upgrade_refuses_another_volume_size(kube_namespace: Namespace) -> None:
-    deploy(kube_namespace)
-    deploy(kube_namespace, "--set", "raft.storage.size=1024Mi")
-    assert "from 1Gi to 2Gi" in deploy_error(kube_namespace, "--set", "raft.storage.size=2Gi")
+def test_upgrade_refuses_another_volume_size(kube_namespace: KubeNamespace) -> None:
+    deploy_chart(kube_namespace)
+    deploy_chart(kube_namespace, "--set", "raft.storage.size=1024Mi")
+    assert "from 1Gi to 2Gi" in deploy_expecting_error(
+        kube_namespace, "--set", "raft.storage.size=2Gi"
+    )
     kube_namespace.delete("StatefulSet", "dnslb")
-    deploy(kube_namespace, "--set", "raft.storage.size=2Gi")
+    deploy_chart(kube_namespace, "--set", "raft.storage.size=2Gi")

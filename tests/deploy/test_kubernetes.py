@@ -13,8 +13,8 @@ from dnslb.config.load import load_config
 from dnslb.daemon.process import EXIT_TIMEOUT_S
 from tests.deploy.admission import assert_accepted, dry_run_apply
 from tests.deploy.manifests import (
+    DEPLOYMENT_MODES,
     MANIFESTS_DIR,
-    MODES,
     Manifest,
     Pod,
     find_manifest,
@@ -22,30 +22,30 @@ from tests.deploy.manifests import (
     parse_manifests,
     render_kustomize,
 )
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 
 
-@pytest.fixture(params=MODES)
+@pytest.fixture(params=DEPLOYMENT_MODES)
 def manifests(request: pytest.FixtureRequest) -> list[Manifest]:
     return render_kustomize(request.param)
 
 
 def test_api_server_accepts_the_manifests(
-    kube_namespace: Namespace, manifests: list[Manifest]
+    kube_namespace: KubeNamespace, manifests: list[Manifest]
 ) -> None:
     assert {"Service", "ConfigMap"} <= {manifest["kind"] for manifest in manifests}
     assert_accepted(kube_namespace, manifests)
 
 
-def test_example_secrets_are_valid_and_hold_placeholders(kube_namespace: Namespace) -> None:
+def test_example_secrets_are_valid_and_hold_placeholders(kube_namespace: KubeNamespace) -> None:
     secrets = parse_manifests((MANIFESTS_DIR / "secrets.example.yaml").read_text())
     assert_accepted(kube_namespace, secrets)
     assert all("PUT" in value for secret in secrets for value in secret["stringData"].values())
 
 
-@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("mode", DEPLOYMENT_MODES)
 def test_api_server_accepts_each_manifest_file_on_its_own(
-    kube_namespace: Namespace, mode: str
+    kube_namespace: KubeNamespace, mode: str
 ) -> None:
     """Files that are only overlays are excluded."""
     directory = MANIFESTS_DIR / mode
@@ -62,7 +62,7 @@ def test_api_server_accepts_each_manifest_file_on_its_own(
 
 
 def test_admission_check_fails_for_unknown_fields_and_unrestricted_pods(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     bad_workload = copy.deepcopy(find_workload(render_kustomize("raft")))
     assert (
@@ -152,7 +152,7 @@ def test_role_grants_only_the_required_permissions() -> None:
     assert Pod(find_workload(raft_objects), "dnslb-0").spec["automountServiceAccountToken"] is False
 
 
-def test_role_allows_the_lease_and_the_configmap_only(kube_namespace: Namespace) -> None:
+def test_role_allows_the_lease_and_the_configmap_only(kube_namespace: KubeNamespace) -> None:
     for manifest in render_kustomize("lease"):
         if manifest["kind"] in ("ServiceAccount", "Role", "RoleBinding"):
             fields = json.loads(json.dumps(manifest).replace('"dns"', f'"{kube_namespace.name}"'))
@@ -211,7 +211,7 @@ def test_pod_bootstraps_only_when_the_founder_configmap_allows_it(
     assert flags == ["-raft-bootstrap"] * should_bootstrap
 
 
-@pytest.mark.parametrize("mode", [*MODES, "autodns"])
+@pytest.mark.parametrize("mode", [*DEPLOYMENT_MODES, "autodns"])
 def test_example_configurations_load_in_their_pods(mode: str, tmp_path: Path) -> None:
     """They use their pods' variables, with files at the paths that those name."""
     example_path = MANIFESTS_DIR / (f"{mode}.toml" if mode == "autodns" else f"{mode}/dnslb.toml")
@@ -224,7 +224,7 @@ def test_example_configurations_load_in_their_pods(mode: str, tmp_path: Path) ->
         example_path.read_text().replace("/etc/dnslb", str(tmp_path))
     )
     pod = Pod(find_workload(render_kustomize("raft" if mode == "autodns" else mode)), "dnslb-0")
-    environ = {n: v.replace("/etc/dnslb", str(tmp_path)) for n, v in pod.environ({}).items()}
+    environ = {n: v.replace("/etc/dnslb", str(tmp_path)) for n, v in pod.build_environ({}).items()}
     config = load_config([], environ)
     assert (config.instance_id, config.owner_id) == ("dnslb-0", "example")
     assert (config.listen, config.port) == ("0.0.0.0", pod.probe_target("readinessProbe")[0])

@@ -42,25 +42,25 @@ LABELS_BY_EXTERNAL_METRIC = {
 # These exist only with their subject: a cluster, a lag, a failure, no server to query.
 CONDITIONAL_METRICS = frozenset({"dnslb_term"})
 
-Query = tuple[str, str]
+NamedQuery = tuple[str, str]
 _STRING_PATTERN = re.compile(r'"(?:[^"\\]|\\.)*"')
 _SELECTOR_PATTERN = re.compile(r"\b([a-z_][a-z0-9_:]*|ALERTS)\b\s*(\{[^}]*\})?(?!\s*\()")
 _GROUPING_PATTERN = re.compile(r"\b(?:by|on|without|ignoring)\s*\(([^)]*)\)")
-_LABEL_ARGUMENTS = re.compile(r',\s*"(\w+)"(, "[^"]*"){3}\)')  # of label_replace and label_join
+_LABEL_ARGUMENTS_RE = re.compile(r',\s*"(\w+)"(, "[^"]*"){3}\)')  # of label_replace and label_join
 _PROMQL_KEYWORDS = frozenset({"and", "or", "unless", "bool", "offset"})
 
 
-def all_rules() -> list[dict[str, Any]]:
+def load_rules() -> list[dict[str, Any]]:
     (group,) = yaml.safe_load(RULES_FILE.read_text())["groups"]
     return list(group["rules"])
 
 
-def alerting_rules() -> list[dict[str, Any]]:
+def load_alerting_rules() -> list[dict[str, Any]]:
     """Return the alerting rules."""
-    return [rule for rule in all_rules() if "alert" in rule]
+    return [rule for rule in load_rules() if "alert" in rule]
 
 
-def panels() -> list[dict[str, Any]]:
+def load_dashboard_panels() -> list[dict[str, Any]]:
     return [
         panel
         for panel in json.loads(DASHBOARD_FILE.read_text())["panels"]
@@ -68,10 +68,10 @@ def panels() -> list[dict[str, Any]]:
     ]
 
 
-def queries() -> Iterator[Query]:
-    for rule in all_rules():
+def iter_promql_queries() -> Iterator[NamedQuery]:
+    for rule in load_rules():
         yield rule.get("alert") or rule["record"], rule["expr"]
-    for panel in panels():
+    for panel in load_dashboard_panels():
         for target in panel["targets"]:
             yield panel["title"], target["expr"]
     for variable in json.loads(DASHBOARD_FILE.read_text())["templating"]["list"]:
@@ -102,8 +102,8 @@ def referenced_names(expr: str) -> tuple[dict[str, set[str]], set[str]]:
     """Return an expression's metrics with their selector labels, and its grouping and matching
     labels.
     """
-    created_labels = {label for label, _ in _LABEL_ARGUMENTS.findall(expr)}
-    expr = _LABEL_ARGUMENTS.sub(")", expr)
+    created_labels = {label for label, _ in _LABEL_ARGUMENTS_RE.findall(expr)}
+    expr = _LABEL_ARGUMENTS_RE.sub(")", expr)
     grouping_labels = {
         label.strip() for clause in _GROUPING_PATTERN.findall(expr) for label in clause.split(",")
     }
@@ -136,7 +136,7 @@ def undefined_names(expr: str) -> set[str]:
 def test_only_metrics_and_labels_that_exist_are_used() -> None:
     assert {
         (query_name, expr): unknown_names
-        for query_name, expr in queries()
+        for query_name, expr in iter_promql_queries()
         if (unknown_names := undefined_names(expr))
     } == {}
 
@@ -167,7 +167,7 @@ def test_running_daemon_exports_the_documented_metrics(tmp_path: Path) -> None:
         harness.close()
     exported_names = {line.split()[2] for line in text.splitlines() if line.startswith("# TYPE ")}
     queried_names = {
-        name for _, expr in queries() for name in referenced_names(expr)[0]
+        name for _, expr in iter_promql_queries() for name in referenced_names(expr)[0]
     } - LABELS_BY_EXTERNAL_METRIC.keys()
     base_names = {re.sub("_(bucket|sum|count)$", "", name) for name in queried_names}
     assert base_names - exported_names <= CONDITIONAL_METRICS
@@ -176,7 +176,7 @@ def test_running_daemon_exports_the_documented_metrics(tmp_path: Path) -> None:
 
 def test_every_alert_runbook_names_a_dnslbctl_command() -> None:
     command_names = {command.name for command in COMMANDS}
-    for rule in alerting_rules():
+    for rule in load_alerting_rules():
         assert rule["labels"]["severity"] in {"critical", "warning"}
         assert set(rule["annotations"]) == {"summary", "description", "runbook", "manual"}
         runbook_commands = re.findall(r"dnslbctl ([a-z-]+)", rule["annotations"]["runbook"])
@@ -186,7 +186,7 @@ def test_every_alert_runbook_names_a_dnslbctl_command() -> None:
 
 def test_every_panel_has_a_description_and_none_overlap() -> None:
     occupied_cells: set[tuple[int, int]] = set()
-    for panel in panels():
+    for panel in load_dashboard_panels():
         assert panel["description"].endswith("."), panel["title"]
         position = panel["gridPos"]
         cells = {
@@ -214,7 +214,7 @@ def run_promtool(*args: str) -> tuple[int, str]:
 
 def test_promtool_accepts_the_rules() -> None:
     exit_code, text = run_promtool("check", "rules", "--lint=all", "--lint-fatal", str(RULES_FILE))
-    assert (exit_code, f"SUCCESS: {len(all_rules())} rules found" in text) == (0, True), text
+    assert (exit_code, f"SUCCESS: {len(load_rules())} rules found" in text) == (0, True), text
 
 
 def test_promtool_accepts_the_scrape_configurations_of_the_guides(tmp_path: Path) -> None:
@@ -229,13 +229,13 @@ def test_promtool_accepts_the_scrape_configurations_of_the_guides(tmp_path: Path
         static_config = discovery_pattern.sub("static_configs: [{targets: [a]}]\n", block)
         (tmp_path / "prometheus.yml").write_text(static_config)
         exit_code, output = run_promtool("check", "config", str(tmp_path / "prometheus.yml"))
-        assert (exit_code, f"{len(all_rules())} rules found" in output) == (0, True), output
+        assert (exit_code, f"{len(load_rules())} rules found" in output) == (0, True), output
 
 
 def test_alert_rules_pass_their_promtool_unit_tests(tmp_path: Path) -> None:
     exit_code, text = run_promtool("test", "rules", str(UNIT_TESTS_FILE))
     assert exit_code == 0, text
-    for rule in alerting_rules():
+    for rule in load_alerting_rules():
         assert re.search(rf"\b{rule['alert']}\b", UNIT_TESTS_FILE.read_text()), rule["alert"]
     # Expected is the whole set, so one that fires too early is found as well.
     tests = yaml.safe_load(UNIT_TESTS_FILE.read_text())
@@ -248,7 +248,7 @@ def test_alert_rules_pass_their_promtool_unit_tests(tmp_path: Path) -> None:
 
 def test_promtool_accepts_the_dashboard_queries(tmp_path: Path) -> None:
     """They are checked as recording rules, with values for Grafana's variables."""
-    exprs = [target["expr"] for panel in panels() for target in panel["targets"]]
+    exprs = [target["expr"] for panel in load_dashboard_panels() for target in panel["targets"]]
     exprs = [re.sub(r"\$(job|lb)\b", "x", expr.replace("$__rate_interval", "5m")) for expr in exprs]
     recording_rules = [{"record": f"r:{i}", "expr": expr} for i, expr in enumerate(exprs)]
     path = tmp_path / "dashboard.yml"
@@ -258,7 +258,7 @@ def test_promtool_accepts_the_dashboard_queries(tmp_path: Path) -> None:
 
 
 def test_every_rule_links_to_a_section_of_the_manual() -> None:
-    for rule in alerting_rules():
+    for rule in load_alerting_rules():
         link = rule["annotations"]["manual"].replace("{{ $labels.kind }}", Kind.OUTAGE)
         page, _, anchor = link.partition("#")
         headings = re.findall(r"^#+ (.*)", (ROOT / page).read_text(), re.MULTILINE)

@@ -15,7 +15,7 @@ from tests.deploy.manifests import find_workload, render_chart
 from tests.system import daemons
 from tests.system.faults.network import NetNamespace
 from tests.system.harness import DaemonHarness, Endpoint
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.kubernetes.kube_objects import set_addresses
 from tests.system.servers.kube_apiserver import KubeApiServer
 from tests.tidy import ROOT
@@ -29,7 +29,7 @@ def _code_blocks(language: str) -> list[str]:
 
 (GRANT_ACCESS_SCRIPT,) = _code_blocks("sh")
 TWO_CLUSTERS_TOML, FILE_SOURCE_TOML, DELETE_AFTER_TOML = _code_blocks("toml")
-INGRESS_YAML, RULES_YAML, HELM_VALUES = _code_blocks("yaml")
+INGRESS_YAML, RBAC_RULES_YAML, HELM_VALUES_YAML = _code_blocks("yaml")
 (NAMES_JSON,) = _code_blocks("json")
 SHOP_NAME = "shop.apps.example.org"
 
@@ -41,7 +41,7 @@ def daemon_harness(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness.close()
 
 
-def _configure(harness: DaemonHarness, table_toml: str) -> None:
+def _write_config(harness: DaemonHarness, table_toml: str) -> None:
     base_config = harness.config.read_text().partition("[lb.")[0]
     harness.config.write_text(
         base_config + table_toml.replace("/etc/dnslb", str(harness.directory))
@@ -50,7 +50,7 @@ def _configure(harness: DaemonHarness, table_toml: str) -> None:
 
 def test_tables_are_valid(daemon_harness: DaemonHarness) -> None:
     (daemon_harness.directory / "names.json").write_text(NAMES_JSON)
-    _configure(daemon_harness, TWO_CLUSTERS_TOML + FILE_SOURCE_TOML + DELETE_AFTER_TOML)
+    _write_config(daemon_harness, TWO_CLUSTERS_TOML + FILE_SOURCE_TOML + DELETE_AFTER_TOML)
     check_result = daemons.run("check", "--offline", "--config", str(daemon_harness.config))
     assert check_result.returncode == 0, check_result
 
@@ -59,7 +59,7 @@ def test_targets_file_declares_its_name(daemon_harness: DaemonHarness) -> None:
     daemon_harness.endpoints.append(endpoint := Endpoint())
     names_json = re.sub(r"192\.0\.2\.\d", f"127.0.0.1:{endpoint.port}", NAMES_JSON)
     (daemon_harness.directory / "names.json").write_text(names_json)
-    _configure(daemon_harness, FILE_SOURCE_TOML)
+    _write_config(daemon_harness, FILE_SOURCE_TOML)
     daemon_harness.start()
     daemon_harness.wait(lambda: daemon_harness.ctl("why", "wiki.vm.example.org").returncode == 0)
     assert re.search(
@@ -68,12 +68,12 @@ def test_targets_file_declares_its_name(daemon_harness: DaemonHarness) -> None:
 
 
 def test_helm_values_grant_the_listed_rules_and_mount_the_kubeconfigs(tmp_path: Path) -> None:
-    (values_file := tmp_path / "values.yaml").write_text(HELM_VALUES)
+    (values_file := tmp_path / "values.yaml").write_text(HELM_VALUES_YAML)
     objects = render_chart("--values", str(values_file))
     granted_rules = [rule for manifest in objects for rule in manifest.get("rules", ())]
     assert sorted(
         granted_rules, key=lambda rule: rule["resources"], reverse=True
-    ) == yaml.safe_load(RULES_YAML)
+    ) == yaml.safe_load(RBAC_RULES_YAML)
     pod_spec = find_workload(objects)["spec"]["template"]["spec"]
     assert "/etc/dnslb/clusters" in [
         mount["mountPath"] for mount in pod_spec["containers"][0]["volumeMounts"]
@@ -101,7 +101,7 @@ def test_name_from_two_clusters_fails_over(daemon_harness: DaemonHarness) -> Non
         ):
             server.wait_ready()
             admin_client = stack.enter_context(server.client(server.admin_token))
-            kube = Namespace(server, admin_client, server.directory)
+            kube = KubeNamespace(server, admin_client, server.directory)
             script = GRANT_ACCESS_SCRIPT.replace("fra.yaml", f"{site}.yaml")
             script += "kubectl create namespace shop\nkubectl apply -f -\n"
             script_result = kube.run(
@@ -112,7 +112,7 @@ def test_name_from_two_clusters_fails_over(daemon_harness: DaemonHarness) -> Non
             set_addresses(kube, "ingresses", "web", address)
             daemon_harness.endpoints.append(ingress_endpoint := Endpoint(NetNamespace(address)))
             table_toml = table_toml.replace("https:443", f"http:{ingress_endpoint.port}", 1)
-        _configure(daemon_harness, table_toml)
+        _write_config(daemon_harness, table_toml)
         script_result = daemons.run("check", "--config", str(daemon_harness.config))
         assert script_result.returncode == 0, script_result
         daemon_harness.start()

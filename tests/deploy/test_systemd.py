@@ -13,12 +13,12 @@ from tests.deploy.conftest import HostFactory
 from tests.deploy.guides import section_commands
 from tests.deploy.hosts import wait_for
 from tests.deploy.systemd_host import GUIDE_PATH, write_certificates
-from tests.deploy.unitfile import DIRECTORY, Unit
+from tests.deploy.unitfile import DIRECTORY, SystemdUnit
 from tests.programs import require_program
 
 UNITS = ("dnslb.service", "dnslb-agent.service")
 DROP_INS = sorted(path.name for path in (DIRECTORY / "dnslb.service.d").iterdir())
-TARGETS = ("sysinit", "basic", "shutdown", "network-online", "time-sync", "multi-user")
+SYSTEMD_TARGETS = ("sysinit", "basic", "shutdown", "network-online", "time-sync", "multi-user")
 # Its own /healthz serves as the healthy endpoint.
 SETUP_SCRIPT = """
 cd docs/deploy/systemd
@@ -60,7 +60,7 @@ def system_root(tmp_path: Path) -> Path:
     require_program("systemd-analyze")
     unit_dir = tmp_path / "etc/systemd/system"
     shutil.copytree(DIRECTORY, unit_dir)
-    for target in TARGETS:
+    for target in SYSTEMD_TARGETS:
         (unit_dir / f"{target}.target").write_text("[Unit]\nDescription=as at home\n")
     for program in ("opt/dnslb/bin/dnslb", "opt/dnslb/bin/dnslbctl"):
         (tmp_path / program).parent.mkdir(parents=True, exist_ok=True)
@@ -119,11 +119,11 @@ def test_sysusers_file_creates_the_dnslb_user(system_root: Path) -> None:
 
 def test_units_have_the_expected_type_timeouts_and_restart_policy() -> None:
     for name in UNITS:
-        unit = Unit.read(name)
-        assert unit.single_value("Type") == "notify"
-        assert 5 < int(unit.single_value("TimeoutStopSec")) <= 15
-        assert int(unit.single_value("WatchdogSec")) >= 10
-        assert unit.single_value("Restart") == "on-failure"
+        unit = SystemdUnit.read(name)
+        assert unit.single_service_value("Type") == "notify"
+        assert 5 < int(unit.single_service_value("TimeoutStopSec")) <= 15
+        assert int(unit.single_service_value("WatchdogSec")) >= 10
+        assert unit.single_service_value("Restart") == "on-failure"
 
 
 def test_every_drop_in_names_flags_and_credentials_that_exist() -> None:
@@ -134,7 +134,7 @@ def test_every_drop_in_names_flags_and_credentials_that_exist() -> None:
     }
     guide_text = GUIDE_PATH.read_text()
     assert [name for name in DROP_INS if f"`{name}`" not in guide_text] == []
-    unit = Unit.read("dnslb.service", *DROP_INS)
+    unit = SystemdUnit.read("dnslb.service", *DROP_INS)
     assert unit.environ.keys() <= known_env_vars
     for name, value in unit.environ.items():
         if unit.credentials_dir in value:

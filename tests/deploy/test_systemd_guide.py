@@ -17,15 +17,15 @@ import pytest
 from tests.deploy.cluster_network import (
     ADDRESSES_BY_MEMBER,
     GUIDE_PATH,
-    NAME_SERVER,
+    NAME_SERVER_IP,
     WEB_IPS,
     cluster_switch,
     web_endpoints,
 )
 from tests.deploy.conftest import HostFactory
-from tests.deploy.guides import ProgramResult, Shell, are_voters, section_commands
-from tests.deploy.hosts import Host, read_command_blocks, wait_for
-from tests.deploy.virtual_network import Switch
+from tests.deploy.guides import ProgramResult, StubbedShell, are_voters, section_commands
+from tests.deploy.hosts import SystemdHost, read_command_blocks, wait_for
+from tests.deploy.virtual_network import VirtualSwitch
 from tests.system.harness import Endpoint
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
 
@@ -37,7 +37,7 @@ HOST_ALIASES = {"ams-1": "fra-3"}
 """Other hosts of the guide → the member on which their commands run here."""
 
 
-def script_succeeds(host: Host, script: str) -> bool:
+def script_succeeds(host: SystemdHost, script: str) -> bool:
     try:
         host.run(script)
     except AssertionError as error:
@@ -50,14 +50,14 @@ class GuideDeployment:
     """The guide's hosts, and the operator's machine."""
 
     def __init__(
-        self, boot_hosts: HostFactory, switch: Switch, dns_setup: BindSetup, directory: Path
+        self, boot_hosts: HostFactory, switch: VirtualSwitch, dns_setup: BindSetup, directory: Path
     ) -> None:
         self.hosts_by_name, self._port = boot_hosts(ADDRESSES_BY_MEMBER), dns_setup.named.port
         for name, address in ADDRESSES_BY_MEMBER.items():
-            switch.connect(self.hosts_by_name[name], address)
+            switch.attach_host(self.hosts_by_name[name], address)
         self._paths_by_remote_file = {"ns1:/etc/bind/dnslb.key": dns_setup.key_file}
         (directory / "admin").mkdir()
-        self.admin = Shell(directory / "admin", {"scp": self._scp}, directory)
+        self.admin = StubbedShell(directory / "admin", {"scp": self._scp}, directory)
 
     def _scp(self, argv: list[str], directory: Path, stdin: str) -> ProgramResult:
         *sources, destination = argv
@@ -74,7 +74,7 @@ class GuideDeployment:
         return ProgramResult()
 
     def run(self, name: str, script: str) -> None:
-        script = script.replace(f'"{NAME_SERVER}"', f'"{NAME_SERVER}:{self._port}"')
+        script = script.replace(f'"{NAME_SERVER_IP}"', f'"{NAME_SERVER_IP}:{self._port}"')
         # On a busy machine heartbeats are late.
         script = script.replace("raft-dir =", 'raft-profile = "wan"\nraft-dir =')
         if name == "admin":
@@ -94,7 +94,7 @@ class GuideDeployment:
         else:
             host.run(script)
 
-    def has_members(self) -> bool:
+    def are_all_members_voters(self) -> bool:
         """Check the members as the upgrade guide describes."""
         return are_voters(
             ADDRESSES_BY_MEMBER, self.hosts_by_name["fra-1"].run("dnslbctl members || true")
@@ -105,12 +105,12 @@ class GuideDeployment:
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_systemd_guide_sets_up_and_upgrades_three_members(
     boot_host: HostFactory,
-    cluster_switch: Switch,
+    cluster_switch: VirtualSwitch,
     web_endpoints: list[Endpoint],
     start_named: StartNamed,
     tmp_path: Path,
 ) -> None:
-    dns_setup = BindSetup(tmp_path, start_named, netns=cluster_switch.netns_at(NAME_SERVER))
+    dns_setup = BindSetup(tmp_path, start_named, netns=cluster_switch.netns_at(NAME_SERVER_IP))
     deployment = GuideDeployment(boot_host, cluster_switch, dns_setup, tmp_path)
     hosts_by_name = deployment.hosts_by_name
     with ThreadPoolExecutor() as pool:
@@ -127,7 +127,7 @@ def test_systemd_guide_sets_up_and_upgrades_three_members(
     for name in ADDRESSES_BY_MEMBER:
         deployment.run(name, install_script)
         deployment.run(name, switch_script)
-        wait_for(deployment.has_members)
+        wait_for(deployment.are_all_members_voters)
     hosts_by_name["fra-3"].run("systemctl is-active dnslb-agent")
     wait_for(lambda: "3 of 3 report" in hosts_by_name["fra-1"].run("dnslbctl status"))
     web_endpoints[0].down()
@@ -138,7 +138,7 @@ def test_systemd_guide_sets_up_and_upgrades_three_members(
     deployment.admin.close()
 
 
-def restore_snapshot(host: Host, members: list[Host]) -> None:
+def restore_snapshot(host: SystemdHost, members: list[SystemdHost]) -> None:
     """Restore a snapshot on one machine, as after the loss of all members."""
     (save_script,) = (
         script for script in section_commands(UPGRADE_GUIDE, "Back up") if "snapshot" in script

@@ -17,14 +17,14 @@ _SPECIFIER_PATTERN = re.compile(r"%(.)")
 
 
 @dataclass(frozen=True)
-class Unit:
+class SystemdUnit:
     """A parsed unit. ``settings`` maps (section, key) to its values, in order."""
 
     name: str
     settings: Mapping[tuple[str, str], list[str]]
 
     @classmethod
-    def read(cls, name: str, *drop_ins: str) -> Unit:
+    def read(cls, name: str, *drop_ins: str) -> SystemdUnit:
         settings: dict[tuple[str, str], list[str]] = {}
         for path in (name, *(f"{name}.d/{drop_in}" for drop_in in drop_ins)):
             for section, key, value in _parse_settings(DIRECTORY / path):
@@ -34,7 +34,7 @@ class Unit:
     def service_values(self, key: str) -> list[str]:
         return [self.expand_specifiers(value) for value in self.settings.get(("Service", key), [])]
 
-    def single_value(self, key: str) -> str:
+    def single_service_value(self, key: str) -> str:
         (value,) = self.service_values(key)
         return value
 

@@ -8,14 +8,14 @@ from __future__ import annotations
 import subprocess
 from http.client import HTTPConnection
 
-from tests.deploy.hosts import Host
-from tests.deploy.sandbox import KILL_WITH_PARENT, Sandbox
+from tests.deploy.hosts import SystemdHost
+from tests.deploy.sandbox import KILL_WITH_PARENT_ARGV, Sandbox
 from tests.system.faults.network import NetNamespace
 
 GATEWAY = "10.1.0.254"
 
 
-class Switch:
+class VirtualSwitch:
     """A bridge. ``addresses`` are its own, at which the test's servers are reachable."""
 
     def __init__(self, *addresses: str) -> None:
@@ -26,7 +26,7 @@ class Switch:
             + "echo up && exec sleep infinity"
         )
         self._netns_process = subprocess.Popen(
-            [*KILL_WITH_PARENT, "unshare", "--net", "sh", "-c", script],
+            [*KILL_WITH_PARENT_ARGV, "unshare", "--net", "sh", "-c", script],
             stdout=subprocess.PIPE,
             text=True,
         )
@@ -43,7 +43,7 @@ class Switch:
         """Return the namespace for servers and sockets at one of the bridge's addresses."""
         return NetNamespace(address, address, self._netns_process.pid)
 
-    def connect(self, host: Sandbox | Host, address: str) -> None:
+    def attach_host(self, host: Sandbox | SystemdHost, address: str) -> None:
         self._link_count += 1
         link = f"v{self._link_count}"
         self._run_in_netns(

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from dnslb.model.election.cluster import ClusterReply
-from tests.dnslbctl.members import CliRunner, Member, running_members
-from tests.doubles.operations import FakeOperations, ep, lb, make_status
+from tests.dnslbctl.members import CliRunner, FakeMember, running_members
+from tests.doubles.operations import FakeOperations, ep, make_lb_view, make_status
 
 
 @pytest.fixture
@@ -19,10 +19,10 @@ def cli(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> C
 
 
 @pytest.fixture
-def plaintext_member(tmp_path: Path) -> Iterator[Member]:
+def plaintext_member(tmp_path: Path) -> Iterator[FakeMember]:
     """A member without TLS, which leads."""
-    status = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
+    status = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")))
     reply = ClusterReply(('id: "fra-1"',), {"id": "fra-1"})
-    member = Member(tmp_path / "p", fake_ops=FakeOperations(status, cluster_reply=reply))
+    member = FakeMember(tmp_path / "p", fake_ops=FakeOperations(status, cluster_reply=reply))
     with running_members(member):
         yield member

@@ -31,7 +31,7 @@ from tests.patience import WAIT_TIMEOUT_S
 
 
 @dataclass
-class Member:
+class FakeMember:
     """A fake member that listens and is addressed at ``host``, with TLS unless ``tls_files``
     is None.
     """
@@ -42,7 +42,7 @@ class Member:
     fake_ops: FakeOperations = field(default_factory=lambda: FakeOperations(make_status()))
     refusals: list[tuple[RejectionReason, PeerIdentity, str]] = field(default_factory=list)
     errors: list[Exception] = field(default_factory=list)
-    frames: list[bytes] = field(default_factory=list)
+    received_raft_prefixes: list[bytes] = field(default_factory=list)
     port: int = 0
 
     @property
@@ -77,7 +77,7 @@ class Member:
         tls_context = server_context(self.tls_files) if self.tls_files else None
         shared_port = SharedPort(
             serve_http=remote_server.serve_stream,
-            serve_other=self._record_frames,
+            serve_other=self._record_raft_prefix,
             get_tls_context=(lambda: tls_context) if tls_context else None,
             on_refused=lambda *refusal: self.refusals.append(refusal),
         )
@@ -92,14 +92,14 @@ class Member:
             for server in (control_server, remote_server, shared_port):
                 server.shutdown()
 
-    async def _record_frames(
+    async def _record_raft_prefix(
         self, stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity
     ) -> None:
-        self.frames.append(received)
+        self.received_raft_prefixes.append(received)
 
 
 @contextmanager
-def running_members(*members: Member) -> Iterator[None]:
+def running_members(*members: FakeMember) -> Iterator[None]:
     for member in members:
         member.start()
     try:
@@ -147,7 +147,7 @@ class CliRunner:
         captured = self._capfd.readouterr()
         return exit_code, captured.out, captured.err
 
-    def ctl_error(self, *args: str) -> tuple[int, str]:
+    def run_ctl_expecting_error(self, *args: str) -> tuple[int, str]:
         exit_code, stdout, stderr = self.ctl(*args)
         assert stdout == ""
         return exit_code, stderr

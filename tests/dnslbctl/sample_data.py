@@ -36,10 +36,10 @@ from tests.doubles.operations import (
     SINGLETON_CLUSTER,
     VERIFIED_ZONE,
     ep,
-    lb,
-    log_entry,
     make_alert,
     make_change,
+    make_lb_view,
+    make_log_entry,
     make_status,
 )
 
@@ -52,8 +52,8 @@ class DaemonSample:
     info: InstanceInfo = field(default_factory=lambda: INSTANCE_INFO)
     cluster: ClusterView = SINGLETON_CLUSTER
     log_entries: tuple[LogEntry, ...] = ()
-    round_trip_s: RoundTripLookup = no_round_trip
-    status_of: HttpStatusLookup = no_http_status
+    get_round_trip_s: RoundTripLookup = no_round_trip
+    get_http_status: HttpStatusLookup = no_http_status
     availability: Sequence[messages.Availability] | None = None
 
 
@@ -63,7 +63,7 @@ def with_site(site: str, endpoint_view: EndpointView) -> EndpointView:
 
 # ------------------------------------------------------------------------------- something is wrong
 
-DRAIN = Override(
+DRAIN_OVERRIDE = Override(
     "www.example.org",
     "tcp://192.0.2.3:80",
     "drain",
@@ -73,7 +73,7 @@ DRAIN = Override(
     NOW_WALL + 3600,
 )
 TROUBLED_STATUS = make_status(
-    lb(
+    make_lb_view(
         "www.example.org",
         ep("tcp://192.0.2.1:80"),
         ep("tcp://192.0.2.2:80", "down", reason="3 of 3 agents say down (connection refused)"),
@@ -81,7 +81,7 @@ TROUBLED_STATUS = make_status(
             "tcp://192.0.2.3:80",
             counts_as="drained",
             published=False,
-            override=DRAIN,
+            override=DRAIN_OVERRIDE,
             reason="drained by kim: kernel; 3 of 3 agents say up",
         ),
         state="degraded",
@@ -90,7 +90,7 @@ TROUBLED_STATUS = make_status(
             Decision(NOW_WALL - 600, ("192.0.2.1", "192.0.2.2"), "verdict", "2 addresses live"),
         ),
     ),
-    lb(
+    make_lb_view(
         "shop.example.org",
         ep("http://[2001:db8::1]:80/ready", "down", published=True, reason="3 of 3 say down"),
         state="down",
@@ -123,7 +123,7 @@ TROUBLED_STATUS = make_status(
         )
     },
     operator=OperatorState(
-        overrides={DRAIN.key: DRAIN},
+        overrides={DRAIN_OVERRIDE.key: DRAIN_OVERRIDE},
         pauses={
             "example.org": Pause("example.org", "provider moves", "lee", NOW_WALL, NOW_WALL + 600)
         },
@@ -156,7 +156,7 @@ _FORCE_UP_OVERRIDE = Override(
 )
 _AUTO_DETECTED_ENDPOINT = ep("tcp://192.0.2.8:80", asks="https://www.example.org/")
 _LBS_WITH_SITES = tuple(
-    lb(
+    make_lb_view(
         f"{name}.example.org",
         with_site("fra", ep("tcp://192.0.2.1:80", override=_SITE_DRAIN, counts_as="drained")),
         with_site(
@@ -231,7 +231,10 @@ SITES_STATUS = make_status(
             for override in (
                 _SITE_DRAIN,
                 _FORCE_UP_OVERRIDE,
-                *(replace(DRAIN, endpoint=f"tcp://192.0.2.{i}:80") for i in range(100, 125)),
+                *(
+                    replace(DRAIN_OVERRIDE, endpoint=f"tcp://192.0.2.{i}:80")
+                    for i in range(100, 125)
+                ),
             )
         }
     ),
@@ -279,7 +282,7 @@ def _follower_sample() -> DaemonSample:
 # ------------------------------------------------------------------------------ a name alone
 
 _FROZEN_STATUS = make_status(
-    lb(
+    make_lb_view(
         "www.example.org",
         ep("tcp://192.0.2.1:80"),
         zone=None,
@@ -288,7 +291,9 @@ _FROZEN_STATUS = make_status(
         frozen="its evaluation failed",
         sentence="its evaluation failed",
     ),
-    lb("new.example.org", ep("tcp://192.0.2.3:80", "unknown"), published=None, state="unknown"),
+    make_lb_view(
+        "new.example.org", ep("tcp://192.0.2.3:80", "unknown"), published=None, state="unknown"
+    ),
     gate="waiting for a full round",
 )
 
@@ -326,14 +331,16 @@ _AVAILABILITY_ROWS = [
 
 _UNREAD_STATUS = make_status(
     *(
-        lb(f"n{i:02}.example.org", ep("tcp://192.0.2.1:80"), state="unknown", published=None)
+        make_lb_view(
+            f"n{i:02}.example.org", ep("tcp://192.0.2.1:80"), state="unknown", published=None
+        )
         for i in range(25)
     )
 )
-_HEALTHY_STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
+_HEALTHY_STATUS = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")))
 _EMPTY_STATUS = make_status(agents=(), zones={}, gate="no full round from a quorum of agents yet")
 
-SAMPLES = {
+DAEMON_SAMPLES = {
     "crowd": DaemonSample(
         sample_data.BUSY_STATUS,
         sample_data.instance_info("raft"),
@@ -351,8 +358,8 @@ SAMPLES = {
         _HEALTHY_STATUS,
         replace(INSTANCE_INFO, is_fenced=True),
         log_entries=(
-            log_entry("www.example.org \x1b[2J is down"),
-            log_entry("two", member="fra-2"),
+            make_log_entry("www.example.org \x1b[2J is down"),
+            make_log_entry("two", member="fra-2"),
         ),
         availability=_AVAILABILITY_ROWS,  # type: ignore[arg-type]
     ),

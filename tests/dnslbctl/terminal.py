@@ -42,7 +42,7 @@ class TerminalSession:
         os.close(slave_fd)
         self.text = ""
 
-    def wait_for(self, text: str, timeout_s: float = 20) -> None:
+    def wait_for_text(self, text: str, timeout_s: float = 20) -> None:
         deadline = time.monotonic() + timeout_s
         while text not in self.text:
             assert time.monotonic() < deadline, f"{text!r} is not in {self.text!r}"

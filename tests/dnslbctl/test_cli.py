@@ -10,7 +10,7 @@ from hypothesis import given, strategies as st
 
 from dnslbctl import cli, help_text
 from dnslbctl.__main__ import main
-from dnslbctl.cli import UsageError, duration_s, parse
+from dnslbctl.cli import UsageError, parse_args, parse_duration_s
 from dnslbctl.client import Failed
 from dnslbctl.command import commands
 
@@ -29,10 +29,10 @@ DOCUMENTED_INVOCATIONS = [
 @pytest.mark.parametrize("line", DOCUMENTED_INVOCATIONS)
 def test_every_documented_invocation_is_parsed(line: str) -> None:
     args = line.split()
-    invocation = parse(args)
+    invocation = parse_args(args)
     assert invocation.command == args[0]
     assert invocation.command in commands.HANDLERS
-    call_with_options = parse(["--json", "--timeout", "5", "--socket=/run/x", "--yes", *args])
+    call_with_options = parse_args(["--json", "--timeout", "5", "--socket=/run/x", "--yes", *args])
     assert call_with_options.arguments == invocation.arguments
     assert call_with_options.options == {
         "--json": "",
@@ -56,10 +56,10 @@ def test_every_command_has_a_handler_and_a_help_entry() -> None:
 @pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda spec: spec.name)
 def test_every_command_has_help(spec: cli.CommandSpec) -> None:
     if spec.name not in cli.DELEGATED_COMMANDS:
-        invocation = parse([spec.name, "--help"])
+        invocation = parse_args([spec.name, "--help"])
         assert (invocation.command, invocation.has("--help")) == (spec.name, True)
-    assert parse(["help", spec.name]).command == spec.name
-    text = help_text.help_for(spec)
+    assert parse_args(["help", spec.name]).command == spec.name
+    text = help_text.command_help(spec)
     assert all(len(line) <= 80 for line in text.splitlines()[1:])
     assert text.startswith("usage: dnslbctl [options] " + spec.name)
     assert all(option.name in text for option in spec.options)
@@ -67,41 +67,43 @@ def test_every_command_has_help(spec: cli.CommandSpec) -> None:
 
 @pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda spec: spec.name)
 def test_help_examples_are_valid_invocations(spec: cli.CommandSpec) -> None:
-    _, _, examples = help_text.help_for(spec).partition("examples:\n")
+    _, _, examples = help_text.command_help(spec).partition("examples:\n")
     for line in examples.splitlines():
-        assert parse(shlex.split(line)[1:]).command == spec.name
+        assert parse_args(shlex.split(line)[1:]).command == spec.name
 
 
 def test_help_and_version_work_without_dashes() -> None:
-    assert parse(["help"]).options == {"--help": ""}
-    assert parse(["version"]).options == {"--version": ""}
+    assert parse_args(["help"]).options == {"--help": ""}
+    assert parse_args(["version"]).options == {"--version": ""}
 
 
 def test_options_may_follow_the_command() -> None:
-    invocation = parse(["drain", "--json", "192.0.2.1", "--lb", "www", "--reason=by hand"])
+    invocation = parse_args(["drain", "--json", "192.0.2.1", "--lb", "www", "--reason=by hand"])
     assert invocation.arguments == ["192.0.2.1"]
     assert invocation.options == {"--json": "", "--lb": "www", "--reason": "by hand"}
 
 
 def test_options_accept_one_or_two_dashes() -> None:
     args = ["-socket", "/run/x", "drain", "-json", "-reason=by hand", "192.0.2.1"]
-    assert parse(args).options == {"--socket": "/run/x", "--json": "", "--reason": "by hand"}
+    assert parse_args(args).options == {"--socket": "/run/x", "--json": "", "--reason": "by hand"}
 
 
 def test_raft_takes_options_only_before_its_command() -> None:
-    invocation = parse(["--json", "raft", "--leader", "multi:///a,b", "apply_log", "--x", "-y"])
+    invocation = parse_args(
+        ["--json", "raft", "--leader", "multi:///a,b", "apply_log", "--x", "-y"]
+    )
     assert invocation.options == {"--json": "", "--leader": "multi:///a,b"}
     assert invocation.arguments == ["apply_log", "--x", "-y"]
 
 
 def test_values_and_arguments_may_begin_with_a_dash() -> None:
-    invocation = parse(["drain", "--reason", "--really", "--", "-x"])
+    invocation = parse_args(["drain", "--reason", "--really", "--", "-x"])
     assert (invocation.arguments, invocation.options["--reason"]) == (["-x"], "--really")
 
 
 def test_no_command_selects_the_console() -> None:
-    assert parse([]).command == ""
-    assert parse(["--json"]).command == ""
+    assert parse_args([]).command == ""
+    assert parse_args(["--json"]).command == ""
 
 
 @pytest.mark.parametrize(
@@ -138,14 +140,14 @@ def test_no_command_selects_the_console() -> None:
 )
 def test_invalid_invocation_gives_a_usage_error(line: str, message: str) -> None:
     with pytest.raises(UsageError) as exc_info:
-        parse(line.split())
+        parse_args(line.split())
     assert message in str(exc_info.value)
 
 
 @given(st.lists(st.sampled_from(["status", "drain", "--for", "--reason", "-f", "x", "=", "--"])))
 def test_parser_raises_only_usage_errors(words: list[str]) -> None:
     try:
-        invocation = parse(words)
+        invocation = parse_args(words)
     except UsageError:
         return
     assert invocation.command in {"", *commands.HANDLERS}
@@ -159,7 +161,7 @@ def test_parser_raises_only_usage_errors(words: list[str]) -> None:
     ],
 )
 def test_valid_durations_are_parsed(text: str, expected_s: float) -> None:
-    assert duration_s(text) == expected_s
+    assert parse_duration_s(text) == expected_s
 
 
 @pytest.mark.parametrize(
@@ -171,7 +173,7 @@ def test_valid_durations_are_parsed(text: str, expected_s: float) -> None:
 )
 def test_invalid_duration_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="invalid duration"):
-        duration_s(text)
+        parse_duration_s(text)
 
 
 @pytest.mark.parametrize(

@@ -18,11 +18,11 @@ from dnslbctl.usage import raft_usage
     ["-o json status", "status -o json", "status -ojson", "status -o=JSON", "status --output json"],
 )
 def test_output_json_equals_the_json_flag(line: str) -> None:
-    assert cli.parse(line.split()).options == {"--json": ""}
+    assert cli.parse_args(line.split()).options == {"--json": ""}
 
 
 def test_output_text_is_the_default() -> None:
-    assert cli.parse(["status", "-o", "text"]).options == {}
+    assert cli.parse_args(["status", "-o", "text"]).options == {}
 
 
 @pytest.mark.parametrize(
@@ -35,12 +35,12 @@ def test_output_text_is_the_default() -> None:
 )
 def test_invalid_output_format_is_a_usage_error(line: str, error: str) -> None:
     with pytest.raises(cli.UsageError, match=error):
-        cli.parse(line.split())
+        cli.parse_args(line.split())
 
 
 def test_y_is_short_for_yes() -> None:
-    assert cli.parse(["-y", "clear", "x"]).has("--yes")
-    assert cli.parse(["clear", "x", "-y"]).has("--yes")
+    assert cli.parse_args(["-y", "clear", "x"]).has("--yes")
+    assert cli.parse_args(["clear", "x", "-y"]).has("--yes")
 
 
 def test_commands_of_dnslb_point_to_dnslb(capsys: pytest.CaptureFixture[str]) -> None:
@@ -66,14 +66,14 @@ def test_mistyped_flag_gives_one_error(
 
 @pytest.mark.parametrize("spec", cli.COMMANDS, ids=lambda spec: spec.name)
 def test_help_has_description_options_and_example(spec: cli.CommandSpec) -> None:
-    _usage, description, *_, examples = help_text.help_for(spec).split("\n\n")
+    _usage, description, *_, examples = help_text.command_help(spec).split("\n\n")
     assert len(description) > len(spec.text) + 20
     assert examples.startswith("examples:\n  dnslbctl ")
 
 
 @pytest.mark.parametrize("command", raft_usage.COMMANDS)
 def test_raft_help_has_a_valid_example(command: str) -> None:
-    args = shlex.split(raft_usage.help_for(command)[-1])
+    args = shlex.split(raft_usage.command_help_lines(command)[-1])
     assert args[:2] == ["dnslbctl", "raft"]
     assert raft_usage.parse_raft_command(args[2:], raft_usage.DNSLBCTL_PREFIX)[0] == command
 

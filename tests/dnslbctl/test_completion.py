@@ -21,7 +21,7 @@ from dnslbctl.client import Client, Reply
 from dnslbctl.completion import candidates_of_kind, complete_words
 from tests.dnslbctl.daemon import Daemon, running_daemon
 from tests.dnslbctl.terminal import child_environ
-from tests.doubles.operations import ep, lb, make_change, make_status
+from tests.doubles.operations import ep, make_change, make_lb_view, make_status
 from tests.patience import WAIT_TIMEOUT_S
 
 DaemonQuery = Callable[[str], Reply]
@@ -30,9 +30,9 @@ FRANKFURT_ENDPOINT = FRANKFURT_ENDPOINT._replace(
     endpoint=replace(FRANKFURT_ENDPOINT.endpoint, site="fra")
 )
 STATUS = make_status(
-    lb("www.example.org", FRANKFURT_ENDPOINT, ep("http://192.0.2.2:8080/ready")),
-    lb("api.example.org", ep("tcp://192.0.2.1:80")),
-    lb("*.example.org", ep("tcp://192.0.2.1:80")),
+    make_lb_view("www.example.org", FRANKFURT_ENDPOINT, ep("http://192.0.2.2:8080/ready")),
+    make_lb_view("api.example.org", ep("tcp://192.0.2.1:80")),
+    make_lb_view("*.example.org", ep("tcp://192.0.2.1:80")),
     changes=(make_change("h1", state="held"), make_change("p1")),
     released_names=("old.example.org",),
 )
@@ -66,7 +66,7 @@ def bash_completions(daemon: Daemon, line: str, cwd: Path | None = None) -> list
     """
     result = subprocess.run(
         ["bash", "-c", bash_script],
-        env=child_environ(DNSLB_SOCKET=str(daemon.path), PATH=search_path(daemon)),
+        env=child_environ(DNSLB_SOCKET=str(daemon.path), PATH=path_env_value(daemon)),
         cwd=cwd,
         capture_output=True,
         text=True,
@@ -77,7 +77,7 @@ def bash_completions(daemon: Daemon, line: str, cwd: Path | None = None) -> list
     return result.stdout.split()
 
 
-def search_path(daemon: Daemon) -> str:
+def path_env_value(daemon: Daemon) -> str:
     return f"{daemon.path.parent}/bin:/usr/bin:/bin"
 
 
@@ -168,7 +168,7 @@ def test_completion_works_in_an_interactive_bash(daemon: Daemon) -> None:
     master_fd, slave_fd = pty.openpty()
     shell = subprocess.Popen(
         ["bash", "--norc", "--noprofile", "-i"],
-        env=child_environ(DNSLB_SOCKET=str(daemon.path), PATH=search_path(daemon), TERM="dumb"),
+        env=child_environ(DNSLB_SOCKET=str(daemon.path), PATH=path_env_value(daemon), TERM="dumb"),
         stdin=slave_fd,
         stdout=slave_fd,
         stderr=slave_fd,

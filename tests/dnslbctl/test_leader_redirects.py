@@ -13,11 +13,11 @@ import pytest
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.election.cluster import ClusterReply, ClusterView
 from dnslbctl import client
-from tests.dnslbctl.members import CliRunner, Member, running_members
-from tests.doubles.operations import FakeOperations, ep, lb, make_status
+from tests.dnslbctl.members import CliRunner, FakeMember, running_members
+from tests.doubles.operations import FakeOperations, ep, make_lb_view, make_status
 from tests.patience import WAIT_TIMEOUT_S
 
-STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
+STATUS = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")))
 LEADER_REPLY = ClusterReply(('id: "fra-1"',), {"id": "fra-1"})
 
 
@@ -26,8 +26,8 @@ def follower_view(leader_address: str | None) -> ClusterView:
 
 
 @pytest.fixture
-def three_members(tmp_path: Path) -> Iterator[list[Member]]:
-    members = [Member(tmp_path / name, fake_ops=FakeOperations(STATUS)) for name in "abc"]
+def three_members(tmp_path: Path) -> Iterator[list[FakeMember]]:
+    members = [FakeMember(tmp_path / name, fake_ops=FakeOperations(STATUS)) for name in "abc"]
     with running_members(*members):
         for member in members:
             member.fake_ops.members = ClusterView("leader", 1, ("c", members[2].address), ())
@@ -36,11 +36,11 @@ def three_members(tmp_path: Path) -> Iterator[list[Member]]:
         yield members
 
 
-def multi_address(members: list[Member]) -> str:
+def multi_address(members: list[FakeMember]) -> str:
     return "multi:///" + ",".join(member.address for member in members)
 
 
-def test_the_leader_is_found_among_members(three_members: list[Member], cli: CliRunner) -> None:
+def test_the_leader_is_found_among_members(three_members: list[FakeMember], cli: CliRunner) -> None:
     assert cli.ctl("--leader", multi_address(three_members), "sync") == (0, "done\n", "")
     # It need not be in the list, and the others need not be there.
     args = ["--leader", f"multi:///127.0.0.1:1,{three_members[0].address}", "sync"]
@@ -65,7 +65,7 @@ class SleepDrivenClock:
 
 
 def test_no_leader_within_the_timeout_exits_with_4(
-    three_members: list[Member], cli: CliRunner, monkeypatch: pytest.MonkeyPatch
+    three_members: list[FakeMember], cli: CliRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock = SleepDrivenClock()
     monkeypatch.setattr(client, "time", clock)
@@ -73,7 +73,7 @@ def test_no_leader_within_the_timeout_exits_with_4(
     member_a, b, c = three_members
     member_a.fake_ops.members, b.fake_ops.members = follower_view(None), follower_view(c.address)
     c.fake_ops.members = follower_view(b.address)
-    exit_code, stderr = cli.ctl_error(
+    exit_code, stderr = cli.run_ctl_expecting_error(
         "--timeout", "60", "--leader", multi_address(three_members), "sync"
     )
     assert exit_code == 4
@@ -88,7 +88,7 @@ def test_no_leader_within_the_timeout_exits_with_4(
 
 def test_all_members_unreachable_lists_each_error_and_exits_with_3(cli: CliRunner) -> None:
     args = ["--leader", "multi:///127.0.0.1:1,127.0.0.1:2", "status"]
-    exit_code, stderr = cli.ctl_error(*args)
+    exit_code, stderr = cli.run_ctl_expecting_error(*args)
     assert exit_code == 3
     *lines, last_line = stderr.splitlines()
     assert lines == [
@@ -100,7 +100,7 @@ def test_all_members_unreachable_lists_each_error_and_exits_with_3(cli: CliRunne
     assert "kubectl exec" in last_line
 
 
-def test_not_leader_redirects_are_followed(three_members: list[Member], cli: CliRunner) -> None:
+def test_not_leader_redirects_are_followed(three_members: list[FakeMember], cli: CliRunner) -> None:
     member_a, member_b, member_c = three_members
     member_a.fake_ops.cluster_reply = NotLeader("b", member_b.address)
     member_b.fake_ops.cluster_reply = NotLeader("c", member_c.address)
@@ -113,22 +113,24 @@ def test_not_leader_redirects_are_followed(three_members: list[Member], cli: Cli
     assert [len(member.fake_ops.cluster_commands) for member in three_members] == [1, 1, 1]
 
 
-def test_redirect_loop_is_aborted(three_members: list[Member], cli: CliRunner) -> None:
+def test_redirect_loop_is_aborted(three_members: list[FakeMember], cli: CliRunner) -> None:
     member_a, member_b, _ = three_members
     member_a.fake_ops.cluster_reply = NotLeader("b", member_b.address)
     member_b.fake_ops.cluster_reply = NotLeader("a", member_a.address)
-    exit_code, stderr = cli.ctl_error("--address", member_a.address, "raft", "verify_leader")
+    exit_code, stderr = cli.run_ctl_expecting_error(
+        "--address", member_a.address, "raft", "verify_leader"
+    )
     assert exit_code == 4
     assert "the members disagree on the leader" in stderr
     assert len(member_a.fake_ops.cluster_commands) + len(member_b.fake_ops.cluster_commands) == 4
 
 
 def test_follower_queried_by_socket_names_the_leader(
-    three_members: list[Member], cli: CliRunner
+    three_members: list[FakeMember], cli: CliRunner
 ) -> None:
     member_a, _, member_c = three_members
     member_a.fake_ops.cluster_reply = NotLeader("c", member_c.address)
-    exit_code, stderr = cli.ctl_error(
+    exit_code, stderr = cli.run_ctl_expecting_error(
         "--socket", str(member_a.socket_path), "raft", "verify_leader"
     )
     assert (exit_code, stderr) == (
@@ -138,12 +140,12 @@ def test_follower_queried_by_socket_names_the_leader(
 
 
 def test_leader_errors_are_printed_with_their_exit_codes(
-    three_members: list[Member], cli: CliRunner
+    three_members: list[FakeMember], cli: CliRunner
 ) -> None:
     for error, exit_code in ((CommandRefused("no, since"), 1), (NoLeader("none is known"), 4)):
         three_members[0].fake_ops.cluster_reply = error
         args = ["--address", three_members[0].address, "raft", "verify_leader"]
-        assert cli.ctl_error(*args) == (exit_code, f"dnslbctl: {error}\n")
+        assert cli.run_ctl_expecting_error(*args) == (exit_code, f"dnslbctl: {error}\n")
 
 
 # ------------------------------------------------------------------- other servers at the address
@@ -170,7 +172,7 @@ def canned_server(*chunks: bytes, connection_count: int = 1) -> Iterator[str]:
 
 def test_metrics_port_given_as_address_gets_advice(cli: CliRunner) -> None:
     with canned_server(b"HTTP/1.1 404 Not Found\r\n\r\nThere is nothing here.\n") as address:
-        exit_code, stderr = cli.ctl_error("--address", address, "status")
+        exit_code, stderr = cli.run_ctl_expecting_error("--address", address, "status")
     assert exit_code == 3
     assert f"the daemon at {address} is no" in stderr.replace("is not a", "is no")
     assert "for other instances, see docs/reference/dnslbctl.md" in stderr
@@ -201,7 +203,7 @@ def test_invalid_redirect_is_an_error_without_traceback(
     response: bytes, expected_error: str, cli: CliRunner
 ) -> None:
     with canned_server(b"HTTP/1.1 421 X\r\n\r\n", response) as address:
-        exit_code, stderr = cli.ctl_error("--address", address, "reload")
+        exit_code, stderr = cli.run_ctl_expecting_error("--address", address, "reload")
     assert exit_code in (1, 3)
     assert expected_error in stderr
     assert "Traceback" not in stderr
@@ -221,7 +223,9 @@ def test_slow_trickling_response_times_out(cli: CliRunner) -> None:
         thread = threading.Thread(target=trickle_response)
         thread.start()
         address = f"127.0.0.1:{listener.getsockname()[1]}"
-        exit_code, stderr = cli.ctl_error("--timeout", "0.2", "--address", address, "status")
+        exit_code, stderr = cli.run_ctl_expecting_error(
+            "--timeout", "0.2", "--address", address, "status"
+        )
         client_finished.set()
         thread.join(10)
     assert (exit_code, stderr) == (
@@ -259,7 +263,7 @@ def test_tcp_keepalive_is_enabled(
 
 
 def test_redirect_to_a_socket_is_followed_only_from_a_local_member(
-    plaintext_member: Member, cli: CliRunner, monkeypatch: pytest.MonkeyPatch
+    plaintext_member: FakeMember, cli: CliRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class RemoteSocket(socket.socket):
         def getpeername(self) -> tuple[str, int]:
@@ -272,7 +276,7 @@ def test_redirect_to_a_socket_is_followed_only_from_a_local_member(
         return sock
 
     monkeypatch.setattr(socket, "create_connection", connect)
-    exit_code, stderr = cli.ctl_error("--address", plaintext_member.address, "sync")
+    exit_code, stderr = cli.run_ctl_expecting_error("--address", plaintext_member.address, "sync")
     assert exit_code == 1
     assert f"send commands through the control socket {plaintext_member.socket_path}" in stderr
     assert plaintext_member.fake_ops.commands == []

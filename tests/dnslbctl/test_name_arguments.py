@@ -13,11 +13,11 @@ from dnslbctl.cli import Invocation
 from dnslbctl.command.read_commands import fetch_endpoints
 from dnslbctl.connection.session import CommandSession
 from tests.dnslbctl.daemon import running_daemon
-from tests.doubles.operations import ep, lb, make_status
+from tests.doubles.operations import ep, make_lb_view, make_status
 
 STATUS = make_status(
-    lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")),
-    lb("api.example.org", ep("tcp://192.0.2.1:443", "down"), ep("tcp://192.0.2.3:80")),
+    make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")),
+    make_lb_view("api.example.org", ep("tcp://192.0.2.1:443", "down"), ep("tcp://192.0.2.3:80")),
 )
 
 

@@ -32,17 +32,17 @@ from tests.dnslbctl.terminal import TerminalSession, child_environ
 from tests.doubles.operations import (
     NOW_WALL,
     ep,
-    lb,
-    log_entry,
     make_alert,
     make_change,
+    make_lb_view,
+    make_log_entry,
     make_status,
 )
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 
 STATUS = make_status(
-    lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")),
-    lb("api.example.org", ep("tcp://192.0.2.1:80")),
+    make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")),
+    make_lb_view("api.example.org", ep("tcp://192.0.2.1:80")),
     changes=(make_change(), make_change("old", state="applied", applied_wall=NOW_WALL - 9999)),
     attention=(make_alert(),),
 )
@@ -51,7 +51,7 @@ STATUS = make_status(
 @pytest.fixture
 def daemon(tmp_path: Path) -> Iterator[Daemon]:
     with running_daemon(
-        tmp_path / "s", STATUS, entries=(log_entry("one"), log_entry("two"))
+        tmp_path / "s", STATUS, entries=(make_log_entry("one"), make_log_entry("two"))
     ) as test_daemon:
         yield test_daemon
 
@@ -240,7 +240,7 @@ def test_empty_endpoint_argument_is_a_usage_error() -> None:
 
 
 def test_the_timeout_is_not_waited_for_twice() -> None:
-    invocation = cli.parse(["--socket", "/s", "--timeout", "2m", "sync"])
+    invocation = cli.parse_args(["--socket", "/s", "--timeout", "2m", "sync"])
     assert CommandSession(invocation).client().timeout_s == 120.0, "while one looks"
     assert CommandSession(invocation).command_client().timeout_s == 10.0, (
         "after two minutes for the command"
@@ -411,7 +411,7 @@ def test_an_output_without_unicode_gets_ascii(daemon: Daemon) -> None:
 def test_draining_several_endpoints_prompts_at_a_terminal(daemon: Daemon) -> None:
     for answer, exit_code, command_count in (("n\n", 1, 0), ("\n", 1, 0), ("y\n", 0, 1)):
         session = TerminalSession(daemon, "drain", "192.0.2.1", "--reason", "r")
-        session.wait_for("drain all of them? [y/N]")
+        session.wait_for_text("drain all of them? [y/N]")
         session.type_text(answer)
         assert session.wait_exit() == exit_code
         assert len(daemon.fake_ops.commands) == command_count
@@ -432,17 +432,17 @@ def test_status_is_coloured_at_a_terminal(daemon: Daemon) -> None:
 
 def test_events_are_followed_until_the_daemon_stops(daemon: Daemon) -> None:
     session = TerminalSession(daemon, "events", "-f")
-    session.wait_for("two")
-    daemon.emit_event_soon(log_entry("three"))
-    session.wait_for("three")
+    session.wait_for_text("two")
+    daemon.emit_event_soon(make_log_entry("three"))
+    session.wait_for_text("three")
     daemon.stop_soon()
-    session.wait_for("the daemon is shutting down")
+    session.wait_for_text("the daemon is shutting down")
     assert session.wait_exit() == 1
 
 
 def test_following_events_exits_with_130_on_sigint(daemon: Daemon) -> None:
     session = TerminalSession(daemon, "--json", "events", "-f")
-    session.wait_for('"message":"two"')
+    session.wait_for_text('"message":"two"')
     session.process.send_signal(signal.SIGINT)
     assert session.wait_exit() == 130
     assert "Traceback" not in session.text

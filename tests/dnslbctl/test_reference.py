@@ -40,7 +40,7 @@ def test_every_option_is_explained() -> None:
 def test_every_path_is_explained() -> None:
     operations = FakeOperations(make_status())
     routes = ControlHandlers(operations, operations, INSTANCE_INFO, FakeClock())._routes
-    for path, handlers_by_method in routes._by_path.items():
+    for path, handlers_by_method in routes._handlers_by_path.items():
         for method in handlers_by_method:
             assert f"`{method} {path.replace('/*', '/NAME')}" in API_PAGE, (method, path)
 

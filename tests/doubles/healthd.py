@@ -21,7 +21,7 @@ FIELD_TYPES = [str, int, bool, str, bool]
 BLANK_STATUS = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": False}
 
 
-class GoHealthd:
+class FakeGoHealthd:
     """A healthd that announces ``monitors``; ``posts_by_agent`` has each agent's posts, oldest
     first.
     """
@@ -57,13 +57,13 @@ class GoHealthd:
                 listener.socket.close()
             assert errors == []
 
-    async def wait_posts(self, agent: str, count: int) -> list[dict[str, Any]]:
+    async def wait_for_posts(self, agent: str, count: int) -> list[dict[str, Any]]:
         """The newest post, once there are ``count`` of them."""
         while len(self.posts_by_agent.get(agent, [])) < count:
             await self.request_event.wait()
         return self.posts_by_agent[agent][-1]
 
-    async def wait_statuses(
+    async def wait_for_statuses(
         self, agent: str, *expected_health: bool | None
     ) -> list[dict[str, Any]]:
         """Wait for the next post with these statuses, and return it. None stands for a blank."""
@@ -89,7 +89,7 @@ class GoHealthd:
 
     def _respond(self, request: ServerRequest) -> Response:
         name = request.headers.get("x-agent-name", "")
-        certificate = request.peer.certificate
+        certificate = request.peer.certificate_names
         if not name:
             return Response.text(400, "no agent name")
         if certificate is None or name not in certificate.names:

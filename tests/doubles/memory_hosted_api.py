@@ -33,7 +33,7 @@ class MemoryHostedApi:
         self.ignores_condition = False
         self._record_ids = itertools.count()
 
-    def put(self, zone: str, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+    def put_rrset(self, zone: str, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         other_records = [
             record
             for record in self.records_by_zone[zone]
@@ -105,7 +105,7 @@ class MemoryHostedApi:
                 raise ProviderConflict(f"{edit.key.name} is a CNAME.")
         self.batches.append(batch)
         for edit in batch.edits:
-            self.put(zone, *edit.key, edit.ttl, edit.values)
+            self.put_rrset(zone, *edit.key, edit.ttl, edit.values)
 
     async def aclose(self) -> None:
         await trio.lowlevel.checkpoint()

@@ -82,7 +82,7 @@ class MemoryProvider:
         """Return the current RRset."""
         return self._zone_of(name).rrsets.get(RRsetKey(name, rtype))
 
-    def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
+    def edit_rrset(self, key: RRsetKey, rrset: RRset | None) -> None:
         """Change or delete an RRset externally."""
         zone = self._zone_of(key.name)
         zone.rrsets.pop(key, None)

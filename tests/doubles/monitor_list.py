@@ -13,11 +13,12 @@ from dnslb.net.watchable import Watchable
 
 
 @dataclass
-class MemoryListStore:
+class MemoryMonitorListStore:
     """An in-memory store for the monitor list.
 
-    The next calls raise ``errors``, and take ``prepare_delay_s`` or ``send_s``. ``sent_lists`` has
-    every list that was written, and ``started_send_count`` counts the writes that were started.
+    The next calls raise ``errors``, and take ``prepare_delay_s`` or ``send_delay_s``.
+    ``sent_lists`` has every list that was written, and ``started_send_count`` counts the writes
+    that were started.
     """
 
     stored_list: Watchable[MonitorList | None] = field(default_factory=lambda: Watchable(None))
@@ -25,7 +26,7 @@ class MemoryListStore:
     prepare_errors: deque[SourceError] = field(default_factory=deque)
     send_errors: deque[SourceError] = field(default_factory=deque)
     prepare_delay_s: float = 0.0
-    send_s: float = 0.0
+    send_delay_s: float = 0.0
     prepare_count: int = 0
     started_send_count: int = 0
 
@@ -42,12 +43,12 @@ class MemoryListStore:
 
 @dataclass(frozen=True)
 class _PreparedWrite:
-    store: MemoryListStore
+    store: MemoryMonitorListStore
     monitors: MonitorList
 
     async def send(self) -> None:
         self.store.started_send_count += 1
-        await trio.sleep(self.store.send_s)
+        await trio.sleep(self.store.send_delay_s)
         if self.store.send_errors:
             raise self.store.send_errors.popleft()
         self.store.sent_lists.append(self.monitors)

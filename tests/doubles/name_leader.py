@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from dnslb.daemon.alerting.registry import ActiveAlerts
-from dnslb.daemon.endpoints.discovery import Discovery
+from dnslb.daemon.endpoints.discovery import EndpointDiscovery
 from dnslb.model.balancers.discovered_names import decode_declarations, stored_names
 from dnslb.model.state.decision_settings import Settings
 from dnslb.net.clock import Clock
@@ -16,11 +16,11 @@ from tests.decide.controller_sim import ControllerSim, settings
 from tests.patience import WAIT_TIMEOUT_S
 
 
-class NameLeader:
+class NameDiscoveryHarness:
     def __init__(self, tables, kubeconfig=None):
         self._alerts = ActiveAlerts(lambda: 0.0, lambda: None)
         self._status = ControllerSim(settings()).start().status
-        self.discovery = Discovery(
+        self.discovery = EndpointDiscovery(
             Clock(), self._alerts, self._on_discovered, lambda: self, kubeconfig=kubeconfig
         )
         self.configure(*tables)

@@ -21,7 +21,7 @@ FRA_SOURCE, AMS_SOURCE, FILE = (
 )
 
 
-def name_table(*source_urls, domain=DOMAIN, check="http:80/", policy=None, **limits):
+def make_name_table(*source_urls, domain=DOMAIN, check="http:80/", policy=None, **limits):
     urls = [
         url if url == FILE else f"{url}&check={check}"
         for url in source_urls or (FRA_SOURCE, AMS_SOURCE, FILE)
@@ -31,7 +31,7 @@ def name_table(*source_urls, domain=DOMAIN, check="http:80/", policy=None, **lim
     return NameTable(domain, (template,), **limits)
 
 
-def declaration(source_url, *addresses, namespace="shop", name="web", path=""):
+def make_declaration(source_url, *addresses, namespace="shop", name="web", path=""):
     targets = tuple(map(Target, addresses))
     return Declaration(
         source_id(source_url), namespace, f"Ingress {namespace}/{name}", path, targets

@@ -1,6 +1,6 @@
 """A fake daemon state for tests of the control API and its clients.
 
-`lb`, `ep` and `make_status` build plausible values without running the controller.
+`make_lb_view`, `ep` and `make_status` build plausible values without running the controller.
 `FakeOperations` implements the ports `Operations` and `Cluster`.
 """
 
@@ -78,7 +78,7 @@ def ep(
     return view._replace(**fields)  # type: ignore[arg-type]
 
 
-def lb(
+def make_lb_view(
     name: str, *endpoints: EndpointView, state: LoadBalancerState = "healthy", **fields: object
 ) -> LoadBalancerView:
     published_addresses = tuple(sorted(e.endpoint.address for e in endpoints if e.published))
@@ -119,7 +119,7 @@ def make_agent_view(name: str, monitors: MonitorList, votes: bytes, **fields: ob
         name=name,
         fresh=True,
         is_suspect=False,
-        seen_mono=report.seen_mono,
+        seen_mono=report.produced_mono,
         report=report,
         healthy=votes.count(UP),
         skew_s=0.0,
@@ -253,7 +253,7 @@ class FakeOperations:
         return self.members
 
 
-def log_entry(
+def make_log_entry(
     message: str = "www.example.org is down", at_wall: float = NOW_WALL, **fields: object
 ) -> LogEntry:
     entry_fields: Mapping[str, object] = fields

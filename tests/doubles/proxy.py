@@ -13,7 +13,7 @@ from typing import Literal
 
 import trio
 
-Mode = Literal["pass", "hold", "lie", "refuse"]
+ProxyMode = Literal["pass", "hold", "lie", "refuse"]
 HOST = "127.0.0.1"
 
 
@@ -48,7 +48,7 @@ BOGUS_RESPONSES = (
 )
 
 
-class Proxy:
+class FaultProxy:
     """The proxy. It delays each chunk to the client by ``delay_s``."""
 
     def __init__(
@@ -58,7 +58,7 @@ class Proxy:
         self._bogus_responses = cycle(bogus_responses)
         self._listen_scope: trio.CancelScope | None = None
         self._connection_scopes: set[trio.CancelScope] = set()
-        self._mode: Mode = "pass"
+        self._mode: ProxyMode = "pass"
         self.port = 0
         self.delay_s = 0.0
         self.connection_count = 0
@@ -67,7 +67,7 @@ class Proxy:
     def url(self) -> str:
         return f"http://{HOST}:{self.port}"
 
-    async def set_mode(self, mode: Mode) -> None:
+    async def set_mode(self, mode: ProxyMode) -> None:
         """Change the mode, and close the open connections unless the new mode is "hold"."""
         self._mode = mode
         if mode == "refuse" and self._listen_scope is not None:
@@ -93,11 +93,11 @@ class Proxy:
         self.port = listeners[0].socket.getsockname()[1]
         with trio.CancelScope() as self._listen_scope:
             task_status.started()
-            await trio.serve_listeners(self._serve, listeners)
+            await trio.serve_listeners(self._serve_cancellable, listeners)
         for listener in listeners:
             await listener.aclose()
 
-    async def _serve(self, client_stream: trio.SocketStream) -> None:
+    async def _serve_cancellable(self, client_stream: trio.SocketStream) -> None:
         self.connection_count += 1
         with trio.CancelScope() as scope:
             self._connection_scopes.add(scope)

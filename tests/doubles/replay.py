@@ -18,15 +18,15 @@ from dnslb.errors import ConfigError, InvalidValue
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.sanitize_text import bounded_message
+from dnslb.model.sanitize_text import sanitize_message
 from dnslb.model.votes.health import UNKNOWN, VOTE_STATES, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import DeliverReport, Observable
 
 BYTES_MAX = 64_000_000
 ENTRIES_MAX = 100_000
-AGENT_LENGTH_MAX = 255
-AT_S_MAX = 100_000_000
+AGENT_NAME_LENGTH_MAX = 255
+REPORT_TIME_S_MAX = 100_000_000
 _REPORT_KEYS = ("at", "agent", "votes", "messages", "complete")
 
 
@@ -42,7 +42,7 @@ class RecordedReport:
     messages: Mapping[str, str] = field(default_factory=dict)
     complete: bool = True
 
-    def in_monitor_order(self, monitors: MonitorList) -> tuple[bytes, dict[int, Reason]]:
+    def votes_and_reasons_for(self, monitors: MonitorList) -> tuple[bytes, dict[int, Reason]]:
         """Return votes and messages in the order of ``monitors``, omitting those for other
         monitors.
         """
@@ -55,7 +55,7 @@ class RecordedReport:
         return votes, reasons_by_index
 
 
-def read_recording(text: str, name: str) -> tuple[RecordedReport, ...]:
+def parse_recording(text: str, name: str) -> tuple[RecordedReport, ...]:
     """Reads JSON lines; one bad line refuses the whole recording.
 
         {"at": 1.5, "agent": "fra-1", "votes": {"http://192.0.2.1:80": "down"},
@@ -72,7 +72,7 @@ def read_recording(text: str, name: str) -> tuple[RecordedReport, ...]:
         try:
             if len(reports) == ENTRIES_MAX:
                 raise InvalidValue(f"more than {ENTRIES_MAX} reports")
-            report = _read_line(line)
+            report = _parse_report_line(line)
             if reports and report.at_s < reports[-1].at_s:
                 raise InvalidValue(f'"at" is {report.at_s:g}, before {reports[-1].at_s:g} above it')
         except InvalidValue as error:
@@ -81,7 +81,7 @@ def read_recording(text: str, name: str) -> tuple[RecordedReport, ...]:
     return tuple(reports)
 
 
-def write_report(report: Report, *, since_mono: float) -> str:
+def format_report_line(report: Report, *, since_mono: float) -> str:
     """A report as a line (no line end), ``at`` counted from ``since_mono``: a recorder."""
     urls = [monitor.url for monitor in report.monitors.monitors]
     votes_by_url: dict[str, str] = {}
@@ -105,7 +105,7 @@ def write_report(report: Report, *, since_mono: float) -> str:
     return json.dumps(report_fields, ensure_ascii=False)
 
 
-def _read_line(line: str) -> RecordedReport:
+def _parse_report_line(line: str) -> RecordedReport:
     try:
         report_fields = json.loads(line)
     except (ValueError, RecursionError) as error:
@@ -119,38 +119,38 @@ def _read_line(line: str) -> RecordedReport:
     is_complete = report_fields.get("complete", True)
     if not isinstance(is_complete, bool):
         raise InvalidValue('"complete" is neither true nor false')
-    votes_by_url = _by_monitor(report_fields.get("votes"), "votes")
+    votes_by_url = _parse_values_by_monitor(report_fields.get("votes"), "votes")
     for url, vote in votes_by_url.items():
         if vote not in VOTE_STATES:
             raise InvalidValue(f"the vote for {url} is none of {', '.join(VOTE_STATES)}")
-    messages_by_url = _by_monitor(report_fields.get("messages", {}), "messages")
+    messages_by_url = _parse_values_by_monitor(report_fields.get("messages", {}), "messages")
     return RecordedReport(
-        at_s=_read_time(report_fields.get("at")),
-        agent=_read_agent(report_fields.get("agent")),
+        at_s=_parse_report_time(report_fields.get("at")),
+        agent=_parse_agent_name(report_fields.get("agent")),
         votes={url: VOTE_STATES.index(vote) for url, vote in votes_by_url.items()},
-        messages={url: bounded_message(text) for url, text in messages_by_url.items()},
+        messages={url: sanitize_message(text) for url, text in messages_by_url.items()},
         complete=is_complete,
     )
 
 
-def _read_time(value: object) -> float:
+def _parse_report_time(value: object) -> float:
     # bool is an int, and JSON readers accept NaN and Infinity.
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise InvalidValue('"at" is not a number of seconds since the start')
-    if not 0 <= value <= AT_S_MAX:
-        raise InvalidValue(f'"at" is not between 0 and {AT_S_MAX} seconds')
+    if not 0 <= value <= REPORT_TIME_S_MAX:
+        raise InvalidValue(f'"at" is not between 0 and {REPORT_TIME_S_MAX} seconds')
     return float(value)
 
 
-def _read_agent(value: object) -> str:
+def _parse_agent_name(value: object) -> str:
     if not isinstance(value, str) or not value.isprintable():
         raise InvalidValue('"agent" is not the name of an agent')
-    if not 0 < len(value) <= AGENT_LENGTH_MAX:
-        raise InvalidValue(f'"agent" is not 1 to {AGENT_LENGTH_MAX} characters long')
+    if not 0 < len(value) <= AGENT_NAME_LENGTH_MAX:
+        raise InvalidValue(f'"agent" is not 1 to {AGENT_NAME_LENGTH_MAX} characters long')
     return value
 
 
-def _by_monitor(value: object, key: str) -> dict[str, str]:
+def _parse_values_by_monitor(value: object, key: str) -> dict[str, str]:
     """``value`` as texts by the canonical URLs of monitors."""
     if not isinstance(value, dict):
         raise InvalidValue(f'"{key}" is not an object with a text for each monitor')
@@ -203,7 +203,7 @@ class ReplaySource:
         self, recorded_report: RecordedReport, delivered_mono: float, monitors: MonitorList
     ) -> Report:
         now = self._clock.now()
-        votes, reasons_by_index = recorded_report.in_monitor_order(monitors)
+        votes, reasons_by_index = recorded_report.votes_and_reasons_for(monitors)
         return Report(
             agent=recorded_report.agent,
             monitors=monitors,
@@ -230,4 +230,4 @@ def read_recording_file(path: Path) -> tuple[RecordedReport, ...]:
         text = data.decode()
     except UnicodeDecodeError as error:
         raise ConfigError(f"{path} is not UTF-8 text (byte {error.start})") from error
-    return read_recording(text, str(path))
+    return parse_recording(text, str(path))

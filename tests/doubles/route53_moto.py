@@ -25,9 +25,17 @@ from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
-from tests.doubles.hosted.api import API_TOKEN, ZONE, Call, CallRejected, HostedApi, Reply, RRsets
+from tests.doubles.hosted.api import (
+    API_TOKEN,
+    ZONE,
+    Call,
+    CallRejected,
+    FakeHostedApi,
+    Reply,
+    RRsets,
+)
 
-KEY_ID = "AKIDEXAMPLE"
+ACCESS_KEY_ID = "AKIDEXAMPLE"
 XMLNS = "https://route53.amazonaws.com/doc/2013-04-01/"
 _AUTHORIZATION_PATTERN = re.compile(
     r"AWS4-HMAC-SHA256 Credential=(\w+)/(\d{8}/us-east-1/route53/aws4_request), ?"
@@ -74,11 +82,11 @@ class _Change(NamedTuple):
 
 
 @dataclass
-class MotoRoute53(HostedApi):
+class MotoRoute53(FakeHostedApi):
     """One AWS account. `put` and `rrsets` concern the first hosted zone named `ZONE`."""
 
     credentials_by_key_id: dict[str, tuple[str, str]] = field(
-        default_factory=lambda: {KEY_ID: (API_TOKEN, "")}
+        default_factory=lambda: {ACCESS_KEY_ID: (API_TOKEN, "")}
     )
     """The secret key and the session token of each valid access key."""
     denied_actions: set[str] = field(default_factory=set)
@@ -87,7 +95,7 @@ class MotoRoute53(HostedApi):
     """The only names that the policy allows changing; None allows all."""
     unchanged_set: Literal["checked", "rejected", "ignored"] = "checked"
     """What happens to a DELETE and a CREATE of equal values, which AWS does not document."""
-    calls_per_s: int | None = None
+    calls_per_s_max: int | None = None
     _account_id: str = field(default_factory=lambda: str(next(_account_ids)))
     _call_times: deque[float] = field(default_factory=deque)
 
@@ -111,7 +119,7 @@ class MotoRoute53(HostedApi):
             {"Name": _stored_name(name), "Type": rtype, **simple_fields, **fields}
         )
 
-    def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+    def put_rrset(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         self._zone().delete_rrset({"Name": _stored_name(name), "Type": rtype})
         if values:
             self.add(name, rtype, ttl, values)
@@ -138,7 +146,7 @@ class MotoRoute53(HostedApi):
 
     def handle(self, call: Call) -> Reply:
         self._check_signature(call)
-        self._check_rate()
+        self._check_rate_limit()
         path_segments = call.path.strip("/").split("/")[1:]
         action = (
             _IAM_ACTIONS.get((call.method, len(path_segments)))
@@ -209,12 +217,12 @@ class MotoRoute53(HostedApi):
             message = f"The signature does not match; the canonical request is {canonical_request}"
             raise CallRejected(error(403, "SignatureDoesNotMatch", message))
 
-    def _check_rate(self) -> None:
-        if self.calls_per_s is None:
+    def _check_rate_limit(self) -> None:
+        if self.calls_per_s_max is None:
             return
         while self._call_times and self._call_times[0] <= time.monotonic() - 1.0:
             self._call_times.popleft()
-        if len(self._call_times) >= self.calls_per_s:
+        if len(self._call_times) >= self.calls_per_s_max:
             raise CallRejected(error(400, "Throttling", "Rate exceeded"))
         self._call_times.append(time.monotonic())
 
@@ -304,15 +312,17 @@ def main() -> None:
     parser.add_argument("--deny", action="append", default=[], choices=_IAM_ACTIONS.values())
     parser.add_argument("--seconds", type=float, default=3600.0, help="when to stop")
     options = parser.parse_args()
-    api = MotoRoute53(denied_actions=set(options.deny), calls_per_s=options.calls_per_s or None)
+    api = MotoRoute53(denied_actions=set(options.deny), calls_per_s_max=options.calls_per_s or None)
     zone_id = api.add_zone(ZONE)
-    api.put(f"www.{ZONE}", "A", 60, ["127.0.0.1", "127.0.0.2"])
+    api.put_rrset(f"www.{ZONE}", "A", 60, ["127.0.0.1", "127.0.0.2"])
     for index in range(options.records):
         api.add(f"host{index}.{ZONE}", "A", 300, ["198.51.100.1"])
     _moto_client()
     with api.serving(options.port, options.delay), suppress(KeyboardInterrupt):
         print(f'route53-url = "{api.url}"  # {ZONE} has the id {zone_id}')
-        print(f"export AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={API_TOKEN}", end=" ")
+        print(
+            f"export AWS_ACCESS_KEY_ID={ACCESS_KEY_ID} AWS_SECRET_ACCESS_KEY={API_TOKEN}", end=" "
+        )
         print("AWS_EC2_METADATA_DISABLED=true", flush=True)
         deadline, printed_count = time.monotonic() + options.seconds, 0
         while time.monotonic() < deadline:

@@ -21,7 +21,7 @@ class ScriptedProvider:
     """A provider with scripted errors and delays.
 
     ``calls`` records the calls in order. The deques hold the errors to raise, or None for success.
-    ``*_s`` is each call's duration, and ``before_gate`` runs at the end of each `prepare`.
+    ``*_s`` is each call's duration, and ``after_prepare`` runs at the end of each `prepare`.
     """
 
     capabilities: Capabilities = field(default_factory=Capabilities)
@@ -36,8 +36,8 @@ class ScriptedProvider:
     send_errors: deque[ProviderError | None] = field(default_factory=deque)
     read_delay_s: float = 0.0
     prepare_delay_s: float = 0.0
-    send_s: float = 0.0
-    before_gate: Callable[[], None] = lambda: None
+    send_delay_s: float = 0.0
+    after_prepare: Callable[[], None] = lambda: None
     on_send: Callable[[], None] = lambda: None
 
     async def find_zone(self, name: str) -> str | None:
@@ -64,7 +64,7 @@ class ScriptedProvider:
         self.tokens.append(token)
         await trio.sleep(self.prepare_delay_s)
         _raise_next_error(self.prepare_errors)
-        self.before_gate()
+        self.after_prepare()
         return ScriptedWrite(self, plan)
 
 
@@ -104,7 +104,7 @@ class ScriptedWrite:
         self.provider.calls.append(f"send {self.plan.zone}")
         self.provider.sent_plans.append(self.plan)
         self.provider.on_send()
-        await trio.sleep(self.provider.send_s)
+        await trio.sleep(self.provider.send_delay_s)
         _raise_next_error(self.provider.send_errors)
         rrsets = tuple(change.after for change in self.plan.changes if change.after is not None)
         return WriteReceipt(rrsets, basis=f"after write {len(self.provider.sent_plans)}")

@@ -7,7 +7,7 @@ import random
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.stored_state import (
     Flaps,
-    GuardMemory,
+    GuardState,
     LbAddress,
     OwnedRRset,
     RecordDecisions,
@@ -29,7 +29,7 @@ def mass_withdrawal(name_count: int, elapsed_s: float = 0.0) -> RecordDecisions:
             RRsetKey(lb, "A"): OwnedRRset(lb[4:], 60, (SHARED_ADDRESS, "192.0.2.2"), ("192.0.2.2",))
             for lb in lb_names
         },
-        GuardMemory(
+        GuardState(
             window=WithdrawalWindow(elapsed_s, dict.fromkeys(lb_names, 2), frozenset(lb_addresses)),
             flaps={member: Flaps(3, None, 1.25 + elapsed_s) for member in lb_addresses},
             lost=dict.fromkeys(lb_addresses, elapsed_s),

@@ -6,7 +6,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Approval, Approve, Override, Pause, SetOverrides, SetPause
 from dnslb.model.state.stored_state import (
     Flaps,
-    GuardMemory,
+    GuardState,
     HeldWithdrawals,
     OwnedRRset,
     RecordDecisions,
@@ -21,7 +21,7 @@ STATE_CHANGES: tuple[StateChange, ...] = (
     Approve((Approval("abcd", "kim", 1.0),)),
     RecordDecisions(
         {RRSET_KEY: OwnedRRset("example.org", 60, ("192.0.2.1",), ("192.0.2.2",))},
-        GuardMemory(
+        GuardState(
             WithdrawalWindow(
                 1.0, {"www.example.org": 2}, frozenset({("www.example.org", "192.0.2.2")})
             ),

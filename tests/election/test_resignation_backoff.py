@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from dnslb.election.resignation_backoff import (
+    BACKOFF_S_MIN,
     PAUSE_S_MAX,
-    PAUSE_S_MIN,
     ResignationBackoff,
     did_clock_jump,
 )
@@ -20,9 +20,9 @@ def test_resignation_back_off_doubles_up_to_a_limit_and_resets_when_stable() -> 
         )
         pauses_s.append(pause_s)
         now_mono += pause_s
-    assert pauses_s[:6] == [PAUSE_S_MIN, 20, 40, 80, 160, PAUSE_S_MAX]
+    assert pauses_s[:6] == [BACKOFF_S_MIN, 20, 40, 80, 160, PAUSE_S_MAX]
     assert set(pauses_s[6:]) == {PAUSE_S_MAX}
-    assert backoff.record_resignation("", now_mono + 2 * PAUSE_S_MAX)[0] == PAUSE_S_MIN
+    assert backoff.record_resignation("", now_mono + 2 * PAUSE_S_MAX)[0] == BACKOFF_S_MIN
 
 
 def test_wall_clock_step_is_detected_but_a_suspend_is_not_a_step() -> None:

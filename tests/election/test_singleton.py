@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
-from dnslb.election.singleton import RUNS_MAX, SingletonElector, SlotFile, StateFileStore
+from dnslb.election.singleton import NONCES_MAX, SingletonElector, SlotFile, StateFileStore
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import LocalError
 from dnslb.model.election.lease import Lease, is_earlier_run
@@ -96,10 +96,10 @@ async def test_copied_state_knows_only_the_runs_from_before_the_copy(tmp_path: P
     assert second_lease.runs == {first_lease.token.nonce, second_lease.token.nonce}
     assert copy_lease.runs == {first_lease.token.nonce, copy_lease.token.nonce}
     assert second_lease.token[:3] == copy_lease.token[:3]
-    for _ in range(RUNS_MAX):
+    for _ in range(NONCES_MAX):
         last_lease = await acquire_lease(tmp_path / "state.json")
     assert last_lease.runs is not None
-    assert len(last_lease.runs) == RUNS_MAX
+    assert len(last_lease.runs) == NONCES_MAX
     assert is_earlier_run(first_lease.token.nonce, last_lease.runs)
     assert not is_earlier_run(copy_lease.token.nonce, second_lease.runs)
 

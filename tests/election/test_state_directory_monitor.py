@@ -30,10 +30,10 @@ class MonitoredStore:
             self.directory, self.store, self.daemon, self.daemon.record_event, "wait"
         )
 
-    async def pause(self, scope: str) -> None:
+    async def store_pause(self, scope: str) -> None:
         await self.store.propose((SetPause(Pause(scope, "why", "kim", 1.0)),))
 
-    async def stored_pauses(self, name: str = "state.json") -> set[str]:
+    async def read_paused_scopes(self, name: str = "state.json") -> set[str]:
         state = await StateFileStore(self.path / name, FakeClock()).propose(())
         return set(state.operator.pauses)
 
@@ -46,9 +46,9 @@ async def monitored_store(
     volume = tmp_path / "volume"
     monkeypatch.setattr(os.path, "ismount", lambda path: path == volume and volume.exists())
     harness = MonitoredStore(tmp_path)
-    await harness.pause("old")
+    await harness.store_pause("old")
     shutil.copytree(harness.path, harness.backup_path)
-    await harness.pause("new")
+    await harness.store_pause("new")
     with harness.directory:
         yield harness
 
@@ -76,11 +76,11 @@ async def test_state_and_lock_are_restored(monitored_store: MonitoredStore, loss
     await monitored_store.watch.check_and_repair()
     assert [kind for kind, _ in monitored_store.daemon.events] == ["state-store"]
     assert not monitored_store.daemon.alerts_by_key
-    assert await monitored_store.stored_pauses() == {"old", "new"}
+    assert await monitored_store.read_paused_scopes() == {"old", "new"}
     with pytest.raises(LocalError, match="in use"):
         StateDirectory(monitored_store.path)
     if loss_case in ("replaced", "overwritten"):
-        assert await monitored_store.stored_pauses("state.json.replaced") == {"old"}
+        assert await monitored_store.read_paused_scopes("state.json.replaced") == {"old"}
 
 
 async def test_touched_or_linked_file_is_not_reported(monitored_store: MonitoredStore) -> None:
@@ -102,7 +102,7 @@ async def test_commands_are_refused_until_the_directory_can_be_created(
     }
     monitored_store.path.unlink()
     await monitored_store.watch.require_durable()
-    assert (monitored_store.daemon.alerts_by_key, await monitored_store.stored_pauses()) == (
+    assert (monitored_store.daemon.alerts_by_key, await monitored_store.read_paused_scopes()) == (
         {},
         {"old", "new"},
     )
@@ -127,10 +127,10 @@ async def test_state_of_another_instance_is_never_overwritten(
     replace_directory(monitored_store.path, monitored_store.backup_path)
     with StateDirectory(monitored_store.path):
         with pytest.raises(StoreError):
-            await monitored_store.pause("newest")
+            await monitored_store.store_pause("newest")
         await monitored_store.watch.check_and_repair()
     with pytest.raises(CommandRefused, match="stored its own state"):
         await monitored_store.watch.require_durable()
     assert monitored_store.watch.is_locked_by_other
-    assert await monitored_store.stored_pauses() == {"old"}
+    assert await monitored_store.read_paused_scopes() == {"old"}
     StateDirectory(monitored_store.path).close()

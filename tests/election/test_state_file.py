@@ -11,7 +11,7 @@ import trio
 import trio.testing
 
 from dnslb.election import singleton
-from dnslb.election.singleton import RunStart, StateFileStore
+from dnslb.election.singleton import StartupState, StateFileStore
 from dnslb.election.state_codec import SavedState, to_bytes
 from dnslb.errors import StoreError
 from dnslb.model.operator_commands import Approval, Approve
@@ -67,7 +67,7 @@ async def test_a_missing_file_is_a_first_start(tmp_path: Path) -> None:
     assert await load_state(tmp_path / "state.json", FakeClock()) == (StoredState(), 0.0)
 
 
-def corrupt(data: bytes, corruption: str) -> bytes:
+def apply_corruption(data: bytes, corruption: str) -> bytes:
     match corruption:
         case "cut":
             return data[: len(data) // 2]
@@ -84,7 +84,7 @@ def corrupt(data: bytes, corruption: str) -> bytes:
 async def test_a_damaged_file_refuses_the_start(tmp_path: Path, corruption: str) -> None:
     path = trio.Path(tmp_path / "state.json")
     await StateFileStore(Path(path), FakeClock()).propose(STATE_CHANGES)
-    corrupt_bytes = corrupt(await path.read_bytes(), corruption)
+    corrupt_bytes = apply_corruption(await path.read_bytes(), corruption)
     await path.write_bytes(corrupt_bytes)
     with pytest.raises(StoreError, match="restore it from a backup") as exc_info:
         await StateFileStore(Path(path), FakeClock()).propose(())
@@ -97,7 +97,7 @@ async def test_legacy_file_without_slots_is_read(tmp_path: Path) -> None:
     old_state = StoredState().apply(STATE_CHANGES[0])
     path.write_bytes(to_bytes(SavedState(old_state, epoch=7, clean_stop=True)))
     store = StateFileStore(path, clock)
-    assert await store.begin_run() == RunStart(7, is_clean_start=True)
+    assert await store.begin_run() == StartupState(7, is_clean_start=True)
     new_state = await store.propose(STATE_CHANGES[1:])
     assert (await load_state(path, clock))[0] == new_state
     path.write_bytes(to_bytes(SavedState(old_state))[:-30])

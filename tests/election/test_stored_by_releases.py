@@ -28,7 +28,7 @@ from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import StoreError
 from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.state.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
+from dnslb.model.state.stored_state import GuardState, OwnedRRset, RecordDecisions, StoredState
 from dnslb.net.clock import FakeClock
 
 STORED_STATE_DIR = Path(__file__).parent / "stored"
@@ -38,7 +38,7 @@ ENDPOINT = ("www.example.org", "none://192.0.2.1:80")
 FAILED_ADDRESS_KEY = ("www.example.org", "192.0.2.3")
 RECORD_WITH_NEW_FIELDS = RecordDecisions(
     {},
-    GuardMemory(
+    GuardState(
         lost={("www.example.org", "192.0.2.1"): 3.0},
         kept_out=frozenset({("www.example.org", "192.0.2.1")}),
     ),
@@ -87,14 +87,14 @@ def test_raft_directory_of_an_earlier_release_opens(release: str, tmp_path: Path
     assert_release_state(state_machine.state, release)
 
 
-def config_map(data: dict[str, str]) -> KubernetesObject:
+def make_config_map(data: dict[str, str]) -> KubernetesObject:
     return KubernetesObject(ObjectKind.CONFIG_MAP, "dnslb", "u1", "1", data, {})
 
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_config_map_opens_and_older_instances_can_read_what_is_written(release: str) -> None:
     data = json.loads((STORED_STATE_DIR / release / "configmap-data.json").read_text())
-    old_contents = decode_configmap(config_map(data), "it", "dns")
+    old_contents = decode_configmap(make_config_map(data), "it", "dns")
     assert_release_state(old_contents.saved_state.state, release)
     new_contents = old_contents._replace(
         saved_state=SavedState(
@@ -102,12 +102,14 @@ def test_a_config_map_opens_and_older_instances_can_read_what_is_written(release
         )
     )
     encoded_data = dict(encode_configmap(new_contents, "it"))
-    assert decode_configmap(config_map(encoded_data), "it", "dns") == new_contents
+    assert decode_configmap(make_config_map(encoded_data), "it", "dns") == new_contents
     assert json.loads(encoded_data[JSON_KEY])["format"] == 1
     # An older instance writes the keys that it knows.
     del encoded_data[ADDITIONS_KEY]
     assert (
-        decode_configmap(config_map(encoded_data), "it", "dns").saved_state.state.checkpoint.places
+        decode_configmap(
+            make_config_map(encoded_data), "it", "dns"
+        ).saved_state.state.checkpoint.places
         == {}
     )
 

@@ -21,11 +21,11 @@ from collections.abc import Iterator
 from tests.generated import processes, simulation
 from tests.generated.generator import generate_scenario
 from tests.generated.oracle import Violation
-from tests.generated.past_bugs import PAST_BUGS
+from tests.generated.past_bugs import REGRESSION_SCENARIOS
 from tests.generated.scenario import Scenario, parse_scenario
-from tests.generated.shrink import shrink
+from tests.generated.shrink import shrink_scenario
 
-ENVIRONMENT = {
+ENV_OVERRIDES = {
     "PYTHONHASHSEED": "0",  # The order of sets decides the order in which some tasks start.
     "AWS_ACCESS_KEY_ID": "AKIDEXAMPLE",
     "AWS_SECRET_ACCESS_KEY": "not-a-real-key",
@@ -33,7 +33,13 @@ ENVIRONMENT = {
     "AWS_CONFIG_FILE": os.devnull,
     "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
 }
-KEPT_VARIABLES = ("PATH", "PYTHONPATH", "PYTHONPYCACHEPREFIX", "PYTHONDONTWRITEBYTECODE", "TMPDIR")
+INHERITED_ENV_VARS = (
+    "PATH",
+    "PYTHONPATH",
+    "PYTHONPYCACHEPREFIX",
+    "PYTHONDONTWRITEBYTECODE",
+    "TMPDIR",
+)
 CPU_S_MAX = 240
 """The limit for one scenario. A loop that never waits would stop simulated time for ever."""
 
@@ -43,7 +49,7 @@ def scenarios(text: str) -> Iterator[Scenario]:
         yield parse_scenario(text)
         return
     if text == "past-bugs":
-        yield from PAST_BUGS.values()
+        yield from REGRESSION_SCENARIOS.values()
         return
     for seed_range in text.split(","):
         first_seed, _, last_seed = seed_range.partition("-")
@@ -91,9 +97,11 @@ def main() -> int:
     )
     parser.add_argument("--real", action="store_true", help="use real processes and real time")
     options = parser.parse_args()
-    if any(os.environ.get(name) != value for name, value in ENVIRONMENT.items()):
-        inherited_vars = {name: os.environ[name] for name in KEPT_VARIABLES if name in os.environ}
-        os.execve(sys.executable, sys.orig_argv, inherited_vars | ENVIRONMENT)
+    if any(os.environ.get(name) != value for name, value in ENV_OVERRIDES.items()):
+        inherited_vars = {
+            name: os.environ[name] for name in INHERITED_ENV_VARS if name in os.environ
+        }
+        os.execve(sys.executable, sys.orig_argv, inherited_vars | ENV_OVERRIDES)
     if options.real:
         processes.enter_network_namespace()
     else:
@@ -110,11 +118,11 @@ def main() -> int:
         ) is None:
             continue
         failures += 1
-        titles = (title for title, past_bug in PAST_BUGS.items() if past_bug is scenario)
+        titles = (title for title, past_bug in REGRESSION_SCENARIOS.items() if past_bug is scenario)
         print(f"{next(titles, f'seed {scenario.seed}')}: {violation}", flush=True)
         if failures <= options.shrink and not (options.verbose or options.real):
             rule = violation.rule
-            minimal_scenario = shrink(
+            minimal_scenario = shrink_scenario(
                 scenario,
                 lambda candidate, rule=rule: getattr(find_violation(candidate), "rule", "") == rule,
             )

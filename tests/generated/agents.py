@@ -7,21 +7,21 @@ from pathlib import Path
 import trio
 
 from dnslb.agent.agent import HealthAgent, UpstreamSession
-from dnslb.agent.upstream import Upstream
+from dnslb.agent.upstream import UpstreamClient
 from dnslb.cli.certificates.ca import CertificateAuthority, CertificateRequest, create_ca
 from dnslb.net.clock import FakeClock
 from dnslb.net.tls import TlsFiles, client_context
 from dnslb.sources.prober import prober
 from tests.generated.config_files import AGENT_PORT, member_address
-from tests.generated.expectations import AGENT_SYNC_S
+from tests.generated.expectations import AGENT_SYNC_INTERVAL_S
 from tests.generated.ground_truth import GroundTruth
 from tests.generated.network import MEMBER
 
-_CERTIFICATE_DAYS = 36_500
+_CERTIFICATE_VALIDITY_DAYS = 36_500
 """OpenSSL reads the real clock, so a certificate must be valid in both times."""
 
 
-class StandaloneAgents:
+class StandaloneAgentRunner:
     def __init__(self, truth: GroundTruth, directory: Path, start_wall: float) -> None:
         self._truth, self._start_wall = truth, start_wall
         self._pki_dir = directory / "pki"
@@ -31,13 +31,15 @@ class StandaloneAgents:
             self._issue_certificates()
 
     def _issue_certificates(self) -> None:
-        create_ca(self._pki_dir, _CERTIFICATE_DAYS, self._start_wall)
+        create_ca(self._pki_dir, _CERTIFICATE_VALIDITY_DAYS, self._start_wall)
         authority = CertificateAuthority(self._pki_dir, self._start_wall)
         for name in self._truth.scenario.agent_ids:
             role, hosts = (
                 ("agent", ()) if name in self._agent_names else ("member", (member_address(name),))
             )
-            authority.issue_to_files(CertificateRequest(name, role, hosts, _CERTIFICATE_DAYS))
+            authority.issue_to_files(
+                CertificateRequest(name, role, hosts, _CERTIFICATE_VALIDITY_DAYS)
+            )
 
     def reconcile_agents(self, nursery: trio.Nursery) -> None:
         """Start and stop agents. They run even before the first member does."""
@@ -65,14 +67,14 @@ class StandaloneAgents:
         agent_prober = prober.Prober(name, clock=clock)
         agent = HealthAgent(
             [
-                UpstreamSession(Upstream(url, name, lambda: tls_context), interval_s=1)
+                UpstreamSession(UpstreamClient(url, name, lambda: tls_context), interval_s=1)
                 for url in urls
             ],
             agent_prober,
             clock,
-            sync_interval_s=AGENT_SYNC_S,
+            sync_interval_s=AGENT_SYNC_INTERVAL_S,
             recheck_if_up=agent_prober.recheck_if_up,
-            recheck=agent_prober.recheck,
+            force_recheck=agent_prober.recheck,
         )
         with scope:
             await agent.run()

@@ -15,7 +15,7 @@ from tests.generated.expectations import REPORT_MAX_AGE_S, SLACK_S, SOURCE_LAG_S
 from tests.generated.ground_truth import LONG_AGO, NEVER, ProviderCopy
 from tests.generated.oracle import FAILOVER_DEADLINE_S, ZONE_READ_INTERVAL_S, Oracle, Violation
 
-VERIFY_TIMEOUT_S, UNKNOWN_HEALTH_S = 60, 60
+VERIFY_TIMEOUT_S, UNKNOWN_HEALTH_TIMEOUT_S = 60, 60
 
 Alert = Mapping[str, Any]
 """An element of ``attention`` in ``GET /v1/status``."""
@@ -43,7 +43,7 @@ class OverdueProblem(NamedTuple):
 
 class AlertOracle:
     def __init__(self, oracle: Oracle) -> None:
-        self._oracle, self._truth = oracle, oracle.truth
+        self._oracle, self._truth = oracle, oracle.ground_truth
         self.overdue_problems: list[OverdueProblem] = []
         self.is_settled = True
         """Whether no alert will become due unless something changes."""
@@ -85,7 +85,7 @@ class AlertOracle:
                     )
                     + limit_s
                 )
-                if due_at + SLACK_S + oracle.patience_s < now:
+                if due_at + SLACK_S + oracle.extra_tolerance_s < now:
                     self.overdue_problems.append(problem)
                 elif due_at < NEVER:
                     self.is_settled = False
@@ -145,7 +145,7 @@ class AlertOracle:
                 else FAILOVER_DEADLINE_S
             )
             if address not in provider_values:
-                exemptions = oracle.obstacles.exemptions_by_copy[copy]
+                exemptions = oracle.obstacle_tracker.exemptions_by_copy[copy]
                 certain_at = max(certain_at, history.written_at, exemptions.blocked_until)
             yield OverdueProblem(copy, "failed", address), certain_at, limit_s
         if provider_values and provider_values <= checked_values & bounds.down_from.keys():
@@ -169,7 +169,7 @@ class AlertOracle:
         unknown_entries_by_value = {
             entry.value: entry
             for entry in balancer.entries_by_server.values()
-            if truth.majority_result(check, entry.server) is None and not entry.override
+            if truth.majority_result(check, entry.server) is None and not entry.override_kind
         }
         if not unknown_entries_by_value:
             return
@@ -192,20 +192,26 @@ class AlertOracle:
             yield (
                 OverdueProblem(copy, "all-unknown"),
                 certain_at,
-                max(UNKNOWN_HEALTH_S, 3 * interval_s),
+                max(UNKNOWN_HEALTH_TIMEOUT_S, 3 * interval_s),
             )
         for address, entry in unknown_entries_by_value.items():
             is_checked = entry.is_listed and (entry.has_passed or not balancer.uses_auto_check)
             is_serving = is_checked and address in published_values and not entry.is_cordoned
             if is_serving and False in truth.votes(check, entry.server):
-                yield OverdueProblem(copy, "disputed", address), certain_at, UNKNOWN_HEALTH_S
+                yield (
+                    OverdueProblem(copy, "disputed", address),
+                    certain_at,
+                    UNKNOWN_HEALTH_TIMEOUT_S,
+                )
 
     # ------------------------------------------------------------------------------------ judging
 
     def check_alerts(self, alerts: Sequence[Alert]) -> None:
         """Check the alerts of all running members against the last `update`."""
         critical_alerts = [alert for alert in alerts if alert["severity"] == "critical"]
-        if false_alerts := [alert for alert in critical_alerts if not self.has_cause(alert)]:
+        if false_alerts := [
+            alert for alert in critical_alerts if not self.is_alert_justified(alert)
+        ]:
             raise Violation("false-alarm", _describe_alerts(false_alerts))
         for problem in self.unreported_problems(alerts):
             description = _PROBLEM_DESCRIPTIONS[problem.kind].format(problem.value)
@@ -220,7 +226,7 @@ class AlertOracle:
         problems = [
             problem
             for problem in self.overdue_problems
-            if not any(self.explains(a, problem) for a in alerts)
+            if not any(self.alert_covers_problem(a, problem) for a in alerts)
         ]
         failure_counts = Counter(problem.copy for problem in problems if problem.kind == "failed")
         blocked_alerts_by_subject = {
@@ -256,7 +262,7 @@ class AlertOracle:
             return [problem for problem in problems if problem.copy not in unlisted_copies]
         return problems
 
-    def explains(self, alert: Alert, overdue_problem: OverdueProblem) -> bool:
+    def alert_covers_problem(self, alert: Alert, overdue_problem: OverdueProblem) -> bool:
         """Return whether an alert is about the name, and names the address, if there is one."""
         if not _matches_kind_and_severity(alert, overdue_problem):
             return False
@@ -274,14 +280,14 @@ class AlertOracle:
             alert["sentence"]
         )
 
-    def has_cause(self, alert: Alert) -> bool:
+    def is_alert_justified(self, alert: Alert) -> bool:
         """Return whether a critical alert is justified."""
-        obstacles = self._oracle.obstacles
-        return obstacles.justifies_alert(alert["kind"], self.copies_of(alert)) or self.awaits_read(
-            alert
-        )
+        obstacles = self._oracle.obstacle_tracker
+        return obstacles.justifies_alert(
+            alert["kind"], self.copies_of(alert)
+        ) or self.awaits_zone_read(alert)
 
-    def awaits_read(self, alert: Alert) -> bool:
+    def awaits_zone_read(self, alert: Alert) -> bool:
         """Return whether a readiness alert may stay until the next zone read or `sync`.
 
         It may not if the name has been written since, which proves that it can fail over.
@@ -294,7 +300,7 @@ class AlertOracle:
             now <= refused_at + ZONE_READ_INTERVAL_S
             and oracle.history(copy).written_at < refused_at + 1
             for copy in self.copies_of(alert)
-            for refused_at in [oracle.obstacles.exemptions_by_copy[copy].refused_at]
+            for refused_at in [oracle.obstacle_tracker.exemptions_by_copy[copy].refused_at]
         )
 
     def copies_of(self, alert: Alert) -> list[ProviderCopy]:

@@ -23,7 +23,7 @@ from tests.generated.scenario import (
 AGENT_PORT = 8443
 
 
-def url(check: str, host: str) -> str:
+def format_check_url(check: str, host: str) -> str:
     if check in AUTO_CHECKS:
         return host
     host = f"[{host}]" if ":" in host else host
@@ -35,26 +35,26 @@ def check_port(entry: ServerEntry) -> int:
     return 8000 + entry.check_revision if entry.check_revision else 80
 
 
-def check_url(balancer: Balancer, entry: ServerEntry) -> str:
+def entry_check_url(balancer: Balancer, entry: ServerEntry) -> str:
     """Return an endpoint's check. An edit changes a configured page, and otherwise the port."""
     name = balancer.name
     host = internal_address(entry.server) if name.source == "table" else entry.value
     if not entry.check_revision:
-        return url(name.check, host)
+        return format_check_url(name.check, host)
     if name.check in HTTP_CHECKS and name.source != "file" and not name.is_discovered:
-        return f"{url(name.check, host)}/v{entry.check_revision}"
+        return f"{format_check_url(name.check, host)}/v{entry.check_revision}"
     return f"{name.check}://{f'[{host}]' if ':' in host else host}:{check_port(entry)}"
 
 
 def _render_toml(settings: dict[str, object]) -> str:
-    return "".join(f"{key} = {_toml_value(value)}\n" for key, value in settings.items())
+    return "".join(f"{key} = {_render_toml_value(value)}\n" for key, value in settings.items())
 
 
-def _toml_value(value: object) -> str:
+def _render_toml_value(value: object) -> str:
     if isinstance(value, dict):
-        return "{ " + ", ".join(f'"{k}" = {_toml_value(v)}' for k, v in value.items()) + " }"
+        return "{ " + ", ".join(f'"{k}" = {_render_toml_value(v)}' for k, v in value.items()) + " }"
     if isinstance(value, list):
-        return "[" + ", ".join(map(_toml_value, value)) + "]"
+        return "[" + ", ".join(map(_render_toml_value, value)) + "]"
     return json.dumps(value)
 
 
@@ -64,11 +64,11 @@ def write_config_files(
     """Write the targets files, and the file ``MEMBER.toml`` of each member that is not outdated."""
     _write_targets_files(truth, directory)
     tables_toml = "".join(
-        _provider_text(*provider_and_settings)
+        _render_provider_toml(*provider_and_settings)
         for provider_and_settings in settings_by_provider.items()
     )
     tables_toml += f'[notify]\nwebhook = "{receiver.URL}"\n'
-    tables_toml += _load_balancer_tables(truth, directory)
+    tables_toml += _render_load_balancer_tables(truth, directory)
     for member in truth.scenario.member_ids:
         if member != truth.outdated_member:
             settings = _member_settings(truth.scenario, directory, member)
@@ -76,7 +76,7 @@ def write_config_files(
             (directory / f"{member}.toml").write_text(_render_toml(settings) + tables_toml)
 
 
-def _provider_text(provider: Provider, settings: dict[str, object]) -> str:
+def _render_provider_toml(provider: Provider, settings: dict[str, object]) -> str:
     if not provider.name:
         return _render_toml({"provider": provider.kind} | settings)
     table = {"type": provider.kind, "zones": list(provider.zones)} | settings
@@ -89,7 +89,9 @@ def member_address(member: str) -> str:
 
 def _agent_settings(scenario: Scenario, directory: Path, member: str) -> dict[str, object]:
     settings = (
-        {"anchors": [url("tcp", scenario.address(ANCHOR_SERVER))]} if scenario.anchors else {}
+        {"anchors": [format_check_url("tcp", scenario.address(ANCHOR_SERVER))]}
+        if scenario.anchors
+        else {}
     )
     if not scenario.agents:
         return settings
@@ -123,14 +125,14 @@ def _member_settings(scenario: Scenario, directory: Path, member: str) -> dict[s
     }
 
 
-def _load_balancer_tables(truth: GroundTruth, directory: Path) -> str:
+def _render_load_balancer_tables(truth: GroundTruth, directory: Path) -> str:
     text = "" if truth.scenario.guard else '[guard]\nmax-withdraw-total = "100%"\n'
     for fqdn, balancer in truth.balancers_by_name.items():
         if not balancer.name.is_discovered:
             settings = _endpoint_settings(balancer, directory) | _policy_settings(balancer.name)
             text += f'[lb."{fqdn}"]\n{_render_toml(settings)}'
     for domain, names in truth.scenario.names_by_domain.items():
-        settings = declarations.table_settings(truth.scenario, domain, directory)
+        settings = declarations.discover_table_settings(truth.scenario, domain, directory)
         text += f'[discover."{domain}"]\n{_render_toml(settings | _policy_settings(names[0]))}'
     return text
 
@@ -155,9 +157,9 @@ def _endpoint_settings(balancer: Balancer, directory: Path) -> dict[str, object]
     check_query = f"check={name.check}:80&kubeconfig={directory}/kubeconfig"
     match name.source:
         case "host":
-            return {"endpoints": [url(name.check, f"{name.label}.{HOSTS_ZONE}")]}
+            return {"endpoints": [format_check_url(name.check, f"{name.label}.{HOSTS_ZONE}")]}
         case "srv":
-            return {"endpoints-from": f"srv://{service_name(balancer)}"}
+            return {"endpoints-from": f"srv://{srv_record_name(balancer)}"}
         case "file":
             sources = [f"{directory}/{label}.json" for label in (name.label, "empty")]
         case "nodes":
@@ -175,7 +177,7 @@ def _endpoint_settings(balancer: Balancer, directory: Path) -> dict[str, object]
 def _listed_endpoints(balancer: Balancer) -> list[object]:
     name, endpoints = balancer.name, []
     for entry in balancer.listed_entries:
-        table: dict[str, object] = {"monitor": check_url(balancer, entry)}
+        table: dict[str, object] = {"monitor": entry_check_url(balancer, entry)}
         if name.source == "table":
             table["address"] = entry.value
         if entry.priority:
@@ -186,7 +188,7 @@ def _listed_endpoints(balancer: Balancer) -> list[object]:
     return endpoints
 
 
-def service_name(balancer: Balancer) -> str:
+def srv_record_name(balancer: Balancer) -> str:
     service = "web" if balancer.name.check == "tcp" else balancer.name.check
     return f"_{service}._tcp.{balancer.name.label}.{HOSTS_ZONE}"
 
@@ -195,7 +197,7 @@ def _target_group(
     balancer: Balancer, entry: ServerEntry, labels: dict[str, str]
 ) -> dict[str, object]:
     labels = labels | {"priority": str(entry.priority), "site": entry.site}
-    return {"targets": [check_url(balancer, entry)], "labels": labels}
+    return {"targets": [entry_check_url(balancer, entry)], "labels": labels}
 
 
 def _write_targets_files(truth: GroundTruth, directory: Path) -> None:

@@ -15,7 +15,7 @@ from tests.generated.ground_truth import Balancer, GroundTruth, ServerEntry
 from tests.generated.scenario import RIVAL_ADDRESS, Name, Scenario
 
 NAMESPACE = "shop"
-_MIXED_KINDS = ("ingress", "route", "targets")
+_MIXED_SOURCE_KINDS = ("ingress", "route", "targets")
 _GATEWAY_API_GROUP = "gateway.networking.k8s.io"
 Manifest = dict[str, Any]
 
@@ -24,7 +24,7 @@ def source_kind_of(name: Name, entry: ServerEntry) -> str:
     """Return the kind of source that lists an entry."""
     if entry.priority and name.source != "targets":
         return "standby"
-    return _MIXED_KINDS[entry.server % 3] if name.source == "mixed" else name.source
+    return _MIXED_SOURCE_KINDS[entry.server % 3] if name.source == "mixed" else name.source
 
 
 def entries_by_kind(balancer: Balancer) -> dict[str, list[ServerEntry]]:
@@ -41,10 +41,10 @@ def _has_intruders(scenario: Scenario) -> bool:
     return any(step.action == "intrude" for step in scenario.steps)
 
 
-def table_settings(scenario: Scenario, domain: str, directory: Path) -> dict[str, object]:
+def discover_table_settings(scenario: Scenario, domain: str, directory: Path) -> dict[str, object]:
     """Return a table's sources and limits."""
     names = scenario.names_by_domain[domain]
-    source_kinds = {*_MIXED_KINDS} if names[0].source == "mixed" else {names[0].source}
+    source_kinds = {*_MIXED_SOURCE_KINDS} if names[0].source == "mixed" else {names[0].source}
     if _has_intruders(scenario):
         source_kinds.add("ingress")
     if any(name.standby and name.source != "targets" for name in names):
@@ -80,17 +80,17 @@ def kubernetes_objects(truth: GroundTruth) -> dict[str, dict[str, Manifest]]:
         for kind, entries in entries_by_kind(balancer).items():
             hosts, addresses, path = _hosts_addresses_and_path(balancer, entries)
             if kind == "route":
-                objects_by_selector[f"route={domain}"][label] = _route(hosts, path, label)
+                objects_by_selector[f"route={domain}"][label] = _make_http_route(hosts, path, label)
                 objects_by_selector["gateways"] |= {
-                    label: _gateway(addresses),
-                    "other": _gateway([RIVAL_ADDRESS]),
+                    label: _make_gateway(addresses),
+                    "other": _make_gateway([RIVAL_ADDRESS]),
                 }
             elif kind != "targets":
-                objects_by_selector[f"{kind}={domain}"][f"{label}-{kind}"] = _ingress(
+                objects_by_selector[f"{kind}={domain}"][f"{label}-{kind}"] = _make_ingress(
                     hosts, addresses, path
                 )
-    for domain, (namespace, hosts) in truth.intruders_by_domain.items():
-        intruder = _ingress(hosts, [RIVAL_ADDRESS], "")
+    for domain, (namespace, hosts) in truth.forbidden_ingresses_by_domain.items():
+        intruder = _make_ingress(hosts, [RIVAL_ADDRESS], "")
         # Its age must not count against what has been stored.
         intruder["metadata"] = {"namespace": namespace, "creationTimestamp": "2020-01-01T00:00:00Z"}
         objects_by_selector[f"ingress={domain}"]["intruder"] = intruder
@@ -111,7 +111,7 @@ def _hosts_addresses_and_path(
     )
 
 
-def _metadata(path: str = "") -> Manifest:
+def _make_metadata(path: str = "") -> Manifest:
     return {
         "namespace": NAMESPACE,
         "creationTimestamp": "2026-01-01T00:00:00Z",
@@ -119,15 +119,15 @@ def _metadata(path: str = "") -> Manifest:
     }
 
 
-def _ingress(hosts: Iterable[str], addresses: Iterable[str], path: str) -> Manifest:
+def _make_ingress(hosts: Iterable[str], addresses: Iterable[str], path: str) -> Manifest:
     return {
-        "metadata": _metadata(path),
+        "metadata": _make_metadata(path),
         "spec": {"rules": [{"host": host} for host in hosts]},
         "status": {"loadBalancer": {"ingress": [{"ip": address} for address in addresses]}},
     }
 
 
-def _route(hosts: list[str], path: str, gateway: str) -> Manifest:
+def _make_http_route(hosts: list[str], path: str, gateway: str) -> Manifest:
     """Return an HTTPRoute that its own Gateway has accepted, and another one has not."""
     parents = [
         {
@@ -138,15 +138,15 @@ def _route(hosts: list[str], path: str, gateway: str) -> Manifest:
         for name, status in ((gateway, "True"), ("other", "False"))
     ]
     return {
-        "metadata": _metadata(path),
+        "metadata": _make_metadata(path),
         "spec": {"hostnames": hosts, "parentRefs": [parent["parentRef"] for parent in parents]},
         "status": {"parents": parents},
     }
 
 
-def _gateway(addresses: Iterable[str]) -> Manifest:
+def _make_gateway(addresses: Iterable[str]) -> Manifest:
     return {
-        "metadata": _metadata(),
+        "metadata": _make_metadata(),
         "spec": {"listeners": [{"name": "web", "port": 80, "protocol": "HTTP"}]},
         "status": {"addresses": [{"type": "IPAddress", "value": address} for address in addresses]},
     }

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from tests.generated.alert_oracle import Alert
-from tests.generated.expectations import DETECTION_S, SLACK_S, damping_s
+from tests.generated.expectations import AUTO_DETECTION_S, SLACK_S, flap_damping_s
 from tests.generated.ground_truth import (
     LONG_AGO,
     NEVER,
@@ -31,7 +31,7 @@ from tests.generated.oracle import (
 from tests.generated.overrides import Override
 from tests.generated.scenario import Provider
 
-WAIT_TIMEOUT_S = 150
+DRAIN_WAIT_TIMEOUT_S = 150
 SHORT_TTL_S = 60
 """A wait must outlast TTLs up to this one, if nothing stands in its way."""
 
@@ -50,11 +50,13 @@ class DrainWait:
 
 class DrainOracle:
     def __init__(self, oracle: Oracle, get_ttls: Callable[[str, Provider], set[int]]) -> None:
-        self._oracle, self._truth, self._get_ttls = oracle, oracle.truth, get_ttls
+        self._oracle, self._truth, self._get_ttls = oracle, oracle.ground_truth, get_ttls
         self.waits: list[DrainWait] = []
         self.violation: Violation | None = None
         """What a wait found in the background; the next `judge` raises it."""
-        self._has_waits = any(step.action == "drain_wait" for step in oracle.scenario.steps)
+        self._has_drain_wait_steps = any(
+            step.action == "drain_wait" for step in oracle.scenario.steps
+        )
         self._ttl_by_copy: dict[ProviderCopy, int] = {}
         self._longest_ttl_by_copy: dict[ProviderCopy, int] = {}
         self._cached_until: dict[tuple[ProviderCopy, str], float] = {}
@@ -68,11 +70,13 @@ class DrainOracle:
             expectations.started_at, expectations.agents_ready_from, balancer.added_at
         )
         checked_from += (
-            expectations.round_s + expectations.detection_s(balancer, entry.server) + SLACK_S
+            expectations.first_check_round_s
+            + expectations.detection_s(balancer, entry.server)
+            + SLACK_S
         )
-        checked_from += damping_s(self._truth.servers[entry.server].failure_count)
+        checked_from += flap_damping_s(self._truth.servers[entry.server].failure_count)
         if balancer.uses_auto_check:
-            checked_from += DETECTION_S if entry.has_passed else NEVER
+            checked_from += AUTO_DETECTION_S if entry.has_passed else NEVER
         return max(expectations.usable_from(balancer, entry), checked_from)
 
     def _other_entries(self, balancer: Balancer, override: Override) -> list[ServerEntry]:
@@ -89,7 +93,7 @@ class DrainOracle:
     def _has_no_alternative(self, balancer: Balancer, override: Override, cutoff_at: float) -> bool:
         """Return whether all other addresses have certainly been down or removed ``cutoff_at``."""
         return all(
-            not (entry.override or entry.is_cordoned)
+            not (entry.override_kind or entry.is_cordoned)
             and self._oracle.expectations.unusable_from(balancer, entry) < cutoff_at
             for entry in self._other_entries(balancer, override)
         )
@@ -99,7 +103,9 @@ class DrainOracle:
     def on_write(self, copy: ProviderCopy, before: set[str], after: set[str]) -> None:
         oracle, now, balancer = self._oracle, self._truth.now(), copy.balancer
         # Exception: "a write that was already sent".
-        sent_at = now - oracle.write_times_for(copy, is_urgent=False).write_s - oracle.patience_s
+        sent_at = (
+            now - oracle.write_times_for(copy, is_urgent=False).write_s - oracle.extra_tolerance_s
+        )
         for entry in balancer.entries_by_server.values():
             override = self._truth.override_of(balancer, entry)
             if entry.value not in after - before or override is None or override.kind == "force-up":
@@ -127,7 +133,9 @@ class DrainOracle:
                 copy.balancer,
                 oracle.history(copy).published_at_by_address,
             )
-            for entry in (entry for entry in balancer.listed_entries if entry.override == "drain"):
+            for entry in (
+                entry for entry in balancer.listed_entries if entry.override_kind == "drain"
+            ):
                 changed_at = max(
                     entry.override_changed_at, entry.listing_changed_at, balancer.added_at
                 )
@@ -174,7 +182,7 @@ class DrainOracle:
         """Note how long resolvers may cache what is served now, and what obstructs the waits."""
         if self.violation is not None:
             raise self.violation
-        for copy in self._truth.copies_by_key.values() if self._has_waits else ():
+        for copy in self._truth.copies_by_key.values() if self._has_drain_wait_steps else ():
             if ttls := self._get_ttls(copy.name.fqdn, copy.provider):
                 self._ttl_by_copy[copy] = min(ttls)
                 self._longest_ttl_by_copy[copy] = max(self._longest_ttl_by_copy.get(copy, 0), *ttls)
@@ -184,7 +192,7 @@ class DrainOracle:
                     cached_until, self._cached_until.get((copy, value), 0)
                 )
         for wait in self.waits:
-            self._note_obstacles(wait)
+            self._update_wait_exemptions(wait)
 
     def _visible_values(self, copy: ProviderCopy) -> set[str]:
         """Return the values of dnslb's records. Exception: "`--wait` cannot observe the name"."""
@@ -206,7 +214,7 @@ class DrainOracle:
             ]
             wait.may_fail |= bool(visible_values)
         self.waits.append(wait)
-        self._note_obstacles(wait)
+        self._update_wait_exemptions(wait)
         return wait
 
     def _covered_records(self, override: Override) -> Iterator[tuple[ProviderCopy, ServerEntry]]:
@@ -226,7 +234,7 @@ class DrainOracle:
             pair for pair in copy_entry_pairs if pair[1].value in values or pair in covered_pairs
         )
 
-    def _note_obstacles(self, wait: DrainWait) -> None:
+    def _update_wait_exemptions(self, wait: DrainWait) -> None:
         truth, oracle, override, now = self._truth, self._oracle, wait.override, self._truth.now()
         changed_at = max(
             oracle.expectations.ready_from, oracle.expectations.stopped_at, oracle.handed_over_at
@@ -234,7 +242,7 @@ class DrainOracle:
         wait.may_be_interrupted |= changed_at > wait.started_at or bool(truth.stopped_agents)
         wait.may_fail |= truth.overrides_by_target.get(override.target) is not override
         for copy, entry in self._covered_records(override):
-            balancer, exemptions = copy.balancer, oracle.obstacles.exemptions_by_copy[copy]
+            balancer, exemptions = copy.balancer, oracle.obstacle_tracker.exemptions_by_copy[copy]
             takeover_s, write_s = oracle.write_times_for(copy, is_urgent=False)
             wait.may_fail |= (
                 truth.faults_by_provider[copy.provider] != ProviderFaults()
@@ -242,7 +250,7 @@ class DrainOracle:
                 or bool(
                     exemptions.holdable_values or oracle.history(copy).notice_deadlines_by_address
                 )
-                or takeover_s + write_s > WAIT_TIMEOUT_S - SHORT_TTL_S - FAILOVER_DEADLINE_S
+                or takeover_s + write_s > DRAIN_WAIT_TIMEOUT_S - SHORT_TTL_S - FAILOVER_DEADLINE_S
                 or self._longest_ttl_by_copy.get(copy, 0) > SHORT_TTL_S
                 or truth.override_of(balancer, entry) is not override
                 or self._count_alternatives(balancer, override, now) < copy.name.min_published
@@ -250,7 +258,7 @@ class DrainOracle:
 
     def end_wait(self, wait: DrainWait, status: int | None, reply: object) -> None:
         """Judge the result of a wait; ``status`` is None if its connection was lost."""
-        self._note_obstacles(wait)
+        self._update_wait_exemptions(wait)
         self.waits.remove(wait)
         command_line, now = f"drain {wait.override.subject} --wait", self._truth.now()
         if status != 200:

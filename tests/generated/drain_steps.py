@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from tests.generated import config_files
-from tests.generated.drain_oracle import WAIT_TIMEOUT_S, DrainOracle, DrainWait
+from tests.generated.drain_oracle import DRAIN_WAIT_TIMEOUT_S, DrainOracle, DrainWait
 from tests.generated.expectations import SOURCE_LAG_S
 from tests.generated.ground_truth import Balancer, ServerEntry
 from tests.generated.oracle import Violation
@@ -44,16 +44,17 @@ class DrainSteps:
             if server in balancer.entries_by_server
         ]
 
-    def known_from(self, balancer: Balancer, entry: ServerEntry) -> float:
+    def discovery_deadline(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return when dnslb has certainly discovered an entry, with its current check."""
         if (lag_s := SOURCE_LAG_S.get(balancer.name.source)) is None:
             return entry.listing_changed_at
         ready_from = self._runner.oracle.expectations.ready_from
         return max(entry.listing_changed_at, balancer.added_at, ready_from) + lag_s
 
-    async def _wait_until_known(self, server: int) -> None:
+    async def _wait_until_discovered(self, server: int) -> None:
         while self._runner.running_members and any(
-            self.known_from(*pair) > self._truth.now() for pair in self._entries_for_server(server)
+            self.discovery_deadline(*pair) > self._truth.now()
+            for pair in self._entries_for_server(server)
         ):
             await self._runner.tick()
 
@@ -74,7 +75,7 @@ class DrainSteps:
         elif _override_target(step, entry) not in self._truth.overrides_by_target:
             if step.select or step.how == "force-up":
                 # Only the drain of a whole address also covers what dnslb discovers later.
-                await self._wait_until_known(step.server)
+                await self._wait_until_discovered(step.server)
             if entry.is_listed or not (step.select or step.how == "force-up"):
                 await self._issue_override(self._build_override(step, balancer, entry))
 
@@ -82,7 +83,7 @@ class DrainSteps:
         subject = target = _override_target(step, entry)
         lb = step.target if step.select.endswith("lb") else ""
         if step.select in ("url", "port") and _has_own_check(balancer):
-            subject = config_files.check_url(balancer, entry)
+            subject = config_files.entry_check_url(balancer, entry)
             if step.select == "port" and balancer.name.source == "file" and entry.check_revision:
                 subject = subject.partition("://")[2]
             # Other names may have the same check, or detect it. An edited one is unique.
@@ -94,7 +95,7 @@ class DrainSteps:
             owner_lb.name.fqdn: server_entry.check_revision
             for owner_lb, server_entry in self._entries_for_server(entry.server)
             if server_entry.is_listed and server_entry.value == entry.value
-            if self.known_from(owner_lb, server_entry) <= self._truth.now()
+            if self.discovery_deadline(owner_lb, server_entry) <= self._truth.now()
             if owner_lb is balancer or (subject == target and not lb)
         }
         return Override(step.how, target, subject, lb, revision_by_name)
@@ -169,12 +170,12 @@ class DrainSteps:
         if override.is_site and not lb_and_entry[1].is_listed:
             return
         body = {"kind": "drain", "subjects": [override.subject], "reason": "generated"}
-        body |= {"wait": True, "timeout": WAIT_TIMEOUT_S, "lb": override.lb or None}
+        body |= {"wait": True, "timeout": DRAIN_WAIT_TIMEOUT_S, "lb": override.lb or None}
         wait = self.oracle.begin_wait(override)
-        self._runner.installation.nursery.start_soon(self._run_wait, wait, body)
+        self._runner.installation.nursery.start_soon(self._run_drain_wait, wait, body)
         await self._runner.tick()
 
-    async def _run_wait(self, wait: DrainWait, body: dict[str, Any]) -> None:
+    async def _run_drain_wait(self, wait: DrainWait, body: dict[str, Any]) -> None:
         runner = self._runner
         try:
             status, reply = await runner.installation.request(
@@ -190,7 +191,7 @@ class DrainSteps:
 
     async def await_drain(self, step: Step) -> None:
         while self.oracle.waits:
-            if self._truth.now() > self.oracle.waits[0].started_at + WAIT_TIMEOUT_S + 10:
+            if self._truth.now() > self.oracle.waits[0].started_at + DRAIN_WAIT_TIMEOUT_S + 10:
                 raise Violation("command", "drain --wait did not end at its timeout")
             await self._runner.tick()
 
@@ -206,7 +207,7 @@ class DrainSteps:
                 if (
                     override := self._truth.overrides_by_target.get(record_value)
                 ) and override.covers_all_names:
-                    await self._wait_until_known(server)
+                    await self._wait_until_discovered(server)
                     if override.has_lapsed and await self._runner.wait_until_ready():
                         await self._clear_override(override)
 
@@ -231,7 +232,7 @@ class DrainSteps:
         revision = next(self._revision_counter)
         for entry in entries:
             entry.check_revision, entry.listing_changed_at = revision, self._truth.now()
-            entry.check_changed_at = self.known_from(balancer, entry)
+            entry.check_changed_at = self.discovery_deadline(balancer, entry)
         self._truth.update_overrides()
         return revision
 
@@ -255,8 +256,8 @@ class DrainSteps:
     async def fail_others(self, step: Step) -> None:
         balancer = self._truth.balancers_by_name.get(step.target)
         for entry in balancer.listed_entries[:5] if balancer else ():
-            if not entry.override:
-                self._truth.set_state(entry.server, "refused")
+            if not entry.override_kind:
+                self._truth.set_server_state(entry.server, "refused")
 
     async def _reload_if_configured(self, balancer: Balancer) -> None:
         if balancer.name.source in CONFIG_SOURCES:

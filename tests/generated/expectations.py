@@ -16,14 +16,14 @@ from tests.generated.scenario import FALLBACK_ADDRESS, record_type
 REPORT_MAX_AGE_S, UP_AFTER_S = 45, 3
 """Defaults from the configuration reference."""
 SLACK_S = 2
-DETECTION_S = 25
+AUTO_DETECTION_S = 25
 """Auto-detection waits for each server to respond, or to time out twice.
 
 Row: "the address has never passed its auto-detected check".
 """
 ANCHOR_WAIT_S = 5
 """Row: "a failure waits for the anchors"."""
-AGENT_SYNC_S = 10
+AGENT_SYNC_INTERVAL_S = 10
 """The standalone agents' ``--sync-interval``, and the longest time until they reconnect.
 
 Row: "the first round of checks".
@@ -47,7 +47,7 @@ class PublicationBounds:
     """The addresses that a majority votes down."""
     failed_from: dict[str, float] = field(default_factory=dict)
     """The addresses that are down and have enough healthy alternatives."""
-    static_from: dict[str, float] = field(default_factory=dict)
+    no_majority_from: dict[str, float] = field(default_factory=dict)
     """The addresses without a majority, which must stay if they are published (rule 4.1)."""
     ideal_values: set[str] = field(default_factory=set)
     """What the name publishes in the end; empty if no address is usable."""
@@ -56,7 +56,7 @@ class PublicationBounds:
     certain_from: float = LONG_AGO
 
 
-class Expectations:
+class ExpectationModel:
     def __init__(self, truth: GroundTruth) -> None:
         self.truth = truth
         self.started_at, self.stopped_at = NEVER, LONG_AGO
@@ -68,14 +68,14 @@ class Expectations:
         self.leader_load_times: dict[str, float] = {}
         """When an outdated leader reloaded each name. `up-after` and `down-after` start then."""
         self._page_interval_by_server: dict[int, float] = {}
-        self._has_timed_out = False
+        self._has_any_server_timed_out = False
         self._all_down_until: dict[str, float] = {}
 
     def on_start(self) -> None:
         self.started_at = self.truth.now()
         for server in self.truth.servers.values():
             changed_recently = (
-                server.changed_at + 3 * damping_s(server.failure_count) + 30 > self.stopped_at
+                server.changed_at + 3 * flap_damping_s(server.failure_count) + 30 > self.stopped_at
             )
             if changed_recently and server.failure_count:
                 server.changed_at = self.started_at
@@ -83,13 +83,13 @@ class Expectations:
     def on_agents_reconnect(self) -> None:
         """Row: "the first round of checks"."""
         if self.truth.scenario.agents:
-            self.agents_ready_from = self.truth.now() + AGENT_SYNC_S + SLACK_S
+            self.agents_ready_from = self.truth.now() + AGENT_SYNC_INTERVAL_S + SLACK_S
 
     def update_bounds(self) -> dict[str, PublicationBounds]:
         """Return the bounds of every name, and note what they imply for later."""
         truth, now = self.truth, self.truth.now()
         self._count_names_per_server()
-        self._has_timed_out |= any(server.times_out for server in truth.servers.values())
+        self._has_any_server_timed_out |= any(server.times_out for server in truth.servers.values())
         bounds_by_name = {fqdn: self.bounds(lb) for fqdn, lb in truth.balancers_by_name.items()}
         for fqdn, balancer in truth.balancers_by_name.items():
             if bounds_by_name[fqdn].usable_from > now:
@@ -97,9 +97,9 @@ class Expectations:
                 failure_count = max(
                     truth.servers[server].failure_count for server in balancer.entries_by_server
                 )
-                self._all_down_until[fqdn] = now + 10 + damping_s(failure_count) + SLACK_S
+                self._all_down_until[fqdn] = now + 10 + flap_damping_s(failure_count) + SLACK_S
             if balancer.uses_auto_check:
-                self._note_passed_checks(balancer)
+                self._record_passed_checks(balancer)
         return bounds_by_name
 
     # ---------------------------------------------------------------------------------- detection
@@ -121,10 +121,10 @@ class Expectations:
         }
 
     @property
-    def round_s(self) -> float:
+    def first_check_round_s(self) -> float:
         """The time for the first check of every page. Row: "the first round of checks"."""
         spread_s = max(self._page_interval_by_server.values(), default=0) / 5
-        return spread_s + (12 if spread_s and self._has_timed_out else 0)
+        return spread_s + (12 if spread_s and self._has_any_server_timed_out else 0)
 
     def detection_s(self, balancer: Balancer, server_id: int) -> float:
         """Return how long the checks may take to notice the server's current state.
@@ -146,16 +146,16 @@ class Expectations:
         listed_at += SOURCE_LAG_S.get(balancer.name.source, 0)
         # They get an auto-detected check only after they have voted on its detection.
         round_count = 3 if balancer.uses_auto_check else 1
-        return max(self.agents_ready_from, listed_at) + round_count * AGENT_SYNC_S
+        return max(self.agents_ready_from, listed_at) + round_count * AGENT_SYNC_INTERVAL_S
 
-    def _note_passed_checks(self, balancer: Balancer) -> None:
+    def _record_passed_checks(self, balancer: Balancer) -> None:
         has_failed_server = any(
             self.truth.servers[server].failure_count for server in balancer.entries_by_server
         )
-        detected_at = max(self.ready_from, balancer.added_at) + self.round_s
-        detected_at += DETECTION_S if has_failed_server else 1
+        detected_at = max(self.ready_from, balancer.added_at) + self.first_check_round_s
+        detected_at += AUTO_DETECTION_S if has_failed_server else 1
         for entry in balancer.listed_entries:
-            if not entry.has_passed and not entry.override:
+            if not entry.has_passed and not entry.override_kind:
                 usable_from = self.usable_from(balancer, entry)
                 entry.has_passed = self.truth.now() > max(detected_at, usable_from)
 
@@ -166,7 +166,7 @@ class Expectations:
         truth = self.truth
         if truth.majority_result(balancer.name.check, entry.server) is not False:
             return NEVER
-        if entry.override == "force-up":
+        if entry.override_kind == "force-up":
             return NEVER
         start_time = truth.servers[entry.server].changed_at
         if start_time > self.stopped_at - 60:
@@ -180,7 +180,7 @@ class Expectations:
             start_time = max(
                 start_time, self.started_at, balancer.added_at, entry.listing_changed_at
             )
-            start_time += self.round_s + DETECTION_S
+            start_time += self.first_check_round_s + AUTO_DETECTION_S
         start_time += ANCHOR_WAIT_S * truth.scenario.anchors
         return start_time + self.detection_s(balancer, entry.server) + balancer.name.down_after
 
@@ -189,7 +189,7 @@ class Expectations:
         # Row: "the address has never passed its auto-detected check".
         if entry.has_passed or not balancer.uses_auto_check:
             unusable_times.append(self._down_from(balancer, entry))
-        override_kind = entry.override
+        override_kind = entry.override_kind
         if override_kind in ("drain", "force-down"):
             unusable_times.append(entry.override_changed_at + 1)
         # The last healthy node of an IP version stays (rule 4.3). Row: "no address is healthy".
@@ -227,7 +227,7 @@ class Expectations:
         return max(removed_at + lag_s, *known_times)
 
     def usable_from(self, balancer: Balancer, entry: ServerEntry) -> float:
-        override_kind = entry.override
+        override_kind = entry.override_kind
         if not entry.is_listed or (
             override_kind != "force-up" and (override_kind or entry.is_cordoned)
         ):
@@ -245,11 +245,11 @@ class Expectations:
         detection_s = self.detection_s(balancer, entry.server)
         first_check_at = max(listed_from, self.checked_from(balancer, entry))
         first_check_at += detection_s if balancer.uses_auto_check else 2
-        return damping_s(server.failure_count) + max(
+        return flap_damping_s(server.failure_count) + max(
             server.changed_at + detection_s, first_check_at, changed_at + 3
         )
 
-    def _static_from(self, balancer: Balancer, entry: ServerEntry) -> float:
+    def _no_majority_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return from when a preferred address without a majority may not be withdrawn."""
         truth, server = self.truth, self.truth.servers[entry.server]
         if entry.priority or entry.is_cordoned or not entry.is_listed:
@@ -258,12 +258,12 @@ class Expectations:
         if truth.is_in_outdated_name(entry.server):
             return NEVER
         is_unknown = truth.majority_result(balancer.name.check, entry.server) is None
-        if not is_unknown or entry.override:
+        if not is_unknown or entry.override_kind:
             return NEVER
         expired_at = server.down_until + REPORT_MAX_AGE_S + self.detection_s(balancer, entry.server)
         changed_at = max(entry.override_changed_at, entry.cordon_changed_at)
         return max(
-            expired_at + damping_s(server.failure_count), changed_at, entry.listing_changed_at
+            expired_at + flap_damping_s(server.failure_count), changed_at, entry.listing_changed_at
         )
 
     # ----------------------------------------------------------------------------------- one name
@@ -299,7 +299,7 @@ class Expectations:
         for entry in entries:
             record_value = entry.value
             start_time = max(unusable_from_by_value[record_value], enough_usable_from)
-            if entry.priority and entry.override != "force-up":
+            if entry.priority and entry.override_kind != "force-up":
                 start_time = min(start_time, max(preferred_from, enough_usable_from))
             bounds.forbidden_from[record_value] = start_time
             if usable_from_by_value[record_value] == NEVER:
@@ -307,7 +307,7 @@ class Expectations:
                 bounds.failed_from[record_value] = max(
                     bounds.down_from[record_value], enough_usable_from
                 )
-                bounds.static_from[record_value] = self._static_from(balancer, entry)
+                bounds.no_majority_from[record_value] = self._no_majority_from(balancer, entry)
         bounds.forbidden_from[FALLBACK_ADDRESS] = enough_usable_from
         self._add_all_down_policy(balancer, bounds, max(unusable_from_by_value.values()))
         return bounds
@@ -316,14 +316,15 @@ class Expectations:
         self, balancer: Balancer, bounds: PublicationBounds, down_from: float
     ) -> None:
         if down_from == NEVER or any(
-            entry.override or entry.is_cordoned for entry in balancer.entries_by_server.values()
+            entry.override_kind or entry.is_cordoned
+            for entry in balancer.entries_by_server.values()
         ):
             return
         if balancer.name.when_all_down == "fallback":
             bounds.required_from = {FALLBACK_ADDRESS: down_from}
 
 
-def damping_s(failure_count: int) -> float:
+def flap_damping_s(failure_count: int) -> float:
     """Return the longest flap damping. Row: "the only alternative waits for `up-after`"."""
     return min(300, UP_AFTER_S * 2 ** max(0, failure_count - 1))
 

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from tests.generated.scenario import ANCHOR_SERVER, AUTO_CHECKS, Name, Scenario, Step
 
-NAME_COUNTS = {
+NAME_COUNT_WEIGHTS = {
     1: 22,
     2: 24,
     3: 16,
@@ -31,9 +31,9 @@ NAME_COUNTS = {
     251: 0.15,  # Above 250 names, the status is built less often.
 }
 """The weight of each number of names. Most numbers are on one side of a threshold in dnslb."""
-ZONE_COUNTS = {1: 20, 2: 8, 3: 2, 9: 0.5, 65: 0.1}
+ZONE_COUNT_WEIGHTS = {1: 20, 2: 8, 3: 2, 9: 0.5, 65: 0.1}
 """Zone files are reloaded 8 at a time, and 64 zones are written at once."""
-SERVER_COUNTS = {2: 4, 3: 4, 4: 6, 6: 4, 8: 3, 26: 0.6, 100: 0.2}
+SERVER_COUNT_WEIGHTS = {2: 4, 3: 4, 4: 6, 6: 4, 8: 3, 26: 0.6, 100: 0.2}
 """Kubernetes lists 25 nodes per page, and name servers accept 100 addresses per name."""
 SERVICE_CHECKS = ("tls", "dns", "redis", "postgres", "mysql", "smtp", "imap", "ssh", "ldap", "mqtt")
 SOURCE_WEIGHTS = {
@@ -46,7 +46,7 @@ SOURCE_WEIGHTS = {
     "nodes": 1.5,
     "service": 0.7,
 }
-PRIORITY_SOURCES = ("static", "table", "cname", "file", "srv")
+SOURCES_WITH_PRIORITIES = ("static", "table", "cname", "file", "srv")
 THEME_WEIGHTS = {
     "failure": 3,
     "all_down": 1,
@@ -69,9 +69,9 @@ AGENT_THEME_WEIGHTS = {"disagreement": 7, "offline_agents": 3}
 NAME_THEME_WEIGHTS = {"undeclared": 6, "flawed": 3, "new_path": 2, "intruder": 3, "unreadable": 2.5}
 DISCOVERED_NAMES_SHARE = 0.25
 """The share of scenarios that try to use discovered names."""
-TABLES_MAX = 4
+DISCOVER_TABLES_MAX = 4
 NAME_SOURCE_WEIGHTS = {"ingress": 3, "route": 2, "targets": 2, "mixed": 3}
-PROVIDER_STEPS = ("break", "glitch", "refuse", "freeze", "cut", "edit")
+PROVIDER_ACTIONS = ("break", "glitch", "refuse", "freeze", "cut", "edit")
 LEFTOVER_WEIGHTS = {
     "": 3,
     "stale-id": 1,
@@ -111,7 +111,7 @@ class _ScenarioGenerator:
             {0: 12, 2: 2, 1: 0.2} if self.member_count == 1 else {0: 8, 2: 1}
         )
         self.has_anchors = self.chance(0.5 if self.agent_count else 0.15)
-        self.servers = list(range(1, self.weighted_choice(SERVER_COUNTS) + 1))
+        self.servers = list(range(1, self.weighted_choice(SERVER_COUNT_WEIGHTS) + 1))
         self.site_count = self.weighted_choice({0: 4, 2: 2, 3: 1})
         self.leftover = ""
         if self.provider == "route53":
@@ -168,8 +168,10 @@ class _ScenarioGenerator:
     # ---------------------------------------------------------------------------------- names
 
     def make_names(self) -> list[Name]:
-        name_count = self.weighted_choice(NAME_COUNTS)
-        zone_count = 1 if self.provider == "cloudflare" else self.weighted_choice(ZONE_COUNTS)
+        name_count = self.weighted_choice(NAME_COUNT_WEIGHTS)
+        zone_count = (
+            1 if self.provider == "cloudflare" else self.weighted_choice(ZONE_COUNT_WEIGHTS)
+        )
         if len(self.servers) > 8:
             name_count = min(name_count, 3)
         elif zone_count > 3:
@@ -230,7 +232,7 @@ class _ScenarioGenerator:
         if len(self.servers) > 8 and name.source != "cname":
             server_count = len(self.servers) - self.weighted_choice({0: 1, 1: 1})
         chosen_servers = self.random.sample(self.servers, server_count)
-        has_priorities = name.source in PRIORITY_SOURCES and name.check not in AUTO_CHECKS
+        has_priorities = name.source in SOURCES_WITH_PRIORITIES and name.check not in AUTO_CHECKS
         primary_count = (
             server_count - 1
             if server_count > 1 and has_priorities and self.chance(0.3)
@@ -250,7 +252,8 @@ class _ScenarioGenerator:
             template = replace(name, label="", servers=(), standby=(), existing="", later=False)
             is_eligible = name.source != "cname" and "." not in name.label
             if not is_eligible or (
-                template not in tables_by_template and len(tables_by_template) == TABLES_MAX
+                template not in tables_by_template
+                and len(tables_by_template) == DISCOVER_TABLES_MAX
             ):
                 new_names.append(name)
                 continue
@@ -283,13 +286,13 @@ class _ScenarioGenerator:
             chosen_themes.append(self.weighted_choice(theme_weights))
         name = self.name()
         if self.chance(0.1):
-            yield self.fail_step(name, wait_s=0)
+            yield self.make_fail_step(name, wait_s=0)
         if self.has_anchors and self.chance(0.4):
             yield Step("start", wait=0.5)
             yield from self.rolling_deploy(name)
         elif self.chance(0.3):
             yield Step("start", wait=self.random.choice([0.5, 3, 7, 8, 9]))
-            yield self.fail_step(name)
+            yield self.make_fail_step(name)
         else:
             yield Step("start", wait=self.weighted_choice({None: 3, 25: 1}))
         for _ in range(
@@ -297,7 +300,7 @@ class _ScenarioGenerator:
         ):
             provider = self.random.randrange(2) if self.second_provider else 0
             for step in getattr(self, self.random.choice(chosen_themes))(self.name()):
-                yield replace(step, provider=provider) if step.action in PROVIDER_STEPS else step
+                yield replace(step, provider=provider) if step.action in PROVIDER_ACTIONS else step
 
     def name(self) -> Name:
         return self.random.choice([name for name in self.names if not name.later])
@@ -305,18 +308,18 @@ class _ScenarioGenerator:
     def pick_server(self, name: Name) -> int:
         return self.random.choice(name.servers)
 
-    def pause_s(self) -> float | None:
+    def pick_pause_s(self) -> float | None:
         """Return a wait that often lets the next step overlap with the reaction to this one."""
         return self.weighted_choice({None: 6, 0: 1, 0.1: 1, 1.1: 1, 3: 1, 12: 0.5})
 
-    def fail_step(self, name: Name, wait_s: float | None = None) -> Step:
+    def make_fail_step(self, name: Name, wait_s: float | None = None) -> Step:
         fault = self.weighted_choice({"refused": 5, "timeout": 2, "error": 1})
         return Step("fail", self.pick_server(name), how=fault, wait=wait_s)
 
     def failure(self, name: Name) -> Iterator[Step]:
-        yield (failure_step := self.fail_step(name, self.pause_s()))
+        yield (failure_step := self.make_fail_step(name, self.pick_pause_s()))
         if self.chance(0.7):
-            yield Step("recover", failure_step.server, wait=self.pause_s())
+            yield Step("recover", failure_step.server, wait=self.pick_pause_s())
 
     def all_down(self, name: Name) -> Iterator[Step]:
         servers = [*name.servers, *name.standby][:5]
@@ -324,7 +327,7 @@ class _ScenarioGenerator:
             yield Step("fail", server, how="refused", wait=self.weighted_choice({0: 3, 4: 1}))
         yield Step("wait", wait=self.weighted_choice({None: 1, 8: 1}))
         for server in self.random.sample(servers, len(servers)):
-            yield Step("recover", server, wait=self.pause_s())
+            yield Step("recover", server, wait=self.pick_pause_s())
 
     def site_failure(self, name: Name) -> Iterator[Step]:
         site = self.pick_server(name) % self.site_count
@@ -333,17 +336,17 @@ class _ScenarioGenerator:
         yield from (Step("fail", server, how=fault, wait=0) for server in servers)
         yield Step("wait")
         yield from (Step("recover", server, wait=0) for server in servers)
-        yield Step("wait", wait=self.pause_s())
+        yield Step("wait", wait=self.pick_pause_s())
 
     def override(self, name: Name) -> Iterator[Step]:
         action = self.weighted_choice({"drain": 5, "force-down": 1, "force-up": 1, "pause": 1})
         if name.source == "nodes" and self.chance(0.7):
             action = "cordon"
         server = self.pick_server(name)
-        yield Step("override", server, name.fqdn, action, self.pause_s())
+        yield Step("override", server, name.fqdn, action, self.pick_pause_s())
         yield from self.random.choice([self.failure, self.reload, self.restart])(self.name())
         if self.chance(0.7):
-            yield Step("clear", server, name.fqdn, action, self.pause_s())
+            yield Step("clear", server, name.fqdn, action, self.pick_pause_s())
 
     def maintenance(self, name: Name) -> Iterator[Step]:
         """Take a server out, and change its check or its listing before it is cleared."""
@@ -354,8 +357,8 @@ class _ScenarioGenerator:
             selector_weights |= {"site": 2, "site-lb": 1}
         selector = self.weighted_choice(selector_weights)
         if self.chance(0.3):
-            yield Step("edit_check", server, fqdn, wait=self.pause_s())
-        yield Step("override", server, fqdn, override_kind, self.pause_s(), select=selector)
+            yield Step("edit_check", server, fqdn, wait=self.pick_pause_s())
+        yield Step("override", server, fqdn, override_kind, self.pick_pause_s(), select=selector)
         if self.chance(0.6):
             yield Step(
                 "drain_wait", server, fqdn, wait=self.weighted_choice({0: 2, 5: 1}), select=selector
@@ -379,7 +382,7 @@ class _ScenarioGenerator:
             yield Step("await_drain", wait=0)
         if self.chance(0.3):
             yield from self.others_down(name)
-        yield Step("clear", server, fqdn, override_kind, self.pause_s(), select=selector)
+        yield Step("clear", server, fqdn, override_kind, self.pick_pause_s(), select=selector)
 
     def others_down(self, name: Name) -> Iterator[Step]:
         """Fail each server that has no override, so that only a last resort is left."""
@@ -389,7 +392,7 @@ class _ScenarioGenerator:
 
     def reload(self, name: Name) -> Iterator[Step]:
         if any(candidate.later for candidate in self.names) and self.chance(0.5):
-            yield Step("grow", wait=self.pause_s())
+            yield Step("grow", wait=self.pick_pause_s())
             return
         old_server = self.pick_server(name)
         new_server = (
@@ -402,33 +405,33 @@ class _ScenarioGenerator:
             old_server,
             name.fqdn,
             str(new_server) if self.chance(0.7) else "",
-            self.pause_s(),
+            self.pick_pause_s(),
         )
         if self.chance(0.6):
             yield Step("fail", old_server, how="refused")
 
     def restart(self, name: Name) -> Iterator[Step]:
         if self.chance(0.4):
-            yield self.fail_step(name, self.random.choice([0, 0.06, 0.3, 1.1]))
+            yield self.make_fail_step(name, self.random.choice([0, 0.06, 0.3, 1.1]))
         member = self.weighted_choice({"leader": 3, "follower": 1})
         yield Step("stop", target=member, how=self.weighted_choice({"term": 1, "kill": 1}), wait=0)
         if self.chance(0.4):
             yield Step("recover", self.pick_server(name), wait=0)
-        yield Step("start", wait=self.pause_s())
+        yield Step("start", wait=self.pick_pause_s())
         yield from self.failure(self.name())
 
     def provider_outage(self, name: Name) -> Iterator[Step]:
         zone = name.zone if self.chance(0.4) else ""
         fault = self.weighted_choice({"down": 2, "hang": 2, "deny": 2, "error": 1})
         yield Step("break", target=zone, how=fault, wait=self.weighted_choice({0: 2, 7: 1}))
-        yield self.fail_step(name, self.weighted_choice({None: 2, 3: 1, 15: 1}))
+        yield self.make_fail_step(name, self.weighted_choice({None: 2, 3: 1, 15: 1}))
         if self.chance(0.3):
             yield from self.random.choice([self.failure, self.restart])(self.name())
         yield Step("repair")
 
     def one_error(self, name: Name) -> Iterator[Step]:
         yield Step("glitch", how=self.weighted_choice({"deny": 2, "error": 1}), wait=0)
-        yield self.fail_step(name)
+        yield self.make_fail_step(name)
 
     def refusal(self, name: Name) -> Iterator[Step]:
         new_server = next(self.new_servers)
@@ -445,7 +448,7 @@ class _ScenarioGenerator:
 
     def stale(self, name: Name) -> Iterator[Step]:
         yield Step("freeze", target=name.zone, wait=0)
-        yield self.fail_step(name)
+        yield self.make_fail_step(name)
         yield Step("repair")
 
     def unknown(self, name: Name) -> Iterator[Step]:
@@ -457,12 +460,12 @@ class _ScenarioGenerator:
             yield Step("recover", server, wait=0)
 
     def approve(self, name: Name) -> Iterator[Step]:
-        yield self.fail_step(name)
+        yield self.make_fail_step(name)
         yield Step("approve")
 
     def rolling_deploy(self, name: Name) -> Iterator[Step]:
         """Restart the servers one after another, while one of them fails for good."""
-        failure_step = self.fail_step(name, wait_s=0)
+        failure_step = self.make_fail_step(name, wait_s=0)
         other_servers = [server for server in self.servers if server != failure_step.server][:6]
         gap_s, fault = (
             self.random.choice([1, 2, 4]),
@@ -473,13 +476,13 @@ class _ScenarioGenerator:
             yield Step("recover", server, wait=0 if other_servers[1:] else gap_s)
             if not index:
                 yield failure_step
-        yield Step("recover", failure_step.server, wait=self.pause_s())
+        yield Step("recover", failure_step.server, wait=self.pick_pause_s())
 
     def restored_address(self, name: Name) -> Iterator[Step]:
-        yield (failure_step := self.fail_step(name))
+        yield (failure_step := self.make_fail_step(name))
         yield Step("wait", wait=self.random.choice([0, 3, 15]))
         yield Step("edit", failure_step.server, name.fqdn, "restore")
-        yield Step("recover", failure_step.server, wait=self.pause_s())
+        yield Step("recover", failure_step.server, wait=self.pick_pause_s())
 
     def external_edit(self, name: Name) -> Iterator[Step]:
         edit_kind = self.weighted_choice({"foreign": 2, "remove": 2, "delete": 1})
@@ -487,7 +490,7 @@ class _ScenarioGenerator:
             "edit", self.pick_server(name), name.fqdn, edit_kind, self.random.choice([0, 1.1, 5])
         )
         if self.chance(0.7):
-            yield self.fail_step(name, wait_s=15)
+            yield self.make_fail_step(name, wait_s=15)
         yield Step("sync")
 
     def disagreement(self, name: Name) -> Iterator[Step]:
@@ -500,7 +503,7 @@ class _ScenarioGenerator:
             yield Step("agent_fault", server, agent, "blind", wait=0)
         yield Step("wait", wait=self.weighted_choice({None: 1, 8: 1}))
         yield from self.failure(name)
-        yield Step("agents_recover", wait=self.pause_s())
+        yield Step("agents_recover", wait=self.pick_pause_s())
 
     def offline_agents(self, name: Name) -> Iterator[Step]:
         agents = self.shuffled_agents()
@@ -511,7 +514,7 @@ class _ScenarioGenerator:
                 how="offline",
                 wait=self.weighted_choice({0: 2, 1.1: 1}),
             )
-        yield self.fail_step(name, wait_s=self.weighted_choice({None: 1, 12: 2}))
+        yield self.make_fail_step(name, wait_s=self.weighted_choice({None: 1, 12: 2}))
         yield Step("agents_recover")
 
     def shuffled_agents(self) -> list[str]:
@@ -522,7 +525,7 @@ class _ScenarioGenerator:
         yield Step(
             "fail", ANCHOR_SERVER, how=self.weighted_choice({"refused": 1, "timeout": 1}), wait=5
         )
-        yield self.fail_step(name, wait_s=self.weighted_choice({None: 1, 5: 3}))
+        yield self.make_fail_step(name, wait_s=self.weighted_choice({None: 1, 5: 3}))
         yield Step("recover", ANCHOR_SERVER)
 
     def rolling_restart(self, name: Name) -> Iterator[Step]:
@@ -530,7 +533,7 @@ class _ScenarioGenerator:
         for index, member in enumerate(self.random.sample(["m1", "m2", "m3"], 3)):
             yield Step("stop", target=member, how="term", wait=self.random.choice([0, 1.1]))
             if index == failure_index:
-                yield self.fail_step(name, wait_s=0)
+                yield self.make_fail_step(name, wait_s=0)
             yield Step("start", wait=self.random.choice([1.1, 3]))
         yield Step("wait")
 
@@ -543,31 +546,33 @@ class _ScenarioGenerator:
         yield Step("wait")
         if self.chance(0.4):
             yield Step(
-                "transfer", target=self.weighted_choice({"": 1, "outdated": 2}), wait=self.pause_s()
+                "transfer",
+                target=self.weighted_choice({"": 1, "outdated": 2}),
+                wait=self.pick_pause_s(),
             )
         else:
             yield Step(
                 "stop", target="leader", how=self.weighted_choice({"term": 2, "kill": 1}), wait=3
             )
-            yield Step("start", wait=self.pause_s())
-        yield self.fail_step(self.random.choice([name, self.names[-1]]))
+            yield Step("start", wait=self.pick_pause_s())
+        yield self.make_fail_step(self.random.choice([name, self.names[-1]]))
         yield Step("roll_out")
 
     def leader(self, name: Name) -> Iterator[Step]:
         if self.chance(0.4):
-            yield Step("transfer", wait=self.pause_s())
+            yield Step("transfer", wait=self.pick_pause_s())
             yield from self.failure(name)
             return
         fault = self.weighted_choice({"term": 1, "kill": 2, "isolate": 1})
-        yield Step("stop", target="leader", how=fault, wait=self.pause_s())
+        yield Step("stop", target="leader", how=fault, wait=self.pick_pause_s())
         yield from self.failure(name)
-        yield Step("start", wait=self.pause_s())
+        yield Step("start", wait=self.pick_pause_s())
 
     def cut(self, name: Name) -> Iterator[Step]:
         yield Step(
             "cut", how=self.weighted_choice({"down": 1, "hang": 1, "hang-writes": 1}), wait=0
         )
-        yield (failure_step := self.fail_step(name))
+        yield (failure_step := self.make_fail_step(name))
         if self.chance(0.6):
             yield Step("stop", target="leader", how="term", wait=0)
             yield Step("start", wait=0)
@@ -576,7 +581,7 @@ class _ScenarioGenerator:
 
     # ------------------------------------------------------------------------ discovered names
 
-    def discovered_name(self, name: Name) -> Name:
+    def pick_discovered_name(self, name: Name) -> Name:
         return name if name.is_discovered else self.random.choice(self.discovered_names)
 
     def failover_steps(self, name: Name) -> Iterator[Step]:
@@ -590,9 +595,9 @@ class _ScenarioGenerator:
 
     def undeclared(self, name: Name) -> Iterator[Step]:
         """Remove one name's declarations, or most of a table's, and perhaps restore them."""
-        name = self.discovered_name(name)
+        name = self.pick_discovered_name(name)
         if self.chance(0.3):
-            yield self.fail_step(name)
+            yield self.make_fail_step(name)
         if is_paused := self.chance(0.2):
             yield Step("pause_all", wait=0)
         yield Step(
@@ -607,31 +612,31 @@ class _ScenarioGenerator:
         if is_paused:
             yield Step("resume_all", wait=0)
         if self.chance(0.5):
-            yield Step("declare", wait=self.pause_s())
+            yield Step("declare", wait=self.pick_pause_s())
             yield from self.failure(name)
 
     def flawed(self, name: Name) -> Iterator[Step]:
-        name = self.discovered_name(name)
+        name = self.pick_discovered_name(name)
         flaw = self.weighted_choice({"empty": 3, "path": 2, "wildcard": 1, "marker": 1})
-        yield Step("spoil", target=name.fqdn, how=flaw, wait=self.pause_s())
+        yield Step("spoil", target=name.fqdn, how=flaw, wait=self.pick_pause_s())
         yield from self.failover_steps(name)
 
     def new_path(self, name: Name) -> Iterator[Step]:
-        name = self.discovered_name(name)
+        name = self.pick_discovered_name(name)
         if self.chance(0.3):
-            yield self.fail_step(name, self.pause_s())
-        yield Step("annotate", target=name.fqdn, wait=self.pause_s())
+            yield self.make_fail_step(name, self.pick_pause_s())
+        yield Step("annotate", target=name.fqdn, wait=self.pick_pause_s())
         yield from self.failover_steps(name)
 
     def intruder(self, name: Name) -> Iterator[Step]:
-        name = self.discovered_name(name)
+        name = self.pick_discovered_name(name)
         intruder_kind = "excess" if self.name_limit and self.chance(0.6) else "rival"
         yield Step("intrude", target=name.fqdn, how=intruder_kind, wait=8)
         yield from self.failover_steps(name)
 
     def unreadable(self, name: Name) -> Iterator[Step]:
-        name = self.discovered_name(name)
+        name = self.pick_discovered_name(name)
         server = self.pick_server(name) if self.chance(0.5) else 0
         fault = self.weighted_choice({"deny": 1, "error": 1})
-        yield Step("break_source", server, name.fqdn, fault, self.pause_s())
+        yield Step("break_source", server, name.fqdn, fault, self.pick_pause_s())
         yield from self.failover_steps(name)

@@ -27,10 +27,10 @@ LONG_AGO, NEVER = -math.inf, math.inf
 
 
 @dataclass
-class Server:
+class ServerHealth:
     state: str = "up"
     """up, refused, timeout, error (HTTP 503) or unroutable (checks are inconclusive)."""
-    agent_views: tuple[str, ...] = ()
+    states_seen_by_agents: tuple[str, ...] = ()
     """The state that each agent sees, or "" if it has no vote; empty if all see ``state``."""
     changed_at: float = LONG_AGO
     """When the state or the majority's result last changed."""
@@ -40,7 +40,7 @@ class Server:
 
     @property
     def times_out(self) -> bool:
-        return self.state == "timeout" or "timeout" in self.agent_views
+        return self.state == "timeout" or "timeout" in self.states_seen_by_agents
 
 
 @dataclass
@@ -55,7 +55,7 @@ class ServerEntry:
     listing_changed_at: float = LONG_AGO
     is_cordoned: bool = False
     cordon_changed_at: float = LONG_AGO
-    override: str = ""
+    override_kind: str = ""
     """drain, force-down, force-up or ""; see `GroundTruth.override_of`."""
     override_changed_at: float = LONG_AGO
     check_revision: int = 0
@@ -138,7 +138,7 @@ class GroundTruth:
     def __init__(self, scenario: Scenario, now: Callable[[], float]) -> None:
         self.scenario = scenario
         self.now = now
-        self.servers: defaultdict[int, Server] = defaultdict(Server)
+        self.servers: defaultdict[int, ServerHealth] = defaultdict(ServerHealth)
         self.balancers_by_name: dict[str, Balancer] = {}
         self.copies_by_key: dict[tuple[str, Provider], ProviderCopy] = {}
         self.released_copies_by_key: dict[tuple[str, Provider], ProviderCopy] = {}
@@ -166,7 +166,7 @@ class GroundTruth:
         """Whether all names are paused."""
         self.source_faults: dict[tuple[str, str], str] = {}
         """How each source of names fails (deny or error), by its domain and its kind."""
-        self.intruders_by_domain: dict[str, tuple[str, list[str]]] = {}
+        self.forbidden_ingresses_by_domain: dict[str, tuple[str, list[str]]] = {}
         """The namespace and the hosts of an Ingress that must be refused, by the table's domain."""
         self.check_requests: set[tuple[str | None, str]] = set()
         """The Host header and the path of every check so far."""
@@ -232,8 +232,8 @@ class GroundTruth:
             listed_values.update(entry.value for entry in balancer.listed_entries)
             for entry in balancer.entries_by_server.values():
                 override = self.override_of(balancer, entry)
-                if (override_kind := override.kind if override else "") != entry.override:
-                    entry.override, entry.override_changed_at = override_kind, self.now()
+                if (override_kind := override.kind if override else "") != entry.override_kind:
+                    entry.override_kind, entry.override_changed_at = override_kind, self.now()
                 if override and not entry.is_listed:
                     override.absent_from_fqdns.add(fqdn)
         for target, override in self.overrides_by_target.items():
@@ -241,12 +241,12 @@ class GroundTruth:
 
     # -------------------------------------------------------------------------------------- votes
 
-    def set_state(self, server_id: int, state: str) -> None:
+    def set_server_state(self, server_id: int, state: str) -> None:
         self._update_server(server_id, state)
         if server_id == ANCHOR_SERVER:
-            self.update_views()
+            self.update_agent_views()
 
-    def update_views(self) -> None:
+    def update_agent_views(self) -> None:
         """Apply a change of the agents' faults, or of the outdated names, to every server."""
         for server_id in {
             server_id
@@ -257,10 +257,10 @@ class GroundTruth:
 
     def _update_server(self, server_id: int, state: str) -> None:
         server, old_results = self.servers[server_id], self._majority_results(server_id)
-        has_changed, had_dissent = state != server.state, "timeout" in server.agent_views
+        has_changed, had_dissent = state != server.state, "timeout" in server.states_seen_by_agents
         server.state = state
         agent_views = tuple(self._agent_view(agent, server_id) for agent in self.scenario.agent_ids)
-        server.agent_views = () if {*agent_views} == {state} else agent_views
+        server.states_seen_by_agents = () if {*agent_views} == {state} else agent_views
         results = self._majority_results(server_id)
         # The vote of an agent that has just stopped still counts for a while.
         if False in old_results or (had_dissent and self.stopped_agents):
@@ -282,14 +282,14 @@ class GroundTruth:
         )
 
     def _agent_view(self, agent: str, server_id: int) -> str:
-        is_isolated = self.scenario.anchors and self.state_for(agent, ANCHOR_SERVER) != "up"
+        is_isolated = self.scenario.anchors and self.state_seen_by(agent, ANCHOR_SERVER) != "up"
         # A standalone agent may get its checks from the outdated member.
         may_be_outdated = agent == self.outdated_member or agent not in self.scenario.member_ids
         is_unlisted = may_be_outdated and self.is_in_outdated_name(server_id)
         has_vote = not (is_isolated or is_unlisted or agent in self.stopped_agents)
-        return self.state_for(agent, server_id) if has_vote else ""
+        return self.state_seen_by(agent, server_id) if has_vote else ""
 
-    def state_for(self, agent: str, server_id: int) -> str:
+    def state_seen_by(self, agent: str, server_id: int) -> str:
         """Return a server's state as one agent sees it."""
         is_cut_off = agent in self.offline_agents or (agent, server_id) in self.unreachable_pairs
         return "timeout" if is_cut_off else self.servers[server_id].state
@@ -298,20 +298,20 @@ class GroundTruth:
         server = self.servers[server_id]
         return [
             check_result(check_kind, seen_state)
-            for seen_state in server.agent_views or (server.state,)
+            for seen_state in server.states_seen_by_agents or (server.state,)
         ]
 
     def majority_result(self, check_kind: str, server_id: int) -> bool | None:
         """Return the majority's result for a check of this kind; None if there is none."""
         server = self.servers[server_id]
-        return _majority_vote(check_kind, server.agent_views or (server.state,))
+        return _majority_vote(check_kind, server.states_seen_by_agents or (server.state,))
 
     @property
     def has_quorum_of_agents(self) -> bool:
         agents, unreachable_agents = self.scenario.agent_ids, set(self.stopped_agents)
         if self.scenario.anchors:
             unreachable_agents |= {
-                agent for agent in agents if self.state_for(agent, ANCHOR_SERVER) != "up"
+                agent for agent in agents if self.state_seen_by(agent, ANCHOR_SERVER) != "up"
             }
         return 2 * len(unreachable_agents) < len(agents)
 

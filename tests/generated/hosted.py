@@ -15,10 +15,12 @@ from tests.doubles.hosted.api import ZONE, Call, CallRejected, Reply
 from tests.doubles.hosted.cloudflare_server import RateLimitedCloudflare
 from tests.generated.ground_truth import GroundTruth, ProviderFaults
 from tests.generated.name_servers import MANAGED_TYPES, RRsets, Zone
-from tests.generated.network import Socket
+from tests.generated.network import InMemorySocket
 from tests.generated.scenario import HOSTS_ZONE, Provider
 
-_ADDRESS_CHANGE = re.compile(rb"192\.0\.2\.\d+\b(?<!255)|2001:db8::\d|hosts\.test|\"deletes\"")
+_ADDRESS_CHANGE_PATTERN = re.compile(
+    rb"192\.0\.2\.\d+\b(?<!255)|2001:db8::\d|hosts\.test|\"deletes\""
+)
 
 
 class HostedService:
@@ -39,12 +41,12 @@ class HostedService:
     def handle(self, call: Call) -> Reply:
         raise AssertionError("a subclass serves the API")
 
-    def respond(self, sock: Socket, buffer: bytearray) -> bytes | None:
+    def respond(self, sock: InMemorySocket, buffer: bytearray) -> bytes | None:
         if (call := _take_request(buffer)) is None:
             return None
         faults, is_write = self.faults, call.method != "GET"
         fault = faults.request_fault(sock.member, self.zone_of(call), is_write=is_write)
-        if faults.next_write_fault and not fault and _ADDRESS_CHANGE.search(call.body):
+        if faults.next_write_fault and not fault and _ADDRESS_CHANGE_PATTERN.search(call.body):
             fault, faults.next_write_fault = faults.next_write_fault, ""
         if fault == "down":
             sock.deliver(b"")
@@ -96,7 +98,7 @@ class Cloudflare(HostedService):
         for key in sorted(old_rrsets.keys() | new_rrsets):
             if key[1] in MANAGED_TYPES and old_rrsets.get(key) != new_rrsets.get(key):
                 ttl, values = new_rrsets.get(key, (0, ()))
-                self._api.put(*key, ttl, sorted(values))
+                self._api.put_rrset(*key, ttl, sorted(values))
 
     def handle(self, call: Call) -> Reply:
         for value in self.faults.refused_values:

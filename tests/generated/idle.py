@@ -37,25 +37,25 @@ class ActivityRecorder(trio.abc.Instrument):
 
     def __init__(self) -> None:
         self.step_times: defaultdict[str, list[float]] = defaultdict(list)
-        self.wakeup_counts: Counter[str] = Counter()
-        self._deadline_event = event_loop.DeadlineReached
+        self.deadline_counts: Counter[str] = Counter()
+        self._deadline_event_class = event_loop.DeadlineReached
 
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
         if (member := task.context.get(MEMBER)) is not None:
             self.step_times[member].append(trio.current_time())
 
     def deadline_reached(self) -> object:
-        self.wakeup_counts[MEMBER.get()] += 1
-        return self._deadline_event()
+        self.deadline_counts[MEMBER.get()] += 1
+        return self._deadline_event_class()
 
-    def rates(self, member: str, stall_period_s: float) -> dict[str, float]:
+    def activity_rates(self, member: str, stall_period_s: float) -> dict[str, float]:
         step_times = sorted(set(self.step_times[member]))
         # The stall detector needs real time, so add the wake-ups that it would cause.
         stall_ticks = sum(math.ceil((b - a) / stall_period_s) - 1 for a, b in pairwise(step_times))
         counts_by_metric = {
             "wake_ups": len(step_times) + stall_ticks,
             "task_steps": len(self.step_times[member]),
-            "controller_deadlines": self.wakeup_counts[member],
+            "controller_deadlines": self.deadline_counts[member],
         }
         return {name: round(count / MEASUREMENT_S, 2) for name, count in counts_by_metric.items()}
 
@@ -76,7 +76,7 @@ async def measure_wakeup_rates(simulation: Simulation) -> list[dict[str, float]]
         trio.lowlevel.remove_instrument(recorder)
         simulation.nursery.cancel_scope.cancel()
     return [
-        recorder.rates(member, simulation.instance(member).stall_detector.period_s)
+        recorder.activity_rates(member, simulation.instance(member).stall_detector.period_s)
         for member in simulation.members
     ]
 

@@ -81,7 +81,7 @@ class EmptyTrustStore(TrustStore):
 
 
 @dataclass(eq=False)
-class _Check:
+class _FakeCheck:
     key: object
     due_at: float = math.inf
     result: CheckResult | None = None
@@ -110,7 +110,7 @@ class FakeCheckBackend:
         self._truth, self._nursery, self._wake = truth, nursery, wake
         self._agent = MEMBER.get()
         self._target_resolver = TargetResolver(nursery)
-        self._active_checks: list[_Check] = []
+        self._active_checks: list[_FakeCheck] = []
 
     def __enter__(self) -> Self:
         return self
@@ -118,20 +118,22 @@ class FakeCheckBackend:
     def __exit__(self, *_: object) -> None:
         self._active_checks.clear()
 
-    def start(self, key: object, monitor: Monitor, names: Collection[str]) -> _Check | CheckResult:
-        check = _Check(key)
+    def start(
+        self, key: object, monitor: Monitor, names: Collection[str]
+    ) -> _FakeCheck | CheckResult:
+        check = _FakeCheck(key)
         self._truth.check_requests.add((monitor.host_header, monitor.path))
         if monitor.cname is not None:
-            self._nursery.start_soon(self._check_target, check, monitor)
+            self._nursery.start_soon(self._check_cname_target, check, monitor)
         elif self._schedule_result(check, monitor, monitor.host) == 0:
             return check.result
         self._active_checks.append(check)
         return check
 
-    def _schedule_result(self, check: _Check, monitor: Monitor, address: str) -> float:
+    def _schedule_result(self, check: _FakeCheck, monitor: Monitor, address: str) -> float:
         """Set the check's result, and return how long it takes."""
         server = server_at(address)
-        server_state = self._truth.state_for(self._agent, server)
+        server_state = self._truth.state_seen_by(self._agent, server)
         is_passing = check_result(monitor.protocol, server_state)
         check.result = result.PASS_RESULT if is_passing else _FAILURE_BY_STATE.get(server_state)
         delay_s = (
@@ -142,7 +144,7 @@ class FakeCheckBackend:
         check.due_at = trio.current_time() + delay_s
         return delay_s
 
-    async def _check_target(self, check: _Check, monitor: Monitor) -> None:
+    async def _check_cname_target(self, check: _FakeCheck, monitor: Monitor) -> None:
         target = await self._target_resolver.lookup(monitor)
         if isinstance(target, CheckResult):
             check.result, check.due_at = target, trio.current_time()
@@ -171,7 +173,7 @@ class FakeCheckBackend:
         self._target_resolver.retain(places)
 
 
-class KubernetesApi:
+class FakeKubernetesApi:
     """Replaces discovery's `ApiSession`: lists and watches the ground truth's objects."""
 
     def __init__(self, truth: GroundTruth) -> None:
@@ -180,7 +182,7 @@ class KubernetesApi:
         self._objects_by_version: list[dict[str, dict[str, Any]]] = [{}]
         self._source_faults: dict[tuple[str, str], str] = {}
 
-    def apply_truth(self) -> None:
+    def sync_from_truth(self) -> None:
         """Store the objects of each selector as a new resource version."""
         objects_by_selector = declarations.kubernetes_objects(self._truth)
         for balancer in self._truth.balancers_by_name.values():
@@ -194,7 +196,7 @@ class KubernetesApi:
                 objects_by_selector[f"metadata.name={label}"] = {label: service}
             elif balancer.name.source == "nodes":
                 objects_by_selector[f"pool={label}"] = {
-                    f"node-{entry.server}": _node(entry) for entry in balancer.listed_entries
+                    f"node-{entry.server}": _make_node(entry) for entry in balancer.listed_entries
                 }
         if (
             objects_by_selector != self._objects_by_version[-1]
@@ -238,11 +240,11 @@ class KubernetesApi:
         page = {"kind": list_kind, "metadata": metadata, "items": items[offset:end]}
         return ApiResponse(200, json.dumps(page).encode())
 
-    async def open_watch(self, request: Request, since: str) -> _Watch:
+    async def open_watch(self, request: Request, since: str) -> _FakeWatch:
         await trio.sleep(0.01)
         if error_response := self.error_response(request):
             request.raise_failure(error_response)
-        return _Watch(self, request, int(since))
+        return _FakeWatch(self, request, int(since))
 
     async def wait_for_version(self, version: int) -> None:
         while len(self._objects_by_version) <= version:
@@ -259,7 +261,7 @@ def _selector(request: Request) -> str:
     return query.get("labelSelector") or query.get("fieldSelector") or url.path.rpartition("/")[2]
 
 
-def _node(entry: ServerEntry) -> dict[str, Any]:
+def _make_node(entry: ServerEntry) -> dict[str, Any]:
     addresses = [
         {"type": "InternalIP", "address": internal_address(entry.server)},
         {"type": "ExternalIP", "address": entry.value},
@@ -271,10 +273,10 @@ def _node(entry: ServerEntry) -> dict[str, Any]:
     }
 
 
-class _Watch:
+class _FakeWatch:
     is_long_lived = True
 
-    def __init__(self, api: KubernetesApi, request: Request, version: int) -> None:
+    def __init__(self, api: FakeKubernetesApi, request: Request, version: int) -> None:
         self._api, self._request, self._version = api, request, version
         self._events: list[dict[str, Any]] = []
 

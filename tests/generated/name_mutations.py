@@ -13,7 +13,7 @@ from tests.generated.scenario import Name, Scenario, Step
 
 _ADMISSION_MODULE = "dnslb.model.balancers.name_admission"
 _UNDECLARED_MODULE = "dnslb.decide.state.undeclared_names"
-_real_encode = Tombstone.encode
+_original_tombstone_encode = Tombstone.encode
 NAME_A, NAME_B = "a.apps.example.org", "b.apps.example.org"
 SCENARIO = Scenario(
     1,
@@ -45,7 +45,7 @@ MUTATIONS = {
     ),
     "a mass deletion is not held": Mutation(
         f"{_UNDECLARED_MODULE}.Tombstone.encode",
-        lambda tombstone: _real_encode(tombstone._replace(needs_approval=False)),
+        lambda tombstone: _original_tombstone_encode(tombstone._replace(needs_approval=False)),
         "nobody approved",
     ),
 }

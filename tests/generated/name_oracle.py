@@ -36,13 +36,13 @@ class ReleasedName:
     released_at: float
     needs_approval: bool
     """Whether more than half of its table's names disappeared together."""
-    shrinks_until: float = LONG_AGO
+    may_shrink_until: float = LONG_AGO
     """Until when dnslb may act on the remaining ones of several sources, which it reads in turn."""
 
 
 class NameOracle:
     def __init__(self, oracle: Oracle) -> None:
-        self._oracle, self._truth = oracle, oracle.truth
+        self._oracle, self._truth = oracle, oracle.ground_truth
         self.released_names: dict[tuple[str, Provider], ReleasedName] = {}
         self._created_types_by_copy: defaultdict[ProviderCopy, set[str]] = defaultdict(set)
         """The types of the RRsets that dnslb has created."""
@@ -60,14 +60,14 @@ class NameOracle:
                 )
                 if len(entries_by_kind(copy.balancer)) > 1:
                     lag_s = SOURCE_LAG_S[copy.name.source]
-                    release.shrinks_until = (
+                    release.may_shrink_until = (
                         now + lag_s + oracle.write_times_for(copy, is_urgent=False).write_s
                     )
                     if not all(
                         self._truth.majority_result("http", server)
                         for server in copy.balancer.entries_by_server
                     ):
-                        oracle.obstacles.note(Obstacle.NONE_HEALTHY, copy)
+                        oracle.obstacle_tracker.record_obstacle(Obstacle.NONE_HEALTHY, copy)
 
     def on_approving(self, copies: Collection[ProviderCopy]) -> None:
         for release in self.released_names.values():
@@ -96,7 +96,11 @@ class NameOracle:
             FALLBACK_ADDRESS,
             *(entry.value for entry in release.copy.balancer.listed_entries),
         }
-        if new_values and new_values <= own_values and self._truth.now() <= release.shrinks_until:
+        if (
+            new_values
+            and new_values <= own_values
+            and self._truth.now() <= release.may_shrink_until
+        ):
             self.on_write(release.copy, old_values, new_values)
             return
         changed_types = {*map(record_type, old_values ^ new_values)}

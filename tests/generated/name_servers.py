@@ -28,7 +28,7 @@ import dns.zone
 from dns.rdatatype import RdataType
 
 from tests.generated.ground_truth import GroundTruth
-from tests.generated.network import Socket
+from tests.generated.network import InMemorySocket
 from tests.generated.scenario import (
     FOREIGN_ADDRESS,
     HOSTS_ZONE,
@@ -40,9 +40,9 @@ from tests.generated.scenario import (
 
 RRsets = Mapping[tuple[str, str], tuple[int, frozenset[str]]]
 """The TTL and the values in zone file format, by name (without the final dot) and type."""
-KEY_SECRET = "c2VjcmV0IGZvciB0ZXN0cyBvbmx5LCAzMiBieXRlcyE="
-TSIG_KEY = dns.tsig.Key("dnslb-key", KEY_SECRET)
-_KEY_NAME, _ALGORITHM = TSIG_KEY.name.to_wire(), TSIG_KEY.algorithm.to_wire()
+TSIG_SECRET = "c2VjcmV0IGZvciB0ZXN0cyBvbmx5LCAzMiBieXRlcyE="
+TSIG_KEY = dns.tsig.Key("dnslb-key", TSIG_SECRET)
+_TSIG_KEY_NAME_WIRE, _TSIG_ALGORITHM_WIRE = TSIG_KEY.name.to_wire(), TSIG_KEY.algorithm.to_wire()
 MANAGED_TYPES = ("A", "AAAA", "CNAME")
 
 
@@ -55,7 +55,7 @@ class Zone:
         self.name, self.is_private = name, is_private
         self.on_change: Callable[[RRsets, RRsets], None] = lambda old_rrsets, new_rrsets: None
         self.rrsets: RRsets = {
-            (name, "SOA"): _soa(1),
+            (name, "SOA"): _soa_rrset(1),
             (name, "NS"): (300, frozenset(f"{server}.{HOSTS_ZONE}." for server in servers)),
         }
 
@@ -64,7 +64,7 @@ class Zone:
         if rrsets != old_rrsets:
             if increments_serial:
                 (soa,) = old_rrsets[self.name, "SOA"][1]
-                rrsets = {**rrsets, (self.name, "SOA"): _soa(int(soa.split()[2]) + 1)}
+                rrsets = {**rrsets, (self.name, "SOA"): _soa_rrset(int(soa.split()[2]) + 1)}
             self.rrsets = rrsets
             self.on_change(old_rrsets, rrsets)
 
@@ -78,7 +78,7 @@ class Zone:
     def load(self, text: str) -> None:
         zone = dns.zone.from_text(text, self.name, relativize=False)
         rrsets = {
-            (_text(name), dns.rdatatype.to_text(rdataset.rdtype)): (
+            (_name_to_text(name), dns.rdatatype.to_text(rdataset.rdtype)): (
                 rdataset.ttl,
                 frozenset(map(str, rdataset)),
             )
@@ -107,15 +107,15 @@ def initial_zones(
 
 
 def write_key_file(path: Path) -> None:
-    path.write_text(f'key "dnslb-key" {{ algorithm hmac-sha256; secret "{KEY_SECRET}"; }};\n')
+    path.write_text(f'key "dnslb-key" {{ algorithm hmac-sha256; secret "{TSIG_SECRET}"; }};\n')
     path.chmod(0o600)
 
 
-def _soa(serial: int) -> tuple[int, frozenset[str]]:
+def _soa_rrset(serial: int) -> tuple[int, frozenset[str]]:
     return 300, frozenset({f"ns1.{HOSTS_ZONE}. hostmaster.{HOSTS_ZONE}. {serial} 3600 600 86400 5"})
 
 
-def _text(name: dns.name.Name) -> str:
+def _name_to_text(name: dns.name.Name) -> str:
     return name.to_text(omit_final_dot=True).lower()
 
 
@@ -166,20 +166,22 @@ def _encode_records(name: str, rtype: str, ttl: int, values: frozenset[str]) -> 
 
 def _append_tsig(message: bytes, request_tsig: bytes) -> bytes:
     """Append a TSIG record to a response (RFC 8945 4.3); ``request_tsig`` is the request's."""
-    mac_offset = len(_KEY_NAME) + 10 + len(_ALGORITHM) + 8
+    mac_offset = len(_TSIG_KEY_NAME_WIRE) + 10 + len(_TSIG_ALGORITHM_WIRE) + 8
     request_mac, timers = (
         request_tsig[mac_offset : mac_offset + 34],
         request_tsig[mac_offset - 8 : mac_offset],
     )
     class_and_ttl, no_error = struct.pack("!HI", 255, 0), bytes(4)
-    variables = _KEY_NAME + class_and_ttl + _ALGORITHM + timers + no_error
+    variables = _TSIG_KEY_NAME_WIRE + class_and_ttl + _TSIG_ALGORITHM_WIRE + timers + no_error
     mac = hmac.digest(TSIG_KEY.secret, request_mac + message + variables, "sha256")
-    rdata = _ALGORITHM + timers + len(mac).to_bytes(2) + mac + message[:2] + no_error
-    record = _KEY_NAME + (250).to_bytes(2) + class_and_ttl + len(rdata).to_bytes(2) + rdata
+    rdata = _TSIG_ALGORITHM_WIRE + timers + len(mac).to_bytes(2) + mac + message[:2] + no_error
+    record = (
+        _TSIG_KEY_NAME_WIRE + (250).to_bytes(2) + class_and_ttl + len(rdata).to_bytes(2) + rdata
+    )
     return message[:10] + (1).to_bytes(2) + message[12:] + record
 
 
-class NameServer:
+class FakeNameServer:
     """Serves queries from ``get_rrsets``, which returns the records of a zone that it serves.
 
     It assembles responses itself, because dnspython would take a fifth of the whole run's time.
@@ -191,7 +193,7 @@ class NameServer:
         self._get_rrsets = get_rrsets
         self._response_flag = int(dns.flags.RA if is_resolver else dns.flags.AA)
 
-    def respond(self, sock: Socket, buffer: bytearray) -> bytes | None:
+    def respond(self, sock: InMemorySocket, buffer: bytearray) -> bytes | None:
         is_tcp = sock.type == socket.SOCK_STREAM
         size = 2 + int.from_bytes(buffer[:2]) if is_tcp else len(buffer)
         if len(buffer) < size:
@@ -201,7 +203,7 @@ class NameServer:
         response = self._respond(sock, query, is_tcp)
         return len(response).to_bytes(2) + response if is_tcp and response else response
 
-    def _respond(self, sock: Socket, wire: bytes, is_tcp: bool) -> bytes:
+    def _respond(self, sock: InMemorySocket, wire: bytes, is_tcp: bool) -> bytes:
         labels, offset = [], 12
         while label_size := wire[offset]:
             labels.append(wire[offset + 1 : offset + 1 + label_size].decode().lower())
@@ -222,7 +224,7 @@ class NameServer:
             "!5H", flags, 1, len(answer_records), len(authority_records), 0
         )
         message = b"".join([header, question, *answer_records, *authority_records])
-        tsig_offset = additional.find(_KEY_NAME)
+        tsig_offset = additional.find(_TSIG_KEY_NAME_WIRE)
         return message if tsig_offset < 0 else _append_tsig(message, additional[tsig_offset:])
 
     def _lookup(self, zone: str, name: str, rtype: str) -> tuple[int, list[bytes], list[bytes]]:
@@ -244,7 +246,7 @@ class NameServer:
         return self._response_flag | rcode, [], _encode_records(zone, "SOA", *rrsets[zone, "SOA"])
 
 
-class PrimaryServer(NameServer):
+class PrimaryServer(FakeNameServer):
     """The server that the provider ``bind`` updates, with injected faults."""
 
     def __init__(
@@ -254,7 +256,7 @@ class PrimaryServer(NameServer):
         self._truth, self._provider = truth, provider
         self._writable_zones_by_name = zones_by_name
 
-    def _respond(self, sock: Socket, wire: bytes, is_tcp: bool) -> bytes:
+    def _respond(self, sock: InMemorySocket, wire: bytes, is_tcp: bool) -> bytes:
         is_update = dns.opcode.from_flags(int.from_bytes(wire[2:4])) == dns.opcode.UPDATE
         fault = self._truth.faults_by_provider[self._provider].request_fault(
             sock.member, "", is_write=is_update
@@ -267,7 +269,7 @@ class PrimaryServer(NameServer):
             return super()._respond(sock, wire, is_tcp)
         request = dns.message.from_wire(wire, keyring=TSIG_KEY)
         response = dns.message.make_response(request)
-        rcode = self._apply_update(sock, request, _text(request.zone[0].name))
+        rcode = self._apply_update(sock, request, _name_to_text(request.zone[0].name))
         response.set_rcode(dns.rcode.from_text(rcode))
         return response.to_wire()
 
@@ -283,11 +285,13 @@ class PrimaryServer(NameServer):
             [],
         )
 
-    def _apply_update(self, sock: Socket, request: dns.update.UpdateMessage, zone: str) -> str:
+    def _apply_update(
+        self, sock: InMemorySocket, request: dns.update.UpdateMessage, zone: str
+    ) -> str:
         """Apply an update completely or not at all, and return the response code."""
         faults, old_rrsets = self._truth.faults_by_provider[self._provider], self._get_rrsets(zone)
         fault = faults.request_fault(sock.member, zone, is_write=True)
-        names = {_text(rrset.name) for rrset in request.update}
+        names = {_name_to_text(rrset.name) for rrset in request.update}
         if fault == "deny" or not request.had_tsig or names & faults.refused_names:
             return "REFUSED"
         if prerequisite_error := _unmet_prerequisite(request, old_rrsets):
@@ -308,7 +312,10 @@ class PrimaryServer(NameServer):
 def _unmet_prerequisite(request: dns.update.UpdateMessage, rrsets: RRsets) -> str:
     expected_values_by_key: dict[tuple[str, str], set[str]] = {}
     for prerequisite in request.prerequisite:
-        name, rtype = key = _text(prerequisite.name), dns.rdatatype.to_text(prerequisite.rdtype)
+        name, rtype = key = (
+            _name_to_text(prerequisite.name),
+            dns.rdatatype.to_text(prerequisite.rdtype),
+        )
         exists = any(owner == name for owner, _ in rrsets) if rtype == "ANY" else key in rrsets
         if prerequisite.deleting is None:
             expected_values_by_key.setdefault(key, set()).update(map(str, prerequisite))
@@ -325,7 +332,7 @@ def _unmet_prerequisite(request: dns.update.UpdateMessage, rrsets: RRsets) -> st
 def _apply_change(
     rrsets: dict[tuple[str, str], tuple[int, frozenset[str]]], change: dns.rrset.RRset
 ) -> None:
-    key = _text(change.name), dns.rdatatype.to_text(change.rdtype)
+    key = _name_to_text(change.name), dns.rdatatype.to_text(change.rdtype)
     ttl, values = rrsets.pop(key, (0, frozenset()))
     change_values = frozenset(map(str, change))
     if change.deleting is None:

@@ -29,7 +29,7 @@ class NameSteps:
         balancers = self._truth.balancers_by_name.values()
         return [lb for lb in balancers if lb.name.is_discovered and lb.name.domain == domain]
 
-    async def _advance(self, seconds: float) -> None:
+    async def _apply_truth_and_advance(self, seconds: float) -> None:
         await self._runner.installation.apply_truth()
         deadline = self._truth.now() + seconds
         while self._truth.now() < deadline:
@@ -41,12 +41,12 @@ class NameSteps:
         if not (balancer and balancer.name.is_discovered and await self._runner.wait_until_ready()):
             return None
         await self.repair_declarations()
-        known_from = self._runner.drain_steps.known_from
+        known_from = self._runner.drain_steps.discovery_deadline
         table_lbs = self._lbs_in_table(balancer.name.domain)
         known_at = max(
             known_from(lb, entry) for lb in table_lbs for entry in lb.entries_by_server.values()
         )
-        await self._advance(known_at - self._truth.now())
+        await self._apply_truth_and_advance(known_at - self._truth.now())
         return balancer
 
     # ----------------------------------------------------------------- declaring and undeclaring
@@ -74,7 +74,7 @@ class NameSteps:
         )
         for lb in removed_lbs:
             lb.is_declared = False
-        await self._advance(SOURCE_LAG_S[balancer.name.source] + SLACK_S)
+        await self._apply_truth_and_advance(SOURCE_LAG_S[balancer.name.source] + SLACK_S)
         for lb in removed_lbs:
             self.undeclared_lbs_by_name[lb.name.fqdn] = self._truth.balancers_by_name.pop(
                 lb.name.fqdn
@@ -137,7 +137,7 @@ class NameSteps:
         scenario, name, domain = self._truth.scenario, balancer.name, balancer.name.domain
         is_full = len(self._lbs_in_table(domain)) == len(scenario.names_by_domain[domain])
         if step.how == "excess" and scenario.name_limit and is_full:
-            self._truth.intruders_by_domain[domain] = (
+            self._truth.forbidden_ingresses_by_domain[domain] = (
                 NAMESPACE,
                 [f"a{n}.{domain}" for n in range(3)],
             )
@@ -148,7 +148,7 @@ class NameSteps:
                 f"www.x{domain}",
                 f"{name.fqdn}.{name.zone}",
             ]
-            self._truth.intruders_by_domain[domain] = (
+            self._truth.forbidden_ingresses_by_domain[domain] = (
                 "rival",
                 [*[*self._truth.balancers_by_name][:20], *forbidden_hosts],
             )
@@ -167,9 +167,9 @@ class NameSteps:
         if step is not None:
             await self.resume_all(step)
         flawed_lbs = [lb for lb in truth.balancers_by_name.values() if lb.declaration_error]
-        if flawed_lbs or truth.intruders_by_domain or truth.source_faults:
+        if flawed_lbs or truth.forbidden_ingresses_by_domain or truth.source_faults:
             has_backed_off = any(source_kind != "targets" for _, source_kind in truth.source_faults)
             for balancer in flawed_lbs:
                 balancer.declaration_error = ""
-            truth.intruders_by_domain, truth.source_faults = {}, {}
-            await self._advance(SLACK_S + (SOURCE_RETRY_S if has_backed_off else 1))
+            truth.forbidden_ingresses_by_domain, truth.source_faults = {}, {}
+            await self._apply_truth_and_advance(SLACK_S + (SOURCE_RETRY_S if has_backed_off else 1))

@@ -23,23 +23,23 @@ Address = tuple[str, int]
 class Service(NamedTuple):
     """A server that responds to each request at once, without a task of its own."""
 
-    respond: Callable[[Socket, bytearray], bytes | None]
+    respond: Callable[[InMemorySocket, bytearray], bytes | None]
     """Consumes one request from the buffer and returns the response; None if it is incomplete."""
     latency_s: float = 0.002
-    refuses: Callable[[str], bool] = lambda member: False
+    refuses_member: Callable[[str], bool] = lambda member: False
 
 
-class Network(trio.abc.SocketFactory):
+class InMemoryNetwork(trio.abc.SocketFactory):
     def __init__(self) -> None:
         self.services: dict[Address, Service] = {}
-        self.listeners_by_address: dict[Address, Socket] = {}
-        self.sockets: WeakSet[Socket] = WeakSet()
+        self.listeners_by_address: dict[Address, InMemorySocket] = {}
+        self.sockets: WeakSet[InMemorySocket] = WeakSet()
         self.killed_members: set[str] = set()
         self.isolated_members: set[str] = set()
         """The members that cannot reach the other members."""
 
     def socket(self, family: int = socket.AF_INET, kind: int = socket.SOCK_STREAM, proto: int = 0):
-        return Socket(self, family, kind, MEMBER.get())
+        return InMemorySocket(self, family, kind, MEMBER.get())
 
     def listen(self, address: Address, family: int) -> trio.SocketListener:
         sock = self.listeners_by_address[address] = self.socket(family)
@@ -51,38 +51,38 @@ class Network(trio.abc.SocketFactory):
         self.killed_members.add(member)
         self._end_connections(lambda sock: sock.member == member)
 
-    def isolate(self, member: str) -> None:
+    def isolate_member(self, member: str) -> None:
         self.isolated_members.add(member)
 
-    def rejoin(self, member: str) -> None:
+    def end_isolation(self, member: str) -> None:
         """End an isolation. The connections that lost data have timed out by now."""
         self._end_connections(
-            lambda sock: sock.peer is not None and self.separates(sock, sock.peer)
+            lambda sock: sock.peer is not None and self.are_partitioned(sock, sock.peer)
         )
         self.isolated_members.discard(member)
 
-    def separates(self, sock: Socket, peer: Socket) -> bool:
+    def are_partitioned(self, sock: InMemorySocket, peer: InMemorySocket) -> bool:
         return bool(
             sock.member and peer.member and {sock.member, peer.member} & self.isolated_members
         )
 
-    def _end_connections(self, is_affected: Callable[[Socket], bool]) -> None:
+    def _end_connections(self, is_affected: Callable[[InMemorySocket], bool]) -> None:
         for sock in sorted(filter(is_affected, self.sockets), key=lambda sock: sock.socket_id):
             if sock.peer is not None:
                 sock.peer.deliver(b"")
 
 
-class Socket(trio.socket.SocketType):
+class InMemorySocket(trio.socket.SocketType):
     """A TCP, UDP or Unix socket. Sending never blocks."""
 
     family = type = proto = did_shutdown_SHUT_WR = 0  # noqa: N815 - trio's name
     _last_socket_id = 0
 
-    def __init__(self, network: Network, family: int, kind: int, member: str) -> None:
+    def __init__(self, network: InMemoryNetwork, family: int, kind: int, member: str) -> None:
         self.network, self.family, self.type, self.member = network, family, kind, member
-        Socket._last_socket_id = self.socket_id = Socket._last_socket_id + 1
+        InMemorySocket._last_socket_id = self.socket_id = InMemorySocket._last_socket_id + 1
         self.address: Address = ("127.0.0.1", 40000)
-        self.peer: Socket | None = None
+        self.peer: InMemorySocket | None = None
         self._service: Service | None = None
         self._request = bytearray()
         # Data, or new connections for a listener, each with its time of arrival.
@@ -103,7 +103,7 @@ class Socket(trio.socket.SocketType):
             network.services.get(address),
             network.listeners_by_address.get(address),
         )
-        if self._service is not None and not self._service.refuses(self.member):
+        if self._service is not None and not self._service.refuses_member(self.member):
             return
         if (
             listener is None
@@ -111,9 +111,9 @@ class Socket(trio.socket.SocketType):
             or {listener.member, self.member} & network.killed_members
         ):
             raise OSError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
-        if network.separates(self, listener):
+        if network.are_partitioned(self, listener):
             await trio.sleep_forever()
-        self.peer = Socket(network, listener.family, self.type, listener.member)
+        self.peer = InMemorySocket(network, listener.family, self.type, listener.member)
         self.peer.peer = self
         listener.deliver(self.peer)
 
@@ -129,12 +129,12 @@ class Socket(trio.socket.SocketType):
             ):
                 if reply:
                     self.deliver(reply, self._service.latency_s)
-        elif not self.network.separates(self, self.peer):
+        elif not self.network.are_partitioned(self, self.peer):
             self.peer.deliver(bytes(data))
         await trio.lowlevel.cancel_shielded_checkpoint()
         return len(data)
 
-    async def _next_item(self) -> Any:
+    async def _peek_next_item(self) -> Any:
         if self._inbox:
             await trio.lowlevel.checkpoint()
         while not self._inbox and not self._is_closed:
@@ -145,15 +145,15 @@ class Socket(trio.socket.SocketType):
         return self._inbox[0][1]
 
     async def recv(self, size: int, flags: int = 0) -> bytes:
-        data = await self._next_item()
+        data = await self._peek_next_item()
         if data and not flags & socket.MSG_PEEK:
             self._inbox.popleft()
             if data[size:]:
                 self._inbox.appendleft((-math.inf, data[size:]))
         return data[:size]
 
-    async def accept(self) -> tuple[Socket, Address]:
-        sock = await self._next_item()
+    async def accept(self) -> tuple[InMemorySocket, Address]:
+        sock = await self._peek_next_item()
         self._inbox.popleft()
         return sock, sock.address
 
@@ -166,7 +166,7 @@ class Socket(trio.socket.SocketType):
 
     def shutdown(self, how: int) -> None:
         self.did_shutdown_SHUT_WR = True
-        if self.peer is not None and not self.network.separates(self, self.peer):
+        if self.peer is not None and not self.network.are_partitioned(self, self.peer):
             self.peer.deliver(b"")
 
     def close(self) -> None:

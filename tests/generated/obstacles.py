@@ -78,29 +78,31 @@ class Exemptions:
 
 
 class ObstacleTracker:
-    def __init__(self, truth: GroundTruth) -> None:
-        self._truth = truth
+    def __init__(self, ground_truth: GroundTruth) -> None:
+        self._ground_truth = ground_truth
         self.exemptions_by_copy: defaultdict[ProviderCopy, Exemptions] = defaultdict(Exemptions)
         self._fault_start_by_provider: dict[Provider, float] = {}
 
-    def note(self, obstacle: Obstacle, copy: ProviderCopy, for_s: float = 0) -> None:
+    def record_obstacle(self, obstacle: Obstacle, copy: ProviderCopy, for_s: float = 0) -> None:
         """Note that an obstacle justifies its alerts about a name, now and for this long."""
         deadlines_by_obstacle, deadline = (
             self.exemptions_by_copy[copy].alerts_until_by_obstacle,
-            self._truth.now() + for_s + ALERT_RESOLVE_S,
+            self._ground_truth.now() + for_s + ALERT_RESOLVE_S,
         )
         deadlines_by_obstacle[obstacle] = max(
             deadlines_by_obstacle.get(obstacle, LONG_AGO), deadline
         )
 
-    def note_for_all(self, obstacle: Obstacle) -> None:
-        for copy in self._truth.all_copies:
-            self.note(obstacle, copy)
+    def record_obstacle_for_all(self, obstacle: Obstacle) -> None:
+        for copy in self._ground_truth.all_copies:
+            self.record_obstacle(obstacle, copy)
 
-    def block(self, obstacle: Obstacle, copy: ProviderCopy, for_s: float = SLACK_S) -> None:
-        """Like `note`, for an obstacle that also excuses every late change of the name."""
-        self.note(obstacle, copy, for_s)
-        exemptions, now = self.exemptions_by_copy[copy], self._truth.now()
+    def record_blocking_obstacle(
+        self, obstacle: Obstacle, copy: ProviderCopy, for_s: float = SLACK_S
+    ) -> None:
+        """Like `record_obstacle`, for one that also excuses every late change of the name."""
+        self.record_obstacle(obstacle, copy, for_s)
+        exemptions, now = self.exemptions_by_copy[copy], self._ground_truth.now()
         exemptions.blocked_at, exemptions.blocked_until = (
             now,
             max(exemptions.blocked_until, now + for_s),
@@ -108,7 +110,7 @@ class ObstacleTracker:
 
     def justifies_alert(self, kind: str, copies: Iterable[ProviderCopy]) -> bool:
         """Return whether one of these names has a cause for a critical alert of this kind."""
-        now = self._truth.now()
+        now = self._ground_truth.now()
         return any(
             deadline >= now and kind in obstacle.alerts
             for copy in copies
@@ -117,45 +119,49 @@ class ObstacleTracker:
 
     # ---------------------------------------------------------------------------------- providers
 
-    def note_provider_faults(self, bounds_by_name: Mapping[str, PublicationBounds]) -> None:
-        now = self._truth.now()
-        for provider in self._truth.scenario.providers:
-            faults = self._truth.faults_by_provider[provider]
+    def record_provider_faults(self, bounds_by_name: Mapping[str, PublicationBounds]) -> None:
+        now = self._ground_truth.now()
+        for provider in self._ground_truth.scenario.providers:
+            faults = self._ground_truth.faults_by_provider[provider]
             is_faulty = faults.outage or faults.refused_names
             began_at = (
                 min(self._fault_start_by_provider.get(provider, NEVER), now) if is_faulty else NEVER
             )
             self._fault_start_by_provider[provider] = began_at
-        for copy in self._truth.all_copies:
-            self._note_faults(copy, bounds_by_name.get(copy.name.fqdn) or PublicationBounds())
+        for copy in self._ground_truth.all_copies:
+            self._record_faults(copy, bounds_by_name.get(copy.name.fqdn) or PublicationBounds())
 
-    def _note_faults(self, copy: ProviderCopy, bounds: PublicationBounds) -> None:
-        now, name, exemptions = self._truth.now(), copy.name, self.exemptions_by_copy[copy]
-        faults = self._truth.faults_by_provider[copy.provider]
+    def _record_faults(self, copy: ProviderCopy, bounds: PublicationBounds) -> None:
+        now, name, exemptions = self._ground_truth.now(), copy.name, self.exemptions_by_copy[copy]
+        faults = self._ground_truth.faults_by_provider[copy.provider]
         back_off_s = FIRST_RETRY_S_MAX + 2 * (now - self._fault_start_by_provider[copy.provider])
         outage = faults.outage if faults.outage_zone in ("", name.zone) else ""
         if outage == "deny" or name.fqdn in faults.refused_names:
             exemptions.refused_at = now
-            self.block(Obstacle.REFUSED, copy, min(REFUSAL_RETRY_S_MAX, back_off_s))
+            self.record_blocking_obstacle(
+                Obstacle.REFUSED, copy, min(REFUSAL_RETRY_S_MAX, back_off_s)
+            )
         if outage:
-            self.block(Obstacle.PROVIDER_FAILS, copy, min(RETRY_S_MAX, back_off_s))
+            self.record_blocking_obstacle(
+                Obstacle.PROVIDER_FAILS, copy, min(RETRY_S_MAX, back_off_s)
+            )
         if faults.next_write_fault:
             exemptions.refused_at = now
-            self.note(Obstacle.ONE_REFUSAL, copy, RETRY_S_MAX)
+            self.record_obstacle(Obstacle.ONE_REFUSAL, copy, RETRY_S_MAX)
         if faults.link_fault:
-            self.note(Obstacle.LEADER_CUT_OFF, copy, RETRY_S_MAX)
+            self.record_obstacle(Obstacle.LEADER_CUT_OFF, copy, RETRY_S_MAX)
         if faults.frozen_zone == name.zone:
-            self.note(Obstacle.NAME_SERVER, copy)
+            self.record_obstacle(Obstacle.NAME_SERVER, copy)
         for value in faults.refused_values & bounds.forbidden_from.keys():
             exemptions.refused_at, exemptions.refused_until_by_address[value] = (
                 now,
                 now + REFUSAL_RETRY_S_MAX,
             )
-            self.note(Obstacle.REFUSED_ADDRESS, copy, REFUSAL_RETRY_S_MAX)
+            self.record_obstacle(Obstacle.REFUSED_ADDRESS, copy, REFUSAL_RETRY_S_MAX)
 
     # ---------------------------------------------------------------------------------- the guard
 
-    def note_guard_holds(
+    def record_guard_holds(
         self,
         bounds_by_name: Mapping[str, PublicationBounds],
         values_by_copy: Mapping[ProviderCopy, set[str]],
@@ -166,7 +172,7 @@ class ObstacleTracker:
         This does not predict the guard. It only rules out the holds for which the servers give no
         reason; the others count once dnslb lists them as held.
         """
-        now = self._truth.now()
+        now = self._ground_truth.now()
         unwanted_values_by_copy = {
             copy: {
                 value
@@ -201,18 +207,18 @@ class ObstacleTracker:
                 }
                 exemptions.holdable_values |= values - exempt_values
             if exemptions.holdable_values:
-                self.note(Obstacle.GUARD, copy)
+                self.record_obstacle(Obstacle.GUARD, copy)
 
     def _was_recently_in_dns(self, copy: ProviderCopy, value: str) -> bool:
         """Return whether an address is in DNS, or may have left it within the guard's window."""
         return (
             self.exemptions_by_copy[copy].in_dns_at_by_address.get(value, LONG_AGO)
-            > self._truth.now() - GUARD_WINDOW_S
+            > self._ground_truth.now() - GUARD_WINDOW_S
         )
 
     def _has_shrunk(self, copy: ProviderCopy, bounds: PublicationBounds) -> bool:
         """Return whether a source has just dropped more addresses than its name has healthy."""
-        entries, now = copy.balancer.entries_by_server.values(), self._truth.now()
+        entries, now = copy.balancer.entries_by_server.values(), self._ground_truth.now()
         dropped_count = sum(
             not entry.is_listed and self._was_recently_in_dns(copy, entry.value)
             for entry in entries
@@ -226,7 +232,7 @@ class ObstacleTracker:
         publish_times_by_copy: Mapping[ProviderCopy, Mapping[str, float]],
     ) -> bool:
         """Return whether more addresses have just failed than were, and still are, serving."""
-        truth, now = self._truth, self._truth.now()
+        truth, now = self._ground_truth, self._ground_truth.now()
         known_endpoints = {
             (copy.name.fqdn, value)
             for copy in publish_times_by_copy
@@ -273,7 +279,7 @@ class ObstacleTracker:
         self, copy: ProviderCopy, published_at_by_address: Mapping[str, float]
     ) -> set[str]:
         """Return the healthy standbys that leave for a primary that failed and has recovered."""
-        truth, check_type = self._truth, copy.name.check
+        truth, check_type = self._ground_truth, copy.name.check
         healthy_entries = [
             entry
             for entry in copy.balancer.listed_entries
@@ -288,4 +294,4 @@ class ObstacleTracker:
 
 
 def _is_drained(entry: ServerEntry) -> bool:
-    return entry.override in ("drain", "force-down")
+    return entry.override_kind in ("drain", "force-down")

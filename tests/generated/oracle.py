@@ -12,11 +12,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, Expectations, PublicationBounds
+from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, ExpectationModel, PublicationBounds
 from tests.generated.ground_truth import LONG_AGO, NEVER, GroundTruth, ProviderCopy
 from tests.generated.obstacles import Obstacle, ObstacleTracker
 from tests.generated.scenario import HOSTED_PROVIDERS, Provider, record_type
-from tests.generated.write_times import Backlog, WriteTimes, write_times
+from tests.generated.write_times import Backlog, WriteTimeLimits, write_time_limits
 
 FAILOVER_DEADLINE_S = 30
 STALE_WRITE_S = 12
@@ -28,9 +28,9 @@ HANDOVER_S = 45
 """Row: "only the leader cannot reach the provider"."""
 PRIMARY_WAIT_S = 10
 """How long a new name waits for a source that may provide a primary. Row: "a standby waits"."""
-REFUSED_ADDITION_S = 30
+REFUSED_ADDITION_BACKOFF_S = 30
 """A first publication backs off after one refusal. Row: "the provider refuses"."""
-REWITHDRAWAL_S, REMOVED_WATCH_S = 22, 600
+REWITHDRAWAL_S, REMOVED_ADDRESS_WATCH_S = 22, 600
 """Row: "another tool puts a withdrawn address back"."""
 ZONE_READ_INTERVAL_S = 310
 """The next ``zone-sync-interval-download``. Row: "another tool makes any other edit"."""
@@ -70,10 +70,10 @@ class Oracle:
     def __init__(
         self, truth: GroundTruth, get_served_values: ServedLookup, patience_s: float
     ) -> None:
-        self.truth, self.scenario, self.patience_s = truth, truth.scenario, patience_s
+        self.ground_truth, self.scenario, self.extra_tolerance_s = truth, truth.scenario, patience_s
         self._get_served_values = get_served_values
-        self.expectations = Expectations(truth)
-        self.obstacles = ObstacleTracker(truth)
+        self.expectations = ExpectationModel(truth)
+        self.obstacle_tracker = ObstacleTracker(truth)
         self.bounds_by_fqdn: dict[str, PublicationBounds] = {}
         self.is_running = False
         self.is_settled = False
@@ -89,7 +89,7 @@ class Oracle:
         self._histories_by_copy: dict[ProviderCopy, RecordHistory] = {}
         self._urgent_copies_by_provider: dict[Provider, set[ProviderCopy]] = {}
         """The names with a failed or drained address since there last was none."""
-        self._write_times: dict[tuple[Provider, bool], WriteTimes] = {}
+        self._write_times: dict[tuple[Provider, bool], WriteTimeLimits] = {}
 
     def served_values(self, copy: ProviderCopy) -> tuple[set[str], set[str]]:
         return self._get_served_values(copy.name.fqdn, copy.provider)
@@ -115,17 +115,17 @@ class Oracle:
 
     def on_stop(self) -> None:
         self.is_running = False
-        self.expectations.stopped_at, self.expectations.ready_from = self.truth.now(), NEVER
+        self.expectations.stopped_at, self.expectations.ready_from = self.ground_truth.now(), NEVER
 
     def on_leader_change(self) -> None:
         """Row: "no instance holds the lease"."""
         election_s = 8 if self.scenario.members > 1 else 2
-        self.expectations.ready_from = self.truth.now() + election_s
+        self.expectations.ready_from = self.ground_truth.now() + election_s
         self.is_leader_outdated = False
         self._reset_adoption_state()
 
     def on_handover(self) -> None:
-        self.handed_over_at = self.truth.now()
+        self.handed_over_at = self.ground_truth.now()
         self._reset_adoption_state()
 
     def _reset_adoption_state(self) -> None:
@@ -135,21 +135,21 @@ class Oracle:
                 history.ownership = "unmanaged"
 
     def on_held(self, copy: ProviderCopy, withdrawn_values: Iterable[str]) -> None:
-        exemptions = self.obstacles.exemptions_by_copy[copy]
+        exemptions = self.obstacle_tracker.exemptions_by_copy[copy]
         exemptions.held_values |= exemptions.holdable_values.intersection(withdrawn_values)
 
     def on_approved(self, copy: ProviderCopy, withdrawn_values: set[str]) -> None:
-        exemptions = self.obstacles.exemptions_by_copy[copy]
+        exemptions = self.obstacle_tracker.exemptions_by_copy[copy]
         exemptions.approved_values |= withdrawn_values
         exemptions.holdable_values -= withdrawn_values
         exemptions.held_values -= withdrawn_values
         self.history(copy).excused_at_by_address |= dict.fromkeys(
-            withdrawn_values, self.truth.now()
+            withdrawn_values, self.ground_truth.now()
         )
 
     def on_edit(self, copy: ProviderCopy, old_values: set[str], new_values: set[str]) -> None:
         """Note that another tool has changed a name's records."""
-        now, history = self.truth.now(), self.history(copy)
+        now, history = self.ground_truth.now(), self.history(copy)
         watched_from = min(
             (self._watched_from(copy, v) for v in new_values - old_values), default=NEVER
         )
@@ -171,22 +171,23 @@ class Oracle:
         if any(entry.value == value for entry in copy.balancer.listed_entries):
             return bounds.down_from.get(value, NEVER)
         watched_until = (
-            self.history(copy).withdrawn_at_by_address.get(value, LONG_AGO) + REMOVED_WATCH_S
+            self.history(copy).withdrawn_at_by_address.get(value, LONG_AGO)
+            + REMOVED_ADDRESS_WATCH_S
         )
-        is_recent = self.truth.now() + REWITHDRAWAL_S < watched_until
+        is_recent = self.ground_truth.now() + REWITHDRAWAL_S < watched_until
         return bounds.forbidden_from.get(value, NEVER) if is_recent else NEVER
 
     def on_sync(self) -> None:
         for history in self._histories_by_copy.values():
             deadlines_by_address = history.notice_deadlines_by_address
             history.notice_deadlines_by_address = {
-                value: min(deadlines_by_address[value], self.truth.now())
+                value: min(deadlines_by_address[value], self.ground_truth.now())
                 for value in deadlines_by_address
             }
 
     def on_write(self, copy: ProviderCopy, before: set[str], after: set[str]) -> None:
         """Judge a change of the addresses or the CNAME at a name."""
-        now, history = self.truth.now(), self.history(copy)
+        now, history = self.ground_truth.now(), self.history(copy)
         change_text = f"{copy.key} changed from {format_values(before)} to {format_values(after)}"
         bounds = self.expectations.bounds(copy.balancer)
         history.written_at = now
@@ -194,13 +195,13 @@ class Oracle:
         history.written_types |= set(map(record_type, before ^ after))
         if history.written_types >= set(map(record_type, after)):
             history.ownership = "managed"
-        stale_cutoff = now - STALE_WRITE_S - self.patience_s
+        stale_cutoff = now - STALE_WRITE_S - self.extra_tolerance_s
         for value in before - after:
             history.withdrawn_at_by_address[value] = now
             if bounds.required_from.get(value, NEVER) < stale_cutoff:
                 raise Violation("withdrawn", f"{change_text}, but {value} is healthy")
             if (
-                bounds.static_from.get(value, NEVER) < stale_cutoff
+                bounds.no_majority_from.get(value, NEVER) < stale_cutoff
                 and value not in history.notice_deadlines_by_address
             ):
                 raise Violation("withdrawn", f"{change_text}, but no majority votes {value} down")
@@ -229,19 +230,24 @@ class Oracle:
             self._urgent_copies_by_provider[provider] = urgent_copies
             for is_urgent, backlog_copies in ((True, urgent_copies), (False, copies)):
                 backlog = Backlog.of(backlog_copies)
-                self._write_times[provider, is_urgent] = write_times(
+                self._write_times[provider, is_urgent] = write_time_limits(
                     self.scenario, provider, backlog
                 )
 
     def _is_urgent(self, copy: ProviderCopy, value: str) -> bool:
         """Return whether an address is failing or drained, so that its withdrawal goes first."""
         is_down = self.bounds_by_fqdn[copy.name.fqdn].down_from.get(value, NEVER) < NEVER
-        entries = copy.balancer.entries_by_server.values() if self.truth.overrides_by_target else ()
+        entries = (
+            copy.balancer.entries_by_server.values()
+            if self.ground_truth.overrides_by_target
+            else ()
+        )
         return is_down or any(
-            entry.value == value and entry.override in ("drain", "force-down") for entry in entries
+            entry.value == value and entry.override_kind in ("drain", "force-down")
+            for entry in entries
         )
 
-    def write_times_for(self, copy: ProviderCopy, *, is_urgent: bool) -> WriteTimes:
+    def write_times_for(self, copy: ProviderCopy, *, is_urgent: bool) -> WriteTimeLimits:
         return self._write_times[copy.provider, is_urgent]
 
     def writable_from(self, copy: ProviderCopy, *, is_urgent: bool) -> float:
@@ -249,7 +255,8 @@ class Oracle:
         expectations = self.expectations
         elected_at = max(expectations.ready_from, self.handed_over_at)
         checked_at = (
-            max(expectations.started_at, expectations.agents_ready_from) + expectations.round_s
+            max(expectations.started_at, expectations.agents_ready_from)
+            + expectations.first_check_round_s
         )
         return max(
             elected_at + self.write_times_for(copy, is_urgent=is_urgent).takeover_s, checked_at
@@ -260,7 +267,7 @@ class Oracle:
     def _record_obstacles(
         self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
     ) -> None:
-        truth, balancer, obstacles = self.truth, copy.balancer, self.obstacles
+        truth, balancer, obstacles = self.ground_truth, copy.balancer, self.obstacle_tracker
         usable_from = bounds.usable_from
         if copy.name.fqdn in truth.outdated_names:
             # The member with the old file judges the name without its new endpoints.
@@ -274,37 +281,37 @@ class Oracle:
                 (bounds.required_from.get(value, NEVER) for value in initial_values), default=NEVER
             )
         if usable_from > truth.now():
-            obstacles.note(Obstacle.NONE_HEALTHY, copy)
+            obstacles.record_obstacle(Obstacle.NONE_HEALTHY, copy)
         self._update_ownership(copy, published_values, bounds)
         if self.history(copy).ownership == "unmanaged":
-            obstacles.block(Obstacle.UNMANAGED, copy)
+            obstacles.record_blocking_obstacle(Obstacle.UNMANAGED, copy)
         if balancer.is_paused or truth.is_paused:
-            obstacles.block(Obstacle.PAUSE, copy)
+            obstacles.record_blocking_obstacle(Obstacle.PAUSE, copy)
         if copy.name.fqdn in truth.outdated_names and self.is_leader_outdated:
-            obstacles.block(Obstacle.OTHER_FILE, copy)
+            obstacles.record_blocking_obstacle(Obstacle.OTHER_FILE, copy)
             if copy.name.later:
-                obstacles.note(Obstacle.LACKS_NAME, copy)
+                obstacles.record_obstacle(Obstacle.LACKS_NAME, copy)
         if balancer.uses_auto_check and not any(
             entry.has_passed for entry in balancer.entries_by_server.values()
         ):
-            obstacles.block(Obstacle.NEVER_PASSED, copy)
+            obstacles.record_blocking_obstacle(Obstacle.NEVER_PASSED, copy)
         elif balancer.uses_auto_check and any(
             truth.servers[entry.server].failure_count
             for entry in balancer.listed_entries
             if not entry.has_passed
         ):
-            obstacles.note(Obstacle.NEVER_PASSED, copy)
+            obstacles.record_obstacle(Obstacle.NEVER_PASSED, copy)
         is_starting = truth.now() < self.writable_from(copy, is_urgent=True) + FAILOVER_DEADLINE_S
         takeover_s, write_s = self.write_times_for(copy, is_urgent=True)
         is_slow = write_s + takeover_s * is_starting > FAILOVER_DEADLINE_S
         if is_slow and any(self._is_urgent(copy, value) for value in published_values):
-            obstacles.note(Obstacle.SLOW_CALLS, copy)
+            obstacles.record_obstacle(Obstacle.SLOW_CALLS, copy)
 
     def _update_ownership(
         self, copy: ProviderCopy, published_values: set[str], bounds: PublicationBounds
     ) -> None:
         """An existing record is adopted if it matched while every endpoint's health was known."""
-        truth, name, history = self.truth, copy.name, self.history(copy)
+        truth, name, history = self.ground_truth, copy.name, self.history(copy)
         if history.ownership == "managed":
             return
         now = truth.now()
@@ -318,7 +325,7 @@ class Oracle:
         history.matches_since = min(history.matches_since, now)
         if now >= history.matches_since + 2 + SOURCE_LAG_S.get(name.source, 1):
             history.ownership = "adoptable"
-            blocked_until = self.obstacles.exemptions_by_copy[copy].blocked_until
+            blocked_until = self.obstacle_tracker.exemptions_by_copy[copy].blocked_until
             read_at = max(self.writable_from(copy, is_urgent=False), blocked_until)
             read_at += self.write_times_for(copy, is_urgent=False).write_s
             if now > read_at and not truth.faults_by_provider[copy.provider].link_fault:
@@ -330,17 +337,19 @@ class Oracle:
         """Find the changes that are late. Call this every second, and around each step."""
         self.bounds_by_fqdn = self.expectations.update_bounds()
         values_by_copy = {
-            copy: self.served_values(copy)[0] for copy in self.truth.copies_by_key.values()
+            copy: self.served_values(copy)[0] for copy in self.ground_truth.copies_by_key.values()
         }
         self._update_write_times(values_by_copy)
-        self.obstacles.note_provider_faults(self.bounds_by_fqdn)
+        self.obstacle_tracker.record_provider_faults(self.bounds_by_fqdn)
         publish_times_by_copy = {
             copy: self.history(copy).published_at_by_address for copy in values_by_copy
         }
-        self.obstacles.note_guard_holds(self.bounds_by_fqdn, values_by_copy, publish_times_by_copy)
-        if not self.truth.has_quorum_of_agents:
+        self.obstacle_tracker.record_guard_holds(
+            self.bounds_by_fqdn, values_by_copy, publish_times_by_copy
+        )
+        if not self.ground_truth.has_quorum_of_agents:
             for copy in values_by_copy:
-                self.obstacles.block(Obstacle.FEW_AGENTS, copy)
+                self.obstacle_tracker.record_blocking_obstacle(Obstacle.FEW_AGENTS, copy)
         self.is_settled, self.late_violations = True, []
         for copy, values in values_by_copy.items():
             bounds = self.bounds_by_fqdn[copy.name.fqdn]
@@ -356,9 +365,9 @@ class Oracle:
         self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
     ) -> None:
         now, history, exemptions = (
-            self.truth.now(),
+            self.ground_truth.now(),
             self.history(copy),
-            self.obstacles.exemptions_by_copy[copy],
+            self.obstacle_tracker.exemptions_by_copy[copy],
         )
         if not published_values:
             history.empty_at = now
@@ -377,7 +386,7 @@ class Oracle:
                 continue
             if rule == "stuck" and self._has_to_stay(copy, bounds, published_values, value):
                 history.excused_at_by_address[value] = now
-            elif value in self.truth.faults_by_provider[copy.provider].refused_values:
+            elif value in self.ground_truth.faults_by_provider[copy.provider].refused_values:
                 continue  # Row: "the provider refuses the withdrawal itself, or every replacement".
             elif now > self._change_deadline(copy, rule, value, due_from):
                 ideal_text = format_values(bounds.ideal_values)
@@ -395,7 +404,7 @@ class Oracle:
 
         Row: "the withdrawal limit". Row: "the provider refuses the withdrawal itself".
         """
-        now, exemptions = self.truth.now(), self.obstacles.exemptions_by_copy[copy]
+        now, exemptions = self.ground_truth.now(), self.obstacle_tracker.exemptions_by_copy[copy]
         if value in exemptions.held_values:
             return True
         refused_values = {
@@ -414,8 +423,10 @@ class Oracle:
             *map(record_type, accepted_values)
         }
         if is_last_of_type or len(accepted_values) < copy.name.min_published:
-            self.obstacles.note(Obstacle.REFUSED, copy)
-            self.is_settled &= bool(self.truth.faults_by_provider[copy.provider].refused_values)
+            self.obstacle_tracker.record_obstacle(Obstacle.REFUSED, copy)
+            self.is_settled &= bool(
+                self.ground_truth.faults_by_provider[copy.provider].refused_values
+            )
             return True
         return False
 
@@ -424,11 +435,11 @@ class Oracle:
         name, history, exemptions = (
             copy.name,
             self.history(copy),
-            self.obstacles.exemptions_by_copy[copy],
+            self.obstacle_tracker.exemptions_by_copy[copy],
         )
         is_urgent = rule == "stuck" and self._is_urgent(copy, value)
         first_check_s = SOURCE_LAG_S.get(name.source, 0) + (name.interval or 1) + SLACK_S
-        if name.standby and name.empty_source and history.empty_at == self.truth.now():
+        if name.standby and name.empty_source and history.empty_at == self.ground_truth.now():
             first_check_s += PRIMARY_WAIT_S
         start_times = [
             due_from,
@@ -447,10 +458,10 @@ class Oracle:
                 # Row: "another tool makes any other edit".
                 start_times += history.notice_deadlines_by_address.values()
             if history.empty_at >= exemptions.refused_at:
-                start_times.append(exemptions.refused_at + REFUSED_ADDITION_S)
+                start_times.append(exemptions.refused_at + REFUSED_ADDITION_BACKOFF_S)
         handover_s = HANDOVER_S if copy.provider in self.providers_needing_handover else 0
         write_s = self.write_times_for(copy, is_urgent=is_urgent).write_s
-        return max(start_times) + write_s + handover_s + self.patience_s
+        return max(start_times) + write_s + handover_s + self.extra_tolerance_s
 
     def check_ttl(self, copy: ProviderCopy, ttls: set[int]) -> None:
         """Check a name's TTL after everything has recovered."""

@@ -23,13 +23,13 @@ from tests.generated.expectations import SLACK_S
 from tests.generated.ground_truth import LONG_AGO, NEVER
 from tests.generated.oracle import Oracle, Violation
 
-HOLD_DOWN_S, PAGE_S, RESOLVE_S, START_S, RETRY_S_MAX = 10, 30, 60, 120, 300
+HOLD_DOWN_S, PAGE_DEADLINE_S, RESOLVE_S, RESOLVE_AFTER_RESTART_S, RETRY_S_MAX = 10, 30, 60, 120, 300
 """The limits in the manual."""
 POLL_INTERVAL_S = 6
 """The longest time between two looks at the status."""
-_OUTAGE, _PROVIDER = "outage", "provider"
+_OUTAGE_FAMILY, _PROVIDER = "outage", "provider"
 _FAMILY_BY_ALERT_KIND = {
-    **dict.fromkeys(("outage", "all-down", "held-withdrawal"), _OUTAGE),
+    **dict.fromkeys(("outage", "all-down", "held-withdrawal"), _OUTAGE_FAMILY),
     **dict.fromkeys(("server-silent", "zone-error", "zone-errors", "zone-unknown"), _PROVIDER),
     **dict.fromkeys(("not-ready", "reload-failed", "old-zone-served"), _PROVIDER),
 }
@@ -86,8 +86,8 @@ class _Page:
 
 class PageOracle:
     def __init__(self, oracle: Oracle, alert_oracle: AlertOracle) -> None:
-        self._truth, self._alert_oracle = oracle.truth, alert_oracle
-        self._slack_s = SLACK_S + oracle.patience_s
+        self._ground_truth, self._alert_oracle = oracle.ground_truth, alert_oracle
+        self._slack_s = SLACK_S + oracle.extra_tolerance_s
         self._open_pages_by_id: dict[str, _Page] = {}
         self._processed_message_count, self._checked_at = 0, LONG_AGO
         self._unpaged_alerts_by_key: dict[AlertKey, _UnpagedAlert] = {}
@@ -98,7 +98,7 @@ class PageOracle:
         # The `since` of each critical alert when it was last a root cause.
         self._root_since_by_key: dict[AlertKey, object] = {}
         self._leader_identity: object = None
-        self._leader_changes: list[float] = []
+        self._leader_change_times: list[float] = []
         # When a member was last stopped or isolated, and when the last fault of the receiver began
         # and was last present.
         self._member_absent_at = self._fault_started_at = self._receiver_faulty_at = LONG_AGO
@@ -109,24 +109,24 @@ class PageOracle:
     @property
     def has_unchecked_events(self) -> bool:
         """Whether a message has arrived, or a brief alert may be keeping a page open."""
-        has_alert = self.is_resolving and self._truth.alert_logged_at > self._checked_at
-        return has_alert or self._processed_message_count < len(self._truth.notifications)
+        has_alert = self.is_resolving and self._ground_truth.alert_logged_at > self._checked_at
+        return has_alert or self._processed_message_count < len(self._ground_truth.notifications)
 
     @property
     def is_settled(self) -> bool:
         """Whether no page will become due unless something changes."""
-        return not self._unpaged_alerts_by_key or bool(self._truth.receiver_fault)
+        return not self._unpaged_alerts_by_key or bool(self._ground_truth.receiver_fault)
 
     def update(self, running_count: int) -> None:
         """Note what is wrong, and how many members run. Call this each second and after a step."""
-        now, is_receiver_faulty = self._truth.now(), bool(self._truth.receiver_fault)
+        now, is_receiver_faulty = self._ground_truth.now(), bool(self._ground_truth.receiver_fault)
         self._seen_at_by_cause |= dict.fromkeys(self._active_causes(), now)
         if is_receiver_faulty and now > self._retry_deadline:
             self._fault_started_at = now
         if is_receiver_faulty or self._was_receiver_faulty:
             self._receiver_faulty_at = now
         self._was_receiver_faulty = is_receiver_faulty
-        if running_count < self._truth.scenario.members:
+        if running_count < self._ground_truth.scenario.members:
             self._member_absent_at = now
         if not running_count:
             self._unpaged_alerts_by_key.clear()
@@ -137,16 +137,18 @@ class PageOracle:
         if self._receiver_faulty_at == LONG_AGO:
             return LONG_AGO
         back_off_s = min(RETRY_S_MAX, 2 * (self._receiver_faulty_at - self._fault_started_at))
-        return self._receiver_faulty_at + back_off_s + PAGE_S
+        return self._receiver_faulty_at + back_off_s + PAGE_DEADLINE_S
 
     def _active_causes(self) -> Iterator[Cause]:
-        truth = self._truth
+        truth = self._ground_truth
         for server_id, server in truth.servers.items():
-            if server.state != "up" or server.agent_views:
+            if server.state != "up" or server.states_seen_by_agents:
                 yield "server", server_id
         for balancer in truth.balancers_by_name.values() if truth.overrides_by_target else ():
             yield from (
-                ("override", entry.value) for entry in balancer.listed_entries if entry.override
+                ("override", entry.value)
+                for entry in balancer.listed_entries
+                if entry.override_kind
             )
         for provider, faults in truth.faults_by_provider.items():
             for name, value in vars(faults).items():
@@ -170,12 +172,12 @@ class PageOracle:
 
     # ------------------------------------------------------------------------------------ judging
 
-    def judge(self, statuses: Sequence[Mapping[str, Any]], started_at: float) -> None:
+    def check_notifications(self, statuses: Sequence[Mapping[str, Any]], started_at: float) -> None:
         """Check the messages against the statuses of the running members.
 
         ``started_at`` is when dnslb was last started after no instance was running.
         """
-        now = self._checked_at = self._truth.now()
+        now = self._checked_at = self._ground_truth.now()
         leader_status = max(
             (status for status in statuses if status["role"] == "leader"), default=None, key=_term
         )
@@ -187,7 +189,7 @@ class PageOracle:
         if leader_identity != self._leader_identity:
             # The next leader raises its own alerts, and their time begins again.
             self._leader_identity, self._unpaged_alerts_by_key = leader_identity, {}
-            self._leader_changes.append(now)
+            self._leader_change_times.append(now)
         alerts = [
             linked_alert
             for status in statuses
@@ -198,9 +200,9 @@ class PageOracle:
                 self._seen_at_by_family[
                     _alert_family(linked_alert.alert)
                 ] = self._seen_at_by_family[_alert_family(linked_alert.root_cause)] = now
-        for sent_at, message in self._truth.notifications[self._processed_message_count :]:
+        for sent_at, message in self._ground_truth.notifications[self._processed_message_count :]:
             self._process_notification(sent_at, message)
-        self._processed_message_count = len(self._truth.notifications)
+        self._processed_message_count = len(self._ground_truth.notifications)
         self._require_pages(_link_root_causes(leader_status["attention"]) if leader_status else ())
         self._require_resolutions(alerts)
 
@@ -211,7 +213,10 @@ class PageOracle:
                 self._unpaged_alerts_by_key = {
                     key: unpaged_alert
                     for key, unpaged_alert in self._unpaged_alerts_by_key.items()
-                    if not (unpaged_alert.last_seen < page.sent_at and _covers(page, unpaged_alert))
+                    if not (
+                        unpaged_alert.last_seen < page.sent_at
+                        and _page_covers_alert(page, unpaged_alert)
+                    )
                 }
             return
         if message["severity"] != "critical":
@@ -226,7 +231,7 @@ class PageOracle:
             _alert_key(problem) for problem in problems if problem["kind"] != "outage"
         }
         names = _tokenize(message["title"]) & {
-            copy.key for copy in self._truth.copies_by_key.values()
+            copy.key for copy in self._ground_truth.copies_by_key.values()
         }
         if message["title"].startswith("outage "):
             page.named_keys |= {("all-down", name) for name in names}
@@ -235,7 +240,9 @@ class PageOracle:
         page.families |= set(map(_alert_family, problems))
         page.text_tokens |= _tokenize(message["text"])
         page.causes |= {
-            cause for cause, seen_at in self._seen_at_by_cause.items() if seen_at > sent_at - PAGE_S
+            cause
+            for cause, seen_at in self._seen_at_by_cause.items()
+            if seen_at > sent_at - PAGE_DEADLINE_S
         }
         page.is_truncated |= message["more_problems"] > 0
         page.is_truncated |= any(problem["subject"] == "more" for problem in problems)
@@ -245,13 +252,13 @@ class PageOracle:
 
     def _may_end_unsent(self, unpaged_alert: _UnpagedAlert) -> bool:
         """Return whether an alert's incident may end before the receiver accepts its page."""
-        return unpaged_alert.lasted_until + RESOLVE_S <= self._receiver_faulty_at + PAGE_S
+        return unpaged_alert.lasted_until + RESOLVE_S <= self._receiver_faulty_at + PAGE_DEADLINE_S
 
     def _require_justified_page(self, page: _Page) -> None:
         is_delayed = page.is_delayed
         window_start = (
             (self._fault_started_at if is_delayed else page.sent_at)
-            - PAGE_S
+            - PAGE_DEADLINE_S
             - POLL_INTERVAL_S
             - self._slack_s
         )
@@ -277,7 +284,8 @@ class PageOracle:
             and began_at <= page.sent_at
             # Otherwise the sender may have lost the lease before it could store the incident.
             and not any(
-                0 <= changed_at - page.sent_at <= PAGE_S for changed_at in self._leader_changes
+                0 <= changed_at - page.sent_at <= PAGE_DEADLINE_S
+                for changed_at in self._leader_change_times
             )
             for page in self._open_pages_by_id.values()
         )
@@ -295,7 +303,7 @@ class PageOracle:
 
     def _update_episode(self, linked_alert: _LinkedAlert) -> None:
         now, key, firing_since = (
-            self._truth.now(),
+            self._ground_truth.now(),
             _alert_key(linked_alert.alert),
             linked_alert.alert["since"],
         )
@@ -316,7 +324,7 @@ class PageOracle:
         )
 
     def _require_pages(self, alerts: Sequence[_LinkedAlert]) -> None:
-        now, present_keys = self._truth.now(), set()
+        now, present_keys = self._ground_truth.now(), set()
         for tracked_alert in alerts:
             if (
                 tracked_alert.alert["severity"] != "critical"
@@ -364,11 +372,15 @@ class PageOracle:
             )
         for key, tracked_alert in list(self._unpaged_alerts_by_key.items()):
             if covering_pages := [
-                page for page in self._open_pages_by_id.values() if _covers(page, tracked_alert)
+                page
+                for page in self._open_pages_by_id.values()
+                if _page_covers_alert(page, tracked_alert)
             ]:
                 covering_pages[-1].covered_keys.add(key)
             deadline = (
-                max(tracked_alert.first_seen, self._receiver_faulty_at) + PAGE_S + self._slack_s
+                max(tracked_alert.first_seen, self._receiver_faulty_at)
+                + PAGE_DEADLINE_S
+                + self._slack_s
             )
             if self._may_end_unsent(tracked_alert):
                 deadline = max(deadline, self._retry_deadline + self._slack_s)
@@ -385,16 +397,18 @@ class PageOracle:
                 )
 
     def _require_resolutions(self, alerts: Sequence[_LinkedAlert]) -> None:
-        now, self.is_resolving = self._truth.now(), False
+        now, self.is_resolving = self._ground_truth.now(), False
         for page in self._open_pages_by_id.values():
             if any(_is_related(page, linked_alert) for linked_alert in alerts):
                 page.justified_at = now
                 continue
             self.is_resolving = True
             # A member resolves the pages about itself, so it must have been running for a while.
-            restarted_at = max(self._leader_changes[-1], self._member_absent_at)
+            restarted_at = max(self._leader_change_times[-1], self._member_absent_at)
             deadline = max(
-                page.justified_at + RESOLVE_S, restarted_at + START_S, self._retry_deadline
+                page.justified_at + RESOLVE_S,
+                restarted_at + RESOLVE_AFTER_RESTART_S,
+                self._retry_deadline,
             )
             if now > deadline + POLL_INTERVAL_S + len(self._open_pages_by_id) + self._slack_s:
                 text = f"{now - page.justified_at:.0f} s after its alerts ended"
@@ -425,7 +439,7 @@ def _link_root_causes(alerts: Sequence[Alert]) -> list[_LinkedAlert]:
     ]
 
 
-def _covers(page: _Page, unpaged_alert: _UnpagedAlert) -> bool:
+def _page_covers_alert(page: _Page, unpaged_alert: _UnpagedAlert) -> bool:
     """Return whether a page names an alert, or has its cause."""
     linked_alert, family = (
         unpaged_alert.linked_alert,
@@ -438,7 +452,7 @@ def _covers(page: _Page, unpaged_alert: _UnpagedAlert) -> bool:
         return True
     if page.is_delayed and unpaged_alert.last_seen < page.sent_at and family in page.families:
         return True
-    may_omit = family in (_OUTAGE, _PROVIDER) or page.is_truncated
+    may_omit = family in (_OUTAGE_FAMILY, _PROVIDER) or page.is_truncated
     return may_omit and family in page.families and unpaged_alert.causes <= page.causes
 
 

@@ -8,72 +8,77 @@ from __future__ import annotations
 from tests.generated.scenario import Name, Scenario, Step
 
 WWW = "www.example.org"
-START = Step("start")
-DRAIN, AWAIT_DRAIN = Step("override", 2, WWW, "drain", 3), Step("await_drain")
+START_STEP = Step("start")
+DRAIN_STEP, AWAIT_DRAIN_STEP = Step("override", 2, WWW, "drain", 3), Step("await_drain")
 
 
 def fail(server: int, wait_s: float | None = None) -> Step:
     return Step("fail", server, how="refused", wait=wait_s)
 
 
-def www(*servers: int, **settings: object) -> tuple[Name]:
+def www_names(*servers: int, **settings: object) -> tuple[Name]:
     return (Name("www", servers, **settings),)
 
 
-PAST_BUGS = {
+REGRESSION_SCENARIOS = {
     "eleven names on one server are never checked": Scenario(
-        1, tuple(Name(f"n{i}", (1, 2), check="bare") for i in range(11)), (START, fail(2))
+        1, tuple(Name(f"n{i}", (1, 2), check="bare") for i in range(11)), (START_STEP, fail(2))
     ),
     "a new TTL stops the failover": Scenario(
-        1, www(1, 2, existing="same", existing_ttl=3600, ttl=60), (Step("start", wait=8), fail(2))
+        1,
+        www_names(1, 2, existing="same", existing_ttl=3600, ttl=60),
+        (Step("start", wait=8), fail(2)),
     ),
     "an empty source keeps a deleted node": Scenario(
-        1, www(1, 2, source="nodes", empty_source=True), (START, Step("replace", 2, WWW))
+        1, www_names(1, 2, source="nodes", empty_source=True), (START_STEP, Step("replace", 2, WWW))
     ),
     "a failure before the first read needs approval": Scenario(
-        1, www(1, 2, existing="same"), (Step("start", wait=8), fail(2)), "cloudflare"
+        1, www_names(1, 2, existing="same"), (Step("start", wait=8), fail(2)), "cloudflare"
     ),
     "a new name publishes its standby first": Scenario(
         1,
-        (*www(1, 2), Name("new", (3,), standby=(2,), later=True)),
+        (*www_names(1, 2), Name("new", (3,), standby=(2,), later=True)),
         (Step("start", wait=5), Step("grow")),
         slow=(3,),
     ),
     "a new name publishes a drained address": Scenario(
         1,
-        (*www(1, 2), Name("new", (1, 2), later=True)),
-        (START, Step("override", 2, WWW, "drain", 15), Step("grow")),
+        (*www_names(1, 2), Name("new", (1, 2), later=True)),
+        (START_STEP, Step("override", 2, WWW, "drain", 15), Step("grow")),
     ),
     "a refused addition blocks a withdrawal": Scenario(
         1,
-        www(1, 2),
-        (START, Step("refuse", 3, WWW, wait=0), Step("replace", 0, WWW, "3", 15), fail(2)),
+        www_names(1, 2),
+        (START_STEP, Step("refuse", 3, WWW, wait=0), Step("replace", 0, WWW, "3", 15), fail(2)),
         "cloudflare",
     ),
     "a refusal delays another name": Scenario(
         1,
-        (*www(1, 2, existing="same"), Name("a", (3, 4)), Name("b", (3, 4))),
+        (*www_names(1, 2, existing="same"), Name("a", (3, 4)), Name("b", (3, 4))),
         (Step("refuse", 3, WWW, wait=0), Step("start", wait=11), fail(2)),
         "cloudflare",
     ),
     "one denied request delays the failover": Scenario(
-        1, www(1, 2), (Step("start", wait=25), Step("glitch", how="deny"), fail(2)), "cloudflare"
+        1,
+        www_names(1, 2),
+        (Step("start", wait=25), Step("glitch", how="deny"), fail(2)),
+        "cloudflare",
     ),
     "a stale zone id stops the other zones": Scenario(
-        1, www(1, 2), (START, fail(2)), "route53", leftover="stale-id"
+        1, www_names(1, 2), (START_STEP, fail(2)), "route53", leftover="stale-id"
     ),
     "an undelegated subzone gets the records": Scenario(
         1,
         (Name("www.eu", (1, 2), existing="same"),),
-        (START, fail(2)),
+        (START_STEP, fail(2)),
         "route53",
         leftover="subzone",
     ),
     "a restart picks the member that is cut off": Scenario(
         1,
-        www(1, 2, 3),
+        www_names(1, 2, 3),
         (
-            START,
+            START_STEP,
             Step("transfer"),
             Step("cut", how="down", wait=0),
             fail(2),
@@ -84,50 +89,52 @@ PAST_BUGS = {
         members=3,
     ),
     "updates hang on the leader": Scenario(
-        1, www(1, 2), (START, Step("cut", how="hang-writes", wait=0), fail(2)), members=3
+        1, www_names(1, 2), (START_STEP, Step("cut", how="hang-writes", wait=0), fail(2)), members=3
     ),
     "planned transfers raise a critical alert": Scenario(
         1,
-        www(1, 2),
+        www_names(1, 2),
         (Step("start", wait=50), *[Step("transfer", how="at-once", wait=3)] * 7),
         members=3,
     ),
     "not-ready outlives the failover": Scenario(
-        1, www(1, 2), (START, Step("break", how="deny"), fail(2, wait_s=30), Step("repair"))
+        1,
+        www_names(1, 2),
+        (START_STEP, Step("break", how="deny"), fail(2, wait_s=30), Step("repair")),
     ),
     "an unmanaged record keeps a failed address without a critical alert": Scenario(
-        1, www(1, 2, existing="other"), (START, fail(2))
+        1, www_names(1, 2, existing="other"), (START_STEP, fail(2))
     ),
     "a change of the monitors during a CNAME lookup ends the daemon": Scenario(
-        38, www(1, 2, source="cname"), (Step("start", wait=0), Step("replace", 2, WWW, "3"))
+        38, www_names(1, 2, source="cname"), (Step("start", wait=0), Step("replace", 2, WWW, "3"))
     ),
     "a failed address of an unconfirmed write raises no critical alert": Scenario(
         20030,
-        www(3, 5, source="host", ttl=30),
-        (START, Step("break", how="hang", wait=7), fail(3), fail(3), Step("repair")),
+        www_names(3, 5, source="host", ttl=30),
+        (START_STEP, Step("break", how="hang", wait=7), fail(3), fail(3), Step("repair")),
         "cloudflare",
     ),
     "an empty source keeps a removed address after a restart": Scenario(
         1,
-        www(1, source="file", empty_source=True),
+        www_names(1, source="file", empty_source=True),
         (
-            START,
+            START_STEP,
             Step("replace", 1, WWW, "5", 3),
             Step("stop", target="leader", how="term", wait=0),
-            START,
+            START_STEP,
         ),
         slow=(5,),
     ),
     "replacing the only IPv6 address counts as a source that shrinks": Scenario(
         1,
-        www(1, 3, 4, source="service"),
-        (START, fail(1, wait_s=0), fail(3, wait_s=8), Step("replace", 4, WWW, "5")),
+        www_names(1, 3, 4, source="service"),
+        (START_STEP, fail(1, wait_s=0), fail(3, wait_s=8), Step("replace", 4, WWW, "5")),
         ipv6=(3, 4),
     ),
     "a handover during a provider outage restarts the limit of the guarantee": Scenario(
         30713,
-        www(2, 3, standby=(1,), check="https", existing="same", ttl=30),
-        (START, Step("break", how="error", wait=0), fail(2, wait_s=15), Step("repair")),
+        www_names(2, 3, standby=(1,), check="https", existing="same", ttl=30),
+        (START_STEP, Step("break", how="error", wait=0), fail(2, wait_s=15), Step("repair")),
         "cloudflare",
         members=3,
         raft_profile="lan",
@@ -158,17 +165,17 @@ PAST_BUGS = {
     ),
     "two deletions in a row empty a name with both address families": Scenario(
         1,
-        www(1, 2),
-        (START, fail(2, wait_s=3.7), Step("recover", 2, wait=0), fail(1)),
+        www_names(1, 2),
+        (START_STEP, fail(2, wait_s=3.7), Step("recover", 2, wait=0), fail(1)),
         "exec",
         ipv6=(2,),
         call_s=1,
     ),
     "an address from another tool counts as a source that shrinks": Scenario(
         58,
-        www(1, 2, source="host"),
+        www_names(1, 2, source="host"),
         (
-            START,
+            START_STEP,
             Step("sync"),
             Step("edit", 1, WWW, "foreign", 0),
             Step("fail", 2, how="timeout", wait=15),
@@ -177,7 +184,7 @@ PAST_BUGS = {
     ),
     "standalone agents do not report to a restarted instance": Scenario(
         1,
-        www(1, 2),
+        www_names(1, 2),
         (
             Step("start", wait=20),
             fail(2, wait_s=3),
@@ -187,13 +194,15 @@ PAST_BUGS = {
         agents=2,
     ),
     "a drain ends when the path of its check changes": Scenario(
-        1, www(1, 2, check="http"), (START, DRAIN, Step("edit_check", 2, WWW, wait=25))
+        1,
+        www_names(1, 2, check="http"),
+        (START_STEP, DRAIN_STEP, Step("edit_check", 2, WWW, wait=25)),
     ),
     "a force-down ends when the server returns with another port": Scenario(
         1,
-        www(1, 2, source="file"),
+        www_names(1, 2, source="file"),
         (
-            START,
+            START_STEP,
             Step("override", 2, WWW, "force-down", select="lb"),
             Step("replace", 2, WWW, wait=12),
             Step("restore", 2, WWW, "edited", 25),
@@ -201,42 +210,48 @@ PAST_BUGS = {
     ),
     "drain --wait ends when the server leaves its source": Scenario(
         1,
-        www(1, 2, source="file"),
-        (START, DRAIN, Step("drain_wait", 2, WWW, wait=5), Step("replace", 2, WWW), AWAIT_DRAIN),
+        www_names(1, 2, source="file"),
+        (
+            START_STEP,
+            DRAIN_STEP,
+            Step("drain_wait", 2, WWW, wait=5),
+            Step("replace", 2, WWW),
+            AWAIT_DRAIN_STEP,
+        ),
     ),
     "drain --wait ignores a name that has just dropped the address": Scenario(
         1,
-        (*www(1, 2, ttl=30), Name("api", (1, 2), ttl=60)),
+        (*www_names(1, 2, ttl=30), Name("api", (1, 2), ttl=60)),
         (
-            START,
+            START_STEP,
             Step("replace", 2, "api.example.org", wait=3),
             Step("stop", target="leader", how="kill", wait=0),
             Step("start", wait=0),
-            DRAIN,
+            DRAIN_STEP,
             Step("drain_wait", 2, WWW, wait=0),
-            AWAIT_DRAIN,
+            AWAIT_DRAIN_STEP,
         ),
     ),
     "the last resort of a drained site raises no alert": Scenario(
         1,
-        www(1, 2),
-        (START, Step("override", 2, WWW, "drain", select="site"), fail(1, wait_s=50)),
+        www_names(1, 2),
+        (START_STEP, Step("override", 2, WWW, "drain", select="site"), fail(1, wait_s=50)),
         sites=2,
     ),
     "the URL that drained a CNAME target cannot clear it after the check changes": Scenario(
         1,
-        www(1, 2, source="cname"),
+        www_names(1, 2, source="cname"),
         (
-            START,
+            START_STEP,
             Step("override", 2, WWW, "drain", 3, select="url"),
             Step("edit_check", 2, WWW, wait=3),
             Step("drain_wait", 2, WWW, wait=0, select="url"),
-            AWAIT_DRAIN,
+            AWAIT_DRAIN_STEP,
         ),
     ),
     "restarts of other servers renew the wait for the anchors": Scenario(
         1,
-        (*www(1, 2), Name("jobs", tuple(range(3, 14)))),
+        (*www_names(1, 2), Name("jobs", tuple(range(3, 14)))),
         (
             Step("start", wait=0.5),
             *(fail(server, wait_s=2) for server in (3, 2, *range(4, 13))),
@@ -245,9 +260,9 @@ PAST_BUGS = {
     ),
     "the only published address is down while the standby is unknown": Scenario(
         1,
-        www(1, standby=(2,)),
+        www_names(1, standby=(2,)),
         (
-            START,
+            START_STEP,
             Step("agent_fault", target="a2", how="stop", wait=0),
             Step("agent_fault", 2, "a1", "blind", 60),
             fail(1),
@@ -255,46 +270,55 @@ PAST_BUGS = {
         agents=2,
     ),
     "an unknown address with a down vote raises no warning": Scenario(
-        1, www(1, 2), (START, Step("agent_fault", 2, "a1", "blind")), agents=1
+        1, www_names(1, 2), (START_STEP, Step("agent_fault", 2, "a1", "blind")), agents=1
     ),
     "a restored address goes unnoticed without verification": Scenario(
-        1, www(1, 2), (START, fail(2), Step("edit", 2, WWW, "restore")), "exec", verifies=False
+        1,
+        www_names(1, 2),
+        (START_STEP, fail(2), Step("edit", 2, WWW, "restore")),
+        "exec",
+        verifies=False,
     ),
     "a failed address is restored after it has left its source": Scenario(
         1,
-        www(1, 2, source="file"),
-        (START, fail(2), Step("replace", 2, WWW, wait=15), Step("edit", 2, WWW, "restore")),
+        www_names(1, 2, source="file"),
+        (START_STEP, fail(2), Step("replace", 2, WWW, wait=15), Step("edit", 2, WWW, "restore")),
         "exec",
         verifies=False,
     ),
     "a leader with an old file does not check a new name": Scenario(
         1,
-        (*www(1, 2), Name("new", (3, 4), later=True)),
-        (START, Step("hold_back"), Step("grow"), Step("transfer", target="outdated"), fail(3)),
+        (*www_names(1, 2), Name("new", (3, 4), later=True)),
+        (START_STEP, Step("hold_back"), Step("grow"), Step("transfer", target="outdated"), fail(3)),
         members=3,
     ),
     "a leader with an old file does not report a name that was never published": Scenario(
         1,
-        (*www(1, 2), Name("new", (3, 4), zone="z1.example", later=True)),
-        (START, Step("hold_back"), Step("grow", wait=0.5), Step("transfer", target="outdated")),
+        (*www_names(1, 2), Name("new", (3, 4), zone="z1.example", later=True)),
+        (
+            START_STEP,
+            Step("hold_back"),
+            Step("grow", wait=0.5),
+            Step("transfer", target="outdated"),
+        ),
         members=3,
     ),
     "a second withdrawal resolves the alert about an outdated name server": Scenario(
         1,
         tuple(Name(label, (1, 2, 3)) for label in "abcd"),
-        (START, Step("break", how="down", wait=0), fail(2, 90), fail(3, 10)),
+        (START_STEP, Step("break", how="down", wait=0), fail(2, 90), fail(3, 10)),
         "file",
     ),
     "a blocked address hides one that a name server still returns": Scenario(
         1,
-        www(1, 2, 3, check="bare", existing="same"),
-        (fail(1, 0), START, Step("break", how="down", wait=0), fail(2, 110)),
+        www_names(1, 2, 3, check="bare", existing="same"),
+        (fail(1, 0), START_STEP, Step("break", how="down", wait=0), fail(2, 110)),
         "file",
     ),
     "a private subzone gets the records": Scenario(
         1,
         (Name("www.eu", (1, 2), existing="same"),),
-        (START, fail(2)),
+        (START_STEP, fail(2)),
         "route53",
         leftover="private-subzone",
     ),
@@ -306,9 +330,9 @@ PAST_BUGS = {
     ),
     "a refused address keeps a recovered one out": Scenario(
         1,
-        www(1, 2),
+        www_names(1, 2),
         (
-            START,
+            START_STEP,
             Step("refuse", 3, WWW, wait=0),
             Step("replace", 0, WWW, "3", 60),
             fail(2),
@@ -318,19 +342,19 @@ PAST_BUGS = {
     ),
     "a force-down that takes a name down joins the page of an earlier outage": Scenario(
         1,
-        (Name("staging", (1,)), *www(1, 2)),
-        (START, fail(1, 40), Step("override", 2, WWW, "force-down", 60)),
+        (Name("staging", (1,)), *www_names(1, 2)),
+        (START_STEP, fail(1, 40), Step("override", 2, WWW, "force-down", 60)),
     ),
     "a server that is forced down and then stopped joins the page of an earlier outage": Scenario(
         1,
-        (Name("staging", (1,)), *www(1, 2)),
-        (START, fail(1, 40), Step("override", 2, WWW, "force-down", 1), fail(2, 60)),
+        (Name("staging", (1,)), *www_names(1, 2)),
+        (START_STEP, fail(1, 40), Step("override", 2, WWW, "force-down", 1), fail(2, 60)),
     ),
     "a delayed page omits an alert that has ended": Scenario(
         1,
-        (*www(1), Name("new", (3, 4), later=True)),
+        (*www_names(1), Name("new", (3, 4), later=True)),
         (
-            START,
+            START_STEP,
             Step("hold_back"),
             Step("grow"),
             Step("receiver", how="error", wait=0),
@@ -343,15 +367,15 @@ PAST_BUGS = {
     ),
     "a wider failure after a brief recovery joins the open page": Scenario(
         1,
-        (Name("staging", (1,)), *www(1, 2)),
-        (START, fail(1, 20), Step("recover", 1, wait=20), fail(1, 0), fail(2, 45)),
+        (Name("staging", (1,)), *www_names(1, 2)),
+        (START_STEP, fail(1, 20), Step("recover", 1, wait=20), fail(1, 0), fail(2, 45)),
         sites=1,
     ),
     "a failure during a restart joins the open page": Scenario(
         1,
-        (Name("staging", (1,)), *www(2)),
+        (Name("staging", (1,)), *www_names(2)),
         (
-            START,
+            START_STEP,
             fail(1, 20),
             Step("stop", target="leader", how="term"),
             fail(2, 0),
@@ -361,7 +385,7 @@ PAST_BUGS = {
     ),
     "an outage resolves before the receiver recovers": Scenario(
         1,
-        www(1),
-        (START, Step("receiver", how="error"), fail(1, 30), Step("recover", 1, wait=90)),
+        www_names(1),
+        (START_STEP, Step("receiver", how="error"), fail(1, 30), Step("recover", 1, wait=90)),
     ),
 }

@@ -47,7 +47,7 @@ _FAULT_SUBSTITUTES = {
     "isolate": "kill",
     "cordon": "drain",
 }
-START_S_MAX = 120
+START_TIMEOUT_S = 120
 
 
 def enter_network_namespace() -> None:
@@ -136,7 +136,7 @@ class ProcessInstallation:
         await self._spawn(
             "named", _program_path("named"), "-g", "-n1", "-c", f"{directory}/named.conf"
         )
-        with trio.fail_after(START_S_MAX):
+        with trio.fail_after(START_TIMEOUT_S):
             while True:
                 with suppress(OSError, dns.exception.DNSException):
                     await self._read_zones()
@@ -146,7 +146,7 @@ class ProcessInstallation:
 
     async def _read_zones(self) -> None:
         def transfer_zone(name: str) -> str:
-            messages = dns.query.xfr("127.0.0.1", name, relativize=False, lifetime=START_S_MAX)
+            messages = dns.query.xfr("127.0.0.1", name, relativize=False, lifetime=START_TIMEOUT_S)
             return dns.zone.from_xfr(messages, relativize=False).to_text(relativize=False)
 
         for name, zone in self._zones_by_name.items():
@@ -194,7 +194,9 @@ class ProcessInstallation:
             with suppress(trio.BrokenResourceError):
                 async for chunk in stream:
                     buffer += chunk
-                    await stream.send_all(receiver.respond(self.truth, buffer) or b"")
+                    await stream.send_all(
+                        receiver.handle_webhook_request(self.truth, buffer) or b""
+                    )
 
         host, port = receiver.ADDRESS
         await trio.serve_tcp(respond, port, host=host, task_status=task_status)
@@ -227,7 +229,7 @@ class ProcessInstallation:
     async def start(self, member: str) -> None:
         program = str(Path(sys.executable).with_name("dnslb"))
         await self._spawn(member, program, "--config", str(self.directory / f"{member}.toml"))
-        with trio.fail_after(START_S_MAX):
+        with trio.fail_after(START_TIMEOUT_S):
             while self._processes_by_member[member].returncode is None:
                 with suppress(OSError):
                     await self.request(member, "status")

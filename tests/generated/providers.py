@@ -14,7 +14,7 @@ from tests.generated import hosted
 from tests.generated.dns_script import DnsScript
 from tests.generated.ground_truth import GroundTruth
 from tests.generated.name_servers import (
-    NameServer,
+    FakeNameServer,
     PrimaryServer,
     RRsets,
     Zone,
@@ -25,11 +25,11 @@ from tests.generated.name_servers import (
     with_values,
     write_key_file,
 )
-from tests.generated.network import Network, Service
+from tests.generated.network import InMemoryNetwork, Service
 from tests.generated.runner import OnWrite
 from tests.generated.scenario import Provider, internal_address
 
-NAME_SERVERS = {f"ns{i}": f"10.53.0.{i}" for i in range(1, 6)}
+NAME_SERVER_IPS_BY_LABEL = {f"ns{i}": f"10.53.0.{i}" for i in range(1, 6)}
 """Each provider has two, and the last one serves the undelegated subzone."""
 SUBZONE = "eu.example.org"
 
@@ -41,7 +41,7 @@ class SimulatedProvider:
         self,
         truth: GroundTruth,
         provider: Provider,
-        network: Network,
+        network: InMemoryNetwork,
         directory: Path,
         on_write: OnWrite,
     ) -> None:
@@ -49,23 +49,23 @@ class SimulatedProvider:
         self._directory, self._on_write = directory, on_write
         scenario = truth.scenario
         self._provider_index = scenario.providers.index(provider)
-        hosts = list(NAME_SERVERS)[2 * self._provider_index :][:2]
-        self._name_server_ips = [NAME_SERVERS[host] for host in hosts]
+        hosts = list(NAME_SERVER_IPS_BY_LABEL)[2 * self._provider_index :][:2]
+        self._name_server_ips = [NAME_SERVER_IPS_BY_LABEL[host] for host in hosts]
         self._zones_by_name = initial_zones(scenario, provider, hosts)
         self._zones_by_fqdn = {
             name.fqdn: self._zones_by_name.get(name.zone) for name in scenario.names
         }
         self._frozen_rrsets_by_zone: dict[str, RRsets] = {}
         self._cloudflare: hosted.Cloudflare | None = None
-        self.script = DnsScript(truth, provider, self._zones_by_name)
+        self.dns_script = DnsScript(truth, provider, self._zones_by_name)
         for zone in self._zones_by_name.values():
             zone.on_change = self._on_change
             zone.is_private = provider.kind == "route53" and not scenario.verifies
-        secondary = NameServer(
+        secondary = FakeNameServer(
             lambda zone: self._frozen_rrsets_by_zone.get(zone) or self.public_records(zone)
         )
         network.services[self._name_server_ips[0], 53] = Service(
-            NameServer(self.public_records).respond
+            FakeNameServer(self.public_records).respond
         )
         network.services[self._name_server_ips[1], 53] = Service(secondary.respond)
         self.settings: dict[str, object] = getattr(self, f"_serve_{provider.kind}")()
@@ -98,7 +98,7 @@ class SimulatedProvider:
             {zone.name: self._frozen_rrsets_by_zone.get(zone.name, zone.rrsets)} if zone else {}
         )
 
-    def edit(self, fqdn: str, values: set[str]) -> None:
+    def edit_records(self, fqdn: str, values: set[str]) -> None:
         """Replace a name's records as another tool would."""
         zone = self._zones_by_fqdn[fqdn]
         old_rrsets, zone.on_change = zone.rrsets, lambda _old_rrsets, _new_rrsets: None
@@ -179,7 +179,7 @@ class SimulatedProvider:
 
     def _serve_route53(self) -> dict[str, object]:
         leftover_kind = "" if self._provider_index else self._truth.scenario.leftover
-        zones = [*self._zones_by_name.values(), *self._leftover_zones(leftover_kind)]
+        zones = [*self._zones_by_name.values(), *self._create_leftover_zones(leftover_kind)]
         api = hosted.Route53Service(self._truth, self._provider, zones)
         settings: dict[str, object] = {"route53-url": self._serve_api(api)}
         zone_ids_by_name = {
@@ -191,7 +191,7 @@ class SimulatedProvider:
             settings["route53-zones"] = zone_ids_by_name
         return settings
 
-    def _leftover_zones(self, leftover_kind: str) -> list[Zone]:
+    def _create_leftover_zones(self, leftover_kind: str) -> list[Zone]:
         """Return the hosted zones that could hold one of dnslb's names, but must not."""
         if leftover_kind in ("", "stale-id"):
             return []
@@ -201,8 +201,10 @@ class SimulatedProvider:
             if scenario_name.fqdn.endswith(f".{name}") and scenario_name.existing != "none":
                 zone.rrsets = with_values(zone.rrsets, scenario_name.fqdn, [internal_address(199)])
         if not zone.is_private:
-            server = NameServer(lambda queried_zone: zone.rrsets if queried_zone == name else None)
-            self._network.services[NAME_SERVERS["ns5"], 53] = Service(server.respond)
+            server = FakeNameServer(
+                lambda queried_zone: zone.rrsets if queried_zone == name else None
+            )
+            self._network.services[NAME_SERVER_IPS_BY_LABEL["ns5"], 53] = Service(server.respond)
         # No load balancer belongs to this provider, so the oracle objects to any change.
         leftover_provider = Provider(f"the {leftover_kind}", "route53", (name,))
 

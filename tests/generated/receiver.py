@@ -11,7 +11,7 @@ ADDRESS = "127.0.0.1", 8099
 URL = f"http://{ADDRESS[0]}:{ADDRESS[1]}/pages"
 
 
-def respond(truth: GroundTruth, buffer: bytearray) -> bytes | None:
+def handle_webhook_request(truth: GroundTruth, buffer: bytearray) -> bytes | None:
     """Consume one request, and return the response; None if the request is incomplete."""
     head, separator, body_bytes = bytes(buffer).partition(b"\r\n\r\n")
     length_match = re.search(rb"(?im)^content-length: (\d+)", head)

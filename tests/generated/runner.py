@@ -17,7 +17,7 @@ from tests.generated.oracle import Oracle, Violation, format_values
 from tests.generated.page_oracle import PageOracle
 from tests.generated.scenario import FOREIGN_ADDRESS, HOSTED_PROVIDERS, Provider, Step
 
-SETTLE_S_MAX = 400
+SETTLE_TIMEOUT_S = 400
 ALERT_CHECK_INTERVAL_S = 5
 OnWrite = Callable[[str, Provider, set[str], set[str]], None]
 """Receives a name that dnslb has changed, its provider, and its old and new values."""
@@ -82,7 +82,7 @@ class ScenarioRunner:
         self.log = log
         self.oracle = Oracle(truth, installation.served, installation.patience_s)
         self.alert_oracle = AlertOracle(self.oracle)
-        self.page_oracle = PageOracle(self.oracle, self.alert_oracle)
+        self.paging_oracle = PageOracle(self.oracle, self.alert_oracle)
         self.drain_steps = DrainSteps(self)
         self.name_steps = NameSteps(self)
         self.record_oracles: list[RecordOracle] = [
@@ -139,11 +139,11 @@ class ScenarioRunner:
         while self.name_steps.oracle.awaits_deletion():
             await self._perform_step(Step("approve", wait=ALERT_CHECK_INTERVAL_S))
         self.name_steps.oracle.verify_checks()
-        while self.page_oracle.is_resolving or not self.page_oracle.is_settled:
+        while self.paging_oracle.is_resolving or not self.paging_oracle.is_settled:
             await self._perform_step(Step("wait", wait=ALERT_CHECK_INTERVAL_S))
 
     async def _wait_for_recovery(self) -> None:
-        deadline = self.truth.now() + SETTLE_S_MAX
+        deadline = self.truth.now() + SETTLE_TIMEOUT_S
         while True:
             self._next_alert_check_at = 0
             await self._check_oracles()
@@ -158,7 +158,7 @@ class ScenarioRunner:
                 if self.truth.now() > deadline:
                     raise
                 if self._critical_alerts and all(
-                    map(self.alert_oracle.awaits_read, self._critical_alerts)
+                    map(self.alert_oracle.awaits_zone_read, self._critical_alerts)
                 ):
                     await self.command("sync")
                 await self._perform_step(Step("approve", wait=3))
@@ -171,10 +171,10 @@ class ScenarioRunner:
             self.name_steps if hasattr(self.name_steps, step.action) else self.drain_steps
         )
         await (getattr(self, f"_{step.action}", None) or getattr(step_handlers, step.action))(step)
-        self.truth.update_views()
+        self.truth.update_agent_views()
         await self.installation.apply_truth()
         self._check_records()
-        deadline = self.truth.now() + (SETTLE_S_MAX if step.wait is None else step.wait)
+        deadline = self.truth.now() + (SETTLE_TIMEOUT_S if step.wait is None else step.wait)
         while (remaining_s := deadline - self.truth.now()) > 0.001:
             if step.wait is None and self._is_settled and step.action == "approve":
                 return
@@ -186,14 +186,16 @@ class ScenarioRunner:
     @property
     def _is_settled(self) -> bool:
         return (
-            self.oracle.is_settled and self.alert_oracle.is_settled and self.page_oracle.is_settled
+            self.oracle.is_settled
+            and self.alert_oracle.is_settled
+            and self.paging_oracle.is_settled
         )
 
     def _check_records(self) -> None:
         for oracle in self.record_oracles:
             oracle.judge()
         self.alert_oracle.update()
-        self.page_oracle.update(running_count=len(self.running_members))
+        self.paging_oracle.update(running_count=len(self.running_members))
 
     async def _check_oracles(self) -> None:
         if self._violation is not None:
@@ -208,7 +210,7 @@ class ScenarioRunner:
         )
         if not (
             self.running_members
-            and (is_due or may_be_violated or self.page_oracle.has_unchecked_events)
+            and (is_due or may_be_violated or self.paging_oracle.has_unchecked_events)
         ):
             return
         self._next_alert_check_at = now + ALERT_CHECK_INTERVAL_S
@@ -228,7 +230,7 @@ class ScenarioRunner:
         alerts = [alert for status in statuses for alert in status["attention"]]
         self._critical_alerts = [alert for alert in alerts if alert["severity"] == "critical"]
         self.alert_oracle.check_alerts(alerts)
-        self.page_oracle.judge(statuses, self.oracle.expectations.started_at)
+        self.paging_oracle.check_notifications(statuses, self.oracle.expectations.started_at)
         self.drain_steps.oracle.check_alerts(alerts)
 
     def _note_election(self, statuses: list[Any]) -> None:
@@ -237,7 +239,7 @@ class ScenarioRunner:
         if self._awaits_election and self.truth.outdated_member in leaders:
             for copy in self.truth.copies_by_key.values():
                 if copy.name.later and copy.name.fqdn in self.truth.outdated_names:
-                    self.oracle.obstacles.note(Obstacle.LACKS_NAME, copy)
+                    self.oracle.obstacle_tracker.record_obstacle(Obstacle.LACKS_NAME, copy)
         self._awaits_election &= not leaders
 
     async def _fetch_statuses(self) -> list[Any]:
@@ -297,10 +299,10 @@ class ScenarioRunner:
         self.truth.receiver_fault = step.how
 
     async def _fail(self, step: Step) -> None:
-        self.truth.set_state(step.server, step.how)
+        self.truth.set_server_state(step.server, step.how)
 
     async def _recover(self, step: Step) -> None:
-        self.truth.set_state(step.server, "up")
+        self.truth.set_server_state(step.server, "up")
 
     async def _grow(self, step: Step) -> None:
         known_fqdns = {*self.truth.balancers_by_name, *self.name_steps.undeclared_lbs_by_name}
@@ -453,7 +455,7 @@ class ScenarioRunner:
                 self.oracle.on_leader_change()
             if step.how != "term":
                 if member == leader or step.how == "isolate":
-                    self.oracle.obstacles.note_for_all(Obstacle.NO_LEADER)
+                    self.oracle.obstacle_tracker.record_obstacle_for_all(Obstacle.NO_LEADER)
                 self.oracle.providers_needing_handover = {
                     provider
                     for provider, faults in self.truth.faults_by_provider.items()
@@ -491,43 +493,51 @@ class ScenarioRunner:
 
     # ---------------------------------------------------------------------------- the providers
 
-    def _provider(self, step: Step) -> Provider:
+    def _provider_of(self, step: Step) -> Provider:
         providers = self.truth.scenario.providers
         return providers[step.provider % len(providers)]
 
-    def _faults(self, step: Step) -> ProviderFaults:
-        return self.truth.faults_by_provider[self._provider(step)]
+    def _provider_faults_of(self, step: Step) -> ProviderFaults:
+        return self.truth.faults_by_provider[self._provider_of(step)]
 
     async def _break(self, step: Step) -> None:
-        outage = "reload" if self._provider(step).kind == "file" else step.how
+        outage = "reload" if self._provider_of(step).kind == "file" else step.how
         # A server that is down or hangs does so for all of its zones.
         zone = "" if outage in ("down", "hang") else step.target
-        self._faults(step).outage, self._faults(step).outage_zone = outage, zone
+        self._provider_faults_of(step).outage, self._provider_faults_of(step).outage_zone = (
+            outage,
+            zone,
+        )
         self._may_hand_over = True
 
     async def _glitch(self, step: Step) -> None:
-        if self._provider(step).kind != "file":
-            self._faults(step).next_write_fault = step.how
+        if self._provider_of(step).kind != "file":
+            self._provider_faults_of(step).next_write_fault = step.how
 
     async def _refuse(self, step: Step) -> None:
         """Have the provider refuse an address or a name. A script can do either."""
-        provider_kind = self._provider(step).kind
+        provider_kind = self._provider_of(step).kind
         if provider_kind == "bind" or (provider_kind == "exec" and step.how == "name"):
-            self._faults(step).refused_names.add(step.target)
+            self._provider_faults_of(step).refused_names.add(step.target)
         elif provider_kind in (*HOSTED_PROVIDERS, "exec"):
-            self._faults(step).refused_values.add(self.truth.scenario.address(step.server))
+            self._provider_faults_of(step).refused_values.add(
+                self.truth.scenario.address(step.server)
+            )
 
     async def _freeze(self, step: Step) -> None:
-        self._faults(step).frozen_zone = step.target
+        self._provider_faults_of(step).frozen_zone = step.target
 
     async def _cut(self, step: Step) -> None:
         """Cut the leader off from a provider."""
-        if self._provider(step).kind == "file" or len(self.running_members) < 3:
+        if self._provider_of(step).kind == "file" or len(self.running_members) < 3:
             return
         await self.wait_until_ready()
         if (leader := await self._find_leader()) is not None:
-            self._faults(step).link_fault, self._faults(step).link_fault_member = step.how, leader
-            self.oracle.providers_needing_handover.add(self._provider(step))
+            (
+                self._provider_faults_of(step).link_fault,
+                self._provider_faults_of(step).link_fault_member,
+            ) = step.how, leader
+            self.oracle.providers_needing_handover.add(self._provider_of(step))
             self._may_hand_over = True
 
     async def _repair(self, step: Step) -> None:
@@ -536,7 +546,7 @@ class ScenarioRunner:
 
     async def _edit(self, step: Step) -> None:
         """Edit a managed record: add a server's address or a foreign one, or remove one or all."""
-        copy = self.truth.copies_by_key.get((step.target, self._provider(step)))
+        copy = self.truth.copies_by_key.get((step.target, self._provider_of(step)))
         entry = copy and copy.balancer.entries_by_server.get(step.server)
         if (
             entry is None

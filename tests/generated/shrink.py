@@ -8,12 +8,17 @@ from dataclasses import MISSING, fields, replace
 from tests.generated.scenario import Name, Scenario
 
 
-def shrink(
+def shrink_scenario(
     scenario: Scenario, still_fails: Callable[[Scenario], bool], runs_max: int = 120
 ) -> Scenario:
     """Try simpler scenarios, at most ``runs_max``, and return the simplest that ``still_fails``."""
     tried_scenarios = {scenario}
-    for simplify in (_fewer_names, _fewer_steps, _default_settings, _fewer_servers) * 2:
+    for simplify in (
+        _variants_with_fewer_names,
+        _variants_with_fewer_steps,
+        _variants_with_default_settings,
+        _variants_with_fewer_servers,
+    ) * 2:
         position = 0
         while len(tried_scenarios) <= runs_max and (
             candidates := list(simplify(scenario))[position:]
@@ -23,13 +28,13 @@ def shrink(
             tried_scenarios.add(candidate)
             if is_new and still_fails(candidate):
                 scenario = candidate
-                position = 0 if simplify is _fewer_names else position
+                position = 0 if simplify is _variants_with_fewer_names else position
             else:
                 position += 1
     return scenario
 
 
-def _fewer_names(scenario: Scenario) -> Iterator[Scenario]:
+def _variants_with_fewer_names(scenario: Scenario) -> Iterator[Scenario]:
     names, chunk_size = scenario.names, len(scenario.names)
     while (chunk_size := chunk_size // 2) and chunk_size * 16 > len(names):
         for offset in range(0, len(names), chunk_size):
@@ -38,13 +43,13 @@ def _fewer_names(scenario: Scenario) -> Iterator[Scenario]:
                 yield replace(scenario, names=remaining_names)
 
 
-def _fewer_steps(scenario: Scenario) -> Iterator[Scenario]:
+def _variants_with_fewer_steps(scenario: Scenario) -> Iterator[Scenario]:
     steps = scenario.steps
     for index in reversed(range(len(steps))):
         yield replace(scenario, steps=steps[:index] + steps[index + 1 :])
 
 
-def _fewer_servers(scenario: Scenario) -> Iterator[Scenario]:
+def _variants_with_fewer_servers(scenario: Scenario) -> Iterator[Scenario]:
     """Keep only a few servers of each name, and those that a step mentions."""
     used_servers = {step.server for step in scenario.steps}
     for kept_count in (1, 2, 3):
@@ -60,7 +65,7 @@ def _fewer_servers(scenario: Scenario) -> Iterator[Scenario]:
         yield replace(scenario, names=names)
 
 
-def _default_settings(scenario: Scenario) -> Iterator[Scenario]:
+def _variants_with_default_settings(scenario: Scenario) -> Iterator[Scenario]:
     for field in fields(Scenario):
         if (
             field.default is not MISSING

@@ -32,22 +32,22 @@ from dnslb.net.system.sdnotify import SystemdNotifier
 from dnslb.net.system.subprocesses import CapturedOutput, SubprocessResult
 from dnslb.sources.prober.prober import Prober
 from tests.generated import config_files, io_doubles, receiver
-from tests.generated.agents import StandaloneAgents
+from tests.generated.agents import StandaloneAgentRunner
 from tests.generated.ground_truth import GroundTruth
-from tests.generated.name_servers import NameServer, RRsets, Zone, values_at
-from tests.generated.network import MEMBER, Network, Service
+from tests.generated.name_servers import FakeNameServer, RRsets, Zone, values_at
+from tests.generated.network import MEMBER, InMemoryNetwork, Service
 from tests.generated.oracle import Violation
-from tests.generated.providers import NAME_SERVERS, SimulatedProvider
+from tests.generated.providers import NAME_SERVER_IPS_BY_LABEL, SimulatedProvider
 from tests.generated.runner import OnWrite, ScenarioRunner, request_control_api
 from tests.generated.scenario import HOSTS_ZONE, Provider, Scenario, host_name, record_type
 
-WALL_AT_START = 1_780_000_000.0
+START_WALL = 1_780_000_000.0
 RESOLVER_ADDRESS = "10.53.0.100"
 Log = Callable[[str], None]
 
 
 @dataclass
-class _Process:
+class _SimulatedProcess:
     instance: Instance | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     exit_event: trio.Event = field(default_factory=trio.Event)
@@ -63,22 +63,22 @@ class Simulation(trio.abc.HostnameResolver):
         self.members = self.scenario.member_ids
         self.on_write: OnWrite = lambda *_: None
         self.nursery: trio.Nursery
-        self.network = Network()
-        self.kubernetes = io_doubles.KubernetesApi(truth)
+        self.network = InMemoryNetwork()
+        self.kubernetes = io_doubles.FakeKubernetesApi(truth)
         self._hosts_zone = Zone(HOSTS_ZONE)
-        self._processes_by_member: dict[str, _Process] = {}
-        self._agents = StandaloneAgents(truth, directory, WALL_AT_START)
+        self._processes_by_member: dict[str, _SimulatedProcess] = {}
+        self._agents = StandaloneAgentRunner(truth, directory, START_WALL)
         self._simulators_by_provider = {
             provider: SimulatedProvider(
                 truth, provider, self.network, directory, self._report_write
             )
             for provider in self.scenario.providers
         }
-        resolver = NameServer(self._resolvable_records, is_resolver=True)
+        resolver = FakeNameServer(self._resolvable_records, is_resolver=True)
         self.network.services[RESOLVER_ADDRESS, 53] = Service(resolver.respond)
         self.network.services[receiver.ADDRESS] = Service(
-            lambda _, buffer: receiver.respond(truth, buffer),
-            refuses=lambda _: truth.receiver_fault == "down",
+            lambda _, buffer: receiver.handle_webhook_request(truth, buffer),
+            refuses_member=lambda _: truth.receiver_fault == "down",
         )
 
     # ---------------------------------------------------------------------------------------- DNS
@@ -93,7 +93,7 @@ class Simulation(trio.abc.HostnameResolver):
         return self._simulators_by_provider[provider].ttls(fqdn)
 
     def edit(self, fqdn: str, provider: Provider, values: set[str]) -> None:
-        self._simulators_by_provider[provider].edit(fqdn, values)
+        self._simulators_by_provider[provider].edit_records(fqdn, values)
 
     def _resolvable_records(self, zone: str) -> RRsets | None:
         if zone == HOSTS_ZONE:
@@ -114,7 +114,8 @@ class Simulation(trio.abc.HostnameResolver):
 
     def _host_records(self) -> RRsets:
         records = [
-            (f"{label}.{HOSTS_ZONE}", "A", address) for label, address in NAME_SERVERS.items()
+            (f"{label}.{HOSTS_ZONE}", "A", address)
+            for label, address in NAME_SERVER_IPS_BY_LABEL.items()
         ]
         for balancer in self.truth.balancers_by_name.values():
             for server_entry in balancer.entries_by_server.values():
@@ -128,7 +129,7 @@ class Simulation(trio.abc.HostnameResolver):
                         (f"{balancer.name.label}.{HOSTS_ZONE}", record_type(address), address)
                     )
                 elif server_entry.is_listed and balancer.name.source == "srv":
-                    service = config_files.service_name(balancer)
+                    service = config_files.srv_record_name(balancer)
                     port = config_files.check_port(server_entry)
                     records.append((service, "SRV", f"{server_entry.priority} 0 {port} {host}."))
         rrsets = {
@@ -154,7 +155,7 @@ class Simulation(trio.abc.HostnameResolver):
         _, provider_index, *script_args = arguments
         return await self._simulators_by_provider[
             self.scenario.providers[int(provider_index)]
-        ].script.run(script_args, limit_s)
+        ].dns_script.run(script_args, limit_s)
 
     # ------------------------------------------------------------------------------------ members
 
@@ -162,7 +163,7 @@ class Simulation(trio.abc.HostnameResolver):
         for provider in self._simulators_by_provider.values():
             provider.apply_truth()
         self._hosts_zone.replace(self._host_records())
-        self.kubernetes.apply_truth()
+        self.kubernetes.sync_from_truth()
         self._agents.reconcile_agents(self.nursery)
         settings_by_provider = {
             provider: simulator.settings
@@ -175,19 +176,19 @@ class Simulation(trio.abc.HostnameResolver):
 
     async def start(self, member: str) -> None:
         if member in self.network.isolated_members:
-            self.network.rejoin(member)
+            self.network.end_isolation(member)
             return
         self.network.killed_members.discard(member)
-        self._processes_by_member[member] = process = _Process()
+        self._processes_by_member[member] = process = _SimulatedProcess()
         await self.nursery.start(self._run_member, member, process)
 
-    async def _run_member(self, member: str, process: _Process, task_status: Any) -> None:
+    async def _run_member(self, member: str, process: _SimulatedProcess, task_status: Any) -> None:
         """Do what `dnslb.daemon.process` does, apart from handling signals."""
         MEMBER.set(member)
         config_loader = partial(
             load_config, ["--config", str(self.directory / f"{member}.toml")], os.environ
         )
-        clock = FakeClock(wall_at=WALL_AT_START)
+        clock = FakeClock(wall_at=START_WALL)
         reloader = Reloader(config_loader, SystemdNotifier.from_environment())
         instance = Instance(
             config_loader(is_startup=True), clock=clock, reload=reloader.request_and_wait
@@ -210,7 +211,7 @@ class Simulation(trio.abc.HostnameResolver):
     async def stop(self, member: str, how: str) -> None:
         process, state_dir = self._processes_by_member[member], self.directory / "state" / member
         if how == "isolate":
-            self.network.isolate(member)
+            self.network.isolate_member(member)
         elif how == "term":
             process.instance.stop()
             await process.exit_event.wait()
@@ -228,10 +229,10 @@ class Simulation(trio.abc.HostnameResolver):
             await sock.connect((member, 0))
             return await request_control_api(trio.SocketStream(sock), path, body)
 
-    async def open_tcp(self, port: int, host: str) -> list[trio.SocketListener]:
+    async def open_tcp_listeners(self, port: int, host: str) -> list[trio.SocketListener]:
         return [self.network.listen((host, port), socket.AF_INET)]
 
-    async def open_unix(self, path: Path, **_: object) -> trio.SocketListener:
+    async def open_unix_listener(self, path: Path, **_: object) -> trio.SocketListener:
         return self.network.listen((MEMBER.get(), 0), socket.AF_UNIX)
 
 
@@ -241,7 +242,7 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
     rng = random.Random(simulation.scenario.seed)
     checks_factory = partial(io_doubles.FakeCheckBackend, simulation.truth)
     replacements = {
-        "time.time": lambda: WALL_AT_START + clock.current_time(),
+        "time.time": lambda: START_WALL + clock.current_time(),
         "random.SystemRandom": lambda: random.Random(rng.random()),
         "secrets.randbits": rng.getrandbits,
         "secrets.token_hex": lambda size: rng.randbytes(size).hex(),
@@ -252,10 +253,10 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
             Thread=io_doubles.ImmediateThread
         ),
         "dnslb.net.clock.StallDetector.run": staticmethod(trio.sleep_forever),
-        "dnslb.daemon.listeners.local.open_tcp_listeners": simulation.open_tcp,
-        "dnslb.daemon.listeners.raft.open_tcp_listeners": simulation.open_tcp,
-        "dnslb.sources.receiver.receiver.open_tcp_listeners": simulation.open_tcp,
-        "dnslb.daemon.listeners.local.open_unix_listener": simulation.open_unix,
+        "dnslb.daemon.listeners.local.open_tcp_listeners": simulation.open_tcp_listeners,
+        "dnslb.daemon.listeners.raft.open_tcp_listeners": simulation.open_tcp_listeners,
+        "dnslb.sources.receiver.receiver.open_tcp_listeners": simulation.open_tcp_listeners,
+        "dnslb.daemon.listeners.local.open_unix_listener": simulation.open_unix_listener,
         "dnslb.daemon.endpoints.kubernetes_discovery.watch.ApiSession": lambda _: (
             simulation.kubernetes
         ),

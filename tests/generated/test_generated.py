@@ -51,7 +51,7 @@ def selected_seeds() -> list[object]:
     return [*split_seed_range(DEFAULT_SEEDS), *marked_params]
 
 
-def assert_passes(*arguments: str, module: str = "tests.generated") -> None:
+def assert_scenarios_pass(*arguments: str, module: str = "tests.generated") -> None:
     command = [sys.executable, "-m", module, *arguments]
     result = subprocess.run(
         command, cwd=TEST_DIR.parent.parent, capture_output=True, text=True, check=False
@@ -63,22 +63,22 @@ def assert_passes(*arguments: str, module: str = "tests.generated") -> None:
 @pytest.mark.timeout(1200)  # Shortening a failed scenario takes many runs.
 @pytest.mark.parametrize("seed_range", selected_seeds())
 def test_failed_address_leaves_dns_or_raises_a_critical_alert(seed_range: str):
-    assert_passes(seed_range, "--shrink=1")
+    assert_scenarios_pass(seed_range, "--shrink=1")
 
 
 @pytest.mark.timeout(1200)
 def test_past_bugs_stay_fixed():
-    assert_passes("past-bugs", "--shrink=0")
+    assert_scenarios_pass("past-bugs", "--shrink=0")
 
 
 @pytest.mark.long
 def test_oracle_detects_broken_notifications():
-    assert_passes(module="tests.generated.page_mutations")
+    assert_scenarios_pass(module="tests.generated.page_mutations")
 
 
 @pytest.mark.long
 def test_oracle_detects_broken_rules_for_discovered_names():
-    assert_passes(module="tests.generated.name_mutations")
+    assert_scenarios_pass(module="tests.generated.name_mutations")
 
 
 @pytest.mark.long
@@ -88,7 +88,7 @@ def test_guarantee_holds_with_real_processes_sockets_and_bind(seed: int):
     require_program("ip")
     if os.getuid() != 0:
         pytest.skip("cannot create network namespaces: run as root")
-    assert_passes("--real", str(seed))
+    assert_scenarios_pass("--real", str(seed))
 
 
 def test_printed_scenario_parses_to_the_same_scenario():
@@ -96,7 +96,7 @@ def test_printed_scenario_parses_to_the_same_scenario():
         assert parse_scenario(repr(scenario)) == scenario
 
 
-def table_first_column(heading: str) -> list[str]:
+def safety_table_first_column(heading: str) -> list[str]:
     """Return the first column of the table in safety.md that has this heading."""
     safety_doc = (TEST_DIR.parent.parent / "docs/internals/safety.md").read_text()
     table = safety_doc.partition(f"| {heading} |")[2].partition("\n\n")[0]
@@ -109,14 +109,14 @@ def test_every_exemption_of_a_drain_cites_an_exception_to_its_guarantee():
     )
     citations, rows = (
         re.findall(r'"(.+?)"', " ".join(exception_texts)),
-        table_first_column("exception"),
+        safety_table_first_column("exception"),
     )
     assert citations
     assert not [text for text in citations if not any(row.startswith(text) for row in rows)]
 
 
 def test_every_exemption_cites_a_row_of_the_table_of_obstacles():
-    rows = table_first_column("obstacle")
+    rows = safety_table_first_column("obstacle")
     oracle_source = "".join((TEST_DIR / f"{module}.py").read_text() for module in ORACLE_MODULES)
     citations = [
         *re.findall(r'Row: "(.+?)"', oracle_source),

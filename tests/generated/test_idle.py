@@ -16,7 +16,7 @@ import pytest
 from tests.tidy import ROOT
 
 
-def rates_per_second(member_count: int) -> list[dict[str, float]]:
+def measure_idle_rates(member_count: int) -> list[dict[str, float]]:
     """Return the rates of each member, the busiest first."""
     command = [sys.executable, "-m", "tests.generated.idle", str(member_count)]
     environment = {"PATH": os.environ["PATH"], "PYTHONHASHSEED": "0"}
@@ -25,7 +25,7 @@ def rates_per_second(member_count: int) -> list[dict[str, float]]:
 
 
 def test_idle_instance_wakes_up_rarely() -> None:
-    (rates,) = rates_per_second(1)
+    (rates,) = measure_idle_rates(1)
     assert 2 < rates["wake_ups"] < 12.5
     assert rates["task_steps"] < 32
     # Neither the watchdog nor any other stage sets a timer while all endpoints are healthy.
@@ -34,7 +34,7 @@ def test_idle_instance_wakes_up_rarely() -> None:
 
 @pytest.mark.slow
 def test_idle_cluster_wakes_up_little_more_often_than_its_heartbeat() -> None:
-    leader_rates, *follower_rates = rates_per_second(3)
+    leader_rates, *follower_rates = measure_idle_rates(3)
     assert 10 < leader_rates["wake_ups"] < 18.8
     assert leader_rates["task_steps"] < 125
     for rates in follower_rates:

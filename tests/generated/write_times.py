@@ -12,7 +12,7 @@ from typing import NamedTuple
 from tests.generated.ground_truth import ProviderCopy
 from tests.generated.scenario import HOSTED_PROVIDERS, Provider, Scenario
 
-WRITE_S = 4
+WRITE_TIME_S_MAX = 4
 """The time for one change, with one retry. Row: "the interval between two writes to a zone"."""
 UNFENCED_WAIT_S = 10
 """Row: "a new leader waits for the previous leader's write"."""
@@ -29,26 +29,28 @@ class Backlog(NamedTuple):
         return cls(len({copy.name.zone for copy in copies}), len(copies))
 
 
-class WriteTimes(NamedTuple):
+class WriteTimeLimits(NamedTuple):
     takeover_s: float
     """From a leader's election until it has claimed and read the zones."""
     write_s: float
 
 
-def write_times(scenario: Scenario, provider: Provider, backlog: Backlog) -> WriteTimes:
+def write_time_limits(scenario: Scenario, provider: Provider, backlog: Backlog) -> WriteTimeLimits:
     """Return the time limits behind a backlog.
 
     Row: "other work at the provider". Row: "a provider call hangs, or waits for the rate limit".
     """
     zone_count, name_count = max(1, backlog.zone_count), backlog.names
     if provider.kind in HOSTED_PROVIDERS:
-        return WriteTimes(
-            UNFENCED_WAIT_S + 2 * zone_count, WRITE_S + 2 + zone_count + name_count / 20
+        return WriteTimeLimits(
+            UNFENCED_WAIT_S + 2 * zone_count, WRITE_TIME_S_MAX + 2 + zone_count + name_count / 20
         )
     if provider.kind == "exec":
         # A write reads three times, and sets each address type of each name. Another may be in
         # flight, and one may fail.
         call_count = 4 * zone_count + 2.5 * name_count + 8
         call_s = scenario.call_s
-        return WriteTimes(UNFENCED_WAIT_S + 6 * zone_count * call_s, WRITE_S + call_count * call_s)
-    return WriteTimes(0 if provider.kind == "bind" else UNFENCED_WAIT_S, WRITE_S)
+        return WriteTimeLimits(
+            UNFENCED_WAIT_S + 6 * zone_count * call_s, WRITE_TIME_S_MAX + call_count * call_s
+        )
+    return WriteTimeLimits(0 if provider.kind == "bind" else UNFENCED_WAIT_S, WRITE_TIME_S_MAX)

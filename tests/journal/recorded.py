@@ -18,11 +18,11 @@ from dnslb.journal.codec.line_format import FORMAT_VERSION, HeaderLine, to_bytes
 from dnslb.journal.codec.output_codec import encode_log_entry
 from dnslb.journal.codec.step_encoder import StepEncoder
 from dnslb.journal.files import JournalFileWriter
-from dnslb.journal.replay import ReplayedStep, replay
+from dnslb.journal.replay import ReplayedStep, replay_journal
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_state import GuardMemory
+from dnslb.model.state.stored_state import GuardState
 from dnslb.model.views.status import LogEntry, Status
 from tests.decide.controller_sim import ControllerSim
 
@@ -33,7 +33,7 @@ class RecordingController:
     """A recorded controller for a `ControllerSim`.
 
     ``rotate`` starts a new file. If ``drops_records`` is set, nothing can be written until then.
-    ``guard_mono`` is when the stored state of the guard was built.
+    ``guard_updated_mono`` is when the stored state of the guard was built.
     """
 
     def __init__(self, directory: Path, run_id: str, now_wall: float) -> None:
@@ -42,8 +42,8 @@ class RecordingController:
         self._file_writer = JournalFileWriter(directory, 1 << 30, 365 * DAY_S)
         self._run_id = run_id
         self.drops_records = False
-        self._guard_memory = GuardMemory()
-        self.guard_mono = 0.0
+        self._guard_memory = GuardState()
+        self.guard_updated_mono = 0.0
         self.rotate(now_wall, is_first=True)
 
     def rotate(self, now_wall: float, *, is_first: bool = False, jumped_s: float = 0.0) -> None:
@@ -64,9 +64,12 @@ class RecordingController:
     def step(self, event: Event, now: Now) -> list[Action]:
         match event:
             case StateLoaded(state, age_s):
-                self._guard_memory, self.guard_mono = state.checkpoint.guard, now.mono - age_s
+                self._guard_memory, self.guard_updated_mono = (
+                    state.checkpoint.guard,
+                    now.mono - age_s,
+                )
             case Committed(_, state) if state.checkpoint.guard is not self._guard_memory:
-                self._guard_memory, self.guard_mono = state.checkpoint.guard, now.mono
+                self._guard_memory, self.guard_updated_mono = state.checkpoint.guard, now.mono
         actions = self._controller.step(event, now)
         if self.drops_records:
             self._encoder.track_state(event, now, actions)
@@ -98,7 +101,7 @@ def restart_sim(
         sim.settings, records=sim.records, state=sim.state, markers_by_zone=sim.markers_by_zone
     )
     new_sim.now = sim.now.advanced_by(downtime_s)
-    guard_age_s = new_sim.now.mono - sim.controller.guard_mono
+    guard_age_s = new_sim.now.mono - sim.controller.guard_updated_mono
     return attach_recorder(new_sim, directory, run_id).start(guard_age_s=guard_age_s, **options)
 
 
@@ -193,9 +196,9 @@ class MemberPair:
         self.leader = attach_recorder(first_sim, directory / "a").start()
         self.follower = attach_recorder(second_sim, directory / "b").start(with_lease=False)
         self._replicated_commit_count = self._term = 0
-        self._name_leader()
+        self._log_leader_election()
 
-    def _name_leader(self) -> None:
+    def _log_leader_election(self) -> None:
         for member in (self.leader, self.follower):
             leader_entry = LogEntry(member.now.wall, "election", "m leads now", {"leader": "m"})
             member.controller.record_entry(leader_entry)
@@ -210,7 +213,7 @@ class MemberPair:
         self.leader.feed(LeaseChanged(None))
         self.leader, self.follower = self.follower, self.leader
         self._replicated_commit_count, self._term = len(self.leader.commits), self._term + 1
-        self._name_leader()
+        self._log_leader_election()
         self.leader.feed(LeaseChanged(self.leader.make_lease(self._term)))
         self._replicate()
 
@@ -226,8 +229,8 @@ class MemberPair:
             self.follower.wait(1)
 
 
-def recorded_and_replayed(directory) -> tuple[list[bytes], list[bytes]]:
+def recorded_and_replayed_lines(directory) -> tuple[list[bytes], list[bytes]]:
     """Return the recorded decisions, and those of a new controller."""
-    steps = [step for step in replay(directory) if isinstance(step, ReplayedStep)]
+    steps = [step for step in replay_journal(directory) if isinstance(step, ReplayedStep)]
     recorded_lines = [line for step in steps for line in step.recorded]
     return recorded_lines, [line for step in steps for line in step.actual]

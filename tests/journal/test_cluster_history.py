@@ -13,7 +13,12 @@ import trio
 from dnslb.api import messages
 from dnslb.api.codec import to_time
 from dnslb.control.history.availability import compute_availability, merge_timelines
-from dnslb.control.history.merge import MemberChanges, MemberEvents, merged_changes, merged_events
+from dnslb.control.history.merge import (
+    MemberChanges,
+    MemberEvents,
+    merge_member_changes,
+    merged_events,
+)
 from dnslb.control.history.queries import HistoryQueries
 from dnslb.control.serializers import change_message
 from dnslb.decide.events_and_actions import LeaseChanged, StateLoaded
@@ -21,7 +26,7 @@ from dnslb.journal.queries import JournalArchive
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.cluster import MemberResponses
 from dnslb.model.views.status import ChangeView, LogEntry
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.doubles import operations
 from tests.journal.recorded import attach_recorder
 
@@ -29,13 +34,13 @@ NAME = "www.example.org"
 FAILED_ADDRESS = "192.0.2.2"
 
 
-class Cluster:
+class RecordedCluster:
     """m1 leads, m2 follows. Each has a journal."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         member_settings = replace(
-            settings(balancer(NAME, "192.0.2.1", FAILED_ADDRESS)), digest="alike"
+            settings(make_balancer(NAME, "192.0.2.1", FAILED_ADDRESS)), digest="alike"
         )
         self.leader = attach_recorder(ControllerSim(member_settings), directory / "m1").start(
             with_lease=False
@@ -79,9 +84,9 @@ class Cluster:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory) -> Cluster:
+def cluster(tmp_path_factory) -> RecordedCluster:
     """m2 did not run during the second one of two outages."""
-    new_cluster = Cluster(tmp_path_factory.mktemp("cluster"))
+    new_cluster = RecordedCluster(tmp_path_factory.mktemp("cluster"))
     new_cluster.run_for(60)
     new_cluster.run_for(30, is_down=True)
     new_cluster.run_for(60)
@@ -142,19 +147,19 @@ def test_unreadable_response_from_older_release_names_the_member(cluster) -> Non
 def test_changes_of_unreachable_leader_are_known_from_another_member(cluster) -> None:
     """m3 is new."""
 
-    def changes(*members: str) -> list[tuple[str, ...]]:
+    def query_changes(*members: str) -> list[tuple[str, ...]]:
         result = trio.run(cluster.queries_of(*members).query_changes, 0.0)
         return [(*change["before"], "to", *change["after"]) for change in result.value]
 
-    assert changes("m3", "m2") == changes("m2")
-    assert changes("m3", "m1") == changes("m3", "m2", "m1") == changes("m1")
+    assert query_changes("m3", "m2") == query_changes("m2")
+    assert query_changes("m3", "m1") == query_changes("m3", "m2", "m1") == query_changes("m1")
 
 
 def test_events_of_all_members_are_merged_without_duplicates(cluster) -> None:
-    def events(*members: str) -> list[LogEntry]:
+    def query_events(*members: str) -> list[LogEntry]:
         return trio.run(cluster.queries_of(*members).query_events, 0.0, ()).value
 
-    local_entries, all_entries = events("m2"), events("m2", "m1")
+    local_entries, all_entries = query_events("m2"), query_events("m2", "m1")
     assert [entry.at_wall for entry in all_entries] == sorted(
         entry.at_wall for entry in all_entries
     )
@@ -168,7 +173,7 @@ def test_events_of_all_members_are_merged_without_duplicates(cluster) -> None:
     ]
     assert {"elsewhere"} <= {entry.kind for entry in local_entries}
     assert "elsewhere" not in {entry.kind for entry in all_entries}
-    write_times = [entry.at_wall for entry in events("m1") if entry.kind == "applied"]
+    write_times = [entry.at_wall for entry in query_events("m1") if entry.kind == "applied"]
     assert [entry.at_wall for entry in all_entries if entry.kind == "applied"] == write_times
 
 
@@ -232,7 +237,9 @@ def test_rapid_changes_are_deduplicated_across_members(delay_s) -> None:
         *(MemberChanges([], [*peer_changes, *unmatched_changes]) for _ in range(2)),
     ]
     for ordered_members in permutations(member_changes):
-        assert merged_changes(ordered_members) == [*reversed(leader_changes + unmatched_changes)]
+        assert merge_member_changes(ordered_members) == [
+            *reversed(leader_changes + unmatched_changes)
+        ]
 
 
 def test_stall_events_are_kept_per_member() -> None:

@@ -39,7 +39,7 @@ from dnslb.model.election.cluster import MemberResponses
 from dnslb.model.state.stored_state import OwnedRRset, StoredState
 from dnslb.model.views.status import LogEntry
 from dnslb.model.votes.availability import AvailabilityStats
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.journal.recorded import attach_recorder
 
 NAME = "www.example.org"
@@ -48,7 +48,7 @@ HEALTHY_ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 
 def start_sim(directory, previous_sim: ControllerSim | None = None) -> ControllerSim:
     """A daemon with three endpoints in DNS; it starts ten minutes after ``previous_sim``."""
-    sim = ControllerSim(settings(balancer(NAME, *HEALTHY_ADDRESSES)))
+    sim = ControllerSim(settings(make_balancer(NAME, *HEALTHY_ADDRESSES)))
     if previous_sim is not None:
         sim.now, sim.state, sim.records = (
             previous_sim.now.advanced_by(600),
@@ -61,7 +61,7 @@ def start_sim(directory, previous_sim: ControllerSim | None = None) -> Controlle
     return sim
 
 
-def availability(
+def read_availability(
     directory: Path, sim: ControllerSim, since_wall: float = 0.0
 ) -> list[AvailabilityStats]:
     archive = JournalArchive(directory)
@@ -69,14 +69,14 @@ def availability(
     return [*compute_availability([archive.timelines(since_wall)], changes, sim.now.wall)]
 
 
-def queries_of(
+def history_queries_for(
     directory: Path, member: str, *peers: str, unreachable_peer: str = ""
 ) -> HistoryQueries:
     """Return the queries of ``member``, which reaches ``peers`` but not ``unreachable_peer``."""
 
     async def query_peers(path, parameters) -> MemberResponses:
         responses_by_peer = {
-            peer: await queries_of(directory, peer).serve_peer_query(path, parameters)
+            peer: await history_queries_for(directory, peer).serve_peer_query(path, parameters)
             for peer in peers
         }
         return MemberResponses(
@@ -222,7 +222,7 @@ def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
     local_changes = trio.run(
         HistoryQueries(JournalArchive(tmp_path / "m2")).query_changes, 0.0
     ).value
-    all_changes = trio.run(queries_of(tmp_path, "m2", "m1").query_changes, 0.0).value
+    all_changes = trio.run(history_queries_for(tmp_path, "m2", "m1").query_changes, 0.0).value
     assert [change["after"] for change in local_changes] == [
         change["after"] for change in all_changes
     ]
@@ -313,7 +313,7 @@ def test_availability_counts_outages_and_only_the_time_in_which_dnslb_ran(tmp_pa
         sim.vote_all("up")
         sim.wait(50)
     sim = start_sim(tmp_path, previous_sim=sim)
-    by_endpoint = {row.endpoint: row for row in availability(tmp_path, sim)}
+    by_endpoint = {row.endpoint: row for row in read_availability(tmp_path, sim)}
     failed_row, healthy_row, name_row = (
         by_endpoint[endpoint_url]
         for endpoint_url in ("tcp://192.0.2.2:80", "tcp://192.0.2.1:80", "")
@@ -324,7 +324,7 @@ def test_availability_counts_outages_and_only_the_time_in_which_dnslb_ran(tmp_pa
     assert len(failed_row.withdrawals_s) == 2
     assert name_row.uptime_ratio == healthy_row.uptime_ratio == 1
     recent_rows_by_endpoint = {
-        row.endpoint: row for row in availability(tmp_path, sim, sim.now.wall - 10)
+        row.endpoint: row for row in read_availability(tmp_path, sim, sim.now.wall - 10)
     }
     assert recent_rows_by_endpoint["tcp://192.0.2.2:80"].up_s == pytest.approx(10)
     assert recent_rows_by_endpoint["tcp://192.0.2.2:80"].outages == 0
@@ -335,13 +335,13 @@ def test_outage_counts_once_until_endpoint_is_seen_up(tmp_path) -> None:
     sim.vote_all({"192.0.2.2": "down"})
     sim.wait(50)
     stop_time = sim.now
-    sim = ControllerSim(settings(balancer(NAME, *HEALTHY_ADDRESSES)))
+    sim = ControllerSim(settings(make_balancer(NAME, *HEALTHY_ADDRESSES)))
     sim.now = stop_time.advanced_by(3600)
     attach_recorder(sim, tmp_path, "second").start()
     for vote, duration_s in (("down", 30), ("unknown", 20), ("down", 50)):
         sim.vote_all({"192.0.2.2": vote})
         sim.wait(duration_s)
-    rows = availability(tmp_path, sim)
+    rows = read_availability(tmp_path, sim)
     failed_row = next(row for row in rows if row.endpoint == "tcp://192.0.2.2:80")
     assert failed_row.outages == 1
     assert failed_row.longest_outage_s == failed_row.down_s == pytest.approx(130, abs=5)
@@ -351,9 +351,9 @@ def test_an_outage_no_longer_counts_when_the_endpoint_leaves_the_configuration(t
     sim = start_sim(tmp_path)
     sim.vote_all({"192.0.2.2": "down"})
     sim.wait(50)
-    sim.feed(SettingsChanged(settings(balancer(NAME, "192.0.2.1", "192.0.2.3"))))
+    sim.feed(SettingsChanged(settings(make_balancer(NAME, "192.0.2.1", "192.0.2.3"))))
     sim.wait(500)
-    rows = availability(tmp_path, sim)
+    rows = read_availability(tmp_path, sim)
     failed_row = next(row for row in rows if row.endpoint == "tcp://192.0.2.2:80")
     assert failed_row.down_s == pytest.approx(50, abs=5)
 
@@ -453,7 +453,7 @@ def test_no_secret_of_a_check_is_in_the_journal(tmp_path) -> None:
     discovery_lb = LoadBalancer(
         "a.example.org", (), sources=(EndpointSource("b.example", (template_endpoint,)),)
     )
-    sim = ControllerSim(settings(balancer(NAME, Endpoint(monitor, "192.0.2.1")), discovery_lb))
+    sim = ControllerSim(settings(make_balancer(NAME, Endpoint(monitor, "192.0.2.1")), discovery_lb))
     attach_recorder(sim, tmp_path).start()
     sim.feed(EndpointsDiscovered({"b.example": (Target("192.0.2.2"),)}))
     sim.vote_all("up")
@@ -474,7 +474,7 @@ def test_wall_clock_jump_does_not_count_toward_availability(tmp_path) -> None:
     sim.controller.rotate(sim.now.wall, jumped_s=3600)
     sim.wait(20)
     sim.vote_all("up")
-    by_endpoint = {row.endpoint: row for row in availability(tmp_path, sim)}
+    by_endpoint = {row.endpoint: row for row in read_availability(tmp_path, sim)}
     assert by_endpoint["tcp://192.0.2.2:80"].down_s == pytest.approx(40)
     assert by_endpoint["tcp://192.0.2.1:80"].up_s == pytest.approx(70)
 

@@ -18,7 +18,7 @@ from dnslb.journal.recorder import JournalRecorder
 from dnslb.model.current_time import Now
 from dnslb.model.views.status import LogEntry
 from dnslb.net.clock import Clock
-from tests.decide.controller_sim import balancer, settings
+from tests.decide.controller_sim import make_balancer, settings
 from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.alert_recorder import AlertRecorder
 
@@ -61,7 +61,7 @@ async def test_unwritable_directory_raises_alert_and_is_retried(
     journal = make_recorder(directory, alerts)
     clock = Clock()
     journal.record_step(
-        SettingsChanged(settings(balancer("www.example.org", "192.0.2.1"))), clock.now(), []
+        SettingsChanged(settings(make_balancer("www.example.org", "192.0.2.1"))), clock.now(), []
     )
     nursery.start_soon(journal.run)
     await wait_for(lambda: alerts.alerts_by_key)
@@ -91,11 +91,11 @@ async def test_hung_disk_drops_records_to_bound_memory(tmp_path, nursery, monkey
 
 
 class AdjustedClock(Clock):
-    ahead_s = 0.0
+    wall_offset_s = 0.0
 
     def now(self) -> Now:
         now = super().now()
-        return now._replace(wall=now.wall + self.ahead_s)
+        return now._replace(wall=now.wall + self.wall_offset_s)
 
 
 @pytest.mark.parametrize("jump_s", [3600.0, -3600.0])
@@ -108,7 +108,7 @@ async def test_wall_clock_jump_starts_new_file(tmp_path, nursery, jump_s) -> Non
     nursery.start_soon(journal.run)
     journal.record_log_entry(LogEntry(1.0, "notice", "before", {}))
     await wait_for(lambda: logged_messages(journal.archive))
-    clock.ahead_s = jump_s
+    clock.wall_offset_s = jump_s
     await wait_for(lambda: len(readable_files(tmp_path)) == 2)
     (first_header, second_header) = (file.header for file in readable_files(tmp_path))
     assert first_header.jumped_s == 0
@@ -123,7 +123,7 @@ async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nurse
         old_writer.enqueue(b"line\n")
         old_writer.flush()
     clock = AdjustedClock()
-    clock.ahead_s = 1e9
+    clock.wall_offset_s = 1e9
     journal = JournalRecorder(
         tmp_path, 1 << 20, 1.0, instance_id="t1", version="1", clock=clock, alerts=AlertRecorder()
     )
@@ -131,7 +131,7 @@ async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nurse
     journal.record_log_entry(LogEntry(1.0, "notice", "ahead", {}))
     await wait_for(lambda: logged_messages(journal.archive))
     for jump_s, file_count in ((-1e9, 4), (1e9, 5)):
-        clock.ahead_s += jump_s
+        clock.wall_offset_s += jump_s
         # The last line may be written just after the clock was set.
         os.utime(list_journal_files(tmp_path)[-1], (clock.now().wall, clock.now().wall))
         await wait_for(lambda count=file_count: len(readable_files(tmp_path)) == count - 2)

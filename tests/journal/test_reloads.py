@@ -10,26 +10,26 @@ import pytest
 from dnslb.control.why import why_message
 from dnslb.decide.events_and_actions import EndpointsDiscovered, SettingsChanged
 from dnslb.journal.queries import JournalArchive
-from dnslb.journal.replay import replay
+from dnslb.journal.replay import replay_journal
 from dnslb.journal.what_if.config import simulate_what_if
 from dnslb.journal.what_if.outage import simulate_outage
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.checks.monitor import Monitor
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.journal.recorded import attach_recorder
 
 NAME, SOURCE_PATH = "www.example.org", "/etc/dnslb/web.json"
 TEMPLATE_ENDPOINT = Endpoint(
     replace(Monitor.from_url("tcp://192.0.2.1:80"), host=ANY_ADDRESS), ANY_ADDRESS
 )
-STATIC_LB = balancer(NAME, "192.0.2.1", "192.0.2.2")
+STATIC_LB = make_balancer(NAME, "192.0.2.1", "192.0.2.2")
 CONFIGURATIONS = {
     "listed": settings(STATIC_LB),
     "from a file": settings(
         LoadBalancer(NAME, (), sources=(EndpointSource(SOURCE_PATH, (TEMPLATE_ENDPOINT,)),))
     ),
-    "another name": settings(balancer("api.example.org", "192.0.2.2", "2001:db8::1")),
+    "another name": settings(make_balancer("api.example.org", "192.0.2.2", "2001:db8::1")),
     "no names": settings(),
     "no agents": settings(STATIC_LB, agents=()),
     "no provider": settings(STATIC_LB, providers=()),
@@ -57,7 +57,7 @@ def test_history_queries_work_after_every_pair_of_configurations(tmp_path, is_di
             assert why_message(status, lb, now)["name"] == lb.name
     assert archive.changes(0)
     assert archive.timelines(0)
-    assert all(step.actual == step.recorded for step in replay(tmp_path))
+    assert all(step.actual == step.recorded for step in replay_journal(tmp_path))
     assert (
         simulate_outage(archive.state_at(wall_times[0]), wall_times[0], ["agent:a1"]).changes == []
     )

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.history import replay as command
+from dnslb.cli.history import replay_journal as command
 from dnslb.errors import DnslbError
 from dnslb.journal.files import list_journal_files
-from dnslb.journal.replay import SkippedFile, replay
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from dnslb.journal.replay import SkippedFile, replay_journal
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.journal.recorded import (
     attach_recorder,
-    recorded_and_replayed,
+    recorded_and_replayed_lines,
     restart_sim,
     run_random_votes,
 )
@@ -24,7 +24,7 @@ from tests.journal.recorded import (
 
 def sim() -> ControllerSim:
     lbs = [
-        balancer(
+        make_balancer(
             f"w{i}.example.org", *(f"192.0.2.{i * 10 + j}" for j in range(4)), f"2001:db8::{i}"
         )
         for i in range(5)
@@ -58,7 +58,7 @@ def test_journal_without_startup_is_reported_and_compared_by_changes(tmp_path, c
         recorded_sim.controller.drops_records = i == 1
         recorded_sim.controller.rotate(recorded_sim.now.wall)
     list_journal_files(tmp_path)[0].unlink()
-    assert [type(result) for result in replay(tmp_path)] == [SkippedFile] * 4
+    assert [type(result) for result in replay_journal(tmp_path)] == [SkippedFile] * 4
     with pytest.raises(DnslbError, match="includes a daemon startup"):
         command.run(["--journal", str(tmp_path), "--exact"])
     assert command.run(["--journal", str(tmp_path)]) == 0
@@ -84,5 +84,5 @@ def test_journal_without_startup_is_reported_and_compared_by_changes(tmp_path, c
 
 
 if __name__ == "__main__":
-    recorded_lines, replayed_lines = recorded_and_replayed(Path(sys.argv[1]))
+    recorded_lines, replayed_lines = recorded_and_replayed_lines(Path(sys.argv[1]))
     print(len(recorded_lines), len(replayed_lines) if recorded_lines == replayed_lines else -1)

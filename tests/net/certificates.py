@@ -18,20 +18,22 @@ PAST_DATE = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
 
 
 @dataclass(frozen=True)
-class Authority:
+class CertificateAuthority:
     """A CA whose certificates are files below ``directory``."""
 
     ca: trustme.CA
     directory: Path
 
     @classmethod
-    def make(cls, directory: Path) -> Authority:
+    def make(cls, directory: Path) -> CertificateAuthority:
         directory.mkdir(exist_ok=True)
         authority = cls(trustme.CA(), directory)
         authority.ca.cert_pem.write_to_path(str(directory / "ca.pem"))
         return authority
 
-    def issue(self, name: str, *hosts: str, not_after: datetime.datetime | None = None) -> TlsFiles:
+    def issue_certificate(
+        self, name: str, *hosts: str, not_after: datetime.datetime | None = None
+    ) -> TlsFiles:
         """Issue a certificate and key as separate files, with this CA as the trust anchor."""
         leaf = self.ca.issue_cert(*hosts, common_name=name, not_after=not_after)
         tls_files = self._tls_files_for(name)
@@ -43,7 +45,7 @@ class Authority:
         return tls_files
 
     def issue_with_uris(self, name: str, host: str, *uris: str) -> TlsFiles:
-        """Like `issue`, with URIs among the subject alternative names."""
+        """Like `issue_certificate`, with URIs among the subject alternative names."""
         key = ec.generate_private_key(ec.SECP256R1())
         issuer_key = self._issuer_key()
         issuer = x509.load_pem_x509_certificate(self.ca.cert_pem.bytes())

@@ -20,7 +20,7 @@ MemoryStream: TypeAlias = (
 )
 
 GET_REQUEST = b"GET /fine HTTP/1.1\r\nHost: x\r\n\r\n"
-GET_CLOSE = b"GET /fine HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
+GET_CLOSE_REQUEST = b"GET /fine HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
 
 SMALL_LIMITS = HttpLimits(
     header_bytes_max=2048,
@@ -58,21 +58,21 @@ class HttpServerHarness:
 
     limits: HttpLimits = SMALL_LIMITS
     errors: list[Exception] = field(default_factory=list)
-    refusals: list[tuple[RejectionReason, PeerIdentity, str]] = field(default_factory=list)
+    rejections: list[tuple[RejectionReason, PeerIdentity, str]] = field(default_factory=list)
     requests: list[ServerRequest] = field(default_factory=list)
-    cleanups: list[str] = field(default_factory=list)
+    closed_stream_names: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         self.server = HttpServer(
             self.handle,
             limits=self.limits,
             on_error=self.errors.append,
-            on_refused=lambda *refusal: self.refusals.append(refusal),
+            on_refused=lambda *refusal: self.rejections.append(refusal),
         )
 
     @property
     def rejection_reasons(self) -> list[RejectionReason]:
-        return [reason for reason, _peer, _message in self.refusals]
+        return [reason for reason, _peer, _message in self.rejections]
 
     async def handle(self, request: ServerRequest) -> Response:
         self.requests.append(request)
@@ -93,7 +93,7 @@ class HttpServerHarness:
             case "/flood":
                 return Response(200, self._endless_chunks(), "application/octet-stream")
             case "/events":
-                return Response.event_stream(self._events(request), heartbeat_s=5)
+                return Response.event_stream(self._stream_events(request), heartbeat_s=5)
             case "/three":
                 return Response(200, self._three_chunks(), "text/plain")
             case "/raises-in-stream":
@@ -105,15 +105,15 @@ class HttpServerHarness:
             while True:
                 yield b"x" * 65536
         finally:
-            self.cleanups.append("flood")
+            self.closed_stream_names.append("flood")
 
-    async def _events(self, request: ServerRequest) -> AsyncIterator[bytes]:
+    async def _stream_events(self, request: ServerRequest) -> AsyncIterator[bytes]:
         try:
             yield b"data: first\n\n"
             await request.stop_event.wait()
             yield b"data: bye\n\n"
         finally:
-            self.cleanups.append("events")
+            self.closed_stream_names.append("events")
 
     async def _three_chunks(self) -> AsyncIterator[bytes]:
         for chunk in (b"one ", b"", b"two ", b"three"):

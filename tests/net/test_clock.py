@@ -95,7 +95,7 @@ async def test_next_tick_is_always_in_the_future(autojump_clock: MockClock) -> N
     assert mono_s() == pytest.approx(100, rel=0.005)
 
 
-async def reported_stalls(*waits: tuple[float, float, float]) -> list[float]:
+async def simulate_loop_waits(*waits: tuple[float, float, float]) -> list[float]:
     """Return the stalls that are reported for one wait of the event loop.
 
     The wait starts at one instant of the machine's clock, has a timeout, and ends at another
@@ -103,7 +103,9 @@ async def reported_stalls(*waits: tuple[float, float, float]) -> list[float]:
     """
     stalls: list[float] = []
     now_s = 0.0
-    detector = StallDetector(stalls.append, limit_s=0.1, period_s=60, read_clock_s=lambda: now_s)
+    detector = StallDetector(
+        stalls.append, stall_threshold_s=0.1, period_s=60, read_clock_s=lambda: now_s
+    )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(detector.run)
         await wait_all_tasks_blocked()
@@ -122,15 +124,15 @@ async def reported_stalls(*waits: tuple[float, float, float]) -> list[float]:
 
 async def test_each_event_loop_stall_is_reported_once(autojump_clock: MockClock) -> None:
     assert (
-        await reported_stalls((0.0, 0.025, 0.025), (0.085, 0.01, 0.155), (0.2, math.inf, 99.0))
+        await simulate_loop_waits((0.0, 0.025, 0.025), (0.085, 0.01, 0.155), (0.2, math.inf, 99.0))
         == []
     )
     # A task that took too long; a wait that ended late.
-    assert await reported_stalls((0.0, 1.0, 0.5), (0.75, 0.0, 0.75)) == [pytest.approx(0.25)]
-    assert await reported_stalls((0.0, 1.0, 0.5), (0.5, 0.2, 0.9)) == [pytest.approx(0.2)]
+    assert await simulate_loop_waits((0.0, 1.0, 0.5), (0.75, 0.0, 0.75)) == [pytest.approx(0.25)]
+    assert await simulate_loop_waits((0.0, 1.0, 0.5), (0.5, 0.2, 0.9)) == [pytest.approx(0.2)]
     # Each is reported once.
     late_waits = (0.0, 0.1, 0.3), (0.3, 0.1, 0.4), (0.6, 0.1, 0.7)
-    assert await reported_stalls(*late_waits) == [pytest.approx(0.2), pytest.approx(0.2)]
+    assert await simulate_loop_waits(*late_waits) == [pytest.approx(0.2), pytest.approx(0.2)]
 
 
 async def test_blocked_event_loop_is_reported_as_stall() -> None:
@@ -142,7 +144,7 @@ async def test_blocked_event_loop_is_reported_as_stall() -> None:
 
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(StallDetector(on_stall, limit_s=0.02, period_s=0.01).run)
+            nursery.start_soon(StallDetector(on_stall, stall_threshold_s=0.02, period_s=0.01).run)
             await wait_all_tasks_blocked()
             time.sleep(0.05)  # noqa: ASYNC251 - this very thing
     assert stalls[0] > 0.045
@@ -150,7 +152,7 @@ async def test_blocked_event_loop_is_reported_as_stall() -> None:
 
 def test_stall_watch_rejects_zero_limit() -> None:
     with pytest.raises(ValueError, match="above 0"):
-        StallDetector(print, limit_s=0)
+        StallDetector(print, stall_threshold_s=0)
 
 
 class LoopRecorder(trio.abc.Instrument):
@@ -158,13 +160,13 @@ class LoopRecorder(trio.abc.Instrument):
 
     def __init__(self) -> None:
         self.longest_wait_s = 0.0
-        self.task_steps = 0
+        self.task_step_count = 0
 
     def before_io_wait(self, timeout: float) -> None:
         self.longest_wait_s = max(self.longest_wait_s, timeout)
 
     def before_task_step(self, task: trio.lowlevel.Task) -> None:
-        self.task_steps += "StallDetector" in task.name
+        self.task_step_count += "StallDetector" in task.name
 
 
 async def test_stall_watch_wakes_idle_event_loop_periodically() -> None:
@@ -184,14 +186,14 @@ async def test_stall_watch_task_is_not_scheduled_while_loop_is_active(
 ) -> None:
     recorder = LoopRecorder()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(StallDetector(print, limit_s=60, period_s=0.05).run)
+        nursery.start_soon(StallDetector(print, stall_threshold_s=60, period_s=0.05).run)
         await wait_all_tasks_blocked()
         trio.lowlevel.add_instrument(recorder)
         for _ in range(100):
             await trio.sleep(0.04)
         trio.lowlevel.remove_instrument(recorder)
         nursery.cancel_scope.cancel()
-    assert recorder.task_steps == 0
+    assert recorder.task_step_count == 0
 
 
 async def test_stall_watch_does_not_block_mock_clock_autojump(autojump_clock: MockClock) -> None:

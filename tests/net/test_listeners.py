@@ -153,9 +153,11 @@ async def test_bind_failure_on_one_address_closes_the_other_listener() -> None:
 
 
 def test_unrecognized_listen_error_uses_system_message() -> None:
-    error = listeners._tcp_error("x:1", OSError(errno.ENOBUFS, "No buffer space available"))
+    error = listeners._tcp_listen_error("x:1", OSError(errno.ENOBUFS, "No buffer space available"))
     assert str(error) == "cannot listen on x:1: No buffer space available"
-    assert "CAP_NET_BIND_SERVICE" in str(listeners._tcp_error("x:1", OSError(errno.EACCES, "")))
+    assert "CAP_NET_BIND_SERVICE" in str(
+        listeners._tcp_listen_error("x:1", OSError(errno.EACCES, ""))
+    )
 
 
 # ----------------------------------------------------------------------------------------- unix

@@ -31,7 +31,8 @@ def test_local_users_have_separate_accounts() -> None:
 def test_certificate_determines_owner_regardless_of_source_address() -> None:
     alice_names = CertificateNames("alice")
     first_peer, second_peer = (
-        PeerIdentity((host, 1), certificate=alice_names) for host in ("192.0.2.1", "192.0.2.2")
+        PeerIdentity((host, 1), certificate_names=alice_names)
+        for host in ("192.0.2.1", "192.0.2.2")
     )
-    assert first_peer.owner_key == second_peer.owner_key != first_peer.limit_key
-    assert PeerIdentity(("192.0.2.1", 9)).owner_key == "192.0.2.1"
+    assert first_peer.identity_key == second_peer.identity_key != first_peer.limit_key
+    assert PeerIdentity(("192.0.2.1", 9)).identity_key == "192.0.2.1"

@@ -16,28 +16,28 @@ from trio.testing import MockClock
 
 from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp_listeners
-from dnslb.net.shared_port import PortLimits, SharedPort
+from dnslb.net.shared_port import PendingConnectionLimits, SharedPort
 from dnslb.net.tls import TlsFiles, client_context, describe_handshake_error, server_context
-from tests.net.certificates import PAST_DATE, Authority
+from tests.net.certificates import PAST_DATE, CertificateAuthority
 from tests.net.handshake import HOST
-from tests.net.raw_clients import GET_CLOSE, HttpServerHarness, MemoryStream, read_all
+from tests.net.raw_clients import GET_CLOSE_REQUEST, HttpServerHarness, MemoryStream, read_all
 
-SMALL_LIMITS = PortLimits(
+SMALL_LIMITS = PendingConnectionLimits(
     handshake_timeout_s=5, first_byte_timeout_s=7, pending_max=4, undecided_per_peer_max=2
 )
 PEER_1 = PeerIdentity(address=("192.0.2.1", 1))
 PEER_2 = PeerIdentity(address=("192.0.2.2", 1))
-FRAME = b"\x00\x00\x00\x05hello"
+NON_HTTP_FRAME = b"\x00\x00\x00\x05hello"
 
 
 @dataclass
-class Port:
+class SharedPortHarness:
     """A shared port with the HTTP server of the tests, and an echo for the other protocol."""
 
-    limits: PortLimits = SMALL_LIMITS
+    limits: PendingConnectionLimits = SMALL_LIMITS
     tls_context: ssl.SSLContext | None = None
     http_harness: HttpServerHarness = field(default_factory=HttpServerHarness)
-    refusals: list[tuple[RejectionReason, PeerIdentity, str]] = field(default_factory=list)
+    rejections: list[tuple[RejectionReason, PeerIdentity, str]] = field(default_factory=list)
     non_http_connections: list[tuple[bytes, PeerIdentity]] = field(default_factory=list)
 
     def __post_init__(self) -> None:
@@ -47,7 +47,7 @@ class Port:
             serve_other=self.echo,
             get_tls_context=None if context is None else lambda: context,
             limits=self.limits,
-            on_refused=lambda *refusal: self.refusals.append(refusal),
+            on_refused=lambda *refusal: self.rejections.append(refusal),
         )
 
     async def echo(self, stream: trio.abc.Stream, *, received: bytes, peer: PeerIdentity) -> None:
@@ -69,39 +69,39 @@ class Port:
 
     @property
     def rejection_reasons(self) -> list[RejectionReason]:
-        return [reason for reason, _peer, _message in self.refusals]
+        return [reason for reason, _peer, _message in self.rejections]
 
 
 async def test_first_byte_selects_protocol_and_is_passed_on(autojump_clock: MockClock) -> None:
-    port = Port()
+    port = SharedPortHarness()
     async with trio.open_nursery() as nursery:
         stream = port.connect(nursery)
-        await stream.send_all(GET_CLOSE)
+        await stream.send_all(GET_CLOSE_REQUEST)
         assert (await read_all(stream)).startswith(b"HTTP/1.1 200 ")
         stream = port.connect(nursery, PEER_2)
-        await stream.send_all(FRAME)
-        assert await read_all(stream) == FRAME
+        await stream.send_all(NON_HTTP_FRAME)
+        assert await read_all(stream) == NON_HTTP_FRAME
     assert port.non_http_connections == [(b"\0", PEER_2)]
     assert [request.peer for request in port.http_harness.requests] == [PEER_1]
-    assert port.refusals == []
+    assert port.rejections == []
     assert port.shared_port.pending_count == 0
 
 
 async def test_single_byte_is_enough_to_select_protocol(autojump_clock: MockClock) -> None:
-    port = Port()
+    port = SharedPortHarness()
     async with trio.open_nursery() as nursery:
         http_stream, frame_stream = port.connect(nursery), port.connect(nursery)
-        await http_stream.send_all(GET_CLOSE[:1])
-        await frame_stream.send_all(FRAME[:1])
+        await http_stream.send_all(GET_CLOSE_REQUEST[:1])
+        await frame_stream.send_all(NON_HTTP_FRAME[:1])
         await trio.sleep(SMALL_LIMITS.first_byte_timeout_s - 1)
         assert port.shared_port.pending_count == 0
         # From here on each is under the limits of its own server.
         await trio.sleep(2)
-        await http_stream.send_all(GET_CLOSE[1:])
-        await frame_stream.send_all(FRAME[1:])
+        await http_stream.send_all(GET_CLOSE_REQUEST[1:])
+        await frame_stream.send_all(NON_HTTP_FRAME[1:])
         assert (await read_all(http_stream)).startswith(b"HTTP/1.1 200 ")
-        assert await read_all(frame_stream) == FRAME
-    assert port.refusals == []
+        assert await read_all(frame_stream) == NON_HTTP_FRAME
+    assert port.rejections == []
 
 
 @pytest.mark.parametrize(
@@ -117,35 +117,35 @@ async def test_single_byte_is_enough_to_select_protocol(autojump_clock: MockCloc
 async def test_unknown_first_byte_closes_connection(
     payload: bytes, message: str, autojump_clock: MockClock
 ) -> None:
-    port = Port()
+    port = SharedPortHarness()
     async with trio.open_nursery() as nursery:
         stream = port.connect(nursery)
         await stream.send_all(payload)
         assert await read_all(stream) == b""
-    assert port.refusals == [(RejectionReason.UNSUPPORTED, PEER_1, message)]
+    assert port.rejections == [(RejectionReason.UNSUPPORTED, PEER_1, message)]
     assert trio.current_time() == 0
 
 
 async def test_connection_without_data_times_out(autojump_clock: MockClock) -> None:
-    port = Port()
+    port = SharedPortHarness()
     async with trio.open_nursery() as nursery:
         assert await read_all(port.connect(nursery)) == b""
     assert trio.current_time() == SMALL_LIMITS.first_byte_timeout_s
-    assert port.refusals == [
+    assert port.rejections == [
         (RejectionReason.HEADER_TIMEOUT, PEER_1, "the client connected but sent no data")
     ]
 
 
 async def test_connect_and_close_is_not_reported_as_refusal(autojump_clock: MockClock) -> None:
-    port = Port()
+    port = SharedPortHarness()
     async with trio.open_nursery() as nursery:
         await port.connect(nursery).send_eof()
-    assert port.refusals == []
+    assert port.rejections == []
     assert trio.current_time() == 0
 
 
 async def test_flood_from_one_peer_does_not_evict_another(autojump_clock: MockClock) -> None:
-    port = Port()
+    port = SharedPortHarness()
     async with trio.open_nursery() as nursery:
         other_streams = [port.connect(nursery, PEER_2)]
         await trio.testing.wait_all_tasks_blocked()
@@ -155,37 +155,37 @@ async def test_flood_from_one_peer_does_not_evict_another(autojump_clock: MockCl
             await trio.testing.wait_all_tasks_blocked()
         # The flood from one address cost that address its own oldest connections.
         assert port.rejection_reasons == [RejectionReason.EVICTED] * 8
-        assert {peer for _, peer, _ in port.refusals} == {PEER_1}
+        assert {peer for _, peer, _ in port.rejections} == {PEER_1}
         assert [await read_all(stream) for stream in idle_streams[:8]] == [b""] * 8
         for i in range(3, 9):
             other_streams.append(port.connect(nursery, PeerIdentity(address=(f"192.0.2.{i}", 1))))
             await trio.testing.wait_all_tasks_blocked()
             assert port.shared_port.pending_count <= SMALL_LIMITS.pending_max
         # The last to come is always looked at.
-        await other_streams[-1].send_all(FRAME)
-        assert await read_all(other_streams[-1]) == FRAME
+        await other_streams[-1].send_all(NON_HTTP_FRAME)
+        assert await read_all(other_streams[-1]) == NON_HTTP_FRAME
     assert port.shared_port.pending_count == 0
 
 
 async def test_dispatched_connections_release_their_slots(autojump_clock: MockClock) -> None:
-    port = Port()
+    port = SharedPortHarness()
     async with trio.open_nursery() as nursery:
         dispatched_streams = []
         for _ in range(5):
             dispatched_streams.append(port.connect(nursery))
-            await dispatched_streams[-1].send_all(FRAME[:1])
+            await dispatched_streams[-1].send_all(NON_HTTP_FRAME[:1])
             await trio.testing.wait_all_tasks_blocked()
         idle_streams = [port.connect(nursery) for _ in range(9)]
         await trio.testing.wait_all_tasks_blocked()
         for stream in dispatched_streams:
-            await stream.send_all(FRAME[1:])
-            assert await read_all(stream) == FRAME
+            await stream.send_all(NON_HTTP_FRAME[1:])
+            assert await read_all(stream) == NON_HTTP_FRAME
         for stream in idle_streams:
             await stream.aclose()
 
 
 async def test_a_fault_of_the_other_protocol_is_not_swallowed(autojump_clock: MockClock) -> None:
-    port = Port()
+    port = SharedPortHarness()
     with pytest.RaisesGroup(pytest.RaisesExc(ValueError, match="boom")):
         async with trio.open_nursery() as nursery:
             await port.connect(nursery).send_all(b"\x00raise")
@@ -204,21 +204,21 @@ def test_other_protocol_first_byte_must_differ_from_http(first_byte: bytes) -> N
 
 # -------------------------------------------------------------------------------- real sockets
 
-LONG_TIMEOUT_LIMITS = PortLimits(handshake_timeout_s=3600, first_byte_timeout_s=3600)
+LONG_TIMEOUT_LIMITS = PendingConnectionLimits(handshake_timeout_s=3600, first_byte_timeout_s=3600)
 
 
 @pytest.fixture(scope="module")
-def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
-    return Authority.make(tmp_path_factory.mktemp("ca"))
+def authority(tmp_path_factory: pytest.TempPathFactory) -> CertificateAuthority:
+    return CertificateAuthority.make(tmp_path_factory.mktemp("ca"))
 
 
 @pytest.fixture(scope="module")
-def tls_context(authority: Authority) -> ssl.SSLContext:
-    return server_context(authority.issue("server", HOST))
+def tls_context(authority: CertificateAuthority) -> ssl.SSLContext:
+    return server_context(authority.issue_certificate("server", HOST))
 
 
 @asynccontextmanager
-async def running_port(port: Port) -> AsyncIterator[int]:
+async def running_port(port: SharedPortHarness) -> AsyncIterator[int]:
     listeners = await open_tcp_listeners(0)
     async with trio.open_nursery() as nursery:
         await nursery.start(port.shared_port.serve, listeners)
@@ -229,7 +229,7 @@ async def running_port(port: Port) -> AsyncIterator[int]:
     assert all(listener.socket.fileno() == -1 for listener in listeners)
 
 
-async def tls_stream(
+async def open_tls_stream(
     port_number: int, tls_context: ssl.SSLContext
 ) -> trio.SSLStream[trio.SocketStream]:
     stream = await trio.open_tcp_stream("127.0.0.1", port_number)
@@ -237,30 +237,30 @@ async def tls_stream(
 
 
 async def test_protocol_is_selected_after_tls_handshake(
-    authority: Authority, tls_context: ssl.SSLContext
+    authority: CertificateAuthority, tls_context: ssl.SSLContext
 ) -> None:
-    port = Port(LONG_TIMEOUT_LIMITS, tls_context)
-    client_tls_context = client_context(authority.issue("fra-1", "fra-1.example.org"))
+    port = SharedPortHarness(LONG_TIMEOUT_LIMITS, tls_context)
+    client_tls_context = client_context(authority.issue_certificate("fra-1", "fra-1.example.org"))
     async with running_port(port) as port_number:
-        async with await tls_stream(port_number, client_tls_context) as stream:
-            await stream.send_all(GET_CLOSE)
+        async with await open_tls_stream(port_number, client_tls_context) as stream:
+            await stream.send_all(GET_CLOSE_REQUEST)
             assert (await read_all(stream)).startswith(b"HTTP/1.1 200 ")
-        async with await tls_stream(port_number, client_tls_context) as stream:
-            await stream.send_all(FRAME)
-            assert await stream.receive_some() == FRAME
+        async with await open_tls_stream(port_number, client_tls_context) as stream:
+            await stream.send_all(NON_HTTP_FRAME)
+            assert await stream.receive_some() == NON_HTTP_FRAME
     peers = [port.http_harness.requests[0].peer, port.non_http_connections[0][1]]
     for peer in peers:
-        assert peer.certificate is not None
-        assert peer.certificate.common_name == "fra-1"
+        assert peer.certificate_names is not None
+        assert peer.certificate_names.common_name == "fra-1"
         assert peer.address is not None
-    assert port.refusals == []
+    assert port.rejections == []
 
 
 async def test_rejected_tls_client_receives_the_reason(
-    authority: Authority, tls_context: ssl.SSLContext, tmp_path: Path
+    authority: CertificateAuthority, tls_context: ssl.SSLContext, tmp_path: Path
 ) -> None:
-    foreign_files = Authority.make(tmp_path / "foreign").issue("fra-1", "x")
-    trusted_files = authority.issue("fra-1", "x")
+    foreign_files = CertificateAuthority.make(tmp_path / "foreign").issue_certificate("fra-1", "x")
+    trusted_files = authority.issue_certificate("fra-1", "x")
     for files, server_error, client_error in (
         (
             TlsFiles(ca=trusted_files.ca, cert=foreign_files.cert, key=foreign_files.key),
@@ -268,7 +268,7 @@ async def test_rejected_tls_client_receives_the_reason(
             "the peer rejected our certificate, because it does not trust our CA",
         ),
         (
-            authority.issue("old", "x", not_after=PAST_DATE),
+            authority.issue_certificate("old", "x", not_after=PAST_DATE),
             "the client's certificate has expired",
             "the peer rejected our certificate as expired",
         ),
@@ -278,38 +278,38 @@ async def test_rejected_tls_client_receives_the_reason(
             "the peer requires a certificate, but we presented none",
         ),
     ):
-        port = Port(LONG_TIMEOUT_LIMITS, tls_context)
+        port = SharedPortHarness(LONG_TIMEOUT_LIMITS, tls_context)
         async with running_port(port) as port_number:
-            stream = await tls_stream(port_number, client_context(files))
+            stream = await open_tls_stream(port_number, client_context(files))
             # The request is under way before the server has judged: it must not cost the client
             # the answer.
-            await stream.send_all(GET_CLOSE * 100)
+            await stream.send_all(GET_CLOSE_REQUEST * 100)
             with pytest.raises(trio.BrokenResourceError) as exc_info:
                 await stream.receive_some()
             assert describe_handshake_error(exc_info.value) == client_error
             await trio.aclose_forcefully(stream)
-        assert [(reason, message) for reason, _, message in port.refusals] == [
+        assert [(reason, message) for reason, _, message in port.rejections] == [
             (RejectionReason.HANDSHAKE_FAILED, server_error)
         ]
         assert port.http_harness.requests == []
 
 
 async def test_plain_http_on_tls_port_is_rejected(tls_context: ssl.SSLContext) -> None:
-    port = Port(LONG_TIMEOUT_LIMITS, tls_context)
+    port = SharedPortHarness(LONG_TIMEOUT_LIMITS, tls_context)
     async with (
         running_port(port) as port_number,
         await trio.open_tcp_stream("127.0.0.1", port_number) as stream,
     ):
-        await stream.send_all(GET_CLOSE)
+        await stream.send_all(GET_CLOSE_REQUEST)
         with contextlib.suppress(trio.BrokenResourceError):
             assert not (await read_all(stream)).startswith(b"HTTP")
-    assert port.refusals[0][2] == "the peer sent plain HTTP to a TLS port"
+    assert port.rejections[0][2] == "the peer sent plain HTTP to a TLS port"
 
 
 async def test_incomplete_tls_handshake_times_out(
     tls_context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
-    port = Port(SMALL_LIMITS, tls_context)
+    port = SharedPortHarness(SMALL_LIMITS, tls_context)
     async with trio.open_nursery() as nursery:
         idle_stream, slow_stream = port.connect(nursery), port.connect(nursery, PEER_2)
         await slow_stream.send_all(b"\x16\x03\x01\x02\x00\x01")
@@ -327,7 +327,7 @@ async def test_handshakes_are_rate_limited_newest_first(
     The newest goes first, because a flood evicts the oldest, which then have no time left to
     finish.
     """
-    port = Port(PortLimits(handshakes_per_s=2), tls_context)
+    port = SharedPortHarness(PendingConnectionLimits(handshakes_per_s=2), tls_context)
     completions: list[tuple[float, PeerIdentity]] = []
 
     async def send_junk(peer: PeerIdentity) -> None:
@@ -349,10 +349,10 @@ async def test_handshakes_are_rate_limited_newest_first(
 
 
 async def test_client_that_sends_nothing_after_handshake_times_out(
-    authority: Authority, tls_context: ssl.SSLContext, autojump_clock: MockClock
+    authority: CertificateAuthority, tls_context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
-    port = Port(SMALL_LIMITS, tls_context)
-    client_tls_context = client_context(authority.issue("fra-1", "x"))
+    port = SharedPortHarness(SMALL_LIMITS, tls_context)
+    client_tls_context = client_context(authority.issue_certificate("fra-1", "x"))
     async with trio.open_nursery() as nursery:
         stream = trio.SSLStream(port.connect(nursery), client_tls_context, server_hostname=HOST)
         await stream.do_handshake()
@@ -365,7 +365,7 @@ async def test_client_that_sends_nothing_after_handshake_times_out(
 async def test_further_data_from_rejected_client_is_discarded(
     tls_context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
-    port = Port(SMALL_LIMITS, tls_context)
+    port = SharedPortHarness(SMALL_LIMITS, tls_context)
     async with trio.open_nursery() as nursery:
         stream = port.connect(nursery)
         await stream.send_all(b"\x16\x03\x01\x00\x05hello")
@@ -380,7 +380,7 @@ async def test_further_data_from_rejected_client_is_discarded(
 async def test_client_that_ignores_tls_alert_is_closed_promptly(
     tls_context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
-    port = Port(SMALL_LIMITS, tls_context)
+    port = SharedPortHarness(SMALL_LIMITS, tls_context)
     async with trio.open_nursery() as nursery:
         stream = port.connect(nursery)
         await stream.send_all(b"junk that is no handshake")
@@ -392,15 +392,15 @@ async def test_client_that_ignores_tls_alert_is_closed_promptly(
 async def test_shutdown_closes_only_undispatched_connections(
     autojump_clock: MockClock,
 ) -> None:
-    port = Port()
+    port = SharedPortHarness()
     async with trio.open_nursery() as nursery:
         idle_stream, frame_stream = port.connect(nursery), port.connect(nursery)
-        await frame_stream.send_all(FRAME[:1])
+        await frame_stream.send_all(NON_HTTP_FRAME[:1])
         await trio.testing.wait_all_tasks_blocked()
         port.shared_port.shutdown()
         assert await read_all(idle_stream) == b""
         assert await read_all(port.connect(nursery)) == b""
-        await frame_stream.send_all(FRAME[1:])
-        assert await read_all(frame_stream) == FRAME
-    assert port.refusals == []
+        await frame_stream.send_all(NON_HTTP_FRAME[1:])
+        assert await read_all(frame_stream) == NON_HTTP_FRAME
+    assert port.rejections == []
     assert trio.current_time() == 0

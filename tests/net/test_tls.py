@@ -25,29 +25,29 @@ from dnslb.net.tls import (
     server_context,
 )
 from dnslbctl.tls import Credentials
-from tests.net.certificates import PAST_DATE, Authority, encrypt_key
+from tests.net.certificates import PAST_DATE, CertificateAuthority, encrypt_key
 from tests.net.handshake import HOST, run_handshake
 
 
 @pytest.fixture
-def authority(tmp_path: Path) -> Authority:
-    return Authority.make(tmp_path / "ours")
+def authority(tmp_path: Path) -> CertificateAuthority:
+    return CertificateAuthority.make(tmp_path / "ours")
 
 
 @pytest.fixture
-def server_tls_files(authority: Authority) -> TlsFiles:
-    return authority.issue("server", HOST)
+def server_tls_files(authority: CertificateAuthority) -> TlsFiles:
+    return authority.issue_certificate("server", HOST)
 
 
 async def test_mutual_tls_handshake_yields_client_names_and_roles(
-    authority: Authority, server_tls_files: TlsFiles
+    authority: CertificateAuthority, server_tls_files: TlsFiles
 ) -> None:
     client_files = authority.issue_with_uris("agent1", "agent1.example.org", "urn:dnslb:role:agent")
     peer, *errors = await run_handshake(
         server_context(server_tls_files), client_context(client_files)
     )
     assert errors == ["", ""]
-    cert_names = peer.certificate
+    cert_names = peer.certificate_names
     assert cert_names is not None
     assert cert_names.names == {"agent1", "agent1.example.org"}
     assert cert_names.roles == {"agent"}
@@ -55,15 +55,15 @@ async def test_mutual_tls_handshake_yields_client_names_and_roles(
 
 
 async def test_an_intermediate_ca_is_trusted_without_its_root(
-    authority: Authority, tmp_path: Path
+    authority: CertificateAuthority, tmp_path: Path
 ) -> None:
     """curl and Go do the same."""
-    intermediate_ca = Authority(authority.ca.create_child_ca(), tmp_path / "child")
+    intermediate_ca = CertificateAuthority(authority.ca.create_child_ca(), tmp_path / "child")
     intermediate_ca.directory.mkdir()
     intermediate_ca.ca.cert_pem.write_to_path(str(intermediate_ca.directory / "ca.pem"))
     server_tls_files, client_files = (
-        intermediate_ca.issue("server", HOST),
-        intermediate_ca.issue("agent1", "agent1.example.org"),
+        intermediate_ca.issue_certificate("server", HOST),
+        intermediate_ca.issue_certificate("agent1", "agent1.example.org"),
     )
     credentials = Credentials(
         *(str(path) for path in (client_files.ca, client_files.cert, client_files.key))
@@ -74,14 +74,16 @@ async def test_an_intermediate_ca_is_trusted_without_its_root(
 
 
 async def test_invalid_client_certificate_is_rejected_with_reason(
-    authority: Authority, server_tls_files: TlsFiles, tmp_path: Path
+    authority: CertificateAuthority, server_tls_files: TlsFiles, tmp_path: Path
 ) -> None:
     context = server_context(server_tls_files)
     foreign_files = replace(
-        Authority.make(tmp_path / "foreign").issue("agent1", "agent1.example.org"),
+        CertificateAuthority.make(tmp_path / "foreign").issue_certificate(
+            "agent1", "agent1.example.org"
+        ),
         ca=server_tls_files.ca,
     )
-    expired_files = authority.issue("old", "old.example.org", not_after=PAST_DATE)
+    expired_files = authority.issue_certificate("old", "old.example.org", not_after=PAST_DATE)
     for client_files, message in (
         (TlsFiles(ca=server_tls_files.ca), "the peer presented no certificate"),
         (foreign_files, "the peer's certificate comes from an unknown CA"),
@@ -98,31 +100,35 @@ async def test_invalid_client_certificate_is_rejected_with_reason(
 
 
 async def test_invalid_server_certificate_is_rejected_with_reason(
-    authority: Authority, tmp_path: Path
+    authority: CertificateAuthority, tmp_path: Path
 ) -> None:
-    context = client_context(authority.issue("agent1", "agent1.example.org"))
-    foreign_files = Authority.make(tmp_path / "foreign").issue("server", HOST)
+    context = client_context(authority.issue_certificate("agent1", "agent1.example.org"))
+    foreign_files = CertificateAuthority.make(tmp_path / "foreign").issue_certificate(
+        "server", HOST
+    )
     for files, reason in (
-        (authority.issue("other", "other.example.org"), f"is not valid for {HOST}"),
-        (authority.issue("old", HOST, not_after=PAST_DATE), "has expired"),
+        (authority.issue_certificate("other", "other.example.org"), f"is not valid for {HOST}"),
+        (authority.issue_certificate("old", HOST, not_after=PAST_DATE), "has expired"),
         (foreign_files, "comes from an unknown CA"),
     ):
         _peer, _server_error, client_error = await run_handshake(server_context(files), context)
         assert client_error == f"the peer's certificate {reason}"
 
 
-async def test_certificate_for_another_ip_address_is_rejected(authority: Authority) -> None:
-    client_ctx = client_context(authority.issue("agent1", "agent1.example.org"))
-    server_ctx = server_context(authority.issue("server", HOST))
+async def test_certificate_for_another_ip_address_is_rejected(
+    authority: CertificateAuthority,
+) -> None:
+    client_ctx = client_context(authority.issue_certificate("agent1", "agent1.example.org"))
+    server_ctx = server_context(authority.issue_certificate("server", HOST))
     _peer, _server_error, client_error = await run_handshake(server_ctx, client_ctx, "192.0.2.1")
     assert client_error == "the peer's certificate is not valid for 192.0.2.1"
 
 
 async def test_revoked_client_certificate_is_rejected(
-    authority: Authority, server_tls_files: TlsFiles
+    authority: CertificateAuthority, server_tls_files: TlsFiles
 ) -> None:
-    valid_files = authority.issue("good", "good.example.org")
-    revoked_files = authority.issue("bad", "bad.example.org")
+    valid_files = authority.issue_certificate("good", "good.example.org")
+    revoked_files = authority.issue_certificate("bad", "bad.example.org")
     context = server_context(replace(server_tls_files, crl=authority.write_crl(revoked_files)))
     assert (await run_handshake(context, client_context(valid_files)))[1] == ""
     assert (await run_handshake(context, client_context(revoked_files)))[1] == (
@@ -130,7 +136,9 @@ async def test_revoked_client_certificate_is_rejected(
     )
 
 
-async def test_no_session_is_resumed(authority: Authority, server_tls_files: TlsFiles) -> None:
+async def test_no_session_is_resumed(
+    authority: CertificateAuthority, server_tls_files: TlsFiles
+) -> None:
     assert server_context(server_tls_files).num_tickets == 0
     assert server_context(server_tls_files).minimum_version is ssl.TLSVersion.TLSv1_2
 
@@ -240,9 +248,9 @@ def test_corrupt_pem_error_names_the_file(server_tls_files: TlsFiles, field_name
 
 
 def test_key_that_does_not_match_certificate_is_rejected(
-    authority: Authority, server_tls_files: TlsFiles
+    authority: CertificateAuthority, server_tls_files: TlsFiles
 ) -> None:
-    other_files = authority.issue("other", "other.example.org")
+    other_files = authority.issue_certificate("other", "other.example.org")
     with pytest.raises(TlsError, match=r"other\.key: the key does not belong to .*server\.pem"):
         server_context(replace(server_tls_files, key=other_files.key))
 
@@ -281,24 +289,24 @@ def set_mtime(path: Path | None, mtime: int) -> None:
 
 
 async def test_renewed_files_are_picked_up(
-    authority: Authority, server_tls_files: TlsFiles
+    authority: CertificateAuthority, server_tls_files: TlsFiles
 ) -> None:
     problems: list[TlsError] = []
     reloader = ReloadingContext(server_tls_files, server_context, on_problem=problems.append)
     old_context = reloader.context()
     assert reloader.context() is old_context
 
-    authority.issue("server", HOST)
+    authority.issue_certificate("server", HOST)
     set_mtime(server_tls_files.cert, 1)
     new_context = reloader.context()
     assert new_context is not old_context
-    agent_context = client_context(authority.issue("agent1", "agent1.example.org"))
+    agent_context = client_context(authority.issue_certificate("agent1", "agent1.example.org"))
     assert (await run_handshake(new_context, agent_context))[1:] == ("", "")
     assert problems == []
 
 
 def test_invalid_renewed_files_keep_previous_context(
-    authority: Authority, server_tls_files: TlsFiles
+    authority: CertificateAuthority, server_tls_files: TlsFiles
 ) -> None:
     problems: list[TlsError] = []
     assert server_tls_files.cert is not None
@@ -405,29 +413,29 @@ def test_unrecognized_handshake_failure_uses_openssl_message() -> None:
     )
 
 
-MEMBER_NAMES = CertificateNames(
+MEMBER_CERT_NAMES = CertificateNames(
     "fra-1", ("fra-2",), ("urn:dnslb:role:member", "urn:dnslb:instance:fra-1")
 )
 
 
 def test_certificate_with_matching_instance_id_is_accepted_as_member() -> None:
-    assert MEMBER_NAMES.member_ids == {"fra-1"}
-    assert MEMBER_NAMES.member_problem("fra-1") is None
+    assert MEMBER_CERT_NAMES.member_ids == {"fra-1"}
+    assert MEMBER_CERT_NAMES.rejection_reason("fra-1") is None
 
 
 @pytest.mark.parametrize(
     ("names", "instance_id", "reason"),
     [
         # A host name of fra-1 equals another instance's ID, which does not change its identity.
-        (MEMBER_NAMES, "fra-2", "the certificate is for member 'fra-1', not for 'fra-2'"),
-        (MEMBER_NAMES, "FRA-1", "the certificate is for member 'fra-1', not for 'FRA-1'"),
+        (MEMBER_CERT_NAMES, "fra-2", "the certificate is for member 'fra-1', not for 'fra-2'"),
+        (MEMBER_CERT_NAMES, "FRA-1", "the certificate is for member 'fra-1', not for 'FRA-1'"),
         (
-            replace(MEMBER_NAMES, uris=("urn:dnslb:role:member",)),
+            replace(MEMBER_CERT_NAMES, uris=("urn:dnslb:role:member",)),
             "fra-1",
             "the certificate of 'fra-1' has no member id (expected 'fra-1')",
         ),
         (
-            replace(MEMBER_NAMES, uris=("urn:dnslb:role:agent", "urn:dnslb:instance:fra-1")),
+            replace(MEMBER_CERT_NAMES, uris=("urn:dnslb:role:agent", "urn:dnslb:instance:fra-1")),
             "fra-1",
             "the certificate of 'fra-1' has role agent, but the role member is required",
         ),
@@ -441,4 +449,4 @@ def test_certificate_with_matching_instance_id_is_accepted_as_member() -> None:
 def test_non_member_certificate_is_rejected_with_reason(
     names: CertificateNames, instance_id: str, reason: str
 ) -> None:
-    assert names.member_problem(instance_id) == reason
+    assert names.rejection_reason(instance_id) == reason

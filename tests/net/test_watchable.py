@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 from trio.testing import MockClock, assert_checkpoints, wait_all_tasks_blocked
 
-from dnslb.net.watchable import Watchable, wait_first
+from dnslb.net.watchable import Watchable, wait_any_event
 from dnslb.ports import Observable
 
 
@@ -96,5 +96,5 @@ def test_watchable_implements_watched_protocol() -> None:
 async def test_the_first_of_several_events_ends_the_wait() -> None:
     first_event, second_event = trio.Event(), trio.Event()
     second_event.set()
-    await wait_first(first_event, second_event)
+    await wait_any_event(first_event, second_event)
     assert not first_event.is_set()

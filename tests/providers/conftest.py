@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.doubles.autodns.server import AutoDns
+from tests.doubles.autodns.server import FakeAutoDns
 from tests.doubles.autodns.zones import record
 from tests.providers.autodns.harness import (
     TOKEN,
@@ -48,7 +48,7 @@ def mock_time(request: pytest.FixtureRequest) -> None:
 @pytest.fixture
 async def autodns_harness(mock_time: None, nursery: trio.Nursery) -> AutoDnsHarness:
     """AutoDNS with example.org in it: www has two addresses, the marker is ours."""
-    api = AutoDns()
+    api = FakeAutoDns()
     await nursery.start(api.serve)
     records = [
         *foreign_records(5),

@@ -11,15 +11,15 @@ from dnslb.errors import ProviderConflict, ProviderRefusal
 from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.conformance.bind_harness import BindHarness
 from tests.conformance.cname import CNAME_KEY, TARGET_A, TARGET_B, cname_rrset, read_cnames
-from tests.conformance.octodns_harness import octodns_with_bind
+from tests.conformance.octodns_harness import start_octodns_bind_harness
 from tests.conformance.powerdns_harness import PowerDnsHarness
 from tests.conformance.provider import NEW_NAME, TOKEN, ZONE, apply_plan, plan_for
 from tests.conformance.zonefile_harness import ZoneFileHarness
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.hosted.hetzner import Hetzner
-from tests.providers.bind.harness import provider_on
+from tests.providers.bind.harness import open_provider
 from tests.providers.octodns.hosted_harness import Host, service_host
-from tests.system.servers.named import CNAME_POLICY, NamedZone, StartNamed, start_named
+from tests.system.servers.named import CNAME_UPDATE_POLICY, NamedZone, StartNamed, start_named
 from tests.system.servers.pdns import start_pdns
 
 __all__ = ["service_host", "start_named"]
@@ -33,7 +33,7 @@ async def test_missing_cname_grant_is_reported_with_the_rule_to_add(
     start_named: StartNamed,
 ) -> None:
     server = start_named(NamedZone(ZONE, f"new CNAME {TARGET_A}\nwww CNAME theirs.example.\n"))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         reading = await read_cnames(provider, NEW_NAME)
         assert set(reading.blockers) == {CNAME_KEY}
         rule = f'grant "dnslb-key." name {NEW_NAME}. CNAME;'
@@ -57,8 +57,8 @@ async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
         f"x.old.{ZONE}": "DNAME record",
         f"sub.{ZONE}": "NS or DNAME record",
     }
-    server = start_named(NamedZone(ZONE, records_text, CNAME_POLICY))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    server = start_named(NamedZone(ZONE, records_text, CNAME_UPDATE_POLICY))
+    async with open_provider(server, fence_token=TOKEN) as provider:
         # With 16 names or more, the zone is read by a transfer.
         for extra_names in ([], [f"n{i}.{ZONE}" for i in range(16)]):
             reading = await read_cnames(
@@ -81,7 +81,7 @@ async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
 class TestOctodnsWithDynamicUpdates:
     @pytest.fixture
     def provider_harness(self, start_named: StartNamed) -> BindHarness:
-        return octodns_with_bind(start_named)
+        return start_octodns_bind_harness(start_named)
 
     async def test_cname_is_refused_in_favour_of_the_native_provider(
         self, provider_harness: BindHarness

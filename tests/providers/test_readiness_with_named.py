@@ -22,7 +22,7 @@ from dnslb.net.clock import Clock
 from dnslb.providers import features
 from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.alert_recorder import AlertRecorder
-from tests.providers.bind.harness import TOKEN, WWW, ZONE, ShiftedClock, fence_of, provider_on
+from tests.providers.bind.harness import TOKEN, WWW, ZONE, ShiftedClock, fence_of, open_provider
 from tests.system.servers.named import UPDATE_POLICY, Named, NamedZone, StartNamed
 
 NAMES = frozenset({WWW})
@@ -57,7 +57,7 @@ async def test_denied_type_of_a_standby_is_a_blocker_before_it_exists(
         NamedZone(ZONE, WWW_LINE, 'update-policy { grant "dnslb-key." zonesub A TXT; };')
     )
     a_key, aaaa_key = RRsetKey(WWW, "A"), RRsetKey(WWW, "AAAA")
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         assert not (await provider.read(ZONE, NAMES, configured=frozenset({a_key}))).blockers
         assert await provider.caveat(ZONE) is None
         reading = await provider.read(ZONE, NAMES, configured=frozenset({a_key, aaaa_key}))
@@ -68,7 +68,7 @@ async def test_denied_type_of_a_standby_is_a_blocker_before_it_exists(
 async def start_named_without_keys(start_named: StartNamed, inline_signing: str) -> Named:
     options = f"{UPDATE_POLICY} dnssec-policy default; inline-signing {inline_signing};"
     server = start_named(NamedZone(ZONE, WWW_LINE, options))
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         with trio.fail_after(WAIT_TIMEOUT_S):
             while (caveat := await provider.caveat(ZONE)) is None:  # noqa: ASYNC110
                 await trio.sleep(0.02)
@@ -83,7 +83,7 @@ async def test_servfail_of_a_zone_without_private_keys_names_that_cause(
     start_named: StartNamed,
 ) -> None:
     server = await start_named_without_keys(start_named, "no")
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         with pytest.raises(ProviderRefusal, match=r"SERVFAIL.*'no active private keys'"):
             await fence_of(provider).take(ZONE, TOKEN)
     assert "no active private keys" in server.log
@@ -99,7 +99,7 @@ async def test_inline_signed_zone_that_does_not_serve_the_marker_is_blocked(
         FakeZoneListener(),
     )
     async with (
-        provider_on(server, fence_token=TOKEN, clock=clock) as provider,
+        open_provider(server, fence_token=TOKEN, clock=clock) as provider,
         trio.open_nursery() as nursery,
     ):
         assert not (await provider.read(ZONE, NAMES)).blockers
@@ -111,7 +111,7 @@ async def test_inline_signed_zone_that_does_not_serve_the_marker_is_blocked(
     assert "does not serve them" in blockers_by_key[RRsetKey(WWW, "A")].cause
 
 
-def file_config(server: Named, home: Path, *extra_flags: str) -> Config:
+def load_file_provider_config(server: Named, home: Path, *extra_flags: str) -> Config:
     flags = ["-election", "singleton", "-instance-id", "t1", "-provider", "file", *extra_flags]
     flags += ["-file-dir", str(server.directory), "-verify-servers", f"127.0.0.1:{server.port}"]
     return load_config([*flags, "-lb", f"{WWW}=http://127.0.0.1:9"], {"HOME": str(home)})
@@ -139,7 +139,7 @@ async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
     reload_command = (
         shlex.join(server.rndc_command("reload", "{zone}")) if reload_works else reload_command
     )
-    config = file_config(
+    config = load_file_provider_config(
         server, tmp_path, *(["-file-reload-command", reload_command] if reload_command else [])
     )
     zone_file = server.directory / f"{ZONE}.db"
@@ -185,7 +185,7 @@ async def test_check_provider_warns_of_a_name_covered_by_a_wildcard(
     start_named: StartNamed, tmp_path: Path
 ) -> None:
     server = start_named(NamedZone(ZONE, "* A 192.0.2.9\n* MX 10 ns1\n", ""))
-    findings = await check_provider(file_config(server, tmp_path), Clock())
+    findings = await check_provider(load_file_provider_config(server, tmp_path), Clock())
     (finding,) = [finding for finding in findings if finding.subject == WWW]
     assert finding.level == "warning"
     assert f"answered by the wildcard *.{ZONE}. " in finding.sentence
@@ -196,7 +196,9 @@ async def test_check_provider_predicts_whether_adopt_existing_covers_a_wildcard(
     start_named: StartNamed, tmp_path: Path, extra_records: str, is_held: bool
 ) -> None:
     server = start_named(NamedZone(ZONE, f"* A 192.0.2.9\n{extra_records}", ""))
-    findings = await check_provider(file_config(server, tmp_path, "-adopt-existing"), Clock())
+    findings = await check_provider(
+        load_file_provider_config(server, tmp_path, "-adopt-existing"), Clock()
+    )
     (finding,) = [finding for finding in findings if finding.subject == WWW]
     assert finding.level == ("warning" if is_held else "info")
     assert ("needs approval" in finding.sentence) == is_held

@@ -22,18 +22,18 @@ from dnslb.decide.events_and_actions import (
     ZonesPossiblyChanged,
 )
 from dnslb.journal.codec.line_format import AlertLine, AlertListLine, DnsChangeLine, to_bytes
-from dnslb.journal.codec.output_codec import OPEN_STATES
+from dnslb.journal.codec.output_codec import UNFINISHED_CHANGE_STATES
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_settings import Settings
 from tests.decide.auto_check_servers import REFUSED_MESSAGE, auto_checked_balancer, report_responses
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.doubles.operations import INSTANCE_INFO, SINGLETON_CLUSTER
 
 SCENARIO_DIR = Path(__file__).parent
 SCENARIO_PATHS = sorted(SCENARIO_DIR.glob("*.txt"))
-START = Now(1000.0, 1000.0, 1_700_000_000.0)
+START_TIME = Now(1000.0, 1000.0, 1_700_000_000.0)
 
 
 CHECK_RESPONSES = {
@@ -48,8 +48,8 @@ class ScenarioRunner:
 
     def __init__(self) -> None:
         self.loadbalancers: list[LoadBalancer] = []
-        self.options: dict[str, object] = {}
-        self.sim = ControllerSim(settings(), now=START)
+        self.overrides: dict[str, object] = {}
+        self.sim = ControllerSim(settings(), now=START_TIME)
         self.log_offset = 0
         self.last_values_by_key: dict[str, str] = {}
         self.responses_by_address: dict[str, tuple[str, str]] = defaultdict(
@@ -62,9 +62,9 @@ class ScenarioRunner:
         log = self.sim.log
         events = [f"{kind}: {text}" for kind, text in log[self.log_offset :] if kind != "agent"]
         self.log_offset = len(log)
-        return [*events, *output, *self._dns_now()]
+        return [*events, *output, *self._collect_dns_changes()]
 
-    def _dns_now(self) -> list[str]:
+    def _collect_dns_changes(self) -> list[str]:
         """Return the names whose records changed."""
         values_by_key = {str(k): " ".join(v) for k, (_, v) in sorted(self.sim.records.items())}
         lines = [
@@ -74,8 +74,8 @@ class ScenarioRunner:
         self.last_values_by_key = values_by_key
         return lines
 
-    def _settings(self) -> Settings:
-        return replace(settings(*self.loadbalancers), **self.options)  # type: ignore[arg-type]
+    def _build_settings(self) -> Settings:
+        return replace(settings(*self.loadbalancers), **self.overrides)  # type: ignore[arg-type]
 
     def do_lb(self, name: str, *args: str) -> None:
         """``lb NAME ADDRESS[@PRIORITY]|URL[=ADDRESS]... [key=value]``"""
@@ -90,17 +90,17 @@ class ScenarioRunner:
             else:
                 target, _, priority = key.partition("@")
                 url = target if "://" in target else f"tcp://{_url_host(target)}:80"
-                endpoints.append(endpoint(url, value or None, int(priority or 0)))
-        self.loadbalancers.append(balancer(name, *endpoints, **policy))
+                endpoints.append(make_endpoint(url, value or None, int(priority or 0)))
+        self.loadbalancers.append(make_balancer(name, *endpoints, **policy))
 
     def do_set(self, key: str, value: str) -> None:
         bool_by_word = {"yes": True, "no": False}
-        self.options[key] = bool_by_word.get(value, value)
+        self.overrides[key] = bool_by_word.get(value, value)
 
     def do_start(self) -> None:
         old_sim = self.sim
         self.sim = ControllerSim(
-            self._settings(),
+            self._build_settings(),
             records=old_sim.records,
             now=old_sim.now,
             cnames=old_sim.cnames,
@@ -113,7 +113,7 @@ class ScenarioRunner:
         """Another process takes over what was stored."""
         old_sim = self.sim
         self.sim = ControllerSim(
-            self._settings(), records=old_sim.records, now=old_sim.now, state=old_sim.state
+            self._build_settings(), records=old_sim.records, now=old_sim.now, state=old_sim.state
         )
         self.log_offset = 0
         self.sim.start(guard_age_s=1.0)
@@ -133,7 +133,7 @@ class ScenarioRunner:
         """Keeps only these load balancers; the latest definition of a name counts."""
         lbs_by_name = {lb.name: lb for lb in self.loadbalancers}
         self.loadbalancers = [lbs_by_name[name] for name in names]
-        self.sim.settings = self._settings()
+        self.sim.settings = self._build_settings()
         self.sim._votes_by_agent = {}
         self.sim.feed(SettingsChanged(self.sim.settings))
 
@@ -223,7 +223,9 @@ class ScenarioRunner:
     def do_json(self) -> list[str]:
         """Show the alerts and open changes as JSON, as in the control API and the journal."""
         status = self.sim.status
-        open_changes = [change for change in status.changes if change.state in OPEN_STATES]
+        open_changes = [
+            change for change in status.changes if change.state in UNFINISHED_CHANGE_STATES
+        ]
         status_json = status_message(INSTANCE_INFO, status, SINGLETON_CLUSTER, self.sim.now)
         api_messages = [*status_json["attention"], *map(change_message, open_changes)]
         lines = [

@@ -9,18 +9,18 @@ from dataclasses import dataclass, replace
 
 from dnslb.election.raft.consensus.core import Effects, RaftMember
 from dnslb.election.raft.consensus.lease import LAN_TIMINGS, WAN_TIMINGS
-from dnslb.election.raft.consensus.log import RaftConfiguration, RaftLog, regular_command
+from dnslb.election.raft.consensus.log import RaftConfiguration, RaftLog, encode_regular_command
 from dnslb.errors import CommandRefused
 from dnslb.model.current_time import Now
 from tests.election.raft.memory_store import MemoryStore
-from tests.sim.cluster import Cluster
+from tests.sim.cluster import SimulatedRaftCluster
 from tests.sim.oracle import InvariantViolated
 
-RECOVERY_S = 20.0
+RECOVERY_TIMEOUT_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class ChaosPlan:
     """The parameters of one run, which has ``fault_period_s`` of faults and then heals.
 
     - ``changes_membership``: the membership also changes, ``burst_size`` changes at a time.
@@ -28,7 +28,7 @@ class Plan:
     - ``has_mixed_timings``: a member may restart with another timing profile.
     - ``fault_s``: the mean time between two faults.
     - ``restores_backups``: disks are cloned, and the clones later replace the originals.
-    - ``lost_disks``: this many voters lose their directories, and are added again at the end.
+    - ``lost_disk_count``: this many voters lose their directories, and are added again at the end.
     - The other fields are for ablations.
     """
 
@@ -43,17 +43,17 @@ class Plan:
     lazy_disks: int = 0
     forgets_names: bool = False
     restores_backups: bool = False
-    lost_disks: int = 0
+    lost_disk_count: int = 0
     accepts_clones: bool = False
     member_class: type[RaftMember] = RaftMember
     log: type[RaftLog] = RaftLog
 
 
 class FaultInjector:
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: ChaosPlan) -> None:
         voter_count = 1 if plan.changes_membership else plan.cluster_size
         self.plan = plan
-        self.cluster = cluster = Cluster(
+        self.cluster = cluster = SimulatedRaftCluster(
             plan.seed,
             plan.cluster_size,
             voter_count,
@@ -64,8 +64,8 @@ class FaultInjector:
             accepts_clones=plan.accepts_clones,
         )
         self.rng = cluster.rng
-        self.last_proposal = 0
-        self.quiet_until = 0.0
+        self.last_proposal_number = 0
+        self.proposals_paused_until = 0.0
         self.is_healing = False
         self.wiped_nodes: set[str] = set()
         self.refusal_counts: dict[str, int] = {}
@@ -76,15 +76,15 @@ class FaultInjector:
         if plan.has_faulty_network:
             cluster.network.fault_rate = 0.02
 
-    def run(self) -> Cluster:
+    def run(self) -> SimulatedRaftCluster:
         cluster, plan = self.cluster, self.plan
-        cluster.call_later(0.5, self._propose)
+        cluster.call_later(0.5, self._propose_periodically)
         cluster.call_later(1.5, self._inject_fault)
         if plan.changes_membership:
             cluster.call_later(1.0, self._run_membership_changes)
         if plan.restores_backups:
             cluster.call_later(1.5, self._back_up_disk)
-        for _ in range(plan.lost_disks):
+        for _ in range(plan.lost_disk_count):
             cluster.call_later(self.rng.uniform(1, plan.fault_period_s - 1), self._lose_disk)
         cluster.run(plan.fault_period_s)
         self._heal()
@@ -114,13 +114,13 @@ class FaultInjector:
 
     def propose_to(self, member: RaftMember, count: int = 1) -> None:
         """Propose this many commands in one event."""
-        numbers = range(self.last_proposal + 1, self.last_proposal + 1 + count)
-        self.last_proposal += count
+        numbers = range(self.last_proposal_number + 1, self.last_proposal_number + 1 + count)
+        self.last_proposal_number += count
         node = self.cluster.nodes_by_id[member.id]
 
         def propose(leader: RaftMember, now: Now) -> Effects:
             tickets, effects = leader.propose_all(
-                [regular_command(b"%d" % n, 1) for n in numbers], now
+                [encode_regular_command(b"%d" % n, 1) for n in numbers], now
             )
             for ticket, number in zip(tickets, numbers, strict=True):
                 self.cluster.oracle.proposal_by_ticket[leader.id, node.start_count, ticket] = number
@@ -128,14 +128,14 @@ class FaultInjector:
 
         self.submit(member, propose)
 
-    def _propose(self) -> None:
-        is_quiet = self.cluster.true_s < self.quiet_until
+    def _propose_periodically(self) -> None:
+        is_quiet = self.cluster.true_time_s < self.proposals_paused_until
         for member in self.cluster.leaders() if not is_quiet else []:
             event_count, batch_size = self.rng.choice([(1, 1), (1, 1), (5, 1), (1, 4), (3, 12)])
             for _ in range(event_count):
                 if self.cluster.nodes_by_id[member.id].member is member:
                     self.propose_to(member, batch_size)
-        self.cluster.call_later(self.rng.expovariate(8), self._propose)
+        self.cluster.call_later(self.rng.expovariate(8), self._propose_periodically)
 
     def _run_membership_changes(self) -> None:
         if self.is_healing or self.wiped_nodes:
@@ -162,9 +162,9 @@ class FaultInjector:
             new = old.without_member(node_id)
         else:
             return
-        self.change_to(member, new)
+        self.propose_configuration(member, new)
 
-    def change_to(self, member: RaftMember, new_config: RaftConfiguration) -> None:
+    def propose_configuration(self, member: RaftMember, new_config: RaftConfiguration) -> None:
         def propose_change(leader: RaftMember, now: Now) -> Effects:
             ticket, effects = leader.propose_configuration(new_config, now)
             node = self.cluster.nodes_by_id[leader.id]
@@ -183,18 +183,18 @@ class FaultInjector:
             return
         rng = self.rng
         faults = (
-            self._crash,
+            self._crash_nodes,
             self._crash_in_write,
             self._partition,
             self._partition_one_way,
             self._slow_links,
             self._break_stream,
-            self._pause,
-            self._suspend,
-            self._transfer,
-            self._snapshot,
+            self._pause_node,
+            self._suspend_node,
+            self._transfer_leadership,
+            self._take_snapshot,
             self._fill_disk,
-            self._wipe,
+            self._wipe_spare_voter,
             self._challenge_leader,
             self._mute_leader,
         )
@@ -209,7 +209,7 @@ class FaultInjector:
             return leader.id
         return self.rng.choice(list(self.cluster.nodes_by_id))
 
-    def _crash(self) -> None:
+    def _crash_nodes(self) -> None:
         victims = [self._pick_victim()]
         if self.rng.random() < 0.1:
             victims = list(self.cluster.nodes_by_id)
@@ -219,7 +219,7 @@ class FaultInjector:
     def _restart(self, node_id: str, down_s: float) -> None:
         if self.plan.has_mixed_timings:
             self.cluster.nodes_by_id[node_id].timings = self.rng.choice([LAN_TIMINGS, WAN_TIMINGS])
-        self.cluster.crash(node_id, down_s)
+        self.cluster.crash_node(node_id, down_s)
 
     def _crash_in_write(self) -> None:
         self.cluster.nodes_by_id[self._pick_victim()].store.power_loss_timing = self.rng.choice(
@@ -271,7 +271,7 @@ class FaultInjector:
         )
         rival = self.rng.choice(followers)
         self._cut_links({(leader_id, rival), (rival, leader_id)}, f"{leader_id} cut from {rival}")
-        self.quiet_until = self.cluster.true_s + 2.5
+        self.proposals_paused_until = self.cluster.true_time_s + 2.5
         restarts_voters = self.rng.random() < 0.5
 
         def isolate_leader() -> None:
@@ -295,14 +295,14 @@ class FaultInjector:
         followers = [peer for peer in self.cluster.nodes_by_id if peer != leader.id]
         self._cut_links({(leader.id, peer) for peer in followers}, f"{leader.id} is mute")
         self.cluster.network.persistent_cut_pairs = self.cluster.network.cut_pairs
-        slow_until = self.cluster.true_s + self.rng.uniform(0.4, 0.9)
+        slow_until = self.cluster.true_time_s + self.rng.uniform(0.4, 0.9)
         for peer in followers:
             self.cluster.network.slow_until_by_link[peer, leader.id] = slow_until
 
     def _slow_links(self) -> None:
         links = list(self.cluster.stream_id_by_link)
         for link in self.rng.sample(links, min(3, len(links))):
-            slow_until = self.cluster.true_s + self.rng.uniform(0.2, 2)
+            slow_until = self.cluster.true_time_s + self.rng.uniform(0.2, 2)
             self.cluster.network.slow_until_by_link[link] = slow_until
 
     def _break_stream(self) -> None:
@@ -310,32 +310,32 @@ class FaultInjector:
         if links:
             self.cluster.break_stream(*self.rng.choice(links))
 
-    def _pause(self) -> None:
-        self.cluster.pause(self._pick_victim(), self.rng.uniform(0.1, 2.5))
+    def _pause_node(self) -> None:
+        self.cluster.pause_node(self._pick_victim(), self.rng.uniform(0.1, 2.5))
 
-    def _suspend(self) -> None:
-        self.cluster.suspend(self._pick_victim(), self.rng.uniform(0.1, 2.5))
+    def _suspend_node(self) -> None:
+        self.cluster.suspend_node(self._pick_victim(), self.rng.uniform(0.1, 2.5))
 
-    def _transfer(self) -> None:
+    def _transfer_leadership(self) -> None:
         for member in self.cluster.leaders():
             if self.cluster.nodes_by_id[member.id].member is member:
                 other_voters = sorted(member.configuration.voters - {member.id})
-                self._hand_over(member, self.rng.choice([None, *other_voters]))
+                self._request_leadership_transfer(member, self.rng.choice([None, *other_voters]))
 
-    def _hand_over(self, member: RaftMember, successor_id: str | None) -> None:
+    def _request_leadership_transfer(self, member: RaftMember, successor_id: str | None) -> None:
         def hand_over(leader: RaftMember, now: Now) -> Effects:
             return leader.transfer_leadership(successor_id, now)[1]
 
         self.submit(member, hand_over, f"{member.id} hands over")
 
-    def _snapshot(self) -> None:
+    def _take_snapshot(self) -> None:
         node_id = self._pick_victim()
         self.cluster.dispatch_event(node_id, lambda member, now: member.take_snapshot(now))
 
     def _fill_disk(self) -> None:
         self.cluster.nodes_by_id[self._pick_victim()].store.is_full = True
 
-    def _wipe(self) -> None:
+    def _wipe_spare_voter(self) -> None:
         """Wipe one disk once, unless the quorum needs it; that would require manual recovery."""
         leader = self.cluster.leader()
         if self.wiped_nodes or leader is None or not self.plan.changes_membership:
@@ -350,7 +350,7 @@ class FaultInjector:
 
     def _wipe_node(self, node_id: str) -> None:
         self.wiped_nodes.add(node_id)
-        self.cluster.wipe(node_id)
+        self.cluster.wipe_disk(node_id)
 
     def _replace_wiped_nodes(self) -> None:
         """Follow the refusal's advice: remove_server, then add_voter."""
@@ -361,9 +361,11 @@ class FaultInjector:
                 desired_server = self.cluster.raft_server(node_id, "voter")
                 current_server = leader.configuration.member(node_id)
                 if current_server is None:
-                    self.change_to(leader, leader.configuration.with_member(desired_server))
+                    self.propose_configuration(
+                        leader, leader.configuration.with_member(desired_server)
+                    )
                 elif current_server.incarnation != desired_server.incarnation:
-                    self.change_to(leader, leader.configuration.without_member(node_id))
+                    self.propose_configuration(leader, leader.configuration.without_member(node_id))
         self.cluster.call_later(0.3, self._replace_wiped_nodes)
 
     def _back_up_disk(self) -> None:
@@ -372,7 +374,7 @@ class FaultInjector:
             return
         rng, cluster = self.backup_rng, self.cluster
         node_id = rng.choice(list(cluster.nodes_by_id))
-        backup = cluster.nodes_by_id[node_id].store.reopened()
+        backup = cluster.nodes_by_id[node_id].store.reopen_after_power_loss()
         cluster.call_later(
             rng.uniform(0.5, 3), lambda: self._restore_backup(node_id, backup, tries_left=20)
         )
@@ -384,7 +386,7 @@ class FaultInjector:
         (`docs/operations/disaster-recovery.md`).
         """
         rng, cluster = self.backup_rng, self.cluster
-        voters = RaftLog(backup.reopened()).configuration.voters
+        voters = RaftLog(backup.reopen_after_power_loss()).configuration.voters
         peers = [node.member for node in cluster.nodes_by_id.values() if node.id != node_id]
         is_stale = all(
             peer is not None
@@ -431,9 +433,9 @@ class FaultInjector:
         for node in cluster.nodes_by_id.values():
             node.store.power_loss_timing = 0
             node.store.is_full = False
-        if not cluster.run_until(self._is_caught_up, timeout_s=RECOVERY_S):
+        if not cluster.run_until(self._is_caught_up, timeout_s=RECOVERY_TIMEOUT_S):
             raise InvariantViolated(
-                f"no progress {RECOVERY_S} s after healing: {self.describe_cluster()}"
+                f"no progress {RECOVERY_TIMEOUT_S} s after healing: {self.describe_cluster()}"
             )
         cluster.oracle.check_final_state()
 

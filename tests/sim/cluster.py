@@ -24,12 +24,12 @@ from dnslb.election.raft.consensus.log import (
     RaftServer,
     bootstrap_entry,
 )
-from dnslb.election.raft.consensus.messages import from_bytes, to_bytes
+from dnslb.election.raft.consensus.messages import decode_message, encode_message
 from dnslb.election.raft.network.handshake import LocalIdentity, refusal_reason
 from dnslb.errors import StoreError
 from dnslb.model.current_time import Now
 from tests.election.raft.memory_store import MemoryStore, PowerLost
-from tests.sim.oracle import Oracle
+from tests.sim.oracle import RaftInvariantChecker
 
 CLUSTER_ID = "c1"
 TICK_DELAY_S = 0.002
@@ -57,8 +57,8 @@ class NumberStateMachine:
 class Node:
     """A machine with persistent parts (disk, clock), and parts that each start creates.
 
-    ``is_refused`` means that the others know that this process runs on a clone of the member's
-    disk.
+    ``is_rejected_as_clone`` means that the others know that this process runs on a clone of the
+    member's disk.
     """
 
     id: str
@@ -73,13 +73,13 @@ class Node:
     paused_until: float = 0.0
     deferred_events: list[Callable[[RaftMember, Now], Effects]] = field(default_factory=list)
     start_count: int = 0
-    is_refused: bool = False
+    is_rejected_as_clone: bool = False
 
     def now(self, true_s: float) -> Now:
         local_s = self.clock_offset_s + self.clock_rate * true_s
         return Now(mono=local_s - self.suspended_s, boot=local_s + 1000, wall=true_s)
 
-    def true_s(self, boot_s: float) -> float:
+    def boot_to_true_s(self, boot_s: float) -> float:
         return (boot_s - 1000 - self.clock_offset_s) / self.clock_rate
 
 
@@ -97,7 +97,7 @@ class NetworkState:
     fault_rate: float = 0.0
 
 
-class Cluster:
+class SimulatedRaftCluster:
     """A simulated cluster, whose first member was bootstrapped with ``voter_count``.
 
     Ablations set ``member_class``, ``log``, ``unsynced_max``, ``reuses_incarnations`` (a lost
@@ -120,7 +120,7 @@ class Cluster:
         accepts_clones: bool = False,
     ) -> None:
         self.rng = random.Random(seed)
-        self.true_s = 0.0
+        self.true_time_s = 0.0
         self.compact_every = compact_every
         self.make_member = member_class
         self.open_log = log
@@ -130,10 +130,10 @@ class Cluster:
         self.nodes_by_id: dict[str, Node] = {}
         self.stream_id_by_link: dict[tuple[str, str], int] = {}
         self.last_arrival_by_link: dict[tuple[str, str], float] = {}
-        self.oracle = Oracle()
-        self.refusals: set[str] = set()
+        self.oracle = RaftInvariantChecker()
+        self.handshake_refusals: set[str] = set()
         self.trace: list[str] = []
-        self._queue: list[tuple[float, int, Callable[[], None]]] = []
+        self._scheduled_actions: list[tuple[float, int, Callable[[], None]]] = []
         self._sequence_number = 0
         self._stream = 0
         node_ids = [f"n{i}" for i in range(node_count)]
@@ -169,29 +169,29 @@ class Cluster:
 
     def call_at(self, true_s: float, action: Callable[[], None]) -> None:
         self._sequence_number += 1
-        heapq.heappush(self._queue, (true_s, self._sequence_number, action))
+        heapq.heappush(self._scheduled_actions, (true_s, self._sequence_number, action))
 
     def call_later(self, seconds: float, action: Callable[[], None]) -> None:
-        self.call_at(self.true_s + seconds, action)
+        self.call_at(self.true_time_s + seconds, action)
 
     def run(self, seconds: float) -> None:
-        deadline = self.true_s + seconds
-        while self._queue and self._queue[0][0] <= deadline:
-            self.true_s, _, action = heapq.heappop(self._queue)
+        deadline = self.true_time_s + seconds
+        while self._scheduled_actions and self._scheduled_actions[0][0] <= deadline:
+            self.true_time_s, _, action = heapq.heappop(self._scheduled_actions)
             action()
-        self.true_s = deadline
+        self.true_time_s = deadline
 
     def run_until(self, condition: Callable[[], bool], *, timeout_s: float) -> bool:
-        deadline = self.true_s + timeout_s
+        deadline = self.true_time_s + timeout_s
         while not condition():
-            if not self._queue or self._queue[0][0] > deadline:
+            if not self._scheduled_actions or self._scheduled_actions[0][0] > deadline:
                 return False
-            self.true_s, _, action = heapq.heappop(self._queue)
+            self.true_time_s, _, action = heapq.heappop(self._scheduled_actions)
             action()
         return True
 
     def add_trace(self, message: str) -> None:
-        self.trace.append(f"{self.true_s:.3f} {message}")
+        self.trace.append(f"{self.true_time_s:.3f} {message}")
 
     # ------------------------------------------------------------------------------- machines
 
@@ -200,14 +200,14 @@ class Cluster:
         if node.member is not None:
             return
         node.start_count += 1
-        node.store = node.store.reopened() if node.start_count > 1 else node.store
+        node.store = node.store.reopen_after_power_loss() if node.start_count > 1 else node.store
         node.state_machine = NumberStateMachine()
         node.paused_until = 0.0
-        node.is_refused = False
+        node.is_rejected_as_clone = False
         rng = random.Random(node.rng.random())
-        settings = RaftSettings(node.timings, compact_every=self.compact_every, keep_entries=8)
+        settings = RaftSettings(node.timings, compact_after=self.compact_every, keep_entries=8)
         try:
-            log, now = self.open_log(node.store), node.now(self.true_s)
+            log, now = self.open_log(node.store), node.now(self.true_time_s)
             self._sequence_number += 1
             log.begin_run(f"{self._sequence_number:016x}")
             node.member = self.make_member(node_id, log, node.state_machine, settings, rng, now)
@@ -217,7 +217,7 @@ class Cluster:
         self.oracle.record_start(node, node.member)
         self._schedule_tick(node, node.start_count)
 
-    def crash(self, node_id: str, down_s: float) -> None:
+    def crash_node(self, node_id: str, down_s: float) -> None:
         node = self.nodes_by_id[node_id]
         if node.member is None:
             return
@@ -230,15 +230,15 @@ class Cluster:
                 self.break_stream(source, target)
         self.call_later(down_s, lambda: self.start(node_id))
 
-    def pause(self, node_id: str, seconds: float) -> None:
+    def pause_node(self, node_id: str, seconds: float) -> None:
         self.add_trace(f"{node_id} pauses for {seconds:.2f}")
         node = self.nodes_by_id[node_id]
-        node.paused_until = max(node.paused_until, self.true_s + seconds)
+        node.paused_until = max(node.paused_until, self.true_time_s + seconds)
 
-    def suspend(self, node_id: str, seconds: float) -> None:
-        """Like `pause`, but trio's clock also stops, while the boot clock keeps running."""
+    def suspend_node(self, node_id: str, seconds: float) -> None:
+        """Like `pause_node`, but trio's clock also stops, while the boot clock keeps running."""
         self.add_trace(f"{node_id} sleeps")
-        self.pause(node_id, seconds)
+        self.pause_node(node_id, seconds)
         node = self.nodes_by_id[node_id]
         node.suspended_s += node.clock_rate * seconds
 
@@ -248,7 +248,7 @@ class Cluster:
         member = node.member
         if member is None:
             return
-        if node.paused_until > self.true_s or node.deferred_events:
+        if node.paused_until > self.true_time_s or node.deferred_events:
             if not node.deferred_events:
                 self.call_at(node.paused_until, lambda: self._resume(node))
             node.deferred_events.append(action)
@@ -257,7 +257,7 @@ class Cluster:
 
     def _resume(self, node: Node) -> None:
         """Deliver everything that arrived during the pause, in order."""
-        if node.paused_until > self.true_s:
+        if node.paused_until > self.true_time_s:
             self.call_at(node.paused_until, lambda: self._resume(node))
             return
         events, node.deferred_events = node.deferred_events, []
@@ -271,16 +271,16 @@ class Cluster:
     ) -> None:
         node_id = node.id
         try:
-            effects = action(member, node.now(self.true_s))
+            effects = action(member, node.now(self.true_time_s))
         except (PowerLost, StoreError):
             # A full disk ends a member like a lost machine does: nothing of the event gets out.
-            self.crash(node_id, self.rng.uniform(0.05, 2))
+            self.crash_node(node_id, self.rng.uniform(0.05, 2))
             return
         # By peer: pysyncobj requests votes in the order of a set, which no seed repeats.
         for peer, message in sorted(
             effects.messages, key=lambda peer_and_message: peer_and_message[0]
         ):
-            self._send(node_id, peer, to_bytes(message))
+            self._send(node_id, peer, encode_message(message))
         self.oracle.check_event(self, node, member, effects)
 
     def _schedule_tick(self, node: Node, start_count: int) -> None:
@@ -291,7 +291,7 @@ class Cluster:
         self.dispatch_event(node.id, lambda member, now: member.tick(now))
         if node.member is None:
             return
-        local_delay_s = min(max(member.next_tick() - node.now(self.true_s).mono, 0.0), 0.2)
+        local_delay_s = min(max(member.next_tick() - node.now(self.true_time_s).mono, 0.0), 0.2)
         self.call_later(
             local_delay_s / node.clock_rate + TICK_DELAY_S + self.rng.random() * 0.005,
             lambda: self._schedule_tick(node, start_count),
@@ -307,7 +307,7 @@ class Cluster:
         delay_s = rng.uniform(0.0002, 0.004)
         if rng.random() < 0.01:
             delay_s += rng.uniform(0, 0.3)
-        arrival_s = self.true_s + delay_s
+        arrival_s = self.true_time_s + delay_s
         if rng.random() < network.fault_rate:
             random_value = rng.random()
             if random_value < 0.4:
@@ -334,7 +334,7 @@ class Cluster:
             return
         if stream and self.stream_id_by_link[source, target] != stream:
             return
-        message = from_bytes(data)
+        message = decode_message(data)
 
         def receive(member: RaftMember, now: Now) -> Effects:
             if stream and self.stream_id_by_link.get((source, target)) != stream:
@@ -404,10 +404,10 @@ class Cluster:
             return False
         identity_a, identity_b = self._identity(member_a), self._identity(member_b)
         refusals = (
-            refusal_reason(identity_b, identity_a.hello(node_b)),
-            refusal_reason(identity_a, identity_b.hello(node_a)),
+            refusal_reason(identity_b, identity_a.build_hello(node_b)),
+            refusal_reason(identity_a, identity_b.build_hello(node_a)),
         )
-        self.refusals.update(filter(None, refusals))
+        self.handshake_refusals.update(filter(None, refusals))
         if refusals != (None, None):
             return False
         return self.accepts_clones or (
@@ -420,12 +420,12 @@ class Cluster:
         everywhere.
         """
         node, known_run = self.nodes_by_id[member.id], peer.log.accepted_run_id(member.id)
-        if known_run and not member.log.has_run(known_run) and not node.is_refused:
+        if known_run and not member.log.has_run_id(known_run) and not node.is_rejected_as_clone:
             self.add_trace(f"{member.id} is refused as a copy")
-            node.is_refused = True
+            node.is_rejected_as_clone = True
             for source, target in [link for link in self.stream_id_by_link if link[0] == member.id]:
                 self.break_stream(source, target)
-        return not node.is_refused
+        return not node.is_rejected_as_clone
 
     def swap_disk(self, node_id: str, store: MemoryStore, down_s: float) -> MemoryStore:
         """Its process ends, and the next one runs on this disk. Returns the one that it had."""
@@ -433,7 +433,7 @@ class Cluster:
         old_store, node.store = node.store, store
         if node.member is None:
             return old_store
-        self.crash(node_id, down_s)
+        self.crash_node(node_id, down_s)
         return old_store
 
     def _identity(self, member: RaftMember) -> LocalIdentity:
@@ -447,13 +447,13 @@ class Cluster:
             is_leader=member.role == "leader",
         )
 
-    def wipe(self, node_id: str) -> None:
+    def wipe_disk(self, node_id: str) -> None:
         """Lose the member's directory, so that it restarts as a new incarnation with the
         same name.
         """
         self.add_trace(f"{node_id} loses its directory")
         node = self.nodes_by_id[node_id]
-        self.crash(node_id, 0.5)
+        self.crash_node(node_id, 0.5)
         name = node.store.durable_state.incarnation
         if not self.reuses_incarnations:
             name = f"{self.rng.randrange(2**32):08x}"

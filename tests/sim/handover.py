@@ -12,7 +12,7 @@ import trio
 
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.handover.context import HandoverContext, WantedConfig
-from dnslb.daemon.handover.leader import Handover
+from dnslb.daemon.handover.leader import HandoverManager
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.decide.events_and_actions import WriteEnded, ZoneRead
 from dnslb.errors import (
@@ -38,7 +38,7 @@ from dnslb.model.views.status import ConfigView
 OK, DOWN, HANGS, DENIED, THROTTLED = "ok", "down", "hangs", "denied", "throttled"
 ENDPOINTS = (Endpoint(Monitor("tcp", "192.0.2.1", 80), "192.0.2.1"),)
 TIMEOUT_S = 20.0
-TRANSFER_S = 3.2
+LEASE_TRANSFER_WAIT_S = 3.2
 """The longest that a leader waits for a hanging write before it passes the lease on."""
 
 
@@ -76,7 +76,7 @@ class SimulatedProvider:
         await self.call("read")
 
 
-class Member:
+class SimulatedMember:
     """Implements `SuccessorCandidates` for its own `Handover`, and stands in for the controller."""
 
     def __init__(self, sim, name):
@@ -112,7 +112,7 @@ class Member:
             record_event=lambda kind, message: sim.log_entries.append(message),
             get_wanted_config=self._desired_config,
         )
-        self.handover = Handover(self, context)
+        self.handover = HandoverManager(self, context)
 
     def _desired_config(self):
         sim = self.sim
@@ -141,7 +141,7 @@ class Member:
         return dict(sorted(replies_by_member.items()))
 
     async def hand_over(self, member):
-        await trio.sleep(TRANSFER_S if self.changes_by_provider else 0.01)
+        await trio.sleep(LEASE_TRANSFER_WAIT_S if self.changes_by_provider else 0.01)
         self.sim.handover_attempt_count += 1
         if member in self.sim.failing_successors:
             raise CommandRefused("it did not catch up")
@@ -154,13 +154,13 @@ class Member:
         sim, failure_count = self.sim, 0
         while True:
             await trio.sleep(min(0.5 * 2 ** min(failure_count, 7), 45.0) if failure_count else 0.5)
-            if sim.leader != self.name or not sim.failovers_by_provider[provider]:
+            if sim.leader != self.name or not sim.pending_failovers_by_provider[provider]:
                 failure_count = 0
             elif (not failure_count or await self._read(provider)) and await self._write(provider):
                 failure_count = 0
-                if sim.failovers_by_provider[provider]:
+                if sim.pending_failovers_by_provider[provider]:
                     sim.failover_times_s.append(
-                        trio.current_time() - sim.failovers_by_provider[provider].popleft()
+                        trio.current_time() - sim.pending_failovers_by_provider[provider].popleft()
                     )
             else:
                 failure_count += 1
@@ -224,13 +224,13 @@ class HandoverSim:
     probe_counts: Counter = field(default_factory=Counter)
 
     def start(self, nursery):
-        self.failovers_by_provider = {provider: deque() for provider in self.providers}
-        self.members_by_name = {name: Member(self, name) for name in ("m1", "m2", "m3")}
+        self.pending_failovers_by_provider = {provider: deque() for provider in self.providers}
+        self.members_by_name = {name: SimulatedMember(self, name) for name in ("m1", "m2", "m3")}
         for member in self.members_by_name.values():
             nursery.start_soon(member.handover.run)
             for provider in self.providers:
                 nursery.start_soon(member.keep_writing, provider)
 
     def fail_endpoint(self):
-        for queue in self.failovers_by_provider.values():
+        for queue in self.pending_failovers_by_provider.values():
             queue.append(trio.current_time())

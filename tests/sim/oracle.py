@@ -18,14 +18,14 @@ from dnslb.election.raft.consensus.messages import (
 )
 
 if TYPE_CHECKING:
-    from tests.sim.cluster import Cluster, Node
+    from tests.sim.cluster import Node, SimulatedRaftCluster
 
 
 class InvariantViolated(AssertionError):
     """An invariant was violated."""
 
 
-class Oracle:
+class RaftInvariantChecker:
     """Checks the invariants.
 
     ``committed_by_index`` maps each index to the (term, command) first committed there, and the
@@ -63,7 +63,7 @@ class Oracle:
         self.lease_span_by_node.pop(node_id, None)
 
     def check_event(
-        self, cluster: Cluster, node: Node, member: RaftMember, effects: Effects
+        self, cluster: SimulatedRaftCluster, node: Node, member: RaftMember, effects: Effects
     ) -> None:
         for batch in node.store.batches:
             self._check_log(node, member, batch.entries)
@@ -168,7 +168,9 @@ class Oracle:
                 f"{node.id} leads term {member.term} by {vote_count} votes of {len(voters)}"
             )
 
-    def _check_match_indexes(self, cluster: Cluster, node: Node, member: RaftMember) -> None:
+    def _check_match_indexes(
+        self, cluster: SimulatedRaftCluster, node: Node, member: RaftMember
+    ) -> None:
         """Check that what a leader counts as acknowledged in its term is on the follower's disk."""
         for server in member.configuration.members:
             match_index, peer = member.match_of(server.id), cluster.nodes_by_id[server.id]
@@ -224,18 +226,21 @@ class Oracle:
         self.applied_numbers.extend(node_numbers[common_length:])
         self._checked_numbers_by_node[node.id] = (node_numbers, len(node_numbers))
 
-    def _check_lease(self, cluster: Cluster, node: Node, member: RaftMember) -> None:
+    def _check_lease(self, cluster: SimulatedRaftCluster, node: Node, member: RaftMember) -> None:
         lease_interval = member.lease()
         if lease_interval is None:
             self.lease_span_by_node.pop(node.id, None)
             return
-        start_s, end_s = node.true_s(lease_interval.begins_at), node.true_s(lease_interval.ends_at)
+        start_s, end_s = (
+            node.boot_to_true_s(lease_interval.begins_at),
+            node.boot_to_true_s(lease_interval.ends_at),
+        )
         self.lease_span_by_node[node.id] = (start_s, end_s)
-        self.lease_count += start_s <= cluster.true_s < end_s
+        self.lease_count += start_s <= cluster.true_time_s < end_s
         for peer, (peer_start_s, peer_end_s) in self.lease_span_by_node.items():
             if peer == node.id:
                 continue
-            overlap_start_s = max(start_s, peer_start_s, cluster.true_s)
+            overlap_start_s = max(start_s, peer_start_s, cluster.true_time_s)
             if min(end_s, peer_end_s) > overlap_start_s + 1e-6:
                 raise InvariantViolated(
                     f"{node.id} may write {start_s:.3f} to {end_s:.3f}, {peer} {peer_start_s:.3f} "

@@ -15,18 +15,18 @@ import pytest
 from dnslb.election.raft.consensus.core import RaftMember
 from dnslb.election.raft.consensus.log import RaftInvariantError, RaftLog
 from tests.sim import ablations
-from tests.sim.chaos import FaultInjector, Plan
+from tests.sim.chaos import ChaosPlan, FaultInjector
 from tests.sim.oracle import InvariantViolated
 
 
-def make_plans(first_seed: int, plan_count: int, fault_period_s: float) -> Iterator[Plan]:
+def make_plans(first_seed: int, plan_count: int, fault_period_s: float) -> Iterator[ChaosPlan]:
     """Return plans with three to seven nodes.
 
     Half have membership changes, a third a lossy network, half of all those more faults, and a
     quarter mixed timing profiles.
     """
     for seed in range(first_seed, first_seed + plan_count):
-        yield Plan(
+        yield ChaosPlan(
             seed,
             cluster_size=3 + seed % 5,
             fault_period_s=fault_period_s,
@@ -37,7 +37,7 @@ def make_plans(first_seed: int, plan_count: int, fault_period_s: float) -> Itera
         )
 
 
-def run(plan: Plan) -> FaultInjector:
+def run(plan: ChaosPlan) -> FaultInjector:
     injector = FaultInjector(plan)
     try:
         injector.run()
@@ -74,29 +74,29 @@ def test_raft_and_lease_invariants_hold_under_random_faults(shard: int) -> None:
 
 def test_a_run_repeats_exactly() -> None:
     first_injector, second_injector = (
-        run(Plan(7, changes_membership=True, has_faulty_network=True)) for _ in range(2)
+        run(ChaosPlan(7, changes_membership=True, has_faulty_network=True)) for _ in range(2)
     )
     assert first_injector.cluster.trace == second_injector.cluster.trace
     assert first_injector.describe_cluster() == second_injector.describe_cluster()
 
 
 def test_member_that_lost_its_directory_must_be_removed_and_readded() -> None:
-    injector = run(Plan(20, cluster_size=5, fault_period_s=20.0, changes_membership=True))
+    injector = run(ChaosPlan(20, cluster_size=5, fault_period_s=20.0, changes_membership=True))
     [node_id] = injector.wiped_nodes
     recovery_hint = f"remove_server {node_id}; then dnslbctl raft add_voter {node_id} "
-    assert recovery_hint in "".join(injector.cluster.refusals)
+    assert recovery_hint in "".join(injector.cluster.handshake_refusals)
 
 
 def test_five_member_cluster_survives_the_loss_of_two_disks() -> None:
     """The three others hold all that was decided, whichever two it were."""
     for seed in range(6):
         injector = run(
-            Plan(
+            ChaosPlan(
                 seed,
                 cluster_size=5,
                 fault_period_s=12.0,
                 has_faulty_network=seed % 2 == 0,
-                lost_disks=2,
+                lost_disk_count=2,
             )
         )
         assert len(injector.wiped_nodes) == 2
@@ -107,7 +107,7 @@ def test_cloned_state_directories_are_rejected() -> None:
     refusal_count = 0
     for seed in range(12):
         injector = run(
-            Plan(
+            ChaosPlan(
                 seed,
                 cluster_size=3 + seed % 3,
                 fault_period_s=15.0,
@@ -121,43 +121,47 @@ def test_cloned_state_directories_are_rejected() -> None:
 
 # The seeds were searched for; a rule whose absence shows in one of some thousand runs only is
 # tried by hand (tests/election/raft).
-SHORT_PLAN = partial(Plan, fault_period_s=15.0)
+make_short_plan = partial(ChaosPlan, fault_period_s=15.0)
 ABLATION_PLANS = {
-    "1.2 an answer counts for its round": SHORT_PLAN(32, member_class=ablations.TrustsLateReplies),
-    "1.3 acknowledging is promising": SHORT_PLAN(
-        0, cluster_size=3, has_faulty_network=True, member_class=ablations.PromisesNothing
+    "1.2 an answer counts for its round": make_short_plan(
+        32, member_class=ablations.TrustsLateReplies
     ),
-    "1.3 a start is a promise": SHORT_PLAN(
+    "1.3 acknowledging is promising": make_short_plan(
+        0, cluster_size=3, has_faulty_network=True, member_class=ablations.AcksWithoutPromise
+    ),
+    "1.3 a start is a promise": make_short_plan(
         48, cluster_size=3, has_faulty_network=True, member_class=ablations.StartsWithoutPromise
     ),
-    "1.3 the longest lease is durable": SHORT_PLAN(
+    "1.3 the longest lease is durable": make_short_plan(
         292,
         cluster_size=3,
         has_mixed_timings=True,
         fault_s=0.3,
         log=ablations.ForgetsTheLongestLease,
     ),
-    "1.4 a vote carries what is left of a promise": SHORT_PLAN(
+    "1.4 a vote carries what is left of a promise": make_short_plan(
         25, cluster_size=3, has_faulty_network=True, member_class=ablations.IgnoresPromises
     ),
-    "1.5 a released lease is over": SHORT_PLAN(
-        4, cluster_size=7, member_class=ablations.WritesOnAfterRelease
+    "1.5 a released lease is over": make_short_plan(
+        4, cluster_size=7, member_class=ablations.WritesAfterLeaseRelease
     ),
-    "1.6 haste is no release": SHORT_PLAN(
-        2, member_class=ablations.ForgetsPromisesAtTheEndOfAStream
+    "1.6 haste is no release": make_short_plan(
+        2, member_class=ablations.ForgetsPromisesOnDisconnect
     ),
-    "5.0 one change of members at a time": SHORT_PLAN(
+    "5.0 one change of members at a time": make_short_plan(
         4,
         cluster_size=7,
         changes_membership=True,
         burst_size=3,
-        member_class=ablations.ManyChangesAtOnce,
+        member_class=ablations.AllowsConcurrentMembershipChanges,
     ),
-    "5.1 synced is durable": SHORT_PLAN(0, cluster_size=3, has_faulty_network=True, lazy_disks=4),
-    "5.1 first the disk, then frames": SHORT_PLAN(
+    "5.1 synced is durable": make_short_plan(
+        0, cluster_size=3, has_faulty_network=True, lazy_disks=4
+    ),
+    "5.1 first the disk, then frames": make_short_plan(
         0, cluster_size=3, member_class=ablations.SendsBeforeSync
     ),
-    "5.2 a lost directory is another member": SHORT_PLAN(
+    "5.2 a lost directory is another member": make_short_plan(
         11,
         cluster_size=7,
         changes_membership=True,
@@ -165,29 +169,29 @@ ABLATION_PLANS = {
         fault_s=0.3,
         forgets_names=True,
     ),
-    "5.2 a copy of a disk is nobody": SHORT_PLAN(
+    "5.2 a copy of a disk is nobody": make_short_plan(
         6, cluster_size=3, restores_backups=True, accepts_clones=True
     ),
-    "a vote is durable": SHORT_PLAN(0, cluster_size=3, log=ablations.VotesAgain),
-    "defect 2: what fits stays": SHORT_PLAN(
-        11, cluster_size=4, changes_membership=True, member_class=ablations.TruncatesAlways
+    "a vote is durable": make_short_plan(0, cluster_size=3, log=ablations.ForgetsVote),
+    "defect 2: what fits stays": make_short_plan(
+        11, cluster_size=4, changes_membership=True, member_class=ablations.TruncatesMatchingEntries
     ),
-    "defect 6: only what was verified is committed": SHORT_PLAN(
-        0, cluster_size=3, has_faulty_network=True, member_class=ablations.CommitsWhatIsNotVerified
+    "defect 6: only what was verified is committed": make_short_plan(
+        0, cluster_size=3, has_faulty_network=True, member_class=ablations.CommitsUnmatchedEntries
     ),
-    "defect 7: the newest configuration is in force": SHORT_PLAN(
+    "defect 7: the newest configuration is in force": make_short_plan(
         51,
         cluster_size=4,
         changes_membership=True,
         has_faulty_network=True,
         fault_s=0.3,
-        log=ablations.ForgetsWhoIsJoining,
+        log=ablations.ForgetsUncommittedMembership,
     ),
-    "defect 8: a vote counts once": SHORT_PLAN(
+    "defect 8: a vote counts once": make_short_plan(
         192, has_faulty_network=True, member_class=ablations.CountsVotesTwice
     ),
-    "defect 11: an old snapshot is skipped": SHORT_PLAN(
-        6, cluster_size=4, has_faulty_network=True, member_class=ablations.TakesOldSnapshots
+    "defect 11: an old snapshot is skipped": make_short_plan(
+        6, cluster_size=4, has_faulty_network=True, member_class=ablations.InstallsStaleSnapshots
     ),
 }
 

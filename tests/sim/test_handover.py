@@ -13,7 +13,16 @@ from dnslb.election.provider_outage_handover import HandoverPolicy
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.records import Failure, ReadOutcome
 from dnslb.model.election.successor_probe_messages import ProbeRequest, ProbeTarget
-from tests.sim.handover import DENIED, DOWN, HANGS, OK, THROTTLED, TIMEOUT_S, HandoverSim, Member
+from tests.sim.handover import (
+    DENIED,
+    DOWN,
+    HANGS,
+    OK,
+    THROTTLED,
+    TIMEOUT_S,
+    HandoverSim,
+    SimulatedMember,
+)
 
 FAULT_AT = 20.0
 AUTODNS_LIMITS = CallLimits((RateLimit(3, 1.0),))
@@ -38,7 +47,7 @@ def simulate(sim, duration_s, *, failures_every_s=None, fault_at=FAULT_AT, backg
     return sim
 
 
-def outage(outcome, *targets, start_s=FAULT_AT, end_s=float("inf")):
+def outage_behaviour(outcome, *targets, start_s=FAULT_AT, end_s=float("inf")):
     """Return a behaviour in which the named members, or (member, provider) pairs, fail."""
 
     def behaviour(member, provider, operation):
@@ -61,7 +70,7 @@ def successors(sim):
 def test_leader_that_is_cut_off_hands_over_within_15_s(outcome, sim_options):
     for fault_at in (20.0, 20.3, 21.1, 21.9, 22.6):
         sim = simulate(
-            HandoverSim(outage(outcome, "m1", start_s=fault_at), **sim_options),
+            HandoverSim(outage_behaviour(outcome, "m1", start_s=fault_at), **sim_options),
             120,
             fault_at=fault_at,
         )
@@ -72,7 +81,7 @@ def test_leader_that_is_cut_off_hands_over_within_15_s(outcome, sim_options):
 
 
 def test_idle_leader_notices_that_bind_is_unreachable():
-    sim = simulate(HandoverSim(outage(HANGS, "m1", start_s=5.0)), 0.1)
+    sim = simulate(HandoverSim(outage_behaviour(HANGS, "m1", start_s=5.0)), 0.1)
     assert successors(sim) == ["m2"]
 
 
@@ -83,19 +92,19 @@ def test_slow_service_is_no_reason_to_hand_over():
 
 
 def test_successor_may_be_slower_than_a_round():
-    sim = simulate(HandoverSim(outage(DOWN, "m1"), is_watched=False, call_s=7.0), 120)
+    sim = simulate(HandoverSim(outage_behaviour(DOWN, "m1"), is_watched=False, call_s=7.0), 120)
     assert successors(sim) == ["m2"]
 
 
 def test_only_a_member_that_reaches_the_provider_takes_over():
-    assert successors(simulate(HandoverSim(outage(DOWN, "m1", "m2")), 300)) == ["m3"]
+    assert successors(simulate(HandoverSim(outage_behaviour(DOWN, "m1", "m2")), 300)) == ["m3"]
 
 
 @pytest.mark.parametrize("outcome", [DOWN, HANGS, DENIED])
 @pytest.mark.parametrize("is_watched", [True, False])
 def test_leadership_stays_through_an_outage_of_the_provider(outcome, is_watched):
     for outage_end_s in (23.0, 26.5, 31.0, 44.0, 57.0, 100.0):
-        behaviour = outage(outcome, "m1", "m2", "m3", end_s=outage_end_s)
+        behaviour = outage_behaviour(outcome, "m1", "m2", "m3", end_s=outage_end_s)
         sim = simulate(HandoverSim(behaviour, is_watched=is_watched), 150)
         assert not sim.handovers, outage_end_s
         assert sim.failover_times_s
@@ -115,7 +124,7 @@ def test_member_that_regains_the_provider_first_takes_over_within_15_s():
 
 @pytest.mark.parametrize("flaw", ["old", "misconfigured", "not_ready"])
 def test_old_misconfigured_or_unready_member_does_not_qualify(flaw):
-    sim = simulate(HandoverSim(outage(DOWN, "m1"), **{flaw: ("m2", "m3")}), 300)
+    sim = simulate(HandoverSim(outage_behaviour(DOWN, "m1"), **{flaw: ("m2", "m3")}), 300)
     assert not sim.handovers
     assert sim.probe_counts["m2", ""] == 0
 
@@ -131,7 +140,9 @@ def test_old_misconfigured_or_unready_member_does_not_qualify(flaw):
     ],
 )
 def test_successor_reaches_all_that_the_leader_reaches_and_more(unreachable_pairs, expected):
-    sim = HandoverSim(outage(DOWN, *unreachable_pairs), providers=("a", "b", "c"), is_watched=False)
+    sim = HandoverSim(
+        outage_behaviour(DOWN, *unreachable_pairs), providers=("a", "b", "c"), is_watched=False
+    )
     assert successors(simulate(sim, 200, failures_every_s=50)) == expected
 
 
@@ -143,7 +154,9 @@ def test_each_new_leader_reaches_more_providers_under_lasting_faults(fault_count
     pairs = list(itertools.product(("m1", "m2", "m3"), "ab"))
     for fault_count in fault_counts:
         for unreachable_pairs in itertools.combinations(pairs, fault_count):
-            sim = simulate(HandoverSim(outage(DOWN, *unreachable_pairs), providers=("a", "b")), 90)
+            sim = simulate(
+                HandoverSim(outage_behaviour(DOWN, *unreachable_pairs), providers=("a", "b")), 90
+            )
             reachable_by_member = {
                 member: {p for p in "ab" if (member, p) not in unreachable_pairs}
                 for member in sim.members_by_name
@@ -170,7 +183,7 @@ def test_provider_that_refuses_only_writes_never_moves_the_leadership(outcome, i
     assert sim.probe_counts["m2", ""] == 0
 
 
-def hanging_writes(*members, end_s=float("inf")):
+def hanging_writes_behaviour(*members, end_s=float("inf")):
     def behaviour(member, provider, operation):
         should_hang = operation == "write" and member in members and trio.current_time() < end_s
         return HANGS if should_hang else OK
@@ -181,7 +194,7 @@ def hanging_writes(*members, end_s=float("inf")):
 @pytest.mark.parametrize("is_watched", [True, False])
 @pytest.mark.parametrize("members", [("m1",), ("m1", "m2")])
 def test_leader_whose_writes_hang_hands_over_although_its_probes_pass(members, is_watched):
-    sim = simulate(HandoverSim(hanging_writes(*members), is_watched=is_watched), 300)
+    sim = simulate(HandoverSim(hanging_writes_behaviour(*members), is_watched=is_watched), 300)
     assert successors(sim) == ["m2", "m3"][: len(members)]
     assert sim.failover_times_s[0] <= len(members) * (2 * TIMEOUT_S + 20)
     assert sim.log_entries[0].endswith("the DNS provider: no response to an update")
@@ -206,18 +219,18 @@ def test_reads_that_hang_repeatedly_while_probes_pass_move_the_leadership(interv
 
 
 def test_one_hanging_write_does_not_move_the_leadership():
-    sim = simulate(HandoverSim(hanging_writes("m1", end_s=FAULT_AT + 5)), 300)
+    sim = simulate(HandoverSim(hanging_writes_behaviour("m1", end_s=FAULT_AT + 5)), 300)
     assert sim.failover_times_s
     assert not sim.handovers
 
 
 def test_writes_that_hang_for_everyone_give_each_member_one_turn_in_ten_minutes():
-    sim = simulate(HandoverSim(hanging_writes("m1", "m2", "m3")), 600)
+    sim = simulate(HandoverSim(hanging_writes_behaviour("m1", "m2", "m3")), 600)
     assert successors(sim) == ["m2", "m3"]
 
 
 def test_cut_off_member_that_is_elected_again_hands_over_without_backoff():
-    sim = HandoverSim(outage(DOWN, "m1"))
+    sim = HandoverSim(outage_behaviour(DOWN, "m1"))
 
     async def elect_m1():
         await trio.sleep(FAULT_AT + 15)
@@ -228,12 +241,12 @@ def test_cut_off_member_that_is_elected_again_hands_over_without_backoff():
 
 
 def test_throttled_leader_does_not_hand_over_or_probe():
-    sim = simulate(HandoverSim(outage(THROTTLED, "m1"), is_watched=False), 600)
+    sim = simulate(HandoverSim(outage_behaviour(THROTTLED, "m1"), is_watched=False), 600)
     assert not sim.handovers
     assert not sim.probe_counts
 
 
-def random_failures(seed, failure_rate, outcome=DOWN):
+def random_failure_behaviour(seed, failure_rate, outcome=DOWN):
     rng = random.Random(seed)
     return lambda member, provider, operation: outcome if rng.random() < failure_rate else OK
 
@@ -245,14 +258,16 @@ def random_failures(seed, failure_rate, outcome=DOWN):
 )
 def test_provider_that_fails_at_random_does_not_bounce_the_leadership(failure_rate, seed_count):
     for seed in range(seed_count):
-        sim = simulate(HandoverSim(random_failures(seed, failure_rate)), 900, failures_every_s=30)
+        sim = simulate(
+            HandoverSim(random_failure_behaviour(seed, failure_rate)), 900, failures_every_s=30
+        )
         assert len(sim.handovers) <= 3, seed
 
 
 def test_random_failures_bounce_the_leadership_if_back_off_is_disabled(monkeypatch):
     monkeypatch.setattr(HandoverPolicy, "is_backing_off", lambda self, mono: False)
     monkeypatch.setattr(HandoverPolicy, "successes_needed", lambda self, mono: 2)
-    sim = simulate(HandoverSim(random_failures(0, 0.5)), 900, failures_every_s=30)
+    sim = simulate(HandoverSim(random_failure_behaviour(0, 0.5)), 900, failures_every_s=30)
     assert len(sim.handovers) > 3
 
 
@@ -273,7 +288,7 @@ def test_fault_that_follows_the_leader_backs_off_across_members():
 
 
 def test_failed_handover_is_logged_and_backs_off():
-    sim = simulate(HandoverSim(outage(DOWN, "m1"), failing_successors=("m2", "m3")), 200)
+    sim = simulate(HandoverSim(outage_behaviour(DOWN, "m1"), failing_successors=("m2", "m3")), 200)
     assert sim.handover_attempt_count == 3
     assert sim.log_entries[0] == (
         "m1 tried to hand over the leadership because it cannot reach the DNS provider: "
@@ -283,29 +298,29 @@ def test_failed_handover_is_logged_and_backs_off():
 
 def test_failed_handover_is_retried_with_another_member():
     assert successors(
-        simulate(HandoverSim(outage(DOWN, "m1"), failing_successors=("m2",)), 60)
+        simulate(HandoverSim(outage_behaviour(DOWN, "m1"), failing_successors=("m2",)), 60)
     ) == ["m3"]
 
 
 @pytest.mark.parametrize("removed_at", [32.0, 34.0])
 def test_leader_survives_a_reload_that_removes_an_unreachable_provider(removed_at):
-    sim = HandoverSim(outage(DOWN, "m1", "m2", "m3"), providers=("a", "b"))
+    sim = HandoverSim(outage_behaviour(DOWN, "m1", "m2", "m3"), providers=("a", "b"))
 
-    async def reload():
+    async def remove_provider():
         await trio.sleep(removed_at)
         del sim.members_by_name["m1"].bundles_by_provider["a"]
 
-    assert not simulate(sim, 60, background_task=reload).handovers
+    assert not simulate(sim, 60, background_task=remove_provider).handovers
 
 
 def test_leader_does_not_spin_when_the_other_members_are_removed_during_an_outage(monkeypatch):
-    sim, loop_counter = HandoverSim(outage(DOWN, "m1", "m2", "m3")), itertools.count()
+    sim, loop_counter = HandoverSim(outage_behaviour(DOWN, "m1", "m2", "m3")), itertools.count()
 
     def count_peers(member):
         assert next(loop_counter) < 1000, "the leader loops without sleeping"
         return 2 if trio.current_time() < FAULT_AT + 7 else 0
 
-    monkeypatch.setattr(Member, "others", property(count_peers))
+    monkeypatch.setattr(SimulatedMember, "others", property(count_peers))
     assert not simulate(sim, 60).handovers
 
 
@@ -334,13 +349,13 @@ async def run_until(sim, deadline, task_status):
 
 def test_probes_of_all_members_stay_within_a_tenth_of_the_rate_limit():
     limits = CallLimits((RateLimit(300, 300.0),))
-    sim = HandoverSim(outage(DOWN, "m1", "m2", "m3"), is_watched=False, limits=limits)
+    sim = HandoverSim(outage_behaviour(DOWN, "m1", "m2", "m3"), is_watched=False, limits=limits)
     assert 10 < sum(simulate(sim, 300).probe_counts.values()) <= 30
 
 
 @pytest.mark.parametrize(("seconds", "alert_kinds"), [(60, ["provider-unreachable"]), (100, [])])
 def test_former_leader_alerts_until_it_reaches_the_provider(seconds, alert_kinds):
-    sim = simulate(HandoverSim(outage(DOWN, "m1", end_s=100)), seconds)
+    sim = simulate(HandoverSim(outage_behaviour(DOWN, "m1", end_s=100)), seconds)
     assert [kind for kind, _ in sim.members_by_name["m1"].alerts._alerts] == alert_kinds
     assert successors(sim) == ["m2"]
 
@@ -367,8 +382,8 @@ def test_leader_without_the_active_configuration_hands_over_once(sim_options):
     [
         {"not_ready": ("m3",)},
         {"old": ("m3",)},
-        {"behaviour": outage(DOWN, "m3", start_s=0)},
-        {"behaviour": outage(DOWN, ("m3", "b"), start_s=0), "providers": ("a", "b")},
+        {"behaviour": outage_behaviour(DOWN, "m3", start_s=0)},
+        {"behaviour": outage_behaviour(DOWN, ("m3", "b"), start_s=0), "providers": ("a", "b")},
     ],
     ids=["not-ready", "old", "no-provider", "fewer-providers"],
 )

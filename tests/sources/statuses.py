@@ -14,44 +14,46 @@ HTTP_MONITOR = Monitor("http", "10.0.0.1", 80)
 TCP_MONITOR = Monitor("tcp", "10.0.0.1", 80)
 OTHER_TCP_MONITOR = Monitor("tcp", "10.0.0.2", 443)
 IPV6_MONITOR = Monitor("tcp", "2001:db8::1", 443)
-READY_MONITOR = Monitor("http", "10.0.0.2", 443, path="/ready")
+READY_PATH_MONITOR = Monitor("http", "10.0.0.2", 443, path="/ready")
 
 EMPTY_STATUS = {"IP": "", "Port": 0, "Healthy": False, "Message": "", "DidChange": False}
 
 # Bytes of all kinds: garbage, JSON of any shape, and lists that are nearly right.
-JSON_VALUES = st.recursive(
+JSON_VALUE_STRATEGY = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=20),
     lambda children: (
         st.lists(children, max_size=3) | st.dictionaries(st.text(max_size=5), children)
     ),
     max_leaves=6,
 )
-URLS = st.text("htps:/.[]019-_ é\n", max_size=20) | st.sampled_from(
+URL_STRATEGY = st.text("htps:/.[]019-_ é\n", max_size=20) | st.sampled_from(
     [HTTP_MONITOR.url, IPV6_MONITOR.url]
 )
-ENTRIES = st.fixed_dictionaries(
+ENTRY_STRATEGY = st.fixed_dictionaries(
     {},
     optional={
-        "IP": st.sampled_from(["", "10.0.0.1"]) | JSON_VALUES,
-        "Port": st.sampled_from([0, 80]) | JSON_VALUES,
-        "Healthy": st.booleans() | JSON_VALUES,
-        "Message": JSON_VALUES,
-        "id": st.sampled_from([HTTP_MONITOR.id, "x"]) | JSON_VALUES,
-        "url": URLS | JSON_VALUES,
-        "interval": st.floats() | JSON_VALUES,
-        "expect": st.lists(st.integers(), max_size=3) | JSON_VALUES,
-        "host": st.text(max_size=5) | JSON_VALUES,
+        "IP": st.sampled_from(["", "10.0.0.1"]) | JSON_VALUE_STRATEGY,
+        "Port": st.sampled_from([0, 80]) | JSON_VALUE_STRATEGY,
+        "Healthy": st.booleans() | JSON_VALUE_STRATEGY,
+        "Message": JSON_VALUE_STRATEGY,
+        "id": st.sampled_from([HTTP_MONITOR.id, "x"]) | JSON_VALUE_STRATEGY,
+        "url": URL_STRATEGY | JSON_VALUE_STRATEGY,
+        "interval": st.floats() | JSON_VALUE_STRATEGY,
+        "expect": st.lists(st.integers(), max_size=3) | JSON_VALUE_STRATEGY,
+        "host": st.text(max_size=5) | JSON_VALUE_STRATEGY,
     },
 )
-BODIES = (
+BODY_STRATEGY = (
     st.binary(max_size=100)
-    | JSON_VALUES.map(lambda value: json.dumps(value).encode())
-    | st.lists(ENTRIES | URLS, max_size=3).map(lambda value: json.dumps(value).encode())
-    | st.lists(ENTRIES, max_size=3).map(lambda value: json.dumps(value).encode()[:-2])
+    | JSON_VALUE_STRATEGY.map(lambda value: json.dumps(value).encode())
+    | st.lists(ENTRY_STRATEGY | URL_STRATEGY, max_size=3).map(
+        lambda value: json.dumps(value).encode()
+    )
+    | st.lists(ENTRY_STRATEGY, max_size=3).map(lambda value: json.dumps(value).encode()[:-2])
 )
 
 
-def to_wire(*monitors: Monitor, slots: tuple[int, ...] | None = None) -> WireMonitors:
+def make_wire_monitors(*monitors: Monitor, slots: tuple[int, ...] | None = None) -> WireMonitors:
     return WireMonitors(MonitorList(monitors, slots or tuple(range(len(monitors)))))
 
 

@@ -14,7 +14,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from tests.doubles import replay
-from tests.doubles.replay import RecordedReport, read_recording, write_report
+from tests.doubles.replay import RecordedReport, format_report_line, parse_recording
 from tests.reasons import decode_reasons
 
 WEB_MONITOR = Monitor("http", "192.0.2.1", 80)
@@ -41,7 +41,7 @@ def test_recording_is_parsed_into_reports() -> None:
         )
     }
 """
-    assert read_recording(text, "tuesday") == (
+    assert parse_recording(text, "tuesday") == (
         RecordedReport(1.5, "fra-1", {WEB_MONITOR.url: UP}),
         RecordedReport(
             2.0,
@@ -54,7 +54,7 @@ def test_recording_is_parsed_into_reports() -> None:
 
 
 def test_empty_recording_is_valid() -> None:
-    assert read_recording("", "nothing") == ()
+    assert parse_recording("", "nothing") == ()
 
 
 def test_recorded_votes_are_mapped_to_monitor_list_positions() -> None:
@@ -62,11 +62,11 @@ def test_recorded_votes_are_mapped_to_monitor_list_positions() -> None:
         0, "a", {MAIL_MONITOR.url: DOWN, WEB_MONITOR.url: UP}, {MAIL_MONITOR.url: "gone"}
     )
     monitors = MonitorList((WEB_MONITOR, OTHER_TCP_MONITOR, MAIL_MONITOR))
-    assert report.in_monitor_order(monitors) == (
+    assert report.votes_and_reasons_for(monitors) == (
         bytes([UP, UNKNOWN, DOWN]),
         decode_reasons({2: "gone"}),
     )
-    assert report.in_monitor_order(MonitorList()) == (b"", {})
+    assert report.votes_and_reasons_for(MonitorList()) == (b"", {})
 
 
 @pytest.mark.parametrize(
@@ -114,7 +114,7 @@ def test_recorded_votes_are_mapped_to_monitor_list_positions() -> None:
 )
 def test_parse_error_names_the_line(bad_line: str, message: str) -> None:
     with pytest.raises(ConfigError) as exc_info:
-        read_recording(f"{recording_line(at=1)}\n\n{bad_line}\n", "rec.jsonl")
+        parse_recording(f"{recording_line(at=1)}\n\n{bad_line}\n", "rec.jsonl")
     assert str(exc_info.value).startswith(f"rec.jsonl, line 3: {message}")
     assert "\n" not in str(exc_info.value)
 
@@ -122,11 +122,11 @@ def test_parse_error_names_the_line(bad_line: str, message: str) -> None:
 def test_the_number_of_reports_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replay, "ENTRIES_MAX", 2)
     with pytest.raises(ConfigError, match="rec, line 3: more than 2 reports"):
-        read_recording("\n".join([recording_line()] * 3), "rec")
+        parse_recording("\n".join([recording_line()] * 3), "rec")
 
 
 def test_messages_are_sanitized_and_truncated() -> None:
-    (report,) = read_recording(
+    (report,) = parse_recording(
         recording_line(messages={WEB_MONITOR.url: "a\x1b[2J\n" + "x" * 1000}), "rec"
     )
     message = report.messages[WEB_MONITOR.url]
@@ -150,7 +150,7 @@ def test_messages_are_sanitized_and_truncated() -> None:
 )
 def test_any_text_reads_or_is_refused(text: str) -> None:
     with contextlib.suppress(ConfigError):
-        assert all(isinstance(report, RecordedReport) for report in read_recording(text, "any"))
+        assert all(isinstance(report, RecordedReport) for report in parse_recording(text, "any"))
 
 
 def test_report_survives_recording_round_trip() -> None:
@@ -163,15 +163,15 @@ def test_report_survives_recording_round_trip() -> None:
         reasons=decode_reasons({1: "connection refused – „oh“"}),
         complete=False,
     )
-    report_line = write_report(report, since_mono=100.0)
+    report_line = format_report_line(report, since_mono=100.0)
     assert "\n" not in report_line
-    (recorded_report,) = read_recording(report_line, "rec")
+    (recorded_report,) = parse_recording(report_line, "rec")
     assert (recorded_report.at_s, recorded_report.agent, recorded_report.complete) == (
         3.25,
         "fra-1",
         False,
     )
-    assert recorded_report.in_monitor_order(report.monitors) == (report.votes, report.reasons)
+    assert recorded_report.votes_and_reasons_for(report.monitors) == (report.votes, report.reasons)
 
 
 def test_monitors_of_one_url_that_disagree_are_written_as_unknown() -> None:
@@ -179,5 +179,5 @@ def test_monitors_of_one_url_that_disagree_are_written_as_unknown() -> None:
     monitors = MonitorList((WEB_MONITOR, vhost_monitor))
     for votes, expected_vote in (([UP, UP], UP), ([UP, DOWN], UNKNOWN)):
         report = Report("a", monitors, bytes(votes), arrived_mono=0.0, arrived_wall=0.0)
-        (recorded_report,) = read_recording(write_report(report, since_mono=0.0), "rec")
+        (recorded_report,) = parse_recording(format_report_line(report, since_mono=0.0), "rec")
         assert recorded_report.votes == {WEB_MONITOR.url: expected_vote}

@@ -78,7 +78,7 @@ async def test_changed_monitor_list_redelivers_latest_reports_with_their_age(
         reports.clear()
         monitors.set(MonitorList((MAIL_MONITOR,)))
         await trio.sleep(1)
-        assert {(r.agent, r.votes, r.age_s, r.seen_mono) for r in reports} == {
+        assert {(r.agent, r.votes, r.age_s, r.produced_mono) for r in reports} == {
             ("a", bytes([DOWN]), 9.0, 1.0),
             ("b", bytes([UP]), 8.0, 2.0),
         }

@@ -74,14 +74,14 @@ class Process:
     ) -> None:
         self.returncode: int | None = None
         self.status_socket, child_socket = socket.socketpair()
-        cwd_and_namespaces = [str(directory or Path.cwd()), netns.namespaces]
+        cwd_and_namespaces = [str(directory or Path.cwd()), netns.namespace_paths]
         request = json.dumps([program, argv, preset, cwd_and_namespaces, dict(environ)]).encode()
         assert len(request) < REQUEST_BYTES_MAX
         files = [child_socket, stdout or stderr, stderr, *([stdin] if stdin else [])]
         with child_socket:
             preloads = OCTODNS_PRELOADS if program == "octodns-worker" else PRELOADED_MODULES
             socket.send_fds(
-                _fork_server_socket(preloads), [request], [file.fileno() for file in files]
+                _ensure_fork_server(preloads), [request], [file.fileno() for file in files]
             )
         self.pid = self._receive_int()
 
@@ -141,12 +141,12 @@ def run_dnslbctl(socket: Path, *argv: str) -> subprocess.CompletedProcess[str]:
 
 def preload() -> None:
     """Start preloading what most tests need."""
-    _fork_server_socket(PRELOADED_MODULES)
-    _fork_server_socket(OCTODNS_PRELOADS)
+    _ensure_fork_server(PRELOADED_MODULES)
+    _ensure_fork_server(OCTODNS_PRELOADS)
 
 
 @functools.cache
-def _fork_server_socket(preloads: tuple[str, ...]) -> socket.socket:
+def _ensure_fork_server(preloads: tuple[str, ...]) -> socket.socket:
     """Start the fork server, which exits when this process has closed its socket."""
     parent_end, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     command = [sys.executable, "-m", "tests.system.daemons", str(child_end.fileno()), *preloads]

@@ -22,13 +22,13 @@ import trio
 
 from dnslb.model.names import marker_name
 from dnslb.providers.autodns import rate_limit
-from tests.doubles.autodns.server import CONTEXT, PASSWORD, USER, AutoDns
+from tests.doubles.autodns.server import ACCOUNT_CONTEXT, PASSWORD, USER, FakeAutoDns
 from tests.doubles.autodns.zones import record
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.network import HOST_NETNS, NetNamespace
 from tests.system.servers.named import (
     ADMIN_KEY,
-    KEY,
+    DNSLB_TSIG_KEY,
     UPDATE_POLICY,
     Named,
     NamedZone,
@@ -76,7 +76,7 @@ class BindSetup:
         netns: NetNamespace = HOST_NETNS,
         members: Iterable[str] = (),
     ) -> None:
-        keys_by_member = {name: replace(KEY, name=f"{name}-key") for name in members}
+        keys_by_member = {name: replace(DNSLB_TSIG_KEY, name=f"{name}-key") for name in members}
         named_options: dict[str, object] = {}
         if keys_by_member:
             all_keys = (*keys_by_member.values(), ADMIN_KEY)
@@ -87,7 +87,7 @@ class BindSetup:
             NamedZone(ZONE, FOREIGN_RECORDS, options), place=netns, **named_options
         )
         self.key_file = directory / ("{member}.key" if keys_by_member else "tsig.key")
-        for name, key in (keys_by_member or {"tsig": KEY}).items():
+        for name, key in (keys_by_member or {"tsig": DNSLB_TSIG_KEY}).items():
             key_path = directory / f"{name}.key"
             secret = base64.b64encode(key.secret).decode()
             key_path.write_text(
@@ -146,7 +146,7 @@ class AutoDnsSetup:
     """A zone at the AutoDNS double. The caller closes it."""
 
     def __init__(self) -> None:
-        self.api = AutoDns()
+        self.api = FakeAutoDns()
         self.api.is_in_real_time = True
         self.api.zones.add(
             ZONE,
@@ -166,7 +166,7 @@ class AutoDnsSetup:
         self.toml = (
             'provider = "autodns"\nowner-id = "tests"\n'
             f'autodns-username = "{USER}"\nautodns-password = "env:DNSLB_TEST_PASSWORD"\n'
-            f'autodns-context = {CONTEXT}\nautodns-url = "{self.api.url}"\n'
+            f'autodns-context = {ACCOUNT_CONTEXT}\nautodns-url = "{self.api.url}"\n'
         )
 
     async def _run(self) -> None:
@@ -187,7 +187,10 @@ class AutoDnsSetup:
 
     def _replace(self, name: str, rtype: str, *records: dict[str, Any]) -> None:
         other_records = [r for r in self._records if (r["name"], r["type"]) != (name, rtype)]
-        self.api.zones.by_key[ZONE, NAME_SERVER]["resourceRecords"] = [*other_records, *records]
+        self.api.zones.zones_by_key[ZONE, NAME_SERVER]["resourceRecords"] = [
+            *other_records,
+            *records,
+        ]
 
     def markers(self) -> list[str]:
         return sorted(r["value"] for r in self._records if r["name"] == "_dnslb")
@@ -225,7 +228,7 @@ class AutoDnsSetup:
 @pytest.fixture
 def no_rate_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """Remove this process's rate limit, for tests that do not concern timing."""
-    monkeypatch.setattr(AutoDns, "starts_with_limiter", False)
+    monkeypatch.setattr(FakeAutoDns, "starts_with_limiter", False)
     monkeypatch.setattr(rate_limit, "CALLS_PER_S_WITH_DAEMON", 1000.0)
 
 

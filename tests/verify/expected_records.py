@@ -8,7 +8,7 @@ from dnslb.model.dns.records import RRsetKey
 from tests.verify.harness import NEW_IPS, ZONE
 
 
-class FakeRecords:
+class FakePublishedRecords:
     """The expected records. ``mismatched_zones`` are the zones that may have changed."""
 
     def __init__(self, *names: str) -> None:

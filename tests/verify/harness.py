@@ -20,7 +20,7 @@ from dnslb.verify.dns_query import (
 )
 from dnslb.verify.propagation import PropagationWatcher
 from dnslb.verify.servers import ServerFinder, ZoneServers
-from tests.verify.responses import response
+from tests.verify.responses import make_response
 
 ZONE = "example.org"
 NS1, NS2, NS3 = (NameServer(f"192.0.2.{i}", 53, f"ns{i}.example.org") for i in (1, 2, 3))
@@ -53,7 +53,7 @@ class FakeNameServers(DnsQueryClient):
         self.serial_by_server: dict[NameServer, int] = {}
         self.fails_all_queries = True
 
-    def serve(
+    def set_records(
         self, values: tuple[str, ...], *keys: RRsetKey, servers: tuple[NameServer, ...] = ()
     ) -> None:
         for server in servers or tuple(self.records_by_server):
@@ -69,7 +69,7 @@ class FakeNameServers(DnsQueryClient):
         if server not in self.serial_by_server:
             return NO_RESPONSE
         soa = f"{ZONE}. 60 IN SOA ns1 hostmaster {self.serial_by_server[server]} 1 1 1 1"
-        return response(asked, soa)
+        return make_response(asked, soa)
 
     async def query(self, server: NameServer, asked: Question, limit_s: float) -> Answer:
         self.query_counts[server] += 1

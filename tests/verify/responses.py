@@ -9,7 +9,7 @@ from dnslb.net.dns.wire import DnsRequest, DnsResponse, encode_query, parse_resp
 from dnslb.verify.dns_query import Question
 
 
-def response(
+def make_response(
     dns_question: Question, *records: str, rcode: str = "NOERROR", has_aa_flag: bool = True
 ) -> DnsResponse:
     """Build the response of a server with these records."""

@@ -21,7 +21,7 @@ class ScriptedServer:
     def __init__(
         self, by_udp: Responder, by_tcp: Responder | None = None, hangs_on_tcp: bool = False
     ) -> None:
-        self._by_udp, self._by_tcp, self._hangs_on_tcp = by_udp, by_tcp, hangs_on_tcp
+        self._udp_responder, self._tcp_responder, self._hangs_on_tcp = by_udp, by_tcp, hangs_on_tcp
         self.source_ports: list[int] = []
         self.query_ids: list[int] = []
         self.peak_concurrency = 0
@@ -47,7 +47,7 @@ class ScriptedServer:
                 query_bytes, client_addr = await self._udp_socket.recvfrom(65_535)
                 self.source_ports.append(client_addr[1])
                 self.query_ids.append(int.from_bytes(query_bytes[:2], "big"))
-                for reply in self._by_udp(query_bytes):
+                for reply in self._udp_responder(query_bytes):
                     await self._udp_socket.sendto(reply, client_addr)
 
     async def _serve_tcp(self, stream: trio.SocketStream) -> None:
@@ -55,7 +55,7 @@ class ScriptedServer:
             query_bytes = await stream.receive_some(65_535)
             if self._hangs_on_tcp:
                 await trio.sleep_forever()
-            for reply in (self._by_tcp or self._by_udp)(bytes(query_bytes[2:])):
+            for reply in (self._tcp_responder or self._udp_responder)(bytes(query_bytes[2:])):
                 await stream.send_all(len(reply).to_bytes(2, "big") + reply)
 
 

@@ -18,9 +18,9 @@ from dnslb.verify.delegation import (
 )
 from dnslb.verify.dns_query import NameServer, Question
 from tests.providers.alert_recorder import AlertRecorder
-from tests.verify.expected_records import FakeRecords
+from tests.verify.expected_records import FakePublishedRecords
 from tests.verify.harness import NEW_IPS, OLD, ZONE, key
-from tests.verify.responses import response
+from tests.verify.responses import make_response
 
 OWN_SERVER = NameServer("10.0.0.1", name="ns1.example.org")
 NOW_WALL = 1_767_225_600
@@ -47,7 +47,7 @@ class FakeDelegation:
         self.servers = (OWN_SERVER,)
         self.queried_ips: list[str] = []
         self.alerts = AlertRecorder()
-        self.records = FakeRecords(key().name)
+        self.records = FakePublishedRecords(key().name)
 
     async def find_servers(self, zone: str) -> tuple[NameServer, ...]:
         await trio.lowlevel.checkpoint()
@@ -57,7 +57,7 @@ class FakeDelegation:
         await trio.lowlevel.checkpoint()
         return ("a.org-servers.test",) if zone == "org" else ()
 
-    async def addresses(self, host: str) -> tuple[str, ...]:
+    async def look_up_addresses(self, host: str) -> tuple[str, ...]:
         await trio.lowlevel.checkpoint()
         if host == key().name:
             return self.resolved_ips
@@ -67,10 +67,12 @@ class FakeDelegation:
         await trio.lowlevel.checkpoint()
         self.queried_ips.append(address)
         if address == "10.0.0.8":
-            return response(question, *self.parent_records)
+            return make_response(question, *self.parent_records)
         if address == OWN_SERVER.address:
-            return response(question, *self.soa_records)
-        return response(question, *(f"{key().name}. 60 IN A {value}" for value in self.foreign_ips))
+            return make_response(question, *self.soa_records)
+        return make_response(
+            question, *(f"{key().name}. 60 IN A {value}" for value in self.foreign_ips)
+        )
 
 
 @pytest.fixture
@@ -83,7 +85,7 @@ def fake_delegation(nursery: trio.Nursery) -> FakeDelegation:
         FakeClock(),
         query=delegation.query,
         name_servers=delegation.name_servers,
-        look_up_addresses=delegation.addresses,
+        look_up_addresses=delegation.look_up_addresses,
     )
     nursery.start_soon(checker.run)
     return delegation

@@ -16,7 +16,7 @@ import trio
 from dnslb.providers.bind.primary_server import TsigKey
 from dnslb.verify import dns_query
 from dnslb.verify.dns_query import (
-    SERVER_SOCKETS_MAX,
+    SOCKETS_PER_SERVER_MAX,
     Answer,
     DnsQueryClient,
     NameServer,
@@ -24,10 +24,10 @@ from dnslb.verify.dns_query import (
     Question,
     Records,
 )
-from tests.system.servers.named import dns_key
+from tests.system.servers.named import to_dnspython_key
 from tests.verify.scripted_server import ScriptedServer, valid_reply
 
-RECORDS = Records(("192.0.2.1",), 60)
+EXPECTED_ANSWER = Records(("192.0.2.1",), 60)
 
 
 async def query_www(server: NameServer, limit_s: float = 5.0) -> Answer:
@@ -52,7 +52,7 @@ def reply_without_qr_flag(query_bytes: bytes) -> bytes:
 
 async def test_query_returns_records(nursery: trio.Nursery) -> None:
     server = await ScriptedServer(lambda query_bytes: [valid_reply(query_bytes)]).start(nursery)
-    assert await query_www(server) == RECORDS
+    assert await query_www(server) == EXPECTED_ANSWER
 
 
 async def test_responses_that_do_not_match_query_are_ignored(nursery: trio.Nursery) -> None:
@@ -67,23 +67,23 @@ async def test_responses_that_do_not_match_query_are_ignored(nursery: trio.Nurse
     server = await ScriptedServer(
         lambda query_bytes: [*(f(query_bytes) for f in forgeries), valid_reply(query_bytes)]
     ).start(nursery)
-    assert await query_www(server) == RECORDS
+    assert await query_www(server) == EXPECTED_ANSWER
 
 
-KEY = TsigKey("a-key", "hmac-sha256", b"a secret")
-OTHER_KEY = TsigKey("a-key", "hmac-sha256", b"another secret")
+TSIG_KEY = TsigKey("a-key", "hmac-sha256", b"a secret")
+WRONG_TSIG_KEY = TsigKey("a-key", "hmac-sha256", b"another secret")
 
 
-def signed_reply(query_bytes: bytes, key: TsigKey = KEY, rcode: int = 0) -> bytes:
+def signed_reply(query_bytes: bytes, key: TsigKey = TSIG_KEY, rcode: int = 0) -> bytes:
     """Build a response that is signed with ``key``, and has additional records."""
-    query = dns.message.from_wire(query_bytes, keyring=dns_key(KEY))
+    query = dns.message.from_wire(query_bytes, keyring=to_dnspython_key(TSIG_KEY))
     message = dns.message.make_response(query, our_payload=1232)
     message.flags |= dns.flags.AA
     message.set_rcode(dns.rcode.Rcode(rcode))
     message.answer = [dns.rrset.from_text(query.question[0].name, 60, "IN", "A", "192.0.2.1")]
     message.authority = [dns.rrset.from_text("example.org.", 60, "IN", "NS", "ns.example.org.")]
     message.additional = [dns.rrset.from_text("ns.example.org.", 60, "IN", "A", "192.0.2.2")]
-    message.use_tsig(dns_key(key))
+    message.use_tsig(to_dnspython_key(key))
     reply = message.to_wire()
     assert reply is not None
     return reply
@@ -95,17 +95,17 @@ async def test_signed_response_is_accepted_only_with_valid_signature(nursery: tr
 
     async def query_with(make_reply: Callable[[bytes], bytes]) -> Answer:
         server = await ScriptedServer(lambda query_bytes: [make_reply(query_bytes)]).start(nursery)
-        server = server._replace(has_key=True)
-        return await DnsQueryClient(lambda: KEY.signer).query(
+        server = server._replace(owns_key=True)
+        return await DnsQueryClient(lambda: TSIG_KEY.signer).query(
             server, Question("www.example.org", "A"), 0.5
         )
 
-    assert await query_with(signed_reply) == RECORDS
+    assert await query_with(signed_reply) == EXPECTED_ANSWER
     # The upper bits of this one stand behind the answer section.
     assert await query_with(partial(signed_reply, rcode=dns.rcode.BADVERS)) == QueryFailure(
         "returns BADVERS"
     )
-    for forgery in (tampered_reply, partial(signed_reply, key=OTHER_KEY)):
+    for forgery in (tampered_reply, partial(signed_reply, key=WRONG_TSIG_KEY)):
         assert isinstance(await query_with(forgery), QueryFailure)
 
 
@@ -123,7 +123,7 @@ async def test_truncated_response_is_retried_over_tcp(nursery: trio.Nursery) -> 
         lambda query_bytes: [valid_reply(query_bytes, "QR AA TC", "")],
         lambda query_bytes: [valid_reply(query_bytes)],
     )
-    assert await query_www(await fake_server.start(nursery)) == RECORDS
+    assert await query_www(await fake_server.start(nursery)) == EXPECTED_ANSWER
 
 
 async def test_mismatched_tcp_response_is_rejected(nursery: trio.Nursery) -> None:
@@ -199,14 +199,14 @@ async def test_concurrent_queries_per_server_are_limited(nursery: trio.Nursery) 
         patch.setattr(dns_query, "_exchange", slow_exchange)
         async with trio.open_nursery() as query_nursery:
             for port in (53, 54):
-                for _ in range(2 * SERVER_SOCKETS_MAX):
+                for _ in range(2 * SOCKETS_PER_SERVER_MAX):
                     question = Question("www.example.org", "A")
                     query_nursery.start_soon(
                         client.query, NameServer("192.0.2.1", port), question, 60.0
                     )
             await trio.testing.wait_all_tasks_blocked()
             release_event.set()
-    assert peak_count == 2 * SERVER_SOCKETS_MAX
+    assert peak_count == 2 * SOCKETS_PER_SERVER_MAX
 
 
 def test_server_is_formatted_with_name_address_and_non_default_port() -> None:

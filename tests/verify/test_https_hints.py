@@ -11,15 +11,15 @@ from dnslb.net.dns.wire import DnsResponse
 from dnslb.verify.dns_query import NameServer, QueryFailure, Question
 from dnslb.verify.https_hints import STALE_HINT_KIND, HttpsHintChecker, hinted_ips
 from tests.providers.alert_recorder import AlertRecorder
-from tests.verify.expected_records import FakeRecords
+from tests.verify.expected_records import FakePublishedRecords
 from tests.verify.harness import ZONE, key
-from tests.verify.responses import response
+from tests.verify.responses import make_response
 
 WWW = key().name
 HTTPS_RDATA = "1 . alpn=h2 port=443 ipv4hint=192.0.2.1,192.0.2.2 ipv6hint=2001:db8::1"
 
 
-class HintedRecords(FakeRecords):
+class FakeHttpsHintRecords(FakePublishedRecords):
     https_rdata = HTTPS_RDATA
 
     def __init__(self) -> None:
@@ -40,7 +40,7 @@ class HintedRecords(FakeRecords):
         await trio.lowlevel.checkpoint()
         if server.address == "10.0.0.1":
             return QueryFailure("does not respond")
-        return response(
+        return make_response(
             question, *([f"{WWW}. 60 IN HTTPS {self.https_rdata}"] if self.https_rdata else [])
         )
 
@@ -48,7 +48,7 @@ class HintedRecords(FakeRecords):
 async def test_down_address_in_https_hint_alerts_until_recovered_or_removed(
     nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    records, alerts = HintedRecords(), AlertRecorder()
+    records, alerts = FakeHttpsHintRecords(), AlertRecorder()
     checker = HttpsHintChecker(records.find, records, records, alerts)  # type: ignore[arg-type]
     nursery.start_soon(checker.run)
     await trio.sleep(30)

@@ -25,13 +25,13 @@ def no_grace_period(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(propagation, "REPORT_AFTER_S", 0.0)
 
 
-async def no_addresses(host: str) -> tuple[str, ...]:
+async def resolve_no_addresses(host: str) -> tuple[str, ...]:
     """The system's resolver has never heard of the host."""
     await trio.lowlevel.checkpoint()
     return ()
 
 
-def finder_for(*servers: Named) -> ServerFinder:
+def make_server_finder(*servers: Named) -> ServerFinder:
     return ServerFinder(
         DnsQueryClient(), configured_servers=tuple(server.address for server in servers)
     )
@@ -41,7 +41,7 @@ def server_label(server: Named) -> str:
     return f"127.0.0.1:{server.port}"
 
 
-def publish(server: Named, *addresses: str, name: str = WWW) -> None:
+def publish_addresses(server: Named, *addresses: str, name: str = WWW) -> None:
     """Publish these addresses at the server externally."""
 
     def replace_addresses(update: dns.update.UpdateMessage) -> None:
@@ -64,10 +64,10 @@ async def test_a_secondary_lags_until_it_transfers(
 ) -> None:
     primary = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults=ALLOW_TRANSFER)
     replica = start_secondary(start_named, primary)
-    verifier = LiveVerifier(nursery, finder_for(primary, replica))
+    verifier = LiveVerifier(nursery, make_server_finder(primary, replica))
     verifier.expect("192.0.2.1")
     await verifier.wait_until(lambda: verifier.verified_keys == [WWW_KEY])
-    publish(primary, "192.0.2.2")
+    publish_addresses(primary, "192.0.2.2")
     verifier.expect("192.0.2.2")
     await verifier.wait_until(lambda: server_label(replica) in verifier.lag_message_by_server)
     assert verifier.lag_message_by_server == {
@@ -86,7 +86,7 @@ async def test_server_that_is_down_or_refuses_yields_no_records(
     down_server = start_secondary(start_named, primary)
     down_server.stop()
     other_server = start_named(NamedZone("example.net"))
-    verifier = LiveVerifier(nursery, finder_for(primary, down_server, other_server))
+    verifier = LiveVerifier(nursery, make_server_finder(primary, down_server, other_server))
     verifier.expect("192.0.2.1")
     await verifier.wait_until(lambda: len(verifier.lag_message_by_server) == 2)
     assert verifier.lag_message_by_server == {
@@ -112,7 +112,7 @@ async def test_name_servers_and_addresses_are_discovered_from_primary(
     finder = ServerFinder(
         DnsQueryClient(),
         get_primary=lambda: primary.address,
-        look_up_addresses=no_addresses,
+        look_up_addresses=resolve_no_addresses,
         port=primary.port,
     )
     verifier = LiveVerifier(nursery, finder)
@@ -131,8 +131,8 @@ async def test_zone_without_known_name_servers_is_unverified(
     finder = ServerFinder(
         DnsQueryClient(),
         get_primary=lambda: primary.address,
-        look_up_addresses=no_addresses,
-        name_servers=no_addresses,
+        look_up_addresses=resolve_no_addresses,
+        name_servers=resolve_no_addresses,
     )
     verifier = LiveVerifier(nursery, finder)
     verifier.expect("192.0.2.1")
@@ -146,7 +146,7 @@ async def test_delegated_name_gets_no_authoritative_response(
     nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
     primary = start_named(NamedZone(ZONE, "sub NS ns1\n"))
-    verifier = LiveVerifier(nursery, finder_for(primary))
+    verifier = LiveVerifier(nursery, make_server_finder(primary))
     verifier.expect("192.0.2.1", name="www.sub.example.org")
     await verifier.wait_until(lambda: bool(verifier.lag_message_by_server))
     assert "non-authoritative" in verifier.lag_message_by_server[server_label(primary)]
@@ -157,7 +157,7 @@ async def test_response_too_long_for_udp_is_fetched_by_tcp(
 ) -> None:
     addresses = tuple(f"192.0.2.{i}" for i in range(1, 101))
     primary = start_named(NamedZone(ZONE, "".join(f"www A {address}\n" for address in addresses)))
-    verifier = LiveVerifier(nursery, finder_for(primary))
+    verifier = LiveVerifier(nursery, make_server_finder(primary))
     verifier.expect(*addresses)
     await verifier.wait_until(lambda: verifier.verified_keys == [WWW_KEY])
 
@@ -169,10 +169,10 @@ async def test_removed_name_counts_as_absent_despite_wildcard(
         NamedZone(ZONE, "www A 192.0.2.1\n* A 192.0.2.99\n"), zone_defaults=ALLOW_TRANSFER
     )
     replica = start_secondary(start_named, primary)
-    verifier = LiveVerifier(nursery, finder_for(primary, replica))
+    verifier = LiveVerifier(nursery, make_server_finder(primary, replica))
     verifier.expect("192.0.2.1")
     await verifier.wait_until(lambda: verifier.verified_keys == [WWW_KEY])
-    publish(primary)
+    publish_addresses(primary)
     verifier.expect()
     await verifier.wait_until(
         lambda: list(verifier.lag_message_by_server) == [server_label(replica)]

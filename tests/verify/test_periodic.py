@@ -8,22 +8,27 @@ from trio.testing import MockClock
 
 from dnslb.model.dns.records import RRsetKey
 from dnslb.net.clock import FakeClock
-from dnslb.verify.periodic import NAME_S_MIN, QUICK_SCAN_PERIOD_S, SCAN_PERIOD_S, PeriodicChecker
-from tests.verify.expected_records import FakeRecords
+from dnslb.verify.periodic import (
+    QUERY_INTERVAL_S_MIN,
+    QUICK_SCAN_PERIOD_S,
+    SCAN_PERIOD_S,
+    PeriodicChecker,
+)
+from tests.verify.expected_records import FakePublishedRecords
 from tests.verify.harness import NEW_IPS, NO_RESPONSE, NS1, NS2, OLD, ZONE, VerifierHarness, key
 
 WWW = key().name
 
 
 @pytest.fixture
-def fake_records() -> FakeRecords:
-    return FakeRecords(WWW)
+def fake_records() -> FakePublishedRecords:
+    return FakePublishedRecords(WWW)
 
 
 @pytest.fixture
-def verifier_harness(nursery: trio.Nursery, fake_records: FakeRecords) -> VerifierHarness:
+def verifier_harness(nursery: trio.Nursery, fake_records: FakePublishedRecords) -> VerifierHarness:
     harness = VerifierHarness(NS1, NS2)
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     nursery.start_soon(harness.watch.run, harness.record_report)
     nursery.start_soon(
         PeriodicChecker(harness.watch, harness.servers, fake_records, FakeClock()).run
@@ -40,10 +45,10 @@ async def test_correct_record_costs_one_query_per_round_and_no_report(
 
 
 async def test_a_server_that_lost_a_record_lags_until_it_has_it(
-    verifier_harness: VerifierHarness, fake_records: FakeRecords, autojump_clock: MockClock
+    verifier_harness: VerifierHarness, fake_records: FakePublishedRecords, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(SCAN_PERIOD_S + 1)
-    verifier_harness.servers.serve(OLD, servers=(NS2,))
+    verifier_harness.servers.set_records(OLD, servers=(NS2,))
     await trio.sleep(SCAN_PERIOD_S + 5)
     assert [(lag.server, lag.overdue) for lag in verifier_harness.lagging_servers] == [
         (str(NS2), False)
@@ -51,7 +56,7 @@ async def test_a_server_that_lost_a_record_lags_until_it_has_it(
     assert fake_records.mismatched_zones == [ZONE]
     await trio.sleep(verifier_harness.watch.timeout_s + 10)
     assert verifier_harness.lagging_servers[0].overdue
-    verifier_harness.servers.serve(NEW_IPS, servers=(NS2,))
+    verifier_harness.servers.set_records(NEW_IPS, servers=(NS2,))
     await trio.sleep(15)
     assert verifier_harness.lagging_servers == ()
     report_count = len(verifier_harness.reports)
@@ -60,11 +65,11 @@ async def test_a_server_that_lost_a_record_lags_until_it_has_it(
 
 
 async def test_unresponsive_primary_is_reported(
-    nursery: trio.Nursery, fake_records: FakeRecords, autojump_clock: MockClock
+    nursery: trio.Nursery, fake_records: FakePublishedRecords, autojump_clock: MockClock
 ) -> None:
-    primary = NS1._replace(has_key=True)
+    primary = NS1._replace(owns_key=True)
     harness = VerifierHarness(primary)
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     nursery.start_soon(harness.watch.run, harness.record_report)
     nursery.start_soon(
         PeriodicChecker(harness.watch, harness.servers, fake_records, FakeClock()).run
@@ -77,13 +82,13 @@ async def test_unresponsive_primary_is_reported(
 
 
 async def test_external_change_is_detected_within_seconds(
-    nursery: trio.Nursery, fake_records: FakeRecords, autojump_clock: MockClock
+    nursery: trio.Nursery, fake_records: FakePublishedRecords, autojump_clock: MockClock
 ) -> None:
     """This matters if the provider cannot be polled that often. A lagging server causes
     few reads.
     """
     harness = VerifierHarness(NS1, NS2)
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     checker = PeriodicChecker(
         harness.watch, harness.servers, fake_records, FakeClock(), is_quick=True
     )
@@ -91,7 +96,7 @@ async def test_external_change_is_detected_within_seconds(
     nursery.start_soon(checker.run)
     await trio.sleep(600)
     assert fake_records.mismatched_zones == []
-    harness.servers.serve(())
+    harness.servers.set_records(())
     await trio.sleep(QUICK_SCAN_PERIOD_S + 1)
     assert fake_records.mismatched_zones == [ZONE]
     await trio.sleep(3600)
@@ -112,11 +117,11 @@ async def test_single_lost_response_is_not_reported(
 @pytest.mark.parametrize("scenario", ["changes", "is not known", "is written anew"])
 async def test_record_that_is_no_longer_desired_is_not_reported_missing(
     verifier_harness: VerifierHarness,
-    fake_records: FakeRecords,
+    fake_records: FakePublishedRecords,
     autojump_clock: MockClock,
     scenario: str,
 ) -> None:
-    verifier_harness.servers.serve(OLD)
+    verifier_harness.servers.set_records(OLD)
     await trio.sleep(SCAN_PERIOD_S + 5)
     assert len(verifier_harness.lagging_servers) == 2
     if scenario == "changes":
@@ -133,9 +138,9 @@ async def test_record_that_is_no_longer_desired_is_not_reported_missing(
 async def test_detected_lag_survives_other_updates_of_the_zone(
     verifier_harness: VerifierHarness, autojump_clock: MockClock
 ) -> None:
-    verifier_harness.servers.serve(OLD)
+    verifier_harness.servers.set_records(OLD)
     await trio.sleep(SCAN_PERIOD_S + 5)
-    verifier_harness.servers.serve(NEW_IPS, key("new"))
+    verifier_harness.servers.set_records(NEW_IPS, key("new"))
     verifier_harness.expect(key("new"))
     await trio.sleep(1)
     assert verifier_harness.verified_keys == [key("new")]
@@ -148,33 +153,36 @@ async def test_detected_lag_survives_other_updates_of_the_zone(
 
 
 async def test_query_rate_is_limited_for_many_names(
-    verifier_harness: VerifierHarness, fake_records: FakeRecords, autojump_clock: MockClock
+    verifier_harness: VerifierHarness, fake_records: FakePublishedRecords, autojump_clock: MockClock
 ) -> None:
     names = [f"n{i}.{ZONE}" for i in range(1000)]
-    fake_records.rrsets_by_name = FakeRecords(*names).rrsets_by_name
-    verifier_harness.servers.serve(NEW_IPS, *(RRsetKey(name, "A") for name in names))
+    fake_records.rrsets_by_name = FakePublishedRecords(*names).rrsets_by_name
+    verifier_harness.servers.set_records(NEW_IPS, *(RRsetKey(name, "A") for name in names))
     await trio.sleep(SCAN_PERIOD_S + 1)  # it may have begun with one name
     query_count = verifier_harness.servers.query_counts[NS1]
     await trio.sleep(100)
-    assert abs(verifier_harness.servers.query_counts[NS1] - query_count - 100 / NAME_S_MIN) <= 2
+    assert (
+        abs(verifier_harness.servers.query_counts[NS1] - query_count - 100 / QUERY_INTERVAL_S_MIN)
+        <= 2
+    )
     assert verifier_harness.reports == []
 
 
 @pytest.mark.parametrize("rtype", ["A", "AAAA"])
 async def test_restored_address_is_noticed_within_20_s_among_many_names(
     verifier_harness: VerifierHarness,
-    fake_records: FakeRecords,
+    fake_records: FakePublishedRecords,
     autojump_clock: MockClock,
     rtype: str,
 ) -> None:
     names = [*(f"n{i}.{ZONE}" for i in range(1000)), WWW]
-    fake_records.rrsets_by_name = FakeRecords(*names).rrsets_by_name
+    fake_records.rrsets_by_name = FakePublishedRecords(*names).rrsets_by_name
     fake_records.rrsets_by_name[WWW] = {key(): NEW_IPS, key(rtype="AAAA"): ()}
     fake_records.withdrawn_by_name = {WWW: {*OLD, "2001:db8::1"}}
-    verifier_harness.servers.serve(NEW_IPS, *(RRsetKey(name, "A") for name in names))
+    verifier_harness.servers.set_records(NEW_IPS, *(RRsetKey(name, "A") for name in names))
     await trio.sleep(41)
     assert fake_records.mismatched_zones == []
-    verifier_harness.servers.serve(
+    verifier_harness.servers.set_records(
         OLD + NEW_IPS if rtype == "A" else ("2001:db8::1",), key(rtype=rtype)
     )
     await trio.sleep(22)
@@ -182,17 +190,17 @@ async def test_restored_address_is_noticed_within_20_s_among_many_names(
     assert [rrset_key for rrset_key, _ in verifier_harness.reports[-1].served_ips] == [
         key(rtype=rtype)
     ]
-    verifier_harness.servers.serve(NEW_IPS if rtype == "A" else (), key(rtype=rtype))
+    verifier_harness.servers.set_records(NEW_IPS if rtype == "A" else (), key(rtype=rtype))
     await trio.sleep(5)
     assert verifier_harness.lagging_servers == ()
 
 
 async def test_check_for_a_restored_address_is_not_skipped_during_a_write(
-    verifier_harness: VerifierHarness, fake_records: FakeRecords, autojump_clock: MockClock
+    verifier_harness: VerifierHarness, fake_records: FakePublishedRecords, autojump_clock: MockClock
 ) -> None:
     fake_records.rrsets_by_name, fake_records.withdrawn_by_name = {}, {WWW: set(OLD)}
-    verifier_harness.servers.serve(OLD)
+    verifier_harness.servers.set_records(OLD)
     await trio.sleep(22)
-    fake_records.rrsets_by_name = FakeRecords(WWW).rrsets_by_name
+    fake_records.rrsets_by_name = FakePublishedRecords(WWW).rrsets_by_name
     await trio.sleep(2)
     assert fake_records.mismatched_zones == [ZONE]

@@ -14,12 +14,12 @@ async def test_change_served_by_all_servers_is_confirmed_immediately(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2, NS3)
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     expected_by_key = harness.expect()
     await trio.sleep(1)
     (report,) = harness.reports
     assert [confirmation.expected for confirmation in report.seen] == [expected_by_key[key()]]
-    assert report.seen[0].took_s == harness.report_times[0] < 0.01
+    assert report.seen[0].propagation_s == harness.report_times[0] < 0.01
     assert (report.lagging, report.unverified, report.unasked) == ((), None, ())
     assert harness.servers.query_counts == {NS1: 1, NS2: 1, NS3: 1}
 
@@ -28,8 +28,8 @@ async def test_one_lagging_server_prevents_confirmation(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2, NS3)
-    harness.servers.serve(NEW_IPS)
-    harness.servers.serve(OLD, servers=(NS2,))
+    harness.servers.set_records(NEW_IPS)
+    harness.servers.set_records(OLD, servers=(NS2,))
     harness.expect()
     await trio.sleep(30)
     assert harness.verified_keys == []
@@ -44,10 +44,10 @@ async def test_a_server_that_catches_up_is_noticed_within_two_seconds(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2)
-    harness.servers.serve(OLD)
+    harness.servers.set_records(OLD)
     harness.expect()
     await trio.sleep(30)
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     await trio.sleep(2.1)
     assert harness.verified_keys == [key()]
     assert harness.lagging_servers == ()
@@ -57,7 +57,7 @@ async def test_polling_starts_fast_after_change_and_backs_off(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.serve(OLD)
+    harness.servers.set_records(OLD)
     harness.expect()
     await trio.sleep(0.1)
     assert harness.servers.query_counts[NS1] >= 3
@@ -72,8 +72,8 @@ async def test_lagging_server_is_overdue_after_timeout_until_it_catches_up(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2, timeout_s=20)
-    harness.servers.serve(NEW_IPS, servers=(NS1,))
-    harness.servers.serve(OLD, servers=(NS2,))
+    harness.servers.set_records(NEW_IPS, servers=(NS1,))
+    harness.servers.set_records(OLD, servers=(NS2,))
     expected_by_key = harness.expect()
     await trio.sleep(19)
     assert [lag.overdue for lag in harness.lagging_servers] == [False]
@@ -82,7 +82,7 @@ async def test_lagging_server_is_overdue_after_timeout_until_it_catches_up(
     assert lag.overdue
     assert lag.since_wall == expected_by_key[key()].applied_wall
     assert len(harness.reports) == 2
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     await trio.sleep(11)
     assert harness.verified_keys == [key()]
     assert harness.lagging_servers == ()
@@ -93,10 +93,10 @@ async def test_brief_lag_is_not_reported(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.serve(OLD)
+    harness.servers.set_records(OLD)
     harness.expect()
     await trio.sleep(0.8)
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     await trio.sleep(5)
     assert harness.verified_keys == [key()]
     assert [report.lagging for report in harness.reports] == [()]
@@ -112,7 +112,7 @@ async def test_no_response_is_distinguished_from_stale_response(
     (lag,) = harness.lagging_servers
     assert (lag.silent, lag.sentence) == (True, NO_RESPONSE.sentence)
     del harness.servers.fixed_response_by_server[NS1]
-    harness.servers.serve(OLD)
+    harness.servers.set_records(OLD)
     await trio.sleep(5)
     (lag,) = harness.lagging_servers
     assert (lag.silent, lag.sentence) == (
@@ -156,15 +156,15 @@ async def test_newer_expected_rrset_replaces_older(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2)
-    harness.servers.serve(OLD)
+    harness.servers.set_records(OLD)
     harness.expect()
     await trio.sleep(10)
     new_values = ("192.0.2.103",)
-    harness.servers.serve(new_values, servers=(NS1,))
+    harness.servers.set_records(new_values, servers=(NS1,))
     expected_by_key = harness.expect(values=new_values)
     await trio.sleep(5)
     assert harness.verified_keys == []
-    harness.servers.serve(new_values)
+    harness.servers.set_records(new_values)
     await trio.sleep(5)
     assert [confirmation.expected for confirmation in harness.reports[-1].seen] == [
         expected_by_key[key()]
@@ -176,7 +176,7 @@ async def test_in_flight_response_for_older_change_does_not_confirm_newer(
 ) -> None:
     """The response has the same values, but its query was sent before they changed again."""
     harness = start_verifier(NS1)
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     harness.servers.delay_by_server_s[NS1] = 0.3
     harness.expect()
     await trio.sleep(0.1)
@@ -194,14 +194,14 @@ async def test_record_that_is_no_longer_expected_is_not_queried(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.serve(OLD)
+    harness.servers.set_records(OLD)
     harness.expect()
     await trio.sleep(5)
     harness.watch.expect_nowait(ZONE, {})
     query_count = harness.servers.query_counts[NS1]
     await trio.sleep(100)
     assert harness.servers.query_counts[NS1] == query_count
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     harness.expect()
     await trio.sleep(1)
     assert harness.verified_keys == [key()]
@@ -211,11 +211,11 @@ async def test_removal_is_confirmed_only_when_record_is_absent(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.serve(OLD)
+    harness.servers.set_records(OLD)
     harness.expect(values=())
     await trio.sleep(5)
     assert harness.verified_keys == []
-    harness.servers.serve(())
+    harness.servers.set_records(())
     await trio.sleep(5)
     assert harness.verified_keys == [key()]
 
@@ -224,12 +224,12 @@ async def test_wildcard_response_for_removed_name_confirms_removal(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.serve(OLD, key("a.b"))
-    harness.servers.serve(OLD, key("*"))
+    harness.servers.set_records(OLD, key("a.b"))
+    harness.servers.set_records(OLD, key("*"))
     harness.expect(key("a.b"), values=())
     await trio.sleep(1)
     assert harness.verified_keys == [key("a.b")]
-    harness.servers.serve(NEW_IPS, key("*"))
+    harness.servers.set_records(NEW_IPS, key("*"))
     harness.expect(key("a.b"), values=())
     await trio.sleep(5)
     assert harness.verified_keys == [key("a.b")]
@@ -243,13 +243,13 @@ async def test_lagging_server_gets_one_query_per_round_for_any_backlog(
 ) -> None:
     harness = start_verifier(NS1, NS2)
     keys = [key(f"n{i}") for i in range(500)]
-    harness.servers.serve(NEW_IPS, *keys, servers=(NS1,))
-    harness.servers.serve(OLD, *keys, servers=(NS2,))
+    harness.servers.set_records(NEW_IPS, *keys, servers=(NS1,))
+    harness.servers.set_records(OLD, *keys, servers=(NS2,))
     harness.expect(*keys)
     await trio.sleep(50)
     assert harness.servers.query_counts[NS1] == 500
     assert harness.servers.query_counts[NS2] < 50
-    harness.servers.serve(NEW_IPS, *keys, servers=(NS2,))
+    harness.servers.set_records(NEW_IPS, *keys, servers=(NS2,))
     await trio.sleep(5)
     assert sorted(harness.verified_keys) == sorted(keys)
     assert harness.servers.query_counts[NS2] < 600
@@ -261,7 +261,7 @@ async def test_records_that_predate_the_lease_are_verified_at_low_rate(
 ) -> None:
     harness = start_verifier(NS1)
     keys = [key(f"n{i}") for i in range(800)]
-    harness.servers.serve(NEW_IPS, *keys, key("new"))
+    harness.servers.set_records(NEW_IPS, *keys, key("new"))
     existing_by_key = harness.make_expectations(*keys, plan_id=None)
     harness.watch.expect_nowait(ZONE, existing_by_key)
     await trio.sleep(1)
@@ -280,14 +280,14 @@ async def test_records_that_predate_the_lease_are_not_queried_at_primary(
     """Later writes are verified there, and with several addresses it is unknown which one
     was read.
     """
-    primary, other_server = NS1._replace(has_key=True), NS3._replace(has_key=True)
+    primary, other_server = NS1._replace(owns_key=True), NS3._replace(owns_key=True)
     for servers, query_counts in (
         ((primary,), {}),
         ((primary, NS2), {NS2: 1}),
         ((primary, other_server), {primary: 1, other_server: 1}),
     ):
         harness = start_verifier(*servers)
-        harness.servers.serve(NEW_IPS)
+        harness.servers.set_records(NEW_IPS)
         harness.watch.expect_nowait(ZONE, harness.make_expectations(plan_id=None))
         await trio.sleep(1)
         assert harness.verified_keys == [key()]
@@ -303,7 +303,7 @@ async def test_large_batch_is_confirmed_incrementally(
 ) -> None:
     harness = start_verifier(NS1)
     keys = [key(f"n{i}") for i in range(1000)]
-    harness.servers.serve(NEW_IPS, *keys)
+    harness.servers.set_records(NEW_IPS, *keys)
     harness.servers.delay_by_server_s[NS1] = 0.1
     harness.expect(*keys)
     await trio.sleep(5)
@@ -318,8 +318,8 @@ async def test_name_that_never_gets_a_response_does_not_hide_the_others(
 ) -> None:
     harness = start_verifier(NS1)
     keys = [key(f"n{i}") for i in range(20)]
-    harness.servers.serve(NEW_IPS, *keys)
-    harness.servers.serve(OLD, keys[0])
+    harness.servers.set_records(NEW_IPS, *keys)
+    harness.servers.set_records(OLD, keys[0])
     harness.expect(*keys)
     await trio.sleep(5)
     assert sorted(harness.verified_keys) == sorted(keys[1:])
@@ -333,7 +333,7 @@ async def test_new_change_is_queried_immediately_on_overdue_server(
     stuck_keys = [key(f"n{i}") for i in range(12)]
     expected_by_key = harness.expect(*stuck_keys)
     await trio.sleep(200)
-    harness.servers.serve(NEW_IPS, key("new"))
+    harness.servers.set_records(NEW_IPS, key("new"))
     harness.watch.expect_nowait(ZONE, {**expected_by_key, **harness.make_expectations(key("new"))})
     await trio.sleep(0.01)
     assert harness.verified_keys == [key("new")]
@@ -347,7 +347,7 @@ async def test_new_lagging_change_is_polled_quickly_on_overdue_server(
     await trio.sleep(50)
     harness.watch.expect_nowait(ZONE, {**expected_by_key, **harness.make_expectations(key("new"))})
     await trio.sleep(0.1)
-    harness.servers.serve(NEW_IPS, key("new"))
+    harness.servers.set_records(NEW_IPS, key("new"))
     await trio.sleep(0.2)
     assert harness.verified_keys == [key("new")]
 
@@ -369,7 +369,7 @@ async def test_lagging_server_that_stops_responding_is_reported_as_unresponsive(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.serve(OLD, key("a"), key("b"))
+    harness.servers.set_records(OLD, key("a"), key("b"))
     harness.expect(key("a"), key("b"))
     await trio.sleep(5)
     harness.servers.fixed_response_by_server[NS1] = NO_RESPONSE
@@ -384,7 +384,7 @@ async def test_responding_secondary_determines_served_addresses(
 ) -> None:
     harness = start_verifier(NS1, NS2)
     harness.servers.fixed_response_by_server[NS1] = NO_RESPONSE
-    harness.servers.serve(OLD, servers=(NS2,))
+    harness.servers.set_records(OLD, servers=(NS2,))
     harness.expect()
     await trio.sleep(5)
     assert harness.reports[-1].served_ips == ((key(), OLD),)
@@ -396,18 +396,18 @@ async def test_server_that_never_catches_up_is_overdue_despite_new_changes(
 ) -> None:
     """A server that follows slowly is not overdue."""
     harness = start_verifier(NS1, NS2, timeout_s=20)
-    harness.servers.serve(OLD)
+    harness.servers.set_records(OLD)
     overdue_servers = set()
     old_values: tuple[str, ...] = OLD
     for i in range(20):
         new_values = (f"192.0.2.{110 + i}",)
-        harness.servers.serve(old_values, servers=(NS1,))
+        harness.servers.set_records(old_values, servers=(NS1,))
         harness.expect(values=new_values)
         await trio.sleep(12)
         overdue_servers |= {lag.server for lag in harness.lagging_servers if lag.overdue}
         old_values = new_values
     assert overdue_servers == {str(NS2)}
-    harness.servers.serve(old_values)
+    harness.servers.set_records(old_values)
     await trio.sleep(20)
     assert (harness.verified_keys, harness.lagging_servers) == ([key()], ())
 
@@ -416,7 +416,7 @@ async def test_outdated_addresses_stay_reported_when_their_records_change_again(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness, keys = start_verifier(NS1, timeout_s=20), [key(label) for label in "abc"]
-    harness.servers.serve(OLD, *keys)
+    harness.servers.set_records(OLD, *keys)
     harness.expect(*keys)
     await trio.sleep(30)
     harness.expect(*keys, values=("192.0.2.110",))
@@ -429,7 +429,7 @@ async def test_outdated_addresses_of_many_names_are_reported_when_the_server_is_
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness, keys = start_verifier(NS1, timeout_s=20), [key(f"n{i}") for i in range(700)]
-    harness.servers.serve(OLD, *keys)
+    harness.servers.set_records(OLD, *keys)
     harness.expect(*keys)
     await trio.sleep(23)
     assert dict(harness.reports[-1].served_ips) == dict.fromkeys(keys, OLD)
@@ -440,7 +440,7 @@ async def test_unresponsive_server_stays_overdue_despite_new_changes(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2, timeout_s=20)
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     harness.servers.fixed_response_by_server[NS2] = NO_RESPONSE
     first_expectation = harness.expect()[key()]
     await trio.sleep(25)
@@ -448,7 +448,7 @@ async def test_unresponsive_server_stays_overdue_despite_new_changes(
     report_count = len(harness.reports)
     for i in range(5):
         new_values = (f"192.0.2.{110 + i}",)
-        harness.servers.serve(new_values)
+        harness.servers.set_records(new_values)
         harness.expect(values=new_values)
         await trio.sleep(0.7)
     for report in harness.reports[report_count:]:

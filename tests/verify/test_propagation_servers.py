@@ -8,7 +8,7 @@ from trio.testing import MockClock
 
 from dnslb.model.dns.records import SerialComparison, VerificationReport
 from dnslb.verify.dns_query import QueryFailure
-from dnslb.verify.propagation import DETECTED_SERVER_TRIES, QUERY_TIMEOUTS_S, SERVERS_S_MAX
+from dnslb.verify.propagation import DETECTED_SERVER_TRIES, QUERY_TIMEOUTS_S, SERVER_CACHE_TTL_S
 from dnslb.verify.servers import ZoneServers
 from tests.verify.conftest import StartVerifier
 from tests.verify.harness import NEW_IPS, NO_RESPONSE, NO_ROUTE, NS1, NS2, OLD, ZONE, key
@@ -18,14 +18,14 @@ async def test_server_without_route_is_reported_and_skipped(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2)
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     harness.servers.fixed_response_by_server[NS2] = NO_ROUTE
     harness.expect()
     await trio.sleep(1)
     assert harness.verified_keys == [key()]
     assert harness.reports[-1].unasked == (f"{NS2} {NO_ROUTE.sentence}",)
     del harness.servers.fixed_response_by_server[NS2]
-    harness.servers.serve(OLD, servers=(NS2,))
+    harness.servers.set_records(OLD, servers=(NS2,))
     harness.servers.delay_by_server_s[NS2] = 0.2
     harness.expect()
     await trio.sleep(5)
@@ -42,7 +42,7 @@ async def test_server_without_route_is_retried_for_each_new_change(
     await trio.sleep(5)
     del harness.servers.fixed_response_by_server[NS2]
     harness.servers.delay_by_server_s[NS2] = 0.2
-    harness.servers.serve(NEW_IPS, key("new"), servers=(NS1,))
+    harness.servers.set_records(NEW_IPS, key("new"), servers=(NS1,))
     harness.watch.expect_nowait(ZONE, {**expected_by_key, **harness.make_expectations(key("new"))})
     await trio.sleep(5)
     assert harness.verified_keys == []
@@ -57,7 +57,7 @@ async def test_where_no_server_can_be_reached_nothing_is_published(
     await trio.sleep(30)
     assert harness.reports == [VerificationReport(ZONE, unverified=f"{NS1} {NO_ROUTE.sentence}")]
     del harness.servers.fixed_response_by_server[NS1]
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     await trio.sleep(5)
     assert harness.verified_keys == [key()]
     assert harness.reports[-1].unverified is None
@@ -67,7 +67,7 @@ async def test_failed_server_discovery_is_reported_and_retried(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     harness.finder.errors = ["ns9.example.org has no address"] * 3
     harness.expect()
     await trio.sleep(0.1)
@@ -83,9 +83,9 @@ async def test_servers_are_rediscovered_periodically(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2)
-    harness.servers.serve(NEW_IPS, servers=(NS1,))
+    harness.servers.set_records(NEW_IPS, servers=(NS1,))
     harness.expect()
-    await trio.sleep(SERVERS_S_MAX - 10)
+    await trio.sleep(SERVER_CACHE_TTL_S - 10)
     assert (harness.finder.lookup_count, harness.verified_keys) == (1, [])
     harness.finder.result = ZoneServers((NS1,), ("ns4.example.org has no address",))
     await trio.sleep(20)
@@ -99,12 +99,12 @@ async def test_known_servers_are_still_queried_while_discovery_fails(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.serve(OLD)
+    harness.servers.set_records(OLD)
     harness.expect()
-    await trio.sleep(SERVERS_S_MAX - 1)
+    await trio.sleep(SERVER_CACHE_TTL_S - 1)
     harness.finder.errors = ["the resolver is down"] * 9
     await trio.sleep(5)
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     await trio.sleep(12)
     assert (harness.verified_keys, harness.reports[-1].unverified) == ([key()], None)
 
@@ -113,7 +113,7 @@ async def test_expectation_set_before_start_is_verified(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1)
-    harness.servers.serve(NEW_IPS)
+    harness.servers.set_records(NEW_IPS)
     harness.expect()
     await trio.sleep(1)
     assert harness.verified_keys == [key()]
@@ -121,15 +121,15 @@ async def test_expectation_set_before_start_is_verified(
 
 # ------------------------------------------------------------- servers that were only guessed
 
-GUESSED_NS, OTHER_GUESSED_NS = NS1._replace(detected=True), NS2._replace(detected=True)
+DETECTED_NS, OTHER_DETECTED_NS = NS1._replace(detected=True), NS2._replace(detected=True)
 
 
 async def test_guessed_server_that_refuses_is_reported_as_not_serving(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    harness = start_verifier(GUESSED_NS, OTHER_GUESSED_NS)
-    harness.servers.serve(NEW_IPS)
-    harness.servers.fixed_response_by_server[OTHER_GUESSED_NS] = QueryFailure(
+    harness = start_verifier(DETECTED_NS, OTHER_DETECTED_NS)
+    harness.servers.set_records(NEW_IPS)
+    harness.servers.fixed_response_by_server[OTHER_DETECTED_NS] = QueryFailure(
         "any text", rcode="REFUSED", not_serving=True
     )
     harness.expect()
@@ -137,29 +137,29 @@ async def test_guessed_server_that_refuses_is_reported_as_not_serving(
     assert (
         harness.reports[-1].not_serving
         == harness.reports[-1].unasked
-        == (f"{OTHER_GUESSED_NS} any text",)
+        == (f"{OTHER_DETECTED_NS} any text",)
     )
 
 
 async def test_guessed_server_that_never_responds_is_skipped(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
-    harness = start_verifier(GUESSED_NS, OTHER_GUESSED_NS)
-    harness.servers.serve(NEW_IPS)
-    harness.servers.fixed_response_by_server[OTHER_GUESSED_NS] = NO_RESPONSE
+    harness = start_verifier(DETECTED_NS, OTHER_DETECTED_NS)
+    harness.servers.set_records(NEW_IPS)
+    harness.servers.fixed_response_by_server[OTHER_DETECTED_NS] = NO_RESPONSE
     harness.expect()
     await trio.sleep(DETECTED_SERVER_TRIES * max(QUERY_TIMEOUTS_S))
     assert harness.verified_keys == [key()]
-    assert harness.reports[-1].unasked == (f"{OTHER_GUESSED_NS} {NO_RESPONSE.sentence}",)
+    assert harness.reports[-1].unasked == (f"{OTHER_DETECTED_NS} {NO_RESPONSE.sentence}",)
     assert harness.reports[-1].not_serving == ()
     harness.expect()
     await trio.sleep(0.1)
     assert harness.verified_keys == [key(), key()], "it is not waited for any more"
-    del harness.servers.fixed_response_by_server[OTHER_GUESSED_NS]
-    harness.servers.serve(NEW_IPS, key("new"), servers=(GUESSED_NS,))
+    del harness.servers.fixed_response_by_server[OTHER_DETECTED_NS]
+    harness.servers.set_records(NEW_IPS, key("new"), servers=(DETECTED_NS,))
     harness.expect(key("new"))
     await trio.sleep(2)
-    assert [lag.server for lag in harness.lagging_servers] == [str(OTHER_GUESSED_NS)], (
+    assert [lag.server for lag in harness.lagging_servers] == [str(OTHER_DETECTED_NS)], (
         "once it answers, it counts"
     )
 
@@ -170,8 +170,8 @@ async def test_guessed_server_that_never_responds_is_skipped(
 async def test_guessed_server_is_skipped_if_it_refuses_but_not_if_it_fails(
     start_verifier: StartVerifier, autojump_clock: MockClock, rcode: str, is_queried: bool
 ) -> None:
-    harness = start_verifier(GUESSED_NS)
-    harness.servers.fixed_response_by_server[GUESSED_NS] = QueryFailure(
+    harness = start_verifier(DETECTED_NS)
+    harness.servers.fixed_response_by_server[DETECTED_NS] = QueryFailure(
         f"returns {rcode}", rcode=rcode
     )
     harness.servers.fails_all_queries = False
@@ -182,7 +182,7 @@ async def test_guessed_server_is_skipped_if_it_refuses_but_not_if_it_fails(
     if is_queried:
         harness.servers.fails_all_queries = True  # a resolver without a network
         await trio.sleep(5)
-        assert harness.reports[-1].unverified == f"{GUESSED_NS} returns SERVFAIL for all queries"
+        assert harness.reports[-1].unverified == f"{DETECTED_NS} returns SERVFAIL for all queries"
 
 
 @pytest.mark.parametrize(
@@ -201,12 +201,12 @@ async def test_only_an_older_version_of_our_zone_is_a_fault(
     serial: int | None,
     is_fault: bool,
 ) -> None:
-    harness = start_verifier(GUESSED_NS)
+    harness = start_verifier(DETECTED_NS)
     harness.watch.get_file_serials = lambda zone: (3, 5)
     harness.watch.reload_s = 600.0
-    harness.servers.serve(served_values)
+    harness.servers.set_records(served_values)
     if serial is not None:
-        harness.servers.serial_by_server[GUESSED_NS] = serial
+        harness.servers.serial_by_server[DETECTED_NS] = serial
     harness.expect()
     await trio.sleep(100)
     (lag,) = harness.lagging_servers
@@ -220,8 +220,8 @@ async def test_lagging_server_serial_is_compared_with_up_to_date_server(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
     harness = start_verifier(NS1, NS2)
-    harness.servers.serve(NEW_IPS, servers=(NS1,))
-    harness.servers.serve(OLD, servers=(NS2,))
+    harness.servers.set_records(NEW_IPS, servers=(NS1,))
+    harness.servers.set_records(OLD, servers=(NS2,))
     harness.servers.serial_by_server = {NS1: 7, NS2: 7}
     harness.expect()
     await trio.sleep(100)

@@ -4,8 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.verify.dns_query import Answer, QueryFailure, Question, Records, to_answer, to_targets
-from tests.verify.responses import response
+from dnslb.verify.dns_query import (
+    Answer,
+    QueryFailure,
+    Question,
+    Records,
+    parse_ns_hosts,
+    to_answer,
+)
+from tests.verify.responses import make_response
 
 NAME = "www.example.org"
 
@@ -15,7 +22,7 @@ def parse_answer(
 ) -> Answer:
     question = Question(NAME, rtype)
     return to_answer(
-        question, response(question, *records, rcode=rcode, has_aa_flag=is_authoritative)
+        question, make_response(question, *records, rcode=rcode, has_aa_flag=is_authoritative)
     )
 
 
@@ -70,11 +77,11 @@ def test_the_case_of_names_does_not_matter() -> None:
 
 def test_ns_targets_are_extracted_from_response() -> None:
     question = Question("example.org", "NS")
-    message = response(
+    message = make_response(
         question, "example.org. 60 IN NS ns2.example.net.", "example.org. 60 IN NS a.b."
     )
-    assert sorted(to_targets(question, message)) == ["a.b", "ns2.example.net"]
-    assert to_targets(question, response(question)) == ()
+    assert sorted(parse_ns_hosts(question, message)) == ["a.b", "ns2.example.net"]
+    assert parse_ns_hosts(question, make_response(question)) == ()
 
 
 def test_records_are_formatted_as_short_summary() -> None:

@@ -43,11 +43,11 @@ async def test_parent_zone_soa_is_not_used_as_serial(start_named: StartNamed) ->
 
 
 async def test_serial_lookup_without_name_servers_raises_error() -> None:
-    async def no_servers(name: str) -> tuple[str, ...]:
+    async def look_up_no_servers(name: str) -> tuple[str, ...]:
         return ()
 
     client = DnsQueryClient()
-    finder = ServerFinder(client, name_servers=no_servers)
+    finder = ServerFinder(client, name_servers=look_up_no_servers)
     with pytest.raises(NameServersUnknown, match="no name servers are known"):
         await ZoneSerialQuerier(finder, client).query(ZONE)
 

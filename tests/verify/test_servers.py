@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from dnslb.errors import NameServersUnknown, ProviderTemporary
-from dnslb.net.dns.wire import CHAOS, DnsResponse
+from dnslb.net.dns.wire import CLASS_CHAOS, DnsResponse
 from dnslb.verify.dns_query import Answer, DnsQueryClient, NameServer, Question, to_answer
 from dnslb.verify.servers import (
     LOCAL_SERVER,
@@ -18,7 +18,7 @@ from dnslb.verify.servers import (
     ZoneServers,
     resolve_addresses,
 )
-from tests.verify.responses import response
+from tests.verify.responses import make_response
 
 PRIMARY_ADDRESS = ("10.0.0.10", 5300)
 
@@ -43,8 +43,10 @@ class FakePrimary(DnsQueryClient):
         self.queried_servers.append(server)
         records = self.records_by_question.get(f"{asked.name} {asked.rtype}")
         if records is None:
-            return response(asked, rcode="REFUSED", has_aa_flag=False)
-        return response(asked, *(f"{asked.name}. 60 IN {asked.rtype} {value}" for value in records))
+            return make_response(asked, rcode="REFUSED", has_aa_flag=False)
+        return make_response(
+            asked, *(f"{asked.name}. 60 IN {asked.rtype} {value}" for value in records)
+        )
 
 
 class FakeResolver:
@@ -123,7 +125,7 @@ async def test_primary_is_queried_first_and_the_resolver_for_the_rest() -> None:
         )
     )
     assert ns_resolver.queries == []
-    assert set(primary.queried_servers) == {NameServer(*PRIMARY_ADDRESS, has_key=True)}
+    assert set(primary.queried_servers) == {NameServer(*PRIMARY_ADDRESS, owns_key=True)}
 
 
 async def test_resolver_is_used_if_primary_returns_nothing() -> None:
@@ -253,8 +255,8 @@ class FakeLocalServer(DnsQueryClient):
         self, server: NameServer, asked: Question, limit_s: float, *, signed: bool = True
     ) -> DnsResponse:
         await trio.lowlevel.checkpoint()
-        assert (server, asked) == (LOCAL_SERVER, ("version.bind", "TXT", CHAOS, False))
-        return response(asked, f'version.bind. 0 CH TXT "{self.version}"')
+        assert (server, asked) == (LOCAL_SERVER, ("version.bind", "TXT", CLASS_CHAOS, False))
+        return make_response(asked, f'version.bind. 0 CH TXT "{self.version}"')
 
 
 def auto_detecting_finder(

@@ -23,14 +23,14 @@ from dnslb.verify.dns_query import (
     Records,
 )
 from dnslb.verify.servers import ServerFinder
-from tests.system.servers.named import ADMIN_KEY, KEY, ZONE_HEAD, Named, StartNamed
+from tests.system.servers.named import ADMIN_KEY, DNSLB_TSIG_KEY, ZONE_HEADER, Named, StartNamed
 from tests.verify.live_verifier import LiveVerifier
 from tests.verify.scripted_server import ScriptedServer, valid_reply
 
 ZONE, WWW = "example.org", "www.example.org"
 OUTER_IP, INNER_IP, STATIC_IP = "192.0.2.1", "192.0.2.200", "192.0.2.9"
-BY_KEY = 'match-clients { key "dnslb-key."; };'
-BY_ADDRESS = "match-clients { any; };"
+MATCH_CLIENTS_BY_KEY = 'match-clients { key "dnslb-key."; };'
+MATCH_ANY_CLIENT = "match-clients { any; };"
 UNKNOWN_KEY = TsigKey("others-key", "hmac-sha256", b"a secret that this server has not")
 
 
@@ -43,7 +43,7 @@ def serve_views(server: Named, **views_by_name: tuple[str, str | None]) -> NameS
         zone = ""
         if address is not None:
             zone_file = server.directory / f"{view}.db"
-            zone_file.write_text(f"{ZONE_HEAD}www A {address}\n")
+            zone_file.write_text(f"{ZONE_HEADER}www A {address}\n")
             zone = f'zone "{ZONE}" {{ type primary; file "{zone_file}"; }};'
         text += f'view "{view}" {{ {match_clause} {zone} }};\n'
     conf_path = server.directory / "named.conf"
@@ -52,7 +52,7 @@ def serve_views(server: Named, **views_by_name: tuple[str, str | None]) -> NameS
     return NameServer(*server.address)
 
 
-def tsig_client(key: TsigKey = KEY) -> DnsQueryClient:
+def tsig_client(key: TsigKey = DNSLB_TSIG_KEY) -> DnsQueryClient:
     return DnsQueryClient(lambda: key.signer)
 
 
@@ -61,8 +61,10 @@ async def query_www(client: DnsQueryClient, server: NameServer) -> Answer:
 
 
 async def test_tsig_key_selects_the_view(start_named: StartNamed) -> None:
-    server = serve_views(start_named(), outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
-    keyed_server = server._replace(has_key=True)
+    server = serve_views(
+        start_named(), outer=(MATCH_CLIENTS_BY_KEY, OUTER_IP), inner=(MATCH_ANY_CLIENT, INNER_IP)
+    )
+    keyed_server = server._replace(owns_key=True)
     assert await query_www(tsig_client(), keyed_server) == Records((OUTER_IP,), 60)
     assert await query_www(tsig_client(), server) == Records((OUTER_IP,), 60), (
         "others may have them, too"
@@ -73,20 +75,26 @@ async def test_tsig_key_selects_the_view(start_named: StartNamed) -> None:
 async def test_zone_missing_from_key_view_is_not_queried_in_another_view(
     start_named: StartNamed,
 ) -> None:
-    server = serve_views(start_named(), outer=(BY_KEY, None), inner=(BY_ADDRESS, INNER_IP))
+    server = serve_views(
+        start_named(), outer=(MATCH_CLIENTS_BY_KEY, None), inner=(MATCH_ANY_CLIENT, INNER_IP)
+    )
     client = tsig_client()
-    assert await query_www(client, server._replace(has_key=True)) == QueryFailure("returns REFUSED")
+    assert await query_www(client, server._replace(owns_key=True)) == QueryFailure(
+        "returns REFUSED"
+    )
     # A secondary may use the key for transfers alone.
     assert await query_www(client, server) == Records((INNER_IP,), 60)
 
 
 async def test_server_that_rejects_key_is_queried_unsigned(start_named: StartNamed) -> None:
-    server = serve_views(start_named(), only=(BY_ADDRESS, STATIC_IP))
+    server = serve_views(start_named(), only=(MATCH_ANY_CLIENT, STATIC_IP))
     client = tsig_client(UNKNOWN_KEY)
     assert await query_www(client, server) == Records((STATIC_IP,), 60)
-    keyed_server = server._replace(has_key=True)
+    keyed_server = server._replace(owns_key=True)
     assert await query_www(client, keyed_server) == QueryFailure("rejects the TSIG key (BADKEY)")
-    bad_key_client = tsig_client(TsigKey(KEY.name, KEY.algorithm, b"some other secret"))
+    bad_key_client = tsig_client(
+        TsigKey(DNSLB_TSIG_KEY.name, DNSLB_TSIG_KEY.algorithm, b"some other secret")
+    )
     assert await query_www(bad_key_client, server) == Records((STATIC_IP,), 60)
     refusal = await query_www(bad_key_client, keyed_server)
     assert refusal == QueryFailure("rejects the TSIG key (BADSIG)")
@@ -97,11 +105,13 @@ async def test_server_that_rejects_key_is_queried_unsigned(start_named: StartNam
 
 
 async def test_rotated_key_is_used_for_next_query(start_named: StartNamed) -> None:
-    server = serve_views(start_named(), outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
+    server = serve_views(
+        start_named(), outer=(MATCH_CLIENTS_BY_KEY, OUTER_IP), inner=(MATCH_ANY_CLIENT, INNER_IP)
+    )
     signers = [UNKNOWN_KEY.signer]
     client = DnsQueryClient(lambda: signers[0])
     assert await query_www(client, server) == Records((INNER_IP,), 60)
-    signers[0] = KEY.signer
+    signers[0] = DNSLB_TSIG_KEY.signer
     assert await query_www(client, server) == Records((OUTER_IP,), 60)
 
 
@@ -122,7 +132,7 @@ async def test_unsigned_response_is_accepted_except_from_primary(
     server = await ScriptedServer(lambda query_bytes: [unsigned_reply(query_bytes)]).start(nursery)
     client = tsig_client()
     assert await query_www(client, server) == Records((OUTER_IP,), 60)
-    answer = await query_www(client, server._replace(has_key=True))
+    answer = await query_www(client, server._replace(owns_key=True))
     assert answer == QueryFailure("returns a response that is not signed with the TSIG key")
 
 
@@ -151,7 +161,9 @@ async def test_server_that_drops_signed_queries_is_queried_unsigned(
 async def test_a_lost_packet_does_not_lead_to_another_view(
     nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
-    server = serve_views(start_named(), outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
+    server = serve_views(
+        start_named(), outer=(MATCH_CLIENTS_BY_KEY, OUTER_IP), inner=(MATCH_ANY_CLIENT, INNER_IP)
+    )
     client = tsig_client()
     assert await query_www(client, server) == Records((OUTER_IP,), 60)
     await client.query(server, Question(WWW, "A"), 0.0)
@@ -161,11 +173,11 @@ async def test_a_lost_packet_does_not_lead_to_another_view(
 async def test_response_with_forged_signature_is_ignored(nursery: trio.Nursery) -> None:
     def forge_reply(query_bytes: bytes) -> list[bytes]:
         reply = dns.message.from_wire(unsigned_reply(query_bytes))
-        reply.use_tsig(dns.tsig.Key(KEY.name, b"guessed", KEY.algorithm))
+        reply.use_tsig(dns.tsig.Key(DNSLB_TSIG_KEY.name, b"guessed", DNSLB_TSIG_KEY.algorithm))
         return [reply.to_wire()]
 
     server = await ScriptedServer(forge_reply).start(nursery)
-    answer = await tsig_client().query(server._replace(has_key=True), Question(WWW, "A"), 0.1)
+    answer = await tsig_client().query(server._replace(owns_key=True), Question(WWW, "A"), 0.1)
     assert answer == QueryFailure("does not respond within 0.1 s")
 
 
@@ -182,8 +194,8 @@ async def test_different_view_is_distinguished_from_lagging_server(
 ) -> None:
     monkeypatch.setattr(propagation, "REPORT_AFTER_S", 0.0)
     primary, secondary = start_named(), start_named(keys=(ADMIN_KEY,))
-    serve_views(primary, outer=(BY_KEY, OUTER_IP), inner=(BY_ADDRESS, INNER_IP))
-    serve_views(secondary, only=(BY_ADDRESS, secondary_ip))
+    serve_views(primary, outer=(MATCH_CLIENTS_BY_KEY, OUTER_IP), inner=(MATCH_ANY_CLIENT, INNER_IP))
+    serve_views(secondary, only=(MATCH_ANY_CLIENT, secondary_ip))
     client = tsig_client()
     finder = ServerFinder(
         client, configured_servers=(secondary.address,), get_primary=lambda: primary.address

@@ -27,11 +27,11 @@ from dnslb.config.syntax.errors import read_error_text
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.system.file_io_timeouts import read_file
 from dnslb.net.system.path_checks import exists
-from dnslb.net.tls import INSTANCE_PREFIX, ROLE_PREFIX
+from dnslb.net.tls import INSTANCE_URI_PREFIX, ROLE_URI_PREFIX
 
 BACKDATE_S = 3600.0
 """Certificates are backdated by this many seconds to tolerate clock skew."""
-FILE_BYTES_MAX = 65_536
+PEM_FILE_BYTES_MAX = 65_536
 
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
@@ -98,9 +98,9 @@ class CertificateAuthority:
     The constructor raises `DnslbError` if the CA is missing, invalid or expired.
     """
 
-    def __init__(self, directory: Path, wall_s: float) -> None:
+    def __init__(self, directory: Path, now_wall: float) -> None:
         self._directory = directory
-        self._wall_s = wall_s
+        self._now_wall = now_wall
         cert, key_path = directory / "ca.crt", directory / "ca.key"
         if not exists(cert) and not exists(key_path):
             raise DnslbError(
@@ -113,7 +113,7 @@ class CertificateAuthority:
         if not _is_ca(self._certificate):
             raise DnslbError(f"{cert} is not a CA certificate")
         self._expires_at = self._certificate.not_valid_after_utc
-        if self._expires_at.timestamp() <= wall_s:
+        if self._expires_at.timestamp() <= now_wall:
             raise DnslbError(
                 f"the CA certificate {cert} expired on {self._expires_at:%Y-%m-%d}, so it cannot "
                 "issue certificates: create a new CA"
@@ -139,7 +139,7 @@ class CertificateAuthority:
         return files
 
     def _expiry_for(self, request: CertificateRequest) -> datetime:
-        expires_at = _expiry_time(self._wall_s, request.valid_days or CERT_DAYS)
+        expires_at = _expiry_time(self._now_wall, request.valid_days or CERT_DAYS)
         if expires_at > self._expires_at:
             if request.valid_days is not None:
                 raise DnslbError(
@@ -161,7 +161,7 @@ class CertificateAuthority:
         extended_usage = x509.ExtendedKeyUsage(_extended_key_usages(request.role))
         subject_key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
         builder = (
-            _certificate_builder(subject, self._certificate.subject, serial, self._wall_s, expiry)
+            _certificate_builder(subject, self._certificate.subject, serial, self._now_wall, expiry)
             .public_key(key.public_key())
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_key_usage(signs_certificates=False), critical=True)
@@ -208,9 +208,9 @@ def _subject_alt_names(request: CertificateRequest) -> list[x509.GeneralName]:
             alt_names.append(x509.IPAddress(ip_address(host)))
         except ValueError:
             alt_names.append(x509.DNSName(host))
-    alt_names.append(x509.UniformResourceIdentifier(ROLE_PREFIX + request.role))
+    alt_names.append(x509.UniformResourceIdentifier(ROLE_URI_PREFIX + request.role))
     if request.role == "member":
-        alt_names.append(x509.UniformResourceIdentifier(INSTANCE_PREFIX + request.name))
+        alt_names.append(x509.UniformResourceIdentifier(INSTANCE_URI_PREFIX + request.name))
     return alt_names
 
 
@@ -281,11 +281,11 @@ def _load_key(path: Path) -> PrivateKey:
 
 def _read_file(path: Path) -> bytes:
     try:
-        content = read_file(path, FILE_BYTES_MAX)
+        content = read_file(path, PEM_FILE_BYTES_MAX)
     except OSError as error:
         raise LocalError(read_error_text(path, error.strerror)) from error
-    if len(content) > FILE_BYTES_MAX:
-        raise DnslbError(f"{path} is larger than {FILE_BYTES_MAX} bytes: expected a PEM file")
+    if len(content) > PEM_FILE_BYTES_MAX:
+        raise DnslbError(f"{path} is larger than {PEM_FILE_BYTES_MAX} bytes: expected a PEM file")
     return content
 
 

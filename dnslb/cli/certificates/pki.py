@@ -22,7 +22,7 @@ from dnslb.cli.framework.help_pages import PKI_INIT_PAGE, PKI_ISSUE_PAGE
 from dnslb.cli.framework.options import (
     DEFAULT_PKI_DIRECTORY,
     HOST_FLAG,
-    PKI_DIRECTORY,
+    PKI_DIR_FLAG,
     ROLE_FLAG,
     VALID_DAYS_FLAG,
 )
@@ -33,7 +33,7 @@ from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s
 
 _HOSTS_MAX = 64
-OPTIONS = (ROLE_FLAG, HOST_FLAG, PKI_DIRECTORY, VALID_DAYS_FLAG)
+OPTIONS = (ROLE_FLAG, HOST_FLAG, PKI_DIR_FLAG, VALID_DAYS_FLAG)
 USAGE = {"init": PKI_INIT_PAGE.usage, "issue": PKI_ISSUE_PAGE.usage}
 
 
@@ -64,7 +64,7 @@ def _init_ca(arguments: Arguments) -> None:
     for flag in issue_flags:
         if arguments[flag]:
             raise DnslbError(f"pki init does not take --{flag.name}\nusage: {USAGE['init']}")
-    directory = arguments[PKI_DIRECTORY]
+    directory = arguments[PKI_DIR_FLAG]
     files = create_ca(directory, arguments[VALID_DAYS_FLAG] or CA_DAYS, wall_s())
     print(f"Created {files.cert_path}. Every member, agent and dnslbctl user needs a copy.")
     print(f"Keep {files.key} private: anyone who has it can issue member certificates.")
@@ -75,7 +75,7 @@ def _init_ca(arguments: Arguments) -> None:
 
 def _issue_cert(arguments: Arguments) -> None:
     request = _build_request(arguments, arguments.single_positional("name", USAGE["issue"]))
-    directory = arguments[PKI_DIRECTORY]
+    directory = arguments[PKI_DIR_FLAG]
     authority = CertificateAuthority(directory, wall_s())
     if is_world_readable(directory / "ca.key"):
         print(f"dnslb: warning: {world_readable_warning(directory / 'ca.key')}", file=sys.stderr)

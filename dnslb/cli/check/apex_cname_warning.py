@@ -11,7 +11,7 @@ from dnslb.net.dns.name_watcher import LookupFailed
 from dnslb.net.dns.resolver import SystemResolver
 
 LOOKUP_S_MAX = 3.0
-PARALLEL_MAX = 20
+LOOKUPS_MAX = 20
 APEX_WARNING = (
     "the name is a zone apex (according to this machine's resolver) and cannot be a CNAME, so "
     'dnslb would not update it; remove record = "CNAME" to publish addresses instead'
@@ -20,7 +20,7 @@ APEX_WARNING = (
 
 async def find_apexes(names: Sequence[str], resolver: SystemResolver | None = None) -> list[str]:
     """Return the names that are the apex of a zone, according to the resolver."""
-    client, limiter, apexes = resolver or SystemResolver(), trio.Semaphore(PARALLEL_MAX), set[str]()
+    client, limiter, apexes = resolver or SystemResolver(), trio.Semaphore(LOOKUPS_MAX), set[str]()
 
     async def record_if_apex(name: str) -> None:
         # A failed lookup is no finding: the provider's readiness check refuses an apex anyway.

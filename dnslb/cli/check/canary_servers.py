@@ -22,7 +22,7 @@ from dnslb.verify.dns_query import (
     to_serial,
 )
 
-RESPONSE_S_MAX = 2.0
+QUERY_TIMEOUT_S = 2.0
 POLL_BACKOFF = Backoff(initial_s=0.02, max_s=1.0, factor=1.5, jitter=0.0)
 _DAY_S = 86400
 _OK_RCODES = ("NOERROR", "NXDOMAIN")
@@ -54,7 +54,7 @@ class _Observation:
 
 
 @dataclass(slots=True, kw_only=True)
-class CanaryServers:
+class CanaryVerifier:
     """Waits until the name servers return each change of the test record, and reports the result.
 
     A server that misses one change is not queried again, so it delays the test only once.
@@ -177,7 +177,7 @@ class CanaryServers:
         """Query a server once; return whether it has the change, and any new serial it needs."""
         if observation.delay_s is None:
             question = Question(*self.key)
-            response = await self.client.query(observation.server, question, RESPONSE_S_MAX)
+            response = await self.client.query(observation.server, question, QUERY_TIMEOUT_S)
             observation.sentence = str(response)
             if isinstance(response, QueryFailure) and not rrset and response.rcode in _OK_RCODES:
                 # dnsmasq responds authoritatively only while it has a record for the name.
@@ -198,7 +198,7 @@ class CanaryServers:
             return set(records.values) == set(rrset.values if rrset else ())
         # A wildcard answers for the deleted name, just as for any other unused name beside it.
         random_name = f"{secrets.token_hex(8)}.{self.key.name.partition('.')[2]}"
-        response = await self.client.query(server, Question(random_name, "A"), RESPONSE_S_MAX)
+        response = await self.client.query(server, Question(random_name, "A"), QUERY_TIMEOUT_S)
         return isinstance(response, Records) and set(response.values) == set(records.values)
 
     def _warn_on_ttl_mismatch(self, obs: _Observation, rrset: RRset | None) -> None:
@@ -215,7 +215,7 @@ class CanaryServers:
 
     async def _query_serial(self, server: NameServer) -> int | None:
         question = Question(self.zone, "SOA")
-        response = await self.client.exchange(server, question, RESPONSE_S_MAX)
+        response = await self.client.exchange(server, question, QUERY_TIMEOUT_S)
         serial = response if isinstance(response, QueryFailure) else to_serial(question, response)
         return None if isinstance(serial, QueryFailure) else serial
 

@@ -17,7 +17,7 @@ from dnslb.advice.check_failures import (
     detection_failure_advice,
 )
 from dnslb.advice.response_origin import PassingCheck, checks_not_reaching_app, summarize_origins
-from dnslb.cli.check.http_diagnosis import accepted_response, diagnose, passing_check
+from dnslb.cli.check.http_diagnosis import diagnose, fetch_accepted_response, to_passing_check
 from dnslb.cli.check.shallow_check_warnings import find_check_warnings
 from dnslb.model.balancers.auto_checks import (
     PAGE_S,
@@ -90,10 +90,10 @@ class _CheckJob(NamedTuple):
     name: str
     endpoint: str
     endpoints: tuple[Endpoint, ...]
-    is_auto: bool = False
+    is_autodetected: bool = False
 
 
-def _check_jobs(loadbalancers: Iterable[LoadBalancer]) -> Iterator[_CheckJob]:
+def _build_check_jobs(loadbalancers: Iterable[LoadBalancer]) -> Iterator[_CheckJob]:
     seen_monitors: set[Monitor] = set()
     for lb in loadbalancers:
         auto_endpoints = frozenset(lb.visits.servers)
@@ -103,17 +103,17 @@ def _check_jobs(loadbalancers: Iterable[LoadBalancer]) -> Iterator[_CheckJob]:
                 checks = detection_checks([e])
                 if path := lb.visits.options_path:
                     checks += tuple(options_endpoint(e, c.monitor.protocol, path) for c in checks)
-                yield _CheckJob(lb.name, e.address, checks, is_auto=True)
+                yield _CheckJob(lb.name, e.address, checks, is_autodetected=True)
             elif monitor not in seen_monitors and _is_network_check(monitor):
                 seen_monitors.add(monitor)
                 yield _CheckJob(lb.name, monitor.url, (e,))
 
 
 def _is_network_check(monitor: Monitor) -> bool:
-    return check_type_of(monitor).runner not in ("command", "constant")
+    return check_type_of(monitor).runner_kind not in ("command", "constant")
 
 
-class _NoConnectionReuse:
+class _OneOffCheckServices:
     """The `CheckServices` for one-off HTTP checks, which keep no connection open."""
 
     def __init__(self, searcher: RegexSearcher, monitor: Monitor) -> None:
@@ -147,7 +147,7 @@ class _NoConnectionReuse:
 
 async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> EndpointCheckSummary:
     """Check each endpoint once; above `ENDPOINTS_MAX`, check an evenly spaced sample."""
-    jobs = list(_check_jobs(loadbalancers))
+    jobs = list(_build_check_jobs(loadbalancers))
     sample = jobs[:: max(1, -(-len(jobs) // ENDPOINTS_MAX))]
     monitors = MonitorList.of(loadbalancers)
     results: dict[Monitor, CheckResult] = {}
@@ -158,7 +158,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
     pacer = RequestPacer()
     limiter = trio.CapacityLimiter(CONCURRENCY_MAX)
 
-    async def run_check(name: str, monitor: Monitor, connections: _NoConnectionReuse) -> None:
+    async def run_check(name: str, monitor: Monitor, connections: _OneOffCheckServices) -> None:
         # An OPTIONS check is not in the monitor list until auto-detection has chosen it. It needs
         # no names, because they only matter for redirects, which it never follows.
         names = () if is_options_check(monitor) else monitors.names_of(monitors.index_of[monitor])
@@ -173,7 +173,7 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
                 retry_spec = replace(monitor, timeout_s=min(monitor.timeout_s + 2 * WAIT_S_MAX, 60))
                 result = results[monitor] = await check_once(retry_spec, context)
             results[monitor] = await diagnose(monitor, result, trust_store)
-            responses_by_monitor[monitor] = await accepted_response(monitor, result, context)
+            responses_by_monitor[monitor] = await fetch_accepted_response(monitor, result, context)
             advice_by_monitor[monitor] = await _server_name_advice(name, monitor, result, context)
 
     with trio.move_on_after(CHECK_S_MAX):
@@ -185,14 +185,14 @@ async def check_endpoints_once(loadbalancers: Sequence[LoadBalancer]) -> Endpoin
             try:
                 async with trio.open_nursery() as nursery:
                     for monitor, name in lb_names.items():
-                        connections = _NoConnectionReuse(searcher, monitor)
+                        connections = _OneOffCheckServices(searcher, monitor)
                         nursery.start_soon(run_check, name, monitor, connections)
             finally:
                 searcher.close()
     done_jobs = [a for a in sample if all(endpoint.monitor in results for endpoint in a.endpoints)]
     failures = list(_collect_failures(done_jobs, results, advice_by_monitor))
     errors = [*(failure for failure, _ in failures), *_timeouts(sample, started - results.keys())]
-    url_jobs = {job.endpoints[0].monitor: job for job in done_jobs if not job.is_auto}
+    url_jobs = {job.endpoints[0].monitor: job for job in done_jobs if not job.is_autodetected}
     notices = await find_check_warnings({monitor: results[monitor] for monitor in url_jobs})
     connect_only_count = sum(results[monitor].reason.kind == "connect-only" for monitor in url_jobs)
     warnings = [EndpointFailure(url_jobs[m].name, url_jobs[m].endpoint, msg) for m, msg in notices]
@@ -242,7 +242,7 @@ def _origin_findings(
     for name, jobs in by_name.items():
         endpoints = _checks_in_effect(jobs, results_by_monitor)
         passing_checks: list[PassingCheck] = [
-            passing_check(endpoint, response)
+            to_passing_check(endpoint, response)
             for endpoint in endpoints
             if (response := responses.get(endpoint.monitor)) is not None
         ]
@@ -258,9 +258,9 @@ def _origin_findings(
 
 def _checks_in_effect(jobs: list[_CheckJob], results: dict[Monitor, CheckResult]) -> list[Endpoint]:
     """Return a load balancer's explicit checks, and those that auto-detection would select."""
-    endpoints = [endpoint for job in jobs if not job.is_auto for endpoint in job.endpoints]
-    auto_endpoints = [endpoint for job in jobs if job.is_auto for endpoint in job.endpoints]
-    detections = _detections(auto_endpoints, results)
+    endpoints = [endpoint for job in jobs if not job.is_autodetected for endpoint in job.endpoints]
+    auto_endpoints = [endpoint for job in jobs if job.is_autodetected for endpoint in job.endpoints]
+    detections = _detection_results(auto_endpoints, results)
     if (detected_check := detect_check(detections)) is not None:
         hosts = {result.host for result in healthy_results(detected_check.protocol, detections)}
         endpoints += [
@@ -271,7 +271,7 @@ def _checks_in_effect(jobs: list[_CheckJob], results: dict[Monitor, CheckResult]
     return endpoints
 
 
-def _detections(
+def _detection_results(
     endpoints: Iterable[Endpoint], results: dict[Monitor, CheckResult]
 ) -> list[DetectionResult]:
     """Return the results that auto-detection chooses from, which excludes OPTIONS checks."""
@@ -285,7 +285,7 @@ def _collect_failures(
     """Yield each failure with the number of endpoints that it covers."""
     auto_jobs_by_name: dict[str, list[_CheckJob]] = {}
     for job in jobs:
-        if job.is_auto:
+        if job.is_autodetected:
             auto_jobs_by_name.setdefault(job.name, []).append(job)
         elif not (result := results[job.endpoints[0].monitor]).healthy:
             advice = name_advice.get(job.endpoints[0].monitor, "")
@@ -297,7 +297,7 @@ def _collect_failures(
             yield EndpointFailure(job.name, job.endpoint, result.message + advice, is_unsure), 1
     for name, auto_jobs in auto_jobs_by_name.items():
         detections_by_address = {
-            job.endpoint: _detections(job.endpoints, results) for job in auto_jobs
+            job.endpoint: _detection_results(job.endpoints, results) for job in auto_jobs
         }
         options_failures = {
             (monitor.host, monitor.protocol): f"OPTIONS {monitor.path}: {results[monitor].message}"

@@ -24,7 +24,7 @@ async def diagnose(monitor: Monitor, result: CheckResult, trust_store: TrustStor
     return result
 
 
-async def accepted_response(
+async def fetch_accepted_response(
     monitor: Monitor, result: CheckResult, context: CheckContext
 ) -> HttpSuccess | None:
     """Return the details of an HTTP response that counts as healthy, or None if there is none.
@@ -39,6 +39,6 @@ async def accepted_response(
     return result if isinstance(result, HttpSuccess) else None
 
 
-def passing_check(endpoint: Endpoint, response: HttpSuccess) -> PassingCheck:
+def to_passing_check(endpoint: Endpoint, response: HttpSuccess) -> PassingCheck:
     note = None if response.origin_sign == "none" else response.origin_sign
     return PassingCheck(endpoint.address, endpoint.monitor, note, response.status)

@@ -56,7 +56,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     as_json = arguments[JSON_FLAG]
     findings: list[ProviderFinding] = []
 
-    def report(finding: ProviderFinding) -> None:
+    def report_finding(finding: ProviderFinding) -> None:
         findings.append(finding)
         if not as_json:
             print(f"{finding.level:9}{finding}", flush=True)
@@ -64,18 +64,18 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     if config.name_tables:
         config, name_warnings = with_declared_names(config)
         for warning in name_warnings:
-            report(ProviderFinding("warning", "discover", warning))
+            report_finding(ProviderFinding("warning", "discover", warning))
     measurements = None
     configs = require_providers(config) if name is None else provider_configs_for(config, name)
     for cfg in configs:
         try:
-            check = partial(_check_provider, cfg, name, report)
+            check = partial(_check_provider, cfg, name, report_finding)
             provider_measurements = call_provider(cfg, check, limit_s=CHECK_S_MAX)
             measurements = measurements or provider_measurements
         except DnslbError as error:
             if not as_json and len(configs) == 1:
                 raise
-            report(ProviderFinding("error", name or cfg.provider_text, str(error)))
+            report_finding(ProviderFinding("error", name or cfg.provider_text, str(error)))
     error_count = sum(finding.level == "error" for finding in findings)
     if as_json:
         output = {

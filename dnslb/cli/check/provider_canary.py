@@ -16,7 +16,7 @@ from typing import Any
 
 import trio
 
-from dnslb.cli.check.canary_servers import POLL_BACKOFF, CanaryServers, format_ms
+from dnslb.cli.check.canary_servers import POLL_BACKOFF, CanaryVerifier, format_ms
 from dnslb.cli.check.provider_readonly import Level, ProviderFinding, ReportFinding
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
@@ -38,18 +38,18 @@ from dnslb.net.clock import Clock
 from dnslb.providers import features
 from dnslb.verify.servers import ZoneServers
 
-ADDRESS, OTHER_IP, REMOVED_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+ADDRESS, FENCING_IP, REMOVED_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 """Documentation addresses (RFC 5737), which reach no host.
 
-The test publishes `ADDRESS` and `REMOVED_IP`. `OTHER_IP` is only written with a wrong fencing
+The test publishes `ADDRESS` and `REMOVED_IP`. `FENCING_IP` is only written with a wrong fencing
 token, and so should never appear in DNS.
 """
-_CANARY_ADDRESSES = frozenset({ADDRESS, OTHER_IP, REMOVED_IP})
-TTL_S, TTL_S_DEFAULT = 1, 60
+_CANARY_ADDRESSES = frozenset({ADDRESS, FENCING_IP, REMOVED_IP})
+PREFERRED_TTL_S, TTL_S_DEFAULT = 1, 60
 """The TTL to try first, and the fallback if the provider rejects it."""
 READ_BACK_TIMEOUT_S = 60.0
 CLEANUP_S_MAX = 90.0
-CLOSE_S_MAX = 1.0
+CLOSE_TIMEOUT_S = 1.0
 WRITE_SETTLE_S = 1.0
 """The minimum time to wait for a write with an unknown outcome to take effect."""
 _RETRY_BACKOFF = Backoff(initial_s=0.5, max_s=10.0, jitter=0.0)
@@ -66,17 +66,17 @@ class CanaryTest:
     def __init__(
         self,
         config: Config,
-        bundle: ProviderBundle,
+        provider_bundle: ProviderBundle,
         clock: Clock,
         name: str,
         report_finding: ReportFinding,
     ) -> None:
         self._config = config
-        self._bundle = bundle
-        self._provider = bundle.provider
+        self._provider_bundle = provider_bundle
+        self._provider = provider_bundle.provider
         self._condition_probe = None
-        if isinstance(bundle.raw_provider, features.ConditionalWrites):
-            self._condition_probe = bundle.raw_provider.condition_probe
+        if isinstance(provider_bundle.raw_provider, features.SupportsConditionalWrites):
+            self._condition_probe = provider_bundle.raw_provider.condition_probe
         self._clock = clock
         self._name = name
         self._key = RRsetKey(name, "A")
@@ -88,7 +88,7 @@ class CanaryTest:
         # Whether the test record may exist.
         self._record_may_exist = False
         # Whether the outcome of the last write is unknown.
-        self._is_outcome_unknown = False
+        self._is_write_outcome_unknown = False
         # Whether the TXT record of the condition probe may exist.
         self._txt_may_exist = False
         # The addresses that the test record had when it was last read.
@@ -176,7 +176,7 @@ class CanaryTest:
         If the zone has an ownership marker, reuse its token, so that a running daemon is not fenced
         out. Otherwise create a marker.
         """
-        fence = self._bundle.fence
+        fence = self._provider_bundle.fence
         if fence is None:
             return
         marker = await fence.read(self._zone)
@@ -193,9 +193,9 @@ class CanaryTest:
 
     # ------------------------------------------------------------------------------- measuring
 
-    async def _find_name_servers(self) -> CanaryServers:
+    async def _find_name_servers(self) -> CanaryVerifier:
         """Return the name servers that dnslb verifies, which may be none."""
-        client, server_finder = make_dns_clients(self._config, self._bundle)
+        client, server_finder = make_dns_clients(self._config, self._provider_bundle)
         zone_servers = ZoneServers(())
         if not self._config.verify.enabled:
             self._report("ok", "name servers were not queried, since verify-servers is off")
@@ -207,18 +207,18 @@ class CanaryTest:
                 self._report("warning", message)
         for skip_reason in zone_servers.skip_reasons:
             self._report("warning", f"skipped a name server: {skip_reason}")
-        return CanaryServers(
+        return CanaryVerifier(
             client=client,
             servers=zone_servers.servers,
             zone=self._zone,
             key=self._key,
             timeout_s=self._config.verify.timeout_s,
-            is_transferred=self._bundle.is_transferred(self._zone),
+            is_transferred=self._provider_bundle.is_transferred(self._zone),
             clock=self._clock,
             report=self._report,
         )
 
-    async def _run_write_tests(self, servers: CanaryServers) -> None:
+    async def _run_write_tests(self, servers: CanaryVerifier) -> None:
         await self._test_publish(servers)
         await self._test_withdrawal(servers)
         await self._test_fencing()
@@ -229,7 +229,7 @@ class CanaryTest:
         self.measurements["deleted"] = await servers.verify_removed(ADDRESS, None, start_mono)
         self._stale_servers = tuple(map(str, servers.stale_servers))
 
-    async def _test_publish(self, servers: CanaryServers) -> None:
+    async def _test_publish(self, servers: CanaryVerifier) -> None:
         await servers.record_serials()
         took_s, start_mono = await self._create_canary(), self._now_mono()
         self._record_result("write_seconds", took_s, f"test record written in {format_ms(took_s)}")
@@ -244,7 +244,7 @@ class CanaryTest:
         self._record_result("ttl_stands", rrset.ttl, message, level)
         self.measurements["served"] = await servers.verify_published(rrset, start_mono)
 
-    async def _test_withdrawal(self, servers: CanaryServers) -> None:
+    async def _test_withdrawal(self, servers: CanaryVerifier) -> None:
         await servers.record_serials()
         try:
             took_s = await self._write(self._canary_rrset(self.measurements["ttl_asked"], ADDRESS))
@@ -261,7 +261,7 @@ class CanaryTest:
         self.measurements["withdrawn"] = await servers.verify_removed(REMOVED_IP, rrset, start_mono)
 
     async def _create_canary(self) -> float:
-        ttl = max(TTL_S, self._provider.capabilities.ttl_min)
+        ttl = max(PREFERRED_TTL_S, self._provider.capabilities.ttl_min)
         try:
             return await self._write(self._canary_rrset(ttl, ADDRESS, REMOVED_IP))
         except ProviderRefusal as error:
@@ -304,7 +304,7 @@ class CanaryTest:
             return
         token = self._token._replace(nonce=secrets.token_hex(8))
         try:
-            await self._write(self._canary_rrset(self.measurements["ttl_asked"], OTHER_IP), token)
+            await self._write(self._canary_rrset(self.measurements["ttl_asked"], FENCING_IP), token)
         except FenceLost:
             self._report_refused_write()
         except ProviderError as error:
@@ -364,7 +364,7 @@ class CanaryTest:
     async def _delete_canary(self) -> float:
         elapsed_s = await self._write(None)
         await self._wait_read_back()
-        self._record_may_exist = self._is_outcome_unknown = False
+        self._record_may_exist = self._is_write_outcome_unknown = False
         return elapsed_s
 
     async def _write(self, new_rrset: RRset | None, token: FencingToken | None = None) -> float:
@@ -387,14 +387,14 @@ class CanaryTest:
         prepared_write = await self._provider.prepare(plan, token)
         try:
             # From now on the record may exist, so cleanup must look for it.
-            self._record_may_exist = self._is_outcome_unknown = True
+            self._record_may_exist = self._is_write_outcome_unknown = True
             receipt = await prepared_write.send()
-            self._is_outcome_unknown = False
+            self._is_write_outcome_unknown = False
         except ProviderRefusal:
-            self._is_outcome_unknown = False
+            self._is_write_outcome_unknown = False
             raise
         finally:
-            with trio.move_on_after(CLOSE_S_MAX, shield=True):
+            with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
                 await prepared_write.aclose()
         for notice in receipt.notices:
             if notice in self._reported_notices:
@@ -424,17 +424,17 @@ class CanaryTest:
                 await trio.sleep(_RETRY_BACKOFF.delay_s(attempt, 0.0))
 
     async def _clean_up_canary(self) -> None:
-        if (rrset := await self._read_canary()) is None and self._is_outcome_unknown:
+        if (rrset := await self._read_canary()) is None and self._is_write_outcome_unknown:
             # Wait before cleaning up, because an interrupted write may still take effect.
             await trio.sleep(max(WRITE_SETTLE_S, self._provider.capabilities.write_s_max))
             rrset = await self._read_canary()
         if rrset is None:
             self._record_may_exist = False
             return
-        if self._bundle.fence is not None:
+        if self._provider_bundle.fence is not None:
             # Reread the ownership marker and use its token, because a daemon with our owner id may
             # have taken over the zone during the test.
-            marker = await self._bundle.fence.read(self._zone)
+            marker = await self._provider_bundle.fence.read(self._zone)
             if marker is not None and marker.owner_id == self._config.owner_id:
                 self._token = marker
         await self._delete_canary()
@@ -446,7 +446,7 @@ class CanaryTest:
             self._txt_may_exist = False
 
     async def _remove_own_marker(self) -> None:
-        fence = self._bundle.fence
+        fence = self._provider_bundle.fence
         if fence is None or self._created_marker is None:
             return
         try:

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Literal, NamedTuple
 
 from dnslb.advice.long_ttl import long_ttl
-from dnslb.advice.proxied_names import proxy_blockers
+from dnslb.advice.proxied_names import find_proxy_blockers
 from dnslb.cli.check.proxied_names import proxy_finding
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
@@ -60,7 +60,7 @@ class ReadOnlyProviderCheck:
 
     def __init__(self, config: Config, bundle: ProviderBundle, report: ReportFinding) -> None:
         self._config = config
-        self._bundle = bundle
+        self._provider_bundle = bundle
         self._provider = bundle.provider
         self._report_finding = report
         self._policies = {lb.name: lb.policy for lb in config.loadbalancers}
@@ -78,7 +78,7 @@ class ReadOnlyProviderCheck:
             self._report_fencing(self._provider.capabilities)
         for zone, names in sorted(zones.items()):
             await self._check_zone(zone, names, has_canary=has_canary)
-        provider = self._bundle.raw_provider
+        provider = self._provider_bundle.raw_provider
         if isinstance(provider, features.ClockSkew) and provider.clock_skew_s is not None:
             self._report_clock_skew(provider.clock_skew_s)
 
@@ -106,9 +106,9 @@ class ReadOnlyProviderCheck:
             if names and problem == _NO_ZONE_MSG:
                 hint = missing_zone_next_step(lb_names[0], self._config.provider)
                 phrase = "this name" if len(lb_names) == 1 else "these names"
-                self._report("error", _subject(lb_names), f"{_NO_ZONE_MSG} {phrase}; {hint}")
+                self._report("error", _names_summary(lb_names), f"{_NO_ZONE_MSG} {phrase}; {hint}")
             elif names:
-                self._report("error", _subject(lb_names), problem)
+                self._report("error", _names_summary(lb_names), problem)
             elif problem != _NO_ZONE_MSG:
                 self._report("error", self._config.provider_text, problem)
         if not names:
@@ -152,11 +152,11 @@ class ReadOnlyProviderCheck:
             return
         await self._validate_zone_file(zone)
         names = self._report_names(reading, names)
-        if (fence := self._bundle.fence) is not None:
+        if (fence := self._provider_bundle.fence) is not None:
             self._report_finding(await check_marker_owner(fence, zone, self._config.owner_id))
         if names := names + templates:
             await self._check_write_permission(zone, names, has_canary=has_canary)
-            finding = await check_untested_precondition(self._bundle, zone)
+            finding = await check_untested_precondition(self._provider_bundle, zone)
             will_reload = has_canary and self._config.file is not None
             if finding and not (will_reload and finding.level == "info"):
                 self._report_finding(finding)
@@ -165,7 +165,7 @@ class ReadOnlyProviderCheck:
         """Report the findings about each name, and return the names that can fail over."""
         all_blocked_names: set[str] = set()
         proxied_lbs = (lb for lb in self._config.loadbalancers if lb.name in reading.proxied)
-        blockers_by_name = {**proxy_blockers(proxied_lbs), **reading.blockers}
+        blockers_by_name = {**find_proxy_blockers(proxied_lbs), **reading.blockers}
         for blocker, blocked_names in names_by_blocker(blockers_by_name, reading.names).items():
             all_blocked_names.update(blocked_names)
             for name in blocked_names:
@@ -181,20 +181,20 @@ class ReadOnlyProviderCheck:
         return names
 
     async def _validate_zone_file(self, zone: str) -> None:
-        if isinstance(provider := self._bundle.raw_provider, features.ZoneFiles):
+        if isinstance(provider := self._provider_bundle.raw_provider, features.ZoneFiles):
             ok_finding = ProviderFinding("ok", zone, "the zone file is valid")
-            self._report_finding(await _caveat_finding(provider.validate, zone) or ok_finding)
+            self._report_finding(await _run_caveat_check(provider.validate, zone) or ok_finding)
 
     async def _check_write_permission(
         self, zone: str, names: list[str], *, has_canary: bool
     ) -> None:
-        if not isinstance(self._bundle.raw_provider, features.PermissionCheck):
-            uses_marker = self._bundle.fence is not None
+        if not isinstance(self._provider_bundle.raw_provider, features.SupportsPermissionCheck):
+            uses_marker = self._provider_bundle.fence is not None
             finding = _write_untested_finding(zone, uses_marker=uses_marker, has_canary=has_canary)
             self._report_finding(finding)
             return
         try:
-            message = await self._bundle.rehearse(zone, names)
+            message = await self._provider_bundle.rehearse(zone, names)
         except ProviderError as error:
             self._report("error", zone, str(error))
         else:
@@ -254,10 +254,10 @@ async def check_untested_precondition(bundle: ProviderBundle, zone: str) -> Prov
 
     The finding may instead report what an earlier write has shown.
     """
-    return await _caveat_finding(bundle.caveat, zone)
+    return await _run_caveat_check(bundle.caveat, zone)
 
 
-async def _caveat_finding(
+async def _run_caveat_check(
     check: Callable[[str], Awaitable[Caveat | None]], zone: str
 ) -> ProviderFinding | None:
     try:
@@ -325,7 +325,7 @@ def _existing_records_finding(reading: ZoneReading, name: str, is_cname: bool) -
     return ProviderFinding("ok", name, f"has {records_text or absent_text} in zone {reading.zone}")
 
 
-def _subject(names: Iterable[str]) -> str:
+def _names_summary(names: Iterable[str]) -> str:
     first_name, *other_names = names
     if len(other_names) > 1:
         return f"{first_name} and {len(other_names)} other names"

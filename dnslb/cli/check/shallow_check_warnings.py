@@ -13,7 +13,7 @@ from dnslb.sources.prober.checks.services import mysql, postgres
 from dnslb.sources.prober.result import CheckResult
 
 GREETING_TIMEOUT_S = 0.25
-PROBE_S_MAX = 3.0
+PROBE_TIMEOUT_S = 3.0
 CONCURRENCY_MAX = 100
 MYSQL_PORT = 3306
 
@@ -39,10 +39,10 @@ async def find_check_warnings(results: Mapping[Monitor, CheckResult]) -> list[tu
 
     async def warn_if_pooler(monitor: Monitor) -> None:
         async with limiter:
-            if await query_server(monitor, postgres.is_pooler, PROBE_S_MAX):
+            if await query_server(monitor, postgres.is_pooler, PROBE_TIMEOUT_S):
                 warnings[monitor] = POSTGRES_POOLER_ADVICE
 
-    with trio.move_on_after(PROBE_S_MAX):
+    with trio.move_on_after(PROBE_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
             for monitor, result in results.items():
                 if result.reason.kind == "connect-only":

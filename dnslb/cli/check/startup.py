@@ -45,7 +45,7 @@ def _flag_for_error_file(error: DnslbError, config: Config) -> str | None:
     return None
 
 
-def _state_directory(config: Config) -> None:
+def _check_state_directory(config: Config) -> None:
     from dnslb.election.state_directory import check_usable  # noqa: PLC0415 - lazy: start-up cost
 
     if config.election != "k8s":
@@ -54,9 +54,9 @@ def _state_directory(config: Config) -> None:
 
 def _check_control_group(config: Config) -> None:
     if config.control_group is not None:
-        from dnslb.net.listeners import group_id  # noqa: PLC0415 - lazy: start-up cost
+        from dnslb.net.listeners import resolve_group_id  # noqa: PLC0415 - lazy: start-up cost
 
-        group_id(config.control_group)
+        resolve_group_id(config.control_group)
 
 
 def _check_metrics_host(config: Config) -> None:
@@ -68,7 +68,7 @@ def _check_healthd_host(config: Config) -> None:
         _check_can_listen(config.healthd.listen.host)
 
 
-def _raft_host(config: Config) -> None:
+def _check_raft_host(config: Config) -> None:
     if config.raft is not None and not config.dry_run:
         _check_can_listen(config.raft.bind.host)
 
@@ -86,14 +86,14 @@ def _check_can_listen(host: str) -> None:
     run_async(try_listen)
 
 
-def _check_healthd_files(config: Config) -> None:
+def _check_healthd_tls_files(config: Config) -> None:
     if (healthd := config.healthd) is not None:
         from dnslb.net.tls import TlsFiles, server_context  # noqa: PLC0415 - lazy: start-up cost
 
         server_context(TlsFiles(ca=healthd.ca, cert=healthd.crt, key=healthd.key))
 
 
-def _etcd_files(config: Config) -> None:
+def _check_etcd_tls_files(config: Config) -> None:
     if (etcd := config.etcd) is not None:
         from dnslb.net.tls import TlsFiles  # noqa: PLC0415 - lazy: start-up cost
         from dnslb.sources.etcd.client import EtcdHttp  # noqa: PLC0415 - lazy: start-up cost
@@ -102,7 +102,7 @@ def _etcd_files(config: Config) -> None:
         EtcdHttp(etcd.urls, tls_files).load_certificates()
 
 
-def _raft_files(config: Config) -> None:
+def _check_raft_tls_files(config: Config) -> None:
     if config.raft is not None and config.raft.tls is not None and not config.dry_run:
         from dnslb.daemon.listeners.raft_tls import RaftTls  # noqa: PLC0415 - lazy: start-up cost
 
@@ -144,7 +144,7 @@ def _check_kubeconfig(config: Config) -> None:
             make_connector(config.kubernetes.kubeconfig)().close()
 
 
-def _provider(config: Config) -> None:
+def _check_providers(config: Config) -> None:
     if config.provider_configs:
         from dnslb.daemon.factory import make_provider_bundle  # noqa: PLC0415 - lazy: start-up cost
         from dnslb.net.clock import Clock  # noqa: PLC0415 - lazy: start-up cost
@@ -154,15 +154,15 @@ def _provider(config: Config) -> None:
 
 
 _STARTUP_CHECKS: tuple[tuple[Flag[Any], Callable[[Config], None]], ...] = (
-    (Config.state_dir, _state_directory),
+    (Config.state_dir, _check_state_directory),
     (Config.control_group, _check_control_group),
     (Config.listen, _check_metrics_host),
     (HealthdConfig.listen, _check_healthd_host),
-    (HealthdConfig.crt, _check_healthd_files),
-    (EtcdConfig.urls, _etcd_files),
-    (RaftConfig.bind, _raft_host),
-    (RaftConfig.crt, _raft_files),
+    (HealthdConfig.crt, _check_healthd_tls_files),
+    (EtcdConfig.urls, _check_etcd_tls_files),
+    (RaftConfig.bind, _check_raft_host),
+    (RaftConfig.crt, _check_raft_tls_files),
     (Config.election, _check_kubernetes_library),
     (KubernetesConfig.kubeconfig, _check_kubeconfig),
-    (Config.provider, _provider),
+    (Config.provider, _check_providers),
 )

@@ -12,7 +12,7 @@ from dnslb.providers.zonefile.disk import ZoneFileLocator
 from dnslb.providers.zonefile.edit import unloadable_rrset_errors
 
 
-def unservable_lbs(config: Config) -> Iterator[tuple[LoadBalancer, str]]:
+def find_unservable_lbs(config: Config) -> Iterator[tuple[LoadBalancer, str]]:
     """Yield each load balancer whose records a name server would refuse to load, with the reason.
 
     The daemon still runs, but does not write these load balancers.

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from dnslb.cli.certificates.ca import have_same_subject
 from dnslb.cli.cluster.host_config import Settings, override_settings
 from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
-from dnslb.cli.cluster.install_files import read_installed
+from dnslb.cli.cluster.install_files import read_installed_file
 from dnslb.config.syntax.flag_types import Address, host_port
 from dnslb.errors import DnslbError
 from dnslb.net.system.file_io_timeouts import decode_text
@@ -39,7 +39,7 @@ class InstallPlan(NamedTuple):
 def trusts_cluster_ca(ca_file: Path, host_file: HostFile) -> bool:
     """Return whether ``ca_file``, which may be a bundle, contains the host file's CA."""
     cluster_ca = b"".join(host_file.files[CA_FILES[host_file.role]].split())
-    return cluster_ca in b"".join((read_installed(ca_file) or b"").split())
+    return cluster_ca in b"".join((read_installed_file(ca_file) or b"").split())
 
 
 def uses_managed_certificate(settings: Settings, key_prefix: str, etc_dir: Path) -> bool:
@@ -55,7 +55,7 @@ def uses_managed_certificate(settings: Settings, key_prefix: str, etc_dir: Path)
 
 def agent_flags(etc_dir: Path) -> str:
     """Return the flags in the installed ``agent.env``; empty if there are none."""
-    text = (read_installed(etc_dir / AGENT_ENV) or b"").decode(errors="replace")
+    text = (read_installed_file(etc_dir / AGENT_ENV) or b"").decode(errors="replace")
     flag_values: list[str] = re.findall(r"(?m)^\s*AGENT_FLAGS=(.*)", text.replace("\\\n", " "))
     return flag_values[-1].strip().strip("\"'") if flag_values else ""
 
@@ -64,7 +64,7 @@ def is_agent_set_up(host_file: HostFile, etc_dir: Path) -> bool:
     """Return whether the host has a certificate of this agent, and trusts this cluster."""
     if not trusts_cluster_ca(etc_dir / CA_FILES["agent"], host_file):
         return False
-    installed_cert = read_installed(etc_dir / AGENT / "agent.crt") or b""
+    installed_cert = read_installed_file(etc_dir / AGENT / "agent.crt") or b""
     return have_same_subject(installed_cert, host_file.files[f"{AGENT}/agent.crt"])
 
 
@@ -96,7 +96,7 @@ def plan_member_renewal(host_file: HostFile, etc_dir: Path, text: str) -> Instal
     plan = _plan_install(host_file, used_files_by_name, etc_dir, renewed_files)
     if settings != tomllib.loads(host_file.files[SETTINGS].decode()):
         plan = plan._replace(kept_files=(SETTINGS, *plan.kept_files))
-    installed_config = read_installed(etc_dir / SETTINGS)
+    installed_config = read_installed_file(etc_dir / SETTINGS)
     if installed_config is None or decode_text(installed_config) != text:
         plan = plan._replace(new_files={**plan.new_files, SETTINGS: text.encode()})
     return plan
@@ -107,7 +107,7 @@ def _plan_install(
 ) -> InstallPlan:
     new_files, kept_files = {}, []
     for name, content in files_by_name.items():
-        installed_content = read_installed(etc_dir / name)
+        installed_content = read_installed_file(etc_dir / name)
         if installed_content is None or name in renewed_files:
             new_files[name] = content
         elif installed_content != content and not (
@@ -119,7 +119,7 @@ def _plan_install(
 
 def has_member_moved(host_file: HostFile, settings: Settings) -> bool:
     """Return whether ``dnslb cluster move`` has replaced the address in ``settings``."""
-    return str(_address(settings, "raft-address")) in host_file.former_addresses
+    return str(_address_setting(settings, "raft-address")) in host_file.former_addresses
 
 
 def with_updated_addresses(host_file: HostFile, text: str, *, has_state: bool) -> str:
@@ -135,11 +135,11 @@ def with_updated_addresses(host_file: HostFile, text: str, *, has_state: bool) -
     if _BOOTSTRAP_KEY in new_settings and not has_state:
         updates[_BOOTSTRAP_KEY] = new_settings[_BOOTSTRAP_KEY]
     if "healthd-listen" in old_settings:
-        healthd_address = _address(old_settings, "healthd-listen")
+        healthd_address = _address_setting(old_settings, "healthd-listen")
         bind_key = "raft-listen" if "raft-listen" in updates else "raft-address"
         own_keys = [key for key in ("raft-address", bind_key) if key in old_settings]
-        if healthd_address.host in {_address(old_settings, key).host for key in own_keys}:
-            new_host = _address(updates, bind_key).host
+        if healthd_address.host in {_address_setting(old_settings, key).host for key in own_keys}:
+            new_host = _address_setting(updates, bind_key).host
             updates["healthd-listen"] = str(Address(new_host, healthd_address.port))
     changes = {key: value for key, value in updates.items() if old_settings.get(key) != value}
     is_bootstrap_obsolete = _BOOTSTRAP_KEY in old_settings and _BOOTSTRAP_KEY not in updates
@@ -149,7 +149,7 @@ def with_updated_addresses(host_file: HostFile, text: str, *, has_state: bool) -
 
 def _check_certificate(file: HostFile, settings: Settings, etc_dir: Path) -> None:
     """Test the new certificate against the configuration, as the daemon does at startup."""
-    address = _address(settings, "raft-address")
+    address = _address_setting(settings, "raft-address")
     with tempfile.TemporaryDirectory() as directory:
         paths_by_name = {name: Path(directory, name) for name in ("ca.crt", "raft.crt", "raft.key")}
         for name, path in paths_by_name.items():
@@ -166,14 +166,14 @@ def _check_certificate(file: HostFile, settings: Settings, etc_dir: Path) -> Non
         except TlsError as error:
             error_text = str(error).replace(f"{directory}/", "")
             raise DnslbError(f"unusable host file: {error_text}. Nothing was changed.") from error
-    if reason := own_cert.names.member_problem(str(settings.get("instance-identifier", file.id))):
+    if reason := own_cert.names.rejection_reason(str(settings.get("instance-identifier", file.id))):
         raise DnslbError(
             f"the new certificate does not match instance-identifier in {etc_dir / SETTINGS}: "
             f"{reason}. Nothing was changed."
         )
 
 
-def _address(settings: Settings, key: str) -> Address:
+def _address_setting(settings: Settings, key: str) -> Address:
     try:
         address: Address = host_port().read(str(settings.get(key, "")))
     except ValueError:

@@ -51,7 +51,7 @@ class _ChecksummedContent(msgspec.Struct):
     digest: str
 
 
-def to_bytes(host_file: HostFile) -> bytes:
+def encode(host_file: HostFile) -> bytes:
     content = msgspec.json.encode(host_file, order="deterministic")
     envelope = msgspec.json.encode(_ChecksummedContent(msgspec.Raw(content), _digest(content)))
     return envelope + b"\n"

@@ -24,7 +24,7 @@ def has_only_comments(path: Path) -> bool:
     return all(not line.strip() or line.lstrip().startswith("#") for line in lines)
 
 
-def read_installed(path: Path) -> bytes | None:
+def read_installed_file(path: Path) -> bytes | None:
     """Return the content of a file, or None if it does not exist. Raises `LocalError`."""
     try:
         return path.read_bytes()
@@ -50,7 +50,7 @@ def replace_files(files: Sequence[NewFile]) -> list[Path]:
     All are written before the first is renamed into place, so that a full disk cannot leave a new
     certificate beside an old key.
     """
-    changed_paths = [file.path for file in files if read_installed(file.path) != file.content]
+    changed_paths = [file.path for file in files if read_installed_file(file.path) != file.content]
     staged_paths = {file.path: file.path.with_name(f".{file.path.name}.new") for file in files}
     try:
         for file in files:

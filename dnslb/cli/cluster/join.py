@@ -28,7 +28,7 @@ from dnslb.cli.cluster.host_file import SECRETS, SETTINGS, HostFile
 from dnslb.cli.cluster.install_files import (
     NewFile,
     has_only_comments,
-    read_installed,
+    read_installed_file,
     replace_files,
 )
 from dnslb.cli.cluster.manage_hosts import REPORT_PORT
@@ -38,7 +38,7 @@ from dnslb.cli.framework.control_client import call_control_api
 from dnslb.config.load import default_control_socket, load_config
 from dnslb.config.syntax.errors import ConfigProblems, describe_value
 from dnslb.config.syntax.flag_types import Address, host_port
-from dnslb.election.raft.storage.sibling_directories import SiblingMember, sibling_members
+from dnslb.election.raft.storage.sibling_directories import SiblingMember, find_siblings
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.clock import wall_s
@@ -46,8 +46,8 @@ from dnslb.net.listeners import join_address, split_address
 from dnslb.net.system.file_io_timeouts import check_can_create, decode_text
 from dnslb.net.system.path_checks import exists
 
-CLOCK_S_MAX = 60.0
-RESPONSE_S_MAX, POLL_INTERVAL_S = 10.0, 0.2
+CLOCK_SKEW_S_MAX = 60.0
+LEADER_WAIT_TIMEOUT_S, POLL_INTERVAL_S = 10.0, 0.2
 SECRET_MODE, SETTINGS_MODE = 0o600, 0o640
 AGENT_FILES = {"ca": "ca.crt", "crt": "agent.crt", "key": "agent.key"}
 
@@ -90,7 +90,7 @@ def join(path: Path, directory: Path | None, listen_address: str | None) -> None
 
 def _check_clock(file: HostFile, path: Path) -> None:
     now = wall_s()
-    if now < file.made_wall - CLOCK_S_MAX:
+    if now < file.made_wall - CLOCK_SKEW_S_MAX:
         raise DnslbError(
             f"this host's clock is wrong: it shows {to_time(now)}, but {path} was created at "
             f"{to_time(file.made_wall)}. TLS and TSIG need the correct time, so set the clock "
@@ -211,7 +211,7 @@ def _join_member(file: HostFile, target: InstallTarget) -> None:
     text, settings = _read_settings(file, etc)
     # A member that was set up by hand may have its Raft directory elsewhere.
     state_dirs = {target.state, Path(str(settings.get("raft-dir", target.state)))}
-    siblings = {sibling.id: sibling for root in state_dirs for sibling in sibling_members(root)}
+    siblings = {sibling.id: sibling for root in state_dirs for sibling in find_siblings(root)}
     has_state = file.id in siblings
     is_set_up = _is_set_up(file, etc, settings, siblings.get(file.id))
     has_moved = is_set_up and has_state and certificate_renewal.has_member_moved(file, settings)
@@ -237,7 +237,7 @@ def _join_member(file: HostFile, target: InstallTarget) -> None:
         print(f"Warning: this host was set up as member {name}; it now becomes member {file.id}.")
     if not is_renewal:
         _back_up_replaced_files(plan, etc)
-    paths = _install_files(plan, etc, service.file_ownership() if service else FileOwnership())
+    paths = _install_files(plan, etc, service.read_file_ownership() if service else FileOwnership())
     _print_installed_files(paths, plan, etc)
     _start_member(file.id, target, paths)
     if has_moved:
@@ -270,7 +270,7 @@ def _read_settings(file: HostFile, etc_dir: Path) -> tuple[str, Settings]:
     an invalid file raises `DnslbError` instead, so that it is not overwritten.
     """
     try:
-        text = decode_text(read_installed(etc_dir / SETTINGS) or b"")
+        text = decode_text(read_installed_file(etc_dir / SETTINGS) or b"")
         return text, tomllib.loads(text)
     except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
         if certificate_renewal.trusts_cluster_ca(etc_dir / CA_FILES["member"], file):
@@ -285,7 +285,7 @@ def _back_up_replaced_files(plan: InstallPlan, etc_dir: Path) -> None:
     """Keep a copy of each file that a first join is about to replace."""
     for name, content in plan.new_files.items():
         path = etc_dir / name
-        is_replaced = read_installed(path) not in (None, content)
+        is_replaced = read_installed_file(path) not in (None, content)
         if not is_replaced or (name == SETTINGS and has_only_comments(path)):
             continue
         backup_number, backup_path = 1, path.with_name(f"{path.name}.before")
@@ -398,7 +398,7 @@ async def _wait_for_status(socket_path: Path) -> Status:
     Raises `LocalError` if the daemon does not respond.
     """
     status: Status = (await call_control_api(socket_path, "/status")).body
-    with trio.move_on_after(RESPONSE_S_MAX):
+    with trio.move_on_after(LEADER_WAIT_TIMEOUT_S):
         while not status["leader"]:
             if any(alert["kind"] == Kind.RAFT_WAITING for alert in status["attention"]):
                 break

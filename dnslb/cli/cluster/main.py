@@ -12,7 +12,7 @@ from dnslb.cli.framework.help_lookup import render_help, subpages_of
 from dnslb.cli.framework.help_pages import CLUSTER_NEW_PAGE, CLUSTER_PAGE
 from dnslb.cli.framework.options import (
     AGENT_FLAG,
-    CLUSTER_DIRECTORY,
+    CLUSTER_DIR_FLAG,
     INSTALL_DIR_FLAG,
     LISTEN_FLAG,
     SHARED_CONFIG_FLAG,
@@ -41,7 +41,7 @@ def run(argv: Sequence[str]) -> int:
 
 def _run_subcommand(subcommand: str, args: Arguments, usage: str) -> None:
     settings, agent_specs = args[SHARED_CONFIG_FLAG], args[AGENT_FLAG]
-    directory = args[CLUSTER_DIRECTORY]
+    directory = args[CLUSTER_DIR_FLAG]
     if subcommand == "join":
         join(Path(args.single_positional("file", usage)), args[INSTALL_DIR_FLAG], args[LISTEN_FLAG])
     elif subcommand == "renew":

@@ -252,7 +252,7 @@ class _HostFileBuilder:
         contents_by_path = {}
         for name in host_ids:
             make_file = self._member_file if name in self._cluster.members else self._agent_file
-            contents_by_path[_host_file_path(name)] = host_file.to_bytes(make_file(name, authority))
+            contents_by_path[_host_file_path(name)] = host_file.encode(make_file(name, authority))
         return contents_by_path
 
     def print_instructions(self, host_files: Mapping[Path, bytes]) -> None:

@@ -14,7 +14,7 @@ from dnslb.cli.framework.provider_access import call_provider, load_command_conf
 from dnslb.cli.zones.markers import ZoneMarkers, apply_to_zones, collect_markers, remove_marker
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
-from dnslb.election.singleton import STATE_NAME
+from dnslb.election.singleton import STATE_FILE_NAME
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError
 from dnslb.net.clock import Clock
@@ -29,7 +29,7 @@ def release_zones(settings: Path, state_dir: Path, service: SystemdService | Non
     ``settings`` is its configuration file. If a marker cannot be removed, the instance is restarted
     and `DnslbError` is raised.
     """
-    if not exists(state_dir / STATE_NAME):
+    if not exists(state_dir / STATE_FILE_NAME):
         return
     was_running = is_in_use(state_dir)
     if was_running:
@@ -62,11 +62,11 @@ def _remove_markers(settings: Path) -> list[str]:
     markers = ZoneMarkers()
     for cfg in config.provider_configs:
         call_provider(cfg, partial(_collect_markers, cfg, markers), limit_s=TIMEOUT_S)
-    own_markers = markers.with_owner(owner_id.__eq__)
+    own_markers = markers.filter_by_owner(owner_id.__eq__)
     markers_by_zone = {zone: token for zone, token in own_markers.items() if not token.term}
     removed_count = apply_to_zones(config, markers_by_zone, remove_marker) if markers_by_zone else 0
-    if markers.problems or removed_count < len(markers_by_zone):
-        reason = "; ".join(markers.problems) or "some ownership markers could not be removed"
+    if markers.errors or removed_count < len(markers_by_zone):
+        reason = "; ".join(markers.errors) or "some ownership markers could not be removed"
         raise DnslbError(
             f"cannot hand the single instance's zones over to the cluster: {reason}. The single "
             "instance remains in charge, and the host file was not installed."

@@ -84,7 +84,7 @@ class SystemdService:
     def is_running(self) -> bool:
         return self.exists and self._systemctl("is-active").returncode == 0
 
-    def file_ownership(self) -> FileOwnership:
+    def read_file_ownership(self) -> FileOwnership:
         user = self._systemctl("show", "--property=User", "--value").stdout.strip()
         try:
             passwd_entry = pwd.getpwnam(user)

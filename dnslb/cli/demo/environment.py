@@ -14,12 +14,12 @@ from typing import TextIO
 import trio
 
 from dnslb.api.text import plural
-from dnslb.net.listeners import LOOPBACK, open_tcp_listeners
+from dnslb.net.listeners import LOOPBACK_IP, open_tcp_listeners
 
 NAME = "www.demo.test"
 ZONE = "demo.test"
 AGENT_NAMES = ("frankfurt", "virginia", "osaka")
-AGENT_ENV_VAR = "DEMO_AGENT"
+AGENT_NUMBER_ENV_VAR = "DEMO_AGENT"
 """The environment variable that holds an agent's number, which its checks send as a header.
 
 It is a number rather than the agent's name, because every value read from ``env:`` is redacted
@@ -52,7 +52,7 @@ class DemoWebServer:
     _cancel_scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
     async def start(self, nursery: trio.Nursery) -> None:
-        listeners = await open_tcp_listeners(self.port, LOOPBACK)
+        listeners = await open_tcp_listeners(self.port, LOOPBACK_IP)
         self._cancel_scope = trio.CancelScope()
         nursery.start_soon(self._serve, listeners, self._cancel_scope)
 
@@ -91,12 +91,12 @@ class DemoFiles:
 def loadbalancer_toml(servers: Sequence[DemoWebServer], max_withdraw: str) -> str:
     """Return the TOML table that configures the demo's load balancer."""
     endpoints = "\n".join(
-        f'  {{ monitor = "http://{LOOPBACK}:{server.port}", address = "{server.address}" }},'
+        f'  {{ monitor = "http://{LOOPBACK_IP}:{server.port}", address = "{server.address}" }},'
         for server in servers
     )
     return (
         f'[lb."{NAME}"]\nendpoints = [\n{endpoints}\n]\nttl = 30\ninterval = 0.5\nup-after = 0\n'
-        f'headers = {{ X-Agent = "env:{AGENT_ENV_VAR}" }}\n'
+        f'headers = {{ X-Agent = "env:{AGENT_NUMBER_ENV_VAR}" }}\n'
         f'max-withdraw = "{max_withdraw}"   # more needs approval\n'
     )
 
@@ -163,7 +163,7 @@ class DemoOutput:
         for message in messages:
             self._print_timed(message, _BLUE)
 
-    def print_dns_answer(self, addresses: tuple[str, ...], delay_s: float | None) -> None:
+    def print_zone_addresses(self, addresses: tuple[str, ...], delay_s: float | None) -> None:
         """Print the addresses now in the zone file, and how long the change took."""
         text = "  ".join(addresses) or "nothing"
         suffix = f"   ({delay_s:.1f} s after the event)" if delay_s is not None else ""

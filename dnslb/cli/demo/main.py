@@ -50,7 +50,7 @@ from dnslb.net.clock import mono_s
 from dnslb.net.system.path_checks import exists
 
 _POLL_INTERVAL_S = 0.02
-REMOVAL_ATTEMPTS_MAX = 40
+TEMP_DIR_REMOVAL_ATTEMPTS_MAX = 40
 _ALL_MEMBER_EVENTS = frozenset({"applied", "held", "write-failed", "zone-error", "frozen"})
 _FIRST_MEMBER_EVENTS = frozenset({"verdict", "agent"})
 """The kinds of log events that are printed for the first member only; those in `_ALL_MEMBER_EVENTS`
@@ -98,7 +98,7 @@ def temporary_directory() -> Iterator[Path]:
         tempfile.tempdir = None
         os.environ.pop("TMPDIR", None)
         os.environ.update(saved_environ)
-        for _ in range(REMOVAL_ATTEMPTS_MAX):
+        for _ in range(TEMP_DIR_REMOVAL_ATTEMPTS_MAX):
             shutil.rmtree(path, ignore_errors=True)
             if not exists(path):
                 break
@@ -133,7 +133,7 @@ async def _run_demo(
             nursery.start_soon(observer.follow_log, member)
         with trio.move_on_after(duration_s):
             await run_scenario(demo, scenario)
-        output.print_summary(observer.write_count)
+        output.print_summary(observer.zone_write_count)
         nursery.cancel_scope.cancel()
 
 
@@ -149,7 +149,7 @@ class _DemoObserver:
     def __init__(self, demo: DemoState) -> None:
         self._demo = demo
         self._zone_version = _file_version(demo.zone)
-        self.write_count = 0
+        self.zone_write_count = 0
 
     async def watch_zone(self) -> None:
         last_addresses: tuple[str, ...] = ()
@@ -158,15 +158,15 @@ class _DemoObserver:
             if (version := _file_version(self._demo.zone)) == self._zone_version:
                 continue
             self._zone_version = version
-            self.write_count += 1
-            addresses = _published_addresses(self._demo.zone)
+            self.zone_write_count += 1
+            addresses = _read_published_addresses(self._demo.zone)
             if addresses != last_addresses:
                 last_addresses = addresses
                 if addresses:
                     self._demo.first_publish.set()
                 event_mono, self._demo.event_mono = self._demo.event_mono, None
                 delay_s = None if event_mono is None else mono_s() - event_mono
-                self._demo.output.print_dns_answer(addresses, delay_s)
+                self._demo.output.print_zone_addresses(addresses, delay_s)
 
     async def follow_log(self, member: DemoMember) -> None:
         """Print a member's events about DNS writes, and the first member's events about health.
@@ -193,7 +193,7 @@ def _file_version(path: Path) -> tuple[int, int]:
     return stat.st_mtime_ns, stat.st_ino
 
 
-def _published_addresses(path: Path) -> tuple[str, ...]:
+def _read_published_addresses(path: Path) -> tuple[str, ...]:
     """Return the addresses of the demo's name in the zone file."""
     zone = dns.zone.from_file(str(path), origin=f"{ZONE}.", relativize=False)
     rdataset = zone.get_rdataset(f"{NAME}.", dns.rdatatype.A)

@@ -21,11 +21,11 @@ from typing import Any
 
 import trio
 
-from dnslb.cli.demo.environment import AGENT_ENV_VAR, AGENT_NAMES, DemoFiles
+from dnslb.cli.demo.environment import AGENT_NAMES, AGENT_NUMBER_ENV_VAR, DemoFiles
 from dnslb.cli.demo.member_process import run_daemon
 from dnslb.cli.framework.control_client import call_control_api
 from dnslb.errors import DnslbError
-from dnslb.net.listeners import LOOPBACK
+from dnslb.net.listeners import LOOPBACK_IP
 from dnslb.net.system.path_checks import exists
 
 FORK_CONTEXT, SPAWN = ForkContext(), SpawnContext()
@@ -40,7 +40,7 @@ PRELOADED_MODULES = (
 
 Importing them takes a second, so it is done once before forking.
 """
-START_S_MAX = 90.0
+STARTUP_TIMEOUT_S = 90.0
 _PORT_RANGE = range(32_000, 32_768)
 """The ports that the demo may use.
 
@@ -56,7 +56,7 @@ class DemoMember:
         self.name = name
         # Identifies this member's health checks to the demo's web servers.
         self.agent_number = agent_number
-        self.address = f"{LOOPBACK}:{port}"
+        self.address = f"{LOOPBACK_IP}:{port}"
         self.config = files.directory / f"{name}.toml"
         self.socket = files.directory / f"{name}.sock"
         self._log = files.directory / f"{name}.log"
@@ -84,7 +84,7 @@ class DemoMember:
         argv = ("-cfg", str(self.config), "-json-logging", *flags)
         # Skip the system's CA certificates: nothing needs them, and loading them would double the
         # startup time.
-        environ = {AGENT_ENV_VAR: str(self.agent_number), "SSL_CERT_FILE": os.devnull}
+        environ = {AGENT_NUMBER_ENV_VAR: str(self.agent_number), "SSL_CERT_FILE": os.devnull}
         args = (os.getpid(), argv, environ, self._log, wait_for)
         self._process = context.Process(target=run_daemon, args=args, daemon=True)
         self._process.start()
@@ -132,14 +132,14 @@ class DemoMember:
 
         Raises `DnslbError` if it exits or times out.
         """
-        with trio.move_on_after(START_S_MAX):
+        with trio.move_on_after(STARTUP_TIMEOUT_S):
             while not (role := await self.role()):
                 if not self.is_running:
                     cause = self._last_fatal_error()
                     raise DnslbError(f"{self.name} exited during startup: {cause}")
                 await trio.sleep(0.05)
             return role
-        raise DnslbError(f"{self.name} did not start within {START_S_MAX:g} s")
+        raise DnslbError(f"{self.name} did not start within {STARTUP_TIMEOUT_S:g} s")
 
     def _last_fatal_error(self) -> str:
         """Return the last fatal error in the log, which warnings may follow."""
@@ -181,7 +181,7 @@ class DemoCluster:
 
     async def wait_for_leader(self, skip: DemoMember | None = None) -> DemoMember:
         """Wait until a member other than ``skip`` reports that it is the leader, and return it."""
-        with trio.fail_after(START_S_MAX):
+        with trio.fail_after(STARTUP_TIMEOUT_S):
             while True:
                 for member in self.members:
                     if member.is_running and member is not skip and await member.role() == "leader":
@@ -224,7 +224,7 @@ def find_free_ports(count: int) -> list[int]:
     """
     ports: list[int] = []
     for port in random.sample(_PORT_RANGE, len(_PORT_RANGE)):
-        with contextlib.suppress(OSError), socket.create_server((LOOPBACK, port)):
+        with contextlib.suppress(OSError), socket.create_server((LOOPBACK_IP, port)):
             ports.append(port)
         if len(ports) == count:
             return ports

@@ -171,13 +171,13 @@ async def transfer_leadership(demo: DemoState) -> None:
     demo.output.print_result(f"{reply['id']} is now the leader (term {reply['term']})")
 
 
-Step = Callable[[DemoState], Awaitable[None]]
+ScenarioStep = Callable[[DemoState], Awaitable[None]]
 
 
 class DemoScenario(NamedTuple):
     """A scenario that the demo repeats."""
 
-    steps: tuple[tuple[float, Step], ...]
+    steps: tuple[tuple[float, ScenarioStep], ...]
     """The steps, each with its offset in seconds from the start of a round."""
     round_duration_s: float
     max_withdraw: str

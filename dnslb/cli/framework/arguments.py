@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from dnslb.config.config import FLAGS_BY_NAME
-from dnslb.config.syntax.arguments import format_flag, scan_arguments, unknown_flag_error
+from dnslb.config.syntax.arguments import describe_unknown_flag, format_flag, scan_arguments
 from dnslb.config.syntax.errors import (
     COMMAND_LINE,
     ConfigProblems,
@@ -98,9 +98,9 @@ def parse_arguments(
         elif not argument.name:
             positionals += argument.raw_args
         elif defer_errors:
-            flag_errors.append(Problem(COMMAND_LINE, unknown_flag_error(argument, known_flags)))
+            flag_errors.append(Problem(COMMAND_LINE, describe_unknown_flag(argument, known_flags)))
         else:
-            raise DnslbError(unknown_flag_error(argument, known_flags, f"\nusage: {usage}"))
+            raise DnslbError(describe_unknown_flag(argument, known_flags, f"\nusage: {usage}"))
     values, problems = SettingValues(), ProblemCollector()
     for name, raw_values in texts.items():
         read_value(by_name[name], RawValue(tuple(raw_values), FromFlag(name)), values, {}, problems)

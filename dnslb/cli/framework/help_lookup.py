@@ -12,14 +12,14 @@ from dnslb.config.help_page_format import DAEMON_FLAGS_NOTE, HelpPage, format_tw
 from dnslb.config.reference import help_lines
 from dnslb.config.syntax.arguments import scan_arguments
 
-SUMMARY = "DNS failover controller that keeps only healthy endpoints in DNS"
+PROGRAM_SUMMARY = "DNS failover controller that keeps only healthy endpoints in DNS"
 PAGES = {
     page.name: page
     for page in (
         pages.RUN_PAGE,
         pages.INIT_PAGE,
         pages.CHECK_PAGE,
-        pages.CHECK_PROVIDER,
+        pages.CHECK_PROVIDER_PAGE,
         pages.PLAN_PAGE,
         pages.SIMULATE_PAGE,
         pages.REPLAY_PAGE,
@@ -28,7 +28,7 @@ PAGES = {
         pages.CLUSTER_PAGE,
         pages.CLUSTER_NEW_PAGE,
         pages.CLUSTER_JOIN_PAGE,
-        pages.CLUSTER_ADD,
+        pages.CLUSTER_ADD_PAGE,
         pages.CLUSTER_RENEW_PAGE,
         pages.CLUSTER_MOVE_PAGE,
         pages.CLUSTER_REMOVE_PAGE,
@@ -108,7 +108,7 @@ def render_overview() -> str:
     """Return the text of ``dnslb --help``, which fits a 24-line terminal."""
     lines = [
         "usage: dnslb COMMAND [OPTIONS]",
-        f"A {SUMMARY}.",
+        f"A {PROGRAM_SUMMARY}.",
         "",
         *format_two_columns([(page.name, page.summary) for page in top_level_pages()]),
         "",

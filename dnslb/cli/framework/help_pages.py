@@ -30,7 +30,7 @@ INIT_PAGE = HelpPage(
     "service, give NAME:PORT. To choose the DNS provider yourself, give --provider and its flags "
     "(see 'dnslb run --help').",
     ("dnslb init www.example.org mail.example.org:25 -o dnslb.toml",),
-    (options.OUT_FLAG, options.INIT_OWNER_ID_FLAG),
+    (options.OUTPUT_FILE_FLAG, options.INIT_OWNER_ID_FLAG),
     takes_daemon_flags=True,
     arg_kind="names",
 )
@@ -45,7 +45,7 @@ CHECK_PAGE = HelpPage(
     (options.CONFIG, options.OFFLINE_FLAG, options.JSON_FLAG),
     takes_daemon_flags=True,
 )
-CHECK_PROVIDER = HelpPage(
+CHECK_PROVIDER_PAGE = HelpPage(
     "check provider",
     "--config FILE [--canary NAME] [--json]",
     "test access to the DNS provider",
@@ -68,7 +68,7 @@ PLAN_PAGE = HelpPage(
     "A critical problem, such as a missing zone or a zone with another owner, changes the exit "
     "code only with --check, which then exits with 1.",
     ("dnslb plan --config dnslb.toml", "dnslb plan --config dnslb.toml --apply b387be24e8e5"),
-    (options.CONFIG, options.JSON_FLAG, options.CHECK, options.APPLY_FLAG),
+    (options.CONFIG, options.JSON_FLAG, options.CHECK_FLAG, options.APPLY_FLAG),
     takes_daemon_flags=True,
 )
 SIMULATE_PAGE = HelpPage(
@@ -124,7 +124,7 @@ CLUSTER_NEW_PAGE = HelpPage(
     "directory. A host file bundles that host's configuration, certificate and private keys. Copy "
     "it only to its own host, and run 'dnslb cluster join' there.",
     ("dnslb cluster new a=10.0.0.1 b=10.0.0.2 c=10.0.0.3 --config dnslb.toml",),
-    (options.SHARED_CONFIG_FLAG, options.AGENT_FLAG, options.CLUSTER_DIRECTORY),
+    (options.SHARED_CONFIG_FLAG, options.AGENT_FLAG, options.CLUSTER_DIR_FLAG),
     arg_kind="names",
 )
 CLUSTER_JOIN_PAGE = HelpPage(
@@ -138,7 +138,7 @@ CLUSTER_JOIN_PAGE = HelpPage(
     (options.LISTEN_FLAG, options.INSTALL_DIR_FLAG),
     arg_kind="files",
 )
-CLUSTER_ADD = HelpPage(
+CLUSTER_ADD_PAGE = HelpPage(
     "cluster add",
     "ID=HOST[:PORT]... [--agent ID=HOST ...] [--config FILE] [--dir DIR]",
     "create host files for additional hosts",
@@ -155,7 +155,7 @@ CLUSTER_RENEW_PAGE = HelpPage(
     "Renew the certificates of the given hosts (default: all). This recreates each host's file "
     "(ID.dnslb); install it on that host with 'dnslb cluster join'.",
     ("dnslb cluster renew", "dnslb cluster renew a"),
-    (options.SHARED_CONFIG_FLAG, options.CLUSTER_DIRECTORY),
+    (options.SHARED_CONFIG_FLAG, options.CLUSTER_DIR_FLAG),
     arg_kind="names",
 )
 CLUSTER_MOVE_PAGE = HelpPage(
@@ -175,7 +175,7 @@ CLUSTER_REMOVE_PAGE = HelpPage(
     "Remove hosts from the host list (cluster.json), which frees their ids and addresses, and "
     "print the steps that remove them from the running cluster.",
     ("dnslb cluster remove c",),
-    (options.CLUSTER_DIRECTORY,),
+    (options.CLUSTER_DIR_FLAG,),
     arg_kind="names",
 )
 PKI_PAGE = HelpPage(
@@ -193,7 +193,7 @@ PKI_INIT_PAGE = HelpPage(
     "Create a certificate authority: ca.crt and ca.key. Keep ca.key private, since anyone who has "
     "it can issue certificates for any role.",
     ("dnslb pki init --dir pki",),
-    (options.PKI_DIRECTORY, options.CA_DAYS_FLAG),
+    (options.PKI_DIR_FLAG, options.CA_DAYS_FLAG),
 )
 PKI_ISSUE_PAGE = HelpPage(
     "pki issue",
@@ -205,7 +205,7 @@ PKI_ISSUE_PAGE = HelpPage(
         "dnslb pki issue fra-1 --role member --host 10.0.0.1",
         "dnslb pki issue oncall --role operator",
     ),
-    (options.ROLE_FLAG, options.HOST_FLAG, options.PKI_DIRECTORY, options.VALID_DAYS_FLAG),
+    (options.ROLE_FLAG, options.HOST_FLAG, options.PKI_DIR_FLAG, options.VALID_DAYS_FLAG),
     arg_kind="names",
 )
 ADOPT_PAGE = HelpPage(
@@ -250,7 +250,7 @@ CONFIG_CONVERT_PAGE = HelpPage(
     "has changed. Flags and environment variables need no conversion. The output may contain "
     "passwords, so -o creates a file that only you can read.",
     ("dnslb config convert dnslb.yaml -o dnslb.toml",),
-    (options.OUT_FLAG, options.CONVERT_OWNER_FLAG),
+    (options.OUTPUT_FILE_FLAG, options.CONVERT_OWNER_FLAG),
     arg_kind="files",
 )
 RAFT_RECOVER_PAGE = HelpPage(
@@ -267,7 +267,7 @@ RAFT_RECOVER_PAGE = HelpPage(
         "dnslb raft recover --config dnslb.toml --dead fra-2 --dead fra-3",
         "dnslb raft recover --config dnslb.toml --from backup.snapshot",
     ),
-    (options.CONFIG, options.DEAD_FLAG, options.FROM_SNAPSHOT_FLAG, options.DRY_RUN),
+    (options.CONFIG, options.DEAD_FLAG, options.FROM_SNAPSHOT_FLAG, options.DRY_RUN_FLAG),
     takes_daemon_flags=True,
 )
 COMPLETION = HelpPage(

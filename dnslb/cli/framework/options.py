@@ -26,7 +26,7 @@ from dnslb.config.syntax.value_parsing import EXPECTED_DURATION, parse_duration
 DEFAULT_PKI_DIRECTORY = Path("pki")
 
 
-def _switch(name: str, help_text: str) -> Flag[bool]:
+def _switch_option(name: str, help_text: str) -> Flag[bool]:
     return Flag(name, SWITCH, False, help_text)
 
 
@@ -44,10 +44,10 @@ def _repeatable_option(name: str, placeholder: str, help_text: str) -> Flag[tupl
 
 CONFIG = _path_option("cfg", "FILE", "the configuration file of the daemon")
 """The --config flag, declared here only for the help pages; `load_config` parses it."""
-JSON_FLAG = _switch("json", "print the result as JSON")
+JSON_FLAG = _switch_option("json", "print the result as JSON")
 
 # Options of `init` and `config convert`.
-OUT_FLAG = _path_option(
+OUTPUT_FILE_FLAG = _path_option(
     "o", "FILE", "write to FILE instead of standard output; never overwrites a configuration"
 )
 INIT_OWNER_ID_FLAG = _text_option(
@@ -63,14 +63,14 @@ CONVERT_OWNER_FLAG: Flag[str | None] = Flag(
 )
 
 # Options of `check`, `plan`, `simulate` and `replay`.
-OFFLINE_FLAG = _switch("offline", "skip the health checks; send nothing over the network")
+OFFLINE_FLAG = _switch_option("offline", "skip the health checks; send nothing over the network")
 CANARY_FLAG = _text_option(
     "canary",
     "NAME",
     "also rehearse a failover with a test record at NAME, and measure how long that takes; NAME "
     "must be unused",
 )
-CHECK = _switch("check", "also exit with 1 if there is a critical problem")
+CHECK_FLAG = _switch_option("check", "also exit with 1 if there is a critical problem")
 APPLY_FLAG = _text_option(
     "apply", "ID", "have the running dnslb apply exactly the plan with this ID"
 )
@@ -86,7 +86,7 @@ JOURNAL_FLAG = _path_option(
     "DIR",
     "replay a copied journal; without --config, use the configuration recorded in it",
 )
-EXACT = _switch("exact", "compare every decision, not only DNS changes")
+EXACT = _switch_option("exact", "compare every decision, not only DNS changes")
 
 # Options of `dnslb demo`.
 DURATION_S: Flag[float] = Flag(
@@ -95,20 +95,20 @@ DURATION_S: Flag[float] = Flag(
     60.0,
     "how long to run, in seconds (default: 60)",
 )
-PLAIN_FLAG = _switch("plain", "no colours or line wrapping")
-CLUSTER_FLAG = _switch("cluster", "demonstrate what happens when the cluster's leader fails")
+PLAIN_FLAG = _switch_option("plain", "no colours or line wrapping")
+CLUSTER_FLAG = _switch_option("cluster", "demonstrate what happens when the cluster's leader fails")
 
 # Options of `adopt`, `fence reset` and `raft recover`.
-ALL_FLAG = _switch("all", "act on all configured zones instead of ZONE")
+ALL_FLAG = _switch_option("all", "act on all configured zones instead of ZONE")
 FROM_OWNER_FLAG = _text_option(
     "from", "OWNER", "the current owner id; replaces the confirmation prompt"
 )
-YES_FLAG = _switch("yes", "do not ask for confirmation")
+YES_FLAG = _switch_option("yes", "do not ask for confirmation")
 DEAD_FLAG = _repeatable_option("dead", "ID", "confirm that this member is permanently lost")
 FROM_SNAPSHOT_FLAG = _path_option(
     "from", "FILE", "restore a snapshot from 'dnslbctl raft snapshot save'"
 )
-DRY_RUN = _switch("dry-run", "show what would be done, and change nothing")
+DRY_RUN_FLAG = _switch_option("dry-run", "show what would be done, and change nothing")
 """The --dry-run flag, declared here only for the help pages; `load_config` parses it."""
 
 # Options of `pki`.
@@ -124,7 +124,7 @@ ROLE_FLAG: Flag[Role | None] = Flag(
 HOST_FLAG: Flag[tuple[str, ...]] = Flag(
     "host", repeated(HOST), (), "a host name or IP address of the member; repeatable"
 )
-PKI_DIRECTORY: Flag[Path] = Flag(
+PKI_DIR_FLAG: Flag[Path] = Flag(
     "dir",
     PATH.with_placeholder("DIR"),
     DEFAULT_PKI_DIRECTORY,
@@ -140,8 +140,8 @@ SHARED_CONFIG_FLAG = _path_option(
     "cfg", "FILE", "the configuration that all members share; remembered for later cluster commands"
 )
 AGENT_FLAG = _repeatable_option("agent", "ID=HOST", "a host that only runs health checks")
-CLUSTER_DIRECTORY = replace(
-    PKI_DIRECTORY, help=f"directory of the CA and cluster.json (default: {DEFAULT_PKI_DIRECTORY})"
+CLUSTER_DIR_FLAG = replace(
+    PKI_DIR_FLAG, help=f"directory of the CA and cluster.json (default: {DEFAULT_PKI_DIRECTORY})"
 )
 LISTEN_FLAG = _text_option(
     "listen", "HOST[:PORT]", "the local address of this host, if it is behind NAT"

@@ -24,7 +24,7 @@ from dnslb.model.names import qualify_name
 from dnslb.net.clock import Clock
 
 T = TypeVar("T")
-CLOSE_S_MAX = 2.0
+CLOSE_TIMEOUT_S = 2.0
 
 
 def load_required_config(arguments: Sequence[str], environ: Mapping[str, str]) -> Config:
@@ -101,7 +101,7 @@ def call_provider(
                 f"provider {config.provider_text} took longer than {limit_s:g} s"
             ) from None
         finally:
-            with trio.move_on_after(CLOSE_S_MAX, shield=True):
+            with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
                 await bundle.aclose()
 
     return run_async(run_action)

@@ -21,7 +21,7 @@ from dnslb.journal.comparable_decisions import DecisionFilter
 from dnslb.journal.files import DIRECTORY, list_journal_files
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import translate_read_errors
-from dnslb.journal.replay import SkippedFile, replay
+from dnslb.journal.replay import SkippedFile, replay_journal
 from dnslb.journal.what_if.config import simulate_what_if
 from dnslb.journal.what_if.diff import ChangeComparison, compare_changes
 from dnslb.model.current_time import Now
@@ -45,7 +45,7 @@ def run(argv: Sequence[str]) -> int:
     if arguments[EXACT] and (arguments[SINCE_FLAG] or arguments[JSON_FLAG]):
         raise DnslbError("--exact cannot be combined with --since or --json")
     with translate_read_errors():
-        directory, settings = _journal_and_settings(arguments)
+        directory, settings = _resolve_journal_dir_and_settings(arguments)
         if arguments[EXACT]:
             return _replay_exactly(directory)
         return _replay_what_if(directory, settings, arguments)
@@ -75,10 +75,10 @@ def _replay_what_if(directory: Path, settings: Settings | None, arguments: Argum
             "running at the time, or too few agents had reported",
             file=sys.stderr,
         )
-    return 2 if any(comparison.delay_s is None for comparison in comparisons) else 0
+    return 2 if any(comparison.replay_delay_s is None for comparison in comparisons) else 0
 
 
-def _journal_and_settings(arguments: Arguments) -> tuple[Path, Settings | None]:
+def _resolve_journal_dir_and_settings(arguments: Arguments) -> tuple[Path, Settings | None]:
     """Return the journal directory and the settings to replay with (None: the recorded ones)."""
     journal_dir = arguments[JOURNAL_FLAG]
     if journal_dir is not None and not list_journal_files(journal_dir):
@@ -112,7 +112,7 @@ def _replay_exactly(directory: Path) -> int:
     decision_count, is_reworded = 0, False
     old_filter, new_filter = DecisionFilter(), DecisionFilter()
     skipped_files: list[SkippedFile] = []
-    for step in replay(directory):
+    for step in replay_journal(directory):
         if isinstance(step, SkippedFile):
             skipped_files.append(step)
             continue
@@ -162,7 +162,7 @@ def _print_comparison(comparisons: Sequence[ChangeComparison], since_wall: float
         seen_in = (
             "journal" if row.replay_wall is None else "replay" if row.real_wall is None else "both"
         )
-        delay = "" if row.delay_s is None else f"{round(row.delay_s, 1) + 0.0:+.1f} s"
+        delay = "" if row.replay_delay_s is None else f"{round(row.replay_delay_s, 1) + 0.0:+.1f} s"
         summary = change_in_past_tense(change_event(row.key, row.reason))
         summary = summary.removeprefix(change_event(row.key, ""))
         print(f"{to_time(row.wall)}  {seen_in:7}  {delay:>13}  {row.key!s:{key_width}}  {summary}")

@@ -97,7 +97,7 @@ def _total_failover_time(
     Unknown parts count as 0.
     """
     detection_range = DurationRange(0.0, 0.0) if detection_time is None else detection_time.overall
-    write_range = DurationRange(0.0, 0.0) if update_time is None else update_time.span
+    write_range = DurationRange(0.0, 0.0) if update_time is None else update_time.duration
     return sum_ranges(detection_range, DurationRange(decision_s, decision_s), write_range)
 
 
@@ -116,4 +116,4 @@ def _print_time_breakdown(outage: SimulatedOutage, write_time: DnsUpdateTime | N
         )
     else:
         sample = f"the last {plural(write_time.sample_count, 'change')}"
-        print(f"  DNS write  {write_time.span} (from {sample}, including delays and retries)")
+        print(f"  DNS write  {write_time.duration} (from {sample}, including delays and retries)")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from dnslb.cli.cluster.host_config import ETC
 from dnslb.cli.cluster.systemd_and_address_checks import SystemdService
-from dnslb.cli.init.name_servers.named_conf import SESSION_KEY
+from dnslb.cli.init.name_servers.named_conf import SESSION_KEY_PATH
 from dnslb.errors import LocalError
 from dnslb.net.system.path_checks import exists
 
@@ -24,7 +24,7 @@ def is_service_config(path: Path) -> bool:
 def check_zone_file_writable(zone_file: Path) -> None:
     """Raise `LocalError` unless the service's user can replace this zone file."""
     service = SystemdService("dnslb")
-    if zone_file.parent.stat().st_uid != service.file_ownership().uid:
+    if zone_file.parent.stat().st_uid != service.read_file_ownership().uid:
         raise LocalError(
             f"the dnslb service has no permission to replace {zone_file}. Allow a TSIG key to "
             "update the zone (docs/providers/bind.md), and run this again. Alternatively, "
@@ -43,7 +43,7 @@ def copy_keys_and_update_paths(text: str, key_paths: Iterable[Path], secrets_dir
     """
     for src in key_paths:
         # In a chroot, named's session key is not under /run, so match its file name too.
-        if src.is_relative_to(VOLATILE_DIR) or src.name == SESSION_KEY.name:
+        if src.is_relative_to(VOLATILE_DIR) or src.name == SESSION_KEY_PATH.name:
             raise LocalError(
                 f"{src} is a session key, which changes whenever the name server restarts: "
                 "create a permanent TSIG key (docs/providers/bind.md), and run this again"

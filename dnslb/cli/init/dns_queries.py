@@ -19,7 +19,7 @@ from dnslb.verify.dns_query import (
     is_authoritative,
 )
 
-QUERY_S_MAX = 3.0
+QUERY_TIMEOUT_S = 3.0
 NONEXISTENT_LABEL = "dnslb-asks-for-nobody"
 """A label that should not exist, used to detect wildcard records."""
 
@@ -46,7 +46,7 @@ async def find_zone_on_server(server: NameServer, name: str) -> str | None:
     """Return the closest zone of ``name`` that the server is authoritative for, or None."""
     client = DnsQueryClient()
     for zone in _name_and_parents(name.removeprefix("*.")):
-        response = await client.exchange(server, Question(zone, "SOA"), QUERY_S_MAX)
+        response = await client.exchange(server, Question(zone, "SOA"), QUERY_TIMEOUT_S)
         if isinstance(response, QueryFailure):
             return None
         if is_authoritative(response) and response.find_rrset(zone, SOA) is not None:
@@ -76,7 +76,7 @@ class AuthoritativeLookup:
         """
         failure_reason = "cannot be looked up: its zone has no usable name server"
         for server in self._servers:
-            response = await self._client.exchange(server, Question(name, rtype), QUERY_S_MAX)
+            response = await self._client.exchange(server, Question(name, rtype), QUERY_TIMEOUT_S)
             if not isinstance(response, QueryFailure) and is_authoritative(response):
                 return response
             reason = response if isinstance(response, QueryFailure) else "is not authoritative"

@@ -141,7 +141,7 @@ def _unchecked_reason(survey: SurveyedName) -> str:
 
 def _service_findings(survey: SurveyedName) -> Iterator[Finding]:
     check = survey.service_check
-    summary = f"{survey.name}: {check.describe(survey.port, _PORT_REASONS[survey.port_is])}"
+    summary = f"{survey.name}: {check.describe(survey.port, _PORT_REASONS[survey.port_source])}"
     if not check.is_usable:
         yield Finding("warning", summary)
     elif check.app_check is not None:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from dnslb.providers.octodns.write_behaviour import KNOWN_CLASSES, WriteBehaviour
+from dnslb.providers.octodns.write_behaviour import KNOWN_WRITE_BEHAVIOURS, WriteBehaviour
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,7 +20,7 @@ class HostedDnsService:
     title: str
     ns_suffixes: tuple[str, ...]
     """The domain suffixes of its name servers, as regular expressions with literal dots."""
-    class_name: str = ""
+    octodns_class_name: str = ""
     """The octoDNS provider class; "" if dnslb has a native provider."""
     class_args: Mapping[str, str] = field(default_factory=dict)
     """The arguments of the octoDNS provider class."""
@@ -35,14 +35,14 @@ class HostedDnsService:
     @property
     def package_name(self) -> str:
         """The name of the PyPI package that contains the octoDNS provider."""
-        return self.class_name.partition(".")[0].replace("_", "-")
+        return self.octodns_class_name.partition(".")[0].replace("_", "-")
 
     @property
     def unsafe_write_behaviour(self) -> WriteBehaviour | None:
         """The way in which this service's octoDNS class writes unsafely, which the operator must
         accept in the configuration; None if it writes safely.
         """
-        traits = KNOWN_CLASSES.get(self.class_name)
+        traits = KNOWN_WRITE_BEHAVIOURS.get(self.octodns_class_name)
         if traits is None or traits.behaviour is None or traits.behaviour == "rrset":
             return None
         if traits.remedy is not None and self.class_args.get(traits.remedy[0]) == traits.remedy[1]:

@@ -23,7 +23,7 @@ from dnslb.cli.cluster.install_files import has_only_comments
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.async_runner import run_async
 from dnslb.cli.framework.help_pages import INIT_PAGE
-from dnslb.cli.framework.options import INIT_OWNER_ID_FLAG, OUT_FLAG
+from dnslb.cli.framework.options import INIT_OWNER_ID_FLAG, OUTPUT_FILE_FLAG
 from dnslb.cli.init.cloudflare_route53_settings import is_for_native_provider
 from dnslb.cli.init.credentials import look_up_with_prompt, save_credentials, with_credentials_file
 from dnslb.cli.init.debian_package import (
@@ -76,7 +76,7 @@ def run(argv: Sequence[str]) -> int:
     """
     arguments = parse_arguments(argv, INIT_PAGE.options, USAGE)
     requested_names = _parse_names(arguments.args)
-    path = arguments[OUT_FLAG]
+    path = arguments[OUTPUT_FILE_FLAG]
     if path is not None and os.path.lexists(path) and not has_only_comments(path):
         raise DnslbError(
             f"{path} already exists; refusing to overwrite it. Move it away, or use another -o"

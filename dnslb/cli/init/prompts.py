@@ -56,11 +56,11 @@ def confirm_probe_findings(site: SurveyedName) -> SurveyedName:
     """Ask the operator to confirm a guessed port, or to drop servers that seem not to serve the
     site.
     """
-    if site.port_is == "open" and site.port:
+    if site.port_source == "open" and site.port:
         question = f"{site.name} serves no website. Port that its clients use [{site.port}]:"
         while (text := _prompt(question)) and not is_port(text):
             print("expected a number from 1 to 65535", file=sys.stderr)
-        return replace(site, port=int(text or site.port), port_is="given")
+        return replace(site, port=int(text or site.port), port_source="given")
     if site.web is not None and (stale_ips := site.web.lost):
         kept_ips = tuple(address for address in site.records.addresses if address not in stale_ips)
         question = (

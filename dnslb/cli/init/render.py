@@ -99,10 +99,10 @@ def _comment(text: str) -> Iterator[str]:
 def _lb_settings(site: SurveyedName) -> dict[str, object]:
     """Return the TOML keys of a load balancer, other than its endpoints."""
     # With this key, the name stays proxied even if both its records and dnslb's state are lost.
-    return {**_check_keys(site), **({"proxied": True} if site.records.is_proxied else {})}
+    return {**_check_settings(site), **({"proxied": True} if site.records.is_proxied else {})}
 
 
-def _check_keys(site: SurveyedName) -> dict[str, object]:
+def _check_settings(site: SurveyedName) -> dict[str, object]:
     """Return the TOML keys that a load balancer's health check needs, such as ``path``."""
     if site.target is not None:
         return {"record": "CNAME", **site.target.settings}

@@ -11,7 +11,7 @@ import trio
 from dnslb.cli.init.cloudflare_route53_settings import (
     NATIVE_SERVICES,
     connect_native_provider,
-    find_native_location,
+    locate_native_zone,
 )
 from dnslb.cli.init.dns_queries import AuthoritativeLookup, ExistingRecords
 from dnslb.cli.init.name_servers.local_servers import LocalNameServers
@@ -27,7 +27,7 @@ from dnslb.model.cname import CNAME
 from dnslb.model.names import is_within
 from dnslb.net.concurrency import gather
 
-LOOKUP_S_MAX = 60.0
+LOOKUP_TIMEOUT_S = 60.0
 SMTP_PORT = 25
 
 
@@ -49,7 +49,7 @@ class SurveyedName:
     records: ExistingRecords
     port: int = 0
     """The port to check; 0 for a website."""
-    port_is: Literal["given", "mail", "open"] = "given"
+    port_source: Literal["given", "mail", "open"] = "given"
     """How the port was determined: given by the operator, implied by an MX record, or found open.
     """
     owner_id: str | None = None
@@ -101,10 +101,10 @@ async def look_up_names(
     locations: dict[str, ZoneLocation] = {}
 
     async def store_location(name: str) -> None:
-        location = None if chosen_provider else await find_native_location(name, overrides)
+        location = None if chosen_provider else await locate_native_zone(name, overrides)
         locations[name] = location or await find_location(name, local_servers, chosen_provider)
 
-    with trio.move_on_after(LOOKUP_S_MAX):
+    with trio.move_on_after(LOOKUP_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
             for request in requests:
                 nursery.start_soon(store_location, request.name)
@@ -118,7 +118,7 @@ async def look_up_names(
         for names in names_by_zone.values():
             sites_by_name |= await _read_zone_records(locations[names[0]], names)
         return [replace(sites_by_name[req.name], port=req.port, path=req.path) for req in requests]
-    raise DnslbError(f"looking up the zones and records timed out after {LOOKUP_S_MAX:g} s")
+    raise DnslbError(f"looking up the zones and records timed out after {LOOKUP_TIMEOUT_S:g} s")
 
 
 def _check_single_provider(locations: Sequence[ZoneLocation]) -> None:
@@ -184,15 +184,15 @@ async def _probe_name(site: SurveyedName, prober: WebProber) -> SurveyedName:
     # On a mail server, port 80 does not prove a website: an ACME client may be listening there
     # briefly.
     if site.receives_mail and not (web.auto_check and web.auto_check.protocol == "https"):
-        return replace(site, port=SMTP_PORT, port_is="mail")
+        return replace(site, port=SMTP_PORT, port_source="mail")
     # Do not look for other ports on a likely website, whose web server may only be down for now.
     is_website = site.name.startswith("www.") or site.name == site.location.zone
     if web.auto_check is not None or is_website:
         return replace(site, web=web)
     if port := await prober.find_open_port(addresses):
-        return replace(site, port=port, port_is="open")
+        return replace(site, port=port, port_source="open")
     if await responds_to_dns(addresses):
-        return replace(site, port=DNS_PORT, port_is="open")
+        return replace(site, port=DNS_PORT, port_source="open")
     is_closed = all(r.problem and r.problem.kind in ("refused", "timeout") for r in web.detections)
     return replace(site, web=web, has_no_service=is_closed)
 

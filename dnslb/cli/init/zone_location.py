@@ -17,9 +17,9 @@ from dnslb.cli.init.dns_queries import find_zone_on_server
 from dnslb.cli.init.hosted_services import HostedDnsService, detect_hosted_service
 from dnslb.cli.init.name_servers.local_servers import LocalNameServers
 from dnslb.cli.init.name_servers.local_zone_model import LocalZone
-from dnslb.cli.init.name_servers.powerdns_conf import DEFAULT_API, PowerDnsSettings
+from dnslb.cli.init.name_servers.powerdns_conf import DEFAULT_API_ADDRESS, PowerDnsSettings
 from dnslb.cli.init.provider_read import PLACEHOLDER_FLAGS, check_write_permission
-from dnslb.config.config import FLAGS_BY_KEY, Config
+from dnslb.config.config import FLAGS_BY_TOML_KEY, Config
 from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import ConfigProblems
 from dnslb.errors import DnslbError, InvalidValue
@@ -33,7 +33,7 @@ from dnslb.verify.servers import LOCAL_SERVER
 
 _UPDATE_FLAGS_HINT = "--provider bind --bind-server HOST --bind-key-file FILE"
 _LOCAL_NAME_HINT = "For a local name at dnsmasq, use --provider exec (docs/providers/exec.md)"
-_BY_SCRIPT = (
+_EXEC_PROVIDER_HINT = (
     "If the server takes no TSIG updates, like dnsmasq or Active Directory, use --provider exec "
     "(docs/providers/exec.md)"
 )
@@ -149,7 +149,7 @@ async def _local_zone_location(name: str, local_zones: Sequence[LocalZone]) -> Z
         "verify-servers": str(server),
     }
     location = ZoneLocation(zone.zone, host_label, (server,), settings, file=zone.file)
-    return replace(location, config=_load("\n".join(provider_toml_lines([location]))))
+    return replace(location, config=_load_toml("\n".join(provider_toml_lines([location]))))
 
 
 async def _with_working_key(
@@ -170,7 +170,7 @@ async def _with_working_key(
         }
         candidate = replace(location, settings=settings)
         try:
-            config = _load("\n".join(provider_toml_lines([candidate])))
+            config = _load_toml("\n".join(provider_toml_lines([candidate])))
             await check_write_permission(config, location.zone, name)
             return replace(candidate, config=config)
         except DnslbError as error:
@@ -181,10 +181,10 @@ async def _with_working_key(
 
 def load_provider_config(settings: Mapping[str, str]) -> Config:
     """Load a configuration that has only these provider settings. Raises `DnslbError`."""
-    return _load("\n".join(starmap(_toml_line, settings.items())))
+    return _load_toml("\n".join(starmap(_toml_line, settings.items())))
 
 
-def _load(toml_text: str) -> Config:
+def _load_toml(toml_text: str) -> Config:
     """Load a configuration from TOML text. Raises one `DnslbError` that lists all errors."""
     with tempfile.NamedTemporaryFile("w", suffix=".toml", encoding="utf-8") as file:
         file.write(toml_text)
@@ -215,7 +215,7 @@ def _powerdns_database_location(
         if powerdns_settings.api_address is None:
             steps += "The API does not listen on loopback, so put an HTTPS proxy in front of it. "
             url = " --powerdns-url https://HOST"
-        elif powerdns_settings.api_address != DEFAULT_API:
+        elif powerdns_settings.api_address != DEFAULT_API_ADDRESS:
             host, port = powerdns_settings.api_address
             url = f" --powerdns-url http://{f'[{host}]' if ':' in host else host}:{port}"
         advice = (
@@ -238,7 +238,7 @@ async def _locate_by_dns(name: str, local_dns: LocalNameServers) -> ZoneLocation
         advice = (
             f"{zone} is served by this machine, but dnslb found no name server configuration "
             "that lists it. Give a TSIG key that may update the zone: --provider bind "
-            f"--bind-server 127.0.0.1 --bind-key-file FILE. {_BY_SCRIPT}"
+            f"--bind-server 127.0.0.1 --bind-key-file FILE. {_EXEC_PROVIDER_HINT}"
         )
         return ZoneLocation(zone, "a name server on this machine", (LOCAL_SERVER,), advice=advice)
     # If a local name server's configuration could not be read, say so in the error. The zone may
@@ -253,7 +253,7 @@ async def _locate_by_dns(name: str, local_dns: LocalNameServers) -> ZoneLocation
     if all(is_within(host, zone) for host in ns_hosts):
         advice = (
             f"the name servers of {zone} are {join_limited(ns_hosts, 3)}: run dnslb init on the "
-            f"primary, or specify the primary with {_UPDATE_FLAGS_HINT}. {_BY_SCRIPT}"
+            f"primary, or specify the primary with {_UPDATE_FLAGS_HINT}. {_EXEC_PROVIDER_HINT}"
         )
     else:
         advice = (
@@ -270,12 +270,12 @@ def hosted_service_location(
     zone: str, servers: tuple[NameServer, ...], service: HostedDnsService
 ) -> ZoneLocation:
     location = ZoneLocation(zone, service.title, servers, service.settings, service=service)
-    if not service.class_name:
+    if not service.octodns_class_name:
         return location
-    settings = {"provider": "octodns", "octodns-class": service.class_name}
+    settings = {"provider": "octodns", "octodns-class": service.octodns_class_name}
     location = replace(location, settings=settings, octodns=service.class_args)
     with suppress(DnslbError):  # Ignore invalid settings here; `dnslb plan` reports them later.
-        config = _load("\n".join([*provider_toml_lines([location]), *octodns_lines(location)]))
+        config = _load_toml("\n".join([*provider_toml_lines([location]), *octodns_lines(location)]))
         return replace(location, config=config)
     return location
 
@@ -339,8 +339,8 @@ def provider_toml_lines(locations: Sequence[ZoneLocation]) -> list[str]:
 
 def _toml_line(key: str, value: str) -> str:
     """Return the TOML line for a setting whose value is given as on the command line."""
-    if FLAGS_BY_KEY[key].kind.is_switch:
-        return f"{key} = {json.dumps(FLAGS_BY_KEY[key].kind.read(value or 'true'))}"
+    if FLAGS_BY_TOML_KEY[key].kind.is_switch:
+        return f"{key} = {json.dumps(FLAGS_BY_TOML_KEY[key].kind.read(value or 'true'))}"
     if key not in ("cloudflare-zones", "route53-zones"):
         return f"{key} = {json.dumps(value)}"
     zone_ids = dict(pair.strip().partition("=")[::2] for pair in value.split(","))

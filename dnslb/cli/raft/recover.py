@@ -29,7 +29,7 @@ from dnslb.election.raft.consensus.log import (
     RaftServer,
     majority,
 )
-from dnslb.election.raft.storage.recovery import LostCluster, inspect_lost_cluster, recover_cluster
+from dnslb.election.raft.storage.recovery import LostCluster, inspect_lost_cluster, recovery_batch
 from dnslb.election.raft.storage.sqlite_store import SqliteStore, missing_store_reason
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import DnslbError, LocalError, StoreError
@@ -63,13 +63,13 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     if config.raft is None:
         raise DnslbError(f"raft recover requires --election raft, not {config.election}")
     if (snapshot_path := arguments[FROM_SNAPSHOT_FLAG]) is not None:
-        return restore_snapshot(config, snapshot_path, lambda: _highest_marker_epoch(config))
+        return restore_snapshot(config, snapshot_path, lambda: _read_highest_marker_epoch(config))
     directory = config.raft.directory
     if (problem := missing_store_reason(directory)) is not None:
         raise DnslbError(f"{problem} Check --raft-dir and --instance-id. Nothing was changed.")
     with _lock_state_directory(config), closing(SqliteStore(directory)) as store:
         try:
-            return _recover(config, store, failed_ids)
+            return _recover_cluster(config, store, failed_ids)
         except RaftInvariantError as error:
             raise StoreError(f"The Raft store {store.path} is inconsistent: {error}.") from error
 
@@ -82,7 +82,7 @@ def _lock_state_directory(config: Config) -> StateDirectory:
         raise LocalError(f"{e} Only a stopped member can be recovered. Nothing was changed.") from e
 
 
-def _recover(config: Config, store: SqliteStore, failed_ids: Sequence[str]) -> int:
+def _recover_cluster(config: Config, store: SqliteStore, failed_ids: Sequence[str]) -> int:
     assert config.raft is not None
     log = RaftLog(store)
     cluster = inspect_lost_cluster(log, config.instance_id)
@@ -90,7 +90,7 @@ def _recover(config: Config, store: SqliteStore, failed_ids: Sequence[str]) -> i
     _validate_failed_ids(cluster, failed_ids)
     _print_lines(_describe_stored_state(config, cluster))
     _print_lines(_describe_recovery(config, cluster, member))
-    marker_epoch = _highest_marker_epoch(config)
+    marker_epoch = _read_highest_marker_epoch(config)
     if config.dry_run:
         print("Nothing was changed (--dry-run).")
         return 0
@@ -98,14 +98,14 @@ def _recover(config: Config, store: SqliteStore, failed_ids: Sequence[str]) -> i
     # The new epoch must exceed every epoch that the old cluster may have written to DNS.
     cluster_id, epoch = secrets.token_hex(8), next_epoch(wall_s(), cluster.epoch, marker_epoch)
     incarnation = secrets.token_hex(8)
-    edit = recover_cluster(log, member, cluster_id=cluster_id, incarnation=incarnation, epoch=epoch)
+    edit = recovery_batch(log, member, cluster_id=cluster_id, incarnation=incarnation, epoch=epoch)
     store.commit(edit)
     store.close()
     _print_lines(_describe_next_steps(config, cluster, _verify_recovered_store(config, cluster_id)))
     return 0
 
 
-def _highest_marker_epoch(config: Config) -> int:
+def _read_highest_marker_epoch(config: Config) -> int:
     """Return the highest epoch in the ownership markers with our owner id, or 0 if there is none.
 
     Unreadable markers are reported and skipped, since they must not block a recovery.
@@ -228,7 +228,7 @@ def _describe_recovery(config: Config, cluster: LostCluster, me: RaftServer) -> 
 
 
 def _describe_provider_fencing(config: Config) -> str:
-    if _is_fenced(config):
+    if _provider_has_fencing(config):
         return (
             "Old members can still write to a zone until the new cluster claims the zone's "
             f"ownership marker. After that, the provider ({config.provider_text}) rejects their "
@@ -241,7 +241,7 @@ def _describe_provider_fencing(config: Config) -> str:
     )
 
 
-def _is_fenced(config: Config) -> bool:
+def _provider_has_fencing(config: Config) -> bool:
     try:
         bundle = factory.make_provider_bundle(config, Clock(), may_share_state=True)
     except DnslbError:

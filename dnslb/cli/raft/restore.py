@@ -13,7 +13,7 @@ from dnslb.api.text import plural
 from dnslb.config.config import Config
 from dnslb.election import state_codec
 from dnslb.election.raft.consensus.log import RaftServer, majority
-from dnslb.election.raft.storage.backup import is_empty
+from dnslb.election.raft.storage.backup import is_state_empty
 from dnslb.election.raft.storage.recovery import restore
 from dnslb.election.raft.storage.sqlite_store import DATABASE_NAME, SqliteStore
 from dnslb.election.state_directory import StateDirectory
@@ -42,7 +42,7 @@ def restore_snapshot(config: Config, path: Path, read_marker_epoch: Callable[[],
             "changed."
         )
     saved_state = state_codec.from_snapshot(_read_snapshot(path), str(path))
-    if is_empty(saved_state.state):
+    if is_state_empty(saved_state.state):
         raise DnslbError(
             f"--from {path}: the snapshot has no records or overrides, so there is nothing to "
             "restore. Use another snapshot, or start a new cluster with --raft-bootstrap. "

@@ -61,7 +61,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         return 0
     from_owner = arguments[FROM_OWNER_FLAG]
     if from_owner in (None, marker.owner_id):
-        if call_provider(config, _is_fenced, limit_s=TIMEOUT_S):
+        if call_provider(config, _provider_has_fencing, limit_s=TIMEOUT_S):
             risk_note = "The DNS provider rejects their writes once the zone is adopted"
         else:
             risk_note = "Otherwise they may write to the zone once more"
@@ -82,7 +82,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     return 0
 
 
-async def _is_fenced(bundle: ProviderBundle, clock: Clock) -> bool:
+async def _provider_has_fencing(bundle: ProviderBundle, clock: Clock) -> bool:
     return bundle.provider.capabilities.fenced
 
 
@@ -94,14 +94,14 @@ def _adopt_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
     """
     config = load_command_config(arguments.daemon_flags, environ)
     markers = read_configured_markers(config)
-    foreign_markers_by_zone = markers.with_owner(lambda owner: owner != config.owner_id)
+    foreign_markers_by_zone = markers.filter_by_owner(lambda owner: owner != config.owner_id)
     if not foreign_markers_by_zone:
         markers.require_complete()
         print(f"No zone belongs to another owner id ({plural(len(markers.held), 'zone')} checked).")
         return 0
     owner_ids = sorted({marker.owner_id for marker in foreign_markers_by_zone.values()})
     for owner in owner_ids:
-        zones = markers.with_owner(owner.__eq__)
+        zones = markers.filter_by_owner(owner.__eq__)
         print(f"Owner id {owner!r} holds {plural(len(zones), 'zone')}: {format_zone_list(zones)}.")
     print(
         "First stop all instances with that owner id. Otherwise, with some providers, they may "
@@ -112,7 +112,7 @@ def _adopt_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
         reply = prompt_operator("Type the owner id whose zones you want to adopt", "--from OWNER")
     if reply not in owner_ids:
         raise DnslbError(f"{reply!r} owns none of these zones; nothing was changed")
-    owner_zones = markers.with_owner(reply.__eq__)
+    owner_zones = markers.filter_by_owner(reply.__eq__)
     done = apply_to_zones(config, owner_zones, adopt_marker)
     count_text = f"{done} of {plural(len(owner_zones), 'zone')}"
     print(f"Adopted {count_text} from {reply!r}; the new owner id is {config.owner_id!r}.")
@@ -122,4 +122,4 @@ def _adopt_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
             "owner id."
         )
     print("Run 'dnslbctl sync' to make a running dnslb start updating the adopted zones now.")
-    return int(bool(markers.problems or n_skipped) or done < len(owner_zones))
+    return int(bool(markers.errors or n_skipped) or done < len(owner_zones))

@@ -27,7 +27,7 @@ from dnslb.cli.zones.markers import (
     wants_all_zones,
 )
 from dnslb.errors import DnslbError, InvalidValue
-from dnslb.model.names import to_qualified_name
+from dnslb.model.names import parse_qualified_name
 
 USAGE = FENCE_RESET_PAGE.usage
 AFTER_RESET_NOTE = (
@@ -72,11 +72,11 @@ def _reset_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
     """
     config = load_command_config(arguments.daemon_flags, environ)
     markers = read_configured_markers(config)
-    if foreign_markers_by_zone := markers.with_owner(lambda owner: owner != config.owner_id):
+    if foreign_markers_by_zone := markers.filter_by_owner(lambda owner: owner != config.owner_id):
         zone_list = format_zone_list(foreign_markers_by_zone)
         count_text = plural(len(foreign_markers_by_zone), "zone")
         print(f"Skipping {count_text} with another owner id: {zone_list}.")
-    ours = markers.with_owner(lambda owner: owner == config.owner_id)
+    ours = markers.filter_by_owner(lambda owner: owner == config.owner_id)
     if not ours:
         markers.require_complete()
         count_text = f"{plural(len(markers.held), 'zone')} checked"
@@ -93,11 +93,11 @@ def _reset_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
             )
     removed_count = apply_to_zones(config, ours, remove_marker)
     print(f"Removed the ownership marker from {removed_count} of {plural(len(ours), 'zone')}.")
-    return int(bool(markers.problems) or removed_count < len(ours))
+    return int(bool(markers.errors) or removed_count < len(ours))
 
 
 def _matches_zone(reply: str, zone: str) -> bool:
     try:
-        return to_qualified_name(reply) == zone
+        return parse_qualified_name(reply) == zone
     except InvalidValue:
         return False

@@ -19,7 +19,7 @@ from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import DnslbError, InvalidValue, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.election.lease import UNOWNED_EPOCH, FencingToken, Takeover
-from dnslb.model.names import marker_name, plain_name, to_qualified_name
+from dnslb.model.names import marker_name, parse_qualified_name, plain_name
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence
 
@@ -85,8 +85,8 @@ async def remove_marker(
 # With --all, one confirmation covers exactly the zones that were listed. If one zone fails, the
 # others are still processed, and the exit code reports the failure.
 
-S_MAX = 60.0
-ZONE_S_MAX = 15.0
+BASE_TIMEOUT_S = 60.0
+PER_ZONE_TIMEOUT_S = 15.0
 """Time allowed per zone.
 
 AutoDNS needs about four API calls per zone, and commands are limited to one call every two seconds.
@@ -102,9 +102,9 @@ class ZoneMarkers:
         # The marker of each zone that could be read; None if it has none.
         self.held: dict[str, FencingToken | None] = {}
         # Error messages for the zones and names that could not be read.
-        self.problems: list[str] = []
+        self.errors: list[str] = []
 
-    def with_owner(self, is_wanted: Callable[[str], bool]) -> dict[str, FencingToken]:
+    def filter_by_owner(self, is_wanted: Callable[[str], bool]) -> dict[str, FencingToken]:
         """Return the markers whose owner id satisfies ``is_wanted``, by zone."""
         zone_markers = sorted(self.held.items())
         return {zone: m for zone, m in zone_markers if m is not None and is_wanted(m.owner_id)}
@@ -113,7 +113,7 @@ class ZoneMarkers:
         """Raise `DnslbError` if any marker was unreadable, so that an error is not mistaken for "no
         marker".
         """
-        if self.problems:
+        if self.errors:
             raise DnslbError("not all markers could be read, so nothing was changed")
 
 
@@ -126,7 +126,7 @@ def read_configured_markers(config: Config) -> ZoneMarkers:
         if names := [lb.name for lb in provider_config.lbs_and_templates]:
             collect_into_markers = partial(collect_markers, provider_config, names, markers)
             call_provider(provider_config, collect_into_markers, limit_s=_timeout_s(names))
-    for problem in markers.problems:
+    for problem in markers.errors:
         print(problem)
     return markers
 
@@ -147,12 +147,12 @@ async def collect_markers(
         try:
             zone = await bundle.provider.find_zone(name)
             if zone is None:
-                markers.problems.append(f"{name}: the provider has no zone that contains this name")
+                markers.errors.append(f"{name}: the provider has no zone that contains this name")
             elif zone not in seen_zones:
                 seen_zones.add(error_prefix := zone)
                 markers.held[zone] = await fence.read(zone)
         except ProviderError as error:
-            markers.problems.append(f"{error_prefix}: {error}")
+            markers.errors.append(f"{error_prefix}: {error}")
 
 
 def apply_to_zones(config: Config, zones: Mapping[str, FencingToken], action: MarkerAction) -> int:
@@ -176,7 +176,7 @@ def apply_to_zones(config: Config, zones: Mapping[str, FencingToken], action: Ma
 
 
 def _timeout_s(zones: Collection[str]) -> float:
-    return S_MAX + ZONE_S_MAX * len(zones)
+    return BASE_TIMEOUT_S + PER_ZONE_TIMEOUT_S * len(zones)
 
 
 def format_zone_list(zones: Collection[str]) -> str:
@@ -209,7 +209,7 @@ def wants_all_zones(arguments: Arguments, usage: str) -> bool:
 
 def parse_zone_name(text: str) -> str:
     try:
-        return to_qualified_name(text)
+        return parse_qualified_name(text)
     except InvalidValue as error:
         raise DnslbError(str(error)) from error
 

@@ -34,7 +34,7 @@ from dnslb.cli.check.provider_readonly import (
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.async_runner import run_async
 from dnslb.cli.framework.help_pages import PLAN_PAGE
-from dnslb.cli.framework.options import APPLY_FLAG, CHECK, JSON_FLAG
+from dnslb.cli.framework.options import APPLY_FLAG, CHECK_FLAG, JSON_FLAG
 from dnslb.cli.framework.provider_access import load_required_config
 from dnslb.cli.zones.plan_apply import (
     apply_plan,
@@ -51,7 +51,7 @@ from dnslb.config.validation import find_pitfalls
 from dnslb.control.serializers import change_message
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
-from dnslb.election.kubernetes.state_store import STATE_ALERT as STATE_UNREADABLE
+from dnslb.election.kubernetes.state_store import STATE_ALERT_KIND as STATE_UNREADABLE
 from dnslb.election.raft.storage.sqlite_store import copy_store
 from dnslb.errors import DnslbError, ProviderError
 from dnslb.model.balancers.auto_checks import is_page_check
@@ -62,13 +62,13 @@ from dnslb.model.views.status import NOT_READY, Status, StatusAlert
 from dnslb.net.system.path_checks import exists
 
 USAGE = PLAN_PAGE.usage
-OBSERVE_S_MAX = 300.0
+OBSERVE_TIMEOUT_S = 300.0
 SETTLE_TIMEOUT_S = 30.0
 STATE_RETRY_S = 5.0
 """How long a failure to read the stored state may last before it is reported."""
 UNHEALTHY_SHOWN_MAX = 20
 _UP_AFTER_SLACK_S = 0.5
-_SHOWN_FIELDS = ("zone", "name", "type", "before", "after", "ttl")
+_CHANGE_JSON_FIELDS = ("zone", "name", "type", "before", "after", "ttl")
 _PROBLEM_FIELDS = ("severity", "subject", "sentence")
 _DRY_RUN_ALERT_KIND = Kind.DRY_RUN_VOTER
 """The kind of the alert that a voter is in dry-run mode.
@@ -97,12 +97,12 @@ def run(
     or if ``--apply`` did not apply the plan. With ``requires_readiness``, so does a name that could
     not fail over. ``names_by_file`` maps temporary files to the names that warnings use for them.
     """
-    arguments = parse_arguments(argv, (JSON_FLAG, CHECK, APPLY_FLAG), USAGE, defer_errors=True)
+    arguments = parse_arguments(argv, (JSON_FLAG, CHECK_FLAG, APPLY_FLAG), USAGE, defer_errors=True)
     arguments.reject_unknown_flags()
     as_json, apply_id = arguments[JSON_FLAG], arguments[APPLY_FLAG]
     if apply_id is not None:
         validate_plan_id(apply_id)
-        if as_json or arguments[CHECK]:
+        if as_json or arguments[CHECK_FLAG]:
             conflict = f"{'--json' if as_json else '--check'} cannot be combined with --apply"
             raise DnslbError(f"{conflict}, which reports its result in the exit code")
     config = load_required_config(arguments.daemon_flags, os.environ)
@@ -113,14 +113,14 @@ def run(
     if not config.provider_configs:
         raise DnslbError("no provider is configured, so nothing can change in DNS")
     if config.local_agent is None:
-        return _plan_from_daemon(config, as_json, apply_id, is_check=arguments[CHECK])
+        return _plan_from_daemon(config, as_json, apply_id, is_check=arguments[CHECK_FLAG])
     if apply_id is not None:
         return _apply_via_daemon(config, apply_id)
     status, refusals = _plan_locally(config)
     code = _print_plan_json(status, refusals) if as_json else _print_plan(status, refusals, config)
     if requires_readiness:
         _check_readiness(status, refusals)
-    if arguments[CHECK]:
+    if arguments[CHECK_FLAG]:
         _fail_if_critical(_all_problems(status, refusals))
     return code
 
@@ -285,7 +285,7 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
     async with trio.open_nursery() as nursery:
         nursery.start_soon(instance.run)
         await _wait_ready(instance)
-        with trio.move_on_after(OBSERVE_S_MAX):
+        with trio.move_on_after(OBSERVE_TIMEOUT_S):
             await instance.discovery.wait_for_sources()
             await instance.status.wait_value(
                 lambda status: _is_fully_observed(instance.settings, status)
@@ -303,7 +303,7 @@ async def _run_dry_instance(config: Config) -> tuple[Status, list[ProviderFindin
         raise DnslbError(f"cannot compute a plan: {status.gate}")
     if not _is_fully_observed(instance.settings, status):
         raise DnslbError(
-            f"timed out after {OBSERVE_S_MAX:g} s waiting for health checks and zone reads"
+            f"timed out after {OBSERVE_TIMEOUT_S:g} s waiting for health checks and zone reads"
         )
     return status, refusals
 
@@ -313,7 +313,7 @@ async def _wait_ready(instance: Instance) -> None:
 
     Raises `DnslbError` in cases where a daemon would keep retrying.
     """
-    with trio.move_on_after(OBSERVE_S_MAX):
+    with trio.move_on_after(OBSERVE_TIMEOUT_S):
         while True:
             with trio.move_on_after(STATE_RETRY_S):
                 await instance.ready.wait()
@@ -321,7 +321,7 @@ async def _wait_ready(instance: Instance) -> None:
             for alert in instance.status.value.attention:
                 if alert.kind == STATE_UNREADABLE and alert.severity == "critical":
                     raise DnslbError(alert.sentence)
-    raise DnslbError(f"the stored state was not loaded within {OBSERVE_S_MAX:g} s")
+    raise DnslbError(f"the stored state was not loaded within {OBSERVE_TIMEOUT_S:g} s")
 
 
 async def _find_write_refusals(instance: Instance) -> list[ProviderFinding]:
@@ -427,7 +427,7 @@ def _errors(findings: list[ProviderFinding]) -> list[ProviderFinding]:
     return [finding for finding in findings if finding.level == "error"]
 
 
-def _notes(status: Status, findings: list[ProviderFinding]) -> list[str]:
+def _info_notes(status: Status, findings: list[ProviderFinding]) -> list[str]:
     """Return informational notes, which do not affect the exit code."""
     subjects_by_note: dict[str, list[str]] = {}
     for finding in findings:
@@ -450,7 +450,7 @@ def _all_problems(status: Status, refusals: list[ProviderFinding]) -> list[_Prob
 def _print_plan_json(status: Status, refusals: list[ProviderFinding]) -> int:
     problems = _all_problems(status, refusals)
     unread_names = sorted(_unread_names(status) | _names_in_failed_zones(status))
-    return _print_json(_open_changes(status), unread_names, problems, _notes(status, refusals))
+    return _print_json(_open_changes(status), unread_names, problems, _info_notes(status, refusals))
 
 
 def _print_json(
@@ -461,7 +461,7 @@ def _print_json(
         "id": plan_id(net_changes(changes)) if changes and not unread_names else None,
         "changes": [
             {
-                **{key: value for key, value in change.items() if key in _SHOWN_FIELDS},
+                **{key: value for key, value in change.items() if key in _CHANGE_JSON_FIELDS},
                 "held": change["state"] == "held",
                 "reason": without_dry_run(change["reason"]),
             }
@@ -478,7 +478,7 @@ def _print_json(
 def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config) -> int:
     open_changes = _open_changes(status)
     _print_problems(status, refusals, config)
-    _print_notes(_notes(status, refusals))
+    _print_notes(_info_notes(status, refusals))
     _print_unhealthy_endpoints(status)
     if unread_names := sorted(_unread_names(status) | _names_in_failed_zones(status)):
         for change in open_changes:

@@ -38,7 +38,7 @@ DIFFERENCES_SHOWN_MAX = 20
 _AUTO_APPLY_NOTE = "it applies these changes automatically, except those that it holds for approval"
 _OPEN_STATES = ("applying", "pending", "held")
 _PLAN_ID_PATTERN = re.compile(r"[0-9a-f]{12}")
-_CHANGE_ID = re.compile(r"[0-9a-f]{8}")
+_CHANGE_ID_PATTERN = re.compile(r"[0-9a-f]{8}")
 
 
 class NetChange(NamedTuple):
@@ -192,7 +192,7 @@ def validate_plan_id(text: str) -> None:
     """Raise `CommandRefused` unless ``text`` has the format of a plan ID."""
     if _PLAN_ID_PATTERN.fullmatch(text):
         return
-    is_change_id = _CHANGE_ID.fullmatch(text)
+    is_change_id = _CHANGE_ID_PATTERN.fullmatch(text)
     hint = f"; to approve a single change, run dnslbctl approve {text}" if is_change_id else ""
     raise CommandRefused(
         f"--apply takes the ID that dnslb plan prints (12 hex digits), not {text[:40]!r}{hint}"

@@ -52,7 +52,7 @@ class TargetWarning(NamedTuple):
 WarnCallback = Callable[[TargetWarning], None]
 
 
-class Labels(NamedTuple):
+class TargetLabels(NamedTuple):
     """The labels that dnslb uses, with their defaults applied."""
 
     address: str
@@ -60,7 +60,7 @@ class Labels(NamedTuple):
     site: str
 
 
-class GroupReader:
+class TargetGroupReader:
     """Reads the groups of one file. Raises `InvalidValue` with the line of an invalid value."""
 
     def __init__(self, file: YamlFile, warn: WarnCallback) -> None:
@@ -81,28 +81,28 @@ class GroupReader:
                     typo_hint(name.lower(), _GROUP_KEYS) or "; expected the keys targets and labels"
                 )
                 self._warn_ignored(key_node, f"unknown key {_quote(name)} is ignored{hint}")
-        return self._by_key(group, _GROUP_KEYS)
+        return self._index_by_key(group, _GROUP_KEYS)
 
-    def read_labels(self, node: Node | None) -> Labels:
+    def read_labels(self, node: Node | None) -> TargetLabels:
         """Read the value of a group's key ``labels``."""
         if node is None or node.is_null:
-            return Labels("", 0, "")
+            return TargetLabels("", 0, "")
         if node.entries is None:
             self._warn_ignored(node, "labels is ignored: expected a mapping such as {site: fra}")
-        labels = self._by_key(node, _LABELS)
+        labels = self._index_by_key(node, _LABELS)
         self._report_typos(node, [name for name in _LABELS if name not in labels])
         if (address_node := labels.get("address")) is not None and address_node.entries is not None:
             raise InvalidValue(f"{self._file.where(address_node.line)}: {_ONE_ADDRESS_HINT}")
         address_node, priority_node, site = (self._scalar_label(labels, name) for name in _LABELS)
-        return Labels(
+        return TargetLabels(
             self.parse_value(address_node, parse_address) if address_node else "",
-            self.parse_value(priority_node, _read_priority) if priority_node else 0,
+            self.parse_value(priority_node, _parse_priority) if priority_node else 0,
             self._read_site(site) if site else "",
         )
 
     def read_declared_name(self, group: Node, labels: Node | None) -> str:
         """Return a group's label ``name`` in canonical form; "" with a warning if it has none."""
-        node = self._by_key(labels, ("name",)).get("name") if labels else None
+        node = self._index_by_key(labels, ("name",)).get("name") if labels else None
         if node is not None and not node.is_null and (name := (node.text or "").strip()):
             with suppress(InvalidValue):  # An invalid name is refused later, with the reason.
                 name = to_name(name)
@@ -114,8 +114,8 @@ class GroupReader:
 
     def read_namespace(self, labels: Node) -> str:
         """Return the label ``namespace``, or ""."""
-        node = self._scalar_label(self._by_key(labels, ("namespace",)), "namespace")
-        return self.parse_value(node, _read_namespace) if node else ""
+        node = self._scalar_label(self._index_by_key(labels, ("namespace",)), "namespace")
+        return self.parse_value(node, _parse_namespace) if node else ""
 
     def parse_value(self, node: Node, parse: Callable[[str], T]) -> T:
         """Convert a scalar with ``parse``, and add its line to any error."""
@@ -124,7 +124,7 @@ class GroupReader:
         except InvalidValue as error:
             raise InvalidValue(f"{self._file.where(node.line)}: {error}") from error
 
-    def _by_key(self, mapping_node: Node, used_keys: tuple[str, ...]) -> dict[str, Node]:
+    def _index_by_key(self, mapping_node: Node, used_keys: tuple[str, ...]) -> dict[str, Node]:
         nodes_by_key: dict[str, Node] = {}
         for key_node, value_node in mapping_node.entries or ():
             if (name := key_node.text or "") in nodes_by_key and name in used_keys:
@@ -203,7 +203,7 @@ def _quote(text: str) -> str:
     return repr(text[:_QUOTED_LENGTH_MAX])
 
 
-def _read_namespace(text: str) -> str:
+def _parse_namespace(text: str) -> str:
     if not NAMESPACE_PATTERN.fullmatch(text):
         raise InvalidValue(
             f"invalid namespace {_quote(text)}: expected at most 63 lower-case letters, digits "
@@ -212,7 +212,7 @@ def _read_namespace(text: str) -> str:
     return text
 
 
-def _read_priority(text: str) -> int:
+def _parse_priority(text: str) -> int:
     if not (text.isascii() and text.isdigit() and len(text) <= 4 and int(text) <= 1000):
         raise InvalidValue("expected priority to be a whole number from 0 to 1000")
     return int(text)

@@ -12,7 +12,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Mapping, Sequence
 
-from dnslb.config.file_sd.labels import GroupReader, WarnCallback
+from dnslb.config.file_sd.labels import TargetGroupReader, WarnCallback
 from dnslb.config.syntax.errors import Problem, lookalike_hint
 from dnslb.config.syntax.yaml_nodes import FILE_BYTES_MAX, Node, YamlFile, parse_yaml
 from dnslb.config.tables.endpoint_sources import split_host_name
@@ -42,10 +42,10 @@ def read_declarations(path: str, warn: WarnCallback) -> tuple[DeclaringObject, .
     An error in a group makes only that group's name invalid. A .json file must be strict JSON,
     because truncated YAML may be valid.
     """
-    if problem := _json_problem(path, content := _read_text(path)):
+    if problem := _find_json_syntax_error(path, content := _read_text(path)):
         raise InvalidValue(str(problem))
     file = _parse_document(path, content)
-    reader, declarations = GroupReader(file, warn), dict[str, DeclaringObject]()
+    reader, declarations = TargetGroupReader(file, warn), dict[str, DeclaringObject]()
     for group_node in _groups(file):
         entries = reader.read(group_node)
         if not (name := reader.read_declared_name(group_node, entries.get("labels"))):
@@ -83,7 +83,7 @@ def parse_targets(
 ) -> tuple[ListedTarget, ...]:
     """Parse the text of a targets file. Raises `InvalidValue`, naming the line."""
     document = _parse_document(path, text)
-    reader = GroupReader(document, warn)
+    reader = TargetGroupReader(document, warn)
     batches = (_targets(document, reader, group, reader.read(group)) for group in _groups(document))
     targets = dict.fromkeys(target for group_targets in batches for target in group_targets)
     if len(targets) > ADDRESSES_MAX:
@@ -95,11 +95,11 @@ def _parse_document(path: str, text: str) -> YamlFile:
     # JSON may be indented with tabs, but YAML may not. JSON strings never contain literal tabs.
     document = parse_yaml(path, text.replace("\t", " ") if text.lstrip()[:1] in "[{" else text)
     if isinstance(document, Problem):
-        raise InvalidValue(str(_json_problem(path, text) or document))
+        raise InvalidValue(str(_find_json_syntax_error(path, text) or document))
     return document
 
 
-def _json_problem(path: str, text: str) -> Problem | None:
+def _find_json_syntax_error(path: str, text: str) -> Problem | None:
     """Return the syntax error of a .json file in JSON's terms, or None if there is none."""
     if path.endswith(".json"):
         try:
@@ -123,7 +123,7 @@ def _groups(file: YamlFile) -> Sequence[Node]:
 
 
 def _targets(
-    file: YamlFile, reader: GroupReader, group: Node, entries: Mapping[str, Node]
+    file: YamlFile, reader: TargetGroupReader, group: Node, entries: Mapping[str, Node]
 ) -> Iterator[ListedTarget]:
     targets_node = entries.get("targets")
     if targets_node is not None and targets_node.is_null:
@@ -132,11 +132,11 @@ def _targets(
         raise InvalidValue(f"{file.where(group.line)}: {_FORMAT_HINT}")
     address, priority, site = reader.read_labels(entries.get("labels"))
     for node in targets_node.items:
-        name, target = reader.parse_value(node, _read_target)
+        name, target = reader.parse_value(node, _parse_target)
         yield ListedTarget(name, target._replace(address=address, priority=priority, site=site))
 
 
-def _read_target(text: str) -> ListedTarget:
+def _parse_target(text: str) -> ListedTarget:
     if not text or len(text) > _TARGET_LENGTH_MAX:
         raise InvalidValue("expected a target such as 10.1.0.2:80 or http://10.1.0.2:80/ready")
     name, url = split_host_name(normalize_url(text if "://" in text else f"tcp://{text}"))

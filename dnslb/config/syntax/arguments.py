@@ -59,7 +59,7 @@ def _resolve_alias(name: str, flag_names: Collection[str]) -> str:
     return CONFIG_FLAG if name in _CONFIG_ALIASES and CONFIG_FLAG in flag_names else name
 
 
-def unknown_flag_error(
+def describe_unknown_flag(
     argument: ParsedArgument, flags: Collection[str], default_hint: str = ""
 ) -> str:
     """Describe an unknown flag. The text ends with a suggestion, or else with ``default_hint``."""
@@ -116,7 +116,7 @@ def read_arguments(
         if not name:
             _report_stray_argument(argument.raw_args[0], previous_arg, problems)
         elif flag is None:
-            problems.error(COMMAND_LINE, unknown_flag_error(argument, flags))
+            problems.error(COMMAND_LINE, describe_unknown_flag(argument, flags))
         elif value is None:
             message = f"missing value; expected {flag.kind.expected}"
             problems.error(_flag_origin(argument).where(), message)

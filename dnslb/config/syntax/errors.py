@@ -270,7 +270,7 @@ class FromFlag:
 
 
 @dataclass(frozen=True, slots=True)
-class FromVariable:
+class EnvVarOrigin:
     """The origin of a value given in an environment variable."""
 
     name: str
@@ -280,7 +280,7 @@ class FromVariable:
 
 
 @dataclass(frozen=True)
-class FromText:
+class NamedItemOrigin:
     """The origin of a named item within a flag or variable, such as one load balancer in `--lb`."""
 
     parent: Origin

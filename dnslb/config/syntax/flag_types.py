@@ -161,7 +161,7 @@ def duration(min_s: float, max_s: float) -> ValueKind[float]:
     return ValueKind("D", f"{EXPECTED_DURATION}, {bounds}", parse, (int, float, str))
 
 
-def whole_seconds(min_s: int, max_s: int) -> ValueKind[int]:
+def whole_seconds_kind(min_s: int, max_s: int) -> ValueKind[int]:
     """Return the kind of a duration without fractions of a second, such as a TTL."""
 
     def parse(text: str) -> int:
@@ -180,7 +180,7 @@ def whole_seconds(min_s: int, max_s: int) -> ValueKind[int]:
 PERCENTAGE: ValueKind[float] = ValueKind("N%", EXPECTED_PERCENTAGE, parse_percentage)
 
 
-def count_or_percentage(minimum: int, maximum: int) -> ValueKind[int | float]:
+def count_or_percentage_kind(minimum: int, maximum: int) -> ValueKind[int | float]:
     """Return the type of a count (parsed as int) or a percentage (float, even for 0% and 100%)."""
     count_kind = integer(minimum, maximum)
 
@@ -214,7 +214,7 @@ def _validate_command(text: str) -> str:
     return text
 
 
-def _path(text: str) -> Path:
+def _parse_path(text: str) -> Path:
     # Bytes that the locale cannot decode become surrogates: unprintable, but valid in a path.
     if not text.isascii() and any("\ud800" <= c <= "\udfff" for c in text):
         text.encode(errors="surrogateescape")
@@ -227,22 +227,22 @@ def _path(text: str) -> Path:
 
 TEXT: ValueKind[str] = ValueKind("TEXT", "printable text", _require_printable)
 COMMAND: ValueKind[str] = ValueKind("TEXT", "a command and its arguments", _validate_command)
-PATH: ValueKind[Path] = ValueKind("PATH", "a path", _path)
+PATH: ValueKind[Path] = ValueKind("PATH", "a path", _parse_path)
 
 
-def _ip_address(text: str) -> str:
+def _parse_ip_address(text: str) -> str:
     try:
         return parse_address(text)
     except InvalidValue:
         raise ValueError from None
 
 
-def _host(text: str) -> str:
+def _parse_host(text: str) -> str:
     text = text.strip()
     if not text.isascii():
         text = to_name(text)
     try:
-        return _ip_address(text.removeprefix("[").removesuffix("]"))
+        return _parse_ip_address(text.removeprefix("[").removesuffix("]"))
     except ValueError:
         # Reject a malformed IP address, which would otherwise be looked up as a host name.
         if not _HOST.fullmatch(text) or re.fullmatch(r"[0-9.]+", text):
@@ -263,11 +263,11 @@ def _host_header(text: str) -> str:
 def _parse_listen_host(text: str) -> str:
     if re.fullmatch(r"([\w.-]{0,253}|\[[0-9A-Fa-f:.]{2,45}\]):[0-9]{1,5}", text):
         raise InvalidValue(f"{text!r} includes a port; give only the host, and set port separately")
-    return _host(text)
+    return _parse_host(text)
 
 
 HOST_HEADER: ValueKind[str] = ValueKind("HOST", "a host name, or host name:port", _host_header)
-HOST: ValueKind[str] = ValueKind("HOST", "an IP address or a host name", _host)
+HOST: ValueKind[str] = ValueKind("HOST", "an IP address or a host name", _parse_host)
 LISTEN_HOST: ValueKind[str] = replace(HOST, read=_parse_listen_host)
 
 
@@ -288,10 +288,10 @@ def host_port(default_port: int | None = None) -> ValueKind[Address]:
         host, colon, port = text.rpartition(":")
         is_unbracketed_v6 = ":" in host and not (host.startswith("[") and host.endswith("]"))
         if default_port is not None and (not colon or is_unbracketed_v6 or text.endswith("]")):
-            return Address(_host(text), default_port)
+            return Address(_parse_host(text), default_port)
         if is_unbracketed_v6 or not re.fullmatch("[0-9]{1,5}", port) or int(port) > 65535:
             raise ValueError
-        return Address(_host(host), int(port))
+        return Address(_parse_host(host), int(port))
 
     if default_port is None:
         return ValueKind("HOST:PORT", "host:port, such as 192.0.2.1:443 or [2001:db8::1]:443", read)
@@ -311,7 +311,7 @@ ADDRESS_MOVE: ValueKind[tuple[Address, Address]] = ValueKind(
 )
 
 
-def _url(text: str) -> str:
+def _parse_http_url(text: str) -> str:
     if "@" in text:
         advice = "set the user name and password with their own flags"
         raise SensitiveValueError(f"expected a URL without credentials; {advice}")
@@ -323,11 +323,11 @@ def _url(text: str) -> str:
     url_parts = urlsplit(text)
     if not url_parts.hostname or url_parts.query or url_parts.fragment or url_parts.port == 0:
         raise ValueError
-    _host(url_parts.hostname)
+    _parse_host(url_parts.hostname)
     return text.rstrip("/")
 
 
-URL: ValueKind[str] = ValueKind("URL", "a URL such as https://HOST:PORT", _url)
+URL: ValueKind[str] = ValueKind("URL", "a URL such as https://HOST:PORT", _parse_http_url)
 
 
 def _parse_anchor(text: str) -> Monitor:
@@ -380,17 +380,17 @@ def table_of(placeholder: str, expected: str, parse: Callable[[str], Any]) -> Va
     return replace(list_of(ValueKind(placeholder, expected, parse)), is_table=True)
 
 
-def _zone_file(text: str) -> tuple[str, Path]:
+def _parse_zone_and_path(text: str) -> tuple[str, Path]:
     zone, separator, path = text.partition("=")
     if not separator or not path.strip():
         raise ValueError
-    return to_name(zone.strip()), _path(path.strip())
+    return to_name(zone.strip()), _parse_path(path.strip())
 
 
 ZONE_FILES: ValueKind[Any] = table_of(
     "ZONE=FILE,...",
     'zones and their files, such as { "example.org" = "/etc/bind/db.example.org" }',
-    _zone_file,
+    _parse_zone_and_path,
 )
 
 
@@ -557,7 +557,7 @@ class ValueReader:
     def _read_item(self, raw: object, path: tuple[int, ...] = ()) -> object:
         secret_detail = "found an invalid value (not shown, because it is a secret)"
         detail = secret_detail if self._kind.is_secret and raw else describe_value(raw)
-        text = self._text(raw)
+        text = self._to_text(raw)
         if not text:
             self._fail(path, f"expected {self._kind.expected}, {detail}{self._quoting_hint(raw)}")
             return None
@@ -592,7 +592,7 @@ class ValueReader:
                 "restrict the file with chmod o-r",
             )
 
-    def _text(self, value: object) -> str | None:
+    def _to_text(self, value: object) -> str | None:
         """Convert a raw value to text, or return None if it has the wrong TOML type."""
         if isinstance(self._origin, FromFile) and type(value) not in self._kind.toml_types:
             return None

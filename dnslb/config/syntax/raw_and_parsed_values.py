@@ -8,7 +8,7 @@ from typing import Any, TypeVar, cast
 
 from dnslb.config.syntax.errors import FromFlag, Origin, ProblemCollector
 from dnslb.config.syntax.flag_types import Flag, ValueReader, flags_of
-from dnslb.config.syntax.toml import Document, FromFile
+from dnslb.config.syntax.toml import FromFile, TomlDocument
 
 P = TypeVar("P")
 T = TypeVar("T")
@@ -32,7 +32,7 @@ class SettingValues:
 
     They read as their default, so validation must not rely on them.
     """
-    document: Document | None = None
+    document: TomlDocument | None = None
     parsed_values: dict[str, object] = field(default_factory=dict)
     table: FromFile | None = None
     """The provider table that these values belong to, if there are several providers."""
@@ -77,7 +77,7 @@ class SettingValues:
             return self.table.where(flag.key)
         return f"--{flag.name}"
 
-    def spell(self, flag: Flag[Any], value: str = "") -> str:
+    def format(self, flag: Flag[Any], value: str = "") -> str:
         """Return a setting as the operator would write it: as a key if there is a file and no flag
         overrides it, otherwise as a flag.
         """

@@ -18,7 +18,7 @@ _WORD_RE = re.compile(r"[^\s,\]}]*+")
 _BOOLEAN_WORDS = ("true", "false", "yes", "no", "on", "off")
 
 
-def read_document(path: str) -> Document | Problem:
+def read_document(path: str) -> TomlDocument | Problem:
     """Read and parse a TOML file, or return the error that prevents it."""
     name = path if path.isprintable() else repr(path)
     if isinstance(text := read_text_file(path, name, FILE_BYTES_MAX), Problem):
@@ -30,10 +30,10 @@ def read_document(path: str) -> Document | Problem:
     return document
 
 
-def parse_document(name: str, text: str) -> Document | Problem:
+def parse_document(name: str, text: str) -> TomlDocument | Problem:
     """Parse ``text`` as TOML, or return the error. ``name`` is the file name used in errors."""
     try:
-        return Document(name, text, tomllib.loads(text))
+        return TomlDocument(name, text, tomllib.loads(text))
     except RecursionError:
         return Problem(name, "invalid TOML: lists or tables are nested too deeply")
     except ValueError as error:
@@ -82,7 +82,7 @@ def _syntax_hint(line: str, col: int, reason: str) -> str:
 
 
 @dataclass(frozen=True)
-class Document:
+class TomlDocument:
     """A parsed TOML file with its name and source text."""
 
     name: str
@@ -108,7 +108,7 @@ class Document:
 class FromFile:
     """The place in a TOML file where a value was set, for error messages."""
 
-    document: Document
+    document: TomlDocument
     path: KeyPath
 
     def where(self, *subpath: str | int) -> str:

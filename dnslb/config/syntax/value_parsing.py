@@ -18,7 +18,7 @@ EXPECTED_PERCENTAGE = 'a percentage from 0% to 100%, such as "50%"'
 
 _UNIT_SECONDS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 0.001}
 _NUMBER_PATTERN = r"[0-9]{1,12}(?:\.[0-9]{1,9})?"
-_BARE_NUMBER = re.compile(_NUMBER_PATTERN)
+_BARE_NUMBER_PATTERN = re.compile(_NUMBER_PATTERN)
 _DURATION_PART = re.compile(rf"({_NUMBER_PATTERN})(ms|h|m|s)")
 _DURATION_PATTERN = re.compile(rf"(?:{_NUMBER_PATTERN}(?:ms|h|m|s)){{1,8}}")
 _DAYS_PATTERN = re.compile(r"([0-9]{1,6})d")
@@ -27,7 +27,7 @@ _PERCENTAGE_PATTERN = re.compile(rf"({_NUMBER_PATTERN})%")
 
 def parse_duration(text: str) -> float:
     """Parse a Go-style duration such as ``1h30m``, or a bare number of seconds, into seconds."""
-    if _BARE_NUMBER.fullmatch(text):
+    if _BARE_NUMBER_PATTERN.fullmatch(text):
         return float(text)
     if match := _DAYS_PATTERN.fullmatch(text):
         raise InvalidValue(f"days are not supported here; write {text!r} as {int(match[1]) * 24}h")

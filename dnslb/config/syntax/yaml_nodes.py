@@ -25,8 +25,8 @@ A file with 20,000 endpoints has about 40,000.
 """
 _TAG_PREFIX = "tag:yaml.org,2002:"
 _SCALAR_KINDS = ("str", "int", "float", "bool", "null", "timestamp")
-_SCALARS = frozenset(_TAG_PREFIX + kind for kind in _SCALAR_KINDS)
-_LINE_BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")
+_SCALAR_TAGS = frozenset(_TAG_PREFIX + kind for kind in _SCALAR_KINDS)
+_LINE_BREAK_PATTERN = re.compile("\r\n|[\r\n\x85\u2028\u2029]")
 _COMMENT_PATTERN = re.compile(r"(?<!\S)#.*")
 
 
@@ -98,13 +98,13 @@ def parse_yaml(name: str, text: str) -> YamlFile | Problem:
         line = mark.line + 1 if mark else 1
         # Search the previous line too for Unicode look-alikes of spaces, hyphens or quotes. YAML
         # may report the resulting error one line later.
-        hint = lookalike_hint("".join(_LINE_BREAK.split(text)[max(line - 2, 0) : line]))
+        hint = lookalike_hint("".join(_LINE_BREAK_PATTERN.split(text)[max(line - 2, 0) : line]))
         return Problem(f"{name}:{line}", f"invalid YAML{suffix}{hint}")
     except yaml.YAMLError as error:
         position = getattr(error, "position", 0)
-        line = len(_LINE_BREAK.findall(text[:position])) + 1
+        line = len(_LINE_BREAK_PATTERN.findall(text[:position])) + 1
         return Problem(f"{name}:{line}", "invalid YAML: unprintable character")
-    lines = tuple(_LINE_BREAK.split(text))
+    lines = tuple(_LINE_BREAK_PATTERN.split(text))
     return YamlFile(name, lines, root, tuple(_comments(lines, builder.scalar_spans_by_line)))
 
 
@@ -167,7 +167,7 @@ class _NodeBuilder:
         tag = event.tag
         if tag in (None, "!"):
             tag = self.loader.resolve(yaml.ScalarNode, event.value, event.implicit)
-        if tag not in _SCALARS:
+        if tag not in _SCALAR_TAGS:
             feature = "a merge key (<<)" if tag == f"{_TAG_PREFIX}merge" else "a tagged value"
             raise _YamlError(line, f"{feature} is not supported; write out the plain value instead")
         return Node(line, end_line, event.value, kind=tag.removeprefix(_TAG_PREFIX))

@@ -45,10 +45,10 @@ def split_host_name(url: str) -> tuple[str, str]:
     match = None if has_userinfo else _URL.fullmatch(url) or _PING_URL_PATTERN.fullmatch(url)
     if match is None or _NUMERIC_LABEL.fullmatch(match[2].removesuffix(".").rpartition(".")[2]):
         return "", url
-    return _to_host(match[2]), f"{match[1]}{ANY_ADDRESS}{match[3]}"
+    return _normalize_host_name(match[2]), f"{match[1]}{ANY_ADDRESS}{match[3]}"
 
 
-def _to_host(text: str) -> str:
+def _normalize_host_name(text: str) -> str:
     return to_name(text) + ("." if text.endswith(".") else "")
 
 
@@ -106,7 +106,7 @@ def _read_source(
             name, slash, path = text.removeprefix(SRV).partition("/")
             if not name:
                 raise InvalidValue("srv:// needs a name, such as srv://_http._tcp.web.example.org")
-            name = _to_host(name)
+            name = _normalize_host_name(name)
             return EndpointSource(SRV + name, (template(_srv_protocol(name, slash), slash + path),))
     raise InvalidValue(f"expected {EXPECTED_SOURCE}, {describe_value(text)}")
 

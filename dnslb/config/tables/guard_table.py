@@ -8,7 +8,7 @@ from dnslb.config.tables.table_keys import GUARD_KEYS, read_keys
 from dnslb.model.state.decision_settings import GuardSettings
 
 
-def read_guard(table: object, origin: FromFile, problems: ProblemCollector) -> GuardSettings:
+def read_guard_table(table: object, origin: FromFile, problems: ProblemCollector) -> GuardSettings:
     """Parse the ``[guard]`` table.
 
     An invalid value is recorded as an error and keeps its default.

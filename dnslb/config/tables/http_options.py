@@ -105,7 +105,7 @@ def _strings_to_redact(header_value: str) -> Iterator[str]:
             yield b64decode(credentials).decode().partition(":")[2]
 
 
-def secrets_in(headers: Iterable[tuple[str, SourcedValue]]) -> set[Secret]:
+def secrets_in_headers(headers: Iterable[tuple[str, SourcedValue]]) -> set[Secret]:
     """Return the secrets in headers that came from ``env:``, ``file:`` or credentials."""
     secret_texts = {value.value for _, value in headers if value.source != value.value}
     return {Secret(text) for value in secret_texts for text in _strings_to_redact(value) if text}
@@ -126,7 +126,7 @@ def health_check_secrets(loadbalancers: Iterable[LoadBalancer]) -> set[Secret]:
         e.monitor.http for lb in loadbalancers for e in lb.configured_endpoints if e.monitor.http
     }
     passwords = {e.monitor.password for lb in loadbalancers for e in lb.configured_endpoints}
-    secrets = secrets_in({header for options in http_options for header in options.headers})
+    secrets = secrets_in_headers({header for options in http_options for header in options.headers})
     return secrets | {Secret(password.value) for password in passwords if password is not None}
 
 

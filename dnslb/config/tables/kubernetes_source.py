@@ -21,10 +21,10 @@ from dnslb.model.checks.monitor import HTTP_PORTS
 
 K8S = "k8s://"
 K8S_FEATURE_NAME = "Endpoint discovery with k8s://"
-Resource = Literal["nodes", "services", "ingresses", "gateways", "httproutes"]
-_NAME_SOURCE_RESOURCES: tuple[Resource, ...] = ("ingresses", "httproutes")
+ResourceType = Literal["nodes", "services", "ingresses", "gateways", "httproutes"]
+_NAME_SOURCE_RESOURCES: tuple[ResourceType, ...] = ("ingresses", "httproutes")
 ALL_NAMESPACES = "*"
-_NAMESPACED_RESOURCES: tuple[Resource, ...] = ("services", "ingresses", "gateways")
+_NAMESPACED_RESOURCES: tuple[ResourceType, ...] = ("services", "ingresses", "gateways")
 _QUERY_PARAMETERS = (
     "check",
     "check-address",
@@ -35,11 +35,11 @@ _QUERY_PARAMETERS = (
     "selector",
     "publish",
 )
-_URL_FORMS = (
+_URL_SYNTAX_HINT = (
     "expected k8s://nodes or k8s://NAMESPACE/RESOURCE/NAME, where RESOURCE is services, ingresses "
     "or gateways"
 )
-_NAME_SOURCE_FORMS = (
+_NAME_SOURCE_SYNTAX_HINT = (
     "expected k8s://NAMESPACE/ingresses or k8s://NAMESPACE/httproutes, with * for all namespaces"
 )
 _CHECK_EXAMPLES = "check=tcp:80, check=http:80/ready or check=https:443/healthz"
@@ -56,7 +56,7 @@ _SELECTOR_PATTERN = re.compile(rf"{_REQUIREMENT_PATTERN}(,{_REQUIREMENT_PATTERN}
 class KubernetesSource(NamedTuple):
     """The Kubernetes objects that a discovery source reads, and how their addresses are used."""
 
-    resource: Resource
+    resource: ResourceType
     namespace: str = ""
     name: str = ""
     selector: str = ""
@@ -110,12 +110,12 @@ class SourceCheck(NamedTuple):
 
 def read_url(url: str, *, for_names: bool = False) -> tuple[KubernetesSource, SourceCheck]:
     """Parse a configured URL; ``for_names`` requires a source of names. Raises `InvalidValue`."""
-    source = parse_url(url, _NAME_SOURCE_FORMS if for_names else _URL_FORMS)
+    source = parse_url(url, _NAME_SOURCE_SYNTAX_HINT if for_names else _URL_SYNTAX_HINT)
     if source.declares_names != for_names:
         discover_hint = '; to discover names, list it in a table [discover."DOMAIN"]'
-        hint = _NAME_SOURCE_FORMS if for_names else _URL_FORMS + discover_hint
+        hint = _NAME_SOURCE_SYNTAX_HINT if for_names else _URL_SYNTAX_HINT + discover_hint
         raise InvalidValue(f"invalid k8s:// URL: {hint}")
-    parameters = _read_parameters(url)
+    parameters = _parse_query_parameters(url)
     if (check := parameters.get("check")) is None:
         advice = f"add a parameter such as {_CHECK_EXAMPLES}"
         raise InvalidValue(f"the source {source.place} has no health check; {advice}")
@@ -124,13 +124,13 @@ def read_url(url: str, *, for_names: bool = False) -> tuple[KubernetesSource, So
         raise InvalidValue(
             f"invalid parameter priority: expected a whole number from 0 to {PRIORITY_MAX}"
         )
-    return source, _read_check(check)._replace(priority=int(priority_text))
+    return source, _parse_check(check)._replace(priority=int(priority_text))
 
 
-def parse_url(url: str, syntax_hint: str = _URL_FORMS) -> KubernetesSource:
+def parse_url(url: str, syntax_hint: str = _URL_SYNTAX_HINT) -> KubernetesSource:
     """Parse a ``k8s://`` URL, ignoring its health check. Raises `InvalidValue`."""
-    source = _read_path(url.removeprefix(K8S).partition("?")[0], syntax_hint)
-    parameters = _read_parameters(url)
+    source = _parse_url_path(url.removeprefix(K8S).partition("?")[0], syntax_hint)
+    parameters = _parse_query_parameters(url)
     for key in ("check-address",) if source.declares_names else ("selector", "check-address"):
         if key in parameters and source.resource != "nodes":
             raise InvalidValue(f"the parameter {key} applies only to k8s://nodes; remove it")
@@ -143,7 +143,7 @@ def parse_url(url: str, syntax_hint: str = _URL_FORMS) -> KubernetesSource:
             "invalid parameter kubeconfig: expected an absolute path, such as /etc/dnslb/ams.yaml"
         )
     return source._replace(
-        selector=_read_selector(parameters["selector"]) if "selector" in parameters else "",
+        selector=_parse_selector(parameters["selector"]) if "selector" in parameters else "",
         publish="" if (source.resource, address_type) == ("nodes", "external") else address_type,
         checks_external_ip=parameters.get("check-address") == "external",
         context=parameters.get("context", ""),
@@ -152,7 +152,7 @@ def parse_url(url: str, syntax_hint: str = _URL_FORMS) -> KubernetesSource:
     )
 
 
-def _read_path(path: str, syntax_hint: str) -> KubernetesSource:
+def _parse_url_path(path: str, syntax_hint: str) -> KubernetesSource:
     if "@" in path or ":" in path:
         raise InvalidValue(
             "a k8s:// URL cannot contain a server or credentials; to read another cluster, add "
@@ -184,7 +184,7 @@ def _validate_name(description: str, text: str, pattern: re.Pattern[str]) -> Non
         )
 
 
-def _read_parameters(url: str) -> dict[str, str]:
+def _parse_query_parameters(url: str) -> dict[str, str]:
     parameters: dict[str, str] = {}
     for pair in filter(None, url.partition("?")[2].split("&")):
         key, _, text = pair.partition("=")
@@ -201,7 +201,7 @@ def _read_parameters(url: str) -> dict[str, str]:
     return parameters
 
 
-def _read_selector(text: str) -> str:
+def _parse_selector(text: str) -> str:
     selector = re.sub(r" ?, ?|\( | \)", lambda match: match[0].strip(), " ".join(text.split()))
     if not _SELECTOR_PATTERN.fullmatch(selector):
         raise InvalidValue(
@@ -211,7 +211,7 @@ def _read_selector(text: str) -> str:
     return selector
 
 
-def _read_check(text: str) -> SourceCheck:
+def _parse_check(text: str) -> SourceCheck:
     if match := _CHECK_PATTERN.fullmatch(text):
         protocol, path = match[1], match[3] or ""
         port = int(match[2] or next((p for name, p in HTTP_PORTS.items() if name == protocol), 0))

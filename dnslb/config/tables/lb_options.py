@@ -27,10 +27,10 @@ from dnslb.config.tables.table_keys import (
     AutoCheckKeys,
     CheckKeys,
     ClientCertificateKeys,
-    CommandKeys,
+    ExecCheckKeys,
     HttpCheckKeys,
     PolicyKeys,
-    ProxyKeys,
+    ProxyProtocolKeys,
     RedisKeys,
     RequestKeys,
     TcpKeys,
@@ -50,7 +50,7 @@ from dnslb.model.checks.service_protocols import (
 
 T = TypeVar("T")
 OPTION_CACHE_MAX = 4096
-_RANGES_HINT = "pairs of lowest and highest status code, such as [200, 299] or [200, 200, 301, 302]"
+_STATUS_HINT = "pairs of lowest and highest status code, such as [200, 299] or [200, 200, 301, 302]"
 
 
 class MonitorFields(TypedDict, total=False):
@@ -117,7 +117,7 @@ class MonitorOptions(NamedTuple):
         return self.command if url.startswith(f"{EXEC}:") else self.common
 
 
-class _RedisLogin:
+class _RedisLoginKeys:
     """Declares ``user`` and ``password`` as the Redis login; see `_is_redis_login`."""
 
     user = Flag[str]("user", SECRET, None, "the ACL user of Redis checks")
@@ -161,7 +161,7 @@ class LbOptions:
         """Return the values of these groups of keys, as keyword arguments for a model class."""
         return {key.field_name: value for key, value in self.values.items() if key.owner in groups}
 
-    def check_fields(self, *groups: type) -> MonitorFields:
+    def monitor_fields(self, *groups: type) -> MonitorFields:
         """Return the values of the keys common to all checks, and of these groups of keys."""
         return cast("MonitorFields", self.fields(CheckKeys, *groups))
 
@@ -206,7 +206,7 @@ class OptionReader:
                 self._assign_login(options, name, table)
         return options
 
-    def monitor_options(self, options: LbOptions) -> MonitorOptions:
+    def build_monitor_options(self, options: LbOptions) -> MonitorOptions:
         """Return the options for each type of health check, or raise `InvalidValue`."""
         cert = options.get(ClientCertificateKeys.client_crt)
         key_path = options.get(ClientCertificateKeys.client_key)
@@ -215,11 +215,11 @@ class OptionReader:
         certificate = self._certificate_cache[cert, key_path]
         http_options = HttpOptions(**options.fields(RequestKeys), client_certificate=certificate)
         return MonitorOptions(
-            common=options.check_fields(),
-            http={**options.check_fields(HttpCheckKeys, ProxyKeys), "http": http_options},
-            command=options.check_fields(CommandKeys),
-            tcp=options.check_fields(TcpKeys, ProxyKeys),
-            redis=options.check_fields(RedisKeys, _RedisLogin),
+            common=options.monitor_fields(),
+            http={**options.monitor_fields(HttpCheckKeys, ProxyProtocolKeys), "http": http_options},
+            command=options.monitor_fields(ExecCheckKeys),
+            tcp=options.monitor_fields(TcpKeys, ProxyProtocolKeys),
+            redis=options.monitor_fields(RedisKeys, _RedisLoginKeys),
         )
 
     def _add(self, options: LbOptions, flag: Flag[Any], raw_value: object, origin: Origin) -> None:
@@ -244,8 +244,8 @@ class OptionReader:
 
     def _load_value(self, flag: Flag[Any], value: Any, raw_value: object, origin: Origin) -> object:
         """Validate a parsed value, and read the files and variables that it names."""
-        if flag is HttpCheckKeys.expect and not _are_valid_ranges(value):
-            raise InvalidValue(f"expected {_RANGES_HINT}, {describe_value(raw_value)}")
+        if flag is HttpCheckKeys.expect and not _are_valid_status_ranges(value):
+            raise InvalidValue(f"expected {_STATUS_HINT}, {describe_value(raw_value)}")
         if flag is RequestKeys.headers:
             value = read_headers(value, self.environ)
             for path in world_readable_files(value):
@@ -276,7 +276,7 @@ class OptionReader:
         else:
             user = read_secret(user, self.environ).reveal() if user else ""
             secret = SourcedValue(self._login_label(name, table), password.reveal())
-            options.values |= {_RedisLogin.user: user, _RedisLogin.password: secret}
+            options.values |= {_RedisLoginKeys.user: user, _RedisLoginKeys.password: secret}
 
     def _login_label(self, name: str, table: Mapping[str, object]) -> str:
         """Return a label that distinguishes credentials without revealing them, for use in monitor
@@ -305,8 +305,8 @@ class OptionReader:
             RequestKeys: http_requirement,
             ClientCertificateKeys: tls_requirement,
             TcpKeys: (check_kinds & {"tcp", "tls"}, " without a tcp:// or tls:// check"),
-            CommandKeys: (check_kinds & {EXEC}, " without an exec check"),
-            ProxyKeys: (
+            ExecCheckKeys: (check_kinds & {EXEC}, " without an exec check"),
+            ProxyProtocolKeys: (
                 {e.monitor.protocol for e in lb.configured_endpoints} & TCP_PROTOCOLS,
                 ", because none of this load balancer's checks uses a TCP connection",
             ),
@@ -337,6 +337,6 @@ class OptionReader:
                     self.problems.warn(origin.where(key), f"has no effect{reason}")
 
 
-def _are_valid_ranges(codes: tuple[int, ...]) -> bool:
+def _are_valid_status_ranges(codes: tuple[int, ...]) -> bool:
     lower_bounds, upper_bounds = codes[::2], codes[1::2]
     return 0 < len(lower_bounds) == len(upper_bounds) and all(map(le, lower_bounds, upper_bounds))

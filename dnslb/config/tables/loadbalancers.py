@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from dnslb.config.syntax.errors import (
-    FromText,
+    NamedItemOrigin,
     Origin,
     Problem,
     ProblemCollector,
@@ -30,14 +30,14 @@ from dnslb.config.tables.endpoint_sources import read_sources, split_host_name
 from dnslb.config.tables.lb_options import LbOptions, MonitorOptions, OptionReader
 from dnslb.config.tables.table_keys import (
     ALL_LB_KEYS,
-    DECLARED_FROM,
+    DISCOVER_FROM,
     DISCOVER_KEYS,
     ENDPOINT_KEYS,
     FROM,
     LB_KEYS,
     SITE,
     AutoCheckKeys,
-    EndpointKeys,
+    EndpointDefaultKeys,
     RedisKeys,
     unknown_key_hint,
 )
@@ -60,15 +60,15 @@ from dnslb.net.system.programs import not_executable_reason
 
 ENDPOINTS_MAX = 20_000
 NAME_LENGTH_MAX = 1024
-LABELS_MAX = 127
+DNS_LABELS_MAX = 127
 URL_LENGTH_MAX = 2048
-EXPECTED_ENDPOINT = (
+EXPECTED_ENDPOINT_TEXT = (
     'an endpoint such as "192.0.2.1" or "tcp://192.0.2.1:443", '
     'or a table such as { monitor = "http://10.0.0.1:80", address = "192.0.2.1" }'
 )
 _ADDRESS_LIKE_PATTERN = re.compile(r"[0-9][0-9./:]{0,60}")
 _ADDRESS_PORT_PATTERN = re.compile(r"[0-9]{1,3}(\.[0-9]{1,3}){3}:[0-9]{1,5}")
-_ENDPOINT_SEPARATOR = re.compile(r",(?=\w+://)")
+_ENDPOINT_SEPARATOR_PATTERN = re.compile(r",(?=\w+://)")
 
 
 class _ParsedEndpoints(NamedTuple):
@@ -149,7 +149,7 @@ class LoadBalancerReader:
                 example = "NAME=URL,..., such as www.example.org=http://192.0.2.1:80"
                 self.problems.error(origin.where(), f"expected {example}, {describe_value(text)}")
                 continue
-            lb_origin = FromText(origin, format_key_path((name,)))
+            lb_origin = NamedItemOrigin(origin, format_key_path((name,)))
             table: dict[str, object] = {"endpoints": _split_endpoints(urls_text)}
             self._add_lb(name, table, lb_origin, lb_origin)
 
@@ -163,7 +163,7 @@ class LoadBalancerReader:
 
     @property
     def _sources_key(self) -> str:
-        return DECLARED_FROM if self.declares else FROM
+        return DISCOVER_FROM if self.declares else FROM
 
     def _add_lb(
         self,
@@ -185,7 +185,7 @@ class LoadBalancerReader:
             self.problems.error(parent.where(self._sources_key if pos == FROM else pos), message)
         names = [name and qualify_name(name, p) for p in providers] if providers[1:] else [name]
         for qualified_name, provider in zip(names, providers, strict=True):
-            provider_table = split_horizon.table_for(table, provider)
+            provider_table = split_horizon.table_for_provider(table, provider)
             # If reading the load balancer for its first provider gave an error, skip the other
             # providers, which would repeat that error.
             should_read = provider == providers[0] or self.problems.error_count == errors_before
@@ -289,8 +289,8 @@ class LoadBalancerReader:
 
         Raises `InvalidValue` if the options of their checks conflict.
         """
-        checks = self._option_reader.monitor_options(options)
-        site = options.get(EndpointKeys.site) or ""
+        checks = self._option_reader.build_monitor_options(options)
+        site = options.get(EndpointDefaultKeys.site) or ""
         path = options.get(AutoCheckKeys.path) or "/"
         http_options = {**checks.http, "path": path}
         endpoints, servers = parsed_endpoints = _ParsedEndpoints({}, [])
@@ -311,7 +311,7 @@ class LoadBalancerReader:
                     if any(address == auto_endpoint.address for auto_endpoint in servers):
                         raise InvalidValue(f"{address} is listed twice")
                     servers.append(
-                        _auto_detected_endpoint(name, address, raw_endpoint, http_options, site)
+                        _parse_auto_check_endpoint(name, address, raw_endpoint, http_options, site)
                     )
                     endpoints |= dict.fromkeys(detection_checks(servers[-1:]))
                     continue
@@ -375,10 +375,10 @@ def _endpoint(raw_entry: object, options: MonitorOptions, site: str) -> Endpoint
     """Parse one endpoint with an explicit check. ``site`` is the default if it sets none."""
     if isinstance(raw_entry, str):
         _reject_malformed_address(raw_entry)
-        name, monitor = _monitor(raw_entry, options)
+        name, monitor = _parse_endpoint_url(raw_entry, options)
         return _endpoint_or_source(name, Endpoint(monitor, monitor.host, site=site))
     if not isinstance(raw_entry, dict):
-        raise InvalidValue(f"expected {EXPECTED_ENDPOINT}, {describe_value(raw_entry)}")
+        raise InvalidValue(f"expected {EXPECTED_ENDPOINT_TEXT}, {describe_value(raw_entry)}")
     for key in raw_entry:
         if key not in ENDPOINT_KEYS:
             hint = unknown_key_hint(key, ENDPOINT_KEYS)
@@ -398,7 +398,7 @@ def _endpoint(raw_entry: object, options: MonitorOptions, site: str) -> Endpoint
     if url.startswith("exec:///") and isinstance(raw_entry.get("address"), str):
         host = parse_address(raw_entry["address"][:URL_LENGTH_MAX])
         url = url.replace("//", f"//[{host}]" if ":" in host else f"//{host}", 1)
-    name, monitor = _monitor(url, options)
+    name, monitor = _parse_endpoint_url(url, options)
     address = _get_string(raw_entry, "address", monitor.host, "an IP address")
     if address != monitor.host:
         address = parse_address(address[:URL_LENGTH_MAX])
@@ -407,7 +407,7 @@ def _endpoint(raw_entry: object, options: MonitorOptions, site: str) -> Endpoint
     return _endpoint_or_source(name, Endpoint(monitor, address, priority, site))
 
 
-def _auto_detected_endpoint(
+def _parse_auto_check_endpoint(
     name: str, address: str, raw_endpoint: object, http_options: Mapping[str, Any], site: str
 ) -> Endpoint:
     """Parse an endpoint that is a bare address, whose check is auto-detected.
@@ -433,7 +433,7 @@ def _find_unquoted_dns_names(key: str, lb_value: object) -> list[tuple[tuple[str
     stack: list[tuple[tuple[str, ...], object]] = [((key,), lb_value)]
     while stack and "." not in key:
         path, table = stack.pop()
-        if not isinstance(table, dict) or len(path) > LABELS_MAX:
+        if not isinstance(table, dict) or len(path) > DNS_LABELS_MAX:
             continue
         for label, child in table.items():
             if label in ALL_LB_KEYS or typo_hint(label, ("endpoints",)):
@@ -487,11 +487,11 @@ def _count_endpoints(lb_value: object) -> int:
 
 def _split_endpoints(text: str) -> list[str]:
     """Split a comma-separated list of URLs or addresses, keeping commas that are inside a URL."""
-    pieces = _ENDPOINT_SEPARATOR.split(text)
+    pieces = _ENDPOINT_SEPARATOR_PATTERN.split(text)
     return [item for piece in pieces for item in ([piece] if "://" in piece else piece.split(","))]
 
 
-def _monitor(url: str, options: MonitorOptions) -> tuple[str, Monitor]:
+def _parse_endpoint_url(url: str, options: MonitorOptions) -> tuple[str, Monitor]:
     """Parse an endpoint URL into its host name ("" for an IP address) and its monitor."""
     if len(url) > URL_LENGTH_MAX:
         raise InvalidValue(f"an endpoint URL must not exceed {URL_LENGTH_MAX} characters")

@@ -9,7 +9,7 @@ from dnslb.config.syntax.toml import FromFile
 from dnslb.config.tables.http_options import health_check_secrets
 from dnslb.config.tables.loadbalancers import LoadBalancerReader
 from dnslb.config.tables.table_keys import (
-    DECLARED_FROM,
+    DISCOVER_FROM,
     DISCOVER_KEYS,
     FROM,
     ClientCertificateKeys,
@@ -55,7 +55,7 @@ def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerR
         raise InvalidValue(f"a table covers all names below its domain: write [{correction}]")
     problems, errors_before = reader.problems, reader.problems.error_count
     for invalid_key in table.keys() & {"endpoints", FROM}:
-        text = f"is not valid here; list other servers in a targets file, in {DECLARED_FROM}"
+        text = f"is not valid here; list other servers in a targets file, in {DISCOVER_FROM}"
         problems.error(origin.where(invalid_key), text)
     providers = lookup_by_zone(domain, reader.providers)
     for zone, zone_providers in reader.providers.items():
@@ -63,11 +63,11 @@ def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerR
             problems.error(origin.where(), f"contains {zone}, which another provider manages")
     cfg = {key: value for key, value in table.items() if key in DISCOVER_KEYS}
     limits = read_keys(cfg, DISCOVER_KEYS, origin, {}, problems)
-    lb_table = {k: v for k, v in table.items() if k not in (*cfg, "endpoints", FROM, DECLARED_FROM)}
-    if DECLARED_FROM in table:
-        lb_table[FROM] = table[DECLARED_FROM]
+    lb_table = {k: v for k, v in table.items() if k not in (*cfg, "endpoints", FROM, DISCOVER_FROM)}
+    if DISCOVER_FROM in table:
+        lb_table[FROM] = table[DISCOVER_FROM]
     else:
-        problems.error(origin.where(), f"has no sources; set {DECLARED_FROM}")
+        problems.error(origin.where(), f"has no sources; set {DISCOVER_FROM}")
     templates = reader.read_templates(domain, lb_table, origin, errors_before)
     if health_check_secrets(templates) or ClientCertificateKeys.client_crt.name in table:
         problems.warn(origin.where(), _SHARED_CREDENTIALS_WARNING)
@@ -77,7 +77,7 @@ def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerR
 def _unquoted_domain(key: str, table: dict[str, object]) -> str:
     """Return the domain of a table whose dots made TOML nest it; "" for any other table."""
     labels = [key]
-    while "." not in key and len(table) == 1 and DECLARED_FROM not in table:
+    while "." not in key and len(table) == 1 and DISCOVER_FROM not in table:
         ((label, child),) = table.items()
         if not isinstance(child, dict):
             break

@@ -17,7 +17,7 @@ from dnslb.config.tables.http_options import (
     LOGIN_KEYS,
     authorization_header_value,
     read_headers,
-    secrets_in,
+    secrets_in_headers,
     world_readable_files,
 )
 from dnslb.config.tables.table_keys import NOTIFY_KEYS, NotifyKeys, read_keys
@@ -80,7 +80,7 @@ class NotifyConfig:
 
     @property
     def secrets(self) -> tuple[Secret, ...]:
-        header_secrets = secrets_in(self.headers)
+        header_secrets = secrets_in_headers(self.headers)
         candidates = (self.webhook, self.webhook_secret, self.password, self.token, self.heartbeat)
         return (*header_secrets, *(secret for secret in candidates if secret is not None))
 
@@ -150,7 +150,7 @@ def _check_destinations(
                 problems.warn(origin.where(key), "has no effect without webhook")
     else:
         _check_url(config.webhook, origin.child("webhook"), problems)
-        _check_key(config, origin, problems)
+        _check_signing_key(config, origin, problems)
     if config.heartbeat is not None:
         _check_url(config.heartbeat, origin.child("heartbeat"), problems)
 
@@ -183,7 +183,7 @@ def is_url(url: Secret) -> bool:
         return False
 
 
-def _check_key(config: NotifyConfig, origin: FromFile, problems: ProblemCollector) -> None:
+def _check_signing_key(config: NotifyConfig, origin: FromFile, problems: ProblemCollector) -> None:
     try:
         _ = config.key
     except ValueError:

@@ -20,7 +20,7 @@ from dnslb.config.syntax.value_parsing import (
 from dnslb.config.tables.table_keys import OCTODNS_KEYS, read_keys
 from dnslb.errors import InvalidValue
 
-DEPTH_MAX = 8
+NESTING_DEPTH_MAX = 8
 DNSLB_KEY_PREFIX = "dnslb-"
 WriteMode = Literal["rrset", "gap", "zone"]
 # octoDNS's own syntax for environment variables, which its provider classes do not expand.
@@ -73,8 +73,8 @@ class _ArgumentConverter:
     _problems: ProblemCollector
 
     def convert(self, value: object, path: tuple[str | int, ...]) -> object:
-        if len(path) > DEPTH_MAX:
-            message = f"is nested more than {DEPTH_MAX} levels deep"
+        if len(path) > NESTING_DEPTH_MAX:
+            message = f"is nested more than {NESTING_DEPTH_MAX} levels deep"
             self._problems.error(self._origin.where(*path[:1]), message)
             return None
         match value:

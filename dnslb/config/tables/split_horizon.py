@@ -17,7 +17,7 @@ NOT_PUBLISHED = object()
 """Placeholder for an endpoint that a provider does not publish."""
 
 
-def table_for(table: Mapping[str, Any], provider: str) -> dict[str, Any]:
+def table_for_provider(table: Mapping[str, Any], provider: str) -> dict[str, Any]:
     """Return a load balancer's table with all per-provider values resolved for ``provider``."""
     provider_table = dict(table)
     if isinstance(endpoints := table.get("endpoints"), list):
@@ -50,7 +50,7 @@ def _endpoint_for(endpoint: Any, provider: str) -> Any:
 def has_published_endpoints(table: Mapping[str, Any]) -> bool:
     """Return whether a load balancer has any endpoint to publish at one provider.
 
-    ``table`` is the load balancer's table for that provider, from `table_for`.
+    ``table`` is the load balancer's table for that provider, from `table_for_provider`.
     """
     endpoints = table.get("endpoints")
     all_omitted = isinstance(endpoints, list) and all(entry is NOT_PUBLISHED for entry in endpoints)

@@ -27,18 +27,18 @@ from dnslb.config.syntax.flag_types import (
     ValueKind,
     ValueReader,
     choice,
-    count_or_percentage,
+    count_or_percentage_kind,
     duration,
     flags_of,
     integer,
     list_of,
-    whole_seconds,
+    whole_seconds_kind,
 )
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.http_options import HEADERS_KIND
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.discovered_names import NAMES_MAX, NAMESPACE_NAMES_MAX
+from dnslb.model.balancers.discovered_names import NAMESPACE_NAMES_MAX, TABLE_NAMES_MAX
 from dnslb.model.balancers.loadbalancer import (
     ADDRESSES_MAX,
     ALL_DOWN_POLICIES,
@@ -54,7 +54,7 @@ from dnslb.model.names import to_name
 T = TypeVar("T")
 
 
-def _zone(text: str) -> str:
+def _parse_zone_name(text: str) -> str:
     try:
         return to_name(text)
     except InvalidValue:
@@ -68,14 +68,14 @@ def _parse_command(text: str) -> tuple[str, ...]:
     return arguments
 
 
-def _request_path(text: str) -> str:
+def _parse_request_path(text: str) -> str:
     # Excludes "#", since a request has no fragment.
     if not re.fullmatch(r"/[\x21\x22\x24-\x7e]{0,1023}", text):
         raise ValueError
     return text
 
 
-REQUEST_PATH: ValueKind[str] = ValueKind("PATH", "a URL path such as /health", _request_path)
+REQUEST_PATH: ValueKind[str] = ValueKind("PATH", "a URL path such as /health", _parse_request_path)
 
 
 def _parse_raw_text(text: str) -> str:
@@ -89,16 +89,16 @@ RAW_TEXT: ValueKind[str] = ValueKind(
 )
 
 
-def _proxy_version(text: str) -> str:
+def _parse_proxy_version(text: str) -> str:
     if (version := {"true": "v2", "false": "", "v1": "v1", "v2": "v2"}.get(text.lower())) is None:
         raise ValueError
     return version
 
 
 PROXY_VERSION: ValueKind[str] = ValueKind(
-    "VERSION", 'true, false, "v1" or "v2"', _proxy_version, (bool, str)
+    "VERSION", 'true, false, "v1" or "v2"', _parse_proxy_version, (bool, str)
 )
-ZONES: ValueKind[tuple[str, ...]] = list_of(ValueKind("ZONE,...", "a zone name", _zone))
+ZONES: ValueKind[tuple[str, ...]] = list_of(ValueKind("ZONE,...", "a zone name", _parse_zone_name))
 SITE: ValueKind[str] = ValueKind("SITE", "a site name such as fra or eu-west-1a", to_site)
 
 # ------------------------------------------------------------------------------- load balancers
@@ -293,7 +293,7 @@ class ClientCertificateKeys:
     )
 
 
-class ProxyKeys:
+class ProxyProtocolKeys:
     """Keys that apply to all checks over TCP; they set fields of `Monitor`."""
 
     proxy_protocol = LbKey(
@@ -336,7 +336,7 @@ class RedisKeys:
     )
 
 
-class CommandKeys:
+class ExecCheckKeys:
     """Keys that apply only to exec checks; they set fields of `Monitor`."""
 
     dead_codes = LbKey(
@@ -359,7 +359,7 @@ class PolicyKeys:
     )
     ttl = LbKey(
         "ttl",
-        whole_seconds(1, 86400),
+        whole_seconds_kind(1, 86400),
         "the [TTL](../failover-time.md#choosing-a-ttl) of the records",
         "the top-level `ttl`; without that, an existing record keeps its TTL and a new one gets 60",
         cname=Cname.APPLIES,
@@ -408,7 +408,7 @@ class PolicyKeys:
     )
     min_published = LbKey(
         "min-published",
-        count_or_percentage(0, 1000),
+        count_or_percentage_kind(0, 1000),
         "minimum number of addresses to keep in DNS, even if some are unhealthy; a number "
         "counts IPv4 and IPv6 together, a percentage applies to each family",
         cname=Cname.ONE_TARGET,
@@ -429,7 +429,7 @@ class PolicyKeys:
     )
 
 
-class EndpointKeys:
+class EndpointDefaultKeys:
     """Keys that give defaults for all endpoints; they set fields of `Endpoint`."""
 
     site = LbKey(
@@ -514,7 +514,7 @@ class DiscoverKeys:
     names_max = Flag[Any](
         "max-names",
         integer(1, 20_000),
-        NAMES_MAX,
+        TABLE_NAMES_MAX,
         "the number of names beyond which new ones are refused",
     )
     namespace_names_max = Flag[Any](
@@ -560,12 +560,12 @@ _LB_KEY_GROUPS = (
     HttpCheckKeys,
     RequestKeys,
     ClientCertificateKeys,
-    ProxyKeys,
+    ProxyProtocolKeys,
     TcpKeys,
     RedisKeys,
-    CommandKeys,
+    ExecCheckKeys,
     PolicyKeys,
-    EndpointKeys,
+    EndpointDefaultKeys,
 )
 LB_KEYS = cast("dict[str, LbKey[Any]]", flags_by_key(*_LB_KEY_GROUPS))
 FROM = "endpoints-from"
@@ -578,7 +578,7 @@ They have no flag or environment variable, because an unrelated variable such as
 take effect.
 """
 ENDPOINT_KEYS = ("monitor", "address", "target", "priority", "site")
-DECLARED_FROM = "from"
+DISCOVER_FROM = "from"
 DISCOVER_KEYS = flags_by_key(DiscoverKeys)
 GUARD_KEYS = flags_by_key(GuardKeys)
 NOTIFY_KEYS = flags_by_key(NotifyKeys)

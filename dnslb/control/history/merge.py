@@ -40,11 +40,11 @@ class MemberChanges(NamedTuple):
 
     own_changes: Sequence[messages.Change]
     """Changes that the member wrote itself."""
-    peer_changes: Sequence[messages.Change]
+    inferred_changes: Sequence[messages.Change]
     """Changes by other members, inferred from the replicated state."""
 
 
-def merged_changes(members: Sequence[MemberChanges]) -> list[messages.Change]:
+def merge_member_changes(members: Sequence[MemberChanges]) -> list[messages.Change]:
     """Merge the members' DNS changes into one list, newest first.
 
     An inferred change is omitted if the member that wrote it also reports it. The inferred version
@@ -58,7 +58,7 @@ def merged_changes(members: Sequence[MemberChanges]) -> list[messages.Change]:
     for member in members:
         writes = (change for peer in members if peer is not member for change in peer.own_changes)
         matched_ids: set[int] = set()
-        for change in _drop_reported_by_writer(member.peer_changes, writes):
+        for change in _drop_reported_by_writer(member.inferred_changes, writes):
             rrset_changes = by_rrset.setdefault((change["name"], change["type"]), [])
             if not _is_already_covered(rrset_changes, change, matched_ids):
                 insort(rrset_changes, change, key=_created_wall)

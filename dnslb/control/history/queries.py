@@ -25,7 +25,7 @@ from dnslb.control.history.merge import (
     MemberChanges,
     MemberEvents,
     is_applied_by_peer,
-    merged_changes,
+    merge_member_changes,
     merged_events,
 )
 from dnslb.control.why import why_message
@@ -317,4 +317,4 @@ def _all_changes(
                 seen_keys.add(identity)
                 own_writes.append(change)
         member_changes.append(MemberChanges(own_writes, [*filter(is_applied_by_peer, changes)]))
-    return merged_changes(member_changes)
+    return merge_member_changes(member_changes)

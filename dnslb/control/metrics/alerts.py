@@ -11,7 +11,7 @@ from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import NO_FACTS, SEVERITIES, StatusAlert
 
 INCIDENT_LABELS = ("id", "scope", "severity", "kind", "title", "subject", "cause")
-INCIDENTS_MAX = 100
+INCIDENTS_PER_SCOPE_MAX = 100
 """The maximum number of incidents of each scope that get a series."""
 _CAUSE_LENGTH_MAX = 300
 
@@ -25,7 +25,7 @@ def incident_series(incidents: Iterable[tuple[str, Incident]]) -> dict[tuple[str
     scope_counts: Counter[str] = Counter()
     for scope, incident in sorted(incidents, key=lambda pair: SEVERITIES.index(pair[1].severity)):
         scope_counts[scope] += 1
-        if scope_counts[scope] <= INCIDENTS_MAX:
+        if scope_counts[scope] <= INCIDENTS_PER_SCOPE_MAX:
             cause = incident.summary
             if len(cause) > _CAUSE_LENGTH_MAX:
                 cause = f"{cause[: _CAUSE_LENGTH_MAX - 3]}..."

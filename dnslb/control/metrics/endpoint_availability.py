@@ -34,7 +34,7 @@ class _StatusUpdate(NamedTuple):
     ``applied_changes`` has the DNS changes that the provider has just accepted.
     """
 
-    views: Views
+    views_by_lb: Views
     applied_changes: Sequence[ChangeView]
     at_mono: float
 
@@ -66,7 +66,7 @@ class AvailabilityTracker:
         self._queue: deque[_StatusUpdate] = deque(maxlen=QUEUED_UPDATES_MAX)
         self._update_queued = trio.Event()
         self._latest_views_by_lb: Views = {}
-        self._views: Views = {}
+        self._views_by_lb: Views = {}
         self._totals_by_balancer: dict[str, dict[tuple[str, str], EndpointTotals]] = {}
 
     def is_enabled_for(self, views_by_lb: Views) -> bool:
@@ -93,12 +93,12 @@ class AvailabilityTracker:
             await self._update_queued.wait()
 
     async def _apply_update(self, update: _StatusUpdate) -> None:
-        old_views = self._views
-        self._views = update.views if self.is_enabled_for(update.views) else {}
-        if self._views is not old_views:
-            for name in old_views.keys() - self._views.keys():
+        old_views = self._views_by_lb
+        self._views_by_lb = update.views_by_lb if self.is_enabled_for(update.views_by_lb) else {}
+        if self._views_by_lb is not old_views:
+            for name in old_views.keys() - self._views_by_lb.keys():
                 del self._totals_by_balancer[name]
-            for view in changed_views(self._views, old_views):
+            for view in changed_views(self._views_by_lb, old_views):
                 self._update_states(view, update.at_mono)
                 await trio.lowlevel.checkpoint()
         for change in update.applied_changes:

@@ -15,7 +15,7 @@ from functools import lru_cache
 from typing import Literal
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-LINES_MAX = 1000
+LINES_PER_CHUNK_MAX = 1000
 MetricType = Literal["counter", "gauge"]
 _NAME = re.compile(r"[a-zA-Z_:][a-zA-Z0-9_:]*")
 _LABEL_ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
@@ -47,7 +47,7 @@ class Family:
         lines: list[str] = []
         for labels, value in self.values_by_labels.items():
             lines.append(f"{self.name}{_labels(self.label_names, labels)} {format_number(value)}\n")
-            if len(lines) >= LINES_MAX:
+            if len(lines) >= LINES_PER_CHUNK_MAX:
                 yield "".join(lines)
                 lines.clear()
         yield "".join(lines)

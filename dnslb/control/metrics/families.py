@@ -38,9 +38,9 @@ from dnslb.model.views.status import (
 from dnslb.model.votes.health import VOTE_STATES
 from dnslb.net.system.log_queue import dropped_log_line_count
 
-SYNC_MS_BOUNDS = tuple(20.0 * 2**k for k in range(10))
+SYNC_BUCKET_BOUNDS_MS = tuple(20.0 * 2**k for k in range(10))
 """The bucket bounds of the Go program's histograms, in milliseconds."""
-SECONDS_BOUNDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
+DURATION_BUCKETS_S = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
 
 
 def _histogram_field(name: str, text: str, bounds: tuple[float, ...]) -> Histogram:
@@ -54,7 +54,7 @@ class CheckCounters(NamedTuple):
     started: int = 0
     missed: int = 0
     """The number of checks that were skipped because the prober was overloaded."""
-    idle_connections: int = 0
+    idle_connection_count: int = 0
     """The number of connections currently kept open between checks."""
 
 
@@ -74,7 +74,7 @@ class Counters:
     longest_stall_s: float = 0.0
     """The duration of the longest event loop stall."""
     reload_count: int = 0
-    reloads_refused: int = 0
+    refused_reload_count: int = 0
     checks: Callable[[], CheckCounters] = CheckCounters
     """Returns the current counters of the built-in health checks."""
     get_incidents: Callable[[], Iterable[tuple[str, Incident]]] = tuple
@@ -83,30 +83,30 @@ class Counters:
     """The number of rejected clients, by listener and reason."""
     endpoint_tracker: AvailabilityTracker = field(default_factory=AvailabilityTracker)
     """The availability of each endpoint."""
-    dns_sync_ms: Histogram = _histogram_field(
+    dns_sync_histogram_ms: Histogram = _histogram_field(
         "dnscontroller_dns_sync_time",
         "Duration of writes to the DNS provider, in ms.",
-        SYNC_MS_BOUNDS,
+        SYNC_BUCKET_BOUNDS_MS,
     )
-    etcd_sync_ms: Histogram = _histogram_field(
+    etcd_sync_histogram_ms: Histogram = _histogram_field(
         "etcdcontroller_etcd_sync_time",
         "Time taken to read agent reports from etcd, in ms.",
-        SYNC_MS_BOUNDS,
+        SYNC_BUCKET_BOUNDS_MS,
     )
     etcd_monitor_sync_ms: Histogram = _histogram_field(
         "etcdcontroller_etcd_monitor_sync_time",
         "Duration of writes of the health check list to etcd, in ms.",
-        SYNC_MS_BOUNDS,
+        SYNC_BUCKET_BOUNDS_MS,
     )
     decided_to_applied_s: Histogram = _histogram_field(
         "dnslb_decision_to_applied_seconds",
         "Time from dnslb deciding on a DNS change until the provider accepts it.",
-        SECONDS_BOUNDS,
+        DURATION_BUCKETS_S,
     )
     applied_to_published_s: Histogram = _histogram_field(
         "dnslb_applied_to_published_seconds",
         "Time from the provider accepting a change until all name servers serve it.",
-        SECONDS_BOUNDS,
+        DURATION_BUCKETS_S,
     )
 
     def count_etcd_error(self) -> None:
@@ -123,7 +123,7 @@ class Counters:
 
 LB_STATES: tuple[LoadBalancerState, ...] = ("healthy", "degraded", "down", "unknown")
 CHANGE_STATES: tuple[ChangeState, ...] = ("pending", "held", "applying")
-DNS_ERRORS = ("read_failures", "write_failures")
+DNS_ERROR_COUNTER_NAMES = ("read_failures", "write_failures")
 ERROR_COUNTER_NAMES = ("commit_failures", "frozen")
 """The names of the error counters in `Status.counters`.
 
@@ -187,7 +187,7 @@ S_contra = TypeVar("S_contra", bound=_ProcessScrape, contravariant=True)
 
 
 @dataclass(frozen=True)
-class _Metric(Generic[S_contra]):
+class _MetricDef(Generic[S_contra]):
     """The definition of a counter or gauge."""
 
     name: str
@@ -209,14 +209,14 @@ class _Metric(Generic[S_contra]):
 
 def _gauge(
     name: str, text: str, getter: Callable[[S_contra], _MetricValue], labels: tuple[str, ...] = ()
-) -> _Metric[S_contra]:
-    return _Metric(name, "gauge", labels, text, getter)
+) -> _MetricDef[S_contra]:
+    return _MetricDef(name, "gauge", labels, text, getter)
 
 
 def _counter(
     name: str, text: str, getter: Callable[[S_contra], _MetricValue], labels: tuple[str, ...] = ()
-) -> _Metric[S_contra]:
-    return _Metric(name, "counter", labels, text, getter)
+) -> _MetricDef[S_contra]:
+    return _MetricDef(name, "counter", labels, text, getter)
 
 
 def collect_metrics(
@@ -225,7 +225,7 @@ def collect_metrics(
     """Yield the current values of all daemon metrics, in the order in which they are defined."""
     scrape = _Scrape(counters, build.start_time.wall, status, cluster, build, now)
     for metric in _METRICS:
-        family = metric.collect_family(scrape) if isinstance(metric, _Metric) else metric(scrape)
+        family = metric.collect_family(scrape) if isinstance(metric, _MetricDef) else metric(scrape)
         if family is not None:
             yield family
 
@@ -238,7 +238,7 @@ def agent_metrics(counters: Counters, started_wall: float) -> Iterator[Family]:
             yield family
 
 
-def by_label(counts_by_key: Mapping[str, float], name: str) -> dict[str, float]:
+def counters_by_label(counts_by_key: Mapping[str, float], name: str) -> dict[str, float]:
     """Return the controller's counters named ``name:LABEL``, keyed by label."""
     prefix = f"{name}:"
     return {k.removeprefix(prefix): v for k, v in counts_by_key.items() if k.startswith(prefix)}
@@ -251,7 +251,7 @@ def counter_total(counts_by_key: Mapping[str, float], *names: str) -> float:
 
 def _total_errors(s: _Scrape) -> float:
     own_errors = s.counters.etcd_errors + s.counters.kubernetes_errors + s.counters.exception_count
-    return s.sum_counters(*DNS_ERRORS, *ERROR_COUNTER_NAMES) + own_errors
+    return s.sum_counters(*DNS_ERROR_COUNTER_NAMES, *ERROR_COUNTER_NAMES) + own_errors
 
 
 def _vote_counts(scrape: _Scrape) -> dict[tuple[str, ...], float]:
@@ -274,13 +274,13 @@ def _endpoints_up(scrape: _Scrape) -> dict[tuple[str, ...], float] | None:
     }
 
 
-def _per_endpoint(
+def _make_per_endpoint_getter(
     getter: Callable[[EndpointTotals], float],
 ) -> Callable[[_Scrape], Mapping[tuple[str, ...], float] | None]:
-    def by_endpoint(s: _Scrape) -> dict[tuple[str, ...], float] | None:
+    def get_values_by_endpoint(s: _Scrape) -> dict[tuple[str, ...], float] | None:
         return None if s.totals is None else {k: getter(totals) for k, totals in s.totals.items()}
 
-    return by_endpoint
+    return get_values_by_endpoint
 
 
 def _health_state_counts(scrape: _Scrape) -> dict[str, float] | None:
@@ -293,7 +293,7 @@ def _alerts_without_outages(status: Status) -> Iterator[StatusAlert]:
     return (alert for alert in status.attention if alert.kind != OUTAGE)
 
 
-def _tally(values: Iterator[str], labels: Sequence[str]) -> dict[str, float]:
+def _count_by(values: Iterator[str], labels: Sequence[str]) -> dict[str, float]:
     """Count how often each of ``labels`` occurs in ``values``, including zero counts."""
     counts = Counter(values)
     return {label: counts[label] for label in labels}
@@ -308,7 +308,7 @@ def _lease_remaining_s(scrape: _Scrape) -> float | None:
     return None if lease is None else max(lease.good_until_boot - scrape.now.boot, 0.0)
 
 
-def _oldest_change_ages(scrape: _Scrape) -> dict[str, float]:
+def _oldest_change_timestamps(scrape: _Scrape) -> dict[str, float]:
     by_state: dict[str, float] = {}
     for change in scrape.status.changes:
         if change.state in CHANGE_STATES and not change.dropped:
@@ -327,15 +327,15 @@ def _site_address_counts(scrape: _Scrape) -> dict[tuple[str, str], float]:
 
 def _blocked_failover_counts(scrape: _Scrape) -> dict[str, float]:
     alerts = (alert for alert in scrape.status.attention if alert.kind == FAILOVER_BLOCKED)
-    return _tally(("true" if alert.part_of else "false" for alert in alerts), ("true", "false"))
+    return _count_by(("true" if alert.part_of else "false" for alert in alerts), ("true", "false"))
 
 
-def _build_labels(scrape: _Scrape) -> dict[tuple[str, ...], float]:
+def _build_info_series(scrape: _Scrape) -> dict[tuple[str, ...], float]:
     build = scrape.build
     return {(build.version, build.election, build.provider, build.instance_id): 1.0}
 
 
-_PROCESS_METRICS: tuple[_Metric[_ProcessScrape], ...] = (
+_PROCESS_METRICS: tuple[_MetricDef[_ProcessScrape], ...] = (
     _counter("process_cpu_seconds_total", "CPU time of this process.", lambda s: process.cpu_s()),
     _gauge("process_open_fds", "Open file descriptors.", lambda s: process.open_file_count()),
     _gauge(
@@ -363,12 +363,12 @@ _PROCESS_METRICS: tuple[_Metric[_ProcessScrape], ...] = (
         lambda s: dropped_log_line_count(),
     ),
 )
-_CHECK_METRICS: tuple[_Metric[_ProcessScrape], ...] = (
+_CHECK_METRICS: tuple[_MetricDef[_ProcessScrape], ...] = (
     _gauge(
         "dnslb_held_connections",
         "Idle connections that the built-in agent keeps open to endpoints, to detect failures "
         "sooner.",
-        lambda s: s.counters.checks().idle_connections,
+        lambda s: s.counters.checks().idle_connection_count,
     ),
     _counter(
         "dnslb_checks_total",
@@ -382,12 +382,12 @@ _CHECK_METRICS: tuple[_Metric[_ProcessScrape], ...] = (
     ),
 )
 _ENDPOINT = ("lb", "endpoint", "address")
-_METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
+_METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _counter("general_errors_total", "Errors of any kind.", _total_errors),
     _counter(
         "dnscontroller_errors_dns",
         "Failed reads and writes at the provider.",
-        lambda s: s.sum_counters(*DNS_ERRORS),
+        lambda s: s.sum_counters(*DNS_ERROR_COUNTER_NAMES),
     ),
     _counter(
         "dnscontroller_lb_updates_total",
@@ -397,16 +397,16 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _counter(
         "dnscontroller_zone_updates_by_name",
         "DNS updates written to the provider, by zone.",
-        lambda s: by_label(s.status.counters, "writes"),
+        lambda s: counters_by_label(s.status.counters, "writes"),
         labels=("zone",),
     ),
-    lambda s: s.counters.dns_sync_ms,
+    lambda s: s.counters.dns_sync_histogram_ms,
     _counter(
         "etcdcontroller_errors_etcd",
         "Failed etcd reads and writes.",
         lambda s: s.counters.etcd_errors,
     ),
-    lambda s: s.counters.etcd_sync_ms,
+    lambda s: s.counters.etcd_sync_histogram_ms,
     lambda s: s.counters.etcd_monitor_sync_ms,
     _gauge("etcdcontroller_agents_total", "Configured agents.", lambda s: len(s.agents)),
     _gauge(
@@ -455,7 +455,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_loadbalancers",
         "Load balancers by state.",
-        lambda s: _tally((lb.state for lb in s.lbs), LB_STATES),
+        lambda s: _count_by((lb.state for lb in s.lbs), LB_STATES),
         labels=("state",),
     ),
     _gauge(
@@ -479,32 +479,32 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _counter(
         "dnslb_endpoint_down_seconds_total",
         "Total time for which the endpoint was down.",
-        _per_endpoint(lambda totals: totals.stats.down_s),
+        _make_per_endpoint_getter(lambda totals: totals.stats.down_s),
         labels=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_outages_total",
         "Number of times the endpoint went down.",
-        _per_endpoint(lambda totals: totals.stats.outages),
+        _make_per_endpoint_getter(lambda totals: totals.stats.outages),
         labels=_ENDPOINT,
     ),
     _gauge(
         "dnslb_endpoint_outage_seconds_max",
         "The endpoint's longest outage since startup.",
-        _per_endpoint(lambda totals: totals.stats.longest_outage_s),
+        _make_per_endpoint_getter(lambda totals: totals.stats.longest_outage_s),
         labels=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_withdrawals_total",
         "Times that this instance withdrew the endpoint from DNS while it was down.",
-        _per_endpoint(lambda totals: totals.withdrawal_count),
+        _make_per_endpoint_getter(lambda totals: totals.withdrawal_count),
         labels=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_withdrawal_seconds_total",
         "Total time from the endpoint going down until the provider accepted its withdrawal, "
         "summed over all outages.",
-        _per_endpoint(lambda totals: totals.withdrawal_delay_sum_s),
+        _make_per_endpoint_getter(lambda totals: totals.withdrawal_delay_sum_s),
         labels=_ENDPOINT,
     ),
     _gauge(
@@ -548,7 +548,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_changes",
         "DNS changes that are not yet applied, by state (pending, held or applying).",
-        lambda s: _tally((change.state for change in s.status.changes), CHANGE_STATES),
+        lambda s: _count_by((change.state for change in s.status.changes), CHANGE_STATES),
         labels=("state",),
     ),
     _gauge(
@@ -560,7 +560,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "dnslb_change_oldest_timestamp_seconds",
         "Unix time at which the oldest DNS change was created, by state; absent if no change "
         "has that state.",
-        _oldest_change_ages,
+        _oldest_change_timestamps,
         labels=("state",),
     ),
     _gauge(
@@ -576,7 +576,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_attention",
         "Firing alerts, by severity.",
-        lambda s: _tally((a.severity for a in _alerts_without_outages(s.status)), SEVERITIES),
+        lambda s: _count_by((a.severity for a in _alerts_without_outages(s.status)), SEVERITIES),
         labels=("severity",),
     ),
     _gauge(
@@ -601,7 +601,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_incidents",
         "Open incidents.",
-        lambda s: _tally(
+        lambda s: _count_by(
             (incident.severity for _, incident in s.counters.get_incidents()), SEVERITIES[:2]
         ),
         labels=("severity",),
@@ -610,7 +610,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "dnslb_outages",
         "Current outages (groups of endpoints that failed together). The individual alerts of "
         "an outage are counted in `dnslb_attention`.",
-        lambda s: _tally(
+        lambda s: _count_by(
             (alert.severity for alert in s.status.attention if alert.kind == OUTAGE), SEVERITIES
         ),
         labels=("severity",),
@@ -743,7 +743,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _counter(
         "dnslb_reloads_refused_total",
         "Reloads rejected because of configuration errors.",
-        lambda s: s.counters.reloads_refused,
+        lambda s: s.counters.refused_reload_count,
     ),
     _gauge("dnslb_dry_run", "1 if running with `--dry-run`.", lambda s: s.status.dry_run),
     _gauge(
@@ -752,7 +752,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     _gauge(
         "dnslb_build_info",
         "Always 1; the labels describe this instance.",
-        _build_labels,
+        _build_info_series,
         labels=("version", "election", "provider", "instance"),
     ),
 )

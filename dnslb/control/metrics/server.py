@@ -18,7 +18,7 @@ from dnslb.model.election.cluster import ClusterView
 from dnslb.model.election.lease import Lease
 from dnslb.model.views.status import Status
 from dnslb.net.clock import Clock
-from dnslb.net.http.messages import Handler, Response, Routes, ServerRequest
+from dnslb.net.http.messages import Handler, Response, Router, ServerRequest
 from dnslb.net.http.server_connection import HttpLimits
 from dnslb.ports import Observable
 
@@ -56,17 +56,17 @@ def make_handler(
         current_status = replace(status.value, lease=get_lease())
         return collect_metrics(current_status, cluster(), counters, build_info, clock.now())
 
-    return _routes(collect_families, not_ready_reason)
+    return _router(collect_families, not_ready_reason)
 
 
 def make_agent_handler(counters: Counters, started_wall: float) -> Handler:
     """Create the HTTP handler for the metrics port of a standalone agent, which is ready once it
     listens.
     """
-    return _routes(lambda: agent_metrics(counters, started_wall), lambda: None)
+    return _router(lambda: agent_metrics(counters, started_wall), lambda: None)
 
 
-def _routes(collect: Callable[[], Iterator[Family | Histogram]], not_ready: ReadyCheck) -> Handler:
+def _router(collect: Callable[[], Iterator[Family | Histogram]], not_ready: ReadyCheck) -> Handler:
     async def serve_metrics(request: ServerRequest) -> Response:
         chunks = []
         for family in collect():
@@ -83,4 +83,4 @@ def _routes(collect: Callable[[], Iterator[Family | Histogram]], not_ready: Read
         return Response.text(200, "ready") if reason is None else Response.text(503, reason)
 
     handlers = {"/metrics": serve_metrics, "/healthz": serve_healthz, "/readyz": serve_readyz}
-    return Routes({("GET", path): handler for path, handler in handlers.items()})
+    return Router({("GET", path): handler for path, handler in handlers.items()})

@@ -16,7 +16,7 @@ ALERTS_MAX = 20
 _NEXT_STEP = "renew the certificate, reload the server, and check why automatic renewal did not run"
 
 
-class ExpiringCertificates:
+class CertificateExpiryAlerter:
     """Keeps one alert per certificate expiry date, since many endpoints may share a certificate."""
 
     def __init__(self, alerts: Alerts) -> None:
@@ -25,7 +25,7 @@ class ExpiringCertificates:
         self._expiry_dates: frozenset[str] = frozenset()
         self._own_expiries_by_path: Mapping[str, float] = {}
 
-    def set_own_expiries(self, expiries_by_path: Mapping[str, float]) -> None:
+    def set_client_expiries(self, expiries_by_path: Mapping[str, float]) -> None:
         """Update the alerts for this instance's client certificates, given by path."""
         if expiries_by_path == self._own_expiries_by_path:
             return

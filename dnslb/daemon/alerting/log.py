@@ -15,20 +15,20 @@ from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title, has_change_id
 from dnslb.api.text import plural
 from dnslb.daemon.alerting.labels import label_of, with_shown_subject
-from dnslb.daemon.alerting.log_fields import AlertSubjects
+from dnslb.daemon.alerting.log_fields import AlertSubjectResolver
 from dnslb.daemon.alerting.log_resolution import find_successor, missing_evidence, still_true_reason
 from dnslb.daemon.alerting.log_throttle import (
     LINES_PER_S,
     AlertChange,
-    AlertChanges,
     AlertKey,
+    AlertLogThrottle,
     Backlog,
 )
 from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.views.status import MORE, Severity, Status, StatusAlert
 from dnslb.net.clock import next_tick
 
-TICK_S = 1.0
+TICK_INTERVAL_S = 1.0
 _STEP_DOWN_WINDOW_S = 2.0
 """An alert that ends this soon after the lease is lost ended because only a leader tracks it."""
 _LOG_LEVEL_BY_SEVERITY: Mapping[Severity, int] = {
@@ -60,7 +60,7 @@ class AlertLog:
     ) -> None:
         self._mono_clock = mono_clock
         self._get_unchecked_reason = get_unchecked_reason
-        self._alert_changes = AlertChanges()
+        self._throttle = AlertLogThrottle()
         self._status: Status | None = None
         self._fields_by_alert: dict[AlertKey, dict[str, str]] = {}
         """The load balancer and addresses of each firing alert, for the line that resolves it."""
@@ -88,13 +88,13 @@ class AlertLog:
     async def run(self) -> None:
         """Write delayed lines when they become due, until cancelled."""
         while True:
-            await trio.sleep_until(next_tick(TICK_S))
+            await trio.sleep_until(next_tick(TICK_INTERVAL_S))
             if self._status is not None:
                 self._log_changes(self._status)
 
     def _log_changes(self, status: Status) -> None:
-        subjects = AlertSubjects(status)
-        for log_entry in self._alert_changes.advance(status.attention, self._mono_clock()):
+        subjects = AlertSubjectResolver(status)
+        for log_entry in self._throttle.advance(status.attention, self._mono_clock()):
             if isinstance(log_entry, Backlog):
                 _log_backlog(log_entry)
                 continue
@@ -150,7 +150,7 @@ class AlertLog:
             evidence_gap = missing_evidence(alert, subject_fields, status)
             return evidence_gap and f"cannot be checked while {evidence_gap}"
         # A change in the cluster ended the alert, so its return does not count as flapping.
-        self._alert_changes.forget((alert.kind, alert.subject))
+        self._throttle.forget((alert.kind, alert.subject))
         return reason
 
 

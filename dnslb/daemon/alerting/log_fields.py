@@ -18,7 +18,7 @@ def _reports_failed_addresses(alert: StatusAlert) -> bool:
     return catalog_entry.scope == "name" and Kind.OUTAGE.entry in catalog_entry.causes
 
 
-class AlertSubjects:
+class AlertSubjectResolver:
     """Maps each alert in a status to the load balancer and addresses that it concerns."""
 
     def __init__(self, status: Status) -> None:

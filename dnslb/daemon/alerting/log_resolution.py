@@ -11,7 +11,7 @@ from collections.abc import Container, Iterator, Mapping
 
 from dnslb.advice.config_warnings import LOCAL_ONLY_ADDRESSES
 from dnslb.api.alert_kinds import Kind, entry_of
-from dnslb.daemon.alerting.log_fields import AlertSubjects
+from dnslb.daemon.alerting.log_fields import AlertSubjectResolver
 from dnslb.daemon.alerting.log_throttle import AlertKey
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes, root_causes_by_subject
 from dnslb.model.views.status import MORE, OUTAGE, SEVERITIES, LoadBalancerView, Status, StatusAlert
@@ -27,7 +27,7 @@ def find_successor(
     balancer that the ended alert was about, if any.
     """
     alerts = [a for a in status.attention if (a.kind, a.subject) not in older_keys]
-    subjects, severity_rank = AlertSubjects(status), SEVERITIES.index
+    subjects, severity_rank = AlertSubjectResolver(status), SEVERITIES.index
     for other in alerts:
         is_same_topic = _topic(other.kind) == _topic(alert.kind) and other.subject != MORE
         if not is_same_topic or severity_rank(other.severity) > severity_rank(alert.severity):

@@ -34,7 +34,7 @@ Shorter ones are routine: at startup, every load balancer has one until its firs
 FLAP_RECOVERIES_MIN, FLAP_WINDOW_S = 2, 600.0
 """An alert is flapping if it fires again after this many recoveries within this time."""
 STABLE_PERIOD_S = 60.0
-UPDATE_S = (10.0, 60.0, 300.0, 900.0, 3600.0)
+UPDATE_INTERVALS_S = (10.0, 60.0, 300.0, 900.0, 3600.0)
 """The minimum seconds before logging the first, second, third... change of an alert's text.
 
 The last value applies to all further changes.
@@ -90,7 +90,7 @@ class _LogState:
         return sum(now_mono - recovered_at < FLAP_WINDOW_S for recovered_at in self.recovery_times)
 
 
-class AlertChanges:
+class AlertLogThrottle:
     """Turns successive lists of active alerts into rate-limited log lines."""
 
     def __init__(self) -> None:
@@ -149,7 +149,7 @@ class AlertChanges:
                 return None
             is_flapping = log_state.count_recent_recoveries(now_mono) >= FLAP_RECOVERIES_MIN
             return AlertChange("flapping" if is_flapping else "firing", alert)
-        interval_s = UPDATE_S[min(log_state.update_count, len(UPDATE_S) - 1)]
+        interval_s = UPDATE_INTERVALS_S[min(log_state.update_count, len(UPDATE_INTERVALS_S) - 1)]
         if alert.sentence != old_alert.sentence and now_mono - log_state.logged_mono >= interval_s:
             return AlertChange("updated", alert)
         return None

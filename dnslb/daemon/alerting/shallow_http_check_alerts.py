@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from dnslb.advice.response_origin import checked_url, describe_origin, origin_advice
+from dnslb.advice.response_origin import describe_check_url, describe_origin, origin_advice
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited
 from dnslb.model.balancers.auto_checks import is_options_check
@@ -19,7 +19,7 @@ _WARNING_KIND_BY_ORIGIN: Mapping[OriginNote, Kind] = {
     "became-file": Kind.RESPONSE_STATIC,
 }
 """The alert kinds for responses that suggest that the application is already down."""
-_KIND_BY_ORIGIN: Mapping[OriginNote, Kind] = {
+_INFO_KIND_BY_ORIGIN: Mapping[OriginNote, Kind] = {
     "cache": Kind.CHECK_CACHED,
     "file": Kind.CHECK_STATIC,
     "proxy": Kind.CHECK_PROXY,
@@ -29,7 +29,7 @@ _ALERT_SUBJECT = "health checks"
 _ShallowChecks = frozenset[tuple[OriginNote, Monitor]]
 
 
-class ResponseOriginAlerts:
+class ResponseOriginAlerter:
     """Raises alerts when something other than the application, such as a cache, answers checks.
 
     There is one alert per kind of finding.
@@ -57,13 +57,13 @@ class ResponseOriginAlerts:
             self._update_alerts(frozenset(f for _, items in self._by_agent.values() for f in items))
 
     def _update_alerts(self, shallow_checks: _ShallowChecks) -> None:
-        for note, alert_kind in {**_WARNING_KIND_BY_ORIGIN, **_KIND_BY_ORIGIN}.items():
+        for note, alert_kind in {**_WARNING_KIND_BY_ORIGIN, **_INFO_KIND_BY_ORIGIN}.items():
             origin_monitors = (monitor for origin, monitor in shallow_checks if origin == note)
-            monitors = sorted(origin_monitors, key=checked_url)
+            monitors = sorted(origin_monitors, key=describe_check_url)
             if not monitors:
                 self._alerts.clear(alert_kind)
                 continue
-            urls_text = join_limited(list(dict.fromkeys(map(checked_url, monitors))), 3)
+            urls_text = join_limited(list(dict.fromkeys(map(describe_check_url, monitors))), 3)
             text, advice = describe_origin(note, urls_text), origin_advice(note, monitors)
             if note in _WARNING_KIND_BY_ORIGIN:
                 next_step = f"check the application, and drain the server if it is down; {advice}"

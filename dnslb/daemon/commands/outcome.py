@@ -18,7 +18,7 @@ from dnslb.decide.status.alerts.changes import SINGLE_NAME_KINDS
 from dnslb.decide.status.zone_view import TRANSIENT_BLOCK_TEXTS
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.site_names import site_in
-from dnslb.model.names import most_specific_zone, to_qualified_name
+from dnslb.model.names import most_specific_zone, parse_qualified_name
 from dnslb.model.operator_commands import ANY_SCOPE, Command
 from dnslb.model.views.status import (
     ChangeView,
@@ -55,7 +55,7 @@ def is_settled(
     if command.kind == "sync":
         zones = [status.zones[name] for name in _synced_zones(status, command)]
         is_sync_finished = all(_has_sync_finished(zone, since_wall) for zone in zones)
-        return is_sync_finished and _IN_PROGRESS_TEXT not in _sync_obstacles(status, command)
+        return is_sync_finished and _IN_PROGRESS_TEXT not in _sync_blockers(status, command)
     if command.kind == "release" and command.delete:
         pending_names = [name for name in reply.lbs if name in status.released_names]
         return all(deletion_blocker(status, name) for name in pending_names)
@@ -135,17 +135,17 @@ def _describe_address(
     if lb is None or not (is_configured or (was_in_dns and is_removal)):
         return None
     if lb.published is None:
-        return f"the current DNS records of {name} are not known yet{_reason(status, name)}"
+        return f"the current DNS records of {name} are not known yet{_reason_suffix(status, name)}"
     label, is_desired = address.removesuffix("."), address in lb.desired
     if has_unconfirmed_write(status, lb) and is_desired == (address in lb.published):
-        reason = _reason(status, name)
+        reason = _reason_suffix(status, name)
         return f"dnslb cannot confirm yet whether {label} is in DNS for {name}{reason}"
     if address in lb.published:
         if not is_desired:
-            return f"{label} is still in DNS for {name}{_reason(status, name)}"
+            return f"{label} is still in DNS for {name}{_reason_suffix(status, name)}"
         return _describe_selected_address(lb, command, address, was_published=was_in_dns)
     if is_desired:
-        return f"{label} is not yet in DNS for {name}{_reason(status, name)}"
+        return f"{label} is not yet in DNS for {name}{_reason_suffix(status, name)}"
     if was_in_dns:
         return f"{label} was withdrawn from DNS for {name}"
     if is_removal:
@@ -222,7 +222,7 @@ def _exclusion_reason(lb_view: LoadBalancerView, address: str) -> str:
     return lb_view.sentence
 
 
-def _reason(status: Status, name: str) -> str:
+def _reason_suffix(status: Status, name: str) -> str:
     reason = _out_of_sync_reason(status, name)
     return f": {reason}" if reason else ""
 
@@ -341,10 +341,10 @@ def _synced_zones(status: Status, command: Command) -> list[str]:
 def is_sync_clean(status: Status, command: Command) -> bool:
     """Return whether the synced zones have the desired records, and no critical problem."""
     has_error = any(status.zones[zone].error is not None for zone in _synced_zones(status, command))
-    return not (has_error or _sync_obstacles(status, command) or _critical_alerts(status, command))
+    return not (has_error or _sync_blockers(status, command) or _critical_alerts(status, command))
 
 
-def _sync_obstacles(status: Status, command: Command) -> set[str]:
+def _sync_blockers(status: Status, command: Command) -> set[str]:
     """Return the reasons why names in the synced zones differ from their desired records."""
     zones = frozenset(_synced_zones(status, command))
     names = (name for name, lb_view in status.loadbalancers.items() if lb_view.zone in zones)
@@ -380,7 +380,7 @@ def _selected_zones(status: Status, selector: str) -> list[str]:
     if selector == ANY_SCOPE:
         return list(status.zones)
     try:
-        scope = to_qualified_name(selector)
+        scope = parse_qualified_name(selector)
     except InvalidValue:
         return []
     if zones := status.matching_names(scope, status.zones):

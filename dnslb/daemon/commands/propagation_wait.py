@@ -38,7 +38,7 @@ def blocking_reason(status: Status, command: Command, reply: RespondToCommand) -
             f"{command.subjects[0]} no longer matches an endpoint, so dnslb cannot tell which "
             "addresses to wait for; check DNS and wait out the TTL yourself"
         )
-    records = _records(status, command, reply)
+    records = _awaited_records(status, command, reply)
     reasons = (_record_block_reason(status, command, record) for record in records)
     return next(filter(None, reasons), None)
 
@@ -83,7 +83,7 @@ def _why_kept(record: Record, lb_view: LoadBalancerView, override: Override | No
     return None
 
 
-def _records(status: Status, command: Command, reply: RespondToCommand) -> Iterator[Record]:
+def _awaited_records(status: Status, command: Command, reply: RespondToCommand) -> Iterator[Record]:
     """Yield the records to wait for. Only a configured address can return to DNS."""
     records = affected_records(status, reply)
     return (record for record in records if record.endpoints or command.kind == "drain")
@@ -133,7 +133,7 @@ def effective_at_wall(
         since_wall = max(since_wall, done[-1].ended_wall)
     if is_drain and not reply.addresses:
         return None
-    for record in _records(status, command, reply):
+    for record in _awaited_records(status, command, reply):
         is_wanted = record.is_wanted
         if command.kind == "clear" and all(e.counts_as != "living" for e in record.endpoints):
             return None
@@ -209,7 +209,7 @@ def _cache_expiries(
     yield from (change.ended_wall + change.ttl_before for change in address_changes)
 
 
-def too_late_error(
+def describe_cache_outlasting_wait(
     status: Status, reply: RespondToCommand, wait_s: float, *, expires_first: bool
 ) -> str:
     """Return the error message for a ``--wait`` that cannot succeed, because resolvers will cache
@@ -280,7 +280,7 @@ def _are_all_proxied(status: Status, reply: RespondToCommand) -> bool:
     return {name for zone in zones for name in zone.proxied_lbs}.issuperset(reply.lbs)
 
 
-def describe_lagging(status: Status, reply: RespondToCommand) -> Iterator[str]:
+def describe_lagging_servers(status: Status, reply: RespondToCommand) -> Iterator[str]:
     """Yield a line for each name server that does not serve the written records yet."""
     for name in _affected_zones(status, reply):
         zone = status.zones.get(name)

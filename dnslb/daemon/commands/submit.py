@@ -37,7 +37,7 @@ from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Operations
 
-COMMANDS_MAX = 100
+PENDING_COMMANDS_MAX = 100
 """The maximum number of commands awaiting the controller's reply at one time."""
 CHECK_S_MAX = 5.0
 REPORT_DELAY_S_MAX = 0.5
@@ -112,7 +112,7 @@ class DaemonOperations:
             if command.kind == "clear":
                 # Check the endpoint before clearing its override. The server was probably restarted
                 # during maintenance, so earlier results are out of date.
-                await self._check_endpoints(self._current_selector(command.subjects[0]))
+                await self._check_endpoints(self._resolve_selector(command.subjects[0]))
             if command.kind == "drain":
                 # Whether a drain is allowed depends on endpoint health, which is unknown just after
                 # startup.
@@ -145,20 +145,20 @@ class DaemonOperations:
             reply = with_wait_names(status, command, reply)
         detail_lines = describe_result(old_ips_by_lb, status, command, reply, received_at.wall)
         if command.wait:
-            lag_notes = waiting.describe_lagging(status, reply)
+            lag_notes = waiting.describe_lagging_servers(status, reply)
             return CommandReply(False, (*timeout_notes, *detail_lines, *lag_notes), waited=True)
         is_clean = None
         if command.kind == "sync":
             is_clean = not timeout_notes and is_sync_clean(self.status.value, command)
         return CommandReply(True, (reply.sentence, *detail_lines, *timeout_notes), clean=is_clean)
 
-    def _current_selector(self, raw_selector: str) -> str:
+    def _resolve_selector(self, raw_selector: str) -> str:
         """Normalize a selector, replacing a check that is gone with its override's address."""
         selector, overrides = normalize_selector(raw_selector), self.status.value.operator.overrides
         for override in overrides.values():
             is_for_check = override.has_lost_check or bool(override.check)
             check_id = override.check or override.endpoint
-            if is_for_check and selector in Endpoint.from_id(check_id).aliases:
+            if is_for_check and selector in Endpoint.from_id(check_id).selectors:
                 return override.target
         return selector
 
@@ -201,7 +201,7 @@ class DaemonOperations:
                 expires_first = done_wall > (command.expires_wall or math.inf)
                 if expires_first or done_mono > deadline:
                     wait_s = max(done_mono - self._clock.now().mono, 0.0)
-                    blocker = waiting.too_late_error(
+                    blocker = waiting.describe_cache_outlasting_wait(
                         status, reply, wait_s, expires_first=expires_first
                     )
             if blocker is None:
@@ -231,8 +231,8 @@ class DaemonOperations:
     async def _submit(self, command: Command) -> RespondToCommand:
         if self.is_stopping:
             raise InstanceStopping("this instance is stopping; nothing was changed")
-        if len(self._waiters_by_ticket) >= COMMANDS_MAX:
-            reason = f"{COMMANDS_MAX} commands are already pending"
+        if len(self._waiters_by_ticket) >= PENDING_COMMANDS_MAX:
+            reason = f"{PENDING_COMMANDS_MAX} commands are already pending"
             raise CommandRefused(f"the command was not run because {reason}; try again")
         ticket = next(self._ticket_counter)
         reply_event, replies = trio.Event(), list[RespondToCommand]()
@@ -245,7 +245,7 @@ class DaemonOperations:
         return replies[0]
 
 
-class LeaderOperations:
+class LeaderRoutedOperations:
     """`Operations` for a cluster member: status and log are local, and commands go to the leader.
 
     ``coordinator`` routes a command to the leader, which may be this member.

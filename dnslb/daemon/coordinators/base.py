@@ -14,7 +14,7 @@ from dnslb.config.config import Config
 from dnslb.control.handlers import ControlHandlers
 from dnslb.election.interfaces import DaemonServices, SuccessorCandidates
 from dnslb.errors import CommandRefused
-from dnslb.model.applied_commands import AppliedCommands
+from dnslb.model.applied_commands import RevisionTimeline
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.dns.records import Plan
 from dnslb.model.election.cluster import Backup, MemberResponses
@@ -54,7 +54,7 @@ class Coordinator:
         self.store = store
         self.elector = elector
         self.cluster = cluster
-        self.applied_commands = AppliedCommands()
+        self.revision_timeline = RevisionTimeline()
         """Kept up to date by the daemon. A Raft member has its own, which is not delayed."""
 
     # ------------------------------------------------------------------------------ lifecycle
@@ -139,7 +139,7 @@ class Coordinator:
         See `dnslb.ports.Operations.stamp`.
         """
         stamp = await local.stamp(age_s, timeout_s)
-        return stamp and self.applied_commands.backdate(stamp)
+        return stamp and self.revision_timeline.backdate(stamp)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Run an operator command, locally or on the leader. Raises `CommandRefused`."""
@@ -157,7 +157,7 @@ class Coordinator:
         """Send a control API read to every other member, and return each member's own response."""
         return MemberResponses({}, {})
 
-    async def snapshot(self) -> Backup:
+    async def take_backup(self) -> Backup:
         """Return a backup of the stored state that can be restored elsewhere.
 
         Raises `CommandRefused`.

@@ -15,11 +15,11 @@ from dnslb.daemon.alerting.registry import CONFIG_REFUSED
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.election.interfaces import DaemonServices
 from dnslb.election.kubernetes.client import KubernetesClient
-from dnslb.election.kubernetes.cluster_status import KubernetesCluster
+from dnslb.election.kubernetes.cluster_status import KubernetesClusterStatus
 from dnslb.election.kubernetes.elector import ElectorContext, KubernetesElector, LeaseIdentity
 from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming
 from dnslb.election.kubernetes.state_store import KubernetesStateStore
-from dnslb.election.kubernetes.successor_probes import LeaseSuccessors
+from dnslb.election.kubernetes.successor_probes import LeaseSuccessorProber
 from dnslb.errors import CommandRefused
 from dnslb.model.election.lease import Lease
 from dnslb.model.election.successor_probe_messages import PROVIDER_UNREACHABLE
@@ -59,7 +59,7 @@ class KubernetesCoordinator(Coordinator):
         )
         timing = LeaseTiming(
             duration_s=int(k8s_config.lease_duration_s),
-            deadline_s=k8s_config.renew_deadline_s,
+            renew_deadline_s=k8s_config.renew_deadline_s,
             retry_s=k8s_config.retry_period_s,
         )
         election = self._election = LeaseElection(identity.holder, timing, SystemRandom().random)
@@ -71,14 +71,14 @@ class KubernetesCoordinator(Coordinator):
             client, store, daemon.dns_writers, daemon.record_event, daemon.alerts, count_error
         )
         elector = self._elector = KubernetesElector(identity, election, context, clock)
-        cluster = self._cluster = KubernetesCluster(
+        cluster = self._cluster = KubernetesClusterStatus(
             identity, __version__, election, clock, self._lease, is_participant=not config.dry_run
         )
         self._identity = identity
         super().__init__(daemon, store, elector, cluster)
         lease_kinds = (Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
         self.local_alert_kinds = frozenset((*lease_kinds, CONFIG_REFUSED, PROVIDER_UNREACHABLE))
-        self.successors = self._successors = LeaseSuccessors(
+        self.successors = self._successors = LeaseSuccessorProber(
             identity, client, elector, daemon.probe_providers
         )
 

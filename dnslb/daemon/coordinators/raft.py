@@ -23,7 +23,7 @@ from dnslb.election.interfaces import DaemonServices
 from dnslb.election.raft.member_assembly import MemberOptions, RaftElection
 from dnslb.election.raft.network.transport import dial_tcp
 from dnslb.election.raft.status.members import MemberInfo
-from dnslb.election.state_directory_monitor import STATE_DIRECTORY
+from dnslb.election.state_directory_monitor import STATE_DIRECTORY_KIND
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.dns.records import Plan
 from dnslb.model.election.cluster import Backup, MemberResponses
@@ -73,11 +73,11 @@ class RaftCoordinator(Coordinator):
             verify_peer=self._listener.tls.verify_peer,
         )
         super().__init__(daemon, raft_election.store, raft_election.guarded_elector, raft_election)
-        self.successors = raft_election.successors
-        self._voting_agents = VotingAgents(config.instance_id, raft_election.voters)
+        self.successors = raft_election.candidates
+        self._voting_agents = VotingAgentTracker(config.instance_id, raft_election.voters)
         self.voters, self.report_sources = self._voting_agents.agents, (raft_election.report_relay,)
         cluster_kinds = (Kind.RAFT_NO_LEADER, Kind.RAFT_REMOVED, Kind.RAFT_ADDRESS)
-        self.local_alert_kinds = frozenset((*cluster_kinds, CONFIG_REFUSED, STATE_DIRECTORY))
+        self.local_alert_kinds = frozenset((*cluster_kinds, CONFIG_REFUSED, STATE_DIRECTORY_KIND))
         raft_election.announce_config_digest(config.digest, partial(digest_parts, config))
         # Use the latest membership in the Raft log, even if it is not committed, because the other
         # members already count those voters.
@@ -145,12 +145,12 @@ class RaftCoordinator(Coordinator):
             self._election.close()
 
     async def confirm_lease(self, plan: Plan) -> str | None:
-        return await self._election.elector.confirm_leadership(plan.made_boot)
+        return await self._election.elector.confirm_leadership(plan.created_boot)
 
     def wrap_fence(self, fence: Fence) -> Fence:
         member = self._election
         return EpochCheckingFence(
-            fence, member, force_new_epoch=self._new_epoch, sole_voter_since=member.sole_voter_since
+            fence, member, force_new_epoch=self._new_epoch, sole_voter_since=member.sole_voter_term
         )
 
     @property
@@ -178,7 +178,7 @@ class RaftCoordinator(Coordinator):
             return await super().query_members(path, parameters)
         return await self._election.forwarder.query_members(path, parameters)
 
-    async def snapshot(self) -> Backup:
+    async def take_backup(self) -> Backup:
         return await self._election.take_backup()
 
     def share_report(self, report: Report) -> None:
@@ -202,7 +202,7 @@ class RaftCoordinator(Coordinator):
         return self._election.status.unchecked_alert_reason(kind, subject)
 
 
-class VotingAgents:
+class VotingAgentTracker:
     """Tracks whose health votes count when the Raft voters act as the agents (`safety.md` 4.1).
 
     A new voter counts only after it has reported a full round of checks; before that, it would only

@@ -10,10 +10,10 @@ from dnslb import __version__
 from dnslb.config.config import Config
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.election.interfaces import DaemonServices
-from dnslb.election.singleton import STATE_NAME, SingletonElector, StateFileStore
+from dnslb.election.singleton import STATE_FILE_NAME, SingletonElector, StateFileStore
 from dnslb.election.state_directory import StateDirectory
 from dnslb.election.state_directory_monitor import (
-    STATE_DIRECTORY,
+    STATE_DIRECTORY_KIND,
     DirectoryGuardedElector,
     StateDirectoryMonitor,
 )
@@ -35,7 +35,7 @@ class SingletonCoordinator(Coordinator):
 
     def __init__(self, config: Config, clock: Clock, daemon: DaemonServices) -> None:
         self._directory = StateDirectory(config.state_dir)
-        self._store = StateFileStore(self._directory.path / STATE_NAME, clock, self._directory)
+        self._store = StateFileStore(self._directory.path / STATE_FILE_NAME, clock, self._directory)
         self._directory_monitor = StateDirectoryMonitor(
             self._directory, self._store, daemon.alerts, daemon.record_event, _RESTART_ADVICE
         )
@@ -45,7 +45,7 @@ class SingletonCoordinator(Coordinator):
         cluster = _SingleNode(config.instance_id, config.election, elector, self._directory_monitor)
         guarded_elector = DirectoryGuardedElector(elector, self._directory_monitor)
         super().__init__(daemon, self._store, guarded_elector, cluster)
-        self.local_alert_kinds = frozenset((STATE_DIRECTORY,))
+        self.local_alert_kinds = frozenset((STATE_DIRECTORY_KIND,))
 
     async def _run(self) -> None:
         await self._directory_monitor.run()

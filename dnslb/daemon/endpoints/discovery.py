@@ -19,12 +19,12 @@ from dnslb.config.tables.endpoint_sources import SRV
 from dnslb.config.tables.kubernetes_source import K8S, parse_url
 from dnslb.config.tables.loadbalancers import ENDPOINTS_MAX
 from dnslb.daemon.endpoints import own_wildcard
-from dnslb.daemon.endpoints.kubernetes_discovery.advice import resolution_step
+from dnslb.daemon.endpoints.kubernetes_discovery.advice import address_advice
 from dnslb.daemon.endpoints.kubernetes_discovery.objects import is_publishable
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
 from dnslb.daemon.endpoints.name_capacity import ReleasedRRsets
 from dnslb.daemon.endpoints.name_discovery import NameDiscovery
-from dnslb.daemon.endpoints.target_file import FIX_ADVICE, TargetFile, read_endpoints
+from dnslb.daemon.endpoints.target_file import FIX_FILE_ADVICE, TargetFile, read_endpoints
 from dnslb.errors import DnslbError
 from dnslb.model.balancers.loadbalancer import PRIORITY_MAX, LoadBalancer, address_limit
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, ListedTarget, Target
@@ -39,7 +39,7 @@ ALERT = Kind.ENDPOINTS_FROM
 POLL_INTERVAL_S = 1.0
 BATCH_INTERVAL_S = 0.2
 """The shortest interval between two polls of a Kubernetes source, which batches its changes."""
-STORE_S_MAX = 15.0
+STORE_TIMEOUT_S = 15.0
 CONCURRENT_LOOKUPS_MAX = 20
 """The maximum number of concurrent DNS lookups."""
 
@@ -60,7 +60,7 @@ class _TargetIndex:
                 self.addresses_by_name.setdefault(target.name, []).append(target.host)
 
 
-class Discovery:
+class EndpointDiscovery:
     """A background task that polls each discovery source and reports changed endpoints.
 
     - ``report_targets``: receives a changed list of endpoints, again after every poll until the
@@ -93,11 +93,11 @@ class Discovery:
         self._loadbalancers: Sequence[LoadBalancer] = ()
         self._watches: dict[str, SourceWatch] = {}
         self._sources: frozenset[str] = frozenset()
-        self._balancers_by_source: dict[str, list[str]] = {}
+        self._lb_names_by_source: dict[str, list[str]] = {}
         self._is_leader = False
         self._watched_sources: Watchable[frozenset[str]] = Watchable(frozenset())
         self._ip_lookups: dict[str, dict[str, RecordTracker[str]]] = {}
-        self._wildcard_tests: dict[str, dict[str, own_wildcard.WildcardTest]] = {}
+        self._wildcard_tests: dict[str, dict[str, own_wildcard.WildcardDetector]] = {}
         self._srv_lookups: dict[str, RecordTracker[SrvRecord]] = {}
         self._files: dict[str, TargetFile[ListedTarget]] = {}
         self._lookup_limiter = trio.CapacityLimiter(CONCURRENT_LOOKUPS_MAX)
@@ -123,10 +123,10 @@ class Discovery:
     def configure(self, settings: Settings) -> None:
         self._name_discovery.configure(settings)
         self._sources = settings.endpoint_sources
-        self._balancers_by_source = {source: [] for source in self._sources}
+        self._lb_names_by_source = {source: [] for source in self._sources}
         for lb in settings.loadbalancers:
             for source in lb.places:
-                self._balancers_by_source[source].append(lb.name)
+                self._lb_names_by_source[source].append(lb.name)
         self._loadbalancers = settings.loadbalancers
         for watch in self._watches.values():
             watch.set_loadbalancers(self._loadbalancers)
@@ -202,7 +202,7 @@ class Discovery:
             if targets and set(targets) != set(known_targets):
                 now_mono = self._clock.now().mono
                 pending_since_mono = pending_since_mono or now_mono
-                is_save_overdue = now_mono >= pending_since_mono + STORE_S_MAX
+                is_save_overdue = now_mono >= pending_since_mono + STORE_TIMEOUT_S
                 self._report_targets({source: targets})
             else:
                 pending_since_mono = None
@@ -210,7 +210,7 @@ class Discovery:
             if is_save_overdue:
                 text = (
                     f"the new endpoint list from {source} is not in effect yet, because dnslb "
-                    f"could not save it within {STORE_S_MAX:g} s"
+                    f"could not save it within {STORE_TIMEOUT_S:g} s"
                 )
                 next_step = "run dnslbctl events to see why saving fails; dnslb keeps retrying"
                 self._raise_alert(source, text, len(known_targets), next_step)
@@ -269,10 +269,10 @@ class Discovery:
                 addrs_of[name] = await tracker.poll_records()
                 if test := tests.get(name):
                     await test.refresh()
-            if test and test.origin != "other":
+            if test and test.response_origin != "other":
                 problems.insert(0, test.problem)
                 addrs = self._target_index().addresses_by_name.get(name.removesuffix("."), ())
-                is_own = test.origin == "wildcard"
+                is_own = test.response_origin == "wildcard"
                 addrs_of[name] = () if is_own else tuple(dict.fromkeys((*addrs, *addrs_of[name])))
             elif tracker.problem:
                 problems.append(f"{name.removesuffix('.')} {tracker.problem}")
@@ -291,16 +291,16 @@ class Discovery:
 
     def _update_wildcard_tests(
         self, source: str, names: Collection[str]
-    ) -> dict[str, own_wildcard.WildcardTest]:
+    ) -> dict[str, own_wildcard.WildcardDetector]:
         """Return a test for each host name that lies below a wildcard which uses this source."""
         old_tests_by_name, tests = self._wildcard_tests.get(source, {}), {}
-        wildcards = [lb for lb in self._balancers_by_source.get(source, ()) if lb.startswith("*.")]
+        wildcards = [lb for lb in self._lb_names_by_source.get(source, ()) if lb.startswith("*.")]
         for name in names if wildcards else ():
             if wildcard := own_wildcard.covering_wildcard(name, wildcards):
                 test = old_tests_by_name.get(name)
                 if test is None or test.wildcard != wildcard:
                     resolver = self._get_resolver()
-                    test = own_wildcard.WildcardTest(name, wildcard, resolver, self._clock)
+                    test = own_wildcard.WildcardDetector(name, wildcard, resolver, self._clock)
                 tests[name] = test
         self._wildcard_tests[source] = tests
         return tests
@@ -334,7 +334,7 @@ class Discovery:
         if (lookup := self._srv_lookups.get(source)) is None:
             records = [SrvRecord(t.name, t.port, t.priority) for t in self.targets.get(source, ())]
             query = partial(self._get_resolver().find_services, name)
-            is_down = partial(self._is_service_down, source)
+            is_down = partial(self._is_srv_target_down, source)
             lookup = self._srv_lookups[source] = RecordTracker(query, records, self._clock, is_down)
         async with self._lookup_limiter:
             srv_records = await lookup.poll_records()
@@ -373,10 +373,10 @@ class Discovery:
         """Return whether the address is unhealthy in every load balancer that uses this discovery
         source.
         """
-        lb_names = self._balancers_by_source.get(source, ())
+        lb_names = self._lb_names_by_source.get(source, ())
         return all(address in self._get_down_addresses(name) for name in lb_names)
 
-    def _is_service_down(self, source: str, srv_record: SrvRecord) -> bool:
+    def _is_srv_target_down(self, source: str, srv_record: SrvRecord) -> bool:
         """Return whether all addresses of an SRV target are unhealthy."""
         tracker = self._ip_lookups.get(source, {}).get(f"{srv_record.host}.")
         return tracker is not None and all(
@@ -393,15 +393,15 @@ class Discovery:
         # `getent` and `dig +search` use the search domains in /etc/resolv.conf, as dnslb does.
         step = f"run `getent ahosts {source}` on this machine to check the lookup"
         tests = self._wildcard_tests.get(source, {}).values()
-        if any(test.origin != "other" for test in tests):
+        if any(test.response_origin != "other" for test in tests):
             step = own_wildcard.WILDCARD_ADVICE
         elif source.startswith(SRV):
             srv_name = source.removeprefix(SRV)
             step = f"run `dig +search {srv_name} SRV` on this machine to check the lookup"
         elif source.startswith("/"):
-            step = FIX_ADVICE
+            step = FIX_FILE_ADVICE
         elif (watch := self._watches.get(source)) is not None:
-            step = watch.problem.step if watch.problem else resolution_step(watch.effective_source)
+            step = watch.problem.step if watch.problem else address_advice(watch.effective_source)
         self._raise_alert(source, message, known_count, step)
 
     def _report_warnings(self, source: str) -> None:

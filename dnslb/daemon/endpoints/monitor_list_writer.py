@@ -27,12 +27,12 @@ from dnslb.ports import Alerts, MonitorListStore, PreparedMonitorListWrite
 log = logging.getLogger("dnslb.daemon.monitor_list")
 
 PREPARE_TIMEOUT_S = 10.0
-SEND_S_MAX = 5.0
+SEND_TIMEOUT_S = 5.0
 CONFLICT_WINDOW_S = 600.0
 """`CONFLICT_WRITES_MIN` rewrites within this time suggest that another program writes the list."""
 CONFLICT_WRITES_MIN = 3
 WRITE_HISTORY_MAX = 32
-FAILED_KIND, CONTESTED_KIND = Kind.MONITOR_LIST, Kind.MONITOR_LIST_CONTESTED
+WRITE_FAILED_ALERT_KIND, CONFLICT_ALERT_KIND = Kind.MONITOR_LIST, Kind.MONITOR_LIST_CONTESTED
 _WRITE_PAUSE_S = 0.5
 """The pause after each attempt to write the monitor list, even if the list was already correct or
 this instance was not allowed to write.
@@ -60,13 +60,13 @@ class MonitorListWorker:
         jitter: Callable[[], float] = random.random,
     ) -> None:
         self._store = store
-        self._gate = gate
+        self._write_gate = gate
         self._clock = clock
         self._alerts = alerts
         self._observe_duration_s = observe_duration_s
         self._on_error = on_error
         self._get_jitter = jitter
-        self._desired_list: PublishMonitorList | None = None
+        self._publish_request: PublishMonitorList | None = None
         self._change_event = trio.Event()
         self._publish_scope: trio.CancelScope | None = None
         self._write_times: deque[float] = deque(maxlen=WRITE_HISTORY_MAX)
@@ -76,7 +76,7 @@ class MonitorListWorker:
 
         If ``request`` has no fencing token, nothing is written until the next call.
         """
-        self._desired_list = request
+        self._publish_request = request
         self._change_event.set()
         if self._publish_scope is not None:
             self._publish_scope.cancel()
@@ -85,14 +85,14 @@ class MonitorListWorker:
         """Maintain the monitor list until cancelled."""
         while True:
             self._change_event = trio.Event()
-            request = self._desired_list
+            request = self._publish_request
             if request is not None and request.token is not None:
                 with trio.CancelScope() as self._publish_scope:
                     await self._keep_published(request, request.token)
                 self._publish_scope = None
             else:
-                self._alerts.clear(FAILED_KIND)
-                self._alerts.clear(CONTESTED_KIND)
+                self._alerts.clear(WRITE_FAILED_ALERT_KIND)
+                self._alerts.clear(CONFLICT_ALERT_KIND)
                 await self._change_event.wait()
 
     async def _keep_published(self, request: PublishMonitorList, token: FencingToken) -> None:
@@ -111,7 +111,7 @@ class MonitorListWorker:
                 await trio.sleep(_FAILURE_BACKOFF.delay_s(failure_count, self._get_jitter()))
             else:
                 failure_count = 0
-                self._alerts.clear(FAILED_KIND)
+                self._alerts.clear(WRITE_FAILED_ALERT_KIND)
                 await trio.sleep(_WRITE_PAUSE_S)
 
     async def _wait_for_drift(self, request: PublishMonitorList) -> None:
@@ -120,14 +120,14 @@ class MonitorListWorker:
                 await self._store.wait_differs(request.monitors)
                 return
             self._write_times.clear()
-            self._alerts.clear(CONTESTED_KIND)
+            self._alerts.clear(CONFLICT_ALERT_KIND)
         await self._store.wait_differs(request.monitors)
 
     async def _write_if_changed(self, request: PublishMonitorList, token: FencingToken) -> bool:
         """Write the monitor list if it differs from the stored list and this instance may write;
         return whether it was written.
         """
-        if self._gate.token_refusal(token) is not None:
+        if self._write_gate.token_refusal_reason(token) is not None:
             return False
         prepared_write: PreparedMonitorListWrite | None = None
         with trio.move_on_after(PREPARE_TIMEOUT_S) as scope:
@@ -136,10 +136,10 @@ class MonitorListWorker:
             raise SourceError(
                 f"reading the current list from etcd took longer than {PREPARE_TIMEOUT_S:g} s"
             )
-        if prepared_write is None or self._gate.token_refusal(token) is not None:
+        if prepared_write is None or self._write_gate.token_refusal_reason(token) is not None:
             return False
         start_mono = self._clock.now().mono
-        with self._gate.write_scope(token, SEND_S_MAX):
+        with self._write_gate.write_scope(token, SEND_TIMEOUT_S):
             await prepared_write.send()
             self._observe_duration_s(self._clock.now().mono - start_mono)
             log.info("the agents' list of health checks was written to etcd")
@@ -163,7 +163,7 @@ class MonitorListWorker:
                 "find and stop the other writer, such as a second dnslb installation or the Go "
                 "version of dnslb"
             )
-            self._alerts.put("warning", CONTESTED_KIND, "monitors", message, next_step)
+            self._alerts.put("warning", CONFLICT_ALERT_KIND, "monitors", message, next_step)
 
     def _conflict_delay_s(self) -> float:
         count = len(self._write_times) - CONFLICT_WRITES_MIN + 1
@@ -176,4 +176,4 @@ class MonitorListWorker:
             f"list: {error}"
         )
         next_step = "fix the reported etcd error; dnslb keeps retrying"
-        self._alerts.put("warning", FAILED_KIND, "monitors", message, next_step)
+        self._alerts.put("warning", WRITE_FAILED_ALERT_KIND, "monitors", message, next_step)

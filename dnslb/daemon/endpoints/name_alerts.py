@@ -15,7 +15,7 @@ from dnslb.model.sanitize_text import single_line, truncate
 
 Problems = dict[tuple[Kind, str], SourceProblem]
 """The alerts to raise, by kind and subject."""
-REFUSALS_MAX = 50
+REFUSAL_ALERTS_MAX = 50
 """How many objects get a warning of their own."""
 _TEXT_CHARS_MAX = 400
 
@@ -47,7 +47,7 @@ def refusal_problems(refusals: Iterable[Refusal]) -> Problems:
         rank_by_subject[subject] = namespace_counts[namespace]
     problems_by_key: Problems = {
         (Kind.DECLARATION_REFUSED, subject): _describe_refusals(by_object[subject])
-        for subject in sorted(rank_by_subject, key=rank_by_subject.__getitem__)[:REFUSALS_MAX]
+        for subject in sorted(rank_by_subject, key=rank_by_subject.__getitem__)[:REFUSAL_ALERTS_MAX]
     }
     if omitted_count := len(by_object) - len(problems_by_key):
         problems_by_key[Kind.DECLARATION_REFUSED, "more objects"] = SourceProblem(

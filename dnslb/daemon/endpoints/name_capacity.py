@@ -30,11 +30,11 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import ReleasedRRset
-from dnslb.sources.receiver.codec import STATUSES_BYTES_MAX
+from dnslb.sources.receiver.codec import GO_HEALTHD_BODY_BYTES_MAX
 
 MONITOR_LIST_BYTES_MAX = 8 * 1024 * 1024
 """The largest monitor list that an agent fetches."""
-ETCD_ENDPOINTS_MAX = STATUSES_BYTES_MAX // 92
+ETCD_ENDPOINTS_MAX = GO_HEALTHD_BODY_BYTES_MAX // 92
 """How many statuses of 92 bytes fit into a report to the Go healthd. Their list then fits etcd."""
 _ENTRY_BYTES = 220
 """The keys, punctuation and numbers of an entry in the monitor list."""
@@ -77,7 +77,7 @@ class _NameUsage:
             self.add_check(target.dns_value, monitor, *texts)
 
 
-class NameCapacity:
+class NameCapacityTracker:
     """The room that is left for declarations, given the stored ones in ``stored_targets``.
 
     Half of a ConfigMap is for the declared and ``released`` names below the tables' domains.

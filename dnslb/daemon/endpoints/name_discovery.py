@@ -31,7 +31,7 @@ from dnslb.ports import Alerts
 
 BATCH_INTERVAL_S = 0.2
 """The shortest interval between two admissions, which batches changes."""
-STORE_S_MAX = 15.0
+STORE_DELAY_S_MAX = 15.0
 _Watcher = NameSource | HostLookup
 
 
@@ -103,7 +103,7 @@ class NameDiscovery:
                 and table_of(key.removeprefix(DECLARED), self._settings.name_tables)
             }
             if len(backlog) < len(changes) or not backlog:
-                overdue_mono = now_mono + STORE_S_MAX
+                overdue_mono = now_mono + STORE_DELAY_S_MAX
             snapshot = {key: items for key, items in {**self._targets, **backlog}.items() if items}
             changes = backlog | reader.read_changes(self._settings, snapshot, self._get_released())
             if changes:
@@ -112,7 +112,7 @@ class NameDiscovery:
                 self._report_readable_sources(readable_sources := reader.readable_sources)
             _sync_watcher_tasks(nursery, scopes_by_watcher, reader.watchers)
             is_overdue = now_mono >= overdue_mono
-            self._alert(reader.problems | (_unstored_problem(len(changes)) if is_overdue else {}))
+            self._alert(reader.problems | (_unsaved_problems(len(changes)) if is_overdue else {}))
             self.is_settled.set(reader.has_all_responses and (is_overdue or not changes))
             with trio.move_on_after(POLL_INTERVAL_S if changes else math.inf):
                 await trio.sleep(BATCH_INTERVAL_S)
@@ -136,18 +136,18 @@ def _sync_watcher_tasks(
         scopes.pop(watcher).cancel()
     for watcher in [watcher for watcher in needed_watchers if watcher not in scopes]:
         scopes[watcher] = trio.CancelScope()
-        nursery.start_soon(_run_follower, watcher, scopes[watcher])
+        nursery.start_soon(_run_watcher, watcher, scopes[watcher])
 
 
-async def _run_follower(watcher: _Watcher, scope: trio.CancelScope) -> None:
+async def _run_watcher(watcher: _Watcher, scope: trio.CancelScope) -> None:
     with scope:
         await watcher.run()
 
 
-def _unstored_problem(count: int) -> Problems:
+def _unsaved_problems(count: int) -> Problems:
     text = (
         f"changes to {plural(count, 'discovered name')} are not in effect yet, because dnslb could "
-        f"not save them within {STORE_S_MAX:g} s"
+        f"not save them within {STORE_DELAY_S_MAX:g} s"
     )
     next_step = "run dnslbctl events to see why saving fails; dnslb keeps retrying"
     return {(Kind.ENDPOINTS_FROM, "discovered names"): SourceProblem(text, next_step)}

@@ -13,7 +13,7 @@ from dnslb.config.tables.kubernetes_source import K8S, parse_url
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import SourceProblem
 from dnslb.daemon.endpoints.kubernetes_discovery.objects import is_publishable
 from dnslb.daemon.endpoints.name_alerts import Problems, refusal_problems, unreadable_problem
-from dnslb.daemon.endpoints.name_capacity import NameCapacity, ReleasedRRsets
+from dnslb.daemon.endpoints.name_capacity import NameCapacityTracker, ReleasedRRsets
 from dnslb.daemon.endpoints.name_sources import HostLookup, NameSource, open_source
 from dnslb.model.balancers.discovered_names import (
     DECLARED,
@@ -75,7 +75,7 @@ class NameReader:
         self._update_lookups(tables, objects_by_key, stored_targets)
         self.problems, by_domain = {}, {}
         changed_targets_by_key: dict[str, tuple[Target, ...]] = {}
-        reserve = NameCapacity(settings, stored_targets, released).reserve
+        reserve = NameCapacityTracker(settings, stored_targets, released).reserve
         for table in tables:
             declarations = _stored_declarations(table, tables, stored_targets)
             declarers = {
@@ -116,7 +116,7 @@ class NameReader:
             for table in tables
             for key in table.sources
             for declarer in objects_by_key.get(key, ())
-            for name in _host_names(declarer, table)
+            for name in _host_names_to_resolve(declarer, table)
         )
         host_ips: dict[str, list[str]] = {}
         for _, entries in stored_names(targets) if host_names.keys() - self._lookups.keys() else ():
@@ -131,7 +131,7 @@ class NameReader:
         """Return an object with its host names replaced by their addresses."""
         if all(target.host for target in declarer.targets):
             return declarer
-        usable_names = set(_host_names(declarer, table))
+        usable_names = set(_host_names_to_resolve(declarer, table))
         targets, reasons = [target for target in declarer.targets if target.host], []
         for target in (target for target in declarer.targets if not target.host):
             name = target.name.removesuffix(".")
@@ -178,19 +178,19 @@ def _addresses_to_publish(lookup: HostLookup, source_key: str) -> tuple[list[str
     return hosts, lookup.problem
 
 
-def _host_names(declarer: DeclaringObject, table: NameTable) -> Iterator[str]:
+def _host_names_to_resolve(declarer: DeclaringObject, table: NameTable) -> Iterator[str]:
     """Yield the host names to resolve for an object that has a host in the table's domain.
 
     A host name within the domain may resolve to what dnslb has published, so a withdrawn address
     would never be discovered again.
     """
 
-    def is_own_name(name: str) -> bool:
+    def is_in_table_domain(name: str) -> bool:
         return is_within(name.lower().removesuffix("."), table.domain)
 
     names = [target.name for target in declarer.targets if not target.host]
-    if names and any(map(is_own_name, declarer.hosts)):
-        yield from (name for name in names if not is_own_name(name))
+    if names and any(map(is_in_table_domain, declarer.hosts)):
+        yield from (name for name in names if not is_in_table_domain(name))
 
 
 def _alert_subject(source_key: str) -> str:

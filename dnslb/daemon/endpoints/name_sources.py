@@ -11,7 +11,7 @@ from dnslb.config.tables.kubernetes_source import ALL_NAMESPACES, K8S, parse_url
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import SourceProblem
 from dnslb.daemon.endpoints.kubernetes_discovery.declaring_objects import declarations, parse_object
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import ObjectWatch
-from dnslb.daemon.endpoints.target_file import FIX_ADVICE, TargetFile, read_names
+from dnslb.daemon.endpoints.target_file import FIX_FILE_ADVICE, TargetFile, read_names
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.name_admission import DeclaringObject
 from dnslb.net.clock import Clock
@@ -63,7 +63,7 @@ class KubernetesNameSource:
                 await watch.read_once()
 
 
-class FileNames:
+class FileNameSource:
     """The groups of a targets file that have the label ``name``."""
 
     def __init__(self, path: str, on_change: Callable[[], None]) -> None:
@@ -89,13 +89,13 @@ class FileNames:
             objects = await self._file.poll_entries()
             problem = self._file.warning
         except InvalidValue as error:
-            objects, problem = None, SourceProblem(str(error), FIX_ADVICE)
+            objects, problem = None, SourceProblem(str(error), FIX_FILE_ADVICE)
         if (objects, problem) != (self.objects, self.problem):
             self.objects, self.problem = objects, problem
             self._on_change()
 
 
-NameSource = KubernetesNameSource | FileNames
+NameSource = KubernetesNameSource | FileNameSource
 
 
 def open_source(
@@ -103,7 +103,7 @@ def open_source(
 ) -> NameSource:
     if source_key.startswith(K8S):
         return KubernetesNameSource(source_key, kubeconfigs, on_change)
-    return FileNames(source_key, on_change)
+    return FileNameSource(source_key, on_change)
 
 
 class HostLookup:

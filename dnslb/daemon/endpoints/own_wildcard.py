@@ -32,7 +32,7 @@ def covering_wildcard(host: str, lb_names: Iterable[str]) -> str | None:
     return max(matches, key=len, default=None)
 
 
-class WildcardTest:
+class WildcardDetector:
     """Tests, at most every `RECHECK_INTERVAL_S`, whether ``wildcard`` answers for ``host``."""
 
     def __init__(self, host: str, wildcard: str, resolver: Resolver, clock: Clock) -> None:
@@ -41,19 +41,19 @@ class WildcardTest:
         self._resolver = resolver
         self._clock = clock
         self._due_mono = float("-inf")
-        self.origin: ResponseOrigin = "other"
+        self.response_origin: ResponseOrigin = "other"
         """The result of the last test."""
 
     async def refresh(self) -> None:
         if self._clock.now().mono >= self._due_mono:
-            self.origin = await self._test()
+            self.response_origin = await self._test()
             self._due_mono = self._clock.now().mono + RECHECK_INTERVAL_S
 
     @property
     def problem(self) -> str:
-        """A description of `origin`, unless that is "other"."""
+        """A description of `response_origin`, unless that is "other"."""
         text = f"dnslb's own wildcard {self.wildcard}"
-        if self.origin == "wildcard":
+        if self.response_origin == "wildcard":
             return f"the host name {self._host} is skipped, because it resolves through {text}"
         return f"cannot tell whether {self._host} resolves through {text}, so no address is removed"
 

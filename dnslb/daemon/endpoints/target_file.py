@@ -18,7 +18,7 @@ from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall
 if TYPE_CHECKING:
     from dnslb.config.file_sd.labels import TargetWarning, WarnCallback
 
-FIX_ADVICE = "fix the file; it is reread automatically"
+FIX_FILE_ADVICE = "fix the file; it is reread automatically"
 T = TypeVar("T")
 V = TypeVar("V")
 
@@ -56,7 +56,7 @@ class TargetFile(Generic[V]):
         self._thread_limiter = trio.CapacityLimiter(1)
         self._pending_stat: BackgroundCall[os.stat_result] | None = None
         self._seen_signature: object = None
-        self._read_signature: object = None
+        self._last_read_signature: object = None
         self._entries: tuple[V, ...] | None = None
         self._problem = ""
         # The warnings about a file that is used despite them.
@@ -70,9 +70,9 @@ class TargetFile(Generic[V]):
         signature = await self._run_in_thread(self._stat_signature)
         is_stable = signature == self._seen_signature
         may_read_early = self._detects_truncation and self._entries is not None
-        should_read = signature != self._read_signature and (is_stable or may_read_early)
+        should_read = signature != self._last_read_signature and (is_stable or may_read_early)
         if should_read and await self._run_in_thread(lambda: self._try_reload(is_stable=is_stable)):
-            self._read_signature = signature
+            self._last_read_signature = signature
         self._seen_signature = signature
         if self._problem:
             raise InvalidValue(self._problem)

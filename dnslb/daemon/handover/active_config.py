@@ -27,7 +27,7 @@ class ActiveConfigHandover:
     def __init__(self, successors: SuccessorCandidates, context: HandoverContext) -> None:
         self._successors = successors
         self._context = context
-        self._due_mono = -math.inf
+        self._next_search_mono = -math.inf
         self._tried_term: int | None = None
         self._random = Random(0)
 
@@ -39,10 +39,10 @@ class ActiveConfigHandover:
         """
         context = self._context
         config = context.get_wanted_config()
-        if config is None or config.term == self._tried_term or mono_s() < self._due_mono:
+        if config is None or config.term == self._tried_term or mono_s() < self._next_search_mono:
             return
-        self._due_mono = mono_s() + SEARCH_INTERVAL_S
-        targets = self._probe_targets(config.config, read)
+        self._next_search_mono = mono_s() + SEARCH_INTERVAL_S
+        targets = self._choose_probe_targets(config.config, read)
         minimum = max(sum(provider not in failed_providers for provider in targets), 1)
         # Only a member that has this digest, and could lead now, runs the probes.
         replies = await self._successors.request_probes(ProbeRequest(config.config.digest, targets))
@@ -55,7 +55,7 @@ class ActiveConfigHandover:
         cause = "it does not have the active configuration"
         await context.try_hand_over(self._successors, member, cause)
 
-    def _probe_targets(
+    def _choose_probe_targets(
         self, active_config: ConfigView, read: Mapping[str, ProbeTarget]
     ) -> dict[str, ProbeTarget]:
         """Return a name of the active configuration to probe at each provider.

@@ -13,8 +13,8 @@ import trio
 from dnslb.daemon.handover.context import HandoverContext, error_text
 from dnslb.daemon.handover.provider_probe import ProviderProbes
 from dnslb.model.election.successor_probe_messages import (
+    PROBE_REPLY_WAIT_S_MAX,
     PROVIDER_UNREACHABLE,
-    REPLY_S_MAX,
     ProbeReply,
     ProbeRequest,
     ProbeTarget,
@@ -33,7 +33,7 @@ assumes that the leadership was handed over to it.
 """
 
 
-class Follower:
+class HandoverFollower:
     """Responds to the leader's probe requests, and tracks the providers that this member cannot
     reach.
     """
@@ -41,7 +41,7 @@ class Follower:
     def __init__(self, probes: ProviderProbes, context: HandoverContext) -> None:
         self._probes = probes
         self._context = context
-        self._requested_mono = -math.inf
+        self._probe_requested_mono = -math.inf
         self._handover_count = 0
         """The leader's count of recent hand-overs, from its last request."""
         self._unreachable_server_by_provider: Mapping[str, str] = {}
@@ -70,7 +70,7 @@ class Follower:
                     self._update_alert()
                 elif is_recheck_due:
                     probe.start(target)
-        requested_mono, self._requested_mono = self._requested_mono, -math.inf
+        requested_mono, self._probe_requested_mono = self._probe_requested_mono, -math.inf
         return self._handover_count if mono_s() - requested_mono < INHERIT_WINDOW_S else None
 
     def clear_alert(self) -> bool:
@@ -108,13 +108,13 @@ class Follower:
             probes[provider].start(targets[provider])
             await probes[provider].wait()
             if count_successes(provider):
-                self._requested_mono, self._handover_count = start_mono, request.handovers
+                self._probe_requested_mono, self._handover_count = start_mono, request.handovers
                 for healthy_provider in healthy_providers:
                     probes[healthy_provider].start(targets[healthy_provider])
                 for healthy_provider in healthy_providers:
                     await probes[healthy_provider].wait()
 
-        with trio.move_on_after(REPLY_S_MAX):
+        with trio.move_on_after(PROBE_REPLY_WAIT_S_MAX):
             async with trio.open_nursery() as nursery:
                 for provider in sorted(probes.keys() - healthy_providers):
                     nursery.start_soon(probe_failing_provider, provider)

@@ -6,7 +6,7 @@ the other members to do the same. `HandoverPolicy` decides from the results.
 
 Leader and members use the same probe, a read. So a provider that refuses only writes never moves
 the leadership (`safety.md` 1.9). One that passes probes but leaves real calls unanswered counts as
-unreachable (`UnansweredCalls`).
+unreachable (`UnansweredCallTracker`).
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ import trio
 
 from dnslb.daemon.handover.active_config import ActiveConfigHandover
 from dnslb.daemon.handover.context import HandoverContext, error_text
-from dnslb.daemon.handover.follower import TICK_S, Follower
+from dnslb.daemon.handover.follower import TICK_S, HandoverFollower
 from dnslb.daemon.handover.provider_probe import ProviderProbe, ProviderProbes
-from dnslb.daemon.handover.unanswered_calls import UnansweredCalls
+from dnslb.daemon.handover.unanswered_calls import UnansweredCallTracker
 from dnslb.decide.events_and_actions import (
     Event,
     MarkerClaimEnded,
@@ -49,7 +49,7 @@ FAST_ROUNDS, ROUND_PAUSE_S = 6, 5.0
 """After `FAST_ROUNDS` probe rounds in one outage, further rounds are `ROUND_PAUSE_S` apart."""
 
 
-class Handover:
+class HandoverManager:
     """Moves the leadership to another member when the leader cannot reach a DNS provider.
 
     It runs the leader's side of that protocol while this member has the lease, and the follower's
@@ -61,13 +61,13 @@ class Handover:
         self._context = context
         self._policy = HandoverPolicy()
         self._probes = ProviderProbes(context.bundles_by_provider, lambda: successors.others + 1)
-        self.follower = Follower(self._probes, context)
+        self.follower = HandoverFollower(self._probes, context)
         self._config_handover = ActiveConfigHandover(successors, context)
         self._targets: dict[str, ProbeTarget] = {}
         """The probe target for each provider: a load balancer whose zone was read successfully."""
         self._unresponsive_providers: set[str] = set()
         """Providers that have not responded since a call to them failed."""
-        self._unanswered_calls = UnansweredCalls()
+        self._unanswered_calls = UnansweredCallTracker()
         self._write_s: dict[str, float] = {}
         """The duration of the last successful write to each provider."""
         self._write_starts: dict[str | None, float] = {}
@@ -161,9 +161,9 @@ class Handover:
             elif providers := self._due_providers():
                 await self._run_probe_round(providers)
             await self._config_handover.step(self._policy.outages, self._targets)
-            await trio.sleep(self._pause_s())
+            await trio.sleep(self._round_pause_s())
 
-    def _pause_s(self) -> float:
+    def _round_pause_s(self) -> float:
         outages = self._policy.outages
         if not outages:
             return TICK_S
@@ -208,7 +208,7 @@ class Handover:
         targets = {
             provider: replace(target, is_stalled=provider in stalls_by_provider)
             for provider in self._context.bundles_by_provider
-            if (target := self._probe_target(provider)) is not None
+            if (target := self._choose_probe_target(provider)) is not None
         }
         for provider in policy.outages.keys() - targets.keys():
             del policy.outages[provider]
@@ -221,7 +221,7 @@ class Handover:
         self._replies = {}
         async with trio.open_nursery() as nursery:
             if policy.outages and not policy.is_backing_off(start_mono):
-                nursery.start_soon(self._probe_providers, targets)
+                nursery.start_soon(self._request_member_probes, targets)
             with trio.move_on_at(start_mono + PROBE_TIMEOUT_S):
                 for probe in probes_by_provider.values():
                     await probe.wait()
@@ -230,7 +230,7 @@ class Handover:
         for provider, probe in probes_by_provider.items():
             self._record_round(provider, probe, targets[provider], start_mono)
         probes = self._probes.for_providers(targets)
-        has_limits_by_provider = {name: probe.has_limits for name, probe in probes.items()}
+        has_limits_by_provider = {name: probe.has_rate_limits for name, probe in probes.items()}
         successor = policy.choose_successor(has_limits_by_provider, self._replies, mono_s())
         if successor is not None and self._context.is_leader():
             await self._hand_over(successor, targets)
@@ -260,13 +260,13 @@ class Handover:
                 self._unresponsive_providers.update(self._context.bundles_by_provider)
             policy.record_failure(provider, start_mono)
 
-    async def _probe_providers(self, targets: Mapping[str, ProbeTarget]) -> None:
+    async def _request_member_probes(self, targets: Mapping[str, ProbeTarget]) -> None:
         now, outages_by_provider = mono_s(), self._policy.outages
         failing_targets_by_provider = {
             provider: replace(targets[provider], failing_s=now - outage.since_mono)
             for provider, outage in outages_by_provider.items()
         }
-        digest, handover_count = self._context.settings().digest, self._policy.recent_handovers(now)
+        digest, handover_count = self._context.settings().digest, self._policy.handover_count(now)
         request = ProbeRequest(digest, {**targets, **failing_targets_by_provider}, handover_count)
         self._replies = await self._successors.request_probes(request)
 
@@ -281,7 +281,7 @@ class Handover:
         if await self._context.try_hand_over(self._successors, member, error_text(errors)):
             self.follower.raise_alert(targets, errors, servers)
 
-    def _probe_target(self, provider: str) -> ProbeTarget | None:
+    def _choose_probe_target(self, provider: str) -> ProbeTarget | None:
         """Return the load balancer to probe the provider with, or None if none uses the provider.
 
         During a long outage the choice is rotated, in case only that load balancer's zone is

@@ -12,7 +12,7 @@ from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.daemon.publish.zone_worker import READ_TIMEOUT_S
 from dnslb.election.provider_outage_handover import SUCCESSES_MAX
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
-from dnslb.model.dns.rate_limit import Cost, RoutineBudget
+from dnslb.model.dns.rate_limit import Cost, RoutineCallBudget
 from dnslb.model.election.successor_probe_messages import ProbeTarget
 from dnslb.net.clock import mono_s
 from dnslb.net.watchable import Watchable
@@ -38,8 +38,8 @@ class ProviderProbe:
         self.bundle = bundle
         self._nursery = nursery
         limits = bundle.provider.capabilities.call_limits
-        self._budget = RoutineBudget.for_probes(limits, member_count)
-        self.has_limits = limits is not None
+        self._budget = RoutineCallBudget.for_probes(limits, member_count)
+        self.has_rate_limits = limits is not None
         self._inflight = Watchable(0)
         self._not_before_mono = -math.inf
         self._success_times: deque[float] = deque(maxlen=SUCCESSES_MAX)
@@ -141,7 +141,7 @@ class ProviderProbes:
     def __init__(self, bundles: Mapping[str, ProviderBundle], get_size: Callable[[], int]) -> None:
         self._bundles = bundles
         self._count_members = get_size
-        self._by_provider: dict[str, ProviderProbe] = {}
+        self._probes: dict[str, ProviderProbe] = {}
         self.nursery: trio.Nursery | None = None
 
     def get(self, provider: str) -> ProviderProbe | None:
@@ -151,12 +151,12 @@ class ProviderProbes:
         bundle = self._bundles.get(provider)
         if bundle is None or self.nursery is None:
             return None
-        probe = self._by_provider.get(provider)
+        probe = self._probes.get(provider)
         if probe is None or probe.bundle is not bundle:
             # The members share the provider's rate limit for probes. Assume at least three, because
             # the bootstrap member starts probing before the others have joined.
             member_count = max(self._count_members(), 3)
-            probe = self._by_provider[provider] = ProviderProbe(bundle, member_count, self.nursery)
+            probe = self._probes[provider] = ProviderProbe(bundle, member_count, self.nursery)
         return probe
 
     def for_providers(self, providers: Iterable[str]) -> dict[str, ProviderProbe]:

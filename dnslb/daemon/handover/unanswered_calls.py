@@ -24,7 +24,7 @@ class _NoResponseStreak:
     has_write: bool
 
 
-class UnansweredCalls:
+class UnansweredCallTracker:
     """The current streak of calls without a response, for each provider."""
 
     def __init__(self) -> None:

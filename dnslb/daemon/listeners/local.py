@@ -29,7 +29,7 @@ from dnslb.net.listeners import (
 )
 
 log = logging.getLogger("dnslb.daemon.listeners")
-CLOSE_S_MAX = 1.0
+CLOSE_TIMEOUT_S = 1.0
 
 
 class LocalListeners:
@@ -47,7 +47,7 @@ class LocalListeners:
         self._socket: UnixListener | None = None
         self._servers: list[HttpServer] = []
         # What the control API reports about this instance. The port is 0 until it is open.
-        self.info = InstanceInfo(
+        self.instance_info = InstanceInfo(
             instance_id=config.instance_id,
             version=__version__,
             election=config.election,
@@ -61,14 +61,14 @@ class LocalListeners:
         )
 
     def set_provider(self, provider: str, *, is_fenced: bool) -> None:
-        """Update `info` after a reload."""
-        self.info.provider, self.info.is_fenced = provider or None, is_fenced
+        """Update `instance_info` after a reload."""
+        self.instance_info.provider, self.instance_info.is_fenced = provider or None, is_fenced
 
     async def open(self) -> None:
         """Open the metrics port and the control socket. Raises `ListenError`."""
         config = self._config
         self._metrics_listeners = await self._open_metrics_port()
-        self.info.port = bound_port(self._metrics_listeners[0])
+        self.instance_info.port = bound_port(self._metrics_listeners[0])
         self._socket = await open_unix_listener(config.control_socket, group=config.control_group)
 
     async def _open_metrics_port(self) -> list[trio.SocketListener]:
@@ -99,10 +99,10 @@ class LocalListeners:
             metrics_handler,
             limits=METRICS_LIMITS,
             on_error=on_error,
-            on_refused=self._refusal_handler("metrics"),
+            on_refused=self._make_refusal_handler("metrics"),
         )
         api_server = ControlServer(
-            handlers, on_error=on_error, on_refused=self._refusal_handler("control")
+            handlers, on_error=on_error, on_refused=self._make_refusal_handler("control")
         )
         self._servers = [api_server, metrics_server]
         async with trio.open_nursery() as nursery:
@@ -124,11 +124,11 @@ class LocalListeners:
 
     async def aclose(self) -> None:
         """Close the sockets and remove the control socket's file."""
-        with trio.move_on_after(CLOSE_S_MAX, shield=True):
+        with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
             for listener in (*self._metrics_listeners, *([self._socket] if self._socket else [])):
                 await listener.aclose()
 
-    def _refusal_handler(self, listener_name: str) -> OnRefused:
+    def _make_refusal_handler(self, listener_name: str) -> OnRefused:
         def record_refusal(reason: RejectionReason, peer: PeerIdentity, message: str) -> None:
             self._counters.refused_client_counts[(listener_name, reason.value)] += 1
             log.debug("%s: refused %s: %s", listener_name, peer, message)

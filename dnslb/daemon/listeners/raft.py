@@ -14,7 +14,7 @@ from dnslb.control.access_policy import AccessPolicy
 from dnslb.control.handlers import ControlHandlers
 from dnslb.control.metrics.families import Counters
 from dnslb.control.server import make_remote_server
-from dnslb.daemon.listeners.local import CLOSE_S_MAX, log_request_error
+from dnslb.daemon.listeners.local import CLOSE_TIMEOUT_S, log_request_error
 from dnslb.daemon.listeners.raft_tls import RaftTls
 from dnslb.net.clock import mono_s
 from dnslb.net.http.server import HttpServer
@@ -24,7 +24,7 @@ from dnslb.net.shared_port import SharedPort
 
 log = logging.getLogger("dnslb.daemon.listeners")
 
-AcceptPeer = Callable[[trio.abc.Stream, bytes], Awaitable[None]]
+PeerConnectionHandler = Callable[[trio.abc.Stream, bytes], Awaitable[None]]
 """Serves a connection opened by another member, given the bytes that were already read from it."""
 
 LISTENER_NAME = "raft"
@@ -72,7 +72,7 @@ class RaftListener:
     async def serve(
         self,
         handlers: ControlHandlers,
-        accept_peer: AcceptPeer,
+        accept_peer: PeerConnectionHandler,
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
@@ -106,7 +106,7 @@ class RaftListener:
             server.shutdown()
 
     async def aclose(self) -> None:
-        with trio.move_on_after(CLOSE_S_MAX, shield=True):
+        with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
             for listener in self._listeners:
                 await listener.aclose()
 

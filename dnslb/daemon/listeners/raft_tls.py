@@ -30,16 +30,16 @@ from dnslb.ports import Alerts
 
 log = logging.getLogger("dnslb.daemon.listeners")
 
-Dial = Callable[[str], Awaitable[trio.abc.Stream]]
+DialFn = Callable[[str], Awaitable[trio.abc.Stream]]
 """Opens a stream to ``host:port``; raises OSError or trio.BrokenResourceError."""
 
-CHECK_S, RECHECK_INTERVAL_S = 60.0, 1.0
+CERT_CHECK_INTERVAL_S, RECHECK_INTERVAL_S = 60.0, 1.0
 EXPIRY_WARNING_S = 30 * 86_400.0
-EXPIRY_WARNING_SHARE = 0.2
+EXPIRY_WARNING_RATIO = 0.2
 """The expiry warning is raised only when less than this fraction of a certificate's lifetime is
 left. Short-lived certificates that are renewed daily therefore cause no warnings.
 """
-EXPIRY_KIND, NOT_LOADED_KIND = Kind.CERTIFICATE_ENDS, Kind.CERTIFICATE_NOT_IN_FORCE
+EXPIRY_ALERT_KIND, NOT_LOADED_ALERT_KIND = Kind.CERTIFICATE_ENDS, Kind.CERTIFICATE_NOT_IN_FORCE
 
 
 class RaftTls:
@@ -89,7 +89,7 @@ class RaftTls:
             cert = read_own_certificate(files, host)
         except OwnCertificateRejected as error:
             raise TlsError(f"{error}; {advice}", file=error.file) from error
-        reason = cert.names.member_problem(self._instance_id)
+        reason = cert.names.rejection_reason(self._instance_id)
         if reason is not None:
             raise TlsError(f"{files.cert}: {reason}; {advice}", file=files.cert)
         return cert
@@ -101,7 +101,7 @@ class RaftTls:
         while True:
             self.check_certificate(alerts, wall_s())
             is_reloading = self.server_ctx is not None and self.server_ctx.is_reloading
-            await trio.sleep(RECHECK_INTERVAL_S if is_reloading else CHECK_S)
+            await trio.sleep(RECHECK_INTERVAL_S if is_reloading else CERT_CHECK_INTERVAL_S)
 
     def check_certificate(self, alerts: Alerts, now_wall: float) -> None:
         """Check this member's certificate files once, and raise or clear their alerts."""
@@ -111,25 +111,25 @@ class RaftTls:
         self.server_ctx.context()
         tls_error, cert, subject = self.server_ctx.problem, self._own_certificate, self._instance_id
         if tls_error is None:
-            alerts.clear(NOT_LOADED_KIND, subject)
+            alerts.clear(NOT_LOADED_ALERT_KIND, subject)
         else:
             message = (
                 f"{tls_error}; dnslb keeps using the old certificate for now, but a restart will "
                 "fail until the files are fixed"
             )
             next_step = "replace the certificate files with valid ones"
-            alerts.put("warning", NOT_LOADED_KIND, subject, message, next_step)
+            alerts.put("warning", NOT_LOADED_ALERT_KIND, subject, message, next_step)
         if (alert := _validity_alert(cert, now_wall)) is None:
-            alerts.clear(EXPIRY_KIND, subject)
+            alerts.clear(EXPIRY_ALERT_KIND, subject)
         else:
             next_step = (
                 f"create a new certificate and key with dnslb cluster renew {subject}, then "
                 "install them"
             )
             severity, message = alert
-            alerts.put(severity, EXPIRY_KIND, subject, message, next_step)
+            alerts.put(severity, EXPIRY_ALERT_KIND, subject, message, next_step)
 
-    def with_tls(self, dial: Dial) -> Dial:
+    def with_tls(self, dial: DialFn) -> DialFn:
         """Wrap ``dial`` so that it also performs a TLS handshake when TLS is configured."""
 
         async def dial_tls(address: str) -> trio.abc.Stream:
@@ -157,18 +157,18 @@ class RaftTls:
         if not isinstance(stream, trio.SSLStream):
             return "the connection does not use TLS"
         cert_names = CertificateNames.from_peercert(stream.getpeercert())
-        return cert_names.member_problem(instance_id)
+        return cert_names.rejection_reason(instance_id)
 
 
 def _validity_alert(cert: OwnCertificate, now_wall: float) -> tuple[Severity, str] | None:
     """Return the severity and text of an alert if the certificate is expired, not yet valid or
     expiring soon.
     """
-    end, start = to_time(cert.expires_wall), to_time(cert.begins_wall)
-    warning_s = min(EXPIRY_WARNING_S, EXPIRY_WARNING_SHARE * (cert.expires_wall - cert.begins_wall))
+    end, start = to_time(cert.expires_wall), to_time(cert.start_wall)
+    warning_s = min(EXPIRY_WARNING_S, EXPIRY_WARNING_RATIO * (cert.expires_wall - cert.start_wall))
     if cert.expires_wall <= now_wall:
         return "critical", f"this member's certificate expired at {end}: other members reject it"
-    if cert.begins_wall > now_wall:
+    if cert.start_wall > now_wall:
         text = f"this member's certificate is not valid before {start}, so other members reject it"
         return "critical", text
     if cert.expires_wall <= now_wall + warning_s:

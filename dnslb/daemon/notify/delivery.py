@@ -24,7 +24,7 @@ from dnslb.api.codec import encode, to_time
 from dnslb.api.text import plural
 from dnslb.config.tables.http_options import read_headers
 from dnslb.config.tables.notify import NotifyConfig, is_url, with_authorization_header
-from dnslb.control.alert_facts import alert_message, linked_alert_message
+from dnslb.control.alert_facts import alert_message, alert_message_with_facts
 from dnslb.daemon.alerting.labels import label_of
 from dnslb.daemon.notify.incidents import Notification
 from dnslb.daemon.observe.logs import mask_secret
@@ -36,13 +36,13 @@ from dnslb.net.http.proxy import PROXY_VARIABLES, proxy_for
 from dnslb.net.system.subprocesses import run_command, safe_environment
 from dnslb.net.tls import TlsFiles, client_context
 
-COMMAND_S_MAX = 30.0
+COMMAND_TIMEOUT_S = 30.0
 RESPONSE_S_MAX = 10.0
 RETRY_AFTER_S_MAX = 300.0
 """The cap on `Retry-After`, so that a wrong value cannot delay notifications for long."""
-PROBLEMS_MAX = 20
+ALERTS_SHOWN_MAX = 20
 """The maximum number of alerts listed in one notification; the rest are only counted."""
-_RESPONSE_SHOWN_MAX = 200
+_EXCERPT_BYTES_MAX = 200
 _MANUAL_PAGE_RE = re.compile(r"(?<![\w/.-])docs/([a-z0-9/-]+\.md\b)")
 """Matches a reference to the manual in an alert; the group is the page's path below docs/."""
 
@@ -82,7 +82,7 @@ class WebhookClient:
             return DeliveryFailure(self._describe_failure(failure))
         if 200 <= response.status <= 299:
             return None
-        retry_after_s = _retry_after_s(response.headers.get("retry-after", ""), now_wall)
+        retry_after_s = _parse_retry_after_s(response.headers.get("retry-after", ""), now_wall)
         return DeliveryFailure(f"returned {_describe_response(response)}", retry_after_s)
 
     async def _request(
@@ -92,7 +92,7 @@ class WebhookClient:
         client = HttpClient(self._tls_context, proxy=proxy_for(self._url))
         try:
             request = client.build_request(method, self._url, headers=headers, content=content)
-            return await client.send(request, s_max=RESPONSE_S_MAX, bytes_max=_RESPONSE_SHOWN_MAX)
+            return await client.send(request, s_max=RESPONSE_S_MAX, bytes_max=_EXCERPT_BYTES_MAX)
         except HttpFailure as failure:
             if failure.response is None:
                 raise
@@ -113,13 +113,13 @@ def _describe_response(response: ClientResponse) -> str:
 
     An HTML or XML body is omitted, because its start is only markup.
     """
-    body = to_printable(response.body[:_RESPONSE_SHOWN_MAX].decode(errors="replace")).strip()
+    body = to_printable(response.body[:_EXCERPT_BYTES_MAX].decode(errors="replace")).strip()
     if body and not body.startswith("<"):
         return f'HTTP {response.status} (body "{body}")'
     return f"HTTP {response.status} {httpx.codes.get_reason_phrase(response.status)}".rstrip()
 
 
-def _retry_after_s(text: str, now_wall: float) -> float:
+def _parse_retry_after_s(text: str, now_wall: float) -> float:
     """Parse a Retry-After header (seconds or a date, RFC 9110 10.2.3); return 0 if invalid."""
     if text.isascii() and text.isdigit():
         return min(float(text), RETRY_AFTER_S_MAX)
@@ -204,7 +204,7 @@ def build_payload(
             lines += [f"manual: {manual_link}"] if message.state == "firing" else []
     alerts = [
         alert._replace(sentence=_with_links(alert.sentence, url), next=_with_links(alert.next, url))
-        for alert in message.alerts[:PROBLEMS_MAX]
+        for alert in message.alerts[:ALERTS_SHOWN_MAX]
     ]
     installation = config.installation or instance_id
     lines[0] = f"{'reminder: ' if message.is_reminder else ''}{lines[0]} [{installation}]"
@@ -244,9 +244,9 @@ def _message_lines(message: Notification) -> list[str]:
         start_text = format_time(incident.since_wall)
         return [f"resolved: {incident.title}{others_note}; first raised at {start_text}"]
     labels = {(alert.kind, alert.subject): label_of(alert) for alert in message.alerts}
-    alerts = grouped(linked_alert_message(alert, ()) for alert in message.alerts)
+    alerts = grouped(alert_message_with_facts(alert, ()) for alert in message.alerts)
     lines: list[str] = []
-    for alert in alerts[:PROBLEMS_MAX]:
+    for alert in alerts[:ALERTS_SHOWN_MAX]:
         label = labels[alert["kind"], alert["subject"]]
         if "count" in alert.get("group", {}):
             label = alert_label(alert["kind"], alert["severity"], shown_subject(alert))
@@ -257,7 +257,7 @@ def _message_lines(message: Notification) -> list[str]:
             f"  {alert['sentence']}",
             f"  next: {alert['next']}",
         ]
-    if (omitted_count := len(alerts) - PROBLEMS_MAX) > 0:
+    if (omitted_count := len(alerts) - ALERTS_SHOWN_MAX) > 0:
         lines.append(f"and {plural(omitted_count, 'more alert')}; see dnslbctl status")
     return lines
 
@@ -271,7 +271,7 @@ async def _run_notify_command(
         environment[f"DNSLB_{key.upper()}"] = str(payload[key]).replace("\0", "")
     try:
         exit_code, output_tail = await run_command(
-            command, COMMAND_S_MAX, environment=environment, stdin=body
+            command, COMMAND_TIMEOUT_S, environment=environment, stdin=body
         )
     except (OSError, ValueError) as error:
         reason = (isinstance(error, OSError) and error.strerror) or str(error)
@@ -280,7 +280,7 @@ async def _run_notify_command(
         return None
     outcome = f"exited with {exit_code}"
     if exit_code is None:
-        outcome = f"was killed after {COMMAND_S_MAX:g} s"
+        outcome = f"was killed after {COMMAND_TIMEOUT_S:g} s"
     elif exit_code < 0:
         outcome = f"was killed by signal {-exit_code}"
     return DeliveryFailure(f'{outcome} (output "{output_tail}")' if output_tail else outcome)

@@ -15,7 +15,7 @@ from dnslb.model.views.status import ChangeView, Status
 
 BATCH_WINDOW_S = 5.0
 """How long a change waits for others that can share its message."""
-INTERVAL_S_MIN = 30.0
+MESSAGE_INTERVAL_S_MIN = 30.0
 """The minimum interval between two messages, so that a flapping server does not flood a channel."""
 _LINES_MAX = 20
 
@@ -25,13 +25,13 @@ class FailoverLog:
 
     def __init__(self) -> None:
         # By name, the addresses that have been down and were not added to DNS again since.
-        self._failed_by_lb: dict[str, set[str]] = {}
+        self._failed_addrs_by_lb: dict[str, set[str]] = {}
         self._seen_keys: set[tuple[str, float | None]] = set()
         # Older changes were loaded from the history, or applied by another leader.
         self._since_wall: float | None = None
         self._counts: Counter[str] = Counter()
         self._names: set[str] = set()
-        self._lines: list[str] = []
+        self._batch_lines: list[str] = []
         self._batch_start: Now | None = None
         self._pending_notification: Notification | None = None
         self._not_before_mono = -math.inf
@@ -41,8 +41,8 @@ class FailoverLog:
         if self._since_wall is None or not is_leader:
             self._since_wall = status.at.wall
         changes = [change for change in reversed(status.changes) if change.applied_wall is not None]
-        self._failed_by_lb = {
-            n: addrs for n, addrs in self._failed_by_lb.items() if n in status.loadbalancers
+        self._failed_addrs_by_lb = {
+            n: addrs for n, addrs in self._failed_addrs_by_lb.items() if n in status.loadbalancers
         }
         down_by_lb = {
             name: {down_address.address for down_address in lb_view.down_addresses}
@@ -50,18 +50,18 @@ class FailoverLog:
             if lb_view.down_addresses
         }
         for name, addresses in down_by_lb.items():
-            self._failed_by_lb.setdefault(name, set()).update(addresses)
+            self._failed_addrs_by_lb.setdefault(name, set()).update(addresses)
         for change in changes:
             if change.cause == "health" and (change.id, change.applied_wall) not in self._seen_keys:
                 is_own_change = is_leader and (change.applied_wall or 0.0) >= self._since_wall
-                category = self._classify(change, down_by_lb.get(change.key.name, set()))
+                category = self._classify_change(change, down_by_lb.get(change.key.name, set()))
                 if category and is_own_change:
                     self._add_to_batch(category, change, status.at)
         self._seen_keys = {(change.id, change.applied_wall) for change in changes}
 
-    def _classify(self, change: ChangeView, down_addresses: set[str]) -> str:
+    def _classify_change(self, change: ChangeView, down_addresses: set[str]) -> str:
         """Return "failover" or "recovery", or "" for another change, such as a new endpoint."""
-        bad_ips = self._failed_by_lb.get(change.key.name, set())
+        bad_ips = self._failed_addrs_by_lb.get(change.key.name, set())
         recoveries = (bad_ips - down_addresses).intersection(change.after).difference(change.before)
         bad_ips -= recoveries
         if bad_ips.intersection(change.before).difference(change.after):
@@ -72,12 +72,12 @@ class FailoverLog:
         self._batch_start = self._batch_start or now
         self._counts[category] += 1
         self._names.add(change.key.name)
-        if len(self._lines) < _LINES_MAX:
+        if len(self._batch_lines) < _LINES_MAX:
             withdrawn = [address for address in change.before if address not in change.after]
             added = [address for address in change.after if address not in change.before]
             clauses = [f"withdrew {join_limited(withdrawn, 3)}"] if withdrawn else []
             clauses += [f"added {join_limited(added, 3)}"] if added else []
-            self._lines.append(f"{category} of {change.key}: {' and '.join(clauses)}")
+            self._batch_lines.append(f"{category} of {change.key}: {' and '.join(clauses)}")
 
     def due_message(self, now: Now) -> Notification | None:
         """Return the message that is due, which stays the same until `finish_message` is called."""
@@ -88,17 +88,17 @@ class FailoverLog:
             return None
         subject = outage_subject("", "info", sorted(self._names))
         title = f"{join_words(sorted(self._counts))} ({subject})"
-        summary, *notes = self._lines
+        summary, *notes = self._batch_lines
         if notes:
             total = self._counts.total()
-            summary, notes = f"{title}: {plural(total, 'DNS change')}", self._lines
+            summary, notes = f"{title}: {plural(total, 'DNS change')}", self._batch_lines
             if footer := and_more(total - len(notes), "", "; see dnslbctl changes", grouped=True):
                 notes.append(footer)
         incident = Incident(digest(start.wall, summary), "info", start.wall, summary, (), title)
         self._pending_notification = Notification(incident, "event", notes=tuple(notes))
-        self._counts, self._names, self._lines, self._batch_start = Counter(), set(), [], None
+        self._counts, self._names, self._batch_lines, self._batch_start = Counter(), set(), [], None
         return self._pending_notification
 
     def finish_message(self, now: Now) -> None:
         """Forget the message that was due, because it was delivered or is given up."""
-        self._pending_notification, self._not_before_mono = None, now.mono + INTERVAL_S_MIN
+        self._pending_notification, self._not_before_mono = None, now.mono + MESSAGE_INTERVAL_S_MIN

@@ -27,11 +27,11 @@ from dnslb.ports import Alerts, Observable
 if TYPE_CHECKING:
     from dnslb.daemon.notify.delivery import DeliveryFailure
 
-INTERVAL_S = 60.0
+HEARTBEAT_INTERVAL_S = 60.0
 POLL_INTERVAL_S = 1.0
 RETRY_AFTER_BUG_S = 60.0
-FAILURE_KIND = Kind.HEARTBEAT_FAILED
-_BACKOFF = Backoff(initial_s=10.0, max_s=INTERVAL_S)
+FAILURE_ALERT_KIND = Kind.HEARTBEAT_FAILED
+_BACKOFF = Backoff(initial_s=10.0, max_s=HEARTBEAT_INTERVAL_S)
 """The backoff after a failed heartbeat.
 
 It starts at 10 s because Healthchecks.io accepts only five requests a minute.
@@ -40,11 +40,11 @@ It starts at 10 s because Healthchecks.io accepts only five requests a minute.
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.daemon.heartbeat")
 
-SendHeartbeat = Callable[[float], Awaitable["DeliveryFailure | None"]]
+SendHeartbeatFn = Callable[[float], Awaitable["DeliveryFailure | None"]]
 """Sends one heartbeat request, given the wall-clock time."""
 
 
-class Heartbeat:
+class HeartbeatSender:
     """A background task that sends heartbeats while this instance may write to DNS.
 
     ``request_status`` requests a controller pass, which publishes a new ``status``. ``make_call``
@@ -60,14 +60,14 @@ class Heartbeat:
         may_write: Callable[[], bool],
         request_status: Callable[[], None],
         alerts: Alerts,
-        make_call: Callable[[Secret], Awaitable[SendHeartbeat]] | None = None,
+        make_call: Callable[[Secret], Awaitable[SendHeartbeatFn]] | None = None,
     ) -> None:
         self._clock = clock
         self._status = status
         self._may_write = may_write
         self._request_status = request_status
         self._alerts = alerts
-        self._make_call = make_call or _make_call
+        self._make_send_fn = make_call or _make_send_fn
         self.reconfigure(config)
 
     def reconfigure(self, config: NotifyConfig | None) -> None:
@@ -76,7 +76,7 @@ class Heartbeat:
         """
         self._url = None if config is None else config.heartbeat
         self._receiver_label = "" if config is None else config.heartbeat_description
-        self._send_heartbeat: SendHeartbeat | None = None
+        self._send_heartbeat: SendHeartbeatFn | None = None
         self._failure_count = 0
         self._due_mono = float("-inf")
 
@@ -94,13 +94,13 @@ class Heartbeat:
                 # Put only the exception's type in the alert: its message may contain a secret, and
                 # only the log masks secrets.
                 reason = f"this is a bug in dnslb ({type(error).__name__})"
-                self._alert(reason, "report this bug, and include dnslb's log")
+                self._raise_failure_alert(reason, "report this bug, and include dnslb's log")
                 await trio.sleep(RETRY_AFTER_BUG_S)
 
     async def _send_if_due(self) -> None:
         url = self._url
         if url is None or not self._may_write():
-            self._alerts.clear(FAILURE_KIND)
+            self._alerts.clear(FAILURE_ALERT_KIND)
             return
         if self._clock.now().mono < self._due_mono:
             return
@@ -108,17 +108,17 @@ class Heartbeat:
         self._request_status()
         await self._status.wait_changed(revision)
         if self._send_heartbeat is None:
-            self._send_heartbeat = await self._make_call(url)
+            self._send_heartbeat = await self._make_send_fn(url)
         if not self._may_write() or self._url != url:
             return
         start_time = self._clock.now()
-        self._due_mono = start_time.mono + INTERVAL_S
+        self._due_mono = start_time.mono + HEARTBEAT_INTERVAL_S
         failure = await self._send_heartbeat(start_time.wall)
         if self._url != url:
             return
         if failure is None:
             self._failure_count = 0
-            self._alerts.clear(FAILURE_KIND)
+            self._alerts.clear(FAILURE_ALERT_KIND)
             return
         self._failure_count += 1
         if (file := secret_file_of(url)) is not None and await trio.to_thread.run_sync(file.renew):
@@ -127,19 +127,19 @@ class Heartbeat:
         self._due_mono = self._clock.now().mono + delay_s
         test_command = "dnslb notify test --config FILE"
         next_step = f"check the [notify] settings and the receiver, then run {test_command}"
-        self._alert(f"{self._receiver_label} {failure.reason}", next_step)
+        self._raise_failure_alert(f"{self._receiver_label} {failure.reason}", next_step)
 
-    def _alert(self, error: str, next_step: str) -> None:
+    def _raise_failure_alert(self, error: str, next_step: str) -> None:
         message = f"the heartbeat failed, so your monitoring may report dnslb as down: {error}"
-        self._alerts.put("warning", FAILURE_KIND, FAILURE_KIND, message, next_step)
+        self._alerts.put("warning", FAILURE_ALERT_KIND, FAILURE_ALERT_KIND, message, next_step)
 
 
-async def _make_call(url: Secret) -> SendHeartbeat:
+async def _make_send_fn(url: Secret) -> SendHeartbeatFn:
     """Create the heartbeat sender in a thread, because its imports would block the event loop."""
 
-    def build_call() -> SendHeartbeat:
+    def build_send_fn() -> SendHeartbeatFn:
         from dnslb.daemon.notify.delivery import WebhookClient  # noqa: PLC0415
 
         return partial(WebhookClient(url.reveal()).send, "GET")
 
-    return await trio.to_thread.run_sync(build_call)
+    return await trio.to_thread.run_sync(build_send_fn)

@@ -12,15 +12,15 @@ SAMPLE_S = 1.0
 """The interval at which the alerts are sampled."""
 CRITICAL_DELAY_S = 10.0
 """The hold-down of a critical alert: its total time within a minute."""
-WARNING_S = 60.0
+WARNING_HOLD_DOWN_S = 60.0
 """The hold-down of a warning: its total time within two minutes. Those of a restart end sooner."""
-_HOLD_DOWN_S_BY_SEVERITY = {"critical": CRITICAL_DELAY_S, "warning": WARNING_S}
+_HOLD_DOWN_S_BY_SEVERITY = {"critical": CRITICAL_DELAY_S, "warning": WARNING_HOLD_DOWN_S}
 _WINDOW_S_BY_SEVERITY = {"critical": 60.0, "warning": 120.0}
 _GAP_S_MAX = 5.0
 """The most that one sample counts for, if a stall or a leader change has delayed it."""
 
 
-class HoldDown:
+class HoldDownTracker:
     """Adds up how long each problem has recently fired at each severity."""
 
     def __init__(self) -> None:

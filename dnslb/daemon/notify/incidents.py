@@ -15,7 +15,7 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
 from dnslb.api.text import plural
 from dnslb.daemon.alerting.labels import label_of
-from dnslb.daemon.notify.hold_down import CRITICAL_DELAY_S, HoldDown
+from dnslb.daemon.notify.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.daemon.notify.problems import UNLISTED_KEY, Key, Problem, digest
 from dnslb.decide.status.explanations import format_time
 from dnslb.model.current_time import Now
@@ -83,13 +83,13 @@ class IncidentLog:
         self,
         stored_incidents: Iterable[Incident],
         now: Now,
-        hold_down: HoldDown | None = None,
+        hold_down: HoldDownTracker | None = None,
         get_shared_id: Callable[[str], str] = lambda kind: "",
     ) -> None:
         # What the store has, as far as is known. The caller stores `incidents` when they differ.
         self.snapshot = tuple(stored_incidents)
         self._incidents = {incident.id: with_labels(incident) for incident in self.snapshot}
-        self._hold_down = hold_down or HoldDown()
+        self._hold_down = hold_down or HoldDownTracker()
         self._get_shared_id = get_shared_id
         self._problems: Mapping[Key, Problem] = {}
         # When each alert of an incident last fired. It is in the future until `STARTUP_GRACE_S` has
@@ -138,7 +138,7 @@ class IncidentLog:
             if i.unsent
         }
 
-    def adopt(self, incident: Incident, now: Now) -> None:
+    def adopt_incident(self, incident: Incident, now: Now) -> None:
         """Take over an incident that was notified from another log, in order to resolve it."""
         memberships = self._memberships()
         problems = tuple(problem for problem in incident.problems if problem[:2] not in memberships)
@@ -146,7 +146,7 @@ class IncidentLog:
             self._incidents[incident.id] = replace(incident, problems=problems, unsent=0)
             self._seen_mono |= {problem[:2]: now.mono for problem in problems}
 
-    def forget(self, incident_id: str) -> None:
+    def forget_incident(self, incident_id: str) -> None:
         self._incidents.pop(incident_id, None)
 
     # -------------------------------------------------------------------------------- notifications
@@ -175,7 +175,7 @@ class IncidentLog:
             if not (incident.problems and self._fires(key, problem.severity)):
                 by_end_time.setdefault(seen_wall, []).append(problem)
         for seen_wall in sorted(by_end_time, reverse=True):
-            for alert in _display_alerts(by_end_time[seen_wall]):
+            for alert in _build_display_alerts(by_end_time[seen_wall]):
                 newer_alert = by_key.get((alert.kind, alert.subject))
                 if newer_alert is None or (newer_alert.severity, alert.severity) == _ESCALATION:
                     message = f"{alert.sentence} (as of {format_time(seen_wall)})"
@@ -183,7 +183,7 @@ class IncidentLog:
         alerts = list(by_key.values())
         # An earlier leader may have been the only one to see the alert in the title.
         if not alerts or not (incident.sent_wall or any(r.kind == incident.kind for r in alerts)):
-            alerts.append(_stored_alert(incident))
+            alerts.append(_alert_from_stored_incident(incident))
         return tuple(sorted(alerts, key=lambda alert: SEVERITIES.index(alert.severity)))
 
     def record_delivery(self, message: Notification, now: Now) -> None:
@@ -194,7 +194,7 @@ class IncidentLog:
             num_unsent = max(incident.unsent - message.incident.unsent, 0)
             self._incidents[incident.id] = replace(incident, unsent=num_unsent, sent_wall=now.wall)
         elif not incident.problems:
-            self.forget(incident.id)
+            self.forget_incident(incident.id)
 
     # ------------------------------------------------------------------------------- open incidents
 
@@ -393,24 +393,24 @@ class IncidentLog:
 
     def _alerts_of(self, keys: Iterable[Key]) -> tuple[StatusAlert, ...]:
         """Return the alerts to show for those of ``keys`` that are firing, most severe first."""
-        return _display_alerts(self._problems[key] for key in keys if key in self._problems)
+        return _build_display_alerts(self._problems[key] for key in keys if key in self._problems)
 
 
-def _display_alerts(problems: Iterable[Problem]) -> tuple[StatusAlert, ...]:
+def _build_display_alerts(problems: Iterable[Problem]) -> tuple[StatusAlert, ...]:
     by_alert: dict[Key, list[Problem]] = {}
     for problem in sorted(
         problems,
         key=lambda p: (SEVERITIES.index(p.severity), p.alert.subject == MORE, p.alert.since_wall),
     ):
         by_alert.setdefault((problem.alert.kind, problem.alert.subject), []).append(problem)
-    return tuple(map(_display_alert, by_alert.values()))
+    return tuple(map(_build_display_alert, by_alert.values()))
 
 
 def _same_key(alert: StatusAlert, other_alert: StatusAlert) -> bool:
     return (alert.kind, alert.subject) == (other_alert.kind, other_alert.subject)
 
 
-def _stored_alert(incident: Incident) -> StatusAlert:
+def _alert_from_stored_incident(incident: Incident) -> StatusAlert:
     """Return the root cause of an incident whose alerts this leader has not seen yet."""
     next_step, facts = "run dnslbctl status", NO_FACTS._replace(shown_subject=incident.subject)
     return StatusAlert(
@@ -424,7 +424,7 @@ def _stored_alert(incident: Incident) -> StatusAlert:
     )
 
 
-def _display_alert(problems: Sequence[Problem]) -> StatusAlert:
+def _build_display_alert(problems: Sequence[Problem]) -> StatusAlert:
     """Return the alert that problems share, titled with only the names that are most affected."""
     alert = problems[0].alert
     worst = [problem for problem in problems if problem.name and problem.severity == alert.severity]

@@ -42,7 +42,7 @@ RETRY_AFTER_BUG_S = 60.0
 STORE_RETRY_S = 10.0
 DELIVERY_ATTEMPTS_MAX = 30
 """The attempts to deliver a message that is not about an open incident: about two hours."""
-FAILURE_KIND = Kind.NOTIFY_FAILED
+FAILURE_ALERT_KIND = Kind.NOTIFY_FAILED
 _DELIVERY_BACKOFF = Backoff(initial_s=2.0, max_s=300.0)
 _PAGE_BACKOFF = Backoff(initial_s=2.0, max_s=15.0)
 
@@ -123,7 +123,7 @@ class AlertNotifier:
         self._configure(config)
         self._retries, self._not_before_mono = {}, -math.inf
         if self._config is None:
-            self._alerts.clear(FAILURE_KIND)
+            self._alerts.clear(FAILURE_ALERT_KIND)
 
     def _configure(self, config: NotifyConfig | None) -> None:
         if config is not None:
@@ -162,7 +162,7 @@ class AlertNotifier:
             note = f"{self._instance_id} has stopped; if the cause remains, a new incident follows"
             notification = Notification(incident, "resolved", notes=(note,))
             if await self._try_send(notification):
-                self.tracker.own.forget(incident.id)
+                self.tracker.own.forget_incident(incident.id)
                 await _try_store(self._local_store, self.tracker.own.incidents, skip_log=False)
 
     async def _restart_on_error(self, run_task: Callable[[], Awaitable[None]]) -> None:
@@ -175,7 +175,7 @@ class AlertNotifier:
                 # Put only the exception's type in the alert: its message may contain a secret, and
                 # only the log masks secrets.
                 reason = f"this is a bug in dnslb ({type(error).__name__})"
-                self._alert(reason, "report this bug, and include dnslb's log")
+                self._raise_failure_alert(reason, "report this bug, and include dnslb's log")
                 await trio.sleep(RETRY_AFTER_BUG_S)
 
     async def _track_incidents(self) -> None:
@@ -189,7 +189,7 @@ class AlertNotifier:
             now = self._clock.now()
             tracker.update(self._problems[1], now, is_leader=self._is_leader(), can_send=can_send)
             new_incidents = [incident_log.incidents for incident_log in tracker.logs]
-            if old_incidents != new_incidents or any(self._due()):
+            if old_incidents != new_incidents or any(self._due_messages()):
                 self._wake()
 
     def _wake(self) -> None:
@@ -221,7 +221,7 @@ class AlertNotifier:
 
     # ----------------------------------------------------------------------------------- delivering
 
-    def _due(self) -> Iterator[tuple[IncidentLog | None, Notification]]:
+    def _due_messages(self) -> Iterator[tuple[IncidentLog | None, Notification]]:
         """Yield the undelivered messages, each with its incident's log if it has one."""
         if self._config is not None:
             now = self._clock.now()
@@ -236,7 +236,7 @@ class AlertNotifier:
         """
         while True:
             await self._wakeup_event.wait()
-            msgs, mono = list(self._due()), self._clock.now().mono
+            msgs, mono = list(self._due_messages()), self._clock.now().mono
             self._retries = {_key(msg): self._retries.get(_key(msg), _Retry()) for _, msg in msgs}
             ready = [pair for pair in msgs if self._retries[_key(pair[1])].not_before_mono <= mono]
             if ready and mono >= self._not_before_mono:
@@ -276,19 +276,19 @@ class AlertNotifier:
             message = replace(message, impact=impact["sentence"] + caveat)
         failure = await deliver(message, self._clock.now().wall)
         if failure is None:
-            self._alerts.clear(FAILURE_KIND)
+            self._alerts.clear(FAILURE_ALERT_KIND)
             state = "reminder" if message.is_reminder else message.state
             text = f"notification sent ({state}): {message.incident.title}{message.others_suffix}"
             self._record_event("notified", text, incident=message.incident.id)
         elif config is self._config:
             self._not_before_mono = self._clock.now().mono + failure.retry_after_s
             next_step = "check the [notify] settings and the receiver, then run dnslb notify test"
-            self._alert(failure.reason, f"{next_step} --config FILE")
+            self._raise_failure_alert(failure.reason, f"{next_step} --config FILE")
         return failure is None
 
-    def _alert(self, error: str, next_step: str) -> None:
+    def _raise_failure_alert(self, error: str, next_step: str) -> None:
         message = f"notifications cannot be delivered: {error}"
-        self._alerts.put("warning", FAILURE_KIND, FAILURE_KIND, message, next_step)
+        self._alerts.put("warning", FAILURE_ALERT_KIND, FAILURE_ALERT_KIND, message, next_step)
 
 
 def _is_incident_open(message: Notification) -> bool:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.daemon.notify.hold_down import HoldDown
+from dnslb.daemon.notify.hold_down import HoldDownTracker
 from dnslb.daemon.notify.incidents import IncidentLog, Notification, with_labels
 from dnslb.daemon.notify.problems import Key, Problem, digest
 from dnslb.model.current_time import Now
@@ -44,11 +44,11 @@ class IncidentTracker:
         self.own = IncidentLog((), now)
         # The cluster's log, while this instance leads.
         self.shared_log: IncidentLog | None = None
-        self._own_kinds = own_kinds
+        self._local_alert_kinds = own_kinds
         self._owner_id = owner_id
         self._get_term = get_term
         # It outlives a term, or an alert would never be due while the leader keeps changing.
-        self._shared_hold_down = HoldDown()
+        self._shared_hold_down = HoldDownTracker()
         # The ids of the own incidents that are also in the cluster's log.
         self._handoff_ids: set[str] = set()
         # The kinds of the problems in the last update.
@@ -66,7 +66,7 @@ class IncidentTracker:
         self, problems: Mapping[Key, Problem], now: Now, *, is_leader: bool, can_send: bool
     ) -> None:
         """Update both logs. ``can_send`` is whether notifications are configured."""
-        local_by_key = {key: p for key, p in problems.items() if self._is_own(key[0], p.severity)}
+        local_by_key = {key: p for key, p in problems.items() if self._is_local(key[0], p.severity)}
         self._firing_kinds = {kind for kind, _ in problems}
         if not is_leader:
             self.shared_log = None
@@ -79,7 +79,7 @@ class IncidentTracker:
         for log in self.logs:
             for incident in log.incidents:
                 if not incident.problems and (not can_send or incident.kind == Kind.NOTIFY_FAILED):
-                    log.forget(incident.id)
+                    log.forget_incident(incident.id)
         self._hand_over_to_cluster_log(now, can_send=can_send)
 
     @property
@@ -95,7 +95,7 @@ class IncidentTracker:
         for incident in {i.id: i for i in (*self._cluster_incidents, *self.own.incidents)}.values():
             if incident.problems:
                 incident = with_labels(incident)  # noqa: PLW2901
-                is_own = self._is_own(incident.kind, incident.severity)
+                is_own = self._is_local(incident.kind, incident.severity)
                 yield "instance" if is_own else "cluster", incident
 
     def due(self, now: Now, remind_s: float | None) -> Iterator[tuple[IncidentLog, Notification]]:
@@ -133,16 +133,16 @@ class IncidentTracker:
             is_open_in_both_logs = bool(incident.problems) and incident.id in cluster_ids
             if incident.id in self._handoff_ids and not is_open_in_both_logs:
                 # If the leader has resolved it while our alert still fires, that opens a new one.
-                self.own.forget(incident.id)
+                self.own.forget_incident(incident.id)
             elif self.shared_log is not None and incident.id not in cluster_ids:
                 is_notified = not (can_send and incident.unsent)
                 if is_notified and incident.kind in (*_NO_LEADER, *_NO_TERM_KINDS):
-                    self.shared_log.adopt(incident, now)
+                    self.shared_log.adopt_incident(incident, now)
         self.last_stored = self._cluster_incidents
         self._handoff_ids = {i.id for i in self.last_stored} & {i.id for i in self.own.incidents}
 
-    def _is_own(self, kind: str, severity: str) -> bool:
-        is_local = kind in self._own_kinds or kind == Kind.NOTIFY_FAILED
+    def _is_local(self, kind: str, severity: str) -> bool:
+        is_local = kind in self._local_alert_kinds or kind == Kind.NOTIFY_FAILED
         return is_local or (severity == "critical" and kind in _LEASE_RISK_KINDS)
 
     def _shared_incident_id(self, kind: str) -> str:

@@ -12,7 +12,7 @@ from dnslb.daemon.alerting.log import REPLACED_EVENTS
 from dnslb.model.views.status import LogEntry
 
 ENTRIES_MAX = 1000
-_EVENT_LEVELS = {
+_LOG_LEVEL_BY_EVENT_KIND = {
     **dict.fromkeys(REPLACED_EVENTS, logging.DEBUG),
     # These are logged as warnings because no alert reports each of them. Event kinds that are not
     # listed here are logged as info.
@@ -54,7 +54,7 @@ class EventLog:
         self._entry_count += 1
         change_event, self._change_event = self._change_event, trio.Event()
         change_event.set()
-        level = _EVENT_LEVELS.get(entry.kind, logging.INFO)
+        level = _LOG_LEVEL_BY_EVENT_KIND.get(entry.kind, logging.INFO)
         fields = {"event": entry.kind, **entry.fields}
         is_change = entry.kind in ("applied", "elsewhere")
         text = change_in_past_tense(entry.message) if is_change else entry.message

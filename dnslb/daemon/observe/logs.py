@@ -26,7 +26,7 @@ from dnslb.net.system.journald import JournaldFormatter, is_journald_stream
 LINE_LENGTH_MAX = 16_384
 # Secrets shorter than this are not masked in logs, because that would also mask ordinary words. The
 # `Secret` type still keeps them out of messages.
-MASKED_LENGTH_MIN = 6
+SECRET_LENGTH_MIN = 6
 # The logger for --dump-http, which writes redacted requests and responses. The HTTP libraries' own
 # logs (`_NOISY_LOGGERS`) are not used, because they show headers and full URLs, including
 # credentials.
@@ -78,7 +78,7 @@ _runtime_secrets: deque[str] = deque(maxlen=32)
 
 def mask_secret(secret: str) -> None:
     """Mask a newly loaded secret in all further log output."""
-    if len(secret) >= MASKED_LENGTH_MIN and secret not in _runtime_secrets:
+    if len(secret) >= SECRET_LENGTH_MIN and secret not in _runtime_secrets:
         _runtime_secrets.append(secret)
 
 
@@ -105,7 +105,7 @@ class _MaskingFormatter(logging.Formatter):
     def __init__(self, secrets: Iterable[Secret]) -> None:
         super().__init__()
         secret_values = {secret.reveal() for secret in secrets}
-        maskable_texts = (text for text in secret_values if len(text) >= MASKED_LENGTH_MIN)
+        maskable_texts = (text for text in secret_values if len(text) >= SECRET_LENGTH_MIN)
         # Mask the longest secret first, since one may contain another.
         self._secrets_to_mask = sorted(maskable_texts, key=len, reverse=True)
 

@@ -21,7 +21,7 @@ class MetricsObserver:
     def record_event(self, event: Event) -> None:
         match event:
             case WriteEnded(outcome) if isinstance(outcome.result, WriteReceipt):
-                self._counters.dns_sync_ms.observe(outcome.took_s * 1000)
+                self._counters.dns_sync_histogram_ms.observe(outcome.took_s * 1000)
             case PublicationChecked(report):
                 for expectation, elapsed_s in report.seen:
                     if expectation.plan_id is not None:

@@ -66,7 +66,7 @@ class EpochCheckingFence:
         self._fence = fence
         self._marker_history = marker_history
         self._force_new_epoch = force_new_epoch
-        self._sole_voter_since = sole_voter_since
+        self._get_sole_voter_since_term = sole_voter_since
         self._checked_zones: set[str] = set()
 
     async def read(self, zone: str) -> FencingToken | None:
@@ -79,7 +79,7 @@ class EpochCheckingFence:
             await self._raise_epoch_above_marker(zone, await self._fence.read(zone), token)
         elif not self._marker_history.knows_marker(zone):
             self._check_epoch(zone, await self._fence.read(zone), token)
-        elif (since_term := self._sole_voter_since()) is not None:
+        elif (since_term := self._get_sole_voter_since_term()) is not None:
             _check_clone(zone, await self._fence.read(zone), token, since_term)
         listed_names = await self._fence.take(zone, token, takeover)
         self._checked_zones.add(zone)
@@ -150,10 +150,10 @@ MARKER_READ_TIMEOUT_S = 2.0
 It is short because the instance already holds the Kubernetes Lease, but cannot write to DNS until
 the reading has ended.
 """
-CONCURRENCY_MAX = 8
+MARKER_READ_CONCURRENCY_MAX = 8
 
 
-async def newest_epoch(bundle: ProviderBundle | None, owner_id: str, names: Iterable[str]) -> int:
+async def highest_epoch(bundle: ProviderBundle | None, owner_id: str, names: Iterable[str]) -> int:
     """Return the highest epoch in the ownership markers that ``owner_id`` has in the zones of
     ``names``, or 0 if there are none.
 
@@ -179,6 +179,6 @@ async def newest_epoch(bundle: ProviderBundle | None, owner_id: str, names: Iter
 
     with trio.move_on_after(MARKER_READ_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
-            for _ in range(CONCURRENCY_MAX):
+            for _ in range(MARKER_READ_CONCURRENCY_MAX):
                 nursery.start_soon(read_markers)
     return max(epochs)

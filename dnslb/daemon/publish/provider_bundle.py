@@ -37,17 +37,17 @@ class ProviderBundle:
     """Rejects new requests and waits for those in flight."""
 
     @property
-    def find_concurrency(self) -> int:
+    def zone_lookup_concurrency(self) -> int:
         """The maximum number of concurrent zone lookups. Those in files are batched."""
         return 200 if isinstance(self.raw_provider, features.ZoneFiles) else 8
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
-        if isinstance(self.raw_provider, features.PermissionCheck):
+        if isinstance(self.raw_provider, features.SupportsPermissionCheck):
             return await self.raw_provider.rehearse(plain_name(zone), [*map(plain_name, names)])
         return ""
 
     async def caveat(self, zone: str) -> Caveat | None:
-        if isinstance(self.raw_provider, features.Caveats):
+        if isinstance(self.raw_provider, features.ReportsCaveats):
             return await self.raw_provider.caveat(plain_name(zone))
         return None
 
@@ -56,12 +56,12 @@ class ProviderBundle:
         return await provider.review(plan) if isinstance(provider, features.WriteReview) else None
 
     def is_transferred(self, zone: str) -> bool:
-        if isinstance(self.raw_provider, features.ZoneTransfers):
+        if isinstance(self.raw_provider, features.UsesZoneTransfers):
             return self.raw_provider.is_transferred(plain_name(zone))
-        return isinstance(self.raw_provider, features.ZoneFiles | features.DynamicUpdates)
+        return isinstance(self.raw_provider, features.ZoneFiles | features.UsesDynamicUpdates)
 
     def configure(self, loadbalancers: Iterable[LoadBalancer]) -> None:
-        if isinstance(self.raw_provider, features.LoadBalancers):
+        if isinstance(self.raw_provider, features.NeedsLoadBalancers):
             self.raw_provider.configure(loadbalancers)
 
     async def aclose(self) -> None:

@@ -36,7 +36,7 @@ from dnslb.ports import Alerts, Fence, OnReport, PreparedWrite, PublishedRecords
 NameMapper = Callable[[str], str]
 
 
-class _InFlightRequests:
+class _InFlightRequestTracker:
     """Counts a provider's in-flight requests, so that they can be drained before it is closed."""
 
     def __init__(self, provider: str) -> None:
@@ -74,8 +74,8 @@ def with_name_mapping(bundle: ProviderBundle, provider: str) -> ProviderBundle:
 
     The wrapper also tracks requests in flight, so that callers can wait for them to finish.
     """
-    requests = _InFlightRequests(provider)
-    mapped_provider = _Provider(bundle, requests)
+    requests = _InFlightRequestTracker(provider)
+    mapped_provider = _NameMappingProvider(bundle, requests)
     fence = bundle.fence and _NameMappingFence(bundle.fence, requests)
     return replace(bundle, provider=mapped_provider, fence=fence, drain_requests=requests.drain)
 
@@ -114,20 +114,20 @@ def _plan(plan: Plan, rename: NameMapper) -> Plan:
     return replace(plan, zone=rename(plan.zone), changes=changes)
 
 
-class _Provider:
+class _NameMappingProvider:
     """A `dnslb.ports.Provider` that translates between provider-qualified and plain names."""
 
-    def __init__(self, bundle: ProviderBundle, requests: _InFlightRequests) -> None:
+    def __init__(self, bundle: ProviderBundle, requests: _InFlightRequestTracker) -> None:
         self._provider = bundle.provider
-        self._review = bundle.review
-        self._requests = requests
+        self._review_write = bundle.review
+        self._request_tracker = requests
 
     @property
     def capabilities(self) -> Capabilities:
         return self._provider.capabilities
 
     async def find_zone(self, name: str) -> str | None:
-        with self._requests.track_request():
+        with self._request_tracker.track_request():
             zone = await self._provider.find_zone(plain_name(name))
         return zone and _qualifier_for(name)(zone)
 
@@ -139,7 +139,7 @@ class _Provider:
         scan: bool = False,
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
-        with self._requests.track_request():
+        with self._request_tracker.track_request():
             if not provider_of(zone):
                 return await self._provider.read(zone, names, scan=scan, configured=configured)
             fqdns, qualify = frozenset(map(plain_name, names)), _qualifier_for(zone)
@@ -161,14 +161,14 @@ class _Provider:
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
         plain_plan = _plan(plan, plain_name) if provider_of(plan.zone) else plan
         with ExitStack() as request_stack:
-            request_stack.enter_context(self._requests.track_request())
+            request_stack.enter_context(self._request_tracker.track_request())
             write = await self._provider.prepare(plain_plan, token)
             return _NameMappingWrite(write, _qualifier_for(plan.zone), request_stack.pop_all())
 
     async def review(self, plan: Plan) -> Rollback | None:
-        with self._requests.track_request(is_new_request=False):
+        with self._request_tracker.track_request(is_new_request=False):
             plain_plan = _plan(plan, plain_name) if provider_of(plan.zone) else plan
-            rollback = await self._review(plain_plan)
+            rollback = await self._review_write(plain_plan)
         return rollback and replace(rollback, plan=_plan(rollback.plan, _qualifier_for(plan.zone)))
 
 
@@ -177,7 +177,7 @@ class _NameMappingWrite:
 
     def __init__(self, write: PreparedWrite, qualify: NameMapper, request_stack: ExitStack) -> None:
         self._write = write
-        self._request_stack = request_stack
+        self._request_exit_stack = request_stack
         self._qualify = qualify
 
     async def send(self) -> WriteReceipt:
@@ -198,31 +198,31 @@ class _NameMappingWrite:
         )
 
     async def aclose(self) -> None:
-        with self._request_stack:
+        with self._request_exit_stack:
             await self._write.aclose()
 
 
 class _NameMappingFence:
     """A `dnslb.ports.Fence` that translates between provider-qualified and plain names."""
 
-    def __init__(self, fence: Fence, requests: _InFlightRequests) -> None:
+    def __init__(self, fence: Fence, requests: _InFlightRequestTracker) -> None:
         self._fence = fence
-        self._requests = requests
+        self._request_tracker = requests
 
     async def read(self, zone: str) -> FencingToken | None:
-        with self._requests.track_request():
+        with self._request_tracker.track_request():
             return await self._fence.read(plain_name(zone))
 
     async def take(
         self, zone: str, token: FencingToken, takeover: Takeover = Takeover()
     ) -> tuple[str, ...]:
         plain = replace(takeover, names=tuple(map(plain_name, takeover.names)))
-        with self._requests.track_request():
+        with self._request_tracker.track_request():
             listed_names = await self._fence.take(plain_name(zone), token, plain)
         return tuple(map(_qualifier_for(zone), listed_names))
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
-        with self._requests.track_request():
+        with self._request_tracker.track_request():
             await self._fence.reset(plain_name(zone), only=only)
 
 

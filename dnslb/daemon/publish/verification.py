@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from dnslb.verify.servers import ServerFinder
 
 
-EXTERNAL_RELOAD_S = 600.0
+EXTERNAL_RELOAD_GRACE_S = 600.0
 """The time allowed for cron or a deployment tool to reload the name server when no reload command
 is configured.
 """
@@ -39,7 +39,7 @@ def make_verifier(config: Config, bundle: ProviderBundle, clock: Clock) -> Verif
     client, finder = make_dns_clients(config, bundle)
     provider = bundle.raw_provider
     reloads_server = config.file is None or config.file.reload_command is not None
-    reload_s = 0.0 if reloads_server else EXTERNAL_RELOAD_S
+    reload_s = 0.0 if reloads_server else EXTERNAL_RELOAD_GRACE_S
     timeout_s = config.verify.timeout_s
     get_serials = provider.serials if isinstance(provider, features.ZoneFiles) else lambda _: None
     watcher = PropagationWatcher(
@@ -55,7 +55,7 @@ def make_dns_clients(config: Config, bundle: ProviderBundle) -> tuple[DnsQueryCl
     from dnslb.verify.servers import ServerFinder, resolve_addresses
 
     provider = bundle.raw_provider
-    primary = provider if isinstance(provider, features.DynamicUpdates) else None
+    primary = provider if isinstance(provider, features.UsesDynamicUpdates) else None
 
     async def resolve_name_server(host: str) -> tuple[str, ...]:
         provider_addresses = None

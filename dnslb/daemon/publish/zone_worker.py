@@ -55,7 +55,7 @@ from dnslb.model.dns.records import (
 from dnslb.model.election.lease import FencingToken, Lease, Takeover
 from dnslb.model.names import plain_name, qualify_if_known
 from dnslb.model.operator_commands import Pause, covering_scopes
-from dnslb.model.views.status import DNS_SERVER, AlertFacts, Status
+from dnslb.model.views.status import DNS_SUBJECT, AlertFacts, Status
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Fence, Observable, PreparedWrite, Provider
 from dnslb.providers.common.call_order import CURRENT_TURN, JobQueue, JobRank, Turn
@@ -88,7 +88,7 @@ class WriteGate:
         *,
         closed_reason: str | None = None,
         get_pauses: Callable[[], Mapping[str, Pause]] = dict,
-        provider_of: Callable[[str], str] = lambda zone: "",
+        get_zone_provider: Callable[[str], str] = lambda zone: "",
     ) -> None:
         self._clock = clock
         self._lease: Lease | None = None
@@ -101,7 +101,7 @@ class WriteGate:
         # Returns the active pauses, by scope.
         self._get_pauses = get_pauses
         # Returns the name of the provider that hosts a zone.
-        self._provider_of = provider_of
+        self._get_zone_provider = get_zone_provider
 
     def close(self, reason: str) -> None:
         """Block all further writes."""
@@ -135,9 +135,9 @@ class WriteGate:
         lease = self._lease
         if lease is not None and lease.term != plan.term:
             return self.closed_reason or _leadership_changed_message(plan.term)
-        return self.token_refusal(token) or self._pause_reason(plan)
+        return self.token_refusal_reason(token) or self._pause_reason(plan)
 
-    def token_refusal(self, token: FencingToken | None) -> str | None:
+    def token_refusal_reason(self, token: FencingToken | None) -> str | None:
         """Return why this instance must not write with the fencing ``token``, or None if it may.
 
         The refusal applies to ownership markers as well as records. If ``token`` is None, the
@@ -163,7 +163,7 @@ class WriteGate:
         if not (pauses_by_scope := self._get_pauses()):
             return None
         names = (change.key.name for change in plan.changes)
-        for scope in covering_scopes(self._provider_of(plan.zone), plan.zone, *names):
+        for scope in covering_scopes(self._get_zone_provider(plan.zone), plan.zone, *names):
             if (pause := pauses_by_scope.get(scope)) is not None:
                 return f'not sent: paused by {pause.by} (reason "{pause.reason}")'
         return None
@@ -239,8 +239,8 @@ class WriteScope:
 
 READ_TIMEOUT_S = 60.0
 PREPARE_TIMEOUT_S = 60.0
-SEND_S_MAX = 30.0
-FENCE_S_MAX = 300.0
+SEND_TIMEOUT_S = 30.0
+CLAIM_TIMEOUT_S = 300.0
 QUEUE_WAIT_S_MAX = 3600.0
 """The extra time allowed for reads and write preparation at a rate-limited provider.
 
@@ -248,7 +248,7 @@ With a thousand zones, most of that time is spent queueing.
 """
 WRITE_TIME_SLICE_S = 10.0
 """After this time a write starts no further batch, because its zone is not read until it ends."""
-CLOSE_S_MAX = 1.0
+CLOSE_TIMEOUT_S = 1.0
 _CANCELLED_MESSAGE = "not sent: the change is no longer needed"
 _POSTPONED_FAILURE = Failure("gated", "not sent: the rest of this update will be planned again")
 
@@ -303,7 +303,7 @@ class WorkerContext:
     """Checks that we still held the lease after a plan was made, and returns the reason if not."""
     review: FindRollback = _never_roll_back
     """Returns the part of a written plan that must be rolled back, if any."""
-    find_concurrency: int = 8
+    zone_lookup_concurrency: int = 8
 
     @cached_property
     def queue(self) -> JobQueue:
@@ -349,7 +349,7 @@ class ZoneWorker:
         self._jobs.append(request)
         self._on_jobs_changed()
 
-    def take_fence_nowait(self, token: FencingToken, marker_names: tuple[str, ...] = ()) -> None:
+    def claim_marker_nowait(self, token: FencingToken, marker_names: tuple[str, ...] = ()) -> None:
         """Queue a job to write ``token`` and ``marker_names`` into the zone's ownership marker."""
         self._marker_names = marker_names
         self._jobs.append(token)
@@ -360,7 +360,7 @@ class ZoneWorker:
         self._is_expedited = True
         self._on_jobs_changed()
 
-    def apply_nowait(self, plan: Plan) -> None:
+    def apply_plan_nowait(self, plan: Plan) -> None:
         """Queue a plan for writing. Any earlier plan that is still queued is reported as
         superseded.
 
@@ -429,7 +429,7 @@ class ZoneWorker:
             while not self._jobs:
                 self._wakeup = trio.Event()
                 await self._wakeup.wait()
-            async with self._context.queue.slot(self._turn):
+            async with self._context.queue.acquire_slot(self._turn):
                 if self._jobs:  # A plan may have been cancelled meanwhile.
                     self._current_job, self._is_cancelled = self._jobs.popleft(), False
                     self._on_jobs_changed()
@@ -460,12 +460,12 @@ class ZoneWorker:
         """
         context, zone = self._context, self._zone
         assert context.fence is not None
-        if (refusal := context.gate.token_refusal(token)) is not None:
+        if (refusal := context.gate.token_refusal_reason(token)) is not None:
             return MarkerClaimEnded(zone, token, Failure("gated", refusal, jitter=context.jitter()))
         lease = context.gate.lease
         takeover = Takeover(runs=None if lease is None else lease.runs, names=self._marker_names)
         try:
-            with context.gate.write_scope(token, context.timeout_with_queueing_s(FENCE_S_MAX)):
+            with context.gate.write_scope(token, context.timeout_with_queueing_s(CLAIM_TIMEOUT_S)):
                 marker_names = await context.fence.take(zone, token, takeover)
                 return MarkerClaimEnded(zone, token, names=marker_names)
         except ProviderError as error:
@@ -529,7 +529,7 @@ class ZoneWorker:
                 failures = dict.fromkeys(sorted(rebased_batch.keys), result)
             else:
                 receipts.append(result)
-        return _to_outcome(plan, receipts, failures, context.clock.now().mono - start_mono)
+        return _build_write_outcome(plan, receipts, failures, context.clock.now().mono - start_mono)
 
     async def _roll_back_rejected(
         self, plan: Plan, receipt: WriteReceipt
@@ -563,7 +563,7 @@ class ZoneWorker:
                 prepared_write = await context.provider.prepare(plan, lease.token)
             if prepared_write is not None:
                 elapsed_s = context.clock.now().mono - start_mono
-                return await self._send(plan, lease.token, prepared_write, elapsed_s)
+                return await self._send_prepared_write(plan, lease.token, prepared_write, elapsed_s)
         except PartlyWritten:
             raise
         except ProviderError as error:
@@ -578,7 +578,7 @@ class ZoneWorker:
             return _POSTPONED_FAILURE.sentence
         return self._context.gate.refusal_reason(plan, token)
 
-    async def _send(
+    async def _send_prepared_write(
         self, plan: Plan, token: FencingToken, prepared_write: PreparedWrite, prepare_time_s: float
     ) -> WriteReceipt | Failure:
         context = self._context
@@ -589,14 +589,14 @@ class ZoneWorker:
             if refusal is not None:
                 return Failure("gated", refusal, jitter=context.jitter())
             receipt = None
-            with context.gate.write_scope(token, SEND_S_MAX):
+            with context.gate.write_scope(token, SEND_TIMEOUT_S):
                 receipt = await prepared_write.send()
             if receipt is not None:
                 return receipt
             message = "the write was interrupted; its outcome is unknown"
             return Failure("unknown", message, jitter=context.jitter())
         finally:
-            with trio.move_on_after(CLOSE_S_MAX, shield=True):
+            with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
                 await prepared_write.aclose()
 
 
@@ -621,7 +621,7 @@ def _split_into_batches(plan: Plan, batch_max: int) -> list[Plan]:
     return [replace(plan, changes=changes[start : start + batch_max]) for start in batch_offsets]
 
 
-def _to_outcome(
+def _build_write_outcome(
     plan: Plan, receipts: list[WriteReceipt], errors: Mapping[RRsetKey, Failure], duration_s: float
 ) -> WriteOutcome:
     # A deletion waits for its name's other changes, so they fail, and back off, as one.
@@ -666,7 +666,7 @@ class ZoneFinder:
     async def run(self) -> None:
         """Look up queued names until cancelled."""
         async with trio.open_nursery() as nursery:
-            for _ in range(self._context.find_concurrency):
+            for _ in range(self._context.zone_lookup_concurrency):
                 nursery.start_soon(self._run_worker)
 
     async def _run_worker(self) -> None:
@@ -751,7 +751,7 @@ class ZoneChangeForwarder:
         message = f"DNS updates{provider_note} are not possible: {problem}"
         next_step = f"{advice}; dnslb resumes updates automatically once the server responds"
         facts = AlertFacts(server=error.silent_server)
-        self._alerts.put("critical", SERVER_SILENT, DNS_SERVER, message, next_step, facts)
+        self._alerts.put("critical", SERVER_SILENT, DNS_SUBJECT, message, next_step, facts)
 
     def _end_back_off(self) -> None:
         """Retry the failing zones at once, because the DNS server is responding again.
@@ -766,9 +766,9 @@ class ZoneChangeForwarder:
             self._post_event(ZonesPossiblyChanged(tuple(own_zones)))
 
 
-WRITE_S_MAX = 2.5
+WRITE_DRAIN_TIMEOUT_S = 2.5
 CANCEL_WAIT_S_MAX = 0.3
-STORE_S_MAX = 0.7
+RESULT_STORE_TIMEOUT_S = 0.7
 
 
 async def finish_writes(gate: WriteGate) -> bool:
@@ -777,7 +777,7 @@ async def finish_writes(gate: WriteGate) -> bool:
 
     The gate must already be refusing new writes.
     """
-    with trio.move_on_after(WRITE_S_MAX):
+    with trio.move_on_after(WRITE_DRAIN_TIMEOUT_S):
         await gate.wait_idle()
     if gate.in_flight_count == 0:
         return True
@@ -788,24 +788,24 @@ async def finish_writes(gate: WriteGate) -> bool:
     return False
 
 
-class WriteDrain:
+class WriteDrainer:
     """Drains DNS writes before a shutdown or leadership transfer.
 
     When `quiesce` returns, no write is in progress and none can start under that token (`safety.md`
-    1.5, 5.7). ``wait_idle`` waits until the result of the last write has been stored. Implements
-    `dnslb.election.interfaces.DnsWriters`.
+    1.5, 5.7). ``wait_result_stored`` waits until the result of the last write has been stored.
+    Implements `dnslb.election.interfaces.DnsWriters`.
     """
 
-    def __init__(self, gate: WriteGate, wait_idle: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, gate: WriteGate, wait_result_stored: Callable[[], Awaitable[None]]) -> None:
         self._gate = gate
-        self._wait_idle = wait_idle
+        self._wait_result_stored = wait_result_stored
 
     async def quiesce(self, token: FencingToken) -> None:
         self._gate.block_token(token)
         await finish_writes(self._gate)
         await self._gate.wait_idle()
-        with trio.move_on_after(STORE_S_MAX):
-            await self._wait_idle()
+        with trio.move_on_after(RESULT_STORE_TIMEOUT_S):
+            await self._wait_result_stored()
 
     def resume(self, token: FencingToken) -> None:
         self._gate.block_token(None)

@@ -145,7 +145,7 @@ def _without_configuration_changes(
     return d._replace(wanted=new_values, ttl=d.owned.ttl if d.owned else ttl)
 
 
-class ActiveConfiguration:
+class ActiveConfigTracker:
     """Tracks the cluster's active configuration, and decides when the local one replaces it.
 
     This instance's configuration of a load balancer becomes active in any of these cases:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, NamedTuple
 
 from dnslb.decide.changes import reasons
-from dnslb.decide.changes.reasons import Describe
+from dnslb.decide.changes.reasons import FormatReason
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.decide.guard.withdrawal_guard import HoldEpisode, failback_id, held_change_id
 from dnslb.decide.state.undeclared_names import Tombstone
@@ -18,7 +18,7 @@ from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.cname import CNAME
 from dnslb.model.current_time import Now
-from dnslb.model.dns.records import Cause, RRset, RRsetKey
+from dnslb.model.dns.records import ChangeCause, RRset, RRsetKey
 from dnslb.model.dns.wildcards import Wildcard
 from dnslb.model.operator_commands import OperatorState
 from dnslb.model.views.status import ChangeView
@@ -30,7 +30,7 @@ HeldChangeKind = Literal[
 
 These spellings are part of change ids, stored rejections and alert kinds.
 """
-_CAUSE_BY_KIND: Mapping[HeldChangeKind, Cause] = {
+_CAUSE_BY_KIND: Mapping[HeldChangeKind, ChangeCause] = {
     "drift": "drift",
     "configuration": "configuration",
     "deletion": "release",
@@ -95,7 +95,7 @@ def ownership_id(kind: HeldChangeKind, zone: str, diff: RRsetDifference) -> str:
 
 
 def held_for_ownership(
-    kind: HeldChangeKind, zone: str, d: RRsetDifference, describe: Describe
+    kind: HeldChangeKind, zone: str, d: RRsetDifference, describe: FormatReason
 ) -> HeldChange:
     """Build the held change for an unmanaged or externally changed RRset."""
     id_, text = ownership_id(kind, zone, d), describe(reasons.OwnershipHold(d))
@@ -103,7 +103,7 @@ def held_for_ownership(
 
 
 def held_for_wildcard(
-    zone: str, diffs: Sequence[RRsetDifference], wildcard: Wildcard, describe: Describe
+    zone: str, diffs: Sequence[RRsetDifference], wildcard: Wildcard, describe: FormatReason
 ) -> HeldChange:
     """Build the held change for a name's first records, which shadow ``wildcard``."""
     key, ttl = diffs[0].key, diffs[0].ttl
@@ -125,7 +125,7 @@ def held_for_withdrawal_limit(
     addrs: frozenset[str],
     episode: HoldEpisode,
     now: Now,
-    describe: Describe,
+    describe: FormatReason,
 ) -> HeldChange:
     """Build the held change for the addresses in ``addrs``, which exceed the withdrawal limit."""
     change_id = withdrawal_id(zone, d.key, addrs, episode)
@@ -138,8 +138,8 @@ def held_for_withdrawal_limit(
     )
 
 
-def held_for_failback(
-    zone: ZoneState, lb: LoadBalancer, address: str, describe: Describe
+def held_change_for_failback(
+    zone: ZoneState, lb: LoadBalancer, address: str, describe: FormatReason
 ) -> HeldChange:
     """Build the held change for a recovered address that awaits manual failback."""
     change_id, key = failback_id(lb.name, address), RRsetKey(lb.name, rtype_of(address))
@@ -152,7 +152,7 @@ def held_for_failback(
 
 
 def held_for_configuration(
-    zone: str, diff_pairs: Sequence[tuple[RRsetDifference, RRsetDifference]], describe: Describe
+    zone: str, diff_pairs: Sequence[tuple[RRsetDifference, RRsetDifference]], describe: FormatReason
 ) -> HeldChange:
     """Build the held change for a name that only this leader's configuration would change.
 
@@ -173,8 +173,8 @@ def held_for_configuration(
     )
 
 
-def held_for_deletion(
-    zone: str, rrsets: Sequence[RRset], tombstone: Tombstone, describe: Describe
+def held_change_for_deletion(
+    zone: str, rrsets: Sequence[RRset], tombstone: Tombstone, describe: FormatReason
 ) -> HeldChange:
     """Build the held change for the deletion of all ``rrsets`` of an undeclared name."""
     key, ttl, values = rrsets[0].key, rrsets[0].ttl, [v for rrset in rrsets for v in rrset.values]

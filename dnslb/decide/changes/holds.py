@@ -39,7 +39,7 @@ from dnslb.model.cname import CNAME
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import plain_name
 
-Rule = Callable[[ZoneDraft, Differences], Differences]
+HoldRule = Callable[[ZoneDraft, Differences], Differences]
 """Takes the differences of one name, at least one, and returns those that may proceed."""
 
 
@@ -252,7 +252,7 @@ PRE_GUARD_RULES = (ownership, wildcard, configuration)
 POST_GUARD_RULES = (stall, withdrawal_limit, empty_name, pause)
 
 
-def apply_rules(rules: Iterable[Rule], draft: ZoneDraft, diffs: Differences) -> Differences:
+def apply_rules(rules: Iterable[HoldRule], draft: ZoneDraft, diffs: Differences) -> Differences:
     """Pass one name's differences through ``rules`` in order, and return those that remain."""
     for rule in rules:
         diffs = diffs and rule(draft, diffs)

@@ -12,8 +12,8 @@ from itertools import chain
 from dnslb.decide.changes import holds, reasons
 from dnslb.decide.changes.held_changes import (
     HeldChange,
-    held_for_deletion,
-    held_for_failback,
+    held_change_for_deletion,
+    held_change_for_failback,
     mark_rejected,
 )
 from dnslb.decide.changes.record_diff import (
@@ -41,7 +41,7 @@ from dnslb.decide.guard.withdrawal_guard import failback_id
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
-from dnslb.model.dns.records import Cause, Change, RRset, RRsetKey
+from dnslb.model.dns.records import Change, ChangeCause, RRset, RRsetKey
 
 
 class Planner:
@@ -58,7 +58,7 @@ class Planner:
     content, so an approval applies only to exactly the change that the operator saw.
     """
 
-    def __init__(self, describe_reason: reasons.Describe) -> None:
+    def __init__(self, describe_reason: reasons.FormatReason) -> None:
         self._describe_reason = describe_reason
         self.repair_backoff = RepairBackoff()
         # For each name, the RRsets from which its held changes were computed, and those changes.
@@ -225,7 +225,7 @@ def _list_held_failbacks(draft: ZoneDraft) -> None:
     """List the recovered addresses that selection keeps out of DNS until they are approved."""
     for balancer in draft.balancers:
         for address in sorted(balancer.awaiting_failback):
-            held_change = held_for_failback(draft.zone, balancer.lb, address, draft.describe)
+            held_change = held_change_for_failback(draft.zone, balancer.lb, address, draft.describe)
             draft.plan.held_changes.append(held_change)
             draft.plan.unsynced_names.add(held_change.lb)
 
@@ -270,7 +270,7 @@ def _hold_mass_deletion(draft: ZoneDraft, name: str, rrsets: list[RRset]) -> boo
     tombstone = draft.inputs.expired_tombstones_by_name[name]
     if not (tombstone.needs_approval and rrsets):
         return False
-    held_change = held_for_deletion(draft.zone.name, rrsets, tombstone, draft.describe)
+    held_change = held_change_for_deletion(draft.zone.name, rrsets, tombstone, draft.describe)
     if draft.use_approval(held_change.id, held_change.change.key, held_change.addresses):
         return False
     draft.plan.held_changes.append(held_change)
@@ -281,7 +281,7 @@ def _plan_serial_bump(draft: ZoneDraft) -> None:
     """Rewrite one RRset of ours unchanged, if the zone needs a higher serial or a test write."""
     zone, inputs = draft.zone, draft.inputs
     is_repair = zone.serial_fell and inputs.settings.drift == "restore"
-    cause: Cause = "drift" if is_repair else "configuration"
+    cause: ChangeCause = "drift" if is_repair else "configuration"
     for _, key in draft.rrset_keys() if is_repair or zone.needs_test_write else ():
         rrset = zone.rrsets.get(key)
         if rrset is None or not matches_our_write(rrset, inputs.decisions.owned.get(key)):

@@ -1,7 +1,7 @@
 """The planner's typed reasons: why a change is made, waits or is held, and what went wrong.
 
 Nothing here affects DNS. `status/plan_text.py` words each `Reason`, and `status/alerts/changes.py`
-turns each `Problem` into an alert.
+turns each `PlanProblem` into an alert.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Literal, NamedTuple
 
 from dnslb.decide.changes.record_diff import RRsetDifference
-from dnslb.decide.guard.withdrawal_guard import Limit
+from dnslb.decide.guard.withdrawal_guard import WithdrawalLimit
 from dnslb.errors import PlanRefused
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.wildcards import Wildcard
@@ -74,7 +74,7 @@ class LimitHold(NamedTuple):
 
     difference: RRsetDifference
     addresses: Sequence[str]
-    limit: Limit | None
+    limit: WithdrawalLimit | None
     """None if the hold began under an earlier leader."""
 
 
@@ -94,7 +94,7 @@ class DeletionHold(NamedTuple):
 
 Hold = OwnershipHold | WildcardHold | ConfigurationHold | LimitHold | FailbackHold | DeletionHold
 Reason = Update | Deletion | SerialBump | StallWait | Pause | Hold
-Describe = Callable[[Reason], str]
+FormatReason = Callable[[Reason], str]
 """Words a reason. A change carries its text, because it outlives the state that explains it."""
 
 
@@ -151,7 +151,7 @@ class UnsafePlan(NamedTuple):
     error: PlanRefused
 
 
-Problem = (
+PlanProblem = (
     TypeConflict
     | UpgradeWait
     | ReportedEdit

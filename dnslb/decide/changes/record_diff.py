@@ -12,7 +12,7 @@ from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.cname import CNAME
-from dnslb.model.dns.records import Cause, RRset, RRsetKey
+from dnslb.model.dns.records import ChangeCause, RRset, RRsetKey
 from dnslb.model.state.stored_state import UNCONFIRMED_MAX, OwnedRRset
 
 Ownership = Literal["ours", "new", "unmanaged", "drifted"]
@@ -136,7 +136,7 @@ class RRsetDifference(NamedTuple):
         return self.before != self.wanted or bool(self.rrset and self.rrset.ttl != self.ttl)
 
     @property
-    def cause(self) -> Cause:
+    def cause(self) -> ChangeCause:
         if self.ownership == "drifted":
             return "drift"
         if self.removals & self.balancer.excluded:

@@ -16,7 +16,7 @@ from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.model.names import is_within
 
 _CONTESTED_EDITS_MIN = 3
-_BACKOFF_S, _BACKOFF_S_MAX = 10.0, 300.0
+_INITIAL_BACKOFF_S, _BACKOFF_S_MAX = 10.0, 300.0
 RESET_AFTER_S = 900.0
 """How long an RRset must go without an external edit before its back-off is reset.
 
@@ -91,4 +91,4 @@ class RepairBackoff:
         if streak is None or streak.edit_count < _CONTESTED_EDITS_MIN:
             return float("-inf")
         attempt = streak.edit_count - _CONTESTED_EDITS_MIN + 1
-        return streak.edit_mono + exponential_wait_s(attempt, _BACKOFF_S, _BACKOFF_S_MAX)
+        return streak.edit_mono + exponential_wait_s(attempt, _INITIAL_BACKOFF_S, _BACKOFF_S_MAX)

@@ -22,7 +22,7 @@ from dnslb.decide.changes.held_changes import held_for_withdrawal_limit, withdra
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.decide.changes.zone_plan import KeptAddresses, PlanningInputs, ZoneDraft
 from dnslb.decide.guard.withdrawal_guard import HoldEpisode, Withdrawal
-from dnslb.decide.selection.site_failures import SiteFailures
+from dnslb.decide.selection.site_failures import SiteOutageDetector
 from dnslb.decide.state.store_client import WriteAheadState
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.balancers.loadbalancer import share_of
@@ -64,7 +64,7 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
     is_automatic = max_share > 0 and draft.inputs.settings.guard.max_withdraw_total > 0
     exemptions = draft.exempt[d.key]
     path_failures, tolerated_failures = _failures_after_path_change(draft, d, max_share)
-    if (uncounted_addresses := d.balancer.relieved | tolerated_failures) and is_automatic:
+    if (uncounted_addresses := d.balancer.replaced | tolerated_failures) and is_automatic:
         episode = draft.inputs.decisions.guard.episode(d.key)
         exemptions |= uncounted_addresses.difference(episode.addresses if episode else ())
     return Withdrawal(
@@ -75,14 +75,14 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
         unhealthy_ips=d.balancer.unhealthy_addresses,
         keeps_healthy_endpoint=bool(d.balancer.healthy),
         share=max_share,
-        failed_site_addresses=_unlimited_addresses(d) if is_automatic else frozenset(),
+        failed_site_addresses=_always_exempt_addresses(d) if is_automatic else frozenset(),
         needs_failback=lb.policy.failback == "manual",
         published_count=published_count,
         after_new_path=d.removals & path_failures if is_automatic else frozenset(),
     )
 
 
-def _unlimited_addresses(diff: RRsetDifference) -> frozenset[str]:
+def _always_exempt_addresses(diff: RRsetDifference) -> frozenset[str]:
     """Return a CNAME's old target, or the fallback addresses that a healthy endpoint replaces."""
     lb = diff.balancer.lb
     if lb.policy.is_cname:
@@ -100,7 +100,7 @@ def _failures_after_path_change(
     No window counts them, so the share applies to all that are out of DNS for this reason.
     """
     lb = diff.balancer.lb
-    new_path_addrs = draft.inputs.decisions.metadata.with_changed_path(lb.name) if lb.table else ()
+    new_path_addrs = draft.inputs.decisions.metadata.changed_path_addrs(lb.name) if lb.table else ()
     if not new_path_addrs:
         return frozenset(), frozenset()
     rrsets = (draft.zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
@@ -160,7 +160,7 @@ def _exempt_failed_site(
 ) -> Generator[None, None, list[Withdrawal]]:
     """Exempt the addresses of a single failed site from the withdrawal limit."""
     guard, settings = inputs.decisions.guard, inputs.settings
-    site_failures = SiteFailures(settings, guard.failed_in_window(settings.guard, inputs.now))
+    site_failures = SiteOutageDetector(settings, guard.failed_in_window(settings.guard, inputs.now))
     for w in withdrawals:
         site_failures.add((w.lb, address) for address in w.addresses - w.exempt - w.after_new_path)
         yield
@@ -189,7 +189,7 @@ def _fill_published_counts(
     for zone in zones:
         if not zone.revision:
             unread_zones.add(zone.name)
-        hidden_names |= zone.shadowed | zone.moved_from.keys()
+        hidden_names |= zone.shadowed | zone.old_zones.keys()
         for key, rrset in zone.rrsets.items():
             counts_by_name[key.name] += len(rrset.values)
         yield

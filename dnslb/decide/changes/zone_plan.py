@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
-from dnslb.decide.changes.active_config import ActiveConfiguration
+from dnslb.decide.changes.active_config import ActiveConfigTracker
 from dnslb.decide.changes.held_changes import HeldChange
-from dnslb.decide.changes.reasons import Deletion, Describe, Problem, Reason, Update
+from dnslb.decide.changes.reasons import Deletion, FormatReason, PlanProblem, Reason, Update
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.decide.changes.rewrite_backoff import RepairBackoff
 from dnslb.decide.guard.withdrawal_guard import Withdrawal, is_approved
@@ -39,7 +39,7 @@ class ZonePlan:
     """Whether any change in ``queued_changes`` waits because of a stall."""
     held_changes: list[HeldChange] = field(default_factory=list)
     """The changes that need an operator's approval."""
-    problems: list[Problem] = field(default_factory=list)
+    problems: list[PlanProblem] = field(default_factory=list)
     """What the operator must be alerted to, mostly names that are left unchanged."""
     approvals: dict[str, tuple[RRsetKey, frozenset[str]]] = field(default_factory=dict)
     """The approvals that writing ``changes`` consumes: the RRset and addresses for each id."""
@@ -60,7 +60,7 @@ class PlanningInputs:
     decisions: WriteAheadState
     operator: OperatorState
     settings: Settings
-    active_configuration: ActiveConfiguration
+    active_configuration: ActiveConfigTracker
     blocks_withdrawals: bool
     """Whether the agents have yet to check all endpoints again after an event loop stall."""
     now: Now
@@ -82,7 +82,7 @@ class ZoneDraft:
     """The load balancers to compare with DNS, sorted by name."""
     inputs: PlanningInputs
     backoff: RepairBackoff
-    describe: Describe
+    describe: FormatReason
     plan: ZonePlan = field(default_factory=ZonePlan)
     diff_groups: list[Differences] = field(default_factory=list)
     """For each name, the differences that passed the rules before the guard."""

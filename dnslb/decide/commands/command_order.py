@@ -27,7 +27,7 @@ from dnslb.errors import CommandRefused
 from dnslb.model.command_stamp import Stamp, lease_id
 from dnslb.model.current_time import Now
 from dnslb.model.election.lease import FencingToken
-from dnslb.model.names import plain_name, to_qualified_name
+from dnslb.model.names import parse_qualified_name, plain_name
 from dnslb.model.operator_commands import (
     ANY_SCOPE,
     ClearOverrides,
@@ -183,7 +183,7 @@ def _covers(
         return False
     if not record.subjects:
         return record.kind == "resume" or effect.subject == ANY_SCOPE
-    return to_qualified_name(record.subjects[0]) in (effect.subject, plain_name(effect.subject))
+    return parse_qualified_name(record.subjects[0]) in (effect.subject, plain_name(effect.subject))
 
 
 def _format(command: Command | CommandRecord) -> str:

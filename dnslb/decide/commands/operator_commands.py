@@ -18,17 +18,17 @@ from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.overrides import find_override, find_pause
 from dnslb.decide.state.later_name_overrides import override_key
-from dnslb.decide.state.new_provider_overrides import providers_by_name
+from dnslb.decide.state.new_provider_overrides import provider_lbs_by_dns_name
 from dnslb.decide.state.store_client import AcceptedCommand, CommandResult
 from dnslb.decide.status import explanations
 from dnslb.errors import CommandRefused, InvalidValue
 from dnslb.model.balancers.discovered_names import describe_origin
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.balancers.loadbalancer import Endpoint
-from dnslb.model.balancers.site_names import site_in, to_subject
+from dnslb.model.balancers.site_names import site_in, site_selector
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.names import name_spellings, plain_name, to_qualified_name
+from dnslb.model.names import name_spellings, parse_qualified_name, plain_name
 from dnslb.model.operator_commands import (
     ANY_SCOPE,
     Approval,
@@ -55,11 +55,11 @@ from dnslb.model.state.stored_state import (
     RecordAutoChecks,
     StateChange,
 )
-from dnslb.model.views.drain_safety import classify_remainder
+from dnslb.model.views.drain_safety import classify_drain_remainder
 
 _REASON_LENGTH_MAX = 200
 _OVERRIDES_MAX = 20_000
-_HELD_ID_PATTERN = re.compile("[0-9a-f]{8}")
+_HELD_CHANGE_ID_PATTERN = re.compile("[0-9a-f]{8}")
 Target = tuple[Balancer, Endpoint]
 
 
@@ -72,7 +72,7 @@ class CommandContext:
     operator: OperatorState
     held_changes_by_id: Mapping[str, HeldChange]
     own_rrsets: Mapping[RRsetKey, OwnedRRset]
-    active_config_with: Callable[[Iterable[str]], ConfigDigests]
+    get_digests_after_approval: Callable[[Iterable[str]], ConfigDigests]
     """A function that returns what the active configuration would be if the operator approved this
     instance's configuration for the given load balancers.
     """
@@ -89,9 +89,9 @@ class CommandContext:
         """
         bare_name = plain_name(typed_name)
         candidates = (name for name in names if plain_name(name) == bare_name)
-        return sorted(name for name in candidates if typed_name in self._spellings(name))
+        return sorted(name for name in candidates if typed_name in self._name_spellings(name))
 
-    def _spellings(self, name: str) -> tuple[str, ...]:
+    def _name_spellings(self, name: str) -> tuple[str, ...]:
         return name_spellings(name, self.settings.provider_of(name).name)
 
 
@@ -153,7 +153,7 @@ def _describe_outcome(command: Command, kind: OverrideKind) -> str:
 
 def _resolve_load_balancers(subject: str, context: CommandContext) -> list[str]:
     """Return the load balancers that ``subject`` names; refuse the command if there are none."""
-    name = to_qualified_name(subject)
+    name = parse_qualified_name(subject)
     if not (matches := context.resolve_names(name, context.balancers)):
         _refuse_partial_name(name, context.balancers)
         raise CommandRefused(f"unknown load balancer {name}; see dnslbctl endpoints")
@@ -288,7 +288,7 @@ def _build_overrides(
     can inherit the override.
     """
     reason, expires_wall = _require_reason(command), command.expires_wall
-    by_name = providers_by_name(context.settings, (lb for lb, _ in keys))
+    by_name = provider_lbs_by_dns_name(context.settings, (lb for lb, _ in keys))
     providers = {name: tuple(sorted(names)) for name, names in by_name.items()}
     template = Override("", "", kind, reason, command.by, now.wall, expires_wall, match="check")
     return tuple(
@@ -327,7 +327,7 @@ def _override_site(
     now: Now,
 ) -> AcceptedCommand:
     """Create one override for all endpoints of a site, including those configured later."""
-    by_balancer = _by_balancer(targets)
+    by_balancer = _group_addresses_by_balancer(targets)
     lbs = [] if command.lb is None else [balancer.lb.name for balancer, _ in by_balancer]
     if kind == "drain" and not command.insist:
         lbs_below_minimum = [
@@ -341,7 +341,7 @@ def _override_site(
                 f"{join_limited(lbs_below_minimum)} would have fewer healthy addresses than "
                 "min-published; use --yes to drain the site anyway"
             )
-    keys = [(lb, to_subject(site)) for lb in lbs or [ANY_SCOPE]]
+    keys = [(lb, site_selector(site)) for lb in lbs or [ANY_SCOPE]]
     overrides = _build_overrides(command, kind, keys, context, now)
     size_text = f"{plural(len(targets), 'endpoint')} in {plural(len(by_balancer), 'load balancer')}"
     scope_note = f" in {join_limited(lbs)}" if lbs else ""
@@ -354,7 +354,7 @@ def _override_site(
     return AcceptedCommand(changes, message, *_affected_names_and_addresses(targets))
 
 
-def _by_balancer(targets: list[Target]) -> list[tuple[Balancer, set[str]]]:
+def _group_addresses_by_balancer(targets: list[Target]) -> list[tuple[Balancer, set[str]]]:
     """Group the addresses of the given endpoints by load balancer."""
     groups_by_lb: dict[str, tuple[Balancer, set[str]]] = {}
     for balancer, endpoint in targets:
@@ -385,11 +385,11 @@ def selects_override(
     """Return whether a command's endpoint or site and its ``--lb`` select the override ``key``."""
     name, subject = key
     selector = normalize_selector(selector)
-    if lb is not None and not context.resolve_names(to_qualified_name(lb), [name]):
+    if lb is not None and not context.resolve_names(parse_qualified_name(lb), [name]):
         return False
     if site_in(selector) is not None or site_in(subject) is not None:
         return selector == subject
-    return any(e.matches_selector(selector) for e in _endpoints_of(context, name, subject))
+    return any(e.matches_selector(selector) for e in _endpoints_of_override(context, name, subject))
 
 
 def _check_drains(targets: list[Target], is_confirmed: bool, context: CommandContext) -> None:
@@ -422,7 +422,7 @@ def _check_drain(balancer: Balancer, endpoints: list[Endpoint], is_confirmed: bo
     lb, healthy_addrs = balancer.lb, balancer.healthy
     drained_addresses = {e.address for e in endpoints}
     healthy_drained_addrs = healthy_addrs & drained_addresses
-    remainder = classify_remainder(
+    remainder = classify_drain_remainder(
         healthy_addrs, drained_addresses, balancer.choice.addresses, lb.min_published_count
     )
     if remainder == "nothing" and not healthy_drained_addrs:
@@ -453,7 +453,7 @@ def _clear_overrides(command: Command, context: CommandContext) -> AcceptedComma
     for name, subject in sorted(_override_keys(command.lb, context)):
         if site_in(subject) is not None:
             continue
-        endpoints = _endpoints_of(context, name, subject)
+        endpoints = _endpoints_of_override(context, name, subject)
         if any(endpoint.matches_selector(selector) for endpoint in endpoints):
             matches.append((name, subject, endpoints[0]))
     if not (matches := matches or _carried_over(command, context)):
@@ -481,7 +481,7 @@ def _override_keys(lb: str | None, context: CommandContext) -> list[tuple[str, s
     overrides_by_key = context.operator.overrides
     if lb is None:
         return list(overrides_by_key)
-    names = context.resolve_names(to_qualified_name(lb), {name for name, _ in overrides_by_key})
+    names = context.resolve_names(parse_qualified_name(lb), {name for name, _ in overrides_by_key})
     return [key for key in overrides_by_key if key[0] in names]
 
 
@@ -494,17 +494,17 @@ def _accept_noop_clear(command: Command, context: CommandContext) -> AcceptedCom
     pairs, is_site = _resolve_endpoints(command, context), site_in(command.subjects[0]) is not None
     names = dict.fromkeys(b.lb.display_names[endpoint.id] for b, endpoint in pairs)
     label = command.subjects[0] if is_site else join_limited([*names])
-    scope_note = f" in {to_qualified_name(command.lb)}" if command.lb else ""
+    scope_note = f" in {parse_qualified_name(command.lb)}" if command.lb else ""
     for balancer, endpoint in pairs:
         override = find_override(context.operator, balancer.lb.name, endpoint)
         if override is not None and override.site is not None:
             raise CommandRefused(
                 f"cannot clear {label}{scope_note} alone, because its override is site-wide: "
                 f"{override.endpoint} is {explanations.describe_override(override)}; to clear the "
-                f"whole site, run {explanations.clear_command(override, context.settings)}"
+                f"whole site, run {explanations.format_clear_command(override, context.settings)}"
             )
         if override is not None and override.has_lost_check and not is_site:
-            clear_command = explanations.clear_command(override, context.settings)
+            clear_command = explanations.format_clear_command(override, context.settings)
             raise CommandRefused(
                 f"{label}{scope_note} is {explanations.describe_override(override)}, but under an "
                 f"earlier check; to end that, run {clear_command}"
@@ -518,7 +518,7 @@ def _accept_noop_clear(command: Command, context: CommandContext) -> AcceptedCom
 
 def _clear_site(site: str, command: Command, context: CommandContext) -> AcceptedCommand:
     """Clear the overrides of a site; overrides of its individual endpoints stay."""
-    subject = to_subject(site)
+    subject = site_selector(site)
     keys = tuple(key for key in _override_keys(command.lb, context) if key[1] == subject)
     if not keys:
         return _accept_noop_clear(command, context)
@@ -534,7 +534,7 @@ def _clear_site(site: str, command: Command, context: CommandContext) -> Accepte
     return AcceptedCommand((ClearOverrides(keys),), message, *_affected_names_and_addresses(pairs))
 
 
-def _endpoints_of(context: CommandContext, lb: str, subject: str) -> list[Endpoint]:
+def _endpoints_of_override(context: CommandContext, lb: str, subject: str) -> list[Endpoint]:
     """Return the endpoints that an override's endpoint id or address stands for.
 
     If none is configured any more, one is reconstructed from ``subject``. `Override.check` comes
@@ -548,13 +548,13 @@ def _endpoints_of(context: CommandContext, lb: str, subject: str) -> list[Endpoi
     return [*(matches or [Endpoint.from_id(encode_subject(subject))]), *override_endpoints]
 
 
-def _pause_scope(command: Command, context: CommandContext) -> str:
+def _resolve_pause_scope(command: Command, context: CommandContext) -> str:
     if not command.subjects:
         return ANY_SCOPE
     expected_text = "one load balancer or zone, or no argument to pause everything"
     subject = _require_one_argument(command, expected_text)
     _resolve_names_and_zones(subject, context)
-    return to_qualified_name(subject)
+    return parse_qualified_name(subject)
 
 
 def _request_sync(command: Command, context: CommandContext) -> AcceptedCommand:
@@ -569,7 +569,7 @@ def _request_sync(command: Command, context: CommandContext) -> AcceptedCommand:
 def _redetect_check(command: Command, context: CommandContext) -> AcceptedCommand:
     """Discard a name's auto-detected check, so that it is detected from the current responses."""
     subject = _require_one_argument(command, "the name of one load balancer")
-    name, lbs = to_qualified_name(subject), _resolve_load_balancers(subject, context)
+    name, lbs = parse_qualified_name(subject), _resolve_load_balancers(subject, context)
     if not (auto_lbs := [lb for lb in lbs if context.balancers[lb].lb.visits.servers]):
         raise CommandRefused(
             f"{name} has no auto-detected check to reset; its health checks are set in "
@@ -583,7 +583,7 @@ def _redetect_check(command: Command, context: CommandContext) -> AcceptedComman
 
 def _resolve_names_and_zones(subject: str, context: CommandContext) -> list[str]:
     """Return the load balancers and zones that ``subject`` names; refuse if there are none."""
-    name = to_qualified_name(subject)
+    name = parse_qualified_name(subject)
     if not (matches := context.resolve_names(name, {*context.balancers, *context.zones})):
         _refuse_partial_name(name, context.balancers)
         raise CommandRefused(f"{name} is not a load balancer or zone that dnslb manages")
@@ -591,7 +591,7 @@ def _resolve_names_and_zones(subject: str, context: CommandContext) -> list[str]
 
 
 def _pause_updates(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
-    reason, scope = _require_reason(command), _pause_scope(command, context)
+    reason, scope = _require_reason(command), _resolve_pause_scope(command, context)
     pause = Pause(scope, reason, command.by, now.wall, command.expires_wall)
     suffix = f" for {scope}" if scope else ""
     message = f"DNS updates{suffix} paused{_expiry_suffix(command)}"
@@ -609,7 +609,7 @@ def _resume_updates(command: Command, context: CommandContext) -> AcceptedComman
     pauses = context.operator.pauses
     scopes = tuple(pauses)
     if command.subjects:
-        scope = to_qualified_name(command.subjects[0])
+        scope = parse_qualified_name(command.subjects[0])
         scopes = (scope,) if scope in pauses else tuple(s for s in pauses if plain_name(s) == scope)
         if not scopes:
             names = _resolve_names_and_zones(scope, context)
@@ -655,7 +655,7 @@ def _resolve_held_changes(command: Command, context: CommandContext) -> list[Hel
             matches.append(context.held_changes_by_id[arg])
         elif failbacks := _held_failbacks(arg, context):
             matches += failbacks
-        elif not _HELD_ID_PATTERN.fullmatch(arg):
+        elif not _HELD_CHANGE_ID_PATTERN.fullmatch(arg):
             raise CommandRefused(_explain_not_an_id(arg, command, context))
         else:
             raise CommandRefused(
@@ -681,7 +681,7 @@ def _held_failbacks(subject: str, context: CommandContext) -> list[HeldChange]:
     """Return the held failbacks of the load balancer, site or endpoint that ``subject`` names."""
     failbacks = [hold for hold in context.held_changes_by_id.values() if hold.kind == "return"]
     with contextlib.suppress(InvalidValue):
-        if names := context.resolve_names(to_qualified_name(subject), context.balancers):
+        if names := context.resolve_names(parse_qualified_name(subject), context.balancers):
             return [hold for hold in failbacks if hold.lb in names]
     selector = normalize_selector(subject)
 
@@ -700,7 +700,7 @@ def _approve_changes(command: Command, context: CommandContext, now: Now) -> Acc
     if other_changes:
         changes.append(Approve(tuple(Approval(h.id, command.by, now.wall) for h in other_changes)))
     if config_lbs:
-        changes.append(ActivateConfig(context.active_config_with(config_lbs)))
+        changes.append(ActivateConfig(context.get_digests_after_approval(config_lbs)))
     config_keys = dict.fromkeys(context.settings.by_name[lb].table or lb for lb in config_lbs)
     descriptions = [f"the configuration of {key}" for key in config_keys]
     descriptions += [_describe_held_change(h, is_approved=True) for h in other_changes]
@@ -730,7 +730,7 @@ def _reject_changes(command: Command, context: CommandContext, now: Now) -> Acce
 
 def _release_name(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
     subject = _require_one_argument(command, "the name of one released load balancer")
-    name = to_qualified_name(subject.replace('"', ""))  # A shell removes a table's quotes too.
+    name = parse_qualified_name(subject.replace('"', ""))  # A shell removes a table's quotes too.
     if (table := name.replace("discover.", 'discover."', 1) + '"') in context.missing_names:
         return _release_table(table, command, context)
     owned_names = {key.name for key in context.own_rrsets}
@@ -757,7 +757,7 @@ def _release_name(command: Command, context: CommandContext, now: Now) -> Accept
         return AcceptedCommand((), f"{name} is already released; dnslb manages no records there")
     changes: tuple[StateChange, ...] = ()
     if name in context.missing_names:  # The operator confirms that the removal is intended.
-        changes = (ActivateConfig(context.active_config_with([name])),)
+        changes = (ActivateConfig(context.get_digests_after_approval([name])),)
     if name not in owned_names:
         return AcceptedCommand(changes, f"{name} released; dnslb manages no records there", (name,))
     if command.delete:
@@ -775,7 +775,7 @@ def _release_table(table: str, command: Command, context: CommandContext) -> Acc
     if command.delete:
         raise CommandRefused("--delete takes one name; release the table first, then its names")
     message = f"[{table}] was removed from the active configuration; its records stay in DNS"
-    return AcceptedCommand((ActivateConfig(context.active_config_with([table])),), message)
+    return AcceptedCommand((ActivateConfig(context.get_digests_after_approval([table])),), message)
 
 
 def build_response(result: CommandResult) -> RespondToCommand:

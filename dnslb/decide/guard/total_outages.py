@@ -27,7 +27,7 @@ were down.
 
 
 @dataclass(slots=True)
-class FailedAddresses:
+class LbFailureState:
     """The failed addresses of one load balancer, and the start of its total outage."""
 
     addresses: dict[str, float] = field(default_factory=dict)
@@ -50,7 +50,7 @@ class OutageTracker:
     """
 
     def __init__(self) -> None:
-        self._failures_by_lb: dict[str, FailedAddresses] = {}
+        self._failures_by_lb: dict[str, LbFailureState] = {}
         # The addresses of each load balancer that need manual failback.
         self._failback_addrs_by_lb: dict[str, set[str]] = {}
         self._oldest_mono = math.inf
@@ -60,7 +60,7 @@ class OutageTracker:
     def __bool__(self) -> bool:
         return bool(self._failures_by_lb)
 
-    def failures_of(self, lb: str) -> FailedAddresses | None:
+    def failures_of(self, lb: str) -> LbFailureState | None:
         return self._failures_by_lb.get(lb)
 
     def was_withdrawn_for_failure(self, lb_address: LbAddress) -> bool:
@@ -73,7 +73,7 @@ class OutageTracker:
         recovers.
         """
         lb, address = lb_address
-        failures = self._failures_by_lb.setdefault(lb, FailedAddresses())
+        failures = self._failures_by_lb.setdefault(lb, LbFailureState())
         if address not in failures.addresses:
             failures.addresses[address] = now_mono
             self._oldest_mono = min(self._oldest_mono, now_mono)
@@ -90,7 +90,7 @@ class OutageTracker:
 
     def begin_total_outage(self, lb: str, now_mono: float) -> float:
         """Record that all addresses of a load balancer are down, and return when that began."""
-        failures = self._failures_by_lb.setdefault(lb, FailedAddresses())
+        failures = self._failures_by_lb.setdefault(lb, LbFailureState())
         if failures.outage_mono is None:
             failures.outage_mono = now_mono
             self.version += 1
@@ -128,7 +128,7 @@ class OutageTracker:
             for lb in by_lb.keys() - lbs:
                 del by_lb[lb]
 
-    def _drop_if_empty(self, lb: str, failures: FailedAddresses) -> None:
+    def _drop_if_empty(self, lb: str, failures: LbFailureState) -> None:
         if failures.outage_mono is None and not failures.addresses:
             del self._failures_by_lb[lb]
 
@@ -174,7 +174,7 @@ class OutageTracker:
         """
         self._failures_by_lb, self._oldest_mono = {}, -math.inf
         for (lb, address), age_s in ages_s.items():
-            failures = self._failures_by_lb.setdefault(lb, FailedAddresses())
+            failures = self._failures_by_lb.setdefault(lb, LbFailureState())
             failed_mono = now.mono - age_s - snapshot_age_s
             if address == _WHOLE_BALANCER_KEY:
                 failures.outage_mono = failed_mono

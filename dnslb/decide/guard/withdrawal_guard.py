@@ -17,7 +17,7 @@ from dnslb.model.operator_commands import OperatorState
 from dnslb.model.state.decision_settings import GuardSettings
 from dnslb.model.state.stored_state import (
     Flaps,
-    GuardMemory,
+    GuardState,
     HeldWithdrawals,
     LbAddress,
     WithdrawalWindow,
@@ -85,13 +85,13 @@ class _LimitWindow:
     """The number of published addresses of each load balancer when the window opened."""
     withdrawn_ips: set[LbAddress] = field(default_factory=set)
     """The addresses withdrawn in this time window, which count against the withdrawal limits."""
-    by_balancer: Counter[str] = field(default_factory=Counter)
+    counts_by_lb: Counter[str] = field(default_factory=Counter)
     """For each load balancer, the number of addresses withdrawn in the current time window."""
     published_counts: Counter[str] = field(default_factory=Counter)
     """The number of published addresses by DNS name, counted once across providers."""
     base_total: int = 0
     """The sum of ``published_counts``, on which the global limit is based."""
-    by_name: Counter[str] = field(default_factory=Counter)
+    counts_by_name: Counter[str] = field(default_factory=Counter)
     """The number of withdrawn addresses for each DNS name.
 
     A name at several providers counts only once.
@@ -122,14 +122,14 @@ class _LimitWindow:
             self.published_counts[name] += added_count
             self.base_total += added_count - already_counted
 
-    def stored_totals(self) -> dict[str, int]:
+    def base_counts_to_store(self) -> dict[str, int]:
         """Return each load balancer's address count at the start of this time window, for the state
         store.
 
         To save space, the counts of all load balancers without a withdrawal are summed into one
         entry.
         """
-        counts = {lb: self.base_counts[lb] for lb in self.by_balancer if lb in self.base_counts}
+        counts = {lb: self.base_counts[lb] for lb in self.counts_by_lb if lb in self.base_counts}
         other_count = self.base_total - _merge_across_providers(counts).total()
         return counts if other_count <= 0 else {**counts, _OTHER_BALANCERS_KEY: other_count}
 
@@ -139,16 +139,16 @@ class _LimitWindow:
         if lb_address in self.withdrawn_ips:
             return False
         self.withdrawn_ips.add(lb_address)
-        self.by_balancer[lb_address[0]] += 1
+        self.counts_by_lb[lb_address[0]] += 1
         name = plain_name(lb_address[0])
-        if self.by_balancer[lb_address[0]] > self.by_name[name]:
-            self.by_name[name] += 1
+        if self.counts_by_lb[lb_address[0]] > self.counts_by_name[name]:
+            self.counts_by_name[name] += 1
             self.withdrawn_total += 1
         return True
 
     def total_with_one_more(self, lb: str) -> int:
         """Return the global withdrawal count if one more address of ``lb`` were withdrawn."""
-        return self.withdrawn_total + (self.by_balancer[lb] >= self.by_name[plain_name(lb)])
+        return self.withdrawn_total + (self.counts_by_lb[lb] >= self.counts_by_name[plain_name(lb)])
 
     def uncount_republished(self) -> bool:
         """Stop counting withdrawn addresses that are back in DNS toward the withdrawal limit.
@@ -159,14 +159,14 @@ class _LimitWindow:
         if not self.republished_ips:
             return False
         self.withdrawn_ips -= self.republished_ips
-        self.by_balancer.subtract(lb for lb, _ in self.republished_ips)
-        self.by_name = _merge_across_providers(self.by_balancer)
-        self.withdrawn_total = self.by_name.total()
+        self.counts_by_lb.subtract(lb for lb, _ in self.republished_ips)
+        self.counts_by_name = _merge_across_providers(self.counts_by_lb)
+        self.withdrawn_total = self.counts_by_name.total()
         self.republished_ips.clear()
         return True
 
 
-class Limit(NamedTuple):
+class WithdrawalLimit(NamedTuple):
     """One withdrawal limit: ``share`` of the addresses within ``window_s`` seconds."""
 
     share: float
@@ -183,7 +183,7 @@ class HoldEpisode:
     """A sequence number that is part of the held change's id, so approvals cannot be reused."""
     since_mono: float
     addresses: set[str]
-    limit: Limit | None = None
+    limit: WithdrawalLimit | None = None
     """The limit that began the hold. It is only for messages, and is not stored."""
 
 
@@ -211,7 +211,7 @@ class WithdrawalGuard:
         self._window: _LimitWindow | None = None
         self._episodes_by_key: dict[RRsetKey, HoldEpisode] = {}
         self._version = 0
-        self._seq = 0
+        self._episode_seq = 0
         self.outages = OutageTracker()
 
     def apply_limits(
@@ -272,7 +272,7 @@ class WithdrawalGuard:
         """Record that addresses are back in DNS, so that their earlier withdrawal can stop counting
         against the limit.
         """
-        if (window := self._window) and window.by_balancer.get(lb):
+        if (window := self._window) and window.counts_by_lb.get(lb):
             lb_addresses = {(lb, address) for address in addresses}
             window.republished_ips |= lb_addresses & window.withdrawn_ips
 
@@ -329,9 +329,9 @@ class WithdrawalGuard:
             self.outages.require_failback(w.lb, (w.addresses & w.unhealthy_ips) - held_addresses)
         if held_addresses:
             if episode is None:
-                self._seq += 1
+                self._episode_seq += 1
                 limit = self._reached_limit(w, published_counts, settings)
-                episode = HoldEpisode(self._seq, now.mono, set(), limit)
+                episode = HoldEpisode(self._episode_seq, now.mono, set(), limit)
                 self._episodes_by_key[w.key] = episode
             if not episode.addresses.issuperset(held_addresses):
                 episode.addresses |= held_addresses
@@ -340,14 +340,14 @@ class WithdrawalGuard:
 
     def _reached_limit(
         self, w: Withdrawal, published_counts: Mapping[str, int], settings: GuardSettings
-    ) -> Limit:
+    ) -> WithdrawalLimit:
         """Return the limit that has just prevented a withdrawal."""
         count, base_count = 0, published_counts.get(w.lb, 0)
         if window := self._window:
-            count, base_count = window.by_balancer[w.lb], window.base_counts.get(w.lb, base_count)
+            count, base_count = window.counts_by_lb[w.lb], window.base_counts.get(w.lb, base_count)
         if w.share < 1 and (count >= share_of(w.share, base_count) or w.after_new_path - w.exempt):
-            return Limit(w.share, settings.window_s, is_global=False)
-        return Limit(settings.max_withdraw_total, settings.window_s, is_global=True)
+            return WithdrawalLimit(w.share, settings.window_s, is_global=False)
+        return WithdrawalLimit(settings.max_withdraw_total, settings.window_s, is_global=True)
 
     def _try_count_withdrawal(
         self,
@@ -367,7 +367,7 @@ class WithdrawalGuard:
         def has_budget() -> bool:
             if lb_address in window.withdrawn_ips or not is_limited:
                 return True
-            if max_share < 1 and window.by_balancer[lb] + 1 > share_of(max_share, base_count):
+            if max_share < 1 and window.counts_by_lb[lb] + 1 > share_of(max_share, base_count):
                 return False
             total_share = settings.max_withdraw_total
             if total_share >= 1 or window.base_total < settings.total_from:
@@ -397,7 +397,7 @@ class WithdrawalGuard:
     def episodes(self) -> Mapping[RRsetKey, HoldEpisode]:
         return self._episodes_by_key
 
-    def to_stored(self, flaps_by_lb_address: Mapping[LbAddress, Flaps], now: Now) -> GuardMemory:
+    def to_stored(self, flaps_by_lb_address: Mapping[LbAddress, Flaps], now: Now) -> GuardState:
         """Return a snapshot of the guard's state for storing, with times converted to ages."""
         held_by_key = {}
         for key, hold in self._episodes_by_key.items():
@@ -407,17 +407,17 @@ class WithdrawalGuard:
         if (window := self._window) is not None:
             age_s = max(0.0, now.mono - window.opened_mono)
             withdrawn_ips = frozenset(window.withdrawn_ips)
-            stored_window = WithdrawalWindow(age_s, window.stored_totals(), withdrawn_ips)
-        return GuardMemory(
+            stored_window = WithdrawalWindow(age_s, window.base_counts_to_store(), withdrawn_ips)
+        return GuardState(
             window=stored_window,
             held=held_by_key,
             flaps=flaps_by_lb_address,
-            episodes=self._seq,
+            episodes=self._episode_seq,
             lost=self.outages.to_stored(now),
             kept_out=self.outages.all_awaiting_failback,
         )
 
-    def restore(self, snapshot: GuardMemory, age_s: float, now: Now) -> None:
+    def restore(self, snapshot: GuardState, age_s: float, now: Now) -> None:
         """Replace the guard's state with a snapshot that was taken ``age_s`` seconds ago."""
         self._window = None
         if snapshot.window is not None:
@@ -429,7 +429,7 @@ class WithdrawalGuard:
             key: HoldEpisode(hold.episode, now.mono - hold.age_s - age_s, set(hold.addresses))
             for key, hold in snapshot.held.items()
         }
-        self._seq = snapshot.episodes
+        self._episode_seq = snapshot.episodes
         self.outages.restore(snapshot.lost, age_s, now)
         self.outages.restore_awaiting_failback(snapshot.kept_out)
 

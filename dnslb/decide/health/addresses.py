@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from dnslb.decide.health.damping import FlapDamper
-from dnslb.decide.health.votes import VoteCount
+from dnslb.decide.health.votes import VoteTally
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.current_time import Now
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VOTE_STATES, VerdictState
@@ -81,7 +81,7 @@ class MonitoredAddress(NamedTuple):
 class HealthChange(NamedTuple):
     """A new health state of an address at one priority, for the event log."""
 
-    position: int
+    endpoint_position: int
     """The position of the endpoint that has the worst state."""
     is_whole_address: bool
     """Whether all endpoints of the address have that state."""
@@ -100,9 +100,9 @@ class BalancerHealth:
         """The majority's vote on each endpoint, by position."""
         self.since_wall: list[float] = []
         """When each of these states began; empty from a reload until the next `update`."""
-        self._since_before_reload: dict[Endpoint, float] = {}
+        self._pre_reload_start_times: dict[Endpoint, float] = {}
         # The last reported state of each endpoint's address at that endpoint's priority.
-        self._reported = bytearray(len(lb.endpoints))
+        self._reported_states = bytearray(len(lb.endpoints))
         # The CNAME targets that resolved when their health was last known.
         self._resolved = NO_ADDRESSES
         self.wrong_role_addresses = NO_ADDRESSES
@@ -112,21 +112,21 @@ class BalancerHealth:
         """Use a new configuration; the addresses and endpoints that stay keep their state."""
         old_endpoints, self.lb = self.lb.endpoints, lb
         if self.since_wall:
-            self._since_before_reload = dict(zip(old_endpoints, self.since_wall, strict=True))
+            self._pre_reload_start_times = dict(zip(old_endpoints, self.since_wall, strict=True))
             self.since_wall = []
         state_by_endpoint = dict(zip(old_endpoints, self.states, strict=True))
         self.states = bytes([state_by_endpoint.get(endpoint, UNKNOWN) for endpoint in lb.endpoints])
         old_roles = [(e.address, e.priority) for e in old_endpoints]
-        old_states = dict(zip(old_roles, self._reported, strict=True))
+        old_states = dict(zip(old_roles, self._reported_states, strict=True))
         roles = [(e.address, e.priority) for e in lb.endpoints]
-        self._reported = bytearray(old_states.get(role, UNKNOWN) for role in roles)
+        self._reported_states = bytearray(old_states.get(role, UNKNOWN) for role in roles)
         self.dampers = {a: self.dampers.get(a) or FlapDamper() for a in lb.addresses}
         self.addresses = _group_by_address(lb, self.dampers)
 
-    def update(self, votes: VoteCount, now: Now) -> list[HealthChange]:
+    def update(self, votes: VoteTally, now: Now) -> list[HealthChange]:
         """Record the endpoints' health states, and return the changes that are worth logging."""
         if not self.since_wall:
-            old_since_by_endpoint, self._since_before_reload = self._since_before_reload, {}
+            old_since_by_endpoint, self._pre_reload_start_times = self._pre_reload_start_times, {}
             self.since_wall = [old_since_by_endpoint.get(e, now.wall) for e in self.lb.endpoints]
         old_states, self.states = self.states, bytes(map(votes.states.__getitem__, self.indexes))
         if DOWN in self.states or self.wrong_role_addresses:
@@ -146,7 +146,7 @@ class BalancerHealth:
             if (change := self._take_change(monitored_address, positions))
         ]
 
-    def _update_wrong_role(self, votes: VoteCount) -> None:
+    def _update_wrong_role(self, votes: VoteTally) -> None:
         wrong_role_addresses = set(self.wrong_role_addresses).intersection(self.dampers)
         for endpoint, index in zip(self.lb.endpoints, self.indexes, strict=True):
             if endpoint.monitor.role and votes.states[index] == UP:
@@ -164,10 +164,10 @@ class BalancerHealth:
         worst_index = worst_position(self.states, positions)
         state = self.states[worst_index]
         is_unseen = state == DOWN and address.address in self.lb.visits.unseen
-        if state == self._reported[worst_index] or is_unseen:
+        if state == self._reported_states[worst_index] or is_unseen:
             return None
         for position in positions:
-            self._reported[position] = state
+            self._reported_states[position] = state
         return HealthChange(worst_index, all(self.states[p] == state for p in address.positions))
 
     def down_since_by_address(self) -> dict[str, float]:
@@ -187,7 +187,7 @@ class BalancerHealth:
         """Return the addresses that were seen to work after ``mono``, at their only priority."""
         return {a.address for a in self.addresses if a.damper.last_ok_mono > mono and not a.roles}
 
-    def unchecked_among(self, addresses: Collection[str], votes: VoteCount) -> set[str]:
+    def unchecked_addrs(self, addresses: Collection[str], votes: VoteTally) -> set[str]:
         """Return those of ``addresses`` that have had no health state, and have no check result."""
         return {
             monitored_address.address
@@ -196,7 +196,7 @@ class BalancerHealth:
             if not any(votes.has_result(self.indexes[p]) for p in monitored_address.positions)
         }
 
-    def unresolved_targets(self, votes: VoteCount, published_targets: Collection[str]) -> set[str]:
+    def unresolved_targets(self, votes: VoteTally, published_targets: Collection[str]) -> set[str]:
         """Return the CNAME targets that are not known to resolve.
 
         While a target's health is unknown, as after a restart, it is assumed to resolve only if it
@@ -214,7 +214,7 @@ class BalancerHealth:
         return targets
 
 
-def _target_resolves(votes: VoteCount, monitor_indexes: Sequence[int]) -> bool | None:
+def _target_resolves(votes: VoteTally, monitor_indexes: Sequence[int]) -> bool | None:
     """Return whether the target of these monitors resolves; None if their health is unknown."""
     reasons = (votes.details.down_reason(i) for i in monitor_indexes if votes.states[i] == DOWN)
     if any(reason is not None and reason.kind == "unresolved" for reason in reasons):

@@ -6,7 +6,7 @@ import math
 from dataclasses import dataclass
 from typing import Literal
 
-from dnslb.model.balancers.loadbalancer import UP_AFTER_S, Policy
+from dnslb.model.balancers.loadbalancer import DEFAULT_UP_AFTER_S, Policy
 from dnslb.model.current_time import Now
 from dnslb.model.state.stored_state import Flaps
 from dnslb.model.votes.health import VerdictState
@@ -22,9 +22,9 @@ FLAP_THRESHOLD_S = 300.0
 
 If `up-after` is configured, `FLAP_WINDOW_S` is used instead.
 """
-FAILURE_MEMORY_S = 3600.0
+FAILURE_RETENTION_S = 3600.0
 """How long a failure keeps lengthening the wait before a recovered address is published."""
-RECOVERY_DELAYS_S = (0.0, 0.0, 0.5, 1.0, 2.0, UP_AFTER_S)
+RECOVERY_DELAYS_S = (0.0, 0.0, 0.5, 1.0, 2.0, DEFAULT_UP_AFTER_S)
 """The wait before a recovered address is published, indexed by its number of recent failures.
 
 It applies only if the address has not flapped and `up-after` is not set.
@@ -74,7 +74,7 @@ class FlapDamper:
     """When the current up period began; None after the address goes down."""
     is_overridden: bool = False
     """Whether an operator's override is active on the address."""
-    is_planned: bool = False
+    planned_failure: bool = False
     """Whether the last failure happened during an override, as in maintenance."""
 
     @property
@@ -88,8 +88,8 @@ class FlapDamper:
         return max(0, self.flaps - stable_windows)
 
     def recent_failure_count(self, mono: float) -> int:
-        """Return how often the address failed within the last `FAILURE_MEMORY_S`."""
-        return sum([mono - failed_mono < FAILURE_MEMORY_S for failed_mono in self.failures_mono])
+        """Return how often the address failed within the last `FAILURE_RETENTION_S`."""
+        return sum([mono - failed_mono < FAILURE_RETENTION_S for failed_mono in self.failures_mono])
 
     def up_after_s(self, policy: Policy, now_mono: float) -> float:
         """Return how long the address must be up before it counts as healthy."""
@@ -113,8 +113,8 @@ class FlapDamper:
         if state == "up" and self.up_since_mono is None:
             self.up_since_mono = now.mono
         elif state == "down" and self.up_since_mono is not None:
-            self.is_planned = is_overridden or was_overridden
-            if not self.is_planned:
+            self.planned_failure = is_overridden or was_overridden
+            if not self.planned_failure:
                 self._record_failure(self.up_since_mono, now.mono)
             self.up_since_mono = None
         self.state, self.since_mono, self.since_wall = state, now.mono, now.wall
@@ -145,7 +145,7 @@ class FlapDamper:
                 due_mono = self.since_mono + self.up_after_s(policy, now.mono)
                 if now.mono < due_mono and not is_published:
                     return due_mono
-                if self.settled == "unhealthy" and not (self.is_planned or self.is_overridden):
+                if self.settled == "unhealthy" and not (self.planned_failure or self.is_overridden):
                     self.recovered_mono = now.mono
                 self.settled = "healthy"
             self.last_healthy_mono = now.mono
@@ -161,7 +161,7 @@ class FlapDamper:
     def _record_loss_of_health(self, policy: Policy, now_mono: float) -> None:
         """Record that a healthy address failed, and count a flap if it had just recovered."""
         self.last_healthy_mono = self.since_mono
-        if self.is_planned:
+        if self.planned_failure:
             return
         flap_threshold_s = FLAP_THRESHOLD_S if policy.returns_at_once else FLAP_WINDOW_S
         if self.recovered_mono is not None and now_mono - self.recovered_mono <= flap_threshold_s:
@@ -192,11 +192,11 @@ class FlapDamper:
         """Whether the address may have flap history that needs to be stored.
 
         Most addresses fail at most once and have no such history. This cheap test lets callers skip
-        the slower `to_flaps` for them.
+        the slower `to_flap_history` for them.
         """
         return bool(self.flaps) or self.recovered_mono is not None or len(self.failures_mono) > 1
 
-    def to_flaps(self, mono: float) -> Flaps | None:
+    def to_flap_history(self, mono: float) -> Flaps | None:
         """Return the flap history to store in the checkpoint, or None if there is none."""
         if not self.has_history:
             return None

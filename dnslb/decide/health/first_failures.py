@@ -12,7 +12,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP, Report
 
 
-class FirstFailures:
+class FailureOnsets:
     """The start of one agent's current run of failed checks, for each failing monitor."""
 
     def __init__(self) -> None:
@@ -45,7 +45,7 @@ class FirstFailures:
         return self._failing_since_mono.get(self._report.monitors.index_of.get(monitor, -2))
 
 
-def outage_start(trackers: Iterable[FirstFailures], monitor: Monitor, quorum: int) -> float | None:
+def outage_start(trackers: Iterable[FailureOnsets], monitor: Monitor, quorum: int) -> float | None:
     """Return the time of an outage's first failed check, or None if too few agents report one.
 
     An agent is ignored if its checks began to fail more than one check cycle before those of the

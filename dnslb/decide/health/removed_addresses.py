@@ -9,12 +9,12 @@ import math
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 
-from dnslb.decide.health.votes import VoteCount
+from dnslb.decide.health.votes import VoteTally
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, rtype_of
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.votes.health import DOWN, UP
 
-_BORROWED_DOWN_AFTER_S = 10.0
+_COPIED_CHECK_DOWN_AFTER_S = 10.0
 """How long a check that was borrowed from another endpoint must fail before it counts.
 
 The check may not suit the address, so its replacement gets time for a first result.
@@ -80,7 +80,7 @@ def _copy_checks(templates: list[Endpoint], address: str) -> Iterator[Endpoint]:
         yield Endpoint(replace(source.monitor, host=address, cname=cname), address, source.priority)
 
 
-class RemovedAddresses:
+class RemovedAddressTracker:
     """The health of one load balancer's removed addresses."""
 
     __slots__ = ("_bad_addrs", "_down_since_mono", "_last_sources", "due_mono", "failed", "up_ips")
@@ -110,7 +110,7 @@ class RemovedAddresses:
         self._bad_addrs.update(addresses)
 
     def update(
-        self, lb: LoadBalancer, addrs: Collection[str], votes: VoteCount, now_mono: float
+        self, lb: LoadBalancer, addrs: Collection[str], votes: VoteTally, now_mono: float
     ) -> None:
         """Update the health of ``addrs``, and forget all other addresses."""
         self._last_sources = {a: self._last_sources[a] for a in addrs if a in self._last_sources}
@@ -122,7 +122,7 @@ class RemovedAddresses:
         }
         failed_addresses, self.due_mono = set(self._bad_addrs), math.inf
         for address, since_mono in self._down_since_mono.items():
-            delay_s_min = 0.0 if address in self._last_sources else _BORROWED_DOWN_AFTER_S
+            delay_s_min = 0.0 if address in self._last_sources else _COPIED_CHECK_DOWN_AFTER_S
             due_mono = since_mono + max(lb.policy.down_after_s, delay_s_min)
             if now_mono >= due_mono:
                 failed_addresses.add(address)
@@ -144,7 +144,7 @@ class RemovedAddresses:
         return frozenset(a for a, origins in sources.items() if missing_sources.issubset(origins))
 
 
-def _states_by_address(lb: LoadBalancer, votes: VoteCount) -> dict[str, int]:
+def _states_by_address(lb: LoadBalancer, votes: VoteTally) -> dict[str, int]:
     """Return `UP` or `DOWN` for each removed address of known health.
 
     An address is up if all checks of one priority pass, and down if a check of each one fails.

@@ -14,7 +14,7 @@ from functools import cache, reduce
 from operator import or_
 from typing import NamedTuple
 
-from dnslb.decide.health.first_failures import FirstFailures, outage_start
+from dnslb.decide.health.first_failures import FailureOnsets, outage_start
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
@@ -38,7 +38,7 @@ def report_expiry_mono(report: Report, skew_s: float | None, age_s_max: float) -
     """
     if report.is_cut_off:
         return float("-inf")
-    arrival_expiry_mono = report.seen_mono + age_s_max
+    arrival_expiry_mono = report.produced_mono + age_s_max
     if report.sent_wall is None:
         return arrival_expiry_mono
     if skew_s is not None and abs(skew_s) > SKEW_S_MAX:
@@ -56,7 +56,7 @@ def _report_created_mono(report: Report, skew_s: float | None) -> float:
     For a report that was read from a store, the time is derived from the report's timestamp.
     """
     if not report.stored or report.sent_wall is None:
-        return report.seen_mono
+        return report.produced_mono
     age_s = report.arrived_wall - report.sent_wall - (skew_s or 0.0)
     return report.arrived_mono - max(0.0, age_s)
 
@@ -107,7 +107,7 @@ class AgentState:
     """The "down" votes that may wait for the next check of the anchors, as a bitmask of monitors
     for each deadline. Later failures never move a vote's deadline.
     """
-    first_failures: FirstFailures = field(default_factory=FirstFailures)
+    onset_tracker: FailureOnsets = field(default_factory=FailureOnsets)
 
     @property
     def skew_s(self) -> float | None:
@@ -125,12 +125,12 @@ class AgentState:
         self.skew_samples.append(sample_s)
 
 
-_SOURCE_PORT = re.compile(r"\d{4,}")
+_SOURCE_PORT_RE = re.compile(r"\d{4,}")
 """Matches the source port in the Go agent's errors, which differs on every check."""
 
 
 def _without_ports(reason: Reason) -> Reason:
-    return reason._replace(detail=_SOURCE_PORT.sub("", reason.detail))
+    return reason._replace(detail=_SOURCE_PORT_RE.sub("", reason.detail))
 
 
 class VoteDetails(NamedTuple):
@@ -231,7 +231,7 @@ class AgentTracker:
         if report.sent_wall is not None and not report.stored and report.age_s == 0.0:
             agent.add_skew_sample(report.arrived_wall - report.sent_wall)
         self._note_changed_reasons(agent.report, report)
-        agent.first_failures.add_report(report, seen_mono)
+        agent.onset_tracker.add_report(report, seen_mono)
         had_votes = self._anchor_indexes and agent.report is not None and not agent.is_isolated
         old_votes = self.votes_of(agent) if had_votes else None
         agent.report, agent.seen_mono = report, max(seen_mono, agent.seen_mono)
@@ -265,10 +265,10 @@ class AgentTracker:
 
         Returns None unless most agents report that the monitor's check is failing.
         """
-        trackers = (agent.first_failures for agent in self.by_name.values() if agent.is_fresh)
+        trackers = (agent.onset_tracker for agent in self.by_name.values() if agent.is_fresh)
         return outage_start(trackers, monitor, len(self.by_name) // 2 + 1)
 
-    def pop_changed_reasons(self) -> list[int]:
+    def pop_changed_reason_indexes(self) -> list[int]:
         """Return the indexes of the monitors whose failure reason changed since the last call."""
         indexes = [self._monitors.index_of.get(monitor) for monitor in self._reason_change_monitors]
         self._reason_change_monitors.clear()
@@ -409,12 +409,12 @@ class AgentTracker:
         deadlines = [deadline for deadline in confirm_deadlines if deadline > self._refreshed_mono]
         return min([*(agent.expires_mono for agent in voters), *deadlines], default=None)
 
-    def tally_votes(self, votes: Iterable[bytes]) -> VoteCount:
+    def tally_votes(self, votes: Iterable[bytes]) -> VoteTally:
         """Tally the ``votes`` that `refresh` returned into a majority state for each monitor."""
         tally = count_votes(votes, len(self._monitors), len(self.by_name))
         return replace(tally, details=self.snapshot())
 
-    def raw_vote_count(self, tally: VoteCount) -> VoteCount:
+    def raw_vote_count(self, tally: VoteTally) -> VoteTally:
         """Return the tally ``tally``, but with the "down" votes that wait for the anchors."""
         if not self._has_unconfirmed_votes():
             return tally
@@ -461,7 +461,7 @@ _NONZERO_BYTE_RE = re.compile(rb"[^\0]")
 
 
 @dataclass(frozen=True, slots=True)
-class VoteCount:
+class VoteTally:
     """The majority state and the up and down counts of every monitor, one byte each."""
 
     states: bytes = b""
@@ -477,7 +477,7 @@ class VoteCount:
         """Return whether any agent reports a result for this monitor, even an inconclusive one."""
         return bool(self.ups[index] or self.downs[index] or self.details.inconclusive_reason(index))
 
-    def changed_indexes(self, old_tally: VoteCount) -> Iterable[int]:
+    def changed_indexes(self, old_tally: VoteTally) -> Iterable[int]:
         """Return the indexes of the monitors whose vote counts differ from those in ``old_tally``.
 
         If the number of agents has changed, all indexes are returned.
@@ -506,7 +506,7 @@ def _majority_table(vote: int, agent_count: int) -> bytes:
     return bytes(vote if count * 2 > agent_count else UNKNOWN for count in range(256))
 
 
-def count_votes(votes: Iterable[bytes], size: int, agent_count: int) -> VoteCount:
+def count_votes(votes: Iterable[bytes], size: int, agent_count: int) -> VoteTally:
     """Tally the fresh agents' votes, each ``size`` bytes, among ``agent_count`` configured agents.
 
     Votes are one byte per monitor, so whole reports are added as big integers: 10,000 endpoints of
@@ -521,4 +521,4 @@ def count_votes(votes: Iterable[bytes], size: int, agent_count: int) -> VoteCoun
     up_states = int.from_bytes(up_votes.translate(_majority_table(UP, agent_count)), "little")
     down_states = int.from_bytes(down_votes.translate(_majority_table(DOWN, agent_count)), "little")
     states = (up_states | down_states).to_bytes(size, "little")
-    return VoteCount(states, up_votes, down_votes, agent_count)
+    return VoteTally(states, up_votes, down_votes, agent_count)

@@ -12,11 +12,11 @@ from typing import NamedTuple
 
 from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth, HealthChange
 from dnslb.decide.health.damping import FlapDamper
-from dnslb.decide.selection.candidates import AddressStates, resolve_states
+from dnslb.decide.selection.candidates import AddressStates, resolve_address_states
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.desired import choose_addresses
 from dnslb.decide.selection.first_publication import FirstPublication, wait_for_primary
-from dnslb.decide.selection.history import Failback, OutageRecovery, Replacements, missing_sources
+from dnslb.decide.selection.history import Failback, RecoveryTracker, Replacements, missing_sources
 from dnslb.decide.selection.inputs import AddressCandidate, AddressHistory, SelectionInput
 from dnslb.decide.selection.overrides import OverrideHistory, overridden_removed_addresses
 from dnslb.decide.selection.result import DesiredAddresses
@@ -29,7 +29,7 @@ _FIRST_CHECK_WAIT_S = 10.0
 """How long it is normal for a new load balancer to have no health check results."""
 
 
-class Evaluation(NamedTuple):
+class EvaluationResult(NamedTuple):
     """The facts of one evaluation that only its explanation needs. They are not kept."""
 
     inputs: SelectionInput
@@ -45,9 +45,9 @@ class Balancer:
     """The health states and the desired addresses of one load balancer.
 
     The controller calls `evaluate` whenever votes, overrides or DNS contents change, and at
-    ``due_mono``. A balancer never writes DNS; the planner compares ``choice`` with the zone. After
-    an exception or a configuration error the balancer is *frozen*: it keeps what is published until
-    the next reload.
+    ``next_evaluation_mono``. A balancer never writes DNS; the planner compares ``choice`` with the
+    zone. After an exception or a configuration error the balancer is *frozen*: it keeps what is
+    published until the next reload.
     """
 
     def __init__(self, lb: LoadBalancer, monitor_indexes: tuple[int, ...]) -> None:
@@ -64,7 +64,7 @@ class Balancer:
         self.health = BalancerHealth(lb, monitor_indexes)
         self.overrides = OverrideHistory()
         self._replacements = Replacements(lb)
-        self._recovery = OutageRecovery()
+        self._outage_recovery = RecoveryTracker()
         self._failback = Failback()
         self.first: FirstPublication | None = None
         """The history that applies until dnslb owns addresses at this name; otherwise None."""
@@ -83,13 +83,13 @@ class Balancer:
         """The addresses that are drained or forced down, including removed ones in DNS."""
         self.awaiting_failback = NO_ADDRESSES
         """The excluded addresses that have recovered, and await manual failback."""
-        self.relieved = NO_ADDRESSES
+        self.replaced = NO_ADDRESSES
         """The healthy standbys that leave DNS because a previously published address recovered."""
         self._old_ips: Collection[str] = ()
         """The addresses that are no longer configured, but in DNS and not known to be down."""
         self.has_flap_history = False
         """Whether any address may have flap history that is worth storing."""
-        self.due_mono: float | None = None
+        self.next_evaluation_mono: float | None = None
         """When to evaluate again even if nothing else changes."""
 
     @property
@@ -121,7 +121,7 @@ class Balancer:
     def is_idle(self) -> bool:
         """Whether the load balancer is healthy and has no pending timer or flap history."""
         is_healthy = self.view is not None and self.view.state == "healthy"
-        return is_healthy and self.due_mono is None and not self.has_flap_history
+        return is_healthy and self.next_evaluation_mono is None and not self.has_flap_history
 
     def reconfigure(self, lb: LoadBalancer, monitor_indexes: tuple[int, ...]) -> bool:
         """Apply a reloaded configuration, and return whether anything changed."""
@@ -137,13 +137,13 @@ class Balancer:
 
     def freeze(self, cause: str | type[Exception], published_addrs: tuple[str, ...] | None) -> None:
         """Freeze the load balancer after an error, keeping what is published until a reload."""
-        self.freeze_cause, self.due_mono = cause, None
+        self.freeze_cause, self.next_evaluation_mono = cause, None
         self.choice = DesiredAddresses(published_addrs or (), "frozen")
 
-    def evaluate(self, context: EvaluationContext) -> Evaluation:
+    def evaluate(self, context: EvaluationContext) -> EvaluationResult:
         """Recompute the desired addresses, and when to evaluate again."""
         changes = self.health.update(context.votes, context.now)
-        states = resolve_states(self.health, context)
+        states = resolve_address_states(self.health, context)
         self._index_by_state(states.candidates)
         if removed_addresses := overridden_removed_addresses(self.health, context):
             self.excluded |= removed_addresses
@@ -163,14 +163,14 @@ class Balancer:
             pending_priorities = self._priorities_awaiting_result(states.candidates)
             selection = wait_for_primary(inputs, selection, pending_priorities, self.first, context)
         self.choice, self.is_evaluated = selection, True
-        self.relieved = self._failback.find_replaced(states.candidates, selection.addresses, forced)
+        self.replaced = self._failback.find_replaced(states.candidates, selection.addresses, forced)
 
         self.overrides.forget_standbys(self.healthy, selection.addresses)
         is_overdue = self._replacements.is_overdue(selection.awaited_addresses, context)
         overall_state = self._overall_state(states.candidates)
         is_initializing = overall_state == "unknown" and self._awaits_first_health(states, context)
-        self.due_mono = context.due_mono if context.due_mono < math.inf else None
-        return Evaluation(inputs, states, changes, overall_state, is_initializing, is_overdue)
+        self.next_evaluation_mono = context.due_mono if context.due_mono < math.inf else None
+        return EvaluationResult(inputs, states, changes, overall_state, is_initializing, is_overdue)
 
     def _index_by_state(self, candidates: Sequence[AddressCandidate]) -> None:
         self.healthy = _addresses_of([c for c in candidates if c.state == "healthy"])
@@ -183,7 +183,7 @@ class Balancer:
 
     def _update_history(self, context: EvaluationContext) -> AddressHistory:
         """Track replacements and total outages, and return what they mean for the selection."""
-        history, recovery = self._replacements.update(self.health, context), self._recovery
+        history, recovery = self._replacements.update(self.health, context), self._outage_recovery
         if self.healthy:
             recovery.on_some_healthy(self.lb, self.healthy, self.choice.addresses, context)
         elif self.dampers and not self.unknown:

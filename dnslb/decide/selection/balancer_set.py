@@ -6,8 +6,8 @@ from collections.abc import Generator, Iterable, Iterator
 from typing import Protocol
 
 from dnslb.decide.health.removed_addresses import removed_endpoints
-from dnslb.decide.health.votes import AgentState, AgentTracker, VoteCount
-from dnslb.decide.selection.balancer import Balancer, Evaluation
+from dnslb.decide.health.votes import AgentState, AgentTracker, VoteTally
+from dnslb.decide.selection.balancer import Balancer, EvaluationResult
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.zones.registry import ZoneRegistry
@@ -18,9 +18,9 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import ChangeView, LoadBalancerView
 
-_LOADBALANCER_WEIGHT = 4
+_LB_OVERHEAD_IN_ENDPOINTS = 4
 """The fixed overhead of evaluating one load balancer, expressed as a number of endpoints."""
-_ENDPOINTS_PER_PASS = 300
+_ENDPOINTS_PER_PASS_MAX = 300
 """The most endpoints evaluated per pass, which bounds the delay for other events."""
 _REMOVED_WATCH_S = 600.0
 """How long a withdrawn address that was down is still watched for after its removal."""
@@ -33,7 +33,7 @@ class BalancerListener(Protocol):
         """Report that an agent gained or lost its vote."""
 
     def view(
-        self, balancer: Balancer, result: Evaluation, context: EvaluationContext
+        self, balancer: Balancer, result: EvaluationResult, context: EvaluationContext
     ) -> LoadBalancerView:
         """Return the view of a load balancer that was just evaluated."""
 
@@ -68,10 +68,10 @@ class BalancerSet:
         """The load balancers to evaluate as soon as possible."""
         self.due_times = DueTimes()
         """When each load balancer must be evaluated again, even if none of its inputs change."""
-        self.vote_count = VoteCount()
+        self.vote_tally = VoteTally()
         self._started_mono = float("inf")
-        # The agents' votes from which ``vote_count`` was computed; None forces a new count.
-        self._votes: list[bytes] | None = None
+        # The agents' votes from which ``vote_tally`` was computed; None forces a new count.
+        self._counted_votes: list[bytes] | None = None
         # The names of the load balancers that use each monitor, by monitor index.
         self._names_by_monitor: list[list[str]] = []
 
@@ -112,7 +112,7 @@ class BalancerSet:
         self.due_times.clear()
         self.queue.clear()
         self.queue.add(changed_names)
-        self._votes = None
+        self._counted_votes = None
 
     def are_removed_checks_outdated(self, names: Iterable[str]) -> bool:
         """Return whether a removed address of these names has left DNS, or stays unchecked."""
@@ -136,7 +136,7 @@ class BalancerSet:
     def discount_stall(self, stall_s: float, now: Now) -> None:
         """Exclude an event loop stall of ``stall_s`` from all running `down-after` timers."""
         for balancer in self.by_name.values():
-            if balancer.due_mono is not None:
+            if balancer.next_evaluation_mono is not None:
                 for damper in balancer.dampers.values():
                     damper.discount_stall(stall_s, now)
 
@@ -146,12 +146,12 @@ class BalancerSet:
         A changed failure reason also queues a load balancer, because the status shows the reason.
         """
         votes = self._agents.refresh(now, self._listener.on_agent_changed)
-        new_reason_indexes = self._agents.pop_changed_reasons()
-        if votes == self._votes and not new_reason_indexes:
+        new_reason_indexes = self._agents.pop_changed_reason_indexes()
+        if votes == self._counted_votes and not new_reason_indexes:
             return
-        self._votes = votes
-        previous_tally, self.vote_count = self.vote_count, self._agents.tally_votes(votes)
-        dirty_indexes = {*self.vote_count.changed_indexes(previous_tally), *new_reason_indexes}
+        self._counted_votes = votes
+        previous_tally, self.vote_tally = self.vote_tally, self._agents.tally_votes(votes)
+        dirty_indexes = {*self.vote_tally.changed_indexes(previous_tally), *new_reason_indexes}
         self.queue.add({name for index in dirty_indexes for name in self._names_by_monitor[index]})
 
     def run_pass(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:
@@ -160,11 +160,11 @@ class BalancerSet:
         self.queue.add(self.due_times.pop_due(now.mono))
         evaluated_names: list[str] = []
         has_healthy_changed = False
-        endpoint_budget = _ENDPOINTS_PER_PASS
+        endpoint_budget = _ENDPOINTS_PER_PASS_MAX
         while self.queue and endpoint_budget > 0:
             balancer = self.by_name[self.queue.pop()]
             evaluated_names.append(balancer.lb.name)
-            endpoint_budget -= len(balancer.lb.endpoints) + _LOADBALANCER_WEIGHT
+            endpoint_budget -= len(balancer.lb.endpoints) + _LB_OVERHEAD_IN_ENDPOINTS
             previously_healthy = balancer.healthy
             balancer.view = self._evaluate_lb(balancer, now, reads_zones)
             has_healthy_changed |= balancer.healthy != previously_healthy
@@ -184,7 +184,7 @@ class BalancerSet:
         if reads_zones and dns_addrs is not None and balancer.freeze_cause is None:
             decisions.remember_empty_sources(balancer.lb, (*dns_addrs, *(owned_addresses or ())))
         context = EvaluationContext(
-            votes=self.vote_count,
+            votes=self.vote_tally,
             operator=self._store.operator,
             outages=decisions.guard.outages,
             dns_addrs=dns_addrs,
@@ -194,7 +194,7 @@ class BalancerSet:
             now=now,
             started_mono=self._started_mono,
         )
-        self._note_recently_removed(balancer, context)
+        self._update_recently_removed(balancer, context)
         if balancer.freeze_cause is not None:
             balancer.freeze(balancer.freeze_cause, dns_addrs)
             return self._listener.frozen_view(balancer, context)
@@ -206,15 +206,15 @@ class BalancerSet:
             return self._listener.frozen_view(balancer, context)
         if reads_zones and balancer.lb.table:
             decisions.remember_paths(balancer.lb, balancer.passing_addresses)
-        if balancer.due_mono is not None:
-            self.due_times.put(name, balancer.due_mono)
+        if balancer.next_evaluation_mono is not None:
+            self.due_times.put(name, balancer.next_evaluation_mono)
         if balancer.has_flap_history:
             self.flapped_names[name] = None
         else:
             self.flapped_names.pop(name, None)
         return view
 
-    def _note_recently_removed(self, balancer: Balancer, context: EvaluationContext) -> None:
+    def _update_recently_removed(self, balancer: Balancer, context: EvaluationContext) -> None:
         """Find the unlisted addresses that another tool may put back (`safety.md` 3.15)."""
         lb, dampers, now = balancer.lb, balancer.dampers, context.now
         down = balancer.view.withdrawn_as_down if balancer.view else ()
@@ -241,7 +241,7 @@ class BalancerSet:
             return None
         return dns_ips if dns_ips is not None and (reads_zones or owned_ips is None) else owned_ips
 
-    def failing_for_s(self, change: ChangeView, now: Now) -> float | None:
+    def failure_duration_s(self, change: ChangeView, now: Now) -> float | None:
         """Return the time since the first failed check of the addresses that a change withdraws."""
         balancer = self.by_name.get(change.key.name)
         if change.cause != "health" or balancer is None or balancer.view is None:

@@ -1,6 +1,6 @@
 """Gives each address its effective state, from its health, overrides and cordons.
 
-`resolve_states` applies the first steps of `safety.md` 4.3, in this order:
+`resolve_address_states` applies the first steps of `safety.md` 4.3, in this order:
 
 1. `damped_health`: the agents' votes, delayed by `up-after` and `down-after`. An address that is
    already in DNS does not wait for `up-after`.
@@ -47,7 +47,7 @@ class AddressStates:
     exempt_cordons: Mapping[str, CordonExemption]
 
 
-def resolve_states(health: BalancerHealth, context: EvaluationContext) -> AddressStates:
+def resolve_address_states(health: BalancerHealth, context: EvaluationContext) -> AddressStates:
     """Return the state of each address."""
     lb, operator, published_addrs = health.lb, context.operator, frozenset(context.dns_addrs or ())
     overrides = [find_override(operator, lb.name, e) for e in lb.endpoints if operator.overrides]
@@ -62,7 +62,7 @@ def resolve_states(health: BalancerHealth, context: EvaluationContext) -> Addres
     unapproved_addrs = _addresses_awaiting_approval(health, context) - published_addrs
     candidates = _build_candidates(health, usable_overrides, unapproved_addrs, context)
     unknown_ips = {c.address for c in candidates if c.state == "unknown"}
-    pending_ips = health.unchecked_among(unknown_ips, context.votes) if unknown_ips else unknown_ips
+    pending_ips = health.unchecked_addrs(unknown_ips, context.votes) if unknown_ips else unknown_ips
     states = AddressStates(candidates, overrides, pending_ips, {})
     if lb.cordoned:
         _apply_cordons(lb, states)

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from dnslb.decide.guard.total_outages import OutageTracker
-from dnslb.decide.health.votes import VoteCount
+from dnslb.decide.health.votes import VoteTally
 from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import OperatorState
 
@@ -16,7 +16,7 @@ from dnslb.model.operator_commands import OperatorState
 class EvaluationContext:
     """The inputs of an evaluation, and the time at which its result may change without an event."""
 
-    votes: VoteCount
+    votes: VoteTally
     operator: OperatorState
     outages: OutageTracker
     dns_addrs: tuple[str, ...] | None

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S
 from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth
-from dnslb.decide.health.removed_addresses import RemovedAddresses
+from dnslb.decide.health.removed_addresses import RemovedAddressTracker
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.inputs import AddressCandidate, AddressHistory
 from dnslb.decide.selection.overrides import overridden_removed_addresses
@@ -20,7 +20,7 @@ _REPLACEMENT_WAIT_S_MAX = 60.0
 _NO_HISTORY = AddressHistory()
 
 
-class OutageRecovery:
+class RecoveryTracker:
     """Tracks a load balancer's total outage, and the grace period that follows (`safety.md` 4.9).
 
     The grace period starts with the first healthy address, and lets the others recover too.
@@ -122,38 +122,38 @@ class Replacements:
     def __init__(self, lb: LoadBalancer) -> None:
         # The recently added addresses, and until when they count as replacements. That time is
         # infinite until the next `update`.
-        self._new_ips, self._added_until_mono = frozenset(lb.addresses), math.inf
+        self._new_ips, self._window_end_mono = frozenset(lb.addresses), math.inf
         self._updated_mono = -math.inf
         self._overdue_mono = math.inf
         # None while no removed address is in DNS, to save memory.
-        self._removed_addresses: RemovedAddresses | None = None
+        self._removed_addresses: RemovedAddressTracker | None = None
 
     def note_added(self, old_lb: LoadBalancer, lb: LoadBalancer, awaited: Collection[str]) -> None:
         """Record the addresses that ``lb`` adds; the ``awaited`` ones remain replacements."""
-        previously_added = self._new_ips if self._updated_mono < self._added_until_mono else awaited
+        previously_added = self._new_ips if self._updated_mono < self._window_end_mono else awaited
         addresses = frozenset(lb.addresses)
         if added_addresses := addresses.difference(old_lb.addresses):
-            self._added_until_mono = math.inf
+            self._window_end_mono = math.inf
         self._new_ips = addresses.intersection(previously_added) | added_addresses
 
     def note_removed(self, old: LoadBalancer, lb: LoadBalancer, bad_addrs: Collection[str]) -> None:
         """Record the addresses that ``lb`` removes; ``bad_addrs`` ones await no replacement."""
         if not set(lb.addresses).issuperset(old.addresses):
-            self._removed_addresses = self._removed_addresses or RemovedAddresses()
+            self._removed_addresses = self._removed_addresses or RemovedAddressTracker()
             self._removed_addresses.note_removal(old, lb, bad_addrs)
 
     def update(self, health: BalancerHealth, context: EvaluationContext) -> AddressHistory:
         """Return the addresses in DNS that are no longer configured, and what they wait for."""
         lb, dampers, dns_addrs = health.lb, health.dampers, context.dns_addrs or ()
         now_mono = self._updated_mono = context.now.mono
-        self._added_until_mono = min(self._added_until_mono, now_mono + _REPLACEMENT_WINDOW_S)
+        self._window_end_mono = min(self._window_end_mono, now_mono + _REPLACEMENT_WINDOW_S)
         removed_addrs = [a for a in dns_addrs if a not in dampers and a not in lb.policy.fallback]
         if not (removed_addrs or lb.removed):
             # Until the records are known, the first read may still show a removed address.
             if context.dns_addrs is not None:
                 self._removed_addresses = None
             return _NO_HISTORY if dampers else AddressHistory(missing_sources=missing_sources(lb))
-        removals = self._removed_addresses = self._removed_addresses or RemovedAddresses()
+        removals = self._removed_addresses = self._removed_addresses or RemovedAddressTracker()
         checked_addresses = {*removed_addrs, *(endpoint.address for endpoint in lb.removed)}
         removals.note_overridden(overridden_removed_addresses(health, context))
         removals.update(lb, checked_addresses, context.votes, now_mono)

@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.model.balancers.loadbalancer import Endpoint
-from dnslb.model.balancers.site_names import to_subject
+from dnslb.model.balancers.site_names import site_selector
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState, Override, Pause, covering_scopes
 
 EndpointOverrides = Sequence[Override | None]
@@ -41,7 +41,7 @@ def find_override(operator_state: OperatorState, lb: str, endpoint: Endpoint) ->
             override = candidate
     if override is not None or not endpoint.site:
         return override
-    site_subject = to_subject(endpoint.site)
+    site_subject = site_selector(endpoint.site)
     return override_by_key.get((lb, site_subject)) or override_by_key.get((ANY_SCOPE, site_subject))
 
 

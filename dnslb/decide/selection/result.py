@@ -46,7 +46,7 @@ class Why(Enum):
 class SelectionReason(NamedTuple):
     """One step of a selection's explanation."""
 
-    why: Why
+    effect: Why
     subjects: Collection[str] = ()
     sources: Collection[str] = ()
     """The discovery sources for which removed addresses wait."""
@@ -83,5 +83,5 @@ class DesiredAddresses(NamedTuple):
         """Map each of ``addresses`` that is not selected to the step that left it out."""
         effects: dict[str, Why] = {}
         for reason in self.reasons:
-            effects = {a: effects.get(a, reason.why) for a in addresses.difference(reason.addrs)}
+            effects = {a: effects.get(a, reason.effect) for a in addresses.difference(reason.addrs)}
         return effects

@@ -10,7 +10,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import LbAddress
 
 
-class SiteFailures:
+class SiteOutageDetector:
     """Counts each site's withdrawals in the guard's window, including those now planned.
 
     The failure of one site is an ordinary event, so its addresses are exempt from the withdrawal
@@ -19,17 +19,17 @@ class SiteFailures:
     one more site, which is never exempt.
     """
 
-    def __init__(self, settings: Settings, failed_members: set[LbAddress]) -> None:
+    def __init__(self, settings: Settings, failed_lb_addresses: set[LbAddress]) -> None:
         self._settings = settings
-        self._failed_members = failed_members
+        self._failed_lb_addresses = failed_lb_addresses
 
     def add(self, members: Iterable[LbAddress]) -> None:
-        self._failed_members.update(members)
+        self._failed_lb_addresses.update(members)
 
     def failed_site(self) -> str | None:
         """Return the site that is exempt from the withdrawal limit, or None."""
         sizes, share = self._settings.site_address_counts, self._settings.guard.max_withdraw_total
-        lost = Counter(map(self._settings.site_of, self._failed_members))
+        lost = Counter(map(self._settings.site_of, self._failed_lb_addresses))
         worst_site = max(sorted(lost), key=lost.__getitem__, default="")
         peers = sizes.keys() - {worst_site}
         if not (worst_site and peers and share > 0):

@@ -28,7 +28,7 @@ class DiscoveryTracker:
         self._unstored_targets: dict[str, tuple[Target, ...]] = {}
         self._last_compared_settings: Settings | None = None
         self._commit_ticket: int | None = None
-        self._not_before_mono = float("-inf")
+        self._retry_not_before_mono = float("-inf")
 
     def queue_targets(self, targets: DiscoveredTargets) -> None:
         """Queue the latest results of one or more discovery sources for storing."""
@@ -53,7 +53,7 @@ class DiscoveryTracker:
         is_cleanup_due = settings is not self._last_compared_settings and store.may_delete_unused
         if not (is_cleanup_due or self._unstored_targets or store.undeclared.obsolete_keys):
             return []
-        if self._commit_ticket is not None or now.mono < self._not_before_mono:
+        if self._commit_ticket is not None or now.mono < self._retry_not_before_mono:
             return []
         changes: dict[str, tuple[Target, ...] | None] = {
             source: targets or None
@@ -66,7 +66,7 @@ class DiscoveryTracker:
             orphans = self.targets.keys() - owned_sources
             changes |= dict.fromkeys(sorted(s for s in orphans if not _is_configured(s, settings)))
         self._unstored_targets.clear()
-        changes |= store.undeclared.changes_for(changes, settings, now)
+        changes |= store.undeclared.tombstone_changes_for(changes, settings, now)
         if not changes:
             return []
         commit = store.propose(RecordDiscovered(changes))
@@ -84,7 +84,7 @@ class DiscoveryTracker:
         self._commit_ticket = None
         if failed_at is not None:
             self._last_compared_settings = None
-            self._not_before_mono = failed_at.mono + _COMMIT_RETRY_S
+            self._retry_not_before_mono = failed_at.mono + _COMMIT_RETRY_S
         return True
 
 

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from dnslb.compat.address_override_encoding import decode_subject
-from dnslb.decide.state.new_provider_overrides import Overrides, providers_by_name
+from dnslb.decide.state.new_provider_overrides import Overrides, provider_lbs_by_dns_name
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import Override
@@ -70,7 +70,7 @@ def _override_copies(
     original: Override, keys: list[tuple[str, str]], overrides_by_key: Overrides, settings: Settings
 ) -> Iterator[Override]:
     """Yield a copy of ``original`` for each of ``keys`` that has no override at least as new."""
-    providers = providers_by_name(settings, (lb for lb, _ in keys))
+    providers = provider_lbs_by_dns_name(settings, (lb for lb, _ in keys))
     for lb, subject in keys:
         existing_override = overrides_by_key.get((lb, subject))
         if existing_override is None or existing_override.created_wall < original.created_wall:

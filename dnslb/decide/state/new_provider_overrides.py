@@ -18,7 +18,7 @@ from dataclasses import replace
 from dnslb.compat.address_override_encoding import decode_subject, encode_subject
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.balancers.site_names import to_subject
+from dnslb.model.balancers.site_names import site_selector
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import Override
 from dnslb.model.state.decision_settings import Settings
@@ -26,7 +26,7 @@ from dnslb.model.state.decision_settings import Settings
 Overrides = Mapping[tuple[str, str], Override]
 
 
-def providers_by_name(settings: Settings, names: Iterable[str]) -> dict[str, dict[str, str]]:
+def provider_lbs_by_dns_name(settings: Settings, names: Iterable[str]) -> dict[str, dict[str, str]]:
     """Return the load balancers that share a DNS name with one of ``names``.
 
     The result has the form ``{DNS name: {provider: load balancer name}}``. A load balancer name may
@@ -48,7 +48,7 @@ def inherited_overrides(
     Once these are stored, another call returns nothing. ``owned`` names the load balancers that
     have records owned by dnslb, whether or not they are still configured.
     """
-    providers = providers_by_name(settings, (lb for lb, _ in overrides_by_key))
+    providers = provider_lbs_by_dns_name(settings, (lb for lb, _ in overrides_by_key))
     names_missing_provider = {plain_name(name) for name in owned if name not in settings.by_name}
     originals_by_key: dict[tuple[str, str], Override] = {}
     copies: dict[tuple[str, str], Override] = {}
@@ -107,4 +107,4 @@ def _same_server_targets(override: Override, lb: LoadBalancer, settings: Setting
 
 def _override_subjects(lb: LoadBalancer) -> set[str]:
     """Return everything in a load balancer that an override can name."""
-    return {subject for e in lb.endpoints for subject in (e.id, e.address, to_subject(e.site))}
+    return {subject for e in lb.endpoints for subject in (e.id, e.address, site_selector(e.site))}

@@ -29,7 +29,7 @@ Copies of the override that other providers inherited have the same pair.
 """
 
 
-class OverrideExpiry:
+class OverrideExpiryTracker:
     """Computes the remaining time of overrides and pauses from the wall and boot clocks.
 
     Call `detect_clock_step` in every pass, and `start_timers` with every new stored state.

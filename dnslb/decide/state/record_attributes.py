@@ -43,7 +43,7 @@ class RecordMetadata:
         }
         self._passed_paths = {key.name: rr.passed_paths for key, rr in items if rr.passed_paths}
 
-    def with_changed_path(self, name: str) -> set[str]:
+    def changed_path_addrs(self, name: str) -> set[str]:
         """Return a name's addresses that have not been healthy since a team changed their path."""
         return {address for address, digest in self._passed_paths.get(name, ()) if not digest}
 
@@ -71,7 +71,7 @@ class RecordMetadata:
         """Return `OwnedRRset.empty_sources` for a name."""
         return self._empty_sources_by_name.get(name, ())
 
-    def note_empty_sources(self, lb: LoadBalancer, published_ips: Iterable[str]) -> list[RRsetKey]:
+    def track_empty_sources(self, lb: LoadBalancer, published_ips: Iterable[str]) -> list[RRsetKey]:
         """Update `empty_sources` for ``lb``, and return the affected keys.
 
         No source is added while an unlisted address is published, because it may be replacing it.
@@ -107,7 +107,7 @@ class RecordMetadata:
         if old_ttl.served_ttl or old_ttl.until_wall > now_wall:
             self.old_ttls[change.key] = old_ttl
 
-    def share_withdrawn(self, key: RRsetKey, owned: Container[RRsetKey]) -> list[RRsetKey]:
+    def propagate_withdrawn(self, key: RRsetKey, owned: Container[RRsetKey]) -> list[RRsetKey]:
         """Copy an RRset's withdrawn addresses to the others at its name, and return their keys."""
         if key not in self.withdrawn:
             return []
@@ -118,12 +118,12 @@ class RecordMetadata:
             self.withdrawn[sibling] = tuple(merged_expiries.items())
         return keys
 
-    def record_released(self, key: RRsetKey, ttl: int) -> None:
+    def record_released_addresses(self, key: RRsetKey, ttl: int) -> None:
         """Keep the withdrawn addresses of an RRset at a name that dnslb gives up."""
         expiries = self.withdrawn.get(key, ())
         self.released += tuple(ReleasedAddress(key.name, a, ttl, expiry) for a, expiry in expiries)
 
-    def assign_released_carrier(self, owned: Iterable[RRsetKey], now_wall: float) -> list[RRsetKey]:
+    def assign_released_rrset(self, owned: Iterable[RRsetKey], now_wall: float) -> list[RRsetKey]:
         """Choose the RRset that stores the unexpired ``released``, and return the affected keys."""
         self.released = tuple(address for address in self.released if address.until_wall > now_wall)
         old_key, self._carrier = self._carrier, next(iter(owned), None) if self.released else None

@@ -16,7 +16,7 @@ from dnslb.decide.events_and_actions import Action, Commit
 from dnslb.decide.guard.withdrawal_guard import APPROVAL_TTL_S, WithdrawalGuard
 from dnslb.decide.state.later_name_overrides import overrides_for_later_names
 from dnslb.decide.state.new_provider_overrides import inherited_overrides
-from dnslb.decide.state.override_expiry import OverrideExpiry
+from dnslb.decide.state.override_expiry import OverrideExpiryTracker
 from dnslb.decide.state.override_tracking import rematched_overrides
 from dnslb.decide.state.record_attributes import RecordMetadata
 from dnslb.decide.state.undeclared_names import UndeclaredNames
@@ -52,8 +52,8 @@ from dnslb.model.state.stored_state import (
     StoredState,
 )
 
-_RETRY_S = 1.0
-_RETRY_S_MAX = 60.0
+_RETRY_DELAY_S_MIN = 1.0
+_RETRY_DELAY_S_MAX = 60.0
 
 # Each commit encodes all decisions, which is slow with thousands of zones. Commits that no DNS
 # write is waiting for are therefore limited: to `_BACKGROUND_COMMITS_MAX` commits per
@@ -309,7 +309,7 @@ class WriteAheadState:
         if rrset is None:
             ttl = self._owned.pop(key).ttl
             if key.name not in self._settings.by_name:
-                self.metadata.record_released(key, ttl)
+                self.metadata.record_released_addresses(key, ttl)
             self.emptied_names.add(key.name)
             self.metadata.forget(key)
         else:
@@ -335,10 +335,10 @@ class WriteAheadState:
         if owned_rrset and (self.metadata.attributes(key) or key in self.metadata.old_ttls):
             self.set_owned(key, OwnedRRset(owned_rrset.zone, owned_rrset.ttl, ()))
         else:
-            self._refresh_metadata(self.metadata.share_withdrawn(key, self._owned))
+            self._refresh_metadata(self.metadata.propagate_withdrawn(key, self._owned))
             self.set_owned(key, None)
 
-    def remember(
+    def store_attrs(
         self,
         rrsets: Iterable[RRset],
         proxied_names: AbstractSet[str],
@@ -350,7 +350,7 @@ class WriteAheadState:
 
     def remember_empty_sources(self, lb: LoadBalancer, published_addresses: Iterable[str]) -> None:
         """Record the discovery sources of ``lb`` that cannot be replacing a published address."""
-        self._refresh_metadata(self.metadata.note_empty_sources(lb, published_addresses))
+        self._refresh_metadata(self.metadata.track_empty_sources(lb, published_addresses))
 
     def remember_paths(self, lb: LoadBalancer, passing_addresses: Container[str]) -> None:
         """Record the paths with which the passing addresses of ``lb`` are checked."""
@@ -371,12 +371,12 @@ class WriteAheadState:
             self._guard_version = self.guard.version
             self.version += 1
 
-    def to_record(self, flaps: Mapping[LbAddress, Flaps], now: Now) -> RecordDecisions:
+    def pop_pending_decisions(self, flaps: Mapping[LbAddress, Flaps], now: Now) -> RecordDecisions:
         """Return one state store update with all decisions made since the previous call.
 
         If storing the update fails, pass it to `requeue_changes`.
         """
-        self._refresh_metadata(self.metadata.assign_released_carrier(self._owned, now.wall))
+        self._refresh_metadata(self.metadata.assign_released_rrset(self._owned, now.wall))
         guard_state = self.guard.to_stored(flaps, now)
         record = RecordDecisions(
             dict(self._owned_changes_by_key),
@@ -438,7 +438,7 @@ class _PendingCommit(NamedTuple):
     ticket: int
     record: RecordDecisions
     version: int
-    composed_mono: float
+    created_mono: float
 
 
 class StoreClient:
@@ -460,7 +460,7 @@ class StoreClient:
 
     def __init__(self) -> None:
         self.decisions = WriteAheadState()
-        self.expiry = OverrideExpiry()
+        self.expiry = OverrideExpiryTracker()
         self.undeclared = UndeclaredNames(self.expiry)
         self._settings = Settings()
         # The overrides that new providers and names inherit, and those whose `Override.match` has
@@ -470,8 +470,8 @@ class StoreClient:
         # Why the last commit failed, or None; only relevant on the lease holder.
         self.error: str | None = None
         self._state = StoredState()
-        self._composed_mono = 0.0
-        self._proposed_mono = float("-inf")
+        self._snapshot_mono = 0.0
+        self._last_proposal_mono = float("-inf")
         self._deferred_until_mono = float("-inf")
         # How many seconds the state store took to commit the controller's latest decisions.
         self._commit_duration_s = 0.0
@@ -483,11 +483,11 @@ class StoreClient:
         self._last_ticket = 0
         self._pending_commit: _PendingCommit | None = None
         self._pending_commands: dict[int, tuple[int, Command, AcceptedCommand]] = {}
-        self._releases_composed_mono: dict[int, float] = {}
+        self._release_snapshot_mono_by_ticket: dict[int, float] = {}
         self._pending_cleanup: tuple[int, RemoveSettledEntries] | None = None
         self._active_config_ticket: int | None = None
-        self._active_config_backoff = RetryBackoff(_RETRY_S, _RETRY_S_MAX)
-        self._commit_backoff = RetryBackoff(_RETRY_S, _RETRY_S_MAX)
+        self._active_config_backoff = RetryBackoff(_RETRY_DELAY_S_MIN, _RETRY_DELAY_S_MAX)
+        self._commit_backoff = RetryBackoff(_RETRY_DELAY_S_MIN, _RETRY_DELAY_S_MAX)
         self._background_commits_mono: deque[float] = deque(maxlen=_BACKGROUND_COMMITS_MAX)
         # The ids of used approvals, and the names whose requested deletion is complete. Both still
         # have to be removed from the stored state.
@@ -505,7 +505,7 @@ class StoreClient:
         return self._operator
 
     @property
-    def deletions(self) -> set[str]:
+    def names_to_delete(self) -> set[str]:
         """The released names to delete, at an operator's request or after ``delete-after``."""
         return {*self._operator.deletions, *self.undeclared.due_by_name}
 
@@ -559,7 +559,7 @@ class StoreClient:
         self._set_state(state)
         self.expiry.start_timers(state.operator, now, is_first_load=not self.is_loaded)
         self.undeclared.load_tombstones(state.checkpoint.found, now)
-        self._composed_mono = now.mono - guard_age_s
+        self._snapshot_mono = now.mono - guard_age_s
         if force or not self.is_loaded:
             self._flaps_by_lb_address = state.checkpoint.guard.flaps
             self.decisions.load(state.checkpoint, guard_age_s, now, is_leader=not force)
@@ -579,7 +579,7 @@ class StoreClient:
 
     def guard_age_s(self, now: Now) -> float:
         """Return the seconds since the stored copy of the withdrawal guard's state was taken."""
-        return now.mono - self._composed_mono
+        return now.mono - self._snapshot_mono
 
     def on_lease_acquired(self, now: Now) -> None:
         """Start taking over the state that the previous lease holder stored.
@@ -665,7 +665,7 @@ class StoreClient:
             changes = (*changes, RecordDecisions(dict.fromkeys(keys), guard_state))
         commit = self.propose(*changes)
         if accepted.names_to_forget:
-            self._releases_composed_mono[commit.ticket] = now.mono
+            self._release_snapshot_mono_by_ticket[commit.ticket] = now.mono
         for change in accepted.changes:
             if isinstance(change, Approve):
                 self._consumed_ids.difference_update(a.held_id for a in change.approvals)
@@ -699,11 +699,11 @@ class StoreClient:
             if now.mono < self._batch_until_mono:
                 return []
             self._background_commits_mono.append(now.mono)
-        elif expects_more and now.mono < self._proposed_mono + self._commit_spacing_s:
-            self._deferred_until_mono = self._proposed_mono + self._commit_spacing_s
+        elif expects_more and now.mono < self._last_proposal_mono + self._commit_spacing_s:
+            self._deferred_until_mono = self._last_proposal_mono + self._commit_spacing_s
             return []
-        self._proposed_mono = now.mono
-        record = decisions.to_record(dict(flaps), now)
+        self._last_proposal_mono = now.mono
+        record = decisions.pop_pending_decisions(dict(flaps), now)
         commit = self.propose(record)
         self._pending_commit = _PendingCommit(commit.ticket, record, decisions.version, now.mono)
         return [commit]
@@ -718,7 +718,7 @@ class StoreClient:
     def _batch_until_mono(self) -> float:
         """The earliest time for the next commit that no write is waiting for."""
         pause_s = min(_BACKGROUND_PAUSE_FACTOR * self._commit_duration_s, _BACKGROUND_PAUSE_S_MAX)
-        not_before_mono = self._proposed_mono + pause_s
+        not_before_mono = self._last_proposal_mono + pause_s
         if len(self._background_commits_mono) < _BACKGROUND_COMMITS_MAX:
             return not_before_mono
         return max(not_before_mono, self._background_commits_mono[0] + _BACKGROUND_WINDOW_S)
@@ -756,10 +756,10 @@ class StoreClient:
         if self._pending_commit is not None and self._pending_commit.ticket == ticket:
             self.decisions.stored_version = self._pending_commit.version
             self.decisions.resend_missing_locations(state.checkpoint)
-            self._composed_mono = self._pending_commit.composed_mono
-            self._commit_duration_s = now.mono - self._pending_commit.composed_mono
+            self._snapshot_mono = self._pending_commit.created_mono
+            self._commit_duration_s = now.mono - self._pending_commit.created_mono
             self._pending_commit = None
-        self._composed_mono = self._releases_composed_mono.pop(ticket, self._composed_mono)
+        self._snapshot_mono = self._release_snapshot_mono_by_ticket.pop(ticket, self._snapshot_mono)
         pending_command = self._pending_commands.pop(ticket, None)
         return None if pending_command is None else CommandResult(*pending_command, None)
 
@@ -767,7 +767,7 @@ class StoreClient:
         self, ticket: int, error_message: str, now: Now, is_uncertain: bool = False
     ) -> CommandResult | None:
         """Record a failed commit, and return the result of the command that it carried, if any."""
-        self._releases_composed_mono.pop(ticket, None)
+        self._release_snapshot_mono_by_ticket.pop(ticket, None)
         if self._pending_commit is not None and self._pending_commit.ticket == ticket:
             self.decisions.requeue_changes(self._pending_commit.record)
             self._pending_commit = None

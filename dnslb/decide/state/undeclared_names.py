@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable, Mapping
 from typing import Literal, NamedTuple
 
-from dnslb.decide.state.override_expiry import OverrideExpiry
+from dnslb.decide.state.override_expiry import OverrideExpiryTracker
 from dnslb.model.balancers.discovered_names import (
     DECLARED,
     NameTable,
@@ -60,7 +60,7 @@ class DeletionState(NamedTuple):
 class UndeclaredNames:
     """Keeps the tombstones, and finds the names whose records are due for deletion."""
 
-    def __init__(self, expiry: OverrideExpiry) -> None:
+    def __init__(self, expiry: OverrideExpiryTracker) -> None:
         self._expiry = expiry
         self._targets: DiscoveredTargets | None = None
         self._tombstones: dict[str, Tombstone] = {}
@@ -114,7 +114,7 @@ class UndeclaredNames:
         due_boot = self._expiry.clock_trusted_boot if seen_boot is None else seen_boot + delay_s
         return max(since_wall + delay_s - now.wall, due_boot - now.boot, 0.0)
 
-    def changes_for(self, updates: _Changes, settings: Settings, now: Now) -> _Changes:
+    def tombstone_changes_for(self, updates: _Changes, settings: Settings, now: Now) -> _Changes:
         """Return the changes to tombstones that belong in the commit of ``updates``."""
         changes: _Changes = dict.fromkeys(self.obsolete_keys)
         targets, tables = self._targets or {}, settings.name_tables

@@ -21,7 +21,7 @@ def _agent_view(tracker: AgentTracker, name: str, agent: AgentState) -> AgentVie
         name=name,
         fresh=agent.is_fresh,
         is_suspect=agent.suspect and agent.is_fresh,
-        seen_mono=agent.report.seen_mono if agent.report else None,
+        seen_mono=agent.report.produced_mono if agent.report else None,
         report=agent.report,
         healthy=agent.votes.count(UP) - sum(anchor_up_flags) if agent.is_fresh else 0,
         skew_s=agent.skew_s,

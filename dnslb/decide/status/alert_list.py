@@ -13,7 +13,7 @@ from types import MappingProxyType
 
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.decide.changes.held_changes import HeldChange
-from dnslb.decide.changes.reasons import Problem
+from dnslb.decide.changes.reasons import PlanProblem
 from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.status.alerts import readiness
 from dnslb.decide.status.alerts.balancers import (
@@ -43,7 +43,7 @@ _ALERTS_PER_KIND_MAX = 100
 """The maximum number of alerts of one kind that are listed individually."""
 
 
-class AlertList:
+class AlertCollector:
     """Collects the alerts of all load balancers, zones and held changes into one sorted list."""
 
     def __init__(self) -> None:
@@ -57,7 +57,7 @@ class AlertList:
         self._unwritable_zones: set[str] = set()
         """The zones with a failure that affects all their names."""
         self._outage_grouper = OutageGrouper()
-        self._readiness_alerts = readiness.ReadinessAlerts()
+        self._readiness_alerts = readiness.ReadinessAlertCache()
         self._held_alerts_cache_key: object = None
         self._held_alerts: list[StatusAlert] = []
         self._outages_cache_key: object = None
@@ -86,7 +86,7 @@ class AlertList:
         self,
         name: str,
         zone: ZoneState | None,
-        problems: Sequence[Problem],
+        problems: Sequence[PlanProblem],
         settings: Settings,
         now: Now,
     ) -> None:
@@ -115,8 +115,8 @@ class AlertList:
             alerts += map(problem_alert, problems)
         alerts += self._readiness_alerts.alerts(name, zone, settings)
         self._zone_alerts.replace_alerts(name, alerts)
-        self._outage_grouper.put_served(name, () if zone is None else zone.served_addresses)
-        self._outage_grouper.put_unconfirmed_ips(name, zone.unconfirmed_addresses() if zone else {})
+        self._outage_grouper.set_served(name, () if zone is None else zone.served_addresses)
+        self._outage_grouper.set_unconfirmed_ips(name, zone.unconfirmed_addresses() if zone else {})
 
     def update(
         self,
@@ -164,11 +164,11 @@ class AlertList:
         if inputs != self._outages_cache_key:
             self._outages_cache_key = inputs
             self._alerts_with_outages = self._outage_grouper.add_outage_alerts(
-                alerts, held_by_id, settings, partial(self._update_blocker, pauses, settings)
+                alerts, held_by_id, settings, partial(self._blocked_update_reason, pauses, settings)
             )
         return self._with_start_times(self._alerts_with_outages, now)
 
-    def _update_blocker(
+    def _blocked_update_reason(
         self, pauses_by_scope: Mapping[str, Pause], settings: Settings, view: LoadBalancerView
     ) -> str:
         """Return why a load balancer's records cannot be updated now, or "" if they can."""

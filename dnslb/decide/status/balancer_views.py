@@ -7,8 +7,8 @@ from itertools import chain
 
 from dnslb.api.text import endpoint_name, plural
 from dnslb.decide.health.addresses import BalancerHealth
-from dnslb.decide.health.votes import AgentState, VoteCount
-from dnslb.decide.selection.balancer import Balancer, Evaluation
+from dnslb.decide.health.votes import AgentState, VoteTally
+from dnslb.decide.selection.balancer import Balancer, EvaluationResult
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.inputs import AddressCandidate, best_healthy_priority, by_family
 from dnslb.decide.state.store_client import StoreClient
@@ -74,7 +74,7 @@ class BalancerPresenter:
             total=sum(address.endpoint_count for address in balancer.health.addresses),
             disputed=(),
             desired=balancer.choice.addresses,
-            published=self._dns_addrs(lb, context),
+            published=self._addrs_in_dns(lb, context),
             rule="frozen",
             sentence=freeze_reason,
             explanation=freeze_reason,
@@ -86,7 +86,7 @@ class BalancerPresenter:
         )
 
     def view(
-        self, balancer: Balancer, result: Evaluation, context: EvaluationContext
+        self, balancer: Balancer, result: EvaluationResult, context: EvaluationContext
     ) -> LoadBalancerView:
         lb, health, selection = balancer.lb, balancer.health, balancer.choice
         votes, now = context.votes, context.now
@@ -106,7 +106,7 @@ class BalancerPresenter:
             total=total,
             disputed=_disputed_endpoints(health, votes),
             desired=selection.addresses,
-            published=self._dns_addrs(lb, context),
+            published=self._addrs_in_dns(lb, context),
             rule=selection.rule,
             sentence=describe_unserved(balancer.dns_issue) if balancer.dns_issue else explanation,
             explanation=explanation,
@@ -115,15 +115,15 @@ class BalancerPresenter:
             ttl=ttl or lb.policy.ttl,
             min_published=lb.min_published_count,
             build=EndpointSnapshot(balancer, result.states, context).views,
-            families_lost=_missing_families(candidates, addresses_in_use) if failures else (),
+            down_families=_missing_families(candidates, addresses_in_use) if failures else (),
             cordon_note=cordons,
-            last_resorts=_last_resorts(balancer, candidates),
+            last_resort_addresses=_last_resort_ips(balancer, candidates),
             stale_overrides=_returned_overrides(balancer),
             awaited=selection.awaited_addresses if result.is_replacement_overdue else (),
             is_unserved=bool(balancer.dns_issue),
             ttl_is_minimum=ttl_is_minimum,
             owned_ttl=owned_ttl,
-            is_new=result.awaits_first_health,
+            awaits_new_addresses=result.awaits_first_health,
             sources=tuple([source.place for source in lb.sources]),
             declared_by=lb.declared_by,
             down_count=sum([failure.endpoints for failure in failures]),
@@ -139,7 +139,7 @@ class BalancerPresenter:
         return view
 
     def _collect_health_changes(
-        self, health: BalancerHealth, evaluation: Evaluation, votes: VoteCount
+        self, health: BalancerHealth, evaluation: EvaluationResult, votes: VoteTally
     ) -> None:
         lb = health.lb
         for position, is_whole in evaluation.health_changes:
@@ -148,7 +148,7 @@ class BalancerPresenter:
             text = describe_state_change(votes.verdict(index), index, votes.details)
             self._health_changes.append((lb.name, f"{name}: {text}"))
 
-    def _dns_addrs(self, lb: LoadBalancer, context: EvaluationContext) -> tuple[str, ...] | None:
+    def _addrs_in_dns(self, lb: LoadBalancer, context: EvaluationContext) -> tuple[str, ...] | None:
         """Return the addresses in DNS; None if an endpoint's RRset is neither read nor stored.
 
         Ownership is per RRset, so a stored AAAA record says nothing about the A record.
@@ -181,7 +181,7 @@ def _describe_freeze(cause: str | type[Exception]) -> str:
     return f"its evaluation failed, which is a bug in dnslb ({cause.__name__})"
 
 
-def _explain_selection(balancer: Balancer, result: Evaluation, cordon_text: str) -> str:
+def _explain_selection(balancer: Balancer, result: EvaluationResult, cordon_text: str) -> str:
     text = SelectionExplainer(result.inputs, balancer.choice, result.states.unchecked).sentence()
     if cordon_text:
         text += f"; {cordon_text}"
@@ -257,7 +257,7 @@ def _missing_families(
     )
 
 
-def _disputed_endpoints(health: BalancerHealth, votes: VoteCount) -> tuple[str, ...]:
+def _disputed_endpoints(health: BalancerHealth, votes: VoteTally) -> tuple[str, ...]:
     """Return the names of the endpoints with both up and down votes but no majority."""
     if UNKNOWN not in health.states:
         return ()
@@ -269,7 +269,7 @@ def _disputed_endpoints(health: BalancerHealth, votes: VoteCount) -> tuple[str, 
     return tuple(dict.fromkeys(names))
 
 
-def _describe_failure(health: BalancerHealth, address: str, votes: VoteCount) -> str:
+def _describe_failure(health: BalancerHealth, address: str, votes: VoteTally) -> str:
     """Name a failed address with the agents' reason, or return "" if they give none."""
     pairs = zip(health.lb.endpoints, health.indexes, strict=True)
     reasons = (votes.details.down_reason(i) for endpoint, i in pairs if endpoint.address == address)
@@ -282,7 +282,7 @@ def _flap_counts(health: BalancerHealth, now: Now) -> tuple[tuple[str, int], ...
     return tuple([(a, n) for a, d in dampers if d.flaps and (n := d.flap_count(now.mono))])
 
 
-def _last_resorts(balancer: Balancer, candidates: Sequence[AddressCandidate]) -> tuple[str, ...]:
+def _last_resort_ips(balancer: Balancer, candidates: Sequence[AddressCandidate]) -> tuple[str, ...]:
     if not balancer.overrides.active:
         return ()
     reserves = (c for c in candidates if c.last_resort == "site-drained" and c.state == "healthy")

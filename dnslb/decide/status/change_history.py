@@ -139,7 +139,7 @@ class ChangeHistory:
         if views != zone_changes.open:
             zone_changes.open = views
             self.revision += 1
-        self._prune(zone, zone_changes)
+        self._prune_stale_changes(zone, zone_changes)
 
     def _track_open_change(
         self,
@@ -212,7 +212,7 @@ class ChangeHistory:
         ids = {view.id for view in views}
         zone_changes.open = [view for view in zone_changes.open if view.id not in ids]
         self._append_to_history([self._to_applied_view(view, view.attempts, now) for view in views])
-        self._prune(zone, zone_changes)
+        self._prune_stale_changes(zone, zone_changes)
 
     def _append_to_history(self, views: list[ChangeView]) -> None:
         self.revision += 1
@@ -288,10 +288,10 @@ class ChangeHistory:
             if (zone_changes := self._changes_by_zone.get(zone)) is None:
                 continue
             zone_changes.open, zone_changes.is_planned = [], False
-            self._prune(zone, zone_changes)
+            self._prune_stale_changes(zone, zone_changes)
             self.revision += 1
 
-    def _prune(self, zone: str, changes: _ZoneChanges) -> None:
+    def _prune_stale_changes(self, zone: str, changes: _ZoneChanges) -> None:
         """Forget the ages and failures of changes that are finished or no longer needed."""
         stale_ids = changes.tracked_ids - {view.id for view in changes.open} - changes.in_flight_ids
         for i, view in enumerate(self._past_views if stale_ids else ()):

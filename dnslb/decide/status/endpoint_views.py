@@ -45,16 +45,16 @@ class _AddressStatus(NamedTuple):
     effective_state: _EffectiveState
     is_published: bool
     flap_count: int
-    waiting_s: float | None
+    state_change_delay_s: float | None
     settles_wall: float | None
     awaits_failback: bool
-    has_healthy_role: bool
+    is_healthy_at_some_priority: bool
     """Whether the address is configured at several priorities and is healthy at one of them."""
     omission_reason: str
     """Why the address is not selected although it is healthy; otherwise ""."""
 
 
-_shared_address_status = lru_cache(maxsize=64)(_AddressStatus)
+_intern_address_status = lru_cache(maxsize=64)(_AddressStatus)
 
 
 class EndpointSnapshot:
@@ -73,7 +73,7 @@ class EndpointSnapshot:
             damper, omission = address.damper, omission_by_address.get(c.address)
             waiting_s = damper.required_duration_s(lb.policy, context.now.mono)
             awaits_failback = c.address in balancer.awaiting_failback
-            self._status_by_address[c.address] = _shared_address_status(
+            self._status_by_address[c.address] = _intern_address_status(
                 "living" if awaits_failback else _EFFECTIVE_STATES[c.state],
                 c.is_in_dns,
                 damper.flap_count(context.now.mono) if damper.flaps else 0,
@@ -133,8 +133,8 @@ class EndpointSnapshot:
         if override is not None:
             site_prefix = f"its site {override.site} is " if override.site else ""
             text = f"{site_prefix}{describe_override(override)}; {text}"
-        elif address.waiting_s is not None:
-            text += _describe_delay(verdict, address.waiting_s, address.flap_count)
+        elif address.state_change_delay_s is not None:
+            text += _describe_delay(verdict, address.state_change_delay_s, address.flap_count)
         if verdict.state == "down" and endpoint.address in lb.visits.unseen:
             verdict = verdict._replace(state="unknown")
             text += "; its health counts as unknown until it passes an auto-detected check"
@@ -143,7 +143,7 @@ class EndpointSnapshot:
             text += "; its health counts as unknown, because no check verifies its role"
         if address.awaits_failback:
             text = f"recovered, but stays out of DNS until approved (manual failback); {text}"
-        elif verdict.state == "down" and address.has_healthy_role and not override:
+        elif verdict.state == "down" and address.is_healthy_at_some_priority and not override:
             text += (
                 ", but the address counts as healthy because its check at another priority passes"
             )

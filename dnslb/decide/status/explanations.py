@@ -42,10 +42,10 @@ def describe_override(override: Override) -> str:
     text = f"{OVERRIDE_PARTICIPLES[override.kind]} by {override.by}"
     if override.expires_wall is not None:
         text += f" until {format_time(override.expires_wall)}"
-    return text + _override_reason(override, override.reason)
+    return text + _format_reason_suffix(override, override.reason)
 
 
-def clear_command(override: Override, settings: Settings) -> str:
+def format_clear_command(override: Override, settings: Settings) -> str:
     """Return the command line that clears exactly this override."""
     lb_option = f" --lb {settings.unambiguous_name(override.lb)}" if override.lb else ""
     return f"dnslbctl{lb_option} clear {shlex.quote(override.endpoint)}"
@@ -71,10 +71,10 @@ def describe_override_briefly(override: Override, *, has_ended: bool = False) ->
     reason = override.reason
     if len(reason) > _REASON_LENGTH_MAX:
         reason = f"{reason[: _REASON_LENGTH_MAX - 1]}…"
-    return text + _override_reason(override, reason)
+    return text + _format_reason_suffix(override, reason)
 
 
-def _override_reason(override: Override, reason: str) -> str:
+def _format_reason_suffix(override: Override, reason: str) -> str:
     """Return ``reason`` as a suffix, in quotes if an operator typed it."""
     if not reason:
         return ""

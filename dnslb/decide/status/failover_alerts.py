@@ -35,7 +35,7 @@ class FailoverAlertBuilder:
 
     context: PassContext
     zones: ZoneRegistry
-    queue: PlanQueue
+    plan_queue: PlanQueue
     store_error: str | None
     detection_problems: Mapping[str, DetectionProblem]
     awaits_anchors: bool
@@ -45,7 +45,7 @@ class FailoverAlertBuilder:
         self, failovers: Sequence[BlockedFailover], possibly_down_ips: Mapping[str, Sequence[str]]
     ) -> Iterator[StatusAlert]:
         holds: dict[str, list[HeldChange]] = {}
-        for change in self.queue.held_changes.values() if failovers else ():
+        for change in self.plan_queue.held_changes.values() if failovers else ():
             holds.setdefault(change.lb, []).append(change)
         yield from (self._alert(failover, holds.get(failover.name, ())) for failover in failovers)
         yield from map(self._possibly_down_alert, possibly_down_ips, possibly_down_ips.values())
@@ -74,7 +74,7 @@ class FailoverAlertBuilder:
             subject = "" if obstacle.kind == Kind.ZONE_UNKNOWN else obstacle.subject
             causes.insert(0, (obstacle.kind, subject))
         else:
-            msg, hint, facts = self._describe_state(finding, zone), f"dnslbctl why {name}", NO_FACTS
+            msg, hint, facts = self._describe_wait(finding, zone), f"dnslbctl why {name}", NO_FACTS
         message = f"{_describe_problem(finding)}: {msg}"
         if stale_ips := finding.stale_addresses:
             message += f". A name server also still returns the withdrawn {join_limited(stale_ips)}"
@@ -109,15 +109,15 @@ class FailoverAlertBuilder:
             yield from zone_failure_alerts(zone, settings.provider_of(name).name, now)
         open_holds = (hold for hold in holds if hold.dropped_by is None and hold.kind != "return")
         yield from held_change_alerts(open_holds, settings)
-        if zone is not None and (plan := self.queue.plans.get(zone.name)):
+        if zone is not None and (plan := self.plan_queue.plans.get(zone.name)):
             for problem in plan.problems:
                 if name == (problem.zone if isinstance(problem, UnsafePlan) else problem.key.name):
                     yield problem_alert(problem)
 
-    def _describe_state(self, failover: BlockedFailover, zone: ZoneState | None) -> str:
+    def _describe_wait(self, failover: BlockedFailover, zone: ZoneState | None) -> str:
         """Describe what the failover waits for, if no other alert does."""
         gate_text = describe_gate(self.context.gate, self.context.settings)
-        if reason := gate_text or self._describe_selection(failover):
+        if reason := gate_text or self._explain_kept_addresses(failover):
             return reason
         if zone is None or not zone.is_current:
             return "dnslb has not been able to read the zone yet"
@@ -126,14 +126,14 @@ class FailoverAlertBuilder:
         if reason := describe_write_block(zone, self.context.settings):
             return reason
         # An obstacle that has just cleared leaves the update in one of these two stages.
-        if not self.queue.has_planned(failover.name):
+        if not self.plan_queue.has_planned(failover.name):
             return "the update is being planned"
-        plan = self.queue.plans.get(zone.name)
+        plan = self.plan_queue.plans.get(zone.name)
         if plan is not None and any(change.key.name == failover.name for change in plan.changes):
             return "the update is planned, and will be sent once dnslb has stored its state"
         return "dnslb knows no reason for this; report it as a bug"
 
-    def _describe_selection(self, failover: BlockedFailover) -> str | None:
+    def _explain_kept_addresses(self, failover: BlockedFailover) -> str | None:
         """Describe why dnslb does not want to replace the addresses, or return None if it does."""
         balancer, failed_addrs = self.context.balancers[failover.name], set(failover.addresses)
         if self.awaits_anchors and failed_addrs & balancer.unknown:

@@ -15,7 +15,7 @@ from typing import Literal, NamedTuple
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.record_diff import matches_our_write
 from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S
-from dnslb.decide.health.votes import VoteCount
+from dnslb.decide.health.votes import VoteTally
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.overrides import find_override, find_pause
 from dnslb.decide.state.store_client import StoreClient
@@ -28,9 +28,9 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import OperatorState
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 
-WITHDRAWAL_S_MAX = 30.0
+WITHDRAWAL_DELAY_S_MAX = 30.0
 """How long the provider may keep a failed address after `down-after`."""
-UNKNOWN_S_MAX, UNKNOWN_INTERVALS_MAX = 60.0, 3
+ALL_UNKNOWN_S_MAX, ALL_UNKNOWN_INTERVALS_MAX = 60.0, 3
 """How long all addresses of a name may be unknown, in seconds and in checks; the longer applies."""
 POSSIBLY_DOWN_ALERT_S = 60.0
 """How long an address may be unknown with a down vote before a warning fires."""
@@ -117,13 +117,13 @@ class FailoverWatchdog:
         self._rejections: set[tuple[str, str]] = set()
         self._unconfirmed: dict[str, dict[str, set[str]]] = {}
         """`ZoneState.unconfirmed_addresses` by zone, cached for one scan."""
-        self._served_cache: dict[str, dict[RRsetKey, tuple[str, ...]]] = {}
+        self._served_ips: dict[str, dict[RRsetKey, tuple[str, ...]]] = {}
         """`ZoneState.served_addresses` by zone, cached for one scan."""
 
     def scan(
         self,
         context: PassContext,
-        votes: VoteCount,
+        votes: VoteTally,
         lb_names: Iterable[str],
         *,
         zones_changed: bool,
@@ -143,7 +143,7 @@ class FailoverWatchdog:
         if now_mono >= self.due_mono:
             yield from self._scan_names(context, votes)
 
-    def _scan_names(self, context: PassContext, tally: VoteCount) -> Iterator[None]:
+    def _scan_names(self, context: PassContext, tally: VoteTally) -> Iterator[None]:
         """Examine each name that is not paused, and may have a failed or unknown address."""
         settings, mono = context.settings, context.now.mono
         start, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
@@ -151,7 +151,7 @@ class FailoverWatchdog:
         self._next_scan_mono = mono + (total / _NAMES_PER_S if total > UNBATCHED_NAMES_MAX else 0.0)
         rejections = (hold for hold in self._held_changes.values() if hold.dropped_by is not None)
         self._rejections = {(hold.lb, address) for hold in rejections for address in hold.addresses}
-        self._unconfirmed, self._served_cache, self.possibly_down, states = {}, {}, {}, tally.states
+        self._unconfirmed, self._served_ips, self.possibly_down, states = {}, {}, {}, tally.states
         old_timers, self._timers, failovers = self._timers, {}, []
         for lb, indexes in zip(settings.loadbalancers, settings.monitor_indexes, strict=True):
             removed_idx = (settings.monitors.index_of[endpoint.monitor] for endpoint in lb.removed)
@@ -159,7 +159,7 @@ class FailoverWatchdog:
             is_suspect = DOWN in votes or UNKNOWN in votes or not (votes or lb.fault)
             if is_suspect and not self._is_paused(lb, context):
                 timers = self._timers[lb.name] = old_timers.get(lb.name) or _ConditionTimers()
-                health = _lb_health(lb, votes, self._store.operator)
+                health = _classify_ips(lb, votes, self._store.operator)
                 failovers += self._check_balancer(lb, votes, health, timers, start, context)
                 suspect_addrs = _minority_down_addresses(lb, indexes, tally, health.unknown_ips)
                 start_by_ip = {a: timers.possibly_down_since.get(a, start) for a in suspect_addrs}
@@ -189,7 +189,7 @@ class FailoverWatchdog:
         timers.unknown = _start(timers.unknown, start) if is_unknown and not health.known else None
         monitors = [endpoint.monitor for endpoint in (*lb.endpoints, *lb.removed)]
         states = self._votes_with_grace(monitors, votes, timers, now_mono)
-        last_health = health if states == votes else _lb_health(lb, states, self._store.operator)
+        last_health = health if states == votes else _classify_ips(lb, states, self._store.operator)
         blocked_failovers = self._check_failures(lb, last_health, dns_addrs, timers, start, context)
         timers.alert_votes = dict(zip(monitors, states, strict=True)) if blocked_failovers else {}
         if timers.unknown is not None and self._has_passed(
@@ -249,7 +249,7 @@ class FailoverWatchdog:
         zone = self._zones.zone_of(balancer.lb.name)
         read_mono = -math.inf if zone is None else zone.read_after_mono
         start_mono = max(since_mono + balancer.lb.policy.down_after_s, read_mono)
-        return self._has_passed(start_mono + WITHDRAWAL_S_MAX, mono)
+        return self._has_passed(start_mono + WITHDRAWAL_DELAY_S_MAX, mono)
 
     def _overdue_addresses(
         self, balancer: Balancer, health: _LbHealth, timers: _ConditionTimers, now_mono: float
@@ -264,7 +264,7 @@ class FailoverWatchdog:
             a: -math.inf if a in timers.late_ips else max(start + down_after_s, timers.grace_until)
             for a, start in timers.down_at.items()
         }
-        return self._expired(start_by_ip, WITHDRAWAL_S_MAX, now_mono)
+        return self._expired(start_by_ip, WITHDRAWAL_DELAY_S_MAX, now_mono)
 
     def _expired(self, starts: Mapping[str, float], limit_s: float, mono: float) -> tuple[str, ...]:
         """Return the addresses whose timers have run for ``limit_s``."""
@@ -306,9 +306,9 @@ class FailoverWatchdog:
             return set()
         if not any(lag.overdue and lag.is_fault and not lag.silent for lag in zone.lagging):
             return set()
-        if zone.name not in self._served_cache:
-            self._served_cache[zone.name] = dict(zone.served_addresses)
-        served_by_key = self._served_cache[zone.name]
+        if zone.name not in self._served_ips:
+            self._served_ips[zone.name] = dict(zone.served_addresses)
+        served_by_key = self._served_ips[zone.name]
         return {a for rtype in lb.rtypes for a in served_by_key.get(RRsetKey(lb.name, rtype), ())}
 
     def _unwanted_failed_addresses(
@@ -365,7 +365,7 @@ def _end_of_up_after(balancer: Balancer, address: str, now_mono: float) -> float
     return damper.since_mono + (damper.required_duration_s(balancer.lb.policy, now_mono) or 0.0)
 
 
-def _lb_health(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _LbHealth:
+def _classify_ips(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _LbHealth:
     """Classify each address by the worst vote of its checks, at its best priority that is up.
 
     ``votes`` covers the endpoints, and then the checks of removed addresses, which can only fail.
@@ -397,7 +397,7 @@ def _lb_health(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _
 
 
 def _minority_down_addresses(
-    lb: LoadBalancer, indexes: Iterable[int], votes: VoteCount, unknown_addrs: Collection[str]
+    lb: LoadBalancer, indexes: Iterable[int], votes: VoteTally, unknown_addrs: Collection[str]
 ) -> list[str]:
     """Return those of ``unknown_addrs`` that have a down vote, but no majority for it."""
     pairs = zip(lb.endpoints, indexes, strict=True) if unknown_addrs else ()
@@ -425,7 +425,7 @@ def _beyond_min_published(
 
 def _unknown_limit_s(lb: LoadBalancer) -> float:
     slowest_s = max((endpoint.monitor.interval_s for endpoint in lb.endpoints), default=0.0)
-    return max(UNKNOWN_S_MAX, UNKNOWN_INTERVALS_MAX * slowest_s)
+    return max(ALL_UNKNOWN_S_MAX, ALL_UNKNOWN_INTERVALS_MAX * slowest_s)
 
 
 def _has_all_down_alert(balancer: Balancer) -> bool:

@@ -54,13 +54,13 @@ def describe_reason(reason: reasons.Reason) -> str:
         case reasons.SerialBump(is_test_write):
             text = _TEST_WRITE if is_test_write else _SERIAL_BUMP_TEXT
         case reasons.StallWait(settings):
-            text = describe_wait(GateState.AFTER_STALL, settings)
+            text = describe_gate_wait(GateState.AFTER_STALL, settings)
         case Pause():
             text = f"waiting, because updates are paused by {reason.by}"
     return text
 
 
-def describe_wait(state: GateState, settings: Settings) -> str:
+def describe_gate_wait(state: GateState, settings: Settings) -> str:
     """Say what a gate that is not open waits for. The text is constant while the state lasts."""
     if state is GateState.UNCONFIGURED:
         return "the configuration is not loaded yet"
@@ -76,7 +76,7 @@ def describe_gate(gate: StartupGate, settings: Settings) -> str | None:
     """Say what the gate waits for, with the agents' progress; None if it is open."""
     if not gate.is_waiting:
         return None
-    text = describe_wait(gate.state, settings)
+    text = describe_gate_wait(gate.state, settings)
     has_count = gate.waiting_since_mono is not None and len(settings.agents) != 1
     return f"{text} ({gate.finished_agent_count} finished so far)" if has_count else text
 

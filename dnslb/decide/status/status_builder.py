@@ -9,14 +9,14 @@ from collections import Counter
 from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from dnslb.decide.changes.active_config import ActiveConfiguration
+from dnslb.decide.changes.active_config import ActiveConfigTracker
 from dnslb.decide.check_detection import CheckDetector
 from dnslb.decide.events_and_actions import Action, ApplyPlan, RespondToCommand
-from dnslb.decide.health.votes import AgentTracker, VoteCount
+from dnslb.decide.health.votes import AgentTracker, VoteTally
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status.agent_views import agent_views
-from dnslb.decide.status.alert_list import AlertList
+from dnslb.decide.status.alert_list import AlertCollector
 from dnslb.decide.status.alerts.agents import agent_alerts, startup_gate_alerts
 from dnslb.decide.status.alerts.balancers import site_alerts
 from dnslb.decide.status.alerts.changes import (
@@ -41,7 +41,7 @@ from dnslb.decide.writes.plan_queue import PlanQueue
 from dnslb.decide.writes.write_dispatch import UNBATCHED_NAMES_MAX, PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.balancers.discovered_names import template_name
-from dnslb.model.balancers.site_names import to_subject
+from dnslb.model.balancers.site_names import site_selector
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
@@ -69,7 +69,7 @@ An update is still published at once after an operator command, a change of the 
 lease, and when writes become blocked or unblocked while waiting for the agents.
 """
 _MANY_CHANGES_THRESHOLD, _SLOW_STATUS_INTERVAL_S = 2000, 0.5
-_FEW_CHANGES = 250
+_FEW_CHANGES_MAX = 250
 """If the status lists at most this many DNS changes, a new status is published whenever a write
 starts.
 
@@ -101,17 +101,17 @@ class StatusBuilder:
         agents: AgentTracker,
         zones: ZoneRegistry,
         store: StoreClient,
-        queue: PlanQueue,
+        plan_queue: PlanQueue,
         history: ChangeHistory,
-        detector: CheckDetector,
-        active_config: ActiveConfiguration,
+        check_detector: CheckDetector,
+        active_config: ActiveConfigTracker,
     ) -> None:
         self._active_config = active_config
-        self._detector = detector
-        self._agents = agents
+        self._check_detector = check_detector
+        self._agent_tracker = agents
         self._zones = zones
         self._store = store
-        self._queue = queue
+        self._plan_queue = plan_queue
         self._history = history
         self.latest_status: Status | None = None
         self._started_mono: float | None = None
@@ -124,9 +124,9 @@ class StatusBuilder:
         self._balancers_by_name: Mapping[str, Balancer] = {}
         self._balancer_views: Mapping[str, LoadBalancerView] = {}
         self._zone_views: Mapping[str, ZoneView] = {}
-        self._site_totals = _SiteTotals()
-        self._alert_list = AlertList()
-        self._watchdog = FailoverWatchdog(zones, store, history, queue.held_changes)
+        self._site_totals = _SiteCountAggregator()
+        self._alert_list = AlertCollector()
+        self._watchdog = FailoverWatchdog(zones, store, history, plan_queue.held_changes)
         self._failover_alerts: list[StatusAlert] = []
         self._changes: tuple[ChangeView, ...] = ()
         self._reverted_edits: list[ChangeView] = []
@@ -145,7 +145,7 @@ class StatusBuilder:
         self,
         context: PassContext,
         evaluated_names: Collection[str],
-        votes: VoteCount,
+        votes: VoteTally,
         fenced_lease: FencedOutLease | None,
         counters: Mapping[str, float],
         actions: Iterable[Action],
@@ -167,7 +167,7 @@ class StatusBuilder:
         self._update_changes()
         self._update_released_names(context.balancers)
         self._update_detection_problems()
-        agents, sites = agent_views(self._agents), self._site_totals.views(operator)
+        agents, sites = agent_views(self._agent_tracker), self._site_totals.views(operator)
         self._restart_deadlines = _agent_restart_deadlines(agents, settings, now)
         alerts, is_starting = self._agent_alerts(agents, settings, now)
         alerts += self._gate_alerts(context, agents)
@@ -179,7 +179,7 @@ class StatusBuilder:
             revision=self._revision,
             at=now,
             monitors=settings.monitors,
-            display_name=settings.display_name,
+            get_display_name=settings.display_name,
             loadbalancers=self._balancer_views,
             agents=agents,
             zones=self._zone_views,
@@ -191,7 +191,7 @@ class StatusBuilder:
             attention=self._alert_list.update(
                 alerts,
                 self._history,
-                self._queue.held_changes,
+                self._plan_queue.held_changes,
                 settings,
                 now,
                 pauses=operator.pauses,
@@ -212,17 +212,17 @@ class StatusBuilder:
         return self.latest_status
 
     def _update_detection_problems(self) -> None:
-        for name in sorted(self._detector.changed_problem_names):
-            problem = self._detector.problems_by_name.get(name)
+        for name in sorted(self._check_detector.changed_problem_names):
+            problem = self._check_detector.problems_by_name.get(name)
             text = None if problem is None else describe_detection_problem(name, problem)
             self._alert_list.update_check_detection(name, text)
-        self._detector.changed_problem_names.clear()
+        self._check_detector.changed_problem_names.clear()
 
     def _update_blocked_failovers(
-        self, context: PassContext, votes: VoteCount, lb_names: Collection[str]
+        self, context: PassContext, votes: VoteTally, lb_names: Collection[str]
     ) -> Iterator[None]:
         """Run the watchdog, and rebuild its alerts if it scanned."""
-        watchdog, tally = self._watchdog, self._agents.raw_vote_count(votes)
+        watchdog, tally = self._watchdog, self._agent_tracker.raw_vote_count(votes)
         old_blocked_failovers = watchdog.blocked_failovers
         yield from watchdog.scan(context, tally, lb_names, zones_changed=bool(self._changed_zones))
         if watchdog.blocked_failovers is old_blocked_failovers:
@@ -230,9 +230,9 @@ class StatusBuilder:
         builder = FailoverAlertBuilder(
             context,
             self._zones,
-            self._queue,
+            self._plan_queue,
             self._store.error,
-            self._detector.problems_by_name,
+            self._check_detector.problems_by_name,
             awaits_anchors=tally.states != votes.states,
         )
         self._failover_alerts = []
@@ -274,7 +274,7 @@ class StatusBuilder:
         self._deferred_until_mono = None
         if self.latest_status is None or len(context.balancers) <= UNBATCHED_NAMES_MAX:
             return False
-        has_few_changes = len(self._changes) <= _FEW_CHANGES
+        has_few_changes = len(self._changes) <= _FEW_CHANGES_MAX
         urgent_types = RespondToCommand | ApplyPlan if has_few_changes else RespondToCommand
         if any(isinstance(action, urgent_types) for action in actions):
             return False
@@ -332,7 +332,7 @@ class StatusBuilder:
         if context.lease is not None or settings.dry_run:
             # A follower cannot tell: the leader may have a name that its own configuration lacks.
             alerts += self._unconfigured_name_alerts()
-        held_changes_by_id = self._queue.held_changes
+        held_changes_by_id = self._plan_queue.held_changes
         alerts += reverted_drift_alerts(self._reverted_edits, held_changes_by_id, settings, now)
         alerts += override_and_pause_alerts(operator, settings, now)
         return alerts
@@ -377,7 +377,7 @@ class StatusBuilder:
             return
         views_by_zone = dict(self._zone_views)
         for name in sorted(changed_zones):
-            zone, plan = self._zones.by_name.get(name), self._queue.plans.get(name)
+            zone, plan = self._zones.by_name.get(name), self._plan_queue.plans.get(name)
             if zone is None:
                 views_by_zone.pop(name, None)
             else:
@@ -436,7 +436,7 @@ def _agent_restart_deadlines(
     }
 
 
-class _SiteTotals:
+class _SiteCountAggregator:
     """Keeps running per-site totals, so that a status need not scan every load balancer."""
 
     def __init__(self) -> None:
@@ -463,6 +463,6 @@ class _SiteTotals:
         views = []
         for site, counts in sorted(self._counts_by_site.items()):
             if counts.total:
-                override = operator.overrides.get((ANY_SCOPE, to_subject(site)))
+                override = operator.overrides.get((ANY_SCOPE, site_selector(site)))
                 views.append(SiteView(site, self._lb_count_by_site[site], counts, override))
         return tuple(views)

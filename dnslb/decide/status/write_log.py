@@ -33,7 +33,7 @@ TEST_WRITE_DONE = (
 NO_ACK_NOTE = "the provider's response was lost, but the change was applied"
 
 
-class WriteLog:
+class WriteLogger:
     """Implements `WriteListener`: logs and counts, and marks verified changes in the history."""
 
     def __init__(self, log: EventLog, history: ChangeHistory, balancers: BalancerSet) -> None:

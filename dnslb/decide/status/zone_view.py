@@ -6,13 +6,13 @@ from collections.abc import Mapping
 
 from dnslb.api import legacy_text
 from dnslb.decide.guard.startup_gate import GateState
-from dnslb.decide.status.plan_text import describe_wait
+from dnslb.decide.status.plan_text import describe_gate_wait
 from dnslb.decide.zones.registry import UnservedReason
-from dnslb.decide.zones.zone import WriteBlock, ZoneState
+from dnslb.decide.zones.zone import WriteBlockReason, ZoneState
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import ZoneView
 
-_BLOCK_TEXTS: Mapping[WriteBlock, str] = {
+_WRITE_BLOCK_TEXTS: Mapping[WriteBlockReason, str] = {
     "dry-run": legacy_text.DRY_RUN,
     "no-lease": "this instance does not hold the lease",
     "unclaimed": "this instance has not yet claimed the zone's ownership marker",
@@ -22,7 +22,7 @@ _BLOCK_TEXTS: Mapping[WriteBlock, str] = {
     "rate-limit": "the record was changed outside dnslb; restoring it is delayed, because dnslb "
     "uses at most half of the provider's rate limit for non-urgent requests",
 }
-TRANSIENT_BLOCK_TEXTS = (_BLOCK_TEXTS["in-flight"], _BLOCK_TEXTS["interval"])
+TRANSIENT_BLOCK_TEXTS = (_WRITE_BLOCK_TEXTS["in-flight"], _WRITE_BLOCK_TEXTS["interval"])
 """The values of `ZoneView.blocked` that mean the next write is only briefly delayed."""
 _UNSERVED_TEXTS = {
     "lookup": "the zone lookup failed: {}",
@@ -45,8 +45,8 @@ def describe_unserved(reason: UnservedReason) -> str:
 def describe_write_block(zone: ZoneState, settings: Settings) -> str | None:
     """Return why the zone's planned changes are not being sent, or None if nothing blocks them."""
     if zone.write_block == "startup":
-        return describe_wait(GateState.FIRST_ROUND, settings)
-    return None if zone.write_block is None else _BLOCK_TEXTS[zone.write_block]
+        return describe_gate_wait(GateState.FIRST_ROUND, settings)
+    return None if zone.write_block is None else _WRITE_BLOCK_TEXTS[zone.write_block]
 
 
 def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
@@ -54,11 +54,11 @@ def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
     return ZoneView(
         name=zone.name,
         last_read_wall=zone.read_wall,
-        last_success_wall=zone.success_wall,
+        last_success_wall=zone.last_success_wall,
         is_in_flight=bool(zone.plans_in_flight),
         failure_count=failure_streak.failures if failure_streak else 0,
         error=failure_streak.error if failure_streak else None,
-        failed_wall=failure_streak.last_wall if failure_streak else None,
+        failed_wall=failure_streak.last_failure_wall if failure_streak else None,
         refused=zone.refused_names,
         refused_ips_by_name=zone.quarantine.refused_addresses,
         blocked=describe_write_block(zone, settings),
@@ -69,9 +69,9 @@ def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
         provider=provider.name,
         is_verified=provider.unverified is None and not provider.guesses,
         served_ips=dict(zone.served_addresses),
-        is_confirmed=zone.is_answered,
+        is_confirmed=zone.is_fully_served,
         confirmed_wall=zone.confirmed_wall,
-        vanished_until=zone.vanished_until,
+        vanished_until=zone.cached_until,
         silent=zone.is_silent,
         unconfirmed_names=frozenset(key.name for key in (*zone.keys_in_flight(), *zone.unanswered)),
         proxied_lbs=zone.actively_proxied_names,

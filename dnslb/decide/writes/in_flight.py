@@ -13,7 +13,7 @@ from dnslb.decide.changes.record_diff import (
 )
 from dnslb.decide.events_and_actions import Action, ApplyPlan
 from dnslb.decide.state.store_client import StoreClient
-from dnslb.decide.writes.intents import Intent
+from dnslb.decide.writes.intents import WriteIntent
 from dnslb.decide.writes.listeners import ChangeListener, WriteListener
 from dnslb.decide.writes.verification import PropagationTracker, proxied_among
 from dnslb.decide.zones.registry import ZoneRegistry
@@ -27,36 +27,36 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import OwnedRRset
 
 
-class WritesInFlight:
+class InFlightWriteTracker:
     """The writes that were sent and have no result yet."""
 
     def __init__(
         self,
         zones: ZoneRegistry,
         store: StoreClient,
-        tracker: PropagationTracker,
+        propagation: PropagationTracker,
         history: ChangeListener,
         listener: WriteListener,
     ) -> None:
         self._zones = zones
         self._store = store
-        self._tracker = tracker
+        self._propagation = propagation
         self._change_listener = history
         self._listener = listener
         self.approvals: dict[str, Approvals] = {}
         """The approvals that each write in flight will consume, by plan id."""
 
-    def send(self, intent: Intent, lease: Lease, settings: Settings, now: Now) -> list[Action]:
+    def send(self, intent: WriteIntent, lease: Lease, settings: Settings, now: Now) -> list[Action]:
         """Run the final safety check on a plan, and return its `ApplyPlan` action."""
         zone, plan, changes, _, ts = intent
         self._zones.changed.add(zone.name)
         is_failover = any(change.key.name in zone.quarantine.failover_names for change in changes)
-        write_plan = Plan(zone.name, tuple(changes), lease.term, zone.basis, ts.boot, is_failover)
+        write_plan = Plan(zone.name, tuple(changes), lease.term, zone.version, ts.boot, is_failover)
         if write_plan.id in zone.plans_in_flight:
             return []
         owned_names = {name for name in self._zones.names_in(zone.name) if name in settings.by_name}
         try:
-            write_plan.validate(owned_names | self._store.deletions)
+            write_plan.validate(owned_names | self._store.names_to_delete)
         except PlanRefused as error:
             plan.problems.append(UnsafePlan(zone.name, error))
             return []
@@ -91,9 +91,9 @@ class WritesInFlight:
         if (zone := self._zones.by_name.get(plan.zone)) is None:
             return
         if failure.kind in ("unknown", "temporary", "unmarked"):
-            zone.record_unconfirmed(plan, approvals)
+            zone.record_unconfirmed_write(plan, approvals)
         if failure.kind == "gated":
-            zone.wait_for_lease(now)
+            zone.defer_for_lease(now)
         else:
             zone.record_write_failure(plan, failure, now)
             self._zones.record_outage_failure(zone.name, zone.write_errors, failure)
@@ -105,9 +105,9 @@ class WritesInFlight:
         self._zones.record_provider_success(plan.zone)
         if (zone := self._zones.by_name.get(plan.zone)) is not None:
             zone.record_receipt(plan, receipt, now)
-            self._tracker.start_verifying(zone, {c.key: plan.id for c in plan.changes}, now)
+            self._propagation.start_verifying(zone, {c.key: plan.id for c in plan.changes}, now)
         if any(view.is_test_write for view in self._change_listener.record_applied(plan, now)):
-            self._tracker.test_writes[plan.zone] = plan.id
+            self._propagation.test_writes[plan.zone] = plan.id
         self._record_as_owned(plan, receipt, () if zone is None else zone.keys_in_flight())
         changed_keys = {change.key for change in plan.changes}
         for approval_id, (key, addresses) in approvals.items():
@@ -123,7 +123,7 @@ class WritesInFlight:
         """
         decisions = self._store.decisions
         rrsets = {rrset.key: rrset for rrset in receipt.rrsets}
-        decisions.remember(receipt.rrsets, receipt.proxied, receipt.attributes)
+        decisions.store_attrs(receipt.rrsets, receipt.proxied, receipt.attributes)
         for change in plan.changes:
             rrset, old_owned = change.after, decisions.owned.get(change.key)
             new_owned = None
@@ -149,7 +149,7 @@ class WritesInFlight:
         self._store.decisions.guard.release_held_addresses(key, addresses)
         self._store.mark_consumed(held_ids=[approval_id])
 
-    def confirm_unanswered(self, zone: ZoneState, now: Now) -> None:
+    def confirm_unacknowledged_writes(self, zone: ZoneState, now: Now) -> None:
         """Find the writes that succeeded without a response, in a zone that was just read.
 
         Their records are recorded as owned, even if a later plan has different values by now.
@@ -175,6 +175,6 @@ class WritesInFlight:
             confirmed_writes.append(match)
         if confirmed_writes:
             plan_id_by_key = {write.change.key: write.plan_id for write in confirmed_writes}
-            self._tracker.start_verifying(zone, plan_id_by_key, now)
+            self._propagation.start_verifying(zone, plan_id_by_key, now)
             proxied_rrsets = proxied_among(zone, plan_id_by_key, now)
             self._listener.on_confirmed_by_read(zone.name, confirmed_writes, proxied_rrsets, now)

@@ -22,7 +22,7 @@ The limit keeps other events from waiting long.
 """
 
 
-class Intent(NamedTuple):
+class WriteIntent(NamedTuple):
     """A zone's planned changes, which are sent once the state store has recorded them."""
 
     zone: ZoneState
@@ -53,14 +53,14 @@ def _owned_with_intent(zone: str, change: Change, old_owned: OwnedRRset | None) 
     return OwnedRRset(zone, old_owned.ttl, values, intended, earlier, asked_ttl=old_owned.asked_ttl)
 
 
-class WriteIntents:
+class WriteIntentQueue:
     """The plans that wait for their intent to become durable, at most one per zone."""
 
     def __init__(self, store: StoreClient) -> None:
         self._decisions = store.decisions
-        self.by_zone: dict[str, Intent] = {}
+        self.by_zone: dict[str, WriteIntent] = {}
         """The waiting plans, oldest first."""
-        self.discarded: dict[str, Intent] = {}
+        self.discarded: dict[str, WriteIntent] = {}
         """By zone, a plan that was discarded before it was sent, because the zone changed."""
 
     def record(self, zone: ZoneState, plan: ZonePlan, changes: list[Change], now: Now) -> None:
@@ -78,7 +78,7 @@ class WriteIntents:
         # Send the plan only when the current version of the decisions is stored. That version
         # records both the intended write and the withdrawals that it uses from the withdrawal
         # limit.
-        self.by_zone[zone.name] = Intent(zone, plan, changes, decisions.version, now)
+        self.by_zone[zone.name] = WriteIntent(zone, plan, changes, decisions.version, now)
 
     def discard(self, zones: Iterable[str]) -> None:
         """Discard the waiting plans of zones that will be planned again."""
@@ -96,7 +96,7 @@ class WriteIntents:
         newest_intent = next(reversed(self.by_zone.values()), None)
         return newest_intent is not None and newest_intent.version > self._decisions.stored_version
 
-    def pop_durable(self, unevaluated_names: WorkQueue) -> list[Intent]:
+    def pop_durable(self, unevaluated_names: WorkQueue) -> list[WriteIntent]:
         """Remove and return up to `WORK_PER_PASS` plans whose intent is durable.
 
         A plan stays if one of its names is in ``unevaluated_names``, because it may be outdated.

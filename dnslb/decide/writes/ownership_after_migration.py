@@ -20,7 +20,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import OwnedRRset
 
 
-class RelocatedOwnership:
+class RelocatedOwnershipResolver:
     """Decides whether dnslb still owns a zone's records after the zone's location has changed.
 
     A location (``place``) consists of the provider, server, account and owner id. It can change
@@ -70,18 +70,18 @@ class RelocatedOwnership:
         for name, version in list(self._not_owned_version_by_zone.items()):
             if decisions.stored_version >= version or not is_leader:
                 del self._not_owned_version_by_zone[name]
-                zones.to_request.add(name)
+                zones.zones_to_request.add(name)
         due_zones = []
-        for name in zones.to_request:
+        for name in zones.zones_to_request:
             if (zone := zones.by_name.get(name)) is None:
                 continue
             is_owner_unknown = name in decisions.zones_with_unknown_ownership
             if not self._settings.provider_of(name).capabilities.marked:
-                zone.is_in_doubt = False
+                zone.is_ownership_unknown = False
                 continue
-            zone.is_in_doubt = is_owner_unknown or name in self._not_owned_version_by_zone
+            zone.is_ownership_unknown = is_owner_unknown or name in self._not_owned_version_by_zone
             is_reading = name in self._marker_reads_in_flight
-            if is_owner_unknown and not is_reading and now.mono >= zone.not_before_mono:
+            if is_owner_unknown and not is_reading and now.mono >= zone.backoff_end_mono:
                 due_zones.append(name)
         self._marker_reads_in_flight.update(due_zones)
         return [ReadMarker(name) for name in sorted(due_zones)]

@@ -13,7 +13,7 @@ from dnslb.decide.guard.withdrawal_guard import Withdrawal
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.store_client import StoreClient
-from dnslb.decide.writes.intents import WORK_PER_PASS, WriteIntents
+from dnslb.decide.writes.intents import WORK_PER_PASS, WriteIntentQueue
 from dnslb.decide.writes.listeners import ChangeListener
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.work_queues import NEVER, DueTimes, WorkQueue
@@ -36,7 +36,7 @@ class PlanQueue:
         zones: ZoneRegistry,
         store: StoreClient,
         balancers: BalancerSet,
-        intents: WriteIntents,
+        intents: WriteIntentQueue,
         history: ChangeListener,
     ) -> None:
         self._zones = zones
@@ -78,7 +78,7 @@ class PlanQueue:
         )
         self._cache_key: tuple[object, ...] = ()
         self._is_stalled = False
-        self.due_times = DueTimes()
+        self.replan_times = DueTimes()
         """When each zone must be planned again even if nothing changes."""
 
     def retain_names(self, names: Collection[str]) -> None:
@@ -101,7 +101,7 @@ class PlanQueue:
             for table in (self._unsynced_names, self._intents.by_zone, self._intents.discarded):
                 table.pop(zone, None)
             self.withdrawing_zones.discard(zone)
-            self.due_times.put(zone, NEVER)
+            self.replan_times.put(zone, NEVER)
         self._zones.changed.update(zones)
         self._change_listener.forget_zones(zones)
 
@@ -124,7 +124,7 @@ class PlanQueue:
         ``cache_key`` has the inputs that all plans share. If it has changed, all unfinished zones
         are queued.
         """
-        changed_zones = {*self._zones.changed, *self.due_times.pop_due(inputs.now.mono)}
+        changed_zones = {*self._zones.changed, *self.replan_times.pop_due(inputs.now.mono)}
         for name in evaluated_names:
             zone, balancer = self._zones.zone_of(name), self._balancers.by_name[name]
             self._failing_names.discard(name)
@@ -220,7 +220,7 @@ class PlanQueue:
     def _zones_with_deletions(self) -> set[str]:
         """Return the zones that contain names whose records are to be deleted."""
         zone_by_name = self._zones.name_zones
-        return {zone_by_name[name] for name in self._store.deletions if name in zone_by_name}
+        return {zone_by_name[name] for name in self._store.names_to_delete if name in zone_by_name}
 
     def pop_batch(self) -> Iterator[tuple[ZoneState, list[Balancer]]]:
         """Yield as many queued zones as fit into one pass, with the load balancers to compare."""
@@ -293,7 +293,7 @@ class PlanQueue:
             self.plans[name] = plan
         else:
             self.plans.pop(name, None)
-        self.due_times.put(name, plan.replan_mono)
+        self.replan_times.put(name, plan.replan_mono)
 
     def record_written(self, written_plan: Plan) -> None:
         """Mark the names whose failover was just written as in sync, to avoid planning them again.

@@ -15,7 +15,7 @@ from dnslb.decide.events_and_actions import (
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.writes.listeners import WriteListener
-from dnslb.decide.writes.ownership_after_migration import RelocatedOwnership
+from dnslb.decide.writes.ownership_after_migration import RelocatedOwnershipResolver
 from dnslb.decide.writes.verification import proxied_among
 from dnslb.decide.writes.write_dispatch import WriteDispatcher
 from dnslb.decide.zones.registry import ZoneRegistry
@@ -26,7 +26,7 @@ from dnslb.model.election.lease import FencingToken
 
 
 @dataclass
-class ProviderResults:
+class ProviderResultHandler:
     """Applies and reports each provider result, and queues the affected load balancers.
 
     ``_stop_if_fenced`` is called with each failed read, write or marker claim.
@@ -34,8 +34,8 @@ class ProviderResults:
 
     _zones: ZoneRegistry
     _store: StoreClient
-    _writer: WriteDispatcher
-    _relocation: RelocatedOwnership
+    _write_dispatcher: WriteDispatcher
+    _ownership_resolver: RelocatedOwnershipResolver
     _balancers: BalancerSet
     _listener: WriteListener
     _stop_if_fenced: Callable[[Failure, Now], None]
@@ -61,7 +61,7 @@ class ProviderResults:
         zone.record_marker_claim(event.token, failure, now)
         if failure is None:
             self._zones.record_provider_success(zone.name)
-            self._relocation.record_listed_names(zone, event.names)
+            self._ownership_resolver.record_listed_names(zone, event.names)
             self._listener.on_marker_claimed(zone.name)
         elif failure.kind != "gated":
             self._zones.record_outage_failure(zone.name, zone.marker_errors, failure)
@@ -73,7 +73,7 @@ class ProviderResults:
         self._zones.changed.add(event.zone)
         if event.failure is None:
             self._reclaim_if_marker_changed(event.zone, event.token)
-        self._balancers.evaluate_soon(self._relocation.record_marker(event, now))
+        self._balancers.evaluate_soon(self._ownership_resolver.record_marker(event, now))
 
     def _reclaim_if_marker_changed(self, name: str, token: FencingToken | None) -> None:
         """If ``token``, read from the zone's ownership marker, is not ours, schedule a new claim of
@@ -106,15 +106,15 @@ class ProviderResults:
             lb_names = (name for name in names if name in balancers)
             names = [n for n in lb_names if not (n in old_names and balancers[n].is_idle)]
         if zone.record_reading(result, now):
-            if result.shows_marker:
+            if result.includes_marker:
                 self._reclaim_if_marker_changed(zone.name, result.marker)
-            self._relocation.record_reading(zone, now)
-            self._store.decisions.remember(zone.rrsets.values(), zone.proxied, result.attributes)
-            self._writer.in_flight.confirm_unanswered(zone, now)
+            self._ownership_resolver.record_reading(zone, now)
+            self._store.decisions.store_attrs(zone.rrsets.values(), zone.proxied, result.attributes)
+            self._write_dispatcher.in_flight.confirm_unacknowledged_writes(zone, now)
         self._balancers.evaluate_soon(names)
 
     def on_write_ended(self, event: WriteEnded, now: Now) -> None:
-        plan, in_flight = event.outcome.plan, self._writer.in_flight
+        plan, in_flight = event.outcome.plan, self._write_dispatcher.in_flight
         self._zones.changed.add(plan.zone)
         approvals, is_relevant = in_flight.approvals.pop(plan.id, {}), in_flight.finish_write(plan)
         for partial_outcome in event.outcome.split_by_result():
@@ -124,11 +124,11 @@ class ProviderResults:
         self, outcome: WriteOutcome, approvals: Approvals, now: Now, *, is_relevant: bool
     ) -> None:
         """Apply and report the result that some or all changes of a write have in common."""
-        plan, result, in_flight = outcome.plan, outcome.result, self._writer.in_flight
+        plan, result, in_flight = outcome.plan, outcome.result, self._write_dispatcher.in_flight
         names = {change.key.name for change in plan.changes}
         if is_relevant and (not isinstance(result, Failure) or result.kind == "conflict"):
             for change in plan.changes:
-                self._writer.planner.repair_backoff.note_reverted(change.key)
+                self._write_dispatcher.planner.repair_backoff.note_reverted(change.key)
         if isinstance(result, Failure):
             if is_relevant:
                 in_flight.record_failure(plan, result, approvals, now)
@@ -142,7 +142,7 @@ class ProviderResults:
         self._balancers.evaluate_soon(names)
         if is_relevant:
             in_flight.record_receipt(plan, result, approvals, now)
-            self._writer.queue.record_written(plan)
+            self._write_dispatcher.queue.record_written(plan)
         zone, plan_ids = self._zones.by_name.get(plan.zone), {c.key: plan.id for c in plan.changes}
         proxied_rrsets = proxied_among(zone, plan_ids, now) if zone and result.proxied else []
         self._listener.on_write_ended(outcome, approvals, proxied_rrsets, now)

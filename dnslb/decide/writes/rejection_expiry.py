@@ -21,7 +21,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Approval, OperatorState
 
 
-def lapsed_rejections(
+def find_lapsed_rejections(
     operator: OperatorState,
     writer: WriteDispatcher,
     guard: WithdrawalGuard,
@@ -40,7 +40,7 @@ def lapsed_rejections(
         if (balancer := context.balancers.get(name)) is None:
             return True
         is_planned = name not in unevaluated_names and writer.queue.has_planned(name)
-        return is_planned and _is_settled(balancer, hold_kind)
+        return is_planned and _is_health_settled(balancer, hold_kind)
 
     def has_lapsed(rejection: Approval) -> bool:
         name, hold_kind = rejection.lb, rejection.kind
@@ -65,9 +65,9 @@ def lapsed_rejections(
     return [id_ for id_, rejection in rejections if id_ not in held and has_lapsed(rejection)]
 
 
-def _is_settled(balancer: Balancer, hold_kind: str) -> bool:
+def _is_health_settled(balancer: Balancer, hold_kind: str) -> bool:
     """Return whether a load balancer's health is known well enough to find changes of this kind."""
-    if balancer.unknown or balancer.due_mono is not None:
+    if balancer.unknown or balancer.next_evaluation_mono is not None:
         return False
     if hold_kind in ("withdrawal", "return"):
         return balancer.choice.rule not in ("unknown", "frozen")

@@ -15,11 +15,11 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.records import ExpectedRRset, OldTtl, RRsetKey, VerificationReport
 from dnslb.model.state.decision_settings import Settings
 
-_STUCK_S_MAX, _UNVERIFIED_S_MAX = 5.0, 20.0
+_STALL_S_MAX, _VERIFY_DELAY_S_MAX = 5.0, 20.0
 """Limits on how long verification is postponed while many DNS writes are queued.
 
 It is postponed because verification and writes compete for the CPU and the name server. It resumes
-when no write has succeeded for `_STUCK_S_MAX`, and after `_UNVERIFIED_S_MAX` at the latest.
+when no write has succeeded for `_STALL_S_MAX`, and after `_VERIFY_DELAY_S_MAX` at the latest.
 """
 _ZONES_PER_BATCH = 50
 _BATCH_INTERVAL_S = 0.05
@@ -114,7 +114,7 @@ class PropagationTracker:
         for name in changed_zones:
             if (zone := zones_by_name.get(name)) is not None:
                 is_pending = bool(self._expected.get(name))
-                zone.is_answered = name in self._initially_queued_zones and not is_pending
+                zone.is_fully_served = name in self._initially_queued_zones and not is_pending
         if is_leader and changed_zones:
             self._start_old_ttl_countdowns(now)
 
@@ -135,7 +135,7 @@ class PropagationTracker:
         if zone.is_stale or key.name not in zone.names_read or (rrset and rrset.ttl >= ttl):
             return False
         unverified_reason = self._settings.provider_of(zone.name).unverified or zone.unverified
-        return unverified_reason is not None or (zone.is_answered and not zone.lagging)
+        return unverified_reason is not None or (zone.is_fully_served and not zone.lagging)
 
     def due_actions(self, has_backlog: bool, now: Now) -> list[Action]:
         """Return `VerifyPropagation` actions for the zones whose expected records have changed.
@@ -144,7 +144,7 @@ class PropagationTracker:
         querying yet are then postponed.
         """
         zones_by_name, changed_zones = self._zones.by_name, self._zones.changed
-        due_zones = self._changed_zones & self._watched_zones | self._next_zones(has_backlog, now)
+        due_zones = self._changed_zones & self._watched_zones | self._select_zones(has_backlog, now)
         actions: list[Action] = [
             VerifyPropagation(name, dict(self._expected[name])) for name in sorted(due_zones)
         ]
@@ -163,7 +163,7 @@ class PropagationTracker:
                 zone.served_addresses, zone.is_silent, zone.non_serving_servers = (), False, ()
         return actions
 
-    def _next_zones(self, has_backlog: bool, now: Now) -> set[str]:
+    def _select_zones(self, has_backlog: bool, now: Now) -> set[str]:
         """Return the next batch of zones that the verifier should start to query.
 
         The batch size is limited because each zone needs its own tasks. The batch is empty while
@@ -173,10 +173,10 @@ class PropagationTracker:
         if not (has_backlog and waiting_zones):
             self._postponed_until_mono = float("-inf")
         elif self._postponed_until_mono == float("-inf"):
-            self._postponed_until_mono = now.mono + _UNVERIFIED_S_MAX
+            self._postponed_until_mono = now.mono + _VERIFY_DELAY_S_MAX
         self.due_mono = float("inf")
-        progress_mono = max(self._last_write_mono, self._postponed_until_mono - _UNVERIFIED_S_MAX)
-        if now.mono < (until_mono := min(self._postponed_until_mono, progress_mono + _STUCK_S_MAX)):
+        progress_mono = max(self._last_write_mono, self._postponed_until_mono - _VERIFY_DELAY_S_MAX)
+        if now.mono < (until_mono := min(self._postponed_until_mono, progress_mono + _STALL_S_MAX)):
             self.due_mono = until_mono
             return set()
         if len(waiting_zones) > _ZONES_PER_BATCH:

@@ -11,7 +11,7 @@ from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from dnslb.decide.changes.active_config import ActiveConfiguration
+from dnslb.decide.changes.active_config import ActiveConfigTracker
 from dnslb.decide.changes.plan import Planner
 from dnslb.decide.changes.withdrawals import apply_guard
 from dnslb.decide.changes.zone_plan import PlanningInputs, ZoneDraft, ZonePlan
@@ -20,13 +20,13 @@ from dnslb.decide.guard.startup_gate import StartupGate
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.store_client import FlapHistory, StoreClient
-from dnslb.decide.writes.in_flight import WritesInFlight
-from dnslb.decide.writes.intents import WriteIntents
+from dnslb.decide.writes.in_flight import InFlightWriteTracker
+from dnslb.decide.writes.intents import WriteIntentQueue
 from dnslb.decide.writes.listeners import ChangeListener, WriteListener
 from dnslb.decide.writes.plan_queue import PlanQueue
 from dnslb.decide.writes.verification import PropagationTracker
 from dnslb.decide.zones.registry import ZoneRegistry
-from dnslb.decide.zones.zone import WriteBlock, ZoneState
+from dnslb.decide.zones.zone import WriteBlockReason, ZoneState
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Change, RRsetKey
 from dnslb.model.election.lease import Lease
@@ -55,11 +55,11 @@ def flap_history(balancers: BalancerSet, now: Now) -> FlapHistory:
     """Yield the flap history to store with a commit."""
     for name in balancers.flapped_names:
         for address, damper in balancers.by_name[name].dampers.items():
-            if (flaps := damper.to_flaps(now.mono)) is not None:
+            if (flaps := damper.to_flap_history(now.mono)) is not None:
                 yield (name, address), flaps
 
 
-def _find_write_block(zone: ZoneState, context: PassContext) -> WriteBlock | None:
+def _find_write_block(zone: ZoneState, context: PassContext) -> WriteBlockReason | None:
     """Return why the zone cannot be written now, or None if it can."""
     settings, lease, now = context.settings, context.lease, context.now
     if settings.dry_run:
@@ -75,7 +75,7 @@ def _find_write_block(zone: ZoneState, context: PassContext) -> WriteBlock | Non
         *earlier_plans, newest_plan = zone.plans_in_flight.values()
         may_replace = bool(zone.quarantine.failover_names) and not newest_plan.is_failover
         return "in-flight" if earlier_plans and not may_replace else None
-    if now.mono < zone.not_before_mono:
+    if now.mono < zone.backoff_end_mono:
         return "back-off"
     return "interval" if now.mono < zone.next_write_mono(settings.upload_interval_s) else None
 
@@ -99,9 +99,11 @@ class WriteDispatcher:
     A zone moves through these stages, at most `WORK_PER_PASS` zones and names per pass:
 
     1. Queued for planning (`PlanQueue`).
-    2. Planned, with its intent recorded but not yet durable (`WriteIntents`). Any change queues it
+    2. Planned, with its intent recorded but not yet durable (`WriteIntentQueue`). Any change queues
+    it
        again.
-    3. Sent as `ApplyPlan`, until `ProviderResults` passes on the result (`WritesInFlight`).
+    3. Sent as `ApplyPlan`, until `ProviderResultHandler` passes on the result
+    (`InFlightWriteTracker`).
     """
 
     def __init__(
@@ -118,19 +120,19 @@ class WriteDispatcher:
         self._balancers = balancers
         self.planner = planner
         self._change_listener = history
-        self._listener = listener
-        self._intents = WriteIntents(store)
+        self._write_listener = listener
+        self._intents = WriteIntentQueue(store)
         self.queue = PlanQueue(zones, store, balancers, self._intents, history)
-        self.tracker = PropagationTracker(zones, store, listener)
-        self.in_flight = WritesInFlight(zones, store, self.tracker, history, listener)
-        self.active_configuration = ActiveConfiguration()
-        self.members_without_cname: tuple[str, ...] = ()
+        self.propagation = PropagationTracker(zones, store, listener)
+        self.in_flight = InFlightWriteTracker(zones, store, self.propagation, history, listener)
+        self.active_configuration = ActiveConfigTracker()
+        self.members_without_cname_support: tuple[str, ...] = ()
         """The cluster members that are not known to support CNAME targets."""
 
     def configure(self, settings: Settings, *, is_leader: bool) -> None:
         """Use new settings, and drop the held withdrawals of removed names."""
         self.active_configuration.configure(settings, is_leader=is_leader)
-        self.tracker.configure(settings)
+        self.propagation.configure(settings)
         guard = self._store.decisions.guard
         guard.outages.retain_only(settings.by_name)
         for key, episode in list(guard.episodes.items()):
@@ -183,7 +185,7 @@ class WriteDispatcher:
             self._intents.record(zone, plan, changes, now)
             yield
         actions += self._propose_decisions(now)
-        return actions + (yield from self._send_durable(context, lease))
+        return actions + (yield from self._send_durable_plans(context, lease))
 
     def _queue_changed_zones(
         self, evaluated_names: Iterable[str], context: PassContext
@@ -194,7 +196,7 @@ class WriteDispatcher:
         digests = config.pending_digests
         config.refresh(store.active_configuration, can_store=store.can_store_configuration(now))
         if digests is not None and digests == store.active_configuration and lease is not None:
-            self._listener.on_configuration_activated(lease.holder, digests.digest, now)
+            self._write_listener.on_configuration_activated(lease.holder, digests.digest, now)
         decisions = store.decisions
         revision = (config.revision, decisions.load_count, decisions.names_revision)
         store.undeclared.refresh(context.settings, decisions.owned, config.differs, revision, now)
@@ -205,7 +207,7 @@ class WriteDispatcher:
             config,
             gate.blocks_withdrawals,
             now,
-            self.members_without_cname,
+            self.members_without_cname_support,
             store.undeclared.due_by_name,
         )
         cache_key = (
@@ -214,7 +216,7 @@ class WriteDispatcher:
             store.operator,
             store.undeclared.due_by_name,
             config.revision,
-            self.members_without_cname,
+            self.members_without_cname_support,
             gate.blocks_writes,
             lease is not None and (lease.token, lease.is_valid_at(now.boot)),
         )
@@ -277,7 +279,7 @@ class WriteDispatcher:
             flaps, now, is_urgent=intents.awaits_commit, expects_more=expects_more
         )
 
-    def _send_durable(
+    def _send_durable_plans(
         self, context: PassContext, lease: Lease
     ) -> Generator[None, None, list[Action]]:
         """Send the plans whose intent is durable, and queue again those that waited too long."""
@@ -293,6 +295,6 @@ class WriteDispatcher:
 
     def verify(self, is_leader: bool, now: Now) -> Generator[None, None, list[Action]]:
         """Return `VerifyPropagation` actions for the zones whose expected records changed."""
-        yield from self.tracker.drop_outdated(is_leader, now)
+        yield from self.propagation.drop_outdated(is_leader, now)
         write_count = len(self.in_flight.approvals) + len(self._intents.by_zone)
-        return self.tracker.due_actions(is_leader and write_count > _QUEUED_WRITES_MAX, now)
+        return self.propagation.due_actions(is_leader and write_count > _QUEUED_WRITES_MAX, now)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import AdvisedFailure, Failure
 
-_FIRST_WAIT_S = 0.5
+_BACKOFF_S_MIN = 0.5
 BACKOFF_S_MAX = 45.0
 """The longest wait after a temporary failure; short, so failover resumes soon after an outage."""
 REFUSED_S = 30.0
@@ -48,7 +48,7 @@ def backoff_s(failure_count: int, failure: Failure, prompt_retries: int = 0) -> 
     single valid request.
     """
     is_refusal = failure.kind == "refused"
-    initial_s, max_s = (REFUSED_S, REFUSED_S_MAX) if is_refusal else (_FIRST_WAIT_S, BACKOFF_S_MAX)
+    initial_s, max_s = (REFUSED_S, REFUSED_S_MAX) if is_refusal else (_BACKOFF_S_MIN, BACKOFF_S_MAX)
     if is_refusal and failure_count <= prompt_retries:
         initial_s = _PROMPT_RETRY_S
     elif is_refusal:
@@ -66,7 +66,7 @@ class FailureStreak:
     failures: int
     error: str
     since_wall: float
-    last_wall: float
+    last_failure_wall: float
     is_refusal: bool = False
     """Whether the last failure was a refusal, which retrying alone will not fix."""
     silent_server: str = ""
@@ -75,7 +75,7 @@ class FailureStreak:
     """The next step that came with the last failure, if any."""
 
 
-def add_failure(streak: FailureStreak | None, failure: Failure, now: Now) -> FailureStreak:
+def extend_streak(streak: FailureStreak | None, failure: Failure, now: Now) -> FailureStreak:
     """Return the streak extended by one failure, or a new streak if ``streak`` is None."""
     return FailureStreak(
         1 if streak is None else streak.failures + 1,

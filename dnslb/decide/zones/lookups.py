@@ -7,7 +7,7 @@ from collections.abc import Container, Iterable, Set as AbstractSet
 from dataclasses import dataclass
 
 from dnslb.decide.events_and_actions import Action, FindZones
-from dnslb.decide.zones.failure_backoff import FailureStreak, add_failure, backoff_s
+from dnslb.decide.zones.failure_backoff import FailureStreak, backoff_s, extend_streak
 from dnslb.decide.zones.pacing import RateLimitPacer
 from dnslb.decide.zones.work_queues import NEVER
 from dnslb.decide.zones.zone import ZoneState
@@ -15,7 +15,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_settings import Settings
 
-_UNSERVED_RETRY_S = 30.0
+_NO_ZONE_RETRY_S = 30.0
 """How often to repeat the lookup for a name whose zone does not exist."""
 _LOOKUP_WAIT_S_MAX = 1.0
 """How long a read waits for pending zone lookups, so that one read covers all of a zone's names.
@@ -47,7 +47,7 @@ class _ZoneLookup:
     not_before_mono: float = float("-inf")
 
 
-class ZoneLookups:
+class ZoneLookupScheduler:
     """The unfinished zone lookups. A lookup is retried until the registry removes it."""
 
     def __init__(self, pacer: RateLimitPacer) -> None:
@@ -118,7 +118,7 @@ class ZoneLookups:
         lookup = self.by_name[name]
         lookup.lacks_zone, lookup.streak = True, None
         self._names_without_zone.add(name)
-        self._retry(lookup, now.mono + max(_UNSERVED_RETRY_S, self._pacer.lookup_interval_s(name)))
+        self._retry(lookup, now.mono + max(_NO_ZONE_RETRY_S, self._pacer.lookup_interval_s(name)))
 
     def record_failure(self, name: str, failure: Failure, now: Now) -> bool:
         """Schedule the retry of a failed lookup, and return whether to log the failure.
@@ -133,7 +133,7 @@ class ZoneLookups:
             lookup.was_deferred = True
             self._retry(lookup, now.mono + wait_s)
             return False
-        lookup.lacks_zone, lookup.streak = False, add_failure(lookup.streak, failure, now)
+        lookup.lacks_zone, lookup.streak = False, extend_streak(lookup.streak, failure, now)
         self._names_without_zone.add(name)
         self._retry(lookup, now.mono + backoff_s(lookup.streak.failures, failure, prompt_retries=1))
         is_new_error = failure.sentence not in self.logged_errors

@@ -14,7 +14,7 @@ from collections.abc import Collection, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
-from dnslb.model.dns.rate_limit import CallLimits, Cost, RoutineBudget
+from dnslb.model.dns.rate_limit import CallLimits, Cost, RoutineCallBudget
 from dnslb.model.dns.records import Change
 from dnslb.model.state.decision_settings import Settings
 
@@ -25,11 +25,11 @@ _SCAN_RESERVE = 0.5
 The reserve lets dnslb reread a zone promptly when its records may have been deleted. Under a daily
 rate limit, that read would otherwise wait for minutes.
 """
-_LOOKUP_SHARE = 0.25
+_LOOKUP_BUDGET_SHARE = 0.25
 """The share of the budget for repeated lookups of zones that the provider does not have."""
 
 
-class RoutineWork(IntEnum):
+class RoutineKind(IntEnum):
     """The kinds of non-urgent provider calls, in the order in which they receive rate
     limit budget.
     """
@@ -54,18 +54,18 @@ class _ProviderBudget:
 
     def __init__(self, limits: CallLimits) -> None:
         self.limits = limits
-        self.budget = RoutineBudget(limits)
-        self.queues_by_kind: dict[RoutineWork, dict[str, Cost]] = {kind: {} for kind in RoutineWork}
-        self.grants: dict[tuple[str, RoutineWork], _Grant] = {}
+        self.budget = RoutineCallBudget(limits)
+        self.queues_by_kind: dict[RoutineKind, dict[str, Cost]] = {kind: {} for kind in RoutineKind}
+        self.grants: dict[tuple[str, RoutineKind], _Grant] = {}
 
-    def _next_request(self) -> tuple[str, RoutineWork, Cost] | None:
+    def _next_request(self) -> tuple[str, RoutineKind, Cost] | None:
         for work_kind, cost_by_zone in self.queues_by_kind.items():
             for zone, cost in cost_by_zone.items():
                 return zone, work_kind, cost
         return None
 
-    def _ready_mono(self, work_kind: RoutineWork, cost: Cost) -> float:
-        return self.budget.ready_mono(cost, _SCAN_RESERVE if work_kind is RoutineWork.SCAN else 0.0)
+    def _ready_mono(self, work_kind: RoutineKind, cost: Cost) -> float:
+        return self.budget.ready_mono(cost, _SCAN_RESERVE if work_kind is RoutineKind.SCAN else 0.0)
 
     @property
     def due_mono(self) -> float:
@@ -80,15 +80,15 @@ class _ProviderBudget:
         while (request := self._next_request()) and self._ready_mono(*request[1:]) <= now_mono:
             zone, work_kind, cost = request
             del self.queues_by_kind[work_kind][zone]
-            self._grant(zone, work_kind, cost, now_mono)
+            self._issue_grant(zone, work_kind, cost, now_mono)
             granted_zones.append(zone)
         return granted_zones
 
-    def _grant(self, zone: str, work_kind: RoutineWork, cost: Cost, now_mono: float) -> None:
+    def _issue_grant(self, zone: str, work_kind: RoutineKind, cost: Cost, now_mono: float) -> None:
         self.budget.spend(cost, now_mono)
         self.grants[zone, work_kind] = _Grant(cost, now_mono + _GRANT_LIFETIME_S)
 
-    def request_grant(self, zone: str, kind: RoutineWork, cost: Cost, mono: float) -> Cost | None:
+    def request_grant(self, zone: str, kind: RoutineKind, cost: Cost, mono: float) -> Cost | None:
         """Request rate limit budget for a zone; return the amount granted, or None if it has to
         wait.
         """
@@ -99,10 +99,10 @@ class _ProviderBudget:
         if self._next_request() != (zone, kind, cost) or self._ready_mono(kind, cost) > mono:
             return None
         del self.queues_by_kind[kind][zone]
-        self._grant(zone, kind, cost, mono)
+        self._issue_grant(zone, kind, cost, mono)
         return cost
 
-    def cancel_requests(self, zone: str, *work_kinds: RoutineWork) -> None:
+    def cancel_requests(self, zone: str, *work_kinds: RoutineKind) -> None:
         for work_kind in work_kinds:
             self.queues_by_kind[work_kind].pop(zone, None)
             self.grants.pop((zone, work_kind), None)
@@ -153,9 +153,9 @@ class RateLimitPacer:
         self._read_calls_by_zone.pop(zone, None)
         self._estimated_calls_by_zone.pop(zone, None)
         for provider_budget in self._budgets.values():
-            provider_budget.cancel_requests(zone, *RoutineWork)
+            provider_budget.cancel_requests(zone, *RoutineKind)
 
-    def may_read(self, zone: str, work_kind: RoutineWork | None, now_mono: float) -> bool:
+    def may_read(self, zone: str, work_kind: RoutineKind | None, now_mono: float) -> bool:
         """Return whether a read may begin now. ``work_kind`` is None for a non-routine read."""
         provider_budget = self._budget_for(zone)
         if provider_budget is None:
@@ -166,7 +166,7 @@ class RateLimitPacer:
             self._estimated_calls_by_zone[zone] = cost.calls
             if provider_budget.request_grant(zone, work_kind, cost, now_mono) is None:
                 return False
-        provider_budget.cancel_requests(zone, RoutineWork.RECHECK, RoutineWork.SCAN)
+        provider_budget.cancel_requests(zone, RoutineKind.RECHECK, RoutineKind.SCAN)
         return True
 
     def has_unfinished_read(self, zone: str) -> bool:
@@ -204,7 +204,7 @@ class RateLimitPacer:
             if change.key.name in repair_names:
                 counts[change.key.name] = counts.get(change.key.name, 0) + _record_count(change)
         if not counts:
-            budget.cancel_requests(zone, RoutineWork.REPAIR)
+            budget.cancel_requests(zone, RoutineKind.REPAIR)
             return list(changes)
         costs: dict[str, Cost] = {}
         read_calls, total_records = self._read_calls_by_zone.get(zone, 1), 0
@@ -214,12 +214,12 @@ class RateLimitPacer:
             costs[name] = cost = budget.limits.write_cost(read_calls, total_records)
             if budget.budget.fits_burst(cost.calls):
                 requested_cost = cost
-        allowance = budget.request_grant(zone, RoutineWork.REPAIR, requested_cost, now_mono)
+        allowance = budget.request_grant(zone, RoutineKind.REPAIR, requested_cost, now_mono)
         held_names = {name for name, cost in costs.items() if allowance is None or cost > allowance}
         if allowance is not None and len(held_names) == len(costs):
             # More changes were added while the zone waited for rate limit budget, and the budget
             # that it got is now too small for any of them. Request budget again.
-            budget.cancel_requests(zone, RoutineWork.REPAIR)
+            budget.cancel_requests(zone, RoutineKind.REPAIR)
             return self.admit_changes(zone, changes, repair_names, now_mono)
         return [change for change in changes if change.key.name not in held_names]
 
@@ -228,12 +228,12 @@ class RateLimitPacer:
         repairing it.
         """
         if (provider_budget := self._budget_for(zone)) is not None:
-            provider_budget.grants.pop((zone, RoutineWork.REPAIR), None)
+            provider_budget.grants.pop((zone, RoutineKind.REPAIR), None)
 
     def lookup_interval_s(self, name: str) -> float:
         """Return the minimum time between two lookups of a zone that does not exist."""
         budget = self._budget_for(name)
-        return 0.0 if budget is None else budget.budget.interval_s(Cost(1)) / _LOOKUP_SHARE
+        return 0.0 if budget is None else budget.budget.interval_s(Cost(1)) / _LOOKUP_BUDGET_SHARE
 
     def record_lookups(self, names: Collection[str], now_mono: float) -> None:
         """Charge repeated zone lookups for these names, at one call per provider."""

@@ -24,7 +24,7 @@ from sys import maxsize
 from typing import NamedTuple
 
 from dnslb.api.text import plural
-from dnslb.decide.zones.failure_backoff import FailureStreak, add_failure, backoff_s
+from dnslb.decide.zones.failure_backoff import FailureStreak, backoff_s, extend_streak
 from dnslb.decide.zones.partial_changes import IsEnough, reduce_changes
 from dnslb.model.current_time import Now
 from dnslb.model.dns.readiness import Blocker
@@ -37,7 +37,7 @@ _SEARCH_STEPS = 5
 OVERDUE_S = 30.0
 """After this wait, other changes join the failovers, so that flapping cannot starve them."""
 _ChangesByUnit = Mapping[RRsetKey, Sequence[Change]]
-_Attempt = frozenset[str]
+_AttemptKey = frozenset[str]
 """The addresses that a write withdraws and adds in one unit, and "ttl" if it changes the TTL."""
 
 
@@ -75,7 +75,7 @@ class _LaneBackoff(NamedTuple):
 class _FailedUnit:
     """A unit that was part of a failed write."""
 
-    attempts: dict[_Attempt, int] = field(default_factory=dict)
+    attempts: dict[_AttemptKey, int] = field(default_factory=dict)
     """How often each attempt has failed; 0 if it was only part of a larger refusal."""
     refusals: Counter[str] = field(default_factory=Counter)
     """For each address that is still to be added, the number of refused writes that had it.
@@ -84,7 +84,7 @@ class _FailedUnit:
     """
     is_refused: bool = False
     """Whether any failure points to the content of the write, and not to an outage."""
-    has_prompt_retries: bool = True
+    allows_fast_retries: bool = True
     batch_max: int = maxsize
     """The most units in its next write."""
     failed_mono: float = float("-inf")
@@ -98,11 +98,11 @@ class _FailedUnit:
         self.attempts.setdefault(_attempt_key(changes), 0)
         self.refusals.update(address for change in changes for address in change.added)
 
-    def back_off(self, attempt: _Attempt, lane: _Lane, failure: Failure, now: Now) -> None:
+    def back_off(self, attempt: _AttemptKey, lane: _Lane, failure: Failure, now: Now) -> None:
         """Count a failure of ``attempt``, and set when it may be repeated."""
         failure_count = self.attempts[attempt] = self.attempts.get(attempt, 0) + 1
         is_urgent = not (lane.is_routine or lane.blockers)
-        self.has_prompt_retries = is_urgent or failure.kind != "refused"
+        self.allows_fast_retries = is_urgent or failure.kind != "refused"
         wait_s = backoff_s(failure_count, failure, _FAST_RETRIES_MAX if is_urgent else 0)
         # A first conflict only means that someone else changed the zone first.
         is_outdated = failure_count == 1 and failure.kind in ("conflict", "unmarked")
@@ -115,7 +115,7 @@ class _FailedUnit:
         self.refusals = Counter({a: n for a, n in self.refusals.items() if a in pending_addrs})
 
 
-def _attempt_key(changes: Sequence[Change]) -> _Attempt:
+def _attempt_key(changes: Sequence[Change]) -> _AttemptKey:
     ttl = ["ttl" for c in changes if c.before and c.after and c.before.ttl != c.after.ttl]
     return frozenset(ttl).union(*(change.withdrawals + change.added for change in changes))
 
@@ -228,7 +228,7 @@ class RefusalQuarantine:
             return _Lane(is_routine, _RiskLevel.NEW)
         attempt = _attempt_key(changes)
         if failure_count := suspect.attempts.get(attempt):
-            is_fast_retry = suspect.has_prompt_retries and failure_count <= _FAST_RETRIES_MAX
+            is_fast_retry = suspect.allows_fast_retries and failure_count <= _FAST_RETRIES_MAX
             return _Lane(is_routine, _RiskLevel.PROMPT if is_fast_retry else _RiskLevel.RETRY)
         is_untried = attempt not in suspect.attempts and attempt.isdisjoint(suspect.refusals)
         return _Lane(is_routine, _RiskLevel.DOUBTED if is_untried else _RiskLevel.SEARCH)
@@ -278,7 +278,7 @@ class RefusalQuarantine:
             if is_search:
                 continue
             if is_refused or (suspect.streak and len(by_unit) == 1):
-                suspect.streak = add_failure(suspect.streak, failure, now)
+                suspect.streak = extend_streak(suspect.streak, failure, now)
             suspect.back_off(_attempt_key(subset), lane, failure, now)
         return failure_count >= _SEARCH_STEPS if is_search else not self.are_failures_explained
 
@@ -332,7 +332,7 @@ class RefusalQuarantine:
         for suspect in self._suspects.values():
             suspect.not_before_mono = float("-inf")
 
-    def next_due(self, mono: float) -> float:
+    def next_due_mono(self, mono: float) -> float:
         """Return when the next back-off ends; infinity if there is none."""
         due_times = [suspect.not_before_mono for suspect in self._suspects.values()]
         due_times += (backoff.until_mono for backoff in self._backoffs.values())

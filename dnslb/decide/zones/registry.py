@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Set as AbstractSet
 from typing import Literal, NamedTuple
 
 from dnslb.decide.zones.failure_backoff import FailureStreak
-from dnslb.decide.zones.lookups import ZoneLookups
+from dnslb.decide.zones.lookups import ZoneLookupScheduler
 from dnslb.decide.zones.pacing import RateLimitPacer
 from dnslb.decide.zones.work_queues import WorkQueue
 from dnslb.decide.zones.zone import ZoneState
@@ -34,7 +34,7 @@ class UnservedReason(NamedTuple):
 class ZoneRegistry:
     """The registry of all managed zones, and of the zone that each name belongs to.
 
-    Changes are queued in ``changed`` and ``to_request``, which `RequestScheduler` consumes.
+    Changes are queued in ``changed`` and ``zones_to_request``, which `RequestScheduler` consumes.
     """
 
     def __init__(self) -> None:
@@ -54,11 +54,11 @@ class ZoneRegistry:
         # only these zones.
         self.changed: set[str] = set()
         # The zones that may need a read or a marker claim.
-        self.to_request: set[str] = set()
+        self.zones_to_request: set[str] = set()
         # The names that have an address which is down and not in DNS.
-        self.names_with_withdrawn: set[str] = set()
+        self.names_with_withdrawn_addresses: set[str] = set()
         self.pacer = RateLimitPacer()
-        self.lookups = ZoneLookups(self.pacer)
+        self.lookups = ZoneLookupScheduler(self.pacer)
 
     def configure(self, settings: Settings) -> list[str]:
         """Use new settings, and return the zones whose provider location changed.
@@ -93,15 +93,15 @@ class ZoneRegistry:
 
     def note_withdrawn(self, name: str, *, has_withdrawn: bool) -> None:
         """Record whether ``name`` has a failed address that another tool could put back in DNS."""
-        if has_withdrawn != (name in self.names_with_withdrawn):
-            self.names_with_withdrawn ^= {name}
+        if has_withdrawn != (name in self.names_with_withdrawn_addresses):
+            self.names_with_withdrawn_addresses ^= {name}
             if name in self.name_zones:
                 self.changed.add(self.name_zones[name])
 
     def track_names(self, names: Iterable[str]) -> None:
         """Set the owner names to track, starting lookups for new ones and forgetting all others."""
         tracked_names = set(names)
-        for name in self.names_with_withdrawn.difference(self.settings.by_name):
+        for name in self.names_with_withdrawn_addresses.difference(self.settings.by_name):
             self.note_withdrawn(name, has_withdrawn=False)
         self.lookups.retain(tracked_names)
         misplaced_names = {n for n, zone in self.name_zones.items() if not self.may_be_in(n, zone)}
@@ -149,7 +149,7 @@ class ZoneRegistry:
         if zone not in self.by_name:
             self.by_name[zone] = ZoneState(zone, read_after_mono=self._read_after_mono(zone))
         if old_zone is not None and old_zone != zone:
-            self.by_name[zone].moved_from[name] = old_zone
+            self.by_name[zone].old_zones[name] = old_zone
         self.changed.add(zone)
 
     def _drop_empty_zones(self) -> None:
@@ -250,7 +250,7 @@ class ZoneRegistry:
     def prioritize_read(self, zone: str) -> None:
         """Exempt the zone's next read from rate limit pacing, since a change is waiting for it."""
         self.pacer.exempt_read(zone)
-        self.to_request.add(zone)
+        self.zones_to_request.add(zone)
 
     def _read_after_mono(self, zone: str) -> float:
         """Return the time after which the previous lease holder can have no write in flight.
@@ -290,7 +290,7 @@ class ZoneRegistry:
                 zone.mark_possibly_changed()
                 self.changed.add(name)
 
-    def reread(self, names: AbstractSet[str]) -> None:
+    def schedule_reread(self, names: AbstractSet[str]) -> None:
         """Read zones again now and end all back-off; ``names`` are zones, or names in them."""
         for name in {self.name_zones.get(name, name) for name in names} & self.by_name.keys():
             self.by_name[name].is_stale = True
@@ -299,13 +299,13 @@ class ZoneRegistry:
     def end_backoff(self) -> None:
         """End all back-off and repeat all zone lookups, because a failure's cause may be gone."""
         for zone in self.by_name.values():
-            if zone.is_stale or zone.not_before_mono > float("-inf") or zone.current_failure:
+            if zone.is_stale or zone.backoff_end_mono > float("-inf") or zone.current_failure:
                 self._retry_now(zone)
         self.repeat_lookups(self.name_zones)
         self.lookups.end_backoff()
 
     def _retry_now(self, zone: ZoneState) -> None:
-        zone.not_before_mono = float("-inf")
+        zone.backoff_end_mono = float("-inf")
         zone.quarantine.end_backoff()
         self.changed.add(zone.name)
 
@@ -314,7 +314,7 @@ class ZoneRegistry:
         zone = self.zone_of(name)
         if zone is None:
             return self._no_zone_reason(name)
-        if zone.is_missing or name in zone.moved_from:
+        if zone.is_missing or name in zone.old_zones:
             return UnservedReason("deleted" if zone.is_missing else "moved", zone.name)
         if name in zone.shadowed:
             return UnservedReason("hidden", zone.name)
@@ -356,7 +356,7 @@ class ZoneRegistry:
         read yet.
         """
         zone = self.zone_of(name)
-        return zone is not None and (zone.is_missing or name in zone.moved_from)
+        return zone is not None and (zone.is_missing or name in zone.old_zones)
 
     def published_addresses(self, name: str) -> tuple[str, ...] | None:
         """Return the addresses at ``name`` as last read or written; None if it was never read."""

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Set as AbstractSet
 
 from dnslb.decide.events_and_actions import Action, ClaimMarker, ReadZone
 from dnslb.decide.zones.failure_backoff import exponential_wait_s
-from dnslb.decide.zones.pacing import RoutineWork
+from dnslb.decide.zones.pacing import RoutineKind
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.work_queues import NEVER, DueTimes
 from dnslb.decide.zones.zone import ZoneState
@@ -27,7 +27,7 @@ starts.
 class RequestScheduler:
     """The timers of the provider requests that precede planning.
 
-    For each name, `due_requests` first looks up its zone. It then claims that zone's ownership
+    For each name, `start_requests` first looks up its zone. It then claims that zone's ownership
     marker, if the provider keeps one, and reads the zone. A zone can be planned only after that
     read.
     """
@@ -48,10 +48,10 @@ class RequestScheduler:
     def begin_pass(self, mono: float) -> None:
         """Start a controller pass by queueing the zones whose timers are due."""
         self._zones.changed.update(self._due.pop_due(mono), self._zones.pacer.issue_grants(mono))
-        self._zones.to_request |= self._zones.changed
+        self._zones.zones_to_request |= self._zones.changed
         for provider, due_times in self._waiting_zones.items():
             until_mono = mono if self._zones.lookups.in_flight_counts[provider] else NEVER
-            self._zones.to_request.update(due_times.pop_due(until_mono))
+            self._zones.zones_to_request.update(due_times.pop_due(until_mono))
 
     def end_pass(self, mono: float) -> None:
         """End a controller pass by rescheduling the zones that it processed."""
@@ -64,14 +64,14 @@ class RequestScheduler:
             self._due.put(name, due_mono)
         self._zones.changed.clear()
 
-    def next_due(self, now_mono: float) -> float:
+    def next_due_mono(self, now_mono: float) -> float:
         due_times = [self._due.earliest_due, self._zones.pacer.due_mono]
         due_times += [zone_times.earliest_due for zone_times in self._waiting_zones.values()]
         if self._zones.lookups.due_mono > now_mono:
             due_times.append(self._zones.lookups.due_mono)
         return min(due_times)
 
-    def due_requests(
+    def start_requests(
         self, token: FencingToken | None, now: Now, pauses: Collection[str]
     ) -> list[Action]:
         """Return the zone lookups, marker claims and reads that are due.
@@ -80,16 +80,16 @@ class RequestScheduler:
         without a lease. ``pauses`` has the scopes of all pauses.
         """
         if self._paused_zones and (scopes := frozenset(pauses)) != self._pause_scopes:
-            self._zones.to_request |= self._paused_zones
+            self._zones.zones_to_request |= self._paused_zones
             self._paused_zones, self._pause_scopes = set(), scopes
         settings, lookups = self._zones.settings, self._zones.lookups
         actions = lookups.start_due(settings, self._zones.name_zones, now.mono)
-        for name in sorted(self._zones.to_request):
+        for name in sorted(self._zones.zones_to_request):
             if len(actions) >= _REQUESTS_PER_PASS:
                 break
-            self._zones.to_request.remove(name)
+            self._zones.zones_to_request.remove(name)
             zone = self._zones.by_name.get(name)
-            if zone is None or zone.is_in_doubt or not self._zones.names_by_zone.get(name):
+            if zone is None or zone.is_ownership_unknown or not self._zones.names_by_zone.get(name):
                 continue
             provider = settings.provider_of(name).name
             if (wait_until_mono := lookups.wait_until_mono(provider, zone)) > now.mono:
@@ -134,9 +134,9 @@ class RequestScheduler:
         is_scan = not (zone.may_have_changed or zone.is_unread(names))
         zone.begin_read()
         self._zones.changed.add(name)
-        return [ReadZone(name, frozenset(names), is_scan, self._to_probe(name, names))]
+        return [ReadZone(name, frozenset(names), is_scan, self._rrset_keys_to_probe(name, names))]
 
-    def _to_probe(self, zone: str, names: Iterable[str]) -> frozenset[RRsetKey]:
+    def _rrset_keys_to_probe(self, zone: str, names: Iterable[str]) -> frozenset[RRsetKey]:
         """Return the RRsets whose write permission the provider should test when it reads the zone.
 
         These are the RRsets that a failover of ``names`` could write. A provider that does not
@@ -148,16 +148,16 @@ class RequestScheduler:
         probed_lbs = (lb for lb in lbs if probes_all or lb.policy.is_cname)
         return frozenset(key for lb in probed_lbs for key in failover_rrsets(lb))
 
-    def _routine_read_kind(self, zone: ZoneState, names: AbstractSet[str]) -> RoutineWork | None:
+    def _routine_read_kind(self, zone: ZoneState, names: AbstractSet[str]) -> RoutineKind | None:
         """Return the kind of non-urgent work that the zone's next read counts as, for rate
         limiting.
 
         Returns None if the read is urgent, because a DNS write may be waiting for it.
         """
         if not zone.is_unread(names):
-            return RoutineWork.RECHECK if zone.may_have_changed else RoutineWork.SCAN
+            return RoutineKind.RECHECK if zone.may_have_changed else RoutineKind.SCAN
         is_retry = zone.read_errors is not None and self._zones.pacer.has_unfinished_read(zone.name)
-        return RoutineWork.RECHECK if is_retry and names <= zone.names_read else None
+        return RoutineKind.RECHECK if is_retry and names <= zone.names_read else None
 
     def _read_interval_s(self, zone: ZoneState) -> float:
         """Return the interval between two reads of a zone.
@@ -179,6 +179,6 @@ class RequestScheduler:
     def _needs_polling(self, zone: ZoneState) -> bool:
         """Return whether only a read would show that a failed address is back in the zone."""
         is_verified = self._zones.settings.provider_of(zone.name).unverified is None
-        is_queried = is_verified and zone.is_answered and not zone.is_silent
+        is_queried = is_verified and zone.is_fully_served and not zone.is_silent
         unverified_names = zone.proxied if is_queried else zone.names_read
-        return not self._zones.names_with_withdrawn.isdisjoint(unverified_names)
+        return not self._zones.names_with_withdrawn_addresses.isdisjoint(unverified_names)

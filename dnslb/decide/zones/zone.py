@@ -6,8 +6,8 @@ from collections.abc import Mapping, Set as AbstractSet
 from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
-from dnslb.advice.proxied_names import proxy_blockers
-from dnslb.decide.zones.failure_backoff import FailureStreak, add_failure, backoff_s
+from dnslb.advice.proxied_names import find_proxy_blockers
+from dnslb.decide.zones.failure_backoff import FailureStreak, backoff_s, extend_streak
 from dnslb.decide.zones.quarantine import RefusalQuarantine
 from dnslb.model.cname import CNAME
 from dnslb.model.current_time import Now
@@ -39,7 +39,7 @@ _LEASE_RETRY_S = 0.05
 
 Approvals = Mapping[str, tuple[RRsetKey, frozenset[str]]]
 """The approvals that a write consumes: the RRset and the addresses for each held change's id."""
-WriteBlock = Literal[
+WriteBlockReason = Literal[
     "dry-run", "no-lease", "startup", "unclaimed", "in-flight", "back-off", "interval", "rate-limit"
 ]
 """Why a zone's planned changes are not being sent.
@@ -79,7 +79,7 @@ class ZoneState:
     proxied: frozenset[str] = frozenset()
     is_proxy_paused: bool = False
     names_read: frozenset[str] = frozenset()
-    basis: object = None
+    version: object = None
     """The provider's opaque version of the zone, which is passed back with each write."""
     read_mono: float | None = None
     read_wall: float | None = None
@@ -118,13 +118,13 @@ class ZoneState:
     read_errors: FailureStreak | None = None
     write_errors: FailureStreak | None = None
     quarantine: RefusalQuarantine = field(default_factory=RefusalQuarantine)
-    not_before_mono: float = float("-inf")
+    backoff_end_mono: float = float("-inf")
     """The end of the back-off after a failure."""
-    written_mono: float = float("-inf")
+    last_write_mono: float = float("-inf")
     pause_s: float = 0.0
     """The current minimum time between two writes."""
-    success_wall: float | None = None
-    write_block: WriteBlock | None = None
+    last_success_wall: float | None = None
+    write_block: WriteBlockReason | None = None
     """Why the zone's planned changes are not being sent; None if nothing blocks them."""
     revision: int = 0
     """Incremented whenever ``rrsets`` changes."""
@@ -141,20 +141,20 @@ class ZoneState:
     is_silent: bool = False
     confirmed_wall: float = 0.0
     """When the name servers last confirmed a record that predates this instance's lease."""
-    vanished_until: Mapping[tuple[str, str], float] = field(default_factory=dict)
+    cached_until: Mapping[tuple[str, str], float] = field(default_factory=dict)
     """The names and addresses that a read found removed, with the time until which they may be
     cached.
     """
-    is_answered: bool = False
+    is_fully_served: bool = False
     """Whether every reachable name server has returned all records that dnslb manages
     in the zone.
     """
-    is_in_doubt: bool = False
+    is_ownership_unknown: bool = False
     """Whether writes to the zone wait because its provider, server or owner id has changed.
 
-    They resume once `RelocatedOwnership` has determined which records dnslb still owns.
+    They resume once `RelocatedOwnershipResolver` has determined which records dnslb still owns.
     """
-    moved_from: dict[str, str] = field(default_factory=dict)
+    old_zones: dict[str, str] = field(default_factory=dict)
     """The previous zone of each name that moved here, until this zone has been read."""
     is_missing: bool = False
     """Whether the provider has reported, since the last read, that the zone does not exist."""
@@ -188,7 +188,7 @@ class ZoneState:
         self.is_stale = True
         self.read_after_mono = read_after_mono
         self.is_read_obsolete = self.is_reading
-        self.not_before_mono = float("-inf")
+        self.backoff_end_mono = float("-inf")
         self.quarantine.end_backoff()
         self.fence = self.pending_token = self.marker_errors = None
 
@@ -212,7 +212,7 @@ class ZoneState:
         self.may_have_changed = True
         self.quarantine.end_backoff()
         if self.marker_errors or self.read_errors:
-            self.not_before_mono = float("-inf")
+            self.backoff_end_mono = float("-inf")
 
     def begin_read(self) -> None:
         """Record that a read of the zone has started.
@@ -231,7 +231,7 @@ class ZoneState:
         self.shadowed -= {name}
         self.proxied -= {name}
         self._note_blockers({k: blocker for k, blocker in self.blockers.items() if k.name != name})
-        self.moved_from.pop(name, None)
+        self.old_zones.pop(name, None)
         self.revision += 1
 
     def needs_marker_claim(self, token: FencingToken, mono: float) -> bool:
@@ -239,7 +239,7 @@ class ZoneState:
 
         It is claimed once per lease, and again after a write finds it missing (`safety.md` 2.2).
         """
-        return self.fence != token and self.pending_token is None and mono >= self.not_before_mono
+        return self.fence != token and self.pending_token is None and mono >= self.backoff_end_mono
 
     def record_marker_claim(self, token: FencingToken, failure: Failure | None, now: Now) -> None:
         """Record the result of claiming the zone's ownership marker.
@@ -251,23 +251,23 @@ class ZoneState:
         if failure is None:
             self.fence, self.marker_errors, self.is_stale = token, None, True
         elif failure.kind == "gated":
-            self.wait_for_lease(now)
+            self.defer_for_lease(now)
         else:
             self.record_marker_failure(failure, now)
 
-    def wait_for_lease(self, now: Now) -> None:
+    def defer_for_lease(self, now: Now) -> None:
         """Delay the next request briefly, because the last one was not sent for lack of a lease."""
-        self.not_before_mono = max(self.not_before_mono, now.mono + _LEASE_RETRY_S)
+        self.backoff_end_mono = max(self.backoff_end_mono, now.mono + _LEASE_RETRY_S)
 
     def record_marker_failure(self, failure: Failure, now: Now) -> None:
         """Record a failure to read or claim the ownership marker, and back off."""
-        self.marker_errors = add_failure(self.marker_errors, failure, now)
+        self.marker_errors = extend_streak(self.marker_errors, failure, now)
         self._back_off(self.marker_errors, failure, now)
 
     def _back_off(self, streak: FailureStreak, failure: Failure, now: Now) -> None:
         """Delay all requests for this zone until the back-off for ``failure`` has ended."""
         until_mono = now.mono + backoff_s(streak.failures, failure, prompt_retries=1)
-        self.not_before_mono = max(self.not_before_mono, until_mono)
+        self.backoff_end_mono = max(self.backoff_end_mono, until_mono)
 
     def is_confirmed_by(self, reading: ZoneReading) -> bool:
         """Return whether ``reading`` matches the cached records, and the cache was not marked as
@@ -281,7 +281,7 @@ class ZoneState:
             return False
         read_contents = (reading.rrsets, reading.cnames, reading.hidden)
         is_in_doubt = self.is_stale or self.is_missing or self.serial_fell or reading.serial_fell
-        return not (is_in_doubt or self.moved_from or self.unanswered) and cache == read_contents
+        return not (is_in_doubt or self.old_zones or self.unanswered) and cache == read_contents
 
     def record_reading(self, reading: ZoneReading, now: Now) -> bool:
         """Store the result of a read; return False if it was ignored as from an earlier lease."""
@@ -297,25 +297,25 @@ class ZoneState:
         self.shadowed = reading.hidden
         self.proxied, self.is_proxy_paused = reading.proxied, reading.is_proxy_paused
         self.names_read = reading.names
-        self.basis = reading.basis
+        self.version = reading.basis
         self.serial_fell = reading.serial_fell
         self.needs_test_write = reading.needs_test_write
         self._note_blockers(reading.blockers)
         self.read_mono, self.read_wall = now.mono, now.wall
         self.is_reading = False
-        self.moved_from.clear()
+        self.old_zones.clear()
         self.is_missing = False
         self.is_stale = now.mono < self.read_after_mono
         self.read_errors = None
         return True
 
     def _record_removed_addresses(self, reading: ZoneReading, wall: float) -> None:
-        expiries = {pair: expiry for pair, expiry in self.vanished_until.items() if expiry > wall}
+        expiries = {pair: expiry for pair, expiry in self.cached_until.items() if expiry > wall}
         for key, old_rrset in self.rrsets.items():
             if key.name in reading.names and (new_rrset := reading.rrsets.get(key)) != old_rrset:
                 stale_ips = set(old_rrset.values).difference(new_rrset.values if new_rrset else ())
                 expiries |= {(key.name, address): wall + old_rrset.ttl for address in stale_ips}
-        self.vanished_until = expiries
+        self.cached_until = expiries
 
     def _note_blockers(self, blockers_by_key: Mapping[RRsetKey, Blocker]) -> None:
         self.blocked_read_count = self.blocked_read_count + 1 if blockers_by_key else 0
@@ -342,11 +342,11 @@ class ZoneState:
         if self.wildcards_by_name:
             self._drop_stale_wildcards([plain_name(c.key.name) for c in plan.changes if c.after])
         if receipt.basis is not None:
-            self.basis = receipt.basis
+            self.version = receipt.basis
         self.serial_fell = False
         if any(change.is_renewal for change in plan.changes):
             self.needs_test_write = False
-        self.success_wall = now.wall
+        self.last_success_wall = now.wall
         # If the write contradicts the readiness check, repeat the check now to end its alert.
         self.may_have_changed |= self.quarantine.is_blocked(plan.changes)
         self.quarantine.record_success(plan.changes)
@@ -360,7 +360,7 @@ class ZoneState:
             if any(is_within(written_name, branch) for written_name in written_names):
                 del self.wildcards_by_name[name]
 
-    def record_unconfirmed(self, plan: Plan, approvals_by_id: Approvals) -> None:
+    def record_unconfirmed_write(self, plan: Plan, approvals_by_id: Approvals) -> None:
         """Remember a write with an unknown outcome; the next read shows whether it was applied."""
         approvals_by_key: dict[RRsetKey, dict[str, frozenset[str]]] = {}
         for change_id, (key, addresses) in approvals_by_id.items():
@@ -382,7 +382,7 @@ class ZoneState:
         """Record a failed read; the zone becomes stale, and is read again after a back-off."""
         self.is_reading = self.is_read_obsolete = False
         self.is_stale = True
-        self.read_errors = add_failure(self.read_errors, failure, now)
+        self.read_errors = extend_streak(self.read_errors, failure, now)
         self._back_off(self.read_errors, failure, now)
 
     def record_write_failure(self, plan: Plan, failure: Failure, now: Now) -> None:
@@ -396,11 +396,11 @@ class ZoneState:
         if failure.kind == "unmarked":
             self.fence = None
         if self.quarantine.record_failure(plan.changes, failure, now):
-            self.write_errors = add_failure(self.write_errors, failure, now)
+            self.write_errors = extend_streak(self.write_errors, failure, now)
         elif self.quarantine.are_failures_explained:
             self.write_errors = None
         if failure.kind in ("temporary", "unknown") and not failure.is_isolated:
-            self.not_before_mono = max(self.not_before_mono, now.mono + backoff_s(1, failure))
+            self.backoff_end_mono = max(self.backoff_end_mono, now.mono + backoff_s(1, failure))
 
     def clear_write_failures(self) -> None:
         """Clear write failures, because the zone is already in its desired state."""
@@ -432,7 +432,7 @@ class ZoneState:
             return False
         if self.may_have_changed:
             return True
-        return mono >= self.not_before_mono and (
+        return mono >= self.backoff_end_mono and (
             self.is_unread(names) or self.read_mono is None or mono >= self.read_mono + interval_s
         )
 
@@ -480,9 +480,9 @@ class ZoneState:
         The first changes are sent at once. While changes continue, each pause doubles so that they
         are batched.
         """
-        is_write_burst = now_mono < self.written_mono + self.pause_s + WRITE_PAUSE_S_MAX
+        is_write_burst = now_mono < self.last_write_mono + self.pause_s + WRITE_PAUSE_S_MAX
         self.pause_s = min(2 * self.pause_s, WRITE_PAUSE_S_MAX) if is_write_burst else min_pause_s
-        self.written_mono = now_mono
+        self.last_write_mono = now_mono
 
     def next_write_mono(self, upload_s: float | None) -> float:
         """Return the earliest time for the next write to this zone.
@@ -490,12 +490,12 @@ class ZoneState:
         ``upload_s`` is the configured minimum interval between writes. If it is None, ``pause_s``
         applies, which grows while changes keep coming.
         """
-        return self.written_mono + (self.pause_s if upload_s is None else upload_s)
+        return self.last_write_mono + (self.pause_s if upload_s is None else upload_s)
 
     def next_due(self, read_interval_s: float, upload_s: float | None, mono: float) -> float:
         """Return the next time at which a back-off or pause ends or a read is due."""
-        due_times = [self.not_before_mono, self.read_after_mono, self.next_write_mono(upload_s)]
-        due_times.append(self.quarantine.next_due(mono))
+        due_times = [self.backoff_end_mono, self.read_after_mono, self.next_write_mono(upload_s)]
+        due_times.append(self.quarantine.next_due_mono(mono))
         if self.read_mono is not None and not self.is_reading:
             due_times.append(self.read_mono + read_interval_s)
         return min((due_mono for due_mono in due_times if due_mono > mono), default=float("inf"))
@@ -508,4 +508,4 @@ class ZoneState:
         if not self.proxied:
             return self.blockers
         lbs = (settings.by_name[name] for name in self.proxied if name in settings.by_name)
-        return {**proxy_blockers(lbs), **self.blockers}
+        return {**find_proxy_blockers(lbs), **self.blockers}

@@ -78,7 +78,7 @@ repeat.
 """
 
 
-class KubernetesObjects(Protocol):
+class KubernetesObjectApi(Protocol):
     """Access to the Leases and ConfigMaps of one namespace.
 
     The caller's cancel scope sets the deadline, and each call also has its own time limit. The
@@ -242,7 +242,7 @@ def _encode_object(kind: ObjectKind, fields: Payload, metadata: object, payload:
 def decode_response(request: ApiRequest, response: ApiResponse) -> KubernetesObject | None:
     """Decode the response to a get, create or update. Return None if a get found no object.
 
-    Raises the errors that `KubernetesObjects` documents.
+    Raises the errors that `KubernetesObjectApi` documents.
     """
     if response.status in (200, 201):
         try:

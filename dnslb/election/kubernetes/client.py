@@ -51,7 +51,7 @@ _RETRY_BACKOFF = Backoff(initial_s=0.25, max_s=30.0)
 
 
 class KubernetesClient:
-    """Implements `KubernetesObjects` on an `ApiSession`.
+    """Implements `KubernetesObjectApi` on an `ApiSession`.
 
     ``connect`` is a blocking function that loads the client configuration and may raise
     `ConfigError`.

@@ -22,7 +22,7 @@ _HANDOVER_COMMANDS = ("leadership_transfer", "leadership_transfer_to_server", "s
 
 
 @dataclass(frozen=True)
-class KubernetesCluster:
+class KubernetesClusterStatus:
     """This instance's view of the cluster, derived from the Lease."""
 
     identity: LeaseIdentity
@@ -63,7 +63,7 @@ class KubernetesCluster:
         own_view = MemberView(identity.instance_id, "", "voter", role, True, self.version)
         members = [own_view]
         if leader and role != "leader":
-            age_s = self.clock.now().boot - election.changed_boot
+            age_s = self.clock.now().boot - election.observed_boot
             holder = MemberView(leader, "", "voter", "leader", False, "", last_contact_s=age_s)
             # Show the holder as reachable: once its Lease expires, it is no longer listed at all.
             members.append(replace(holder, reached=True))

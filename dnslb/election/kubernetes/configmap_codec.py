@@ -41,7 +41,7 @@ gzip's window.
 """
 
 
-class Claim(NamedTuple):
+class StateClaim(NamedTuple):
     """Identifies the leader that may change the stored state: one process, during one term of one
     Lease.
     """
@@ -50,7 +50,7 @@ class Claim(NamedTuple):
     term: int
     nonce: str
 
-    def keeps_epoch_of(self, previous_claim: Claim | None) -> bool:
+    def keeps_epoch_of(self, previous_claim: StateClaim | None) -> bool:
         """Return whether this claim on the state may reuse the epoch of the previous claim,
         ``previous_claim``.
 
@@ -63,12 +63,12 @@ class Claim(NamedTuple):
 
 
 class ClaimedState(NamedTuple):
-    """The content of the ConfigMap: the stored state, and the identity (`Claim`) of the leader that
+    """The ConfigMap's data: the stored state, and the identity (`StateClaim`) of the leader that
     wrote it.
     """
 
     saved_state: SavedState
-    claim: Claim | None
+    claim: StateClaim | None
     """The leader process and term that may change the state; None until the first leader has
     claimed it.
     """
@@ -193,12 +193,12 @@ def _decompress(text: str, location: str, recovery_step: str) -> bytes:
     return data
 
 
-def _parse_claim(text: str | None, location: str, recovery_step: str) -> Claim | None:
+def _parse_claim(text: str | None, location: str, recovery_step: str) -> StateClaim | None:
     if text is None:
         return None
     match text.split(" "):
         case [uid, term, nonce] if uid and nonce and term.isascii() and term.isdigit():
-            return Claim(uid, int(term), nonce)
+            return StateClaim(uid, int(term), nonce)
     raise StoreError(
         f"The record of the current leader (the claim) in {location} is malformed; {recovery_step}."
     )

@@ -16,8 +16,8 @@ import trio
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.election.interfaces import DnsWriters, EventRecorder
-from dnslb.election.kubernetes.api_codec import KubernetesObject, KubernetesObjects, ObjectKind
-from dnslb.election.kubernetes.error_advice import next_step
+from dnslb.election.kubernetes.api_codec import KubernetesObject, KubernetesObjectApi, ObjectKind
+from dnslb.election.kubernetes.error_advice import advice_for_error
 from dnslb.election.kubernetes.lease import (
     PAUSE_S_MAX,
     LeaseElection,
@@ -26,7 +26,7 @@ from dnslb.election.kubernetes.lease import (
     Wait,
     WriteLease,
 )
-from dnslb.election.resignation_backoff import PAUSE_S_MIN, ResignationBackoff, did_clock_jump
+from dnslb.election.resignation_backoff import BACKOFF_S_MIN, ResignationBackoff, did_clock_jump
 from dnslb.errors import (
     CommandRefused,
     InvalidValue,
@@ -67,7 +67,7 @@ class TermStore(Protocol):
 
 SLEEP_S_MAX = 1.0
 """The longest sleep, so that clock jumps are detected even when nothing else happens."""
-STEP_S = 0.001
+SLEEP_S_MIN = 0.001
 """The shortest sleep. Clocks differ slightly, so a shorter one could wake too early and spin."""
 CLAIM_TIMEOUT_S_MIN = 5.0
 """The minimum timeout for claiming the state. The Lease keeps being renewed meanwhile."""
@@ -101,7 +101,7 @@ class LeaseIdentity:
 class ElectorContext:
     """The collaborators of a `KubernetesElector`."""
 
-    client: KubernetesObjects
+    client: KubernetesObjectApi
     term_store: TermStore
     dns_writers: DnsWriters
     log: EventRecorder
@@ -180,9 +180,9 @@ class KubernetesElector:
         """Sleep until ``until_boot``, or until a watch event arrives or our lease expires."""
         now = self._clock.now()
         tenure = self._election.tenure_at(now.boot)
-        expiry_boot = math.inf if tenure is None else tenure.valid_until
+        expiry_boot = math.inf if tenure is None else tenure.valid_until_boot
         wait_s = min(until_boot - now.boot, expiry_boot - now.boot, SLEEP_S_MAX)
-        with trio.move_on_after(max(wait_s, STEP_S)):
+        with trio.move_on_after(max(wait_s, SLEEP_S_MIN)):
             await self._wakeup.wait()
         self._wakeup = trio.Event()
 
@@ -213,7 +213,7 @@ class KubernetesElector:
     def _to_lease(self, tenure: LeaseTenure) -> Lease:
         identity = self._identity
         token = FencingToken(identity.owner_id, self._epoch, tenure.term, identity.nonce)
-        return Lease(identity.instance_id, token, tenure.valid_until)
+        return Lease(identity.instance_id, token, tenure.valid_until_boot)
 
     async def _claim_state_loop(self) -> None:
         """Claim the stored state after each acquisition, before any write happens in that term."""
@@ -223,8 +223,8 @@ class KubernetesElector:
             tenure = self._election.tenure_at(self._clock.now().boot)
             if tenure is None or self._claimed_term == (tenure.uid, tenure.term):
                 continue
-            deadline = self._clock.now().mono + self._election.timing.deadline_s
-            while not await self._claim_once(tenure):
+            deadline = self._clock.now().mono + self._election.timing.renew_deadline_s
+            while not await self._try_claim_state(tenure):
                 if self._clock.now().mono > deadline:
                     reason = "this instance cannot register as the leader in the state ConfigMap"
                     await self.step_down(reason)
@@ -232,9 +232,9 @@ class KubernetesElector:
                 await trio.sleep(self._election.timing.retry_s / 2)
             self._publish_lease()
 
-    async def _claim_once(self, tenure: LeaseTenure) -> bool:
+    async def _try_claim_state(self, tenure: LeaseTenure) -> bool:
         """Try once to claim the stored state. Return False if the attempt should be retried."""
-        timeout_s = max(self._election.timing.deadline_s, CLAIM_TIMEOUT_S_MIN)
+        timeout_s = max(self._election.timing.renew_deadline_s, CLAIM_TIMEOUT_S_MIN)
         context, identity = self._context, self._identity
         try:
             with trio.move_on_after(timeout_s) as scope:
@@ -243,10 +243,10 @@ class KubernetesElector:
                 action = "Registering as the leader in the state ConfigMap"
                 raise KubernetesOutcomeUnknown(f"{action} timed out after {timeout_s:g} s.")
         except (StoreError, KubernetesOutcomeUnknown) as error:
-            if not self._still_holds(tenure):
+            if not self._still_holds_lease(tenure):
                 return True
             message = f"this instance acquired the Lease, but cannot update DNS: {error}"
-            advice = f"{next_step(error, identity.namespace)}; DNS is not updated until then"
+            advice = f"{advice_for_error(error, identity.namespace)}; DNS is not updated until then"
             context.alerts.put("critical", Kind.LEASE_STATE, identity.subject, message, advice)
             return False
         context.alerts.clear(Kind.LEASE_STATE)
@@ -255,7 +255,7 @@ class KubernetesElector:
         self._epoch, self._claimed_term = epoch, (tenure.uid, tenure.term)
         return True
 
-    def _still_holds(self, tenure: LeaseTenure) -> bool:
+    def _still_holds_lease(self, tenure: LeaseTenure) -> bool:
         """Return whether this instance still holds the Lease in the same term as ``tenure``."""
         now = self._election.tenure_at(self._clock.now().boot)
         return now is not None and (now.uid, now.term) == (tenure.uid, tenure.term)
@@ -315,7 +315,7 @@ class KubernetesElector:
         if self._failure_count >= FAILURES_BEFORE_ALERT or is_refused:
             lease_name = self._identity.subject
             message = f"the Lease {lease_name} cannot be read or written. {error}"
-            advice = f"{next_step(error, self._identity.namespace)}; {_NO_LEASE_TEXT}"
+            advice = f"{advice_for_error(error, self._identity.namespace)}; {_NO_LEASE_TEXT}"
             self._context.alerts.put("critical", Kind.KUBERNETES, lease_name, message, advice)
 
     # ------------------------------------------------------------------------------ watching
@@ -337,7 +337,7 @@ class KubernetesElector:
                         "the Lease cannot be watched, so this instance polls it and takes "
                         f"over more slowly when the leader stops. {error}"
                     )
-                    subject, advice = identity.subject, next_step(error, identity.namespace)
+                    subject, advice = identity.subject, advice_for_error(error, identity.namespace)
                     context.alerts.put("warning", Kind.KUBERNETES_WATCH, subject, message, advice)
                 if isinstance(error, KubernetesThrottled):
                     pause_s = max(pause_s, min(error.retry_after_s or 0.0, PAUSE_S_MAX))
@@ -388,14 +388,14 @@ class KubernetesElector:
         if should_back_off:
             pause_s, text = self._resignation_backoff.record_resignation(reason, now.mono)
         else:
-            pause_s = PAUSE_S_MIN
+            pause_s = BACKOFF_S_MIN
             text = (
                 f"releasing the Lease for another instance to take over, because {reason}; "
                 f"this instance will not try to reacquire it for {pause_s:g} s"
             )
         self._context.log("resigned", text)
         token = None if self._current_lease is None else self._current_lease.token
-        self._election.give_up(now.boot + pause_s)
+        self._election.give_up_tenure(now.boot + pause_s)
         self._publish_lease()
         if token is not None:
             await self._context.dns_writers.quiesce(token)
@@ -416,11 +416,11 @@ class KubernetesElector:
                 # fencing token.
                 self._context.dns_writers.resume(lease.token)
             raise CommandRefused("this instance lost the Lease before it could hand it over")
-        election.give_up(self._clock.now().boot + election.timing.duration_s, successor)
+        election.give_up_tenure(self._clock.now().boot + election.timing.duration_s, successor)
         self._publish_lease()
         election.allow_release()
         self._wakeup.set()
-        with trio.move_on_after(election.timing.deadline_s):
+        with trio.move_on_after(election.timing.renew_deadline_s):
             while not election.has_left:
                 await self._step_done.wait()
             if election.holder == successor:
@@ -440,7 +440,7 @@ class KubernetesElector:
             with trio.move_on_after(QUIESCE_TIMEOUT_S):
                 await self._context.dns_writers.quiesce(self._current_lease.token)
                 is_quiescent = True
-        self._election.give_up(math.inf)
+        self._election.give_up_tenure(math.inf)
         self._publish_lease()
         if not is_quiescent:
             return

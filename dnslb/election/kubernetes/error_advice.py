@@ -25,7 +25,7 @@ _DEFAULT_ADVICE = (
 )
 
 
-def next_step(error: DnslbError, namespace: str) -> str:
+def advice_for_error(error: DnslbError, namespace: str) -> str:
     """Return the next step for an alert about ``error``, without a final period."""
     match error:
         case KubernetesAdmissionRefusal():
@@ -51,7 +51,7 @@ def next_step(error: DnslbError, namespace: str) -> str:
                 "place"
             )
         case StoreError(__cause__=KubernetesError() as cause):
-            return next_step(cause, namespace)
+            return advice_for_error(cause, namespace)
         case StoreError():
             return (
                 "follow the advice in the error. To see who last changed the ConfigMap, run "

@@ -115,17 +115,17 @@ def _spec_int(spec: Payload, key: str) -> int:
     return value
 
 
-Jitter = Callable[[], float]
+JitterSource = Callable[[], float]
 """A function that returns a uniform random number between 0 and 1."""
 LeaseOperation = Literal["create", "acquire", "renew", "release"]
 
 JITTER_S_MAX = 0.1
 """The maximum random delay that spreads out candidates waiting for the same expiry."""
-ACQUIRE_JITTER = 1.2
+ACQUIRE_JITTER_FACTOR = 1.2
 """client-go's JitterFactor for the retries of candidates."""
-PAUSE_S_MIN = 0.1
+RETRY_DELAY_S_MIN = 0.1
 PAUSE_S_MAX = 30.0
-CALL_S_MIN = 1.0
+REQUEST_TIMEOUT_S_MIN = 1.0
 OWN_WRITES_MAX = 8
 """The maximum number of unconfirmed Lease updates that are remembered."""
 
@@ -134,11 +134,11 @@ OWN_WRITES_MAX = 8
 class LeaseTiming:
     """The lease duration, renew deadline and retry period, as in client-go.
 
-    The configuration check ensures that ``deadline_s`` plus 10% is less than ``duration_s``.
+    The configuration check ensures that ``renew_deadline_s`` plus 10% is less than ``duration_s``.
     """
 
     duration_s: int
-    deadline_s: float
+    renew_deadline_s: float
     retry_s: float
 
 
@@ -150,7 +150,7 @@ class LeaseTenure:
 
     uid: str
     term: int
-    valid_until: float
+    valid_until_boot: float
     """When this instance's right to write DNS expires, on the boot clock."""
 
 
@@ -214,8 +214,8 @@ class LeaseElection:
     - Candidate: it waits until the observed Lease has expired, then tries to acquire it.
     - Holder: it renews every retry period. `tenure_at` returns None once the renew deadline has
       passed, but a late renewal continues the same term unless another instance holds it by now.
-    - Leaving (after `give_up`): it has no right to write, releases the Lease once `allow_release`
-      is called, and becomes a candidate again at the given time.
+    - Leaving (after `give_up_tenure`): it has no right to write, releases the Lease once
+      `allow_release` is called, and becomes a candidate again at the given time.
 
     The caller executes `next_call`, one request at a time. It calls `on_write_sent` just before it
     sends a write, and reports the outcome with `on_read`, `on_write_succeeded`, `on_conflict` or
@@ -223,7 +223,7 @@ class LeaseElection:
     events go to `on_watch_event`, at any time.
     """
 
-    def __init__(self, identity: str, timing: LeaseTiming, jitter: Jitter) -> None:
+    def __init__(self, identity: str, timing: LeaseTiming, jitter: JitterSource) -> None:
         # The holderIdentity of this process: `<instance-id>_<nonce>`.
         self.identity = identity
         self.timing = timing
@@ -235,12 +235,12 @@ class LeaseElection:
         self._lease_object: KubernetesObject | None = None
         self._must_read = True
         # When the Lease's current version was first observed, on the boot clock.
-        self.changed_boot = -math.inf
+        self.observed_boot = -math.inf
         # When the observed Lease expires, so that we may acquire it.
-        self._acquirable_at = -math.inf
+        self._acquirable_at_boot = -math.inf
         # No request is sent before this time (backoff).
-        self._retry_at = -math.inf
-        self._renew_at = -math.inf
+        self._retry_at_boot = -math.inf
+        self._renew_at_boot = -math.inf
         self._conflict_count = 0
         self._own_writes: tuple[_OwnLeaseUpdate, ...] = ()
         self._sent_write: _SentWrite | None = None
@@ -259,7 +259,7 @@ class LeaseElection:
     def tenure_at(self, now_boot: float) -> LeaseTenure | None:
         """Return this instance's right to write at ``now_boot``, or None if it has none."""
         tenure = self._tenure
-        return tenure if tenure is not None and now_boot < tenure.valid_until else None
+        return tenure if tenure is not None and now_boot < tenure.valid_until_boot else None
 
     @property
     def holder(self) -> str:
@@ -270,7 +270,7 @@ class LeaseElection:
         """Return the holder's identity at ``now_boot``, or "" if the Lease has expired."""
         if self.is_own_write:
             return self.holder if self.tenure_at(now_boot) is not None else ""
-        return self.holder if now_boot < self._acquirable_at else ""
+        return self.holder if now_boot < self._acquirable_at_boot else ""
 
     @property
     def is_candidate(self) -> bool:
@@ -297,7 +297,7 @@ class LeaseElection:
         """
         record = None if lease_object is None else parse_lease_spec(lease_object.payload)
         if self._tenure is None:
-            self._observe(lease_object, record, now.boot)
+            self._observe_lease(lease_object, record, now.boot)
         elif not self._is_own_term(lease_object, record):
             self._must_read = True
 
@@ -325,7 +325,7 @@ class LeaseElection:
             # can no longer succeed.
             writes = (w for w in self._own_writes if (w.uid, w.base_version) == version_of(lease))
             self._own_writes = tuple(writes)
-        self._observe(lease, record, now.boot)
+        self._observe_lease(lease, record, now.boot)
 
     def _may_be_restored(
         self, lease_object: KubernetesObject | None, record: LeaseRecord | None, now_boot: float
@@ -334,20 +334,20 @@ class LeaseElection:
 
         Another instance may have acquired the Lease meanwhile, before a backup overwrote it.
         """
-        if self._tenure is None or now_boot < self._tenure.valid_until or record is None:
+        if self._tenure is None or now_boot < self._tenure.valid_until_boot or record is None:
             return False
-        if now_boot - self.changed_boot < self.timing.deadline_s:
+        if now_boot - self.observed_boot < self.timing.renew_deadline_s:
             return False  # Each new version restarts the candidates' wait, so none has acquired it.
         is_same_renewal = self.record is not None and record.renew_time == self.record.renew_time
         return is_same_renewal and version_of(lease_object) != version_of(self._lease_object)
 
-    def _observe(
+    def _observe_lease(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
     ) -> None:
         # Compare versions, not content: a holder with a frozen wall clock renews with identical
         # content.
         if version_of(found) != version_of(self._lease_object):
-            self.changed_boot, self._acquirable_at = at, self._expiry_of(found, record, at)
+            self.observed_boot, self._acquirable_at_boot = at, self._expiry_of(found, record, at)
         self._lease_object, self.record = found, record
 
     def _expiry_of(
@@ -357,14 +357,14 @@ class LeaseElection:
         jitter_s = self._get_jitter() * JITTER_S_MAX
         own_duration_s = self.timing.duration_s
         if found is None or record is None:
-            return self._acquirable_at
+            return self._acquirable_at_boot
         if record.is_released and record == self.record:
-            return self._acquirable_at  # Only the metadata has changed.
+            return self._acquirable_at_boot  # Only the metadata has changed.
         if self._is_released_by_holder(found, record, at) and own_duration_s > RELEASED_DURATION_S:
             return at + jitter_s
         if self._is_handed_to_us(found, record):
             return at
-        return max(self._acquirable_at, at + max(record.duration_s, own_duration_s) + jitter_s)
+        return max(self._acquirable_at_boot, at + max(record.duration_s, own_duration_s) + jitter_s)
 
     def _is_released_by_holder(
         self, lease: KubernetesObject, record: LeaseRecord, now_boot: float
@@ -377,7 +377,7 @@ class LeaseElection:
         old_record = self.record
         if old_record is None or self._lease_object is None or self._lease_object.uid != lease.uid:
             # The holder of a deleted Lease may still be writing, and cannot have released this one.
-            return record.is_released and now_boot >= self._acquirable_at
+            return record.is_released and now_boot >= self._acquirable_at_boot
         has_new_time = record.acquire_time != old_record.acquire_time
         return record.is_released and has_new_time and record.transitions >= old_record.transitions
 
@@ -402,8 +402,8 @@ class LeaseElection:
     def next_call(self, now: Now) -> NextCall:
         """Return the next request to send, or a `Wait`. Call again after every event or timeout."""
         now_boot, self.problem = now.boot, None
-        if now_boot < self._retry_at:
-            return Wait(self._retry_at)
+        if now_boot < self._retry_at_boot:
+            return Wait(self._retry_at_boot)
         if self._compete_from_boot is not None:
             if now_boot < self._compete_from_boot:
                 return self._next_call_while_leaving(now)
@@ -414,11 +414,11 @@ class LeaseElection:
         if record is None:
             return self._plan_write("create", now, LeaseRecord(duration_s=self.timing.duration_s))
         if self.is_own_write:
-            if now_boot < self._renew_at:
-                return Wait(self._renew_at)
+            if now_boot < self._renew_at_boot:
+                return Wait(self._renew_at_boot)
             return self._plan_write("renew", now, record)
-        if now_boot < self._acquirable_at:
-            return Wait(self._acquirable_at)
+        if now_boot < self._acquirable_at_boot:
+            return Wait(self._acquirable_at_boot)
         if record.transitions >= TRANSITIONS_MAX:
             self.problem = "its leaseTransitions counter has reached the maximum"
             return Wait(math.inf)
@@ -459,9 +459,9 @@ class LeaseElection:
         """Return the timeout for a request, short enough to leave time for a retry if it hangs."""
         tenure = self.tenure_at(now_boot)
         if tenure is None:
-            return max(self.timing.deadline_s / 2, CALL_S_MIN)
-        remaining_s = tenure.valid_until - now_boot
-        return max(remaining_s / 2, min(remaining_s, CALL_S_MIN))
+            return max(self.timing.renew_deadline_s / 2, REQUEST_TIMEOUT_S_MIN)
+        remaining_s = tenure.valid_until_boot - now_boot
+        return max(remaining_s / 2, min(remaining_s, REQUEST_TIMEOUT_S_MIN))
 
     # -------------------------------------------------------------------------- what came of it
 
@@ -479,31 +479,31 @@ class LeaseElection:
             # update as a renewal. Read the Lease again.
             self._must_read = True
             return
-        self._observe(answer, record, now.boot)
+        self._observe_lease(answer, record, now.boot)
         match sent_write.write.op:
             case "acquire" | "renew":
                 assert base is not None
                 self._own_writes = (_OwnLeaseUpdate(answer.uid, base.resource_version, record),)
-                self._renew_at = sent_write.sent_boot + self.timing.retry_s
+                self._renew_at_boot = sent_write.sent_boot + self.timing.retry_s
                 if self._compete_from_boot is None:
-                    valid_until = self._valid_until(sent_write.sent_boot)
+                    valid_until = self._tenure_expiry_boot(sent_write.sent_boot)
                     self._tenure = LeaseTenure(answer.uid, record.transitions, valid_until)
             case "release":
                 self._own_writes = ()
             case _:
                 pass
 
-    def _valid_until(self, sent_boot: float) -> float:
+    def _tenure_expiry_boot(self, sent_boot: float) -> float:
         is_after_clock_jump = sent_boot >= self._clock_jump_boot
-        return sent_boot + self.timing.deadline_s if is_after_clock_jump else -math.inf
+        return sent_boot + self.timing.renew_deadline_s if is_after_clock_jump else -math.inf
 
     def on_conflict(self, now: Now) -> None:
         """Process a write that was rejected because the Lease had changed or was deleted."""
         self._sent_write, self._must_read = None, True
         # Reread at once after the first conflict, and back off if conflicts repeat.
-        pause_s = PAUSE_S_MIN * self._conflict_count
+        pause_s = RETRY_DELAY_S_MIN * self._conflict_count
         self._conflict_count += 1
-        self._retry_at = now.boot + min(pause_s, self.timing.retry_s)
+        self._retry_at_boot = now.boot + min(pause_s, self.timing.retry_s)
 
     def on_failure(self, now: Now, *, unknown: bool = False, retry_after_s: float = 0.0) -> None:
         """Process a failed read or write, and schedule a new read of the Lease.
@@ -520,13 +520,13 @@ class LeaseElection:
             self._own_writes = (*self._own_writes, own_write)[-OWN_WRITES_MAX:]
         tenure = self.tenure_at(now.boot)
         if tenure is None:
-            pause_s = self.timing.retry_s * (1 + ACQUIRE_JITTER * self._get_jitter())
+            pause_s = self.timing.retry_s * (1 + ACQUIRE_JITTER_FACTOR * self._get_jitter())
         else:
-            pause_s = min(self.timing.retry_s, (tenure.valid_until - now.boot) / 4)
+            pause_s = min(self.timing.retry_s, (tenure.valid_until_boot - now.boot) / 4)
         if self._compete_from_boot is not None and self._may_release:
             pause_s = 0.0
-        pause_s = max(pause_s, PAUSE_S_MIN, min(retry_after_s, PAUSE_S_MAX))
-        self._retry_at = now.boot + pause_s
+        pause_s = max(pause_s, RETRY_DELAY_S_MIN, min(retry_after_s, PAUSE_S_MAX))
+        self._retry_at_boot = now.boot + pause_s
 
     # ------------------------------------------------------------------------------ giving it up
 
@@ -534,10 +534,10 @@ class LeaseElection:
         """Revoke the right to write, as after a clock jump, until a new renewal succeeds."""
         self._clock_jump_boot = now.boot
         if self._tenure is not None:
-            self._tenure = replace(self._tenure, valid_until=-math.inf)
-        self._renew_at = self._retry_at = -math.inf
+            self._tenure = replace(self._tenure, valid_until_boot=-math.inf)
+        self._renew_at_boot = self._retry_at_boot = -math.inf
 
-    def give_up(self, compete_from_boot: float, successor: str = "") -> None:
+    def give_up_tenure(self, compete_from_boot: float, successor: str = "") -> None:
         """Give up the right to write DNS at once, and do not try to acquire the Lease before
         ``compete_from_boot``.
 
@@ -551,7 +551,7 @@ class LeaseElection:
     def allow_release(self) -> None:
         """Allow the Lease to be released, now that no DNS write is in flight any more."""
         self._may_release = self._compete_from_boot is not None
-        self._retry_at = -math.inf
+        self._retry_at_boot = -math.inf
 
     @property
     def has_left(self) -> bool:

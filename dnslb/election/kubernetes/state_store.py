@@ -30,19 +30,19 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.election.interfaces import EventRecorder, GetNewestEpoch
 from dnslb.election.kubernetes.api_codec import (
     KubernetesObject,
-    KubernetesObjects,
+    KubernetesObjectApi,
     ObjectKind,
     Payload,
     version_of,
 )
 from dnslb.election.kubernetes.configmap_codec import (
-    Claim,
     ClaimedState,
+    StateClaim,
     decode_configmap,
     dnslb_entries,
     encode_configmap,
 )
-from dnslb.election.kubernetes.error_advice import next_step
+from dnslb.election.kubernetes.error_advice import advice_for_error
 from dnslb.election.state_codec import SavedState
 from dnslb.errors import (
     DnslbError,
@@ -65,7 +65,7 @@ from dnslb.ports import Alerts, PublishState
 CONFLICTS_MAX = 5
 INLINE_ENCODE_RRSETS_MAX = 500
 """A state with more RRsets than this is encoded in a thread, so as not to block the event loop."""
-READ_BACK_S_MAX = 5.0
+READ_BACK_TIMEOUT_S = 5.0
 """The timeout of the read that checks whether an unconfirmed write was applied."""
 CHECK_S_MAX = 10.0
 PROBE_INTERVAL_S = 30.0
@@ -78,9 +78,9 @@ reverting them.
 """
 HAND_OVER_AFTER_S = 10.0
 """How long the holder retries failing updates of an intact ConfigMap before it steps down."""
-STATE_LOST_ALERT_S = 3600.0
+STATE_LOST_ALERT_DURATION_S = 3600.0
 """How long the lost-state alert stays active; dnslb cannot detect when it has been handled."""
-STATE_ALERT, LOSS_ALERT = Kind.KUBERNETES_STATE, Kind.KUBERNETES_STATE_LOST
+STATE_ALERT_KIND, LOSS_ALERT = Kind.KUBERNETES_STATE, Kind.KUBERNETES_STATE_LOST
 _DNS_NOT_UPDATED = "DNS is not updated"
 _RETRY_BACKOFF = Backoff(initial_s=0.5, max_s=30.0)
 
@@ -100,7 +100,7 @@ class _Snapshot:
     state: ClaimedState
     configmap: KubernetesObject | None
     """The ConfigMap object, or None if it does not exist."""
-    loss: _LossCause | None = None
+    loss_cause: _LossCause | None = None
     """Why the ConfigMap no longer contains the newest known state, such as "damaged" or "replaced".
 
     None if it does, or if nothing was ever stored.
@@ -108,7 +108,7 @@ class _Snapshot:
 
     def is_intact_in(self, configmap: KubernetesObject) -> bool:
         """Return whether ``configmap`` still has the data that was last read or written."""
-        if self.loss is not None or self.configmap is None or self.state.claim is None:
+        if self.loss_cause is not None or self.configmap is None or self.state.claim is None:
             return False
         return dnslb_entries(configmap) == dnslb_entries(self.configmap)
 
@@ -128,7 +128,7 @@ class KubernetesStateStore:
 
     def __init__(
         self,
-        client: KubernetesObjects,
+        client: KubernetesObjectApi,
         namespace: str,
         name: str,
         clock: Clock,
@@ -152,10 +152,10 @@ class KubernetesStateStore:
         self._lock = trio.Lock()
         self._loaded_event = trio.Event()
         self._wakeup = trio.Event()
-        self._began_without_state = trio.Event()
+        self._state_lost_event = trio.Event()
         self._publish_state: PublishState | None = None
         self._published_state: StoredState | None = None
-        self._claim: Claim | None = None
+        self._claim: StateClaim | None = None
         self._last_snapshot: _Snapshot | None = None
         self._must_read = True
         # The ConfigMap versions that we recently wrote. The watch reports them too,
@@ -176,7 +176,7 @@ class KubernetesStateStore:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_configmap)
             nursery.start_soon(self._report_lost_state)
-            await self._check_loop()
+            await self._run_check_loop()
 
     async def _load_with_retries(self) -> None:
         """Retry until the ConfigMap has been read.
@@ -239,7 +239,7 @@ class KubernetesStateStore:
 
     # ---------------------------------------------------------------------------------- checking
 
-    async def _check_loop(self) -> None:
+    async def _run_check_loop(self) -> None:
         """Verify the state ConfigMap whenever it changes, after a failure, and at each periodic
         write test.
         """
@@ -282,13 +282,13 @@ class KubernetesStateStore:
                 if self._claim is None:
                     return False
                 try:
-                    if snapshot.loss is None:
+                    if snapshot.loss_cause is None:
                         await self._probe_write_access(snapshot)
                     else:
                         await self._write_configmap(snapshot, snapshot.state)
                 except KubernetesConflict:
                     continue
-                return snapshot.loss is not None
+                return snapshot.loss_cause is not None
             raise StoreError("Another Kubernetes client keeps changing the ConfigMap.")
         raise KubernetesTemporary(f"No response from the API server within {CHECK_S_MAX:g} s.")
 
@@ -312,7 +312,7 @@ class KubernetesStateStore:
         self._probe_at = self._clock.now().mono + PROBE_INTERVAL_S if self._claim else math.inf
 
     async def _on_check_failed(self, error: StoreError | KubernetesError) -> None:
-        now, loss_cause = self._clock.now().mono, self._snapshot.loss
+        now, loss_cause = self._clock.now().mono, self._snapshot.loss_cause
         is_first_error = self._failing_since is None
         if self._failing_since is None:
             self._failing_since = now
@@ -392,7 +392,7 @@ class KubernetesStateStore:
             is_current = stored_state == prev or (stored_state.claim == self._claim and is_newer)
         return _Snapshot(stored_state, obj) if is_current else _Snapshot(prev, obj, "replaced")
 
-    async def _confirm_lease(self, claim: Claim) -> None:
+    async def _confirm_lease(self, claim: StateClaim) -> None:
         """Read the Lease, and raise `_TermSuperseded` unless it still matches ``claim``."""
         lease = await self._client.read(ObjectKind.LEASE, self._name)
         if (
@@ -410,7 +410,7 @@ class KubernetesStateStore:
 
     async def begin_term(self, lease_uid: str, term: int, nonce: str) -> int:
         await self._loaded_event.wait()
-        claim, max_epoch = Claim(lease_uid, term, nonce), None
+        claim, max_epoch = StateClaim(lease_uid, term, nonce), None
         async with self._lock:
             with self._as_store_error("cannot be claimed"):
                 for _ in range(CONFLICTS_MAX):
@@ -430,7 +430,7 @@ class KubernetesStateStore:
                     except KubernetesConflict:
                         continue
                     if previous_claim is None and max_epoch:
-                        self._began_without_state.set()
+                        self._state_lost_event.set()
                     self._claim, self._failing_since = claim, None
                     self._postpone_probe()
                     self._wakeup.set()
@@ -479,7 +479,7 @@ class KubernetesStateStore:
                 "Lease before the API server responded."
             )
 
-    def _require_claim(self) -> tuple[Claim, float]:
+    def _require_claim(self) -> tuple[StateClaim, float]:
         """Return our claim and the seconds left on the lease, or raise `StoreError` if not the
         holder.
         """
@@ -507,7 +507,7 @@ class KubernetesStateStore:
         claimed_state = ClaimedState(replace(claimed_state.saved_state, saved_wall=wall), claim)
         payload = await self._encode_state(claimed_state)
         self._must_read = True
-        if snapshot.loss is not None:
+        if snapshot.loss_cause is not None:
             await self._confirm_lease(claim)
         try:
             if snapshot.configmap is None:
@@ -520,8 +520,8 @@ class KubernetesStateStore:
         self._last_snapshot, self._must_read = _Snapshot(claimed_state, configmap), False
         self._own_versions.append(version_of(configmap))
         self._postpone_probe()
-        if snapshot.loss is not None:
-            message = f"{self._description} was {snapshot.loss}; rewritten from memory"
+        if snapshot.loss_cause is not None:
+            message = f"{self._description} was {snapshot.loss_cause}; rewritten from memory"
             self._record_event("state-rewritten", message)
 
     def _refuse_immutable(self, configmap: KubernetesObject) -> None:
@@ -538,7 +538,7 @@ class KubernetesStateStore:
     async def _read_back(self, data: object, error: KubernetesOutcomeUnknown) -> KubernetesObject:
         """Return the ConfigMap if an unconfirmed write was applied, or raise `StoreUncertain`."""
         message = f"{self._description} may or may not have been updated. {error}"
-        with trio.move_on_after(READ_BACK_S_MAX):
+        with trio.move_on_after(READ_BACK_TIMEOUT_S):
             try:
                 configmap = await self._client.read(ObjectKind.CONFIG_MAP, self._name)
             except KubernetesError as read_error:
@@ -563,7 +563,7 @@ class KubernetesStateStore:
         The evidence is an ownership marker which shows that this installation has written DNS
         before.
         """
-        await self._began_without_state.wait()
+        await self._state_lost_event.wait()
         message = (
             f"any earlier overrides (drain, force, pause) are lost: {self._description} was "
             "missing or empty when this instance became the leader, although this "
@@ -574,11 +574,11 @@ class KubernetesStateStore:
             "reapply the missing overrides. This alert clears after an hour"
         )
         self._alerts.put("warning", LOSS_ALERT, f"{self._namespace}/{self._name}", message, advice)
-        await trio.sleep(STATE_LOST_ALERT_S)
+        await trio.sleep(STATE_LOST_ALERT_DURATION_S)
         self._alerts.clear(LOSS_ALERT)
 
     def _next_step(self, error: DnslbError, consequence: str) -> str:
-        return f"{next_step(error, self._namespace)}; {consequence}"
+        return f"{advice_for_error(error, self._namespace)}; {consequence}"
 
     def _set_alert(self, alert: _Alert | None) -> None:
         """Set the state store's alert.
@@ -588,9 +588,9 @@ class KubernetesStateStore:
         """
         self._alert = alert
         if (active_alert := alert or self._watch_alert) is None:
-            self._alerts.clear(STATE_ALERT)
+            self._alerts.clear(STATE_ALERT_KIND)
         else:
             severity, message, advice = active_alert
             subject = f"{self._namespace}/{self._name}"
             facts = AlertFacts(causes=((Kind.KUBERNETES, subject),))
-            self._alerts.put(severity, STATE_ALERT, subject, message, advice, facts)
+            self._alerts.put(severity, STATE_ALERT_KIND, subject, message, advice, facts)

@@ -23,15 +23,15 @@ from dnslb.election.interfaces import ProbeProviders
 from dnslb.election.kubernetes.api_codec import (
     JsonValue,
     KubernetesObject,
-    KubernetesObjects,
+    KubernetesObjectApi,
     ObjectKind,
 )
 from dnslb.election.kubernetes.cluster_status import instance_id_of
 from dnslb.election.kubernetes.elector import KubernetesElector, LeaseIdentity
 from dnslb.errors import KubernetesConflict, KubernetesError
 from dnslb.model.election.successor_probe_messages import (
+    PROBE_REPLY_WAIT_S_MAX,
     PROBE_TIMEOUT_S,
-    REPLY_S_MAX,
     ProbeReply,
     ProbeRequest,
 )
@@ -45,28 +45,28 @@ providers.
 
 Each replica replies in an annotation with this key plus a dash and the replica's nonce.
 """
-_REPLY_WAIT_S = (REPLY_S_MAX + PROBE_TIMEOUT_S) / 2
-_EDIT_TIMEOUT_S = 2.0
+_REPLY_WAIT_S = (PROBE_REPLY_WAIT_S_MAX + PROBE_TIMEOUT_S) / 2
+_LEASE_UPDATE_TIMEOUT_S = 2.0
 
 Annotations = Mapping[str, JsonValue]
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class _Request:
+class _ProbeRequestAnnotation:
     holder: str
     number: int
     request: ProbeRequest
 
 
 @dataclass(frozen=True, slots=True)
-class _Reply:
+class _ProbeReply:
     identity: str
     reply: ProbeReply
 
 
 @dataclass(eq=False)
-class LeaseSuccessors:
+class LeaseSuccessorProber:
     """Implements `dnslb.election.interfaces.SuccessorCandidates`. Run `serve` on every replica."""
 
     others = 2
@@ -77,14 +77,14 @@ class LeaseSuccessors:
     """
 
     identity: LeaseIdentity
-    client: KubernetesObjects
+    client: KubernetesObjectApi
     elector: KubernetesElector
     probe_providers: ProbeProviders
     _request_numbers: Iterator[int] = field(default_factory=lambda: count(1), init=False)
 
     async def request_probes(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
-        probe = _Request(self.identity.holder, next(self._request_numbers), request)
-        decoded_replies: list[_Reply | None] = []
+        probe = _ProbeRequestAnnotation(self.identity.holder, next(self._request_numbers), request)
+        decoded_replies: list[_ProbeReply | None] = []
 
         def post_request(lease: KubernetesObject) -> Annotations | None:
             is_holder = _holder_identity(lease) == probe.holder
@@ -94,7 +94,7 @@ class LeaseSuccessors:
             if _probe_request_of(lease) != probe:
                 return None
             reply_keys = (key for key in _annotations(lease) if key.startswith(f"{REQUEST}-"))
-            decoded_replies[:] = [_decode_annotation(lease, key, _Reply) for key in reply_keys]
+            decoded_replies[:] = [_decode_annotation(lease, key, _ProbeReply) for key in reply_keys]
             return _non_probe_annotations(lease)
 
         await self._update_lease(post_request)
@@ -118,10 +118,10 @@ class LeaseSuccessors:
                 await self._post_reply(probe)
             await watched_lease.wait_changed(revision)
 
-    async def _post_reply(self, probe: _Request) -> None:
+    async def _post_reply(self, probe: _ProbeRequestAnnotation) -> None:
         reply = await self.probe_providers(probe.request)
         key = f"{REQUEST}-{self.identity.nonce}"
-        text = _encode(_Reply(self.identity.holder, reply))
+        text = _encode(_ProbeReply(self.identity.holder, reply))
 
         def add_reply(lease: KubernetesObject) -> Annotations | None:
             return {**_annotations(lease), key: text} if _probe_request_of(lease) == probe else None
@@ -136,7 +136,7 @@ class LeaseSuccessors:
         failing.
         """
         failure = "timed out"
-        with trio.move_on_after(_EDIT_TIMEOUT_S):
+        with trio.move_on_after(_LEASE_UPDATE_TIMEOUT_S):
             while True:
                 try:
                     lease = await self.client.read(ObjectKind.LEASE, self.identity.name)
@@ -179,13 +179,13 @@ def _annotate(lease: KubernetesObject, annotations: Annotations) -> KubernetesOb
     return replace(lease, document={**lease.document, "metadata": metadata})
 
 
-def _probe_request_of(lease: KubernetesObject) -> _Request | None:
+def _probe_request_of(lease: KubernetesObject) -> _ProbeRequestAnnotation | None:
     """Return the current holder's probe request, if the Lease has one."""
-    probe = _decode_annotation(lease, REQUEST, _Request)
+    probe = _decode_annotation(lease, REQUEST, _ProbeRequestAnnotation)
     return probe if probe is not None and probe.holder == _holder_identity(lease) else None
 
 
-def _encode(message: _Request | _Reply) -> str:
+def _encode(message: _ProbeRequestAnnotation | _ProbeReply) -> str:
     return msgspec.json.encode(message).decode()
 
 

@@ -17,11 +17,11 @@ from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
 
 LISTED_MAX = 4
 COMMAND = "dnslbctl raft"
-_RESET_STEP = (
+_RESET_ADVICE = (
     "move its state directory away, and start it without --raft-bootstrap; dnslbctl status then "
     "shows how to add it"
 )
-OTHER_CLUSTER_STEP = f"stop the member whose cluster is outdated or unwanted, {_RESET_STEP}"
+OTHER_CLUSTER_ADVICE = f"stop the member whose cluster is outdated or unwanted, {_RESET_ADVICE}"
 
 
 class AlertText(NamedTuple):
@@ -47,12 +47,12 @@ def replace_member_commands(old_id: str, new_id: str, address: str = ADDRESS_PLA
     return f"{COMMAND} remove-server {old_id}; then {add_voter_command(new_id, address)}"
 
 
-def issue_certificate_step(member_id: str) -> str:
+def issue_certificate_advice(member_id: str) -> str:
     """Return the next step for a member whose certificate has the wrong name or role."""
     return f"issue a certificate for it with dnslb pki issue {member_id} --role member --host HOST"
 
 
-def check_certificates_step(*member_ids: str) -> str:
+def certificate_advice(*member_ids: str) -> str:
     """Return the next step after a failed TLS handshake with the given members."""
     return (
         f"check that {join_words([*member_ids, 'this member'])} have valid certificates from the "
@@ -62,7 +62,7 @@ def check_certificates_step(*member_ids: str) -> str:
 
 def other_cluster_step(local_id: str, peer: str) -> str:
     """Return the next step for a member without a leader whose peer is in another cluster."""
-    return f"if {peer} was recovered with dnslb raft recover, stop {local_id}, {_RESET_STEP}"
+    return f"if {peer} was recovered with dnslb raft recover, stop {local_id}, {_RESET_ADVICE}"
 
 
 def enable_local_tls_step(member_id: str) -> str:
@@ -78,7 +78,7 @@ def enable_peer_tls_step(member_id: str, address: str) -> str:
     )
 
 
-def check_member_step(member_id: str) -> str:
+def unreachable_member_advice(member_id: str) -> str:
     """Return the advice to the operator for an alert about an unreachable member."""
     return f"check that {member_id} is running, and that the other members can reach its Raft port"
 

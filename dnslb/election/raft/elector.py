@@ -22,7 +22,7 @@ from dnslb.net.clock import move_deadline
 from dnslb.ports import PublishLease
 
 CATCH_UP_TIMEOUT_S = 2.0
-PREFERRED_WAIT_S = 0.5
+PREFERRED_SUCCESSOR_WAIT_S = 0.5
 """How long a transfer waits for the best successor to catch up before it also tries the others."""
 LEAVE_TIMEOUT_S = 1.2
 UNSTABLE_LOSSES, UNSTABLE_WINDOW_S = 8, 10.0
@@ -189,7 +189,7 @@ class RaftElector:
         1.8). Replicating the decision usually provides that; otherwise an extra heartbeat is sent.
         """
         member = self._member
-        if member.confirmed_boot > since_boot:
+        if member.confirmed_heartbeat_sent_boot > since_boot:
             await trio.lowlevel.checkpoint()
             return None
         try:
@@ -213,14 +213,14 @@ class RaftElector:
         targets = await self.rank_successors() if target is None else [target]
         async with self._transfer_lock:
             self.interruption_count += 1
-            return await self._hand_over(targets)
+            return await self._hand_over_to_one_of(targets)
 
     async def hand_over_with_reason(self, target: str | None, reason: str) -> None:
         """Transfer the leadership as `hand_over` does, and log the transfer with its reason."""
         successor, term = await self.hand_over(target)
         self._log("transfer", f"leadership transferred to {successor} (term {term}): {reason}")
 
-    async def _hand_over(self, targets: Sequence[str]) -> tuple[str, int]:
+    async def _hand_over_to_one_of(self, targets: Sequence[str]) -> tuple[str, int]:
         member, timings = self._member, self._member.settings.timings
         if member.role != "leader":
             raise CommandRefused(f"{member.id} is no longer the leader.")
@@ -265,7 +265,7 @@ class RaftElector:
                 )
             member.transfer.freeze_reason = "A leadership transfer is in progress; try again."
             now = self._node.clock.now().mono
-            peers = targets[:1] if now < start_mono + PREFERRED_WAIT_S else targets
+            peers = targets[:1] if now < start_mono + PREFERRED_SUCCESSOR_WAIT_S else targets
             up_to_date = (peer for peer in peers if member.match_of(peer) == member.log.last)
             try:
                 return self._node.transfer_leadership(next(up_to_date, peers[0] if peers else None))

@@ -21,12 +21,12 @@ from dnslb.election.raft.consensus.core import RaftMember, bootstrap_cluster
 from dnslb.election.raft.consensus.lease import TIMING_PROFILES
 from dnslb.election.raft.consensus.log import BOOTSTRAP_EPOCH, RaftLog
 from dnslb.election.raft.elector import RaftElector
-from dnslb.election.raft.membership.admin import QUERY_COMMANDS, MembershipChanges, RaftCommands
+from dnslb.election.raft.membership.admin import QUERY_COMMANDS, MembershipManager, RaftCommands
 from dnslb.election.raft.membership.bootstrap import ClusterBootstrap
-from dnslb.election.raft.membership.removals import RemovalNotices
+from dnslb.election.raft.membership.removals import RemovalNotifier
 from dnslb.election.raft.network import peer_messages as peers
 from dnslb.election.raft.network.handshake import ConnectionFailure
-from dnslb.election.raft.network.transport import Dial, VerifyPeer
+from dnslb.election.raft.network.transport import DialFn, VerifyPeer
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peers.command_routing import STAMP_PATH, CommandRouter
 from dnslb.election.raft.peers.forwarding import RequestForwarder
@@ -36,13 +36,13 @@ from dnslb.election.raft.peers.peer_queries import (
     NAMED_LEADER_PATH,
     PROBE_PATH,
     REVISION,
-    OwnAlerts,
+    LocalAlertRecorder,
     Parts,
 )
 from dnslb.election.raft.peers.report_relay import ReportRelay
-from dnslb.election.raft.peers.successor_probes import RaftSuccessors
+from dnslb.election.raft.peers.successor_probes import RaftSuccessorProber
 from dnslb.election.raft.peers.successor_ranking import rank_successors
-from dnslb.election.raft.status.cluster_status import ClusterStatus
+from dnslb.election.raft.status.cluster_status import ClusterStatusMonitor
 from dnslb.election.raft.status.local_alerts import StoppedSibling
 from dnslb.election.raft.status.members import MemberInfo
 from dnslb.election.raft.storage.backup import take_backup
@@ -106,9 +106,9 @@ class _MemberStorage:
         self.directory = resources.enter_context(closing(StateDirectory(options.directory)))
         self.database = SqliteStore(options.directory)
         self.log = log = resources.enter_context(closing(RaftLog(self.database)))
-        self.sibling = _find_stopped_sibling(options, log)
-        if options.bootstrap and self.sibling:
-            log_event("notice", self.sibling.bootstrap_refusal_reason(options.me.id))
+        self.stopped_sibling = _find_stopped_sibling(options, log)
+        if options.bootstrap and self.stopped_sibling:
+            log_event("notice", self.stopped_sibling.bootstrap_refusal_reason(options.me.id))
         elif options.bootstrap:
             _bootstrap(options, log, clock, log_event)
         # The nonce is random, so that a clone of the whole cluster gets different fencing tokens.
@@ -133,14 +133,14 @@ class RaftElection:
         clock: Clock,
         rng: random.Random,
         *,
-        dial: Dial,
+        dial: DialFn,
         verify_peer: VerifyPeer,
     ) -> None:
         self._daemon = daemon
         self._dry_run = options.dry_run
         self._connected_peers: frozenset[str] = frozenset()
         self._last_agreement: tuple[str, tuple[str, ...]] = ("", ())
-        self.own_alerts = OwnAlerts(daemon.alerts)
+        self.own_alerts = LocalAlertRecorder(daemon.alerts)
         local_member, record_event = options.me, daemon.record_event
         with ExitStack() as exit_stack:
             # Storage and consensus.
@@ -166,20 +166,20 @@ class RaftElection:
 
             # Requests and reports between members.
             self.forwarder = forwarder = RequestForwarder(node, self, record_event)
-            self.successors = RaftSuccessors(node, forwarder, elector, daemon.probe_providers)
-            self.router = CommandRouter(node, machine, elector, forwarder, self._perform_durably)
+            self.candidates = RaftSuccessorProber(node, forwarder, elector, daemon.probe_providers)
+            self.router = CommandRouter(node, machine, elector, forwarder, self._execute_if_durable)
             self.report_relay = ReportRelay(clock, forwarder.send)
 
             # Membership and status.
-            self._membership = membership = MembershipChanges(node)
+            self._membership = membership = MembershipManager(node)
             self._cluster_bootstrap = ClusterBootstrap(
-                node, membership, options.initial_members, may_bootstrap=not storage.sibling
+                node, membership, options.initial_members, may_bootstrap=not storage.stopped_sibling
             )
-            self._removals = removals = RemovalNotices(node, record_event, forwarder.send)
-            self._commands = RaftCommands(
+            self._removal_notifier = removals = RemovalNotifier(node, record_event, forwarder.send)
+            self._command_executor = RaftCommands(
                 node, elector, membership, forwarder, removals, record_event, daemon.request_stop
             )
-            self.status = ClusterStatus(
+            self.status = ClusterStatusMonitor(
                 local_member,
                 node,
                 membership,
@@ -187,7 +187,7 @@ class RaftElection:
                 forwarder,
                 removals,
                 self._cluster_bootstrap,
-                sibling=storage.sibling,
+                sibling=storage.stopped_sibling,
                 dry_run=options.dry_run,
                 is_lease_unstable=elector.is_lease_unstable,
             )
@@ -202,7 +202,7 @@ class RaftElection:
         options: MemberOptions,
         clock: Clock,
         rng: random.Random,
-        dial: Dial,
+        dial: DialFn,
         verify_peer: VerifyPeer,
     ) -> RaftNode:
         info, timings = options.me, TIMING_PROFILES[options.timing_profile]
@@ -244,7 +244,7 @@ class RaftElection:
         Raises `StoreError` or `RaftInvariantError` on a fatal error.
         """
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._commands.operations.run)
+            nursery.start_soon(self._command_executor.operations.run)
             nursery.start_soon(self.forwarder.run)
             nursery.start_soon(self.status.run, self._daemon.alerts)
             nursery.start_soon(self.status.poll_peers)
@@ -293,7 +293,7 @@ class RaftElection:
 
     def _on_peer_message(self, peer: str, data: bytes) -> None:
         try:
-            message = peers.from_bytes(data)
+            message = peers.decode_peer_message(data)
         except InvalidValue as error:
             self._on_connection_failure(peer, ConnectionFailure(f"{peer}: {error}"))
             return
@@ -306,7 +306,7 @@ class RaftElection:
             case peers.LeaderAlerts() | peers.LeaderAlertsWithFacts():
                 self.status.shared_alerts.receive(peer, message)
             case peers.MemberRemovedMessage():
-                self._removals.receive(message)
+                self._removal_notifier.receive(message)
             case peers.ClusterProgressMessage():
                 self.status.liveness.receive(peer, message)
             case peers.ReachablePeersMessage():
@@ -322,7 +322,7 @@ class RaftElection:
     def _on_connection_failure(self, peer: str, failure: ConnectionFailure) -> None:
         self.status.connection_failures.record(peer, failure)
         if failure.is_removed:
-            self._removals.on_handshake_refused(failure)
+            self._removal_notifier.on_handshake_refused(failure)
 
     def announce_config_digest(self, digest: str, get_parts: Callable[[], Parts] = dict) -> None:
         """Set the digest of this member's dnslb configuration, and announce it to the other
@@ -364,20 +364,20 @@ class RaftElection:
                 f"{member_id} runs with --dry-run, so it does not participate in its cluster; run "
                 "this command on another member"
             )
-        return await self._commands.execute(command)
+        return await self._command_executor.execute(command)
 
     def view(self) -> ClusterView:
         return self.status.members.view()
 
     async def execute_as_leader(self, command: ClusterCommand) -> ClusterReply:
         """Execute a Raft admin command that another member forwarded to this leader."""
-        return await self._commands.execute_as_leader(command)
+        return await self._command_executor.execute_as_leader(command)
 
     async def perform_here(self, command: Command, timeout_s: float) -> CommandReply:
         """Execute an operator command on this leader, after waiting for its lease to start."""
         return await self.router.execute_locally(command, timeout_s)
 
-    async def _perform_durably(self, command: Command, timeout_s: float) -> CommandReply:
+    async def _execute_if_durable(self, command: Command, timeout_s: float) -> CommandReply:
         await self.watch.require_durable()
         return await self._daemon.execute_command(command, timeout_s)
 
@@ -395,9 +395,9 @@ class RaftElection:
             self.elector.on_designated(int(parameters["term"]))
             return b""
         if path == CLOCK:
-            return self.status.clocks.handle_query()
+            return self.status.peer_clocks.handle_query()
         if path == PROBE_PATH:
-            return await self.successors.handle_probe_request(parameters)
+            return await self.candidates.handle_probe_request(parameters)
         if path in LOCAL_QUERY_PATHS:
             return await self.status.poller.handle_query(path, self.own_alerts)
         return await self._daemon.handle_query(path, parameters)
@@ -431,7 +431,7 @@ class RaftElection:
         """
         return zone in self.machine.marked_zones
 
-    def sole_voter_since(self) -> int | None:
+    def sole_voter_term(self) -> int | None:
         """Return the term since which this process is the only one that can have been the leader.
 
         Returns None unless this member is the only voter.

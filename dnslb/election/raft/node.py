@@ -18,8 +18,8 @@ from dnslb.election.raft.consensus.core import Effects, RaftMember
 from dnslb.election.raft.consensus.log import (
     AcceptedRun,
     RaftConfiguration,
-    opaque_command,
-    regular_command,
+    encode_opaque_command,
+    encode_regular_command,
 )
 from dnslb.election.raft.consensus.messages import (
     Message,
@@ -29,16 +29,16 @@ from dnslb.election.raft.consensus.messages import (
 )
 from dnslb.election.raft.consensus.proposals import ProposalResult
 from dnslb.election.raft.network.handshake import (
-    RUN_ID_RENEWAL_S,
-    RUN_IDS_SINCE,
+    RUN_ID_RENEWAL_INTERVAL_S,
+    RUN_IDS_VERSION_MIN,
     ConnectionFailure,
     Hello,
     LocalIdentity,
     RunIdMessage,
 )
 from dnslb.election.raft.network.transport import (
-    LINGER_S,
-    Dial,
+    REMOVED_PEER_LINGER_S,
+    DialFn,
     Transport,
     VerifyPeer,
     accept_any_peer,
@@ -52,7 +52,7 @@ from dnslb.net.clock import Clock, move_deadline
 TICK_DELAY_S = 0.001
 """Ticks are delayed by this much, because pysyncobj acts only once a deadline has passed."""
 
-IDLE_S_MAX = 1.0
+TICK_S_MAX = 1.0
 """The maximum interval between ticks, so that a wall clock jump is noticed promptly."""
 
 ChangeCallback = Callable[[], None]
@@ -93,7 +93,7 @@ class RaftNode:
         on_refusal: Callable[[str, ConnectionFailure], None],
         on_peer_message: Callable[[str, bytes], None] = lambda peer, data: None,
         rng: random.Random,
-        dial: Dial = dial_tcp,
+        dial: DialFn = dial_tcp,
         verify_peer: VerifyPeer = accept_any_peer,
         address: str = "",
         new_address_by_old: Mapping[str, str] = {},
@@ -119,8 +119,8 @@ class RaftNode:
         self._snapshot_waiters = trio.lowlevel.ParkingLot()
         self._sleep_scope = trio.CancelScope()
         self._last_now = clock.now()
-        self._next_renewal_mono = self._last_now.mono + RUN_ID_RENEWAL_S
-        self._renewed_at_index = member.log.last
+        self._next_run_id_renewal_mono = self._last_now.mono + RUN_ID_RENEWAL_INTERVAL_S
+        self._run_id_renewed_at_index = member.log.last
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the member until cancelled.
@@ -144,9 +144,9 @@ class RaftNode:
             due_mono, self._sleep_scope = self._sleep_scope.deadline, trio.CancelScope()
             if self.clock.now().mono >= due_mono:
                 self._execute_effects(self.member.tick(self._now()))
-            if self._last_now.mono >= self._next_renewal_mono:
-                self._next_renewal_mono = self._last_now.mono + RUN_ID_RENEWAL_S
-                if self.member.log.last != self._renewed_at_index:
+            if self._last_now.mono >= self._next_run_id_renewal_mono:
+                self._next_run_id_renewal_mono = self._last_now.mono + RUN_ID_RENEWAL_INTERVAL_S
+                if self.member.log.last != self._run_id_renewed_at_index:
                     self.renew_run_id()
             self._schedule_tick()
 
@@ -164,7 +164,7 @@ class RaftNode:
         return self.member.settings.compacts_in_background and self.member.compaction.is_due()
 
     def _schedule_tick(self) -> None:
-        due_mono, latest = self.member.next_tick() + TICK_DELAY_S, self._last_now.mono + IDLE_S_MAX
+        due_mono, latest = self.member.next_tick() + TICK_DELAY_S, self._last_now.mono + TICK_S_MAX
         move_deadline(self._sleep_scope, min(due_mono, latest))
 
     def _now(self) -> Now:
@@ -185,7 +185,7 @@ class RaftNode:
         if self._dialled_configuration is not None:
             if self._dialled_configuration is not self.member.configuration:
                 self._dial_members()
-            self._disconnect_removed()
+            self._disconnect_non_members()
         if self._next_event is not None:
             self._next_event.set()
             self._next_event = None
@@ -202,9 +202,9 @@ class RaftNode:
         """
         run_id = secrets.token_hex(8)
         self._execute_effects(self.member.begin_run(run_id, self._now()))
-        self._renewed_at_index = self.member.log.last
+        self._run_id_renewed_at_index = self.member.log.last
         for peer in self.transport.peers:
-            if self.peer_command_version(peer) >= RUN_IDS_SINCE:
+            if self.peer_command_version(peer) >= RUN_IDS_VERSION_MIN:
                 self.transport.send(peer, RunIdRenewedMessage(run_id))
 
     def _dial_members(self) -> None:
@@ -217,7 +217,7 @@ class RaftNode:
         }
         self.transport.set_peers(address_by_peer)
 
-    def _disconnect_removed(self) -> None:
+    def _disconnect_non_members(self) -> None:
         """Disconnect the leader's peers that are not members, after `LINGER_S`."""
         non_members: frozenset[str] = frozenset()
         if self.member.role == "leader":
@@ -227,7 +227,7 @@ class RaftNode:
         now = self._last_now.mono
         self._linger_since = {peer: self._linger_since.get(peer, now) for peer in non_members}
         for peer, since_mono in self._linger_since.items():
-            if now >= since_mono + LINGER_S:
+            if now >= since_mono + REMOVED_PEER_LINGER_S:
                 self.transport.disconnect(peer)
 
     # ------------------------------------------------------------------------------- commands
@@ -244,7 +244,7 @@ class RaftNode:
                 f"{', '.join(old_members)} may be running a dnslb version too old for this change "
                 f"(command version {version}): upgrade dnslb on all members first."
             )
-        return await self._propose(*(regular_command(part, version) for part in parts))
+        return await self._propose(*(encode_regular_command(part, version) for part in parts))
 
     def members_lacking_version(self, version: int, version_in_use: int = 0) -> list[str]:
         """Return the members that have announced a version lower than ``version``, or none yet.
@@ -266,7 +266,7 @@ class RaftNode:
         With empty ``data``, the entry serves as a barrier: once it is applied, all earlier entries
         are too.
         """
-        return await self._propose(opaque_command(data))
+        return await self._propose(encode_opaque_command(data))
 
     async def _propose(self, *commands: bytes) -> ProposalResult:
         # Check the size and queue limits before batching this proposal. If it were rejected later,
@@ -363,7 +363,7 @@ class RaftNode:
         """Return the command version that the peer announced in its last handshake."""
         return self._versions.get(peer, 1)
 
-    def last_seen_at(self, peer: str) -> float | None:
+    def last_seen_mono(self, peer: str) -> float | None:
         """Return when the peer last sent a message on the current connection, on trio's clock."""
         return self._last_seen_mono_by_peer.get(peer)
 
@@ -386,7 +386,7 @@ class RaftNode:
         return RunIdMessage(log.run, log.accepted_run_id(peer), self._address)
 
     def has_run(self, run: str) -> bool:
-        return self.member.log.has_run(run)
+        return self.member.log.has_run_id(run)
 
     def connected(self, peer: str, hello: Hello, run: str) -> None:
         self._versions[peer] = hello.command_version
@@ -422,12 +422,12 @@ class RaftNode:
         self._on_refusal(peer, failure)
 
 
-UNDECIDED_TIMEOUT_S = 5.0
+PROPOSAL_OUTCOME_TIMEOUT_S = 5.0
 """How long to keep waiting for a proposal's result after losing the leadership."""
 POLL_INTERVAL_S = 1.0
 
 
-async def await_outcome(
+async def await_proposal(
     node: RaftNode, propose: Callable[[], Awaitable[ProposalResult]]
 ) -> ProposalResult | None:
     """Run ``propose`` and return its result, giving up some time after the leadership is lost.
@@ -447,7 +447,7 @@ async def await_outcome(
             nursery.cancel_scope.cancel()
 
         nursery.start_soon(await_result)
-        remaining_s = UNDECIDED_TIMEOUT_S
+        remaining_s = PROPOSAL_OUTCOME_TIMEOUT_S
         while remaining_s > 0:
             await trio.sleep(POLL_INTERVAL_S)
             if node.member.role != "leader" or node.member.term != term:

@@ -85,8 +85,8 @@ log = logging.getLogger("dnslb.journal.inputs")
 
 _VOTES_TO_LETTERS = bytes.maketrans(bytes((UNKNOWN, UP, DOWN)), b"?ud")
 _LETTERS_TO_VOTES = bytes.maketrans(b"?ud", bytes((UNKNOWN, UP, DOWN)))
-_NONZERO_BYTE = re.compile(rb"[^\0]")
-_CHANGED_SHARE_MAX = 0.1
+_NONZERO_BYTE_RE = re.compile(rb"[^\0]")
+_CHANGED_VOTES_SHARE_MAX = 0.1
 _MONITOR_LISTS_MAX = 200
 
 T = TypeVar("T")
@@ -140,8 +140,8 @@ class _StoredPropagation(msgspec.Struct, omit_defaults=True):
     @classmethod
     def from_confirmation(cls, confirmation: ConfirmedRRset) -> _StoredPropagation:
         key, rrset, plan_id, applied_mono, applied_wall = confirmation.expected
-        rows = _to_rows((rrset,)) if rrset else []
-        return cls(key, plan_id, applied_mono, applied_wall, confirmation.took_s, rows)
+        rows = _rrsets_to_rows((rrset,)) if rrset else []
+        return cls(key, plan_id, applied_mono, applied_wall, confirmation.propagation_s, rows)
 
     def to_confirmation(self) -> ConfirmedRRset:
         rrset = next(iter(_rrsets_from_rows(self.rrsets)), None)
@@ -177,11 +177,11 @@ _PLAIN_EVENT_TYPES: Mapping[str, type[Any]] = {
 """The event classes that are stored without conversion, by their name in the journal."""
 _NAME_BY_EVENT_TYPE = {event_type: name for name, event_type in _PLAIN_EVENT_TYPES.items()}
 
-FindPlan = Callable[[str, str], Plan]
+PlanLookup = Callable[[str, str], Plan]
 """Looks up one of the controller's plans by zone and plan id."""
 
 
-def _to_rows(rrsets: tuple[RRset, ...]) -> RRsetRows:
+def _rrsets_to_rows(rrsets: tuple[RRset, ...]) -> RRsetRows:
     return [(*r.key, r.ttl, r.values) for r in rrsets]
 
 
@@ -204,14 +204,14 @@ def _base_failure(failure: Failure) -> Failure:
     return Failure(**{field.name: getattr(failure, field.name) for field in fields(Failure)})
 
 
-def _encode_write(outcome: WriteOutcome) -> _StoredWriteResult:
+def _encode_write_outcome(outcome: WriteOutcome) -> _StoredWriteResult:
     plan, result = outcome.plan, outcome.result
     receipt = result if isinstance(result, WriteReceipt) else WriteReceipt()
     return _StoredWriteResult(
         plan.zone,
         plan.id,
         outcome.took_s,
-        _to_rows(receipt.rrsets),
+        _rrsets_to_rows(receipt.rrsets),
         receipt.notices,
         _base_failure(result) if isinstance(result, Failure) else None,
         sorted(receipt.proxied),
@@ -228,10 +228,10 @@ def _encode_event(event: Event) -> tuple[str, object]:
             return "read", _StoredZoneRead(
                 zone,
                 sorted(reading.names),
-                _to_rows(tuple(reading.rrsets.values())),
+                _rrsets_to_rows(tuple(reading.rrsets.values())),
                 dict(reading.cnames),
                 sorted(reading.hidden),
-                reading.shows_marker,
+                reading.includes_marker,
                 reading.marker,
                 reading.serial_fell,
                 blockers=_group_by_blocker(reading.blockers),
@@ -243,7 +243,7 @@ def _encode_event(event: Event) -> tuple[str, object]:
                 attributes=list(reading.attributes.items()),
             )
         case WriteEnded(outcome):
-            return "written", _encode_write(outcome)
+            return "written", _encode_write_outcome(outcome)
         case PublicationChecked(report):
             return "sighted", _StoredPropagationCheck(
                 report.zone,
@@ -262,7 +262,7 @@ def _encode_event(event: Event) -> tuple[str, object]:
             return _NAME_BY_EVENT_TYPE[type(event)], event
 
 
-def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: FindPlan) -> ZoneResult | Event:
+def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: PlanLookup) -> ZoneResult | Event:
     if name == "read":
         stored_read = msgspec.json.decode(raw_json, type=_StoredZoneRead)
         if stored_read.failure is not None:
@@ -275,7 +275,7 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: FindPlan) -> Zone
             hidden=frozenset(stored_read.hidden),
             proxied=frozenset(stored_read.proxied),
             is_proxy_paused=stored_read.is_proxy_paused,
-            shows_marker=stored_read.shows_marker,
+            includes_marker=stored_read.shows_marker,
             marker=stored_read.marker,
             serial_fell=stored_read.serial_fell,
             blockers={key: blocker for blocker, keys in stored_read.blockers for key in keys},
@@ -350,11 +350,11 @@ def is_cluster_settings(settings: msgspec.Raw) -> bool:
         return False
 
 
-class EventWriter:
+class EventEncoder:
     """Encodes a sequence of controller events as journal lines."""
 
     def __init__(self) -> None:
-        self._lists: list[MonitorList] = []
+        self._monitor_lists: list[MonitorList] = []
         self._last_report_by_agent: dict[str, Report] = {}
         self._state = StoredState()
         self._has_active_config = False
@@ -369,7 +369,7 @@ class EventWriter:
         """
         yield from self._last_events.values()
 
-    def remember(self, event: Event, now: Now) -> None:
+    def remember_event(self, event: Event, now: Now) -> None:
         """Remember an event for `current_state_events` without encoding it."""
         match event:
             case SettingsChanged():
@@ -392,7 +392,7 @@ class EventWriter:
                     self._last_events[f"sighted {verification.zone}"] = event, now
             case ZoneResultBatch(results):
                 for result in results:
-                    self.remember(result, now)
+                    self.remember_event(result, now)
             case _:
                 pass
 
@@ -416,7 +416,7 @@ class EventWriter:
 
     def encode_event(self, event: Event, now: Now) -> Iterator[JournalLine]:
         """Yield the journal lines for an event, and remember it for `current_state_events`."""
-        self.remember(event, now)
+        self.remember_event(event, now)
         match event:
             case WokeEvent():
                 yield WakeupLine(now)
@@ -425,9 +425,9 @@ class EventWriter:
             case SettingsChanged(settings):
                 yield SettingsLine(now, _raw(redact_settings(settings)))
             case StateLoaded(state, guard_age_s):
-                yield self._state_line(state, now, guard_age_s=guard_age_s)
+                yield self._encode_state(state, now, guard_age_s=guard_age_s)
             case Committed(ticket, state):
-                yield self._state_line(state, now, ticket=ticket)
+                yield self._encode_state(state, now, ticket=ticket)
             case ZoneResultBatch(results):
                 encoded_events = [_encode_event(result) for result in results]
                 yield EventBatchLine(now, [(name, _raw(value)) for name, value in encoded_events])
@@ -436,12 +436,12 @@ class EventWriter:
                 yield GenericEventLine(now, name, _raw(value))
 
     def _encode_report(self, report: Report, now: Now) -> Iterator[JournalLine]:
-        list_id = next((i for i, m in enumerate(self._lists) if m is report.monitors), None)
+        list_id = next((i for i, m in enumerate(self._monitor_lists) if m is report.monitors), None)
         if list_id is None:
-            if len(self._lists) >= _MONITOR_LISTS_MAX:
-                self._lists, self._last_report_by_agent = [], {}
-            list_id = len(self._lists)
-            self._lists.append(report.monitors)
+            if len(self._monitor_lists) >= _MONITOR_LISTS_MAX:
+                self._monitor_lists, self._last_report_by_agent = [], {}
+            list_id = len(self._monitor_lists)
+            self._monitor_lists.append(report.monitors)
             yield MonitorListLine(list_id, _raw(redact_monitors(report.monitors)))
         prev = self._last_report_by_agent.get(report.agent)
         self._last_report_by_agent[report.agent] = report
@@ -453,7 +453,7 @@ class EventWriter:
             changed_votes_by_index = {
                 i: _to_letters(report.votes[i : i + 1]) for i in _changed_vote_indexes(prev, report)
             }
-            if len(changed_votes_by_index) > _CHANGED_SHARE_MAX * len(report.votes):
+            if len(changed_votes_by_index) > _CHANGED_VOTES_SHARE_MAX * len(report.votes):
                 votes, changed_votes_by_index = _to_letters(report.votes), {}
         messages_by_index: dict[int, str] = {}
         if prev_reasons != report.reasons:
@@ -478,13 +478,13 @@ class EventWriter:
             report.is_cut_off,
         )
 
-    def _state_line(
+    def _encode_state(
         self, state: StoredState, now: Now, ticket: int | None = None, guard_age_s: float = 0.0
     ) -> StoredStateLine:
         old_checkpoint, checkpoint = self._state.checkpoint, state.checkpoint
         old_history = self._state.operator.history
         self._state = state
-        # Write only the commands that are new; `EventReader` adds them to the history that it has.
+        # Write only the commands that are new; `EventDecoder` adds them to the history that it has.
         commands = state.operator.history
         if old_history and old_history[-1] in commands:
             commands = commands[commands.index(old_history[-1]) + 1 :]
@@ -501,15 +501,15 @@ class EventWriter:
         return StoredStateLine(now, raw_state, keys, not is_same, ticket, guard_age_s)
 
 
-class EventReader:
+class EventDecoder:
     """Decodes journal lines into controller events.
 
     ``find_plan`` supplies the plan that each write result refers to.
     """
 
-    def __init__(self, find_plan: FindPlan) -> None:
+    def __init__(self, find_plan: PlanLookup) -> None:
         self._find_plan = find_plan
-        self._lists: dict[int, MonitorList] = {}
+        self._monitor_lists: dict[int, MonitorList] = {}
         self._last_report_by_agent: dict[str, tuple[int, Report]] = {}
         self._settings = Settings()
         self.state = StoredState()
@@ -542,7 +542,7 @@ class EventReader:
                 own_monitors = self._settings.monitors
                 is_own = monitors == _raw(own_monitors)
                 monitor_list = own_monitors if is_own else _decode_cached(monitors, MonitorList)
-                self._lists[list_index] = monitor_list
+                self._monitor_lists[list_index] = monitor_list
             case ReportLine():
                 return ReportArrived(self._decode_report(line))
             case SettingsLine(settings=raw_settings):
@@ -563,7 +563,7 @@ class EventReader:
         return None
 
     def _decode_report(self, line: ReportLine) -> Report:
-        monitors = self._lists[line.monitors]
+        monitors = self._monitor_lists[line.monitors]
         list_index, last_report = self._last_report_by_agent.get(line.agent, (None, None))
         votes = b""
         reasons: Mapping[int, Reason] = {}
@@ -620,7 +620,7 @@ def _changed_vote_indexes(old_report: Report, new_report: Report) -> Iterator[in
     """Yield the indexes of the votes that differ. XOR keeps this fast for thousands of votes."""
     if old_report.votes != new_report.votes:
         xor_bits = int.from_bytes(old_report.votes, "big") ^ int.from_bytes(new_report.votes, "big")
-        for match in _NONZERO_BYTE.finditer(xor_bits.to_bytes(len(new_report.votes), "big")):
+        for match in _NONZERO_BYTE_RE.finditer(xor_bits.to_bytes(len(new_report.votes), "big")):
             yield match.start()
 
 

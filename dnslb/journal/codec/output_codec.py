@@ -33,7 +33,7 @@ from dnslb.model.views.status import (
     changed_views,
 )
 
-OPEN_STATES = ("pending", "held", "applying")
+UNFINISHED_CHANGE_STATES = ("pending", "held", "applying")
 
 
 def encode_log_entry(entry: LogEntry, *, is_controller: bool) -> LogEntryLine:
@@ -89,9 +89,9 @@ class OutputWriter:
             del self._endpoint_lines_by_lb[name]
             yield LoadBalancerRemovedLine(at_wall, name)
         for view in updated_views:
-            yield self._loadbalancer_line(view, at_wall)
+            yield self._encode_loadbalancer(view, at_wall)
 
-    def _loadbalancer_line(self, view: LoadBalancerView, at_wall: float) -> LoadBalancerLine:
+    def _encode_loadbalancer(self, view: LoadBalancerView, at_wall: float) -> LoadBalancerLine:
         old_lines = self._endpoint_lines_by_lb.get(view.name, {})
         new_lines = {
             endpoint_view.endpoint.id: EndpointLine(
@@ -130,7 +130,7 @@ class OutputWriter:
         """
         by_id = {change.id: change for change in reversed(changes)}
         for change_id, change in self._written_changes_by_id.items():
-            if change_id not in by_id and change.state in OPEN_STATES:
+            if change_id not in by_id and change.state in UNFINISHED_CHANGE_STATES:
                 yield DnsChangeLine(replace(change, state="superseded"))
         for change_id, change in by_id.items():
             if self._written_changes_by_id.get(change_id) != change:

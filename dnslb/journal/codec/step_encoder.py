@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from dnslb.decide.events_and_actions import Action, Event, PublishStatus
-from dnslb.journal.codec.input_codec import EventWriter
+from dnslb.journal.codec.input_codec import EventEncoder
 from dnslb.journal.codec.line_format import JournalLine, SnapshotEndLine
 from dnslb.journal.codec.output_codec import OutputWriter
 from dnslb.model.current_time import Now
@@ -16,7 +16,7 @@ class StepEncoder:
     """Encodes controller steps as journal lines, and the current state for each new file."""
 
     def __init__(self) -> None:
-        self._writer = EventWriter()
+        self._writer = EventEncoder()
         self._output_writer = OutputWriter()
         self._last_status: Status | None = None
 
@@ -25,7 +25,7 @@ class StepEncoder:
 
         The state is needed for a later call of `snapshot_lines`.
         """
-        self._writer.remember(event, now)
+        self._writer.remember_event(event, now)
         for action in actions:
             if isinstance(action, PublishStatus):
                 self._last_status = action.status
@@ -39,7 +39,7 @@ class StepEncoder:
         """Yield a snapshot of the current state, so that a new file is readable without earlier
         ones.
         """
-        old_writer, self._writer, self._output_writer = self._writer, EventWriter(), OutputWriter()
+        old_writer, self._writer, self._output_writer = self._writer, EventEncoder(), OutputWriter()
         for event, now in old_writer.current_state_events():
             yield from self._writer.encode_event(event, now)
         if self._last_status is not None:

@@ -21,7 +21,7 @@ from dnslb.decide.events_and_actions import (
     StateLoaded,
 )
 from dnslb.decide.status.peer_changes import changed_rrsets
-from dnslb.journal.codec.input_codec import EventReader
+from dnslb.journal.codec.input_codec import EventDecoder
 from dnslb.journal.codec.line_format import (
     AnyLine,
     CorruptionMarker,
@@ -32,7 +32,7 @@ from dnslb.journal.codec.line_format import (
     SnapshotEndLine,
 )
 from dnslb.journal.codec.redaction import redact_monitors
-from dnslb.journal.failed_writes import FailedWrites
+from dnslb.journal.failed_writes import WriteFailureSimulator
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import files_since, read_lines
 from dnslb.journal.reconstruct import ReconstructedState
@@ -141,10 +141,10 @@ def simulate_what_if(
     files = files_since(archive.directory, since_wall)
     real_changes = archive.changes(since_wall)
     edits = [change for change in real_changes if change.cause == "drift"]
-    run = _WhatIfRun(settings, archive.state_at(since_wall), FailedWrites(files), edits)
+    run = _WhatIfRun(settings, archive.state_at(since_wall), WriteFailureSimulator(files), edits)
     for index, file in enumerate(files):
         in_period = index > 0
-        reader = EventReader(lambda zone, plan_id: Plan(zone, (), 0))
+        reader = EventDecoder(lambda zone, plan_id: Plan(zone, (), 0))
         for line in read_lines(file.path, _INPUT_LINE_KINDS, include_last_step=True):
             is_used = not isinstance(line, GenericEventLine) or line.name in ("lease", "stalled")
             event = reader.try_decode(line) if is_used else None
@@ -165,7 +165,7 @@ class _WhatIfRun:
         self,
         settings: Settings | None,
         initial_state: ReconstructedState,
-        failed_writes: FailedWrites,
+        failed_writes: WriteFailureSimulator,
         reverted_edits: Sequence[ChangeView],
     ) -> None:
         self._simulation = Simulation(settings, initial_state, failed_writes)
@@ -175,7 +175,7 @@ class _WhatIfRun:
         self._real_state = initial_state.stored_state
         self._last_now = initial_state.now
         self._needs_restart = self._is_in_snapshot = self._is_behind = False
-        self._has_members = bool(initial_state.settings.digest)
+        self._is_cluster = bool(initial_state.settings.digest)
         self._inactive_periods: list[InactivePeriod] = []
         self._inactive_since_wall: float | None = initial_state.now.wall
         for report in initial_state.fresh_reports:
@@ -193,7 +193,7 @@ class _WhatIfRun:
                 # The decisions made during a gap in the journal are unknown, so treat a gap like a
                 # restart.
                 self._needs_restart |= is_first or has_gap
-                self._is_in_snapshot, self._is_behind = not is_first, is_first and self._has_members
+                self._is_in_snapshot, self._is_behind = not is_first, is_first and self._is_cluster
             case CorruptionMarker():
                 self._needs_restart = True
             case LogEntryLine(kind="election", fields={"leader": str()}):
@@ -226,7 +226,7 @@ class _WhatIfRun:
     def _deliver_event(self, event: Event | None) -> None:
         match event:
             case SettingsChanged(settings):
-                self._has_members = bool(settings.digest)
+                self._is_cluster = bool(settings.digest)
                 self._simulation.configure(settings)
             case ReportArrived(report):
                 self._deliver_report(report)

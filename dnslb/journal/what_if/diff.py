@@ -32,7 +32,7 @@ class ChangeComparison(NamedTuple):
         return self.real_wall or self.replay_wall or 0.0
 
     @property
-    def delay_s(self) -> float | None:
+    def replay_delay_s(self) -> float | None:
         """The delay of the simulated change after the real one; None unless both were made."""
         if self.real_wall is None or self.replay_wall is None:
             return None

@@ -109,21 +109,21 @@ def _resolve_subjects(state: ReconstructedState, subjects: Sequence[str]) -> _Fa
         if subject.startswith(_AGENT_PREFIX):
             agent = subject.removeprefix(_AGENT_PREFIX)
             if agent not in settings.agents:
-                raise InvalidValue(f"unknown agent {agent}; {_list_choices(settings.agents)}")
+                raise InvalidValue(f"unknown agent {agent}; {_describe_choices(settings.agents)}")
             failed_subjects.agents.add(agent)
             continue
         selector = normalize_selector(subject)
         monitors = {e.monitor.id: e.monitor for e in endpoints if e.matches_selector(selector)}
         if not monitors and (site := site_in(selector)) is not None:
             sites = sorted({endpoint.site for endpoint in endpoints if endpoint.site})
-            raise InvalidValue(f"unknown site {site}; {_list_choices(sites)}")
+            raise InvalidValue(f"unknown site {site}; {_describe_choices(sites)}")
         if not monitors:
             raise InvalidValue(f"unknown endpoint {subject}; see dnslbctl endpoints")
         failed_subjects.monitors_by_id.update(monitors)
     return failed_subjects
 
 
-def _list_choices(names: Sequence[str]) -> str:
+def _describe_choices(names: Sequence[str]) -> str:
     return f"choose from {', '.join(names)}" if names else "none is configured"
 
 

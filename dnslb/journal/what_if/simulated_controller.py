@@ -35,7 +35,7 @@ from dnslb.decide.events_and_actions import (
     ZoneResult,
     ZoneResultBatch,
 )
-from dnslb.journal.failed_writes import FailedWrites
+from dnslb.journal.failed_writes import WriteFailureSimulator
 from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.cname import MANAGED_RTYPES
@@ -96,19 +96,19 @@ class Simulation:
         self,
         settings: Settings | None,
         state: ReconstructedState,
-        failed_writes: FailedWrites | None = None,
+        failed_writes: WriteFailureSimulator | None = None,
     ) -> None:
         self.changes: list[SimulatedChange] = []
-        self._failed_writes = failed_writes or FailedWrites(())
+        self._failed_writes = failed_writes or WriteFailureSimulator(())
         self._term = 0
         self._trial_settings = settings
         self._real_settings = state.settings
-        self._state = state.stored_state
-        self._guard_wall = state.guard_wall
+        self._stored = state.stored_state
+        self._guard_snapshot_wall = state.guard_updated_wall
         self._zones = {name: zone for name, zone in state.zones_by_lb.items() if zone is not None}
         self._known_zones = {zone: zone for zone in self._zones.values()}
-        self._records = dict(_initial_rrsets(state))
-        self._stale_serials: set[str] = set()
+        self._rrsets = dict(_initial_rrsets(state))
+        self._stale_zones: set[str] = set()
         self.restart(state.now)
 
     def restart(self, now: Now) -> None:
@@ -149,7 +149,7 @@ class Simulation:
         self.deliver(SettingsChanged(self._settings))
 
     def _load_state(self) -> None:
-        self.deliver(StateLoaded(self._state, max(0.0, self.now.wall - self._guard_wall)))
+        self.deliver(StateLoaded(self._stored, max(0.0, self.now.wall - self._guard_snapshot_wall)))
 
     def adopt_real_state(
         self, real_state: StoredState, changes: Mapping[RRsetKey, OwnedRRset | None]
@@ -159,16 +159,16 @@ class Simulation:
         ``changes`` holds RRsets that another instance changed. They are applied only while the
         simulation is not the leader.
         """
-        old_checkpoint = self._state.checkpoint
+        old_checkpoint = self._stored.checkpoint
         rrs, real_targets = old_checkpoint.owned, real_state.checkpoint.found
         if changes and not self.is_leader:
             rrs = {key: rrset for key, rrset in {**rrs, **changes}.items() if rrset is not None}
             for key, rr in changes.items():
-                self._set_record(key, None if rr is None else RRset(key, rr.ttl, rr.newest))
-        elif (real_state.operator, real_targets) == (self._state.operator, old_checkpoint.found):
+                self._set_rrset(key, None if rr is None else RRset(key, rr.ttl, rr.newest))
+        elif (real_state.operator, real_targets) == (self._stored.operator, old_checkpoint.found):
             return
         checkpoint = replace(old_checkpoint, owned=rrs, found=real_targets)
-        self._state = replace(self._state, operator=real_state.operator, checkpoint=checkpoint)
+        self._stored = replace(self._stored, operator=real_state.operator, checkpoint=checkpoint)
         self._load_state()
 
     @property
@@ -230,15 +230,15 @@ class Simulation:
                 yield MarkerRead(zone, None)
             case ReadZone(zone, names):
                 keys = [RRsetKey(name, rtype) for name in sorted(names) for rtype in MANAGED_RTYPES]
-                rrsets = {key: self._records[key] for key in keys if key in self._records}
-                reading = ZoneReading(zone, names, rrsets, serial_fell=zone in self._stale_serials)
+                rrsets = {key: self._rrsets[key] for key in keys if key in self._rrsets}
+                reading = ZoneReading(zone, names, rrsets, serial_fell=zone in self._stale_zones)
                 yield ZoneRead(ReadOutcome(zone, reading))
             case Commit(ticket, changes):
                 for change in changes:
-                    self._state = self._state.apply(change)
+                    self._stored = self._stored.apply(change)
                     if isinstance(change, RecordDecisions):
-                        self._guard_wall = self.now.wall
-                yield Committed(ticket, self._state)
+                        self._guard_snapshot_wall = self.now.wall
+                yield Committed(ticket, self._stored)
             case ApplyPlan(plan):
                 yield self._apply_plan(plan)
             case _:
@@ -259,13 +259,13 @@ class Simulation:
         ``revert`` is the recorded change that reverted the edit.
         """
         if revert.is_serial_increment:
-            self._stale_serials.add(revert.zone)
+            self._stale_zones.add(revert.zone)
         else:
             # Older journals do not record the edited TTL. If only the TTL was edited, use any value
             # that differs from ours.
             is_ttl_edit = set(revert.before) == set(revert.after)
             ttl = revert.ttl_before or revert.ttl + is_ttl_edit
-            self._set_record(revert.key, RRset(revert.key, ttl, revert.before))
+            self._set_rrset(revert.key, RRset(revert.key, ttl, revert.before))
         self.sync_zone(revert.zone)
 
     def sync_zone(self, zone: str) -> None:
@@ -275,17 +275,17 @@ class Simulation:
     def _apply_plan(self, plan: Plan) -> WriteEnded:
         failure, applied_wall = self._failed_writes.simulate_write(plan, self.now.wall)
         if applied_wall is not None:
-            self._stale_serials.discard(plan.zone)
+            self._stale_zones.discard(plan.zone)
             for change in plan.changes:
                 self.changes.append(SimulatedChange(applied_wall, change))
-                self._set_record(change.key, change.after)
+                self._set_rrset(change.key, change.after)
         return WriteEnded(WriteOutcome(plan, failure or WriteReceipt()))
 
-    def _set_record(self, key: RRsetKey, rrset: RRset | None) -> None:
+    def _set_rrset(self, key: RRsetKey, rrset: RRset | None) -> None:
         if rrset is None or not rrset.values:
-            self._records.pop(key, None)
+            self._rrsets.pop(key, None)
         else:
-            self._records[key] = rrset
+            self._rrsets[key] = rrset
 
 
 def _pop_event(queue: deque[Event]) -> Event:
@@ -312,7 +312,7 @@ def _sim_provider(provider: ProviderSettings) -> ProviderSettings:
 def _initial_rrsets(initial_state: ReconstructedState) -> Iterator[tuple[RRsetKey, RRset]]:
     """Yield the RRsets that were in DNS at the start of the simulation."""
     by_name = initial_state.expanded_settings.by_name
-    for name, addresses in initial_state.published_addresses.items():
+    for name, addresses in initial_state.published_addresses_by_lb.items():
         for rtype in MANAGED_RTYPES:
             key = RRsetKey(name, rtype)
             values = tuple(sorted(a for a in addresses if rtype_of(a) == rtype))

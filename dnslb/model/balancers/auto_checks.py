@@ -16,14 +16,14 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from dnslb.model.balancers.loadbalancer import AutoCheckSet, Endpoint, LoadBalancer
-from dnslb.model.checks.check_failure_reason import CAUSE_TEXTS, Cause, Reason, ReasonKind
+from dnslb.model.checks.check_failure_reason import CAUSE_TEXTS, FailureCause, Reason, ReasonKind
 from dnslb.model.checks.http_options import REGEX_PREFIX, HttpOptions
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, Protocol, ProxyVersion
 
 HTTP_NOT_FOUND = 404
 PAGE_S = 10.0
 """Default interval and timeout of a page check. A page is slower and costlier than /healthz."""
-NAMES_MAX = 10
+FULL_RATE_NAMES_MAX = 10
 """The number of names on one server above which page checks are slowed down.
 
 This keeps each agent at or below one page request per second and server.
@@ -47,7 +47,7 @@ A proxy reports a failed application with 502, 503 or 504. 501 only means that O
 """
 DEFAULT_PAGE_PATTERN = r"<title>\s*(Welcome to nginx!|Apache2 \w+ Default Page|Caddy works!)"
 """Matches the default page of a fresh nginx, Apache or Caddy installation on Debian."""
-HAS_SITE = rf"\A(?!(?s:.{{0,999}}){DEFAULT_PAGE_PATTERN})"
+NOT_DEFAULT_PAGE_PATTERN = rf"\A(?!(?s:.{{0,999}}){DEFAULT_PAGE_PATTERN})"
 """Matches any body except a web server's default page.
 
 Over http, a server that has lost its virtual host may serve that page. Over https, the certificate
@@ -57,7 +57,7 @@ NO_SITE = Reason("default-page")
 _REDIRECT_RANGE = (300, 399)
 _WEB_PROTOCOLS: tuple[Protocol, ...] = ("https", "http")
 _PROTOCOLS_WEAKEST_FIRST: tuple[Protocol, ...] = ("tcp", "http", "https")
-_CERTIFICATE_KINDS: frozenset[ReasonKind] = frozenset(
+_CERTIFICATE_ERROR_KINDS: frozenset[ReasonKind] = frozenset(
     {"certificate", "certificate-name", "certificate-expired"}
 )
 _DISPUTED_REASON = Reason("other", "works for some agents but fails for others")
@@ -73,7 +73,7 @@ class DetectionResult(NamedTuple):
     """The scheme and authority of a redirect to another host, if any."""
     problem: Reason | None = None
     """Why there was no usable response; None if there was one."""
-    cause: Cause | None = None
+    cause: FailureCause | None = None
     """A recognized reason for the failure or the status code, such as a missing client
     certificate.
     """
@@ -96,7 +96,7 @@ class DetectionResult(NamedTuple):
         Browsers support HTTP/2 and may trust other certificates.
         """
         problem_kind = self.problem and self.problem.kind
-        return problem_kind in _CERTIFICATE_KINDS or problem_kind == "not-http"
+        return problem_kind in _CERTIFICATE_ERROR_KINDS or problem_kind == "not-http"
 
     def __str__(self) -> str:
         if self.problem:
@@ -177,7 +177,7 @@ def _page_monitor(
     """
     options = monitor.http or HttpOptions()
     if protocol == "http" and has_site and not options.body and options.method != "HEAD":
-        options = replace(options, body=f"{REGEX_PREFIX}{HAS_SITE}")
+        options = replace(options, body=f"{REGEX_PREFIX}{NOT_DEFAULT_PAGE_PATTERN}")
     port = HTTP_PORTS[protocol]
     healthy_ranges = status_ranges if monitor.expect == UP_RANGES else monitor.expect
     return replace(monitor, protocol=protocol, port=port, expect=healthy_ranges, http=options)
@@ -204,7 +204,7 @@ def is_options_check(monitor: Monitor) -> bool:
     return is_options and monitor.expect == ANY_STATUS and not monitor.hold
 
 
-def _port_endpoint(server: Endpoint, port: int) -> Endpoint:
+def _tcp_endpoint(server: Endpoint, port: int) -> Endpoint:
     """Return the TCP check of a server's port.
 
     All names on the server share it, so it runs once.
@@ -240,7 +240,7 @@ def detection_result(endpoint: Endpoint, failure: Reason | None) -> DetectionRes
     if failure is None:
         return result._replace(status=200)
     options = endpoint.monitor.http
-    rejects_default_page = options is not None and options.body_regex == HAS_SITE
+    rejects_default_page = options is not None and options.body_regex == NOT_DEFAULT_PAGE_PATTERN
     # Agents of 0.2.0 report a default page as an ordinary "no-match" failure.
     if failure.kind == "default-page" or (rejects_default_page and failure.kind == "no-match"):
         return result._replace(status=HTTP_NOT_FOUND, problem=NO_SITE)
@@ -303,7 +303,7 @@ def expand_check(
 
     The TCP check runs every second, so it detects most failures first.
     """
-    port_endpoint = _port_endpoint(server, check.port)
+    port_endpoint = _tcp_endpoint(server, check.port)
     if check.protocol == "tcp":
         return (port_endpoint,)
     if server.monitor.path != "/":
@@ -339,7 +339,7 @@ def checks_before_detection(servers: Sequence[Endpoint], options_path: str = "")
 
 
 def _tcp_checks(servers: Iterable[Endpoint], protocols: Iterable[Protocol]) -> tuple[Endpoint, ...]:
-    return tuple(_port_endpoint(endpoint, HTTP_PORTS[p]) for p in protocols for endpoint in servers)
+    return tuple(_tcp_endpoint(endpoint, HTTP_PORTS[p]) for p in protocols for endpoint in servers)
 
 
 class _CacheEntry(NamedTuple):
@@ -380,7 +380,7 @@ def with_auto_checks(
 def _expand_cached(
     lb: LoadBalancer, check: StoredAutoCheck | None, names: Mapping[str, int], cache: ExpansionCache
 ) -> LoadBalancer:
-    intervals_s = tuple(_interval_s(endpoint, names) for endpoint in lb.visits.servers)
+    intervals_s = tuple(_page_check_interval_s(endpoint, names) for endpoint in lb.visits.servers)
     entry = cache.get(lb.name)
     if entry is None or entry[1:3] != (check, intervals_s) or entry.configured_lb is not lb:
         expanded_lb = _expand_auto_checks(lb, check, intervals_s)
@@ -431,15 +431,15 @@ def _has_interval(server: Endpoint, interval_s: float) -> bool:
     return server.monitor.interval_s == interval_s
 
 
-def _interval_s(server: Endpoint, name_counts: Mapping[str, int]) -> float:
+def _page_check_interval_s(server: Endpoint, name_counts: Mapping[str, int]) -> float:
     """Return the page check interval for a server, scaled to the number of names that it hosts.
 
     It grows in powers of two, so that adding a name rarely restarts all checks of the server.
     """
     interval_s, name_count = server.monitor.interval_s, name_counts[server.address]
-    if interval_s != PAGE_S or name_count <= NAMES_MAX:
+    if interval_s != PAGE_S or name_count <= FULL_RATE_NAMES_MAX:
         return interval_s
-    return min(PAGE_S * 2.0 ** math.ceil(math.log2(name_count / NAMES_MAX)), 3600.0)
+    return min(PAGE_S * 2.0 ** math.ceil(math.log2(name_count / FULL_RATE_NAMES_MAX)), 3600.0)
 
 
 def is_weaker(new: AutoCheck, old: AutoCheck) -> bool:

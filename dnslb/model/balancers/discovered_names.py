@@ -26,7 +26,7 @@ DECLARED = "discover://"
 
 Older releases can read it, and discard it like any source that they do not have.
 """
-NAMES_MAX, NAMESPACE_NAMES_MAX = 1000, 250
+TABLE_NAMES_MAX, NAMESPACE_NAMES_MAX = 1000, 250
 
 
 @dataclass(frozen=True)
@@ -36,7 +36,7 @@ class NameTable:
     domain: str
     templates: tuple[LoadBalancer, ...]
     """For each provider of the domain, a load balancer ``*.DOMAIN`` with the table's sources."""
-    names_max: int = NAMES_MAX
+    names_max: int = TABLE_NAMES_MAX
     namespace_names_max: int = NAMESPACE_NAMES_MAX
     delete_after_s: float | None = None
     """How long after a name was undeclared its records are deleted; None to keep them."""

@@ -7,12 +7,12 @@ import re
 
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import Endpoint, address_of
-from dnslb.model.balancers.site_names import site_in, to_subject
+from dnslb.model.balancers.site_names import site_in, site_selector
 from dnslb.model.checks.exec_check import EXEC
 from dnslb.model.checks.monitor import HTTP_PORTS, PROTOCOLS, Monitor, to_address
 from dnslb.model.cname import CNAME, to_target
 
-TCP_PORTS = {
+TCP_PORT_BY_SCHEME = {
     "amqp": 5672,
     "amqps": 5671,
     "ftp": 21,
@@ -62,8 +62,8 @@ def normalize_url(text: str) -> str:
     if match is None:
         return text
     protocol, port = match[1].lower(), match[3]
-    if protocol in TCP_PORTS:
-        protocol, port = "tcp", port or f":{TCP_PORTS[protocol]}"
+    if protocol in TCP_PORT_BY_SCHEME:
+        protocol, port = "tcp", port or f":{TCP_PORT_BY_SCHEME[protocol]}"
     if protocol not in PROTOCOLS:
         return text
     if protocol == "dns":  # a query name is case-insensitive, and its final dot is optional
@@ -94,7 +94,7 @@ def normalize_selector(text: str) -> str:
 def _parse_site(text: str) -> str:
     if (site := site_in(text)) is None:
         raise InvalidValue("not a site selector")
-    return to_subject(site)
+    return site_selector(site)
 
 
 def _parse_id(text: str) -> str:

@@ -16,17 +16,17 @@ from typing import Literal
 
 from dnslb.api.text import endpoint_name
 from dnslb.errors import InvalidValue, require_between, require_one_of
-from dnslb.model.balancers.site_names import to_site, to_subject
+from dnslb.model.balancers.site_names import site_selector, to_site
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, to_address, to_host
 from dnslb.model.checks.service_protocols import Role
-from dnslb.model.cname import ADDRESS_RTYPES, CNAME, CnameCheck, is_target, to_target
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME, CnameCheck, is_cname_target, to_target
 from dnslb.model.fingerprint import fingerprint_fields
-from dnslb.model.names import plain_name, to_qualified_name
+from dnslb.model.names import parse_qualified_name, plain_name
 
 AllDownPolicy = Literal["keep", "all", "fallback", "none"]
-Failback = Literal["auto", "manual"]
-FAILBACK_MODES: tuple[Failback, ...] = ("auto", "manual")
+FailbackMode = Literal["auto", "manual"]
+FAILBACK_MODES: tuple[FailbackMode, ...] = ("auto", "manual")
 ALL_DOWN_POLICIES: tuple[AllDownPolicy, ...] = ("keep", "all", "fallback", "none")
 RecordKind = Literal["address", "CNAME"]
 RECORD_KINDS: tuple[RecordKind, ...] = ("address", "CNAME")
@@ -55,7 +55,7 @@ def share_of(share: float, size: int) -> int:
 
 def rtype_of(address: str) -> str:
     """Return the DNS record type for a canonical record value: "A", "AAAA" or "CNAME"."""
-    if is_target(address):
+    if is_cname_target(address):
         return CNAME
     return "AAAA" if ":" in address else "A"
 
@@ -126,14 +126,14 @@ class Endpoint:
 
     def matches_selector(self, text: str) -> bool:
         """Return whether ``text``, as typed in an operator command, selects this endpoint."""
-        return text in self.aliases
+        return text in self.selectors
 
     @property
-    def aliases(self) -> tuple[str, ...]:
+    def selectors(self) -> tuple[str, ...]:
         """All strings that select this endpoint in an operator command."""
         monitor = self.monitor
         monitor_selectors = monitor.url, monitor.go_agent_url, monitor.host_port, monitor.host
-        site_selectors = (to_subject(self.site),) if self.site else ()
+        site_selectors = (site_selector(self.site),) if self.site else ()
         return (self.id, self.address, *monitor_selectors, *site_selectors)
 
 
@@ -155,7 +155,7 @@ def cname_endpoint(name: str, endpoint: Endpoint, target: str) -> Endpoint:
     return replace(endpoint, monitor=monitor, address=target)
 
 
-UP_AFTER_S = 3.0
+DEFAULT_UP_AFTER_S = 3.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,7 +163,7 @@ class Policy:
     """The rules by which a load balancer turns health states into published addresses."""
 
     ttl: int = 60
-    up_after_s: float = UP_AFTER_S
+    up_after_s: float = DEFAULT_UP_AFTER_S
     down_after_s: float = 0.0
     when_all_down: AllDownPolicy = "keep"
     fallback: tuple[str, ...] = ()
@@ -174,7 +174,7 @@ class Policy:
     each address family separately.
     """
     max_withdraw: float = 1.0
-    failback: Failback = "auto"
+    failback: FailbackMode = "auto"
     """Whether a recovered address is republished automatically or only after approval."""
     enough: int = 0
     """How many addresses must be healthy for the load balancer to count as healthy; 0 means all of
@@ -332,7 +332,7 @@ class LoadBalancer:
     """For a discovered name, each declaring object ("" for a file) with its source."""
 
     def __post_init__(self) -> None:
-        if to_qualified_name(self.name) != self.name:
+        if parse_qualified_name(self.name) != self.name:
             raise InvalidValue(f"{self.name!r} is not in canonical form")
         if not (self.endpoints or self.sources or self.fault):
             raise InvalidValue(f"load balancer {self.name} has no endpoints")

@@ -56,7 +56,7 @@ class Refusal(NamedTuple):
     limit_kind: LimitKind = ""
 
 
-class Admission(NamedTuple):
+class AdmissionResult(NamedTuple):
     """The declarations to store for each of a table's names, and what was refused."""
 
     declarations_by_name: dict[str, Declarations]
@@ -81,7 +81,7 @@ class _Claims:
     """Those of them whose source has not been read."""
     offers: list[_Offer]
     """The oldest first."""
-    is_complete: bool
+    are_all_sources_read: bool
     """Whether every source has been read."""
 
     def owner_claims(self) -> Declarations:
@@ -89,7 +89,7 @@ class _Claims:
         claims = (*self.from_unread_sources, *(offer.declaration for offer in self.offers))
         namespaces = [claim.namespace for claim in claims if claim.namespace]
         owner = _namespace(self.stored)
-        if not self.is_complete and (owner not in namespaces if owner else not claims):
+        if not self.are_all_sources_read and (owner not in namespaces if owner else not claims):
             # It may have moved to a source that cannot be read.
             claims = (*(claim for claim in self.stored if claim.namespace == owner), *claims)
         elif owner not in namespaces:
@@ -121,7 +121,7 @@ def admit(
     readings: Mapping[str, Sequence[DeclaringObject]],
     configured_names: Container[str],
     reserve_capacity: ReserveCapacity,
-) -> Admission:
+) -> AdmissionResult:
     """Return what to store for ``table``, one of all ``tables``.
 
     ``old_by_name`` has its stored names, and ``readings`` the objects of each source that has been
@@ -148,7 +148,7 @@ def admit(
             claims[name] = _Claims(old_claims, unread, name_offers, is_complete)
     winners = {name: entries for name, claim in claims.items() if (entries := claim.owner_claims())}
     admissions = _within_limits(table, old_by_name, winners, claims, reserve_capacity, refusals)
-    return Admission(admissions, [*refusals, *_refuse_other_namespaces(admissions, claims)])
+    return AdmissionResult(admissions, [*refusals, *_refuse_other_namespaces(admissions, claims)])
 
 
 def _refuse_other_namespaces(
@@ -184,7 +184,7 @@ def _offers(
         except InvalidValue as error:
             name = "" if obj.label else obj.hosts[0]
             refusals.append(Refusal(place, obj.label, name, str(error), is_kept=bool(old_claims)))
-            claims = _placeholders(obj, source, old_by_name) | old_claims
+            claims = _placeholder_declarations(obj, source, old_by_name) | old_claims
             yield from ((name, _Offer(obj.created, place, claim)) for name, claim in claims.items())
             continue
         for name in names:
@@ -193,7 +193,7 @@ def _offers(
             yield name, _Offer(obj.created, place, declaration)
 
 
-def _placeholders(
+def _placeholder_declarations(
     obj: DeclaringObject, source: str, old_by_name: Mapping[str, Declarations]
 ) -> dict[str, Declaration]:
     """Return a declaration without targets for each stored name that an invalid object lists."""

@@ -26,7 +26,7 @@ class ZoneHolder(NamedTuple):
     """Whether the assignment is permanent, because the zone has had several providers."""
 
 
-Naming = Mapping[str, ZoneHolder]
+HolderMap = Mapping[str, ZoneHolder]
 """Maps each zone to the provider whose names in it have no ``@provider`` suffix.
 
 An entry also covers subzones, and the key "" covers all other zones. The mapping is empty if the
@@ -35,7 +35,7 @@ configuration has no named providers.
 
 
 class ProviderIdentity(Protocol):
-    """The attributes of a configured provider that `naming_for` needs."""
+    """The attributes of a configured provider that `zone_holders` needs."""
 
     @property
     def name(self) -> str: ...
@@ -44,11 +44,11 @@ class ProviderIdentity(Protocol):
     def place(self) -> str: ...
 
 
-def naming_for(
+def zone_holders(
     providers: Mapping[str, Sequence[ProviderIdentity]],
-    old_map: Naming,
+    old_map: HolderMap,
     locations_by_zone: Mapping[str, str],
-) -> Naming:
+) -> HolderMap:
     """Return, for each zone, the provider whose names in that zone have no ``@provider`` suffix.
 
     ``providers`` has each zone's configured providers. ``old_map`` and ``locations_by_zone`` come

@@ -23,7 +23,7 @@ def to_site(text: str) -> str:
     return site
 
 
-def to_subject(site: str) -> str:
+def site_selector(site: str) -> str:
     """Return the selector by which operator commands refer to a site, such as ``site:fra``."""
     return f"{_SELECTOR_PREFIX}{site}"
 

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Literal, NamedTuple
 
-from dnslb.model.sanitize_text import bounded_message
+from dnslb.model.sanitize_text import sanitize_message
 
 ReasonKind = Literal[
     "other",  # any other reason; `Reason.detail` has the whole text
@@ -56,13 +56,13 @@ _REASON_TEXTS: Mapping[ReasonKind, str] = {
     "not-checked": "not checked: ",
 }
 
-Cause = Literal["client-certificate", "http2", "intermediate-certificate", "proxy-protocol"]
+FailureCause = Literal["client-certificate", "http2", "intermediate-certificate", "proxy-protocol"]
 """A recognized cause of a failed health check.
 
 It only selects the advice shown to the operator, and never changes the check's result.
 """
 
-CAUSE_TEXTS: Mapping[Cause, str] = {
+CAUSE_TEXTS: Mapping[FailureCause, str] = {
     "client-certificate": "the server requires a client certificate",
     "http2": "the server speaks only HTTP/2, as gRPC servers do, but checks use HTTP/1.1",
     "intermediate-certificate": "an intermediate certificate is missing, or the CA is unknown",
@@ -88,7 +88,7 @@ class Reason(NamedTuple):
     """The scheme and authority that an ``external-redirect`` points to."""
     redirected_to: str = ""
     """The URL of the request that failed, if the check followed a redirect to it."""
-    cause: Cause | None = None
+    cause: FailureCause | None = None
 
     @property
     def is_notice(self) -> bool:
@@ -101,7 +101,7 @@ class Reason(NamedTuple):
         return self.status in (429, 503)
 
     def __str__(self) -> str:
-        return _render(self)
+        return _format_reason(self)
 
 
 def join_cause(text: str, cause: str) -> str:
@@ -112,10 +112,10 @@ def join_cause(text: str, cause: str) -> str:
 
 
 @lru_cache(4096)
-def _render(reason: Reason) -> str:
+def _format_reason(reason: Reason) -> str:
     text = _REASON_TEXTS[reason.kind].format(status=reason.status, leads_to=reason.leads_to)
     if reason.cause is not None:
         text = join_cause(text, CAUSE_TEXTS[reason.cause])
     if reason.redirected_to:
         text = f"redirected to {reason.redirected_to}: {text}"
-    return bounded_message(text + reason.detail)
+    return sanitize_message(text + reason.detail)

@@ -13,9 +13,9 @@ EXIT_OK, EXIT_WARNING, EXIT_CRITICAL = 0, 1, 2
 
 Any other code means that the plugin could not run its check.
 """
-NOT_RUN_BY_AGENTS = "remote agents do not run exec checks; only dnslb itself does"
+NOT_RUN_BY_AGENTS_TEXT = "remote agents do not run exec checks; only dnslb itself does"
 COMMAND_LENGTH_MAX = 1024
-EXPECTED_COMMAND = (
+EXEC_URL_EXAMPLE = (
     "exec://192.0.2.1:25/usr/lib/nagios/plugins/check_smtp -H {host} -p {port} (the port is "
     "optional)"
 )
@@ -25,7 +25,7 @@ _URL = re.compile(r"exec://(\[[^\]]*\]|[^/:\[\]]+)(?::(\d{1,5}))?(/.+)")
 def split_exec_url(url: str) -> tuple[str, int, str]:
     """Return the host, port (0 if omitted) and command of an exec URL, or raise `InvalidValue`."""
     if (match := _URL.fullmatch(url)) is None:
-        raise InvalidValue(f"{url[:80]!r} is not a valid exec check: expected {EXPECTED_COMMAND}")
+        raise InvalidValue(f"{url[:80]!r} is not a valid exec check: expected {EXEC_URL_EXAMPLE}")
     return match[1].removeprefix("[").removesuffix("]"), int(match[2] or 0), match[3]
 
 
@@ -41,7 +41,7 @@ def command_argv(command: str, host: str, port: int) -> tuple[str, ...]:
         )
     if "{port}" in command and not port:
         raise InvalidValue(
-            f"the command uses {{port}}, but the endpoint has no port: expected {EXPECTED_COMMAND}"
+            f"the command uses {{port}}, but the endpoint has no port: expected {EXEC_URL_EXAMPLE}"
         )
     try:
         arguments = shlex.split(command)

@@ -22,9 +22,9 @@ AGENT_CERTIFICATE: ClientCertificate = ("", "")
 
 Agents never receive paths, so that an upstream cannot make them present any key that they can read.
 """
-_HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+^_`|~-]{1,100}")
+_HEADER_NAME_PATTERN = re.compile(r"[A-Za-z0-9!#$%&'*+^_`|~-]{1,100}")
 """An RFC 9110 header name, but without dots, which would create a nested table in TOML."""
-_HEADER_VALUE = re.compile(r"[\x20-\x7e]{0,4096}")
+_HEADER_VALUE_PATTERN = re.compile(r"[\x20-\x7e]{0,4096}")
 _FRAMING_HEADERS = ("connection", "content-length", "transfer-encoding", "upgrade", "te", "trailer")
 _RESERVED_HEADERS = {
     "host": "use host-header instead",
@@ -71,11 +71,11 @@ class HttpOptions:
         if len(set(names)) < len(names):
             raise InvalidValue("a header is listed twice")
         for name, value in self.headers:
-            if not _HEADER_NAME.fullmatch(name):
+            if not _HEADER_NAME_PATTERN.fullmatch(name):
                 raise InvalidValue(f"{name[:80]!r} is not a valid header name")
             if (reason := _RESERVED_HEADERS.get(name.lower())) is not None:
                 raise InvalidValue(f"the header {name} cannot be set here: {reason}")
-            if not _HEADER_VALUE.fullmatch(value.value):
+            if not _HEADER_VALUE_PATTERN.fullmatch(value.value):
                 raise InvalidValue(
                     f"the value of the header {name} must be printable ASCII, at most 4096 "
                     "characters"

@@ -13,7 +13,7 @@ from dnslb.errors import InvalidValue, require_between
 from dnslb.model.checks.exec_check import EXEC, command_argv, split_exec_url
 from dnslb.model.checks.http_options import ClientCertificate, HttpOptions, SourcedValue
 from dnslb.model.checks.service_protocols import ROLES, SERVICES, Role, Service
-from dnslb.model.cname import CnameCheck, is_target, to_target
+from dnslb.model.cname import CnameCheck, is_cname_target, to_target
 from dnslb.model.fingerprint import digest_of, fingerprint_fields
 
 Protocol = Literal["tcp", "http", "https", "dns", "tls", "ping", "exec", "none"]
@@ -41,8 +41,8 @@ _LOGIN_IN_URL_ERROR = (
     '"file:PATH" in the [lb."..."] table'
 )
 _PATH = re.compile(r"/[\x21-\x7e]*")
-_QUERY_PATH = re.compile(r"/(?=.{1,253}\Z)[\w-]{1,63}(\.[\w-]{1,63})*", re.ASCII)
-_HEADER_VALUE = re.compile(r"[\x21-\x7e]{1,255}")
+_DNS_QUERY_PATH_RE = re.compile(r"/(?=.{1,253}\Z)[\w-]{1,63}(\.[\w-]{1,63})*", re.ASCII)
+_HOST_HEADER_PATTERN = re.compile(r"[\x21-\x7e]{1,255}")
 
 
 @lru_cache(maxsize=65_536)
@@ -59,7 +59,7 @@ def to_address(text: str) -> str:
 
 def to_host(text: str) -> str:
     """Return a canonical CNAME target if ``text`` ends with a dot, or else a canonical address."""
-    return to_target(text) if is_target(text) else to_address(text)
+    return to_target(text) if is_cname_target(text) else to_address(text)
 
 
 @lru_cache(maxsize=64)
@@ -137,7 +137,7 @@ class Monitor:
             raise InvalidValue(
                 f"invalid greeting time {self.greeting_s:g}: the limit is 60 seconds"
             )
-        if self.host_header is not None and not _HEADER_VALUE.fullmatch(self.host_header):
+        if self.host_header is not None and not _HOST_HEADER_PATTERN.fullmatch(self.host_header):
             raise InvalidValue(f"host-header {self.host_header[:80]!r} is not a host name")
         if not _are_status_ranges(self.expect):
             raise InvalidValue(f"expect {list(self.expect)} is not a range of HTTP status codes")
@@ -183,7 +183,7 @@ class Monitor:
             )
 
     def _validate_exchange(self) -> None:
-        if self.protocol == "dns" and self.path and not _QUERY_PATH.fullmatch(self.path):
+        if self.protocol == "dns" and self.path and not _DNS_QUERY_PATH_RE.fullmatch(self.path):
             raise InvalidValue(
                 "invalid DNS check: expected the name to query after the slash, got "
                 f"{self.path[:80]!r}"

@@ -35,7 +35,7 @@ _CACHE_HIT_PATTERN = re.compile(
 _STALE_PATTERN = re.compile(r"(?<![a-z=-])stale(?![a-z-])|\bhit;.*\bttl=-", re.IGNORECASE)
 _POSITIVE_AGE_PATTERN = re.compile(r"0*[1-9][0-9]*")
 _ETAG_PATTERN = re.compile(r'(?:W/)?"([0-9a-z-]{1,64}?)(?:-(?:gzip|br|zstd))?"')
-_DEFAULT_PAGE = re.compile(
+_DEFAULT_PAGE_RE = re.compile(
     rb"<hr><center>(nginx|openresty)[^<]*</center>"
     rb"|<address>Apache[^<]* Server at "
     # Apache without its signature
@@ -55,9 +55,9 @@ def origin_of(status: int, headers: Mapping[str, str], body: bytes) -> Origin | 
     """
     if _is_cached(headers):
         return "cache"
-    if 200 <= status < 300 and _is_file(headers):
+    if 200 <= status < 300 and _is_static_file(headers):
         return "file"
-    if _DEFAULT_PAGE.search(body[:STOCK_PAGE_BYTES_MAX]) or _is_caddy_default(status, headers):
+    if _DEFAULT_PAGE_RE.search(body[:STOCK_PAGE_BYTES_MAX]) or _is_caddy_default(status, headers):
         return "proxy"
     return None
 
@@ -92,7 +92,7 @@ def _is_cached(headers: Mapping[str, str]) -> bool:
     )
 
 
-def _is_file(headers: Mapping[str, str]) -> bool:
+def _is_static_file(headers: Mapping[str, str]) -> bool:
     """Return whether the ETag shows that a web server served a static file.
 
     Web servers derive such ETags from the file's modification time. The format of Express

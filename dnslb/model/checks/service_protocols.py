@@ -19,7 +19,7 @@ SMTP_GREETING_TIMEOUT_S = 10.0
 Mail servers delay it on purpose to catch spam bots, Postfix's postscreen by 6 s.
 """
 
-_BY_SCHEME: Mapping[str, Service] = {
+_SERVICE_BY_SCHEME: Mapping[str, Service] = {
     **{service: service for service in SERVICES},
     "postgresql": "postgres",
     "submission": "smtp",
@@ -28,7 +28,7 @@ _BY_SCHEME: Mapping[str, Service] = {
 
 def service_for_scheme(scheme: str) -> Service | None:
     """Return the service for a URL scheme, or None if dnslb does not speak its protocol."""
-    return _BY_SCHEME.get(scheme.lower())
+    return _SERVICE_BY_SCHEME.get(scheme.lower())
 
 
 def service_of_url(url: str) -> Service | None:

@@ -11,11 +11,11 @@ import math
 from dataclasses import dataclass
 from typing import NamedTuple
 
-LEADER_SHARE = 0.4
+LEADER_RATE_LIMIT_SHARE = 0.4
 """The fraction of each provider rate limit that the leader may use for routine (non-urgent) API
 calls.
 """
-PROBE_SHARE = 0.1
+PROBE_RATE_LIMIT_SHARE = 0.1
 """The fraction of each rate limit that the probes of all followers together may use."""
 _BURST_SHARE = 0.2
 """The fraction of an API call budget that may be spent in one burst.
@@ -70,30 +70,30 @@ class _TokenBucket:
     def __init__(self, limit: RateLimit, share: float) -> None:
         self._counts_writes_only = limit.writes_only
         self.burst = limit.calls * share * _BURST_SHARE
-        self.token_s = limit.window_s / (limit.calls * share * (1 - _BURST_SHARE))
+        self.refill_s = limit.window_s / (limit.calls * share * (1 - _BURST_SHARE))
         self.full_mono = -math.inf
 
     def tokens_for(self, cost: Cost) -> int:
         return cost.writes if self._counts_writes_only else cost.calls
 
 
-class RoutineBudget:
+class RoutineCallBudget:
     """Rate limiter that keeps routine provider calls within ``share`` of each limit.
 
     It never waits and reads no clock: the caller checks `ready_mono`, and calls `spend` before it
     makes the calls. Without ``limits`` everything is allowed at once.
     """
 
-    def __init__(self, limits: CallLimits | None, share: float = LEADER_SHARE) -> None:
+    def __init__(self, limits: CallLimits | None, share: float = LEADER_RATE_LIMIT_SHARE) -> None:
         self._buckets = [_TokenBucket(limit, share) for limit in (limits.limits if limits else ())]
 
     @classmethod
-    def for_probes(cls, call_limits: CallLimits | None, follower_count: int) -> RoutineBudget:
+    def for_probes(cls, call_limits: CallLimits | None, follower_count: int) -> RoutineCallBudget:
         """Return the API call budget that each follower may spend on probing the DNS provider.
 
         The share for probes is divided equally among ``follower_count`` instances.
         """
-        return cls(call_limits, PROBE_SHARE / max(follower_count, 1))
+        return cls(call_limits, PROBE_RATE_LIMIT_SHARE / max(follower_count, 1))
 
     def ready_mono(self, cost: Cost, reserve_fraction: float = 0.0) -> float:
         """Return the earliest monotonic time at which the budget allows an operation of this
@@ -104,7 +104,7 @@ class RoutineBudget:
         enough to cover the excess.
         """
         ready_times = (
-            bucket.full_mono + (tokens - bucket.burst * (1 - reserve_fraction)) * bucket.token_s
+            bucket.full_mono + (tokens - bucket.burst * (1 - reserve_fraction)) * bucket.refill_s
             for bucket in self._buckets
             if (tokens := bucket.tokens_for(cost))
         )
@@ -116,10 +116,10 @@ class RoutineBudget:
 
     def interval_s(self, cost: Cost) -> float:
         """Return the seconds that the budget needs to refill by ``cost``."""
-        return max((b.tokens_for(cost) * b.token_s for b in self._buckets), default=0.0)
+        return max((b.tokens_for(cost) * b.refill_s for b in self._buckets), default=0.0)
 
     def spend(self, cost: Cost, now_mono: float) -> None:
         """Charge ``cost`` to the budget. A negative cost refunds an overestimate."""
         for bucket in self._buckets:
             if token_count := bucket.tokens_for(cost):
-                bucket.full_mono = max(bucket.full_mono, now_mono) + token_count * bucket.token_s
+                bucket.full_mono = max(bucket.full_mono, now_mono) + token_count * bucket.refill_s

@@ -76,10 +76,10 @@ class ZoneReading:
     """Names that the server serves from another zone, so that their records in this zone are
     unknown.
     """
-    shows_marker: bool = False
+    includes_marker: bool = False
     """Whether the read included the ownership marker."""
     marker: FencingToken | None = None
-    """The fencing token in the marker if ``shows_marker``; None if it holds no valid token."""
+    """The fencing token in the marker if ``includes_marker``; None if it holds no valid token."""
     serial_fell: bool = False
     """Whether the serial has decreased.
 
@@ -120,7 +120,7 @@ def is_newer_serial(serial: int, reference: int) -> bool:
     return serial_distance(reference, serial) > 0
 
 
-Cause = Literal["health", "operator", "configuration", "drift", "release"]
+ChangeCause = Literal["health", "operator", "configuration", "drift", "release"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,7 +131,7 @@ class Change:
     before: RRset | None
     after: RRset | None
     reason: str
-    cause: Cause
+    cause: ChangeCause
     empties_because: str | None = None
     """Why the RRset may be deleted. `Plan.validate` rejects a deletion that gives no reason."""
     is_renewal: bool = False
@@ -177,7 +177,7 @@ class Plan:
 
     Providers that compare whole zones use it to detect a concurrent change.
     """
-    made_boot: float = field(default=math.inf, compare=False, repr=False)
+    created_boot: float = field(default=math.inf, compare=False, repr=False)
     """When the plan was made, on the boot clock; infinite if unknown."""
     is_failover: bool = field(default=False, compare=False, repr=False)
     """Whether the plan withdraws a failed or drained address, and so goes before other work."""
@@ -375,17 +375,17 @@ class ServerSerial(NamedTuple):
     """Whether the server responded at all."""
 
 
-class ServedText(NamedTuple):
+class TxtQueryResult(NamedTuple):
     """The TXT records that one authoritative server returns for a name."""
 
     serial: int
     """The zone's SOA serial at that server."""
     texts: tuple[str, ...]
-    is_guessed: bool
+    is_server_guessed: bool
     """Whether the server was not listed in `--verify-servers`, so it may host an unrelated zone."""
 
 
-LOAD_S_MIN = 90.0
+ZONE_RELOAD_WAIT_S_MIN = 90.0
 """The minimum time allowed for a server to reload a zone file by itself.
 
 CoreDNS polls every 60 s.
@@ -452,10 +452,10 @@ class ServerLag:
 
 
 class ConfirmedRRset(NamedTuple):
-    """An RRset that all queried name servers return, ``took_s`` seconds after it was applied."""
+    """An RRset that all queried name servers return, ``propagation_s`` after it was applied."""
 
     expected: ExpectedRRset
-    took_s: float
+    propagation_s: float
 
 
 @dataclass(frozen=True, slots=True)

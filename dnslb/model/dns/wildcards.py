@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from dnslb.model.names import ancestors
 
-SIGNING_TYPES = frozenset({"RRSIG", "NSEC", "NSEC3"})
+DNSSEC_RTYPES = frozenset({"RRSIG", "NSEC", "NSEC3"})
 """DNSSEC record types. The name server maintains them itself, so masking them loses nothing."""
 
 
@@ -63,7 +63,7 @@ def find_wildcards(
     wildcards_by_name = {}
     for name in absent_names:
         owner = _applicable_wildcard_name(name, zone, existing_names)
-        if owner and (served_rtypes := types_at.get(owner, set()) - SIGNING_TYPES):
+        if owner and (served_rtypes := types_at.get(owner, set()) - DNSSEC_RTYPES):
             wildcards_by_name[name] = Wildcard(owner, tuple(sorted(served_rtypes)))
     return wildcards_by_name
 

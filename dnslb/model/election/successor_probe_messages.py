@@ -12,7 +12,7 @@ from dnslb.api.alert_kinds import Kind
 
 PROVIDER_UNREACHABLE = Kind.PROVIDER_UNREACHABLE
 """The kind of the alert raised by a member that has handed over leadership."""
-REPLY_S_MAX = 1.5
+PROBE_REPLY_WAIT_S_MAX = 1.5
 """How long a member waits for its probes of the DNS providers before it replies to the leader.
 
 The results of slower probes are included in a later reply.

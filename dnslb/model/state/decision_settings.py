@@ -20,7 +20,7 @@ from dnslb.model.balancers.merge_discovered_endpoints import (
     with_discovered_endpoints,
 )
 from dnslb.model.balancers.monitor_list import MonitorList
-from dnslb.model.balancers.provider_suffix_rules import Naming, naming_for
+from dnslb.model.balancers.provider_suffix_rules import HolderMap, zone_holders
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Capabilities
 from dnslb.model.fingerprint import fingerprint_fields
@@ -129,7 +129,7 @@ class Settings:
     """This instance's name if no agent can report because ``agents`` does not list this instance;
     otherwise "".
     """
-    naming: Naming = field(default_factory=dict)
+    naming: HolderMap = field(default_factory=dict)
     """For each zone, the provider whose names have no ``@provider`` suffix; if empty, the zone's
     only provider.
     """
@@ -152,10 +152,10 @@ class Settings:
         lbs = with_auto_checks(
             with_discovered_endpoints(self.loadbalancers, targets, self._endpoint_cache),
             auto_checks_by_lb,
-            self._expansion_cache,
+            self._auto_check_cache,
         )
         if self.name_tables:
-            cache = self._lb_cache
+            cache = self._discovered_name_cache
             lbs += discovered_loadbalancers(self.name_tables, targets, self.dns_names, cache)
         return self if lbs is self.loadbalancers else replace(self, loadbalancers=lbs)
 
@@ -186,7 +186,7 @@ class Settings:
         return discovery_sources(self.loadbalancers).union(fallbacks)
 
     @cached_property
-    def _lb_cache(self) -> NameCache:
+    def _discovered_name_cache(self) -> NameCache:
         return {}
 
     @cached_property
@@ -194,7 +194,7 @@ class Settings:
         return {}
 
     @cached_property
-    def _expansion_cache(self) -> ExpansionCache:
+    def _auto_check_cache(self) -> ExpansionCache:
         return {}
 
     @cached_property
@@ -233,7 +233,7 @@ class Settings:
         lb = self.by_name.get(member[0])
         return "" if lb is None else lb.site_by_ip.get(member[1], "")
 
-    def with_provider_naming(self, old_naming: Naming, locations: Mapping[str, str]) -> Settings:
+    def with_provider_naming(self, old_naming: HolderMap, locations: Mapping[str, str]) -> Settings:
         """Return these settings with an ``@provider`` suffix on the load balancer names that need
         one.
 
@@ -242,7 +242,7 @@ class Settings:
         ``naming`` and ``places`` of the stored checkpoint.
         """
         has_tables = any(provider.name for provider in self.providers)
-        naming = naming_for(self._providers_by_zone, old_naming, locations) if has_tables else {}
+        naming = zone_holders(self._providers_by_zone, old_naming, locations) if has_tables else {}
         if naming == self.naming:
             return self
         settings = replace(self, loadbalancers=(), naming=naming)
@@ -273,7 +273,7 @@ class Settings:
         return providers_by_zone
 
     @cached_property
-    def _zone_holders(self) -> dict[str, ProviderSettings]:
+    def _unsuffixed_provider_by_zone(self) -> dict[str, ProviderSettings]:
         """A map from each zone to the provider whose names have no ``@provider`` suffix."""
         provider_by_zone = {}
         for zone in {*self._providers_by_zone, *self.naming}:
@@ -293,7 +293,7 @@ class Settings:
         if not self.are_zones_partitioned and "@" not in name:
             return self.providers[0]
         base_name = plain_name(name)
-        holder = lookup_by_zone(base_name, self._zone_holders) or NO_PROVIDER
+        holder = lookup_by_zone(base_name, self._unsuffixed_provider_by_zone) or NO_PROVIDER
         if not (suffix := provider_of(name)):
             return holder
         providers = lookup_by_zone(base_name, self._providers_by_zone) or ()

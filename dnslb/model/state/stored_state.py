@@ -14,7 +14,7 @@ from msgspec import UNSET, UnsetType
 
 from dnslb.model.balancers.auto_checks import AutoChecks, StoredAutoCheck
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
-from dnslb.model.balancers.provider_suffix_rules import Naming, ZoneHolder
+from dnslb.model.balancers.provider_suffix_rules import HolderMap, ZoneHolder
 from dnslb.model.dns.records import OldTtl, RecordAttributes, RRsetKey
 from dnslb.model.operator_commands import OperatorChange, OperatorState
 from dnslb.model.state.notified_incidents import Incident
@@ -150,7 +150,7 @@ class Flaps:
 
 
 @dataclass(frozen=True, slots=True)
-class GuardMemory:
+class GuardState:
     """The persistent state of the withdrawal limit, flap damping and manual failback."""
 
     window: WithdrawalWindow | None = None
@@ -178,7 +178,7 @@ class Checkpoint:
     """The controller's persistent state."""
 
     owned: Mapping[RRsetKey, OwnedRRset] = field(default_factory=dict)
-    guard: GuardMemory = field(default_factory=GuardMemory)
+    guard: GuardState = field(default_factory=GuardState)
     precedent: ConfigDigests = field(default_factory=ConfigDigests)
     places: Mapping[str, str] = field(default_factory=dict)
     """By zone, a digest of the provider, server and owner id for which ``owned`` is valid.
@@ -187,9 +187,9 @@ class Checkpoint:
     """
     found: DiscoveredTargets = field(default_factory=dict)
     """The discovered endpoints, by discovery source."""
-    ways: AutoChecks = field(default_factory=dict)
+    checks: AutoChecks = field(default_factory=dict)
     """The auto-detected checks, by load balancer name."""
-    naming: Naming = field(default_factory=dict)
+    naming: HolderMap = field(default_factory=dict)
     """For each zone, the provider whose names have no ``@provider`` suffix."""
 
 
@@ -199,7 +199,7 @@ class RecordDecisions:
 
     owned: Mapping[RRsetKey, OwnedRRset | None]
     """The RRsets that changed; None removes one that is no longer managed."""
-    guard: GuardMemory
+    guard: GuardState
     """The complete guard state, which replaces the stored one."""
     places: Mapping[str, str] = field(default_factory=dict)
     """For each zone whose provider, server or owner id changed, the new digest of these (see
@@ -263,8 +263,8 @@ class RecordAutoChecks:
     ways: Mapping[str, StoredAutoCheck | None]
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
-        checks_by_lb = {**checkpoint.ways, **self.ways}
-        return replace(checkpoint, ways={n: c for n, c in checks_by_lb.items() if c is not None})
+        checks_by_lb = {**checkpoint.checks, **self.ways}
+        return replace(checkpoint, checks={n: c for n, c in checks_by_lb.items() if c is not None})
 
 
 StateChange = (

@@ -8,7 +8,7 @@ from typing import Literal
 DrainRemainder = Literal["enough", "few", "nothing"]
 
 
-def classify_remainder(
+def classify_drain_remainder(
     up_ips: AbstractSet[str], drain_ips: AbstractSet[str], selection: Collection[str], minimum: int
 ) -> DrainRemainder:
     """Classify what remains of the healthy addresses (``up_ips``) after draining ``drain_ips``.

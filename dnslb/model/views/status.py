@@ -20,7 +20,7 @@ from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.current_time import Now
 from dnslb.model.dns.readiness import Blocker
-from dnslb.model.dns.records import Cause, OldTtl, RRsetKey, ServerLag
+from dnslb.model.dns.records import ChangeCause, OldTtl, RRsetKey, ServerLag
 from dnslb.model.election.lease import Lease
 from dnslb.model.names import name_spellings, plain_name
 from dnslb.model.operator_commands import OperatorState, Override, Pause, covering_scopes
@@ -84,7 +84,7 @@ class AlertFacts(NamedTuple):
 
 
 NO_FACTS = AlertFacts()
-DNS_SERVER = "the DNS server"
+DNS_SUBJECT = "the DNS server"
 """The subject of the ``server-silent`` alert. Subjects are stored identifiers, not prose."""
 
 
@@ -251,7 +251,7 @@ class LoadBalancerView:
     min_published: int
     build: Callable[[], tuple[EndpointView, ...]] = field(repr=False)
     """Builds `endpoints` on first access. When thousands change at once, few are ever displayed."""
-    families_lost: tuple[str, ...] = ()
+    down_families: tuple[str, ...] = ()
     """The address families ("IPv4" or "IPv6") that are entirely down, so that only the other family
     is in DNS.
     """
@@ -281,11 +281,11 @@ class LoadBalancerView:
     """Why ``desired`` was selected. This is also ``sentence``, unless ``is_unserved`` is set."""
     cordon_note: str = ""
     """Which cordoned Kubernetes nodes stay in DNS, and why; "" if none does."""
-    last_resorts: tuple[str, ...] = ()
+    last_resort_addresses: tuple[str, ...] = ()
     """The drained addresses that are selected because no other address is healthy."""
     stale_overrides: tuple[Override, ...] = ()
     """The overrides in effect whose address may now belong to another server."""
-    is_new: bool = False
+    awaits_new_addresses: bool = False
     """Whether health is unknown only because new addresses await their first checks or up-after."""
 
     failure: str = ""
@@ -382,7 +382,7 @@ class ZoneView:
     confirmed_wall: float = 0.0
     """When the name servers last confirmed a record that predates this instance's lease."""
     vanished_until: Mapping[tuple[str, str], float] = field(default_factory=dict)
-    """See `ZoneState.vanished_until`."""
+    """See `ZoneState.cached_until`."""
     served_ips: Mapping[RRsetKey, tuple[str, ...]] = field(default_factory=dict)
     """For RRsets where a name server returns other records, the addresses that clients receive."""
     silent: bool = False
@@ -399,7 +399,7 @@ class ZoneView:
     """
 
     @property
-    def is_observed(self) -> bool:
+    def has_responding_server(self) -> bool:
         """Whether at least one name server was queried and responded."""
         return self.unverified is None and not self.silent
 
@@ -415,7 +415,7 @@ class ChangeView:
     after: tuple[str, ...]
     ttl: int
     reason: str
-    cause: Cause
+    cause: ChangeCause
     state: ChangeState
     created_wall: float
     plan_id: str | None = None
@@ -519,7 +519,7 @@ class Status:
     """The number of monitors in each health state; None until votes have been counted."""
     sites: tuple[SiteView, ...] = ()
     recent: RecentVotes = field(default_factory=RecentVotes, repr=False)
-    display_name: Callable[[str, str], str] = field(
+    get_display_name: Callable[[str, str], str] = field(
         default=lambda _, subject: subject, repr=False, compare=False
     )
     """Names an override's subject within a load balancer; see `Settings.display_name`."""

@@ -51,7 +51,7 @@ class AvailabilityStats:
     state_since_wall: float = 0.0
     outage_since: float | None = None
     """When the current outage began; None if there is none."""
-    _outage_s: float = 0.0
+    _current_outage_s: float = 0.0
 
     @property
     def uptime_ratio(self) -> float | None:
@@ -76,15 +76,15 @@ class AvailabilityStats:
                 self.unknown_s += elapsed_s
             case "down":
                 self.down_s += elapsed_s
-                self._outage_s += elapsed_s
-                self.longest_outage_s = max(self.longest_outage_s, self._outage_s)
+                self._current_outage_s += elapsed_s
+                self.longest_outage_s = max(self.longest_outage_s, self._current_outage_s)
             case None:
                 pass
         if state == "up":
             self.outage_since = None
         elif state == "down" and self.outage_since is None:
             self.outages += 1
-            self.outage_since, self._outage_s = at_wall, 0.0
+            self.outage_since, self._current_outage_s = at_wall, 0.0
         if self.covers_since is None and state is not None:
             self.covers_since = at_wall
         self.state, self.state_since_wall = state, at_wall

@@ -86,6 +86,6 @@ class Report:
             )
 
     @property
-    def seen_mono(self) -> float:
+    def produced_mono(self) -> float:
         """The time at which the agent produced this report, on the local monotonic clock."""
         return self.arrived_mono - self.age_s

@@ -47,7 +47,7 @@ class RecentVotes:
     began.
     """
 
-    minute: int = 0
+    current_minute: int = 0
     """The current minute, counted from the Unix epoch."""
     monitors: MonitorList = field(default_factory=MonitorList)
     history: Mapping[str, tuple[bytes, ...]] = field(default_factory=dict)
@@ -74,7 +74,7 @@ class RecentVotes:
         meantime.
         """
         minute = int(now_wall // 60)
-        elapsed_minutes = min(minute - self.minute, MINUTES)
+        elapsed_minutes = min(minute - self.current_minute, MINUTES)
         if elapsed_minutes == 0:
             return self
         # If the clock was set back, keep the recorded minutes as the most recent ones.
@@ -82,7 +82,7 @@ class RecentVotes:
             name: (*minutes, *(self.votes[name],) * elapsed_minutes)[-MINUTES:]
             for name, minutes in self.history.items()
         }
-        return replace(self, minute=minute, history=history_by_agent)
+        return replace(self, current_minute=minute, history=history_by_agent)
 
     def _reindexed(self, monitors: MonitorList) -> RecentVotes:
         """Return the history reindexed for a new monitor list, keeping the votes on shared
@@ -143,7 +143,7 @@ class RecentVotes:
         }
         combined_levels = "".join([_level_char(history[i::stride]) for i in range(stride)])
         levels = combined_levels.lstrip(UNKNOWN_LEVEL) or UNKNOWN_LEVEL
-        level_series = self.minute + 2 - len(levels), levels.rstrip(levels[-1]) + levels[-1]
+        level_series = self.current_minute + 2 - len(levels), levels.rstrip(levels[-1]) + levels[-1]
         return MinuteLevels(combined_levels[:MINUTES], levels_by_agent, level_series)
 
 

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 import trio
 from trio.abc import Stream
 
-from dnslb.net.dns.cooperative_parsing import wait_turn
+from dnslb.net.dns.cooperative_parsing import wait_for_parse_turn
 from dnslb.net.dns.wire import (
     MESSAGE_BYTES_MAX,
     BadMessage,
@@ -56,7 +56,7 @@ async def query_tcp(address: str, port: int, request: DnsRequest) -> DnsResponse
         message_stream = MessageStream(stream)
         await message_stream.send([request.wire])
         response_bytes = await message_stream.receive()
-        await wait_turn(len(response_bytes) // _RECORD_BYTES_MIN)
+        await wait_for_parse_turn(len(response_bytes) // _RECORD_BYTES_MIN)
         return parse_response(response_bytes, request, ignore_trailing=True)
     finally:
         await trio.aclose_forcefully(stream)

@@ -13,7 +13,7 @@ INLINE_RECORDS_MAX = 100
 _PARSE_LOCK = trio.lowlevel.RunVar[trio.Lock]("line")
 
 
-async def wait_turn(record_count: int) -> None:
+async def wait_for_parse_turn(record_count: int) -> None:
     """Wait for a turn to process ``record_count`` DNS records.
 
     For large counts, only one caller proceeds per event loop iteration. For small counts, this

@@ -11,13 +11,13 @@ from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 from dnslb.errors import SourceError
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.net.clock import Clock
-from dnslb.net.dns.cooperative_parsing import wait_turn
+from dnslb.net.dns.cooperative_parsing import wait_for_parse_turn
 
 TTL_S_MIN, TTL_S_MAX = 5.0, 300.0
 RETRY_S = 5.0
 MISSES_TO_REMOVE = 3
 """A record must be missing from at least this many responses to count as removed."""
-CHANCE_THRESHOLD = 1e-6
+REMOVAL_P_VALUE_MAX = 1e-6
 """A record counts as removed when the probability that it is missing by chance falls below this."""
 RESPONSE_WINDOW = 100
 """The approximate number of responses in a record's statistics; older ones decay."""
@@ -143,7 +143,7 @@ class RecordTracker(Generic[T]):
             else:
                 self.problem = "" if result.records else "has no records"
             if result.records:
-                await wait_turn(len(result.records))
+                await wait_for_parse_turn(len(result.records))
                 self._update_presence(result)
             ttl_s = min(max(TTL_S_MIN, result.ttl_s), TTL_S_MAX)
             self.due_mono = self._clock.now().mono + ttl_s
@@ -160,7 +160,7 @@ class RecordTracker(Generic[T]):
         for record, stats in self._presence.items():
             if stats.miss_streak >= MISSES_TO_REMOVE and not stats.is_removed:
                 chance = max(base_probability, _omission_probability([stats])) ** stats.miss_streak
-                stats.is_removed = chance < CHANCE_THRESHOLD or self._is_down(record)
+                stats.is_removed = chance < REMOVAL_P_VALUE_MAX or self._is_down(record)
         missing_stats = [s for s in self._presence.values() if s.miss_streak and not s.is_removed]
         capacity = max(RECORDS_MAX - len(records), 0)
         for stats in sorted(missing_stats, key=lambda s: s.miss_streak)[capacity:]:

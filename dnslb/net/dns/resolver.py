@@ -17,7 +17,7 @@ import dns.rcode
 import trio
 
 from dnslb.net.dns.client import query_tcp, query_udp
-from dnslb.net.dns.cooperative_parsing import wait_turn
+from dnslb.net.dns.cooperative_parsing import wait_for_parse_turn
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult, SrvRecord
 from dnslb.net.dns.resolv_conf import ResolvConf, read_hosts, read_resolv_conf
 from dnslb.net.dns.wire import (
@@ -34,7 +34,7 @@ from dnslb.net.dns.wire import (
 
 T = TypeVar("T")
 _Address = ipaddress.IPv4Address | ipaddress.IPv6Address
-_TCP, _EDNS, _PLAIN_UDP = "tcp", "edns", "plain"
+_TRANSPORT_TCP, _EDNS, _PLAIN_UDP = "tcp", "edns", "plain"
 CNAME_CHAIN_MAX = 16
 """Maximum length of a CNAME chain."""
 RETRY_DELAY_S, RETRY_DELAY_S_MAX = 0.1, 2.0
@@ -146,10 +146,10 @@ class SystemResolver:
         async def look_up_candidate(candidate: str) -> LookupResult[SrvRecord]:
             # Try TCP first: SRV responses are large, and over UDP Consul silently omits records
             # that do not fit.
-            result = await self._query(conf, candidate, "SRV", (_TCP, _EDNS, _PLAIN_UDP))
+            result = await self._query(conf, candidate, "SRV", (_TRANSPORT_TCP, _EDNS, _PLAIN_UDP))
             if result is None:
                 return LookupResult(())
-            services = [_to_service(rdata) for rdata in result.rdatas]
+            services = [_parse_srv_record(rdata) for rdata in result.rdatas]
             # A target of "." means that the service is not available at this name (RFC 2782).
             records = tuple(sorted(srv for srv in services if srv.host not in ("", ".")))
             return LookupResult(records, result.ttl)
@@ -231,7 +231,7 @@ class SystemResolver:
         """Query the servers in rounds until the timeout, dropping each one that fails."""
         servers = random.sample(conf.servers, len(conf.servers)) if conf.rotate else [*conf.servers]
         round_count = max(conf.attempts - 1, 1) if transport == _PLAIN_UDP else 1
-        uses_tcp = conf.uses_tcp or transport == _TCP
+        uses_tcp = conf.uses_tcp or transport == _TRANSPORT_TCP
         pause_s, reason = RETRY_DELAY_S, ""
         with trio.move_on_after(conf.timeout_s * len(servers) * round_count):
             while servers:
@@ -306,7 +306,7 @@ async def _format_addresses(rdatas: list[bytes]) -> list[str]:
     """Format A and AAAA record data as addresses. Raises `LookupFailed` for an unroutable one."""
     addresses: list[str] = []
     for start in range(0, len(rdatas), RECORDS_PER_SLICE):
-        await wait_turn(len(rdatas))
+        await wait_for_parse_turn(len(rdatas))
         for ip in map(ipaddress.ip_address, rdatas[start : start + RECORDS_PER_SLICE]):
             if _is_unusable(ip):
                 raise LookupFailed(f"resolves to the unroutable address {ip}")
@@ -314,7 +314,7 @@ async def _format_addresses(rdatas: list[bytes]) -> list[str]:
     return addresses
 
 
-def _to_service(rdata: bytes) -> SrvRecord:
+def _parse_srv_record(rdata: bytes) -> SrvRecord:
     """Parse SRV record data: priority, weight (ignored), port and target (RFC 2782)."""
     priority, port = (int.from_bytes(rdata[offset : offset + 2], "big") for offset in (0, 4))
     return SrvRecord(decode_name(rdata[6:]).lower(), port, priority)

@@ -20,7 +20,7 @@ import dns.rcode
 
 MESSAGE_BYTES_MAX = 65_535
 NAME_BYTES_MAX = 255
-PAYLOAD_MAX = 1232
+EDNS_PAYLOAD_BYTES_MAX = 1232
 """The EDNS payload size that avoids IP fragmentation (DNS flag day 2020).
 
 Larger responses use TCP.
@@ -34,17 +34,17 @@ HTTPS = 65
 RTYPES = {"A": A, "NS": NS, "CNAME": CNAME, "SOA": SOA, "MX": MX, "TXT": TXT, "AAAA": AAAA}
 RTYPES |= {"SRV": SRV, "HTTPS": HTTPS, "AXFR": 252, "ANY": 255, "CAA": 257}
 _OPT, _TSIG = 41, 250
-IN, CHAOS, NONE, ANY = 1, 3, 254, 255
+CLASS_IN, CLASS_CHAOS, CLASS_NONE, CLASS_ANY = 1, 3, 254, 255
 RESPONSE, AUTHORITATIVE, TRUNCATED, _RECURSION_DESIRED = 0x8000, 0x0400, 0x0200, 0x0100
-_OPCODE, UPDATE = 0x7800, 5 << 11
-ANSWER, AUTHORITY = 1, 2
+_OPCODE, OPCODE_UPDATE = 0x7800, 5 << 11
+ANSWER_SECTION, AUTHORITY_SECTION = 1, 2
 
 HEADER = struct.Struct("!6H")
-RECORD_HEADER = struct.Struct("!HHIH")
+RECORD_HEADER_STRUCT = struct.Struct("!HHIH")
 QUESTION_STRUCT = struct.Struct("!HH")
 _TTL_MAX = 0x7FFF_FFFF
 """The largest valid TTL. Larger values are treated as 0 (RFC 2181 8)."""
-_POINTERS_MAX = 127
+_COMPRESSION_POINTERS_MAX = 127
 _ADDRESS_BYTES = {A: 4, AAAA: 16}
 _RDATA_LAYOUTS = {NS: (0, 1, 0), CNAME: (0, 1, 0), DNAME: (0, 1, 0), MX: (2, 1, 0), SRV: (6, 1, 0)}
 _RDATA_LAYOUTS[SOA] = (0, 2, 20)
@@ -52,8 +52,8 @@ _RDATA_LAYOUTS[SOA] = (0, 2, 20)
 _RCODES_WITHOUT_QUESTION = frozenset(
     {dns.rcode.FORMERR, dns.rcode.SERVFAIL, dns.rcode.NOTIMP, dns.rcode.REFUSED}
 )
-_LENGTH_BYTES = {size: bytes([size]) for size in range(1, 64)}
-_PLAIN_LABEL = re.compile(rb"[A-Za-z0-9_*-]+")
+_LENGTH_PREFIXES = {size: bytes([size]) for size in range(1, 64)}
+_PLAIN_LABEL_PATTERN = re.compile(rb"[A-Za-z0-9_*-]+")
 
 
 class BadMessage(ValueError):
@@ -83,7 +83,7 @@ def encode_name(name: str) -> bytes:
     try:
         if "\\" not in name:
             labels = name.encode("ascii").split(b".")
-            wire_name = b"".join([_LENGTH_BYTES[len(label)] + label for label in labels]) + b"\0"
+            wire_name = b"".join([_LENGTH_PREFIXES[len(label)] + label for label in labels]) + b"\0"
             if len(wire_name) <= NAME_BYTES_MAX:
                 return wire_name
     except (KeyError, UnicodeEncodeError):
@@ -103,7 +103,7 @@ def decode_name(wire_name: bytes) -> str:
     while label_length := wire_name[offset]:
         labels.append(wire_name[offset + 1 : offset + 1 + label_length])
         offset += label_length + 1
-    if _PLAIN_LABEL.fullmatch(b"".join(labels)):
+    if _PLAIN_LABEL_PATTERN.fullmatch(b"".join(labels)):
         return b".".join(labels).decode("ascii")
     import dns.name  # noqa: PLC0415 - lazy: hardly any name needs it
 
@@ -124,7 +124,7 @@ def decompress_name(
         if label_length >= 0xC0:
             target = (label_length & 0x3F) << 8 | message[offset + 1]
             # Allow only backward pointers, to a limited depth, to rule out loops (RFC 1035 4.1.4).
-            if target >= start or depth > _POINTERS_MAX:
+            if target >= start or depth > _COMPRESSION_POINTERS_MAX:
                 raise BadMessage("a name in the response has an invalid compression pointer")
             tail = suffixes.get(target)
             if tail is None:
@@ -147,7 +147,7 @@ def _join_labels(labels: list[bytes], tail: bytes) -> bytes:
 # ----------------------------------------------------------------------------------- requests
 
 
-class Signer(NamedTuple):
+class TsigSigner(NamedTuple):
     """A TSIG key, prepared for signing.
 
     ``name`` and ``algorithm`` are in lowercase wire format. ``digest`` is the hash's name in
@@ -164,10 +164,10 @@ class Signer(NamedTuple):
 
 
 @lru_cache(maxsize=16)
-def make_signer(name: str, algorithm: str, secret: bytes) -> Signer:
+def make_signer(name: str, algorithm: str, secret: bytes) -> TsigSigner:
     """Prepare a TSIG key. Both names must be lowercase, and the HMAC's hash known to `hashlib`."""
     digest = algorithm.removeprefix("hmac-")
-    return Signer(encode_name(name), encode_name(algorithm), digest, secret)
+    return TsigSigner(encode_name(name), encode_name(algorithm), digest, secret)
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +177,7 @@ class DnsRequest:
     wire: bytes
     mac: bytes = b""
     """The request's TSIG MAC, which the response's signature covers."""
-    signer: Signer | None = None
+    signer: TsigSigner | None = None
     signed_wall: float = 0.0
     """The local Unix time at which the request was signed."""
 
@@ -187,7 +187,7 @@ class DnsRequest:
 
     @property
     def is_update(self) -> bool:
-        return self.wire[2] << 8 & _OPCODE == UPDATE
+        return self.wire[2] << 8 & _OPCODE == OPCODE_UPDATE
 
     @property
     def zone(self) -> bytes:
@@ -202,7 +202,7 @@ def encode_query(
     name: str,
     rtype: str,
     message_id: int,
-    rclass: int = IN,
+    rclass: int = CLASS_IN,
     *,
     recursive: bool = False,
     edns: bool = False,
@@ -217,18 +217,18 @@ def encode_query(
     flags = _RECURSION_DESIRED if recursive else 0
     if not edns:
         return HEADER.pack(message_id, flags, 1, 0, 0, 0) + question
-    opt_record = b"\0" + RECORD_HEADER.pack(_OPT, PAYLOAD_MAX, dnssec_ok << 15, 0)
+    opt_record = b"\0" + RECORD_HEADER_STRUCT.pack(_OPT, EDNS_PAYLOAD_BYTES_MAX, dnssec_ok << 15, 0)
     return HEADER.pack(message_id, flags, 1, 0, 0, 1) + question + opt_record
 
 
 _TSIG_CLASS_AND_TTL = b"\0\xff\0\0\0\0"
 """The TSIG record's class (ANY) and TTL (0), as they enter the MAC."""
-_NO_ERROR = b"\0\0\0\0"
+_TSIG_NO_ERROR = b"\0\0\0\0"
 """The TSIG error and other-data length fields, both zero."""
 _TSIG_ERRORS = {16: "BADSIG", 17: "BADKEY", 18: "BADTIME", 22: "BADTRUNC"}
 
 
-def sign(msg: bytes, signer: Signer | None, now_s: float) -> DnsRequest:
+def sign_request(msg: bytes, signer: TsigSigner | None, now_s: float) -> DnsRequest:
     """Append a TSIG record to a message (RFC 8945 4.2, 4.3.3), or leave it unsigned if there is no
     key.
 
@@ -238,11 +238,11 @@ def sign(msg: bytes, signer: Signer | None, now_s: float) -> DnsRequest:
         return DnsRequest(msg)
     name, algorithm = signer.name, signer.algorithm
     time_fields = int(now_s).to_bytes(6, "big") + FUDGE_S.to_bytes(2, "big")
-    signed_data = msg + name + _TSIG_CLASS_AND_TTL + algorithm + time_fields + _NO_ERROR
+    signed_data = msg + name + _TSIG_CLASS_AND_TTL + algorithm + time_fields + _TSIG_NO_ERROR
     mac = hmac.digest(signer.secret, signed_data, signer.digest)
-    rdata = algorithm + time_fields + len(mac).to_bytes(2, "big") + mac + msg[:2] + _NO_ERROR
+    rdata = algorithm + time_fields + len(mac).to_bytes(2, "big") + mac + msg[:2] + _TSIG_NO_ERROR
     arcount = int.from_bytes(msg[10:12], "big") + 1
-    record = name + RECORD_HEADER.pack(_TSIG, ANY, 0, len(rdata)) + rdata
+    record = name + RECORD_HEADER_STRUCT.pack(_TSIG, CLASS_ANY, 0, len(rdata)) + rdata
     return DnsRequest(msg[:10] + arcount.to_bytes(2, "big") + msg[12:] + record, mac, signer, now_s)
 
 
@@ -255,7 +255,7 @@ of its data.
 """
 
 
-class Tsig(NamedTuple):
+class TsigLocation(NamedTuple):
     """The owner of a TSIG record, its start offset, and the start and end offsets of its data."""
 
     owner: bytes
@@ -273,8 +273,8 @@ class DnsMessageReader:
 
     def __init__(self, wire: bytes) -> None:
         self.wire = wire
-        self.tsig: Tsig | None = None
-        self._rclass: int | None = IN
+        self.tsig: TsigLocation | None = None
+        self._rclass: int | None = CLASS_IN
         self._suffixes_by_offset: dict[int, bytes] = {}
         try:
             self.id, self.flags, self._question_count, *self._counts = HEADER.unpack_from(wire)
@@ -314,13 +314,13 @@ class DnsMessageReader:
         wire, pos, suffixes_by_offset = self.wire, self.end_offset, self._suffixes_by_offset
         *section_counts, additional_count = self._counts
         try:
-            for section, record_count in enumerate(section_counts, ANSWER):
+            for section, record_count in enumerate(section_counts, ANSWER_SECTION):
                 for _ in range(record_count):
                     owner, pos = decompress_name(wire, pos, suffixes_by_offset)
-                    rtype, rclass, ttl, rdata_length = RECORD_HEADER.unpack_from(wire, pos)
+                    rtype, rclass, ttl, rdata_length = RECORD_HEADER_STRUCT.unpack_from(wire, pos)
                     if self._rclass not in (rclass, None):
                         raise BadMessage("the response has a record of an unexpected DNS class")
-                    start = pos + RECORD_HEADER.size
+                    start = pos + RECORD_HEADER_STRUCT.size
                     pos = start + rdata_length
                     yield section, owner.lower(), rtype, ttl if ttl <= _TTL_MAX else 0, start, pos
             self._read_additional(pos, additional_count)
@@ -334,21 +334,21 @@ class DnsMessageReader:
         wire = self.wire
         for remaining_count in range(record_count, 0, -1):
             start, offset = offset, name_end_offset(wire, offset)
-            rtype, rclass, ttl, rdata_length = RECORD_HEADER.unpack_from(wire, offset)
-            offset += RECORD_HEADER.size
+            rtype, rclass, ttl, rdata_length = RECORD_HEADER_STRUCT.unpack_from(wire, offset)
+            offset += RECORD_HEADER_STRUCT.size
             if rtype == _OPT:
                 self.rcode |= ttl >> 24 << 4
             elif rtype == _TSIG:
-                if (remaining_count, rclass, ttl) != (1, ANY, 0):
+                if (remaining_count, rclass, ttl) != (1, CLASS_ANY, 0):
                     raise BadMessage(
                         "the response's TSIG signature is malformed or is not the last record"
                     )
                 owner = decompress_name(wire, start, {})[0]
-                self.tsig = Tsig(owner.lower(), start, offset, offset + rdata_length)
+                self.tsig = TsigLocation(owner.lower(), start, offset, offset + rdata_length)
             offset += rdata_length
         self.end_offset = offset
 
-    def rdata(self, rtype: int, offset: int, end: int) -> bytes:
+    def read_rdata(self, rtype: int, offset: int, end: int) -> bytes:
         """Validate and return a record's data, with any names in it decompressed."""
         wire = self.wire
         if end > len(wire):
@@ -356,7 +356,7 @@ class DnsMessageReader:
         rdata_length = end - offset
         if (layout := _RDATA_LAYOUTS.get(rtype)) is None:
             has_valid_length = rdata_length == _ADDRESS_BYTES.get(rtype, rdata_length)
-            if has_valid_length and (rtype != TXT or _is_text(wire, offset, end)):
+            if has_valid_length and (rtype != TXT or _is_valid_txt_rdata(wire, offset, end)):
                 return wire[offset:end]
             raise BadMessage("the response is malformed")
         prefix_size, name_count, suffix_size = layout
@@ -382,7 +382,7 @@ def name_end_offset(message: bytes, offset: int) -> int:
     return offset + 1
 
 
-def _is_text(message: bytes, offset: int, end: int) -> bool:
+def _is_valid_txt_rdata(message: bytes, offset: int, end: int) -> bool:
     """Return whether TXT record data consists of one or more complete strings."""
     if offset == end:
         return False
@@ -440,7 +440,7 @@ class TsigVerifier:
         self._mac, self._running_hmac, self._is_first, self._unsigned_count = mac, None, False, 0
         return signed_wall
 
-    def _add_unsigned(self, message: bytes, signer: Signer, *, is_last: bool) -> None:
+    def _add_unsigned(self, message: bytes, signer: TsigSigner, *, is_last: bool) -> None:
         """Accept an unsigned message of a zone transfer, which the next signature must cover."""
         self._unsigned_count += 1
         if self._is_first or self._unsigned_count > UNSIGNED_MESSAGES_MAX:
@@ -456,7 +456,7 @@ def _pack_mac(mac: bytes) -> bytes:
     return len(mac).to_bytes(2, "big") + mac
 
 
-def _split_tsig_data(msg: bytes, tsig: Tsig) -> tuple[bytes, bytes, bytes, bytes, bytes]:
+def _split_tsig_data(msg: bytes, tsig: TsigLocation) -> tuple[bytes, bytes, bytes, bytes, bytes]:
     """Split TSIG data into algorithm, time and fudge, MAC, original id, and error with the rest."""
     try:
         algorithm, offset = decompress_name(msg, tsig.data_start, {})
@@ -487,7 +487,7 @@ class DnsResponse(NamedTuple):
     rcode: dns.rcode.Rcode
     answer: tuple[ParsedRRset, ...] = ()
     authority: tuple[ParsedRRset, ...] = ()
-    signed_at: int | None = None
+    signed_wall: int | None = None
     """The server's TSIG signing time, or None if the request was unsigned."""
 
     def find_rrset(self, name: str, rtype: int) -> ParsedRRset | None:
@@ -522,12 +522,12 @@ def parse_response(
             key = section, owner, rtype
             if ttl < ttl_by_key.setdefault(key, ttl):
                 ttl_by_key[key] = ttl
-            rdatas_by_key.setdefault(key, {})[message.rdata(rtype, start, end)] = None
+            rdatas_by_key.setdefault(key, {})[message.read_rdata(rtype, start, end)] = None
     signed_at = TsigVerifier(request).verify_message(message)
     if message.end_offset != len(raw_response) and not ignore_trailing:
         raise BadMessage("the response has trailing bytes")
-    sections: dict[int, list[ParsedRRset]] = {ANSWER: [], AUTHORITY: []}
+    sections: dict[int, list[ParsedRRset]] = {ANSWER_SECTION: [], AUTHORITY_SECTION: []}
     for key, rrset_rdatas in rdatas_by_key.items():
         sections[key[0]].append(ParsedRRset(key[1], key[2], ttl_by_key[key], tuple(rrset_rdatas)))
-    answer, authority = tuple(sections[ANSWER]), tuple(sections[AUTHORITY])
+    answer, authority = tuple(sections[ANSWER_SECTION]), tuple(sections[AUTHORITY_SECTION])
     return DnsResponse(message.flags, to_rcode(message.rcode), answer, authority, signed_at)

@@ -7,8 +7,8 @@ page at worst, and never votes a healthy server down.
 
 from __future__ import annotations
 
-QUERY_PARAM = "dnslb-unique"
-_QUERY_SUFFIXES = (f"?{QUERY_PARAM}", f"&{QUERY_PARAM}")
+CACHE_BUSTER = "dnslb-unique"
+_QUERY_SUFFIXES = (f"?{CACHE_BUSTER}", f"&{CACHE_BUSTER}")
 
 
 def has_unique_query(path: str) -> bool:
@@ -18,4 +18,4 @@ def has_unique_query(path: str) -> bool:
 
 def with_unique_query(path: str) -> str:
     """Return ``path`` with the parameter that gets a new value in each request."""
-    return path if has_unique_query(path) else f"{path}{'&' if '?' in path else '?'}{QUERY_PARAM}"
+    return path if has_unique_query(path) else f"{path}{'&' if '?' in path else '?'}{CACHE_BUSTER}"

@@ -21,9 +21,9 @@ import trio
 from dnslb import __version__
 from dnslb.errors import DnslbError
 from dnslb.model.sanitize_text import single_line
-from dnslb.net.tls import describe_early_disconnect, describe_handshake_error, is_hang_up
+from dnslb.net.tls import describe_early_disconnect, describe_handshake_error, is_unexpected_eof
 
-CLOSE_S_MAX = 1.0
+CLOSE_TIMEOUT_S = 1.0
 _DEFAULT_HEADERS = {"User-Agent": f"dnslb/{__version__}", "Accept-Encoding": "identity"}
 # A long poll can be idle for a long time. TCP keepalive detects a dead server within 30 s.
 _KEEPALIVE_OPTIONS = [
@@ -63,7 +63,7 @@ class HttpFailure(DnslbError):
         # The part of the response that was received, if any.
         self.response = response
         # Whether the proxy refused the request or is misconfigured.
-        self.by_proxy = by_proxy
+        self.is_proxy_error = by_proxy
 
 
 class ResponseTimeout(HttpFailure):
@@ -116,7 +116,7 @@ class HttpClient:
         """Close all connections. Requests in progress fail, and later ones reconnect."""
         client, self._client = self._client, None
         if client is not None:
-            with trio.move_on_after(CLOSE_S_MAX, shield=True):
+            with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
                 await client.aclose()
 
     def build_request(
@@ -198,7 +198,7 @@ class HttpClient:
                 raise exchange.make_error(ResponseTimeout, f"no response within {head_s_max:g} s")
             yield
         finally:
-            with trio.move_on_after(CLOSE_S_MAX, shield=True):
+            with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
                 await exchange.aclose()
 
     def _ensure_client(self) -> httpx.AsyncClient:
@@ -396,9 +396,9 @@ def _describe_error(error: Exception, uses_tls: bool, has_client_cert: bool) -> 
         return _error_summary(error)
     if isinstance(error, httpx.ProxyError):
         return f"the proxy returned {_error_summary(error)}"
-    for cause in _causes(error):
+    for cause in _walk_causes(error):
         if isinstance(cause, ssl.SSLError):
-            if not is_hang_up(cause):
+            if not is_unexpected_eof(cause):
                 return describe_handshake_error(error, "server")
         elif isinstance(cause, socket.gaierror):
             return "the host name cannot be resolved"
@@ -417,7 +417,7 @@ def _describe_error(error: Exception, uses_tls: bool, has_client_cert: bool) -> 
     return _error_summary(error)
 
 
-def _causes(error: BaseException) -> Iterator[BaseException]:
+def _walk_causes(error: BaseException) -> Iterator[BaseException]:
     """Yield the error, its causes and the members of any exception groups, breadth first."""
     visited_ids: set[int] = set()
     queue: list[BaseException | None] = [error]

@@ -11,11 +11,11 @@ from dnslb.net.clock import mono_s
 RESET_WAIT_S = 0.5
 """How long to wait for a TCP reset before a client counts as half-closed."""
 _POLL_INTERVAL_S = 0.01
-_RESPONSE_START = b"H"
+_RESPONSE_FIRST_BYTE = b"H"
 _HANGUP_EVENTS = select.POLLHUP | select.POLLERR
 
 
-class ClientPresence:
+class DisconnectDetector:
     """Watches one request's connection without reading from it.
 
     On a Unix socket, the kernel distinguishes a closed peer from a half-closed one. With TCP, both
@@ -25,19 +25,19 @@ class ClientPresence:
 
     def __init__(self, stream: trio.abc.Stream) -> None:
         self._stream = stream
-        self.sent_bytes = b""
+        self.sent_prefix = b""
         """The part of the response that has already been sent."""
         self._reset_due_mono = 0.0
 
     async def is_disconnected(self) -> bool:
         """Return whether the client is known to have closed the connection."""
         await trio.lowlevel.checkpoint()
-        if self._poll_events() == select.POLLRDHUP and not self.sent_bytes and self._is_tcp():
-            self.sent_bytes, self._reset_due_mono = _RESPONSE_START, mono_s() + RESET_WAIT_S
+        if self._poll_events() == select.POLLRDHUP and not self.sent_prefix and self._is_tcp():
+            self.sent_prefix, self._reset_due_mono = _RESPONSE_FIRST_BYTE, mono_s() + RESET_WAIT_S
             # Cancelling a write would break a TLS stream.
             with trio.move_on_after(RESET_WAIT_S, shield=True):
                 try:
-                    await self._stream.send_all(self.sent_bytes)
+                    await self._stream.send_all(self.sent_prefix)
                 except (trio.BrokenResourceError, trio.ClosedResourceError):
                     return True
         while not self._poll_events() & _HANGUP_EVENTS:

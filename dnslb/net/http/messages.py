@@ -155,7 +155,7 @@ def split_target(target: bytes) -> tuple[str, str]:
     return path, query
 
 
-class Routes:
+class Router:
     """A handler that dispatches requests to other handlers by method and path.
 
     A path that ends in ``/*`` matches everything below it, and the longest match wins. HEAD
@@ -163,11 +163,11 @@ class Routes:
     """
 
     def __init__(self, handlers_by_route: Mapping[tuple[str, str], Handler]) -> None:
-        self._by_path: dict[str, dict[str, Handler]] = {}
+        self._handlers_by_path: dict[str, dict[str, Handler]] = {}
         for (method, path), handler in handlers_by_route.items():
             if not path.startswith("/"):
                 raise ValueError(f"a path must begin with a slash: {path!r}")
-            self._by_path.setdefault(path, {})[method] = handler
+            self._handlers_by_path.setdefault(path, {})[method] = handler
 
     async def __call__(self, request: ServerRequest) -> Response:
         by_method = self._find_handlers(request.path)
@@ -182,8 +182,8 @@ class Routes:
         return await handler(request)
 
     def _find_handlers(self, path: str) -> dict[str, Handler] | None:
-        handlers_by_method = self._by_path.get(path)
+        handlers_by_method = self._handlers_by_path.get(path)
         while handlers_by_method is None and path:
             path = path.rpartition("/")[0]
-            handlers_by_method = self._by_path.get(f"{path}/*")
+            handlers_by_method = self._handlers_by_path.get(f"{path}/*")
         return handlers_by_method

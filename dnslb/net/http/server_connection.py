@@ -14,7 +14,7 @@ import h11
 import trio
 
 from dnslb.net.clock import mono_s
-from dnslb.net.http.client_presence import ClientPresence
+from dnslb.net.http.client_presence import DisconnectDetector
 from dnslb.net.http.messages import (
     TEXT,
     Handler,
@@ -186,13 +186,13 @@ class ClientState:
         self.server_state.on_error(error)
 
 
-Send = Callable[[bytes], Awaitable[None]]
+SendBytes = Callable[[bytes], Awaitable[None]]
 
 
-class _Sender:
+class _SerializedSender:
     """Serializes writes to a stream and records the time of the last one."""
 
-    def __init__(self, send: Send) -> None:
+    def __init__(self, send: SendBytes) -> None:
         self._send = send
         self._lock = trio.Lock()
         self.last_send_at = mono_s()
@@ -205,7 +205,7 @@ class _Sender:
 
 async def send_stream(
     body: AsyncIterator[bytes],
-    send: Send,
+    send: SendBytes,
     wait_disconnect: Callable[[], Awaitable[None]],
     *,
     heartbeat: bytes = b"",
@@ -217,7 +217,7 @@ async def send_stream(
     first. Exceptions from ``send`` or ``body`` are raised directly, not in an exception group, and
     no task is left running. ``body`` is not closed; use `close_stream`.
     """
-    sender = _Sender(send)
+    sender = _SerializedSender(send)
     failures: list[Exception] = []
     is_complete = False
 
@@ -291,7 +291,7 @@ class HttpServerConnection:
         self._limits = client.server_state.limits
         self._stats = client.server_state.stats
         self._stream = stream
-        self._presence = ClientPresence(stream)
+        self._presence = DisconnectDetector(stream)
         self._h11 = h11.Connection(
             h11.SERVER, max_incomplete_event_size=self._limits.header_bytes_max
         )
@@ -434,10 +434,10 @@ class HttpServerConnection:
             retry_headers = (("retry-after", str(ceil(wait_s))),)
             message = "Too many requests; try again later."
             raise RequestRejected(RejectionReason.THROTTLED, 429, message, retry_headers)
-        self._check_size(int(headers.get("content-length", 0)))
+        self._check_body_size(int(headers.get("content-length", 0)))
         return MappingProxyType(headers)
 
-    def _check_size(self, body_bytes: int) -> None:
+    def _check_body_size(self, body_bytes: int) -> None:
         if body_bytes > self._limits.body_bytes_max:
             message = f"The request body exceeds {self._limits.body_bytes_max} bytes."
             raise RequestRejected(RejectionReason.BODY_SIZE, 413, message)
@@ -446,7 +446,7 @@ class HttpServerConnection:
         body = bytearray()
         with trio.move_on_after(self._limits.body_s) as timeout_scope:
             while isinstance(event := await self._next_event(), h11.Data):
-                self._check_size(len(body) + len(event.data))
+                self._check_body_size(len(body) + len(event.data))
                 body += event.data
                 self._body_bytes += len(event.data)
                 self._stats.buffered_body_bytes += len(event.data)
@@ -549,7 +549,7 @@ class HttpServerConnection:
 
     async def _send(self, *events: h11.Event) -> None:
         data = b"".join([part for event in events if (part := self._h11.send(event))])
-        data, self._presence.sent_bytes = data.removeprefix(self._presence.sent_bytes), b""
+        data, self._presence.sent_prefix = data.removeprefix(self._presence.sent_prefix), b""
         with trio.move_on_after(self._limits.send_s) as timeout_scope:
             try:
                 await self._stream.send_all(data)

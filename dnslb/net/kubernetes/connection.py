@@ -44,9 +44,9 @@ from dnslb.errors import (
 )
 from dnslb.net.clock import boot_s
 from dnslb.net.http.proxy import proxy_for
-from dnslb.net.kubernetes.credential_plugin import BOUNDED_SUBPROCESS
+from dnslb.net.kubernetes.credential_plugin import SUBPROCESS_MODULE_WITH_TIMEOUT
 from dnslb.net.kubernetes.credentials_advice import (
-    captured_root_log,
+    capture_root_log,
     credentials_advice,
     describe_plugin_failure,
     is_plugin_error,
@@ -54,7 +54,7 @@ from dnslb.net.kubernetes.credentials_advice import (
 from dnslb.net.kubernetes.request_response_types import BYTES_MAX, ApiResponse, Request, as_sentence
 from dnslb.net.kubernetes.static_config import (
     NotInPod,
-    StaticConfig,
+    StaticClientConfig,
     UnreadableFile,
     read_kubeconfig,
     read_service_account,
@@ -67,10 +67,10 @@ log = logging.getLogger("dnslb.election.kubernetes.api_server")
 
 SERVICE_ACCOUNT_DIR = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _POD_CREDENTIALS_LABEL = "The service account of this pod"
-CONNECT_S_MAX = 5.0
+CONNECT_TIMEOUT_S = 5.0
 WATCH_TIMEOUT_S = 60
 """The server-side timeout of a watch. The next watch resumes where this one ended."""
-_IDLE_S_MAX = WATCH_TIMEOUT_S + 15.0
+_WATCH_READ_TIMEOUT_S = WATCH_TIMEOUT_S + 15.0
 _POOL_SIZE = 12
 """The number of idle connections to keep: one for each thread of an `ApiSession`."""
 _CHUNK_BYTES = 64 * 1024
@@ -96,7 +96,7 @@ class _Client(NamedTuple):
     """Returns the current Authorization header, or "". May run a credential plugin."""
 
 
-def _static_client(config: StaticConfig) -> _Client:
+def _build_static_client(config: StaticClientConfig) -> _Client:
     pool_options: dict[str, Any] = {
         "cert_reqs": ssl.CERT_REQUIRED,
         "socket_options": _SOCKET_OPTIONS,
@@ -116,17 +116,17 @@ def _static_client(config: StaticConfig) -> _Client:
     return _Client(config.server_url, pool, "cert_file" in config.tls_paths, config.auth_header)
 
 
-def _kubeconfig_client(kubeconfig: Path, context: str) -> _Client:
+def _load_kubeconfig_client(kubeconfig: Path, context: str) -> _Client:
     """Load a kubeconfig with the `kubernetes` package."""
     from kubernetes.client import Configuration  # noqa: PLC0415 - lazy
     from kubernetes.client.rest import RESTClientObject  # noqa: PLC0415 - lazy
     from kubernetes.config import ConfigException, exec_provider, kube_config  # noqa: PLC0415
 
     for module in (exec_provider, kube_config):
-        vars(module)["subprocess"] = BOUNDED_SUBPROCESS
+        vars(module)["subprocess"] = SUBPROCESS_MODULE_WITH_TIMEOUT
 
     @contextmanager
-    def config_errors() -> Iterator[None]:
+    def translate_config_errors() -> Iterator[None]:
         try:
             yield
         except ConfigException as e:
@@ -134,7 +134,7 @@ def _kubeconfig_client(kubeconfig: Path, context: str) -> _Client:
 
     def get_authorization() -> str:
         # The package reruns a credential plugin when its token has expired.
-        with config_errors():
+        with translate_config_errors():
             settings: dict[str, Any] = dict(configuration.auth_settings())
         headers = (str(auth["value"] or "") for auth in settings.values() if auth["in"] == "header")
         # If a plugin returned an empty token, the value is just the scheme ("Bearer"); skip it.
@@ -145,7 +145,7 @@ def _kubeconfig_client(kubeconfig: Path, context: str) -> _Client:
     # Ignore the kubernetes package's proxy detection; dnslb's own `proxy_for` is applied below.
     configuration.proxy, configuration.no_proxy = None, ""
     load: Callable[..., None] = kube_config.load_kube_config  # The package is only partly typed.
-    with config_errors():
+    with translate_config_errors():
         load(str(kubeconfig), context or None, configuration, persist_config=False)
     server_url = str(configuration.host)
     # A URL without a scheme means http, as in urllib3.
@@ -172,7 +172,7 @@ class ApiServerConnection:
         context: str = "",
     ) -> None:
         self._kubeconfig = kubeconfig
-        self._context = context
+        self._context_name = context
         self._credentials_label = (
             f"The kubeconfig {kubeconfig}" if kubeconfig else _POD_CREDENTIALS_LABEL
         )
@@ -180,13 +180,13 @@ class ApiServerConnection:
         self._lock = threading.Lock()
         self._last_plugin_error = ""
         try:
-            with captured_root_log() as log_messages:
+            with capture_root_log() as log_messages:
                 if kubeconfig is None:
-                    self._client = _static_client(read_service_account(service_account_dir))
+                    self._client = _build_static_client(read_service_account(service_account_dir))
                 elif (static_config := read_kubeconfig(kubeconfig, context)) is not None:
-                    self._client = _static_client(static_config)
+                    self._client = _build_static_client(static_config)
                 else:
-                    self._client = _kubeconfig_client(kubeconfig, context)
+                    self._client = _load_kubeconfig_client(kubeconfig, context)
             self._pool = _install_connection_classes(self._client.pool)
             headers = self._build_headers()
         except Exception as e:
@@ -236,7 +236,7 @@ class ApiServerConnection:
             # The headers arrived within the caller's deadline; from here on, long idle periods are
             # normal.
             if isinstance(connection := response.connection, _SocketKeeper):
-                connection.set_read_timeout(_IDLE_S_MAX)
+                connection.set_read_timeout(_WATCH_READ_TIMEOUT_S)
             reader = WatchReader(req, response)
             call_state.on_abandon(reader.close)
             return reader
@@ -259,7 +259,7 @@ class ApiServerConnection:
             self.server_url + target,
             body=body,
             headers=headers,
-            timeout=urllib3.Timeout(connect=min(CONNECT_S_MAX, remaining_s), read=remaining_s),
+            timeout=urllib3.Timeout(connect=min(CONNECT_TIMEOUT_S, remaining_s), read=remaining_s),
             # The caller does the retrying, because only it knows which retries are safe.
             retries=False,
             redirect=False,
@@ -269,7 +269,7 @@ class ApiServerConnection:
     def _build_headers(self) -> dict[str, str]:
         """Return the request headers with current credentials."""
         headers = dict(_DEFAULT_HEADERS)
-        with self._lock, captured_root_log() as log_messages:
+        with self._lock, capture_root_log() as log_messages:
             if authorization := self._client.get_authorization():
                 headers["authorization"] = authorization
         self._warn_plugin_failure(log_messages)
@@ -291,11 +291,11 @@ class ApiServerConnection:
             log.warning(
                 "%s did not provide fresh credentials, so dnslb is trying the existing ones. %s",
                 self._credentials_label,
-                credentials_advice(self._kubeconfig, self._context, log_messages),
+                credentials_advice(self._kubeconfig, self._context_name, log_messages),
             )
 
     def _no_credentials_message(self, kubeconfig: Path, log_messages: list[str]) -> str:
-        advice = credentials_advice(kubeconfig, self._context, log_messages)
+        advice = credentials_advice(kubeconfig, self._context_name, log_messages)
         return f"{self._credentials_label} provided no credentials. {advice}"
 
     def _config_error_message(self, error: Exception) -> str:

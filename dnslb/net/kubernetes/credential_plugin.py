@@ -38,7 +38,7 @@ class _PluginProcess(subprocess.Popen[Any]):
             _running_pgids.discard(self.pid)
 
 
-BOUNDED_SUBPROCESS = SimpleNamespace(**vars(subprocess) | {"Popen": _PluginProcess})
+SUBPROCESS_MODULE_WITH_TIMEOUT = SimpleNamespace(**vars(subprocess) | {"Popen": _PluginProcess})
 """A replacement for the `subprocess` module, for the package's modules that run plugins."""
 
 

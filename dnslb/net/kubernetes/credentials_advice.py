@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from dnslb.net.kubernetes.kubeconfig_choice import as_mapping, user_entry
+from dnslb.net.kubernetes.kubeconfig_choice import as_mapping, read_user_entry
 from dnslb.net.kubernetes.request_response_types import as_sentence
 
 _EXIT_STATUS_PATTERN = re.compile(r"(?:exec|cmd-path): process returned (-?\d+)")
@@ -42,7 +42,7 @@ logging.getLogger().addFilter(_root_log_capture.filter)
 
 
 @contextmanager
-def captured_root_log() -> Iterator[list[str]]:
+def capture_root_log() -> Iterator[list[str]]:
     """Capture and suppress the messages that this thread sends to the root logger."""
     messages: list[str] = []
     outer_messages, _root_log_capture.messages = _root_log_capture.messages, messages
@@ -73,7 +73,7 @@ def is_plugin_error(text: str) -> bool:
 
 def credentials_advice(kubeconfig: Path, context: str, log_messages: list[str]) -> str:
     """Return a sentence that explains why the kubeconfig gave no credentials, and what to do."""
-    user = user_entry(kubeconfig, context)
+    user = read_user_entry(kubeconfig, context)
     reason = describe_plugin_failure(log_messages)
     if command := _plugin_command(user):
         detail = f": {reason}" if reason else ""

@@ -56,7 +56,7 @@ class KubeconfigSelector:
         return (Path(explicit_path),) if explicit_path else self._default_paths
 
 
-def user_entry(kubeconfig: Path, context: str) -> Mapping[str, object]:
+def read_user_entry(kubeconfig: Path, context: str) -> Mapping[str, object]:
     """Return the user of a context, by default the current one; {} if it cannot be found."""
     document = _load_kubeconfig(kubeconfig)
     user = _find_entry(document, "context", context or document.get("current-context")).get("user")

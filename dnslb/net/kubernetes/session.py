@@ -18,12 +18,12 @@ import trio
 from dnslb.errors import ConfigError, KubernetesRefusal
 from dnslb.net.clock import mono_s
 from dnslb.net.kubernetes.request_response_types import ApiResponse, Request
-from dnslb.net.kubernetes.threads import CancellableCall, cancellable_call, run_in_thread
+from dnslb.net.kubernetes.threads import CancellableCall, make_cancellable_call, run_in_thread
 
 if TYPE_CHECKING:
     from dnslb.net.kubernetes.connection import ApiServerConnection, WatchReader
 
-CALLS_MAX = 8
+CONCURRENT_CALLS_MAX = 8
 """The limit on threads making API calls, including those whose caller was cancelled."""
 WATCHES_MAX = 4
 HEALTHY_WATCH_S_MIN = 5.0
@@ -43,7 +43,7 @@ class ApiSession:
         self._connect = connect
         self._connection: ApiServerConnection | None = None
         self._load_lock = trio.Lock()
-        self._call_limiter = trio.CapacityLimiter(CALLS_MAX)
+        self._call_limiter = trio.CapacityLimiter(CONCURRENT_CALLS_MAX)
         self._watch_limiter = trio.CapacityLimiter(WATCHES_MAX)
 
     @property
@@ -56,7 +56,7 @@ class ApiSession:
         async with self._load_lock:
             if self._connection is None:
                 self._connection = await run_in_thread(
-                    self._connect, self._call_limiter, cancellable_call()
+                    self._connect, self._call_limiter, make_cancellable_call()
                 )
             return self._connection
 
@@ -68,7 +68,7 @@ class ApiSession:
     async def request(self, request: Request, body: bytes | None = None) -> ApiResponse:
         """Send a request and return its response, whatever the status. Raises `KubernetesError`."""
         connection = await self._connect_or_refuse()
-        call_state = cancellable_call()
+        call_state = make_cancellable_call()
         send = partial(connection.request, request, body, call_state)
         response = await run_in_thread(send, self._call_limiter, call_state)
         if response.status == 401:
@@ -92,7 +92,7 @@ class ApiSession:
     async def _open_watch(
         self, connection: ApiServerConnection, request: Request, resource_version: str
     ) -> WatchStream:
-        call_state = cancellable_call()
+        call_state = make_cancellable_call()
         start_watch = partial(connection.open_watch, request, resource_version, call_state)
         line_reader = await run_in_thread(start_watch, self._watch_limiter, call_state)
         return WatchStream(line_reader, call_state, self._watch_limiter)

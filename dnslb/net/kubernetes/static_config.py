@@ -25,7 +25,7 @@ _TOKEN_AGE_S_MAX = 60.0
 """How long a token from a file is used before the file is read again, as in client-go."""
 
 
-class StaticConfig:
+class StaticClientConfig:
     """An API server's URL, with credentials that need no plugin."""
 
     def __init__(self, server_url: str, token: str | Path = "", server_name: str = "") -> None:
@@ -58,13 +58,13 @@ class NotInPod(ConfigError):
     """The environment lacks the variables that Kubernetes sets in every pod."""
 
 
-def read_service_account(directory: Path) -> StaticConfig:
+def read_service_account(directory: Path) -> StaticClientConfig:
     """Return the configuration of the pod that dnslb runs in. Raises `ConfigError`."""
     host, port = (os.environ.get(f"KUBERNETES_SERVICE_{part}") for part in ("HOST", "PORT"))
     if not (host and port):
         raise NotInPod("KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set")
     host = f"[{host}]" if ":" in host else host
-    config = StaticConfig(f"https://{host}:{port}", directory / "token")
+    config = StaticClientConfig(f"https://{host}:{port}", directory / "token")
     _read_text(directory / "ca.crt")
     config.tls_paths["ca_certs"] = str(directory / "ca.crt")
     return config
@@ -96,7 +96,7 @@ class _User(_Entry):
     client_key_data: str = ""
 
 
-def read_kubeconfig(path: Path, name: str = "") -> StaticConfig | None:
+def read_kubeconfig(path: Path, name: str = "") -> StaticClientConfig | None:
     """Return a context of a kubeconfig, or None if the `kubernetes` package must load it.
 
     ``name`` defaults to the current context. Raises `ConfigError` if the file or its token file
@@ -112,12 +112,12 @@ def read_kubeconfig(path: Path, name: str = "") -> StaticConfig | None:
         return None  # The `kubernetes` package then loads the file and reports any error.
 
 
-def _build_config(directory: Path, cluster: _Cluster, user: _User) -> StaticConfig | None:
+def _build_config(directory: Path, cluster: _Cluster, user: _User) -> StaticClientConfig | None:
     token = user.token or (directory / user.token_file if user.token_file else "")
     has_certificate = user.client_certificate or user.client_certificate_data
     if not (cluster.server.startswith("https://") and (token or has_certificate)):
         return None
-    config = StaticConfig(cluster.server.rstrip("/"), token, cluster.tls_server_name)
+    config = StaticClientConfig(cluster.server.rstrip("/"), token, cluster.tls_server_name)
     for option_name, base64_data, file_name in (
         ("ca_certs", cluster.certificate_authority_data, cluster.certificate_authority),
         ("cert_file", user.client_certificate_data, user.client_certificate),
@@ -140,7 +140,7 @@ def _entry(doc: Mapping[str, list[dict[str, object]]], kind: str, name: object) 
     return entry
 
 
-def _write_temp_file(owner: StaticConfig, content: bytes) -> str:
+def _write_temp_file(owner: StaticClientConfig, content: bytes) -> str:
     """Write a private file that lasts as long as ``owner``: `ssl` loads keys only from files."""
     descriptor, name = tempfile.mkstemp(prefix="dnslb-kubeconfig-")
     weakref.finalize(owner, Path(name).unlink, missing_ok=True)

@@ -50,7 +50,7 @@ class CancellableCall:
         release()
 
 
-def cancellable_call() -> CancellableCall:
+def make_cancellable_call() -> CancellableCall:
     """Return a `CancellableCall` with the current scope's deadline, at most `CALL_S_MAX` away."""
     remaining_s = trio.current_effective_deadline() - mono_s()
     return CancellableCall(boot_s() + min(CALL_S_MAX, remaining_s))

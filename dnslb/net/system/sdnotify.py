@@ -69,7 +69,7 @@ class SystemdNotifier:
 
         If the message were lost, systemd would kill the process at its start timeout.
         """
-        return await self._retry(lambda: self.ready(status))
+        return await self._notify_with_retries(lambda: self.ready(status))
 
     async def notify_reloading_with_retry(self) -> bool:
         """Call `notify_reloading`, retrying briefly if systemd is busy.
@@ -77,9 +77,9 @@ class SystemdNotifier:
         Without it, a Type=notify-reload unit does not accept `ready` as the end of the reload, and
         ``systemctl reload`` waits until it times out.
         """
-        return await self._retry(self.notify_reloading)
+        return await self._notify_with_retries(self.notify_reloading)
 
-    async def _retry(self, notify: Callable[[], bool]) -> bool:
+    async def _notify_with_retries(self, notify: Callable[[], bool]) -> bool:
         for _ in range(SEND_ATTEMPTS_MAX):
             if self._address is None or notify():
                 return self._address is not None

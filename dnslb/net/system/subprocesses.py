@@ -17,11 +17,11 @@ from dnslb.model.sanitize_text import single_line
 
 log = logging.getLogger(__name__)
 
-OUTPUT_EXCERPT_MAX = 300
+OUTPUT_TAIL_BYTES_MAX = 300
 STDERR_BYTES_MAX = 4096
 OUTPUT_GRACE_S = 0.1
 """How long to wait for the rest of a command's output, which a background process may keep open."""
-START_S_MAX = 2.0
+SPAWN_TIMEOUT_S = 2.0
 KILL_WAIT_S_MAX = 5.0
 """How long to wait for a killed process. One that is stuck in the kernel is then abandoned."""
 _SAFE_ENV_VARIABLES = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
@@ -46,7 +46,7 @@ class CapturedOutput(NamedTuple):
     stdout: bytes
     stderr: bytes
     """The last `STDERR_BYTES_MAX` bytes of standard error."""
-    is_left_open: bool = False
+    is_output_left_open: bool = False
     """Whether it exited with 0, but a background process kept its output open until the timeout."""
 
 
@@ -74,7 +74,7 @@ async def run_command(
         input_file.seek(0)
         process = await _spawn(arguments, environment, input_file, output_file, subprocess.STDOUT)
         exit_code = await _wait_for_exit(process, timeout_s, grace_s)
-        return SubprocessResult(exit_code, _output_tail(output_file))
+        return SubprocessResult(exit_code, _read_output_tail(output_file))
 
 
 async def capture_command(
@@ -97,13 +97,13 @@ async def capture_command(
     process = await _spawn(arguments, environment, subprocess.DEVNULL, pipe, pipe)
     assert process.stdout is not None
     assert process.stderr is not None
-    stdout, stderr = _Pipe(process.stdout), _Pipe(process.stderr)
+    stdout, stderr = _PipeReader(process.stdout), _PipeReader(process.stderr)
     try:
         async with trio.open_nursery() as nursery:
             timeout_scope = nursery.cancel_scope
             timeout_scope.relative_deadline = timeout_s
             nursery.start_soon(stdout.read_up_to, bytes_max, timeout_scope)
-            nursery.start_soon(stderr.keep_tail)
+            nursery.start_soon(stderr.read_keeping_tail)
             if await process.wait() == 0 and needs_all_output:
                 await stdout.eof_event.wait()
             timeout_scope.relative_deadline = OUTPUT_GRACE_S
@@ -120,7 +120,7 @@ async def capture_command(
     return CapturedOutput(exit_code, bytes(stdout.data), bytes(stderr.data), is_left_open)
 
 
-class _Pipe:
+class _PipeReader:
     """One output stream of a command, and what has been read from it."""
 
     def __init__(self, stream: trio.abc.ReceiveStream) -> None:
@@ -137,7 +137,7 @@ class _Pipe:
                 return
         self.eof_event.set()
 
-    async def keep_tail(self) -> None:
+    async def read_keeping_tail(self) -> None:
         async for chunk in self._stream:
             self.data += chunk
             del self.data[:-STDERR_BYTES_MAX]
@@ -154,7 +154,7 @@ class _Pipe:
             try:
                 null, env = subprocess.DEVNULL, {"PATH": os.defpath}
                 shell = await _spawn(_DISCARD_INPUT_ARGV, env, self._stream.fileno(), null, null)
-                if await _wait_for_exit(shell, START_S_MAX, 0.0) != 0:
+                if await _wait_for_exit(shell, SPAWN_TIMEOUT_S, 0.0) != 0:
                     raise OSError("cannot run cat")
             except OSError as error:
                 log.warning("a command's background process can no longer write output: %s", error)
@@ -168,7 +168,7 @@ async def _spawn(
     stdout: IO[bytes] | int,
     stderr: int,
 ) -> trio.Process:
-    with trio.move_on_after(START_S_MAX, shield=True):
+    with trio.move_on_after(SPAWN_TIMEOUT_S, shield=True):
         return await trio.lowlevel.open_process(
             arguments,
             stdin=stdin,
@@ -203,7 +203,7 @@ async def _wait_for_exit(process: trio.Process, timeout_s: float, grace_s: float
     return None
 
 
-def _output_tail(output_file: IO[bytes]) -> str:
+def _read_output_tail(output_file: IO[bytes]) -> str:
     size = output_file.seek(0, os.SEEK_END)
-    output_file.seek(max(0, size - OUTPUT_EXCERPT_MAX))
-    return single_line(output_file.read(OUTPUT_EXCERPT_MAX).decode(errors="replace"))
+    output_file.seek(max(0, size - OUTPUT_TAIL_BYTES_MAX))
+    return single_line(output_file.read(OUTPUT_TAIL_BYTES_MAX).decode(errors="replace"))

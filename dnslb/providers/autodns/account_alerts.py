@@ -25,7 +25,7 @@ from dnslb.providers.autodns.responses import AutoDnsResponse
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.providers.autodns.account")
 
-WARN_DAYS, CRITICAL_DAYS = 30, 7
+EXPIRY_WARNING_DAYS, EXPIRY_CRITICAL_DAYS = 30, 7
 _DAY_S = 86_400.0
 
 
@@ -41,9 +41,9 @@ class PasswordExpiry:
     def severity(self, now_wall: float) -> Severity | None:
         """Return the alert severity at time ``now_wall``, or None if no alert is due."""
         days_left = self._days_left(now_wall)
-        if days_left is None or days_left > WARN_DAYS:
+        if days_left is None or days_left > EXPIRY_WARNING_DAYS:
             return None
-        return "critical" if days_left <= CRITICAL_DAYS else "warning"
+        return "critical" if days_left <= EXPIRY_CRITICAL_DAYS else "warning"
 
     def message(self, now_wall: float) -> str:
         days_left = self._days_left(now_wall)
@@ -139,13 +139,13 @@ class AccountMonitor:
             if rejection.value is None:
                 self._alerts.clear(REJECTED_KIND)
             else:
-                next_step = await self._next_step()
+                next_step = await self._build_credentials_advice()
                 error = str(rejection.value)
                 facts = AlertFacts(provider_error=error)
                 self._alerts.put("critical", REJECTED_KIND, SUBJECT, error, next_step, facts)
             await rejection.wait_changed(revision)
 
-    async def _next_step(self) -> str:
+    async def _build_credentials_advice(self) -> str:
         next_step = (
             "fix the credentials, then reload (SIGHUP); changing the user or context requires "
             "a restart"

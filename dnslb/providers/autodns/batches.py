@@ -29,7 +29,7 @@ from dnslb.model.names import to_name
 from dnslb.net.clock import mono_s
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts, PreparedWrite
-from dnslb.providers.autodns.http import WRITE_S_MAX
+from dnslb.providers.autodns.http import WRITE_TIMEOUT_S
 from dnslb.providers.autodns.rate_limit import RequestPriority
 from dnslb.providers.autodns.responses import (
     AutoDnsResponse,
@@ -38,7 +38,7 @@ from dnslb.providers.autodns.responses import (
     error_for_write,
     with_envelope,
 )
-from dnslb.providers.autodns.zone import metadata_of, patch_body
+from dnslb.providers.autodns.zone import build_patch_body, metadata_of
 from dnslb.providers.autodns.zone_api import AutoDnsService, AutoDnsSession
 from dnslb.providers.autodns.zone_cache import ZoneCache
 from dnslb.providers.common.call_order import CURRENT_TURN, Turn
@@ -63,12 +63,12 @@ def bulk_body(changes: Iterable[PendingEdits]) -> Mapping[str, object]:
     zone_objects = []
     for snapshot, edits in changes:
         metadata = metadata_of(snapshot.contents)
-        zone_fields = {"origin": metadata.origin, "virtualNameServer": metadata.name_server}
-        zone_objects.append({**zone_fields, **patch_body(snapshot.zone, edits)})
+        zone_fields = {"origin": metadata.origin, "virtualNameServer": metadata.virtual_name_server}
+        zone_objects.append({**zone_fields, **build_patch_body(snapshot.zone, edits)})
     return {"objects": zone_objects}
 
 
-def bulk_errors(
+def parse_bulk_errors(
     response: AutoDnsResponse, zones: Iterable[str]
 ) -> Mapping[str, ProviderError | None]:
     """Return the error of each zone in a bulk response, or None if its change was accepted.
@@ -125,9 +125,9 @@ def _zone_of(envelope: Mapping[str, object]) -> str:
 log = logging.getLogger(__name__)
 
 REFUSED_KIND = Kind.BULK_REFUSED
-ZONES_INITIAL, ZONES_MIN, ZONES_MAX = 10, 2, 100
-CHANGES_MAX = 1000
-BATCH_TARGET_S = WRITE_S_MAX * 0.4
+BATCH_ZONES_INITIAL, BATCH_ZONES_MIN, BATCH_ZONES_MAX = 10, 2, 100
+EDITS_MAX = 1000
+BATCH_TARGET_DURATION_S = WRITE_TIMEOUT_S * 0.4
 """The target duration of a bulk request.
 
 AutoDNS does not document how long a zone takes, so batches start small and are resized from the
@@ -197,14 +197,14 @@ class BulkWriteScheduler:
         self._zone_cache = zone_cache
         self._queue: dict[QueuedZoneWrite, None] = {}
         self._not_empty_event = trio.Event()
-        self._limit = ZONES_INITIAL
+        self._limit = BATCH_ZONES_INITIAL
         self._is_running = False
-        self._refusal = refusal
+        self._bulk_refusal = refusal
 
     @property
     def accepts_writes(self) -> bool:
         """Whether writes can be batched: `run` is active and bulk requests were not refused."""
-        return self._is_running and self._refusal.value is None
+        return self._is_running and self._bulk_refusal.value is None
 
     async def prepare(self, write: ZoneWrite, known: ZoneSnapshot | None = None) -> PreparedWrite:
         """Wait until a batch has room for ``write``, and return the prepared write.
@@ -291,7 +291,7 @@ class BulkWriteScheduler:
         """
         began_mono, has_fresh_read = mono_s(), False
         while self._queue:
-            backlog = [write for write in self._failovers_first() if write.pending_edits is None]
+            backlog = [write for write in self._writes_by_priority() if write.pending_edits is None]
             ready_count = len(self._queue) - len(backlog)
             is_due = ready_count >= self._limit or mono_s() - began_mono > self._batch_wait_s
             if any(write.turn.is_failover for write in self._queue):
@@ -310,7 +310,7 @@ class BulkWriteScheduler:
                 self._resolve(queued_write, NoOpWrite(queued_write.write))
         return False
 
-    def _failovers_first(self) -> list[QueuedZoneWrite]:
+    def _writes_by_priority(self) -> list[QueuedZoneWrite]:
         return sorted(self._queue, key=lambda member: not member.turn.is_failover)
 
     def _select_writes(self) -> list[QueuedZoneWrite]:
@@ -321,7 +321,7 @@ class BulkWriteScheduler:
         """
         selected_writes: list[QueuedZoneWrite] = []
         n_edits = 0
-        for queued_write in self._failovers_first():
+        for queued_write in self._writes_by_priority():
             if queued_write.pending_edits is None:
                 continue
             snapshot, edits = queued_write.pending_edits
@@ -330,22 +330,22 @@ class BulkWriteScheduler:
                     return [queued_write]
                 continue
             n_edits += len(edits)
-            if selected_writes and (len(selected_writes) >= self._limit or n_edits > CHANGES_MAX):
+            if selected_writes and (len(selected_writes) >= self._limit or n_edits > EDITS_MAX):
                 break
             selected_writes.append(queued_write)
         return selected_writes
 
     def _adapt_batch_size(self, batch: BulkRequest) -> None:
         """Adapt the batch size to the last request, or stop batching if AutoDNS refused it."""
-        if batch.refusal is not None:
-            self._refusal.set(batch.refusal)
+        if batch.refusal_message is not None:
+            self._bulk_refusal.set(batch.refusal_message)
             self._fail_queued("AutoDNS refused bulk updates; this update will be sent separately")
         elif batch.is_outcome_unknown:
-            self._limit = max(ZONES_MIN, batch.sent // 4)
+            self._limit = max(BATCH_ZONES_MIN, batch.sent // 4)
         elif batch.sent:
-            target_size = int(batch.sent * BATCH_TARGET_S / max(batch.duration_s, 0.001))
-            size_max = min(ZONES_MAX, max(self._limit, 2 * batch.sent))
-            self._limit = max(ZONES_MIN, min(target_size, size_max))
+            target_size = int(batch.sent * BATCH_TARGET_DURATION_S / max(batch.duration_s, 0.001))
+            size_max = min(BATCH_ZONES_MAX, max(self._limit, 2 * batch.sent))
+            self._limit = max(BATCH_ZONES_MIN, min(target_size, size_max))
 
 
 class BulkRequest:
@@ -368,7 +368,7 @@ class BulkRequest:
         # Whether the outcome of the whole request is unknown.
         self.is_outcome_unknown = False
         # The error message, if AutoDNS refused the request as a whole.
-        self.refusal: str | None = None
+        self.refusal_message: str | None = None
 
     def stop_waiting_for(self, queued_write: QueuedZoneWrite) -> None:
         """Stop holding the batch back for one zone's write, which is now ready to be sent or was
@@ -394,13 +394,13 @@ class BulkRequest:
         self._ready_writes.append(member)
         self.stop_waiting_for(member)
         if self._ready_writes[0] is member:
-            await self._send()
+            await self._send_when_ready()
         else:
             await self.done_event.wait()
         if (error := self._errors[member.write.zone]) is not None:
             raise error
 
-    async def _send(self) -> None:
+    async def _send_when_ready(self) -> None:
         try:
             with trio.move_on_after(LEASE_CHECK_WAIT_S):
                 await self._all_ready_event.wait()
@@ -436,7 +436,7 @@ class BulkRequest:
         except (ProviderRefusal, ProviderConflict, ZoneMissing) as error:
             # A refused bulk request may still have changed some zones, so report all outcomes as
             # unknown.
-            self.refusal = str(error)
+            self.refusal_message = str(error)
             unknown_outcome = OutcomeUnknown(f"{error}; the zones will be read again")
             return self._error_for_all_zones(unknown_outcome)
         except ProviderError as error:
@@ -445,7 +445,7 @@ class BulkRequest:
         zones = [queued_write.write.zone for queued_write in self._ready_writes]
         fields = {"zones": len(zones), "stid": response.stid, "ctid": ctid}
         log.info("AutoDNS responded to the bulk request for %s", action, extra={"fields": fields})
-        return bulk_errors(response, zones)
+        return parse_bulk_errors(response, zones)
 
     def _error_for_all_zones(self, error: ProviderError) -> Mapping[str, ProviderError | None]:
         return {queued_write.write.zone: copy(error) for queued_write in self._ready_writes}

@@ -75,13 +75,13 @@ class Permit:
         self.release()
 
 
-class _Ticket:
+class _PermitWaiter:
     """A request waiting for a permit, ordered by its priority-adjusted arrival time."""
 
     def __init__(self, priority: RequestPriority, sequence: int) -> None:
         self._priority, self._sequence = priority, sequence
         self._arrived_mono, self._turn = mono_s(), CURRENT_TURN.get()
-        self.wakeup = trio.Event()
+        self.wakeup_event = trio.Event()
 
     @property
     def sort_key(self) -> tuple[float, int]:
@@ -91,7 +91,7 @@ class _Ticket:
             offset_s = min(offset_s, RequestPriority.FAILOVER.value)
         return self._arrived_mono + offset_s, self._sequence
 
-    def __lt__(self, other: _Ticket) -> bool:
+    def __lt__(self, other: _PermitWaiter) -> bool:
         return self.sort_key < other.sort_key
 
 
@@ -111,55 +111,55 @@ class AutoDnsRateLimiter:
             raise ValueError(f"calls_per_s must be above 0, not {calls_per_s}")
         self.calls_per_s = calls_per_s
         self._interval_s = 1.0 / calls_per_s
-        self._due_mono = -1.0
+        self._next_permit_mono = -1.0
         self._active_permit: Permit | None = None
         self._permit_expires_mono = 0.0
-        self._tickets: list[_Ticket] = []
+        self._waiters: list[_PermitWaiter] = []
         self._sequence_numbers = itertools.count()
 
     async def acquire(self, priority: RequestPriority) -> Permit:
         """Wait for a permit and return it. A cancelled wait consumes no token."""
         await trio.lowlevel.checkpoint()
         self._ensure_started()
-        ticket = _Ticket(priority, next(self._sequence_numbers))
-        heapq.heappush(self._tickets, ticket)
+        ticket = _PermitWaiter(priority, next(self._sequence_numbers))
+        heapq.heappush(self._waiters, ticket)
         self._wake_next()
         try:
             while (ready_mono := self._earliest_permit_mono(ticket)) > mono_s():
                 with trio.CancelScope(deadline=ready_mono):
-                    await ticket.wakeup.wait()
-                ticket.wakeup = trio.Event()
+                    await ticket.wakeup_event.wait()
+                ticket.wakeup_event = trio.Event()
             self._active_permit = Permit(self)
             self._permit_expires_mono = mono_s() + PERMIT_TTL_S
             return self._active_permit
         finally:
-            self._tickets.remove(ticket)
-            heapq.heapify(self._tickets)
+            self._waiters.remove(ticket)
+            heapq.heapify(self._waiters)
             self._wake_next()
 
     def pause_for(self, seconds: float) -> None:
         """Issue no permits for the next ``seconds``."""
         self._ensure_started()
-        self._due_mono = max(self._due_mono, mono_s() + seconds)
+        self._next_permit_mono = max(self._next_permit_mono, mono_s() + seconds)
 
     def _ensure_started(self) -> None:
         """Start the bucket empty on first use; trio's clock is not available in the constructor."""
-        if self._due_mono < 0:
-            self._due_mono = mono_s() + self._interval_s
+        if self._next_permit_mono < 0:
+            self._next_permit_mono = mono_s() + self._interval_s
 
-    def _earliest_permit_mono(self, ticket: _Ticket) -> float:
+    def _earliest_permit_mono(self, ticket: _PermitWaiter) -> float:
         """Return the earliest time at which ``ticket`` may get a permit; infinity unless it is
         first.
         """
-        if self._tickets[0] is not ticket:
+        if self._waiters[0] is not ticket:
             return float("inf")
         if self._active_permit is None:
-            return self._due_mono
-        return max(self._due_mono, self._permit_expires_mono)
+            return self._next_permit_mono
+        return max(self._next_permit_mono, self._permit_expires_mono)
 
     def _wake_next(self) -> None:
-        if self._tickets:
-            self._tickets[0].wakeup.set()
+        if self._waiters:
+            self._waiters[0].wakeup_event.set()
 
     def _consume(self, permit: Permit) -> bool:
         is_available = permit is self._active_permit and not permit.is_in_use

@@ -52,7 +52,7 @@ class ZoneMetadata:
 
     origin: str
     """The zone name as AutoDNS spells it."""
-    name_server: str
+    virtual_name_server: str
     """The virtual name server, which identifies the zone together with its name."""
     name_servers: tuple[str, ...] = ()
     """The host names of the zone's authoritative name servers."""
@@ -70,7 +70,7 @@ def metadata_of(contents: ZoneContents) -> ZoneMetadata:
 # ------------------------------------------------------------------------------- the directory
 
 
-def search_body(offset: int) -> dict[str, object]:
+def build_zone_search_body(offset: int) -> dict[str, object]:
     """Build the request for one page of the zone list, unfiltered so that none is missed."""
     return {
         "view": {"limit": PAGE_SIZE, "offset": offset, "children": True},
@@ -123,12 +123,12 @@ def parse_zone_contents(
     if not isinstance(items, list):
         raise _invalid_response(zone, "its records are not a list")
     parser = _ZoneParser(zone, names, body)
-    records = [*parser.parse_records(items), *parser.main_address()]
+    records = [*parser.parse_records(items), *parser.parse_main_address()]
     parser.block_free_text_names()
     metadata = ZoneMetadata(
         origin=str(body["origin"]),
-        name_server=name_server,
-        name_servers=_name_servers(body["nameServers"]),
+        virtual_name_server=name_server,
+        name_servers=_parse_name_servers(body["nameServers"]),
         has_domainsafe=body.get("domainsafe") is True,
         updated_at=_stable_timestamp(_text(body.get("updated")), response.headers.get("date", "")),
     )
@@ -183,7 +183,7 @@ def _validated_zone_object(response: AutoDnsResponse, zone: str, name_server: st
     return zone_json
 
 
-def _name_servers(servers: object) -> tuple[str, ...]:
+def _parse_name_servers(servers: object) -> tuple[str, ...]:
     """Return the host names of a zone's name servers, skipping invalid entries.
 
     Skipping is safe: the names are used only to verify changes, never to write them.
@@ -236,9 +236,9 @@ class _ZoneParser:
             raise _invalid_response(self._zone, f"a record at {name} has no value")
         if rtype == CNAME:
             value = self._absolute_name(value)
-        return ServiceRecord(name, rtype, self._ttl(raw_record.get("ttl")), value, raw_record)
+        return ServiceRecord(name, rtype, self._parse_ttl(raw_record.get("ttl")), value, raw_record)
 
-    def main_address(self) -> Iterator[ServiceRecord]:
+    def parse_main_address(self) -> Iterator[ServiceRecord]:
         """Yield records for the zone's legacy "main" address, and block the names that it serves.
 
         That address is a zone setting, not a record. It applies to the apex and usually to www.
@@ -257,7 +257,7 @@ class _ZoneParser:
         for name in (self._zone, *([f"www.{self._zone}"] if is_www else [])):
             self.record_keys.add((name, rtype))
             if name in self._names:
-                yield ServiceRecord(name, rtype, self._ttl(main_setting.get("ttl")), address)
+                yield ServiceRecord(name, rtype, self._parse_ttl(main_setting.get("ttl")), address)
                 self.blockers[name] = Blocker(
                     f"{name} gets its address {address} from the legacy 'main' setting of "
                     f"{self._zone} at AutoDNS, which dnslb cannot change",
@@ -320,7 +320,7 @@ class _ZoneParser:
     def _absolute_name(self, target: str) -> str:
         return target[:-1] if target.endswith(".") else f"{target}.{self._zone}"
 
-    def _ttl(self, ttl: object) -> int:
+    def _parse_ttl(self, ttl: object) -> int:
         """Return a record's TTL, or the zone's default TTL if it is missing or 0."""
         actual_ttl = self._default_ttl if ttl is None or ttl == 0 else ttl
         if not isinstance(actual_ttl, int) or isinstance(actual_ttl, bool) or actual_ttl < 0:
@@ -343,7 +343,7 @@ def _to_ascii(name: str) -> str:
 PatchBody = dict[str, list[object]]
 
 
-def patch_body(zone: str, edits: Iterable[RRsetEdit]) -> PatchBody:
+def build_patch_body(zone: str, edits: Iterable[RRsetEdit]) -> PatchBody:
     """Build the PATCH body that adds and removes individual records, leaving correct ones alone.
 
     Records to remove are sent exactly as they were read, because AutoDNS does not document whether

@@ -16,19 +16,19 @@ from dnslb.providers.autodns.rate_limit import Permit, RequestPriority
 from dnslb.providers.autodns.responses import AutoDnsResponse, ZoneMissing
 from dnslb.providers.autodns.zone import (
     ListedZone,
+    build_patch_body,
+    build_zone_search_body,
     domainsafe_blocker,
     metadata_of,
     parse_zone_contents,
     parse_zone_list,
-    patch_body,
-    search_body,
 )
 from dnslb.providers.common.generic_provider import ZONE_MISS_AGE_S_MAX, AsyncCache
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
 
 log = logging.getLogger("dnslb.providers.autodns.service")  # JSON logs show this name
 
-PAGES_MAX = 100
+ZONE_LIST_PAGES_MAX = 100
 
 
 class AutoDnsService:
@@ -90,8 +90,8 @@ class AutoDnsService:
         listings: dict[ListedZone, None] = {}
         total = listed_count = 0
         async with self.http.connection() as connection:
-            for page in range(PAGES_MAX):
-                body = search_body(listed_count)
+            for page in range(ZONE_LIST_PAGES_MAX):
+                body = build_zone_search_body(listed_count)
                 request = AutoDnsRequest("POST", "/zone/_search", "listing the zones", body)
                 response = await connection.request(request, priority)
                 zones = parse_zone_list(response)
@@ -140,13 +140,13 @@ class AutoDnsSession:
     def __init__(
         self,
         http: AutoDnsHttp,
-        name_server_of: Callable[..., Awaitable[str]],
+        get_name_server: Callable[..., Awaitable[str]],
         purpose: str,
         priority: RequestPriority,
     ) -> None:
         self.purpose = purpose
         self._http = http
-        self._name_server_of = name_server_of
+        self._get_name_server = get_name_server
         self._priority = priority
         self._connection = http.connection()
         self._permit: Permit | None = None
@@ -157,13 +157,13 @@ class AutoDnsSession:
         After a 404, check whether the zone has moved to another name server, unless a change is
         waiting for this read.
         """
-        cached_server = await self._name_server_of(zone)
+        cached_server = await self._get_name_server(zone)
         try:
             return await self._read(zone, cached_server, names)
         except ZoneMissing as error:
             if self._priority in (RequestPriority.CHANGE, RequestPriority.FINISH):
                 raise
-            now = await self._name_server_of(zone, age_s_max=0.0)
+            now = await self._get_name_server(zone, age_s_max=0.0)
             if now == cached_server:
                 raise ProviderTemporary(
                     f"AutoDNS lists {zone} on the name server {now}, but reports it as missing "
@@ -188,9 +188,9 @@ class AutoDnsSession:
     async def change(self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]) -> None:
         """Send ``edits`` as one PATCH. The caller must read the zone back to confirm the change."""
         metadata = metadata_of(contents)
-        path = _path(zone, metadata.name_server)
+        path = _path(zone, metadata.virtual_name_server)
         try:
-            response = await self.patch(path, f"updating {zone}", patch_body(zone, edits))
+            response = await self.patch(path, f"updating {zone}", build_patch_body(zone, edits))
         except ProviderRefusal as error:
             if metadata.has_domainsafe:
                 raise ProviderRefusal(f"{error}; {domainsafe_blocker(zone)}") from error

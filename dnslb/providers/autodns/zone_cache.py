@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 import trio
 
 from dnslb.errors import ProviderError
-from dnslb.model.dns.rate_limit import Cost, RoutineBudget
+from dnslb.model.dns.rate_limit import Cost, RoutineCallBudget
 from dnslb.model.dns.records import WriteReceipt
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import mono_s
@@ -30,7 +30,7 @@ from dnslb.providers.common.service_zone import ZoneSnapshot
 log = logging.getLogger("dnslb.providers.autodns.readings")
 
 _CALL_COST = Cost(1)
-LIST_INTERVAL_S = 60.0
+ZONE_LIST_INTERVAL_S = 60.0
 FULL_READ_AGE_S_MAX = 3600.0
 """Each zone is read in full at least this often, even if the zone list shows no change."""
 ZONE_LIST_AGE_S_MAX = 900.0
@@ -66,18 +66,18 @@ class ZoneCache:
         # A write counter for each zone, to detect a write that overlaps a read.
         self._write_counts: dict[str, int] = {}
         self._names_by_zone: dict[str, frozenset[str]] = {}
-        self._unconfirmed_by_zone: dict[str, PlanWrite] = {}
+        self._unconfirmed_writes: dict[str, PlanWrite] = {}
         # The zones that may have changed and must be read again, as an ordered set.
         self._stale_zones: dict[str, None] = {}
         self._wakeup = trio.Event()
         self._last_list_mono = float("-inf")
         self._is_watching = False
-        self._routine_budget = RoutineBudget(HALF_RATE_LIMITS)
+        self._routine_budget = RoutineCallBudget(HALF_RATE_LIMITS)
 
     @property
     def unconfirmed_count(self) -> int:
         """The number of zones that were written but not yet read back."""
-        return len(self._unconfirmed_by_zone)
+        return len(self._unconfirmed_writes)
 
     # --------------------------------------------------------------------------- what is known
 
@@ -118,7 +118,7 @@ class ZoneCache:
         if write_count == self._write_counts.get(zone, 0):
             self._snapshots_by_zone[zone] = snapshot
             self._last_read_mono[zone] = mono_s()
-            self._unconfirmed_by_zone.pop(zone, None)
+            self._unconfirmed_writes.pop(zone, None)
             self._stale_zones.pop(zone, None)
         return snapshot
 
@@ -126,12 +126,12 @@ class ZoneCache:
         """Invalidate the snapshot and any running read of a zone that is about to be written."""
         self._write_counts[zone] = self._write_counts.get(zone, 0) + 1
         self._snapshots_by_zone.pop(zone, None)
-        self._unconfirmed_by_zone.pop(zone, None)
+        self._unconfirmed_writes.pop(zone, None)
         self._stale_zones.pop(zone, None)
 
     def schedule_read_back(self, write: PlanWrite) -> None:
         """Schedule a read-back for a write that AutoDNS has accepted."""
-        self._unconfirmed_by_zone[write.zone] = write
+        self._unconfirmed_writes[write.zone] = write
         self._wakeup.set()
 
     # -------------------------------------------------------------------------- the background
@@ -145,14 +145,14 @@ class ZoneCache:
         self._is_watching = True
         try:
             while True:
-                if mono_s() - self._last_list_mono >= LIST_INTERVAL_S and listener.zones():
+                if mono_s() - self._last_list_mono >= ZONE_LIST_INTERVAL_S and listener.zones():
                     self._routine_budget.spend(_CALL_COST, mono_s())
                     await self._poll_zone_list()
                 ready_mono = (
                     self._routine_budget.ready_mono(_CALL_COST) if self._stale_zones else math.inf
                 )
-                if self._unconfirmed_by_zone:
-                    zone = next(iter(self._unconfirmed_by_zone))
+                if self._unconfirmed_writes:
+                    zone = next(iter(self._unconfirmed_writes))
                     await self._recheck_zone(zone, RequestPriority.CHANGE, listener)
                 elif ready_mono <= mono_s():
                     self._routine_budget.spend(_CALL_COST, mono_s())
@@ -160,7 +160,7 @@ class ZoneCache:
                     await self._recheck_zone(zone, RequestPriority.ROUTINE, listener)
                 else:
                     self._wakeup = trio.Event()
-                    with trio.move_on_at(min(ready_mono, mono_s() + LIST_INTERVAL_S)):
+                    with trio.move_on_at(min(ready_mono, mono_s() + ZONE_LIST_INTERVAL_S)):
                         await self._wakeup.wait()
         finally:
             self._is_watching = False
@@ -169,7 +169,7 @@ class ZoneCache:
         """Fetch the zone list, and queue the zones that may have changed since their last read."""
         self._last_list_mono = mono_s()
         try:
-            mtimes_by_zone = await self._service.modification_times(LIST_INTERVAL_S / 2)
+            mtimes_by_zone = await self._service.modification_times(ZONE_LIST_INTERVAL_S / 2)
         except ProviderError as error:
             log.warning(
                 "could not check the AutoDNS zones for external changes; will retry: %s", error
@@ -186,7 +186,7 @@ class ZoneCache:
         self, zone: str, priority: RequestPriority, listener: ZoneChangeListener
     ) -> None:
         """Read ``zone`` again, and notify the controller if it is not in the expected state."""
-        write, old_state = self._unconfirmed_by_zone.get(zone), self._snapshots_by_zone.get(zone)
+        write, old_state = self._unconfirmed_writes.get(zone), self._snapshots_by_zone.get(zone)
         write_count = self._write_counts.get(zone, 0)
         if zone in listener.zones():
             reason = "it has changed since it was last read"
@@ -205,8 +205,8 @@ class ZoneCache:
             listener.report_changed((zone,))
         # Dequeue the zone even if the read was skipped because this instance no longer manages it.
         # The instance that took over reads the zone itself.
-        if self._unconfirmed_by_zone.get(zone) is write:
-            self._unconfirmed_by_zone.pop(zone, None)
+        if self._unconfirmed_writes.get(zone) is write:
+            self._unconfirmed_writes.pop(zone, None)
         self._stale_zones.pop(zone, None)
 
 

@@ -13,7 +13,7 @@ from dnslb.providers.bind.reader import NAMES_PER_BATCH, ObservedRecords, Primar
 from dnslb.providers.bind.update_messages import Prerequisite
 from dnslb.providers.common.cname import cname_conflict
 
-_COMMON_TYPES = ("A", "AAAA", "MX", "TXT", "SRV", "HTTPS", "CAA")
+_CNAME_CONFLICT_RTYPES = ("A", "AAAA", "MX", "TXT", "SRV", "HTTPS", "CAA")
 """The record types to look for at a name that already has a CNAME.
 
 Only PowerDNS can have such records, because its database does not enforce that a CNAME stands
@@ -39,7 +39,7 @@ async def find_cname_conflicts(
         failures = await reader.failed_prerequisites(zone, prereqs)
         if failures is None:
             # The server refuses updates, as for a frozen zone. Queries find the common types.
-            records = await reader.read_records(zone, dict.fromkeys(batch, _COMMON_TYPES))
+            records = await reader.read_records(zone, dict.fromkeys(batch, _CNAME_CONFLICT_RTYPES))
             failures = [Prerequisite(*key) for key in records.found if records.records(*key).rdatas]
         for prerequisite in failures:
             rtypes_by_name.setdefault(prerequisite.name, set()).add(prerequisite.rtype)
@@ -61,6 +61,6 @@ def _known_conflict(name: str, zone: str, records: ObservedRecords) -> Blocker |
 
 def _cname_only_prerequisites(name: str, records: ObservedRecords) -> Iterator[Prerequisite]:
     """Yield prerequisites that hold if ``name`` has no records other than a CNAME."""
-    yield from (Prerequisite(name, rtype) for rtype in _COMMON_TYPES)
+    yield from (Prerequisite(name, rtype) for rtype in _CNAME_CONFLICT_RTYPES)
     if not records.alias_result(name):
         yield Prerequisite(name, "ANY")

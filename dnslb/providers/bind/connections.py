@@ -33,9 +33,9 @@ from dnslb.net.dns.wire import (
     DnsRequest,
     DnsResponse,
     NotSigned,
-    Signer,
+    TsigSigner,
     parse_response,
-    sign,
+    sign_request,
 )
 from dnslb.providers.bind.primary_server import (
     NO_UPDATES_HINT,
@@ -50,16 +50,16 @@ from dnslb.providers.bind.primary_server import (
 )
 from dnslb.providers.common.call_order import CURRENT_TURN
 
-CONNECT_S_MAX = 3.0
+CONNECT_TIMEOUT_S = 3.0
 RESPONSE_S_MAX = 5.0
-UPDATE_S_MAX = 10.0
+UPDATE_TIMEOUT_S = 10.0
 """The timeout for the response to an update, after which its outcome is unknown."""
 PARALLEL_UPDATES_MAX = 16
 """The limit on concurrent updates. BIND silently drops updates once more than 100 are queued."""
 PARALLEL_QUERIES_MAX = 8
 PIPELINE_MAX = 20
 """The limit on pipelined queries. BIND handles at most 23 at a time on one connection."""
-IDLE_S_MAX = 20.0
+IDLE_TIMEOUT_S = 20.0
 """How long an idle connection is kept. BIND closes it after 30 s without a request."""
 ASSUME_ALIVE_S = 2.5
 """How long after a response a connection is assumed to be alive without testing it.
@@ -207,7 +207,7 @@ class DnsServerClient:
         try:
             yield
         except KeyRefused as refusal:
-            await self._renew_key(server, refusal)
+            await self._reload_key(server, refusal)
             raise
         self.raise_if_switched(server, error)
 
@@ -230,7 +230,7 @@ class DnsServerClient:
             f"{now.host} port {now.port}, so all zones will be read again"
         )
 
-    async def _renew_key(self, server: PrimaryServer, refusal: KeyRefused) -> None:
+    async def _reload_key(self, server: PrimaryServer, refusal: KeyRefused) -> None:
         """Reread the key file after ``refusal``, and switch to the key if its secret has changed.
 
         Raises `ProviderTemporary` after a switch, so that the caller starts over, and
@@ -280,7 +280,7 @@ class DnsServerClient:
         now_mono = self._clock.now().mono
         while self._idle_connections and (
             self._idle_connections[0].server is not self.server
-            or self._idle_connections[0].idle_since_mono < now_mono - IDLE_S_MAX
+            or self._idle_connections[0].idle_since_mono < now_mono - IDLE_TIMEOUT_S
         ):
             await self._idle_connections.popleft().aclose()
         if not self._idle_connections:
@@ -293,10 +293,10 @@ class DnsServerClient:
         """Open a new connection. Raises `ProviderTemporary` if the server is unreachable."""
         server = self.server
         try:
-            with trio.fail_after(CONNECT_S_MAX):
+            with trio.fail_after(CONNECT_TIMEOUT_S):
                 return DnsConnection(await self._connect(server.host, server.port), server)
         except trio.TooSlowError as error:
-            reason = f"connection timed out after {CONNECT_S_MAX:g} s"
+            reason = f"connection timed out after {CONNECT_TIMEOUT_S:g} s"
             raise unreachable_error(server, reason) from error
         except (OSError, trio.BrokenResourceError) as error:
             raise unreachable_error(server, _root_cause_text(error)) from error
@@ -307,7 +307,7 @@ class DnsServerClient:
         self._idle_connections.append(connection)
 
     @property
-    def signer(self) -> Signer | None:
+    def signer(self) -> TsigSigner | None:
         """The TSIG signer for this server, or None if no key is configured."""
         return self.server.key.signer if self.server.key else None
 
@@ -325,7 +325,7 @@ class DnsServerClient:
         if message_id is None:
             # With TCP and signatures, message ids must be distinct but need not be secret.
             message_id = random.getrandbits(16)
-        return sign(write(message_id), self.signer, self._clock.now().wall)
+        return sign_request(write(message_id), self.signer, self._clock.now().wall)
 
     def verify_response(self, raw_response: bytes, request: DnsRequest) -> DnsResponse:
         """Parse and verify the response to ``request``.
@@ -340,8 +340,8 @@ class DnsServerClient:
             if isinstance(error, NotSigned) and raw_response[3] & 15 == dns.rcode.NOTAUTH:
                 raise unsigned_notauth_error(self.server) from error
             raise BadMessage(_append_rcode_hint(str(error), raw_response)) from error
-        if response.signed_at is not None:
-            self.clock_skew_s = response.signed_at - self._clock.now().wall
+        if response.signed_wall is not None:
+            self.clock_skew_s = response.signed_wall - self._clock.now().wall
         return response
 
     async def aclose(self) -> None:
@@ -461,7 +461,7 @@ class ConnectionCheckout:
         client.raise_if_switched(connection.server)
         client.in_flight_by_zone[request.zone] += 1
         try:
-            raw_response = await connection.exchange(request.wire, UPDATE_S_MAX)
+            raw_response = await connection.exchange(request.wire, UPDATE_TIMEOUT_S)
             response = client.verify_response(raw_response, request)
         except ConnectionLost as err:
             raise OutcomeUnknown(

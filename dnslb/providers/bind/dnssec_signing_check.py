@@ -76,7 +76,7 @@ class ZoneSigningMonitor:
         self._pending_markers.clear()
         self._unserved_zones.clear()
 
-    def blocker(self, zone: str) -> Blocker | None:
+    def blocker_for_zone(self, zone: str) -> Blocker | None:
         """Return a blocker if the server accepts updates of ``zone`` but does not serve them."""
         if zone not in self._unserved_zones:
             return None

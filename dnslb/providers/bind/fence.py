@@ -35,7 +35,7 @@ from dnslb.providers.bind.update_messages import (
     DynamicUpdate,
     MessageTooLarge,
     Prerequisite,
-    text_rdata,
+    txt_rdata,
 )
 from dnslb.providers.common import marker
 from dnslb.providers.common.call_order import CURRENT_TURN
@@ -52,8 +52,8 @@ class Rfc2136Fence:
 
     If a zone has few managed names, their records are queried together with the marker, and the
     update that writes the marker also confirms them. They are then cached in ``poller``, so that
-    the controller's first read needs no queries. ``on_written`` is called with the zone and rdata
-    of each marker that the server accepts.
+    the controller's first read needs no queries. ``on_marker_written`` is called with the zone and
+    rdata of each marker that the server accepts.
     """
 
     def __init__(
@@ -61,12 +61,12 @@ class Rfc2136Fence:
         client: DnsServerClient,
         reader: PrimaryZoneReader,
         poller: SoaPoller | None = None,
-        on_written: Callable[[str, bytes], None] = lambda zone, rdata: None,
+        on_marker_written: Callable[[str, bytes], None] = lambda zone, rdata: None,
     ) -> None:
         self._client = client
         self._reader = reader
         self._poller = poller
-        self._on_written = on_written
+        self._on_marker_written = on_marker_written
         self._last_markers_by_zone: dict[str, tuple[FencingToken, bytes]] = {}
 
     async def read(self, zone: str) -> FencingToken | None:
@@ -77,9 +77,9 @@ class Rfc2136Fence:
         self, zone: str, token: FencingToken, takeover: Takeover = Takeover()
     ) -> tuple[str, ...]:
         async with self._client.guard_server_switch():
-            return await self._take(zone, token, takeover)
+            return await self._claim(zone, token, takeover)
 
-    async def _take(self, zone: str, token: FencingToken, takeover: Takeover) -> tuple[str, ...]:
+    async def _claim(self, zone: str, token: FencingToken, takeover: Takeover) -> tuple[str, ...]:
         names = takeover.names if self._poller and len(takeover.names) <= PREFETCH_NAMES_MAX else ()
         listed_names = await self._take_fast_path(zone, token, takeover, names)
         if listed_names is None and names:
@@ -90,7 +90,7 @@ class Rfc2136Fence:
             return listed_names
         marker_rrset = await self._read_marker_records(zone)
         current_token = self._cache_token(zone, marker_rrset)
-        listed_names = marker.listed_names(zone, map(_txt_text, marker_rrset.rdatas))
+        listed_names = marker.parse_marker_names(zone, map(_decode_txt_rdata, marker_rrset.rdatas))
         marker.check_can_acquire(zone, current_token, token, takeover, listed_names)
         if current_token == token:
             return listed_names
@@ -104,7 +104,7 @@ class Rfc2136Fence:
                 "read the marker again to see which instance may write"
             )
         self._last_markers_by_zone[zone] = (token, rdata)
-        self._on_written(zone, rdata)
+        self._on_marker_written(zone, rdata)
         return listed_names
 
     async def _take_fast_path(
@@ -152,10 +152,10 @@ class Rfc2136Fence:
         if response.rcode != dns.rcode.NOERROR:
             return None
         self._last_markers_by_zone[zone] = (token, rdata)
-        self._on_written(zone, rdata)
+        self._on_marker_written(zone, rdata)
         if self._poller is not None and poll is not None:
             self._poller.cache_records(poll, soa_result, records)
-        return marker.listed_names(zone, map(_txt_text, txt_result.records.rdatas))
+        return marker.parse_marker_names(zone, map(_decode_txt_rdata, txt_result.records.rdatas))
 
     async def _query_rrsets(
         self,
@@ -172,7 +172,7 @@ class Rfc2136Fence:
         builders = [partial(encode_query, *key) for key in keys]
         if self._poller is None or not names:
             return None, await checkout.query_all(builders), b""
-        poll = self._poller.baseline_poll(zone, names)
+        poll = self._poller.prepare_baseline_poll(zone, names)
         return poll, *await checkout.query_all_with_soa(builders, poll.to_wire)
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
@@ -194,17 +194,17 @@ class Rfc2136Fence:
 
     async def check(self, zone: str, token: FencingToken) -> None:
         """Raise an error, as `marker.check_can_write` does, unless the marker holds ``token``."""
-        prerequisite = self.prerequisite(zone, token)
+        prerequisite = self.ownership_prerequisite(zone, token)
         if await self._reader.prerequisites_hold(zone, [prerequisite]):
             return
         marker.check_can_write(zone, await self.read(zone), token)
-        if self.prerequisite(zone, token) != prerequisite:
+        if self.ownership_prerequisite(zone, token) != prerequisite:
             raise ProviderConflict(
                 f"the ownership marker of {zone} was modified since it was read (its list of "
                 "names differs), so nothing was written; the update will be retried"
             )
 
-    def prerequisite(self, zone: str, token: FencingToken) -> Prerequisite:
+    def ownership_prerequisite(self, zone: str, token: FencingToken) -> Prerequisite:
         """Return the update prerequisite that the zone's ownership marker still holds ``token``.
 
         The prerequisite must match the whole record, so it includes the list of names that was last
@@ -255,7 +255,7 @@ class Rfc2136Fence:
 
 def marker_rdata(token: FencingToken, zone: str = "", names: tuple[str, ...] = ()) -> bytes:
     try:
-        return text_rdata(marker.format_marker(token, zone, names))
+        return txt_rdata(marker.format_marker(token, zone, names))
     except InvalidValue as error:
         raise ProviderRefusal(f"cannot write the ownership marker: {error}") from error
 
@@ -274,7 +274,7 @@ def _parse_token(zone: str, marker_rrset: WireRRset) -> FencingToken | None:
             f"writes to this zone, 'dnslb fence reset {zone} --config FILE' removes them"
         )
     try:
-        return marker.parse_marker(_txt_text(marker_rrset.rdatas[0]))
+        return marker.parse_marker(_decode_txt_rdata(marker_rrset.rdatas[0]))
     except InvalidValue as error:
         raise ProviderRefusal(
             f"the TXT record at {marker_name(zone)} was not written by dnslb ({error}); if nothing "
@@ -282,7 +282,7 @@ def _parse_token(zone: str, marker_rrset: WireRRset) -> FencingToken | None:
         ) from error
 
 
-def _txt_text(rdata: bytes) -> str:
+def _decode_txt_rdata(rdata: bytes) -> str:
     strings, offset = [], 0
     while offset < len(rdata):
         end = offset + 1 + rdata[offset]

@@ -22,12 +22,12 @@ from dnslb.providers.bind.update_messages import (
     DynamicUpdate,
     Prerequisite,
     address_rdata,
-    text_rdata,
+    txt_rdata,
     value_rdata,
 )
 
-NAMES_MAX = 200
-RRSETS_MAX = 2 * NAMES_MAX
+PROBE_NAMES_MAX = 200
+RRSETS_MAX = 2 * PROBE_NAMES_MAX
 """The maximum number of RRsets in one probe."""
 SEARCH_PROBES_MAX = 128
 """The most test updates to send per zone read when searching for the RRsets that the server denies,
@@ -42,7 +42,7 @@ _NONEXISTENT_RECORDS = {
     "AAAA": address_rdata("2001:db8::ffff"),
     "CNAME": value_rdata("CNAME", "dnslb.invalid."),
 }
-_NONEXISTENT_MARKER = text_rdata("dnslb asks whether it may write here")
+_NONEXISTENT_MARKER = txt_rdata("dnslb asks whether it may write here")
 
 
 async def find_denied_rrsets(
@@ -140,12 +140,12 @@ async def check_permission(
             await check_permission(client, zone, names, is_fenced=False)
         except ProviderRefusal:  # Address updates are refused too, not only the marker.
             raise await _probe_marker(client, zone, []) or error from None
-        raise await _missing_grant_error(client, zone, marker_name(zone), error) or error
-    for start in range(0, len(names), NAMES_MAX):
-        await _check_names(client, zone, names[start : start + NAMES_MAX])
+        raise await _diagnose_missing_grant(client, zone, marker_name(zone), error) or error
+    for start in range(0, len(names), PROBE_NAMES_MAX):
+        await _check_names_writable(client, zone, names[start : start + PROBE_NAMES_MAX])
 
 
-async def _missing_grant_error(
+async def _diagnose_missing_grant(
     client: DnsServerClient, zone: str, name: str, error: ProviderError
 ) -> ProviderError | None:
     """Return a more exact error than ``error`` if the zone accepts updates, but not of ``name``."""
@@ -164,7 +164,7 @@ async def _probe_marker(
     return await _send_probe(client, zone, update, names, uses_marker=True)
 
 
-async def _check_names(client: DnsServerClient, zone: str, names: Sequence[str]) -> None:
+async def _check_names_writable(client: DnsServerClient, zone: str, names: Sequence[str]) -> None:
     for rtype, rdata in _NONEXISTENT_RECORDS.items():
         update = DynamicUpdate(zone)
         for name in names:
@@ -175,11 +175,11 @@ async def _check_names(client: DnsServerClient, zone: str, names: Sequence[str])
             raise error
         refusal = error
     if len(names) == 1:
-        grant_error = await _missing_grant_error(client, zone, names[0], refusal)
+        grant_error = await _diagnose_missing_grant(client, zone, names[0], refusal)
         raise grant_error or type(refusal)(f"cannot update {names[0]}: {refusal}") from refusal
     midpoint = len(names) // 2
-    await _check_names(client, zone, names[:midpoint])
-    await _check_names(client, zone, names[midpoint:])
+    await _check_names_writable(client, zone, names[:midpoint])
+    await _check_names_writable(client, zone, names[midpoint:])
 
 
 async def _send_probe(

@@ -24,21 +24,21 @@ from dnslb.errors import (
     ServerUnresponsive,
 )
 from dnslb.model.names import marker_name
-from dnslb.net.dns.wire import FUDGE_S, Signer, TsigRejected, make_signer
+from dnslb.net.dns.wire import FUDGE_S, TsigRejected, TsigSigner, make_signer
 from dnslb.net.listeners import join_address
 from dnslb.net.system.file_io_timeouts import decode_text, format_path_with_mtime, read_file
 
 TSIG_ALGORITHMS = ("hmac-sha256", "hmac-sha384", "hmac-sha512")
-FILE_BYTES_MAX = 65_536
+KEY_FILE_BYTES_MAX = 65_536
 NAMES_LISTED_MAX = 5
 _SYNTAX_HINT = "expected 'key NAME { ... };'"
 _KEY_ADVICE = "generate a key with 'tsig-keygen -a hmac-sha256 dnslb-key'"
-_OWN_FILE_ADVICE = (
+_KEY_FILE_ADVICE = (
     "move dnslb's key into its own file, and include that in the server's configuration"
 )
 _COMMENT_PATTERN = re.compile(r'("[^"\n]*")|/\*.*?\*/|//[^\n]*|\#[^\n]*', re.DOTALL)
 _TOKEN_PATTERN = re.compile(r'\s*(?:"([^"\n]*)"|([{};])|([^\s{};"]+))')
-_KNOT_KEYS = re.compile(r"^key:[^\n]*\n((?:[ \t#-][^\n]*\n|\n)*)", re.MULTILINE)
+_KNOT_KEYS_RE = re.compile(r"^key:[^\n]*\n((?:[ \t#-][^\n]*\n|\n)*)", re.MULTILINE)
 _KNOT_FIELD = re.compile(r"""^[\s-]*(id|algorithm|secret):\s*["']?([^\s"'#]+)""", re.MULTILINE)
 _NAME = re.compile(r"[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9_])?")
 
@@ -67,7 +67,7 @@ class TsigKey:
             raise ConfigError(f"the secret of the key {self.name} is empty; {_KEY_ADVICE}")
 
     @property
-    def signer(self) -> Signer:
+    def signer(self) -> TsigSigner:
         return make_signer(self.name, self.algorithm, self.secret)
 
 
@@ -81,17 +81,17 @@ def load_key(path: Path) -> TsigKey:
     This blocks. Raises `ConfigError` with a message that names the file.
     """
     try:
-        data = read_file(path, FILE_BYTES_MAX)
+        data = read_file(path, KEY_FILE_BYTES_MAX)
     except OSError as err:
         raise ConfigError(f"cannot read {path} ({str(err.strerror or err).lower()})") from err
-    if len(data) > FILE_BYTES_MAX:
-        raise ConfigError(f"{path} is larger than {FILE_BYTES_MAX} bytes; {_KEY_ADVICE}")
+    if len(data) > KEY_FILE_BYTES_MAX:
+        raise ConfigError(f"{path} is larger than {KEY_FILE_BYTES_MAX} bytes; {_KEY_ADVICE}")
     try:
         text = decode_text(data)
     except UnicodeDecodeError:
         # `named` accepts comments in any encoding; everything else in the file is ASCII.
         text = data.decode("latin-1")
-    parser = _parse_knot_key if _KNOT_KEYS.search(text) else parse_key
+    parser = _parse_knot_key if _KNOT_KEYS_RE.search(text) else parse_key
     try:
         return replace(parser(text), origin=format_path_with_mtime(path))
     except _NoKeyStatement as err:
@@ -109,7 +109,7 @@ def parse_key(text: str) -> TsigKey:
     tokens = _tokenize(_COMMENT_PATTERN.sub(lambda match: match[1] or " ", text))
     keys = [statement for statement in _split_statements(tokens) if statement[0] == "key"]
     if len(keys) > 1:
-        raise ConfigError(f"expected exactly one key, found {len(keys)}; {_OWN_FILE_ADVICE}")
+        raise ConfigError(f"expected exactly one key, found {len(keys)}; {_KEY_FILE_ADVICE}")
     if keys:
         tokens = keys[0]
     if tokens[:1] != ["key"] or tokens[2:3] != ["{"]:
@@ -128,7 +128,7 @@ def parse_key(text: str) -> TsigKey:
                 )
     if fields.keys() != {"algorithm", "secret"}:
         raise ConfigError(f"the key has no algorithm or no secret; {_KEY_ADVICE}")
-    return _to_key(tokens[1], fields["algorithm"], fields["secret"])
+    return _make_key(tokens[1], fields["algorithm"], fields["secret"])
 
 
 def _parse_knot_key(text: str) -> TsigKey:
@@ -136,16 +136,16 @@ def _parse_knot_key(text: str) -> TsigKey:
 
     Raises `ConfigError` unless there is exactly one complete key.
     """
-    fields = [f for body in _KNOT_KEYS.findall(text + "\n") for f in _KNOT_FIELD.findall(body)]
+    fields = [f for body in _KNOT_KEYS_RE.findall(text + "\n") for f in _KNOT_FIELD.findall(body)]
     values_by_field = dict(fields)
     if len(fields) != 3 or len(values_by_field) != 3:
         raise ConfigError(
-            f"expected exactly one key, with an id, an algorithm and a secret: {_OWN_FILE_ADVICE}"
+            f"expected exactly one key, with an id, an algorithm and a secret: {_KEY_FILE_ADVICE}"
         )
-    return _to_key(values_by_field["id"], values_by_field["algorithm"], values_by_field["secret"])
+    return _make_key(values_by_field["id"], values_by_field["algorithm"], values_by_field["secret"])
 
 
-def _to_key(name: str, algorithm: str, secret: str) -> TsigKey:
+def _make_key(name: str, algorithm: str, secret: str) -> TsigKey:
     try:
         raw_secret = base64.b64decode(secret, validate=True)
     except ValueError:

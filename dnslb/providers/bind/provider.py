@@ -32,13 +32,13 @@ from dnslb.model.dns.records import (
 )
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import Clock
-from dnslb.net.dns.wire import DnsRequest, Signer, encode_query
+from dnslb.net.dns.wire import DnsRequest, TsigSigner, encode_query
 from dnslb.ports import ZoneChangeListener
 from dnslb.providers import features
 from dnslb.providers.bind.cnames import find_cname_conflicts
 from dnslb.providers.bind.connections import (
     PARALLEL_UPDATES_MAX,
-    UPDATE_S_MAX,
+    UPDATE_TIMEOUT_S,
     ConnectionCheckout,
     Connector,
     DnsServerClient,
@@ -73,7 +73,7 @@ from dnslb.providers.bind.update_messages import (
 from dnslb.providers.bind.wildcards import WildcardFinder
 from dnslb.providers.common import marker
 from dnslb.providers.common.call_order import CURRENT_TURN
-from dnslb.providers.common.cname import cname_names, stored_target, with_cname_blockers
+from dnslb.providers.common.cname import cname_names, normalize_target, with_cname_blockers
 from dnslb.providers.common.readiness_trial import block_names
 
 BATCH_SIZE_MAX = 200
@@ -94,10 +94,10 @@ log = logging.getLogger(__name__)
 
 
 class Rfc2136Provider(
-    features.DynamicUpdates,
-    features.OwnershipMarkers,
-    features.PermissionCheck,
-    features.Caveats,
+    features.UsesDynamicUpdates,
+    features.SupportsOwnershipMarkers,
+    features.SupportsPermissionCheck,
+    features.ReportsCaveats,
     features.ClockSkew,
     features.Watcher,
     features.Closable,
@@ -142,7 +142,7 @@ class Rfc2136Provider(
             shared=True,
             batch_max=BATCH_SIZE_MAX,
             zones_at_once=PARALLEL_UPDATES_MAX,
-            write_s_max=0.0 if uses_marker else UPDATE_S_MAX,
+            write_s_max=0.0 if uses_marker else UPDATE_TIMEOUT_S,
             verifiable=True,
             pause_s=0.05,
             refused_s_max=REFUSAL_RETRY_S_MAX,
@@ -206,7 +206,7 @@ class Rfc2136Provider(
                     cnames[name] = alias.target
                     if not alias.is_from_dname:
                         key = RRsetKey(name, CNAME)
-                        rrsets[key] = RRset(key, alias.alias.ttl, (stored_target(alias.target),))
+                        rrsets[key] = RRset(key, alias.alias.ttl, (normalize_target(alias.target),))
                 for key in (RRsetKey(name, rtype) for rtype in ADDRESS_TYPES):
                     wire_rrset = results.records(*key)
                     if wire_rrset.rdatas:
@@ -218,7 +218,7 @@ class Rfc2136Provider(
             blockers_by_key = await self._find_denials(zone, own_keys)
             absent_names = names.difference(cnames, errors_by_name, (key.name for key in rrsets))
             wildcards = await WildcardFinder(self._client, self._reader, zone).find(absent_names)
-        if (signing_blocker := self._signing_monitor.blocker(zone)) is not None:
+        if (signing_blocker := self._signing_monitor.blocker_for_zone(zone)) is not None:
             blockers_by_key = block_names(names, signing_blocker) | blockers_by_key
         cached_reasons_by_name = self._names_in_other_zones.setdefault(zone, {})
         for name in names & cached_reasons_by_name.keys():
@@ -348,7 +348,7 @@ class Rfc2136Provider(
             await self._soa_poller.run(listener)
 
     @property
-    def signer(self) -> Signer | None:
+    def signer(self) -> TsigSigner | None:
         """The TSIG signer. Other queries to this server need it too, because the key may determine
         which view the server answers from.
         """
@@ -390,7 +390,7 @@ class PreparedUpdate:
         self._checkout: ConnectionCheckout | None = None
         self._requests: list[DnsRequest] = []
         self._update_without_dry_run: DynamicUpdate | None = None
-        self._has_slot = False
+        self._has_update_slot = False
 
     async def prepare(self) -> None:
         """Wait until the limit on concurrent updates allows another, take a connection, and sign
@@ -402,7 +402,7 @@ class PreparedUpdate:
         try:
             async with self._client.guard_server_switch():
                 await self._client.update_limiter.acquire_on_behalf_of(self)
-                self._has_slot = True
+                self._has_update_slot = True
                 self._checkout = self._client.checkout()
                 await self._checkout.open()
                 if len(updates) == 1 and self._checkout.is_assumed_alive:
@@ -532,8 +532,8 @@ class PreparedUpdate:
 
     async def aclose(self) -> None:
         """Release the update slot and the connection. Safe to call more than once."""
-        if self._has_slot:
-            self._has_slot = False
+        if self._has_update_slot:
+            self._has_update_slot = False
             self._client.update_limiter.release_on_behalf_of(self)
         checkout, self._checkout = self._checkout, None
         if checkout is not None:
@@ -543,7 +543,7 @@ class PreparedUpdate:
         """Build one update for ``changes``, or several if one message would be too large."""
         update = DynamicUpdate(self._plan.zone)
         if self._fence is not None:
-            update.require(self._fence.prerequisite(self._plan.zone, self._token))
+            update.require(self._fence.ownership_prerequisite(self._plan.zone, self._token))
         for change in changes:
             update.require(*_prerequisites(change))
             name, rtype = change.key

@@ -20,7 +20,7 @@ from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.names import is_within
 from dnslb.net.dns.wire import (
     AAAA,
-    ANSWER,
+    ANSWER_SECTION,
     AUTHORITATIVE,
     CNAME,
     DNAME,
@@ -60,7 +60,7 @@ from dnslb.providers.bind.primary_server import (
 from dnslb.providers.bind.update_messages import DynamicUpdate, MessageTooLarge, Prerequisite
 
 ADDRESS_TYPES = ("A", "AAAA")
-_ROOT = b"\0"
+_ROOT_NAME = b"\0"
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,7 +162,7 @@ def zone_from_soa_response(
         raise ProviderTemporary(
             f"the server {server} returned no SOA record in its response for {name} SOA"
         )
-    return NotAuthoritative(None) if apex == _ROOT else AuthoritativeZone(decode_name(apex))
+    return NotAuthoritative(None) if apex == _ROOT_NAME else AuthoritativeZone(decode_name(apex))
 
 
 def moved_name_message(name: str, zone: str, actual_zone: str | None) -> str:
@@ -184,7 +184,7 @@ def _delegation_point(response: DnsResponse, owner: bytes) -> str | None:
     """Return the delegation point at or above ``owner`` in a referral, or None."""
     for rrset in response.authority:
         if rrset.rtype == NS and _is_subdomain(owner, rrset.owner):
-            return None if rrset.owner == _ROOT else decode_name(rrset.owner)
+            return None if rrset.owner == _ROOT_NAME else decode_name(rrset.owner)
     return None
 
 
@@ -522,12 +522,12 @@ def _parent_name(name: str) -> str:
 
 
 TRANSFER_BYTES_MAX = 1 << 30
-TRANSFER_S_MAX = 20.0
+TRANSFER_TIMEOUT_S = 20.0
 """The timeout for a whole zone transfer.
 
 It is shorter than the timeout for reading a zone, which leaves time to fall back to queries.
 """
-STEP_RECORDS = 500
+RECORDS_PER_CHECKPOINT = 500
 """The number of records to parse before yielding to the event loop (one or two milliseconds)."""
 _ADDRESSES = {A: "A", AAAA: "AAAA"}
 
@@ -575,9 +575,9 @@ class TransferReader:
         message = DnsMessageReader(wire_message)
         message.check_is_response_to(self._request, is_transfer=True)
         for record_no, (section, owner, rtype, ttl, start, end) in enumerate(message.records(), 1):
-            if record_no % STEP_RECORDS == 0:
+            if record_no % RECORDS_PER_CHECKPOINT == 0:
                 yield
-            if section == ANSWER:
+            if section == ANSWER_SECTION:
                 self._add_record(message, owner, rtype, ttl, start, end)
         self.rcode = to_rcode(message.rcode)
         self._verifier.verify_message(message, is_last=self.is_done)
@@ -588,7 +588,7 @@ class TransferReader:
         if self.is_done:
             raise BadMessage("the server sent more data after the final SOA")
         if rtype == SOA and owner == self._apex:
-            self._add_soa(message.rdata(rtype, start, end))
+            self._add_soa(message.read_rdata(rtype, start, end))
             return
         if self._first_soa is None:
             raise BadMessage("it did not begin with the SOA")
@@ -599,9 +599,9 @@ class TransferReader:
             return
         if rtype in _ADDRESSES:
             ttl_and_rdatas = self.records.addresses.setdefault((name, _ADDRESSES[rtype]), (ttl, []))
-            ttl_and_rdatas[1].append(message.rdata(rtype, start, end))
+            ttl_and_rdatas[1].append(message.read_rdata(rtype, start, end))
         elif rtype == CNAME:
-            rdata = message.rdata(rtype, start, end)
+            rdata = message.read_rdata(rtype, start, end)
             alias_result = QueryResult(alias=WireRRset(ttl, (rdata,)), target=_target(rdata))
             self.records.alias_results_by_name[name] = alias_result
 
@@ -643,7 +643,7 @@ async def read_by_axfr(
     reader = TransferReader(zone, names_by_wire, request)
     connection = await client.connect()
     try:
-        with trio.fail_after(TRANSFER_S_MAX):
+        with trio.fail_after(TRANSFER_TIMEOUT_S):
             await connection.send(request.wire, limit_s=RESPONSE_S_MAX)
             await _receive_transfer(client, connection, reader, bytes_max)
     except (ConnectionLost, BadMessage, trio.TooSlowError) as e:
@@ -651,7 +651,7 @@ async def read_by_axfr(
             raise refusal from e
         reason = str(e) or type(e).__name__
         if isinstance(e, trio.TooSlowError):
-            reason = f"it took more than {TRANSFER_S_MAX:g} s"
+            reason = f"it took more than {TRANSFER_TIMEOUT_S:g} s"
         raise ProviderTemporary(
             f"the zone transfer of {zone} from the server {client.server} failed: {reason}"
         ) from e

@@ -35,8 +35,8 @@ from dnslb.providers.bind.reader import ObservedRecords
 ROUND_S = 2.0
 """The polling interval for each zone. It gets longer if there are very many zones."""
 QUERIES_PER_S = 200
-YIELD_S = 0.1
-YIELDS_MAX = 20
+POLL_DEFERRAL_S = 0.1
+POLL_DEFERRALS_MAX = 20
 """How many times in a row a batch of SOA polls may be postponed, to let waiting updates
 go first.
 """
@@ -99,7 +99,7 @@ class WatchedZone:
     serial: int | None = None
     update_count: int = 0
     """How many of dnslb's own updates to the zone are already reflected in ``serial``."""
-    prev_done_count: int = 0
+    done_at_last_poll: int = 0
     """The number of our updates that had completed when ``serial`` was queried."""
     error: str = ""
     other_zones_by_name: dict[str, bytes] = field(default_factory=dict)
@@ -134,20 +134,20 @@ class WatchedZone:
     def _is_own_increment(self, serial: int, done_count: int, now: int) -> bool:
         """Record a polled serial, and return whether our own updates explain its increase."""
         if self.serial is None:
-            self.serial, self.update_count, self.prev_done_count = serial, done_count, done_count
+            self.serial, self.update_count, self.done_at_last_poll = serial, done_count, done_count
             return True
         increment = serial_distance(self.serial, serial)
         is_own = 0 <= increment <= now - self.update_count
         self.update_count = self.update_count + increment if is_own else done_count
-        if done_count == self.prev_done_count:
+        if done_count == self.done_at_last_poll:
             # dnslb has completed no update since the previous poll, so the serial should reflect
             # all of our updates. Count them all as seen; otherwise an update that did not raise the
             # serial could hide a later external change.
             self.update_count = max(self.update_count, done_count)
-        self.serial, self.prev_done_count = serial, done_count
+        self.serial, self.done_at_last_poll = serial, done_count
         return is_own
 
-    def needs_reread(self, now_mono: float) -> bool:
+    def take_due_reread(self, now_mono: float) -> bool:
         """Return whether the zone has changed and is due to be read again."""
         due_flags = [throttle.take_if_due(now_mono) for throttle in (self.records, self.throttle)]
         return any(due_flags)
@@ -196,11 +196,11 @@ class SoaPoller:
 
         Raises `ProviderError` if the query fails.
         """
-        poll = self.baseline_poll(zone, names)
+        poll = self.prepare_baseline_poll(zone, names)
         if self._change_listener is not None and poll.zone_state.serial is None:
             await self._poll_changed_zones([poll])
 
-    def baseline_poll(self, zone: str, names: Collection[str]) -> SoaPoll:
+    def prepare_baseline_poll(self, zone: str, names: Collection[str]) -> SoaPoll:
         """Start watching ``zone``, and return an SOA query for the caller to send immediately.
 
         This lets the caller pipeline the query with others. Pass its response to `cache_records`.
@@ -274,10 +274,10 @@ class SoaPoller:
 
     async def _yield_to_updates(self) -> None:
         """Pause polling for up to two seconds while updates are waiting to be sent."""
-        for _ in range(YIELDS_MAX):
+        for _ in range(POLL_DEFERRALS_MAX):
             if not self._client.has_waiting_updates:
                 return
-            await trio.sleep(YIELD_S)
+            await trio.sleep(POLL_DEFERRAL_S)
 
     def _cycle_polls(self) -> Iterator[SoaPoll]:
         """Cycle through all managed names forever. Must not be advanced while there are none."""
@@ -294,7 +294,7 @@ class SoaPoller:
         for poll, response in zip(polls, responses, strict=True):
             self._record_response(poll, response)
         now_mono = self._clock.now().mono
-        return [poll.zone for poll in polls if poll.zone_state.needs_reread(now_mono)]
+        return [poll.zone for poll in polls if poll.zone_state.take_due_reread(now_mono)]
 
     def _with_update_count(self, poll: SoaPoll) -> SoaPoll:
         return poll._replace(updates_done=self._client.update_counts[poll.zone_state.apex])

@@ -7,19 +7,19 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from dnslb.net.dns.wire import (
-    ANY,
+    CLASS_ANY,
+    CLASS_IN,
+    CLASS_NONE,
     HEADER,
-    IN,
     MESSAGE_BYTES_MAX,
-    NONE,
+    OPCODE_UPDATE,
     QUESTION_STRUCT,
-    RECORD_HEADER,
+    RECORD_HEADER_STRUCT,
     RTYPES,
-    UPDATE,
     encode_name,
 )
 
-_POINTER_MAX = 0x3FFF
+_COMPRESSION_OFFSET_MAX = 0x3FFF
 _TSIG_RESERVED_BYTES = 400
 """Bytes reserved for the TSIG record: key name, algorithm, MAC and fixed fields."""
 
@@ -46,7 +46,7 @@ def value_rdata(rtype: str, value: str) -> bytes:
     return encode_name(value[:-1]) if rtype == "CNAME" else address_rdata(value)
 
 
-def text_rdata(text: str) -> bytes:
+def txt_rdata(text: str) -> bytes:
     """Encode ``text``, at most 255 ASCII characters, as the rdata of a TXT record."""
     data = text.encode("ascii")
     return bytes([len(data)]) + data
@@ -67,11 +67,11 @@ class DynamicUpdate:
 
     def delete_rrset(self, name: str, rtype: str) -> None:
         """Add a change that deletes an RRset, if it exists."""
-        self._changes.append((name, RTYPES[rtype], ANY, 0, b""))
+        self._changes.append((name, RTYPES[rtype], CLASS_ANY, 0, b""))
 
     def delete_record(self, name: str, rtype: str, rdata: bytes) -> None:
         """Add a change that deletes one record from an RRset, if it exists."""
-        self._changes.append((name, RTYPES[rtype], NONE, 0, rdata))
+        self._changes.append((name, RTYPES[rtype], CLASS_NONE, 0, rdata))
 
     def replace(self, name: str, rtype: str, ttl: int, rdatas: Iterable[bytes]) -> None:
         """Add changes that replace an RRset with ``rdatas``.
@@ -82,7 +82,7 @@ class DynamicUpdate:
         if rtype != "CNAME":
             self.delete_rrset(name, rtype)
         for rdata in rdatas:
-            self._changes.append((name, RTYPES[rtype], IN, ttl, rdata))
+            self._changes.append((name, RTYPES[rtype], CLASS_IN, ttl, rdata))
 
     def to_wire(self, message_id: int) -> bytes:
         """Serialize the complete update. Raises `MessageTooLarge` if it does not fit."""
@@ -103,13 +103,13 @@ class DynamicUpdate:
         writer = _CompressingBuffer(self._zone)
         conditions = [_prerequisite_records(prerequisite) for prerequisite in self.prerequisites]
         condition_count = sum(len(records) for records in conditions)
-        writer.buffer += HEADER.pack(message_id, UPDATE, 1, condition_count, len(changes), 0)
+        writer.buffer += HEADER.pack(message_id, OPCODE_UPDATE, 1, condition_count, len(changes), 0)
         writer.write_name(self._zone)
-        writer.buffer += QUESTION_STRUCT.pack(RTYPES["SOA"], IN)
+        writer.buffer += QUESTION_STRUCT.pack(RTYPES["SOA"], CLASS_IN)
         for records in (*conditions, changes):
             for name, rtype, rclass, ttl, rdata in records:
                 writer.write_name(name)
-                writer.buffer += RECORD_HEADER.pack(rtype, rclass, ttl, len(rdata))
+                writer.buffer += RECORD_HEADER_STRUCT.pack(rtype, rclass, ttl, len(rdata))
                 writer.buffer += rdata
         if len(writer.buffer) > MESSAGE_BYTES_MAX - _TSIG_RESERVED_BYTES:
             raise MessageTooLarge(f"{len(writer.buffer)} bytes")
@@ -119,9 +119,9 @@ class DynamicUpdate:
 def _prerequisite_records(prerequisite: Prerequisite) -> list[tuple[str, int, int, int, bytes]]:
     rtype = RTYPES[prerequisite.rtype]
     if not prerequisite.rdatas:
-        return [(prerequisite.name, rtype, NONE, 0, b"")]
+        return [(prerequisite.name, rtype, CLASS_NONE, 0, b"")]
     # A prerequisite's TTL must be 0; anything else is a format error (RFC 2136 3.2.4).
-    return [(prerequisite.name, rtype, IN, 0, rdata) for rdata in prerequisite.rdatas]
+    return [(prerequisite.name, rtype, CLASS_IN, 0, rdata) for rdata in prerequisite.rdatas]
 
 
 class _CompressingBuffer:
@@ -137,7 +137,7 @@ class _CompressingBuffer:
         if offset is not None:
             self.buffer += (0xC000 | offset).to_bytes(2, "big")
             return
-        if len(self.buffer) <= _POINTER_MAX:
+        if len(self.buffer) <= _COMPRESSION_OFFSET_MAX:
             self._name_offsets[name] = len(self.buffer)
         zone = self._zone
         if name != zone and name.endswith("." + zone):

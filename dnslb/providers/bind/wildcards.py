@@ -15,7 +15,7 @@ from functools import partial
 import dns.rcode
 import dns.rdatatype
 
-from dnslb.model.dns.wildcards import SIGNING_TYPES, Wildcard, wildcards_above
+from dnslb.model.dns.wildcards import DNSSEC_RTYPES, Wildcard, wildcards_above
 from dnslb.net.dns.wire import RTYPES, encode_name, encode_query
 from dnslb.providers.bind.connections import PIPELINE_MAX, DnsServerClient
 from dnslb.providers.bind.primary_server import query_error
@@ -91,5 +91,5 @@ class WildcardFinder:
                 is_usable = response.rcode in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN)
                 if not (is_usable or queried_rtype == "ANY" or "CNAME" in rtypes):
                     raise query_error(self._client.server, self._zone, response.rcode)
-                rtype_sets.append(rtypes - SIGNING_TYPES)
+                rtype_sets.append(rtypes - DNSSEC_RTYPES)
         return rtype_sets

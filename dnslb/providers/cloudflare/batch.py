@@ -26,7 +26,7 @@ Fields = dict[str, Any]
 
 
 @dataclass
-class Operations:
+class BatchOps:
     """The body of one batch request."""
 
     deletes: list[Fields] = field(default_factory=list)
@@ -80,7 +80,7 @@ def patch_of(record: Record, **changes: object) -> Fields:
     return {"id": record.id, "name": record.name, "type": record.type, "ttl": record.ttl, **changes}
 
 
-def replace_txt_records(edit: RRsetEdit, comment: str | None, batch: Operations) -> None:
+def replace_txt_records(edit: RRsetEdit, comment: str | None, batch: BatchOps) -> None:
     """Replace TXT records instead of patching them, so that conditions on their old ids fail."""
     batch.deletes += ({"id": api_record(record).id} for record in edit.old_rrs)
     new_fields = {"name": edit.key.name, "type": "TXT", "ttl": max(edit.ttl, TTL_S_MIN)}
@@ -96,13 +96,13 @@ class NameEdit:
         self._records = list(records)
         self._is_proxied = any(e.proxied for e in edits) or any(r.proxied for r in self._records)
 
-    def add_to(self, early_ops: Operations, batch: Operations, *, may_patch_kept: bool) -> None:
+    def append_ops(self, early_ops: BatchOps, batch: BatchOps, *, may_patch_kept: bool) -> None:
         """Add this name's operations to ``batch``, or to ``early_ops`` if they must apply first.
 
         If ``may_patch_kept`` is true, a record that stays may get a patch that changes nothing,
         which makes the batch fail if that record is gone.
         """
-        ops = Operations()
+        ops = BatchOps()
         for edit in self._edits:
             self._add_rrset(edit, ops)
         deleted_ids = {operation["id"] for operation in ops.deletes}
@@ -129,7 +129,7 @@ class NameEdit:
         batch.patches += ops.patches
         batch.posts += ops.posts
 
-    def _add_rrset(self, edit: RRsetEdit, name_ops: Operations) -> None:
+    def _add_rrset(self, edit: RRsetEdit, name_ops: BatchOps) -> None:
         for old_rr in edit.old_rrs:
             record = api_record(old_rr)
             if old_rr.value in edit.values and old_rr.ttl != edit.ttl and not self._is_proxied:

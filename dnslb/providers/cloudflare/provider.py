@@ -38,8 +38,8 @@ from dnslb.providers.hosted.api import Batch, ZoneListing
 from dnslb.providers.hosted.provider import HostedProvider
 from dnslb.providers.hosted.zone_choice import (
     OPTIONAL_CHECK_S_MAX,
-    CacheByKey,
     CandidateZone,
+    KeyedAsyncCache,
     none_if_denied,
     refresh_on_error,
 )
@@ -47,14 +47,14 @@ from dnslb.providers.hosted.zone_choice import (
 log = logging.getLogger(__name__)
 
 RATE_LIMIT = RateLimit(1200, 300.0)
-OPERATIONS_MAX = 200
+BATCH_OPERATIONS_MAX = 200
 """The maximum number of operations per batch on Cloudflare's Free plan; other plans allow more."""
 PROXY_COMMENT = "dnslb: this zone uses the proxy"
 """The comment that dnslb puts on the ownership marker of a zone with proxied records.
 
 It preserves that fact even if those records and dnslb's state are lost.
 """
-ACTIVE_AGE_S_MAX = 3600.0
+ACTIVE_ZONE_AGE_S_MAX = 3600.0
 """How long a zone's status "active" is cached before Cloudflare is asked again."""
 
 
@@ -88,7 +88,7 @@ class CloudflareService:
             renew=lambda: self.token_file is not None and self.token_file.renew(),
             diagnose=diagnose,
             budget=CallBudget(self.name, RATE_LIMIT),
-            advice={404: "check cloudflare-url"},
+            advice_by_status={404: "check cloudflare-url"},
             dump=dump,
             clock=clock,
         )
@@ -99,8 +99,8 @@ class CloudflareService:
         With ``zone_ids_by_name`` it has only the names; see `zones_named`.
         """
         self._zone_ids_by_name = zone_ids_by_name
-        self._zone_cache = CacheByKey[Zone]()
-        self._listing_cache = CacheByKey[ZoneListing | None]()
+        self._zone_cache = KeyedAsyncCache[Zone]()
+        self._listing_cache = KeyedAsyncCache[ZoneListing | None]()
         self._page_counts: dict[str, int] = {}
 
     async def _list_zones(self) -> Mapping[str, Sequence[Zone]]:
@@ -198,7 +198,7 @@ class CloudflareService:
         changes = old_values ^ set(edit.values) if is_same_ttl else old_values | set(edit.values)
         # Add one operation, which may be needed to keep the name proxied. One operation of each
         # batch is reserved for the condition on the ownership marker.
-        return (len(changes) + 1) / (OPERATIONS_MAX - 1)
+        return (len(changes) + 1) / (BATCH_OPERATIONS_MAX - 1)
 
     async def send(self, batch: Batch) -> None:
         zone = await self.zone(batch.zone)
@@ -234,7 +234,7 @@ class CloudflareService:
         self, zone: Zone, batch: Batch
     ) -> tuple[batches.Operations, batches.Operations]:
         """Split ``batch`` into the operations to send in an earlier request, and all the others."""
-        early_ops, main_ops = batches.Operations(), batches.Operations()
+        early_ops, main_ops = batches.BatchOps(), batches.BatchOps()
         edits: dict[str, list[RRsetEdit]] = {}
         for edit in batch.edits:
             if edit.key.rtype != "TXT":
@@ -253,7 +253,7 @@ class CloudflareService:
             raise WriteBlocked(blocker, f"nothing was written to {zone.name}: {blocker}")
         for name, name_edits in edits.items():
             name_edit = batches.NameEdit(name_edits, records[name])
-            name_edit.add_to(early_ops, main_ops, may_patch_kept=bool(batch.condition))
+            name_edit.append_ops(early_ops, main_ops, may_patch_kept=bool(batch.condition))
         return early_ops, main_ops
 
     async def _uses_proxy(self, zone: Zone, batch: Batch) -> bool:
@@ -296,7 +296,7 @@ def _listing(records: Sequence[Record], call_count: int) -> ZoneListing:
     )
 
 
-class CloudflareProvider(HostedProvider, features.PermissionCheck, features.NameServers):
+class CloudflareProvider(HostedProvider, features.SupportsPermissionCheck, features.NameServers):
     """The DNS provider for Cloudflare."""
 
     def __init__(
@@ -330,7 +330,7 @@ class CloudflareProvider(HostedProvider, features.PermissionCheck, features.Name
         reading = await super().read(zone, names, scan=scan, configured=configured)
         api_zone = await self.service.zone(zone)
         try:
-            age_s_max = ACTIVE_AGE_S_MAX if api_zone.status == "active" else ZONE_HIT_AGE_S_MAX
+            age_s_max = ACTIVE_ZONE_AGE_S_MAX if api_zone.status == "active" else ZONE_HIT_AGE_S_MAX
             if reading.proxied:
                 # Once a pause ends, DNS shows the proxy instead of the records that dnslb expects.
                 age_s_max = ZONE_MISS_AGE_S_MAX if api_zone.paused else ZONE_HIT_AGE_S_MAX

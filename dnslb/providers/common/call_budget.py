@@ -19,7 +19,7 @@ from dnslb.model.dns.rate_limit import RateLimit
 from dnslb.net.clock import mono_s
 from dnslb.providers.common.call_order import CURRENT_TURN
 
-WAIT_S_MAX = 2.0
+RATE_LIMIT_WAIT_S_MAX = 2.0
 """The longest time that a call waits for the rate limit.
 
 After a longer wait, the data of a write would be out of date.
@@ -63,7 +63,7 @@ class CallBudget:
     async def spend(self) -> None:
         """Wait until one more call is allowed, and count that call.
 
-        Raises `ProviderTemporary` instead of waiting for longer than `WAIT_S_MAX`.
+        Raises `ProviderTemporary` instead of waiting for longer than `RATE_LIMIT_WAIT_S_MAX`.
         """
         turn = CURRENT_TURN.get()
         while True:
@@ -73,7 +73,7 @@ class CallBudget:
                     if (wait_s := self._ready_mono(_allowed_share()) - mono_s()) <= 0:
                         self._calls_mono.append(mono_s())
                         return
-                    if wait_s > WAIT_S_MAX:
+                    if wait_s > RATE_LIMIT_WAIT_S_MAX:
                         raise ProviderTemporary(
                             f"the API rate limit of {self._service} has been reached, so dnslb "
                             "cannot read or update DNS there for now; it retries as soon as the "
@@ -82,7 +82,7 @@ class CallBudget:
                         )
                     await trio.sleep(wait_s)
 
-    def close_for(self, seconds: float) -> None:
+    def pause_for(self, seconds: float) -> None:
         """Allow no call for ``seconds``, because the service has throttled a request."""
         self._paused_until_mono = max(self._paused_until_mono, mono_s() + seconds)
 

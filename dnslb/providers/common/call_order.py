@@ -43,14 +43,14 @@ class JobQueue:
     def __init__(self, concurrency: float = math.inf) -> None:
         self._concurrency = concurrency
         self._waiters: dict[JobRank, dict[Turn, trio.Event]] = {rank: {} for rank in JobRank}
-        self._failovers: set[Turn] = set()
+        self._running_failovers: set[Turn] = set()
         self._other_jobs: set[Turn] = set()
         self.reserved_until_mono = -math.inf
         """Until when other jobs pause for a failover."""
         self.paused_jobs = trio.lowlevel.ParkingLot()
 
     @asynccontextmanager
-    async def slot(self, turn: Turn) -> AsyncIterator[None]:
+    async def acquire_slot(self, turn: Turn) -> AsyncIterator[None]:
         """Wait until ``turn`` may run a job, and hold its slot for the ``with`` block."""
         start_event = self._waiters[turn.rank][turn] = trio.Event()
         try:
@@ -81,7 +81,7 @@ class JobQueue:
 
     def _start_waiting_jobs(self) -> None:
         for rank, waiters in self._waiters.items():
-            running_jobs = self._failovers if rank is JobRank.FAILOVER else self._other_jobs
+            running_jobs = self._running_failovers if rank is JobRank.FAILOVER else self._other_jobs
             limit = self._concurrency if rank is JobRank.FAILOVER else max(1, self._concurrency - 1)
             while waiters and len(running_jobs) < limit:
                 turn = next(iter(waiters))
@@ -89,18 +89,18 @@ class JobQueue:
                 self._occupy_slot(turn)
 
     def _occupy_slot(self, turn: Turn) -> None:
-        (self._failovers if turn.is_failover else self._other_jobs).add(turn)
+        (self._running_failovers if turn.is_failover else self._other_jobs).add(turn)
         if turn.is_failover:
             self.reserved_until_mono = mono_s() + YIELD_S_MAX
             self.paused_jobs.unpark_all()  # The failover itself may be among them.
 
     def _free_slot(self, turn: Turn) -> bool:
         """Free the turn's slot, and return whether it had one."""
-        was_running = turn in self._failovers or turn in self._other_jobs
-        if self._failovers == {turn}:
+        was_running = turn in self._running_failovers or turn in self._other_jobs
+        if self._running_failovers == {turn}:
             self.reserved_until_mono = mono_s() + _FAILOVER_GRACE_S
             self.paused_jobs.unpark_all()
-        self._failovers.discard(turn)
+        self._running_failovers.discard(turn)
         self._other_jobs.discard(turn)
         return was_running
 

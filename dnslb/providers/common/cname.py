@@ -12,13 +12,13 @@ from dnslb.errors import ProviderConflict
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME
 from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.dns.wildcards import SIGNING_TYPES
+from dnslb.model.dns.wildcards import DNSSEC_RTYPES
 
-TYPES_ALLOWED_WITH_CNAME = SIGNING_TYPES | {CNAME, "KEY", "SIG", "NXT"}
+TYPES_ALLOWED_WITH_CNAME = DNSSEC_RTYPES | {CNAME, "KEY", "SIG", "NXT"}
 """The CNAME itself, and the DNSSEC types that may share its name (RFC 4035 2.5, RFC 2181 10.1)."""
 
 
-def stored_target(text: str) -> str:
+def normalize_target(text: str) -> str:
     """Return the target of an existing CNAME in canonical form, without validating it."""
     return f"{text.lower().removesuffix('.')}."
 

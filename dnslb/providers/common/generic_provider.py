@@ -92,7 +92,7 @@ class ServiceSession(Protocol):
 
 
 @runtime_checkable
-class PlanningSession(Protocol):
+class DryRunSession(Protocol):
     """A `ServiceSession` that can dry-run edits, to find refusals that a read does not reveal."""
 
     async def try_edits(
@@ -108,7 +108,7 @@ class PlanningSession(Protocol):
 
 
 @runtime_checkable
-class CountingSession(Protocol):
+class CallCountingSession(Protocol):
     """A `ServiceSession` that counts its API calls, because reading a zone can take
     more than one.
     """
@@ -118,7 +118,7 @@ class CountingSession(Protocol):
 
 
 @runtime_checkable
-class ExplainingSession(Protocol):
+class ApplyCheckingSession(Protocol):
     """A `ServiceSession` that may know why an edit that it accepted was not applied."""
 
     def check_applied(self, after: ZoneSnapshot) -> None:
@@ -284,7 +284,7 @@ class MarkerWrite:
             raise ProviderRefusal(message) from error
 
     def edits(self, snapshot: ZoneSnapshot) -> Sequence[RRsetEdit]:
-        self.listed_names = marker.listed_names(self.zone, snapshot.marker_texts)
+        self.listed_names = marker.parse_marker_names(self.zone, snapshot.marker_texts)
         old_token = snapshot.token
         marker.check_can_acquire(self.zone, old_token, self.token, self.takeover, self.listed_names)
         if old_token == self.token and len(snapshot.marker_texts) == 1:
@@ -382,16 +382,16 @@ class ZoneSession:
     @property
     def calls(self) -> int:
         """The number of API calls that this session's reads have used; at least one."""
-        return max(self._session.calls, 1) if isinstance(self._session, CountingSession) else 1
+        return max(self._session.calls, 1) if isinstance(self._session, CallCountingSession) else 1
 
     async def read(self, zone: str, names: frozenset[str]) -> ZoneSnapshot:
         contents = await self._session.read(zone, names_to_read(zone, names))
         self._reject_unexpected_empty_zone(zone, contents.record_count)
         return ZoneSnapshot(self._service.name, zone, names, contents)
 
-    async def try_withdrawals(self, snapshot: ZoneSnapshot) -> Mapping[RRsetKey, Blocker]:
+    async def dry_run_withdrawals(self, snapshot: ZoneSnapshot) -> Mapping[RRsetKey, Blocker]:
         """Return the RRsets whose withdrawal the session would refuse, with reasons."""
-        if not isinstance(self._session, PlanningSession):
+        if not isinstance(self._session, DryRunSession):
             return {}
         edits = snapshot.edits(snapshot.trial_withdrawals(snapshot.names - snapshot.refused.keys()))
         if not edits:
@@ -439,7 +439,7 @@ class ZoneSession:
         try:
             receipt = write.confirm(new_snapshot)
         except ProviderError:
-            if isinstance(self._session, ExplainingSession):
+            if isinstance(self._session, ApplyCheckingSession):
                 self._session.check_applied(new_snapshot)
             raise
         return replace(receipt, attributes=_edited_attributes(pending_edits, new_snapshot))
@@ -460,7 +460,7 @@ class ZoneSession:
             )
 
 
-class ServiceProvider(features.OwnershipMarkers):
+class ServiceProvider(features.SupportsOwnershipMarkers):
     """Implements `dnslb.ports.Provider` on top of any `DnsService`.
 
     With ``uses_marker``, an ownership marker for ``owner_id`` is maintained in each zone. Raises
@@ -515,7 +515,7 @@ class ServiceProvider(features.OwnershipMarkers):
         async with self.open_session() as session:
             snapshot = await session.read(zone, names)
             try:
-                self._dry_run_blockers_by_zone[zone] = await session.try_withdrawals(snapshot)
+                self._dry_run_blockers_by_zone[zone] = await session.dry_run_withdrawals(snapshot)
             except ProviderError as error:
                 # Do not fail the read: a failover may be waiting for these records.
                 log.warning(
@@ -542,7 +542,7 @@ class ServiceProvider(features.OwnershipMarkers):
             wildcards={name: w for name, w in snapshot.contents.wildcards.items() if name in names},
             proxied=snapshot.contents.proxied & names,
             attributes=snapshot.attributes(key for key in snapshot.rrsets if key.name in names),
-            shows_marker=self.fence is not None,
+            includes_marker=self.fence is not None,
             marker=marker.newest_token_or_none(snapshot.zone, snapshot.marker_texts),
             blockers=with_cname_blockers(blockers, alias_names, snapshot.cname_conflict),
         )

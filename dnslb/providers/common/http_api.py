@@ -88,7 +88,7 @@ async def send_request(
     return response
 
 
-CONNECT_S_MAX, READ_S_MAX, WRITE_S_MAX = 5.0, 20.0, 10.0
+CONNECT_S_MAX, READ_TIMEOUT_S, WRITE_TIMEOUT_S = 5.0, 20.0, 10.0
 """Timeouts for connecting, reading and writing. A write that times out has an unknown outcome."""
 BODY_BYTES_MAX = 64 * 1024 * 1024
 CONNECTIONS_MAX = 8
@@ -184,7 +184,7 @@ class HttpApi:
     - ``renew``: reloads the credentials after they were rejected. It runs in a thread.
     - ``diagnose``: interprets the body of an error response.
     - ``budget``: paces the requests. With a budget, a throttled request is repeated briefly.
-    - ``advice``: troubleshooting advice to add to the error message, by HTTP status.
+    - ``advice_by_status``: troubleshooting advice to add to the error message, by HTTP status.
     - ``url_advice``: what to check if a response is not JSON.
     - ``connect_advice``: what to check if nothing accepts the connection.
     - ``hang_up_advice``: the likely cause if the server closes the connection without a response.
@@ -200,7 +200,7 @@ class HttpApi:
         renew: Callable[[], object] = lambda: None,
         diagnose: Callable[[ClientResponse], Diagnosis] = lambda response: Diagnosis(),
         budget: CallBudget | None = None,
-        advice: Mapping[int, str] = {},
+        advice_by_status: Mapping[int, str] = {},
         url_advice: str = "",
         connect_advice: str = "",
         hang_up_advice: str = "",
@@ -217,7 +217,7 @@ class HttpApi:
         self._reload_limiter = trio.CapacityLimiter(2)
         self._diagnose = diagnose
         self._budget = budget
-        self._advice = advice
+        self._advice_by_status = advice_by_status
         self._url_advice = f"; {url_advice}" if url_advice else ""
         self._connect_advice = f"; {connect_advice}" if connect_advice else ""
         self._hang_up_advice = hang_up_advice
@@ -261,14 +261,14 @@ class HttpApi:
             response = await self._send(method, url, action, body, auth)
             if 200 <= response.status < 300:
                 return response.body
-            diagnosis = self._build_diagnosis(response, {**self._advice, **advice})
+            diagnosis = self._build_diagnosis(response, {**self._advice_by_status, **advice})
             if diagnosis.kind == "denied" and may_renew:
                 may_renew = False
                 if await self._renew_secrets(method, url, body, auth):
                     continue
             elif diagnosis.kind == "throttled" and self._budget is not None:
                 pause_s = next(pauses_s, 0.0) * random.uniform(0.5, 1.0)
-                self._budget.close_for(_retry_after_s(response) or pause_s)
+                self._budget.pause_for(_retry_after_s(response) or pause_s)
                 if pause_s:
                     continue
             error = self._status_error(response, diagnosis, action, auth, is_write=body is not None)
@@ -317,7 +317,7 @@ class HttpApi:
                 client.build_request(method, url, headers=headers, content=body),
                 HttpDumpFormatter(auth.redactions),
                 self._dump,
-                s_max=READ_S_MAX if body is None else WRITE_S_MAX,
+                s_max=READ_TIMEOUT_S if body is None else WRITE_TIMEOUT_S,
                 bytes_max=BODY_BYTES_MAX,
                 may_repeat=body is None,
             )
@@ -396,7 +396,7 @@ class HttpApi:
 
 def is_unreachable(failure: HttpFailure) -> bool:
     """Return whether no connection was made, for a reason other than TLS or the proxy."""
-    return not (failure.was_sent or failure.by_proxy or tls_cause(failure))
+    return not (failure.was_sent or failure.is_proxy_error or tls_cause(failure))
 
 
 def _repeats_status(body: str, status: int) -> bool:

@@ -17,7 +17,7 @@ from dnslb.model.election.lease import FencingToken, Takeover, is_earlier_run
 from dnslb.model.names import marker_name, to_name
 from dnslb.model.sanitize_text import truncate
 
-TEXT_BYTES_MAX = 255
+TXT_STRING_BYTES_MAX = 255
 """The maximum length of one string in a TXT record (RFC 1035 3.3)."""
 # Numbers in a marker have at most 18 digits, so that other programs can parse them as int64.
 _UINT_RE = "(0|[1-9][0-9]{0,17})"
@@ -45,17 +45,17 @@ def format_marker(token: FencingToken, zone: str = "", names: Iterable[str] = ()
     """
     owner, nonce = quote(token.owner_id, safe=""), quote(token.nonce, safe="")
     text = f"dnslb owner={owner} epoch={token.epoch} term={token.term} nonce={nonce}"
-    if len(text) > TEXT_BYTES_MAX:
+    if len(text) > TXT_STRING_BYTES_MAX:
         raise InvalidValue(
             f"the ownership marker for owner id {token.owner_id!r} would be {len(text)} "
-            f"characters long (TXT limit: {TEXT_BYTES_MAX}); choose a shorter owner-id"
+            f"characters long (TXT limit: {TXT_STRING_BYTES_MAX}); choose a shorter owner-id"
         )
     if not _MARKER_PATTERN.fullmatch(text):
         raise InvalidValue("cannot build an ownership marker: the owner id or nonce is empty")
     separator = _NAMES_SEPARATOR
     for name in names:
         entry = separator + quote(_APEX if name == zone else name.removesuffix(f".{zone}"), safe="")
-        if len(text) + len(entry) > TEXT_BYTES_MAX:
+        if len(text) + len(entry) > TXT_STRING_BYTES_MAX:
             break
         text, separator = text + entry, "~"
     return text
@@ -80,7 +80,7 @@ def parse_marker(text: str) -> FencingToken:
     )
 
 
-def listed_names(zone: str, texts: Iterable[str]) -> tuple[str, ...]:
+def parse_marker_names(zone: str, texts: Iterable[str]) -> tuple[str, ...]:
     """Return the managed names that are listed in the ownership marker ``texts`` of ``zone``."""
     names = []
     for text in texts:

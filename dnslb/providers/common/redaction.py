@@ -10,7 +10,7 @@ from html import escape
 from urllib.parse import quote, quote_plus
 
 REDACTED = "***"
-LINE_LENGTH_MIN = 8
+SECRET_LINE_LENGTH_MIN = 8
 _ENCODED_LENGTH_MIN = 4
 _URL_SAFE_TABLE = str.maketrans("+/", "-_")
 
@@ -57,7 +57,7 @@ def _encoded_forms(secret: str) -> Iterator[str]:
     if len(data) >= _ENCODED_LENGTH_MIN:
         yield from (data.hex(), data.hex().upper())
         yield from _base64_fragments(data)
-    yield from (line for line in secret.split() if len(line) >= LINE_LENGTH_MIN)
+    yield from (line for line in secret.split() if len(line) >= SECRET_LINE_LENGTH_MIN)
 
 
 def _escaped_forms(text: str) -> Iterator[str]:

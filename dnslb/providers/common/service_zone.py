@@ -22,8 +22,8 @@ from dnslb.providers.common import marker
 from dnslb.providers.common.cname import (
     cname_conflict,
     conflict_error,
+    normalize_target,
     other_records_conflict,
-    stored_target,
 )
 from dnslb.providers.common.readiness_trial import block_names, find_blockers, trial_withdrawal
 
@@ -122,7 +122,7 @@ class ZoneSnapshot:
         for record in contents.records:
             self._add_record(record)
         self.refused |= {name: reason for name, reason in contents.refused.items() if name in names}
-        self.rrsets = {key: _rrset(key, self._records[key]) for key in sorted(self._records)}
+        self.rrsets = {key: _build_rrset(key, self._records[key]) for key in sorted(self._records)}
         marker_rrset = self.rrsets.pop(self.marker, None)
         self.marker_texts = () if marker_rrset is None else marker_rrset.values
 
@@ -141,7 +141,7 @@ class ZoneSnapshot:
             self._add_address(key, record)
         elif rtype == CNAME:
             self.cnames[name] = record.value.removesuffix(".")
-            self._store_record(record, stored_target(record.value))
+            self._store_record(record, normalize_target(record.value))
         elif rtype in _ALIASES or "/" in rtype:  # A slash marks a vendor type, as in Route53/ALIAS.
             self.cnames[name] = record.value.removesuffix(".")
             self.refused[name] = Blocker(
@@ -217,7 +217,7 @@ class ZoneSnapshot:
         from what the plan expects.
         """
         edits, changes = [], list(changes)
-        self._check_proxied(changes)
+        self._check_proxied_removals(changes)
         for change in changes:
             name, rrset = change.key.name, change.after
             is_cname = change.key.rtype == CNAME
@@ -240,7 +240,7 @@ class ZoneSnapshot:
             edits.append(replace(edit, proxied=is_proxied, attributes=change.attributes))
         return edits
 
-    def _check_proxied(self, changes: Sequence[Change]) -> None:
+    def _check_proxied_removals(self, changes: Sequence[Change]) -> None:
         """Raise `WriteBlocked` if ``changes`` remove the last address of a name whose traffic the
         service proxies (such as Cloudflare), unless the operator released that name.
         """
@@ -285,7 +285,7 @@ class ZoneSnapshot:
         stored_rrsets = [self.rrsets.get(change.key) for change in changes]
         for change, rrset in zip(changes, stored_rrsets, strict=True):
             is_pending = keeps_ttls and rrset == change.before != change.after
-            if _values(rrset) != _values(change.after) or is_pending:
+            if _rrset_values(rrset) != _rrset_values(change.after) or is_pending:
                 raise self._mismatch_error(changes, stored_rrsets, change.key)
         present_rrsets = tuple(rrset for rrset in stored_rrsets if rrset is not None)
         notices = _ttl_notices(changes, stored_rrsets, self.contents.proxied)
@@ -313,12 +313,12 @@ def _strip_quotes(value: str) -> str:
     return value
 
 
-def _rrset(key: RRsetKey, records: Iterable[ServiceRecord]) -> RRset:
+def _build_rrset(key: RRsetKey, records: Iterable[ServiceRecord]) -> RRset:
     ttl = min(record.ttl for record in records)
     return RRset(key, ttl, tuple(sorted({record.value for record in records})))
 
 
-def _values(rrset: RRset | None) -> tuple[str, ...]:
+def _rrset_values(rrset: RRset | None) -> tuple[str, ...]:
     return () if rrset is None else rrset.values
 
 

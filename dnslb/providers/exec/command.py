@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 import trio
 
 from dnslb.errors import ProviderError, ProviderRefusal
-from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, bounded_message
+from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, sanitize_message
 from dnslb.net.system.programs import not_executable_reason
 from dnslb.net.system.subprocesses import (
     STDERR_BYTES_MAX,
@@ -76,7 +76,7 @@ class DnsCommand:
         """Return the error for a ``call`` that did not succeed, with the end of its output."""
         if len(ended.stdout) > OUTPUT_BYTES_MAX:
             outcome = f"printed more than {OUTPUT_BYTES_MAX >> 20} MiB"
-        elif ended.is_left_open:
+        elif ended.is_output_left_open:
             outcome = (
                 f"exited with 0, but a child process kept its output open for {CALL_S_MAX:g} s"
             )
@@ -93,7 +93,7 @@ class DnsCommand:
         # Output that was cut off at the limit may end in the middle of a secret.
         stdout = b"" if len(output.stdout) > OUTPUT_BYTES_MAX else output.stdout[-STDERR_BYTES_MAX:]
         texts = (self._decode_and_scrub(output.stderr), self._decode_and_scrub(stdout))
-        tails = [bounded_message(text.rstrip()[-MESSAGE_LENGTH_MAX:]) for text in texts]
+        tails = [sanitize_message(text.rstrip()[-MESSAGE_LENGTH_MAX:]) for text in texts]
         return f": {'; '.join(filter(None, tails))}" if any(tails) else ""
 
     def _decode_and_scrub(self, tail: bytes) -> str:

@@ -13,7 +13,7 @@ from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import ADDRESS_RTYPES
 from dnslb.model.names import is_within
-from dnslb.model.sanitize_text import bounded_message
+from dnslb.model.sanitize_text import sanitize_message
 from dnslb.providers.common.service_zone import ServiceRecord
 
 _RECORD_LINE_PATTERN = re.compile(r"(\S+)\s+([0-9]{1,10})\s+(?:IN\s+)?+([A-Z][A-Z0-9-]*)\s+(.+)")
@@ -30,7 +30,7 @@ def parse_records(output: bytes, zone: str, scrub: Callable[[str], str]) -> list
             if line.strip():
                 records.append(_parse_line(line.strip(), zone))
         except InvalidValue as error:
-            excerpt = bounded_message(scrub(line))
+            excerpt = sanitize_message(scrub(line))
             raise InvalidValue(f"line {line_number} is {excerpt!r}; {error}") from None
     return records
 

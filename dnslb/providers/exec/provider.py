@@ -33,7 +33,7 @@ from dnslb.providers.exec.output import non_record_lines, parse_records
 BATCH_SIZE_MAX = 10
 """The maximum number of changes per write. Each is one call, and all share the write timeout."""
 NAMES_PER_CALL_MAX = 500
-PARALLEL_MAX = 8
+CONCURRENT_COMMANDS_MAX = 8
 """The maximum number of concurrent commands."""
 _NO_TXT_ADVICE = 'if the server cannot store TXT records, set exec-ownership = "off"'
 
@@ -51,7 +51,7 @@ class ExecProvider(ServiceProvider):
         clock: Clock | None = None,
     ) -> None:
         capabilities = Capabilities(
-            batch_max=BATCH_SIZE_MAX, zones_at_once=PARALLEL_MAX, write_s_max=CALL_S_MAX
+            batch_max=BATCH_SIZE_MAX, zones_at_once=CONCURRENT_COMMANDS_MAX, write_s_max=CALL_S_MAX
         )
         service = ExecService(command, zones, uses_marker=uses_marker)
         super().__init__(service, owner_id, capabilities, uses_marker=uses_marker, clock=clock)
@@ -70,7 +70,7 @@ class ExecService:
             return zones
 
         self.zones = AsyncCache(configured_zones)
-        command_slots = trio.Semaphore(PARALLEL_MAX)
+        command_slots = trio.Semaphore(CONCURRENT_COMMANDS_MAX)
         self._make_session = partial(ExecSession, command, zones, uses_marker, command_slots)
 
     def session(self, purpose: str = "") -> ExecSession:
@@ -79,7 +79,7 @@ class ExecService:
 
 @dataclass(frozen=True, slots=True)
 class ExecSession:
-    """Implements `generic_provider.ServiceSession` and `generic_provider.ExplainingSession`."""
+    """Implements `generic_provider.ServiceSession` and `generic_provider.ApplyCheckingSession`."""
 
     command: DnsCommand
     zones: Collection[str]

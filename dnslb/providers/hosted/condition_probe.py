@@ -13,7 +13,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.providers.common.http_api import is_denied
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
 from dnslb.providers.hosted.api import Batch, HostedApi
-from dnslb.providers.hosted.generic_provider_adapter import text_records
+from dnslb.providers.hosted.generic_provider_adapter import txt_records_at
 
 CANARY_TEXTS = ("dnslb canary: former leader", "dnslb canary: new leader")
 TTL_S = 300
@@ -24,7 +24,7 @@ _FALLBACK_NOTE = (
 
 
 class BatchConditionProbe:
-    """Implements `dnslb.ports.ConditionProbe` for any `HostedApi`."""
+    """Implements `dnslb.ports.ConditionalWriteProbe` for any `HostedApi`."""
 
     def __init__(self, api: HostedApi) -> None:
         self._api = api
@@ -32,9 +32,9 @@ class BatchConditionProbe:
     async def run(self, zone: str, name: str) -> ConditionalWriteResult:
         service = self._api.name
         contents = await self._read(zone, name)
-        if text_records(contents, name):
+        if txt_records_at(contents, name):
             raise ProviderRefusal(f"{name} already has a TXT record; choose an unused name")
-        old_contents = await self._set_text(zone, name, contents, CANARY_TEXTS[0])
+        old_contents = await self._write_txt(zone, name, contents, CANARY_TEXTS[0])
         try:
             await self._api.send(_ttl_bump_batch(zone, name, old_contents, old_contents))
         except (ProviderConflict, ProviderRefusal) as error:
@@ -45,7 +45,7 @@ class BatchConditionProbe:
                 f"{service} does not support conditional updates, so dnslb sends unconditional "
                 f"ones. {_FALLBACK_NOTE}. The valid test update was rejected: {error}",
             )
-        snapshot = await self._set_text(zone, name, await self._read(zone, name), CANARY_TEXTS[1])
+        snapshot = await self._write_txt(zone, name, await self._read(zone, name), CANARY_TEXTS[1])
         try:
             await self._api.send(_ttl_bump_batch(zone, name, snapshot, old_contents))
         except (ProviderConflict, ProviderRefusal) as error:
@@ -65,7 +65,7 @@ class BatchConditionProbe:
 
     async def clean(self, zone: str, name: str) -> None:
         contents = await self._read(zone, name)
-        txt_records = text_records(contents, name)
+        txt_records = txt_records_at(contents, name)
         if txt_records and all(record.value.strip('"') in CANARY_TEXTS for record in txt_records):
             edit = RRsetEdit(RRsetKey(name, "TXT"), txt_records, TTL_S, ())
             await self._api.send(Batch(zone, contents, (edit,)))
@@ -74,17 +74,17 @@ class BatchConditionProbe:
         records = (await self._api.read_name(zone, name)).records
         return ZoneContents([record for record in records if record.name == name], len(records))
 
-    async def _set_text(
+    async def _write_txt(
         self, zone: str, name: str, old_contents: ZoneContents, text: str
     ) -> ZoneContents:
         """Write the TXT record that stands in for the ownership marker, as a new leader would.
 
         Returns the records of ``name`` as read back afterwards.
         """
-        edit = RRsetEdit(RRsetKey(name, "TXT"), text_records(old_contents, name), TTL_S, (text,))
+        edit = RRsetEdit(RRsetKey(name, "TXT"), txt_records_at(old_contents, name), TTL_S, (text,))
         await self._api.send(Batch(zone, old_contents, (edit,)))
         new_contents = await self._read(zone, name)
-        if [record.value.strip('"') for record in text_records(new_contents, name)] != [text]:
+        if [record.value.strip('"') for record in txt_records_at(new_contents, name)] != [text]:
             raise ProviderConflict(
                 f"the test TXT record at {name} differs from what dnslb just wrote; another writer "
                 "may have changed it"
@@ -105,4 +105,4 @@ def _ttl_bump_batch(zone: str, name: str, contents: ZoneContents, condition: Zon
     """Return a batch that raises the A record's TTL, provided that the TXT record is still as in
     ``condition``.
     """
-    return Batch(zone, contents, (_ttl_bump_edit(name, contents),), text_records(condition, name))
+    return Batch(zone, contents, (_ttl_bump_edit(name, contents),), txt_records_at(condition, name))

@@ -28,12 +28,12 @@ from dnslb.providers.common.call_order import CURRENT_TURN
 from dnslb.providers.common.http_api import http_status_of, is_denied
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 from dnslb.providers.hosted.api import Batch, HostedApi
-from dnslb.providers.hosted.reader import HostedReader
+from dnslb.providers.hosted.reader import HostedZoneReader
 
 log = logging.getLogger("dnslb.providers.hosted.session")  # JSON logs show this name
 
 
-def text_records(contents: ZoneContents, name: str) -> tuple[ServiceRecord, ...]:
+def txt_records_at(contents: ZoneContents, name: str) -> tuple[ServiceRecord, ...]:
     """Return the TXT records at ``name``, as the service returned them."""
     return tuple(r for r in contents.records if (r.name, r.rtype) == (name, "TXT"))
 
@@ -42,15 +42,15 @@ class HostedZone:
     """The known state of one zone at a hosted service, shared by all sessions."""
 
     def __init__(self, api: HostedApi, zone: str, unconditional: Watchable[frozenset[str]]) -> None:
-        self.reader = HostedReader(api, zone)
-        self.accepts_condition: bool | None = None
+        self.reader = HostedZoneReader(api, zone)
+        self.supports_conditional_writes: bool | None = None
         """Whether the service accepts batches that depend on the marker; None if not yet known."""
         self._api = api
         self._zone = zone
         self._unconditional_zones = unconditional
 
-    def _set_accepts_condition(self, is_accepted: bool) -> None:
-        self.accepts_condition = is_accepted
+    def _set_conditional_write_support(self, is_accepted: bool) -> None:
+        self.supports_conditional_writes = is_accepted
         old_zones = self._unconditional_zones.value
         new_zones = old_zones - {self._zone} if is_accepted else old_zones | {self._zone}
         if new_zones != old_zones:
@@ -60,22 +60,22 @@ class HostedZone:
         """Test whether the service accepts a batch that is conditional on the ownership marker.
 
         Sends a batch without edits that requires the marker to be as in ``contents``, and sets
-        `accepts_condition`. Raises `ProviderError` if the result is unclear.
+        `supports_conditional_writes`. Raises `ProviderError` if the result is unclear.
         """
         name = marker_name(self._zone)
-        condition = text_records(contents, name)
+        condition = txt_records_at(contents, name)
         try:
             await self._api.send(Batch(self._zone, contents, (), condition))
         except (ProviderConflict, ProviderRefusal) as rejection:
             if is_denied(rejection):
                 raise
             now, _ = await self.reader.read_with_cache({name}, {name})
-            if _comparable_records(text_records(now, name)) != _comparable_records(condition):
+            if _comparable_records(txt_records_at(now, name)) != _comparable_records(condition):
                 raise ProviderConflict(
                     f"another writer changed the ownership marker of {self._zone} after dnslb had "
                     "read it, so nothing was written"
                 ) from rejection
-            self._set_accepts_condition(False)
+            self._set_conditional_write_support(False)
             log.warning(
                 "%s rejected a conditional test update of %s, so dnslb will send "
                 "unconditional updates. dnslb still reads the ownership marker before and "
@@ -86,20 +86,20 @@ class HostedZone:
                 rejection,
             )
         else:
-            self._set_accepts_condition(True)
+            self._set_conditional_write_support(True)
 
     async def send(self, batch: Batch) -> None:
         """Send ``batch``, without its condition if the service turns out to reject conditions."""
-        if batch.condition and self.accepts_condition is not False:
+        if batch.condition and self.supports_conditional_writes is not False:
             try:
                 await self._api.send(batch)
             except (ProviderConflict, ProviderRefusal):
-                if self.accepts_condition is None:
+                if self.supports_conditional_writes is None:
                     await self.probe_condition_support(batch.contents)
-                if self.accepts_condition:
+                if self.supports_conditional_writes:
                     raise
             else:
-                self._set_accepts_condition(True)
+                self._set_conditional_write_support(True)
                 return
         await self._api.send(replace(batch, condition=()))
 
@@ -153,7 +153,7 @@ class HostedSession:
             required_names = set(self._edited_names)
             if not self._has_written and self._service.api.compares:
                 required_names.clear()
-            if not self._has_written or not hosted_zone.accepts_condition:
+            if not self._has_written or not hosted_zone.supports_conditional_writes:
                 required_names.add(marker_name(zone))
             contents, call_count = await hosted_zone.reader.read_with_cache(names, required_names)
         self.calls += call_count
@@ -169,7 +169,7 @@ class HostedSession:
         """Send the edits in one batch, or in several if they exceed the service's limits."""
         name = marker_name(zone)
         edits_marker = any(edit.key.name == name for edit in edits)
-        condition_records = () if edits_marker else text_records(contents, name)
+        condition_records = () if edits_marker else txt_records_at(contents, name)
         self._has_written = True
         batches = list(_split_batches(self._service.api, edits))
         for index, batch in enumerate(batches):

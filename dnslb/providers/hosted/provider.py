@@ -33,12 +33,12 @@ log = logging.getLogger(__name__)
 
 WRITE_PAUSE_S_MIN = 0.1
 """The shortest pause between two writes to one zone."""
-UNCONDITIONAL_WRITES = Kind.UNCONDITIONAL_WRITES
+UNCONDITIONAL_WRITES_KIND = Kind.UNCONDITIONAL_WRITES
 """The kind of the alert for a zone in which the service rejects the ownership marker condition."""
 
 
 class HostedProvider(
-    ServiceProvider, features.ConditionalWrites, features.Background, features.Closable
+    ServiceProvider, features.SupportsConditionalWrites, features.Background, features.Closable
 ):
     """Implements `dnslb.ports.Provider` with a `HostedApi`.
 
@@ -62,7 +62,7 @@ class HostedProvider(
             zones_at_once=min(rate_limit.calls, http_api.CONNECTIONS_MAX),
             ttl_min=ttl_min,
             calls_per_s=rate_limit.calls / rate_limit.window_s,
-            write_s_max=http_api.WRITE_S_MAX,
+            write_s_max=http_api.WRITE_TIMEOUT_S,
             verifiable=True,
             pause_s=WRITE_PAUSE_S_MIN,
             call_limits=CallLimits((rate_limit,)),
@@ -111,7 +111,7 @@ class HostedProvider(
         self._chooser.record_managed_names(write.zone, write.takeover.names)
         await super().write(write)
         hosted_zone = self.hosted.zone(write.zone)
-        hosted_zone.accepts_condition = None
+        hosted_zone.supports_conditional_writes = None
         contents, _ = await hosted_zone.reader.read_with_cache({marker_name(write.zone)}, ())
         try:
             await hosted_zone.probe_condition_support(contents)
@@ -129,12 +129,12 @@ class HostedProvider(
         unconditional_zones, reported_zones = self.hosted.unconditional_zones, frozenset[str]()
         while True:
             for zone in reported_zones - unconditional_zones.value:
-                alerts.clear(UNCONDITIONAL_WRITES, zone)
+                alerts.clear(UNCONDITIONAL_WRITES_KIND, zone)
             reported_zones = unconditional_zones.value
             for zone in reported_zones:
                 alerts.put(
                     "info",
-                    UNCONDITIONAL_WRITES,
+                    UNCONDITIONAL_WRITES_KIND,
                     zone,
                     f"{self.hosted.name} rejects conditional updates of {zone}, so dnslb sends "
                     "unconditional ones. Failover still works, but a stalled former leader "

@@ -53,7 +53,7 @@ class _ReadState:
         self.saw_records |= bool(listing.records)
 
 
-class HostedReader:
+class HostedZoneReader:
     """Reads one zone at a hosted service. Each read returns the contents and the calls made."""
 
     def __init__(self, api: HostedApi, zone: str) -> None:

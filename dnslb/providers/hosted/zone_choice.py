@@ -37,7 +37,7 @@ OPTIONAL_CHECK_S_MAX = 2.0
 """The time allowed for a check that is not essential, because a failover may be waiting."""
 
 
-class CacheByKey(Generic[T]):
+class KeyedAsyncCache(Generic[T]):
     """An `AsyncCache` for each key, so that one zone's failure does not affect the others."""
 
     def __init__(self) -> None:
@@ -100,7 +100,7 @@ def _longest_served_zones(zones: Sequence[CandidateZone]) -> list[CandidateZone]
     return [z for z in zones if len(z.name) == max_length]
 
 
-def _addresses(name: str, records: Iterable[ServiceRecord]) -> set[str]:
+def _record_values_at(name: str, records: Iterable[ServiceRecord]) -> set[str]:
     """Return the values of the address, CNAME and alias records at ``name``."""
     # A slash marks a vendor's alias type.
     rrs = (r for r in records if r.name == name and (r.rtype in MANAGED_RTYPES or "/" in r.rtype))
@@ -144,7 +144,7 @@ class ZoneChooser:
             return zones
         records = {zone: await read_records(zone) for zone in zones}
         marker_zones = [z for z in zones if self._marker_lists_name(name, z.name, records[z])]
-        ips_by_zone = {zone: _addresses(name, records[zone]) for zone in zones}
+        ips_by_zone = {zone: _record_values_at(name, records[zone]) for zone in zones}
         zones_with_addresses = [z for z in zones if ips_by_zone[z]]
         matches = [z for z in zones if not ips_by_zone[z].isdisjoint(map(_normalize, endpoints))]
         for preferred_zones in (marker_zones, zones_with_addresses, matches):
@@ -158,4 +158,4 @@ class ZoneChooser:
         texts = [r.value.strip('"') for r in records if (r.name, r.rtype) == key]
         token = marker.newest_token_or_none(zone, texts)
         is_own_marker = token is not None and token.owner_id == self._owner_id
-        return is_own_marker and name in marker.listed_names(zone, texts)
+        return is_own_marker and name in marker.parse_marker_names(zone, texts)

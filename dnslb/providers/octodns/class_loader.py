@@ -26,7 +26,7 @@ DETAIL_LENGTH_MAX = 65_536
 """The maximum length of a third-party error text. It is shortened further after redaction."""
 
 _CAUSE_DEPTH_MAX = 10
-_REFUSAL_ERRORS = frozenset({"SupportsException", "ValidationError", "UnsafePlan"})
+_REFUSAL_ERROR_NAMES = frozenset({"SupportsException", "ValidationError", "UnsafePlan"})
 _AUTH_KEYWORDS = (
     "unauthor",
     "authenticationerror",
@@ -65,7 +65,7 @@ def convert_provider_errors(message: str, *, is_write: bool = False) -> Iterator
         raise
     except (Exception, SystemExit) as error:  # A provider class may even call sys.exit().
         failure_kind: FailureKind = "unknown" if is_write else _classify_error(error)
-        raise ProviderClassError(TaskFailure(failure_kind, message, _text(error))) from error
+        raise ProviderClassError(TaskFailure(failure_kind, message, _error_text(error))) from error
 
 
 def with_http_details(
@@ -93,7 +93,7 @@ def _classify_error(error: BaseException) -> FailureKind:
     """
     class_names = [cls.__name__ for cls in type(error).__mro__]
     status_code = getattr(getattr(error, "response", None), "status_code", None)
-    if status_code in (401, 403) or not _REFUSAL_ERRORS.isdisjoint(class_names):
+    if status_code in (401, 403) or not _REFUSAL_ERROR_NAMES.isdisjoint(class_names):
         return "refused"
     names_text = " ".join(class_names).lower()
     return "refused" if any(keyword in names_text for keyword in _AUTH_KEYWORDS) else "temporary"
@@ -110,7 +110,7 @@ def _describe_root_cause(error: OSError) -> str:
     return f"{path_prefix}{error.strerror or error}"
 
 
-def _text(error: BaseException) -> str:
+def _error_text(error: BaseException) -> str:
     try:
         text = _describe_root_cause(error) if isinstance(error, OSError) else str(error)
     except Exception:  # noqa: BLE001 - an exception that cannot even be shown still has a type

@@ -16,7 +16,7 @@ from dnslb.model.dns.readiness import Blocker, WriteBlocked, blocker_of
 from dnslb.model.dns.records import RRsetKey
 from dnslb.providers.common.service_zone import RRsetEdit
 from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.zone_conversion import absolute_name, relative_name, values_of
+from dnslb.providers.octodns.zone_conversion import absolute_name, normalized_values, relative_name
 
 THRESHOLD_SETTINGS = ("update_pcent_threshold", "delete_pcent_threshold")
 """The octoDNS settings that limit the share of a zone's RRsets one plan may update or delete.
@@ -71,7 +71,7 @@ class ZonePlanner:
         if self.blocker is not None:
             raise WriteBlocked(self.blocker)
         minimum_ttl = self._adapter.minimum_ttl(self._zone)
-        full_plan = self._provider.plan(self._desired_zone(edits, minimum_ttl))
+        full_plan = self._provider.plan(self._build_desired_zone(edits, minimum_ttl))
         changes_by_key = self._select_our_changes(full_plan, edits)
         for edit in edits:
             _check_change(changes_by_key.get(edit.key), edit)
@@ -97,7 +97,7 @@ class ZonePlanner:
 
         original_populate = self._adapter.patch_method(self._provider, "populate", populate)
         try:
-            full_plan = self._provider.plan(self._desired_zone(edits, 0))
+            full_plan = self._provider.plan(self._build_desired_zone(edits, 0))
             changes_by_key = self._select_our_changes(full_plan, edits)
         finally:
             self._provider.populate = original_populate
@@ -151,7 +151,7 @@ class ZonePlanner:
         records = self._populated_zone.records
         return {key: record for record in records if (key := self._rrset_key(record)) in keys}
 
-    def _desired_zone(self, edits: Sequence[RRsetEdit], minimum_ttl: int) -> Any:
+    def _build_desired_zone(self, edits: Sequence[RRsetEdit], minimum_ttl: int) -> Any:
         """Build the desired octoDNS zone, containing only the edited RRsets.
 
         A provider class validates every desired record, so an unrelated record that it can read but
@@ -228,4 +228,4 @@ def _check_change(change: Any | None, edit: RRsetEdit) -> None:
 
 
 def _record_values(record: Any | None) -> tuple[str, ...]:
-    return () if record is None else values_of(record)
+    return () if record is None else normalized_values(record)

@@ -30,13 +30,13 @@ from dnslb.providers.octodns.class_loader import SecretScrubber, to_single_line
 from dnslb.providers.octodns.worker_protocol import (
     LINE_BYTES_MAX,
     FailureKind,
-    ProviderClass,
+    ProviderSpec,
     Task,
     TaskFailure,
     TaskRequest,
     TaskResult,
     decode_line,
-    to_line,
+    encode_line,
 )
 
 WORKER_COMMAND = (sys.executable, "-P", "-m", "dnslb.providers.octodns.worker")
@@ -49,10 +49,10 @@ it reads.
 """
 EXIT_TIMEOUT_S = 1.0
 """How long to wait for the exit code of a worker that has closed its output."""
-CLOSE_S_MAX = 1.0
+CLOSE_TIMEOUT_S = 1.0
 STDERR_BYTES_MAX = 16_384
-STDERR_SHOWN_MAX = 300
-DETAIL_EXCERPT_MAX = 500
+STDERR_EXCERPT_CHARS_MAX = 300
+DETAIL_EXCERPT_CHARS_MAX = 500
 
 _ERROR_CLASS_BY_KIND: dict[FailureKind, type[ProviderError]] = {
     "refused": ProviderRefusal,
@@ -98,13 +98,13 @@ class Worker:
             ) from error
         return cls(process, scrub)
 
-    async def send_provider_class(self, provider: ProviderClass) -> None:
+    async def send_provider_class(self, provider: ProviderSpec) -> None:
         """Send the provider class and its settings.
 
         If this fails, the first task reports the error.
         """
         with contextlib.suppress(trio.BrokenResourceError):
-            await self._stdin.send_all(to_line(provider))
+            await self._stdin.send_all(encode_line(provider))
 
     async def run_task(
         self, task: Task, expected: type[A], limit_s: float, action: str, *, writes: bool = False
@@ -124,7 +124,7 @@ class Worker:
             return ProviderTemporary(error_text)
 
         # The worker also enforces the timeout itself, in case the daemon is gone or stalled.
-        request_line = to_line(TaskRequest(task, ceil(limit_s)))
+        request_line = encode_line(TaskRequest(task, ceil(limit_s)))
         line, outcome = await self._exchange(request_line, limit_s, writes)
         if line is None:
             raise make_error(outcome)
@@ -133,7 +133,7 @@ class Worker:
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise make_error("sent an invalid response") from error
         if isinstance(result, TaskFailure):
-            raise to_error(result, self._scrubber)
+            raise to_provider_error(result, self._scrubber)
         if not isinstance(result, expected):
             raise make_error("sent a response of the wrong type")
         return result
@@ -143,7 +143,7 @@ class Worker:
         if self._process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self._process.pid, signal.SIGKILL)
-        with trio.move_on_after(CLOSE_S_MAX, shield=True):
+        with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
             # The pipes come first, so that a process that is slow to exit cannot leak them.
             for stream in (self._stdin, self._stdout, self._stderr):
                 await stream.aclose()
@@ -214,13 +214,13 @@ class Worker:
         """Return the last line of the worker's stderr, redacted and truncated."""
         stderr_text = self._stderr_tail.decode(errors="replace")
         lines = self._scrubber(stderr_text, is_cut=self._is_stderr_truncated).strip().splitlines()
-        return to_single_line(lines[-1] if lines else "", STDERR_SHOWN_MAX).rstrip(".")
+        return to_single_line(lines[-1] if lines else "", STDERR_EXCERPT_CHARS_MAX).rstrip(".")
 
 
-def to_error(failure: TaskFailure, scrubber: SecretScrubber) -> ProviderError:
-    message = to_single_line(scrubber(failure.sentence), 2 * DETAIL_EXCERPT_MAX)
+def to_provider_error(failure: TaskFailure, scrubber: SecretScrubber) -> ProviderError:
+    message = to_single_line(scrubber(failure.sentence), 2 * DETAIL_EXCERPT_CHARS_MAX)
     if failure.detail:
-        detail = to_single_line(scrubber(failure.detail), DETAIL_EXCERPT_MAX).rstrip(".")
+        detail = to_single_line(scrubber(failure.detail), DETAIL_EXCERPT_CHARS_MAX).rstrip(".")
         message = f"{message.rstrip('.')}: {detail}"
     if failure.kind == "temporary":
         return ProviderTemporary(message, failure.retry_after_s)
@@ -242,16 +242,16 @@ class WorkerPool:
     """
 
     def __init__(
-        self, provider: ProviderClass, scrubber: SecretScrubber, renew: RenewCallback | None = None
+        self, provider: ProviderSpec, scrubber: SecretScrubber, renew: RenewCallback | None = None
     ) -> None:
         self.provider = provider
         self.scrubber = scrubber
-        self.slots = trio.CapacityLimiter(PROCESSES_MAX)
-        self._renew = renew
+        self.process_limiter = trio.CapacityLimiter(PROCESSES_MAX)
+        self._reload = renew
 
     async def reload_settings(self) -> bool:
         """Reload the settings from their files, and return whether they changed."""
-        if self._renew is None or (renewal := await trio.to_thread.run_sync(self._renew)) is None:
+        if self._reload is None or (renewal := await trio.to_thread.run_sync(self._reload)) is None:
             return False
         settings, secrets = renewal
         self.provider = replace(self.provider, settings=settings)
@@ -301,10 +301,10 @@ class WorkerJob:
         finally:
             if self._has_slot:
                 self._has_slot = False
-                self._pool.slots.release_on_behalf_of(self)
+                self._pool.process_limiter.release_on_behalf_of(self)
 
     async def _start_worker(self) -> Worker:
-        await self._pool.slots.acquire_on_behalf_of(self)
+        await self._pool.process_limiter.acquire_on_behalf_of(self)
         self._has_slot = True
         self._worker = worker = await Worker.start(self._pool.scrubber)
         await worker.send_provider_class(self._pool.provider)

@@ -1,7 +1,7 @@
 """The messages between the daemon and an octoDNS worker, sent as one JSON object per line.
 
-A worker first receives a `ProviderClass`, then one task at a time, and returns one `TaskResult` per
-task. A write takes two tasks, `PlanEditsTask` and `ApplyPlanTask`. Only `ProviderClass` contains
+A worker first receives a `ProviderSpec`, then one task at a time, and returns one `TaskResult` per
+task. A write takes two tasks, `PlanEditsTask` and `ApplyPlanTask`. Only `ProviderSpec` contains
 secrets.
 
 The tags are explicit because a running daemon may start a worker from an upgraded installation.
@@ -26,7 +26,7 @@ FailureKind = Literal["temporary", "refused", "conflict", "unknown"]
 
 
 @dataclass(frozen=True, slots=True)
-class ProviderClass:
+class ProviderSpec:
     """The octoDNS provider class that a worker must load: its dotted name and its settings."""
 
     name: str
@@ -37,7 +37,7 @@ class ProviderClass:
     """Whether the class has to store ownership markers."""
 
 
-Attributes = Mapping[str, Any]
+RecordAttributes = Mapping[str, Any]
 """The API fields of one record that are not visible in DNS, such as its comment."""
 
 
@@ -48,7 +48,7 @@ class RecordMetadata(msgspec.Struct, frozen=True):
     withdrawn address recovers.
     """
 
-    attributes: Mapping[str, Attributes] = {}
+    attributes: Mapping[str, RecordAttributes] = {}
     """The attributes of each record, by address."""
     proxied: bool = False
 
@@ -157,7 +157,7 @@ TaskResult = (
 M = TypeVar("M")
 
 
-def to_line(message: object) -> bytes:
+def encode_line(message: object) -> bytes:
     return msgspec.json.encode(message) + b"\n"
 
 

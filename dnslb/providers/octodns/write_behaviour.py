@@ -22,7 +22,7 @@ WRITE_BEHAVIOURS: tuple[WriteBehaviour, ...] = ("rrset", "gap", "zone")
 """
 
 
-class KnownClass(NamedTuple):
+class WriteBehaviourEntry(NamedTuple):
     """The write behaviour of one octoDNS provider class, as found in its source code."""
 
     behaviour: WriteBehaviour | None
@@ -36,33 +36,33 @@ class KnownClass(NamedTuple):
     """A setting (key, value) that makes the class write safely, one RRset at a time."""
 
 
-KNOWN_CLASSES: dict[str, KnownClass] = {
-    "octodns.YamlProvider": KnownClass("zone", "1.22.0"),
-    "octodns_autodns.AutoDNSProvider": KnownClass("gap", "0.0.2"),
-    "octodns_azure.AzureBaseProvider": KnownClass("rrset", "1.2.0"),
-    "octodns_bind.Rfc2136Provider": KnownClass("rrset", "1.1.0"),
-    "octodns_bind.ZoneFileProvider": KnownClass(None, "1.1.0"),
-    "octodns_bunny.BunnyProvider": KnownClass("gap", "1.0.0"),
-    "octodns_cloudflare.CloudflareProvider": KnownClass("rrset", "1.2.0"),
-    "octodns_constellix.ConstellixProvider": KnownClass("gap", "1.0.1"),
-    "octodns_desec.DesecProvider": KnownClass("rrset", "1.3.0"),
-    "octodns_digitalocean.DigitalOceanProvider": KnownClass("gap", "1.0.1"),
-    "octodns_dnsimple.DnsimpleProvider": KnownClass("gap", "1.0.1"),
-    "octodns_dnsmadeeasy.DnsMadeEasyProvider": KnownClass("gap", "1.0.1"),
-    "octodns_easydns.EasyDnsProvider": KnownClass("gap", "1.0.1"),
-    "octodns_edgedns.AkamaiProvider": KnownClass("rrset", "1.1.0"),
-    "octodns_gandi.GandiProvider": KnownClass("gap", "1.2.0"),
-    "octodns_gcore._BaseProvider": KnownClass("rrset", "1.0.0"),
-    "octodns_googlecloud.GoogleCloudProvider": KnownClass("rrset", "1.1.0"),
-    "octodns_hetzner.HetznerProvider": KnownClass("gap", "2.0.0", ("backend", "hcloud")),
-    "octodns_ns1.Ns1Provider": KnownClass("rrset", "1.0.2"),
-    "octodns_ovh.OvhProvider": KnownClass("gap", "1.2.0"),
-    "octodns_powerdns.PowerDnsBaseProvider": KnownClass("rrset", "1.2.0"),
-    "octodns_rackspace.RackspaceProvider": KnownClass("gap", "1.0.0"),
-    "octodns_route53.Route53Provider": KnownClass("rrset", "1.3.1"),
-    "octodns_scaleway.ScalewayProvider": KnownClass("rrset", "0.0.4"),
-    "octodns_transip.TransipProvider": KnownClass("zone", "1.0.1"),
-    "octodns_ultra.UltraProvider": KnownClass("rrset", "1.1.3"),
+KNOWN_WRITE_BEHAVIOURS: dict[str, WriteBehaviourEntry] = {
+    "octodns.YamlProvider": WriteBehaviourEntry("zone", "1.22.0"),
+    "octodns_autodns.AutoDNSProvider": WriteBehaviourEntry("gap", "0.0.2"),
+    "octodns_azure.AzureBaseProvider": WriteBehaviourEntry("rrset", "1.2.0"),
+    "octodns_bind.Rfc2136Provider": WriteBehaviourEntry("rrset", "1.1.0"),
+    "octodns_bind.ZoneFileProvider": WriteBehaviourEntry(None, "1.1.0"),
+    "octodns_bunny.BunnyProvider": WriteBehaviourEntry("gap", "1.0.0"),
+    "octodns_cloudflare.CloudflareProvider": WriteBehaviourEntry("rrset", "1.2.0"),
+    "octodns_constellix.ConstellixProvider": WriteBehaviourEntry("gap", "1.0.1"),
+    "octodns_desec.DesecProvider": WriteBehaviourEntry("rrset", "1.3.0"),
+    "octodns_digitalocean.DigitalOceanProvider": WriteBehaviourEntry("gap", "1.0.1"),
+    "octodns_dnsimple.DnsimpleProvider": WriteBehaviourEntry("gap", "1.0.1"),
+    "octodns_dnsmadeeasy.DnsMadeEasyProvider": WriteBehaviourEntry("gap", "1.0.1"),
+    "octodns_easydns.EasyDnsProvider": WriteBehaviourEntry("gap", "1.0.1"),
+    "octodns_edgedns.AkamaiProvider": WriteBehaviourEntry("rrset", "1.1.0"),
+    "octodns_gandi.GandiProvider": WriteBehaviourEntry("gap", "1.2.0"),
+    "octodns_gcore._BaseProvider": WriteBehaviourEntry("rrset", "1.0.0"),
+    "octodns_googlecloud.GoogleCloudProvider": WriteBehaviourEntry("rrset", "1.1.0"),
+    "octodns_hetzner.HetznerProvider": WriteBehaviourEntry("gap", "2.0.0", ("backend", "hcloud")),
+    "octodns_ns1.Ns1Provider": WriteBehaviourEntry("rrset", "1.0.2"),
+    "octodns_ovh.OvhProvider": WriteBehaviourEntry("gap", "1.2.0"),
+    "octodns_powerdns.PowerDnsBaseProvider": WriteBehaviourEntry("rrset", "1.2.0"),
+    "octodns_rackspace.RackspaceProvider": WriteBehaviourEntry("gap", "1.0.0"),
+    "octodns_route53.Route53Provider": WriteBehaviourEntry("rrset", "1.3.1"),
+    "octodns_scaleway.ScalewayProvider": WriteBehaviourEntry("rrset", "0.0.4"),
+    "octodns_transip.TransipProvider": WriteBehaviourEntry("zone", "1.0.1"),
+    "octodns_ultra.UltraProvider": WriteBehaviourEntry("rrset", "1.1.3"),
 }
 """The known write behaviours, by the package and class that implements ``_apply``."""
 
@@ -84,7 +84,7 @@ def check_write_behaviour(
 
     ``writer_class`` is the package and class that implements its ``_apply`` method.
     """
-    entry = KNOWN_CLASSES.get(writer_class)
+    entry = KNOWN_WRITE_BEHAVIOURS.get(writer_class)
     if entry is None:
         if accepted_behaviour != "zone":
             package, _, cls_name = writer_class.partition(".")

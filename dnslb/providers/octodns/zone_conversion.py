@@ -8,7 +8,7 @@ from typing import Any
 from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.wildcards import find_wildcards
-from dnslb.providers.common.cname import stored_target
+from dnslb.providers.common.cname import normalize_target
 from dnslb.providers.common.service_zone import ServiceRecord, ZoneContents
 
 
@@ -26,7 +26,7 @@ def to_zone_contents(octo_zone: Any, zone: str, names: Collection[str]) -> ZoneC
                 "which dnslb will not overwrite",
                 "delete that record, or remove the name from dnslb",
             )
-        values = values_of(record)
+        values = normalized_values(record)
         records += [ServiceRecord(name, rtype, int(record.ttl), value) for value in values]
     keys = ((absolute_name(record.name, zone), str(record._type)) for record in octo_zone.records)
     wildcards = find_wildcards(zone, names, keys)
@@ -42,7 +42,7 @@ def relative_name(name: str, zone: str) -> str:
     return "" if name == zone else name.removesuffix(f".{zone}")
 
 
-def values_of(record: Any) -> tuple[str, ...]:
+def normalized_values(record: Any) -> tuple[str, ...]:
     """Return the values of an octoDNS record, normalized and sorted.
 
     Addresses and CNAME targets are made canonical, and texts lose the quotes that some classes
@@ -50,7 +50,7 @@ def values_of(record: Any) -> tuple[str, ...]:
     """
     rtype = str(record._type)
     if rtype == "CNAME":
-        return (stored_target(str(record.value).rstrip(".")),)
+        return (normalize_target(str(record.value).rstrip(".")),)
     raw_values = getattr(record, "values", None) or (getattr(record, "value", None) or rtype,)
     values = {str(value).strip('"') for value in raw_values}
     return tuple(sorted(address_of(value, rtype) or value for value in values))

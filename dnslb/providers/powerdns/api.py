@@ -24,7 +24,7 @@ STATUS_ADVICE = {
     502: "check that PowerDNS is running, and that webserver-allow-from in pdns.conf lists the "
     "proxy",
 }
-HANG_UP_ADVICE = (
+CONNECTION_CLOSED_ADVICE = (
     "check that webserver-allow-from in pdns.conf lists this machine, because PowerDNS closes "
     "connections from other addresses"
 )

@@ -22,7 +22,7 @@ from dnslb.providers.common.http_dump import DumpCallback
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneContents
 from dnslb.providers.powerdns.api import (
     CONNECT_ADVICE,
-    HANG_UP_ADVICE,
+    CONNECTION_CLOSED_ADVICE,
     STATUS_ADVICE,
     URL_ADVICE,
     ApiRecordContent,
@@ -32,7 +32,7 @@ from dnslb.providers.powerdns.api import (
     normalize_name,
 )
 from dnslb.providers.powerdns.reader import PowerDnsZoneReader
-from dnslb.providers.powerdns.readiness import check_zone, variant_blockers
+from dnslb.providers.powerdns.readiness import check_zone, find_variant_blockers
 
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.providers.powerdns")
@@ -77,10 +77,10 @@ class PowerDnsService:
             http_api.validate_api_url("powerdns-url", url, "http://127.0.0.1:8081"),
             lambda: {"X-API-Key": self.key()},
             renew=lambda: self.key_file is not None and self.key_file.renew(),
-            advice=STATUS_ADVICE,
+            advice_by_status=STATUS_ADVICE,
             url_advice=URL_ADVICE,
             connect_advice=CONNECT_ADVICE,
-            hang_up_advice=HANG_UP_ADVICE,
+            hang_up_advice=CONNECTION_CLOSED_ADVICE,
             dump=dump,
             tls=tls,
         )
@@ -90,7 +90,7 @@ class PowerDnsService:
     def session(self, purpose: str = "") -> PowerDnsService:
         return self
 
-    async def _zone_id(self, zone: str, *ages_s_max: float) -> str:
+    async def _look_up_zone_id(self, zone: str, *ages_s_max: float) -> str:
         """Return the zone's id in the PowerDNS API, from the cached list of zones.
 
         Each of ``ages_s_max`` is one attempt, and gives the oldest list that the attempt accepts; 0
@@ -102,13 +102,13 @@ class PowerDnsService:
         raise ProviderRefusal(f"PowerDNS has no zone {zone}")
 
     async def read(self, zone: str, names: Collection[str]) -> ZoneContents:
-        reader = PowerDnsZoneReader(self._api, await self._zone_id(zone, inf, 0.0), zone)
+        reader = PowerDnsZoneReader(self._api, await self._look_up_zone_id(zone, inf, 0.0), zone)
         try:
             reading = await reader.read(names)
         except ProviderRefusal:
             # Look up the zone's id again, bypassing the cache: if the zone was deleted, that raises
             # a clearer error.
-            await self._zone_id(zone, 0.0)
+            await self._look_up_zone_id(zone, 0.0)
             raise
         zone_blocker = await check_zone(self._api, reading.zone, SETTINGS_AGE_S_MAX)
         records = [
@@ -137,7 +137,7 @@ class PowerDnsService:
         """Return the RRsets that cannot fail over for some clients, because a PowerDNS view serves
         them from a variant of the zone that dnslb does not write.
         """
-        return await variant_blockers(self._api, zone, [edit.key for edit in edits])
+        return await find_variant_blockers(self._api, zone, [edit.key for edit in edits])
 
     async def prepare_edits(
         self, zone: str, contents: ZoneContents, edits: Sequence[RRsetEdit]
@@ -150,7 +150,7 @@ class PowerDnsService:
         api_zone = contents.service_data
         assert isinstance(api_zone, ApiZone)
         by_key = {(normalize_name(rrset.name), rrset.type): rrset for rrset in api_zone.rrsets}
-        patch_entries = [_patch_entry(edit, by_key.get(edit.key)) for edit in edits]
+        patch_entries = [_build_patch_entry(edit, by_key.get(edit.key)) for edit in edits]
         await self._api.patch(api_zone, patch_entries)
         if not api_zone.is_primary:
             return
@@ -177,7 +177,7 @@ class PowerDnsService:
         await trio.lowlevel.checkpoint()
 
 
-def _patch_entry(edit: RRsetEdit, old_rrset: ApiRRset | None) -> dict[str, object]:
+def _build_patch_entry(edit: RRsetEdit, old_rrset: ApiRRset | None) -> dict[str, object]:
     """Return the PATCH entry for ``edit``, which keeps the disabled records of ``old_rrset``."""
     name, rtype = edit.key
     values = [f'"{value}"' if rtype == "TXT" else value for value in edit.values]
@@ -198,13 +198,13 @@ def _patch_entry(edit: RRsetEdit, old_rrset: ApiRRset | None) -> dict[str, objec
     return patch_entry
 
 
-class PowerDnsProvider(ServiceProvider, features.NameServers, features.ZoneTransfers):
+class PowerDnsProvider(ServiceProvider, features.NameServers, features.UsesZoneTransfers):
     """The DNS provider for a PowerDNS Authoritative Server, using its HTTP API."""
 
     def __init__(self, service: PowerDnsService, owner_id: str, clock: Clock | None = None) -> None:
         capabilities = Capabilities(
             zones_at_once=http_api.CONNECTIONS_MAX,
-            write_s_max=http_api.WRITE_S_MAX,
+            write_s_max=http_api.WRITE_TIMEOUT_S,
             verifiable=True,
         )
         super().__init__(service, owner_id, capabilities, clock=clock)

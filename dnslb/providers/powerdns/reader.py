@@ -37,7 +37,7 @@ NAMES_MAX = 16
 """With more names than this, one request for the whole zone is tried first."""
 PARALLEL_CALLS_MAX = 4
 VERSION_AGE_S_MAX = 300.0
-MALFORMED_STATUSES = (422, 500)
+MALFORMED_RECORD_STATUSES = (422, 500)
 """The HTTP statuses that PowerDNS 5 and 4, respectively, return for an unparsable stored record."""
 UNREADABLE_VALUE = "(unreadable)"
 """A placeholder for records that PowerDNS cannot return, so that they never count as absent."""
@@ -83,12 +83,12 @@ async def gather_by_name(names: Iterable[str], func: Callable[[str], Awaitable[T
     return results_by_name
 
 
-async def unless_malformed(awaitable: Awaitable[T]) -> T | None:
+async def none_if_malformed(awaitable: Awaitable[T]) -> T | None:
     """Await a call, or return None if its HTTP status indicates a malformed stored record."""
     try:
         return await awaitable
     except ProviderError as error:
-        if http_api.http_status_of(error) not in MALFORMED_STATUSES:
+        if http_api.http_status_of(error) not in MALFORMED_RECORD_STATUSES:
             raise
         return None
 
@@ -112,8 +112,8 @@ class PowerDnsZoneReader:
                 return reading
             # Read the whole zone to see where the wildcard applies: it does not cover a name that
             # has other names below it, and a read by name would not show them.
-            return await unless_malformed(self._read_whole_zone(names)) or reading
-        full_reading = await unless_malformed(self._read_whole_zone(names))
+            return await none_if_malformed(self._read_whole_zone(names)) or reading
+        full_reading = await none_if_malformed(self._read_whole_zone(names))
         return full_reading or await self._read_by_name(names, shows_disabled=shows_disabled)
 
     async def _read_whole_zone(self, names: Collection[str]) -> PowerDnsReading:
@@ -150,7 +150,7 @@ class PowerDnsZoneReader:
 
         If any RRset is malformed, return only the RRsets that affect the name's addresses.
         """
-        if resp := await unless_malformed(self._api.zone(self._id, self._zone, name)):
+        if resp := await none_if_malformed(self._api.zone(self._id, self._zone, name)):
             return resp.rrsets
         self._cname_blockers[name] = Blocker(
             f"{name} has a malformed record at PowerDNS, and a CNAME cannot coexist with other "
@@ -161,7 +161,7 @@ class PowerDnsZoneReader:
         for rtype in _ZONE_WIDE_RTYPES:
             rrsets += (await self._api.zone(self._id, self._zone, name, rtype)).rrsets
         for rtype in _PER_NAME_RTYPES:
-            if resp := await unless_malformed(self._api.zone(self._id, self._zone, name, rtype)):
+            if resp := await none_if_malformed(self._api.zone(self._id, self._zone, name, rtype)):
                 rrsets += resp.rrsets
             else:
                 rrsets.append(ApiRRset(f"{name}.", rtype, 0, (ApiRecordContent(UNREADABLE_VALUE),)))
@@ -176,7 +176,7 @@ class PowerDnsZoneReader:
         If PowerDNS cannot list those records, mark the name as not writable and return ``rrsets``
         unchanged.
         """
-        hits = await unless_malformed(self._api.search_records(self._id, name))
+        hits = await none_if_malformed(self._api.search_records(self._id, name))
         enabled = {(hit.type, hit.content) for hit in hits or () if not hit.disabled}
         if hits is None or enabled != {(rrset.type, c) for rrset in rrsets for c in rrset.values}:
             self._block_name(name, f"PowerDNS cannot list the disabled records of {name}")

@@ -15,7 +15,7 @@ from dnslb.providers.powerdns.reader import (
     NAMES_MAX,
     VERSION_AGE_S_MAX,
     gather_by_name,
-    unless_malformed,
+    none_if_malformed,
 )
 
 LISTING_AGE_S_MAX = 60.0
@@ -23,7 +23,7 @@ LISTING_AGE_S_MAX = 60.0
 _SECONDARY_KINDS = frozenset({"Slave", "Secondary", "Consumer"})
 _NOTIFY_SETTINGS = ("primary", "master", "secondary", "slave", "forward-notify")
 """PowerDNS starts the thread that sends NOTIFY only if one of these is set."""
-_INCREMENTING_RULES = frozenset(
+_INCREMENTING_SERIAL_RULES = frozenset(
     {"DEFAULT", "EPOCH", "INCREASE", "SOA-EDIT-INCREASE"}
     | {f"SOA-EDIT {rule}" for rule in ("EPOCH", "INCEPTION-INCREMENT", "INCREMENT-WEEKS")}
 )
@@ -46,7 +46,7 @@ async def check_zone(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float)
         await _check_signing(api, zone, settings_age_s_max)
     if not zone.is_primary:
         return None
-    if zone.serial_rule not in _INCREMENTING_RULES:
+    if zone.serial_rule not in _INCREMENTING_SERIAL_RULES:
         setting = f"SOA-EDIT-API is {zone.soa_edit_api!r}"
         if zone.serial_rule.startswith("SOA-EDIT "):
             setting += f" and SOA-EDIT is {zone.soa_edit!r}"
@@ -97,7 +97,7 @@ async def _check_signing(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: fl
         )
 
 
-async def variant_blockers(
+async def find_variant_blockers(
     api: PowerDnsApi, zone: str, keys: Collection[RRsetKey]
 ) -> dict[RRsetKey, Blocker]:
     """Return a blocker for each of ``keys`` that a zone variant (PowerDNS 5 views) overrides."""
@@ -144,7 +144,7 @@ async def _read_variant(
     Returns an empty list if the variant has been deleted.
     """
     try:
-        if len(names) > NAMES_MAX and (resp := await unless_malformed(api.zone(zone_id, variant))):
+        if len(names) > NAMES_MAX and (resp := await none_if_malformed(api.zone(zone_id, variant))):
             return list(resp.rrsets)
         zones_by_name = await gather_by_name(names, partial(api.zone, zone_id, variant))
     except ProviderRefusal as refusal:

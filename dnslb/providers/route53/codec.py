@@ -72,7 +72,7 @@ def _text(parent: Xml.Element, tag: str) -> str:
     return text
 
 
-def _child(parent: Xml.Element, tag: str) -> Xml.Element:
+def _require_child(parent: Xml.Element, tag: str) -> Xml.Element:
     if (element := parent.find(tag)) is None:
         raise ValueError(f"{tag} is missing")
     return element
@@ -89,7 +89,7 @@ def _next_page_query(page: Xml.Element, tags_by_parameter: Mapping[str, str]) ->
     return {param: text for param, tag in tags_by_parameter.items() if (text := page.findtext(tag))}
 
 
-def _zone(element: Xml.Element) -> HostedZone:
+def _parse_zone(element: Xml.Element) -> HostedZone:
     return HostedZone(
         _text(element, "Id").rpartition("/")[2],
         unescape_name(_text(element, "Name")),
@@ -100,25 +100,25 @@ def _zone(element: Xml.Element) -> HostedZone:
 
 def parse_zone(body: bytes) -> HostedZone:
     """Parse the response to GetHostedZone."""
-    return _zone(_child(parse_xml(body, "GetHostedZoneResponse"), "HostedZone"))
+    return _parse_zone(_require_child(parse_xml(body, "GetHostedZoneResponse"), "HostedZone"))
 
 
 def parse_zones(body: bytes) -> tuple[list[HostedZone], dict[str, str]]:
     """Parse a page of ListHostedZones into its zones and the query for the next page."""
     page = parse_xml(body, "ListHostedZonesResponse")
-    zones = [_zone(element) for element in _child(page, "HostedZones")]
+    zones = [_parse_zone(element) for element in _require_child(page, "HostedZones")]
     return zones, _next_page_query(page, {"marker": "NextMarker"})
 
 
 def parse_record_sets(body: bytes) -> tuple[list[RecordSet], dict[str, str]]:
     """Parse a page of ListResourceRecordSets into its sets and the query for the next page."""
     page = parse_xml(body, "ListResourceRecordSetsResponse")
-    record_sets = [_record_set(element) for element in _child(page, "ResourceRecordSets")]
+    record_sets = [_parse_rrset(element) for element in _require_child(page, "ResourceRecordSets")]
     tags_by_parameter = {key: f"NextRecord{key.title()}" for key in ("name", "type", "identifier")}
     return record_sets, _next_page_query(page, tags_by_parameter)
 
 
-def _record_set(element: Xml.Element) -> RecordSet:
+def _parse_rrset(element: Xml.Element) -> RecordSet:
     values = tuple(_text(record, "Value") for record in element.iterfind("ResourceRecords/*"))
     extra_fields = tuple(sorted({child.tag for child in element} - SIMPLE_FIELDS))
     if not values and not extra_fields:

@@ -85,7 +85,7 @@ def _reword_refresh_warning(record: logging.LogRecord) -> bool:
 logging.getLogger("botocore.credentials").addFilter(_reword_refresh_warning)
 
 
-class AwsCredentials:
+class AwsSigner:
     """Implements `RequestSigner` with the standard AWS credential chain.
 
     ``profile`` selects a profile of the AWS configuration files. ``credentials_file`` replaces

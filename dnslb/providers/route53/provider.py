@@ -34,8 +34,8 @@ from dnslb.providers.hosted.provider import HostedProvider
 from dnslb.providers.hosted.zone_choice import OPTIONAL_CHECK_S_MAX, CandidateZone, refresh_on_error
 from dnslb.providers.route53 import codec
 from dnslb.providers.route53.codec import RecordSet
-from dnslb.providers.route53.credentials import AwsCredentials
-from dnslb.providers.route53.zones import HostedZones, iam_advice, to_listing
+from dnslb.providers.route53.credentials import AwsSigner
+from dnslb.providers.route53.zones import HostedZoneReader, iam_advice, to_listing
 
 log = logging.getLogger(__name__)
 
@@ -78,7 +78,7 @@ def _diagnose_error(response: ClientResponse) -> http_api.Diagnosis:
     return diagnosis
 
 
-class Route53Api(HostedZones):
+class Route53Api(HostedZoneReader):
     """Implements `dnslb.providers.hosted.api.HostedApi` for Route 53.
 
     ``zone_ids_by_name`` has the id of each hosted zone to use, by name; if empty, all zones are
@@ -93,7 +93,7 @@ class Route53Api(HostedZones):
     def __init__(
         self,
         url: str,
-        credentials: AwsCredentials,
+        credentials: AwsSigner,
         zone_ids_by_name: Mapping[str, str] = {},
         *,
         dump: DumpCallback | None = None,
@@ -114,7 +114,7 @@ class Route53Api(HostedZones):
         super().__init__(http, zone_ids_by_name)
 
     async def read_zone(self, zone: str) -> ZoneListing:
-        record_sets, _, call_count = await self._read_rrsets(await self.hosted_zone(zone))
+        record_sets, _, call_count = await self._read_rrsets(await self.resolve_zone(zone))
         if not any((rrset.name, rrset.rtype) == (zone, "SOA") for rrset in record_sets):
             raise self._http.invalid_response(f"reading {zone}", "the SOA record is missing")
         self._zones_by_name[zone] = self._zones_by_name[zone]._replace(set_count=len(record_sets))
@@ -122,30 +122,30 @@ class Route53Api(HostedZones):
 
     async def read_name(self, zone: str, name: str) -> ZoneListing:
         """Read ``name``. Route 53 cannot filter, so the names that follow it are returned too."""
-        rrsets, next_name, call_count = await self._read_rrsets(await self.hosted_zone(zone), name)
+        rrsets, next_name, call_count = await self._read_rrsets(await self.resolve_zone(zone), name)
         return to_listing([rrset for rrset in rrsets if rrset.name != next_name], call_count)
 
     def batch_share(self, edit: RRsetEdit) -> float:
-        record_sets = (*_to_sets(edit.old_rrs), *_new_sets(edit))
+        record_sets = (*_to_record_sets(edit.old_rrs), *_record_sets_to_create(edit))
         values = [value for rrset in record_sets for value in rrset.values]
         return max(len(values) / BATCH_VALUES_MAX, sum(map(len, values)) / BATCH_CHARACTERS_MAX)
 
     async def send(self, batch: Batch) -> None:
         # Delete first, because a CNAME and addresses must not meet at one name.
-        deletions = [rrset for edit in batch.edits for rrset in _to_sets(edit.old_rrs)]
-        creations = [rrset for edit in batch.edits for rrset in _new_sets(edit)]
-        guards = _to_sets(batch.condition)
+        deletions = [rrset for edit in batch.edits for rrset in _to_record_sets(edit.old_rrs)]
+        creations = [rrset for edit in batch.edits for rrset in _record_sets_to_create(edit)]
+        guards = _to_record_sets(batch.condition)
         action = f"updating {batch.zone}"
-        await self._change(batch.zone, action, [*guards, *deletions], [*guards, *creations])
+        await self._change_rrsets(batch.zone, action, [*guards, *deletions], [*guards, *creations])
 
-    async def _change(
+    async def _change_rrsets(
         self,
         zone: str,
         action: str,
         deletions: Sequence[RecordSet],
         creations: Sequence[RecordSet] = (),
     ) -> None:
-        zone_id = (await self.hosted_zone(zone)).id
+        zone_id = (await self.resolve_zone(zone)).id
         keys = list(dict.fromkeys(f"{rr.name} {rr.rtype}" for rr in (*deletions, *creations)))
         key_summary = join_limited(keys, 4)
         resource = f"on hostedzone/{zone_id} for {key_summary}, with the actions CREATE and DELETE"
@@ -171,7 +171,7 @@ class Route53Api(HostedZones):
             RecordSet(name, rtype, TTL_MAX, (_NONEXISTENT_VALUES[rtype],)) for name, rtype in keys
         ]
         try:
-            await self._change(zone, f"testing the permission to update {zone}", record_sets)
+            await self._change_rrsets(zone, f"testing the permission to update {zone}", record_sets)
         except ProviderError as error:
             if http_api.error_code_of(error) != "InvalidChangeBatch":
                 raise
@@ -180,12 +180,12 @@ class Route53Api(HostedZones):
         await self._http.aclose()
 
 
-def _to_sets(records: Iterable[ServiceRecord]) -> list[RecordSet]:
+def _to_record_sets(records: Iterable[ServiceRecord]) -> list[RecordSet]:
     """Return the record sets that ``records`` were read from."""
     return list(dict.fromkeys(r.raw for r in records if isinstance(r.raw, RecordSet)))
 
 
-def _new_sets(edit: RRsetEdit) -> list[RecordSet]:
+def _record_sets_to_create(edit: RRsetEdit) -> list[RecordSet]:
     """Return the record set that ``edit`` creates; none if it only deletes."""
     values = tuple(f'"{value}"' if edit.key.rtype == "TXT" else value for value in edit.values)
     return [RecordSet(*edit.key, edit.ttl, values)] if values else []
@@ -197,10 +197,10 @@ def _zone_text(zone: CandidateZone) -> str:
 
 class Route53Provider(
     HostedProvider,
-    features.PermissionCheck,
-    features.Caveats,
+    features.SupportsPermissionCheck,
+    features.ReportsCaveats,
     features.NameServers,
-    features.LoadBalancers,
+    features.NeedsLoadBalancers,
 ):
     """The DNS provider for Amazon Route 53."""
 
@@ -219,7 +219,7 @@ class Route53Provider(
         if longest_zone is None:
             return None
         if api.has_zone_ids:
-            return (await api.hosted_zone(longest_zone)).name
+            return (await api.resolve_zone(longest_zone)).name
         zones_by_id = {zone.id: zone for zone in await api.enclosing_zones(name)}
         zones = [
             CandidateZone(zone.name, zone.id, zone.is_private, await api.is_undelegated(zone))
@@ -237,7 +237,7 @@ class Route53Provider(
                 f"which one dnslb should update: {', '.join(sorted(map(_zone_text, picks)))}; list "
                 "only that zone in route53-zones"
             )
-        return (await api.hosted_zone(picks[0].name, {candidate.id for candidate in picks})).name
+        return (await api.resolve_zone(picks[0].name, {candidate.id for candidate in picks})).name
 
     async def read(
         self,
@@ -252,7 +252,7 @@ class Route53Provider(
         reading = await super().read(zone, names, scan=scan, configured=configured)
         try:
             with trio.move_on_after(OPTIONAL_CHECK_S_MAX):
-                hosted_zone = await self._route53.hosted_zone(zone)
+                hosted_zone = await self._route53.resolve_zone(zone)
                 self._is_undelegated_by_zone[zone] = await self._route53.is_undelegated(hosted_zone)
         except ProviderError as error:
             # Do not fail the read: a failover may be waiting for these records.
@@ -268,7 +268,7 @@ class Route53Provider(
         return replace(reading, blockers={**block_names(names, blocker), **reading.blockers})
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
-        if (await self._route53.hosted_zone(zone)).is_private:
+        if (await self._route53.resolve_zone(zone)).is_private:
             # The hosts in its NS records do not serve it, and public DNS may have another zone of
             # the same name.
             raise NameServersUnknown(
@@ -278,7 +278,7 @@ class Route53Provider(
 
     async def caveat(self, zone: str) -> Caveat | None:
         """Return a notice if the zone is private."""
-        if not (zone_info := await self._route53.hosted_zone(zone)).is_private:
+        if not (zone_info := await self._route53.resolve_zone(zone)).is_private:
             return None
         return Caveat(
             f"dnslb uses the private hosted zone {zone_info.id}, so only clients in its VPCs get a "

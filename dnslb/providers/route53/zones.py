@@ -18,7 +18,7 @@ from dnslb.providers.common.service_zone import ServiceRecord
 from dnslb.providers.hosted.api import ZoneListing
 from dnslb.providers.hosted.zone_choice import (
     DENIED_AGE_S_MAX,
-    CacheByKey,
+    KeyedAsyncCache,
     none_if_denied,
     refresh_on_error,
 )
@@ -40,7 +40,7 @@ def iam_advice(action: str, resource: str) -> dict[int, str]:
     return {403: f"the IAM policy must allow route53:{action} {resource}"}
 
 
-class HostedZones:
+class HostedZoneReader:
     """The usable hosted zones: those in ``zone_ids_by_name``, or all if that is empty."""
 
     def __init__(self, http: http_api.HttpApi, zone_ids_by_name: Mapping[str, str]) -> None:
@@ -49,8 +49,8 @@ class HostedZones:
         """The hosted zones by name. With ``zone_ids_by_name``, only the keys; see `zones_named`."""
         self._zone_ids_by_name = zone_ids_by_name
         self.has_zone_ids = bool(zone_ids_by_name)
-        self._zone_cache = CacheByKey[HostedZone]()
-        self._record_cache = CacheByKey[Sequence[ServiceRecord] | None]()
+        self._zone_cache = KeyedAsyncCache[HostedZone]()
+        self._record_cache = KeyedAsyncCache[Sequence[ServiceRecord] | None]()
         self._logged_zone_ids: set[str] = set()
         # By zone name: the hosted zone in use, with its size as of the last complete read.
         self._zones_by_name: dict[str, HostedZone] = {}
@@ -126,7 +126,7 @@ class HostedZones:
         zone_names = [zone for zone in await self.zones.get(inf) if is_within(name, zone)]
         return [hosted_zone for zone in zone_names for hosted_zone in await self.zones_named(zone)]
 
-    async def hosted_zone(self, zone: str, preferred_ids: Collection[str] = ()) -> HostedZone:
+    async def resolve_zone(self, zone: str, preferred_ids: Collection[str] = ()) -> HostedZone:
         """Return the hosted zone named ``zone``, or raise `ProviderRefusal`.
 
         Of several, it is the one that is in use, or the only one with an ownership marker, or the
@@ -206,7 +206,7 @@ class HostedZones:
         return hosts is None or bool(hosts)
 
     async def calls_to_read_zone(self, zone: str) -> int:
-        active_zone = await self.hosted_zone(zone)
+        active_zone = await self.resolve_zone(zone)
         listed_zones = [z for z in await self.zones_named(zone) if z.id == active_zone.id]
         return max(1, ceil(max(z.set_count for z in (active_zone, *listed_zones)) / ZONE_PAGE_SIZE))
 
@@ -220,7 +220,7 @@ class HostedZones:
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the hosts in the zone's NS records, which are read once for each hosted zone."""
-        return await self.name_servers_of(await self.hosted_zone(zone))
+        return await self.name_servers_of(await self.resolve_zone(zone))
 
     async def name_servers_of(self, zone: HostedZone) -> tuple[str, ...]:
         """Like `name_servers`, but also for one of several hosted zones with the same name."""

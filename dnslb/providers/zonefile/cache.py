@@ -15,9 +15,9 @@ from dnslb.net.clock import Clock
 from dnslb.net.system.path_checks import exists
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.checkzone import BrokenFileMonitor, FileVersion
-from dnslb.providers.zonefile.disk import Signatures, reject_dynamic_zone
+from dnslb.providers.zonefile.disk import FileSignatures, reject_dynamic_zone
 from dnslb.providers.zonefile.edit import delegation_above, serial_of
-from dnslb.providers.zonefile.parser import ZoneText, parse
+from dnslb.providers.zonefile.parser import ZoneText, parse_zone_file
 from dnslb.providers.zonefile.reload_verification import EXTERNAL_EDIT_LOAD_S, LoadedSerialMonitor
 from dnslb.providers.zonefile.serial_store import ZoneVersionStore
 
@@ -49,12 +49,12 @@ class CachedFile:
     directory: Path
     """The base directory for the relative names of included files."""
     includes: tuple[_IncludedFile, ...] = ()
-    is_derived: bool = False
+    is_own_edit: bool = False
     """Whether ``text`` was produced by our own edit rather than by parsing the file."""
 
     def matches(self, snapshot: disk.FileSnapshot) -> bool:
         return self.snapshot.digest == snapshot.digest and all(
-            disk.signature_of(file.path) == file.signature for file in self.includes
+            disk.stat_signature(file.path) == file.signature for file in self.includes
         )
 
     @property
@@ -82,7 +82,7 @@ class ZoneFileCache:
         clock: Clock,
     ) -> None:
         self._files = locator
-        self._versions = version_store
+        self._version_store = version_store
         self._broken_file_monitor = broken_file_monitor
         self._load_monitor = load_monitor
         self._on_external_edit = on_external_edit
@@ -153,10 +153,10 @@ class ZoneFileCache:
         self.unreadable_zones.discard(zone)
         cached_file = self.by_zone.get(zone)
         if cached_file is not None and cached_file.matches(snapshot):
-            if cached_file.snapshot.signature != snapshot.signature:
+            if cached_file.snapshot.stat_signature != snapshot.stat_signature:
                 self._broken_file_monitor.schedule_recheck(zone)
             self.reject_dynamic_zone(snapshot, cached_file.text)
-            if names <= cached_file.text.names and not (must_parse and cached_file.is_derived):
+            if names <= cached_file.text.names and not (must_parse and cached_file.is_own_edit):
                 cached_file = self.by_zone[zone] = replace(cached_file, snapshot=snapshot)
                 return cached_file
             names |= cached_file.text.names
@@ -171,10 +171,10 @@ class ZoneFileCache:
             serial_before = None if cached_file is None else serial_of(cached_file.text)
             self._broken_file_monitor.schedule_check(zone, serial_before)
         cached_file = parse_file(snapshot, data.decode("latin-1"), zone, names)
-        self._versions.load()
+        self._version_store.load()
         if zone not in self.by_zone and (serial := serial_of(cached_file.text)) is not None:
-            ambiguous_serial = self._versions.unproven_serial(zone, serial, cached_file.digest)
-            self._broken_file_monitor.note_first_serial(zone, ambiguous_serial)
+            ambiguous_serial = self._version_store.unproven_serial(zone, serial, cached_file.digest)
+            self._broken_file_monitor.record_first_serial(zone, ambiguous_serial)
         self.record_version(cached_file, EXTERNAL_EDIT_LOAD_S)
         self.reject_dynamic_zone(snapshot, cached_file.text)
         self.by_zone[zone] = cached_file
@@ -188,7 +188,7 @@ class ZoneFileCache:
     def reject_dynamic_zone(self, snapshot: disk.FileSnapshot, text: ZoneText) -> None:
         for journal in disk.journal_paths(snapshot):
             if exists(journal):
-                serial = self._versions.newest_serial(text.zone)
+                serial = self._version_store.newest_serial(text.zone)
                 reject_dynamic_zone(snapshot.path, journal, text.entries[0].text, serial)
 
     def record_version(self, cached_file: CachedFile, loaded_within_s: float) -> None:
@@ -197,7 +197,7 @@ class ZoneFileCache:
             return
         if self._load_monitor is not None:
             self._load_monitor.expect_serial(cached_file.text.zone, serial, loaded_within_s)
-        self._versions.record_version(cached_file.text.zone, serial, cached_file.digest)
+        self._version_store.record_version(cached_file.text.zone, serial, cached_file.digest)
 
     def blocking_serial(self, zone: str) -> int | None:
         """If secondaries would ignore the current zone file because its serial is not newer than
@@ -207,10 +207,10 @@ class ZoneFileCache:
         serial = None if cached_file is None else serial_of(cached_file.text)
         if cached_file is None or serial is None:
             return None
-        is_ignored = self._versions.is_ignored_by_secondaries(zone, serial, cached_file.digest)
-        return self._versions.newest_serial(zone) if is_ignored else None
+        is_ignored = self._version_store.is_ignored_by_secondaries(zone, serial, cached_file.digest)
+        return self._version_store.newest_serial(zone) if is_ignored else None
 
-    def _file_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:
+    def _file_signatures(self, zone: str) -> tuple[FileSignatures, FileSignatures | None]:
         """Return the metadata of a zone's file and its included files twice: as it is now, and as
         it was when dnslb last read them.
         """
@@ -218,13 +218,13 @@ class ZoneFileCache:
             return (), ()
         cached_file = self.by_zone.get(zone)
         if cached_file is None:
-            return (disk.signature_of(self._files.path(zone)),), None
+            return (disk.stat_signature(self._files.path(zone)),), None
         snapshot, includes = cached_file.snapshot, cached_file.includes
-        include_signatures = tuple(disk.signature_of(file.path) for file in includes)
-        read_signatures = (snapshot.signature, *(file.signature for file in includes))
-        return (disk.signature_of(self._files.path(zone)), *include_signatures), read_signatures
+        include_signatures = tuple(disk.stat_signature(file.path) for file in includes)
+        read_signatures = (snapshot.stat_signature, *(file.signature for file in includes))
+        return (disk.stat_signature(self._files.path(zone)), *include_signatures), read_signatures
 
-    def watched_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:
+    def watched_signatures(self, zone: str) -> tuple[FileSignatures, FileSignatures | None]:
         """Return a zone's file metadata for `ZoneFileWatcher`, like `_file_signatures`.
 
         An externally edited file keeps counting as changed until the controller has read the zone.
@@ -262,5 +262,5 @@ def parse_file(
             directory = file.parents[len(Path(name).parts) - 1]
         return content.decode("latin-1")
 
-    zone_text = parse(text, zone, str(snapshot.path), names, read_include)
+    zone_text = parse_zone_file(text, zone, str(snapshot.path), names, read_include)
     return CachedFile(snapshot, zone_text, directory, tuple(included_files))

@@ -28,7 +28,7 @@ from dnslb.model.views.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts
 from dnslb.providers.zonefile import disk
-from dnslb.providers.zonefile.disk import Signatures
+from dnslb.providers.zonefile.disk import FileSignatures
 from dnslb.providers.zonefile.lint import find_limit_violations, find_zone_errors
 from dnslb.providers.zonefile.named_read_access import find_denied_process, running_named_processes
 from dnslb.providers.zonefile.reload_verification import QuerySerials
@@ -41,7 +41,7 @@ TIMEOUT_S = 10.0
 _LOCATION_PREFIX_PATTERN = re.compile(
     r"^(?:dns_\w+: |zone \S+: |\$GENERATE: )?(?:buffer-\w+:\d+: )?(?::(\d+): )?"
 )
-_NO_REASON_PATTERN = re.compile(
+_STATUS_LINE_PATTERN = re.compile(
     r"loading from master file|not loaded due to errors|loaded serial|OK$"
     # The remaining patterns match warnings, which do not stop a zone from loading.
     r"|.*(?:/(?:MX|SRV) '| GLUE |SPF)"
@@ -51,7 +51,7 @@ _CONFIGURABLE_ERROR = re.compile(
     r".*(?:\((?:check-names|max-records-per-type|max-types-per-name)\)|has no address records)"
 )
 # Matches the errors that BIND and our parser report for gdnsd's DYNA/DYNC records and MAX/MIN TTLs.
-_GDNSD_SYNTAX = re.compile(r"unknown RR type 'DYN[AC]'|(?:unknown RR type )?'\d+/\d+'")
+_GDNSD_ERROR_RE = re.compile(r"unknown RR type 'DYN[AC]'|(?:unknown RR type )?'\d+/\d+'")
 
 
 class ZoneError(NamedTuple):
@@ -68,7 +68,7 @@ class ZoneError(NamedTuple):
         """Whether the zone may load despite this error, with non-default BIND options or with
         gdnsd.
         """
-        return any(pattern.match(self.reason) for pattern in (_CONFIGURABLE_ERROR, _GDNSD_SYNTAX))
+        return any(pattern.match(self.reason) for pattern in (_CONFIGURABLE_ERROR, _GDNSD_ERROR_RE))
 
     def __str__(self) -> str:
         return f"line {self.line_number}: {self.reason}" if self.line_number else self.reason
@@ -81,7 +81,7 @@ def _errors_in(lines: Iterable[str], path: str) -> list[ZoneError]:
         location_match = _LOCATION_PREFIX_PATTERN.match(line)
         assert location_match is not None
         reason = line[location_match.end() :].strip()
-        if reason and not _NO_REASON_PATTERN.match(reason):
+        if reason and not _STATUS_LINE_PATTERN.match(reason):
             errors_by_reason.setdefault(reason, ZoneError(location_match[1] or "", reason))
     return list(errors_by_reason.values())
 
@@ -126,7 +126,7 @@ class _CheckBatch:
     done_event: trio.Event = field(default_factory=trio.Event)
 
 
-class NewZoneFileCheck:
+class NewZoneFileChecker:
     """Validates new zone files with `named-checkzone` before they are installed.
 
     If several are waiting, one `named-checkconf` run checks them all first, which takes 0.3 ms per
@@ -179,7 +179,7 @@ class NewZoneFileCheck:
                     text = _build_named_conf(batch.paths, directory)
                     process = await _run(command, TIMEOUT_S, stderr=subprocess.DEVNULL, stdin=text)
                     lines = process.stdout.decode(errors="replace").splitlines() if process else []
-                    result_matches = filter(None, map(_RESULT_LINE.match, lines))
+                    result_matches = filter(None, map(_RESULT_LINE_PATTERN.match, lines))
                     batch.ok_zones = frozenset(
                         match[1] for match in result_matches if match[2] == "loaded serial"
                     )
@@ -206,7 +206,7 @@ class NewZoneFileCheck:
         return _errors_in(process.stdout.decode(errors="replace").splitlines(), path)
 
 
-FILES_MAX = 500
+BATCH_FILES_MAX = 500
 BYTES_MAX = 4 * 1024 * 1024
 """The maximum total file size of one background check, about half a second of CPU time."""
 OWN_PARSER_BYTES_MAX = 256 * 1024
@@ -215,7 +215,7 @@ OWN_PARSER_BYTES_MAX = 256 * 1024
 This much takes it 0.3 s in a thread.
 """
 IDLE_TIMEOUT_S = 60.0
-_RESULT_LINE = re.compile(r"^zone (\S+)/IN: (loaded serial|not loaded)")
+_RESULT_LINE_PATTERN = re.compile(r"^zone (\S+)/IN: (loaded serial|not loaded)")
 
 
 class FileVersion(NamedTuple):
@@ -227,10 +227,10 @@ class FileVersion(NamedTuple):
     serial: int | None
     """The SOA serial, or None if it could not be read."""
     size_bytes: int
-    signatures: Signatures
+    signatures: FileSignatures
 
 
-class BackgroundZoneFileCheck:
+class BackgroundZoneFileChecker:
     """Checks many zone files in one low-priority run of `named-checkconf`.
 
     That takes 0.3 ms per file, compared with 25 ms for a separate `named-checkzone`.
@@ -257,7 +257,7 @@ class BackgroundZoneFileCheck:
         errs = await self._content_errors(files)
         valid = {zone: file for zone, file in files.items() if errs.get(zone) == []}
         errs |= await trio.to_thread.run_sync(_check_with_own_parser, valid, find_limit_violations)
-        return errs | await trio.to_thread.run_sync(_permission_errors, files)
+        return errs | await trio.to_thread.run_sync(_find_permission_errors, files)
 
     async def _content_errors(self, files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
         if not self.command:
@@ -268,7 +268,7 @@ class BackgroundZoneFileCheck:
         return {} if proc is None else _errors_by_zone(proc.stdout.decode(errors="replace"), files)
 
 
-def _permission_errors(files_by_zone: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
+def _find_permission_errors(files_by_zone: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
     errors_by_zone: dict[str, list[ZoneError]] = {}
     named_processes = tuple(running_named_processes())
     for zone, file in files_by_zone.items() if named_processes else ():
@@ -290,7 +290,7 @@ def _check_with_own_parser(
             # Skip an unreadable file: the provider reports the error when it next reads the zone.
             with contextlib.suppress(ProviderError):
                 _, data = disk.read_zone_file(file.path)
-                read_include = disk.include_reader(file.path)
+                read_include = disk.make_include_reader(file.path)
                 errors = find_errors(data.decode("latin-1"), zone, str(file.path), read_include)
                 errors_by_zone[zone] = [ZoneError(str(line), reason) for line, reason in errors]
     return errors_by_zone
@@ -318,7 +318,7 @@ def _errors_by_zone(text: str, files: Mapping[str, FileVersion]) -> dict[str, li
     lines: list[str] = []
     for line in text.splitlines():
         lines.append(line)
-        match = _RESULT_LINE.match(line)
+        match = _RESULT_LINE_PATTERN.match(line)
         if match is None:
             continue
         if (file := files.get(match[1])) is not None:
@@ -364,7 +364,7 @@ class BrokenFileMonitor:
         clock: Clock,
     ) -> None:
         self._get_zones = get_zones
-        self._checker = BackgroundZoneFileCheck()
+        self._checker = BackgroundZoneFileChecker()
         self._read_files = read_files
         self._query_servers = query_serials
         self._clock = clock
@@ -390,7 +390,7 @@ class BrokenFileMonitor:
         """
         self._queued_serial_by_zone[zone] = serial_before
 
-    def note_first_serial(self, zone: str, serial: int | None) -> None:
+    def record_first_serial(self, zone: str, serial: int | None) -> None:
         """Record the serial that a zone file has when dnslb first reads it.
 
         A name server may have loaded this serial before errors were added to the file, so serving
@@ -414,7 +414,7 @@ class BrokenFileMonitor:
         while True:
             await trio.sleep(pause_s)
             began_mono = self._clock.now().mono
-            if due_zones := self._due_zones():
+            if due_zones := self._collect_due_zones():
                 with trio.CancelScope() as self._check_scope:
                     await self._check_zones(due_zones)
             self._update_alerts(alerts)
@@ -438,7 +438,7 @@ class BrokenFileMonitor:
             return Caveat("the zone file could not be validated; check it with named-checkzone")
         return None
 
-    def _due_zones(self) -> list[str]:
+    def _collect_due_zones(self) -> list[str]:
         now_mono = self._clock.now().mono
         while self._queued_serial_by_zone:
             zone, previous_serial = self._queued_serial_by_zone.popitem()
@@ -451,7 +451,7 @@ class BrokenFileMonitor:
         due_zones = [
             zone for zone, ts in self._due_mono.items() if ts <= now_mono and zone in managed_zones
         ]
-        return sorted(due_zones, key=self._due_mono.__getitem__)[:FILES_MAX]
+        return sorted(due_zones, key=self._due_mono.__getitem__)[:BATCH_FILES_MAX]
 
     async def _check_zones(self, zones: Sequence[str]) -> None:
         files_by_zone = _select_batch(await self._read_files(zones), self._checker.bytes_max)

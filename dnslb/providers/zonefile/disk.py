@@ -52,7 +52,7 @@ _PERMANENT_ERRNOS = frozenset(
 _TEMP_FILE_MARK = ".dnslb-"
 _STALE_TEMP_FILE_AGE_S = 600.0
 # These extended attributes need privileges to set, so a failure to copy them is ignored.
-_PRIVILEGED_XATTRS = ("security.", "trusted.")
+_PRIVILEGED_XATTR_PREFIXES = ("security.", "trusted.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,14 +62,14 @@ class FileSnapshot:
     path: Path
     realpath: Path
     """The real path, with symbolic links resolved."""
-    signature: tuple[int, ...]
+    stat_signature: tuple[int, ...]
     """Device, inode, size and timestamps, for detecting changes without reading the file."""
     digest: bytes
     modified_wall: float
 
     def is_unmodified(self) -> bool:
         """Return whether the file's metadata is unchanged since this snapshot."""
-        return signature_of(self.path) == self.signature
+        return stat_signature(self.path) == self.stat_signature
 
 
 def journal_paths(snapshot: FileSnapshot) -> list[Path]:
@@ -78,7 +78,7 @@ def journal_paths(snapshot: FileSnapshot) -> list[Path]:
     return [file.with_name(file.name + ".jnl") for file in files]
 
 
-def signature_of(path: Path) -> tuple[int, ...] | None:
+def stat_signature(path: Path) -> tuple[int, ...] | None:
     """Return a file's device, inode, size and timestamps; None if it cannot be opened.
 
     The file is opened because only that makes an NFS client ask its server. A plain `stat` can be a
@@ -89,7 +89,7 @@ def signature_of(path: Path) -> tuple[int, ...] | None:
     except OSError:
         return None
     try:
-        return _signature(os.fstat(descriptor))
+        return _to_signature(os.fstat(descriptor))
     finally:
         os.close(descriptor)
 
@@ -125,7 +125,7 @@ class ZoneFileLocator:
 
         Raises `ProviderError` if the directory is unreadable or the file is ambiguous.
         """
-        self._first_with_file([zone])
+        self._find_first_zone_with_file([zone])
         return self.path(zone)
 
     def zone_of(self, name: str) -> str | None:
@@ -134,9 +134,9 @@ class ZoneFileLocator:
         A broken symbolic link counts as a file. Raises `ProviderError` as `find_path` does.
         """
         labels = name.split(".")
-        return self._first_with_file([".".join(labels[i:]) for i in range(len(labels))])
+        return self._find_first_zone_with_file([".".join(labels[i:]) for i in range(len(labels))])
 
-    def _first_with_file(self, zones: Sequence[str]) -> str | None:
+    def _find_first_zone_with_file(self, zones: Sequence[str]) -> str | None:
         """Return the first of ``zones`` that has a file, and remember that file's path."""
         with _convert_os_errors(f"the directory {self._directory}"):
             for zone in zones:
@@ -226,10 +226,10 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
         )
     (include_path,) = paths_by_inode.values()
     snapshot, data = _read_file(include_path, include_path, "included file")
-    return include_path, snapshot.signature, data
+    return include_path, snapshot.stat_signature, data
 
 
-def include_reader(path: Path) -> Callable[[str], str]:
+def make_include_reader(path: Path) -> Callable[[str], str]:
     """Return a function that reads, by name, the text of a file that ``path`` includes."""
     return lambda name: read_included_file(path, name)[2].decode("latin-1")
 
@@ -378,7 +378,7 @@ def remove_temp_file(temp_file: Path) -> None:
 
 def _snapshot(path: Path, real_path: Path, file_stat: os.stat_result, data: bytes) -> FileSnapshot:
     digest = hashlib.blake2b(data, digest_size=16).digest()
-    return FileSnapshot(path, real_path, _signature(file_stat), digest, file_stat.st_mtime)
+    return FileSnapshot(path, real_path, _to_signature(file_stat), digest, file_stat.st_mtime)
 
 
 def _exists(path: Path) -> bool:
@@ -392,7 +392,7 @@ def _exists(path: Path) -> bool:
     return True
 
 
-def _signature(stats: os.stat_result) -> tuple[int, ...]:
+def _to_signature(stats: os.stat_result) -> tuple[int, ...]:
     return (stats.st_dev, stats.st_ino, stats.st_size, stats.st_mtime_ns, stats.st_ctime_ns)
 
 
@@ -407,7 +407,7 @@ def _copy_attributes(snapshot: FileSnapshot, file_stat: os.stat_result, descript
         try:
             os.setxattr(descriptor, name, os.getxattr(snapshot.realpath, name))
         except OSError as error:
-            if not name.startswith(_PRIVILEGED_XATTRS):
+            if not name.startswith(_PRIVILEGED_XATTR_PREFIXES):
                 raise ProviderRefusal(
                     f"cannot preserve the extended attribute {name} of {snapshot.path}: "
                     f"{error.strerror}"
@@ -444,10 +444,10 @@ def _convert_os_errors(label: str, missing_hint: str = "") -> Iterator[None]:
 _JOURNAL_HEADER = struct.Struct(">16sIIII")
 _JOURNAL_MAGICS = (b";BIND LOG V9\n", b";BIND LOG V9.2\n")
 # Matches the start of a zone file dumped by BIND, in "relative" or "full" style (masterdump.c).
-_BIND_DUMP_START = re.compile(r"\$ORIGIN \.\n\$TTL \d+\t; |\S+\.\t+ +\d+ IN SOA\t")
+_BIND_DUMP_START_PATTERN = re.compile(r"\$ORIGIN \.\n\$TTL \d+\t; |\S+\.\t+ +\d+ IN SOA\t")
 
 
-def last_serial(journal_path: Path) -> int | None:
+def read_last_journal_serial(journal_path: Path) -> int | None:
     """Return the newest serial in a BIND journal, or None if its header is invalid.
 
     Raises `OSError` if the journal cannot be read.
@@ -476,7 +476,7 @@ def reject_dynamic_zone(path: Path, journal_path: Path, file_head: str, serial: 
     )
     summary = f"the zone file {path} has a BIND journal ({journal_path.name})"
     try:
-        last = last_serial(journal_path)
+        last = read_last_journal_serial(journal_path)
     except FileNotFoundError:
         return
     except OSError as error:
@@ -484,7 +484,7 @@ def reject_dynamic_zone(path: Path, journal_path: Path, file_head: str, serial: 
             f"{summary} that cannot be read ({error.strerror}), so dnslb cannot tell whether the "
             f"zone is dynamic. Make the journal readable for the dnslb user. {advice}"
         ) from error
-    if last is None or serial is None or _BIND_DUMP_START.match(file_head):
+    if last is None or serial is None or _BIND_DUMP_START_PATTERN.match(file_head):
         raise ProviderRefusal(
             f"{summary}, so the zone appears to be dynamic: named rewrites this file itself, and "
             f"dnslb cannot safely edit it. {advice}"
@@ -505,7 +505,7 @@ class _SharedFsync:
     error: OSError | None = None
 
 
-class DirectorySync:
+class DirectorySyncer:
     """Makes renames durable, batching them so that one directory fsync covers many renames."""
 
     def __init__(self) -> None:
@@ -536,16 +536,16 @@ POLL_INTERVAL_S = 2.5
 POLL_SHARE_MAX = 0.02
 """The maximum fraction of time spent polling files; with many zones, the interval grows."""
 
-Signatures = tuple[tuple[int, ...] | None, ...]
+FileSignatures = tuple[tuple[int, ...] | None, ...]
 """The metadata signatures of a zone's file and its included files; None for a missing file."""
-GetSignatures = Callable[[str], tuple[Signatures, Signatures | None]]
+GetSignatures = Callable[[str], tuple[FileSignatures, FileSignatures | None]]
 """A function that returns the metadata of a zone's files twice: as it is now, and as it was when
 dnslb last read or wrote them. It may block.
 """
-SignaturesByZone = dict[str, Signatures]
+SignaturesByZone = dict[str, FileSignatures]
 
 
-def total_size_bytes(signatures: Signatures) -> int:
+def total_size_bytes(signatures: FileSignatures) -> int:
     """Return the total size in bytes of the files that ``signatures`` describe."""
     return sum(signature[2] for signature in signatures if signature is not None)
 

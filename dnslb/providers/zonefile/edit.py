@@ -19,7 +19,7 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.cname import CNAME, MANAGED_RTYPES
 from dnslb.model.dns.readiness import Blocker, WriteBlocked
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, is_newer_serial
-from dnslb.providers.common.cname import cname_conflict, conflict_error, stored_target
+from dnslb.providers.common.cname import cname_conflict, conflict_error, normalize_target
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.parser import (
     DEFAULT_TTL,
@@ -27,12 +27,12 @@ from dnslb.providers.zonefile.parser import (
     IndirectRecord,
     ZoneFileEntry,
     ZoneText,
-    parse,
     parse_line,
+    parse_zone_file,
     word_spans,
 )
 
-_SIMPLE_RECORD = re.compile(
+_SIMPLE_RECORD_RE = re.compile(
     r"(?P<head>[^ \t();\"$\\]+[ \t]+(?P<ttl>[0-9]+)[ \t]+(?:IN[ \t]+)?(?:A|AAAA|CNAME)[ \t]+)"
     r"(?P<value>[\w:.-]+)[ \t]*(?:;[^\r\n]*)?\r?\n?",
     re.IGNORECASE,
@@ -92,7 +92,7 @@ def rrsets_of(zone: ZoneText, indexes_by_name: EntryIndexes) -> dict[RRsetKey, R
 
 def _value_of(record: ZoneFileEntry | IndirectRecord) -> str:
     """Return the record's value as an `RRset` holds it."""
-    return stored_target(record.value) if record.rtype == CNAME else record.value
+    return normalize_target(record.value) if record.rtype == CNAME else record.value
 
 
 def cnames_of(zone: ZoneText, indexes_by_name: EntryIndexes) -> dict[str, str]:
@@ -146,7 +146,7 @@ def apply_plan(zone: ZoneText, plan: Plan, path: str, floor_serial: int | None =
     plan.validate(editor.names)
     if plan.zone != zone.zone:
         raise PlanRefused(f"{path} contains the zone {zone.zone}, not {plan.zone}")
-    editor.check_file()
+    editor.check_file_editable()
     entries = editor.edit(plan.changes).edited_entries()
     return zone._replace(entries=_with_raised_serial(zone, entries, path, floor_serial))
 
@@ -170,7 +170,7 @@ class ZoneTextEditor:
         """The index of the entry with the first $TTL directive."""
         self._indirect_sources = {(r.owner, r.rtype): r.source for r in reversed(zone.indirect)}
 
-    def check_file(self) -> None:
+    def check_file_editable(self) -> None:
         """Raise `ProviderRefusal` if the file is signed, or its serial cannot be incremented."""
         if self.zone.dnssec_rtype:
             raise WriteBlocked(_signed_file_blocker(self.zone.dnssec_rtype, self.path))
@@ -266,7 +266,7 @@ class _LineEdits:
 
     def __init__(self, editor: ZoneTextEditor, indexes: EntryIndexes, *, append: bool) -> None:
         self.zone = editor.zone
-        self.indexes = indexes
+        self.entry_indexes_by_name = indexes
         self.path = editor.path
         self.should_append = append
         self.before: dict[int, ZoneFileEntry] = {}
@@ -287,7 +287,7 @@ class _LineEdits:
         and any remaining values get new lines.
         """
         key, new_rrset = change.key, change.after
-        entries, siblings = self.zone.entries, self.indexes[change.key.name]
+        entries, siblings = self.zone.entries, self.entry_indexes_by_name[change.key.name]
         rrset_indexes = [i for i in siblings if entries[i].rtype == key.rtype]
         values_to_add = list(new_rrset.values) if new_rrset else []
         ttl = new_rrset.ttl if new_rrset else 0
@@ -341,7 +341,7 @@ class _LineEdits:
         origin = zone.entries[min(position, len(zone.entries) - 1)].origin
         template = None if template_index is None else zone.entries[template_index]
         is_same_rrset = template and (template.owner, template.rtype) == key
-        match = _SIMPLE_RECORD.fullmatch(template.text) if template and is_same_rrset else None
+        match = _SIMPLE_RECORD_RE.fullmatch(template.text) if template and is_same_rrset else None
         if match and int(match["ttl"]) == ttl:
             text = match["head"] + value
         else:
@@ -439,7 +439,7 @@ class _LineEdits:
         has_lost_ttl = entry.inherited_ttl is not None and entry.inherited_ttl != ttl
         if not (has_lost_owner or has_lost_ttl):
             return entry
-        if entry.rtype not in MANAGED_RTYPES or entry.owner not in self.indexes:
+        if entry.rtype not in MANAGED_RTYPES or entry.owner not in self.entry_indexes_by_name:
             self._raise_blocked(position, entry, has_lost_owner)
         key = RRsetKey(entry.owner, entry.rtype)
         return self._build_line(position, key, entry.ttl, _value_of(entry), _comment_of(entry.text))
@@ -499,7 +499,7 @@ def _with_raised_serial(
 
 RECORDS_MAX = 100
 TYPES_PER_NAME_MAX = 100
-_ADDRESS_AT_INVALID_HOSTNAME = re.compile(
+_INVALID_HOSTNAME_RECORD_PATTERN = re.compile(
     r"^(?=[^\s;]*_)[^\s;$]+[ \t]+(?:(?:\d\w*|IN)[ \t]+){0,2}(?:A|AAAA)[ \t]",
     re.IGNORECASE | re.MULTILINE,
 )
@@ -518,7 +518,7 @@ def unenforced_bind_limits(text: str, changes: Collection[Change] = ()) -> froze
     """
     disabled_limits = set(_LIMIT_RE.findall(text))
     restored_keys = (c.key for c in changes if c.cause == "drift" and c.before is None)
-    if any(map(_fails_check_names, restored_keys)) or _ADDRESS_AT_INVALID_HOSTNAME.search(text):
+    if any(map(_fails_check_names, restored_keys)) or _INVALID_HOSTNAME_RECORD_PATTERN.search(text):
         disabled_limits.add(CHECK_NAMES)
     return frozenset(disabled_limits)
 
@@ -660,5 +660,5 @@ def _parse_zone_of(locator: disk.ZoneFileLocator, name: str) -> tuple[ZoneText, 
         raise ProviderRefusal(f"there is no zone file for {name}")
     path = locator.path(zone)
     snapshot, data = disk.read_zone_file(path)
-    read_include = disk.include_reader(snapshot.path)
-    return parse(data.decode("latin-1"), zone, str(path), {name}, read_include), str(path)
+    read_include = disk.make_include_reader(snapshot.path)
+    return parse_zone_file(data.decode("latin-1"), zone, str(path), {name}, read_include), str(path)

@@ -14,7 +14,7 @@ from dnslb.providers.zonefile.edit import RECORDS_MAX, TYPES_PER_NAME_MAX
 from dnslb.providers.zonefile.parser import ADDRESS_TYPES, ReadInclude, ZoneFileEntry, parse_all
 
 _RTYPE_PATTERN = re.compile(r"[A-Za-z][0-9A-Za-z-]*")
-_ALLOWED_WITH_CNAME = frozenset({"CNAME", "RRSIG", "NSEC", "SIG", "KEY", "NXT"})
+_RTYPES_ALLOWED_WITH_CNAME = frozenset({"CNAME", "RRSIG", "NSEC", "SIG", "KEY", "NXT"})
 
 
 def find_zone_errors(
@@ -82,7 +82,7 @@ def _entry_error(entry: ZoneFileEntry, cname_owners: set[str]) -> str | None:
         return None
     if not _RTYPE_PATTERN.fullmatch(entry.rtype):
         return f"expected a record type such as A, found {entry.rtype!r}"
-    if entry.owner in cname_owners and entry.rtype not in _ALLOWED_WITH_CNAME:
+    if entry.owner in cname_owners and entry.rtype not in _RTYPES_ALLOWED_WITH_CNAME:
         return f"{entry.owner} has a CNAME and other records"
     if entry.rtype in ADDRESS_TYPES and not entry.value.startswith("\\#"):
         address_class = ipaddress.IPv4Address if entry.rtype == "A" else ipaddress.IPv6Address

@@ -59,15 +59,15 @@ _ENTRY_PATTERN = re.compile(
     rf"|((?!\Z){_REST})|(.)",
     re.DOTALL,
 )
-_SIMPLE_GROUP, _COMPLEX_GROUP = 4, 6
+_SIMPLE_ENTRY_GROUP_INDEX, _COMPLEX_ENTRY_GROUP_INDEX = 4, 6
 _SYNTAX_TOKEN = re.compile(r'"(?>(?:[^"\\]++|\\.)*)"|;[^\n]*+|\\[^\r\n]|["()]|\r\n?+|\n', re.DOTALL)
 _WORD = re.compile(r'"(?>(?:[^"\\]++|\\.)*)"|;[^\n]*+|(?>(?:[^ \t\r\n;()"\\]++|\\.)+)', re.DOTALL)
 _ESCAPE_PATTERN = re.compile(r"\\(\d{3}|.)", re.DOTALL)
 _TTL_PATTERN = re.compile(r"\d+|(?:\d+[wdhms])+", re.IGNORECASE)
-_TTL_PART = re.compile(r"(\d+)([wdhms]?)", re.IGNORECASE)
+_TTL_PART_RE = re.compile(r"(\d+)([wdhms]?)", re.IGNORECASE)
 _SECONDS_PER_UNIT = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86_400, "w": 604_800}
 _BYTE_ORDER_MARK = "\xef\xbb\xbf"
-_UTF_16_MARKS = ("\xff\xfe", "\xfe\xff")
+_UTF_16_BOMS = ("\xff\xfe", "\xfe\xff")
 
 ReadInclude = Callable[[str], str]
 """Returns the text of an included file, given its name. Raises `ProviderRefusal` on failure."""
@@ -147,7 +147,7 @@ class ZoneText(NamedTuple):
         return 1 + lines_before + (gap[0].count("\n") if gap and gap.lastindex is None else 0)
 
 
-def parse(
+def parse_zone_file(
     text: str, zone: str, path: str, names: Collection[str] = (), include: ReadInclude | None = None
 ) -> ZoneText:
     """Parse a zone file, with a separate entry for each record at ``names``.
@@ -155,7 +155,7 @@ def parse(
     Raises `ProviderRefusal` if the file does not have exactly one SOA record at ``zone``, or if a
     record at ``names`` is invalid. The error gives the line, and uses ``path`` as the file's name.
     """
-    return _scan_file(_Scan(zone, frozenset(names), path, include), text)
+    return _scan_file(_ZoneScanner(zone, frozenset(names), path, include), text)
 
 
 def parse_all(text: str, zone: str, path: str, read_include: ReadInclude | None = None) -> ZoneText:
@@ -164,7 +164,7 @@ def parse_all(text: str, zone: str, path: str, read_include: ReadInclude | None 
     Lines without a record type stay in entries of the kind ``others``. Raises `ProviderRefusal` if
     the file cannot be parsed.
     """
-    return _scan_file(_RecordScan(zone, _AnyName(), path, read_include), text)
+    return _scan_file(_RecordScanner(zone, _AnyName(), path, read_include), text)
 
 
 def owners_and_types(
@@ -174,12 +174,12 @@ def owners_and_types(
 
     Records that $GENERATE produces are included only if they are at one of ``names``.
     """
-    scan = _OwnerScan(zone, frozenset(names), path, read_include)
+    scan = _OwnerScanner(zone, frozenset(names), path, read_include)
     scan.read(text)
     return scan.rrset_keys | {(record.owner, record.rtype) for record in scan.indirect_records}
 
 
-def _scan_file(scan: _Scan, text: str) -> ZoneText:
+def _scan_file(scan: _ZoneScanner, text: str) -> ZoneText:
     scan.read(text)
     if not scan.soa_count and "\0" in text:
         scan.raise_utf16_error()
@@ -202,7 +202,7 @@ def parse_line(line: str, origin: str, zone: str, path: str) -> ZoneFileEntry:
     """Parse a single record line, resolving relative names against ``origin``."""
     tokens = [line[start:end] for start, end in word_spans(line)]
     name = _to_fqdn(tokens[0], f"{origin}.") if tokens else "."
-    scan = _Scan(zone, frozenset({name[:-1]}), path, None, f"{origin}.")
+    scan = _ZoneScanner(zone, frozenset({name[:-1]}), path, None, f"{origin}.")
     scan.read(line)
     if [entry.kind for entry in scan.entries] != ["record"]:
         raise ProviderRefusal(f"{path}: {line.strip()[:80]!r} does not parse as a single record")
@@ -214,7 +214,7 @@ def word_spans(text: str) -> list[tuple[int, int]]:
     return [m.span() for m in _WORD.finditer(text) if m[0][0] != ";"]
 
 
-class _Scan:
+class _ZoneScanner:
     """The state of one pass over the text of a zone file.
 
     Names keep their trailing dot in this class, so that absolute names can be looked up as they are
@@ -256,13 +256,13 @@ class _Scan:
         self._is_after_generate = False
         # The fields below describe the current block of unmanaged text, which is copied unchanged.
         self._block_start = 0
-        self._has_records = False
+        self._block_has_records = False
         self._inherited_ttl: int | None = None
         self._explicit_ttl: int | None = None
 
     def read(self, text: str) -> None:
         """Scan the whole ``text``, appending to ``entries``."""
-        if text.startswith(_UTF_16_MARKS):
+        if text.startswith(_UTF_16_BOMS):
             self.raise_utf16_error()
         self._text = text
         position = len(_BYTE_ORDER_MARK) if text.startswith(_BYTE_ORDER_MARK) else 0
@@ -281,7 +281,7 @@ class _Scan:
         is_ours = owner in wanted_names
         for match in _ENTRY_PATTERN.finditer(self._text, position):
             group_index = match.lastindex
-            if group_index == _SIMPLE_GROUP:
+            if group_index == _SIMPLE_ENTRY_GROUP_INDEX:
                 name, first_ttl, second_ttl, rtype, _, _ = match.groups()
                 if name is not None:
                     if name == "@":
@@ -299,14 +299,14 @@ class _Scan:
                     ttl = first_ttl or second_ttl
                     self._add_record(match.start(), match.end(), ttl, rtype, match.end(4))
                 else:
-                    self._has_records = True
+                    self._block_has_records = True
             elif group_index is not None:
                 self.owner = owner
                 start, end = match.span()
-                if group_index == _COMPLEX_GROUP:
+                if group_index == _COMPLEX_ENTRY_GROUP_INDEX:
                     end = self._end_of_entry(start)
                 self._read_complex_entry(start, end)
-                if group_index == _COMPLEX_GROUP:
+                if group_index == _COMPLEX_ENTRY_GROUP_INDEX:
                     return end
                 owner, suffix = self.owner, "." + self._origin.removeprefix(".")
                 is_ours = owner in wanted_names
@@ -359,13 +359,13 @@ class _Scan:
         owner = self.owner[:-1]
         if self.tracks_owners:
             self.rrset_keys.add((owner, rtype))
-        own_ttl = None if ttl is None else _to_seconds(ttl)
+        own_ttl = None if ttl is None else _parse_ttl(ttl)
         is_wanted, is_soa = self.owner in self._wanted_names, rtype == "SOA" and owner == self.zone
         if is_wanted:
             self._check_owner(start)
         self._note_zone_structure(owner, rtype, pos, end)
         if not (is_wanted or is_soa):
-            self._has_records = True
+            self._block_has_records = True
             self._track_skipped_ttl(*self._track_ttl(own_ttl))
             return
         self._flush_text_block(start)
@@ -373,7 +373,7 @@ class _Scan:
         if is_soa:
             self.soa_count += 1
             if own_ttl is None and self.default_ttl is None and self.last_ttl == NO_TTL:
-                self.default_ttl = (_to_seconds(tokens[6]) if len(tokens) > 6 else None) or 0
+                self.default_ttl = (_parse_ttl(tokens[6]) if len(tokens) > 6 else None) or 0
         inherited_ttl, stated_ttl = self._track_ttl(own_ttl)
         effective_ttl = self.last_ttl if self.default_ttl is None else self.default_ttl
         effective_ttl = effective_ttl if own_ttl is None else own_ttl
@@ -386,7 +386,7 @@ class _Scan:
         )
         self.entries.append(entry)
         self._block_start = end
-        self._has_records = False
+        self._block_has_records = False
 
     def _note_zone_structure(self, owner: str, rtype: str, pos: int, end: int) -> None:
         """Note a delegation, a name server of the zone, or a sign that the zone is signed."""
@@ -432,13 +432,13 @@ class _Scan:
         if end > self._block_start:
             entry = ZoneFileEntry(
                 self._text[self._block_start : end],
-                kind="others" if self._has_records else "gap",
+                kind="others" if self._block_has_records else "gap",
                 origin=self._origin[:-1],
                 inherited_ttl=self._inherited_ttl,
                 stated_ttl=self._explicit_ttl if self.inherits_ttl else DEFAULT_TTL,
             )
             self.entries.append(entry)
-        self._block_start, self._has_records = end, False
+        self._block_start, self._block_has_records = end, False
         self._inherited_ttl = self._explicit_ttl = None
 
     def _parse_value(self, start: int, rtype: str, words: list[str]) -> str:
@@ -449,7 +449,7 @@ class _Scan:
         if rtype not in _GENERATED_TYPES:
             return ""
         try:
-            return _to_value(rtype, words)
+            return _canonical_rdata(rtype, words)
         except (InvalidValue, ValueError):
             self._raise_at(start, f"invalid {rtype} record: {' '.join(words)[:80]}")
 
@@ -470,7 +470,7 @@ class _Scan:
         if type_index < len(tokens):
             self._add_record(start, end, ttl, tokens[type_index], start + spans[type_index][1])
         else:
-            self._has_records = True
+            self._block_has_records = True
 
     # ----------------------------------------------------------------------------- directives
 
@@ -480,7 +480,7 @@ class _Scan:
             case "$ORIGIN" if len(tokens) > 1:
                 self._origin = _to_fqdn(tokens[1], self._origin)
             case "$TTL" if len(tokens) > 1:
-                self.default_ttl, self.inherits_ttl = _to_seconds(tokens[1]) or 0, False
+                self.default_ttl, self.inherits_ttl = _parse_ttl(tokens[1]) or 0, False
             case "$INCLUDE" if len(tokens) > 1:
                 self._scan_include(start, tokens)
             case "$GENERATE":
@@ -521,7 +521,7 @@ class _Scan:
         type_index, ttl = _find_type_and_ttl(tokens, 3)
         if type_index >= len(tokens):
             return
-        own_ttl = None if ttl is None else _to_seconds(ttl)
+        own_ttl = None if ttl is None else _parse_ttl(ttl)
         self._track_skipped_ttl(*self._track_ttl(own_ttl))
         rtype = _RTYPE_BY_GENERIC_NAME.get(tokens[type_index].upper(), tokens[type_index].upper())
         if rtype not in _ZONE_CUT_TYPES and not self._may_generate_wanted_name(tokens[2]):
@@ -553,13 +553,13 @@ class _AnyName(frozenset[str]):
         return True
 
 
-class _OwnerScan(_Scan):
+class _OwnerScanner(_ZoneScanner):
     """A scan that also collects the name and type of every record."""
 
     tracks_owners = True
 
 
-class _RecordScan(_Scan):
+class _RecordScanner(_ZoneScanner):
     """A scan that creates an entry for every record, without validating its data."""
 
     def _check_owner(self, start: int) -> None:
@@ -589,7 +589,7 @@ def _find_type_and_ttl(tokens: list[str], start: int) -> tuple[int, str | None]:
     return index, ttl
 
 
-def _to_seconds(ttl: str) -> int | None:
+def _parse_ttl(ttl: str) -> int | None:
     """Parse a TTL such as "300" or "1h30m" into seconds; return None if it is invalid.
 
     Like `named` (lib/dns/ttl.c), treat a value that is too large as 0, and reject more than 63
@@ -597,7 +597,7 @@ def _to_seconds(ttl: str) -> int | None:
     """
     if len(ttl) > 63 or not _TTL_PATTERN.fullmatch(ttl):
         return None
-    total_s = sum(int(n) * _SECONDS_PER_UNIT[unit.lower()] for n, unit in _TTL_PART.findall(ttl))
+    total_s = sum(int(n) * _SECONDS_PER_UNIT[unit.lower()] for n, unit in _TTL_PART_RE.findall(ttl))
     return total_s if total_s <= TTL_MAX else 0
 
 
@@ -623,7 +623,7 @@ def _unescape(match: re.Match[str]) -> str:
     return f"\\{character}" if character in ".\\" else character
 
 
-def _to_value(rtype: str, tokens: list[str]) -> str:
+def _canonical_rdata(rtype: str, tokens: list[str]) -> str:
     """Return the canonical form of a record's data; raise `InvalidValue` or `ValueError`."""
     if tokens[:1] == ["\\#"]:
         import dns.exception  # noqa: PLC0415 - lazy: hardly any file needs it
@@ -643,8 +643,8 @@ def _to_value(rtype: str, tokens: list[str]) -> str:
 
 
 GENERATED_RECORDS_MAX = 65_536
-_GENERATE_RANGE = re.compile(r"(\d{1,10})-(\d{1,10})(?:/(\d{1,10}))?")
-_GENERATE_PLACEHOLDER = re.compile(
+_GENERATE_RANGE_PATTERN = re.compile(r"(\d{1,10})-(\d{1,10})(?:/(\d{1,10}))?")
+_GENERATE_PLACEHOLDER_PATTERN = re.compile(
     r"(\\.|\$\$)|\$(?:(?!\{)|\{([-+]?\d{1,9})(?:,(\d{1,2})(?:,([doxXnN]))?)?\})|(\$)", re.DOTALL
 )
 
@@ -657,7 +657,7 @@ def expand_generate(
     ``origin`` has a trailing dot; the yielded owners do not. Raises `ValueError` for an invalid
     directive.
     """
-    match = _GENERATE_RANGE.fullmatch(range_text)
+    match = _GENERATE_RANGE_PATTERN.fullmatch(range_text)
     if match is None:
         raise ValueError(f"expected 'start-stop[/step]', found {range_text[:40]!r}")
     start, stop, step = int(match[1]), int(match[2]), int(match[3] or 1)
@@ -670,7 +670,7 @@ def expand_generate(
         if rtype == "CNAME":
             value = _to_fqdn(value, origin)[:-1]
         elif rtype in ADDRESS_TYPES:
-            value = _to_value(rtype, [_unquote(value)])
+            value = _canonical_rdata(rtype, [_unquote(value)])
         yield _to_fqdn(_fill_template(name_template, counter), origin)[:-1], value
 
 
@@ -696,4 +696,4 @@ def _fill_template(template: str, counter: int) -> str:
             return nibbles + (".0" * width)[: max(0, width - len(nibbles))]
         return f"{counter + offset:0{width}{radix}}"
 
-    return _GENERATE_PLACEHOLDER.sub(substitute, template)
+    return _GENERATE_PLACEHOLDER_PATTERN.sub(substitute, template)

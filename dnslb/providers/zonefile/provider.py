@@ -1,7 +1,7 @@
 """The zone file provider: reads, edits, atomically replaces and reloads zone files.
 
 It connects the parts that keep the state: `ZoneFileCache` reads, `ZoneFileWriter` writes,
-`ReloadQueue` reloads, and `RiskyChangeReview` checks that name servers accept the result.
+`ReloadQueue` reloads, and `RiskyChangeReviewer` checks that name servers accept the result.
 """
 
 from __future__ import annotations
@@ -35,16 +35,16 @@ from dnslb.providers.zonefile.cache import CachedFile, ZoneFileCache
 from dnslb.providers.zonefile.checkzone import BrokenFileMonitor, FileVersion
 from dnslb.providers.zonefile.disk import ZoneFileWatcher
 from dnslb.providers.zonefile.edit import ZoneTextEditor, locate_entries, rrsets_of
-from dnslb.providers.zonefile.readiness import text_blockers
+from dnslb.providers.zonefile.readiness import find_zone_text_blockers
 from dnslb.providers.zonefile.reload import ReloadCommand, ReloadQueue
 from dnslb.providers.zonefile.reload_marker import can_hold_marker, find_marker
-from dnslb.providers.zonefile.reload_probe import ProbedFile, QueryText, ReloadProbe
+from dnslb.providers.zonefile.reload_probe import ProbedFile, QueryTxtRecords, ReloadProbe
 from dnslb.providers.zonefile.reload_verification import (
     OWN_WRITE_LOAD_S,
     LoadedSerialMonitor,
     QuerySerials,
 )
-from dnslb.providers.zonefile.risky_changes import RiskyChangeReview
+from dnslb.providers.zonefile.risky_changes import RiskyChangeReviewer
 from dnslb.providers.zonefile.serial_store import StaleSerialMonitor, ZoneVersionStore
 from dnslb.providers.zonefile.wildcards import wildcards_of
 from dnslb.providers.zonefile.writer import PreparedZoneFile, ZoneFileWriter
@@ -73,8 +73,8 @@ def _parse_reload_command(text: str | None) -> ReloadCommand | None:
 class ZoneFileProvider(
     features.ZoneFiles,
     features.WriteReview,
-    features.PermissionCheck,
-    features.Caveats,
+    features.SupportsPermissionCheck,
+    features.ReportsCaveats,
     features.NameServers,
     features.Background,
     features.Watcher,
@@ -102,12 +102,12 @@ class ZoneFileProvider(
         paths_by_zone: Mapping[str, Path] | None = None,
         state_file: Path | None = None,
         *,
-        query_text: QueryText | None = None,
+        query_text: QueryTxtRecords | None = None,
         verify_timeout_s: float = 0.0,
         dry_run: bool = False,
     ) -> None:
         self._locator = locator = disk.ZoneFileLocator(directory, paths_by_zone)
-        self._versions = store = ZoneVersionStore(state_file)
+        self._version_store = store = ZoneVersionStore(state_file)
         configured_command = _parse_reload_command(reload_command)
         command = None if dry_run else configured_command
         self._dry_run = dry_run
@@ -130,12 +130,12 @@ class ZoneFileProvider(
         self._broken_file_monitor = monitor = BrokenFileMonitor(
             self._managed_zones, self._file_versions, query_serials, clock
         )
-        self._risk_review = RiskyChangeReview(locator, store, query_serials, clock)
+        self._risk_review = RiskyChangeReviewer(locator, store, query_serials, clock)
         self._cache = cache = ZoneFileCache(
-            locator, store, monitor, self._load_monitor, self._risk_review.forget_proven, clock
+            locator, store, monitor, self._load_monitor, self._risk_review.forget_accepted, clock
         )
-        self._writer = ZoneFileWriter(locator, cache, store, self._probe, self._install)
-        self._reloads = ReloadQueue(command, locator.path, cache.digest_of, store)
+        self._writer = ZoneFileWriter(locator, cache, store, self._probe, self._install_and_reload)
+        self._reload_queue = ReloadQueue(command, locator.path, cache.digest_of, store)
         self._stale_serial_monitor = StaleSerialMonitor(
             self._managed_zones, cache.blocking_serial, locator.path, clock
         )
@@ -148,7 +148,7 @@ class ZoneFileProvider(
         """Switch to another reload command. Raises `ConfigError` if it is invalid."""
         if text != (self._probe.command and self._probe.command.text):
             command = _parse_reload_command(text)
-            self._reloads.set_command(None if self._dry_run else command)
+            self._reload_queue.set_command(None if self._dry_run else command)
             self._probe.set_command(command)
 
     async def find_zone(self, name: str) -> str | None:
@@ -201,7 +201,7 @@ class ZoneFileProvider(
         prepared_file = await self._writer.prepare(plan, self._clock.now().wall)
         try:
             old_text = self._cache.by_zone[plan.zone].text
-            reloads = self._reloads.command is not None
+            reloads = self._reload_queue.command is not None
             await self._risk_review.validate(prepared_file, old_text, reloads=reloads)
         except BaseException:
             await prepared_file.aclose()
@@ -213,7 +213,7 @@ class ZoneFileProvider(
         if cached_file is None or not can_hold_marker(cached_file.text):
             return None
         path = self._locator.path(zone)
-        return ProbedFile(path, find_marker(cached_file.text), self._versions.serials(zone))
+        return ProbedFile(path, find_marker(cached_file.text), self._version_store.serials(zone))
 
     async def review(self, plan: Plan) -> Rollback | None:
         return await self._risk_review.review(plan)
@@ -224,8 +224,8 @@ class ZoneFileProvider(
             nursery.start_soon(self._risk_review.alerts.run, alerts)
             nursery.start_soon(self._broken_file_monitor.run, alerts)
             nursery.start_soon(self._stale_serial_monitor.run, alerts)
-            nursery.start_soon(self._reloads.run, alerts)
-            nursery.start_soon(self._versions.run)
+            nursery.start_soon(self._reload_queue.run, alerts)
+            nursery.start_soon(self._version_store.run)
             nursery.start_soon(self._probe.run, alerts)
             if self._load_monitor is not None:
                 nursery.start_soon(self._load_monitor.run, alerts)
@@ -241,7 +241,7 @@ class ZoneFileProvider(
             nursery.start_soon(watcher.run, listener)
             while True:
                 await trio.sleep(CATCH_UP_INTERVAL_S)
-                await self._reloads.reload_stale_zones(listener.zones())
+                await self._reload_queue.reload_stale_zones(listener.zones())
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
         """Return the host names in the zone's NS records. Raises `ProviderError`."""
@@ -266,12 +266,12 @@ class ZoneFileProvider(
 
     def serials(self, zone: str) -> tuple[int, int] | None:
         """Return the first and the newest serial seen in the zone's file, or None if unknown."""
-        return self._versions.serials(zone)
+        return self._version_store.serials(zone)
 
     async def aclose(self) -> None:
-        await self._versions.save()
-        await self._reloads.aclose()
-        await self._versions.save()
+        await self._version_store.save()
+        await self._reload_queue.aclose()
+        await self._version_store.save()
 
     def _managed_zones(self) -> Collection[str]:
         """Return the zones that this instance currently manages."""
@@ -280,7 +280,7 @@ class ZoneFileProvider(
     def _has_other_alert(self, zone: str) -> bool:
         """Return whether another alert would explain why the zone's file is not loaded."""
         is_reported = zone in self._cache.unreadable_zones or self._probe.blocker(zone) is not None
-        return is_reported or self._reloads.is_pending(zone)
+        return is_reported or self._reload_queue.is_pending(zone)
 
     async def _file_versions(self, zones: Sequence[str]) -> dict[str, FileVersion]:
         return await self._cache.in_thread(partial(self._cache.file_versions, zones))
@@ -320,7 +320,7 @@ class ZoneFileProvider(
         zone, digest = cached_file.text.zone, cached_file.digest
         readiness = self._readiness_by_zone.get(zone)
         if readiness is None or (readiness.digest, readiness.names) != (digest, names):
-            readiness = _ReadinessResult(digest, names, text_blockers(editor))
+            readiness = _ReadinessResult(digest, names, find_zone_text_blockers(editor))
             self._readiness_by_zone[zone] = readiness
         try:
             disk.check_replaceable(cached_file.snapshot)
@@ -328,21 +328,21 @@ class ZoneFileProvider(
             return {**block_names(names, blocker_of(error)), **readiness.blockers_by_key}
         return readiness.blockers_by_key
 
-    async def _install(self, prepared_file: PreparedZoneFile) -> WriteReceipt:
+    async def _install_and_reload(self, prepared_file: PreparedZoneFile) -> WriteReceipt:
         """Install a prepared zone file and reload the zone. Called by `PreparedZoneFile.send`."""
         zone = prepared_file.plan.zone
         self._broken_file_monitor.pause_for_write()
         cached_file = await self._writer.replace_file(prepared_file)
         # Without a reload command, the name server must notice the new file by itself, so use the
         # reload test's time limit.
-        load_s_max = OWN_WRITE_LOAD_S if self._reloads.command else self._probe.load_s_max
+        load_s_max = OWN_WRITE_LOAD_S if self._reload_queue.command else self._probe.load_timeout_s
         self._cache.record_version(cached_file, load_s_max)
         if prepared_file.marker is not None:
             self._probe.note_written(zone, prepared_file.marker)
         failure = None
         self._risk_review.pending_writes_by_zone.pop(zone, None)
         with trio.move_on_after(RELOAD_S_MAX) as timeout_scope:
-            failure = await self._reloads.reload(zone)
+            failure = await self._reload_queue.reload(zone)
         if prepared_file.risks and failure is None and not timeout_scope.cancelled_caught:
             self._risk_review.pending_writes_by_zone[zone] = prepared_file
         rrsets = tuple(c.after for c in prepared_file.plan.changes if c.after is not None)

@@ -19,10 +19,10 @@ They are tried individually, because whether a line can be removed depends on it
 """
 
 
-def text_blockers(editor: ZoneTextEditor) -> dict[RRsetKey, Blocker]:
+def find_zone_text_blockers(editor: ZoneTextEditor) -> dict[RRsetKey, Blocker]:
     """Return the RRsets that could not fail over because of how the zone file is written."""
     try:
-        editor.check_file()
+        editor.check_file_editable()
     except ProviderRefusal as refusal:
         return block_names(editor.names, blocker_of(refusal))
     return find_blockers(_trial_changes(editor), lambda change: editor.edit([change]))

@@ -80,7 +80,7 @@ class ReloadCommand:
 
 PARALLEL_RELOADS_MAX = 8
 """The maximum number of concurrent runs of a per-zone reload command."""
-FAILURES_MAX = 3
+FAILURES_PER_RETRY_MAX = 3
 """After this many failed reloads, the remaining zones wait for the next retry, because a reload
 command that fails for one zone usually fails for all.
 """
@@ -119,7 +119,7 @@ class ReloadQueue:
     ) -> None:
         self._path_of = get_zone_path
         self._get_zone_digest = get_zone_digest
-        self._versions = versions
+        self._version_store = versions
         self._open_batches: dict[str, _ReloadBatch] = {}
         # Zones whose latest file may not be loaded yet, each with the batch that should reload it.
         self._due_batches: dict[str, _ReloadBatch] = {}
@@ -182,7 +182,7 @@ class ReloadQueue:
             if self._due_batches.get(zone) is batch:
                 del self._due_batches[zone]
             if reload_digest := digests_by_zone[zone]:
-                self._versions.record_reload(zone, reload_digest)
+                self._version_store.record_reload(zone, reload_digest)
         if batch.error_text is not None and self._alerts is not None:
             # Raise the alert before the write ends, so that a waiting `dnslbctl sync` sees it.
             self._raise_alert(self._alerts, self._errors_by_zone)
@@ -208,7 +208,7 @@ class ReloadQueue:
         for zone in [zone for zone in zones if zone not in self._caught_up_zones]:
             if (reload_digest := self._reload_digest(self.command, zone)) is not None:
                 self._caught_up_zones.add(zone)
-                if not self._versions.is_loaded(zone, reload_digest):
+                if not self._version_store.was_reloaded(zone, reload_digest):
                     due_zones.append(zone)
         if self.command.reloads_all_zones:
             async with trio.open_nursery() as nursery:
@@ -229,7 +229,7 @@ class ReloadQueue:
         while True:
             await self._finish_cancelled_reloads()
             attempt = attempt + 1 if self._errors_by_zone else 0
-            if errors_by_zone := await self._reload_failures():
+            if errors_by_zone := await self._get_reload_errors():
                 self._raise_alert(alerts, errors_by_zone)
             else:
                 alerts.clear(ALERT_KIND)
@@ -247,7 +247,7 @@ class ReloadQueue:
             for zone in cancelled_zones:
                 nursery.start_soon(self.reload, zone)
 
-    async def _reload_failures(self) -> dict[str, str]:
+    async def _get_reload_errors(self) -> dict[str, str]:
         """Return the error of each zone whose reload failed and whose file still exists.
 
         A zone whose file was deleted cannot be reloaded, but is tried again if the file reappears.
@@ -261,8 +261,8 @@ class ReloadQueue:
 
     async def _retry_failed(self) -> None:
         failure_count = 0
-        for zone in await self._reload_failures():
-            if zone in self._errors_by_zone and failure_count < FAILURES_MAX:
+        for zone in await self._get_reload_errors():
+            if zone in self._errors_by_zone and failure_count < FAILURES_PER_RETRY_MAX:
                 failure_count += await self.reload(zone) is not None
 
     def _raise_alert(self, alerts: Alerts, errors_by_zone: Mapping[str, str]) -> None:

@@ -33,7 +33,7 @@ class ReloadMarker(NamedTuple):
         return cls(f"{_PREFIX}{datetime.fromtimestamp(wall, UTC):%Y-%m-%dT%H:%M:%SZ}", wall // 1)
 
 
-def marker_owner(zone: str) -> str:
+def marker_name(zone: str) -> str:
     """Return the name of a zone's reload marker, which is separate from the ownership marker."""
     return f"{_LABEL}.{zone}"
 
@@ -42,7 +42,7 @@ def can_hold_marker(text: ZoneText) -> bool:
     """Return whether name servers would load and serve a reload marker (a TXT record)
     in this zone.
     """
-    owner = marker_owner(text.zone)
+    owner = marker_name(text.zone)
     return len(owner) <= _NAME_LENGTH_MAX and delegation_above(text, owner) is None
 
 
@@ -63,4 +63,4 @@ def with_marker(text: ZoneText, marker: ReloadMarker, ttl: int) -> str:
         return f"{content[: match.start(1)]}{marker.text}{content[match.end(1) :]}"
     if not content.endswith(("\n", "\r")):
         content += text.newline
-    return f'{content}{marker_owner(text.zone)}.\t{ttl}\tIN\tTXT\t"{marker.text}"{text.newline}'
+    return f'{content}{marker_name(text.zone)}.\t{ttl}\tIN\tTXT\t"{marker.text}"{text.newline}'

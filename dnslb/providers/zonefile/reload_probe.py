@@ -24,20 +24,20 @@ from typing import NamedTuple
 import trio
 
 from dnslb.model.dns.readiness import RELOAD_UNTESTED, Blocker, Caveat, WriteBlocked
-from dnslb.model.dns.records import LOAD_S_MIN, ServedText, is_newer_serial
+from dnslb.model.dns.records import ZONE_RELOAD_WAIT_S_MIN, TxtQueryResult, is_newer_serial
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, ZoneChangeListener
 from dnslb.providers.zonefile.reload import ReloadCommand
-from dnslb.providers.zonefile.reload_marker import ReloadMarker, marker_owner
+from dnslb.providers.zonefile.reload_marker import ReloadMarker, marker_name
 
 POLL_INTERVAL_S = 2.0
-STARTS_PER_POLL = 10
+TEST_STARTS_PER_POLL_MAX = 10
 """The most reload tests that start per `POLL_INTERVAL_S`.
 
 Each test costs a reload and a zone transfer, and there may be thousands of zones.
 """
 PARALLEL_QUERIES_MAX = 8
-FAILED_RECHECK_S = 10.0
+FAILED_RECHECK_INTERVAL_S = 10.0
 RETRY_DELAY_S = 60.0
 """The wait before a reload test is tried again, if it could not start or its TXT record was
 removed.
@@ -45,7 +45,7 @@ removed.
 ALERT_AFTER_S = 3.0
 """A reload test that takes longer than this raises an ``info`` alert."""
 
-QueryText = Callable[[str, str], Awaitable[Collection[ServedText]]]
+QueryTxtRecords = Callable[[str, str], Awaitable[Collection[TxtQueryResult]]]
 """Given a zone and a name, returns the name's TXT records from each server that has the zone."""
 
 
@@ -98,7 +98,7 @@ class ReloadProbe:
 
     def __init__(
         self,
-        query_text: QueryText | None,
+        query_text: QueryTxtRecords | None,
         get_probed_file: Callable[[str], ProbedFile | None],
         command: ReloadCommand | None,
         clock: Clock,
@@ -113,7 +113,7 @@ class ReloadProbe:
         self._tests: dict[str, _Test] = {}
         self._change_listener: ZoneChangeListener | None = None
         self.command = command
-        self.load_s_max = max(timeout_s, LOAD_S_MIN)
+        self.load_timeout_s = max(timeout_s, ZONE_RELOAD_WAIT_S_MIN)
 
     def set_command(self, command: ReloadCommand | None) -> None:
         """Switch to another reload command, and test all zones again."""
@@ -141,7 +141,7 @@ class ReloadProbe:
         if (test := self._tests.get(zone)) is not None:
             test.stage, test.marker, test.is_late = _TestStage.WRITTEN, marker, False
             test.due_mono = self._clock.now().mono
-            test.deadline_mono = test.due_mono + self.load_s_max
+            test.deadline_mono = test.due_mono + self.load_timeout_s
 
     async def caveat(self, zone: str) -> Caveat:
         """Return a warning that the zone's reload cannot be verified without writing to its file.
@@ -151,7 +151,7 @@ class ReloadProbe:
         """
         file = self._get_probed_file(zone)
         if self._query_servers is not None and file is not None and file.marker is not None:
-            responses = await self._query_servers(zone, marker_owner(zone))
+            responses = await self._query_servers(zone, marker_name(zone))
             if self._is_overdue(file.marker, responses):
                 raise WriteBlocked(self._not_loaded_blocker(zone, file))
         return _reload_caveat(self.command, is_tested=self._query_servers is not None)
@@ -182,7 +182,7 @@ class ReloadProbe:
         tests.sort(key=lambda pair: pair[1].due_mono)
         untested_zones = [zone for zone, test in tests if test.stage is _TestStage.UNTESTED]
         written_zones = [zone for zone, test in tests if test.stage is _TestStage.WRITTEN]
-        return written_zones + untested_zones[:STARTS_PER_POLL]
+        return written_zones + untested_zones[:TEST_STARTS_PER_POLL_MAX]
 
     async def _advance_test(self, zone: str, test: _Test, limiter: trio.CapacityLimiter) -> None:
         assert self._query_servers is not None
@@ -190,7 +190,7 @@ class ReloadProbe:
             test.due_mono = self._clock.now().mono
             return
         async with limiter:
-            responses = await self._query_servers(zone, marker_owner(zone))
+            responses = await self._query_servers(zone, marker_name(zone))
         previous_state = self.wants_write(zone), test.blocker
         if test.stage is _TestStage.UNTESTED:
             self._start_test(zone, test, file, responses)
@@ -200,7 +200,7 @@ class ReloadProbe:
             self._request_reread(zone)
 
     def _start_test(
-        self, zone: str, test: _Test, file: ProbedFile, responses: Collection[ServedText]
+        self, zone: str, test: _Test, file: ProbedFile, responses: Collection[TxtQueryResult]
     ) -> None:
         now_mono = self._clock.now().mono
         test.lacks_server = not any(_serves_file(server, file) for server in responses)
@@ -215,7 +215,7 @@ class ReloadProbe:
             test.stage, test.start_mono = _TestStage.WANTED, now_mono
 
     def _evaluate_test(
-        self, zone: str, test: _Test, file: ProbedFile, responses: Collection[ServedText]
+        self, zone: str, test: _Test, file: ProbedFile, responses: Collection[TxtQueryResult]
     ) -> None:
         assert test.marker is not None
         now_mono = self._clock.now().mono
@@ -226,12 +226,12 @@ class ReloadProbe:
         elif file.marker != test.marker:
             test.stage, test.due_mono = _TestStage.UNTESTED, now_mono + RETRY_DELAY_S
         elif now_mono >= test.deadline_mono:
-            test.is_late, test.due_mono = True, now_mono + FAILED_RECHECK_S
+            test.is_late, test.due_mono = True, now_mono + FAILED_RECHECK_INTERVAL_S
             if responses:
                 test.blocker = self._not_loaded_blocker(zone, file)
 
-    def _is_overdue(self, marker: ReloadMarker, responses: Collection[ServedText]) -> bool:
-        is_old = self._clock.now().wall >= marker.written_wall + self.load_s_max
+    def _is_overdue(self, marker: ReloadMarker, responses: Collection[TxtQueryResult]) -> bool:
+        is_old = self._clock.now().wall >= marker.written_wall + self.load_timeout_s
         return is_old and bool(responses) and not _is_served(marker, responses)
 
     def _request_reread(self, *zones: str) -> None:
@@ -240,8 +240,8 @@ class ReloadProbe:
 
     def _not_loaded_blocker(self, zone: str, file: ProbedFile) -> Blocker:
         cause = (
-            f"no name server served the test record {marker_owner(zone)} within "
-            f"{self.load_s_max:g} s after dnslb wrote it to {file.path}"
+            f"no name server served the test record {marker_name(zone)} within "
+            f"{self.load_timeout_s:g} s after dnslb wrote it to {file.path}"
         )
         if self.command is None:
             return Blocker(
@@ -285,7 +285,7 @@ class ReloadProbe:
         if test.stage is _TestStage.WRITTEN:
             return (
                 f"testing whether the name servers reload {zone_text}; waiting for the test record",
-                f"wait; the test takes up to {self.load_s_max:g} s",
+                f"wait; the test takes up to {self.load_timeout_s:g} s",
             )
         test_text = f"the reload test for {zone_text}"
         if self._dry_run:
@@ -297,7 +297,7 @@ class ReloadProbe:
         return message, "resume DNS updates, or resolve the other alerts of the zone"
 
 
-def _is_served(marker: ReloadMarker, responses: Collection[ServedText]) -> bool:
+def _is_served(marker: ReloadMarker, responses: Collection[TxtQueryResult]) -> bool:
     """Return whether at least one name server serves the reload test's TXT record.
 
     One is enough to show that the reload works; servers that lag behind are reported elsewhere.
@@ -305,9 +305,9 @@ def _is_served(marker: ReloadMarker, responses: Collection[ServedText]) -> bool:
     return any(marker.text in server.texts for server in responses)
 
 
-def _serves_file(server: ServedText, file: ProbedFile) -> bool:
+def _serves_file(server: TxtQueryResult, file: ProbedFile) -> bool:
     """Return whether a server serves this file, and not a zone of the same name in another view."""
-    if not server.is_guessed or file.marker is not None:
+    if not server.is_server_guessed or file.marker is not None:
         return True
     if file.serials is None:
         return False

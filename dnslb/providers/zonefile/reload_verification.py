@@ -29,7 +29,7 @@ LOAD_BYTES_PER_S = 1 << 20
 A server is allowed `LOAD_S_MAX` plus the time that the file takes at this speed.
 """
 ROLLBACK_ALERT_KIND = Kind.NOT_LOADED
-ALERT_S_MAX = 600.0
+ROLLBACK_ALERT_TTL_S = 600.0
 _RETRY_BACKOFF = Backoff(initial_s=0.02, max_s=1.0, jitter=0.2)
 
 
@@ -45,7 +45,7 @@ SerialsByServer = Mapping[str, int]
 """SOA serials by server. A server that signs the zone has its own, usually ahead of the file's."""
 
 
-class ZoneLoadCheck:
+class ZoneLoadChecker:
     """Checks whether a name server loads a new zone file, by polling SOA serials.
 
     The file counts as rejected only if a local server that had loaded the previous version does not
@@ -92,7 +92,7 @@ class ZoneLoadCheck:
         return None if reply is None else f"{reply.server} {reply.sentence} instead of {serial}"
 
 
-class RollbackAlerts:
+class RollbackAlertTracker:
     """Maintains an alert for each zone in which a change was rolled back.
 
     The change is retried within five minutes, so an alert that is not renewed expires by itself.
@@ -105,7 +105,7 @@ class RollbackAlerts:
 
     def put(self, zone: str, risky: frozenset[RiskyChange], sentence: str) -> None:
         if self._alerts is not None:
-            self._rollbacks[zone] = risky, self._clock.now().mono + ALERT_S_MAX
+            self._rollbacks[zone] = risky, self._clock.now().mono + ROLLBACK_ALERT_TTL_S
             next_step = "search that server's log for the zone to see which record it rejects"
             self._alerts.put("critical", ROLLBACK_ALERT_KIND, zone, sentence, next_step)
 
@@ -125,7 +125,7 @@ class RollbackAlerts:
     async def run(self, alerts: Alerts) -> None:
         self._alerts = alerts
         while True:
-            await trio.sleep(ALERT_S_MAX / 10)
+            await trio.sleep(ROLLBACK_ALERT_TTL_S / 10)
             now_mono = self._clock.now().mono
             for zone in [zone for zone, (_, until) in self._rollbacks.items() if until <= now_mono]:
                 self._resolve_alert(zone)
@@ -152,7 +152,7 @@ def _may_be_refused(change: Change) -> bool:
     return old_rrset is None or new_rrset is None or old_rrset.ttl != new_rrset.ttl
 
 
-def rollback_plan(plan: Plan, msg: str) -> Rollback:
+def build_rollback(plan: Plan, msg: str) -> Rollback:
     """Build a plan that undoes those changes in ``plan`` that a name server may have rejected.
 
     Changes that only replace addresses are not undone.
@@ -176,7 +176,7 @@ It is longer than `OWN_WRITE_LOAD_S`, because the operator may reload the zone l
 POLL_INTERVAL_S = 5.0
 RECHECK_S = 15.0
 PARALLEL_QUERIES_MAX = 8
-NOT_LOADED_KIND = Kind.OLD_ZONE_SERVED
+NOT_LOADED_ALERT_KIND = Kind.OLD_ZONE_SERVED
 
 
 class _PendingCheck(NamedTuple):
@@ -258,7 +258,7 @@ class LoadedSerialMonitor:
             file = self._get_zone_path(zone)
             alerts.put(
                 "critical",
-                NOT_LOADED_KIND,
+                NOT_LOADED_ALERT_KIND,
                 zone,
                 f"{resp.server} {resp.sentence}, but {file} has serial {check.serial}: the "
                 "server has not loaded the file, so it serves outdated records",
@@ -269,4 +269,4 @@ class LoadedSerialMonitor:
 
     def _clear_alert(self, zone: str, alerts: Alerts) -> None:
         self._alerted_zones.discard(zone)
-        alerts.clear(NOT_LOADED_KIND, zone)
+        alerts.clear(NOT_LOADED_ALERT_KIND, zone)

@@ -6,22 +6,22 @@ from dnslb.errors import ProviderRefusal
 from dnslb.model.dns.records import Plan, Rollback
 from dnslb.net.clock import Clock
 from dnslb.providers.zonefile import disk
-from dnslb.providers.zonefile.checkzone import NewZoneFileCheck
+from dnslb.providers.zonefile.checkzone import NewZoneFileChecker
 from dnslb.providers.zonefile.edit import CHECK_NAMES, serial_of, unenforced_bind_limits
 from dnslb.providers.zonefile.parser import ZoneText
 from dnslb.providers.zonefile.reload_verification import (
     QuerySerials,
     RiskyChange,
-    RollbackAlerts,
-    ZoneLoadCheck,
+    RollbackAlertTracker,
+    ZoneLoadChecker,
+    build_rollback,
     risky_changes,
-    rollback_plan,
 )
 from dnslb.providers.zonefile.serial_store import ZoneVersionStore
 from dnslb.providers.zonefile.writer import PreparedZoneFile
 
 
-class RiskyChangeReview:
+class RiskyChangeReviewer:
     """Validates each `RiskyChange`, and requests its rollback if no name server loads it."""
 
     def __init__(
@@ -33,16 +33,16 @@ class RiskyChangeReview:
     ) -> None:
         self._files = locator
         self._version_store = version_store
-        self._syntax_check = NewZoneFileCheck()
-        self._load_check = None if query_serials is None else ZoneLoadCheck(query_serials, clock)
-        self.alerts = RollbackAlerts(clock)
+        self._syntax_check = NewZoneFileChecker()
+        self._load_check = None if query_serials is None else ZoneLoadChecker(query_serials, clock)
+        self.alerts = RollbackAlertTracker(clock)
         # For each zone, the risky changes (new or deleted RRsets, new TTLs) that a name server has
         # loaded since the last external edit, and is thus known to accept.
         self._proven_changes: dict[str, frozenset[RiskyChange]] = {}
         # For each zone, the risky write that has just been reloaded and awaits `review`.
         self.pending_writes_by_zone: dict[str, PreparedZoneFile] = {}
 
-    def forget_proven(self, zone: str) -> None:
+    def forget_accepted(self, zone: str) -> None:
         self._proven_changes.pop(zone, None)
 
     async def validate(self, write: PreparedZoneFile, old_text: ZoneText, *, reloads: bool) -> None:
@@ -89,7 +89,7 @@ class RiskyChangeReview:
                     f"{names_text}, so dnslb is rolling back that change: {reason}"
                 )
                 self.alerts.put(zone, new_file.risks, message)
-                return rollback_plan(plan, message)
+                return build_rollback(plan, message)
             self.alerts.clear(zone, new_file.risks)
         self._proven_changes[zone] = self._proven_changes.get(zone, frozenset()) | new_file.risks
         return None

@@ -56,7 +56,7 @@ class ZoneVersionStore:
 
     def __init__(self, path: Path | None = None) -> None:
         self._path = path
-        self._by_zone: dict[str, _ZoneVersion] = {}
+        self._versions: dict[str, _ZoneVersion] = {}
         self._lock = threading.Lock()
         self._is_loaded = path is None
         self._is_saved = True
@@ -68,7 +68,7 @@ class ZoneVersionStore:
                 return
             try:
                 document = json.loads(read_file(self._path, BYTES_MAX))
-                self._by_zone = {zone: _ZoneVersion(*fields) for zone, fields in document.items()}
+                self._versions = {zone: _ZoneVersion(*fields) for zone, fields in document.items()}
             except FileNotFoundError:
                 pass
             except (OSError, ValueError, TypeError, AttributeError) as error:
@@ -76,12 +76,12 @@ class ZoneVersionStore:
             self._is_loaded = True
 
     def newest_serial(self, zone: str) -> int | None:
-        version = self._by_zone.get(zone)
+        version = self._versions.get(zone)
         return None if version is None else version.serial
 
     def serials(self, zone: str) -> tuple[int, int] | None:
         """Return the first and the newest serial seen in the zone's file, or None if unknown."""
-        version = self._by_zone.get(zone)
+        version = self._versions.get(zone)
         if version is None:
             return None
         return version.serial if version.first is None else version.first, version.serial
@@ -94,13 +94,13 @@ class ZoneVersionStore:
         the same serial. If dnslb saw the serial increase together with exactly this content, it is
         the first serial seen in the file instead.
         """
-        version = self._by_zone.get(zone)
+        version = self._versions.get(zone)
         is_recorded = version is not None and (version.serial, version.digest) == (serial, digest)
         return version.first if version and is_recorded and version.first is not None else serial
 
     def record_version(self, zone: str, serial: int, digest: str) -> None:
         """Record the file's current version, if its serial is the newest seen so far."""
-        version = self._by_zone.get(zone)
+        version = self._versions.get(zone)
         if version is None:
             self._set_version(zone, _ZoneVersion(serial, digest, first=serial))
         elif is_newer_serial(serial, version.serial):
@@ -108,19 +108,19 @@ class ZoneVersionStore:
 
     def is_ignored_by_secondaries(self, zone: str, serial: int, digest: str) -> bool:
         """Return whether secondaries would ignore this version because its serial is not newer."""
-        version = self._by_zone.get(zone)
+        version = self._versions.get(zone)
         if version is None or is_newer_serial(serial, version.serial):
             return False
         return serial != version.serial or digest != version.digest
 
     def record_reload(self, zone: str, reload_digest: str) -> None:
         """Record a successful reload; ``reload_digest`` hashes the content and the command."""
-        version = self._by_zone.get(zone)
+        version = self._versions.get(zone)
         if version is not None and version.reload_digest != reload_digest:
             self._set_version(zone, version._replace(reload_digest=reload_digest))
 
-    def is_loaded(self, zone: str, reload_digest: str) -> bool:
-        version = self._by_zone.get(zone)
+    def was_reloaded(self, zone: str, reload_digest: str) -> bool:
+        version = self._versions.get(zone)
         return version is not None and version.reload_digest == reload_digest
 
     def record_disabled_limits(self, zone: str, limits: Collection[str]) -> None:
@@ -130,17 +130,17 @@ class ZoneVersionStore:
         That evidence would otherwise be lost if the file is regenerated without the records in
         question.
         """
-        version = self._by_zone.get(zone)
+        version = self._versions.get(zone)
         if version is not None and not set(limits) <= set(version.disabled_limits):
             all_limits = sorted({*version.disabled_limits, *limits})
             self._set_version(zone, version._replace(disabled_limits=all_limits))
 
     def disabled_limits(self, zone: str) -> frozenset[str]:
-        version = self._by_zone.get(zone)
+        version = self._versions.get(zone)
         return frozenset() if version is None else frozenset(version.disabled_limits)
 
     def _set_version(self, zone: str, version: _ZoneVersion) -> None:
-        self._by_zone[zone] = version
+        self._versions[zone] = version
         self._is_saved = False
 
     async def run(self) -> None:
@@ -154,7 +154,7 @@ class ZoneVersionStore:
             return
         self._is_saved = True
         try:
-            await trio.to_thread.run_sync(_replace_file, self._path, dict(self._by_zone))
+            await trio.to_thread.run_sync(_write_versions_file, self._path, dict(self._versions))
         except OSError as error:
             log.warning("cannot write %s: %s", self._path, error.strerror)
 
@@ -212,7 +212,7 @@ class StaleSerialMonitor:
                     )
 
 
-def _replace_file(path: Path, by_zone: dict[str, _ZoneVersion]) -> None:
+def _write_versions_file(path: Path, by_zone: dict[str, _ZoneVersion]) -> None:
     temp_file = path.with_name(f"{path.name}.new")
     temp_file.write_text(json.dumps(by_zone))
     os.replace(temp_file, path)

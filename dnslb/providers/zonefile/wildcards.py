@@ -23,7 +23,7 @@ def wildcards_of(text: ZoneText, names: Collection[str], path: Path) -> dict[str
     content = text.text
     if "*" not in content and "$INCLUDE" not in content.upper():
         return {}
-    read_include = disk.include_reader(path)
+    read_include = disk.make_include_reader(path)
     ancestor_names = {ancestor for name in absent_names for ancestor in ancestors(name, text.zone)}
     records = owners_and_types(content, text.zone, str(path), ancestor_names, read_include)
     return find_wildcards(text.zone, absent_names, records)

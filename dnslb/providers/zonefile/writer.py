@@ -18,7 +18,7 @@ from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal
 from dnslb.model.dns.records import Plan, WriteReceipt
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.cache import CachedFile, ZoneFileCache, parse_file
-from dnslb.providers.zonefile.disk import DirectorySync
+from dnslb.providers.zonefile.disk import DirectorySyncer
 from dnslb.providers.zonefile.edit import (
     apply_plan,
     limits_no_longer_exceeded,
@@ -39,7 +39,7 @@ FULL_CHECK_BYTES_MAX = 256 * 1024
 In larger files only the new lines are parsed; the rest consists of unchanged, already parsed
 entries.
 """
-CLOSE_S_MAX = 2.0
+CLOSE_TIMEOUT_S = 2.0
 InstallFile = Callable[["PreparedZoneFile"], Awaitable[WriteReceipt]]
 
 
@@ -65,7 +65,7 @@ class PreparedZoneFile:
     async def aclose(self) -> None:
         if self.temp_file is None:
             return
-        with trio.move_on_after(CLOSE_S_MAX, shield=True):
+        with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
             await trio.to_thread.run_sync(
                 disk.remove_temp_file, self.temp_file, abandon_on_cancel=True
             )
@@ -92,7 +92,7 @@ class ZoneFileWriter:
         # disk syncs many files as fast as one. Hundreds of threads would starve the event loop.
         self._edit_semaphore = threading.Semaphore(2)
         self._write_limiter = trio.CapacityLimiter(32)
-        self._directory_sync = DirectorySync()
+        self._directory_sync = DirectorySyncer()
 
     async def prepare(self, plan: Plan, now_wall: float) -> PreparedZoneFile:
         # Edit the text and write the temporary file in one thread call, since handing work to a
@@ -149,7 +149,7 @@ class ZoneFileWriter:
                     change.after, change.before, old_text, path, plan.changes, disabled_limits
                 )
         reject_too_many_types(file.text, new_zone, {c.key.name for c in plan.changes}, path)
-        new_file = replace(file, text=new_zone, is_derived=True)
+        new_file = replace(file, text=new_zone, is_own_edit=True)
         if len(text) <= FULL_CHECK_BYTES_MAX:
             new_file = parse_file(file.snapshot, text, plan.zone, new_zone.names)
             if new_file.text.records != new_zone.records:

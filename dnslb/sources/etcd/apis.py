@@ -53,7 +53,7 @@ class Api(Protocol):
         """
 
 
-class EtcdV2:
+class EtcdV2Api:
     """Client for etcd's v2 API, with basic authentication and one long poll per `wait`."""
 
     name = "v2"
@@ -77,7 +77,7 @@ class EtcdV2:
     async def write(self, url: str, current: KeyVersion, value: bytes) -> int:
         query = "prevExist=false" if current.value is None else f"prevIndex={current.index}"
         headers = {"Content-Type": "application/x-www-form-urlencoded", **self._auth_headers()}
-        content, path = urlencode({"value": value}).encode(), f"{_path(current.key)}?{query}"
+        content, path = urlencode({"value": value}).encode(), f"{_v2_key_path(current.key)}?{query}"
         response = await self._http.call(url, "PUT", path, content=content, headers=headers)
         return codec.parse_v2_reading(response, current.key).version.index
 
@@ -85,7 +85,7 @@ class EtcdV2:
         await trio.sleep_forever()
 
     async def wait(self, url: str, key: str, index: int) -> KeyVersion | None:
-        path = f"{_path(key)}?wait=true&waitIndex={index + 1}"
+        path = f"{_v2_key_path(key)}?wait=true&waitIndex={index + 1}"
         try:
             async with self._http.open(url, "GET", path, headers=self._auth_headers()) as exchange:
                 start_index = codec.parse_v2_index(exchange.headers)
@@ -101,7 +101,7 @@ class EtcdV2:
 
     async def _get(self, url: str, key: str) -> ClientResponse:
         # Use a quorum read, because a partitioned member would return stale data.
-        path = f"{_path(key)}?quorum=true"
+        path = f"{_v2_key_path(key)}?quorum=true"
         return await self._http.call(url, "GET", path, headers=self._auth_headers())
 
     def _auth_headers(self) -> dict[str, str]:
@@ -111,7 +111,7 @@ class EtcdV2:
         return {"Authorization": f"Basic {b64encode(credentials).decode('ascii')}"}
 
 
-def _path(key: str) -> str:
+def _v2_key_path(key: str) -> str:
     return f"/v2/keys/{quote(key, safe='')}"
 
 
@@ -134,7 +134,7 @@ class _WatchedValue:
     version: KeyVersion | None = None
 
 
-class EtcdV3:
+class EtcdV3Api:
     """Client for etcd's v3 JSON gateway, with token authentication and a single watch stream."""
 
     name = "v3"
@@ -166,7 +166,7 @@ class EtcdV3:
 
     async def write(self, url: str, current: KeyVersion, value: bytes) -> int:
         content = codec.v3_txn_body(current, value)
-        return codec.v3_revision(await self._post(url, "/v3/kv/txn", content))
+        return codec.parse_v3_txn_revision(await self._post(url, "/v3/kv/txn", content))
 
     async def watch(self, url: str, keys: Sequence[str]) -> None:
         try:

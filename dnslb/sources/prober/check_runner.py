@@ -27,13 +27,13 @@ from dnslb.sources.prober.checks import exec as exec_check, tcp
 from dnslb.sources.prober.checks.cname import TargetResolver
 from dnslb.sources.prober.checks.registry import CheckContext, check_type_of
 from dnslb.sources.prober.checks.service_base import ServerStates
-from dnslb.sources.prober.checks.spoken_protocols import SeenProtocols
+from dnslb.sources.prober.checks.spoken_protocols import SeenProtocolStore
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import CheckExchange
 from dnslb.sources.prober.checks.web.http import RequestTarget, TrustStore
 from dnslb.sources.prober.checks.web.regex_client import RegexSearcher
 from dnslb.sources.prober.https_limiter import AdmittedRequest, HandshakeLimiter
-from dnslb.sources.prober.idle_connections import HostPort, IdleConnections, TrackedRequest
+from dnslb.sources.prober.idle_connections import HostPort, IdleConnectionManager, TrackedRequest
 from dnslb.sources.prober.request_pacer import RequestPacer
 from dnslb.sources.prober.result import (
     ALWAYS_HEALTHY_RESULT,
@@ -67,7 +67,7 @@ class CheckRunner(Generic[K]):
         trust_store: TrustStore,
         wake: Callable[[], None],
         resolver: SystemResolver | None = None,
-        seen_protocols: SeenProtocols | None = None,
+        seen_protocols: SeenProtocolStore | None = None,
     ) -> None:
         self._nursery = nursery
         self._trust_store = trust_store
@@ -78,7 +78,7 @@ class CheckRunner(Generic[K]):
             raise LocalError(f"health checks cannot start: {error.strerror}") from error
         self.checks_by_fd: dict[int, _TcpCheck[K] | _HttpCheck[K]] = {}
         self.ended_checks: list[tuple[K, _TaskCheck[K], CheckResult | None]] = []
-        self.idle_connections = IdleConnections[K](self.epoll)
+        self.idle_connections = IdleConnectionManager[K](self.epoll)
         self.handshake_limiter = HandshakeLimiter()
         self.pacer = RequestPacer()
         self._servers = ServerStates(seen_protocols)
@@ -114,7 +114,7 @@ class CheckRunner(Generic[K]):
 
     def retain(self, host_ports: Collection[HostPort], is_current: Callable[[K], bool]) -> None:
         """Close idle connections whose target is not in ``host_ports`` or whose check is gone."""
-        self.idle_connections.retain(host_ports, is_current)
+        self.idle_connections.retain_servers(host_ports, is_current)
         self.handshake_limiter.retain_baselines(host_ports)
         self.pacer.forget_expired(mono_s())
         self._servers.retain({*host_ports, *self.target_resolver.retain(host_ports)})
@@ -126,7 +126,7 @@ class CheckRunner(Generic[K]):
 
         ``names`` are the names and addresses under which the endpoint is published.
         """
-        match runner := check_type_of(monitor).runner:
+        match runner := check_type_of(monitor).runner_kind:
             case "epoll-tcp":
                 return self._start_epoll_check(key, monitor, names, sends_request=False)
             case "epoll-http" if self.pacer.servers and self.pacer.is_paced(monitor, mono_s()):
@@ -193,7 +193,7 @@ class CheckRunner(Generic[K]):
 
     async def wait(self) -> None:
         """Wait until `collect` has work: a socket is ready, or a closing connection is due."""
-        due_at = self.idle_connections.due_at
+        due_at = self.idle_connections.next_deadline_mono
         # Usually nothing is due, and a cancel scope costs as much as the wait.
         with contextlib.nullcontext() if due_at == math.inf else trio.move_on_at(due_at):
             await trio.lowlevel.wait_readable(self.epoll.fileno())
@@ -269,7 +269,7 @@ class _TcpCheck(_EpollCheck[K]):
     is_connected = False
     """Always False, because a tcp check ends as soon as it is connected."""
 
-    def finish(self, idle_pool: IdleConnections[K]) -> CheckResult:
+    def finish(self, idle_pool: IdleConnectionManager[K]) -> CheckResult:
         """Return the result once the socket is writable, and close or keep the connection."""
         result, request = tcp.finish_connect(self.sock, self.monitor.port), self.tracked_request
         # The socket's one-shot event has fired, so it need not be unregistered.
@@ -320,7 +320,7 @@ class _HttpCheck(_EpollCheck[K]):
                 self._is_last_request = not self._keep_alive or exchange.server_closes(response)
                 outcome = http.evaluate_response(self.monitor, self._target, response, self.names)
                 is_healthy = isinstance(outcome, CheckResult) and bool(outcome.healthy)
-                self._stays_open = is_healthy and self._keep_alive and exchange.stays_open(response)
+                self._stays_open = is_healthy and self._keep_alive and exchange.keep_alive(response)
                 return outcome
         except BlockingIOError:
             pass
@@ -351,7 +351,7 @@ class _HttpCheck(_EpollCheck[K]):
             return b""
 
     def finish(
-        self, idle_pool: IdleConnections[K], result: CheckResult
+        self, idle_pool: IdleConnectionManager[K], result: CheckResult
     ) -> tuple[CheckResult | None, ...]:
         """End the request, and close its connection or keep it as an idle connection.
 
@@ -387,7 +387,7 @@ class _TaskCheck(Generic[K]):
     _runner: CheckRunner[K]
     cancelled: bool = False
     is_connected: bool = False
-    _scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    _cancel_scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     _progress: Progress = field(default_factory=Progress)
     _request: tuple[AdmittedRequest, float] | None = None
     _tracked: TrackedRequest[K] | None = None
@@ -397,7 +397,7 @@ class _TaskCheck(Generic[K]):
 
     def cancel(self) -> None:
         self.cancelled = True
-        self._scope.cancel()
+        self._cancel_scope.cancel()
 
     async def run(
         self,
@@ -406,7 +406,7 @@ class _TaskCheck(Generic[K]):
         redirected_to: RequestTarget | None,
         servers: ServerStates,
     ) -> None:
-        with self._scope:
+        with self._cancel_scope:
             if redirected_to is not None and (redirected_to.is_https or not trust.has_read_cas):
                 with self._track_delay():
                     await trust.ensure_loaded()
@@ -427,7 +427,7 @@ class _TaskCheck(Generic[K]):
     async def run_command(
         self, trust_store: TrustStore, names: Collection[str], limiter: trio.CapacityLimiter
     ) -> None:
-        with self._scope:
+        with self._cancel_scope:
             with self._track_delay():
                 await limiter.acquire_on_behalf_of(self)
             try:
@@ -468,7 +468,7 @@ class _TaskCheck(Generic[K]):
 
     async def wait_turn(self) -> None:
         with self._track_delay():
-            await self._runner.handshake_limiter.take_turn()
+            await self._runner.handshake_limiter.wait_for_cpu_turn()
 
     async def search(self, expression: str, body: bytes) -> bool | None:
         with self._track_delay():
@@ -505,7 +505,7 @@ class _TaskCheck(Generic[K]):
         self._runner.idle_connections.drain_and_close(sock)
 
     def _end_request(self, healthy: bool | None) -> bool:
-        """End the current request; return whether to retry it (see `IdleConnections.end`)."""
+        """End the current request; return whether to retry it (see `IdleConnectionManager.end`)."""
         if self._request is not None:
             request, prior_delay_s = self._request
             self._request = None

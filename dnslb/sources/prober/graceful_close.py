@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.tcp import close_gracefully
 
-COUNT_MAX = 100
+DRAINING_MAX = 100
 """The limit on connections being drained; more are closed at once.
 
 Draining usually takes < 1 ms.
@@ -59,19 +59,19 @@ class GracefulCloser:
     def __init__(self, epoll: select.epoll) -> None:
         self._epoll = epoll
         self._conns_by_fd: dict[int, _DrainingConnection] = {}
-        self._next_port_at = -math.inf
+        self._next_time_wait_mono = -math.inf
 
     def close_now(self, sock: socket.socket) -> None:
         """Close a connection with FIN immediately, when the server will send no more data."""
         now = mono_s()
-        if allow_time_wait := self._next_port_at <= now:
-            self._next_port_at = max(self._next_port_at, now - 1.0) + 1 / PORTS_RATE
+        if allow_time_wait := self._next_time_wait_mono <= now:
+            self._next_time_wait_mono = max(self._next_time_wait_mono, now - 1.0) + 1 / PORTS_RATE
         close_gracefully(sock, allow_time_wait=allow_time_wait)
 
     def drain_and_close(self, sock: socket.socket) -> None:
         """Drain a connection, and close it when the server does or after `DRAIN_S_MAX`."""
         connection = _DrainingConnection(sock, mono_s() + DRAIN_S_MAX)
-        if len(self._conns_by_fd) >= COUNT_MAX or self._epoll.closed or connection.try_drain():
+        if len(self._conns_by_fd) >= DRAINING_MAX or self._epoll.closed or connection.try_drain():
             sock.close()
             return
         try:
@@ -91,13 +91,13 @@ class GracefulCloser:
         return True
 
     @property
-    def due_at(self) -> float:
+    def next_deadline_mono(self) -> float:
         """The monotonic time at which `close_expired` must next be called."""
         return next((connection.deadline for connection in self._conns_by_fd.values()), math.inf)
 
     def close_expired(self) -> None:
         """Close the connections whose drain time has run out."""
-        while self._conns_by_fd and self.due_at <= mono_s():
+        while self._conns_by_fd and self.next_deadline_mono <= mono_s():
             self._close_connection(*next(iter(self._conns_by_fd.items())))
 
     def close(self) -> None:

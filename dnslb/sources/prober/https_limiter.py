@@ -16,7 +16,7 @@ from dnslb.net.clock import mono_s
 
 CONCURRENCY_MIN = 32
 CONCURRENCY_MAX = 10_000
-LIMIT_GROWTH = 0.5
+FAST_GROWTH_STEP = 0.5
 """How much the concurrency limit grows with each timely response.
 
 Faster growth would overshoot before the first late response arrives.
@@ -54,8 +54,8 @@ class AdmittedRequest(NamedTuple):
 class HandshakeLimiter:
     """Adaptive concurrency limit and CPU scheduling for TLS handshakes.
 
-    `take_turn` admits one task per event loop iteration, so that a handshake delays only the next
-    handshake.
+    `wait_for_cpu_turn` admits one task per event loop iteration, so that a handshake delays only
+    the next handshake.
 
     `admit` and `release` limit how many requests wait for their servers. The limit grows while
     responses are timely, and is halved when several are late. A response is late if it takes at
@@ -74,18 +74,18 @@ class HandshakeLimiter:
 
     @property
     def is_busy(self) -> bool:
-        """Whether any task is queued in `take_turn`."""
+        """Whether any task is queued in `wait_for_cpu_turn`."""
         return self._lock.locked() and self._lock.statistics().tasks_waiting > 0
 
     @property
     def backlog(self) -> int:
-        """The number of checks that are waiting in `take_turn` or `admit`."""
+        """The number of checks that are waiting in `wait_for_cpu_turn` or `admit`."""
         waiter_count = self._lock.statistics().tasks_waiting if self._lock.locked() else 0
         if self._slots.available_tokens <= 0:
             waiter_count += self._slots.statistics().tasks_waiting
         return waiter_count
 
-    async def take_turn(self) -> None:
+    async def wait_for_cpu_turn(self) -> None:
         """Wait for a turn to do CPU-intensive work; one task runs per event loop iteration."""
         # Passing through the lock is enough: its release wakes the next task only in the next
         # iteration of the event loop.
@@ -116,7 +116,7 @@ class HandshakeLimiter:
         if has_responded and latency_s < max(request.timeout_s / 2, 2 * usual_s):
             self._late_score = max(0.0, self._late_score - LATE_SCORE_DECREMENT)
             is_proven = self._limit < self._known_good_limit
-            self._limit += LIMIT_GROWTH if is_proven else SLOW_GROWTH_STEP / self._limit
+            self._limit += FAST_GROWTH_STEP if is_proven else SLOW_GROWTH_STEP / self._limit
         # Count a late response only if its request began after the concurrency limit was last
         # halved. Earlier requests were part of the overload that has already been handled.
         elif request.began_at > self._halved_at:

@@ -68,26 +68,26 @@ POLL_GAP_S_MAX = 0.08
 A longer gap means that dnslb's event loop stalled, and that responses may be waiting unread.
 """
 EARLY_CLOSES_MAX = 2
-CLOSE_COUNT_MAX = 13
+EARLY_CLOSE_SCORE_MAX = 13
 REFUSAL_PENALTY = 7
 """If an idle connection made a check fail, that counts as this many closed idle connections.
 
 dnslb then keeps no idle connection to that server for about an hour, because clients may have been
 refused too, unnoticed.
 """
-CLOSE_COUNT_DECAY = 0.9
+EARLY_CLOSE_SCORE_DECAY = 0.9
 """Each server has a count of idle connections that were closed prematurely.
 
 The count is multiplied by this factor whenever an idle connection stays open until dnslb replaces
 it.
 """
-BACKOFF_S = 60.0
+INITIAL_BACKOFF_S = 60.0
 BACKOFF_S_MAX = 86_400.0
 
 _EPOLL_EVENTS = select.EPOLLIN | select.EPOLLRDHUP | select.EPOLLET
 
 
-def default_idle_max() -> int:
+def default_idle_connections_max() -> int:
     """Return the default limit on idle connections: a quarter of the file descriptor limit."""
     soft_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return CONNS_MAX if soft_limit == resource.RLIM_INFINITY else min(soft_limit // 4, CONNS_MAX)
@@ -117,7 +117,7 @@ class _ServerState(Generic[K]):
     """How many bytes have been discarded from the idle connection."""
     has_capacity: bool = False
     """Whether the server has answered another check while an idle connection was open."""
-    close_count: float = 0.0
+    early_close_score: float = 0.0
     """How often the server, while healthy, recently closed an idle connection or delayed a check.
     """
     backoff_until: float = 0.0
@@ -159,7 +159,7 @@ class TrackedRequest(Generic[K]):
         return self.idle_sock is not None and self.idle_sock is self.state.evicted_sock
 
 
-class IdleConnections(Generic[K]):
+class IdleConnectionManager(Generic[K]):
     """Manages the idle connections to all checked servers.
 
     For each request, call `begin`, then `keep` if its connection is to stay open, then `end`. The
@@ -168,7 +168,7 @@ class IdleConnections(Generic[K]):
 
     def __init__(self, epoll: select.epoll, count_max: int | None = None) -> None:
         self._epoll = epoll
-        self._count_max = default_idle_max() if count_max is None else count_max
+        self._connections_max = default_idle_connections_max() if count_max is None else count_max
         self._graceful_closer = GracefulCloser(epoll)
         self._states_by_server: dict[HostPort, _ServerState[K]] = {}
         self._states_by_fd: dict[int, _ServerState[K]] = {}
@@ -197,13 +197,13 @@ class IdleConnections(Generic[K]):
         self._graceful_closer.drain_and_close(sock)
 
     @property
-    def due_at(self) -> float:
+    def next_deadline_mono(self) -> float:
         """The monotonic time at which `close_blocking_connections` must be called even without an
         event.
         """
-        return self._graceful_closer.due_at
+        return self._graceful_closer.next_deadline_mono
 
-    def retain(self, servers: Container[HostPort], is_current: Callable[[K], bool]) -> None:
+    def retain_servers(self, servers: Container[HostPort], is_current: Callable[[K], bool]) -> None:
         """Forget the servers that are not in ``servers``, and close the idle connections of removed
         checks.
 
@@ -260,7 +260,7 @@ class IdleConnections(Generic[K]):
         if not monitor.hold or now < state.backoff_until or state.retry_monitor is not None:
             return False
         if state.sock is None:
-            if is_full := len(self._states_by_fd) >= self._count_max:
+            if is_full := len(self._states_by_fd) >= self._connections_max:
                 self._warn_limit_reached()
             return not is_full
         # Normally only the check that opened the idle connection replaces it. Another monitor of
@@ -274,7 +274,7 @@ class IdleConnections(Generic[K]):
                 "idle connection limit reached (%d endpoints); failures of the remaining "
                 "endpoints are detected more slowly. Raise the open file limit (LimitNOFILE) "
                 "to four times the number of endpoints",
-                self._count_max,
+                self._connections_max,
             )
 
     def keep(self, request: TrackedRequest[K], key: K, sock: socket.socket) -> bool:
@@ -289,7 +289,7 @@ class IdleConnections(Generic[K]):
             sock.close()
             return False
         if state.sock is not None:
-            state.close_count *= CLOSE_COUNT_DECAY
+            state.early_close_score *= EARLY_CLOSE_SCORE_DECAY
             self._close_idle_connection(state)
         try:
             try:
@@ -343,7 +343,7 @@ class IdleConnections(Generic[K]):
                     return True
             # The server is down, so the outage, not an idle timeout, closed its idle connections.
             # Reset the count of closed connections.
-            state.close_count = 0.0
+            state.early_close_score = 0.0
         return False
 
     # ---------------------------------------------------------------------- while they are held
@@ -408,13 +408,13 @@ class IdleConnections(Generic[K]):
         if mono_s() < state.backoff_until:
             return
         state.has_capacity = False
-        state.close_count = max(state.close_count, close_count)
+        state.early_close_score = max(state.early_close_score, close_count)
         self._count_early_close(state)
 
     def _count_early_close(self, state: _ServerState[K]) -> None:
-        state.close_count = min(state.close_count + 1, CLOSE_COUNT_MAX)
-        if state.close_count >= EARLY_CLOSES_MAX:
-            backoff_s: float = BACKOFF_S * 2 ** (state.close_count - EARLY_CLOSES_MAX)
+        state.early_close_score = min(state.early_close_score + 1, EARLY_CLOSE_SCORE_MAX)
+        if state.early_close_score >= EARLY_CLOSES_MAX:
+            backoff_s: float = INITIAL_BACKOFF_S * 2 ** (state.early_close_score - EARLY_CLOSES_MAX)
             state.backoff_until = mono_s() + min(backoff_s, BACKOFF_S_MAX)
 
     def _close_idle_connection(self, state: _ServerState[K]) -> None:

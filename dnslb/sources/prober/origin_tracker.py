@@ -36,7 +36,7 @@ class _OriginHistory:
     """
     static_since: float = 0.0
     note: OriginNote | None = None
-    due_at: float = -math.inf
+    next_sample_at: float = -math.inf
     """When to examine the next response."""
 
 
@@ -56,7 +56,7 @@ class OriginTracker:
     def is_due(self, monitor: Monitor, now: float) -> bool:
         """Return whether the monitor's next response should be examined and recorded."""
         history = self._histories.get(monitor)
-        return history is None or now >= history.due_at
+        return history is None or now >= history.next_sample_at
 
     def record(self, monitor: Monitor, sign: OriginSign | None, now: float) -> bool:
         """Record ``sign``, a hint at what produced the monitor's latest response.
@@ -72,7 +72,7 @@ class OriginTracker:
         history.last_sign, origin = sign, history.note
         if is_repeated:
             origin = _classify_origin(history, sign, now)
-            history.due_at = now + SAMPLE_INTERVAL_S * min(monitor.interval_s, 1.0)
+            history.next_sample_at = now + SAMPLE_INTERVAL_S * min(monitor.interval_s, 1.0)
         elif origin is None and sign != "none" and not (sign == "file" and history.was_dynamic):
             origin = "cache" if sign == "stale" else sign
         if origin == history.note:

@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import NamedTuple, Protocol
 
 from dnslb.model.checks.check_failure_reason import Reason
-from dnslb.model.sanitize_text import bounded_message
+from dnslb.model.sanitize_text import sanitize_message
 
 
 class CheckResult(NamedTuple):
@@ -133,9 +133,9 @@ def timed_out(timeout_s: float) -> CheckResult:
     return CheckResult(False, Reason("timeout", f" after {timeout_s:g} s"))
 
 
-def not_checked(reason: str) -> CheckResult:
+def inconclusive(reason: str) -> CheckResult:
     """Return an inconclusive result, for a check that a local problem prevented."""
-    return CheckResult(None, Reason("not-checked", bounded_message(reason)))
+    return CheckResult(None, Reason("not-checked", sanitize_message(reason)))
 
 
 def _remote_error_result(error_code: int) -> CheckResult:
@@ -143,4 +143,4 @@ def _remote_error_result(error_code: int) -> CheckResult:
 
 
 def _local_error(error_code: int) -> CheckResult:
-    return not_checked(_LOCAL_ERROR_TEXTS.get(error_code) or os.strerror(error_code).lower())
+    return inconclusive(_LOCAL_ERROR_TEXTS.get(error_code) or os.strerror(error_code).lower())

@@ -29,18 +29,18 @@ from dnslb.model.checks.monitor import Monitor, ProxyVersion
 from dnslb.model.checks.response_origin import OriginNote
 from dnslb.model.checks.service_protocols import Role, service_for_scheme
 from dnslb.model.cname import CnameCheck
-from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, bounded_message
+from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, sanitize_message
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 
 MONITORS_MEDIA_TYPE = "application/vnd.dnslb.monitors+json"
 RECHECK_MEDIA_TYPE = "application/vnd.dnslb.doubts+json"
 """The media type of a long poll for the ids of monitors that other agents see failing."""
-FORCE_PREFIX = "anew:"
+RECHECK_PREFIX = "anew:"
 """The prefix of a monitor id in a long poll response that requests an unconditional recheck.
 
 Agents of older releases ignore it as an unknown id.
 """
-SEND_REPORT = "send-report"
+REPORT_REQUEST_ENTRY = "send-report"
 """The entry in a long poll response by which a receiver without a report requests one.
 
 Agents of older releases ignore it as an unknown id.
@@ -52,9 +52,9 @@ REASONS_HEADER = "x-agent-reasons"
 
 Such a result is a rich status with no address, whose message gives the reason.
 """
-RECHECK_WAIT_S = 25.0
+RECHECK_POLL_TIMEOUT_S = 25.0
 RECHECKS_MAX = 100
-STATUSES_BYTES_MAX = 1_000_000
+GO_HEALTHD_BODY_BYTES_MAX = 1_000_000
 """The largest POST body that the Go healthd accepts: about 12,000 endpoints."""
 BODY_BYTES_MAX = 4_000_000
 """The largest POST body that dnslb accepts.
@@ -273,7 +273,7 @@ class WireMonitors:
             matched_by: MatchedBy = "position" if trust_position else "address"
             if self._is_identity_order and self._are_in_order(statuses):
                 return _match_in_order(statuses, matched_by)
-            if trust_position and self._fit_positions(statuses):
+            if trust_position and self._are_in_order_or_blank(statuses):
                 indexed_statuses = zip(self._slots, statuses, strict=True)
                 return _tally_votes(indexed_statuses, len(self.monitors), matched_by)
         return self._match_addresses(statuses)
@@ -285,7 +285,7 @@ class WireMonitors:
         has_same_ips = [status.ip for status in statuses] == self._ips
         return has_same_ips and [status.port for status in statuses] == self._ports
 
-    def _fit_positions(self, statuses: list[LegacyStatus]) -> bool:
+    def _are_in_order_or_blank(self, statuses: list[LegacyStatus]) -> bool:
         """Return whether every status is blank or has the ip:port expected at its position."""
         return all(
             (status.ip == ip and status.port == port) or _is_blank(status)
@@ -413,7 +413,7 @@ def _reasons(statuses: Iterable[tuple[int, AnyStatus]]) -> dict[int, Reason]:
             if sanitized_count > SANITIZED_MESSAGES_MAX:
                 reasons_by_index[i] = UNPRINTABLE_REASON
                 continue
-            text = bounded_message(text)
+            text = sanitize_message(text)
         if text:
             reasons_by_index[i] = decode_reason(text)
     return reasons_by_index
@@ -542,7 +542,7 @@ def parse_monitors(body: bytes, *, is_rich: bool, interval_s: float = 1.0) -> Fe
                     http_options = _from_wire_http(rich_monitor.http, entry_number - 1, ca_by_entry)
                 monitor = _from_rich_monitor(rich_monitor, http_options)
         except (InvalidValue, SourceError) as error:
-            problems.append(bounded_message(f"monitor {entry_number} is not checked: {error}"))
+            problems.append(sanitize_message(f"monitor {entry_number} is not checked: {error}"))
             monitor_indexes.append(None)
         else:
             monitor_indexes.append(index.setdefault(monitor, len(index)))
@@ -593,7 +593,7 @@ def _from_rich_monitor(wire: RichMonitor, options: HttpOptions | None) -> Monito
     )
 
 
-def write_statuses(
+def encode_statuses(
     monitor_list: FetchedMonitorList,
     votes: bytes,
     reasons: Mapping[int, Reason],
@@ -637,7 +637,7 @@ def write_statuses(
         ]
         body = _encode(statuses)
         # In a mass failure, shorten the messages until the body fits the size limit.
-        if len(body) <= STATUSES_BYTES_MAX:
+        if len(body) <= GO_HEALTHD_BODY_BYTES_MAX:
             break
     return body
 
@@ -706,4 +706,4 @@ def _decode_or_raise(decode: Callable[[bytes], Decoded], body: bytes, entry_kind
                 location += f", {match['key']}"
         else:
             location = match["key"] or f"the list of {entry_kind} entries"
-        raise SourceError(bounded_message(f"{location}: {msg}")) from error
+        raise SourceError(sanitize_message(f"{location}: {msg}")) from error

@@ -21,7 +21,7 @@ from dnslb.errors import SourceError
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
-from dnslb.model.sanitize_text import bounded_message
+from dnslb.model.sanitize_text import sanitize_message
 from dnslb.model.views.status import Severity
 from dnslb.model.votes.health import Report
 from dnslb.net.clock import Clock
@@ -30,24 +30,24 @@ from dnslb.net.http.server import HttpServer
 from dnslb.net.http.server_connection import HttpLimits, HttpStats, RejectionReason
 from dnslb.net.listeners import PeerIdentity, bound_port, open_tcp_listeners
 from dnslb.net.tls import ReloadingContext, TlsFiles, TlsListener, server_context
-from dnslb.net.watchable import wait_first
+from dnslb.net.watchable import wait_any_event
 from dnslb.ports import Alerts, DeliverReport, Observable
-from dnslb.sources.log_throttle import RepeatFilter
+from dnslb.sources.log_throttle import RepeatedWarningFilter
 from dnslb.sources.receiver.codec import (
     BODY_BYTES_MAX,
-    FORCE_PREFIX,
     MONITORS_MEDIA_TYPE,
     REASONS_HEADER,
     RECHECK_HEADER,
     RECHECK_MEDIA_TYPE,
-    RECHECK_WAIT_S,
+    RECHECK_POLL_TIMEOUT_S,
+    RECHECK_PREFIX,
     RECHECKS_MAX,
-    SEND_REPORT,
+    REPORT_REQUEST_ENTRY,
     StatusMatcher,
     WireMonitors,
     encode_recheck_ids,
 )
-from dnslb.sources.receiver.refusals import RefusedAgents
+from dnslb.sources.receiver.refusals import RefusedAgentTracker
 
 POSTS_PER_S = 20.0
 POSTS_BURST = 50.0
@@ -134,7 +134,7 @@ class RecheckQueue:
             self._reader_event.set()
 
     async def wait(self, close_event: trio.Event, clock: Clock) -> list[str]:
-        """Wait up to `RECHECK_WAIT_S` for monitor ids to recheck, then remove and return them.
+        """Wait up to `RECHECK_POLL_TIMEOUT_S` for monitor ids to recheck, and take them.
 
         If several long polls are waiting, only the newest receives the ids, because the connection
         of an older one may be gone.
@@ -142,8 +142,8 @@ class RecheckQueue:
         reader_event = self._reader_event = trio.Event()
         self._drop_expired(clock.now().mono)
         if not self._requested_at:
-            with trio.move_on_after(RECHECK_WAIT_S):
-                await wait_first(reader_event, close_event)
+            with trio.move_on_after(RECHECK_POLL_TIMEOUT_S):
+                await wait_any_event(reader_event, close_event)
         if self._reader_event is not reader_event:
             return []
         monitor_ids, self._requested_at, self._reader_event = list(self._requested_at), {}, None
@@ -173,10 +173,10 @@ class AgentPostHandler:
         can_trust_positions: Callable[[WireMonitors | None], bool],
     ) -> None:
         self.agent = agent
-        self.list_limiter = RequestRateLimiter(LIST_FETCHES_PER_S, LIST_FETCH_BURST)
+        self.list_fetch_limiter = RequestRateLimiter(LIST_FETCHES_PER_S, LIST_FETCH_BURST)
         self.fetched_monitors: WireMonitors | None = None
         """The list that this agent last fetched in the legacy format."""
-        self.rechecks = RecheckQueue()
+        self.recheck_queue = RecheckQueue()
         self.must_request_report = True
         """True until the agent has posted to this process, or has been asked to."""
         self._post_limiter = RequestRateLimiter(POSTS_PER_S, POSTS_BURST)
@@ -271,7 +271,7 @@ GetAgentNames = Callable[[], Collection[str]]
 class HealthdReceiver:
     """A `ReportSource` that receives reports from remote agents over HTTPS with mutual TLS.
 
-    ``get_agents`` returns the configured agent names, and is called for each request.
+    ``get_agent_names`` returns the configured agent names, and is called for each request.
     """
 
     def __init__(
@@ -280,7 +280,7 @@ class HealthdReceiver:
         host: str,
         port: int,
         tls_files: TlsFiles,
-        get_agents: GetAgentNames,
+        get_agent_names: GetAgentNames,
         clock: Clock,
         alerts: Alerts,
         limits: HttpLimits = HTTP_LIMITS,
@@ -288,10 +288,10 @@ class HealthdReceiver:
         self._host = host
         self._port = port
         self._tls_files = tls_files
-        self._get_agents = get_agents
+        self._get_agent_names = get_agent_names
         self._clock = clock
-        self._repeat_filter = RepeatFilter()
-        self._refused_agents = RefusedAgents(alerts, clock)
+        self._repeat_filter = RepeatedWarningFilter()
+        self._refused_agents = RefusedAgentTracker(alerts, clock)
         self._listeners: Sequence[trio.SocketListener] = ()
         self._reloading_context: ReloadingContext | None = None
         self._counts: Counter[str] = Counter()
@@ -327,13 +327,13 @@ class HealthdReceiver:
         monitor_ids, now = [monitor.id for monitor in monitors], self._clock.now()
         for name, handler in self._handlers_by_agent.items():
             if name != seen_by:
-                handler.rechecks.add(monitor_ids, now.mono)
+                handler.recheck_queue.add(monitor_ids, now.mono)
 
     def recheck(self, monitors: Iterable[Monitor]) -> None:
         """Ask all agents to check the given monitors immediately, regardless of their votes."""
-        recheck_ids, now = [FORCE_PREFIX + monitor.id for monitor in monitors], self._clock.now()
+        recheck_ids, now = [RECHECK_PREFIX + monitor.id for monitor in monitors], self._clock.now()
         for handler in self._handlers_by_agent.values():
-            handler.rechecks.add(recheck_ids, now.mono)
+            handler.recheck_queue.add(recheck_ids, now.mono)
 
     async def open(self) -> None:
         """Load the certificates and open the listening sockets, unless that is done already.
@@ -428,8 +428,8 @@ class HealthdReceiver:
         name = request.headers.get("x-agent-name", "")
         if not name:
             raise self._refusal("no_name", 400, "Expected the header X-Agent-Name.")
-        display_name = bounded_message(name)
-        certificate = request.peer.certificate
+        display_name = sanitize_message(name)
+        certificate = request.peer.certificate_names
         certificate_names = certificate.names if certificate else frozenset()
         if name not in certificate_names:
             names_text = ", ".join(sorted(certificate_names)) or "nobody"
@@ -437,18 +437,18 @@ class HealthdReceiver:
                 name,
                 request.peer,
                 f"identifies as agent {display_name}, but its certificate is for "
-                f"{bounded_message(names_text)}",
+                f"{sanitize_message(names_text)}",
                 "set the agent's --name to a name in its certificate, or issue a new "
                 f"certificate (dnslb pki issue {display_name} --role agent)",
             )
             message = f"The certificate is not for agent {_ascii(display_name)}."
             raise self._refusal("wrong_name", 403, message)
-        if certificate is not None and (reason := certificate.agent_problem()) is not None:
-            problem = f"identifies as agent {display_name}: {bounded_message(reason)}"
+        if certificate is not None and (reason := certificate.agent_rejection_reason()) is not None:
+            problem = f"identifies as agent {display_name}: {sanitize_message(reason)}"
             advice = f"issue an agent certificate (dnslb pki issue {display_name} --role agent)"
             self._alert_refused(name, request.peer, problem, advice)
             raise self._refusal("wrong_role", 403, "The certificate does not have the agent role.")
-        if name not in self._get_agents():
+        if name not in self._get_agent_names():
             self._handlers_by_agent.pop(name, None)
             problem = f"identifies as agent {display_name}, a name that is not listed in `agents`"
             advice = "add the agent to `agents` in the configuration file, or stop that process"
@@ -464,19 +464,19 @@ class HealthdReceiver:
     async def _handle_recheck_poll(
         self, request: ServerRequest, handler: AgentPostHandler
     ) -> Response:
-        if not handler.rechecks.poll_limiter.take(self._clock.now().mono):
+        if not handler.recheck_queue.poll_limiter.take(self._clock.now().mono):
             message = "This agent polls the list of endpoints to recheck too often; retry later."
             raise self._refusal("too_fast", 429, message)
         if handler.must_request_report:
             # After a restart, an agent whose votes do not change would stay unheard until its next
             # keep-alive, and nothing could fail over meanwhile.
             handler.must_request_report = False
-            handler.rechecks.add([SEND_REPORT], self._clock.now().mono)
-        recheck_ids = await handler.rechecks.wait(request.stop_event, self._clock)
+            handler.recheck_queue.add([REPORT_REQUEST_ENTRY], self._clock.now().mono)
+        recheck_ids = await handler.recheck_queue.wait(request.stop_event, self._clock)
         return Response(body=encode_recheck_ids(recheck_ids), content_type=RECHECK_MEDIA_TYPE)
 
     def _serve_monitor_list(self, request: ServerRequest, handler: AgentPostHandler) -> Response:
-        if not handler.list_limiter.take(self._clock.now().mono):
+        if not handler.list_fetch_limiter.take(self._clock.now().mono):
             raise self._refusal("too_fast", 429, "Monitor list requests are too frequent.")
         self._counts["lists"] += 1
         wire = self._wire_monitors
@@ -519,10 +519,10 @@ class HealthdReceiver:
 
     def _alert_refused(self, name: str, peer: PeerIdentity, problem: str, advice: str) -> None:
         """Raise an alert about a refused agent. ``problem`` describes what the peer did."""
-        severity: Severity = "warning" if name in self._get_agents() else "info"
+        severity: Severity = "warning" if name in self._get_agent_names() else "info"
         host = peer.address[0] if peer.address else "an unknown address"
         message = f"refused reports from {host}, which {problem}"
-        self._refused_agents.add(severity, bounded_message(name), peer.limit_key, message, advice)
+        self._refused_agents.add(severity, sanitize_message(name), peer.limit_key, message, advice)
 
     def _on_refused(self, reason: RejectionReason, peer: PeerIdentity, message: str) -> None:
         """Log a connection that the HTTP server rejected before reading a request."""
@@ -533,7 +533,7 @@ class HealthdReceiver:
         ):
             return
         text = "a connection to the agent port from %s failed: %s"
-        self._warn((reason, peer.limit_key), text, peer, bounded_message(message))
+        self._warn((reason, peer.limit_key), text, peer, sanitize_message(message))
 
     def _on_error(self, error: Exception) -> None:
         self._counts["errors"] += 1

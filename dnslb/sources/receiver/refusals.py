@@ -19,16 +19,16 @@ AGENT_REFUSED = Kind.AGENT_REFUSED
 ALERT_S = 75.0
 """How long an alert lasts after the last rejection. Agents of all releases retry within 30 s."""
 POLL_S = 5.0
-NAMES_MAX = 100
+REFUSED_AGENTS_MAX = 100
 
 
 @dataclass(frozen=True, slots=True)
 class _Refusal:
-    limit_key: Hashable
+    client_key: Hashable
     refused_mono: float
 
 
-class RefusedAgents:
+class RefusedAgentTracker:
     """Keeps an alert active for each rejected agent until it is accepted or stops trying.
 
     Each alert remembers which client was rejected (its `PeerIdentity.limit_key`).
@@ -43,13 +43,13 @@ class RefusedAgents:
     def add(
         self, severity: Severity, name: str, limit_key: Hashable, message: str, next_step: str
     ) -> None:
-        if len(self._refusals) < NAMES_MAX or name in self._refusals:
+        if len(self._refusals) < REFUSED_AGENTS_MAX or name in self._refusals:
             self._refusals[name] = _Refusal(limit_key, self._clock.now().mono)
             self._alerts.put(severity, AGENT_REFUSED, name, message, next_step)
 
     def record_accepted(self, name: str, limit_key: Hashable) -> None:
         refusal = self._refusals.get(name)
-        if refusal is not None and refusal.limit_key == limit_key:
+        if refusal is not None and refusal.client_key == limit_key:
             self._clear(name)
 
     async def run(self) -> None:

@@ -20,7 +20,7 @@ from dnslbctl.console.forms.base import (
     parse_duration,
 )
 from dnslbctl.console.forms.preview import (
-    REASON_REQUIRED,
+    REASON_REQUIRED_MESSAGE,
     PreviewedForm,
     describe_expiry,
     text_line,
@@ -35,7 +35,7 @@ EXTENSION_FIELDS = frozenset({"for", "reason"})
 
 
 @dataclass(frozen=True)
-class ClearForm(PreviewedForm):
+class ClearOverrideForm(PreviewedForm):
     """The form that clears the override on an endpoint or site."""
 
     subject: str = ""
@@ -47,12 +47,12 @@ class ClearForm(PreviewedForm):
         return (command if self.lb is None else {**command, "lb": self.lb},)
 
 
-def clear_form(key: RowKey, override: messages.EndpointOverride, model: ViewModel) -> Form:
+def build_clear_form(key: RowKey, override: messages.EndpointOverride, model: ViewModel) -> Form:
     target_lines = _describe_override(key, override, model)
     if site := override.get("site"):
-        return ClearForm("Clear", target_lines, (), "Clear", subject=f"site:{site}")
+        return ClearOverrideForm("Clear", target_lines, (), "Clear", subject=f"site:{site}")
     subject = override.get("subject", key[1])
-    return ClearForm("Clear", target_lines, (), "Clear", subject=subject, lb=key[0])
+    return ClearOverrideForm("Clear", target_lines, (), "Clear", subject=subject, lb=key[0])
 
 
 def _describe_override(
@@ -100,7 +100,7 @@ class ActiveDrainForm(Form):
             if duration.seconds is not None and model.now_s() + duration.seconds < from_time(end):
                 warning = "this shortens the drain, because the new duration starts now"
                 effects.append(warning_line(warning))
-        input_error = duration.error or ("" if reason else REASON_REQUIRED)
+        input_error = duration.error or ("" if reason else REASON_REQUIRED_MESSAGE)
         return FormEvaluation(cli_line, request, tuple(effects), input_error)
 
 
@@ -120,7 +120,7 @@ def active_drain_form(key: RowKey, override: messages.EndpointOverride, model: V
     site = override.get("site")
     subject = f"site:{site}" if site else override.get("subject", key[1])
     drain = find_drain(model, subject, key[0]) or find_drain(model, subject, None)
-    delegate = clear_form(key, override, model)
+    delegate = build_clear_form(key, override, model)
     # The drain's details arrive with the daemon's next event. Until then, the form can clear the
     # drain but not extend it.
     if drain is None:

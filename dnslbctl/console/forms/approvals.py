@@ -24,7 +24,7 @@ from dnslbctl.pages.changes import difference_lines, record_heading
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Line, count, sanitize
 
-HELD_RETURN = Kind.HELD_RETURN
+HELD_FAILBACK_KIND = Kind.HELD_RETURN
 """The kind of alert for recovered addresses that need approval to be published again."""
 CHANGE_IDS_MAX = 100
 """The maximum number of change ids in one command."""
@@ -55,7 +55,7 @@ class ApprovalForm(PreviewedForm):
 _ACTION_CHOICES = (("drop", "drop: keep DNS as is"), ("approve", "approve: update DNS"))
 
 
-def bulk_approval_form(summary: str, held_changes: Sequence[messages.Change]) -> ApprovalForm:
+def build_bulk_approval_form(summary: str, held_changes: Sequence[messages.Change]) -> ApprovalForm:
     """Build the form for exactly these held changes. `summary` is the alert's text, if any."""
     title = f"Review {count(len(held_changes), 'held change')}"
     target_lines = (text_line(sanitize(summary)),) if summary else ()
@@ -64,7 +64,7 @@ def bulk_approval_form(summary: str, held_changes: Sequence[messages.Change]) ->
     return ApprovalForm(title, target_lines, fields, is_risky=True, ids=ids)
 
 
-def approval_form(change: messages.Change, model: ViewModel) -> ApprovalForm:
+def build_approval_form(change: messages.Change, model: ViewModel) -> ApprovalForm:
     """Build the form for one held change, with an option to include all others."""
     other_ids = [c["id"] for c in model.changes if c["state"] == "held" and c["id"] != change["id"]]
     ids = (change["id"], *other_ids[: CHANGE_IDS_MAX - 1])
@@ -77,7 +77,7 @@ def approval_form(change: messages.Change, model: ViewModel) -> ApprovalForm:
     return ApprovalForm("Review a held change", target_lines, tuple(fields), is_risky=True, ids=ids)
 
 
-def republish_form(alert: messages.Attention) -> ApprovalForm:
+def build_republish_form(alert: messages.Attention) -> ApprovalForm:
     """Build the form for the recovered addresses of an alert's sites or load balancers."""
     choices = (("approve", "approve: publish them again"), ("drop", "drop: keep DNS as is"))
     target_lines = (text_line(sanitize(alert["sentence"])),)
@@ -99,7 +99,7 @@ class ReleaseForm(PreviewedForm):
         return ({**command, "delete": True} if values["records"] == "delete" else command,)
 
 
-def release_form(name: str) -> ReleaseForm:
+def build_release_form(name: str) -> ReleaseForm:
     choices = (("keep", "keep its records"), ("delete", "delete its records"))
     explanation = " is no longer configured; its records are still in DNS"
     target_lines: tuple[Line, ...] = ([(sanitize(name), "bold"), (explanation, "")],)

@@ -17,7 +17,7 @@ from dnslbctl import cli
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Line
 
-COMMAND_S = 30.0
+COMMAND_TIMEOUT_S = 30.0
 """Seconds that the daemon may wait for a command to take effect before it replies."""
 Command = messages.CommandRequest
 CONFIRM = "confirm"
@@ -79,7 +79,7 @@ class FormEvaluation:
     """The fields to hide, because other values make them irrelevant."""
     target: tuple[Line, ...] = ()
     """The current state of the form's target; if empty, `Form.target` is shown."""
-    wait_s: float = COMMAND_S
+    wait_s: float = COMMAND_TIMEOUT_S
     parts: tuple[RowRequest, ...] = ()
     """The requests to send instead of `request`, if the form applies to several rows."""
 
@@ -125,7 +125,7 @@ def parse_duration(text: str) -> OverrideDuration:
     if not text:
         return OverrideDuration(error="enter a duration, such as 30m, 2h or forever")
     try:
-        return OverrideDuration(cli.duration_s(text), text=text)
+        return OverrideDuration(cli.parse_duration_s(text), text=text)
     except ValueError:
         return OverrideDuration(
             error=f"invalid duration '{text}'; examples: 30m, 2h, 1h30m, 7d, forever"
@@ -135,7 +135,7 @@ def parse_duration(text: str) -> OverrideDuration:
 def command_request(kind: str, subjects: list[str], **args: object) -> FormRequest:
     """Build a request to `/commands`, omitting options that are None or False."""
     fields = {key: value for key, value in args.items() if value is not None and value is not False}
-    body = {"kind": kind, "subjects": subjects, "timeout": COMMAND_S, **fields}
+    body = {"kind": kind, "subjects": subjects, "timeout": COMMAND_TIMEOUT_S, **fields}
     return FormRequest("/commands", body)
 
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from dnslbctl.console.forms.base import Command, FormEvaluation
-from dnslbctl.console.forms.overrides import DURATION, REASON, force_fields
+from dnslbctl.console.forms.overrides import DURATION, REASON, build_force_fields
 from dnslbctl.console.forms.preview import PreviewedForm, build_row_request
 from dnslbctl.state.viewmodel import RowKey, ViewModel
 from dnslbctl.text.output import Line, count
@@ -19,7 +19,7 @@ from dnslbctl.text.output import Line, count
 class BulkOverrideForm(PreviewedForm):
     """The form that applies one kind of override to several endpoints."""
 
-    keys: tuple[RowKey, ...] = ()
+    row_keys: tuple[RowKey, ...] = ()
     """The selected endpoints; some may be removed while the form is open."""
     kind: str = ""
     """The command to send, such as "drain".
@@ -30,12 +30,12 @@ class BulkOverrideForm(PreviewedForm):
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
         """Return one command per endpoint, grouped by load balancer like the daemon's preview."""
         kind = values.get("kind", self.kind)
-        lb_names = [*dict.fromkeys(lb for lb, _ in self.keys)]
-        keys = sorted(self.keys, key=lambda key: lb_names.index(key[0]))
+        lb_names = [*dict.fromkeys(lb for lb, _ in self.row_keys)]
+        keys = sorted(self.row_keys, key=lambda key: lb_names.index(key[0]))
         return [{"kind": kind, "subjects": [id_], "lb": lb} for lb, id_ in keys]
 
     def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
-        lb_names = [lb for lb, id_ in self.keys if model.find_endpoint((lb, id_)) is not None]
+        lb_names = [lb for lb, id_ in self.row_keys if model.find_endpoint((lb, id_)) is not None]
         names_text = f" of {count(len({*lb_names}), 'name')}"
         return ([(count(len(lb_names), "endpoint"), "bold"), (names_text, "")],)
 
@@ -55,26 +55,26 @@ class BulkOverrideForm(PreviewedForm):
         return FormEvaluation(requests[0][1] + suffix, row_requests[0].request, parts=row_requests)
 
 
-def drain_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
+def build_bulk_drain_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
     fields = (REASON, DURATION)
     return BulkOverrideForm(
         *("Drain endpoints", (), fields, "Drain"),
         is_risky=True,
         expiry_phrase="the drains expire",
-        keys=tuple(keys),
+        row_keys=tuple(keys),
         kind="drain",
     )
 
 
-def force_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
-    fields = force_fields("force-down")
+def build_bulk_force_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
+    fields = build_force_fields("force-down")
     return BulkOverrideForm(
         *("Force endpoints", (), fields, "Force"),
         is_risky=True,
         expiry_phrase="the overrides expire",
-        keys=tuple(keys),
+        row_keys=tuple(keys),
     )
 
 
-def clear_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
-    return BulkOverrideForm("Clear overrides", (), (), "Clear", keys=tuple(keys), kind="clear")
+def build_bulk_clear_form(keys: Sequence[RowKey]) -> BulkOverrideForm:
+    return BulkOverrideForm("Clear overrides", (), (), "Clear", row_keys=tuple(keys), kind="clear")

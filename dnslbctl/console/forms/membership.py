@@ -163,7 +163,7 @@ def _is_address(text: str) -> bool:
     return True
 
 
-def add_member_form(model: ViewModel, command: str) -> AddMemberForm:
+def build_add_member_form(model: ViewModel, command: str) -> AddMemberForm:
     """Build the form that adds a member; for a voter, prefill it with an existing non-voter."""
     nonvoters = [m for m in model.members if m["suffrage"] != "voter"]
     suggestion = nonvoters[0] if nonvoters and command == "add_voter" else None
@@ -290,5 +290,5 @@ class SnapshotForm(Form):
         return FormEvaluation(cli_line, raft_request("snapshot"), (text_line(effect),))
 
 
-def snapshot_form() -> SnapshotForm:
+def build_snapshot_form() -> SnapshotForm:
     return SnapshotForm("Take a snapshot", (), (), "Snapshot")

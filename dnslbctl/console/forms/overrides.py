@@ -16,7 +16,7 @@ from dnslbctl.console.forms.base import (
     parse_duration,
 )
 from dnslbctl.console.forms.preview import (
-    REASON_REQUIRED,
+    REASON_REQUIRED_MESSAGE,
     PreviewedForm,
     describe_expiry,
     text_line,
@@ -49,7 +49,7 @@ class EndpointForm(PreviewedForm):
             (sanitize(name), "bold"),
             (f" of {sanitize(lb)}, now ", ""),
             (row.state, tone),
-            (f", {model.dns_state(lb, row)}", ""),
+            (f", {model.describe_dns_state(lb, row)}", ""),
         ]
         if row.override is None:
             return (state_line,)
@@ -71,7 +71,7 @@ class DrainForm(EndpointForm):
         return ({"kind": "drain", "subjects": [id_], "lb": lb},)
 
 
-def drain_form(key: RowKey, row: EndpointRow) -> DrainForm:
+def build_drain_form(key: RowKey, row: EndpointRow) -> DrainForm:
     fields: tuple[Field, ...] = (REASON, DURATION)
     if row.site:
         scopes = (("endpoint", "this endpoint"), ("site", f"all of site {sanitize(row.site)}"))
@@ -88,7 +88,7 @@ class DrainSiteForm(PreviewedForm):
         return ({"kind": "drain", "subjects": [f"site:{self.site}"]},)
 
 
-def drain_site_form(site: str) -> DrainSiteForm:
+def build_drain_site_form(site: str) -> DrainSiteForm:
     """Build the form that drains a whole site, opened from an alert about that site."""
     target: tuple[Line, ...] = ([(f"site {sanitize(site)}", "bold")],)
     return DrainSiteForm("Drain", target, (REASON, DURATION), "Drain", is_risky=True, site=site)
@@ -103,13 +103,13 @@ class ForceForm(EndpointForm):
         return ({"kind": values["kind"], "subjects": [id_], "lb": lb},)
 
 
-def force_fields(default_kind: str) -> tuple[Field, ...]:
+def build_force_fields(default_kind: str) -> tuple[Field, ...]:
     state_field = Field("kind", "state", default_kind, choices=FORCE_CHOICES)
     return state_field, REASON, Field("for", "duration", "1h", "30m, 2h, 1d, forever")
 
 
-def force_form(key: RowKey, row: EndpointRow) -> ForceForm:
-    fields = force_fields("force-down" if row.state == "up" else "force-up")
+def build_force_form(key: RowKey, row: EndpointRow) -> ForceForm:
+    fields = build_force_fields("force-down" if row.state == "up" else "force-up")
     return ForceForm("Force", (), fields, "Force", is_risky=True, key=key)
 
 
@@ -128,13 +128,13 @@ class PauseForm(Form):
         cli_line = format_command_line("pause", *subjects, reason=reason, **{"for": duration.text})
         request = command_request("pause", subjects, reason=reason, for_seconds=duration.seconds)
         is_endless = duration.seconds is None and not duration.error
-        input_error = duration.error or ("" if reason else REASON_REQUIRED)
+        input_error = duration.error or ("" if reason else REASON_REQUIRED_MESSAGE)
         return FormEvaluation(
             cli_line, request, tuple(effects), input_error, needs_confirmation=is_endless
         )
 
 
-def pause_form(scopes: tuple[tuple[str, str], ...]) -> PauseForm:
+def build_pause_form(scopes: tuple[tuple[str, str], ...]) -> PauseForm:
     fields = (
         Field("scope", "scope", "", choices=scopes, skips_focus=len(scopes) == 1),
         Field("reason", "reason", hint="INC-1234 data centre move"),
@@ -174,7 +174,7 @@ def _describe_pending_changes(model: ViewModel) -> list[Line]:
     return lines
 
 
-def resume_form(model: ViewModel) -> ResumeForm:
+def build_resume_form(model: ViewModel) -> ResumeForm:
     pauses = model.status["pauses"]
     target_lines: list[Line] = []
     for p in pauses[:_LIST_ITEMS_MAX]:
@@ -201,7 +201,7 @@ class SyncForm(Form):
         return FormEvaluation(cli_line, command_request("sync", subjects), tuple(effects))
 
 
-def sync_form(model: ViewModel) -> SyncForm:
+def build_sync_form(model: ViewModel) -> SyncForm:
     zones = tuple((zone["name"], sanitize(zone["name"])) for zone in model.status["zones"][:20])
     fields = (Field("zone", "zone", "", choices=(("", "all zones"), *zones)),)
     return SyncForm("Sync with the provider", (), fields, "Sync")

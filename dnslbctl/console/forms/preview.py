@@ -27,7 +27,7 @@ from dnslbctl.console.forms.base import (
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Line, clock, sanitize
 
-REASON_REQUIRED = "enter a reason; other operators will see it"
+REASON_REQUIRED_MESSAGE = "enter a reason; other operators will see it"
 _LOADING_PREVIEW = "loading the preview"
 UNKNOWN_PREVIEW: messages.Preview = {
     "effects": [
@@ -107,7 +107,7 @@ class PreviewedForm(Form):
         effects, input_error = [*map(_effect_line, preview["effects"])], ""
         if "for" in values:
             duration = parse_duration(values["for"])
-            input_error = duration.error or ("" if values["reason"] else REASON_REQUIRED)
+            input_error = duration.error or ("" if values["reason"] else REASON_REQUIRED_MESSAGE)
             effects += describe_expiry(duration, model, self.expiry_phrase) if cmds else []
         blocker = sanitize(preview["forbids"] or "")
         return replace(

@@ -14,14 +14,14 @@ from dnslbctl.console.rows import CHANGES, TROUBLESHOOT_LABEL, RowFormatter
 from dnslbctl.pages.alerts import OUTAGE_KIND, alert_lines
 from dnslbctl.pages.changes import change_lines
 from dnslbctl.pages.endpoints import endpoint_lines
-from dnslbctl.pages.events import event_lines
+from dnslbctl.pages.events import event_detail_lines
 from dnslbctl.pages.members import cluster_line, member_lines
 from dnslbctl.pages.why import balancer_lines
 from dnslbctl.state.viewmodel import RowKey
 from dnslbctl.text.output import Line, sanitize
 
-Votes = Mapping[str, messages.AgentVote]
-NO_VOTES: Votes = MappingProxyType({})
+VotesByAgent = Mapping[str, messages.AgentVote]
+NO_VOTES: VotesByAgent = MappingProxyType({})
 """The placeholder for detailed votes that have not been fetched yet."""
 
 
@@ -39,7 +39,7 @@ def alert_details(
     return alert_lines(alert, formatter.subject_of(alert), formatter, key_hint, message_lines)
 
 
-def endpoint_details(formatter: RowFormatter, key: RowKey | str, votes: Votes) -> list[Line]:
+def endpoint_details(formatter: RowFormatter, key: RowKey | str, votes: VotesByAgent) -> list[Line]:
     """Return the details of an endpoint, or of a load balancer if `key` is a name.
 
     `votes` holds each agent's detailed vote, and is empty until those have been fetched.
@@ -52,7 +52,7 @@ def endpoint_details(formatter: RowFormatter, key: RowKey | str, votes: Votes) -
     row = model.find_endpoint(key)
     if row is None:
         return []
-    name, dns_state = model.display_name(key), model.dns_state(key[0], row)
+    name, dns_state = model.display_name(key), model.describe_dns_state(key[0], row)
     return endpoint_lines(key[0], name, row, model.agents, votes, formatter, dns_state)
 
 
@@ -60,7 +60,7 @@ def change_details(formatter: RowFormatter, change_id: str) -> list[Line]:
     change = formatter.model.newest_by_id.get(change_id)
     if change is None:
         return []
-    return change_lines(change, formatter.state_of(change), *CHANGES[change["state"]], formatter)
+    return change_lines(change, formatter.state_label(change), *CHANGES[change["state"]], formatter)
 
 
 def cluster_summary(formatter: RowFormatter) -> list[Line]:
@@ -73,5 +73,5 @@ def member_details(formatter: RowFormatter, member_id: str) -> list[Line]:
 
 
 def event_details(formatter: RowFormatter, event_seq: int) -> list[Line]:
-    event = formatter.event_of(event_seq)
-    return [] if event is None else event_lines(event)
+    event = formatter.find_event(event_seq)
+    return [] if event is None else event_detail_lines(event)

@@ -14,7 +14,7 @@ from dnslb.api.codec import from_time, to_time
 from dnslb.api.text import and_more
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.pages.alerts import held_and_rejected_counts, root_cause_alerts
-from dnslbctl.pages.headline import DRY_RUN, headline, is_health_unknown
+from dnslbctl.pages.headline import DRY_RUN_LABEL, headline, is_health_unknown
 from dnslbctl.pages.overview import client_impact_banner
 from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable
 from dnslbctl.text.output import Span, display_width, format_expiry, sanitize, short_duration
@@ -27,7 +27,7 @@ class Disconnection:
     """The reason why the console is disconnected, and the age of its data."""
 
     reason: str
-    age_s: float | None
+    data_age_s: float | None
     """Seconds since the last update, or None if the console has never been connected."""
 
 
@@ -36,7 +36,7 @@ def status_label(formatter: RowFormatter, disconnection: Disconnection | None) -
     if disconnection is not None:
         return ("STALE" if formatter.model.has_data else "CONNECTING"), "bad"
     label, tone, _ = headline(formatter.model.status, formatter.model.members)
-    return label, "bad" if label == DRY_RUN else tone
+    return label, "bad" if label == DRY_RUN_LABEL else tone
 
 
 def header_fields(formatter: RowFormatter, width: int) -> list[Span]:
@@ -150,7 +150,7 @@ def tab_counts(formatter: RowFormatter) -> dict[str, tuple[str, Span]]:
     }
 
 
-def banner(fmt: RowFormatter, disconnection: Disconnection | None) -> Span | None:
+def build_banner(fmt: RowFormatter, disconnection: Disconnection | None) -> Span | None:
     """Return the banner for conditions that must not be missed, with client impact first."""
     condition_banner = _condition_banner(fmt, disconnection)
     if disconnection is not None or not (impact := client_impact_banner(fmt.model.status, fmt)):
@@ -162,9 +162,9 @@ def _condition_banner(formatter: RowFormatter, disconnection: Disconnection | No
     if disconnection is not None:
         reason = sanitize(disconnection.reason)
         reason += "" if reason.endswith(("?", ".")) else "."
-        if disconnection.age_s is None:
+        if disconnection.data_age_s is None:
             return f"NO CONNECTION: {reason} {_RECONNECTING_HINT}", "bad"
-        age = short_duration(disconnection.age_s)
+        age = short_duration(disconnection.data_age_s)
         text = f"NO CONNECTION: {reason} Showing data from {age} ago;"
         return f"{text} commands are disabled. {_RECONNECTING_HINT}", "bad"
     status = formatter.model.status

@@ -26,19 +26,19 @@ _GLOBAL_HINTS: tuple[KeyHint, ...] = (
 )
 _OPTIONAL_HINTS: tuple[KeyHint, ...] = (("space", "Mark", "mark"), ("e", "Save as text", "save"))
 """Key hints that are shown only if there is room."""
-_WHY, _PAUSE = ("w", "Why", "why"), ("p", "Pause", "pause")
+_WHY_HINT, _PAUSE_HINT = ("w", "Why", "why"), ("p", "Pause", "pause")
 _OVERRIDE_HINTS = (("d", "Drain", "drain"), ("f", "Force", "force"), ("c", "Clear", "clear"))
 _HINTS_BY_PANE: dict[str, tuple[KeyHint, ...]] = {
-    "now": (_WHY, _PAUSE),
-    "endpoints": (*_OVERRIDE_HINTS, _WHY, _PAUSE),
+    "now": (_WHY_HINT, _PAUSE_HINT),
+    "endpoints": (*_OVERRIDE_HINTS, _WHY_HINT, _PAUSE_HINT),
     "members": (
         ("a", "Add voter", "add_voter"),
         ("t", "Transfer", "transfer"),
         ("m", "Demote", "demote"),
         ("r", "Remove", "remove"),
     ),
-    "changes": (("x", REVIEW_LABEL, "decide"), _WHY, _PAUSE, ("S", "Sync", "sync")),
-    "events": (_WHY, _PAUSE),
+    "changes": (("x", REVIEW_LABEL, "decide"), _WHY_HINT, _PAUSE_HINT, ("S", "Sync", "sync")),
+    "events": (_WHY_HINT, _PAUSE_HINT),
 }
 _MULTISELECT_ACTIONS = ("drain", "force", "clear", "decide")
 _READ_ONLY_ACTIONS = ("why",)
@@ -54,14 +54,14 @@ class BarRenderer:
 
     def _append_clickable(self, text: Text, label: str, tone: str, action: str) -> None:
         style = Style.from_meta({CLICK_ACTION_KEY: f"run('{action}')"})
-        text.append(self._styler.displayable(label), self._styler.style(tone) + style)
+        text.append(self._styler.to_displayable(label), self._styler.style(tone) + style)
 
-    def header(self, width: int, disconnection: Disconnection | None) -> Text:
+    def render_header(self, width: int, disconnection: Disconnection | None) -> Text:
         styler, fmt = self._styler, self._formatter
         text = Text(no_wrap=True, overflow="crop")
         text.append(" dnslb ", styler.style("bold"))
         name = header_content.installation_name(fmt)
-        text.append(styler.displayable(f"{name} "), styler.style("bold"))
+        text.append(styler.to_displayable(f"{name} "), styler.style("bold"))
         label, tone = header_content.status_label(fmt, disconnection)
         text.append(f" {label} " if styler.colour else f"[{label}]", styler.badge(tone))
         if self._read_only:
@@ -70,12 +70,12 @@ class BarRenderer:
         clock = header_content.clock(fmt)
         free_width = width - text.cell_len - len(clock) - 3
         for span_text, span_tone in header_content.header_fields(fmt, free_width):
-            text.append(styler.displayable(span_text), styler.style(span_tone))
+            text.append(styler.to_displayable(span_text), styler.style(span_tone))
         text.append(" " * max(width - text.cell_len - len(clock) - 1, 1))
         text.append(clock, styler.style("dim"))
         return self._truncate(text, width)
 
-    def tab_bar(self, width: int, active_pane: str) -> Text:
+    def render_tab_bar(self, width: int, active_pane: str) -> Text:
         """Render the tab bar, dropping row counts, then spacing, then problem indicators until it
         fits.
         """

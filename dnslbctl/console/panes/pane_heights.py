@@ -10,7 +10,7 @@ class HeightDemand(NamedTuple):
     """The height that a pane needs to be usable, and the height that shows all its content."""
 
     min_height: int
-    full: int
+    full_height: int
 
 
 def allocate_heights(line_count: int, demands: Sequence[HeightDemand]) -> list[int]:
@@ -23,6 +23,6 @@ def allocate_heights(line_count: int, demands: Sequence[HeightDemand]) -> list[i
     while sum(heights) > max(line_count, 0):
         heights[heights.index(max(heights))] -= 1
     for _ in range(line_count - sum(heights)):
-        short_panes = [i for i, demand in enumerate(demands) if heights[i] < demand.full]
+        short_panes = [i for i, demand in enumerate(demands) if heights[i] < demand.full_height]
         heights[min(short_panes, key=lambda i: heights[i] - demands[i].min_height, default=-1)] += 1
     return heights

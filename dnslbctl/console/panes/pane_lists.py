@@ -29,7 +29,7 @@ def _is_endpoint(key: Hashable) -> bool:
     return isinstance(key, tuple)
 
 
-class PaneLists:
+class PaneManager:
     """The panes, the rows that each one lists, and which pane is active."""
 
     def __init__(self, fmt: RowFormatter, styler: TextStyler, clock: Callable[[], float]) -> None:
@@ -105,7 +105,7 @@ class PaneLists:
             is_active = name == self.active
             if name in self._stale_panes and not (is_active and pane.rows.is_order_frozen):
                 self._stale_panes.discard(name)
-                pane.rows.show(self._sorted_row_keys(name))
+                pane.rows.show_rows(self._sorted_row_keys(name))
             elif all_visible or is_active:
                 pane.rows.repaint_changed()
             self.paint_subtitle(name)
@@ -113,14 +113,14 @@ class PaneLists:
     def rebuild(self, pane: str) -> None:
         if self._model.has_data:
             self._stale_panes.discard(pane)
-            self.panes[pane].rows.show(self._sorted_row_keys(pane), by_user=True)
+            self.panes[pane].rows.show_rows(self._sorted_row_keys(pane), by_user=True)
             self.paint_subtitle(pane)
 
     def _sorted_row_keys(self, pane: str) -> list[Hashable]:
         text = self.filters_by_pane.get(pane, "")
         terms = row_filter_sort.parse_filter(text)
         pane_widget, order = self.panes[pane], self._sorts.get(pane, "")
-        pane_widget.rows.sorted_by = row_filter_sort.SORTS[pane][order] if order else ""
+        pane_widget.rows.sort_column_title = row_filter_sort.SORTS[pane][order] if order else ""
         if pane == "endpoints":
             return row_filter_sort.endpoint_keys(self._model, terms, order, self._fmt.folded_lbs)
         return row_filter_sort.ROW_KEY_FUNCTIONS[pane](self._model, terms, order)

@@ -16,11 +16,11 @@ from dnslbctl.state.viewmodel import OPEN_STATES, BalancerModel, RowKey, ViewMod
 from dnslbctl.text.display_terms import event_label
 
 PANES = ("now", "endpoints", "members", "changes", "events")
-PROBLEMS_FIRST, BY_NAME, NEWEST_FIRST = "problems first", "by name", "newest first"
+SORT_PROBLEMS_FIRST, BY_NAME, SORT_NEWEST_FIRST = "problems first", "by name", "newest first"
 SORTS: dict[str, dict[str, str]] = {
-    "endpoints": {PROBLEMS_FIRST: "state", BY_NAME: "endpoint", NEWEST_FIRST: "age"},
-    "members": {PROBLEMS_FIRST: "state", BY_NAME: "member"},
-    "changes": {PROBLEMS_FIRST: "state", BY_NAME: "record", NEWEST_FIRST: "when"},
+    "endpoints": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "endpoint", SORT_NEWEST_FIRST: "age"},
+    "members": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "member"},
+    "changes": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "record", SORT_NEWEST_FIRST: "when"},
 }
 """The sort orders of each pane, default first, and the column heading that selects each one."""
 _FINISHED_STATES = ("published", "superseded")
@@ -38,11 +38,11 @@ def parse_filter(text: str) -> tuple[str, ...]:
 def alert_keys(model: ViewModel, terms: Sequence[str], _: str) -> list[Hashable]:
     """Return the keys of the matching alerts, in the daemon's order (most severe first)."""
     alerts = root_cause_alerts(model.status)
-    alerts = [alert for alert in alerts if not terms or matches(terms, _alert_text(alert))]
+    alerts = [alert for alert in alerts if not terms or matches(terms, _alert_search_text(alert))]
     return [(alert["kind"], alert["subject"]) for alert in alerts]
 
 
-def _alert_text(alert: messages.Attention) -> str:
+def _alert_search_text(alert: messages.Attention) -> str:
     title = alert_title(alert["kind"], alert["severity"])
     return f"{alert['severity']} {alert['kind']} {alert['subject']} {alert['sentence']} {title}"
 
@@ -53,7 +53,7 @@ def endpoint_keys(
     """Return the names of the matching load balancers, each followed by its endpoints' keys."""
     keys: list[Hashable] = []
     balancers: Iterable[BalancerModel] = model.sorted_balancers(sort_by_name=sort_order == BY_NAME)
-    if sort_order == NEWEST_FIRST:
+    if sort_order == SORT_NEWEST_FIRST:
         balancers = sorted(balancers, key=_last_change_time, reverse=True)
     for balancer in balancers:
         if terms:
@@ -71,7 +71,7 @@ def _sorted_keys(balancer: BalancerModel, sort_order: str) -> Sequence[RowKey]:
 
     Sorting by name compares lengths first, so that 10.0.0.9 precedes 10.0.0.10.
     """
-    if sort_order == PROBLEMS_FIRST:
+    if sort_order == SORT_PROBLEMS_FIRST:
         return balancer.ordered_keys
     pairs = [*zip(balancer.row_index_by_key, balancer.rows, strict=True)]
     if sort_order == BY_NAME:
@@ -109,7 +109,7 @@ def change_keys(model: ViewModel, terms: Sequence[str], sort_order: str) -> list
     changes = sorted(model.newest_by_id.values(), key=lambda c: c["created_at"], reverse=True)
     if sort_order == BY_NAME:
         changes.sort(key=lambda c: (c["name"], c["type"]))
-    elif sort_order != NEWEST_FIRST:
+    elif sort_order != SORT_NEWEST_FIRST:
         changes.sort(key=lambda c: min(rank_by_state[c["state"]], len(OPEN_STATES)))
     return [change["id"] for change in changes if not terms or matches(terms, _change_text(change))]
 

@@ -6,33 +6,33 @@ from collections.abc import Hashable, Sequence
 
 from dnslb.api import messages
 from dnslb.api.alert_kinds import entry_of
-from dnslbctl.console.panes.pane_lists import PaneLists
+from dnslbctl.console.panes.pane_lists import PaneManager
 from dnslbctl.console.rows import RowFormatter
 from dnslbctl.state.viewmodel import EndpointRow, RowKey
 
 
-class Selection:
+class SelectionResolver:
     """The targets of a command, looked up from the active pane's cursor and marks on each call."""
 
-    def __init__(self, pane_lists: PaneLists, formatter: RowFormatter) -> None:
-        self._pane_lists = pane_lists
+    def __init__(self, pane_manager: PaneManager, formatter: RowFormatter) -> None:
+        self._pane_manager = pane_manager
         self._formatter = formatter
         self._model = formatter.model
 
     def row_key(self) -> Hashable | None:
-        return self._pane_lists.active_rows.key
+        return self._pane_manager.active_rows.key
 
     def alert(self) -> messages.Attention | None:
         """Return the selected alert, or None if the alerts pane is not active."""
         key = self.row_key()
-        if self._pane_lists.active == "now" and isinstance(key, tuple):
+        if self._pane_manager.active == "now" and isinstance(key, tuple):
             return self._formatter.find_alert(key)
         return None
 
     def endpoint(self) -> tuple[RowKey, EndpointRow] | None:
         """Return the selected endpoint, or the endpoint that the selected alert refers to."""
         key = self.row_key()
-        if self._pane_lists.active == "endpoints" and isinstance(key, tuple):
+        if self._pane_manager.active == "endpoints" and isinstance(key, tuple):
             row = self._model.find_endpoint(key)
             return None if row is None else (key, row)
         if (alert := self.alert()) is not None:
@@ -49,11 +49,11 @@ class Selection:
         These are the marked endpoints, or else those of the selected load balancer, or else the
         selected one.
         """
-        if self._pane_lists.active == "endpoints":
-            if marked_keys := self._pane_lists.marks["endpoints"].keys:
+        if self._pane_manager.active == "endpoints":
+            if marked_keys := self._pane_manager.marks["endpoints"].keys:
                 return [key for key in marked_keys if isinstance(key, tuple)]
             if isinstance(name := self.row_key(), str):
-                return self._pane_lists.endpoints_of(name)
+                return self._pane_manager.endpoints_of(name)
         selection = self.endpoint()
         return [] if selection is None else [selection[0]]
 
@@ -76,7 +76,7 @@ class Selection:
     def balancer_name(self) -> str | None:
         """Return the name of the load balancer that the selected row refers to."""
         key = self.row_key()
-        match self._pane_lists.active:
+        match self._pane_manager.active:
             case "endpoints" if key is not None:
                 return str(key[0]) if isinstance(key, tuple) else str(key)
             case "changes":
@@ -86,7 +86,7 @@ class Selection:
                 held_changes = self._model.held_changes_of_alert(alert)
                 return held_changes[0]["name"] if held_changes else alert["about"].get("name")
             case "events":
-                event = self._formatter.event_of(key) if isinstance(key, int) else None
+                event = self._formatter.find_event(key) if isinstance(key, int) else None
                 values = [str(value) for value in (event or {}).values()]
                 return next((name for name in values if name in self._model.lbs), None)
             case _:
@@ -95,7 +95,7 @@ class Selection:
     def member(self) -> messages.Member | None:
         """Return the selected member, or the member that the selected alert refers to."""
         alert = self.alert()
-        if self._pane_lists.active != "members" and alert is None:
+        if self._pane_manager.active != "members" and alert is None:
             return None
         member_id = self.row_key() if alert is None else alert["subject"]
         return self._model.member(member_id)
@@ -107,8 +107,8 @@ class Selection:
         if (member := self.member()) is not None:
             return member["address"] or member["id"]
         key, alert = self.row_key(), self.alert()
-        if self._pane_lists.active == "events" and isinstance(key, int):
-            return str((self._formatter.event_of(key) or {}).get("message", ""))
+        if self._pane_manager.active == "events" and isinstance(key, int):
+            return str((self._formatter.find_event(key) or {}).get("message", ""))
         subject = key if alert is None else alert["subject"]
         if (change := self._model.newest_by_id.get(str(subject))) is not None:
             kept_ips = {*change["before"]} & {*change["after"]}

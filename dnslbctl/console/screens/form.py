@@ -45,8 +45,8 @@ class FormScreen(OverlayScreen):
     outcome arrives. A refused command returns it to "open" for correction. If it was closed before
     the reply, the outcome appears as a notification.
 
-    `evaluate` checks the form against the current state. `send` submits it and may raise `Failed`.
-    `fetch_default` fetches a default as (field, value), or returns None.
+    `evaluate` checks the form against the current state. `send_commands` submits it and may raise
+    `Failed`. `fetch_default` fetches a default as (field, value), or returns None.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -71,14 +71,14 @@ class FormScreen(OverlayScreen):
         form: Form,
         styler: TextStyler,
         evaluate: FormEvaluator,
-        send: SendCommands,
+        send_commands: SendCommands,
         fetch_default: FetchDefault | None = None,
     ) -> None:
         super().__init__(classes="danger" if form.is_risky else "")
         self.form = form
         self._styler = styler
         self._evaluate = evaluate
-        self._send = send
+        self._send_commands = send_commands
         self._fetch_default = fetch_default
         self._state: FormState = "opening"
         self._refusal_lines: list[Line] = []
@@ -112,11 +112,11 @@ class FormScreen(OverlayScreen):
         self.query_one("#row-confirm").display = False
         self._state = "open"
         self.reevaluate()
-        self.set_focus(self._initial_focus())
+        self.set_focus(self._initial_focus_widget())
         if self._fetch_default is not None:
             background.spawn(self, partial(self._fill_in_fetched_default, self._fetch_default))
 
-    def _initial_focus(self) -> Widget:
+    def _initial_focus_widget(self) -> Widget:
         """Return the widget to focus first: a field that needs input, or else a button."""
         for name in (*(field.name for field in self.form.fields if not field.skips_focus), CONFIRM):
             if self.query_one(f"#row-{name}").display:
@@ -290,7 +290,7 @@ class FormScreen(OverlayScreen):
 
     async def _send_and_report(self, evaluation: FormEvaluation) -> None:
         try:
-            outcomes = await self._send(evaluation)
+            outcomes = await self._send_commands(evaluation)
         except Unreached as error:
             hint = "to see whether it was applied, check Events (key 5) and alerts (key 1)"
             self._show_result([[(sanitize(str(error)), "bad")], [(hint, "")]], "error")
@@ -321,7 +321,7 @@ class FormScreen(OverlayScreen):
         self._set_enabled(True)
         self.query_one("#cancel", Button).label = "Cancel"
         self.reevaluate()
-        self.set_focus(self._initial_focus())
+        self.set_focus(self._initial_focus_widget())
 
     def _show_result(self, lines: list[Line], severity: Literal["information", "error"]) -> None:
         if not self._is_top_screen():
@@ -343,5 +343,5 @@ class FormScreen(OverlayScreen):
         return self.is_attached and self.app.screen is self
 
     def _notify_outcome(self, lines: list[Line], severity: Literal["information", "error"]) -> None:
-        text = self._styler.displayable("\n".join(map(text_of, lines[:_OUTCOME_LINES_MAX])))
+        text = self._styler.to_displayable("\n".join(map(text_of, lines[:_OUTCOME_LINES_MAX])))
         self.app.notify(text, title=self.form.title, severity=severity, timeout=15, markup=False)

@@ -55,9 +55,9 @@ class RecoveryCommandsScreen(ModalScreen[None]):
     def on_mount(self) -> None:
         self.set_focus(self.query_one(VerticalScroll))
         self.query_one("#about", StyledText).show(self._summary)
-        self._paint()
+        self._paint_steps()
 
-    def _paint(self) -> None:
+    def _paint_steps(self) -> None:
         for index, (purpose, command) in enumerate(self._steps):
             mark, tone = ("> ", "key") if index == self._selected_index else ("  ", "")
             lines: list[Line] = [[], [(purpose, "dim")], [(mark, tone), (command, tone or "bold")]]
@@ -65,7 +65,7 @@ class RecoveryCommandsScreen(ModalScreen[None]):
 
     def action_choose(self, step: int) -> None:
         self._selected_index = (self._selected_index + step) % len(self._steps)
-        self._paint()
+        self._paint_steps()
         self.query_one(f"#step-{self._selected_index}").scroll_visible(animate=False)
 
     def action_copy(self) -> None:

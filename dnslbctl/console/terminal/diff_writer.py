@@ -28,7 +28,7 @@ _TOKEN_PATTERN = re.compile(
 Mode changes, pointer shapes (OSC 22) and clipboard writes (OSC 52) affect no cell and pass through.
 Hyperlinks (OSC 8) do affect cells, so they do not match.
 """
-_ALTERNATE_SCREEN = "\x1b[?1049"
+_ALTERNATE_SCREEN_PREFIX = "\x1b[?1049"
 _RESENT_CELLS_MAX = 8
 """The longest run of unchanged cells that is resent, since a cursor move would cost as much."""
 
@@ -55,7 +55,7 @@ class ShadowScreen:
 
         If `data` cannot be fully parsed, return it unchanged and invalidate the copy.
         """
-        if not self.is_in_sync or _ALTERNATE_SCREEN in data:
+        if not self.is_in_sync or _ALTERNATE_SCREEN_PREFIX in data:
             self.is_in_sync = True
             self._cells_by_row.clear()
             self._cursor = 0, 0

@@ -22,7 +22,7 @@ class Palette:
     background: str
     surface: str
     panel: str
-    cursor: str
+    cursor_background: str
     field: str
     foreground: str
     muted: str
@@ -39,7 +39,7 @@ DARK_PALETTE = Palette(
     background="#0f1318",
     surface="#141a21",
     panel="#1e2731",
-    cursor="#17344a",
+    cursor_background="#17344a",
     field="#0f1318",
     foreground="#d7dde4",
     muted="#96a3b0",
@@ -53,7 +53,7 @@ LIGHT_PALETTE = Palette(
     background="#f4f6f8",
     surface="#ffffff",
     panel="#e3e9ef",
-    cursor="#cfe5f7",
+    cursor_background="#cfe5f7",
     field="#edf1f5",
     foreground="#1b232b",
     muted="#5a6672",
@@ -116,12 +116,12 @@ class TextStyler:
         """Return the style of the selected row."""
         if not self.colour:
             return Style(reverse=True) if has_focus else Style(underline=True)
-        return Style(bgcolor=self.palette.cursor, bold=has_focus or None)
+        return Style(bgcolor=self.palette.cursor_background, bold=has_focus or None)
 
     def style(self, tone: str) -> Style:
         return self._styles_by_tone[tone]
 
-    def displayable(self, text: str) -> str:
+    def to_displayable(self, text: str) -> str:
         """Return `text`, converted to ASCII if the terminal does not support Unicode."""
         if self.unicode or text.isascii():
             return text
@@ -134,7 +134,7 @@ class TextStyler:
             if index:
                 text.append("\n")
             for span_text, tone in line:
-                text.append(self.displayable(span_text), self._styles_by_tone[tone])
+                text.append(self.to_displayable(span_text), self._styles_by_tone[tone])
         return text
 
     def badge(self, tone: str) -> Style:

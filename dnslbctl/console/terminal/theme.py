@@ -6,11 +6,11 @@ from textual.theme import Theme
 
 from dnslbctl.console.terminal.styles import DARK_PALETTE, LIGHT_PALETTE, Palette
 
-PALETTES = {"dnslb-dark": DARK_PALETTE, "dnslb-light": LIGHT_PALETTE}
+PALETTES_BY_THEME_NAME = {"dnslb-dark": DARK_PALETTE, "dnslb-light": LIGHT_PALETTE}
 
 
 def theme_name_of(palette: Palette) -> str:
-    return next(name for name, candidate in PALETTES.items() if candidate is palette)
+    return next(name for name, candidate in PALETTES_BY_THEME_NAME.items() if candidate is palette)
 
 
 def css_variables(palette: Palette) -> dict[str, str]:
@@ -19,7 +19,7 @@ def css_variables(palette: Palette) -> dict[str, str]:
         "muted": palette.muted,
         "quiet": palette.border,
         "field": palette.field,
-        "cursor-ground": palette.cursor,
+        "cursor-ground": palette.cursor_background,
     }
 
 
@@ -40,5 +40,5 @@ def build_themes() -> list[Theme]:
             dark=palette is DARK_PALETTE,
             variables=css_variables(palette),
         )
-        for name, palette in PALETTES.items()
+        for name, palette in PALETTES_BY_THEME_NAME.items()
     ]

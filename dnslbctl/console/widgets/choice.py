@@ -14,7 +14,7 @@ from textual.widget import Widget
 
 from dnslbctl.console.terminal.styles import TextStyler
 
-LINES_MAX = 5
+VISIBLE_MAX = 5
 """The maximum number of visible options; a longer list scrolls around the selected one."""
 
 
@@ -32,7 +32,7 @@ class Choice(Widget, can_focus=True):
         super().__init__(id=name)
         self._options = options
         self._styler = styler
-        self._labels = [styler.displayable(label) for _, label in options]
+        self._labels = [styler.to_displayable(label) for _, label in options]
         self.set_reactive(Choice.chosen, next(i for i, o in enumerate(options) if o[0] == value))
 
     @property
@@ -45,15 +45,15 @@ class Choice(Widget, can_focus=True):
         return sum(len(label) + mark_width + 3 for label in self._labels) - 3 <= width
 
     def get_content_height(self, container: Size, viewport: Size, width: int) -> int:
-        return 1 if self._fits_one_line(width) else min(len(self._options), LINES_MAX)
+        return 1 if self._fits_one_line(width) else min(len(self._options), VISIBLE_MAX)
 
     def render(self) -> Text:
         fits_one_line = self._fits_one_line(self.size.width)
         option_count = len(self._options)
         start, end = 0, option_count
         if not fits_one_line:
-            start = min(max(self.chosen - LINES_MAX // 2, 0), max(option_count - LINES_MAX, 0))
-            end = min(start + LINES_MAX, option_count)
+            start = min(max(self.chosen - VISIBLE_MAX // 2, 0), max(option_count - VISIBLE_MAX, 0))
+            end = min(start + VISIBLE_MAX, option_count)
         text = Text(no_wrap=True, overflow="ellipsis")
         for i in range(start, end):
             if i > start:

@@ -28,8 +28,8 @@ from dnslbctl.console.columns import Column
 from dnslbctl.console.terminal.styles import TextStyler
 from dnslbctl.text.output import Span
 
-WHEEL_ROWS = 3
-NAME_MAX = 40
+WHEEL_SCROLL_ROWS = 3
+ABBREVIATED_NAME_LENGTH_MIN = 40
 """The length to which a long name in a sentence may be abbreviated; most addresses are shorter."""
 ORDER_FREEZE_S = 3.0
 """Seconds for which the list keeps its order after the user moves the cursor."""
@@ -70,10 +70,10 @@ class RowOpened(CursorMoved):
 class HeadingClicked(Message):
     """Posted when the user clicks a column heading."""
 
-    def __init__(self, row_list: RowList, column: str) -> None:
+    def __init__(self, row_list: RowList, column_title: str) -> None:
         super().__init__()
         self.row_list = row_list
-        self.column = column
+        self.column_title = column_title
 
 
 class RowList(Widget, can_focus=True):
@@ -82,9 +82,9 @@ class RowList(Widget, can_focus=True):
     The cursor starts on the most urgent row and follows whichever row is first. Once the user moves
     it, it stays on its key instead, until `g` resets it.
 
-    `row_of` returns a row's cells, and `columns_of` the columns for a width. `is_most_urgent` is
-    false for headings, which the initial cursor skips. `marked_keys` holds the marked keys, and
-    `clock` returns monotonic seconds.
+    `get_row_cells` returns a row's cells, and `get_columns` the columns for a width.
+    `is_most_urgent` is false for headings, which the initial cursor skips. `marked_keys` holds the
+    marked keys, and `clock` returns monotonic seconds.
     """
 
     # These bindings have priority, so that the cursor moves before a following command key is
@@ -101,8 +101,8 @@ class RowList(Widget, can_focus=True):
 
     def __init__(
         self,
-        row_of: Callable[[Any], Sequence[Span]],
-        columns_of: Callable[[int], Sequence[Column]],
+        get_row_cells: Callable[[Any], Sequence[Span]],
+        get_columns: Callable[[int], Sequence[Column]],
         styler: TextStyler,
         *,
         is_most_urgent: Callable[[Hashable], bool] | None = None,
@@ -116,7 +116,7 @@ class RowList(Widget, can_focus=True):
         self.key: Hashable | None = None
         # The text shown when there are no rows.
         self.empty_text = ""
-        self.sorted_by = ""
+        self.sort_column_title = ""
         """The title of the column that has the sort indicator."""
         self.wraps_text = False
         """Whether a long sentence continues on further lines instead of being cut."""
@@ -124,8 +124,8 @@ class RowList(Widget, can_focus=True):
         """For each visible line below the heading: the index of its row, and its line number within
         that row.
         """
-        self.row_of = row_of
-        self._columns_of = columns_of
+        self.get_row_cells = get_row_cells
+        self._get_columns = get_columns
         self._styler = styler
         self._is_most_urgent = is_most_urgent
         self._marked_keys = marked_keys
@@ -139,7 +139,7 @@ class RowList(Widget, can_focus=True):
         self._index = 0
         self._top_index = 0
         # The index and width of each visible column.
-        self._layout: list[tuple[int, int]] = []
+        self._column_layout: list[tuple[int, int]] = []
         self._last_size = Size(0, 0)
         """The widget's size, or its last size while it is hidden."""
         # The content last drawn on each line.
@@ -149,7 +149,7 @@ class RowList(Widget, can_focus=True):
 
     # ----------------------------------------------------------------------------------- content
 
-    def show(self, keys: Sequence[Hashable], *, by_user: bool = False) -> None:
+    def show_rows(self, keys: Sequence[Hashable], *, by_user: bool = False) -> None:
         """Replace the list with these unique keys.
 
         A cursor that the user moved stays on its key, or on its position if the key is gone.
@@ -210,7 +210,7 @@ class RowList(Widget, can_focus=True):
             # hidden widget is shown again.
             self.on_resize()
             return
-        self._map_lines()
+        self._rebuild_line_map()
         for y in range(self._last_size.height):
             if self._drawn_lines_by_y.get(y) != self._line_content(y):
                 self._repaint_line(y)
@@ -218,9 +218,9 @@ class RowList(Widget, can_focus=True):
     def _repaint_line(self, y: int) -> None:
         self.refresh(Region(0, y, self._last_size.width, 1))
 
-    def lay_out(self) -> None:
+    def lay_out_columns(self) -> None:
         """Recompute the visible columns and their widths."""
-        self.columns = self._columns_of(self._last_size.width)
+        self.columns = self._get_columns(self._last_size.width)
         width = self._last_size.width - 3
         visible_columns = list(enumerate(self.columns))
 
@@ -231,13 +231,13 @@ class RowList(Widget, can_focus=True):
             visible_columns.remove(max(visible_columns, key=lambda pair: pair[1].drop_rank))
         slack = max(width - needed_width(), 0)
         total_weight = sum(column.weight for _, column in visible_columns if not column.width)
-        self._layout = []
+        self._column_layout = []
         remaining_width = width
         for i, column in visible_columns:
             cell_width = column.width or column.min_width + slack * column.weight // total_weight
             # Narrow a column at the pane's edge, so that its cells are cut with a mark.
             if remaining_width > 0:
-                self._layout.append((i, min(cell_width, remaining_width)))
+                self._column_layout.append((i, min(cell_width, remaining_width)))
             remaining_width -= cell_width + 2
         self._scroll_to_cursor()
         self._drawn_lines_by_y.clear()
@@ -248,13 +248,13 @@ class RowList(Widget, can_focus=True):
 
     def _lines_of(self, index: int) -> list[Sequence[Span]]:
         """Return the cells of each line of a row. Continuation lines hold only the sentence."""
-        cells = self.row_of(self.keys[index])
-        prose_columns = [(i, width) for i, width in self._layout if self.columns[i].is_prose]
+        cells = self.get_row_cells(self.keys[index])
+        prose_columns = [(i, width) for i, width in self._column_layout if self.columns[i].is_prose]
         if not (self.wraps_text and cells and prose_columns):
             return [cells]
         prose_index, width = prose_columns[0]
         text, tone = cells[prose_index]
-        first_line, *extra_lines = _wrap(self._styler.displayable(text), width)
+        first_line, *extra_lines = _wrap(self._styler.to_displayable(text), width)
         return [
             (*cells[:prose_index], (first_line, tone), *cells[prose_index + 1 :]),
             *((*[("", "")] * prose_index, (line, tone)) for line in extra_lines),
@@ -267,7 +267,7 @@ class RowList(Widget, can_focus=True):
         """Return the lines needed for the heading and all rows, but at most `limit`."""
         return min(1 + sum(map(self._height_of, range(min(len(self.keys), limit)))), limit)
 
-    def _map_lines(self) -> None:
+    def _rebuild_line_map(self) -> None:
         """Assign the rows from the scroll position onwards to the visible lines."""
         self._line_map = []
         for index in range(self._top_index, len(self.keys)):
@@ -286,9 +286,9 @@ class RowList(Widget, can_focus=True):
 
     def _line_content(self, y: int) -> object:
         """Return a comparable description of line `y`, used to draw it and to detect changes."""
-        has_thumb = self._has_thumb(y)
+        has_thumb = self._has_scroll_thumb(y)
         if y == 0 and self.keys:
-            return True, self.sorted_by, has_thumb
+            return True, self.sort_column_title, has_thumb
         if not 0 < y <= len(self._line_map):
             return False, self.empty_text if y == 0 else "", has_thumb
         index, line_idx = self._line_map[y - 1]
@@ -301,7 +301,7 @@ class RowList(Widget, can_focus=True):
         # The row may have become shorter since its lines were mapped.
         return tuple(lines[line_idx]) if line_idx < len(lines) else (), highlight, has_thumb, gutter
 
-    def _has_thumb(self, y: int) -> bool:
+    def _has_scroll_thumb(self, y: int) -> bool:
         """Return whether the scrollbar thumb covers line `y`."""
         view_height, row_count = self._viewport_height, len(self.keys)
         if y == 0 or row_count <= self._rows_in_view:
@@ -330,21 +330,21 @@ class RowList(Widget, can_focus=True):
                 cells = tuple((self._heading(column), "head") for column in self.columns)
                 return self._draw(cells, base_style, "  ", has_thumb=False)
             case (False, str() as text, bool() as has_thumb):
-                text = self._truncate(f"  {self._styler.displayable(text)}", self.size.width)
+                text = self._truncate(f"  {self._styler.to_displayable(text)}", self.size.width)
                 segments = [Segment(text, base_style + self._styler.style("dim"))]
                 return Strip(segments).adjust_cell_length(self.size.width, base_style)
             case _:
                 raise AssertionError(content)
 
     def _heading(self, column: Column) -> str:
-        return column.title + self._sort_mark * (column.title == self.sorted_by)
+        return column.title + self._sort_mark * (column.title == self.sort_column_title)
 
     def _draw(self, cells: Sequence[Span], style: Style, gutter: str, *, has_thumb: bool) -> Strip:
         segments = [Segment(gutter, style)]
         used_width = 2
-        for i, width in self._layout:
+        for i, width in self._column_layout:
             text, tone = cells[i] if i < len(cells) else ("", "")
-            text = self._styler.displayable(text)
+            text = self._styler.to_displayable(text)
             if self.columns[i].is_prose and len(text) > width:
                 text = self._abbreviate(text, width)
             text = self._truncate(text, width)
@@ -369,9 +369,9 @@ class RowList(Widget, can_focus=True):
         words = text.split(" ")
         for i in sorted(range(len(words)), key=lambda i: -len(words[i])):
             excess_length = len(" ".join(words)) - width
-            if excess_length <= 0 or len(words[i]) <= NAME_MAX:
+            if excess_length <= 0 or len(words[i]) <= ABBREVIATED_NAME_LENGTH_MIN:
                 break
-            length = max(len(words[i]) - excess_length, NAME_MAX) - 1
+            length = max(len(words[i]) - excess_length, ABBREVIATED_NAME_LENGTH_MIN) - 1
             words[i] = words[i][: length // 2] + self._ellipsis + words[i][length // 2 - length :]
         return " ".join(words)
 
@@ -398,7 +398,7 @@ class RowList(Widget, can_focus=True):
         if self.keys:
             self._top_index = max(min(self._top_index, self._index), self._top_to_show(self._index))
         self._top_index = min(self._top_index, self._top_to_show(len(self.keys) - 1))
-        self._map_lines()
+        self._rebuild_line_map()
 
     def _scroll(self, step: int) -> None:
         """Scroll the view, moving the cursor only as far as needed to keep it visible."""
@@ -434,7 +434,7 @@ class RowList(Widget, can_focus=True):
             # Scroll to the top, because the first heading may have scrolled out of view while the
             # list was hidden.
             self._top_index = 0
-        self.lay_out()
+        self.lay_out_columns()
         self.post_message(CursorMoved(self, self.key))
 
     def on_focus(self, event: events.Focus) -> None:
@@ -471,7 +471,7 @@ class RowList(Widget, can_focus=True):
 
     def _column_at(self, x: int) -> Column | None:
         right_edge = 2
-        for i, width in self._layout:
+        for i, width in self._column_layout:
             right_edge += width + 2
             if x < right_edge:
                 return self.columns[i]
@@ -479,8 +479,8 @@ class RowList(Widget, can_focus=True):
 
     def on_mouse_scroll_down(self, event: events.MouseScrollDown) -> None:
         event.stop()
-        self._scroll(WHEEL_ROWS)
+        self._scroll(WHEEL_SCROLL_ROWS)
 
     def on_mouse_scroll_up(self, event: events.MouseScrollUp) -> None:
         event.stop()
-        self._scroll(-WHEEL_ROWS)
+        self._scroll(-WHEEL_SCROLL_ROWS)

@@ -32,13 +32,18 @@ from tests.bench.side_by_side.endpoints import (
     Endpoint,
     WebServerProcess,
 )
-from tests.bench.side_by_side.figures import Measurements, as_markdown, as_text, table_rows
+from tests.bench.side_by_side.figures import (
+    Measurements,
+    render_markdown_table,
+    render_text_table,
+    table_rows,
+)
 from tests.bench.side_by_side.network import NetworkNamespace, NetworkSetupError
-from tests.bench.side_by_side.observer import Observer
+from tests.bench.side_by_side.observer import ResponseObserver
 from tests.bench.side_by_side.programs import (
     ALL_PROGRAMS,
-    CheckTask,
-    Cluster,
+    CheckWorkload,
+    DnslbCluster,
     Program,
     ProgramNotFound,
     Site,
@@ -51,13 +56,13 @@ SITES_PER_KIND, SITE_SIZE, FAILURES_PER_SITE = 2, 11, 5
 
 That is less than half: with more, dnslb waits for approval, and gdnsd returns all addresses.
 """
-PAUSE_RANGE_S = (2.0, 3.0)
+FAILURE_GAP_RANGE_S = (2.0, 3.0)
 """The time between two failures in one site, so that they do not count as an outage."""
 OUTAGE_S, RECOVERY_SPREAD_S = 4.0, 1.0
-READY_S_MAX, RECOVERY_S_MAX, RESTART_S = 90.0, 30.0, 2.5
+READY_TIMEOUT_S, RECOVERY_TIMEOUT_S, RESTART_WATCH_S = 90.0, 30.0, 2.5
 SETTLE_S, IDLE_S = 1.0, 4.0
 ROUNDS_MAX = 10
-CPU_LOAD_MAX = 0.3
+BACKGROUND_CPU_LOAD_MAX = 0.3
 
 
 def last_octet(address: str) -> int:
@@ -73,7 +78,7 @@ class ProgramError(Exception):
         self.log = program.log
 
 
-class Round:
+class BenchmarkRound:
     """One run of all programs from start to stop. All failures in a site are of one kind."""
 
     def __init__(
@@ -122,7 +127,7 @@ class Round:
         self._run_failures(watcher)
         longest_pause_s = watcher.query_gap_s_max
         for observers, query_counts, program_results in zip(
-            watcher.observers_by_program, watcher.take_counts(), measurements, strict=True
+            watcher.observers_by_program, watcher.pop_query_counts(), measurements, strict=True
         ):
             program_results.counts.add(query_counts)
             program_results.failures_per_kind += SITES_PER_KIND * FAILURES_PER_SITE
@@ -138,7 +143,7 @@ class Round:
     def wait_until_ready(self, watcher: DnsWatcher, programs: Sequence[Program]) -> None:
         all_octets = [frozenset(map(last_octet, site.addresses)) for site in self.sites]
 
-        def is_ready(observers: Sequence[Observer]) -> bool:
+        def is_ready(observers: Sequence[ResponseObserver]) -> bool:
             return [observer.published_octets for observer in observers] == all_octets
 
         def is_startup_over() -> bool:
@@ -146,7 +151,7 @@ class Round:
                 p.has_exited for p in programs
             )
 
-        watcher.run(READY_S_MAX, until=is_startup_over)
+        watcher.run(READY_TIMEOUT_S, until=is_startup_over)
         for program in programs:
             if program.has_exited:
                 raise ProgramError(program, "ended by itself")
@@ -155,7 +160,7 @@ class Round:
                 raise ProgramError(program, "did not publish all addresses")
             for observer in observers:
                 observer.mark_published_as_up()
-        watcher.take_counts()
+        watcher.pop_query_counts()
 
     def _measure_idle_cpu(self, programs: Sequence[Program]) -> list[float]:
         """Measure each program's CPU time while there are no changes and no queries."""
@@ -168,18 +173,22 @@ class Round:
         """Fail a site's endpoints one after the other, then restore all but the first."""
         script: list[tuple[float, Callable[[], None]]] = []
         for site_index, endpoints in enumerate(self.endpoints_to_fail):
-            fail_at = self.rng.uniform(0, PAUSE_RANGE_S[0])
+            fail_at = self.rng.uniform(0, FAILURE_GAP_RANGE_S[0])
             # In a random order: programs check one endpoint after another, at a pace of their own.
             for endpoint in self.rng.sample(endpoints, len(endpoints)):
-                script.append((fail_at, partial(self._fail, endpoint, watcher, site_index)))
-                fail_at += self.rng.uniform(*PAUSE_RANGE_S)
+                script.append(
+                    (fail_at, partial(self._fail_endpoint, endpoint, watcher, site_index))
+                )
+                fail_at += self.rng.uniform(*FAILURE_GAP_RANGE_S)
         recover_at = max(fail_at for fail_at, _ in script) + OUTAGE_S
         for site_index, endpoints in enumerate(self.endpoints_to_fail):
             for endpoint in endpoints[1:]:
                 due_at = recover_at + self.rng.uniform(0, RECOVERY_SPREAD_S)
-                script.append((due_at, partial(self._recover, endpoint, watcher, site_index)))
+                script.append(
+                    (due_at, partial(self._recover_endpoint, endpoint, watcher, site_index))
+                )
         watcher.run(
-            recover_at + RECOVERY_SPREAD_S + RECOVERY_S_MAX,
+            recover_at + RECOVERY_SPREAD_S + RECOVERY_TIMEOUT_S,
             script,
             until=lambda: (
                 not any(
@@ -189,15 +198,15 @@ class Round:
             sparing=True,
         )
 
-    def _fail(self, endpoint: Endpoint, watcher: DnsWatcher, site_index: int) -> None:
+    def _fail_endpoint(self, endpoint: Endpoint, watcher: DnsWatcher, site_index: int) -> None:
         failed_at = endpoint.fail()
         for observers in watcher.observers_by_program:
-            observers[site_index].note_failure(last_octet(endpoint.address), failed_at)
+            observers[site_index].record_failure(last_octet(endpoint.address), failed_at)
 
-    def _recover(self, endpoint: Endpoint, watcher: DnsWatcher, site_index: int) -> None:
+    def _recover_endpoint(self, endpoint: Endpoint, watcher: DnsWatcher, site_index: int) -> None:
         recovered_at = endpoint.recover()
         for observers in watcher.observers_by_program:
-            observers[site_index].note_recovery(last_octet(endpoint.address), recovered_at)
+            observers[site_index].record_recovery(last_octet(endpoint.address), recovered_at)
 
     def _measure_restarts(
         self, watcher: DnsWatcher, programs: Sequence[Program], measurements: Sequence[Measurements]
@@ -209,17 +218,19 @@ class Round:
             thread = threading.Thread(target=program.restart)
             thread.start()
             try:
-                elapsed_s += watcher.run(RESTART_S)
+                elapsed_s += watcher.run(RESTART_WATCH_S)
             finally:
                 thread.join()
-        elapsed_s += watcher.run(RESTART_S)
-        for query_counts, program_results in zip(watcher.take_counts(), measurements, strict=True):
+        elapsed_s += watcher.run(RESTART_WATCH_S)
+        for query_counts, program_results in zip(
+            watcher.pop_query_counts(), measurements, strict=True
+        ):
             per_query_s = elapsed_s / query_counts.query_count
             program_results.restart.append(
                 (
                     (query_counts.query_count - query_counts.response_count) * per_query_s,
-                    query_counts.healthy_missing * per_query_s,
-                    query_counts.down_republished * per_query_s,
+                    query_counts.healthy_missing_count * per_query_s,
+                    query_counts.down_republished_count * per_query_s,
                 )
             )
 
@@ -277,13 +288,13 @@ def run_round(
     if not results_by_program:
         return 0.0
     with tempfile.TemporaryDirectory(prefix="dnslb-peers-") as name, ExitStack() as stack:
-        bench_round = Round(stack, failure_kinds, network, seed)
-        task = CheckTask(bench_round.sites, bench_round.port, interval_s)
+        bench_round = BenchmarkRound(stack, failure_kinds, network, seed)
+        task = CheckWorkload(bench_round.sites, bench_round.port, interval_s)
         programs = [c(Path(name) / f"program-{n}", task) for n, c in enumerate(results_by_program)]
         return bench_round.measure(stack, programs, list(results_by_program.values()))
 
 
-def measure(args: argparse.Namespace, programs: Sequence[type[Program]]) -> dict[str, Any]:
+def run_benchmark(args: argparse.Namespace, programs: Sequence[type[Program]]) -> dict[str, Any]:
     program_classes, versions, notes = find_installed_programs(programs)
     network, failure_kinds = None, [KILLED_PROCESS, CLOSED_LISTENER]
     try:
@@ -326,7 +337,7 @@ def measure(args: argparse.Namespace, programs: Sequence[type[Program]]) -> dict
     notes.append(
         f"Other programs used {max(0.0, other_load):.0%} of a core meanwhile.".replace("%", " %")
     )
-    if other_load > CPU_LOAD_MAX:
+    if other_load > BACKGROUND_CPU_LOAD_MAX:
         print_progress("the machine was busy: measure again when it is quiet")
     if network:
         network.close()
@@ -402,13 +413,13 @@ def main() -> None:
     # A shell starts what runs in the background with SIGINT ignored.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
-    selected_programs = [c for c in ALL_PROGRAMS if args.cluster or c is not Cluster]
+    selected_programs = [c for c in ALL_PROGRAMS if args.cluster or c is not DnslbCluster]
     try:
         with with_baselines(selected_programs, args.baseline) as programs:
-            results = measure(args, programs)
+            results = run_benchmark(args, programs)
     except KeyboardInterrupt:
         sys.exit(128 + signal.SIGINT)
     if args.json:
         print(json.dumps(results, indent=2))
     else:
-        print(format_report(results, as_markdown if args.markdown else as_text))
+        print(format_report(results, render_markdown_table if args.markdown else render_text_table))

@@ -37,16 +37,17 @@ class Measurements:
         )
         return {
             "out_of_dns": {
-                kind: summarize(times) for kind, times in self.withdrawal_times_s_by_kind.items()
+                kind: summarize_durations(times)
+                for kind, times in self.withdrawal_times_s_by_kind.items()
             },
-            "back_in_dns": summarize(self.republish_times_s),
+            "back_in_dns": summarize_durations(self.republish_times_s),
             "deaths": self.failures_per_kind * len(self.withdrawal_times_s_by_kind),
             "never_left_dns": self.failures_per_kind * len(self.withdrawal_times_s_by_kind)
             - sum(map(len, self.withdrawal_times_s_by_kind.values())),
             "answers": self.counts.response_count,
             "unanswered": self.counts.query_count - self.counts.response_count,
-            "answers_without_a_healthy_address": self.counts.healthy_missing,
-            "answers_with_a_dead_address_again": self.counts.down_republished,
+            "answers_without_a_healthy_address": self.counts.healthy_missing_count,
+            "answers_with_a_dead_address_again": self.counts.down_republished_count,
             "restart": {
                 "unanswered_s": round(unanswered_s, 3),
                 "healthy_missing_s": round(missing_s, 3),
@@ -57,7 +58,7 @@ class Measurements:
         }
 
 
-def summarize(durations_s: Sequence[float]) -> dict[str, float]:
+def summarize_durations(durations_s: Sequence[float]) -> dict[str, float]:
     if not durations_s:
         return {"n": 0}
     sorted_times = sorted(durations_s)
@@ -133,12 +134,12 @@ def _format_seconds(duration_s: float) -> str:
     return f"{duration_s:.2f} s" if duration_s >= 0.005 else "0"
 
 
-def as_text(table: Sequence[Sequence[str]]) -> str:
+def render_text_table(table: Sequence[Sequence[str]]) -> str:
     widths = [max(len(row[column]) for row in table) for column in range(len(table[0]))]
     lines = ("  ".join(map(str.ljust, row, widths)).rstrip() for row in table)
     return "\n".join(lines)
 
 
-def as_markdown(table: Sequence[Sequence[str]]) -> str:
+def render_markdown_table(table: Sequence[Sequence[str]]) -> str:
     header, *body_rows = ("| " + " | ".join(row) + " |" for row in table)
     return "\n".join([header, "|" + "---|" * len(table[0]), *body_rows]).replace("|  |", "| |")

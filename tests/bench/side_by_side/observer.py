@@ -45,24 +45,24 @@ def parse_response(response: bytes, query: bytes) -> frozenset[int] | None:
 class QueryCounts:
     """Query counts.
 
-    ``healthy_missing`` counts responses without a healthy address that was published before, and
-    ``down_republished`` those with a failed address that was already withdrawn.
+    ``healthy_missing_count`` counts responses without a healthy address that was published before,
+    and ``down_republished_count`` those with a failed address that was already withdrawn.
     """
 
     query_count: int = 0
     response_count: int = 0
-    healthy_missing: int = 0
-    down_republished: int = 0
+    healthy_missing_count: int = 0
+    down_republished_count: int = 0
 
     def add(self, other: QueryCounts) -> None:
         self.query_count += other.query_count
         self.response_count += other.response_count
-        self.healthy_missing += other.healthy_missing
-        self.down_republished += other.down_republished
+        self.healthy_missing_count += other.healthy_missing_count
+        self.down_republished_count += other.down_republished_count
 
 
 @dataclass(slots=True)
-class Observer:
+class ResponseObserver:
     """Observes one name at one program.
 
     ``withdrawal_times_s`` and ``republish_times_s`` are the seconds until responses reflected a
@@ -87,12 +87,12 @@ class Observer:
         """Return whether the responses have yet to reflect a failure or a recovery."""
         return bool(self._failed_at_by_octet or self._recovered_at_by_octet)
 
-    def note_failure(self, address: int, failed_at: float) -> None:
+    def record_failure(self, address: int, failed_at: float) -> None:
         self._up_octets.discard(address)
         self._recovered_at_by_octet.pop(address, None)
         self._failed_at_by_octet[address] = failed_at
 
-    def note_recovery(self, address: int, recovered_at: float) -> None:
+    def record_recovery(self, address: int, recovered_at: float) -> None:
         self._down_octets.discard(address)
         if self._failed_at_by_octet.pop(address, None) is None:
             self._recovered_at_by_octet[address] = recovered_at
@@ -111,5 +111,5 @@ class Observer:
         for address in self._recovered_at_by_octet.keys() & octets:
             self.republish_times_s.append(now - self._recovered_at_by_octet.pop(address))
             self._up_octets.add(address)
-        self.counts.healthy_missing += not self._up_octets <= octets
-        self.counts.down_republished += not self._down_octets.isdisjoint(octets)
+        self.counts.healthy_missing_count += not self._up_octets <= octets
+        self.counts.down_republished_count += not self._down_octets.isdisjoint(octets)

@@ -21,7 +21,7 @@ from pathlib import Path
 from tests.system.ports import HOST, free_port
 
 TTL_S = 60
-STOP_S_MAX = 10.0
+STOP_TIMEOUT_S = 10.0
 BOOTSTRAP_ATTEMPTS_MAX = 50
 DNSLB_SCRIPT = "from dnslb.cli.main import cli; cli()"
 _SBIN_PATH = "/usr/sbin:/usr/local/sbin"
@@ -53,7 +53,7 @@ class Site:
 
 
 @dataclass(frozen=True, slots=True)
-class CheckTask:
+class CheckWorkload:
     """A program's job: to check the web servers at ``port`` every ``interval_s`` seconds."""
 
     sites: Sequence[Site]
@@ -68,10 +68,10 @@ class Program:
     interval_s_min = 1
     """The shortest time between two checks that the program accepts."""
 
-    def __init__(self, directory: Path, task: CheckTask) -> None:
+    def __init__(self, directory: Path, workload: CheckWorkload) -> None:
         directory.mkdir()
         self.directory = directory
-        self.task = task
+        self.workload = workload
         self.port = free_port()
         self._processes: list[subprocess.Popen[bytes]] = []
 
@@ -103,7 +103,7 @@ class Program:
         for process in reversed(self._processes):
             process.terminate()
             try:
-                process.wait(STOP_S_MAX)
+                process.wait(STOP_TIMEOUT_S)
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()
@@ -156,7 +156,7 @@ class BareChecker(Program):
     title = "bare checker"
 
     def commands(self) -> list[list[str]]:
-        script_path, task = Path(__file__).with_name("bare_checker.py"), self.task
+        script_path, task = Path(__file__).with_name("bare_checker.py"), self.workload
         arguments = [script_path, self.port, task.port, task.interval_s]
         arguments += [",".join(site.addresses) for site in task.sites]
         return [[sys.executable, "-I", "-S", *map(str, arguments)]]
@@ -204,7 +204,7 @@ class Dnslb(Program):
         )
         (directory / "key").chmod(0o600)
         zone_statements = []
-        for site in self.task.sites:
+        for site in self.workload.sites:
             (directory / f"{site.zone}.db").write_text(_ZONE_HEAD)
             zone_statements.append(f"""\
 zone "{site.zone}" {{
@@ -238,21 +238,25 @@ bind-key-file = "{directory}/key"
 verify-servers = "{HOST}:{self.port}"
 port = 0
 control-socket = "{directory}/{name}.sock"
-{"".join(map(self._lb_table, self.task.sites))}""")
+{"".join(map(self._lb_table, self.workload.sites))}""")
         return path
 
     def _lb_table(self, site: Site) -> str:
-        endpoints = ", ".join(f'"http://{address}:{self.task.port}"' for address in site.addresses)
-        interval_line = "" if self.task.interval_s == 1 else f"interval = {self.task.interval_s}\n"
+        endpoints = ", ".join(
+            f'"http://{address}:{self.workload.port}"' for address in site.addresses
+        )
+        interval_line = (
+            "" if self.workload.interval_s == 1 else f"interval = {self.workload.interval_s}\n"
+        )
         return f'\n[lb."{site.name}"]\nendpoints = [{endpoints}]\n{interval_line}'
 
 
-class Cluster(Dnslb):
+class DnslbCluster(Dnslb):
     """Three members of dnslb, each of which checks and votes."""
 
     title = "3 × dnslb + BIND"
 
-    def __init__(self, directory: Path, task: CheckTask) -> None:
+    def __init__(self, directory: Path, task: CheckWorkload) -> None:
         super().__init__(directory, task)
         self._addresses_by_member = {f"m{i}": f"{HOST}:{free_port()}" for i in (1, 2, 3)}
         self._is_formed = False
@@ -294,11 +298,11 @@ class PowerDns(Program):
 
     @classmethod
     def version(cls) -> str:
-        cls._module_dir()
+        cls._find_module_dir()
         return f"PowerDNS {_read_version(find_program('pdns_server', 'pdns-server'), '--version')}"
 
     @staticmethod
-    def _module_dir() -> Path:
+    def _find_module_dir() -> Path:
         """Return the module directory, relative to the program so that an unpacked package works
         too.
         """
@@ -310,7 +314,7 @@ class PowerDns(Program):
     def commands(self) -> list[list[str]]:
         directory = self.directory
         zone_statements = []
-        for site in self.task.sites:
+        for site in self.workload.sites:
             (directory / f"{site.zone}.db").write_text(f"{_ZONE_HEAD}{self._lua_record(site)}")
             zone_statements.append(
                 f'zone "{site.zone}" {{ type native; file "{directory}/{site.zone}.db"; }};\n'
@@ -318,13 +322,13 @@ class PowerDns(Program):
         (directory / "zones.conf").write_text("".join(zone_statements))
         (directory / "pdns.conf").write_text(f"""\
 launch=bind
-module-dir={self._module_dir()}
+module-dir={self._find_module_dir()}
 bind-config={directory}/zones.conf
 local-address={HOST}
 local-port={self.port}
 socket-dir={directory}
 enable-lua-records=shared
-lua-health-checks-interval={self.task.interval_s}
+lua-health-checks-interval={self.workload.interval_s}
 disable-axfr=yes
 security-poll-suffix=
 """)
@@ -340,7 +344,7 @@ security-poll-suffix=
     def _lua_record(self, site: Site) -> str:
         # A string of a zone file has at most 255 characters; PowerDNS joins them.
         parts = [
-            f"ifurlup('http://{site.name}:{self.task.port}/healthz', {{{{",
+            f"ifurlup('http://{site.name}:{self.workload.port}/healthz', {{{{",
             *(f"'{address}'," for address in site.addresses),
             "}}, {selector='all', backupSelector='all', timeout=1})",
         ]
@@ -362,7 +366,7 @@ class Gdnsd(Program):
         directory = self.directory
         (directory / "zones").mkdir(exist_ok=True)
         groups = []
-        for index, site in enumerate(self.task.sites):
+        for index, site in enumerate(self.workload.sites):
             record = f"www {TTL_S} DYNA multifo!site{index}\n"
             (directory / "zones" / site.zone).write_text(_ZONE_HEAD + record)
             addresses = ", ".join(f"web{i} => {a}" for i, a in enumerate(site.addresses, 1))
@@ -373,8 +377,8 @@ options => {{
 }}
 service_types => {{
     http => {{
-        plugin => http_status, port => {self.task.port}, url_path => /healthz,
-        interval => {self.task.interval_s}, timeout => 1,
+        plugin => http_status, port => {self.workload.port}, url_path => /healthz,
+        interval => {self.workload.interval_s}, timeout => 1,
         up_thresh => 1, ok_thresh => 1, down_thresh => 1
     }}
 }}
@@ -383,4 +387,4 @@ plugins => {{ multifo => {{ service_types => http, {", ".join(groups)} }} }}
         return [[find_program("gdnsd", "gdnsd"), "-c", str(directory), "start"]]
 
 
-ALL_PROGRAMS = (Dnslb, Cluster, PowerDns, Gdnsd)
+ALL_PROGRAMS = (Dnslb, DnslbCluster, PowerDns, Gdnsd)

@@ -8,7 +8,12 @@ import socket
 import time
 from collections.abc import Callable, Iterable, Sequence
 
-from tests.bench.side_by_side.observer import Observer, QueryCounts, make_query, parse_response
+from tests.bench.side_by_side.observer import (
+    QueryCounts,
+    ResponseObserver,
+    make_query,
+    parse_response,
+)
 from tests.bench.side_by_side.programs import Program, Site
 from tests.system.ports import HOST
 
@@ -21,7 +26,7 @@ _IDLE_QUERY_TICKS = 5
 On a small machine, more queries would delay what is being measured.
 """
 
-Script = Iterable[tuple[float, Callable[[], None]]]
+TimedActions = Iterable[tuple[float, Callable[[], None]]]
 """What to do, each so many seconds after the begin."""
 
 
@@ -32,12 +37,14 @@ class DnsWatcher:
     """
 
     def __init__(self, programs: Sequence[Program], sites: Sequence[Site]) -> None:
-        self.observers_by_program = [[Observer() for _ in sites] for _ in programs]
+        self.observers_by_program = [[ResponseObserver() for _ in sites] for _ in programs]
         self.query_gap_s_max = 0.0
         """The longest time between two queries: how exact the times are."""
         self._tick_count = 0
         self._queries = [make_query(site.name, index) for index, site in enumerate(sites)]
-        self._socket_and_observers_by_fd: dict[int, tuple[socket.socket, list[Observer]]] = {}
+        self._socket_and_observers_by_fd: dict[
+            int, tuple[socket.socket, list[ResponseObserver]]
+        ] = {}
         self._epoll = select.epoll()
         for program, observers in zip(programs, self.observers_by_program, strict=True):
             sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -54,7 +61,7 @@ class DnsWatcher:
     def run(
         self,
         seconds: float,
-        script: Script = (),
+        script: TimedActions = (),
         until: Callable[[], bool] = lambda: False,
         *,
         sparing: bool = False,
@@ -82,7 +89,7 @@ class DnsWatcher:
             self._receive_responses(_RESPONSE_TIMEOUT_S / 10)
         return ended_at - started_at
 
-    def take_counts(self) -> list[QueryCounts]:
+    def pop_query_counts(self) -> list[QueryCounts]:
         """Reset the counters, and return each program's counts so far."""
         totals = []
         for observers in self.observers_by_program:

@@ -42,7 +42,7 @@ def pki_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture) ->
     return tmp_path / "pki"
 
 
-def issue(*args: str) -> None:
+def issue_certificate(*args: str) -> None:
     assert run(["pki", "issue", *args]) == 0
 
 
@@ -78,7 +78,7 @@ def run_openssl(*args: object) -> subprocess.CompletedProcess[str]:
 def test_openssl_verifies_each_role_for_its_purposes(
     pki_dir: Path, args: tuple[str, ...], purposes: set[str]
 ) -> None:
-    issue(*args)
+    issue_certificate(*args)
     for purpose in ("sslserver", "sslclient"):
         verify_args = ("verify", "-x509_strict", "-purpose", purpose, "-CAfile", pki_dir / "ca.crt")
         result = run_openssl(*verify_args, pki_dir / f"{args[0]}.crt")
@@ -86,7 +86,7 @@ def test_openssl_verifies_each_role_for_its_purposes(
 
 
 def test_certificates_have_the_expected_key_type_and_extensions(pki_dir: Path) -> None:
-    issue("fra-1", *MEMBER_FLAGS)
+    issue_certificate("fra-1", *MEMBER_FLAGS)
     output = run_openssl("x509", "-in", pki_dir / "fra-1.crt", "-noout", "-text").stdout
     for text in (
         "ASN1 OID: prime256v1",
@@ -105,18 +105,18 @@ def test_certificates_have_the_expected_key_type_and_extensions(pki_dir: Path) -
 
 
 async def test_member_certificates_complete_a_mutual_tls_handshake(pki_dir: Path) -> None:
-    issue("fra-1", *MEMBER_FLAGS)
-    issue("fra-2", *MEMBER_FLAGS)
+    issue_certificate("fra-1", *MEMBER_FLAGS)
+    issue_certificate("fra-2", *MEMBER_FLAGS)
     server_files, client_files = tls_files(pki_dir, "fra-1"), tls_files(pki_dir, "fra-2")
     for host in (HOST, "2001:db8::1", "192.0.2.1"):
         peer, *errors = await run_handshake(
             server_context(server_files), client_context(client_files), host
         )
         assert errors == ["", ""]
-    certificate = peer.certificate
+    certificate = peer.certificate_names
     assert certificate is not None
-    assert certificate.member_problem("fra-2") is None
-    assert certificate.member_problem("fra-1") == (
+    assert certificate.rejection_reason("fra-2") is None
+    assert certificate.rejection_reason("fra-1") == (
         "the certificate is for member 'fra-2', not for 'fra-1'"
     )
 
@@ -125,15 +125,15 @@ async def test_member_certificates_complete_a_mutual_tls_handshake(pki_dir: Path
 async def test_other_roles_are_identified_and_cannot_act_as_members(
     pki_dir: Path, role: str
 ) -> None:
-    issue("fra-1", *MEMBER_FLAGS)
-    issue("fra-2", "-role", role)
+    issue_certificate("fra-1", *MEMBER_FLAGS)
+    issue_certificate("fra-2", "-role", role)
     member_files, other_files = tls_files(pki_dir, "fra-1"), tls_files(pki_dir, "fra-2")
     peer, *errors = await run_handshake(server_context(member_files), client_context(other_files))
     assert errors == ["", ""]
-    certificate = peer.certificate
+    certificate = peer.certificate_names
     assert certificate is not None
     assert certificate == CertificateNames("fra-2", (), (f"urn:dnslb:role:{role}",))
-    assert certificate.member_problem("fra-2") == (
+    assert certificate.rejection_reason("fra-2") == (
         f"the certificate of 'fra-2' has role {role}, but the role member is required"
     )
     _, _, client_error = await run_handshake(
@@ -145,7 +145,7 @@ async def test_other_roles_are_identified_and_cannot_act_as_members(
 # --------------------------------------------------------------------------- what is refused
 
 
-def issue_at(directory: Path, name: str, now_wall: float) -> TlsFiles:
+def issue_certificate_at(directory: Path, name: str, now_wall: float) -> TlsFiles:
     CertificateAuthority(directory, now_wall).issue_to_files(
         CertificateRequest(name, "member", (HOST,), 1)
     )
@@ -157,19 +157,19 @@ async def test_a_wrong_ca_and_a_wrong_time_are_refused(tmp_path: Path) -> None:
     own_dir, foreign_dir = tmp_path / "ours", tmp_path / "foreign"
     create_ca(own_dir, 30, now - 9 * DAY_S)
     create_ca(foreign_dir, 30, now)
-    server_files = issue_at(own_dir, "server", now)
-    valid_files = issue_at(own_dir, "good", now)
+    server_files = issue_certificate_at(own_dir, "server", now)
+    valid_files = issue_certificate_at(own_dir, "good", now)
     assert (await run_handshake(server_context(server_files), client_context(valid_files)))[1:] == (
         "",
         "",
     )
     for client_files, reason in (
         (
-            replace(issue_at(foreign_dir, "a", now), ca=own_dir / "ca.crt"),
+            replace(issue_certificate_at(foreign_dir, "a", now), ca=own_dir / "ca.crt"),
             "comes from an unknown CA",
         ),
-        (issue_at(own_dir, "b", now - 5 * DAY_S), "has expired"),
-        (issue_at(own_dir, "c", now + 2 * DAY_S), "is not valid yet; check the clocks"),
+        (issue_certificate_at(own_dir, "b", now - 5 * DAY_S), "has expired"),
+        (issue_certificate_at(own_dir, "c", now + 2 * DAY_S), "is not valid yet; check the clocks"),
     ):
         _, server_error, client_error = await run_handshake(
             server_context(server_files), client_context(client_files)
@@ -183,7 +183,7 @@ async def test_a_wrong_ca_and_a_wrong_time_are_refused(tmp_path: Path) -> None:
 
 
 async def test_a_host_that_was_not_named_is_refused(pki_dir: Path) -> None:
-    issue("fra-1", *MEMBER_FLAGS)
+    issue_certificate("fra-1", *MEMBER_FLAGS)
     files = tls_files(pki_dir, "fra-1")
     _, _, client_error = await run_handshake(
         server_context(files), client_context(files), "localhost"
@@ -205,7 +205,7 @@ def no_umask() -> Iterator[None]:
 def test_private_keys_are_readable_only_by_their_owner(tmp_path: Path) -> None:
     directory = tmp_path / "new" / "pki"
     assert run(["pki", "init", "-dir", str(directory)]) == 0
-    issue("a", "-role", "agent", "-dir", str(directory))
+    issue_certificate("a", "-role", "agent", "-dir", str(directory))
     mode_by_filename = {
         path.name: stat.S_IMODE(path.stat().st_mode) for path in directory.iterdir()
     }
@@ -358,7 +358,7 @@ def corrupt_ca(pki_dir: Path, corruption: str) -> None:
             (pki_dir / "ca.crt").unlink()
             (pki_dir / "ca.crt").mkdir()
         case "no CA":
-            issue("leaf", "-role", "agent")
+            issue_certificate("leaf", "-role", "agent")
             for extension in ("crt", "key"):
                 shutil.copy(pki_dir / f"leaf.{extension}", pki_dir / f"ca.{extension}")
 
@@ -403,7 +403,7 @@ def test_init_reports_an_uncreatable_directory(tmp_path: Path, capsys: Capture) 
 
 def test_world_readable_ca_key_gives_a_warning(pki_dir: Path, capsys: Capture) -> None:
     (pki_dir / "ca.key").chmod(0o644)
-    issue("a", "-role", "agent")
+    issue_certificate("a", "-role", "agent")
     assert "warning: 'pki/ca.key' holds a secret but is world-readable" in capsys.readouterr().err
 
 
@@ -420,7 +420,7 @@ def test_issue_prints_the_flags_that_use_the_files(pki_dir: Path, capsys: Captur
         (("alice", "-role", "operator"), "--ca pki/ca.crt --crt pki/alice.crt --key pki/alice.key"),
         (("agent1", "-role", "agent"), "dnslb agent --name agent1 --upstream"),
     ):
-        issue(*args)
+        issue_certificate(*args)
         captured = capsys.readouterr()
         assert expected_text in captured.out
         assert captured.err == ""

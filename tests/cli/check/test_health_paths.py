@@ -14,10 +14,10 @@ from dnslb.model.balancers.auto_checks import is_options_check
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
-from tests.config.loading import Loader
-from tests.sources.prober.endpoints import make_responder, run_endpoint, tls_context
+from tests.config.loading import ConfigLoader
+from tests.sources.prober.endpoints import make_responder, make_server_tls_context, run_endpoint
 
-SET_HOST = 'set host-header = "www.example.org"'
+SET_HOST_HEADER_ADVICE = 'set host-header = "www.example.org"'
 RunCheck = Callable[[str, Callable[[Monitor], Reason | None]], list[str]]
 
 
@@ -34,7 +34,7 @@ def run_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RunCheck:
             )
 
         monkeypatch.setattr(endpoints, "check_once", check_once)
-        config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table_toml}')
+        config = ConfigLoader(tmp_path).load(f'[lb."www.example.org"]\n{table_toml}')
         return list(
             map(str, trio.run(endpoints.check_endpoints_once, config.loadbalancers).failures)
         )
@@ -45,7 +45,7 @@ def run_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RunCheck:
 @pytest.mark.parametrize(
     ("cert_name", "extra_toml", "advice"),
     [
-        ("www.example.org", "", SET_HOST),
+        ("www.example.org", "", SET_HOST_HEADER_ADVICE),
         ("other.example.org", "", ""),
         ("www.example.org", 'host-header = "a.example.org"', ""),
     ],
@@ -56,10 +56,12 @@ async def test_host_header_is_advised_only_if_the_certificate_is_for_the_publish
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
     handler = make_responder(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-    async with run_endpoint(handler, tls_context(authority.issue_cert(cert_name))) as port:
+    async with run_endpoint(
+        handler, make_server_tls_context(authority.issue_cert(cert_name))
+    ) as port:
         url = f"https://127.0.0.1:{port}/health"
         table_toml = f'endpoints = ["{url}"]\nca = "{tmp_path}/ca.pem"\n{extra_toml}'
-        config = Loader(tmp_path).load(f'[lb."www.example.org"]\n{table_toml}')
+        config = ConfigLoader(tmp_path).load(f'[lb."www.example.org"]\n{table_toml}')
         (failure,) = (await endpoints.check_endpoints_once(config.loadbalancers)).failures
     assert failure.sentence.partition("; ")[2] == advice
 
@@ -69,7 +71,7 @@ def test_path_is_also_advised_on_the_default_port(run_check: RunCheck) -> None:
         return None if monitor.host_header else Reason("certificate", "it is for another address")
 
     (failure,) = run_check('endpoints = ["https://127.0.0.1/health"]', get_failure_reason)
-    assert failure.endswith(f'as "127.0.0.1" and set path = "/health", or {SET_HOST}')
+    assert failure.endswith(f'as "127.0.0.1" and set path = "/health", or {SET_HOST_HEADER_ADVICE}')
 
 
 def test_options_request_is_tried_over_the_detected_protocol(run_check: RunCheck) -> None:

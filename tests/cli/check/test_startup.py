@@ -10,7 +10,7 @@ import pytest
 from dnslb.cli.check.main import run
 from dnslb.net.kubernetes import session
 from tests.config.loading import MINIMAL_ARGV
-from tests.net.certificates import Authority
+from tests.net.certificates import CertificateAuthority
 
 Capture = pytest.CaptureFixture[str]
 KUBECONFIG = "apiVersion: v1\nkind: Config\nclusters: []\ncontexts: []\nusers: []\n"
@@ -87,10 +87,10 @@ def test_valid_provider_settings_pass(
 def test_mismatched_key_or_wrong_certificate_role_is_an_error(
     get_errors: GetErrors, tmp_path: Path
 ) -> None:
-    authority = Authority.make(tmp_path / "pki")
+    authority = CertificateAuthority.make(tmp_path / "pki")
     own_files, other_files = (
-        authority.issue("one", "localhost"),
-        authority.issue("other", "localhost"),
+        authority.issue_certificate("one", "localhost"),
+        authority.issue_certificate("other", "localhost"),
     )
     tls_flags = [f"-healthd-ca={own_files.ca}", f"-healthd-crt={own_files.cert}"]
     healthd_flags = ["-agent=one", "-healthd-listen=127.0.0.1:1", *tls_flags]

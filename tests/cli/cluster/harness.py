@@ -43,27 +43,29 @@ def workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def run_cluster(*args: str, exit_code: int = 0) -> None:
+def run_cluster_command(*args: str, exit_code: int = 0) -> None:
     assert run(["cluster", *args]) == exit_code
 
 
 def new_cluster(*args: str) -> None:
-    run_cluster("new", "a=127.0.0.1", "b=127.0.0.2:9", "c=192.0.2.3", "-cfg", "dnslb.toml", *args)
+    run_cluster_command(
+        "new", "a=127.0.0.1", "b=127.0.0.2:9", "c=192.0.2.3", "-cfg", "dnslb.toml", *args
+    )
 
 
 def read_files(workdir: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in workdir.rglob("*") if path.is_file()}
 
 
-def settings(path: Path) -> dict[str, Any]:
+def read_toml(path: Path) -> dict[str, Any]:
     return tomllib.loads(path.read_text())
 
 
-def join_error(workdir: Path, name: str, capsys: Capture) -> str:
+def run_failing_join(workdir: Path, name: str, capsys: Capture) -> str:
     """Assert that nothing was changed, and return the error message."""
     files_before = read_files(workdir)
     capsys.readouterr()
-    run_cluster("join", name, "-dir", "there", exit_code=1)
+    run_cluster_command("join", name, "-dir", "there", exit_code=1)
     assert read_files(workdir) == files_before
     return capsys.readouterr().err
 
@@ -72,7 +74,7 @@ def join_error(workdir: Path, name: str, capsys: Capture) -> str:
 def member_dir(workdir: Path) -> Path:
     """The host of a, which belongs to a cluster."""
     new_cluster()
-    run_cluster("join", "a.dnslb", "-dir", "there")
+    run_cluster_command("join", "a.dnslb", "-dir", "there")
     directory = workdir / "there/state/a"
     directory.mkdir(parents=True)
     log = RaftLog(SqliteStore(directory))

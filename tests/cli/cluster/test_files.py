@@ -13,19 +13,19 @@ import trustme
 from dnslb.cli.cluster import host_file, join, manage_hosts
 from dnslb.cli.cluster.host_config import override_settings
 from dnslb.config.load import load_config
-from dnslb.election.singleton import STATE_NAME
+from dnslb.election.singleton import STATE_FILE_NAME
 from dnslb.election.state_directory import StateDirectory
 from dnslb.net.clock import wall_s
 from tests.cli.cluster.harness import (
     COMMON_CONFIG,
     TSIG_KEY,
     Capture,
-    join_error,
     member_dir,
     new_cluster,
     read_files,
-    run_cluster,
-    settings,
+    read_toml,
+    run_cluster_command,
+    run_failing_join,
     workdir,
 )
 
@@ -40,7 +40,7 @@ def test_host_file_contains_everything_its_host_needs(workdir: Path, capsys: Cap
     assert {path.name for path in workdir.glob("*.dnslb")} == {"a.dnslb", "b.dnslb", "c.dnslb"}
     for path in (*workdir.glob("*.dnslb"), workdir / "pki/ca.key", workdir / "pki/cluster.json"):
         assert path.stat().st_mode & 0o777 == 0o600
-    run_cluster("join", "b.dnslb", "-dir", "there")
+    run_cluster_command("join", "b.dnslb", "-dir", "there")
     assert "dnslb run --config" in capsys.readouterr().out
     host_dir = workdir / "there"
     text = (host_dir / "dnslb.toml").read_text()
@@ -74,14 +74,14 @@ ca = "corp.pem"
 token = "file:token"
 headers = { X-Key = "env:INTERN_KEY" }
 """)
-    run_cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml", exit_code=1)
+    run_cluster_command("new", "a=127.0.0.1", "-cfg", "dnslb.toml", exit_code=1)
     assert "the environment variable INTERN_KEY is unset or empty" in capsys.readouterr().err
     monkeypatch.setenv("INTERN_KEY", "k3y")
-    run_cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml")
+    run_cluster_command("new", "a=127.0.0.1", "-cfg", "dnslb.toml")
     monkeypatch.delenv("INTERN_KEY")
     for name in ("token", "corp.pem"):
         (workdir / name).unlink()
-    run_cluster("join", "a.dnslb", "-dir", "there")
+    run_cluster_command("join", "a.dnslb", "-dir", "there")
     config = load_config(["-cfg", str(workdir / "there/dnslb.toml")], {})
     http_options = config.loadbalancers[1].configured_endpoints[0].monitor.http
     assert http_options is not None
@@ -91,10 +91,10 @@ headers = { X-Key = "env:INTERN_KEY" }
 
 def test_join_is_idempotent(workdir: Path, capsys: Capture) -> None:
     new_cluster()
-    run_cluster("join", "a.dnslb", "-dir", "there")
+    run_cluster_command("join", "a.dnslb", "-dir", "there")
     files_before = read_files(workdir)
     capsys.readouterr()
-    run_cluster("join", "a.dnslb", "-dir", "there")
+    run_cluster_command("join", "a.dnslb", "-dir", "there")
     assert read_files(workdir) == files_before
     assert "already up to date" in capsys.readouterr().out
 
@@ -103,16 +103,16 @@ def test_agents_get_host_files_and_are_listed_in_member_configuration(
     workdir: Path, capsys: Capture
 ) -> None:
     new_cluster("-agent", "waw-1=127.0.0.9", "-agent", "ams-1")
-    run_cluster("join", "a.dnslb", "-dir", "member")
+    run_cluster_command("join", "a.dnslb", "-dir", "member")
     member_config = load_config(["-cfg", str(workdir / "member/dnslb.toml")], {})
     assert member_config.agents == ("a", "b", "c", "waw-1", "ams-1")
     assert member_config.healthd is not None
     assert str(member_config.healthd.listen) == "127.0.0.1:8443"
-    run_cluster("join", "waw-1.dnslb", "-dir", "agent")
+    run_cluster_command("join", "waw-1.dnslb", "-dir", "agent")
     agent_env = (workdir / "agent/agent.env").read_text()
     assert agent_env.startswith("AGENT_FLAGS=-name waw-1 -upstream https://127.0.0.1:8443 ")
     assert (workdir / "agent/agent/agent.key").stat().st_mode & 0o077 == 0
-    run_cluster("add", "-agent", "fra-9")
+    run_cluster_command("add", "-agent", "fra-9")
     assert "add fra-9 to `agents`" in capsys.readouterr().out
 
 
@@ -121,14 +121,14 @@ def test_add_creates_a_host_file_and_renew_changes_only_certificates(
 ) -> None:
     new_cluster()
     capsys.readouterr()
-    run_cluster("add", "d=127.0.0.4")
+    run_cluster_command("add", "d=127.0.0.4")
     assert "dnslbctl raft add-voter d 127.0.0.4:3648" in capsys.readouterr().out
-    run_cluster("join", "d.dnslb", "-dir", "d")
-    assert "raft-first-members" not in settings(workdir / "d/dnslb.toml")
-    run_cluster("join", "a.dnslb", "-dir", "a")
+    run_cluster_command("join", "d.dnslb", "-dir", "d")
+    assert "raft-first-members" not in read_toml(workdir / "d/dnslb.toml")
+    run_cluster_command("join", "a.dnslb", "-dir", "a")
     files_before = read_files(workdir / "a")
-    run_cluster("renew", "a", "d")
-    run_cluster("join", "a.dnslb", "-dir", "a")
+    run_cluster_command("renew", "a", "d")
+    run_cluster_command("join", "a.dnslb", "-dir", "a")
     files_after = read_files(workdir / "a")
     changed_files = {
         path.name for path, content in files_after.items() if files_before[path] != content
@@ -167,7 +167,7 @@ def test_invalid_input_gives_one_error_and_changes_nothing(
     workdir: Path, args: str, message: str, capsys: Capture
 ) -> None:
     files_before = read_files(workdir)
-    run_cluster(*args.split(), exit_code=1)
+    run_cluster_command(*args.split(), exit_code=1)
     captured = capsys.readouterr()
     assert captured.out == ""
     assert message in captured.err
@@ -192,7 +192,7 @@ def test_command_that_would_overwrite_existing_files_is_refused(
     new_cluster()
     files_before = read_files(workdir)
     capsys.readouterr()
-    run_cluster(*args.split(), exit_code=1)
+    run_cluster_command(*args.split(), exit_code=1)
     assert message in capsys.readouterr().err
     assert read_files(workdir) == files_before
 
@@ -215,7 +215,7 @@ def test_invalid_configuration_is_rejected_before_host_files_are_written(
 ) -> None:
     (workdir / "dnslb.toml").write_text(invalid_config)
     (workdir / "raft.key").write_text(TSIG_KEY)
-    run_cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml", exit_code=1)
+    run_cluster_command("new", "a=127.0.0.1", "-cfg", "dnslb.toml", exit_code=1)
     assert message in capsys.readouterr().err
     assert not list(workdir.glob("*.dnslb"))
 
@@ -235,23 +235,23 @@ def test_compose_overrides_top_level_keys_but_not_keys_in_tables() -> None:
 
 def test_join_refuses_the_file_of_another_host(workdir: Path, capsys: Capture) -> None:
     new_cluster()
-    error = join_error(workdir, "c.dnslb", capsys)
+    error = run_failing_join(workdir, "c.dnslb", capsys)
     assert "the host file is for c at 192.0.2.3, but this host does not have that address" in error
 
 
 def test_host_behind_nat_joins_with_the_listen_option(workdir: Path, capsys: Capture) -> None:
     new_cluster("-agent", "waw-1")
-    assert "add --listen with its local address" in join_error(workdir, "c.dnslb", capsys)
-    run_cluster("join", "c.dnslb", "-dir", "there", "-listen", "127.0.0.3")
+    assert "add --listen with its local address" in run_failing_join(workdir, "c.dnslb", capsys)
+    run_cluster_command("join", "c.dnslb", "-dir", "there", "-listen", "127.0.0.3")
     config = load_config(["-cfg", str(workdir / "there/dnslb.toml")], {})
     assert config.raft is not None
     assert config.healthd is not None
     assert (str(config.raft.address), str(config.raft.bind)) == ("192.0.2.3:3648", "127.0.0.3:3648")
     assert str(config.healthd.listen) == "127.0.0.3:8443"
-    run_cluster("join", "c.dnslb", "-dir", "there", "-listen", "there:0:0", exit_code=1)
-    run_cluster("add", "-agent", "ams-1=192.0.2.9")
-    assert "add --listen with its local address" in join_error(workdir, "ams-1.dnslb", capsys)
-    run_cluster("join", "ams-1.dnslb", "-dir", "agent", "-listen", "127.0.0.4")
+    run_cluster_command("join", "c.dnslb", "-dir", "there", "-listen", "there:0:0", exit_code=1)
+    run_cluster_command("add", "-agent", "ams-1=192.0.2.9")
+    assert "add --listen with its local address" in run_failing_join(workdir, "ams-1.dnslb", capsys)
+    run_cluster_command("join", "ams-1.dnslb", "-dir", "agent", "-listen", "127.0.0.4")
 
 
 @pytest.mark.parametrize("port_kind", ["members", "reports of agents"])
@@ -261,11 +261,11 @@ def test_join_refuses_a_port_that_is_in_use(
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         if port_kind == "members":
-            run_cluster("new", f"a=127.0.0.1:{port}", "-cfg", "dnslb.toml")
+            run_cluster_command("new", f"a=127.0.0.1:{port}", "-cfg", "dnslb.toml")
         else:
             monkeypatch.setattr(manage_hosts, "REPORT_PORT", port)
-            run_cluster("new", "a=127.0.0.1", "-agent", "b", "-cfg", "dnslb.toml")
-        assert f"port {port} of 127.0.0.1 is in use" in join_error(workdir, "a.dnslb", capsys)
+            run_cluster_command("new", "a=127.0.0.1", "-agent", "b", "-cfg", "dnslb.toml")
+        assert f"port {port} of 127.0.0.1 is in use" in run_failing_join(workdir, "a.dnslb", capsys)
 
 
 @pytest.mark.parametrize(
@@ -277,7 +277,7 @@ def test_join_refuses_when_the_clock_is_wrong(
     new_cluster()
     now = wall_s() + skew_s
     monkeypatch.setattr(join, "wall_s", lambda: now)
-    assert message in join_error(workdir, "a.dnslb", capsys)
+    assert message in run_failing_join(workdir, "a.dnslb", capsys)
 
 
 @pytest.mark.parametrize("corruption", ["half", "one letter", "open", "another release's"])
@@ -297,9 +297,9 @@ def test_join_refuses_a_corrupt_host_file(workdir: Path, corruption: str, capsys
             message = "chmod 600 a.dnslb"
         case _:
             tampered_file = msgspec.structs.replace(host_file.read(path), files={"../x": b""})
-            path.write_bytes(host_file.to_bytes(tampered_file))
+            path.write_bytes(host_file.encode(tampered_file))
             message = "created by an incompatible release"
-    assert message in join_error(workdir, "a.dnslb", capsys)
+    assert message in run_failing_join(workdir, "a.dnslb", capsys)
 
 
 def test_join_refuses_a_file_of_another_cluster(
@@ -308,12 +308,12 @@ def test_join_refuses_a_file_of_another_cluster(
     for name in "abc":
         (workdir / f"{name}.dnslb").unlink()
     new_cluster("-dir", "other")
-    assert "a is a member of a different cluster" in join_error(workdir, "a.dnslb", capsys)
-    assert "contains the Raft state of a, but the host file is for b" in join_error(
+    assert "a is a member of a different cluster" in run_failing_join(workdir, "a.dnslb", capsys)
+    assert "contains the Raft state of a, but the host file is for b" in run_failing_join(
         workdir, "b.dnslb", capsys
     )
     # What is there is not in the way of a file that came to the wrong host.
-    error = join_error(workdir, "c.dnslb", capsys)
+    error = run_failing_join(workdir, "c.dnslb", capsys)
     assert "at 192.0.2.3, but this host does not have that address" in error
     assert "move" not in error
 
@@ -327,14 +327,14 @@ def test_other_cluster_is_detected_with_a_relocated_state_directory(
     for name in "abc":
         (workdir / f"{name}.dnslb").unlink()
     new_cluster("-dir", "other")
-    assert "a is a member of a different cluster" in join_error(workdir, "a.dnslb", capsys)
+    assert "a is a member of a different cluster" in run_failing_join(workdir, "a.dnslb", capsys)
 
 
 def test_repeated_join_keeps_the_edited_configuration(workdir: Path, member_dir: Path) -> None:
     path = member_dir / "dnslb.toml"
     path.write_text(path.read_text() + '"new.example.org" = ["http://10.0.0.83:80"]\n')
     files_before = read_files(member_dir)
-    run_cluster("join", "a.dnslb", "-dir", "there")
+    run_cluster_command("join", "a.dnslb", "-dir", "there")
     assert read_files(member_dir) == files_before
 
 
@@ -342,7 +342,7 @@ def test_repeated_join_restores_a_lost_configuration(workdir: Path, member_dir: 
     files_before = read_files(member_dir)
     for path in (member_dir / "dnslb.toml", member_dir / "secrets/raft.key"):
         path.unlink()
-    run_cluster("join", "a.dnslb", "-dir", "there")
+    run_cluster_command("join", "a.dnslb", "-dir", "there")
     assert read_files(member_dir) == files_before
 
 
@@ -353,8 +353,10 @@ def test_join_refuses_while_a_single_instance_is_running(workdir: Path, capsys: 
     singleton_dir = workdir / "alone"
     (workdir / "there/dnslb.toml").write_text(f'state-dir = "{singleton_dir}"\n{COMMON_CONFIG}')
     directory = StateDirectory(singleton_dir)
-    (singleton_dir / STATE_NAME).write_text("{}")
-    assert "a single dnslb instance is still running" in join_error(workdir, "a.dnslb", capsys)
+    (singleton_dir / STATE_FILE_NAME).write_text("{}")
+    assert "a single dnslb instance is still running" in run_failing_join(
+        workdir, "a.dnslb", capsys
+    )
     directory.close()
 
 
@@ -362,6 +364,6 @@ def test_join_backs_up_an_existing_configuration(workdir: Path) -> None:
     new_cluster()
     (workdir / "there").mkdir()
     (workdir / "there/dnslb.toml").write_text('owner-id = "mine"\n')
-    run_cluster("join", "a.dnslb", "-dir", "there")
+    run_cluster_command("join", "a.dnslb", "-dir", "there")
     assert (workdir / "there/dnslb.toml.before").read_text() == 'owner-id = "mine"\n'
-    assert settings(workdir / "there/dnslb.toml")["instance-identifier"] == "a"
+    assert read_toml(workdir / "there/dnslb.toml")["instance-identifier"] == "a"

@@ -16,12 +16,12 @@ from dnslb.config.load import load_config
 from tests.cli.cluster.harness import (
     TSIG_KEY,
     Capture,
-    join_error,
     member_dir,
     new_cluster,
     read_files,
-    run_cluster,
-    settings,
+    read_toml,
+    run_cluster_command,
+    run_failing_join,
     workdir,
 )
 
@@ -38,8 +38,8 @@ def replace_in_file(path: Path, old_text: str, text: str) -> None:
 def renew_and_list_changes(host: Path, name: str = "a") -> set[str]:
     """Renew a host, and return the names of the files that changed."""
     files_before = read_files(host)
-    run_cluster("renew", name)
-    run_cluster("join", f"{name}.dnslb", "-dir", str(host))
+    run_cluster_command("renew", name)
+    run_cluster_command("join", f"{name}.dnslb", "-dir", str(host))
     return {
         path.name for path, content in read_files(host).items() if files_before.get(path) != content
     }
@@ -87,13 +87,13 @@ def test_first_join_keeps_a_copy_of_a_secret_that_it_replaces(workdir: Path) -> 
     new_cluster()
     (workdir / "there/secrets").mkdir(parents=True)
     (workdir / "there/secrets/tsig.key").write_text(ROTATED_KEY)
-    run_cluster("join", "a.dnslb", "-dir", "there")
+    run_cluster_command("join", "a.dnslb", "-dir", "there")
     assert (workdir / "there/secrets/tsig.key.before").read_text() == ROTATED_KEY
 
 
 def test_renewal_keeps_the_flags_of_an_agent(workdir: Path, capsys: Capture) -> None:
     new_cluster("-agent", "far")
-    run_cluster("join", "far.dnslb", "-dir", "far")
+    run_cluster_command("join", "far.dnslb", "-dir", "far")
     replace_in_file(workdir / "far/agent.env", "-name far", "-name far -debug")
     assert renew_and_list_changes(workdir / "far", "far") == {"agent.crt", "agent.key"}
     assert "--name far --debug" in capsys.readouterr().out
@@ -101,14 +101,14 @@ def test_renewal_keeps_the_flags_of_an_agent(workdir: Path, capsys: Capture) -> 
 
 def test_renewal_keeps_an_agent_port_certificate_of_another_ca(workdir: Path) -> None:
     new_cluster("-agent", "far")
-    run_cluster("join", "a.dnslb", "-dir", "a")
+    run_cluster_command("join", "a.dnslb", "-dir", "a")
     assert renew_and_list_changes(workdir / "a") == {
         "raft.crt",
         "raft.key",
         "healthd.crt",
         "healthd.key",
     }
-    run_cluster("new", "z=127.0.0.1", "-cfg", "dnslb.toml", "-dir", "other")
+    run_cluster_command("new", "z=127.0.0.1", "-cfg", "dnslb.toml", "-dir", "other")
     (workdir / "a/secrets/healthd-ca.crt").write_bytes((workdir / "other/ca.crt").read_bytes())
     assert renew_and_list_changes(workdir / "a") == {"raft.crt", "raft.key"}
 
@@ -132,14 +132,14 @@ def test_join_refuses_a_certificate_that_the_member_could_not_start_with(
     workdir: Path, member_dir: Path, old_text: str, text: str, error: str, capsys: Capture
 ) -> None:
     replace_in_file(member_dir / "dnslb.toml", old_text, text)
-    run_cluster("renew", "a")
-    assert error in join_error(workdir, "a.dnslb", capsys)
+    run_cluster_command("renew", "a")
+    assert error in run_failing_join(workdir, "a.dnslb", capsys)
 
 
 def test_full_disk_leaves_the_old_certificate_with_its_key(
     workdir: Path, member_dir: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
-    run_cluster("renew", "a")
+    run_cluster_command("renew", "a")
     synced_fds: list[int] = []
 
     def fsync_until_full(descriptor: int) -> None:
@@ -149,7 +149,7 @@ def test_full_disk_leaves_the_old_certificate_with_its_key(
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     monkeypatch.setattr(os, "fsync", fsync_until_full)
-    assert "No space left on device" in join_error(workdir, "a.dnslb", capsys)
+    assert "No space left on device" in run_failing_join(workdir, "a.dnslb", capsys)
 
 
 def test_files_in_the_format_of_release_0_3_0_still_work(workdir: Path, member_dir: Path) -> None:
@@ -160,8 +160,8 @@ def test_files_in_the_format_of_release_0_3_0_still_work(workdir: Path, member_d
     assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key"}
     fields = msgspec.structs.asdict(host_file.read(workdir / "a.dnslb"))
     del fields["former_addresses"]
-    (workdir / "a.dnslb").write_bytes(host_file.to_bytes(fields))
-    run_cluster("join", "a.dnslb", "-dir", "there")
+    (workdir / "a.dnslb").write_bytes(host_file.encode(fields))
+    run_cluster_command("join", "a.dnslb", "-dir", "there")
 
 
 # ------------------------------------------------------------------------------ move and remove
@@ -171,21 +171,24 @@ def test_move_changes_only_the_address_and_outdates_the_old_file(
     workdir: Path, member_dir: Path, capsys: Capture
 ) -> None:
     replace_in_file(member_dir / "dnslb.toml", "10.0.0.81", "10.0.0.82")
-    old_settings = settings(member_dir / "dnslb.toml")
+    old_settings = read_toml(member_dir / "dnslb.toml")
     (workdir / "a.dnslb").rename(workdir / "old.dnslb")
-    run_cluster("move", "a=127.0.0.6")
-    run_cluster("move", "a=127.0.0.7")
-    run_cluster("join", "a.dnslb", "-dir", "there")
+    run_cluster_command("move", "a=127.0.0.6")
+    run_cluster_command("move", "a=127.0.0.7")
+    run_cluster_command("join", "a.dnslb", "-dir", "there")
     assert "dnslbctl raft add-voter a 127.0.0.7:3648" in capsys.readouterr().out
     del old_settings["raft-first-members"]
-    assert settings(member_dir / "dnslb.toml") == {**old_settings, "raft-address": "127.0.0.7:3648"}
-    assert "is the newest host file of a" in join_error(workdir, "old.dnslb", capsys)
+    assert read_toml(member_dir / "dnslb.toml") == {
+        **old_settings,
+        "raft-address": "127.0.0.7:3648",
+    }
+    assert "is the newest host file of a" in run_failing_join(workdir, "old.dnslb", capsys)
     assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key"}
 
 
 def test_member_moved_by_hand_is_renewed_after_move_records_it(member_dir: Path) -> None:
     replace_in_file(member_dir / "dnslb.toml", 'address = "127.0.0.1', 'address = "127.0.0.7')
-    run_cluster("move", "a=127.0.0.7")
+    run_cluster_command("move", "a=127.0.0.7")
     assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key"}
 
 
@@ -193,33 +196,33 @@ def test_move_updates_the_agent_port_and_explains_a_lost_quorum(
     workdir: Path, capsys: Capture
 ) -> None:
     new_cluster("-agent", "far=127.0.0.8")
-    run_cluster("join", "a.dnslb", "-dir", "a")
-    run_cluster("move", "a=127.0.0.6", "b=127.0.0.7", "far=127.0.0.9")
+    run_cluster_command("join", "a.dnslb", "-dir", "a")
+    run_cluster_command("move", "a=127.0.0.6", "b=127.0.0.7", "far=127.0.0.9")
     output = capsys.readouterr().out
     assert 'raft-moved = ["127.0.0.1:3648=127.0.0.6:3648", "127.0.0.2:9=127.0.0.7:3648"]' in output
-    run_cluster("join", "a.dnslb", "-dir", "a")
-    assert settings(workdir / "a/dnslb.toml")["healthd-listen"] == "127.0.0.6:8443"
-    run_cluster("join", "far.dnslb", "-dir", "far")
+    run_cluster_command("join", "a.dnslb", "-dir", "a")
+    assert read_toml(workdir / "a/dnslb.toml")["healthd-listen"] == "127.0.0.6:8443"
+    run_cluster_command("join", "far.dnslb", "-dir", "far")
     assert "https://127.0.0.6:8443" in (workdir / "far/agent.env").read_text()
 
 
 def test_no_file_can_bootstrap_a_second_cluster_after_the_members_changed(workdir: Path) -> None:
     new_cluster()
-    run_cluster("remove", "b", "c")
-    run_cluster("renew")
+    run_cluster_command("remove", "b", "c")
+    run_cluster_command("renew")
     assert "raft-first-members" not in read_embedded_config(workdir / "a.dnslb")
-    run_cluster("new", "x=127.0.0.1", "-cfg", "dnslb.toml", "-dir", "single")
+    run_cluster_command("new", "x=127.0.0.1", "-cfg", "dnslb.toml", "-dir", "single")
     assert "raft-first-members" in read_embedded_config(workdir / "x.dnslb")
-    run_cluster("add", "y=127.0.0.2", "-dir", "single")
-    run_cluster("renew", "-dir", "single")
+    run_cluster_command("add", "y=127.0.0.2", "-dir", "single")
+    run_cluster_command("renew", "-dir", "single")
     assert "raft-first-members" not in read_embedded_config(workdir / "x.dnslb")
 
 
 def test_agent_port_is_still_renewed_after_all_original_hosts_are_replaced(workdir: Path) -> None:
     new_cluster("-agent", "far")
-    run_cluster("add", "d=127.0.0.4", "-agent", "near")
-    run_cluster("join", "d.dnslb", "-dir", "d")
-    run_cluster("remove", "a", "b", "c", "far")
+    run_cluster_command("add", "d=127.0.0.4", "-agent", "near")
+    run_cluster_command("join", "d.dnslb", "-dir", "d")
+    run_cluster_command("remove", "a", "b", "c", "far")
     assert "healthd.crt" in renew_and_list_changes(workdir / "d", "d")
 
 
@@ -241,7 +244,7 @@ def test_invalid_change_of_hosts_changes_nothing(
 ) -> None:
     new_cluster()
     files_before = read_files(workdir)
-    run_cluster(*args.split(), exit_code=1)
+    run_cluster_command(*args.split(), exit_code=1)
     assert error in capsys.readouterr().err
     assert read_files(workdir) == files_before
 
@@ -259,7 +262,7 @@ def test_agent_port_at_the_members_host_name_listens_where_raft_does(
     workdir: Path, flags: list[str], listen_host: str
 ) -> None:
     new_cluster("-agent", "far")
-    run_cluster("join", "a.dnslb", "-dir", "a")
+    run_cluster_command("join", "a.dnslb", "-dir", "a")
     replace_in_file(workdir / "a/dnslb.toml", '"127.0.0.1:', '"web-1:')
     config = load_config(["-cfg", "a/dnslb.toml", *flags], {})
     assert config.healthd is not None

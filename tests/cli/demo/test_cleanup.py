@@ -9,7 +9,7 @@ from pathlib import Path
 from dnslb.cli.demo.main import temporary_directory
 
 
-def write_on(journal_dir: Path, stop_event: threading.Event) -> None:
+def create_files_until_stopped(journal_dir: Path, stop_event: threading.Event) -> None:
     file_count = 0
     while not stop_event.is_set():
         file_count += 1
@@ -22,7 +22,7 @@ def test_directory_is_removed_even_while_a_thread_writes_to_it() -> None:
     with temporary_directory() as directory:
         journal_dir = directory / "journal"
         journal_dir.mkdir()
-        thread = threading.Thread(target=write_on, args=(journal_dir, stop_event))
+        thread = threading.Thread(target=create_files_until_stopped, args=(journal_dir, stop_event))
         thread.start()
         timer = threading.Timer(0.1, stop_event.set)
         timer.start()

@@ -6,6 +6,6 @@ from dnslb.cli.init.zone_location import ZoneLocation
 from dnslb.verify.dns_query import NameServer
 
 BIND_SETTINGS = {"provider": "bind", "bind-server": "127.0.0.1", "bind-key-file": "/etc/bind/k"}
-LOCATION = ZoneLocation(
+BIND_ZONE_LOCATION = ZoneLocation(
     "example.org", "named on this machine", (NameServer("127.0.0.1"),), BIND_SETTINGS
 )

@@ -12,12 +12,12 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
-from tests.cli.init.sample_data import LOCATION
-from tests.config.loading import Loader
+from tests.cli.init.sample_data import BIND_ZONE_LOCATION
+from tests.config.loading import ConfigLoader
 from tests.sources.prober import endpoints
 
 NAME, CNAME_TARGET = "www.example.org", "a.cdn.example"
-PORT_CLOSED = CheckResult(False, REFUSED)
+PORT_CLOSED_RESULT = CheckResult(False, REFUSED)
 
 
 def status(code: int) -> CheckResult:
@@ -36,7 +36,7 @@ async def generate_lb_table(
         return results_by_protocol[monitor.protocol]
 
     monkeypatch.setattr(cname_probe, "check_once", check_once)
-    surveyed_names = await probe_names([SurveyedName(NAME, LOCATION, records, port)])
+    surveyed_names = await probe_names([SurveyedName(NAME, BIND_ZONE_LOCATION, records, port)])
     return "[lb]" + render_config(surveyed_names).partition("[lb]")[2]
 
 
@@ -46,7 +46,7 @@ async def generate_lb_table(
         (0, {"https": PASS_RESULT}, f"https://{CNAME_TARGET}.:443/", (200, 299)),
         (
             0,
-            {"https": PORT_CLOSED, "http": status(401)},
+            {"https": PORT_CLOSED_RESULT, "http": status(401)},
             f"http://{CNAME_TARGET}.:80/",
             (200, 299, 401, 401),
         ),
@@ -59,7 +59,7 @@ async def test_cname_becomes_a_load_balancer_with_its_current_target(
     text = await generate_lb_table(
         monkeypatch, ExistingRecords(cname=CNAME_TARGET), port, **results_by_protocol
     )
-    (lb,) = Loader(tmp_path).load(text).loadbalancers
+    (lb,) = ConfigLoader(tmp_path).load(text).loadbalancers
     assert ("warning" in text) == (401 in expected_statuses)
     assert lb.rtypes == ("CNAME",)
     assert [(endpoint.label, endpoint.monitor.expect) for endpoint in lb.endpoints] == [

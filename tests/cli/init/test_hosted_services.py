@@ -26,11 +26,11 @@ from dnslb.errors import DnslbError
 from dnslb.net.clock import Clock
 from tests.doubles.hosted.api import API_TOKEN, ZONE
 from tests.doubles.hosted.cloudflare import Cloudflare
-from tests.doubles.route53_moto import KEY_ID, MotoRoute53
+from tests.doubles.route53_moto import ACCESS_KEY_ID, MotoRoute53
 from tests.providers.route53.harness import use_fake_aws_credentials
 
 WWW, LOOPBACK = f"www.{ZONE}", "127.0.0.1"
-AWS_HOST, CLOUDFLARE_HOST = "ns-1.awsdns-01.com", "ada.ns.cloudflare.com"
+AWS_NAME_SERVER, CLOUDFLARE_NAME_SERVER = "ns-1.awsdns-01.com", "ada.ns.cloudflare.com"
 
 
 @pytest.fixture(autouse=True)
@@ -48,7 +48,7 @@ def cloudflare(monkeypatch: pytest.MonkeyPatch) -> Iterator[Cloudflare]:
     api = Cloudflare()
     with api.serving():
         monkeypatch.setenv("CLOUDFLARE_URL", api.url)
-        delegate_to(monkeypatch, CLOUDFLARE_HOST)
+        patch_zone_delegation(monkeypatch, CLOUDFLARE_NAME_SERVER)
         yield api
 
 
@@ -57,11 +57,11 @@ def moto_route53(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
     api = MotoRoute53()
     with api.serving():
         monkeypatch.setenv("ROUTE53_URL", api.url)
-        delegate_to(monkeypatch, AWS_HOST)
+        patch_zone_delegation(monkeypatch, AWS_NAME_SERVER)
         yield api
 
 
-def delegate_to(monkeypatch: pytest.MonkeyPatch, host: str) -> None:
+def patch_zone_delegation(monkeypatch: pytest.MonkeyPatch, host: str) -> None:
     """Make `ZONE` appear to have the name server ``host``, without a DNS query."""
     service = detect_hosted_service([host])
     assert service is not None
@@ -138,10 +138,10 @@ def test_entered_credentials_are_saved_in_a_private_file_and_never_shown(
     else:
         api, user_inputs, file_name = (
             request.getfixturevalue("moto_route53"),
-            [KEY_ID, API_TOKEN],
+            [ACCESS_KEY_ID, API_TOKEN],
             "aws-credentials",
         )
-        add_zone(api, AWS_HOST, LOOPBACK)
+        add_zone(api, AWS_NAME_SERVER, LOOPBACK)
     for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
         monkeypatch.delenv(name)
     monkeypatch.setattr("dnslb.cli.init.credentials.is_interactive", lambda: True)
@@ -152,7 +152,7 @@ def test_entered_credentials_are_saved_in_a_private_file_and_never_shown(
     assert API_TOKEN not in "".join([*capsys.readouterr(), Path("dnslb.toml").read_text()])
     assert API_TOKEN not in os.environ.values()
     assert Path(file_name).stat().st_mode & 0o777 == 0o600
-    assert trio.run(published_addresses, "dnslb.toml") == [(LOOPBACK,)]
+    assert trio.run(read_published_addresses, "dnslb.toml") == [(LOOPBACK,)]
 
 
 async def skip_service_checks(
@@ -161,7 +161,7 @@ async def skip_service_checks(
     return surveyed_names
 
 
-async def published_addresses(path: str) -> list[tuple[str, ...]]:
+async def read_published_addresses(path: str) -> list[tuple[str, ...]]:
     """Return the addresses of `WWW` at each provider of the configuration at ``path``."""
     addresses = []
     for config in load_config(["--config", path], {"HOME": os.getcwd()}).provider_configs:
@@ -175,7 +175,7 @@ async def published_addresses(path: str) -> list[tuple[str, ...]]:
 
 
 def test_single_hosted_zone_needs_no_id(moto_route53: MotoRoute53) -> None:
-    add_zone(moto_route53, AWS_HOST, "192.0.2.1")
+    add_zone(moto_route53, AWS_NAME_SERVER, "192.0.2.1")
     assert generate_config().keys() == {"election", "provider", "route53-url", "owner-id", "lb"}
 
 
@@ -184,7 +184,7 @@ def test_zone_that_dns_delegates_to_is_chosen_among_two_of_one_name(
     moto_route53: MotoRoute53, is_private: bool
 ) -> None:
     add_zone(moto_route53, "ns-2.awsdns-02.com", "192.0.2.2", is_private=not is_private)
-    delegated_zone_id = add_zone(moto_route53, AWS_HOST, "192.0.2.1", is_private=is_private)
+    delegated_zone_id = add_zone(moto_route53, AWS_NAME_SERVER, "192.0.2.1", is_private=is_private)
     config = generate_config()
     assert config["route53-zones"] == {ZONE: delegated_zone_id}
     assert config.get("verify-servers") == ("off" if is_private else None)
@@ -204,7 +204,7 @@ def test_zone_that_dns_does_not_delegate_to_is_used_only_with_its_id(
 
 def test_provider_flag_with_two_zones_of_one_name_lists_both(moto_route53: MotoRoute53) -> None:
     zone_ids = [
-        add_zone(moto_route53, AWS_HOST, "192.0.2.1", is_private=is_private)
+        add_zone(moto_route53, AWS_NAME_SERVER, "192.0.2.1", is_private=is_private)
         for is_private in (False, True)
     ]
     with pytest.raises(
@@ -227,8 +227,8 @@ def test_flag_of_another_provider_is_rejected(moto_route53: MotoRoute53) -> None
 
 
 def test_alias_record_is_reported_as_an_alias(moto_route53: MotoRoute53) -> None:
-    add_zone(moto_route53, AWS_HOST, "192.0.2.1")
-    moto_route53.put(WWW, "A", 0, [])
+    add_zone(moto_route53, AWS_NAME_SERVER, "192.0.2.1")
+    moto_route53.put_rrset(WWW, "A", 0, [])
     alias_target = {
         "DNSName": "lb.example.net.",
         "HostedZoneId": "Z1",
@@ -243,8 +243,8 @@ def test_alias_record_is_reported_as_an_alias(moto_route53: MotoRoute53) -> None
 def test_temporary_aws_credentials_are_not_copied_for_the_service(
     moto_route53: MotoRoute53, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    add_zone(moto_route53, AWS_HOST, "192.0.2.1")
-    moto_route53.credentials_by_key_id[KEY_ID] = (API_TOKEN, "session-token")
+    add_zone(moto_route53, AWS_NAME_SERVER, "192.0.2.1")
+    moto_route53.credentials_by_key_id[ACCESS_KEY_ID] = (API_TOKEN, "session-token")
     monkeypatch.setenv("AWS_SESSION_TOKEN", "session-token")
     with pytest.raises(DnslbError, match="credentials of this shell are temporary"):
         with_credentials_file(look_up_www(), {}, tmp_path, for_service=True)
@@ -255,7 +255,7 @@ def test_two_aws_accounts_use_their_own_credentials_files(moto_route53: MotoRout
     text = 'election = "singleton"\nowner-id = "tests"\n'
     with other_account.serving():
         for index, api in enumerate((moto_route53, other_account), 1):
-            add_zone(api, AWS_HOST, f"192.0.2.{index}")
+            add_zone(api, AWS_NAME_SERVER, f"192.0.2.{index}")
             ((key_id, (secret, _)),) = api.credentials_by_key_id.items()
             Path(f"key{index}").write_text(
                 f"[default]\naws_access_key_id = {key_id}\naws_secret_access_key = {secret}\n"
@@ -265,14 +265,14 @@ def test_two_aws_accounts_use_their_own_credentials_files(moto_route53: MotoRout
                 f'route53-credentials-file = "key{index}"\n'
             )
         Path("dnslb.toml").write_text(f'{text}[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n')
-        assert trio.run(published_addresses, "dnslb.toml") == [("192.0.2.1",), ("192.0.2.2",)]
+        assert trio.run(read_published_addresses, "dnslb.toml") == [("192.0.2.1",), ("192.0.2.2",)]
         for content, error in (
             (f"{API_TOKEN}\n", "is not a valid AWS"),
             ("", r"no section \[default"),
         ):
             Path("key1").write_text(content)
             with pytest.raises(DnslbError, match=error) as exc_info:
-                trio.run(published_addresses, "dnslb.toml")
+                trio.run(read_published_addresses, "dnslb.toml")
             assert API_TOKEN not in str(exc_info.value)
 
 
@@ -287,6 +287,6 @@ def test_two_cloudflare_accounts_at_one_url_use_their_own_tokens(cloudflare: Clo
     Path("dnslb.toml").write_text(f'{text}[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n')
     cloudflare.token = "token-of-first"
     with pytest.raises(DnslbError, match="Invalid access token"):
-        trio.run(published_addresses, "dnslb.toml")
+        trio.run(read_published_addresses, "dnslb.toml")
     tokens = dict.fromkeys(call.headers["Authorization"] for call in cloudflare.calls)
     assert list(tokens) == ["Bearer token-of-first", "Bearer token-of-second"]

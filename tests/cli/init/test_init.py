@@ -28,7 +28,7 @@ from dnslb.errors import DnslbError
 from dnslb.model.balancers.auto_checks import DetectionResult, detect_check
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.net.http.client import ClientResponse
-from tests.cli.init.sample_data import BIND_SETTINGS, LOCATION
+from tests.cli.init.sample_data import BIND_SETTINGS, BIND_ZONE_LOCATION
 
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
@@ -71,15 +71,15 @@ def test_invalid_input_gives_a_clear_error(argv: list[str], message: str) -> Non
 # ------------------------------------------------------------------------------- what it writes
 
 
-def surveyed_name(
+def make_surveyed_name(
     name: str, *detections: DetectionResult, stale_ips: tuple[str, ...] = ()
 ) -> SurveyedName:
     addresses = tuple(dict.fromkeys(result.host for result in detections))
     probe_result = WebProbeResult(detections, detect_check(detections), stale_ips)
-    return SurveyedName(name, LOCATION, ExistingRecords(addresses), web=probe_result)
+    return SurveyedName(name, BIND_ZONE_LOCATION, ExistingRecords(addresses), web=probe_result)
 
 
-def config_text(*surveyed_names: SurveyedName) -> str:
+def render_unwrapped_config(*surveyed_names: SurveyedName) -> str:
     text = render_config(surveyed_names)
     tomllib.loads(text)
     assert max(map(len, text.splitlines())) <= 100
@@ -87,18 +87,18 @@ def config_text(*surveyed_names: SurveyedName) -> str:
 
 
 def test_generated_file_reports_server_health_for_each_name() -> None:
-    name_survey = surveyed_name(
+    name_survey = make_surveyed_name(
         "www.example.org",
         DetectionResult("http", IP_A, 200),
         DetectionResult("http", IP_B, problem=Reason("timeout")),
     )
-    text = config_text(name_survey)
+    text = render_unwrapped_config(name_survey)
     assert f"http://www.example.org/: 1 of 2 servers healthy; {IP_B} failed" in text
     assert f'"www.example.org" = ["{IP_A}", "{IP_B}"]' in text
 
 
 def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
-    plain_survey = surveyed_name("www.example.org", DetectionResult("http", IP_A, 200))
+    plain_survey = make_surveyed_name("www.example.org", DetectionResult("http", IP_A, 200))
     assert plain_survey.web is not None
     check = ApplicationCheck(
         Exchange("GET", "/up", ClientResponse(200, {}, b"")),
@@ -110,7 +110,7 @@ def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
             plain_survey, name="app.example.org", web=replace(plain_survey.web, app_check=check)
         ),
         replace(plain_survey, name="api.example.org", path="/ready"),
-        SurveyedName("new.example.org", LOCATION, ExistingRecords(), path="/ready"),
+        SurveyedName("new.example.org", BIND_ZONE_LOCATION, ExistingRecords(), path="/ready"),
         plain_survey,
     ]
     assert tomllib.loads(render_config(surveyed_names))["lb"] == {
@@ -124,16 +124,21 @@ def test_name_with_paths_gets_a_table_after_the_plain_names() -> None:
         "api.example.org": {"endpoints": [IP_A], "path": "/ready"},
         "www.example.org": [IP_A],
     }
-    assert "1 of 1 server healthy. The check sends GET /up (returns 200)" in config_text(
-        *surveyed_names
+    assert (
+        "1 of 1 server healthy. The check sends GET /up (returns 200)"
+        in render_unwrapped_config(*surveyed_names)
     )
 
 
 def test_names_that_need_manual_input_get_an_explanation() -> None:
-    text = config_text(
-        SurveyedName("old.example.org", LOCATION, ExistingRecords(cname="www.example.org")),
-        SurveyedName("new.example.org", LOCATION, ExistingRecords()),
-        surveyed_name("gone.example.org", DetectionResult("http", IP_A, problem=Reason("refused"))),
+    text = render_unwrapped_config(
+        SurveyedName(
+            "old.example.org", BIND_ZONE_LOCATION, ExistingRecords(cname="www.example.org")
+        ),
+        SurveyedName("new.example.org", BIND_ZONE_LOCATION, ExistingRecords()),
+        make_surveyed_name(
+            "gone.example.org", DetectionResult("http", IP_A, problem=Reason("refused"))
+        ),
     )
     assert "old.example.org is a CNAME for www.example.org, so it cannot have address" in text
     assert "new.example.org is not in DNS yet; add its servers' addresses" in text
@@ -141,24 +146,27 @@ def test_names_that_need_manual_input_get_an_explanation() -> None:
 
 
 def test_website_without_any_working_check_is_not_a_success() -> None:
-    assert surveyed_name("www.example.org", DetectionResult("http", IP_A, 400)).is_uncheckable
-    assert not surveyed_name("www.example.org", DetectionResult("http", IP_A, 404)).is_uncheckable
+    assert make_surveyed_name("www.example.org", DetectionResult("http", IP_A, 400)).is_uncheckable
+    assert not make_surveyed_name(
+        "www.example.org", DetectionResult("http", IP_A, 404)
+    ).is_uncheckable
 
 
 def test_non_http_service_gets_the_check_for_its_port() -> None:
     name_survey = SurveyedName(
-        "db.example.org", LOCATION, ExistingRecords((IP_A, "2001:db8::1")), 5432
+        "db.example.org", BIND_ZONE_LOCATION, ExistingRecords((IP_A, "2001:db8::1")), 5432
     )
-    assert f'["postgres://{IP_A}:5432", "postgres://[2001:db8::1]:5432"]' in config_text(
-        name_survey
+    assert (
+        f'["postgres://{IP_A}:5432", "postgres://[2001:db8::1]:5432"]'
+        in render_unwrapped_config(name_survey)
     )
 
 
 def test_zone_managed_by_another_dnslb_keeps_its_owner_id() -> None:
     name_survey = replace(
-        surveyed_name("www.example.org", DetectionResult("http", IP_A, 200)), owner_id="Others"
+        make_surveyed_name("www.example.org", DetectionResult("http", IP_A, 200)), owner_id="Others"
     )
-    text = config_text(name_survey)
+    text = render_unwrapped_config(name_survey)
     assert "example.org is or was managed by a dnslb with owner id 'Others" in text
     assert 'owner-id = "Others"' in text
     assert 'owner-id = "mine"' in render_config([name_survey], "mine")
@@ -168,7 +176,7 @@ def test_zones_that_need_different_providers_are_refused(monkeypatch: pytest.Mon
     async def fake_find_location(name: str, *arguments: object) -> ZoneLocation:
         zone = name.partition(".")[2]
         settings = {**BIND_SETTINGS, "bind-key-file": f"/{zone}"}
-        host_label = LOCATION.host_label if zone == "a.example" else "Cloudflare"
+        host_label = BIND_ZONE_LOCATION.host_label if zone == "a.example" else "Cloudflare"
         return ZoneLocation(zone, host_label, settings=settings)
 
     monkeypatch.setattr(survey, "find_location", fake_find_location)
@@ -185,22 +193,24 @@ def test_autodns_needs_a_user() -> None:
     location = hosted_service_location(
         "example.org", (), detect_hosted_service(["a.ns14.net"]) or DNS_SERVICES[0]
     )
-    text = config_text(SurveyedName("www.example.org", location, ExistingRecords((IP_A,)), 443))
+    text = render_unwrapped_config(
+        SurveyedName("www.example.org", location, ExistingRecords((IP_A,)), 443)
+    )
     assert "enter your user name below, and put the password in the environment" in text
     assert 'autodns-password = "env:AUTODNS_PASSWORD"' in text
 
 
 def test_zone_file_in_another_directory_is_listed_in_file_zones(tmp_path: Path) -> None:
-    def site_in_file(zone: str, file_name: str) -> SurveyedName:
+    def make_name_in_zone_file(zone: str, file_name: str) -> SurveyedName:
         location = replace(
-            LOCATION, zone=zone, settings={"provider": "file"}, file=tmp_path / file_name
+            BIND_ZONE_LOCATION, zone=zone, settings={"provider": "file"}, file=tmp_path / file_name
         )
         return SurveyedName(f"www.{zone}", location, ExistingRecords((IP_A,)), 443)
 
     text = render_config(
         [
-            site_in_file("a.example", "db.a.example"),
-            site_in_file("b.example", "more/b.example.zone"),
+            make_name_in_zone_file("a.example", "db.a.example"),
+            make_name_in_zone_file("b.example", "more/b.example.zone"),
         ]
     )
     document = tomllib.loads(text)
@@ -232,15 +242,15 @@ def test_risky_write_behaviour_is_left_for_the_operator_to_accept() -> None:
     assert by_title["DigitalOcean"].unsafe_write_behaviour == "gap"
     assert by_title["Hetzner"].unsafe_write_behaviour is None
     location = replace(
-        LOCATION,
+        BIND_ZONE_LOCATION,
         octodns={"token": "env:T"},
         service=by_title["DigitalOcean"],
         settings={"provider": "octodns"},
     )
     name_survey = replace(
-        surveyed_name("www.example.org", DetectionResult("http", IP_A, 200)), location=location
+        make_surveyed_name("www.example.org", DetectionResult("http", IP_A, 200)), location=location
     )
-    assert 'dnslb-accept-writes = "gap"' in config_text(name_survey)
+    assert 'dnslb-accept-writes = "gap"' in render_unwrapped_config(name_survey)
     assert "dnslb-accept-writes" not in tomllib.loads(render_config([name_survey]))["octodns"]
 
 
@@ -263,7 +273,7 @@ def test_prompt_for_addresses_repeats_after_invalid_input(
 ) -> None:
     type_lines("192.0.2.300", f"{IP_A}, {IP_B}")
     name_survey = prompts.prompt_for_addresses(
-        SurveyedName("new.example.org", LOCATION, ExistingRecords())
+        SurveyedName("new.example.org", BIND_ZONE_LOCATION, ExistingRecords())
     )
     assert name_survey.records.addresses == (IP_A, IP_B)
     output = capsys.readouterr()
@@ -275,18 +285,20 @@ def test_server_that_no_longer_hosts_the_site_is_dropped_on_confirmation(
     type_lines: TypeLines,
 ) -> None:
     detections = (DetectionResult("http", IP_A, 200), DetectionResult("http", IP_B, 200))
-    name_survey = surveyed_name("www.example.org", *detections, stale_ips=(IP_B,))
-    assert "this site may no longer be hosted there" in config_text(name_survey)
+    name_survey = make_surveyed_name("www.example.org", *detections, stale_ips=(IP_B,))
+    assert "this site may no longer be hosted there" in render_unwrapped_config(name_survey)
     type_lines("")
     assert prompts.confirm_probe_findings(name_survey) == name_survey
     type_lines("y")
-    text = config_text(prompts.confirm_probe_findings(name_survey))
+    text = render_unwrapped_config(prompts.confirm_probe_findings(name_survey))
     assert f'"www.example.org" = ["{IP_A}"]' in text
     assert "1 of 1 server healthy" in text
 
 
 def test_port_prompt_validates_input_and_has_a_default(type_lines: TypeLines) -> None:
-    site: Any = SurveyedName("db.example.org", LOCATION, ExistingRecords((IP_A,)), 22, "open")
+    site: Any = SurveyedName(
+        "db.example.org", BIND_ZONE_LOCATION, ExistingRecords((IP_A,)), 22, "open"
+    )
     type_lines("http", "5432")
     assert prompts.confirm_probe_findings(site).port == 5432
     type_lines("")
@@ -296,7 +308,9 @@ def test_port_prompt_validates_input_and_has_a_default(type_lines: TypeLines) ->
 def test_eof_at_a_prompt_writes_no_configuration(type_lines: TypeLines, tmp_path: Path) -> None:
     type_lines()
     with pytest.raises(DnslbError, match="no configuration was written"):
-        prompts.prompt_for_addresses(SurveyedName("new.example.org", LOCATION, ExistingRecords()))
+        prompts.prompt_for_addresses(
+            SurveyedName("new.example.org", BIND_ZONE_LOCATION, ExistingRecords())
+        )
 
 
 def test_two_names_in_one_zone_are_read_by_dns_queries(monkeypatch) -> None:

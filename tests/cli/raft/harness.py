@@ -13,7 +13,7 @@ from dnslb.election.raft.consensus.log import (
     RaftLog,
     RaftServer,
     bootstrap_entry,
-    regular_command,
+    encode_regular_command,
 )
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 
@@ -41,9 +41,11 @@ def raft_dir(tmp_path: Path) -> Path:
     ]
     local_member = RaftServer("a", "127.0.0.1:3648", "voter", log.incarnation)
     log.append(bootstrap_entry(RaftConfiguration("c1", 1_700_000_000, (local_member, *peers))))
-    log.append(*(RaftEntry(regular_command(b"%d" % index, 1), index, 4) for index in range(3, 8)))
+    log.append(
+        *(RaftEntry(encode_regular_command(b"%d" % index, 1), index, 4) for index in range(3, 8))
+    )
     log.set_term(6, "b")
-    log.set_commit(5)
+    log.set_commit_index(5)
     log.sync()
     log.close()
     return tmp_path / "raft"

@@ -23,7 +23,7 @@ from dnslb.election.raft.consensus.log import (
     StoredMember,
     WriteBatch,
     bootstrap_entry,
-    regular_command,
+    encode_regular_command,
 )
 from dnslb.election.raft.storage.sqlite_store import DATABASE_NAME, SqliteStore
 from dnslb.election.state_directory import StateDirectory
@@ -41,7 +41,7 @@ from tests.patience import WAIT_TIMEOUT_S
 __all__ = ["bare_environment", "raft_cli", "raft_dir"]
 
 pytestmark = pytest.mark.usefixtures("bare_environment")
-ROOT = Path(__file__).resolve().parents[3]
+REPO_ROOT = Path(__file__).resolve().parents[3]
 
 
 def read_member(raft_dir: Path, member_id: str = "a") -> StoredMember:
@@ -74,7 +74,7 @@ def test_recover_creates_a_new_cluster_from_the_surviving_member(raft_cli: RaftC
     ]
     assert configuration.members[0].incarnation == log.incarnation != old_state.incarnation
     assert [entry.command for entry in log.entries[2:7]] == [
-        regular_command(b"%d" % index, 1) for index in range(3, 8)
+        encode_regular_command(b"%d" % index, 1) for index in range(3, 8)
     ]
     assert (
         f"a is the only member of the new cluster {configuration.cluster_id}, epoch" in raft_cli.out
@@ -155,7 +155,7 @@ def test_recover_warns_if_the_lost_members_are_needed_as_agents(raft_cli: RaftCl
 
 
 def test_the_guide_shows_what_is_printed(tmp_path: Path, capsys: Capture) -> None:
-    guide = (ROOT / "docs" / "operations/disaster-recovery.md").read_text()
+    guide = (REPO_ROOT / "docs" / "operations/disaster-recovery.md").read_text()
     [block] = re.findall(r"-dry-run\n +```\n +```\n(.+?)\n +```\n", guide, re.DOTALL)
     guide_output = textwrap.dedent(block).replace("/var/lib/dnslb", str(tmp_path))
     (tmp_path / "fra-1").mkdir()
@@ -166,9 +166,9 @@ def test_the_guide_shows_what_is_printed(tmp_path: Path, capsys: Capture) -> Non
     log.append(
         bootstrap_entry(RaftConfiguration("9836ed468481e2c0", 1_795_629_323, tuple(members)))
     )
-    log.append(*(RaftEntry(regular_command(b"x", 1), index, 3) for index in range(3, 13)))
+    log.append(*(RaftEntry(encode_regular_command(b"x", 1), index, 3) for index in range(3, 13)))
     log.set_term(3, "fra-1")
-    log.set_commit(11)
+    log.set_commit_index(11)
     log.sync()
     log.close()
     member_flags = ["-instance-id", "fra-1", "-raft-dir", str(tmp_path), "-raft-insecure"]
@@ -302,7 +302,7 @@ def test_full_disk_leaves_the_old_state_intact(raft_dir: Path) -> None:
     old_state = read_member(raft_dir)
     result = subprocess.run(
         [*command, *BOTH_DEAD_FLAGS],
-        cwd=ROOT,
+        cwd=REPO_ROOT,
         capture_output=True,
         text=True,
         check=False,
@@ -335,7 +335,7 @@ def classify_state(raft_dir: Path, old_state: StoredMember) -> str:
 def test_kill_9_at_any_step_leaves_the_old_or_the_new_state(raft_dir: Path) -> None:
     command = [sys.executable, "-m", "tests.cli.raft.killed_recovery", str(raft_dir)]
     result = subprocess.run(
-        command, cwd=ROOT, capture_output=True, text=True, check=True, timeout=120
+        command, cwd=REPO_ROOT, capture_output=True, text=True, check=True, timeout=120
     )
     old_state = read_member(raft_dir)
     *killed_lines, last_line = result.stdout.splitlines()

@@ -10,13 +10,13 @@ import pytest
 from dnslb.cli.zones.plan import is_settled, run
 from dnslb.errors import DnslbError
 from dnslb.model.views.status import Status
-from tests.doubles.operations import ep, lb, make_status
+from tests.doubles.operations import ep, make_lb_view, make_status
 
 
 def status_with_endpoint_states(*states: str) -> Status:
     """Build a status with one healthy endpoint, and another that is up and counts as given."""
     other_endpoints = [ep("tcp://192.0.2.2:80", counts_as=state) for state in states]
-    return make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"), *other_endpoints))
+    return make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"), *other_endpoints))
 
 
 def test_plan_waits_for_a_passing_endpoint_that_is_not_yet_up() -> None:
@@ -27,7 +27,7 @@ def test_plan_waits_for_a_passing_endpoint_that_is_not_yet_up() -> None:
 
 def test_plan_waits_while_a_new_name_waits_for_its_primary() -> None:
     assert not is_settled(
-        make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"), rule="unknown"))
+        make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"), rule="unknown"))
     )
 
 
@@ -48,7 +48,9 @@ def test_loopback_address_is_warned_about_once(
 
 
 def test_plan_does_not_wait_for_a_down_endpoint() -> None:
-    assert is_settled(make_status(lb("www.example.org", ep("tcp://192.0.2.1:80", "down"))))
+    assert is_settled(
+        make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80", "down")))
+    )
 
 
 def test_check_makes_a_critical_problem_an_error(tmp_path: Path) -> None:

@@ -38,13 +38,13 @@ from tests.doubles.operations import (
     NOW_WALL,
     FakeOperations,
     ep,
-    lb,
     make_change,
+    make_lb_view,
     make_status,
 )
 from tests.patience import WAIT_TIMEOUT_S
 
-WWW_LB = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+WWW_LB = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))
 HELD_CHANGE = make_change(state="held")
 
 
@@ -297,7 +297,7 @@ async def test_discovered_name_that_the_daemon_lacks_is_a_configuration_differen
     )
     local_changes = net_changes([change_message(HELD_CHANGE)])
     async with running_daemon(
-        tmp_path, make_status(lb("api.example.org", ep("tcp://192.0.2.1:80")))
+        tmp_path, make_status(make_lb_view("api.example.org", ep("tcp://192.0.2.1:80")))
     ):
         explanation = await explain_plan_difference(config, local_changes, ())
     assert "a different configuration for www.example.org" in explanation

@@ -18,7 +18,7 @@ from hypothesis import given, strategies as st
 from dnslb.cli.check import main
 from dnslb.cli.main import run
 from dnslb.config.config import Config
-from dnslb.config.legacy.convert import ConversionResult, convert
+from dnslb.config.legacy.convert import ConversionResult, convert_to_toml
 from dnslb.config.load import load_config
 from dnslb.config.provider_sections import AutodnsConfig
 from dnslb.config.syntax.errors import ConfigProblems, Problem
@@ -33,7 +33,7 @@ EMPTY_ENVIRON: dict[str, str] = {}
 def convert_text(text: str, owner_id: str | None = None) -> ConversionResult:
     yaml_file = parse_yaml("dnslb.yaml", text)
     assert not isinstance(yaml_file, Problem), yaml_file
-    return convert(yaml_file, owner_id)
+    return convert_to_toml(yaml_file, owner_id)
 
 
 def converted_settings(text: str, owner_id: str | None = None) -> dict[str, Any]:
@@ -118,7 +118,7 @@ YAML_BY_GENERAL_STYLE = {
 }
 
 
-def environment(tmp_path: Path) -> dict[str, str]:
+def make_environ(tmp_path: Path) -> dict[str, str]:
     return {
         "AUTODNS_USERNAME": "u",
         "AUTODNS_PASSWORD": SECRET,
@@ -168,11 +168,11 @@ def test_converted_file_passes_dnslb_check(
     arguments = ["-cfg", str(toml_path)]
     if not YAML_BY_ELECTION[election]:
         arguments.append("-election=singleton")
-    assert main.run([*arguments, "--offline"], environment(tmp_path)) == 0
+    assert main.run([*arguments, "--offline"], make_environ(tmp_path)) == 0
     output = capsys.readouterr()
     assert "chmod" not in output.err  # it is written for its owner alone
     assert SECRET not in output.out + output.err
-    config = load_config(arguments, environment(tmp_path))
+    config = load_config(arguments, make_environ(tmp_path))
     urls_by_name = {
         lb.name: [e.monitor.go_agent_url for e in lb.endpoints] for lb in config.loadbalancers
     }
@@ -185,10 +185,10 @@ def test_converted_file_passes_dnslb_check(
     assert config.etcd.urls == ("http://10.0.0.1:2379",)
     assert config.port == 8080
     assert config.debug is (general_style != "plain")
-    check_parts(config, election, provider)
+    assert_provider_and_election(config, election, provider)
 
 
-def check_parts(config: Config, election: str, provider: str) -> None:
+def assert_provider_and_election(config: Config, election: str, provider: str) -> None:
     if "autodns" in provider:
         assert isinstance(config.section, AutodnsConfig)
         assert config.section.password.reveal() == SECRET
@@ -277,14 +277,14 @@ def test_flags_and_environment_of_the_go_program_need_no_conversion(tmp_path: Pa
         *("-lb", "foo.bar.nect.space=http://127.0.0.1:6080,tcp://192.168.1.215:6081"),
         *("-zone-sync-interval-upload", "60", "-etcd-interval-monitoring", "30"),
     ]
-    config = load_config([*argv, "-owner-id", "me"], environment(tmp_path))
+    config = load_config([*argv, "-owner-id", "me"], make_environ(tmp_path))
     assert [lb.name for lb in config.loadbalancers] == ["test.nect.space", "foo.bar.nect.space"]
     assert config.agents == ("foo", "bar", "baz")
     assert config.upload_interval_s == 60
     assert isinstance(config.section, AutodnsConfig)
     assert config.section.password.reveal() == SECRET
     with pytest.raises(ConfigProblems) as exc_info:
-        load_config(argv, environment(tmp_path))
+        load_config(argv, make_environ(tmp_path))
     assert [problem.place for problem in exc_info.value.problems] == ["--owner-id"]
 
 
@@ -337,14 +337,14 @@ LB = st.dictionaries(
     st.sampled_from(["a.example.org", "B.example.org", "x y", ""]),
     st.lists(st.sampled_from(["http://192.0.2.1:80", "tcp://192.0.2.2:1", "x"]), max_size=3),
 )
-DOCUMENTS = st.one_of(
+YAML_DOCUMENTS = st.one_of(
     st.dictionaries(YAML_KEYS, YAML_TREES, max_size=5),
     st.fixed_dictionaries({"lb": LB}),
     YAML_TREES,
 )
 
 
-@given(DOCUMENTS, st.booleans(), st.sampled_from(["", "# c\n", "\u2028"]))
+@given(YAML_DOCUMENTS, st.booleans(), st.sampled_from(["", "# c\n", "\u2028"]))
 def test_any_yaml_is_converted_or_rejected_with_a_printable_error(
     tree: object, flow: bool, before: str
 ) -> None:
@@ -354,7 +354,7 @@ def test_any_yaml_is_converted_or_rejected_with_a_printable_error(
         assert str(yaml_file).isprintable()
         return
     try:
-        conversion = convert(yaml_file)
+        conversion = convert_to_toml(yaml_file)
     except ConfigProblems as error:
         for problem in error.problems:
             assert str(problem).isprintable()

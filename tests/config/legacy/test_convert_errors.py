@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.main import run
-from dnslb.config.legacy.convert import convert
+from dnslb.config.legacy.convert import convert_to_toml
 from dnslb.config.syntax.errors import ConfigProblems, Problem
 from dnslb.config.syntax.yaml_nodes import FILE_BYTES_MAX, parse_yaml
 
@@ -22,7 +22,7 @@ def conversion_errors(text: str) -> list[str]:
     if isinstance(yaml_file, Problem):
         return [str(yaml_file)]
     with pytest.raises(ConfigProblems) as exc_info:
-        convert(yaml_file)
+        convert_to_toml(yaml_file)
     return [str(problem) for problem in exc_info.value.problems]
 
 

@@ -6,19 +6,19 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, Config
+from dnslb.config.config import FLAGS, FLAGS_BY_NAME, FLAGS_BY_TOML_KEY, Config
 from dnslb.config.load import POD_MARKER_VARIABLE, load_config
-from dnslb.config.precedence import gather_values
+from dnslb.config.precedence import resolve_settings
 from dnslb.config.syntax.errors import ConfigProblems, ProblemCollector
 from dnslb.config.syntax.flag_types import Address
 from dnslb.config.syntax.raw_and_parsed_values import SettingValues
-from tests.config.loading import MINIMAL_ARGV, Loader
+from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 from tests.tidy import ROOT
 
 
 def parse_argv(*argv: str) -> tuple[SettingValues, list[str], tuple[str, ...]]:
     collector = ProblemCollector()
-    values = gather_values(argv, {}, collector)
+    values = resolve_settings(argv, {}, collector)
     return values, [str(problem) for problem in collector.problems], collector.warnings
 
 
@@ -215,7 +215,7 @@ def test_list_with_more_than_1000_entries_is_rejected() -> None:
 def test_every_flag_has_a_variable_and_a_key_of_its_own() -> None:
     assert len(FLAGS_BY_NAME) == len(FLAGS)
     assert len({flag.env_variable for flag in FLAGS}) == len(FLAGS)
-    assert len(FLAGS_BY_KEY) == len(FLAGS) - 1
+    assert len(FLAGS_BY_TOML_KEY) == len(FLAGS) - 1
     assert FLAGS_BY_NAME["autodns-password"].env_variable == "AUTODNS_PASSWORD"
     assert FLAGS_BY_NAME["k8s-lock-namespace"].env_variable == "K8S_LOCK_NAMESPACE"
     for flag in FLAGS:
@@ -267,11 +267,11 @@ def test_error_in_a_pod_warns_that_kubectl_exec_does_not_inherit_arguments() -> 
         )
 
 
-def test_whitespace_around_values_is_stripped(loader: Loader) -> None:
+def test_whitespace_around_values_is_stripped(loader: ConfigLoader) -> None:
     config = loader.load('agents = ["one "]', environ={"PORT": "8081\r", "OWNER_ID": " us\n"})
     assert (config.port, config.owner_id, config.agents) == (8081, "us", ("one",))
 
 
-def test_pasted_en_dash_is_named_in_the_error(loader: Loader) -> None:
+def test_pasted_en_dash_is_named_in_the_error(loader: ConfigLoader) -> None:
     (problem,) = loader.problems(argv=[*MINIMAL_ARGV, "\u2013port=80"])
     assert "the text contains an en dash (U+2013), probably from copy and paste" in problem

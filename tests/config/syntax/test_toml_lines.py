@@ -86,13 +86,13 @@ def test_keys_are_located_with_crlf_line_endings() -> None:
     assert {path: line_by_key.get(path) for path in LINES_BY_KEY_PATH} == LINES_BY_KEY_PATH
 
 
-KEYS = st.one_of(
+TOML_KEYS = st.one_of(
     st.text("abcXYZ019_-", min_size=1, max_size=4),
     st.text(max_size=5)
     .filter(lambda s: s.isprintable())
     .map(lambda s: '"' + s.replace("\\", "\\\\").replace('"', '\\"') + '"'),
 )
-SCALARS = st.sampled_from(
+TOML_SCALARS = st.sampled_from(
     [
         *(
             "1",
@@ -109,26 +109,26 @@ SCALARS = st.sampled_from(
         *('"\\"=\\\\"', "'\\'", '"""a\n"b" = 1\n"""', "'''\n[x]\n'''", '"""\\\n  """', '""""""""'),
     ]
 )
-VALUES = st.recursive(
-    SCALARS,
+TOML_VALUES = st.recursive(
+    TOML_SCALARS,
     lambda value_strategy: st.one_of(
         st.lists(value_strategy, max_size=3).map(lambda items: "[" + ", # ]\n".join(items) + "\n]"),
-        st.lists(st.tuples(KEYS, value_strategy), max_size=3).map(
+        st.lists(st.tuples(TOML_KEYS, value_strategy), max_size=3).map(
             lambda pairs: "{" + ", ".join(f"{k} = {v}" for k, v in pairs) + "}"
         ),
     ),
     max_leaves=6,
 )
-DOTTED_KEYS = st.lists(KEYS, min_size=1, max_size=3).map(".".join)
-STATEMENTS = st.one_of(
-    st.tuples(DOTTED_KEYS, VALUES).map(lambda pair: f"{pair[0]} = {pair[1]} # = ["),
+DOTTED_KEYS = st.lists(TOML_KEYS, min_size=1, max_size=3).map(".".join)
+TOML_STATEMENTS = st.one_of(
+    st.tuples(DOTTED_KEYS, TOML_VALUES).map(lambda pair: f"{pair[0]} = {pair[1]} # = ["),
     DOTTED_KEYS.map(lambda key: f"[{key}]"),
     DOTTED_KEYS.map(lambda key: f"[[ {key} ]]"),
     st.sampled_from(["", "# [comment]", "\t"]),
 )
 
 
-@given(st.lists(STATEMENTS, max_size=8))
+@given(st.lists(TOML_STATEMENTS, max_size=8))
 def test_every_key_has_the_line_of_its_statement(statements: list[str]) -> None:
     valid_statements: list[str] = []
     for statement in statements:

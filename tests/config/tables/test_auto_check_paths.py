@@ -13,19 +13,19 @@ from dnslb.model.balancers.auto_checks import (
     with_auto_checks,
 )
 from dnslb.model.checks.monitor import Monitor
-from tests.config.loading import Loader
+from tests.config.loading import ConfigLoader
 
 WWW = "www.example.org"
 LB = f'[lb."{WWW}"]\nendpoints = ["192.0.2.1"]\n'
 
 
-def load_monitors(loader: Loader, extra_toml: str, auto_check: AutoCheck) -> list[Monitor]:
+def load_monitors(loader: ConfigLoader, extra_toml: str, auto_check: AutoCheck) -> list[Monitor]:
     lbs = loader.load(LB + extra_toml).loadbalancers
     (lb,) = with_auto_checks(lbs, {WWW: StoredAutoCheck(auto_check)}, {})
     return [endpoint.monitor for endpoint in lb.endpoints]
 
 
-def test_path_keeps_the_published_name_and_the_interval(loader: Loader) -> None:
+def test_path_keeps_the_published_name_and_the_interval(loader: ConfigLoader) -> None:
     page_monitor, port_monitor = load_monitors(
         loader, 'path = "/health?full=1"', AutoCheck("https", 443)
     )
@@ -37,12 +37,14 @@ def test_path_keeps_the_published_name_and_the_interval(loader: Loader) -> None:
     )
 
 
-def test_path_does_not_inherit_what_was_accepted_for_the_front_page(loader: Loader) -> None:
+def test_path_does_not_inherit_what_was_accepted_for_the_front_page(loader: ConfigLoader) -> None:
     auto_check = AutoCheck("https", 443, 404, "https://login.example.org")
     assert load_monitors(loader, 'path = "/health"', auto_check)[0].expect == OK_RANGES
 
 
-def test_options_request_has_the_headers_but_not_the_body_of_the_page_check(loader: Loader) -> None:
+def test_options_request_has_the_headers_but_not_the_body_of_the_page_check(
+    loader: ConfigLoader,
+) -> None:
     extra_toml = 'options-path = "/api/x"\nbody = "Shop"\nheaders = { X-Probe = "1" }'
     page_monitor, _, options_monitor = load_monitors(loader, extra_toml, AutoCheck("https", 443))
     assert page_monitor.http is not None
@@ -61,7 +63,9 @@ def test_options_request_has_the_headers_but_not_the_body_of_the_page_check(load
     assert options_monitor.http.headers == page_monitor.http.headers
 
 
-def test_configuration_without_the_keys_keeps_the_ids_and_digest_of_0_3_0(loader: Loader) -> None:
+def test_configuration_without_the_keys_keeps_the_ids_and_digest_of_0_3_0(
+    loader: ConfigLoader,
+) -> None:
     config = loader.load(LB)
     assert [endpoint.monitor.id for endpoint in config.loadbalancers[0].endpoints] == [
         "4773ead54363",
@@ -70,7 +74,7 @@ def test_configuration_without_the_keys_keeps_the_ids_and_digest_of_0_3_0(loader
     assert config.digest == "40a297e11c3a358f"
 
 
-def test_each_key_changes_the_digests_that_members_compare(loader: Loader) -> None:
+def test_each_key_changes_the_digests_that_members_compare(loader: ConfigLoader) -> None:
     variants = ("", 'path = "/a"', 'options-path = "/a"', 'options-path = "/b"')
     configs = [loader.load(LB + variant) for variant in variants]
     assert len({config.digest for config in configs}) == len(variants)
@@ -80,11 +84,11 @@ def test_each_key_changes_the_digests_that_members_compare(loader: Loader) -> No
 
 @pytest.mark.parametrize("key", ["path", "options-path"])
 @pytest.mark.parametrize("path", ["health", "", "/a b", "/a#b", "/ä", "/" + "a" * 1024])
-def test_invalid_path_is_one_error_at_its_key(loader: Loader, key: str, path: str) -> None:
+def test_invalid_path_is_one_error_at_its_key(loader: ConfigLoader, key: str, path: str) -> None:
     (problem,) = loader.problems(f'{LB}{key} = "{path}"')
     assert f".{key}: expected a URL path such as /health" in problem
 
 
-def test_path_without_a_bare_address_is_a_warning(loader: Loader) -> None:
+def test_path_without_a_bare_address_is_a_warning(loader: ConfigLoader) -> None:
     toml = f'[lb."{WWW}"]\nendpoints = ["http://192.0.2.1"]\npath = "/health"'
     assert any("no effect without an auto-detected check" in text for text in loader.warnings(toml))

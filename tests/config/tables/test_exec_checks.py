@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.config.loading import MINIMAL_ARGV, Loader
+from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 from tests.tidy import ROOT
 
 ERROR_PREFIX = 'dnslb.toml:2: lb."a.example"[0]: '
@@ -16,7 +16,7 @@ def lb_toml(endpoint: str) -> str:
     return f'[lb]\n"a.example" = [{endpoint}]\n'
 
 
-def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
+def test_example_in_the_health_check_guide_loads(loader: ConfigLoader) -> None:
     guide = (ROOT / "docs/guides/health-checks.md").read_text()
     examples = re.findall(r"```toml\n(.*?)```", guide, re.DOTALL)
     (example,) = (text for text in examples if "check_smtp" in text)
@@ -50,12 +50,14 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
         ('"exec://192.0.2.1/bin/x \\u0007 y"', "the command must be at most 1024 characters"),
     ],
 )
-def test_invalid_exec_endpoint_gives_one_error(loader: Loader, endpoint: str, message: str) -> None:
+def test_invalid_exec_endpoint_gives_one_error(
+    loader: ConfigLoader, endpoint: str, message: str
+) -> None:
     (problem,) = loader.problems(lb_toml(endpoint))
     assert problem.startswith(f"{ERROR_PREFIX}{message}")
 
 
-def test_exec_check_that_cannot_run_gives_a_warning(loader: Loader) -> None:
+def test_exec_check_that_cannot_run_gives_a_warning(loader: ConfigLoader) -> None:
     toml = lb_toml('"exec://192.0.2.1/none/check", "exec://192.0.2.1/etc/passwd"')
     warnings = loader.warnings(
         toml, argv=[*MINIMAL_ARGV, "-agent", "one", "-agent", "a", "-agent", "b"]
@@ -72,7 +74,9 @@ def test_exec_check_that_cannot_run_gives_a_warning(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize("port", ["", ":25"])
-def test_exec_endpoint_with_host_name_becomes_a_discovery_source(loader: Loader, port: str) -> None:
+def test_exec_endpoint_with_host_name_becomes_a_discovery_source(
+    loader: ConfigLoader, port: str
+) -> None:
     toml = lb_toml(f'"exec://mail.example.org{port}/bin/true {{host}} -f a@example.org"')
     (lb,) = loader.load(toml).loadbalancers
     (endpoint_template,) = lb.configured_endpoints
@@ -80,7 +84,7 @@ def test_exec_endpoint_with_host_name_becomes_a_discovery_source(loader: Loader,
     assert endpoint_template.monitor.path == "/bin/true {host} -f a@example.org"
 
 
-def test_dead_codes_apply_only_to_exec_checks(loader: Loader) -> None:
+def test_dead_codes_apply_only_to_exec_checks(loader: ConfigLoader) -> None:
     toml = """[lb."a.example"]
     endpoints = ["exec://192.0.2.1/bin/true", "tcp://192.0.2.2:80", "http://192.0.2.3"]
     dead-codes = [1, 3]

@@ -9,7 +9,7 @@ import trustme
 
 from dnslb.config.tables.http_options import HEADERS_KIND
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
-from tests.config.loading import Loader
+from tests.config.loading import ConfigLoader
 from tests.tidy import ROOT
 
 LB = '[lb."www.example.org"]\nendpoints = ["https://192.0.2.1"]\n'
@@ -17,7 +17,7 @@ ERROR_PREFIX = 'dnslb.toml:3: lb."www.example.org"'
 TOKEN_ENVIRON = {"TOKEN": "Bearer 1234"}
 
 
-def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
+def test_example_in_the_health_check_guide_loads(loader: ConfigLoader) -> None:
     guide = (ROOT / "docs/guides/health-checks.md").read_text()
     examples = re.findall(r"```toml\n(.*?)```", guide, re.DOTALL)
     (example,) = (text for text in examples if "backend-ca.pem" in text)
@@ -91,7 +91,7 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
         ),
     ],
 )
-def test_invalid_http_option_gives_one_error(loader: Loader, toml: str, message: str) -> None:
+def test_invalid_http_option_gives_one_error(loader: ConfigLoader, toml: str, message: str) -> None:
     (problem,) = loader.problems(f"{LB}{toml}", environ=TOKEN_ENVIRON)
     assert problem.replace("toml:1: ", "toml:3: ") == f"{ERROR_PREFIX}{message}"
 
@@ -106,7 +106,7 @@ def test_invalid_http_option_gives_one_error(loader: Loader, toml: str, message:
     ],
 )
 def test_credentials_become_a_secret_authorization_header(
-    loader: Loader, toml: str, header: str
+    loader: ConfigLoader, toml: str, header: str
 ) -> None:
     environ = {"PASSWORD": "café:1", "NAME": "kim"}
     config = loader.load(f'{LB}headers = {{ X = "y" }}\n{toml}', environ=environ)
@@ -139,7 +139,7 @@ def test_credentials_become_a_secret_authorization_header(
     ],
 )
 def test_incomplete_or_conflicting_credentials_are_rejected(
-    loader: Loader, toml: str, message: str
+    loader: ConfigLoader, toml: str, message: str
 ) -> None:
     [problem] = loader.problems(f"{LB}{toml}", environ=TOKEN_ENVIRON)
     assert problem.endswith(f': lb."www.example.org": {message}')
@@ -151,7 +151,7 @@ def test_incomplete_or_conflicting_credentials_are_rejected(
 
 
 def test_checks_are_shared_only_if_their_passwords_match(
-    loader: Loader,
+    loader: ConfigLoader,
 ) -> None:
     table_template = (
         '[lb."{}.example.org"]\nendpoints = ["https://192.0.2.1"]\nuser = "kim"\npassword = "{}"\n'
@@ -164,7 +164,7 @@ def test_checks_are_shared_only_if_their_passwords_match(
     assert monitor_a.id != monitor_b.id
 
 
-def test_world_readable_secret_file_gives_a_warning(loader: Loader) -> None:
+def test_world_readable_secret_file_gives_a_warning(loader: ConfigLoader) -> None:
     token_path = loader.directory / "token"
     token_path.write_text("Bearer 1234")
     for mode, is_world_readable in ((0o644, True), (0o600, False)):
@@ -173,7 +173,9 @@ def test_world_readable_secret_file_gives_a_warning(loader: Loader) -> None:
         assert any("is world-readable" in line for line in warnings) is is_world_readable
 
 
-def test_http_options_without_an_http_check_are_ignored_with_a_warning(loader: Loader) -> None:
+def test_http_options_without_an_http_check_are_ignored_with_a_warning(
+    loader: ConfigLoader,
+) -> None:
     toml = LB.replace("https://192.0.2.1", "tcp://192.0.2.1:1") + 'headers = { A = "env:TOKEN" }'
     assert f"{ERROR_PREFIX}.headers: has no effect without an HTTP check" in loader.warnings(
         toml, environ=TOKEN_ENVIRON
@@ -183,7 +185,7 @@ def test_http_options_without_an_http_check_are_ignored_with_a_warning(loader: L
     )
 
 
-def test_truncated_ca_certificate_is_skipped_with_a_warning(loader: Loader) -> None:
+def test_truncated_ca_certificate_is_skipped_with_a_warning(loader: ConfigLoader) -> None:
     pem = trustme.CA().cert_pem.bytes().decode()
     ca_path = loader.directory / "ca.pem"
     ca_path.write_text(pem + pem[:100])

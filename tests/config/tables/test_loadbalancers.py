@@ -17,7 +17,7 @@ from dnslb.config.tables.table_keys import (
     CheckKeys,
     ClientCertificateKeys,
     HttpCheckKeys,
-    ProxyKeys,
+    ProxyProtocolKeys,
     RequestKeys,
     TcpKeys,
 )
@@ -30,7 +30,7 @@ from dnslb.model.balancers.auto_checks import (
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, Policy
 from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
 from dnslb.model.checks.monitor import Monitor
-from tests.config.loading import MINIMAL_ARGV, Loader
+from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 
 LB = '[lb."www.example.org"]\n'
 ONE_ENDPOINT_TOML = 'endpoints = ["tcp://192.0.2.1:80"]\n'
@@ -38,15 +38,15 @@ TTL = 'whole seconds from 1 to 86400, such as 60, "30s" or "5m"'
 ERROR_PREFIX = 'dnslb.toml:3: lb."www.example.org".'
 
 
-def endpoint(url: str, address: str | None = None, priority: int = 0) -> Endpoint:
+def make_endpoint(url: str, address: str | None = None, priority: int = 0) -> Endpoint:
     monitor = Monitor.from_url(url)
     return Endpoint(monitor, address or monitor.host, priority)
 
 
-def test_flag_list_and_table_forms_are_equivalent(loader: Loader) -> None:
+def test_flag_list_and_table_forms_are_equivalent(loader: ConfigLoader) -> None:
     expected_lb = LoadBalancer(
         "www.example.org",
-        (endpoint("http://192.0.2.1:80"), endpoint("tcp://[2001:db8::1]:443")),
+        (make_endpoint("http://192.0.2.1:80"), make_endpoint("tcp://[2001:db8::1]:443")),
         Policy(returns_at_once=True, keeps_ttl=True),
     )
     urls_toml = '["http://192.0.2.1:80", "tcp://[2001:db8:0::1]:443"]'
@@ -60,7 +60,7 @@ def test_flag_list_and_table_forms_are_equivalent(loader: Loader) -> None:
         assert config.loadbalancers == (expected_lb,)
 
 
-def test_bare_address_gets_an_auto_detected_check(loader: Loader) -> None:
+def test_bare_address_gets_an_auto_detected_check(loader: ConfigLoader) -> None:
     servers = [template_endpoint("www.example.org", ip) for ip in ("192.0.2.1", "2001:db8::1")]
     expected_lb = LoadBalancer(
         "www.example.org",
@@ -79,7 +79,7 @@ def test_bare_address_gets_an_auto_detected_check(loader: Loader) -> None:
         assert config.loadbalancers == (expected_lb,)
 
 
-def test_bare_address_accepts_options_and_mixes_with_other_endpoints(loader: Loader) -> None:
+def test_bare_address_accepts_options_and_mixes_with_other_endpoints(loader: ConfigLoader) -> None:
     toml = (
         f'{LB}endpoints = [{{ address = "192.0.2.1", priority = 2 }}, "tcp://192.0.2.2:25"]\n'
         'interval = "5s"\nexpect = [200, 204]\nsite = "fra"\n'
@@ -106,13 +106,13 @@ def test_bare_address_accepts_options_and_mixes_with_other_endpoints(loader: Loa
     ],
 )
 def test_well_known_protocols_become_tcp_checks_on_their_default_port(
-    loader: Loader, url: str, expected_id: str
+    loader: ConfigLoader, url: str, expected_id: str
 ) -> None:
     (lb,) = loader.load(f'{LB}endpoints = ["{url}"]').loadbalancers
     assert [endpoint.id for endpoint in lb.endpoints] == [expected_id]
 
 
-def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loader) -> None:
+def test_host_names_files_and_srv_records_become_discovery_sources(loader: ConfigLoader) -> None:
     toml = (
         f'{LB}endpoints = ["https://LB.example", "http://lb.example:81", "tcp://192.0.2.9:1",'
         ' "exec://lb.example/bin/true {host}"]\n'
@@ -147,14 +147,14 @@ def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loade
     ],
 )
 def test_invalid_endpoints_from_gives_one_error(
-    loader: Loader, value_toml: str, message: str
+    loader: ConfigLoader, value_toml: str, message: str
 ) -> None:
     (problem,) = loader.problems(f"{LB}endpoints-from = {value_toml}")
     assert "endpoints-from" in problem
     assert message in problem
 
 
-def test_name_cannot_be_its_own_endpoint(loader: Loader) -> None:
+def test_name_cannot_be_its_own_endpoint(loader: ConfigLoader) -> None:
     (problem,) = loader.problems(f'{LB}endpoints = ["https://www.example.org"]')
     assert "www.example.org cannot be its own endpoint" in problem
 
@@ -169,7 +169,7 @@ def test_name_cannot_be_its_own_endpoint(loader: Loader) -> None:
     ],
 )
 def test_alternative_endpoint_spellings_are_normalized(
-    loader: Loader, spelling: str, expected_url: str
+    loader: ConfigLoader, spelling: str, expected_url: str
 ) -> None:
     toml = f'{LB}endpoints = [{spelling}]\nhost-header = "x"\nfallback = ["[2001:DB8::1]"]'
     (lb,) = loader.load(toml).loadbalancers
@@ -180,7 +180,7 @@ def test_alternative_endpoint_spellings_are_normalized(
     assert lb.policy.fallback == ("2001:db8::1",)
 
 
-def test_whitespace_in_the_lb_flag_is_accepted(loader: Loader) -> None:
+def test_whitespace_in_the_lb_flag_is_accepted(loader: ConfigLoader) -> None:
     flag_value = " a.example = HTTP://192.0.2.1, tcp://192.0.2.2:1 b.example=tcp://192.0.2.3:1"
     config = loader.load(argv=[*MINIMAL_ARGV, "-lb", flag_value])
     assert {lb.name: [e.label for e in lb.endpoints] for lb in config.loadbalancers} == {
@@ -189,14 +189,14 @@ def test_whitespace_in_the_lb_flag_is_accepted(loader: Loader) -> None:
     }
 
 
-def test_load_balancers_keep_their_file_order(loader: Loader) -> None:
+def test_load_balancers_keep_their_file_order(loader: ConfigLoader) -> None:
     config = loader.load(
         '[lb]\n"b.example" = ["tcp://192.0.2.1:1"]\n[lb."a.example"]\n' + ONE_ENDPOINT_TOML
     )
     assert [lb.name for lb in config.loadbalancers] == ["b.example", "a.example"]
 
 
-def test_international_names_are_converted_to_punycode(loader: Loader) -> None:
+def test_international_names_are_converted_to_punycode(loader: ConfigLoader) -> None:
     toml = """
         [lb."www.straße.example"]
         endpoints = ["http://192.0.2.1:80"]
@@ -210,7 +210,7 @@ def test_international_names_are_converted_to_punycode(loader: Loader) -> None:
     assert ascii_lb.name == "www.strasse.example"
 
 
-def test_every_option_reaches_the_load_balancer_model(loader: Loader) -> None:
+def test_every_option_reaches_the_load_balancer_model(loader: ConfigLoader) -> None:
     toml = """
         [lb."www.example.org"]
         endpoints = [
@@ -274,7 +274,7 @@ def test_client_certificate_applies_to_https_and_tls_checks(loader, tmp_path):
     ]
 
 
-def test_http_options_are_not_applied_to_tcp_checks(loader: Loader) -> None:
+def test_http_options_are_not_applied_to_tcp_checks(loader: ConfigLoader) -> None:
     toml = 'endpoints = ["tcp://192.0.2.1:80", "http://192.0.2.2:80"]\nhost-header = "x"'
     (lb,) = loader.load(LB + toml).loadbalancers
     assert lb.endpoints[0].monitor == Monitor.from_url("tcp://192.0.2.1:80")
@@ -314,7 +314,7 @@ def test_http_options_are_not_applied_to_tcp_checks(loader: Loader) -> None:
         ("riese = 2", "riese: unknown load balancer key; did you mean rise?"),
     ],
 )
-def test_invalid_option_gives_one_error(loader: Loader, toml: str, message: str) -> None:
+def test_invalid_option_gives_one_error(loader: ConfigLoader, toml: str, message: str) -> None:
     (problem,) = loader.problems(LB + ONE_ENDPOINT_TOML + toml)
     assert problem.startswith(ERROR_PREFIX + message)
 
@@ -323,19 +323,21 @@ def test_invalid_option_gives_one_error(loader: Loader, toml: str, message: str)
     "url",
     ["http://me:geheim@192.0.2.1:80/", "tcp://geheim@192.0.2.1:80", "http://me:1/geheim@x:80"],
 )
-def test_a_login_in_an_endpoint_is_refused_without_repeating_it(loader: Loader, url: str) -> None:
+def test_a_login_in_an_endpoint_is_refused_without_repeating_it(
+    loader: ConfigLoader, url: str
+) -> None:
     (problem,) = loader.problems(f'{LB}endpoints = ["{url}"]')
     assert 'user = "NAME" and password = "file:PATH"' in problem
     assert "geheim" not in problem
     assert "geheim" not in describe_value(url)
 
 
-def test_a_path_may_have_an_at_sign(loader: Loader) -> None:
+def test_a_path_may_have_an_at_sign(loader: ConfigLoader) -> None:
     (lb,) = loader.load(f'{LB}endpoints = ["http://192.0.2.1:80/@up"]').loadbalancers
     assert lb.endpoints[0].monitor.path == "/@up"
 
 
-def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
+def test_min_published_is_a_number_or_a_share(loader: ConfigLoader) -> None:
     def load_min_published(text: str) -> object:
         (lb,) = loader.load(LB + ONE_ENDPOINT_TOML + text).loadbalancers
         return lb.policy.min_published
@@ -380,7 +382,7 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
     ],
 )
 def test_invalid_endpoint_gives_one_error_with_its_index(
-    loader: Loader, endpoint_toml: str, message: str
+    loader: ConfigLoader, endpoint_toml: str, message: str
 ) -> None:
     toml = f'{LB}endpoints = ["tcp://192.0.2.9:1",\n{endpoint_toml}\n]\n'
     (problem,) = loader.problems(toml)
@@ -408,7 +410,9 @@ def test_invalid_endpoint_gives_one_error_with_its_index(
         ),
     ],
 )
-def test_invalid_load_balancer_gives_one_error(loader: Loader, toml: str, message: str) -> None:
+def test_invalid_load_balancer_gives_one_error(
+    loader: ConfigLoader, toml: str, message: str
+) -> None:
     (problem,) = loader.problems(toml)
     assert problem.startswith(message)
 
@@ -423,7 +427,9 @@ def test_invalid_load_balancer_gives_one_error(loader: Loader, toml: str, messag
         ),
     ],
 )
-def test_unquoted_dotted_name_gets_quoting_advice(loader: Loader, toml: str, advice: str) -> None:
+def test_unquoted_dotted_name_gets_quoting_advice(
+    loader: ConfigLoader, toml: str, advice: str
+) -> None:
     (problem,) = loader.problems(toml)
     assert problem == (
         "dnslb.toml:2: lb.www.example.org: a name that contains dots must be quoted: "
@@ -432,7 +438,7 @@ def test_unquoted_dotted_name_gets_quoting_advice(loader: Loader, toml: str, adv
 
 
 @pytest.mark.parametrize("depth", [990, 3000])
-def test_deeply_nested_tables_are_reported(loader: Loader, depth: int) -> None:
+def test_deeply_nested_tables_are_reported(loader: ConfigLoader, depth: int) -> None:
     toml, expected_message = "[lb]\n" + "x." * depth + "y = []", "unknown load balancer key"
     try:
         tomllib.loads(toml)
@@ -441,7 +447,7 @@ def test_deeply_nested_tables_are_reported(loader: Loader, depth: int) -> None:
     assert expected_message in loader.problems(toml)[0]
 
 
-def test_invalid_name_does_not_hide_other_errors(loader: Loader) -> None:
+def test_invalid_name_does_not_hide_other_errors(loader: ConfigLoader) -> None:
     toml = '[lb."a b"]\nendpoints = ["x"]\nttl = 0\n'
     assert len(loader.problems(toml)) == 3
 
@@ -449,7 +455,9 @@ def test_invalid_name_does_not_hide_other_errors(loader: Loader) -> None:
 @pytest.mark.parametrize(
     "duplicate_toml", ['"X.example." = ["tcp://192.0.2.2:1"]', '[lb."x.EXAMPLE"]\nendpoints = []']
 )
-def test_same_name_in_two_spellings_is_a_duplicate(loader: Loader, duplicate_toml: str) -> None:
+def test_same_name_in_two_spellings_is_a_duplicate(
+    loader: ConfigLoader, duplicate_toml: str
+) -> None:
     problems = loader.problems(f'[lb]\n"x.example" = ["tcp://192.0.2.1:1"]\n{duplicate_toml}')
     assert problems[0].endswith(
         'load balancer x.example is configured twice; first defined at dnslb.toml:2: lb."x.example"'
@@ -457,12 +465,12 @@ def test_same_name_in_two_spellings_is_a_duplicate(loader: Loader, duplicate_tom
 
 
 @pytest.mark.parametrize("text", ["", "x", "x.example", "x.example=", "http://192.0.2.1:80"])
-def test_malformed_lb_flag_is_rejected(loader: Loader, text: str) -> None:
+def test_malformed_lb_flag_is_rejected(loader: ConfigLoader, text: str) -> None:
     (problem,) = loader.problems(argv=[*MINIMAL_ARGV, f"-lb={text}"])
     assert problem.startswith("--lb: expected ")
 
 
-def test_errors_in_lb_flags_name_the_load_balancer(loader: Loader) -> None:
+def test_errors_in_lb_flags_name_the_load_balancer(loader: ConfigLoader) -> None:
     argv = [*MINIMAL_ARGV, "-lb=x.example=tcp://192.0.2.1", "-lb=y.example=none://192.0.2.1:1"]
     problems = loader.problems(
         argv=[*argv, "-lb=Y.example=none://192.0.2.2:1", "-lb=\x1b=tcp://::1"]
@@ -476,17 +484,17 @@ def test_errors_in_lb_flags_name_the_load_balancer(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize("text", ["192.0.2.300", "192.0.2.0/24"])
-def test_malformed_address_error_allows_for_a_bare_address(loader: Loader, text: str) -> None:
+def test_malformed_address_error_allows_for_a_bare_address(loader: ConfigLoader, text: str) -> None:
     (problem,) = loader.problems(f'[lb]\n"a.example" = ["{text}"]')
     assert f"invalid endpoint '{text}': expected one IP address" in problem
 
 
-def test_invalid_name_causes_no_error_about_the_host_header(loader: Loader) -> None:
+def test_invalid_name_causes_no_error_about_the_host_header(loader: ConfigLoader) -> None:
     (problem,) = loader.problems('[lb]\n"a..example" = ["192.0.2.1"]')
     assert "host-header" not in problem
 
 
-def test_lb_flags_replace_all_load_balancers_of_the_file(loader: Loader) -> None:
+def test_lb_flags_replace_all_load_balancers_of_the_file(loader: ConfigLoader) -> None:
     argv = [*MINIMAL_ARGV, "-lb", "y.example=tcp://192.0.2.1:1"]
     toml = '\n[lb]\n"x.example" = ["tcp://192.0.2.2:1"]'
     assert [lb.name for lb in loader.load(toml, argv).loadbalancers] == ["y.example"]
@@ -504,13 +512,13 @@ def test_lb_flags_replace_all_load_balancers_of_the_file(loader: Loader) -> None
         ("expect = [200, 200]", "expect: has no effect without an HTTP check"),
     ],
 )
-def test_questionable_options_give_warnings(loader: Loader, toml: str, message: str) -> None:
+def test_questionable_options_give_warnings(loader: ConfigLoader, toml: str, message: str) -> None:
     warnings = loader.warnings(LB + ONE_ENDPOINT_TOML + toml)
     assert [text for text in warnings if text.startswith(ERROR_PREFIX + message)]
 
 
 def test_total_number_of_endpoints_is_limited(
-    loader: Loader, monkeypatch: pytest.MonkeyPatch
+    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 100)
 
@@ -524,7 +532,7 @@ def test_total_number_of_endpoints_is_limited(
 
 @pytest.mark.parametrize("value_template", ["[{}]", "{{ endpoints = [{}] }}", "{}"])
 def test_file_with_too_many_endpoints_is_refused_before_any_is_parsed(
-    loader: Loader, monkeypatch: pytest.MonkeyPatch, value_template: str
+    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch, value_template: str
 ) -> None:
     monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 2)
     value_toml = value_template.format('"invalid://192.0.2.1:1"')
@@ -552,7 +560,8 @@ BOUNDARY_DURATIONS_S = [0.0, 0.009, 0.01, 0.099, 0.1, *map(float, BOUNDARY_INTEG
     sorted(
         key
         for key, option in LB_KEYS.items()
-        if option.owner not in (RequestKeys, AutoCheckKeys, ClientCertificateKeys, ProxyKeys)
+        if option.owner
+        not in (RequestKeys, AutoCheckKeys, ClientCertificateKeys, ProxyProtocolKeys)
         and key not in ("dead-codes", "expect", "fallback", "hold", "host-header", "role", "site")
         and key != "proxied"
     ),
@@ -604,7 +613,7 @@ def model_accepts(key: str, value: object) -> bool:
     return True
 
 
-def test_error_at_startup_disables_only_its_own_load_balancer(loader: Loader) -> None:
+def test_error_at_startup_disables_only_its_own_load_balancer(loader: ConfigLoader) -> None:
     valid_table = '[lb."www.example.org"]\nendpoints = ["tcp://192.0.2.1:80"]\n'
     invalid_tables = (
         '[lb."a.example.org"]\nendpoints = ["tcp://192.0.2.1:99999"]\nttl = 0\n',
@@ -632,7 +641,7 @@ def test_error_at_startup_disables_only_its_own_load_balancer(loader: Loader) ->
         "[lb",
     ],
 )
-def test_errors_outside_load_balancers_prevent_startup(loader: Loader, toml: str) -> None:
+def test_errors_outside_load_balancers_prevent_startup(loader: ConfigLoader, toml: str) -> None:
     loader.file.write_text(toml)
     argv = ["-cfg", str(loader.file), *MINIMAL_ARGV]
     assert loader.problems(argv=argv)
@@ -640,7 +649,7 @@ def test_errors_outside_load_balancers_prevent_startup(loader: Loader, toml: str
         load_config(argv, {}, is_startup=True)
 
 
-def test_likely_unintended_endpoints_give_warnings_with_a_fix(loader: Loader) -> None:
+def test_likely_unintended_endpoints_give_warnings_with_a_fix(loader: ConfigLoader) -> None:
     www_table = '[lb."www.example.org"]\nendpoints = ["http://127.0.0.1:8080"]\n'
     api_table = (
         '[lb."api.example.org"]\n'
@@ -656,13 +665,13 @@ def test_likely_unintended_endpoints_give_warnings_with_a_fix(loader: Loader) ->
     assert 'address = "PUBLIC_IP"' in name_warnings[1]
 
 
-def test_only_the_first_names_with_a_loopback_address_are_listed(loader: Loader) -> None:
+def test_only_the_first_names_with_a_loopback_address_are_listed(loader: ConfigLoader) -> None:
     lb_lines = "".join(f'"n{i}.example.org" = ["http://127.0.0.1:80"]\n' for i in range(26))
     warnings = [w for w in loader.warnings(f"[lb]\n{lb_lines}") if "configured to publish" in w]
     assert len(warnings) == 4
     assert warnings[-1].startswith("23 more names are configured to publish")
 
 
-def test_listen_address_with_a_port_points_to_the_port_setting(loader: Loader) -> None:
+def test_listen_address_with_a_port_points_to_the_port_setting(loader: ConfigLoader) -> None:
     (problem,) = loader.problems('listen = "127.0.0.1:8080"')
     assert problem.endswith("includes a port; give only the host, and set port separately")

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from tests.config.loading import Loader
+from tests.config.loading import ConfigLoader
 
 KEY = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 URL = "expected a URL such as https://host/path"
@@ -47,14 +47,14 @@ URL = "expected a URL such as https://host/path"
     ],
 )
 def test_invalid_setting_is_reported_without_secrets(
-    loader: Loader, table_toml: str, expected_problem: str
+    loader: ConfigLoader, table_toml: str, expected_problem: str
 ) -> None:
     problems = loader.problems(table_toml)
     assert expected_problem in problems
     assert not any("s3cret" in text for text in problems)
 
 
-def test_header_error_does_not_show_its_value(loader: Loader) -> None:
+def test_header_error_does_not_show_its_value(loader: ConfigLoader) -> None:
     toml_prefix = '[notify]\nwebhook = "https://a"\nwebhook-headers = '
     for headers_toml, message in (
         (
@@ -79,7 +79,7 @@ def test_header_error_does_not_show_its_value(loader: Loader) -> None:
         "https://a.example.org?status=up&msg=OK&ping=",
     ],
 )
-def test_typical_webhook_urls_are_accepted(loader: Loader, url: str) -> None:
+def test_typical_webhook_urls_are_accepted(loader: ConfigLoader, url: str) -> None:
     config = loader.load(f'[notify]\nwebhook = "{url}"\nheartbeat = "{url}"')
     assert config.notify is not None
     host = "a.example.org:8443" if ":8443" in url else "a.example.org"
@@ -87,13 +87,13 @@ def test_typical_webhook_urls_are_accepted(loader: Loader, url: str) -> None:
     assert config.notify.heartbeat_description == f"the heartbeat at {host}"
 
 
-def test_password_with_an_unescaped_slash_is_not_shown_as_a_port(loader: Loader) -> None:
+def test_password_with_an_unescaped_slash_is_not_shown_as_a_port(loader: ConfigLoader) -> None:
     config = loader.load('[notify]\nwebhook = "https://kim:4711/x@a.example.org"')
     assert config.notify is not None
     assert "4711" not in config.notify.receiver_description
 
 
-def test_webhook_url_is_treated_as_a_secret(loader: Loader) -> None:
+def test_webhook_url_is_treated_as_a_secret(loader: ConfigLoader) -> None:
     table_toml = (
         f'[notify]\nwebhook = "env:HOOK"\nwebhook-secret = "whsec_{KEY}"\nheartbeat = "env:HOOK"\n'
         'webhook-headers = { X-Key = "env:HOOK" }'
@@ -127,7 +127,7 @@ def test_webhook_url_is_treated_as_a_secret(loader: Loader) -> None:
     ],
 )
 def test_unusable_notification_target_is_only_a_warning(
-    loader: Loader, table_toml: str, expected_warning: str
+    loader: ConfigLoader, table_toml: str, expected_warning: str
 ) -> None:
     loader.file.touch()
     os.chmod(loader.file, 0o600)
@@ -135,14 +135,14 @@ def test_unusable_notification_target_is_only_a_warning(
     assert message.endswith(expected_warning)
 
 
-def test_a_webhook_may_have_no_headers(loader: Loader) -> None:
+def test_a_webhook_may_have_no_headers(loader: ConfigLoader) -> None:
     text = '[notify]\nwebhook = "https://alerts.example.org/x"\nwebhook-headers = {}\n'
     notify_config = loader.load(text).notify
     assert notify_config is not None
     assert notify_config.webhook_headers == ()
 
 
-def test_optional_messages_are_off_unless_set(loader: Loader) -> None:
+def test_optional_messages_are_off_unless_set(loader: ConfigLoader) -> None:
     text = '[notify]\ncommand = "sh"\n'
     default_config = loader.load(text).notify
     assert (default_config.remind_every_s, default_config.failovers, default_config.manual_url) == (
@@ -159,6 +159,6 @@ def test_optional_messages_are_off_unless_set(loader: Loader) -> None:
     )
 
 
-def test_message_settings_without_a_receiver_cause_a_warning(loader: Loader) -> None:
+def test_message_settings_without_a_receiver_cause_a_warning(loader: ConfigLoader) -> None:
     warnings = loader.warnings('[notify]\nheartbeat = "https://example.org/"\nfailovers = true')
     assert any(text.endswith("has no effect without command or webhook") for text in warnings)

@@ -5,23 +5,23 @@ from __future__ import annotations
 import pytest
 
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
-from tests.config.loading import Loader
+from tests.config.loading import ConfigLoader
 
 
-def lb(endpoint: str, extra_toml: str = "") -> str:
+def lb_toml(endpoint: str, extra_toml: str = "") -> str:
     return f'[lb."nas.example.org"]\nendpoints = ["{endpoint}"]\n{extra_toml}'
 
 
 @pytest.mark.parametrize("url", ["ping://192.0.2.1", "ping://[2001:db8::1]"])
-def test_ping_endpoint_is_shown_and_selected_without_a_port(loader: Loader, url: str) -> None:
-    (endpoint,) = loader.load(lb(url)).loadbalancers[0].endpoints
+def test_ping_endpoint_is_shown_and_selected_without_a_port(loader: ConfigLoader, url: str) -> None:
+    (endpoint,) = loader.load(lb_toml(url)).loadbalancers[0].endpoints
     assert endpoint.monitor.url == url
     assert endpoint.matches_selector(normalize_selector(url))
     assert not endpoint.monitor.is_go_compatible
 
 
-def test_ping_endpoint_may_be_a_host_name(loader: Loader) -> None:
-    (source,) = loader.load(lb("ping://nas1.example.org")).loadbalancers[0].sources
+def test_ping_endpoint_may_be_a_host_name(loader: ConfigLoader) -> None:
+    (source,) = loader.load(lb_toml("ping://nas1.example.org")).loadbalancers[0].sources
     assert (source.place, source.patterns[0].monitor.protocol) == ("nas1.example.org", "ping")
 
 
@@ -33,8 +33,8 @@ def test_ping_endpoint_may_be_a_host_name(loader: Loader) -> None:
         ("ping://2001:db8::1", "expected ping://192.0.2.1 or ping://[2001:db8::1]"),
     ],
 )
-def test_invalid_ping_endpoint_is_one_error(loader: Loader, url: str, message: str) -> None:
-    (problem,) = loader.problems(lb(url))
+def test_invalid_ping_endpoint_is_one_error(loader: ConfigLoader, url: str, message: str) -> None:
+    (problem,) = loader.problems(lb_toml(url))
     assert message in problem
 
 
@@ -48,7 +48,7 @@ def test_invalid_ping_endpoint_is_one_error(loader: Loader, url: str, message: s
     ],
 )
 def test_exec_check_that_misreads_ping_is_a_warning(
-    loader: Loader, command: str, extra_toml: str, expects_warning: bool
+    loader: ConfigLoader, command: str, extra_toml: str, expects_warning: bool
 ) -> None:
-    warnings = loader.warnings(lb(f"exec://192.0.2.1{command}", extra_toml))
+    warnings = loader.warnings(lb_toml(f"exec://192.0.2.1{command}", extra_toml))
     assert any("ping://" in text and "dead-codes" in text for text in warnings) == expects_warning

@@ -13,18 +13,20 @@ from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discov
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.service_protocols import SERVICES
 from dnslb.model.votes.health import DOWN, UP
-from dnslb.sources.receiver.codec import WireMonitors, parse_monitors, write_statuses
-from tests.config.loading import Loader
+from dnslb.sources.receiver.codec import WireMonitors, encode_statuses, parse_monitors
+from tests.config.loading import ConfigLoader
 
 LB = '[lb."db.example.org"]\n'
 
 
-def load_wire_monitors(loader: Loader, toml: str) -> WireMonitors:
+def load_wire_monitors(loader: ConfigLoader, toml: str) -> WireMonitors:
     return WireMonitors(MonitorList.of(loader.load(LB + toml).loadbalancers))
 
 
 @pytest.mark.parametrize("service", SERVICES)
-def test_service_check_keeps_the_identity_of_the_tcp_check(loader: Loader, service: str) -> None:
+def test_service_check_keeps_the_identity_of_the_tcp_check(
+    loader: ConfigLoader, service: str
+) -> None:
     service_config, tcp_config = (
         loader.load(f'{LB}endpoints = ["{scheme}://192.0.2.1:9"]') for scheme in (service, "tcp")
     )
@@ -40,7 +42,7 @@ def test_service_check_keeps_the_identity_of_the_tcp_check(loader: Loader, servi
     )
 
 
-def test_older_agents_get_a_service_check_as_a_tcp_check(loader: Loader) -> None:
+def test_older_agents_get_a_service_check_as_a_tcp_check(loader: ConfigLoader) -> None:
     smtp_monitors, tcp_monitors = (
         load_wire_monitors(loader, f'endpoints = ["{scheme}://192.0.2.1:25"]')
         for scheme in ("smtp", "tcp")
@@ -51,20 +53,22 @@ def test_older_agents_get_a_service_check_as_a_tcp_check(loader: Loader) -> None
     ]
 
 
-def test_service_check_and_tcp_check_of_one_port_get_separate_votes(loader: Loader) -> None:
+def test_service_check_and_tcp_check_of_one_port_get_separate_votes(loader: ConfigLoader) -> None:
     other_table = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:6379"]'
     monitors = load_wire_monitors(loader, f'endpoints = ["redis://192.0.2.1"]\n{other_table}')
     fetched_monitors, votes = parse_monitors(monitors.rich_body, is_rich=True), bytes([DOWN, UP])
     assert len(set(fetched_monitors.ids)) == 2
-    assert monitors.match(write_statuses(fetched_monitors, votes, {}), is_rich=True).votes == votes
+    assert monitors.match(encode_statuses(fetched_monitors, votes, {}), is_rich=True).votes == votes
 
 
-def test_service_check_and_tcp_check_in_one_load_balancer_are_duplicates(loader: Loader) -> None:
+def test_service_check_and_tcp_check_in_one_load_balancer_are_duplicates(
+    loader: ConfigLoader,
+) -> None:
     (problem,) = loader.problems(f'{LB}endpoints = ["redis://192.0.2.1", "tcp://192.0.2.1:6379"]')
     assert problem.endswith("tcp://192.0.2.1:6379 is listed twice")
 
 
-def test_older_agents_cannot_mistake_a_scripted_check_for_a_plain_one(loader: Loader) -> None:
+def test_older_agents_cannot_mistake_a_scripted_check_for_a_plain_one(loader: ConfigLoader) -> None:
     monitors = load_wire_monitors(
         loader, 'endpoints = ["tcp://192.0.2.1:9"]\nsend = "version\\r\\n"'
     )
@@ -73,7 +77,7 @@ def test_older_agents_cannot_mistake_a_scripted_check_for_a_plain_one(loader: Lo
     assert (monitor_json["script"], monitors.legacy_body) == (["version\r\n", ""], b"[]")
 
 
-def test_dns_and_tls_checks_reach_agents_but_not_the_go_agent(loader: Loader) -> None:
+def test_dns_and_tls_checks_reach_agents_but_not_the_go_agent(loader: ConfigLoader) -> None:
     toml = 'endpoints = ["dns://192.0.2.1/A.example.", "tls://192.0.2.1:993"]\n'
     toml += 'server-name = "a.example"'
     monitors = load_wire_monitors(loader, toml)
@@ -88,12 +92,12 @@ def test_dns_and_tls_checks_reach_agents_but_not_the_go_agent(loader: Loader) ->
     ("url", "error"),
     [("dns://192.0.2.1/a..example", "the name to query"), ("tls://192.0.2.1", "port")],
 )
-def test_invalid_url_gets_one_error(loader: Loader, url: str, error: str) -> None:
+def test_invalid_url_gets_one_error(loader: ConfigLoader, url: str, error: str) -> None:
     (problem,) = loader.problems(f'{LB}endpoints = ["{url}"]')
     assert error in problem
 
 
-def test_send_without_a_tcp_check_is_reported(loader: Loader) -> None:
+def test_send_without_a_tcp_check_is_reported(loader: ConfigLoader) -> None:
     warnings = loader.load(f'{LB}endpoints = ["redis://192.0.2.1"]\nsend = "x"').warnings
     assert "has no effect without a tcp:// or tls:// check" in "".join(warnings)
 
@@ -101,7 +105,7 @@ def test_send_without_a_tcp_check_is_reported(loader: Loader) -> None:
 REDIS_PRIMARY_TOML = 'endpoints = ["redis://192.0.2.1"]\nrole = "primary"\npassword = "hunter2"\n'
 
 
-def test_redis_password_reaches_new_agents_but_not_the_journal(loader: Loader) -> None:
+def test_redis_password_reaches_new_agents_but_not_the_journal(loader: ConfigLoader) -> None:
     monitors = load_wire_monitors(loader, REDIS_PRIMARY_TOML)
     (monitor_json,) = json.loads(monitors.rich_body)
     assert "url" not in monitor_json
@@ -115,7 +119,7 @@ def test_redis_password_reaches_new_agents_but_not_the_journal(loader: Loader) -
     assert redacted_monitors.ids == monitors.monitors.ids
 
 
-def test_http_password_is_never_sent_to_redis(loader: Loader) -> None:
+def test_http_password_is_never_sent_to_redis(loader: ConfigLoader) -> None:
     mixed_toml = 'endpoints = ["redis://192.0.2.1", "http://192.0.2.1"]\npassword = "hunter2"\n'
     assert (
         load_wire_monitors(loader, f'{mixed_toml}user = "a"').monitors.monitors[0].password is None
@@ -124,7 +128,7 @@ def test_http_password_is_never_sent_to_redis(loader: Loader) -> None:
     assert problem.endswith("both a Redis role check and an HTTP check in the same load balancer")
 
 
-def test_send_and_expect_text_apply_to_tls_checks(loader: Loader) -> None:
+def test_send_and_expect_text_apply_to_tls_checks(loader: ConfigLoader) -> None:
     monitors = load_wire_monitors(
         loader, 'endpoints = ["tls://192.0.2.1:9"]\nsend = "a\\u0000"\nexpect-text = " b"'
     )
@@ -132,7 +136,7 @@ def test_send_and_expect_text_apply_to_tls_checks(loader: Loader) -> None:
     assert (monitor_json["check"], monitor_json["script"]) == ("tls://192.0.2.1:9", ["a\0", " b"])
 
 
-def test_only_smtp_without_a_timeout_waits_longer_for_the_greeting(loader: Loader) -> None:
+def test_only_smtp_without_a_timeout_waits_longer_for_the_greeting(loader: ConfigLoader) -> None:
     smtp_toml = 'endpoints = ["smtp://192.0.2.1"]\n'
     monitor_list = load_wire_monitors(
         loader, f'{smtp_toml}[lb."b.example.org"]\n{smtp_toml}timeout = 1'
@@ -144,7 +148,7 @@ def test_only_smtp_without_a_timeout_waits_longer_for_the_greeting(loader: Loade
     assert len(set(monitor_list.ids)) == 2
 
 
-def test_redis_login_needs_no_role(loader: Loader) -> None:
+def test_redis_login_needs_no_role(loader: ConfigLoader) -> None:
     toml = 'endpoints = ["redis://192.0.2.1"]\nuser = "me"\npassword = "hunter2"'
     (monitor,) = parse_monitors(
         load_wire_monitors(loader, toml).rich_body, is_rich=True
@@ -158,12 +162,14 @@ def test_redis_login_needs_no_role(loader: Loader) -> None:
     ("login_toml", "error"),
     [('user = "me"', "user is set without password"), ('role = "primary"\ntoken = "a"', "token")],
 )
-def test_incomplete_redis_login_gets_one_error(loader: Loader, login_toml: str, error: str) -> None:
+def test_incomplete_redis_login_gets_one_error(
+    loader: ConfigLoader, login_toml: str, error: str
+) -> None:
     (problem,) = loader.problems(f'{LB}endpoints = ["redis://192.0.2.1"]\n{login_toml}')
     assert error in problem
 
 
-def test_role_applies_to_discovered_targets_or_is_reported(loader: Loader) -> None:
+def test_role_applies_to_discovered_targets_or_is_reported(loader: ConfigLoader) -> None:
     toml = 'endpoints = ["tcp://192.0.2.1:6379"]\nendpoints-from = "/a.json"\nrole = "primary"\n'
     targets_by_source = {
         "/a.json": (Target("192.0.2.2", 6379, "tcp"), Target("192.0.2.3", 80, "http"))
@@ -203,19 +209,21 @@ REDIS_LOGIN_TOML = 'endpoints = ["redis://192.0.2.1"]\nuser = "me"\npassword = "
     ],
 )
 def test_settings_that_the_previous_release_ignored_keep_its_digest(
-    loader: Loader, toml: str, digest: str
+    loader: ConfigLoader, toml: str, digest: str
 ) -> None:
     assert loader.load(LB + toml).digest == digest
 
 
-def test_monitor_ids_match_those_of_the_previous_release(loader: Loader) -> None:
+def test_monitor_ids_match_those_of_the_previous_release(loader: ConfigLoader) -> None:
     assert load_wire_monitors(loader, REDIS_LOGIN_TOML).monitors.ids == ("8037ba3795ed",)
     other_table = '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:25"]'
     monitors = load_wire_monitors(loader, f'endpoints = ["smtp://192.0.2.1"]\n{other_table}')
     assert monitors.monitors.ids == ("7a79e35d6f05-smtp", "7a79e35d6f05")
 
 
-def test_redis_checks_that_differ_only_in_their_login_get_separate_votes(loader: Loader) -> None:
+def test_redis_checks_that_differ_only_in_their_login_get_separate_votes(
+    loader: ConfigLoader,
+) -> None:
     other_tables = '[lb."b.example.org"]\nendpoints = ["redis://192.0.2.1"]\n[lb."c.example.org"]\n'
     monitors = load_wire_monitors(
         loader, REDIS_LOGIN_TOML + other_tables + REDIS_LOGIN_TOML.replace('"me"', '"you"')
@@ -224,20 +232,20 @@ def test_redis_checks_that_differ_only_in_their_login_get_separate_votes(loader:
     assert redact_monitors(monitors).ids == monitors.ids
 
 
-def test_older_agents_get_no_password_without_a_role(loader: Loader) -> None:
+def test_older_agents_get_no_password_without_a_role(loader: ConfigLoader) -> None:
     """They would reject the entry, and so stop voting on an endpoint that they used to check."""
     (monitor_json,) = json.loads(load_wire_monitors(loader, REDIS_LOGIN_TOML).rich_body)
     assert (monitor_json["url"], "password" in monitor_json) == ("tcp://192.0.2.1:6379", False)
 
 
-def test_redis_user_from_the_environment_stays_out_of_the_journal(loader: Loader) -> None:
+def test_redis_user_from_the_environment_stays_out_of_the_journal(loader: ConfigLoader) -> None:
     config = loader.load(LB + REDIS_LOGIN_TOML.replace('"me"', '"env:U"'), environ={"U": "tenant7"})
     monitors = MonitorList.of(config.loadbalancers)
     assert monitors.monitors[0].user == "tenant7"
     assert b"tenant7" not in msgspec.json.encode(redact_monitors(monitors))
 
 
-def test_journal_has_no_password_field_without_a_role(loader: Loader) -> None:
+def test_journal_has_no_password_field_without_a_role(loader: ConfigLoader) -> None:
     """After a rollback, the previous release would reject the monitor, and so the settings."""
     (monitor,) = redact_monitors(load_wire_monitors(loader, REDIS_LOGIN_TOML).monitors).monitors
     assert monitor.password is None

@@ -11,7 +11,7 @@ from dnslb.config.file_sd.targets import parse_targets
 from dnslb.config.load import load_config
 from dnslb.errors import InvalidValue
 from dnslb.model.dns.records import Capabilities
-from tests.config.loading import MINIMAL_ARGV, Loader
+from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 
 PROVIDER_TABLE_TEMPLATE = (
     '[provider.{0}]\ntype = "file"\nfile-dir = "{1}/{0}"\nzones = ["example.org"]\n'
@@ -35,7 +35,7 @@ def published_addresses(config: Config) -> dict[str, dict[str, tuple[str, ...]]]
 
 
 def test_views_publish_different_addresses_but_share_health_checks(
-    loader: Loader, tables_toml: str
+    loader: ConfigLoader, tables_toml: str
 ) -> None:
     config = loader.load(
         f"""{tables_toml}
@@ -64,7 +64,9 @@ def test_views_publish_different_addresses_but_share_health_checks(
     assert provider_by_dns_name == {"example.org": "", "a.example.org@inside": "inside"}
 
 
-def test_a_view_without_an_address_does_not_have_the_name(loader: Loader, tables_toml: str) -> None:
+def test_a_view_without_an_address_does_not_have_the_name(
+    loader: ConfigLoader, tables_toml: str
+) -> None:
     endpoint_toml = '{ monitor = "tcp://10.0.0.1:80", address = { inside = "10.0.0.1" } }'
     config = loader.load(f'{tables_toml}[lb]\n"www.example.org" = [{endpoint_toml}]\n')
     assert published_addresses(config) == {
@@ -73,7 +75,9 @@ def test_a_view_without_an_address_does_not_have_the_name(loader: Loader, tables
     }
 
 
-def test_two_services_without_zones_both_have_all_names(loader: Loader, tables_toml: str) -> None:
+def test_two_services_without_zones_both_have_all_names(
+    loader: ConfigLoader, tables_toml: str
+) -> None:
     config = loader.load(
         tables_toml.replace("zones =", "# ") + '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n'
     )
@@ -84,7 +88,7 @@ def test_two_services_without_zones_both_have_all_names(loader: Loader, tables_t
 
 
 def test_checks_use_the_public_name_without_the_view_suffix(
-    loader: Loader, tables_toml: str
+    loader: ConfigLoader, tables_toml: str
 ) -> None:
     config = loader.load(f'{tables_toml}[lb]\n"www.example.org" = ["192.0.2.1"]\n')
     host_headers = {e.monitor.host_header for lb in config.loadbalancers for e in lb.endpoints}
@@ -106,21 +110,23 @@ def test_checks_use_the_public_name_without_the_view_suffix(
     ],
 )
 def test_invalid_per_view_address_gives_one_error(
-    loader: Loader, tables_toml: str, address: str, message: str
+    loader: ConfigLoader, tables_toml: str, address: str, message: str
 ) -> None:
     lb = f'[lb]\n"www.example.org" = [{{ monitor = "tcp://10.0.0.1:80", address = {address} }}]\n'
     (problem,) = loader.problems(tables_toml + lb)
     assert message in problem
 
 
-def test_per_provider_addresses_require_provider_tables(loader: Loader) -> None:
+def test_per_provider_addresses_require_provider_tables(loader: ConfigLoader) -> None:
     (problem,) = loader.problems(
         '[lb]\n"www.example.org" = [{ monitor = "tcp://10.0.0.1:80", address = { a = "::1" } }]\n'
     )
     assert "per-provider addresses require a [provider.NAME] table" in problem
 
 
-def test_error_at_startup_freezes_the_name_in_every_view(loader: Loader, tables_toml: str) -> None:
+def test_error_at_startup_freezes_the_name_in_every_view(
+    loader: ConfigLoader, tables_toml: str
+) -> None:
     lbs_toml = (
         '[lb]\n"a.example.org" = ["tcp://192.0.2.1"]\n"b.example.org" = ["tcp://192.0.2.1:1"]\n'
     )
@@ -132,7 +138,7 @@ def test_error_at_startup_freezes_the_name_in_every_view(loader: Loader, tables_
 
 
 def test_each_view_may_have_a_fallback_of_its_own_also_by_name(
-    loader: Loader, tables_toml: str
+    loader: ConfigLoader, tables_toml: str
 ) -> None:
     config = loader.load(
         f"""{tables_toml}
@@ -150,7 +156,7 @@ def test_each_view_may_have_a_fallback_of_its_own_also_by_name(
 
 
 def test_order_of_provider_tables_does_not_affect_the_digest(
-    loader: Loader, tables_toml: str
+    loader: ConfigLoader, tables_toml: str
 ) -> None:
     lb = '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n'
     outside_table, inside_table = (
@@ -163,7 +169,7 @@ def test_order_of_provider_tables_does_not_affect_the_digest(
 
 
 def test_authenticated_check_is_not_duplicated_per_provider(
-    loader: Loader, tables_toml: str
+    loader: ConfigLoader, tables_toml: str
 ) -> None:
     lb = '[lb."www.example.org"]\nendpoints = ["http://192.0.2.1:80"]\ntoken = "secret"\n'
     single_view_config = loader.load(tables_toml.partition("[provider.inside]")[0] + lb)
@@ -172,7 +178,7 @@ def test_authenticated_check_is_not_duplicated_per_provider(
     )
 
 
-def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables_toml: str) -> None:
+def test_each_view_may_have_a_file_of_its_own(loader: ConfigLoader, tables_toml: str) -> None:
     config = loader.load(
         f"""{tables_toml}
         [lb."www.example.org"]
@@ -212,7 +218,7 @@ def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables_toml: str) 
     ],
 )
 def test_invalid_per_view_endpoints_from_gives_one_error(
-    loader: Loader, tables_toml: str, sources_toml: str, message: str
+    loader: ConfigLoader, tables_toml: str, sources_toml: str, message: str
 ) -> None:
     (problem,) = loader.problems(
         f'{tables_toml}[lb."www.example.org"]\nendpoints-from = {sources_toml}\n'

@@ -13,7 +13,14 @@ from dnslb.control.metrics.families import Counters, collect_metrics
 from dnslb.daemon.observe.metrics_observer import MetricsObserver
 from dnslb.model.views.status import LoadBalancerView
 from tests.control.metrics.samples import BUILD_INFO, parse_samples
-from tests.doubles.operations import NOW, SINGLETON_CLUSTER, ep, lb, make_change, make_status
+from tests.doubles.operations import (
+    NOW,
+    SINGLETON_CLUSTER,
+    ep,
+    make_change,
+    make_lb_view,
+    make_status,
+)
 
 NAME = "www.example.org"
 UP_ADDRESS, DOWN_ADDRESS = "192.0.2.1", "192.0.2.2"
@@ -52,7 +59,9 @@ async def daemon(nursery) -> Daemon:
 
 
 def www_lb(state="up", **kwargs) -> LoadBalancerView:
-    return lb(NAME, ep(f"tcp://{UP_ADDRESS}:80"), ep(f"tcp://{DOWN_ADDRESS}:80", state), **kwargs)
+    return make_lb_view(
+        NAME, ep(f"tcp://{UP_ADDRESS}:80"), ep(f"tcp://{DOWN_ADDRESS}:80", state), **kwargs
+    )
 
 
 async def test_outages_and_failover_time_are_counted(daemon) -> None:
@@ -81,7 +90,7 @@ async def test_an_endpoint_that_left_the_configuration_has_no_metrics(daemon) ->
     await daemon.publish_status(10, www_lb("down"), replace(www_lb(), name="mail.example.org"))
     await daemon.publish_status(10, www_lb("down", frozen="a defect"))
     assert daemon.metric_values("down_seconds_total") == {UP_ADDRESS: 0, DOWN_ADDRESS: 10}
-    await daemon.publish_status(10, lb(NAME, ep(f"tcp://{DOWN_ADDRESS}:80", "down")))
+    await daemon.publish_status(10, make_lb_view(NAME, ep(f"tcp://{DOWN_ADDRESS}:80", "down")))
     assert daemon.metric_values("down_seconds_total") == {DOWN_ADDRESS: 20}
 
 

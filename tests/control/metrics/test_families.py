@@ -11,12 +11,12 @@ import pytest
 from dnslb.control.metrics.endpoint_availability import AvailabilityTracker
 from dnslb.control.metrics.exposition import Histogram
 from dnslb.control.metrics.families import (
-    SYNC_MS_BOUNDS,
+    SYNC_BUCKET_BOUNDS_MS,
     CheckCounters,
     Counters,
-    by_label,
     collect_metrics,
     counter_total,
+    counters_by_label,
 )
 from dnslb.model.dns.records import ServerLag
 from dnslb.model.election.cluster import ClusterView
@@ -29,15 +29,17 @@ from tests.doubles.operations import (
     NOW_WALL,
     SINGLETON_CLUSTER,
     ep,
-    lb,
     make_alert,
     make_change,
+    make_lb_view,
     make_status,
 )
 
 STATUS = make_status(
-    lb("a.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")),
-    lb("b.example.org", ep("tcp://192.0.2.3:80", "unknown"), state="unknown", published=None),
+    make_lb_view("a.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")),
+    make_lb_view(
+        "b.example.org", ep("tcp://192.0.2.3:80", "unknown"), state="unknown", published=None
+    ),
     changes=(make_change(), make_change("h", state="held"), make_change("done", state="applied")),
     attention=(make_alert(), make_alert("info")),
     counters={
@@ -105,7 +107,7 @@ def test_legacy_metrics_keep_name_type_and_label(name: str) -> None:
 
 
 def test_legacy_histogram_keeps_its_buckets() -> None:
-    assert SYNC_MS_BOUNDS == (20, 40, 80, 160, 320, 640, 1280, 2560, 5120, 10240)
+    assert SYNC_BUCKET_BOUNDS_MS == (20, 40, 80, 160, 320, 640, 1280, 2560, 5120, 10240)
 
 
 def test_names_are_unique_and_new_metrics_have_dnslb_prefix() -> None:
@@ -171,7 +173,7 @@ def test_decision_metrics_reflect_status() -> None:
 
 def test_per_endpoint_series_appear_only_below_limit_or_if_enabled() -> None:
     status = make_status(
-        lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down"))
+        make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down"))
     )
     endpoint_series = {
         ("www.example.org", "tcp://192.0.2.1:80", "192.0.2.1"): 1,
@@ -290,9 +292,9 @@ def test_daemon_counters_are_exported() -> None:
     counters.record_stall(0.5)
     counters.record_stall(0.2)
     counters.refused_client_counts[("control", "body_size")] += 2
-    counters.dns_sync_ms.observe(30)
+    counters.dns_sync_histogram_ms.observe(30)
     counters.decided_to_applied_s.observe(0.004)
-    counters.checks = lambda: CheckCounters(started=90, missed=8, idle_connections=7)
+    counters.checks = lambda: CheckCounters(started=90, missed=8, idle_connection_count=7)
     text = "".join(
         family.text()
         for family in collect_metrics(STATUS, SINGLETON_CLUSTER, counters, BUILD_INFO, NOW)
@@ -311,7 +313,7 @@ def test_daemon_counters_are_exported() -> None:
 
 def test_controller_counters_are_grouped_and_summed_by_label() -> None:
     counters = {"writes:a": 1.0, "writes:b": 2.0, "writes": 4.0, "writes_lost:a": 8.0}
-    assert by_label(counters, "writes") == {"a": 1.0, "b": 2.0}
+    assert counters_by_label(counters, "writes") == {"a": 1.0, "b": 2.0}
     assert counter_total(counters, "writes") == 7.0
     assert counter_total(counters, "writes", "writes_lost") == 15.0
 

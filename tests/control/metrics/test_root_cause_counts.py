@@ -1,26 +1,33 @@
 """`dnslb_alerts` has one series for each kind of root cause, `dnslb_incident` for each incident."""
 
-from dnslb.control.metrics.alerts import INCIDENTS_MAX, incident_series, root_cause_counts
+from dnslb.control.metrics.alerts import INCIDENTS_PER_SCOPE_MAX, incident_series, root_cause_counts
 from dnslb.model.state.notified_incidents import Incident
-from tests.dnslbctl.pages.alert_setup import WWW, healthy_sim, linked_status, unmanaged_sim
+from tests.dnslbctl.pages.alert_setup import (
+    WWW,
+    start_healthy_sim,
+    start_unmanaged_sim,
+    status_with_linked_alerts,
+)
 
 
 def test_outage_hides_its_effects_and_names_the_load_balancer():
-    sim = healthy_sim()
+    sim = start_healthy_sim()
     sim.vote_all("down")
-    assert root_cause_counts(linked_status(sim).attention) == {
+    assert root_cause_counts(status_with_linked_alerts(sim).attention) == {
         ("outage", "critical", "outage", WWW): 1
     }
 
 
 def test_many_alerts_of_a_kind_are_one_series_with_their_number():
-    ((labels, count),) = root_cause_counts(linked_status(unmanaged_sim(120)).attention).items()
+    ((labels, count),) = root_cause_counts(
+        status_with_linked_alerts(start_unmanaged_sim(120)).attention
+    ).items()
     assert (labels[2], count) == ("unmanaged record", 120)
     assert labels[3].endswith(".example.org")
 
 
 def test_second_alert_of_a_kind_does_not_start_a_new_series():
-    alerts = linked_status(unmanaged_sim(2)).attention
+    alerts = status_with_linked_alerts(start_unmanaged_sim(2)).attention
     assert root_cause_counts(alerts[:1]).keys() == root_cause_counts(alerts).keys()
 
 
@@ -30,11 +37,15 @@ def test_incident_series_are_bounded_and_only_a_critical_incident_displaces_anot
             incident_id, severity, 0.0, "x" * 1000, (("a", "b", severity),), kind="a"
         )
 
-    warnings = [scoped_incident(str(n), "warning") for n in range(INCIDENTS_MAX + 5)]
+    warnings = [scoped_incident(str(n), "warning") for n in range(INCIDENTS_PER_SCOPE_MAX + 5)]
     other_incidents = [
         scoped_incident("page", "critical"),
         scoped_incident("own", "warning", "instance"),
     ]
     series = incident_series(warnings + other_incidents)
-    assert {labels[0] for labels in series} == {"page", "own", *map(str, range(INCIDENTS_MAX - 1))}
+    assert {labels[0] for labels in series} == {
+        "page",
+        "own",
+        *map(str, range(INCIDENTS_PER_SCOPE_MAX - 1)),
+    }
     assert {len(labels[-1]) for labels in series} == {300}

@@ -17,9 +17,16 @@ from dnslb.net.clock import FakeClock
 from dnslb.net.http.messages import Handler, HttpError, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp_listeners
-from tests.doubles.operations import NOW, SINGLETON_CLUSTER, FakeOperations, ep, lb, make_status
+from tests.doubles.operations import (
+    NOW,
+    SINGLETON_CLUSTER,
+    FakeOperations,
+    ep,
+    make_lb_view,
+    make_status,
+)
 
-STATUS = make_status(lb("a.example.org", ep("tcp://192.0.2.1:80")))
+STATUS = make_status(make_lb_view("a.example.org", ep("tcp://192.0.2.1:80")))
 
 
 class Daemon:

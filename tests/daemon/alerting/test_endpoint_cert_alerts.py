@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.daemon.alerting.endpoint_cert_alerts import ExpiringCertificates
+from dnslb.daemon.alerting.endpoint_cert_alerts import CertificateExpiryAlerter
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import UP, Report
@@ -35,7 +35,7 @@ def make_report(
 
 def test_expiry_alerts_are_grouped_by_day_and_resolve_on_renewal() -> None:
     alerts = FakeAlerts()
-    certificates = ExpiringCertificates(alerts)
+    certificates = CertificateExpiryAlerter(alerts)
     agents = ["a", "b"]
     certificates.add_report(make_report("a", {4: 2 * DAY_S, 0: DAY_S, 1: DAY_S + 9}), agents)
     certificates.add_report(make_report("b", {0: DAY_S, 2: DAY_S, 3: DAY_S}), agents)
@@ -56,8 +56,8 @@ def test_expiry_alerts_are_grouped_by_day_and_resolve_on_renewal() -> None:
 
 def test_own_client_certificate_has_an_alert_until_it_is_renewed() -> None:
     alerts = FakeAlerts()
-    certificates = ExpiringCertificates(alerts)
-    certificates.set_own_expiries({"/a.pem": DAY_S})
+    certificates = CertificateExpiryAlerter(alerts)
+    certificates.set_client_expiries({"/a.pem": DAY_S})
     assert "/a.pem has the expiry date 1970-01-02 00:00Z" in alerts.messages_by_subject["/a.pem"]
-    certificates.set_own_expiries({})
+    certificates.set_client_expiries({})
     assert alerts.messages_by_subject == {}

@@ -18,7 +18,7 @@ from dnslb.daemon.alerting.log_throttle import (
     INFO_DELAY_S,
     STABLE_PERIOD_S,
     AlertChange,
-    AlertChanges,
+    AlertLogThrottle,
 )
 from dnslb.daemon.notify.incidents import IncidentLog
 from dnslb.daemon.notify.problems import problems_by_key
@@ -26,7 +26,7 @@ from dnslb.daemon.observe.event_log import EventLog
 from dnslb.daemon.observe.logs import set_up_logging
 from dnslb.decide.controller import Controller
 from dnslb.decide.events_and_actions import SettingsChanged
-from dnslb.decide.status.alert_list import AlertList
+from dnslb.decide.status.alert_list import AlertCollector
 from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
@@ -44,12 +44,12 @@ from dnslb.model.views.status import (
     StatusAlert,
     ZoneView,
 )
-from tests.doubles.operations import ep, lb
+from tests.doubles.operations import ep, make_lb_view
 
 WWW, API = "www.example.org", "api.example.org"
 
 
-def alert(
+def make_alert(
     severity: Severity, kind: str, subject: str = WWW, text: str = "it failed"
 ) -> StatusAlert:
     return StatusAlert(severity, kind, subject, 0.0, text, "fix it")
@@ -83,7 +83,7 @@ class AlertLogHarness:
         return [json.loads(line) for line in lines]
 
 
-def summaries(lines: list[dict[str, Any]]) -> list[str]:
+def summarize_log_lines(lines: list[dict[str, Any]]) -> list[str]:
     return [f"{line['level']} {line['msg']}" for line in lines]
 
 
@@ -91,28 +91,28 @@ def summaries(lines: list[dict[str, Any]]) -> list[str]:
 def test_alert_is_logged_once_at_its_severity_and_when_it_resolves(
     severity: Severity, level: str
 ) -> None:
-    alert_log, raft_alert = AlertLogHarness(), alert(severity, "raft-no-leader", "m1")
+    alert_log, raft_alert = AlertLogHarness(), make_alert(severity, "raft-no-leader", "m1")
     (firing_line,) = alert_log.publish(raft_alert)
-    assert summaries([firing_line]) == [f"{level} alert firing: it failed"]
+    assert summarize_log_lines([firing_line]) == [f"{level} alert firing: it failed"]
     identity_fields = {"kind": "raft-no-leader", "subject": "m1", "severity": severity}
     assert firing_line["fields"] == {**identity_fields, "state": "firing", "next": "fix it"}
     assert alert_log.publish(raft_alert, after_s=86400) == []
     (resolved_line,) = alert_log.publish()
-    assert summaries([resolved_line]) == ["info alert resolved: no leader"]
+    assert summarize_log_lines([resolved_line]) == ["info alert resolved: no leader"]
     assert resolved_line["fields"] == {**identity_fields, "state": "resolved"}
 
 
 def test_resolved_line_has_the_title_and_subject_instead_of_the_text() -> None:
     alert_log = AlertLogHarness()
     alert_log.publish(
-        alert("critical", "outage", "192.0.2.1")._replace(facts=AlertFacts(names=(WWW,)))
+        make_alert("critical", "outage", "192.0.2.1")._replace(facts=AlertFacts(names=(WWW,)))
     )
-    assert summaries(alert_log.publish()) == [f"info alert resolved: outage ({WWW})"]
+    assert summarize_log_lines(alert_log.publish()) == [f"info alert resolved: outage ({WWW})"]
 
 
 def failing_lb(name: str, state: LoadBalancerState, *addresses: str) -> LoadBalancerView:
     down_addresses = tuple(DownAddress(address, "", 1, 0.0, False) for address in addresses)
-    return lb(name, state=state, down_addresses=down_addresses)
+    return make_lb_view(name, state=state, down_addresses=down_addresses)
 
 
 @pytest.mark.parametrize(
@@ -132,10 +132,14 @@ def test_resolved_line_names_only_an_address_that_failed_in_all_its_names(
     }
     alert_log = AlertLogHarness(loadbalancers=views_by_lb)
     alert_log.publish(
-        alert("warning", "outage", "192.0.2.2")._replace(facts=AlertFacts(names=(API, WWW)))
+        make_alert("warning", "outage", "192.0.2.2")._replace(facts=AlertFacts(names=(API, WWW)))
     )
-    alert_log.status = replace(alert_log.status, loadbalancers={WWW: lb(WWW), API: lb(API)})
-    assert summaries(alert_log.publish()) == [f"info alert resolved: endpoint failure ({label})"]
+    alert_log.status = replace(
+        alert_log.status, loadbalancers={WWW: make_lb_view(WWW), API: make_lb_view(API)}
+    )
+    assert summarize_log_lines(alert_log.publish()) == [
+        f"info alert resolved: endpoint failure ({label})"
+    ]
 
 
 def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
@@ -144,42 +148,46 @@ def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
         API: failing_lb(API, "degraded", "192.0.2.1"),
     }
     alert_log = AlertLogHarness(loadbalancers=views_by_lb)
-    outage_alert = alert("critical", "outage", "192.0.2.1")._replace(
+    outage_alert = make_alert("critical", "outage", "192.0.2.1")._replace(
         facts=AlertFacts(names=(WWW, API))
     )
     alert_log.publish(outage_alert)
-    alerts = (outage_alert, alert("critical", "all-down")._replace(part_of="192.0.2.1"))
+    alerts = (outage_alert, make_alert("critical", "all-down")._replace(part_of="192.0.2.1"))
     incidents = IncidentLog((), Now(0, 0, 0))
     for second in range(10):
         incidents.update(
             problems_by_key(replace(alert_log.status, attention=alerts)), Now(second, 0, 0)
         )
     assert [incident.title for incident in incidents.incidents] == [f"outage ({WWW})"]
-    alert_log.status = replace(alert_log.status, loadbalancers={WWW: lb(WWW), API: lb(API)})
-    assert summaries(alert_log.publish()) == [f"info alert resolved: outage ({WWW})"]
+    alert_log.status = replace(
+        alert_log.status, loadbalancers={WWW: make_lb_view(WWW), API: make_lb_view(API)}
+    )
+    assert summarize_log_lines(alert_log.publish()) == [f"info alert resolved: outage ({WWW})"]
 
 
 def test_recovery_of_a_name_that_dns_does_not_serve_resolves_its_alert() -> None:
-    lb_view = lb(WWW, ep("http://192.0.2.1:80"), state="unknown", is_unserved=True)
+    lb_view = make_lb_view(WWW, ep("http://192.0.2.1:80"), state="unknown", is_unserved=True)
     alert_log = AlertLogHarness(loadbalancers={WWW: lb_view})
-    alert_log.publish(alert("critical", "all-down"))
-    assert summaries(alert_log.publish()) == [f"info alert resolved: all endpoints down ({WWW})"]
+    alert_log.publish(make_alert("critical", "all-down"))
+    assert summarize_log_lines(alert_log.publish()) == [
+        f"info alert resolved: all endpoints down ({WWW})"
+    ]
 
 
 def test_alert_of_a_rejection_that_is_still_recorded_is_closed_not_resolved() -> None:
     alert_log = AlertLogHarness()
     operator_state = replace(alert_log.status.operator, dropped={"c1": Approval("c1", "kim", 0.0)})
     alert_log.status = replace(alert_log.status, operator=operator_state)
-    alert_log.publish(alert("info", "dropped", "c1"))
-    alert_log.publish(alert("info", "dropped", "c1"), after_s=INFO_DELAY_S)
-    assert summaries(alert_log.publish()) == [
+    alert_log.publish(make_alert("info", "dropped", "c1"))
+    alert_log.publish(make_alert("info", "dropped", "c1"), after_s=INFO_DELAY_S)
+    assert summarize_log_lines(alert_log.publish()) == [
         "info alert closed: change rejected (change c1); the change is not needed at the moment"
     ]
 
 
 def test_resolved_line_reports_that_the_name_was_removed() -> None:
-    alert_log = AlertLogHarness(loadbalancers={WWW: lb(WWW, ep("http://192.0.2.1:80"))})
-    alert_log.publish(alert("critical", "all-down"))
+    alert_log = AlertLogHarness(loadbalancers={WWW: make_lb_view(WWW, ep("http://192.0.2.1:80"))})
+    alert_log.publish(make_alert("critical", "all-down"))
     alert_log.log.observe(replace(alert_log.status, loadbalancers={}, attention=()))
     (end_line,) = alert_log.take_lines()
     assert end_line["msg"].endswith(f"; {WWW} was removed from the configuration")
@@ -187,16 +195,16 @@ def test_resolved_line_reports_that_the_name_was_removed() -> None:
 
 def test_held_change_with_a_new_id_is_logged_as_replaced() -> None:
     alert_log = AlertLogHarness()
-    alert_log.publish(alert("critical", "held-withdrawal", "c1"))
+    alert_log.publish(make_alert("critical", "held-withdrawal", "c1"))
     _, end_line = alert_log.publish(
-        alert("critical", "held-withdrawal", "c2", "it spread; see why")
+        make_alert("critical", "held-withdrawal", "c2", "it spread; see why")
     )
     assert end_line["msg"] == "alert replaced: held change c1 is now change c2"
 
 
 def test_alert_that_shutdown_clears_is_not_logged_as_resolved() -> None:
     alert_log = AlertLogHarness()
-    alert_log.publish(alert("critical", "zone-error"))
+    alert_log.publish(make_alert("critical", "zone-error"))
     alert_log.log.stop()
     assert alert_log.publish() == []
 
@@ -227,22 +235,22 @@ def test_alert_that_another_takes_over_is_logged_as_replaced(
     old_alert_key: tuple[str, str], new_alert_key: tuple[str, str], text: str
 ) -> None:
     alert_log = AlertLogHarness(
-        loadbalancers={WWW: replace(lb(WWW, ep("http://192.0.2.1:80")), zone=None)}
+        loadbalancers={WWW: replace(make_lb_view(WWW, ep("http://192.0.2.1:80")), zone=None)}
     )
-    alert_log.publish(alert("critical", *old_alert_key))
-    _, end_line = alert_log.publish(alert("critical", *new_alert_key, "it spread"))
+    alert_log.publish(make_alert("critical", *old_alert_key))
+    _, end_line = alert_log.publish(make_alert("critical", *new_alert_key, "it spread"))
     assert end_line["msg"] == "alert replaced: " + text.replace("|", ", now reported as: ")
 
 
 def test_recovery_is_not_mistaken_for_a_replacement() -> None:
-    alert_log, degraded_alert = AlertLogHarness(), alert("warning", "degraded")
-    alert_log.publish(alert("critical", "all-down"))
+    alert_log, degraded_alert = AlertLogHarness(), make_alert("warning", "degraded")
+    alert_log.publish(make_alert("critical", "all-down"))
     assert (
-        summaries(alert_log.publish(degraded_alert))[-1]
+        summarize_log_lines(alert_log.publish(degraded_alert))[-1]
         == f"info alert resolved: all endpoints down ({WWW})"
     )
-    alert_log.publish(degraded_alert, alert("warning", "family-down"))
-    assert summaries(alert_log.publish(degraded_alert)) == [
+    alert_log.publish(degraded_alert, make_alert("warning", "family-down"))
+    assert summarize_log_lines(alert_log.publish(degraded_alert)) == [
         f"info alert resolved: address family down ({WWW})"
     ]
 
@@ -259,12 +267,12 @@ def test_recovery_is_not_mistaken_for_a_replacement() -> None:
 def test_alert_that_cannot_be_evaluated_is_closed_not_resolved(
     kind: str, state: LoadBalancerState, obstacle: str
 ) -> None:
-    lb_view = lb(WWW, ep("http://192.0.2.1:80", "unknown"), state=state, zone=None)
+    lb_view = make_lb_view(WWW, ep("http://192.0.2.1:80", "unknown"), state=state, zone=None)
     alert_log, lookup_alert = (
         AlertLogHarness(loadbalancers={WWW: lb_view}),
-        alert("warning", "zone-unknown", "a.org"),
+        make_alert("warning", "zone-unknown", "a.org"),
     )
-    critical_alert = alert("critical", kind, "192.0.2.1" if kind == "outage" else WWW)
+    critical_alert = make_alert("critical", kind, "192.0.2.1" if kind == "outage" else WWW)
     critical_alert = critical_alert._replace(facts=AlertFacts(names=(WWW,)))
     alert_log.publish(lookup_alert, critical_alert)
     (closed_line,) = alert_log.publish(lookup_alert)
@@ -275,8 +283,8 @@ def test_alert_that_cannot_be_evaluated_is_closed_not_resolved(
 
 def test_lower_severity_is_reported_if_the_text_is_unchanged() -> None:
     alert_log = AlertLogHarness()
-    alert_log.publish(alert("warning", "unknown"))
-    assert summaries(alert_log.publish(alert("info", "unknown"))) == [
+    alert_log.publish(make_alert("warning", "unknown"))
+    assert summarize_log_lines(alert_log.publish(make_alert("info", "unknown"))) == [
         "info alert updated: severity lowered from warning to info; it failed"
     ]
 
@@ -284,8 +292,8 @@ def test_lower_severity_is_reported_if_the_text_is_unchanged() -> None:
 def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
     alert_log, lease = AlertLogHarness(), Lease("here", FencingToken("owner", 1, 0, "n1"))
     zone_alert, agent_alert = (
-        alert("critical", "zone-error", "example.org"),
-        alert("warning", "agent-silent"),
+        make_alert("critical", "zone-error", "example.org"),
+        make_alert("warning", "agent-silent"),
     )
     alert_log.publish(zone_alert, agent_alert, lease=lease)
     (closed_line,) = alert_log.publish(agent_alert)
@@ -298,48 +306,48 @@ def test_alert_that_ends_with_the_lease_is_logged_as_closed() -> None:
 
 
 def test_former_leaders_alert_is_closed_and_its_return_is_not_flapping() -> None:
-    alert_log, zone_alert = AlertLogHarness(), alert("critical", "zone-error", "example.org")
+    alert_log, zone_alert = AlertLogHarness(), make_alert("critical", "zone-error", "example.org")
     alert_log.log = AlertLog(
         lambda: alert_log.now_mono, lambda kind, _: "the leader changed" * (kind == zone_alert.kind)
     )
     for _ in range(4):
-        assert summaries(alert_log.publish(zone_alert, after_s=5)) == [
+        assert summarize_log_lines(alert_log.publish(zone_alert, after_s=5)) == [
             "error alert firing: it failed"
         ]
-        (closed_line,) = summaries(alert_log.publish())
+        (closed_line,) = summarize_log_lines(alert_log.publish())
         assert closed_line == ("info alert closed: zone error (example.org); the leader changed")
-    alert_log.publish(alert("critical", "raft-no-leader"))
+    alert_log.publish(make_alert("critical", "raft-no-leader"))
     assert alert_log.publish()[0]["msg"].startswith("alert resolved: ")
 
 
 def test_alert_of_a_rejected_change_is_closed_not_resolved() -> None:
     alert_log = AlertLogHarness()
-    alert_log.publish(alert("warning", "held-first-contact", "4b3235b0"))
+    alert_log.publish(make_alert("warning", "held-first-contact", "4b3235b0"))
     operator_state = replace(
         alert_log.status.operator, dropped={"4b3235b0": Approval("4b3235b0", "kim", 0.0)}
     )
     alert_log.status = replace(alert_log.status, operator=operator_state)
-    assert summaries(alert_log.publish()) == [
+    assert summarize_log_lines(alert_log.publish()) == [
         "info alert closed: unmanaged record (change 4b3235b0); the change was rejected"
     ]
 
 
 def test_brief_info_alert_is_not_logged_unless_it_escalates() -> None:
     alert_log = AlertLogHarness()
-    assert alert_log.publish(alert("info", "unknown")) + alert_log.publish(after_s=1) == []
-    assert alert_log.publish(alert("info", "unknown"), after_s=INFO_DELAY_S) == []
-    assert summaries(alert_log.publish(alert("warning", "unknown"))) == [
+    assert alert_log.publish(make_alert("info", "unknown")) + alert_log.publish(after_s=1) == []
+    assert alert_log.publish(make_alert("info", "unknown"), after_s=INFO_DELAY_S) == []
+    assert summarize_log_lines(alert_log.publish(make_alert("warning", "unknown"))) == [
         "warning alert firing: it failed"
     ]
 
 
 async def test_delayed_line_is_written_without_a_new_status(autojump_clock: MockClock) -> None:
     alert_log = AlertLogHarness()
-    alert_log.publish(alert("info", "paused"))
+    alert_log.publish(make_alert("info", "paused"))
     alert_log.now_mono += INFO_DELAY_S
     with trio.move_on_after(5):
         await alert_log.log.run()
-    assert summaries(alert_log.take_lines()) == ["info alert firing: it failed"]
+    assert summarize_log_lines(alert_log.take_lines()) == ["info alert firing: it failed"]
 
 
 def test_changed_text_is_logged_at_growing_intervals() -> None:
@@ -348,14 +356,14 @@ def test_changed_text_is_logged_at_growing_intervals() -> None:
         second
         for second in range(1500)
         if alert_log.publish(
-            alert("warning", "zone-error", text=f"failed {second} times"), after_s=1
+            make_alert("warning", "zone-error", text=f"failed {second} times"), after_s=1
         )
     ]
     assert log_times_s == [0, 10, 70, 370, 1270]
 
 
 def test_flapping_alert_stays_firing_until_it_is_stable() -> None:
-    alert_log, agent_alert = AlertLogHarness(), alert("warning", "agent-silent")
+    alert_log, agent_alert = AlertLogHarness(), make_alert("warning", "agent-silent")
     lines = []
     for _ in range(500):
         lines += alert_log.publish(agent_alert, after_s=2) + alert_log.publish(after_s=2)
@@ -364,20 +372,25 @@ def test_flapping_alert_stays_firing_until_it_is_stable() -> None:
     assert [
         line["level"] for line in alert_log.publish(agent_alert._replace(severity="critical"))
     ] == ["error"]
-    pause_alert = alert("info", "paused")
+    pause_alert = make_alert("info", "paused")
     assert alert_log.publish(pause_alert) == []
     resolved_line = f"info alert resolved: agent not reporting ({WWW})"
-    assert resolved_line in summaries(alert_log.publish(pause_alert, after_s=STABLE_PERIOD_S))
+    assert resolved_line in summarize_log_lines(
+        alert_log.publish(pause_alert, after_s=STABLE_PERIOD_S)
+    )
 
 
 def test_mass_failure_is_rate_limited_and_delays_no_other_kind_or_severity() -> None:
     alert_log = AlertLogHarness()
-    flood_alerts = [alert("warning", "zone-error", f"zone{n}") for n in range(100)]
-    lines = alert_log.publish(*flood_alerts, alert("warning", "zone-error", "more"))
+    flood_alerts = [make_alert("warning", "zone-error", f"zone{n}") for n in range(100)]
+    lines = alert_log.publish(*flood_alerts, make_alert("warning", "zone-error", "more"))
     assert [line["fields"].get("subject") for line in lines[BURST_LINES:]] == ["more", None]
     assert (lines[-1]["level"], lines[-1]["fields"]["delayed"]) == ("warning", 100 - BURST_LINES)
-    flood_alerts += [alert("warning", "zone-error", "more")]
-    flood_alerts += [alert("critical", "zone-error", "late"), alert("warning", "raft-silent", "m2")]
+    flood_alerts += [make_alert("warning", "zone-error", "more")]
+    flood_alerts += [
+        make_alert("critical", "zone-error", "late"),
+        make_alert("warning", "raft-silent", "m2"),
+    ]
     assert [line["fields"]["subject"] for line in alert_log.publish(*flood_alerts)] == [
         "late",
         "m2",
@@ -391,8 +404,12 @@ def test_mass_failure_is_rate_limited_and_delays_no_other_kind_or_severity() -> 
 
 def test_active_alert_is_not_resolved_when_more_than_100_change_their_order() -> None:
     # Held changes move to the end of their list whenever their zone is planned again.
-    held_alerts = [alert("critical", "held-withdrawal", f"c{n}") for n in range(150)]
-    alert_log, alert_list, history = AlertLogHarness(), AlertList(), ChangeHistory(lambda *_: None)
+    held_alerts = [make_alert("critical", "held-withdrawal", f"c{n}") for n in range(150)]
+    alert_log, alert_list, history = (
+        AlertLogHarness(),
+        AlertCollector(),
+        ChangeHistory(lambda *_: None),
+    )
     lines = []
     for ordered_alerts in (held_alerts, held_alerts[10:] + held_alerts[:10]):
         listed_alerts = alert_list.update(
@@ -405,16 +422,16 @@ def test_active_alert_is_not_resolved_when_more_than_100_change_their_order() ->
 
 @pytest.mark.parametrize("seed", range(5))
 def test_log_converges_on_the_active_alerts_and_never_understates_one(seed: int) -> None:
-    rng, changes = random.Random(seed), AlertChanges()
+    rng, changes = random.Random(seed), AlertLogThrottle()
     severities: list[Severity] = ["info", "warning", "critical"]
     active_alerts_by_subject: dict[str, StatusAlert] = {}
     logged_alerts_by_subject: dict[str, StatusAlert] = {}
     for second in range(400):
         subject = f"name{rng.randrange(6)}"
         if second < 300 and active_alerts_by_subject.pop(subject, None) is None:
-            active_alerts_by_subject[subject] = alert("info", "kind", subject)
+            active_alerts_by_subject[subject] = make_alert("info", "kind", subject)
         if second < 300 and subject in active_alerts_by_subject:
-            active_alerts_by_subject[subject] = alert(rng.choice(severities), "kind", subject)
+            active_alerts_by_subject[subject] = make_alert(rng.choice(severities), "kind", subject)
         for line in changes.advance(active_alerts_by_subject.values(), second):
             assert isinstance(line, AlertChange)
             if line.transition == "resolved":
@@ -434,7 +451,7 @@ def test_held_change_has_the_fields_of_its_event_also_when_it_resolves() -> None
         "c1", "example.org", RRsetKey(WWW, "A"), old_ips, new_ips, 60, "", "health", "held", 0.0
     )
     alert_log = AlertLogHarness(changes=(held_change,))
-    (firing_line,) = alert_log.publish(alert("critical", "held-withdrawal", "c1"))
+    (firing_line,) = alert_log.publish(make_alert("critical", "held-withdrawal", "c1"))
     subject_fields = {"lb": WWW, "address": "192.0.2.2"}
     event_fields = {"event": "held", "id": "c1", "addresses": "192.0.2.2"}
     assert firing_line["fields"].items() >= (subject_fields | event_fields).items()
@@ -446,12 +463,12 @@ def test_held_change_has_the_fields_of_its_event_also_when_it_resolves() -> None
 def test_zone_is_not_mistaken_for_the_load_balancer_at_its_apex() -> None:
     apex = "example.org"
     alert_log = AlertLogHarness(
-        loadbalancers={apex: lb(apex, ep("http://192.0.2.1:80"))},
+        loadbalancers={apex: make_lb_view(apex, ep("http://192.0.2.1:80"))},
         zones={apex: ZoneView(apex, None, None, False, 0, None, None)},
     )
     zone, name = alert_log.publish(
-        alert("warning", "not-published", f"{apex} at 192.0.2.53"),
-        alert("warning", "drift", f"{apex} A"),
+        make_alert("warning", "not-published", f"{apex} at 192.0.2.53"),
+        make_alert("warning", "drift", f"{apex} A"),
     )
     assert not {"lb", "address"} & zone["fields"].keys()
     assert (zone["fields"]["event"], zone["fields"]["server"]) == ("not-published", "192.0.2.53")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.daemon.alerting.shallow_http_check_alerts import ResponseOriginAlerts
+from dnslb.daemon.alerting.shallow_http_check_alerts import ResponseOriginAlerter
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
@@ -42,7 +42,7 @@ def test_signs_of_a_failed_application_are_warnings_and_other_signs_are_info(
     note: OriginNote, alert_kinds: list[str]
 ) -> None:
     alerts = FakeAlerts()
-    ResponseOriginAlerts(alerts).add_report(make_report("a", note), ["a"])
+    ResponseOriginAlerter(alerts).add_report(make_report("a", note), ["a"])
     assert list(alerts) == alert_kinds
     assert all("http://example.org/ at 192.0.2.1" in text for text in alerts.values())
 
@@ -58,7 +58,7 @@ def test_signs_of_a_failed_application_are_warnings_and_other_signs_are_info(
 )
 def test_warning_lasts_while_an_agent_reports_it(last_report: Report, agents: str) -> None:
     fake_alerts = FakeAlerts()
-    origin_alerts = ResponseOriginAlerts(fake_alerts)
+    origin_alerts = ResponseOriginAlerter(fake_alerts)
     origin_alerts.add_report(make_report("a", "stale"), "ab")
     origin_alerts.add_report(make_report("b", None), "ab")
     assert list(fake_alerts) == ["response-stale"]
@@ -70,7 +70,7 @@ def test_no_alert_for_a_site_whose_options_check_is_not_passing_yet() -> None:
     template = template_endpoint("example.org", "192.0.2.1")
     lb = LoadBalancer("example.org", (template,), visits=checks_before_detection([template], "/"))
     alerts = FakeAlerts()
-    ResponseOriginAlerts(alerts).add_report(make_report("a", "file"), ["a"], [lb])
+    ResponseOriginAlerter(alerts).add_report(make_report("a", "file"), ["a"], [lb])
     assert not alerts
 
 
@@ -85,5 +85,5 @@ def test_no_warning_while_another_check_reaches_the_application(
     monitors = MonitorList((*MONITORS.monitors, other_monitor), (0, 1))
     alerts = FakeAlerts()
     stale_report = Report("a", monitors, bytes([UP, vote]), 0.0, 0.0, origins={0: "stale"})
-    ResponseOriginAlerts(alerts).add_report(stale_report, ["a"])
+    ResponseOriginAlerter(alerts).add_report(stale_report, ["a"])
     assert bool(alerts) == expects_warning

@@ -9,7 +9,7 @@ import pytest
 
 from dnslb.advice.service_checks import POSTGRES_POOLER_ADVICE
 from dnslb.cli.check.endpoints import check_endpoints_once
-from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckAlerts
+from dnslb.daemon.alerting.shallow_service_check_alerts import ServiceCheckAlerter
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
@@ -17,12 +17,15 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import UP, Report
 from dnslb.ports import Alerts
 from tests.sources.prober import endpoints
-from tests.sources.prober.checks.services.scripted_servers import MYSQL_GREETING, postgres_server
+from tests.sources.prober.checks.services.scripted_servers import (
+    MYSQL_GREETING,
+    make_postgres_handler,
+)
 
 
 def test_notice_lasts_while_any_agent_only_connects() -> None:
     alerts = Mock(Alerts)
-    service_alerts, agents = ServiceCheckAlerts(alerts), ("a", "b")
+    service_alerts, agents = ServiceCheckAlerter(alerts), ("a", "b")
     monitors = MonitorList((Monitor("tcp", "192.0.2.1", 6379, service="redis"),))
     connect_only_report = Report(
         agent="a",
@@ -61,7 +64,7 @@ async def test_dnslb_check_does_not_count_a_closed_connection_as_healthy() -> No
 
 @pytest.mark.parametrize("is_pooler", [True, False])
 async def test_dnslb_check_warns_of_a_postgres_pooler(is_pooler: bool) -> None:
-    async with endpoints.run_endpoint(postgres_server(is_pooler=is_pooler)) as port:
+    async with endpoints.run_endpoint(make_postgres_handler(is_pooler=is_pooler)) as port:
         monitor = Monitor("tcp", "127.0.0.1", port, service="postgres", timeout_s=9)
         lb = LoadBalancer("db.example.org", (Endpoint(monitor, monitor.host),))
         notices = (await check_endpoints_once([lb])).notices

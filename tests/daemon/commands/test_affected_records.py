@@ -19,11 +19,14 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.dns.records import ConfirmedRRset, VerificationReport
 from dnslb.model.operator_commands import Command
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW, API, IP_1, IP_2 = "www.example.org", "api.example.org", "192.0.2.1", "192.0.2.2"
-TWO_ADDRESS_LB, ONE_ADDRESS_LB = balancer(WWW, IP_1, IP_2, ttl=300), balancer(WWW, IP_1, ttl=300)
-LONG_TTL_LB = balancer(API, IP_1, f"tcp://{IP_2}:443", ttl=3600)
+TWO_ADDRESS_LB, ONE_ADDRESS_LB = (
+    make_balancer(WWW, IP_1, IP_2, ttl=300),
+    make_balancer(WWW, IP_1, ttl=300),
+)
+LONG_TTL_LB = make_balancer(API, IP_1, f"tcp://{IP_2}:443", ttl=3600)
 
 
 class DrainWaiter:
@@ -97,7 +100,9 @@ def test_retry_under_a_new_leader_still_waits_for_the_removed_address(subject: s
 
 
 def test_retry_that_finds_no_address_fails() -> None:
-    waiter = DrainWaiter(balancer(WWW, IP_1, replace(endpoint(f"tcp://{IP_2}:80"), site="fra")))
+    waiter = DrainWaiter(
+        make_balancer(WWW, IP_1, replace(make_endpoint(f"tcp://{IP_2}:80"), site="fra"))
+    )
     waiter.drain("site:fra")
     waiter.reload(ONE_ADDRESS_LB)
     waiter.send()
@@ -109,7 +114,7 @@ def test_wait_includes_a_name_that_dropped_the_address_before_the_drain(
     should_restart: bool,
 ) -> None:
     waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
-    waiter.reload(TWO_ADDRESS_LB, balancer(API, IP_1, ttl=3600))
+    waiter.reload(TWO_ADDRESS_LB, make_balancer(API, IP_1, ttl=3600))
     if should_restart:
         waiter.restart()
     waiter.drain()
@@ -118,7 +123,7 @@ def test_wait_includes_a_name_that_dropped_the_address_before_the_drain(
 
 def test_unrelated_name_with_a_long_ttl_does_not_delay_the_wait_after_a_restart() -> None:
     waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
-    waiter.reload(TWO_ADDRESS_LB, balancer(API, IP_1, ttl=3600))
+    waiter.reload(TWO_ADDRESS_LB, make_balancer(API, IP_1, ttl=3600))
     waiter.run(5000)
     waiter.restart()
     waiter.drain()
@@ -174,7 +179,7 @@ def test_frozen_name_fails_the_wait() -> None:
 def test_paused_name_that_no_longer_lists_the_address_fails_the_wait() -> None:
     waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB)
     waiter.sim.command("pause", API)
-    waiter.reload(TWO_ADDRESS_LB, balancer(API, IP_1))
+    waiter.reload(TWO_ADDRESS_LB, make_balancer(API, IP_1))
     waiter.drain()
     assert str(waiter.blocker_or_remaining_s()).endswith(f"to resume, run dnslbctl resume {API}")
 
@@ -182,7 +187,7 @@ def test_paused_name_that_no_longer_lists_the_address_fails_the_wait() -> None:
 def test_last_address_of_a_later_name_fails_the_wait() -> None:
     waiter = DrainWaiter(TWO_ADDRESS_LB)
     waiter.drain()
-    waiter.reload(TWO_ADDRESS_LB, balancer(API, IP_2))
+    waiter.reload(TWO_ADDRESS_LB, make_balancer(API, IP_2))
     waiter.run(10)
     assert str(waiter.blocker_or_remaining_s()).startswith(f"{IP_2} stays in DNS for {API}: ")
     assert str(waiter.blocker_or_remaining_s()).endswith(
@@ -192,7 +197,8 @@ def test_last_address_of_a_later_name_fails_the_wait() -> None:
 
 def test_site_drain_fails_the_wait_where_the_address_has_no_site() -> None:
     waiter = DrainWaiter(
-        balancer(WWW, IP_1, replace(endpoint(f"tcp://{IP_2}:80"), site="fra")), LONG_TTL_LB
+        make_balancer(WWW, IP_1, replace(make_endpoint(f"tcp://{IP_2}:80"), site="fra")),
+        LONG_TTL_LB,
     )
     waiter.drain("site:fra")
     assert waiter.blocker_or_remaining_s() == (
@@ -234,9 +240,9 @@ def test_wait_counts_the_ttl_of_an_address_that_was_removed_by_hand(
 @pytest.mark.parametrize("ttl", [3600, 60])
 def test_new_leader_waits_for_an_address_whose_rrset_was_deleted(ttl: int) -> None:
     ipv6 = "2001:db8::2"
-    www_lb = balancer(WWW, IP_1, ipv6)
-    waiter = DrainWaiter(www_lb, balancer(API, IP_1, ipv6, ttl=3600))
-    waiter.reload(www_lb, balancer(API, IP_1, ttl=ttl))
+    www_lb = make_balancer(WWW, IP_1, ipv6)
+    waiter = DrainWaiter(www_lb, make_balancer(API, IP_1, ipv6, ttl=3600))
+    waiter.reload(www_lb, make_balancer(API, IP_1, ttl=ttl))
     waiter.restart()
     waiter.drain(ipv6)
     assert waiter.blocker_or_remaining_s() == pytest.approx(3599, abs=1)
@@ -264,7 +270,7 @@ def waiter_after_deletion() -> DrainWaiter:
     return waiter
 
 
-def assert_outlasts(waiter: DrainWaiter, ttl_left_s: float) -> None:
+def assert_wait_outlasts_ttl(waiter: DrainWaiter, ttl_left_s: float) -> None:
     """Assert that the wait outlasts ``ttl_left_s``, by at most the margin for late name servers."""
     remaining_s = waiter.blocker_or_remaining_s()
     assert isinstance(remaining_s, float)
@@ -275,9 +281,9 @@ def test_new_leaders_wait_for_the_ttl_of_a_deleted_name() -> None:
     waiter = waiter_after_deletion()
     waiter.restart()
     waiter.drain()
-    assert_outlasts(waiter, 3589)
+    assert_wait_outlasts_ttl(waiter, 3589)
     waiter.restart()
-    assert_outlasts(waiter, 3588)
+    assert_wait_outlasts_ttl(waiter, 3588)
     assert {key.name for key in waiter.sim.state.checkpoint.owned} == {WWW}
     waiter.drain(IP_2, WWW)
     assert waiter.blocker_or_remaining_s() == 299, "the deleted name is not selected"
@@ -285,11 +291,11 @@ def test_new_leaders_wait_for_the_ttl_of_a_deleted_name() -> None:
 
 def test_ttl_of_a_deleted_name_counts_when_it_is_configured_again_with_a_shorter_one() -> None:
     waiter = waiter_after_deletion()
-    waiter.reload(TWO_ADDRESS_LB, balancer(API, IP_1, IP_2, ttl=60))
+    waiter.reload(TWO_ADDRESS_LB, make_balancer(API, IP_1, IP_2, ttl=60))
     waiter.run(10)
     waiter.restart()
     waiter.drain(IP_2, API)
-    assert_outlasts(waiter, 3578)
+    assert_wait_outlasts_ttl(waiter, 3578)
 
 
 def test_lowered_ttl_of_a_deleted_name_counts_under_a_new_leader() -> None:
@@ -300,7 +306,7 @@ def test_lowered_ttl_of_a_deleted_name_counts_under_a_new_leader() -> None:
     waiter.run(10)
     waiter.restart()
     waiter.drain()
-    assert_outlasts(waiter, 3587)
+    assert_wait_outlasts_ttl(waiter, 3587)
 
 
 @pytest.mark.parametrize("deletes_records", [False, True])
@@ -308,14 +314,14 @@ def test_deleted_name_is_remembered_when_the_name_that_stores_it_is_released(
     deletes_records: bool,
 ) -> None:
     waiter = waiter_after_deletion()
-    other_lb = balancer("other.example.org", IP_1, IP_2)
+    other_lb = make_balancer("other.example.org", IP_1, IP_2)
     waiter.reload(other_lb)
     waiter.run(10)
     assert waiter.sim.command("release", WWW, delete=deletes_records).ok
     waiter.run(10)
     waiter.restart()
     waiter.drain()
-    assert_outlasts(waiter, 3568)
+    assert_wait_outlasts_ttl(waiter, 3568)
 
 
 def test_deleted_name_is_forgotten_after_its_ttl() -> None:

@@ -22,9 +22,9 @@ from tests.doubles.operations import (
     NOW_WALL,
     VERIFIED_ZONE,
     ep,
-    lb,
     make_alert,
     make_change,
+    make_lb_view,
     make_status,
 )
 
@@ -78,20 +78,22 @@ def test_sync_of_one_zone_reports_only_that_zone() -> None:
 
 def test_error_of_another_name_is_not_given_as_reason() -> None:
     """A refusal for one name does not block the other names in its zone."""
-    pending_lb = lb(
+    pending_lb = make_lb_view(
         "www.example.org", ep(f"tcp://{IP_A}:80", "down"), published=(IP_A,), desired=()
     )
     response = RespondToCommand(1, True, "forced down", lbs=(pending_lb.name,), addresses=(IP_A,))
 
-    def explain(zone: ZoneView) -> str:
+    def describe_force_down(zone: ZoneView) -> str:
         status = make_status(pending_lb, zones={zone.name: zone})
         return " ".join(
             describe_result({}, status, Command("force-down", (IP_A,), "kim"), response)
         )
 
-    assert "it refused" in explain(FAILING_ZONE)
-    assert "it refused" in explain(replace(FAILING_ZONE, refused=(pending_lb.name,)))
-    assert "it refused" not in explain(replace(FAILING_ZONE, refused=("api.example.org",)))
+    assert "it refused" in describe_force_down(FAILING_ZONE)
+    assert "it refused" in describe_force_down(replace(FAILING_ZONE, refused=(pending_lb.name,)))
+    assert "it refused" not in describe_force_down(
+        replace(FAILING_ZONE, refused=("api.example.org",))
+    )
 
 
 @pytest.mark.parametrize("command_kind", ["drain", "clear"])
@@ -101,9 +103,9 @@ def test_command_waits_for_its_own_address_despite_a_refused_one(command_kind: s
     response = RespondToCommand(1, True, "done", ("www.example.org",), (IP_A,))
     command = Command(command_kind, (IP_A,), "kim")
 
-    def status(published_ips: tuple[str, ...], *refused_ips: str) -> Status:
+    def status_with_refused_ips(published_ips: tuple[str, ...], *refused_ips: str) -> Status:
         endpoint = ep(f"tcp://{IP_A}:80", "up")
-        lb_view = lb(
+        lb_view = make_lb_view(
             "www.example.org", endpoint, published=published_ips, desired=(*ips_after, refused_ip)
         )
         zone = replace(
@@ -113,22 +115,28 @@ def test_command_waits_for_its_own_address_despite_a_refused_one(command_kind: s
         )
         return make_status(lb_view, zones={zone.name: zone})
 
-    assert not is_settled(status(ips_before, refused_ip), command, response, NOW_WALL)
-    assert is_settled(status(ips_after, refused_ip), command, response, NOW_WALL)
+    assert not is_settled(
+        status_with_refused_ips(ips_before, refused_ip), command, response, NOW_WALL
+    )
+    assert is_settled(status_with_refused_ips(ips_after, refused_ip), command, response, NOW_WALL)
     for published_ips in (ips_before, ips_after):
         assert (
             "refused"
-            not in describe_result({}, status(published_ips, refused_ip), command, response)[0]
+            not in describe_result(
+                {}, status_with_refused_ips(published_ips, refused_ip), command, response
+            )[0]
         )
     assert (
         "it refused"
-        in describe_result({}, status(ips_before, IP_A, refused_ip), command, response)[0]
+        in describe_result(
+            {}, status_with_refused_ips(ips_before, IP_A, refused_ip), command, response
+        )[0]
     )
 
 
 @pytest.mark.parametrize("subject", ["www.example.org", "www.example.org A"])
 def test_name_left_unchanged_due_to_drift_is_not_reported_as_changing(subject: str) -> None:
-    pending_lb = lb(
+    pending_lb = make_lb_view(
         "www.example.org", ep(f"tcp://{IP_A}:80", "down"), published=(IP_A,), desired=()
     )
     alert = make_alert("warning", "drift", subject)
@@ -150,7 +158,7 @@ def test_release_with_delete_explains_why_records_remain() -> None:
         Command("release", (name,), "kim", delete=True),
     )
 
-    def explain(**fields: object) -> str:
+    def describe_release(**fields: object) -> str:
         status = make_status(released_names=(name,), **fields)
         (message,) = describe_result({}, status, release_command, response)
         assert is_settled(status, release_command, response, NOW_WALL) == (
@@ -159,17 +167,21 @@ def test_release_with_delete_explains_why_records_remain() -> None:
         return message
 
     alert = make_alert("warning", "drift", f"{name} A")
-    assert "the change is in progress" in explain(zones={FAILING_ZONE.name: healthy_zone})
-    assert "not deleted yet: it refused" in explain(zones={FAILING_ZONE.name: FAILING_ZONE})
-    assert alert.sentence in explain(zones={FAILING_ZONE.name: healthy_zone}, attention=(alert,))
-    assert "has not found the name's zone" in explain(zones={OTHER_ZONE.name: OTHER_ZONE})
+    assert "the change is in progress" in describe_release(zones={FAILING_ZONE.name: healthy_zone})
+    assert "not deleted yet: it refused" in describe_release(
+        zones={FAILING_ZONE.name: FAILING_ZONE}
+    )
+    assert alert.sentence in describe_release(
+        zones={FAILING_ZONE.name: healthy_zone}, attention=(alert,)
+    )
+    assert "has not found the name's zone" in describe_release(zones={OTHER_ZONE.name: OTHER_ZONE})
 
 
 def test_site_drain_reports_number_of_withdrawn_addresses() -> None:
     names = ("a.example.org", "b.example.org")
     settled_lb, pending_lb = (
-        lb(names[0], ep(f"tcp://{IP_A}:80"), published=(), desired=()),
-        lb(names[1], ep(f"tcp://{IP_A}:80"), published=(IP_A,), desired=()),
+        make_lb_view(names[0], ep(f"tcp://{IP_A}:80"), published=(), desired=()),
+        make_lb_view(names[1], ep(f"tcp://{IP_A}:80"), published=(IP_A,), desired=()),
     )
     drain_command, response = (
         Command("drain", ("site:fra",), "kim"),
@@ -184,7 +196,9 @@ def test_site_drain_reports_number_of_withdrawn_addresses() -> None:
 
 def test_site_drain_reports_changed_addresses_outside_the_site() -> None:
     addresses = (IP_A, "192.0.2.2")
-    www_lb = lb("www.example.org", ep(f"tcp://{IP_A}:80"), published=addresses, desired=addresses)
+    www_lb = make_lb_view(
+        "www.example.org", ep(f"tcp://{IP_A}:80"), published=addresses, desired=addresses
+    )
     drain_command = Command("drain", ("site:fra",), "kim")
     response = RespondToCommand(1, True, "", (www_lb.name,), (IP_A,))
     messages = describe_result({www_lb.name: (IP_A,)}, make_status(www_lb), drain_command, response)
@@ -192,7 +206,7 @@ def test_site_drain_reports_changed_addresses_outside_the_site() -> None:
 
 
 def test_held_return_of_another_address_does_not_settle_drain() -> None:
-    pending_lb = lb(
+    pending_lb = make_lb_view(
         "www.example.org", ep(f"tcp://{IP_A}:80"), published=(IP_A, "192.0.2.2"), desired=(IP_A,)
     )
     held_failback = make_change("722ada1f", state="held", before=(IP_A,), after=(IP_A, "192.0.2.9"))
@@ -207,7 +221,7 @@ def test_held_return_of_another_address_does_not_settle_drain() -> None:
 
 
 def test_unconfirmed_write_keeps_command_unsettled() -> None:
-    www_lb = lb("www.example.org", ep(f"tcp://{IP_A}:80"))
+    www_lb = make_lb_view("www.example.org", ep(f"tcp://{IP_A}:80"))
     unconfirmed_zone = replace(VERIFIED_ZONE, unconfirmed_names=frozenset({www_lb.name}))
     clear_command, response = (
         Command("clear", (IP_A,), "kim"),
@@ -222,7 +236,7 @@ def test_unconfirmed_write_keeps_command_unsettled() -> None:
 
 
 def test_override_that_leaves_the_address_in_dns_gives_the_reason() -> None:
-    www_lb = lb("www.example.org", ep(f"tcp://{IP_A}:80"))
+    www_lb = make_lb_view("www.example.org", ep(f"tcp://{IP_A}:80"))
     response = RespondToCommand(1, True, "forced down", (www_lb.name,), (IP_A,))
     command = Command("force-down", (IP_A,), "kim")
     assert describe_result({www_lb.name: (IP_A,)}, make_status(www_lb), command, response) == (
@@ -231,7 +245,7 @@ def test_override_that_leaves_the_address_in_dns_gives_the_reason() -> None:
 
 
 def test_drain_of_the_last_healthy_address_does_not_call_it_unhealthy() -> None:
-    www_lb = replace(lb("www.example.org", ep(f"tcp://{IP_A}:80")), rule="keep")
+    www_lb = replace(make_lb_view("www.example.org", ep(f"tcp://{IP_A}:80")), rule="keep")
     response = RespondToCommand(1, True, "drained", (www_lb.name,), (IP_A,))
     (message,) = describe_result(
         {}, make_status(www_lb), Command("drain", (IP_A,), "kim"), response
@@ -240,7 +254,7 @@ def test_drain_of_the_last_healthy_address_does_not_call_it_unhealthy() -> None:
 
 
 def test_clear_does_not_report_a_down_address_as_recovered() -> None:
-    lb_view = lb(
+    lb_view = make_lb_view(
         "www.example.org", ep(f"tcp://{IP_A}:80", "down"), published=(IP_A,), desired=(IP_A,)
     )
     response = RespondToCommand(1, True, "cleared", (lb_view.name,), (IP_A,))
@@ -249,7 +263,9 @@ def test_clear_does_not_report_a_down_address_as_recovered() -> None:
 
 
 def test_sync_does_not_call_a_zone_with_differing_records_in_sync() -> None:
-    stale_lb = lb("www.example.org", ep(f"tcp://{IP_A}:80"), published=(), desired=(IP_A,))
+    stale_lb = make_lb_view(
+        "www.example.org", ep(f"tcp://{IP_A}:80"), published=(), desired=(IP_A,)
+    )
     assert describe_result(
         {}, make_status(stale_lb, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}), sync(), SYNC_RESPONSE
     ) == (
@@ -273,7 +289,9 @@ def test_sync_reports_only_the_external_changes_that_it_reverted() -> None:
 
 def test_sync_reports_the_external_change_that_it_is_reverting() -> None:
     repair = make_change(cause="drift", state="applying")
-    www_lb = lb("www.example.org", ep(f"tcp://{IP_A}:80"), published=repair.before, desired=(IP_A,))
+    www_lb = make_lb_view(
+        "www.example.org", ep(f"tcp://{IP_A}:80"), published=repair.before, desired=(IP_A,)
+    )
     status = make_status(www_lb, zones={VERIFIED_ZONE.name: VERIFIED_ZONE}, changes=(repair,))
     assert describe_result({}, status, sync(), SYNC_RESPONSE, since_wall=NOW_WALL) == (
         "zone example.org was re-read",
@@ -317,7 +335,9 @@ def test_rejected_change_is_not_described_as_held_for_approval() -> None:
 
 
 def test_sync_waits_for_the_changes_that_it_causes() -> None:
-    stale_lb = lb("www.example.org", ep(f"tcp://{IP_A}:80"), published=(), desired=(IP_A,))
+    stale_lb = make_lb_view(
+        "www.example.org", ep(f"tcp://{IP_A}:80"), published=(), desired=(IP_A,)
+    )
     status = make_status(
         stale_lb, zones={VERIFIED_ZONE.name: replace(VERIFIED_ZONE, last_read_wall=NOW_WALL + 1)}
     )
@@ -350,7 +370,7 @@ def test_clear_waits_only_for_an_endpoint_that_returns_before_the_timeout(
     damped_endpoint = damped_endpoint._replace(
         settles_wall=settle_delay_s and NOW_WALL + settle_delay_s
     )
-    lb_view = lb(
+    lb_view = make_lb_view(
         "www.example.org", damped_endpoint, published=("192.0.2.2",), desired=("192.0.2.2",)
     )
     response = RespondToCommand(1, True, "cleared", (lb_view.name,), (IP_A,))

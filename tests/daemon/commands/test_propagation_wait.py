@@ -8,19 +8,28 @@ import pytest
 
 from dnslb.daemon.commands.propagation_wait import (
     blocking_reason,
+    describe_cache_outlasting_wait,
     describe_propagation,
     effective_at_wall,
-    too_late_error,
 )
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.status.change_history import FINISHED_CHANGES_MAX
 from dnslb.model.operator_commands import Command, OperatorState, Override, Pause
 from dnslb.model.views.status import ChangeView, EndpointView, Status
-from tests.doubles.operations import NOW_WALL, VERIFIED_ZONE, ep, lb, make_change, make_status
+from tests.doubles.operations import (
+    NOW_WALL,
+    VERIFIED_ZONE,
+    ep,
+    make_change,
+    make_lb_view,
+    make_status,
+)
 
 WWW, IP_A, IP_B = "www.example.org", "192.0.2.1", "192.0.2.2"
-DRAIN, CLEAR = (Command(kind, (IP_A,), "kim", wait=True) for kind in ("drain", "clear"))
-OVERRIDE = Override(WWW, f"tcp://{IP_A}:80", "drain", "new disk", "kim", NOW_WALL - 100)
+DRAIN_COMMAND, CLEAR_COMMAND = (
+    Command(kind, (IP_A,), "kim", wait=True) for kind in ("drain", "clear")
+)
+DRAIN_OVERRIDE = Override(WWW, f"tcp://{IP_A}:80", "drain", "new disk", "kim", NOW_WALL - 100)
 RESPONSE = RespondToCommand(1, True, "done", (WWW,), (IP_A,))
 START_WALL = NOW_WALL - 5000
 WITHDRAWAL = make_change(
@@ -30,17 +39,17 @@ CONFIRMED_CHANGE = replace(WITHDRAWAL, published_wall=NOW_WALL - 10)
 VERIFIED_ZONES = {"example.org": VERIFIED_ZONE}
 
 
-def endpoint(**fields: object) -> EndpointView:
+def make_endpoint_view(**fields: object) -> EndpointView:
     return ep(f"tcp://{IP_A}:80", **fields)  # type: ignore[arg-type]
 
 
 def drained_status(
     *changes: ChangeView, published_ips: tuple[str, ...] = (IP_B,), **fields: object
 ) -> Status:
-    endpoint_view = endpoint(
-        override=OVERRIDE, counts_as="drained", published=IP_A in published_ips
+    endpoint_view = make_endpoint_view(
+        override=DRAIN_OVERRIDE, counts_as="drained", published=IP_A in published_ips
     )
-    www_lb = lb(
+    www_lb = make_lb_view(
         WWW,
         endpoint_view,
         ep(f"tcp://{IP_B}:80"),
@@ -48,12 +57,12 @@ def drained_status(
         desired=(IP_B,),
         ttl=300,
     )
-    operator_state = OperatorState(overrides={OVERRIDE.key: OVERRIDE})
+    operator_state = OperatorState(overrides={DRAIN_OVERRIDE.key: DRAIN_OVERRIDE})
     return make_status(www_lb, **{"changes": changes, "operator": operator_state, **fields})
 
 
 def wait_end_wall(status: Status) -> float | None:
-    return effective_at_wall(status, DRAIN, RESPONSE, START_WALL)
+    return effective_at_wall(status, DRAIN_COMMAND, RESPONSE, START_WALL)
 
 
 def test_drain_wait_ends_when_cached_responses_have_expired() -> None:
@@ -80,7 +89,7 @@ def test_drain_of_a_proxied_name_waits_for_the_proxy_and_not_for_the_ttl() -> No
         zones={"example.org": replace(VERIFIED_ZONE, proxied_lbs=frozenset({WWW}))},
     )
     assert wait_end_wall(status) == NOW_WALL
-    (line,) = describe_propagation(status, DRAIN, RESPONSE)
+    (line,) = describe_propagation(status, DRAIN_COMMAND, RESPONSE)
     assert line.endswith("a proxied name does not wait for a TTL")
 
 
@@ -98,9 +107,9 @@ def test_without_verification_ttl_counts_from_the_write() -> None:
     applied_change = replace(WITHDRAWAL, state="applied")
     unverified_status = drained_status(applied_change, zones={"example.org": unverified_zone})
     assert wait_end_wall(unverified_status) == NOW_WALL + 40
-    message = too_late_error(unverified_status, RESPONSE, 40, expires_first=False)
+    message = describe_cache_outlasting_wait(unverified_status, RESPONSE, 40, expires_first=False)
     assert "the change could not be verified on the name servers" in message
-    verified_message = too_late_error(
+    verified_message = describe_cache_outlasting_wait(
         drained_status(CONFIRMED_CHANGE, zones=VERIFIED_ZONES), RESPONSE, 49.5, expires_first=False
     )
     assert verified_message == (
@@ -125,22 +134,27 @@ def test_endpoint_is_back_when_healthy_and_served_by_name_servers() -> None:
     def restored_at_wall(
         view: EndpointView, *changes: ChangeView, zones: object = VERIFIED_ZONES, **fields: object
     ) -> float | None:
-        www_lb = lb(WWW, view, ep(f"tcp://{IP_B}:80"), **fields)
+        www_lb = make_lb_view(WWW, view, ep(f"tcp://{IP_B}:80"), **fields)
         return effective_at_wall(
-            make_status(www_lb, changes=changes, zones=zones), CLEAR, RESPONSE, START_WALL
+            make_status(www_lb, changes=changes, zones=zones), CLEAR_COMMAND, RESPONSE, START_WALL
         )
 
     recovery = replace(CONFIRMED_CHANGE, before=(IP_B,), after=(IP_A, IP_B))
-    assert restored_at_wall(endpoint(), recovery) == NOW_WALL - 10
+    assert restored_at_wall(make_endpoint_view(), recovery) == NOW_WALL - 10
     unconfirmed_zones_by_name = {
         "example.org": replace(VERIFIED_ZONE, unconfirmed_names=frozenset({WWW}))
     }
-    assert restored_at_wall(endpoint(), recovery, zones=unconfirmed_zones_by_name) is None, (
-        "its withdrawal may be under way"
+    assert (
+        restored_at_wall(make_endpoint_view(), recovery, zones=unconfirmed_zones_by_name) is None
+    ), "its withdrawal may be under way"
+    assert restored_at_wall(make_endpoint_view(counts_as="dead")) is None, (
+        "published, since all are dead"
     )
-    assert restored_at_wall(endpoint(counts_as="dead")) is None, "published, since all are dead"
-    assert restored_at_wall(endpoint(published=False), recovery, desired=(IP_A, IP_B)) is None
-    standby = endpoint(published=False)
+    assert (
+        restored_at_wall(make_endpoint_view(published=False), recovery, desired=(IP_A, IP_B))
+        is None
+    )
+    standby = make_endpoint_view(published=False)
     assert restored_at_wall(standby, desired=(IP_B,)) == START_WALL + 60, (
         "others go first, so it need not be in DNS"
     )
@@ -170,13 +184,13 @@ def test_endpoint_is_back_when_healthy_and_served_by_name_servers() -> None:
 def test_wait_reports_when_operator_action_is_required(
     status: Status, expected_reason: str | None
 ) -> None:
-    reason = blocking_reason(status, DRAIN, RESPONSE)
+    reason = blocking_reason(status, DRAIN_COMMAND, RESPONSE)
     assert reason == expected_reason if expected_reason is None else expected_reason in str(reason)
 
 
 def test_expired_drain_is_distinguished_from_cleared_drain() -> None:
-    drain_command = replace(DRAIN, expires_wall=NOW_WALL + 40)
-    assert too_late_error(
+    drain_command = replace(DRAIN_COMMAND, expires_wall=NOW_WALL + 40)
+    assert describe_cache_outlasting_wait(
         drained_status(CONFIRMED_CHANGE), RESPONSE, 49.5, expires_first=True
     ).endswith("a longer --for")
     undrained_status = drained_status(published_ips=(IP_A, IP_B), operator=OperatorState())
@@ -189,11 +203,11 @@ def test_expired_drain_is_distinguished_from_cleared_drain() -> None:
 
 def test_a_pause_matters_until_the_change_is_written() -> None:
     paused_state = OperatorState(
-        {OVERRIDE.key: OVERRIDE}, {"": Pause("", "audit", "eve", NOW_WALL)}
+        {DRAIN_OVERRIDE.key: DRAIN_OVERRIDE}, {"": Pause("", "audit", "eve", NOW_WALL)}
     )
     reason = blocking_reason(
-        drained_status(published_ips=(IP_A, IP_B), operator=paused_state), DRAIN, RESPONSE
+        drained_status(published_ips=(IP_A, IP_B), operator=paused_state), DRAIN_COMMAND, RESPONSE
     )
     assert 'paused by eve (reason "audit")' in str(reason)
-    assert blocking_reason(drained_status(operator=paused_state), DRAIN, RESPONSE) is None
-    assert "still drained by kim" in str(blocking_reason(drained_status(), CLEAR, RESPONSE))
+    assert blocking_reason(drained_status(operator=paused_state), DRAIN_COMMAND, RESPONSE) is None
+    assert "still drained by kim" in str(blocking_reason(drained_status(), CLEAR_COMMAND, RESPONSE))

@@ -11,16 +11,16 @@ from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCom
 from dnslb.model.operator_commands import Command, OperatorState, Override
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
-from tests.doubles.operations import ep, lb, make_status
+from tests.doubles.operations import ep, make_lb_view, make_status
 
-DRAIN = Command("drain", ("192.0.2.1",), "kim", "new disk")
+DRAIN_COMMAND = Command("drain", ("192.0.2.1",), "kim", "new disk")
 STARTUP_MESSAGE = "the first checks are under way"
 
 
 async def test_drain_waits_for_first_health_checks(
     autojump_clock: MockClock,
 ) -> None:
-    www_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+    www_lb = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))
     status = Watchable(make_status(www_lb, gate=STARTUP_MESSAGE))
     events: list[Event] = []
 
@@ -34,14 +34,14 @@ async def test_drain_waits_for_first_health_checks(
 
     operations = DaemonOperations(status, EventLog(), Clock(), put_event, recheck)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(operations.perform, DRAIN, 30.0)
+        nursery.start_soon(operations.perform, DRAIN_COMMAND, 30.0)
         await wait_all_tasks_blocked()
         assert not events
         status.set(make_status(www_lb))
     assert len(events) == 1
     status.set(make_status(www_lb, gate=STARTUP_MESSAGE))
     start_time = trio.current_time()
-    assert (await operations.perform(DRAIN, 30.0)).ok
+    assert (await operations.perform(DRAIN_COMMAND, 30.0)).ok
     assert trio.current_time() - start_time == CHECK_S_MAX, "agents may be silent for long"
 
 
@@ -49,7 +49,7 @@ async def test_clear_of_an_earlier_check_first_checks_the_address(
     autojump_clock: MockClock,
 ) -> None:
     override = Override("www", "tcp://192.0.2.1:80", "drain", "disk", "kim", 0.0, match="address")
-    www_lb = lb("www", ep("tcp://192.0.2.1:8080"))
+    www_lb = make_lb_view("www", ep("tcp://192.0.2.1:8080"))
     status = Watchable(make_status(www_lb, operator=OperatorState({override.key: override})))
     rechecked_selectors: list[str] = []
 

@@ -13,15 +13,17 @@ from dnslb.election.interfaces import DaemonServices
 from dnslb.errors import CommandRefused, ConfigError
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import FakeClock
-from tests.config.loading import Loader
+from tests.config.loading import ConfigLoader
 from tests.election.kubernetes.elector_harness import AlertRecorder, FakeWorkers
 from tests.election.kubernetes.lease_steps import foreign_lease
 
 K8S_FLAGS = ["-election=k8s", "-instance-id=dnslb-0", "-k8s-lock-namespace=dns", "-owner-id=ours"]
-DRAIN = Command("drain", ("192.0.2.1",), "root", reason="x")
+DRAIN_COMMAND = Command("drain", ("192.0.2.1",), "root", reason="x")
 
 
-def make_coordinator(loader: Loader, alerts: AlertRecorder, *flags: str) -> KubernetesCoordinator:
+def make_coordinator(
+    loader: ConfigLoader, alerts: AlertRecorder, *flags: str
+) -> KubernetesCoordinator:
     async def perform(command: Command, timeout_s: float) -> CommandReply:
         return CommandReply(True, (f"done: {command.kind}",))
 
@@ -43,14 +45,18 @@ def make_coordinator(loader: Loader, alerts: AlertRecorder, *flags: str) -> Kube
 
 
 async def test_timings_and_names_are_those_of_the_configuration(
-    loader: Loader, monkeypatch: pytest.MonkeyPatch
+    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(secrets, "token_hex", lambda size: "9f" * size)
     timing_flags = ("-k8s-lease-duration=30", "-k8s-renew-deadline=15", "-k8s-retry-period=5")
     coordinator = make_coordinator(loader, AlertRecorder(), *timing_flags)
     election = coordinator.elector._election
     assert election.identity == f"dnslb-0_{'9f' * 8}"
-    assert (election.timing.duration_s, election.timing.deadline_s, election.timing.retry_s) == (
+    assert (
+        election.timing.duration_s,
+        election.timing.renew_deadline_s,
+        election.timing.retry_s,
+    ) == (
         30,
         15.0,
         5.0,
@@ -59,24 +65,24 @@ async def test_timings_and_names_are_those_of_the_configuration(
     assert coordinator.cluster.view().role == "candidate"
 
 
-async def test_replica_that_gave_up_the_lease_is_not_a_successor(loader: Loader) -> None:
+async def test_replica_that_gave_up_the_lease_is_not_a_successor(loader: ConfigLoader) -> None:
     coordinator = make_coordinator(loader, AlertRecorder())
     assert coordinator.could_lead
     await coordinator.leave(clean=True)
     assert not coordinator.could_lead
 
 
-async def test_dry_run_stays_standby_instead_of_candidate(loader: Loader) -> None:
+async def test_dry_run_stays_standby_instead_of_candidate(loader: ConfigLoader) -> None:
     assert make_coordinator(loader, AlertRecorder(), "-dry-run").cluster.view().role == "standby"
 
 
-async def test_command_is_refused_with_name_of_other_lease_holder(loader: Loader) -> None:
+async def test_command_is_refused_with_name_of_other_lease_holder(loader: ConfigLoader) -> None:
     coordinator = make_coordinator(loader, AlertRecorder())
-    assert (await coordinator.perform(DRAIN, 1.0)).sentences == ("done: drain",)
+    assert (await coordinator.perform(DRAIN_COMMAND, 1.0)).sentences == ("done: drain",)
     now = FakeClock().now()
     coordinator.elector._election.on_read(foreign_lease(holderIdentity="dnslb-1_77"), now)
     with pytest.raises(CommandRefused, match="kubectl exec -n dns dnslb-1 -- dnslbctl"):
-        await coordinator.perform(DRAIN, 1.0)
+        await coordinator.perform(DRAIN_COMMAND, 1.0)
 
 
 @pytest.mark.parametrize(
@@ -84,7 +90,7 @@ async def test_command_is_refused_with_name_of_other_lease_holder(loader: Loader
     [((), True), (("-agent=dnslb-0",), True), (("-agent=a,b,c",), False)],
 )
 def test_replica_that_is_the_only_agent_raises_alert(
-    loader: Loader, agent_flags: tuple[str, ...], is_only_agent: bool
+    loader: ConfigLoader, agent_flags: tuple[str, ...], is_only_agent: bool
 ) -> None:
     alerts = AlertRecorder()
     coordinator = make_coordinator(loader, alerts, *agent_flags)
@@ -92,7 +98,7 @@ def test_replica_that_is_the_only_agent_raises_alert(
     assert ("decides-alone" in alerts.active_alerts_by_kind) is is_only_agent
 
 
-async def test_invalid_kubeconfig_fails_startup(loader: Loader, tmp_path: Path) -> None:
+async def test_invalid_kubeconfig_fails_startup(loader: ConfigLoader, tmp_path: Path) -> None:
     (tmp_path / "kubeconfig").write_text("clusters: 7")
     coordinator = make_coordinator(
         loader, AlertRecorder(), f"-k8s-kubeconfig={tmp_path / 'kubeconfig'}"

@@ -4,43 +4,43 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.daemon.coordinators.raft import VotingAgents
+from dnslb.daemon.coordinators.raft import VotingAgentTracker
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.votes.health import Report
 
 REPORT = Report("b", MonitorList(), b"", 0.0, 0.0)
 
 
-def agent_names(voting_agents: VotingAgents) -> str:
+def joined_agent_names(voting_agents: VotingAgentTracker) -> str:
     return "".join(voting_agents.agents)
 
 
 def test_new_voter_counts_as_agent_after_complete_report() -> None:
-    voting_agents = VotingAgents("a", ("a",))
+    voting_agents = VotingAgentTracker("a", ("a",))
     voting_agents.set_voters(("a", "b"))
-    assert agent_names(voting_agents) == "a"
+    assert joined_agent_names(voting_agents) == "a"
     assert not voting_agents.add_report(replace(REPORT, complete=False))
     assert not voting_agents.add_report(replace(REPORT, agent="c"))
     assert voting_agents.add_report(REPORT)
-    assert agent_names(voting_agents) == "ab"
+    assert joined_agent_names(voting_agents) == "ab"
     assert not voting_agents.add_report(REPORT), "nothing new"
     voting_agents.set_voters(("a", "b", "c"))
     voting_agents.set_voters(("a", "c"))
     voting_agents.set_voters(("a", "c", "d"))
     voting_agents.set_voters(("a", "c"))
     assert not voting_agents.add_report(replace(REPORT, agent="d")), "it left before it counted"
-    assert agent_names(voting_agents) == "a"
+    assert joined_agent_names(voting_agents) == "a"
     assert not voting_agents.add_report(REPORT), "it is no voter any more"
     assert voting_agents.add_report(replace(REPORT, agent="c"))
     voting_agents.set_voters(("a",))
     voting_agents.set_voters(("a", "c"))
-    assert agent_names(voting_agents) == "a", "it came anew"
+    assert joined_agent_names(voting_agents) == "a", "it came anew"
 
 
 def test_initial_voters_all_count_as_agents_immediately() -> None:
-    assert agent_names(VotingAgents("a", ("a", "b", "c"))) == "abc"
-    voting_agents = VotingAgents("c", ())
+    assert joined_agent_names(VotingAgentTracker("a", ("a", "b", "c"))) == "abc"
+    voting_agents = VotingAgentTracker("c", ())
     voting_agents.set_voters(("a", "b"))
-    assert agent_names(voting_agents) == "ab"
+    assert joined_agent_names(voting_agents) == "ab"
     voting_agents.set_voters(("a", "b", "c"))
-    assert agent_names(voting_agents) == "abc", "it knows what it sees itself"
+    assert joined_agent_names(voting_agents) == "abc", "it knows what it sees itself"

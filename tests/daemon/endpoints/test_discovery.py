@@ -10,7 +10,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.daemon.alerting.registry import ActiveAlerts
-from dnslb.daemon.endpoints.discovery import Discovery
+from dnslb.daemon.endpoints.discovery import EndpointDiscovery
 from dnslb.daemon.endpoints.target_file import TargetFile, read_endpoints
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
@@ -19,7 +19,7 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import Status
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import LookupFailed, LookupResult, SrvRecord
-from tests.decide.controller_sim import ControllerSim, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_endpoint, settings
 
 IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::4"
 NAME = "lb.provider.example"
@@ -32,14 +32,14 @@ class FakeResolver:
     def __init__(self) -> None:
         self.addresses_by_name: dict[str, tuple[str, ...] | str] = {}
         self.srv_records: tuple[SrvRecord, ...] = ()
-        self.failure = ""
+        self.failure_message = ""
 
     async def find_addresses(self, name: str) -> LookupResult[str]:
         await trio.lowlevel.checkpoint()
         addresses = self.addresses_by_name.get(name.removesuffix("."), ())
         if isinstance(addresses, str):
             raise LookupFailed(addresses)
-        return LookupResult(addresses, 60.0, self.failure)
+        return LookupResult(addresses, 60.0, self.failure_message)
 
     async def find_services(self, name: str) -> LookupResult[SrvRecord]:
         await trio.lowlevel.checkpoint()
@@ -53,14 +53,14 @@ class DiscoveryHarness:
         self.resolver = FakeResolver()
         self.alerts = ActiveAlerts(lambda: 0.0, lambda: None)
         self.down_addresses: set[str] = set()
-        self.discovery = Discovery(
+        self.discovery = EndpointDiscovery(
             Clock(),
             self.alerts,
             self._apply_result,
             lambda: self.resolver,
             lambda name: self.down_addresses,
         )
-        template = endpoint(f"tcp://{ANY_ADDRESS}:80")
+        template = make_endpoint(f"tcp://{ANY_ADDRESS}:80")
         sources = tuple(EndpointSource(location, (template,)) for location in locations)
         self.discovery.configure(Settings((LoadBalancer(name, (), sources=sources),)))
         self.results: list[DiscoveredTargets] = []
@@ -69,7 +69,7 @@ class DiscoveryHarness:
         self.results.append(targets_by_source)
         self.discovery.set_stored_targets({**self.discovery.targets, **targets_by_source})
 
-    def hosts(self, source: str = NAME) -> set[str]:
+    def discovered_hosts(self, source: str = NAME) -> set[str]:
         return {target.host for target in self.discovery.targets.get(source, ())}
 
     @property
@@ -98,11 +98,11 @@ async def test_only_leader_resolves_name_and_tracks_its_changes(
     await trio.sleep(6000)
     discovery_harness.resolver.addresses_by_name[NAME] = (IP_B, IP_C)
     await trio.sleep(121)
-    assert discovery_harness.hosts() == {IP_A, IP_B, IP_C}, (
+    assert discovery_harness.discovered_hosts() == {IP_A, IP_B, IP_C}, (
         "some servers give a part of their records in each answer"
     )
     await trio.sleep(60)
-    assert discovery_harness.hosts() == {IP_B, IP_C}
+    assert discovery_harness.discovered_hosts() == {IP_B, IP_C}
 
 
 @pytest.mark.parametrize(
@@ -136,7 +136,7 @@ async def test_withdrawn_address_is_not_forgotten_if_our_wildcard_may_answer_for
     nursery.start_soon(harness.discovery.run)
     harness.discovery.set_leading(True)
     await trio.sleep(600)
-    assert harness.hosts() == hosts
+    assert harness.discovered_hosts() == hosts
     assert alert in harness.alert_text
     assert bool(harness.alert_text) == bool(alert)
 
@@ -159,12 +159,15 @@ async def test_address_missing_from_dns_is_dropped_sooner_if_unhealthy(
     )
     discovery_harness.down_addresses = {IP_A, IP_C}
     await trio.sleep(121)
-    assert (discovery_harness.hosts(), discovery_harness.hosts(SRV_URL)) == (
+    assert (discovery_harness.discovered_hosts(), discovery_harness.discovered_hosts(SRV_URL)) == (
         {IP_A, IP_B},
         {IP_C, IP_D},
     )
     await trio.sleep(60)
-    assert (discovery_harness.hosts(), discovery_harness.hosts(SRV_URL)) == ({IP_B}, {IP_D})
+    assert (discovery_harness.discovered_hosts(), discovery_harness.discovered_hosts(SRV_URL)) == (
+        {IP_B},
+        {IP_D},
+    )
 
 
 @pytest.mark.parametrize("response", ["cannot be looked up", ()])
@@ -176,7 +179,7 @@ async def test_failed_or_empty_lookup_keeps_discovered_endpoints(
     await trio.sleep(2)
     discovery_harness.resolver.addresses_by_name[NAME] = response
     await trio.sleep(1000)
-    assert discovery_harness.hosts() == {IP_A, IP_B}
+    assert discovery_harness.discovered_hosts() == {IP_A, IP_B}
     assert NAME in discovery_harness.alert_text
     assert (
         "keeps using and health-checking 2 previously discovered endpoints"
@@ -196,12 +199,15 @@ async def test_failed_lookup_of_one_address_family_keeps_its_endpoints(
     discovery_harness.resolver.addresses_by_name[NAME] = (IP_A, IP_D)
     discovery_harness.discovery.set_leading(True)
     await trio.sleep(2)
-    discovery_harness.resolver.addresses_by_name[NAME], discovery_harness.resolver.failure = (
+    (
+        discovery_harness.resolver.addresses_by_name[NAME],
+        discovery_harness.resolver.failure_message,
+    ) = (
         (IP_A,),
         "AAAA",
     )
     await trio.sleep(1000)
-    assert discovery_harness.hosts() == {IP_A, IP_D}
+    assert discovery_harness.discovered_hosts() == {IP_A, IP_D}
 
 
 async def test_new_leader_starts_from_current_discovered_endpoints(
@@ -213,7 +219,7 @@ async def test_new_leader_starts_from_current_discovered_endpoints(
     discovery_harness.resolver.addresses_by_name[NAME] = (IP_B,)
     discovery_harness.discovery.set_leading(True)
     await trio.sleep(2)
-    assert discovery_harness.hosts() == {IP_A, IP_B}
+    assert discovery_harness.discovered_hosts() == {IP_A, IP_B}
 
 
 async def test_services_have_ports_and_priorities_of_their_own(
@@ -296,9 +302,9 @@ async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
         await wait_until(lambda text=expected_text: text in harness.alert_text)
         alerts = harness.alerts.merge_into(ControllerSim(settings()).start().status).attention
         assert [alert.severity for alert in alerts if alert.kind == "endpoints-from"] == [severity]
-        assert harness.hosts(str(path)) == {IP_A}
+        assert harness.discovered_hosts(str(path)) == {IP_A}
     path.write_text(f"- targets: ['{IP_B}:80']")
-    await wait_until(lambda: harness.hosts(str(path)) == {IP_B})
+    await wait_until(lambda: harness.discovered_hosts(str(path)) == {IP_B})
     assert not harness.alert_text
 
 
@@ -322,4 +328,4 @@ async def test_too_many_addresses_change_nothing(
     discovery_harness.resolver.addresses_by_name["web2.example"] = (*addresses, IP_B)
     await trio.sleep(61)
     assert "1001 endpoints" in discovery_harness.alert_text
-    assert discovery_harness.hosts(SRV_URL) == set(addresses)
+    assert discovery_harness.discovered_hosts(SRV_URL) == set(addresses)

@@ -14,7 +14,7 @@ from dnslb.config.tables.loadbalancers import ENDPOINTS_MAX
 from dnslb.daemon.endpoints.name_capacity import (
     ETCD_ENDPOINTS_MAX,
     MONITOR_LIST_BYTES_MAX,
-    NameCapacity,
+    NameCapacityTracker,
 )
 from dnslb.election.kubernetes import configmap_codec
 from dnslb.election.raft.consensus.messages import PEER_PAYLOAD_BYTES_MAX
@@ -28,7 +28,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.stored_state import (
     Checkpoint,
-    GuardMemory,
+    GuardState,
     OwnedRRset,
     StoredState,
     WithdrawalWindow,
@@ -37,20 +37,20 @@ from dnslb.model.views.status import ReleasedRRset
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.etcd import codec as etcd_codec
 from dnslb.sources.receiver import codec
-from tests.decide.controller_sim import balancer, settings
+from tests.decide.controller_sim import make_balancer, settings
 from tests.doubles.name_tables import (
     AMS_SOURCE,
     DOMAIN,
     FILE,
     FRA_SOURCE,
-    declaration,
-    name_table,
+    make_declaration,
+    make_name_table,
     stored_declarations,
 )
 
-TABLE = name_table(check="https:443/healthz")
-SETTINGS = settings(name_tables=(TABLE,))
-WEB = f"web.{DOMAIN}"
+NAME_TABLE = make_name_table(check="https:443/healthz")
+SETTINGS = settings(name_tables=(NAME_TABLE,))
+WEB_NAME = f"web.{DOMAIN}"
 ALPHANUMERICS = string.ascii_lowercase + string.digits
 PATH_CHARACTERS = string.ascii_letters + string.digits + "-._~!$&'()*+,;=:@/"
 
@@ -59,27 +59,27 @@ def text(rng, length, characters=ALPHANUMERICS):
     return "".join(rng.choices(characters, k=length))
 
 
-def addresses(count, offset=0):
+def sequential_addresses(count, offset=0):
     return [str(ipaddress.IPv4Address("10.0.0.0") + offset + i) for i in range(count)]
 
 
-def typical_name(rng):
+def make_typical_declared_name(rng):
     team = text(rng, 10)
     return f"{text(rng, 16)}.{DOMAIN}", tuple(
-        declaration(source, address, namespace=team, name=text(rng, 20), path="/ready")
+        make_declaration(source, address, namespace=team, name=text(rng, 20), path="/ready")
         for source, address in ((FRA_SOURCE, "198.51.100.10"), (AMS_SOURCE, "203.0.113.10"))
     )
 
 
-def incompressible_name(rng, address_count=3, shares_addresses=False):
+def make_incompressible_declared_name(rng, address_count=3, shares_addresses=False):
     name = ".".join([text(rng, 60), text(rng, 60), text(rng, 60), DOMAIN])
     hosts = [
         str(ipaddress.IPv6Address((0x2001 << 112) + rng.getrandbits(112)))
         for _ in range(address_count)
     ]
-    hosts = addresses(address_count) if shares_addresses else hosts
+    hosts = sequential_addresses(address_count) if shares_addresses else hosts
     path = "/" + text(rng, 900, PATH_CHARACTERS)
-    first_declaration = declaration(
+    first_declaration = make_declaration(
         FRA_SOURCE, *hosts, namespace=text(rng, 63), name=text(rng, 200), path=path
     )
     return name, (
@@ -88,9 +88,9 @@ def incompressible_name(rng, address_count=3, shares_addresses=False):
     )
 
 
-def short_name(rng):
-    hosts = rng.sample(addresses(300), 20)
-    return f"{text(rng, 5)}.{DOMAIN}", (declaration(FRA_SOURCE, *hosts),)
+def make_short_declared_name(rng):
+    hosts = rng.sample(sequential_addresses(300), 20)
+    return f"{text(rng, 5)}.{DOMAIN}", (make_declaration(FRA_SOURCE, *hosts),)
 
 
 def fill_to_capacity(make_name, count, capacity):
@@ -107,7 +107,7 @@ def monitor_list_size(base_settings, discovered_targets):
     )
 
 
-def state_bytes(discovered_targets):
+def compressed_state_size(discovered_targets):
     """Return the compressed size of a state in which every name is in the middle of a failover."""
     rng, owned_rrsets_by_key, withdrawal_ages = random.Random(2), {}, {}
     for lb in SETTINGS.with_discovery(discovered_targets, {}).loadbalancers:
@@ -128,7 +128,7 @@ def state_bytes(discovered_targets):
         1.0, {name: 2 for name, _ in withdrawal_ages}, frozenset(withdrawal_ages)
     )
     checkpoint = Checkpoint(
-        owned_rrsets_by_key, GuardMemory(window, lost=withdrawal_ages), found=discovered_targets
+        owned_rrsets_by_key, GuardState(window, lost=withdrawal_ages), found=discovered_targets
     )
     saved_state = configmap_codec._with_rounded_ages(SavedState(StoredState(checkpoint=checkpoint)))
     return len(configmap_codec._compress(saved_state))
@@ -137,19 +137,19 @@ def state_bytes(discovered_targets):
 @pytest.mark.parametrize(
     ("make_name", "count"),
     [
-        (typical_name, 1000),
-        (incompressible_name, 100),
-        (lambda rng: incompressible_name(rng, 30, shares_addresses=True), 20),
-        (short_name, 100),
+        (make_typical_declared_name, 1000),
+        (make_incompressible_declared_name, 100),
+        (lambda rng: make_incompressible_declared_name(rng, 30, shares_addresses=True), 20),
+        (make_short_declared_name, 100),
     ],
 )
 def test_names_fit_and_the_estimates_are_upper_bounds(make_name, count):
-    capacity = NameCapacity(SETTINGS, {}, {})
+    capacity = NameCapacityTracker(SETTINGS, {}, {})
     discovered_targets = fill_to_capacity(make_name, count, capacity)
     assert monitor_list_size(SETTINGS, discovered_targets) <= capacity.list_bytes
-    assert state_bytes(discovered_targets) <= capacity.state_bytes
-    new_capacity = NameCapacity(SETTINGS, discovered_targets, {})
-    assert new_capacity.reserve(WEB, (), ()) == ""
+    assert compressed_state_size(discovered_targets) <= capacity.state_bytes
+    new_capacity = NameCapacityTracker(SETTINGS, discovered_targets, {})
+    assert new_capacity.reserve(WEB_NAME, (), ()) == ""
     assert (new_capacity.list_bytes, new_capacity.state_bytes) == (
         capacity.list_bytes,
         capacity.state_bytes,
@@ -162,20 +162,22 @@ def test_list_estimate_covers_the_options_of_the_table_and_configured_names(poli
     http_options = HttpOptions(
         "POST", (("X-Key", secret),), "\n" * 900, SourcedValue("", "CA\n" * 9000)
     )
-    source, *_ = TABLE.templates[0].sources
+    source, *_ = NAME_TABLE.templates[0].sources
     patterns = tuple(
         replace(pattern, monitor=replace(pattern.monitor, http=http_options))
         for pattern in source.patterns
     )
     template = replace(
-        TABLE.templates[0], policy=policy, sources=(replace(source, patterns=patterns),)
+        NAME_TABLE.templates[0], policy=policy, sources=(replace(source, patterns=patterns),)
     )
-    other_lb = balancer("www.example.org", *(f"https://{a}:443/{'x' * 500}" for a in addresses(50)))
-    base_settings = settings(other_lb, name_tables=(replace(TABLE, templates=(template,)),))
-    host_declaration = declaration(FRA_SOURCE)._replace(
+    other_lb = make_balancer(
+        "www.example.org", *(f"https://{a}:443/{'x' * 500}" for a in sequential_addresses(50))
+    )
+    base_settings = settings(other_lb, name_tables=(replace(NAME_TABLE, templates=(template,)),))
+    host_declaration = make_declaration(FRA_SOURCE)._replace(
         targets=(Target("10.0.0.1", name=f"{'e' * 60}.example.net"),)
     )
-    capacity = NameCapacity(base_settings, {})
+    capacity = NameCapacityTracker(base_settings, {})
     discovered_targets = fill_to_capacity(
         lambda rng: (f"{text(rng, 60)}.{DOMAIN}", (host_declaration,)), 15, capacity
     )
@@ -189,19 +191,19 @@ def test_limit_on_endpoints_bounds_the_other_messages():
     longest_monitor = Monitor("https", "2001:1db8:" + ":".join(["ffff"] * 6), 65535, "/")
     wire_monitors = codec.WireMonitors(MonitorList((longest_monitor,), (0,)))
     fetched_list = codec.parse_monitors(wire_monitors.rich_body, is_rich=True)
-    report = codec.write_statuses(
+    report = codec.encode_statuses(
         fetched_list, bytes([DOWN]), {}, changed_indexes=[0], expiries_by_index={0: 2e9}
     )
     assert repeated_size(report, ENDPOINTS_MAX) < codec.BODY_BYTES_MAX
     ids_message = peer_messages.MonitorIdsMessage(("x" * 64,) * ENDPOINTS_MAX)
-    assert len(peer_messages.to_bytes(ids_message)) < PEER_PAYLOAD_BYTES_MAX
+    assert len(peer_messages.encode_peer_message(ids_message)) < PEER_PAYLOAD_BYTES_MAX
     wire_monitors = codec.WireMonitors(
         MonitorList((Monitor("tcp", "223.255.255.254", 65535),), (0,))
     )
     fetched_list = codec.parse_monitors(wire_monitors.legacy_body, is_rich=False)
-    report = codec.write_statuses(fetched_list, bytes([UP]), {})
+    report = codec.encode_statuses(fetched_list, bytes([UP]), {})
     assert len(fetched_list.monitor_indexes) == 1
-    assert repeated_size(report, ETCD_ENDPOINTS_MAX) <= codec.STATUSES_BYTES_MAX
+    assert repeated_size(report, ETCD_ENDPOINTS_MAX) <= codec.GO_HEALTHD_BODY_BYTES_MAX
     assert (
         repeated_size(wire_monitors.legacy_body, ETCD_ENDPOINTS_MAX)
         < etcd_codec.MONITOR_LIST_BYTES_MAX
@@ -211,25 +213,30 @@ def test_limit_on_endpoints_bounds_the_other_messages():
 
 @pytest.mark.parametrize(("source", "address_limit"), [(FILE, 1000), (FRA_SOURCE, 4000)])
 def test_addresses_of_one_name_are_limited(source, address_limit):
-    capacity, hosts = NameCapacity(SETTINGS, {}), addresses(address_limit + 1)
-    reason = capacity.reserve(WEB, (), (declaration(source, *hosts),))
+    capacity, hosts = NameCapacityTracker(SETTINGS, {}), sequential_addresses(address_limit + 1)
+    reason = capacity.reserve(WEB_NAME, (), (make_declaration(source, *hosts),))
     assert reason == f"the name would have more than {address_limit} addresses"
-    assert capacity.reserve(WEB, (), (declaration(source, *hosts[1:]),)) == ""
+    assert capacity.reserve(WEB_NAME, (), (make_declaration(source, *hosts[1:]),)) == ""
 
 
 @pytest.mark.parametrize(
     ("has_etcd", "endpoint_limit"), [(False, ENDPOINTS_MAX), (True, ETCD_ENDPOINTS_MAX)]
 )
 def test_endpoints_are_limited_together_with_all_others(has_etcd, endpoint_limit):
-    source = replace(TABLE.templates[0].sources[0], place="/endpoints.json")
-    other_lb = replace(balancer("www.example.org", "192.0.2.1"), sources=(source,))
-    base_settings = settings(other_lb, name_tables=(TABLE,), keeps_monitor_list=has_etcd)
-    capacity = NameCapacity(
-        base_settings, {source.place: tuple(map(Target, addresses(endpoint_limit - 3)))}
+    source = replace(NAME_TABLE.templates[0].sources[0], place="/endpoints.json")
+    other_lb = replace(make_balancer("www.example.org", "192.0.2.1"), sources=(source,))
+    base_settings = settings(other_lb, name_tables=(NAME_TABLE,), keeps_monitor_list=has_etcd)
+    capacity = NameCapacityTracker(
+        base_settings, {source.place: tuple(map(Target, sequential_addresses(endpoint_limit - 3)))}
     )
-    reason = capacity.reserve(WEB, (), (declaration(FRA_SOURCE, *addresses(3)),))
+    reason = capacity.reserve(
+        WEB_NAME, (), (make_declaration(FRA_SOURCE, *sequential_addresses(3)),)
+    )
     assert reason == f"with it, dnslb would have more than {endpoint_limit} endpoints"
-    assert capacity.reserve(WEB, (), (declaration(FRA_SOURCE, *addresses(2)),)) == ""
+    assert (
+        capacity.reserve(WEB_NAME, (), (make_declaration(FRA_SOURCE, *sequential_addresses(2)),))
+        == ""
+    )
 
 
 @pytest.mark.parametrize(
@@ -239,7 +246,8 @@ def test_endpoints_are_limited_together_with_all_others(has_etcd, endpoint_limit
 def test_only_growth_is_refused_beyond_a_limit(released_rrsets, address_count, limit_text):
     rng = random.Random(3)
     names_with_declarations = [
-        incompressible_name(rng, address_count) for _ in range(400 if address_count == 3 else 6)
+        make_incompressible_declared_name(rng, address_count)
+        for _ in range(400 if address_count == 3 else 6)
     ]
     targets_by_source = {
         key: targets
@@ -247,10 +255,12 @@ def test_only_growth_is_refused_beyond_a_limit(released_rrsets, address_count, l
         for key, targets in stored_declarations(name, *declarations).items()
     }
     capacity, (name, old_declarations) = (
-        NameCapacity(SETTINGS, targets_by_source, released_rrsets),
+        NameCapacityTracker(SETTINGS, targets_by_source, released_rrsets),
         names_with_declarations[0],
     )
-    assert capacity.reserve(WEB, (), (declaration(FRA_SOURCE, "192.0.2.1"),)).endswith(limit_text)
+    assert capacity.reserve(WEB_NAME, (), (make_declaration(FRA_SOURCE, "192.0.2.1"),)).endswith(
+        limit_text
+    )
     new_declarations = (
         old_declarations[0]._replace(path=old_declarations[0].path[:-1] + "/"),
         old_declarations[1],
@@ -265,9 +275,9 @@ def test_only_growth_is_refused_beyond_a_limit(released_rrsets, address_count, l
 
 
 def test_released_names_take_room_in_the_configmap():
-    rrset = ReleasedRRset("example.org", 30, frozenset(addresses(2)))
+    rrset = ReleasedRRset("example.org", 30, frozenset(sequential_addresses(2)))
     released_rrsets_by_key = {RRsetKey(f"old{i}.{DOMAIN}", "A"): rrset for i in range(5000)}
-    name, declarations = typical_name(random.Random(1))
-    assert "ConfigMap" in NameCapacity(SETTINGS, {}, released_rrsets_by_key).reserve(
+    name, declarations = make_typical_declared_name(random.Random(1))
+    assert "ConfigMap" in NameCapacityTracker(SETTINGS, {}, released_rrsets_by_key).reserve(
         name, (), declarations
     )

@@ -12,13 +12,13 @@ import trio
 
 from dnslb.config.file_sd.targets import read_declarations, read_targets
 from dnslb.daemon.endpoints import name_capacity, name_reader
-from dnslb.daemon.endpoints.name_alerts import REFUSALS_MAX, refusal_problems
+from dnslb.daemon.endpoints.name_alerts import REFUSAL_ALERTS_MAX, refusal_problems
 from dnslb.daemon.endpoints.target_file import TargetFile
 from dnslb.model.balancers.discovered_names import DECLARED
 from dnslb.model.balancers.name_admission import Refusal
 from tests.doubles import name_tables
-from tests.doubles.name_leader import NameLeader
-from tests.doubles.name_tables import DOMAIN, FRA_SOURCE, name_table
+from tests.doubles.name_leader import NameDiscoveryHarness
+from tests.doubles.name_tables import DOMAIN, FRA_SOURCE, make_name_table
 
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
@@ -54,7 +54,7 @@ def names_file(tmp_path, monkeypatch):
 
 
 def make_leader(names_file, **limits):
-    return NameLeader([name_table(str(names_file.path), **limits)])
+    return NameDiscoveryHarness([make_name_table(str(names_file.path), **limits)])
 
 
 async def test_only_changed_names_are_reported_and_an_empty_list_undeclares_all(
@@ -199,7 +199,7 @@ def test_many_refusals_of_one_namespace_do_not_hide_those_of_another():
     labels = [*(f"Ingress a/n{i}" for i in range(200)), "Ingress z/web"]
     refusals = [Refusal(FRA_SOURCE, label, "", "\x1b\n" + "x" * 9999, False) for label in labels]
     *texts, overflow_text = (problem.sentence for problem in refusal_problems(refusals).values())
-    assert len(texts) == REFUSALS_MAX
+    assert len(texts) == REFUSAL_ALERTS_MAX
     assert any(text.startswith("Ingress z/web ") for text in texts)
     assert all(text.isprintable() and len(text) < 600 for text in texts)
     assert "151 more objects" in overflow_text

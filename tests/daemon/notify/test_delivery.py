@@ -61,7 +61,7 @@ async def deliver(
     return None if failure is None else failure.reason
 
 
-class RequestLog:
+class FakeWebhookReceiver:
     """The requests that a server received. ``respond`` gives the status and text for each body."""
 
     def __init__(
@@ -79,8 +79,8 @@ class QuietHttpServer(ThreadingHTTPServer):
 
 
 @contextmanager
-def http_server(
-    request_log: RequestLog, tls_context: ssl.SSLContext | None = None
+def running_http_server(
+    request_log: FakeWebhookReceiver, tls_context: ssl.SSLContext | None = None
 ) -> Iterator[str]:
     """The URL of a server on this machine."""
 
@@ -127,10 +127,10 @@ async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -
     key_file.write_text(SIGNING_KEY)
     token_file.write_text("old")
     responses_by_token = {"old": (401, "who?"), "new": (204, "")}
-    request_log = RequestLog(
+    request_log = FakeWebhookReceiver(
         lambda body: responses_by_token[request_log.headers[-1]["authorization"]]
     )
-    with http_server(request_log) as url:
+    with running_http_server(request_log) as url:
         url_file.write_text(url)
         config = NotifyConfig(
             webhook=read_secret(f"file:{url_file}", {}),
@@ -175,8 +175,8 @@ def test_text_gives_the_impact_once_as_that_of_the_whole_installation() -> None:
 
 
 async def test_a_webhook_gets_a_signed_message() -> None:
-    request_log = RequestLog(lambda body: (204, ""))
-    with http_server(request_log) as url:
+    request_log = FakeWebhookReceiver(lambda body: (204, ""))
+    with running_http_server(request_log) as url:
         config = NotifyConfig(webhook=Secret(url), webhook_secret=Secret(SIGNING_KEY))
         assert await deliver(config, FIRING_NOTIFICATION) is None
         assert await deliver(config, FIRING_NOTIFICATION, 1012.0) is None
@@ -231,7 +231,7 @@ async def test_a_webhook_gets_a_signed_message() -> None:
 async def test_rejected_delivery_reports_reason_without_secrets(
     response: tuple[int, str], reason: str
 ) -> None:
-    with http_server(RequestLog(lambda body: response)) as url:
+    with running_http_server(FakeWebhookReceiver(lambda body: response)) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING_NOTIFICATION)
     assert error == f"the webhook at {url.split('/')[2]} {reason}"
 
@@ -276,7 +276,7 @@ async def test_malformed_webhook_response_is_reported(response: bytes, reason: s
     ],
 )
 async def test_retry_after_header_is_parsed(retry_after: str, expected_delay_s: float) -> None:
-    with http_server(RequestLog(lambda body: (429, ""), retry_after)) as url:
+    with running_http_server(FakeWebhookReceiver(lambda body: (429, ""), retry_after)) as url:
         sender = Sender(NotifyConfig(webhook=Secret(url)), "fra-1")
         failure = await sender.deliver(FIRING_NOTIFICATION, 1010.0)
     assert failure is not None
@@ -284,8 +284,8 @@ async def test_retry_after_header_is_parsed(retry_after: str, expected_delay_s: 
 
 
 async def test_a_webhook_gets_password_and_headers() -> None:
-    request_log = RequestLog(lambda body: (204, ""))
-    with http_server(request_log) as url:
+    request_log = FakeWebhookReceiver(lambda body: (204, ""))
+    with running_http_server(request_log) as url:
         headers = (
             ("X-Key", SourcedValue("env:KEY", "s3cret")),
             ("content-type", SourcedValue("x", "x/y")),
@@ -305,8 +305,10 @@ async def test_a_webhook_gets_password_and_headers() -> None:
 async def test_webhook_credentials_are_reread_after_401(tmp_path: Path) -> None:
     password_file = tmp_path / "password"
     password_file.write_text("old")
-    request_log = RequestLog(lambda body: (204 if len(request_log.bodies) > 1 else 401, "who?"))
-    with http_server(request_log) as url:
+    request_log = FakeWebhookReceiver(
+        lambda body: (204 if len(request_log.bodies) > 1 else 401, "who?")
+    )
+    with running_http_server(request_log) as url:
         password = read_secret(f"file:{password_file}", {})
         config = with_authorization_header(
             NotifyConfig(webhook=Secret(url), user="kim", password=password), {}
@@ -359,7 +361,9 @@ async def test_unreachable_webhook_is_reported() -> None:
 async def test_unresponsive_webhook_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delivery, "RESPONSE_S_MAX", 0.2)
     may_respond = threading.Event()
-    with http_server(RequestLog(lambda body: (200, str(may_respond.wait(100))))) as url:
+    with running_http_server(
+        FakeWebhookReceiver(lambda body: (200, str(may_respond.wait(100))))
+    ) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING_NOTIFICATION)
         may_respond.set()
     assert error == f"the webhook at {url.split('/')[2]} did not respond within 0.2 s"
@@ -373,8 +377,8 @@ async def test_webhook_with_untrusted_certificate_gets_no_message(
     tls_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     assert tls_files.cert is not None
     tls_context.load_cert_chain(tls_files.cert, tls_files.key)
-    request_log = RequestLog(lambda body: (200, ""))
-    with http_server(request_log, tls_context) as url:
+    request_log = FakeWebhookReceiver(lambda body: (200, ""))
+    with running_http_server(request_log, tls_context) as url:
         error = await deliver(NotifyConfig(webhook=Secret(url)), FIRING_NOTIFICATION)
         assert error is not None
         assert "certificate comes from an unknown CA" in error
@@ -455,7 +459,7 @@ async def test_failed_notify_command_is_reported(command: tuple[str, ...], reaso
 # ------------------------------------------------------------------------ the manual's examples
 
 
-def example_config(name: str, tmp_path: Path, old: str, new: str) -> NotifyConfig:
+def install_example_script(name: str, tmp_path: Path, old: str, new: str) -> NotifyConfig:
     """The script of the manual, which has to reach ``new`` instead of ``old``."""
     assert old in EXAMPLE_SCRIPTS[name]
     script_path = tmp_path / "notify"
@@ -463,23 +467,23 @@ def example_config(name: str, tmp_path: Path, old: str, new: str) -> NotifyConfi
     return NotifyConfig(command=(sys.executable, str(script_path)))
 
 
-def fake_slack(body: dict[str, object]) -> tuple[int, str]:
+def slack_response(body: dict[str, object]) -> tuple[int, str]:
     """An incoming webhook, as api.slack.com documents it."""
     return (200, "ok") if body.get("text") else (400, "no_text")
 
 
 async def test_documented_slack_example_delivers_message(tmp_path: Path) -> None:
-    request_log = RequestLog(fake_slack)
-    with http_server(request_log) as url:
+    request_log = FakeWebhookReceiver(slack_response)
+    with running_http_server(request_log) as url:
         url_match = re.search(r"https://hooks.slack.com[^\"]+", EXAMPLE_SCRIPTS["Slack"])
         assert url_match is not None
-        config = example_config("Slack", tmp_path, url_match[0], url)
+        config = install_example_script("Slack", tmp_path, url_match[0], url)
         assert await deliver(config, FIRING_NOTIFICATION) is None
     text = json.loads(request_log.bodies[0])["text"]
     assert text.startswith("critical: all endpoints down (www) [fra-1]\n  www is down: a &amp; b\n")
 
 
-def fake_pagerduty(body: dict[str, object]) -> tuple[int, str]:
+def pagerduty_response(body: dict[str, object]) -> tuple[int, str]:
     """The Events API v2: what must be there, and its limits."""
     payload = body["payload"]
     assert isinstance(payload, dict)
@@ -495,9 +499,9 @@ def fake_pagerduty(body: dict[str, object]) -> tuple[int, str]:
 
 
 async def test_documented_pagerduty_example_triggers_and_resolves(tmp_path: Path) -> None:
-    request_log = RequestLog(fake_pagerduty)
-    with http_server(request_log) as url:
-        config = example_config(
+    request_log = FakeWebhookReceiver(pagerduty_response)
+    with running_http_server(request_log) as url:
+        config = install_example_script(
             "PagerDuty", tmp_path, "https://events.pagerduty.com/v2/enqueue", url
         )
         warning_notification = Notification(
@@ -512,7 +516,7 @@ async def test_documented_pagerduty_example_triggers_and_resolves(tmp_path: Path
     assert {warning_key, critical_key} == {*resolved_keys}
 
 
-def fake_teams(body: dict[str, object]) -> tuple[int, str]:
+def teams_response(body: dict[str, object]) -> tuple[int, str]:
     """A workflow that posts the adaptive cards of a request."""
     attachments = body["attachments"]
     assert isinstance(attachments, list)
@@ -526,12 +530,14 @@ def fake_teams(body: dict[str, object]) -> tuple[int, str]:
 
 
 async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None:
-    request_log = RequestLog(fake_teams)
-    with http_server(request_log) as url:
+    request_log = FakeWebhookReceiver(teams_response)
+    with running_http_server(request_log) as url:
         url_match = re.search(r"https://[^\"]+logic.azure.com[^\"]+", EXAMPLE_SCRIPTS["Teams"])
         assert url_match is not None
         assert (
-            await deliver(example_config("Teams", tmp_path, url_match[0], url), FIRING_NOTIFICATION)
+            await deliver(
+                install_example_script("Teams", tmp_path, url_match[0], url), FIRING_NOTIFICATION
+            )
             is None
         )
     blocks = json.loads(request_log.bodies[0])["attachments"][0]["content"]["body"]
@@ -542,10 +548,10 @@ async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None
 
 async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path) -> None:
     """Alertmanager identifies an alert by its labels, and resolves it at its end time."""
-    request_log = RequestLog(lambda body: (200, ""))
-    with http_server(request_log) as url:
+    request_log = FakeWebhookReceiver(lambda body: (200, ""))
+    with running_http_server(request_log) as url:
         example_url = "http://alertmanager.example.org:9093/api/v2/alerts"
-        config = example_config("Alertmanager", tmp_path, example_url, url)
+        config = install_example_script("Alertmanager", tmp_path, example_url, url)
         for notification in (FIRING_NOTIFICATION, RESOLVED_NOTIFICATION):
             assert await deliver(config, notification) is None
     (firing_alert,), resolved_alerts = map(json.loads, request_log.bodies)
@@ -581,7 +587,7 @@ class SmtpHandler(socketserver.StreamRequestHandler):
 async def test_documented_mail_example_delivers_message(tmp_path: Path) -> None:
     SmtpHandler.emails = []
     with serve_in_thread(socketserver.TCPServer(("127.0.0.1", 0), SmtpHandler)) as port:
-        config = example_config("Mail", tmp_path, '"localhost", 25', f'"127.0.0.1", {port}')
+        config = install_example_script("Mail", tmp_path, '"localhost", 25', f'"127.0.0.1", {port}')
         assert await deliver(config, FIRING_NOTIFICATION) is None
     (mail,) = SmtpHandler.emails
     assert "Subject: firing: www is down: a & b\r\n" in mail

@@ -42,7 +42,7 @@ def run_script(script_name: str, **fields: str) -> None:
         exec(source, {})
 
 
-def posted_bodies(
+def capture_posted_bodies(
     script_name: str, before_response: Callable[[], object] = tuple, **fields: str
 ) -> list[bytes]:
     """Return the script's request bodies; each is answered after ``before_response`` returns."""
@@ -62,7 +62,7 @@ def text_runs(body: bytes) -> list[dict[str, Any]]:
 
 
 def test_teams_gets_foreign_text_without_markdown_or_functions() -> None:
-    (body,) = posted_bodies("teams", text=UNTRUSTED_TEXT)
+    (body,) = capture_posted_bodies("teams", text=UNTRUSTED_TEXT)
     (text_run,) = text_runs(body)
     assert "{{" not in text_run["text"]
     assert text_run["text"].replace("\u200b", "") == UNTRUSTED_TEXT
@@ -72,7 +72,9 @@ def test_teams_gets_foreign_text_without_markdown_or_functions() -> None:
 def test_teams_links_only_to_the_manual() -> None:
     base_url = "https://wiki.example.org"
     text = f"see {base_url}/alerts.md#all-down. Not {base_url}.example.net/ or http://example.net/"
-    (body,) = posted_bodies("teams", text=text, manual=f"{base_url}/reference/alerts.md#outage")
+    (body,) = capture_posted_bodies(
+        "teams", text=text, manual=f"{base_url}/reference/alerts.md#outage"
+    )
     runs = text_runs(body)
     assert "".join(run["text"] for run in runs) == text
     links = [run["selectAction"]["url"] for run in runs if "selectAction" in run]
@@ -83,7 +85,7 @@ def test_teams_links_only_to_the_manual() -> None:
     "text", [HUGE_TEXT, "critical: first" + "\nshort" * 2000], ids=["wide", "long"]
 )
 def test_teams_card_is_shortened_to_28_kb(text: str) -> None:
-    (body,) = posted_bodies("teams", text=text)
+    (body,) = capture_posted_bodies("teams", text=text)
     assert len(body.decode().encode("utf-16")) <= 28_000
     first_run, *_, last_run = text_runs(body)
     assert (first_run["text"], last_run["text"]) == (
@@ -93,20 +95,20 @@ def test_teams_card_is_shortened_to_28_kb(text: str) -> None:
 
 
 def test_slack_gets_foreign_text_without_formatting() -> None:
-    (body,) = map(json.loads, posted_bodies("slack", text=UNTRUSTED_TEXT))
+    (body,) = map(json.loads, capture_posted_bodies("slack", text=UNTRUSTED_TEXT))
     assert "<" not in body["text"]
     assert (body["mrkdwn"], body["unfurl_links"], body["unfurl_media"]) == (False, False, False)
 
 
 @pytest.mark.parametrize("text", ["&" * 50_000, "ab" + "<" * 1000, "x" * 4001])
 def test_slack_text_is_shortened_to_4000_characters(text: str) -> None:
-    (body,) = map(json.loads, posted_bodies("slack", text=text))
+    (body,) = map(json.loads, capture_posted_bodies("slack", text=text))
     assert 3900 < len(body["text"]) <= 4000
     assert re.fullmatch(r"(\w|&\w+;)+\n\(shortened; see dnslbctl status\)", body["text"])
 
 
 def test_pagerduty_event_is_shortened_to_512_kb() -> None:
-    (body,) = posted_bodies("pagerduty", text=HUGE_TEXT, summary=HUGE_TEXT)
+    (body,) = capture_posted_bodies("pagerduty", text=HUGE_TEXT, summary=HUGE_TEXT)
     assert len(body) <= 512_000
     assert 1000 < len(json.loads(body)["payload"]["summary"].encode()) <= 1024
 
@@ -114,7 +116,11 @@ def test_pagerduty_event_is_shortened_to_512_kb() -> None:
 def test_pagerduty_resolutions_do_not_wait_for_each_other() -> None:
     """In sequence, two slow requests would exceed the time limit of the command."""
     assert (
-        len(posted_bodies("pagerduty", threading.Barrier(2, timeout=60).wait, state="resolved"))
+        len(
+            capture_posted_bodies(
+                "pagerduty", threading.Barrier(2, timeout=60).wait, state="resolved"
+            )
+        )
         == 2
     )
 
@@ -129,7 +135,7 @@ def test_pagerduty_failure_fails_the_command() -> None:
     [("pagerduty", 0), ("prometheus-alerts", 0), ("teams", 1), ("slack", 1)],
 )
 def test_failover_event_reaches_a_chat_but_no_pager(script: str, request_count: int) -> None:
-    assert len(posted_bodies(script, state="event", severity="info")) == request_count
+    assert len(capture_posted_bodies(script, state="event", severity="info")) == request_count
 
 
 @pytest.mark.parametrize(

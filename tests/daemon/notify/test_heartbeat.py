@@ -12,7 +12,12 @@ from dnslb.config.syntax.value_parsing import Secret
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.notify.delivery import DeliveryFailure
-from dnslb.daemon.notify.heartbeat import INTERVAL_S, POLL_INTERVAL_S, Heartbeat, SendHeartbeat
+from dnslb.daemon.notify.heartbeat import (
+    HEARTBEAT_INTERVAL_S,
+    POLL_INTERVAL_S,
+    HeartbeatSender,
+    SendHeartbeatFn,
+)
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.daemon.sample_data import empty_status
@@ -38,28 +43,28 @@ class HeartbeatHarness:
         clock = FakeClock()
         self._status = Watchable(empty_status())
         self.alerts = ActiveAlerts(lambda: clock.now().wall, lambda: None)
-        self.heartbeat = Heartbeat(
+        self.heartbeat = HeartbeatSender(
             config("https://a.example.org/1"),
             clock,
             self._status,
             may_write=lambda: self.may_write,
-            request_status=self._wake,
+            request_status=self._republish_status,
             alerts=self.alerts,
-            make_call=self._make_call,
+            make_call=self._make_send_fn,
         )
 
-    def _wake(self) -> None:
+    def _republish_status(self) -> None:
         if self.is_responsive:
             self._status.set(self._status.value)
 
-    async def _make_call(self, url: Secret) -> SendHeartbeat:
-        async def call(now_wall: float) -> DeliveryFailure | None:
+    async def _make_send_fn(self, url: Secret) -> SendHeartbeatFn:
+        async def send_heartbeat(now_wall: float) -> DeliveryFailure | None:
             await trio.lowlevel.checkpoint()
             self.calls.append((url.reveal(), trio.current_time()))
             return self.failure
 
         await trio.lowlevel.checkpoint()
-        return call
+        return send_heartbeat
 
     async def count_calls_during(self, seconds: float) -> int:
         """The calls within that time."""
@@ -98,16 +103,16 @@ async def test_heartbeat_is_sent_every_minute_only_by_working_leader(
 async def test_failed_heartbeat_is_retried_and_raises_alert(autojump_clock: MockClock) -> None:
     async with running_heartbeat() as harness:
         harness.failure = DeliveryFailure("returned HTTP 404 not found")
-        call_count = await harness.count_calls_during(INTERVAL_S)
+        call_count = await harness.count_calls_during(HEARTBEAT_INTERVAL_S)
         assert 3 <= call_count <= 5
         (message,) = harness.alert_texts
         assert message.endswith("the heartbeat at a.example.org returned HTTP 404 not found")
         harness.failure = None
-        await trio.sleep(INTERVAL_S + 1)
+        await trio.sleep(HEARTBEAT_INTERVAL_S + 1)
         assert harness.alert_texts == []
         harness.failure = DeliveryFailure("returned HTTP 429", 300.0)
-        await trio.sleep(INTERVAL_S + 1)
-        assert await harness.count_calls_during(299 - INTERVAL_S) == 0
+        await trio.sleep(HEARTBEAT_INTERVAL_S + 1)
+        assert await harness.count_calls_during(299 - HEARTBEAT_INTERVAL_S) == 0
         assert harness.alert_texts
         harness.may_write = False
         await trio.sleep(2 * POLL_INTERVAL_S)

@@ -8,19 +8,19 @@ from collections.abc import Iterable
 import pytest
 
 from dnslb.daemon.notify.delivery import build_payload
-from dnslb.daemon.notify.hold_down import CRITICAL_DELAY_S, WARNING_S
+from dnslb.daemon.notify.hold_down import CRITICAL_DELAY_S, WARNING_HOLD_DOWN_S
 from dnslb.daemon.notify.incidents import RESOLVE_S, STARTUP_GRACE_S, IncidentLog, Notification
 from dnslb.daemon.notify.problems import problems_by_key
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.decide.status.explanations import format_time
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
-from dnslb.model.views.status import DNS_SERVER, AlertFacts, Severity, StatusAlert, ZoneView
+from dnslb.model.views.status import DNS_SUBJECT, AlertFacts, Severity, StatusAlert, ZoneView
 from tests.doubles.operations import make_status
 
-ALL_DOWN, AGENT_SILENT = ("all-down", "www"), ("agent-silent", "fra-1")
-ZONE, SERVER_SILENT = ("zone-error", "example.org"), ("server-silent", DNS_SERVER)
-FAILOVER_BLOCKED = ("failover-blocked", "www")
+ALL_DOWN_KEY, AGENT_SILENT_KEY = ("all-down", "www"), ("agent-silent", "fra-1")
+ZONE, SERVER_SILENT_KEY = ("zone-error", "example.org"), ("server-silent", DNS_SUBJECT)
+FAILOVER_BLOCKED_KEY = ("failover-blocked", "www")
 FROZEN_ZONE_FACTS = {"provider_error": "the zone is frozen", "is_refusal": True}
 
 
@@ -90,38 +90,39 @@ def poller() -> IncidentPoller:
 def test_outage_is_one_incident_and_not_renotified_by_next_leader(has_same_cause: bool) -> None:
     def fire_outage(poller: IncidentPoller, cause: str) -> None:
         poller.fire(("outage", cause))
-        poller.fire(ALL_DOWN, part_of=cause)
+        poller.fire(ALL_DOWN_KEY, part_of=cause)
         poller.fire(("site-down", "fra"), severity="warning", part_of=cause)
 
     poller = IncidentPoller()
     fire_outage(poller, "192.0.2.1")
-    assert poller.wait(2 * WARNING_S) == ["firing 192.0.2.1: outage"]
+    assert poller.wait(2 * WARNING_HOLD_DOWN_S) == ["firing 192.0.2.1: outage"]
     new_poller = IncidentPoller(poller.log.incidents)
     fire_outage(new_poller, "192.0.2.1" if has_same_cause else "192.0.2.7")
     assert new_poller.wait(2 * STARTUP_GRACE_S) == []
 
 
 @pytest.mark.parametrize(
-    ("severity", "duration_s"), [("critical", CRITICAL_DELAY_S - 2), ("warning", WARNING_S - 2)]
+    ("severity", "duration_s"),
+    [("critical", CRITICAL_DELAY_S - 2), ("warning", WARNING_HOLD_DOWN_S - 2)],
 )
 def test_short_lived_alert_is_not_notified(
     poller: IncidentPoller, severity: Severity, duration_s: float
 ) -> None:
-    poller.fire(ALL_DOWN, severity=severity)
+    poller.fire(ALL_DOWN_KEY, severity=severity)
     poller.wait(duration_s)
-    poller.resolve(ALL_DOWN)
+    poller.resolve(ALL_DOWN_KEY)
     assert poller.wait(2 * RESOLVE_S) == []
 
 
 def test_flapping_alert_is_notified_once(poller: IncidentPoller) -> None:
     for _ in range(20):
-        poller.fire(ALL_DOWN)
+        poller.fire(ALL_DOWN_KEY)
         poller.wait(5)
-        poller.resolve(ALL_DOWN)
+        poller.resolve(ALL_DOWN_KEY)
         poller.wait(RESOLVE_S / 2)
     assert len(poller.notifications) == 1
     assert poller.wait(RESOLVE_S) == ["resolved www: all-down"]
-    poller.fire(ALL_DOWN)
+    poller.fire(ALL_DOWN_KEY)
     assert poller.wait(RESOLVE_S) == ["firing www: all-down"]
 
 
@@ -146,16 +147,16 @@ def test_alert_that_begins_after_the_overflow_has_ended_is_notified(poller: Inci
     assert len(poller.wait(20)) == 1
     poller.alerts_by_key.clear()
     poller.wait(30)
-    poller.fire(FAILOVER_BLOCKED)
+    poller.fire(FAILOVER_BLOCKED_KEY)
     assert poller.wait(CRITICAL_DELAY_S) == ["firing www: failover-blocked"]
 
 
 def test_restart_neither_renotifies_nor_resolves_early(poller: IncidentPoller) -> None:
-    poller.fire(ALL_DOWN)
+    poller.fire(ALL_DOWN_KEY)
     poller.wait(RESOLVE_S)
     restarted_poller = IncidentPoller(poller.log.incidents)
     assert restarted_poller.wait(RESOLVE_S + 5) == []  # nothing is known yet
-    restarted_poller.fire(ALL_DOWN)
+    restarted_poller.fire(ALL_DOWN_KEY)
     assert restarted_poller.wait(2 * STARTUP_GRACE_S) == []
     new_poller = IncidentPoller(poller.log.incidents)
     assert new_poller.wait(STARTUP_GRACE_S + 5) == ["resolved www: all-down"]
@@ -180,17 +181,17 @@ def test_unrelated_warning_does_not_keep_a_page_open(
 ) -> None:
     poller.fire(("released", released_name), severity="warning")
     poller.wait(3)
-    poller.fire(ALL_DOWN)
+    poller.fire(ALL_DOWN_KEY)
     assert poller.wait(15) == ["firing www: all-down"]
-    poller.resolve(ALL_DOWN)
+    poller.resolve(ALL_DOWN_KEY)
     assert poller.wait(RESOLVE_S) == [f"firing {released_name}: released", "resolved www: all-down"]
 
 
 def test_warnings_share_an_incident_only_if_alike_and_simultaneous(poller: IncidentPoller) -> None:
-    poller.fire(("released", "a"), ("released", "b"), AGENT_SILENT, severity="warning")
+    poller.fire(("released", "a"), ("released", "b"), AGENT_SILENT_KEY, severity="warning")
     poller.wait(30)
     poller.fire(("released", "c"), severity="warning")
-    assert poller.wait(WARNING_S) == [
+    assert poller.wait(WARNING_HOLD_DOWN_S) == [
         "firing a: released (and 1 other alert)",
         "firing fra-1: agent-silent",
         "firing c: released",
@@ -204,16 +205,16 @@ def test_hold_down_counts_the_total_time_within_a_minute(
     poller, fire_count, pause_s, page_count
 ) -> None:
     for _ in range(fire_count):
-        poller.fire(ALL_DOWN)
+        poller.fire(ALL_DOWN_KEY)
         poller.wait(4)
-        poller.resolve(ALL_DOWN)
+        poller.resolve(ALL_DOWN_KEY)
         poller.wait(pause_s)
     assert [notification.state for notification in poller.notifications] == ["firing"] * page_count
 
 
 def test_escalated_warning_is_sent_again_under_its_id_and_only_once(poller: IncidentPoller) -> None:
     poller.fire(ZONE, severity="warning")
-    poller.wait(WARNING_S)
+    poller.wait(WARNING_HOLD_DOWN_S)
     poller.fire(ZONE)
     assert poller.wait(CRITICAL_DELAY_S) == ["firing example.org: zone-error"]
     warning_message, critical_message = poller.notifications
@@ -232,10 +233,10 @@ def test_escalated_warning_is_sent_again_under_its_id_and_only_once(poller: Inci
 def test_escalated_warning_leaves_the_other_warnings_of_its_kind(poller, other_escalates) -> None:
     first_key, other_key = ("certificate-ends", "a"), ("certificate-ends", "b")
     poller.fire(first_key, other_key, severity="warning")
-    poller.wait(WARNING_S)
+    poller.wait(WARNING_HOLD_DOWN_S)
     poller.fire(first_key)
     assert poller.wait(CRITICAL_DELAY_S) == ["firing a: certificate-ends"]
-    assert poller.wait(WARNING_S) == ["firing b: certificate-ends"]
+    assert poller.wait(WARNING_HOLD_DOWN_S) == ["firing b: certificate-ends"]
     if other_escalates:
         poller.fire(other_key)
         assert poller.wait(CRITICAL_DELAY_S) == ["firing b: certificate-ends"]
@@ -244,34 +245,34 @@ def test_escalated_warning_leaves_the_other_warnings_of_its_kind(poller, other_e
 
 
 def test_cause_that_has_left_an_open_incident_pages_when_it_recurs(poller: IncidentPoller) -> None:
-    poller.fire(ALL_DOWN)
-    poller.fire(SERVER_SILENT, server="ns1:53")
+    poller.fire(ALL_DOWN_KEY)
+    poller.fire(SERVER_SILENT_KEY, server="ns1:53")
     poller.wait(CRITICAL_DELAY_S)
-    poller.resolve(SERVER_SILENT)
+    poller.resolve(SERVER_SILENT_KEY)
     assert poller.wait(2 * RESOLVE_S) == []
-    poller.fire(SERVER_SILENT, server="ns1:53")
-    assert poller.wait(CRITICAL_DELAY_S) == [f"firing {DNS_SERVER}: server-silent"]
+    poller.fire(SERVER_SILENT_KEY, server="ns1:53")
+    assert poller.wait(CRITICAL_DELAY_S) == [f"firing {DNS_SUBJECT}: server-silent"]
 
 
 def test_alert_more_severe_than_overflow_entry_is_notified(poller: IncidentPoller) -> None:
     poller.fire(("zone-error", "more"), ("zone-error", "a"), severity="warning")
-    poller.wait(WARNING_S + 1)
+    poller.wait(WARNING_HOLD_DOWN_S + 1)
     poller.fire(("zone-error", "b"))
     assert poller.wait(CRITICAL_DELAY_S) == ["firing b: zone-error"]
 
 
 def test_later_effects_of_a_notified_cause_are_not_notified(poller: IncidentPoller) -> None:
-    poller.fire(SERVER_SILENT, server="ns1:53")
+    poller.fire(SERVER_SILENT_KEY, server="ns1:53")
     assert len(poller.wait(CRITICAL_DELAY_S)) == 1
     for severity in ("warning", "critical"):
         poller.fire(ZONE, severity=severity, server="ns1:53", provider_error="timeout")
         assert poller.wait(100) == []
-    poller.fire(FAILOVER_BLOCKED, causes=(ZONE,))
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(ZONE,))
     assert poller.wait(100) == []
-    poller.resolve(SERVER_SILENT)  # The zone still shows its last error.
+    poller.resolve(SERVER_SILENT_KEY)  # The zone still shows its last error.
     assert poller.wait(30) == []
-    poller.resolve(ZONE, FAILOVER_BLOCKED)
-    assert poller.wait(RESOLVE_S) == [f"resolved {DNS_SERVER}: server-silent"]
+    poller.resolve(ZONE, FAILOVER_BLOCKED_KEY)
+    assert poller.wait(RESOLVE_S) == [f"resolved {DNS_SUBJECT}: server-silent"]
 
 
 @pytest.mark.parametrize("is_zone_thawed", [True, False])
@@ -279,27 +280,27 @@ def test_new_cause_with_the_same_effects_is_a_new_incident(
     poller: IncidentPoller, is_zone_thawed: bool
 ) -> None:
     poller.fire(ZONE, **FROZEN_ZONE_FACTS)
-    poller.fire(FAILOVER_BLOCKED, causes=(ZONE,), **FROZEN_ZONE_FACTS)
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(ZONE,), **FROZEN_ZONE_FACTS)
     assert poller.wait(30) == ["firing example.org: zone-error"]
     if is_zone_thawed:
-        poller.resolve(ZONE, FAILOVER_BLOCKED)
+        poller.resolve(ZONE, FAILOVER_BLOCKED_KEY)
         poller.wait(5)
     poller.fire(ZONE, severity="warning", server="ns1:53", provider_error="connection refused")
     poller.wait(1)
-    poller.fire(SERVER_SILENT, server="ns1:53")
-    poller.fire(FAILOVER_BLOCKED, causes=(ZONE,))
-    assert poller.wait(CRITICAL_DELAY_S) == [f"firing {DNS_SERVER}: server-silent"]
+    poller.fire(SERVER_SILENT_KEY, server="ns1:53")
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(ZONE,))
+    assert poller.wait(CRITICAL_DELAY_S) == [f"firing {DNS_SUBJECT}: server-silent"]
     assert poller.wait(RESOLVE_S) == ["resolved example.org: zone-error"] * is_zone_thawed
 
 
 def test_effect_that_outlasts_its_cause_for_another_reason_is_a_new_incident(poller) -> None:
-    poller.fire(SERVER_SILENT, ZONE, server="ns1:53")
+    poller.fire(SERVER_SILENT_KEY, ZONE, server="ns1:53")
     poller.wait(30)
-    poller.resolve(SERVER_SILENT)
+    poller.resolve(SERVER_SILENT_KEY)
     poller.fire(ZONE, **FROZEN_ZONE_FACTS)
     assert poller.wait(RESOLVE_S) == [
         "firing example.org: zone-error",
-        f"resolved {DNS_SERVER}: server-silent",
+        f"resolved {DNS_SUBJECT}: server-silent",
     ]
 
 
@@ -350,10 +351,10 @@ def test_zone_that_worked_while_another_failed_pages(
 
 
 def test_unexplained_blocked_failover_is_sent_again_once_its_cause_is_known(poller) -> None:
-    poller.fire(FAILOVER_BLOCKED)
+    poller.fire(FAILOVER_BLOCKED_KEY)
     poller.wait(30)
     poller.fire(ZONE, provider_error="timeout")
-    poller.fire(FAILOVER_BLOCKED, causes=(ZONE,))
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(ZONE,))
     poller.wait(300)
     first_message, second_message = poller.notifications
     assert first_message.incident.id == second_message.incident.id
@@ -364,10 +365,10 @@ def test_unexplained_blocked_failover_is_sent_again_once_its_cause_is_known(poll
 def test_page_for_a_blocked_failover_does_not_wait_for_its_obstacle(poller: IncidentPoller) -> None:
     pause_key = ("paused", "everything")
     poller.fire(pause_key, severity="warning")
-    poller.wait(WARNING_S)
-    poller.fire(FAILOVER_BLOCKED, causes=(pause_key,))
+    poller.wait(WARNING_HOLD_DOWN_S)
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(pause_key,))
     assert poller.wait(300) == ["firing www: failover-blocked"]
-    poller.resolve(FAILOVER_BLOCKED)
+    poller.resolve(FAILOVER_BLOCKED_KEY)
     assert poller.wait(300) == ["resolved www: failover-blocked"]
 
 
@@ -375,13 +376,13 @@ def test_names_blocked_later_share_a_page_whichever_has_the_obstacle(
     poller: IncidentPoller,
 ) -> None:
     later_keys = [("failover-blocked", name) for name in ("api", "shop")]
-    poller.fire(FAILOVER_BLOCKED)
-    poller.fire(AGENT_SILENT, severity="warning", part_of="www")
+    poller.fire(FAILOVER_BLOCKED_KEY)
+    poller.fire(AGENT_SILENT_KEY, severity="warning", part_of="www")
     assert poller.wait(20) == ["firing www: failover-blocked"]
     poller.alerts_by_key.clear()
     poller.wait(30)
     poller.fire(*later_keys)
-    poller.fire(AGENT_SILENT, severity="warning", part_of="api")
+    poller.fire(AGENT_SILENT_KEY, severity="warning", part_of="api")
     poller.wait(CRITICAL_DELAY_S)
     assert [(alert.kind, alert.subject) for alert in poller.notifications[-1].alerts] == later_keys
 
@@ -395,9 +396,9 @@ def test_state_store_and_its_cause_are_one_problem(poller: IncidentPoller) -> No
 
 def test_delayed_notification_names_alerts_that_have_just_ended(poller: IncidentPoller) -> None:
     poller.delivery_fails = True
-    poller.fire(ALL_DOWN)
+    poller.fire(ALL_DOWN_KEY)
     poller.wait(CRITICAL_DELAY_S)
-    poller.resolve(ALL_DOWN)
+    poller.resolve(ALL_DOWN_KEY)
     poller.wait(10)
     poller.delivery_fails = False
     assert poller.wait(RESOLVE_S) == ["firing www: all-down", "resolved www: all-down"]
@@ -407,9 +408,9 @@ def test_delayed_notification_names_alerts_that_have_just_ended(poller: Incident
 @pytest.mark.parametrize("delay_s", [10, 2 * RESOLVE_S])
 def test_delayed_notification_names_an_ended_alert_beside_firing_ones(poller, delay_s) -> None:
     poller.delivery_fails, poller.remind_every_s = True, 600
-    poller.fire(ZONE, ALL_DOWN)
+    poller.fire(ZONE, ALL_DOWN_KEY)
     poller.wait(CRITICAL_DELAY_S)
-    poller.resolve(ALL_DOWN)
+    poller.resolve(ALL_DOWN_KEY)
     ended_alert_text = f"www: all-down (as of {format_time(poller.now.wall)})"
     poller.wait(delay_s)
     poller.delivery_fails = False
@@ -434,14 +435,14 @@ def test_delayed_page_shows_an_alert_at_the_severity_that_opened_it(poller: Inci
 
 def test_next_leader_names_the_ended_alert_of_an_undelivered_title(poller: IncidentPoller) -> None:
     poller.delivery_fails = True
-    poller.fire(ALL_DOWN, ZONE)
+    poller.fire(ALL_DOWN_KEY, ZONE)
     poller.wait(30)
     new_poller = IncidentPoller(poller.log.incidents)
     new_poller.fire(ZONE)
     new_poller.wait(1)
     assert [(alert.kind, alert.subject) for alert in new_poller.notifications[0].alerts] == [
         ZONE,
-        ALL_DOWN,
+        ALL_DOWN_KEY,
     ]
 
 
@@ -449,7 +450,7 @@ def test_undelivered_incident_is_sent_by_the_next_leader_with_the_same_id(
     poller: IncidentPoller,
 ) -> None:
     poller.delivery_fails = True
-    poller.fire(ALL_DOWN)
+    poller.fire(ALL_DOWN_KEY)
     poller.wait(30)
     (notification,) = poller.log.due_messages(poller.now)
     new_poller = IncidentPoller(poller.log.incidents)
@@ -467,7 +468,7 @@ def test_undelivered_incident_is_sent_by_the_next_leader_with_the_same_id(
 def test_escalation_during_a_delivery_is_not_lost(poller: IncidentPoller) -> None:
     poller.delivery_fails = True
     poller.fire(ZONE, severity="warning")
-    poller.wait(WARNING_S)
+    poller.wait(WARNING_HOLD_DOWN_S)
     (warning_notification,) = poller.log.due_messages(poller.now)
     poller.fire(ZONE)
     poller.wait(CRITICAL_DELAY_S)
@@ -478,8 +479,8 @@ def test_escalation_during_a_delivery_is_not_lost(poller: IncidentPoller) -> Non
 
 
 def test_only_critical_incidents_are_repeated_and_only_on_request(poller: IncidentPoller) -> None:
-    poller.fire(ALL_DOWN)
-    poller.fire(AGENT_SILENT, severity="warning")
+    poller.fire(ALL_DOWN_KEY)
+    poller.fire(AGENT_SILENT_KEY, severity="warning")
     assert len(poller.wait(1000)) == 2
     poller.remind_every_s = 600
     assert poller.wait(700) == ["firing www: all-down"] * 2
@@ -492,9 +493,9 @@ def test_only_critical_incidents_are_repeated_and_only_on_request(poller: Incide
 
 
 def test_incident_of_an_older_release_continues_and_resolves() -> None:
-    problems = ((*SERVER_SILENT, "critical"), (*ZONE, "critical"))
+    problems = ((*SERVER_SILENT_KEY, "critical"), (*ZONE, "critical"))
     poller = IncidentPoller([Incident("5f0c", "critical", 900.0, "no response", problems)])
-    poller.fire(SERVER_SILENT, ZONE)
+    poller.fire(SERVER_SILENT_KEY, ZONE)
     assert poller.wait(2 * STARTUP_GRACE_S) == []
     poller.alerts_by_key.clear()
     assert poller.wait(RESOLVE_S) == ["resolved no response"]
@@ -547,9 +548,9 @@ def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int)
 @pytest.mark.parametrize("leader_changes", [True, False])
 def test_page_that_the_receiver_missed_precedes_its_resolution(poller, leader_changes) -> None:
     poller.delivery_fails = True
-    poller.fire(ALL_DOWN)
-    poller.fire(AGENT_SILENT, severity="warning")
-    poller.wait(WARNING_S)
+    poller.fire(ALL_DOWN_KEY)
+    poller.fire(AGENT_SILENT_KEY, severity="warning")
+    poller.wait(WARNING_HOLD_DOWN_S)
     poller.alerts_by_key.clear()
     poller.wait(2 * RESOLVE_S)
     poller = IncidentPoller(poller.log.incidents) if leader_changes else poller
@@ -560,7 +561,7 @@ def test_page_that_the_receiver_missed_precedes_its_resolution(poller, leader_ch
         "resolved www: all-down",
     ]
     page = poller.notifications[0]
-    assert [(alert.kind, alert.subject) for alert in page.alerts] == [ALL_DOWN]
+    assert [(alert.kind, alert.subject) for alert in page.alerts] == [ALL_DOWN_KEY]
     assert "ended before it could be delivered" in build_payload(page, "a", 0.0)["text"]
 
 
@@ -568,13 +569,13 @@ def test_page_that_the_receiver_missed_precedes_its_resolution(poller, leader_ch
 def test_blocked_failover_in_an_outage_keeps_its_page_unless_it_had_ended(
     poller, has_block_ended
 ) -> None:
-    poller.fire(FAILOVER_BLOCKED)
+    poller.fire(FAILOVER_BLOCKED_KEY)
     assert poller.wait(20) == ["firing www: failover-blocked"]
     if has_block_ended:
-        poller.resolve(FAILOVER_BLOCKED)
+        poller.resolve(FAILOVER_BLOCKED_KEY)
         poller.wait(30)
     poller.fire(("outage", "192.0.2.1"))
-    poller.fire(("held-withdrawal", "www"), FAILOVER_BLOCKED, part_of="192.0.2.1")
+    poller.fire(("held-withdrawal", "www"), FAILOVER_BLOCKED_KEY, part_of="192.0.2.1")
     separate_messages = ["firing 192.0.2.1: outage", "resolved www: failover-blocked"]
     assert poller.wait(300) == (
         separate_messages if has_block_ended else ["firing www: failover-blocked"]

@@ -20,7 +20,7 @@ from dnslb.daemon.notify.hold_down import CRITICAL_DELAY_S
 from dnslb.daemon.notify.incidents import RESOLVE_S, STARTUP_GRACE_S, Notification
 from dnslb.daemon.notify.notifier import (
     DELIVERY_ATTEMPTS_MAX,
-    FAILURE_KIND,
+    FAILURE_ALERT_KIND,
     AlertNotifier,
     DeliverFn,
 )
@@ -31,8 +31,8 @@ from dnslb.net.watchable import Watchable
 from tests.daemon.sample_data import empty_status
 
 CONFIG = NotifyConfig(command=("notify",))
-ALL_DOWN, NO_LEADER = ("all-down", "www"), ("raft-no-leader", "n1")
-LEASE_ALERT = ("kubernetes", "dns/dnslb")
+ALL_DOWN_KEY, NO_LEADER_KEY = ("all-down", "www"), ("raft-no-leader", "n1")
+LEASE_ALERT_KEY = ("kubernetes", "dns/dnslb")
 
 
 class FakeStore:
@@ -54,7 +54,7 @@ class FakeStore:
         return self.state
 
 
-class Member:
+class NotifierHarness:
     """One instance, whose status has only ``alerts``. ``error`` is the notification receiver's
     error.
     """
@@ -64,8 +64,8 @@ class Member:
     ) -> None:
         self.is_leader = is_leader
         self.term = 1
-        self.delay_s = 0.0
-        self.attempts: list[Notification] = []
+        self.delivery_delay_s = 0.0
+        self.delivery_attempts: list[Notification] = []
         self.error: str | None = None
         self.retry_after_s = 0.0
         self.notifications: list[str] = []
@@ -73,7 +73,7 @@ class Member:
         self.status = Watchable(empty_status())
         self.alerts = ActiveAlerts(lambda: clock.now().wall, self._publish_status)
         coordinator = Coordinator(None, store, None, SimpleNamespace(view=lambda: self))
-        coordinator.local_alert_kinds = frozenset({NO_LEADER[0]})
+        coordinator.local_alert_kinds = frozenset({NO_LEADER_KEY[0]})
         self.notifier = AlertNotifier(
             SimpleNamespace(notify=config, instance_id="n1", owner_id="example"),
             clock,
@@ -83,27 +83,27 @@ class Member:
             local_store=local_store,
             alerts=self.alerts,
             record_event=lambda kind, message, **fields: None,
-            make_deliver_fn=self._make_delivery,
+            make_deliver_fn=self._make_deliver_fn,
         )
         self.notifier.tracker.set_stored_incidents(store.state.incidents)
 
     def _publish_status(self) -> None:
         self.status.set(self.alerts.merge_into(replace(self.status.value, attention=())))
 
-    async def _make_delivery(self, config: NotifyConfig, instance_id: str) -> DeliverFn:
+    async def _make_deliver_fn(self, config: NotifyConfig, instance_id: str) -> DeliverFn:
         await trio.lowlevel.checkpoint()
         return self._deliver
 
     async def _deliver(self, notification: Notification, now_wall: float) -> DeliveryFailure | None:
-        self.attempts.append(notification)
-        await trio.sleep(self.delay_s)
+        self.delivery_attempts.append(notification)
+        await trio.sleep(self.delivery_delay_s)
         if self.error is not None:
             return DeliveryFailure(self.error, self.retry_after_s)
         self.notifications.append(f"{notification.state} {notification.incident.summary}")
         return None
 
     @property
-    def series(self) -> list[tuple[str, ...]]:
+    def incident_series_labels(self) -> list[tuple[str, ...]]:
         return list(incident_series(self.notifier.tracker.open_incidents()))
 
     def fire(self, *alert_keys: tuple[str, str]) -> None:
@@ -112,13 +112,13 @@ class Member:
 
 
 @asynccontextmanager
-async def running_member(
+async def running_notifier(
     store: FakeStore,
     local_store: FakeStore,
     is_leader: bool = True,
     config: NotifyConfig | None = CONFIG,
-) -> AsyncIterator[Member]:
-    member = Member(store, local_store, is_leader, config)
+) -> AsyncIterator[NotifierHarness]:
+    member = NotifierHarness(store, local_store, is_leader, config)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(member.notifier.run)
         yield member
@@ -127,18 +127,18 @@ async def running_member(
 
 async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockClock) -> None:
     store, local_store = FakeStore(), FakeStore()
-    async with running_member(store, local_store) as old_leader:
-        old_leader.fire(ALL_DOWN)
+    async with running_notifier(store, local_store) as old_leader:
+        old_leader.fire(ALL_DOWN_KEY)
         await trio.sleep(2 * CRITICAL_DELAY_S)
         assert old_leader.notifications == ["firing all-down"]
-    async with running_member(store, local_store, is_leader=False) as new_leader:
-        new_leader.fire(ALL_DOWN, ("all-down", "api"))
+    async with running_notifier(store, local_store, is_leader=False) as new_leader:
+        new_leader.fire(ALL_DOWN_KEY, ("all-down", "api"))
         await trio.sleep(2 * CRITICAL_DELAY_S)
         assert new_leader.notifications == []
         new_leader.is_leader = True
         await trio.sleep(2 * CRITICAL_DELAY_S)
         assert new_leader.notifications == ["firing all-down"]
-        new_leader.alerts.clear(*ALL_DOWN)
+        new_leader.alerts.clear(*ALL_DOWN_KEY)
         await trio.sleep(STARTUP_GRACE_S + RESOLVE_S)
         assert new_leader.notifications[1:] == ["resolved all-down"]
 
@@ -147,11 +147,11 @@ async def test_each_member_notifies_once_about_missing_leader(autojump_clock: Mo
     store, local_store = FakeStore(), FakeStore()
     store.error = "no leader"
     for expected_notifications in ["firing raft-no-leader"], []:
-        async with running_member(store, local_store, is_leader=False) as member:
-            member.fire(ALL_DOWN, NO_LEADER)
+        async with running_notifier(store, local_store, is_leader=False) as member:
+            member.fire(ALL_DOWN_KEY, NO_LEADER_KEY)
             await trio.sleep(STARTUP_GRACE_S)
             assert member.notifications == expected_notifications
-    async with running_member(store, local_store) as member:
+    async with running_notifier(store, local_store) as member:
         await trio.sleep(STARTUP_GRACE_S + RESOLVE_S)
         assert member.notifications == ["resolved raft-no-leader"]
 
@@ -159,19 +159,24 @@ async def test_each_member_notifies_once_about_missing_leader(autojump_clock: Mo
 async def test_failing_receiver_raises_alert_until_delivery_succeeds(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_member(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeStore()) as member:
         member.error = "the command notify failed (1)"
-        member.fire(ALL_DOWN)
+        member.fire(ALL_DOWN_KEY)
         await trio.sleep(1000)
-        (alert,) = (alert for alert in member.status.value.attention if alert.kind == FAILURE_KIND)
+        (alert,) = (
+            alert for alert in member.status.value.attention if alert.kind == FAILURE_ALERT_KIND
+        )
         assert alert.sentence.endswith("the command notify failed (1)")
-        assert [labels[3] for labels in member.series] == [ALL_DOWN[0], FAILURE_KIND]
+        assert [labels[3] for labels in member.incident_series_labels] == [
+            ALL_DOWN_KEY[0],
+            FAILURE_ALERT_KIND,
+        ]
         member.error = None
         await trio.sleep(17)
         assert member.notifications == ["firing all-down"]
-        assert {alert.kind for alert in member.status.value.attention} == {ALL_DOWN[0]}
+        assert {alert.kind for alert in member.status.value.attention} == {ALL_DOWN_KEY[0]}
         await trio.sleep(2 * RESOLVE_S)
-        assert [labels[3] for labels in member.series] == [ALL_DOWN[0]]
+        assert [labels[3] for labels in member.incident_series_labels] == [ALL_DOWN_KEY[0]]
         member.notifier.reconfigure(None)
         member.fire(("all-down", "api"))
         await trio.sleep(1000)
@@ -179,9 +184,9 @@ async def test_failing_receiver_raises_alert_until_delivery_succeeds(
 
 
 async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> None:
-    async with running_member(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeStore()) as member:
         member.error, member.retry_after_s = "returned HTTP 429", 200.0
-        member.fire(ALL_DOWN)
+        member.fire(ALL_DOWN_KEY)
         await trio.sleep(2 * CRITICAL_DELAY_S)
         member.error = None
         await trio.sleep(150)
@@ -193,10 +198,10 @@ async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> No
 async def test_internal_error_raises_alert_without_stopping_daemon(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_member(FakeStore(), FakeStore()) as member:
+    async with running_notifier(FakeStore(), FakeStore()) as member:
         member.notifier.tracker.set_stored_incidents(None)
         await trio.sleep(10)
-        assert [alert.kind for alert in member.status.value.attention] == [FAILURE_KIND]
+        assert [alert.kind for alert in member.status.value.attention] == [FAILURE_ALERT_KIND]
 
 
 @pytest.mark.parametrize("config", [CONFIG, None])
@@ -204,41 +209,41 @@ async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolv
     autojump_clock: MockClock, config: NotifyConfig | None
 ) -> None:
     store = FakeStore()
-    async with running_member(store, FakeStore(), config=config) as old_leader:
-        old_leader.fire(ALL_DOWN)
+    async with running_notifier(store, FakeStore(), config=config) as old_leader:
+        old_leader.fire(ALL_DOWN_KEY)
         await trio.sleep(CRITICAL_DELAY_S - 2)
-        assert old_leader.series == []
+        assert old_leader.incident_series_labels == []
         await trio.sleep(4)
-        (labels,) = old_leader.series
+        (labels,) = old_leader.incident_series_labels
         assert labels[1:] == (
             "cluster",
             "critical",
-            ALL_DOWN[0],
+            ALL_DOWN_KEY[0],
             "all endpoints down",
             "www",
-            ALL_DOWN[0],
+            ALL_DOWN_KEY[0],
         )
-    async with running_member(store, FakeStore(), is_leader=False, config=config) as new_leader:
-        assert new_leader.series == [labels]
+    async with running_notifier(store, FakeStore(), is_leader=False, config=config) as new_leader:
+        assert new_leader.incident_series_labels == [labels]
         new_leader.is_leader = True
-        new_leader.alerts.put("critical", *ALL_DOWN, "other words", "look")
+        new_leader.alerts.put("critical", *ALL_DOWN_KEY, "other words", "look")
         await trio.sleep(2 * STARTUP_GRACE_S)
-        assert new_leader.series == [labels]
-        new_leader.alerts.clear(*ALL_DOWN)
+        assert new_leader.incident_series_labels == [labels]
+        new_leader.alerts.clear(*ALL_DOWN_KEY)
         await trio.sleep(RESOLVE_S + 2)
-        assert new_leader.series == []
+        assert new_leader.incident_series_labels == []
         assert store.state.incidents == ()
 
 
 async def test_slow_receiver_does_not_delay_incidents(autojump_clock: MockClock) -> None:
-    async with running_member(FakeStore(), FakeStore()) as member:
-        member.delay_s = 30.0
-        member.fire(ALL_DOWN)
+    async with running_notifier(FakeStore(), FakeStore()) as member:
+        member.delivery_delay_s = 30.0
+        member.fire(ALL_DOWN_KEY)
         await trio.sleep(CRITICAL_DELAY_S + 2)
         member.fire(("all-down", "api"))
         await trio.sleep(CRITICAL_DELAY_S + 2)
         member.alerts.clear("all-down", "api")
-        assert len(member.series) == 2
+        assert len(member.incident_series_labels) == 2
         await trio.sleep(60)
         assert member.notifications == ["firing all-down"] * 2
 
@@ -246,7 +251,7 @@ async def test_slow_receiver_does_not_delay_incidents(autojump_clock: MockClock)
 async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockClock) -> None:
     store = FakeStore()
     store.delay_s = 1000.0
-    async with running_member(store, FakeStore()) as member:
+    async with running_notifier(store, FakeStore()) as member:
         for expected_count, name in enumerate(("www", "api"), 1):
             member.fire(("all-down", name))
             await trio.sleep(CRITICAL_DELAY_S + 2)
@@ -256,8 +261,8 @@ async def test_hanging_store_does_not_delay_notifications(autojump_clock: MockCl
 async def test_failed_store_is_retried(autojump_clock: MockClock) -> None:
     store = FakeStore()
     store.error = "disk full"
-    async with running_member(store, FakeStore()) as member:
-        member.fire(ALL_DOWN)
+    async with running_notifier(store, FakeStore()) as member:
+        member.fire(ALL_DOWN_KEY)
         await trio.sleep(60)
         store.error = None
         await trio.sleep(12)
@@ -269,18 +274,18 @@ async def test_rejected_resolution_is_given_up_and_delays_no_page(
     autojump_clock: MockClock,
 ) -> None:
     store = FakeStore()
-    async with running_member(store, FakeStore()) as member:
-        member.fire(ALL_DOWN)
+    async with running_notifier(store, FakeStore()) as member:
+        member.fire(ALL_DOWN_KEY)
         await trio.sleep(STARTUP_GRACE_S)
         member.error = "returned HTTP 400"
-        member.alerts.clear(*ALL_DOWN)
+        member.alerts.clear(*ALL_DOWN_KEY)
         await trio.sleep(1000)
         member.fire(("all-down", "api"))
         await trio.sleep(CRITICAL_DELAY_S + 2)
-        assert "firing" in [notification.state for notification in member.attempts[-2:]]
+        assert "firing" in [notification.state for notification in member.delivery_attempts[-2:]]
         await trio.sleep(DELIVERY_ATTEMPTS_MAX * 300)
         assert (
-            sum(notification.state == "resolved" for notification in member.attempts)
+            sum(notification.state == "resolved" for notification in member.delivery_attempts)
             == DELIVERY_ATTEMPTS_MAX
         )
         assert [incident.subject for incident in store.state.incidents] == ["api"]
@@ -289,8 +294,8 @@ async def test_rejected_resolution_is_given_up_and_delays_no_page(
 async def test_alert_is_notified_although_the_leader_keeps_changing(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_member(FakeStore(), FakeStore()) as member:
-        member.fire(ALL_DOWN)
+    async with running_notifier(FakeStore(), FakeStore()) as member:
+        member.fire(ALL_DOWN_KEY)
         for _ in range(8):
             await trio.sleep(4)
             member.is_leader = not member.is_leader
@@ -301,16 +306,16 @@ async def test_alert_is_notified_although_the_leader_keeps_changing(
 async def test_impact_is_qualified_unless_the_leader_sends_it(
     autojump_clock: MockClock, is_leader: bool
 ) -> None:
-    async with running_member(FakeStore(), FakeStore(), is_leader=is_leader) as member:
-        member.fire(ALL_DOWN if is_leader else LEASE_ALERT)
+    async with running_notifier(FakeStore(), FakeStore(), is_leader=is_leader) as member:
+        member.fire(ALL_DOWN_KEY if is_leader else LEASE_ALERT_KEY)
         await trio.sleep(CRITICAL_DELAY_S + 2)
-    (notification,) = member.attempts
+    (notification,) = member.delivery_attempts
     assert notification.impact.startswith("none known: ")
     assert notification.impact.endswith("known to this instance)") != is_leader
 
 
 async def test_fenced_out_instance_notifies_without_the_lease(autojump_clock: MockClock) -> None:
-    async with running_member(FakeStore(), FakeStore(), is_leader=False) as member:
+    async with running_notifier(FakeStore(), FakeStore(), is_leader=False) as member:
         member.fire(("resigned", "dnslb"))
         await trio.sleep(CRITICAL_DELAY_S + 2)
         assert member.notifications == ["firing resigned"]
@@ -321,34 +326,39 @@ async def test_replicas_share_one_incident_which_only_the_leader_resolves(
 ) -> None:
     store = FakeStore()
     async with (
-        running_member(store, FakeStore(), is_leader=False) as first_replica,
-        running_member(store, FakeStore(), is_leader=False) as second_replica,
+        running_notifier(store, FakeStore(), is_leader=False) as first_replica,
+        running_notifier(store, FakeStore(), is_leader=False) as second_replica,
     ):
         await trio.sleep(STARTUP_GRACE_S)
         for term in (1, 2):
             first_replica.is_leader = False
             for member in (first_replica, second_replica):
                 member.term = term
-                member.fire(LEASE_ALERT)
+                member.fire(LEASE_ALERT_KEY)
                 await trio.sleep(CRITICAL_DELAY_S + 2)
-            assert first_replica.attempts[-1].incident.id == second_replica.attempts[-1].incident.id
+            assert (
+                first_replica.delivery_attempts[-1].incident.id
+                == second_replica.delivery_attempts[-1].incident.id
+            )
             first_replica.is_leader = True
             for member in (first_replica, second_replica):
-                member.alerts.clear(*LEASE_ALERT)
+                member.alerts.clear(*LEASE_ALERT_KEY)
             for _ in range(13):
                 await trio.sleep(5)
                 second_replica.notifier.tracker.set_stored_incidents(store.state.incidents)
-            assert first_replica.series == second_replica.series == []
+            assert (
+                first_replica.incident_series_labels == second_replica.incident_series_labels == []
+            )
         assert first_replica.notifications == ["firing kubernetes", "resolved kubernetes"] * 2
         assert second_replica.notifications == ["firing kubernetes"] * 2
-        assert len({notification.id for notification in first_replica.attempts}) == 4
+        assert len({notification.id for notification in first_replica.delivery_attempts}) == 4
 
 
 async def test_replica_that_is_still_cut_off_pages_again_after_the_leader_resolves(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_member(FakeStore(), FakeStore(), is_leader=False) as member:
-        member.fire(LEASE_ALERT)
+    async with running_notifier(FakeStore(), FakeStore(), is_leader=False) as member:
+        member.fire(LEASE_ALERT_KEY)
         await trio.sleep(CRITICAL_DELAY_S + 2)
         for stored_incidents in (member.notifier.tracker.own.incidents, ()):
             member.notifier.tracker.set_stored_incidents(stored_incidents)
@@ -360,16 +370,16 @@ async def test_page_stays_open_while_replicas_restart_during_an_api_outage(
     autojump_clock: MockClock,
 ) -> None:
     store = FakeStore()
-    async with running_member(store, FakeStore(), is_leader=False) as old_replica:
-        old_replica.fire(LEASE_ALERT)
+    async with running_notifier(store, FakeStore(), is_leader=False) as old_replica:
+        old_replica.fire(LEASE_ALERT_KEY)
         await trio.sleep(CRITICAL_DELAY_S + 2)
         old_replica.notifier.stop()
         await old_replica.notifier.resolve_orphaned_incidents()
-    async with running_member(store, FakeStore(), is_leader=False) as new_replica:
+    async with running_notifier(store, FakeStore(), is_leader=False) as new_replica:
         new_replica.term = None  # It has never read the Lease.
-        new_replica.fire(LEASE_ALERT)
+        new_replica.fire(LEASE_ALERT_KEY)
         await trio.sleep(STARTUP_GRACE_S)
-        new_replica.alerts.clear(*LEASE_ALERT)
+        new_replica.alerts.clear(*LEASE_ALERT_KEY)
         await trio.sleep(RESOLVE_S + 3)
     assert old_replica.notifications == ["firing kubernetes"]
     assert new_replica.notifications == ["firing kubernetes", "resolved kubernetes"]
@@ -377,7 +387,7 @@ async def test_page_stays_open_while_replicas_restart_during_an_api_outage(
         len(
             {
                 notification.incident.id
-                for notification in old_replica.attempts + new_replica.attempts
+                for notification in old_replica.delivery_attempts + new_replica.delivery_attempts
             }
         )
         == 1
@@ -387,7 +397,7 @@ async def test_page_stays_open_while_replicas_restart_during_an_api_outage(
 async def test_fenced_out_replica_resolves_its_page_when_it_stops(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_member(FakeStore(), FakeStore(), is_leader=False) as member:
+    async with running_notifier(FakeStore(), FakeStore(), is_leader=False) as member:
         member.fire(("resigned", "dnslb"))
         await trio.sleep(CRITICAL_DELAY_S + 2)
         member.notifier.stop()
@@ -400,15 +410,15 @@ async def test_incident_resolves_once_after_its_pod_is_replaced(
     autojump_clock: MockClock, regains_lease: bool
 ) -> None:
     store = FakeStore()
-    async with running_member(store, FakeStore(), is_leader=False) as old_replica:
-        old_replica.fire(LEASE_ALERT)
+    async with running_notifier(store, FakeStore(), is_leader=False) as old_replica:
+        old_replica.fire(LEASE_ALERT_KEY)
         await trio.sleep(CRITICAL_DELAY_S + 2)
-        old_replica.alerts.clear(*LEASE_ALERT)
+        old_replica.alerts.clear(*LEASE_ALERT_KEY)
         old_replica.is_leader = regains_lease
         await trio.sleep(2)
         old_replica.notifier.stop()
         await old_replica.notifier.resolve_orphaned_incidents()
-    async with running_member(store, FakeStore()) as new_replica:
+    async with running_notifier(store, FakeStore()) as new_replica:
         await trio.sleep(STARTUP_GRACE_S + 3)
     assert old_replica.notifications + new_replica.notifications == [
         "firing kubernetes",
@@ -418,7 +428,7 @@ async def test_incident_resolves_once_after_its_pod_is_replaced(
         len(
             {
                 notification.incident.id
-                for notification in old_replica.attempts + new_replica.attempts
+                for notification in old_replica.delivery_attempts + new_replica.delivery_attempts
             }
         )
         == 1
@@ -434,11 +444,11 @@ async def test_page_of_an_ended_incident_is_retried_for_a_limited_time(
     autojump_clock: MockClock, outage_s: float, message_count: int
 ) -> None:
     store = FakeStore()
-    async with running_member(store, FakeStore()) as member:
+    async with running_notifier(store, FakeStore()) as member:
         member.error = "returned HTTP 503"
-        member.fire(ALL_DOWN)
+        member.fire(ALL_DOWN_KEY)
         await trio.sleep(DELIVERY_ATTEMPTS_MAX * 20)
-        member.alerts.clear(*ALL_DOWN)
+        member.alerts.clear(*ALL_DOWN_KEY)
         await trio.sleep(outage_s)
         member.error = None
         await trio.sleep(310)

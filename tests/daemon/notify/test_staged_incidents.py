@@ -7,17 +7,17 @@ from dataclasses import replace
 import pytest
 
 from dnslb.daemon.notify.delivery import build_payload
-from dnslb.daemon.notify.failovers import INTERVAL_S_MIN, FailoverLog
+from dnslb.daemon.notify.failovers import MESSAGE_INTERVAL_S_MIN, FailoverLog
 from dnslb.daemon.notify.incidents import RESOLVE_S, STARTUP_GRACE_S, IncidentLog
 from dnslb.daemon.notify.problems import problems_by_key
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_settings import GuardSettings
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"
-A, B, C, D = (f"192.0.2.{n}" for n in range(1, 5))
+A, B, IP_C, IP_D = (f"192.0.2.{n}" for n in range(1, 5))
 
 
 class NotifyingController:
@@ -60,14 +60,14 @@ class NotifyingController:
 
 
 def site_endpoint(site, address):
-    return replace(endpoint(f"tcp://{address}:80"), site=site)
+    return replace(make_endpoint(f"tcp://{address}:80"), site=site)
 
 
 def test_failures_of_other_servers_do_not_join_an_outage_by_timing():
     notifier = NotifyingController(
-        balancer(WWW, A), balancer(API, B), balancer("shop.example.org", C, D)
+        make_balancer(WWW, A), make_balancer(API, B), make_balancer("shop.example.org", IP_C, IP_D)
     )
-    for address in (A, C):  # These chain the third failure to the first.
+    for address in (A, IP_C):  # These chain the third failure to the first.
         notifier.sim.vote_all({address: "down"})
         messages = notifier.collect_incidents(7)
     assert messages == [f"firing outage ({WWW})"]
@@ -79,7 +79,7 @@ def test_failures_of_other_servers_do_not_join_an_outage_by_timing():
 
 @pytest.mark.parametrize("vote", ["up", "down"])
 def test_override_that_takes_a_name_down_pages_during_another_outage(vote):
-    notifier = NotifyingController(balancer(API, A), balancer(WWW, A, B))
+    notifier = NotifyingController(make_balancer(API, A), make_balancer(WWW, A, B))
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(30) == [f"firing outage ({API})"]
     assert notifier.sim.command("force-down", B, insist=True).ok
@@ -90,8 +90,8 @@ def test_override_that_takes_a_name_down_pages_during_another_outage(vote):
 
 def test_failed_address_still_belongs_to_its_site_once_it_is_drained():
     notifier = NotifyingController(
-        balancer(API, site_endpoint("fra", A)),
-        balancer(WWW, site_endpoint("fra", A), site_endpoint("fra", B)),
+        make_balancer(API, site_endpoint("fra", A)),
+        make_balancer(WWW, site_endpoint("fra", A), site_endpoint("fra", B)),
     )
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(10) == [f"firing outage ({API})"]
@@ -103,8 +103,8 @@ def test_failed_address_still_belongs_to_its_site_once_it_is_drained():
 @pytest.mark.parametrize("site", ["", "fra"])
 def test_wider_failure_after_a_brief_recovery_pages_for_the_further_names(site):
     notifier = NotifyingController(
-        balancer(API, site_endpoint(site, A)),
-        balancer(WWW, site_endpoint(site, A), site_endpoint(site, B)),
+        make_balancer(API, site_endpoint(site, A)),
+        make_balancer(WWW, site_endpoint(site, A), site_endpoint(site, B)),
     )
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(30) == [f"firing outage ({API})"]
@@ -117,14 +117,14 @@ def test_wider_failure_after_a_brief_recovery_pages_for_the_further_names(site):
 @pytest.mark.parametrize("site", ["", "fra"])
 def test_failure_during_a_leader_change_does_not_join_a_stored_outage(site):
     # This name's warning joins the incident, and stays the same when more servers fail.
-    shop_lb = balancer(
+    shop_lb = make_balancer(
         "shop.example.org",
         site_endpoint(site, A),
         site_endpoint(site, "[2001:db8::1]"),
         "2001:db8::2",
     )
-    www_lb = balancer(WWW, site_endpoint(site, "[2001:db8::1]"))
-    notifier = NotifyingController(balancer(API, site_endpoint(site, A)), www_lb, shop_lb)
+    www_lb = make_balancer(WWW, site_endpoint(site, "[2001:db8::1]"))
+    notifier = NotifyingController(make_balancer(API, site_endpoint(site, A)), www_lb, shop_lb)
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(10) == [f"firing outage ({API})"]
     notifier.sim.vote_all({"2001:db8::1": "down"})
@@ -134,7 +134,9 @@ def test_failure_during_a_leader_change_does_not_join_a_stored_outage(site):
 
 
 def test_delayed_page_names_an_outage_that_has_become_a_warning():
-    notifier = NotifyingController(balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B)))
+    notifier = NotifyingController(
+        make_balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B))
+    )
     notifier.sim.vote_all({A: "down", B: "down"})
     notifier.collect_incidents(20, should_deliver=False)
     notifier.sim.vote_all({B: "up"})
@@ -145,9 +147,12 @@ def test_delayed_page_names_an_outage_that_has_become_a_warning():
 
 
 def test_site_that_fails_gradually_is_one_incident():
-    addresses = (A, B, C, D)
+    addresses = (A, B, IP_C, IP_D)
     notifier = NotifyingController(
-        *(balancer(f"n{i}.example.org", site_endpoint("fra", a)) for i, a in enumerate(addresses))
+        *(
+            make_balancer(f"n{i}.example.org", site_endpoint("fra", a))
+            for i, a in enumerate(addresses)
+        )
     )
     messages = []
     for address in addresses:
@@ -164,8 +169,8 @@ def test_site_that_fails_gradually_is_one_incident():
 
 def test_page_does_not_wait_for_a_site_that_failed_earlier():
     notifier = NotifyingController(
-        balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B)),
-        balancer(API, site_endpoint("ams", C)),
+        make_balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B)),
+        make_balancer(API, site_endpoint("ams", IP_C)),
     )
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(70) == [f"firing endpoint failure ({A} in {WWW})"]
@@ -177,39 +182,41 @@ def test_page_does_not_wait_for_a_site_that_failed_earlier():
 
 @pytest.mark.slow
 def test_new_outage_pages_while_more_names_are_down_than_are_listed():
-    lbs = [balancer(f"n{i:03}.example.org", A if i < 120 else B) for i in range(150)]
-    notifier = NotifyingController(*lbs, balancer(WWW, C))
+    lbs = [make_balancer(f"n{i:03}.example.org", A if i < 120 else B) for i in range(150)]
+    notifier = NotifyingController(*lbs, make_balancer(WWW, IP_C))
     notifier.sim.vote_all({A: "down", B: "down"})
     assert notifier.collect_incidents(30) == ["firing outage (n000.example.org and other names)"]
-    notifier.sim.vote_all({C: "down"})
+    notifier.sim.vote_all({IP_C: "down"})
     assert notifier.collect_incidents(10) == [f"firing outage ({WWW})"]
-    notifier.sim.vote_all({C: "up"})
+    notifier.sim.vote_all({IP_C: "up"})
     assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({WWW})"]
     notifier.sim.vote_all({A: "up"})
     assert notifier.collect_incidents(RESOLVE_S + 10) == []
 
 
 def test_title_of_an_outage_omits_a_name_that_only_has_a_held_withdrawal():
-    held_lb = balancer(API, A, B, C, max_withdraw=0.0)
-    notifier = NotifyingController(held_lb, balancer(WWW, A), guard=GuardSettings(1.0))
+    held_lb = make_balancer(API, A, B, IP_C, max_withdraw=0.0)
+    notifier = NotifyingController(held_lb, make_balancer(WWW, A), guard=GuardSettings(1.0))
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(70) == [f"firing outage ({WWW})"]
 
 
 def test_title_omits_a_name_whose_withdrawal_is_not_held():
-    held_lb = balancer(WWW, A, B, C, max_withdraw=0.0)
-    notifier = NotifyingController(held_lb, balancer(API, A, B, C, D), guard=GuardSettings(1.0))
+    held_lb = make_balancer(WWW, A, B, IP_C, max_withdraw=0.0)
+    notifier = NotifyingController(
+        held_lb, make_balancer(API, A, B, IP_C, IP_D), guard=GuardSettings(1.0)
+    )
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(70) == [f"firing withdrawal held ({WWW})"]
 
 
 @pytest.mark.parametrize("failure_kind", ["temporary", "refused"])
 def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(failure_kind):
-    notifier = NotifyingController(balancer(WWW, A, B), balancer(API, C, D))
+    notifier = NotifyingController(make_balancer(WWW, A, B), make_balancer(API, IP_C, IP_D))
     notifier.sim.refuse_writes(Failure(failure_kind, "the server is busy"))
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(70) == ["firing zone error (example.org)"]
-    notifier.sim.vote_all({C: "down"})
+    notifier.sim.vote_all({IP_C: "down"})
     assert notifier.collect_incidents(70) == []
     notifier.sim.refuse_writes(None)
     notifier.sim.command("sync")
@@ -219,7 +226,7 @@ def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(failur
 def test_broken_staging_zone_does_not_hide_a_later_failure_of_another_zone(monkeypatch):
     zones = ("example.org", "staging.test")
     notifier = NotifyingController(
-        balancer(WWW, A, B), balancer("www.staging.test", C), zones=zones
+        make_balancer(WWW, A, B), make_balancer("www.staging.test", IP_C), zones=zones
     )
     sim, original_read, broken_zones = notifier.sim, notifier.sim._read, {"staging.test"}
 
@@ -244,12 +251,12 @@ def test_broken_staging_zone_does_not_hide_a_later_failure_of_another_zone(monke
 
 
 def test_failover_and_recovery_are_reported_but_not_drains_or_new_endpoints():
-    notifier = NotifyingController(balancer(WWW, A, B, C))
+    notifier = NotifyingController(make_balancer(WWW, A, B, IP_C))
     assert notifier.watch(10) == []
     notifier.sim.vote_all({A: "down"})
-    assert notifier.watch(INTERVAL_S_MIN) == [f"failover of {WWW} A: withdrew {A} [one]"]
+    assert notifier.watch(MESSAGE_INTERVAL_S_MIN) == [f"failover of {WWW} A: withdrew {A} [one]"]
     notifier.sim.vote_all({A: "up"})
-    assert notifier.watch(INTERVAL_S_MIN) == [f"recovery of {WWW} A: added {A} [one]"]
+    assert notifier.watch(MESSAGE_INTERVAL_S_MIN) == [f"recovery of {WWW} A: added {A} [one]"]
     assert [
         (event["state"], event["severity"], event["title"]) for event in notifier.failover_payloads
     ] == [
@@ -257,36 +264,38 @@ def test_failover_and_recovery_are_reported_but_not_drains_or_new_endpoints():
         ("event", "info", f"recovery ({WWW})"),
     ]
     assert notifier.sim.command("drain", A).ok
-    notifier.sim.feed(SettingsChanged(settings(balancer(WWW, A, B, C, D))))
+    notifier.sim.feed(SettingsChanged(settings(make_balancer(WWW, A, B, IP_C, IP_D))))
     notifier.sim.vote_all("up")
-    assert notifier.watch(2 * INTERVAL_S_MIN) == []
-    assert notifier.sim.dns(WWW) == (B, C, D)
+    assert notifier.watch(2 * MESSAGE_INTERVAL_S_MIN) == []
+    assert notifier.sim.dns(WWW) == (B, IP_C, IP_D)
 
 
 def test_many_failovers_share_one_message():
-    notifier = NotifyingController(*(balancer(f"n{i:02}.example.org", A, B, C) for i in range(30)))
+    notifier = NotifyingController(
+        *(make_balancer(f"n{i:02}.example.org", A, B, IP_C) for i in range(30))
+    )
     notifier.watch(1)
     notifier.sim.vote_all({A: "down"})
-    (text,) = notifier.watch(2 * INTERVAL_S_MIN)
+    (text,) = notifier.watch(2 * MESSAGE_INTERVAL_S_MIN)
     title_line, *change_lines, last_line = text.splitlines()
     assert title_line == "failover (n00.example.org and other names): 30 DNS changes [one]"
     assert (len(change_lines), last_line) == (20, "and 10 more; see dnslbctl changes")
 
 
 def test_new_leader_reports_the_recovery_but_not_the_earlier_failover():
-    notifier = NotifyingController(balancer(WWW, A, B))
+    notifier = NotifyingController(make_balancer(WWW, A, B))
     notifier.sim.vote_all({A: "down"})
     assert notifier.watch(10, leads=False) + notifier.watch(10) == []
     notifier.sim.vote_all({A: "up"})
-    assert notifier.watch(INTERVAL_S_MIN) == [f"recovery of {WWW} A: added {A} [one]"]
+    assert notifier.watch(MESSAGE_INTERVAL_S_MIN) == [f"recovery of {WWW} A: added {A} [one]"]
 
 
 @pytest.mark.parametrize("should_restart", [False, True])
 def test_removal_that_takes_a_name_down_pages_during_another_outage(should_restart):
-    notifier = NotifyingController(balancer(API, A), balancer(WWW, A, B))
+    notifier = NotifyingController(make_balancer(API, A), make_balancer(WWW, A, B))
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(30) == [f"firing outage ({API})"]
-    lbs_without_b = (balancer(API, A), balancer(WWW, A))
+    lbs_without_b = (make_balancer(API, A), make_balancer(WWW, A))
     if should_restart:
         stored_incidents, notifier = notifier.log.incidents, NotifyingController(*lbs_without_b)
         notifier.sim.vote_all({A: "down"})

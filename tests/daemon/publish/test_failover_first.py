@@ -41,7 +41,7 @@ class SlowDnsCommand(DnsCommand):
 
     addresses_by_name: dict[str, Sequence[str]] = field(default_factory=dict)
     calls: list[str] = field(default_factory=list)
-    call_s: float = 1.0
+    call_duration_s: float = 1.0
 
     def __post_init__(self) -> None:
         super().__init__("script")
@@ -49,7 +49,7 @@ class SlowDnsCommand(DnsCommand):
     async def run(self, arguments: Sequence[str]) -> CapturedOutput:
         operation, zone, name, *extra_args = arguments
         self.calls.append(f"get {zone}" if operation == "get" else f"set {name.partition('.')[0]}")
-        await trio.sleep(self.call_s)
+        await trio.sleep(self.call_duration_s)
         if operation == "get":
             lines = (
                 f"{record_name} 60 A {address}\n"
@@ -75,7 +75,7 @@ class Daemon:
 
 
 @asynccontextmanager
-async def running_daemon(view_suffix: str = "") -> AsyncIterator[Daemon]:
+async def running_zone_workers(view_suffix: str = "") -> AsyncIterator[Daemon]:
     script, clock, events = SlowDnsCommand(), FakeClock(), list[Event]()
     bundle = ProviderBundle(ExecProvider(script, [ZONE, *OTHER_ZONES], "x", uses_marker=False))
     gate = WriteGate(clock)
@@ -115,11 +115,11 @@ async def test_failover_waits_only_for_the_call_in_flight_and_its_read_back(
     autojump_clock: MockClock, failover_delay_s: float
 ) -> None:
     backlog_plan = creation_plan(*(f"app{index}" for index in range(30)))
-    async with running_daemon() as daemon:
-        daemon.workers_by_zone[ZONE].apply_nowait(backlog_plan)
+    async with running_zone_workers() as daemon:
+        daemon.workers_by_zone[ZONE].apply_plan_nowait(backlog_plan)
         await trio.sleep(failover_delay_s)
         call_count = len(daemon.script.calls)
-        daemon.workers_by_zone[ZONE].apply_nowait(failover_plan("www"))
+        daemon.workers_by_zone[ZONE].apply_plan_nowait(failover_plan("www"))
         await trio.sleep(60)
     *earlier_calls, failover_call, _ = daemon.script.calls[call_count:]
     assert failover_call == "set www"
@@ -136,10 +136,10 @@ async def test_failover_is_not_interrupted_by_a_newer_one_that_repeats_it(
     autojump_clock: MockClock, newer_labels: str
 ) -> None:
     first_plan = failover_plan("a", "b")
-    async with running_daemon() as daemon:
-        daemon.workers_by_zone[ZONE].apply_nowait(first_plan)
+    async with running_zone_workers() as daemon:
+        daemon.workers_by_zone[ZONE].apply_plan_nowait(first_plan)
         await trio.sleep(1.5)
-        daemon.workers_by_zone[ZONE].apply_nowait(failover_plan(*newer_labels))
+        daemon.workers_by_zone[ZONE].apply_plan_nowait(failover_plan(*newer_labels))
         await trio.sleep(60)
     assert results_by_label(daemon.outcome_of(first_plan)) == {"a": "written", "b": "written"}
 
@@ -149,12 +149,12 @@ async def test_write_ends_after_a_batch_if_it_is_outdated_or_slow(
     autojump_clock: MockClock, call_s: float
 ) -> None:
     backlog_plan = creation_plan(*(f"app{index}" for index in range(30)))
-    async with running_daemon() as daemon:
-        daemon.script.call_s = call_s
-        daemon.workers_by_zone[ZONE].apply_nowait(backlog_plan)
+    async with running_zone_workers() as daemon:
+        daemon.script.call_duration_s = call_s
+        daemon.workers_by_zone[ZONE].apply_plan_nowait(backlog_plan)
         await trio.sleep(0.25)
         if call_s < 1:
-            daemon.workers_by_zone[ZONE].apply_nowait(creation_plan("newer"))
+            daemon.workers_by_zone[ZONE].apply_plan_nowait(creation_plan("newer"))
         await trio.sleep(60)
     assert [*results_by_label(daemon.outcome_of(backlog_plan)).values()] == ["written"] * 10 + [
         "gated"
@@ -166,8 +166,8 @@ async def test_each_failed_set_has_its_own_error(
     autojump_clock: MockClock, view_suffix: str
 ) -> None:
     plan = creation_plan("bad1", "good", "bad2", zone=ZONE + view_suffix)
-    async with running_daemon(view_suffix) as daemon:
-        daemon.workers_by_zone[ZONE].apply_nowait(plan)
+    async with running_zone_workers(view_suffix) as daemon:
+        daemon.workers_by_zone[ZONE].apply_plan_nowait(plan)
         await trio.sleep(60)
     written_outcome, *failed_outcomes = daemon.outcome_of(plan).split_by_result()
     assert written_outcome.result.rrsets == (plan.changes[1].after,)
@@ -190,9 +190,9 @@ async def test_deletion_that_waits_for_a_failed_set_shares_its_failure(
         Change(new_key, None, RRset(new_key, 60, ("2001:db8::1",)), "", "health"),
     )
     plan = replace(base_plan, changes=(*base_plan.changes, *move_changes))
-    async with running_daemon() as daemon:
+    async with running_zone_workers() as daemon:
         daemon.script.addresses_by_name[old_key.name] = ["192.0.2.1"]
-        daemon.workers_by_zone[ZONE].apply_nowait(plan)
+        daemon.workers_by_zone[ZONE].apply_plan_nowait(plan)
         await trio.sleep(60)
     failed_outcome = daemon.outcome_of(plan).split_by_result()[-1]
     assert failed_outcome.plan.keys == {old_key, new_key}
@@ -203,17 +203,17 @@ async def test_write_that_is_cancelled_while_it_gives_way_makes_no_further_call(
     autojump_clock: MockClock,
 ) -> None:
     plan = creation_plan("a", "b")
-    async with running_daemon() as daemon:
-        daemon.workers_by_zone[ZONE].apply_nowait(plan)
+    async with running_zone_workers() as daemon:
+        daemon.workers_by_zone[ZONE].apply_plan_nowait(plan)
         await trio.sleep(2.5)
-        daemon.workers_by_zone[OTHER_ZONES[0]].apply_nowait(
+        daemon.workers_by_zone[OTHER_ZONES[0]].apply_plan_nowait(
             failover_plan("www", zone=OTHER_ZONES[0])
         )
         await trio.sleep(1)
         daemon.workers_by_zone[ZONE].cancel_plan_nowait()
         await trio.sleep(60)
         assert results_by_label(daemon.outcome_of(plan)) == {"a": "written", "b": "gated"}
-        daemon.workers_by_zone[ZONE].apply_nowait(creation_plan("c"))
+        daemon.workers_by_zone[ZONE].apply_plan_nowait(creation_plan("c"))
         await trio.sleep(60)
     assert f"c.{ZONE}" in daemon.script.addresses_by_name
 
@@ -222,9 +222,9 @@ async def test_write_that_is_cancelled_while_it_gives_way_makes_no_further_call(
 async def test_other_zones_make_no_call_during_a_failover(
     autojump_clock: MockClock, job_kind: str
 ) -> None:
-    async with running_daemon() as daemon:
+    async with running_zone_workers() as daemon:
         for zone in OTHER_ZONES:
-            daemon.workers_by_zone[zone].apply_nowait(creation_plan("new", zone=zone))
+            daemon.workers_by_zone[zone].apply_plan_nowait(creation_plan("new", zone=zone))
         await trio.sleep(0.1)
         if job_kind == "read":
             daemon.workers_by_zone[ZONE].read_nowait(ReadZone(ZONE, frozenset({f"www.{ZONE}"})))
@@ -234,7 +234,7 @@ async def test_other_zones_make_no_call_during_a_failover(
             daemon.workers_by_zone[ZONE].expedite_nowait()
             await trio.sleep(1.01)
             assert [type(event) for event in daemon.events] == [ZoneRead]
-        daemon.workers_by_zone[ZONE].apply_nowait(failover_plan("www"))
+        daemon.workers_by_zone[ZONE].apply_plan_nowait(failover_plan("www"))
         await trio.sleep(60)
     failover_calls = [*[f"get {ZONE}"] * (3 if job_kind == "read" else 2), "set www"]
     assert daemon.script.calls[call_count:][: len(failover_calls)] == failover_calls
@@ -243,12 +243,12 @@ async def test_other_zones_make_no_call_during_a_failover(
 
 async def test_other_zones_finish_while_failovers_never_end(autojump_clock: MockClock) -> None:
     plan = creation_plan("new", zone=OTHER_ZONES[0])
-    async with running_daemon() as daemon:
+    async with running_zone_workers() as daemon:
         for index in range(int(YIELD_S_MAX) + 5):
-            daemon.workers_by_zone[ZONE].apply_nowait(failover_plan(f"flapping{index}"))
+            daemon.workers_by_zone[ZONE].apply_plan_nowait(failover_plan(f"flapping{index}"))
             await trio.sleep(1)
             if index == 0:
-                daemon.workers_by_zone[OTHER_ZONES[0]].apply_nowait(plan)
+                daemon.workers_by_zone[OTHER_ZONES[0]].apply_plan_nowait(plan)
         await trio.sleep(0.5)
         assert results_by_label(daemon.outcome_of(plan)) == {"new": "written"}
 
@@ -264,7 +264,7 @@ async def test_job_that_becomes_a_failover_overtakes_others_at_the_rate_limit(
     async def make_limited_call(index: int) -> None:
         CURRENT_TURN.set(turns[index])
         await trio.sleep(index / 100)
-        async with queue.slot(turns[index]):
+        async with queue.acquire_slot(turns[index]):
             if limiter_kind == "hosted":
                 await budget.spend()
             else:

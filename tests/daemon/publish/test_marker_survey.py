@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.publish.cloned_cluster_fence import MARKER_READ_TIMEOUT_S, newest_epoch
+from dnslb.daemon.publish.cloned_cluster_fence import MARKER_READ_TIMEOUT_S, highest_epoch
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.election.lease import FencingToken, Takeover
@@ -53,27 +53,27 @@ async def test_highest_own_epoch_is_returned_and_each_zone_is_read_once(
     autojump_clock: MockClock,
 ) -> None:
     fence = ReadOnlyFence(a=token(70), b=token(90, "theirs"), c=None)
-    assert await newest_epoch(bundle_with_fence(fence), "ours", LB_NAMES) == 70
+    assert await highest_epoch(bundle_with_fence(fence), "ours", LB_NAMES) == 70
     assert sorted(fence.read_zones) == ["a.example", "b.example", "c.example"]
 
 
 async def test_unreadable_marker_is_skipped(autojump_clock: MockClock) -> None:
     fence = ReadOnlyFence(a=token(70), c=token(80))
     bundle = bundle_with_fence(fence)
-    assert await newest_epoch(bundle, "ours", LB_NAMES) == 80
+    assert await highest_epoch(bundle, "ours", LB_NAMES) == 80
     assert isinstance(bundle.provider, ScriptedProvider)
     bundle.provider.find_errors.extend([ProviderTemporary("slow down")] * len(LB_NAMES))
-    assert await newest_epoch(bundle, "ours", LB_NAMES) == 0
+    assert await highest_epoch(bundle, "ours", LB_NAMES) == 0
 
 
 async def test_slow_marker_read_is_abandoned_at_deadline(autojump_clock: MockClock) -> None:
     fence = ReadOnlyFence(a=token(70), b=token(90))
     fence.delay_by_zone_s["b.example"] = math.inf
     began_at = trio.current_time()
-    assert await newest_epoch(bundle_with_fence(fence), "ours", LB_NAMES) == 70
+    assert await highest_epoch(bundle_with_fence(fence), "ours", LB_NAMES) == 70
     assert trio.current_time() - began_at == pytest.approx(MARKER_READ_TIMEOUT_S)
 
 
 async def test_epoch_is_zero_for_provider_without_markers() -> None:
-    assert await newest_epoch(None, "ours", LB_NAMES) == 0
-    assert await newest_epoch(ProviderBundle(ScriptedProvider()), "ours", LB_NAMES) == 0
+    assert await highest_epoch(None, "ours", LB_NAMES) == 0
+    assert await highest_epoch(ProviderBundle(ScriptedProvider()), "ours", LB_NAMES) == 0

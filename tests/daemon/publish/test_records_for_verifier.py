@@ -10,9 +10,9 @@ from dnslb.daemon.publish.records_for_verifier import StatusPublishedRecords
 from dnslb.decide.events_and_actions import Event, ZonesPossiblyChanged
 from dnslb.model.dns.records import RRsetKey
 from dnslb.net.watchable import Watchable
-from tests.doubles.operations import VERIFIED_ZONE, ep, lb, make_status
+from tests.doubles.operations import VERIFIED_ZONE, ep, make_lb_view, make_status
 
-WWW_LB = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+WWW_LB = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,8 @@ import trio.testing
 
 from dnslb.daemon.publish.zone_worker import (
     CANCEL_WAIT_S_MAX,
-    WRITE_S_MAX,
-    WriteDrain,
+    WRITE_DRAIN_TIMEOUT_S,
+    WriteDrainer,
     finish_writes,
 )
 from dnslb.model.dns.records import Plan
@@ -22,50 +22,50 @@ Clock = trio.testing.MockClock
 TOKEN = lease().token
 
 
-def write_drain(harness: ZoneWorkerHarness, commit_delay_s: float = 0.0) -> WriteDrain:
+def make_write_drain(harness: ZoneWorkerHarness, commit_delay_s: float = 0.0) -> WriteDrainer:
     async def wait_idle() -> None:
         await trio.sleep(commit_delay_s)
 
-    return WriteDrain(harness.gate, wait_idle)
+    return WriteDrainer(harness.gate, wait_idle)
 
 
 async def test_handover_finishes_current_write_and_blocks_new_ones(
     autojump_clock: Clock,
 ) -> None:
-    async with running_zone_worker(ScriptedProvider(send_s=1)) as harness:
-        harness.worker.apply_nowait(plan())
+    async with running_zone_worker(ScriptedProvider(send_delay_s=1)) as harness:
+        harness.worker.apply_plan_nowait(plan())
         await trio.testing.wait_all_tasks_blocked()
-        drain = write_drain(harness, commit_delay_s=0.5)
+        drain = make_write_drain(harness, commit_delay_s=0.5)
         start_time = trio.current_time()
         await drain.quiesce(TOKEN)
         assert trio.current_time() - start_time == 1.5, "written, and what came of it stored"
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(5)
         assert len(harness.provider.sent_plans) == 1
         assert "handed over" in str(harness.write_results[-1])
         drain.resume(TOKEN)
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(5)
         assert len(harness.provider.sent_plans) == 2
 
 
 async def test_handover_does_not_block_writes_under_another_token(autojump_clock: Clock) -> None:
     async with running_zone_worker() as harness:
-        await write_drain(harness).quiesce(TOKEN)
+        await make_write_drain(harness).quiesce(TOKEN)
         harness.gate.set_lease(lease(term=1))
-        harness.worker.apply_nowait(plan(term=1))
+        harness.worker.apply_plan_nowait(plan(term=1))
         await trio.sleep(1)
         assert len(harness.provider.sent_plans) == 1
 
 
 async def test_a_write_that_takes_too_long_is_cut_off(autojump_clock: Clock) -> None:
-    async with running_zone_worker(ScriptedProvider(send_s=100)) as harness:
-        harness.worker.apply_nowait(plan())
+    async with running_zone_worker(ScriptedProvider(send_delay_s=100)) as harness:
+        harness.worker.apply_plan_nowait(plan())
         await trio.testing.wait_all_tasks_blocked()
         start_time = trio.current_time()
-        await write_drain(harness, commit_delay_s=100).quiesce(TOKEN)
+        await make_write_drain(harness, commit_delay_s=100).quiesce(TOKEN)
         assert harness.gate.in_flight_count == 0
-        assert trio.current_time() - start_time < WRITE_S_MAX + 1
+        assert trio.current_time() - start_time < WRITE_DRAIN_TIMEOUT_S + 1
         assert harness.failure.kind == "unknown"
         assert await finish_writes(harness.gate)
 
@@ -81,7 +81,7 @@ async def test_handover_returns_only_after_all_writes_have_ended(autojump_clock:
         nursery.start_soon(shielded_write, harness, 10)
         await trio.testing.wait_all_tasks_blocked()
         start_time = trio.current_time()
-        await write_drain(harness).quiesce(TOKEN)
+        await make_write_drain(harness).quiesce(TOKEN)
         assert harness.gate.in_flight_count == 0
         assert trio.current_time() - start_time == 10
 
@@ -90,8 +90,8 @@ async def test_shutdown_waits_briefly_for_aborted_write_and_reports_it(
     autojump_clock: Clock,
 ) -> None:
     for write_duration_s, unfinished_count in (
-        (WRITE_S_MAX + CANCEL_WAIT_S_MAX / 2, 0),
-        (WRITE_S_MAX + 5, 1),
+        (WRITE_DRAIN_TIMEOUT_S + CANCEL_WAIT_S_MAX / 2, 0),
+        (WRITE_DRAIN_TIMEOUT_S + 5, 1),
     ):
         async with running_zone_worker() as harness, trio.open_nursery() as nursery:
             nursery.start_soon(shielded_write, harness, write_duration_s)
@@ -109,7 +109,7 @@ async def test_no_write_begins_that_no_majority_has_confirmed(autojump_clock: Cl
             return refusals.pop(0)
 
         harness.worker._context = replace(harness.worker._context, confirm_lease=confirm_lease)
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(2)
         assert harness.provider.sent_plans == []
         assert (harness.failure.kind, harness.failure.sentence) == (
@@ -117,7 +117,7 @@ async def test_no_write_begins_that_no_majority_has_confirmed(autojump_clock: Cl
             "not sent: no majority",
         )
         harness.events.clear()
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(2)
         assert len(harness.provider.sent_plans) == 1
 
@@ -133,7 +133,7 @@ async def test_lease_lost_during_leadership_confirmation_is_detected(
             return None
 
         harness.worker._context = replace(harness.worker._context, confirm_lease=confirm_lease)
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(2)
         assert harness.failure.kind == "gated"
         assert harness.provider.sent_plans == []

@@ -13,7 +13,7 @@ from dnslb.daemon.publish.zone_worker import (
     LEASE_MARGIN_S,
     PREPARE_TIMEOUT_S,
     READ_TIMEOUT_S,
-    SEND_S_MAX,
+    SEND_TIMEOUT_S,
 )
 from dnslb.decide.events_and_actions import ReadZone, WriteEnded, ZoneRead
 from dnslb.errors import (
@@ -41,7 +41,7 @@ from tests.daemon.publish.zone_worker_harness import (
     ZoneWorkerHarness,
     running_zone_worker,
 )
-from tests.daemon.sample_data import ZONE, change, lease, plan
+from tests.daemon.sample_data import ZONE, lease, make_change, plan
 from tests.doubles.zone_provider import ScriptedProvider
 
 ONE_ZONE_AT_A_TIME = Capabilities(zones_at_once=1)
@@ -91,7 +91,7 @@ async def test_waiting_for_rate_limit_does_not_count_as_timeout(
     )
     async with running_zone_worker(provider) as harness:
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(2500)
         read_event, write_event = harness.events
         assert isinstance(read_event, ZoneRead)
@@ -110,7 +110,7 @@ async def test_waiting_for_other_zones_does_not_count_as_timeout(autojump_clock:
             worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(OTHER_ZONE_COUNT * READ_TIMEOUT_S)
         for worker in harness.other_workers:
-            worker.apply_nowait(plan())
+            worker.apply_plan_nowait(plan())
         await trio.sleep(OTHER_ZONE_COUNT * PREPARE_TIMEOUT_S)
         read_results = [
             event.outcome.result for event in harness.events if isinstance(event, ZoneRead)
@@ -132,7 +132,7 @@ async def test_write_takes_priority_over_queued_reads(
         await trio.sleep(1)
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(1)
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(100)
         assert [type(event) for event in harness.events] == [
             ZoneRead,
@@ -142,13 +142,15 @@ async def test_write_takes_priority_over_queued_reads(
 
 
 async def test_failover_does_not_wait_for_writes_in_other_zones(autojump_clock: MockClock) -> None:
-    addition = change()
+    addition = make_change()
     failover = replace(addition, before=replace(addition.after, values=("198.51.100.9",)))
-    async with running_zone_worker(ScriptedProvider(ONE_ZONE_AT_A_TIME, send_s=5.0)) as harness:
+    async with running_zone_worker(
+        ScriptedProvider(ONE_ZONE_AT_A_TIME, send_delay_s=5.0)
+    ) as harness:
         for worker in harness.other_workers:
-            worker.apply_nowait(plan(addition))
+            worker.apply_plan_nowait(plan(addition))
         await trio.sleep(1)
-        harness.worker.apply_nowait(replace(plan(failover), is_failover=True))
+        harness.worker.apply_plan_nowait(replace(plan(failover), is_failover=True))
         await trio.sleep(6)
         assert plan(failover) in harness.provider.sent_plans
 
@@ -156,14 +158,19 @@ async def test_failover_does_not_wait_for_writes_in_other_zones(autojump_clock: 
 async def test_a_plan_that_waits_for_others_can_be_replaced_and_recalled(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_zone_worker(ScriptedProvider(ONE_ZONE_AT_A_TIME, send_s=5.0)) as harness:
-        harness.other_workers[0].apply_nowait(plan())
+    async with running_zone_worker(
+        ScriptedProvider(ONE_ZONE_AT_A_TIME, send_delay_s=5.0)
+    ) as harness:
+        harness.other_workers[0].apply_plan_nowait(plan())
         await trio.sleep(1)
-        newer_plan, newest_plan = plan(change("a.example.org")), plan(change("b.example.org"))
+        newer_plan, newest_plan = (
+            plan(make_change("a.example.org")),
+            plan(make_change("b.example.org")),
+        )
         for queued_plan in (newer_plan, newest_plan):
-            harness.worker.apply_nowait(queued_plan)
+            harness.worker.apply_plan_nowait(queued_plan)
             await trio.sleep(1)
-        harness.other_workers[1].apply_nowait(newer_plan)
+        harness.other_workers[1].apply_plan_nowait(newer_plan)
         await trio.sleep(1)
         harness.other_workers[1].cancel_plan_nowait()
         await trio.sleep(100)
@@ -176,10 +183,10 @@ async def test_a_plan_that_waited_long_gives_way_to_a_newer_one(autojump_clock: 
         Capabilities(calls_per_s=2.5), prepare_delay_s=PREPARE_TIMEOUT_S + 1
     )
     async with running_zone_worker(provider) as harness:
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(1)
-        newer_plan = plan(change("api.example.org"))
-        harness.worker.apply_nowait(newer_plan)
+        newer_plan = plan(make_change("api.example.org"))
+        harness.worker.apply_plan_nowait(newer_plan)
         await trio.sleep(200)
         assert harness.provider.sent_plans == [newer_plan]
         assert isinstance(harness.write_results[0], Failure)
@@ -189,8 +196,8 @@ async def test_a_plan_that_waited_long_gives_way_to_a_newer_one(autojump_clock: 
 async def test_a_write_is_prepared_then_sent_under_the_token_of_the_lease(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_zone_worker(ScriptedProvider(send_s=2.0)) as harness:
-        harness.worker.apply_nowait(plan())
+    async with running_zone_worker(ScriptedProvider(send_delay_s=2.0)) as harness:
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(5)
         assert harness.provider.calls == ["prepare example.org", "send example.org"]
         assert harness.provider.tokens == [lease().token]
@@ -213,9 +220,9 @@ async def test_nothing_runs_between_the_gate_and_the_send(autojump_clock: MockCl
             execution_order.append("another task")
 
         async with trio.open_nursery() as nursery:
-            provider.before_gate = lambda: nursery.start_soon(other_task)
+            provider.after_prepare = lambda: nursery.start_soon(other_task)
             provider.on_send = lambda: execution_order.append("send")
-            harness.worker.apply_nowait(plan())
+            harness.worker.apply_plan_nowait(plan())
             await trio.sleep(1)
         assert execution_order == ["send", "another task"]
 
@@ -228,13 +235,13 @@ async def test_a_recalled_plan_is_not_sent(autojump_clock: MockClock, prepare_s:
     ) as harness:
         if not prepare_s:
             harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(1)
         harness.worker.cancel_plan_nowait()
         await trio.sleep(10)
         assert harness.failure.kind == "gated"
         assert harness.provider.sent_plans == []
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(10)
         assert harness.provider.sent_plans == [plan()]
 
@@ -242,12 +249,12 @@ async def test_a_recalled_plan_is_not_sent(autojump_clock: MockClock, prepare_s:
 async def test_newer_plan_replaces_queued_plan_and_both_get_results(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_zone_worker(ScriptedProvider(send_s=3.0)) as harness:
-        first_plan, second_plan, third_plan = (plan(change(f"{n}.example.org")) for n in "abc")
-        harness.worker.apply_nowait(first_plan)
+    async with running_zone_worker(ScriptedProvider(send_delay_s=3.0)) as harness:
+        first_plan, second_plan, third_plan = (plan(make_change(f"{n}.example.org")) for n in "abc")
+        harness.worker.apply_plan_nowait(first_plan)
         await trio.sleep(1)
-        harness.worker.apply_nowait(second_plan)
-        harness.worker.apply_nowait(third_plan)
+        harness.worker.apply_plan_nowait(second_plan)
+        harness.worker.apply_plan_nowait(third_plan)
         await trio.sleep(20)
         assert harness.provider.sent_plans == [first_plan, third_plan]
         outcomes = [e.outcome for e in harness.events if isinstance(e, WriteEnded)]
@@ -259,11 +266,11 @@ async def test_newer_plan_replaces_queued_plan_and_both_get_results(
 async def test_plan_outdated_by_previous_write_is_not_sent(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_zone_worker(ScriptedProvider(send_s=3.0)) as harness:
-        harness.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
+    async with running_zone_worker(ScriptedProvider(send_delay_s=3.0)) as harness:
+        harness.worker.apply_plan_nowait(plan(make_change("a.example.org", "192.0.2.1")))
         await trio.sleep(1)
-        harness.worker.apply_nowait(
-            plan(change("a.example.org", "192.0.2.2"), change("b.example.org"))
+        harness.worker.apply_plan_nowait(
+            plan(make_change("a.example.org", "192.0.2.2"), make_change("b.example.org"))
         )
         await trio.sleep(20)
         assert harness.provider.calls == ["prepare example.org", "send example.org"]
@@ -278,27 +285,27 @@ async def test_plan_outdated_by_previous_write_is_not_sent(
 async def test_plan_unaffected_by_previous_write_is_sent(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_zone_worker(ScriptedProvider(send_s=3.0)) as harness:
-        outdated_plan = plan(change("a.example.org", "192.0.2.2"))
-        harness.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
+    async with running_zone_worker(ScriptedProvider(send_delay_s=3.0)) as harness:
+        outdated_plan = plan(make_change("a.example.org", "192.0.2.2"))
+        harness.worker.apply_plan_nowait(plan(make_change("a.example.org", "192.0.2.1")))
         await trio.sleep(1)
-        harness.worker.apply_nowait(plan(change("b.example.org")))
+        harness.worker.apply_plan_nowait(plan(make_change("b.example.org")))
         await trio.sleep(20)
         assert len(harness.provider.sent_plans) == 2
         # Nor is one dropped after a write that did not take place.
         harness.provider.send_errors.append(ProviderTemporary("later"))
-        harness.worker.apply_nowait(plan(change("a.example.org", "192.0.2.1")))
+        harness.worker.apply_plan_nowait(plan(make_change("a.example.org", "192.0.2.1")))
         await trio.sleep(1)
-        harness.worker.apply_nowait(outdated_plan)
+        harness.worker.apply_plan_nowait(outdated_plan)
         await trio.sleep(20)
         assert harness.provider.sent_plans[-1] == outdated_plan
 
 
 async def test_reads_and_writes_happen_in_sequence(autojump_clock: MockClock) -> None:
-    async with running_zone_worker(ScriptedProvider(send_s=1.0, read_delay_s=1.0)) as harness:
-        harness.worker.apply_nowait(plan())
+    async with running_zone_worker(ScriptedProvider(send_delay_s=1.0, read_delay_s=1.0)) as harness:
+        harness.worker.apply_plan_nowait(plan())
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
-        harness.worker.apply_nowait(plan(change("b.example.org")))
+        harness.worker.apply_plan_nowait(plan(make_change("b.example.org")))
         await trio.sleep(0.5)
         assert harness.provider.calls == ["read example.org"]
         await trio.sleep(10)
@@ -306,8 +313,8 @@ async def test_reads_and_writes_happen_in_sequence(autojump_clock: MockClock) ->
 
 
 async def test_reads_wait_for_the_write_under_way(autojump_clock: MockClock) -> None:
-    async with running_zone_worker(ScriptedProvider(send_s=1.0)) as harness:
-        harness.worker.apply_nowait(plan())
+    async with running_zone_worker(ScriptedProvider(send_delay_s=1.0)) as harness:
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(0.5)
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(10)
@@ -335,7 +342,7 @@ async def test_provider_errors_map_to_failure_kinds(
     provider = ScriptedProvider(Capabilities(refused_s_max=9.0))
     getattr(provider, f"{failing_step}_errors").append(error)
     async with running_zone_worker(provider) as harness:
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(1)
         assert harness.failure == Failure(
             harness.failure.kind, str(error), retry_after_s, 0.25, 9.0
@@ -348,7 +355,7 @@ async def test_preparing_that_hangs_ends_as_temporary_since_nothing_was_sent(
     autojump_clock: MockClock,
 ) -> None:
     async with running_zone_worker(ScriptedProvider(prepare_delay_s=10_000)) as harness:
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(PREPARE_TIMEOUT_S + 1)
         assert harness.failure.kind == "temporary"
         assert harness.provider.sent_plans == []
@@ -357,10 +364,10 @@ async def test_preparing_that_hangs_ends_as_temporary_since_nothing_was_sent(
 async def test_a_write_that_hangs_ends_as_unknown(autojump_clock: MockClock) -> None:
     """The write may have been applied, however long its preparation took."""
     async with running_zone_worker(
-        ScriptedProvider(prepare_delay_s=PREPARE_TIMEOUT_S - 1, send_s=10_000)
+        ScriptedProvider(prepare_delay_s=PREPARE_TIMEOUT_S - 1, send_delay_s=10_000)
     ) as harness:
-        harness.worker.apply_nowait(plan())
-        await trio.sleep(PREPARE_TIMEOUT_S + SEND_S_MAX)
+        harness.worker.apply_plan_nowait(plan())
+        await trio.sleep(PREPARE_TIMEOUT_S + SEND_TIMEOUT_S)
         assert harness.failure.kind == "unknown"
         assert harness.provider.close_count == 1
 
@@ -390,16 +397,16 @@ async def test_closed_gate_prevents_sending(
 ) -> None:
     async with running_zone_worker() as harness:
         if close_phase.startswith("while"):
-            harness.provider.before_gate = lambda: close_gate(harness)
+            harness.provider.after_prepare = lambda: close_gate(harness)
         else:
             close_gate(harness)
             if harness.gate.lease is not None and harness.gate.lease.token.nonce == "n2":
                 # Taken before anything was prepared, the new token is simply the active one.
-                harness.worker.apply_nowait(plan())
+                harness.worker.apply_plan_nowait(plan())
                 await trio.sleep(1)
                 assert len(harness.provider.sent_plans) == 1
                 return
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(1)
         assert harness.provider.sent_plans == []
         assert harness.failure.kind == "gated"
@@ -412,8 +419,8 @@ async def test_system_suspend_expires_lease_before_send(
 ) -> None:
     async with running_zone_worker() as harness:
         harness.gate.set_lease(lease(until_boot=harness.clock.now().boot + 5))
-        harness.provider.before_gate = lambda: harness.clock.suspend(10)
-        harness.worker.apply_nowait(plan())
+        harness.provider.after_prepare = lambda: harness.clock.suspend(10)
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(1)
         assert harness.provider.sent_plans == []
         assert harness.failure.kind == "gated"
@@ -422,7 +429,7 @@ async def test_system_suspend_expires_lease_before_send(
 async def test_pause_of_another_name_does_not_block_write(autojump_clock: MockClock) -> None:
     async with running_zone_worker() as harness:
         harness.pauses_by_scope["api.example.org"] = Pause("api.example.org", "why", "me", 0.0)
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(1)
         assert len(harness.provider.sent_plans) == 1
 
@@ -430,10 +437,10 @@ async def test_pause_of_another_name_does_not_block_write(autojump_clock: MockCl
 async def test_a_write_under_way_ends_with_the_lease_less_the_margin(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_zone_worker(ScriptedProvider(send_s=100)) as harness:
+    async with running_zone_worker(ScriptedProvider(send_delay_s=100)) as harness:
         start_time = harness.clock.now()
         harness.gate.set_lease(lease(until_boot=start_time.boot + 4))
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(4 - LEASE_MARGIN_S - 0.01)
         assert harness.events == []
         await trio.sleep(0.02)
@@ -443,15 +450,15 @@ async def test_a_write_under_way_ends_with_the_lease_less_the_margin(
 async def test_a_prolonged_lease_prolongs_the_write_but_not_beyond_its_own_limit(
     autojump_clock: MockClock,
 ) -> None:
-    async with running_zone_worker(ScriptedProvider(send_s=10_000)) as harness:
+    async with running_zone_worker(ScriptedProvider(send_delay_s=10_000)) as harness:
         start_time = harness.clock.now()
         harness.gate.set_lease(lease(until_boot=start_time.boot + 4))
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(2)
         harness.gate.set_lease(lease(until_boot=start_time.boot + 1000))
         await trio.sleep(10)
         assert harness.events == []
-        await trio.sleep(SEND_S_MAX)
+        await trio.sleep(SEND_TIMEOUT_S)
         assert harness.failure.kind == "unknown"
 
 
@@ -459,8 +466,8 @@ async def test_a_prolonged_lease_prolongs_the_write_but_not_beyond_its_own_limit
 async def test_a_lost_lease_ends_the_write_at_once(
     autojump_clock: MockClock, new_lease: Lease | None
 ) -> None:
-    async with running_zone_worker(ScriptedProvider(send_s=10)) as harness:
-        harness.worker.apply_nowait(plan())
+    async with running_zone_worker(ScriptedProvider(send_delay_s=10)) as harness:
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(1)
         assert harness.gate.in_flight_count == 1
         harness.gate.set_lease(new_lease)
@@ -470,8 +477,8 @@ async def test_a_lost_lease_ends_the_write_at_once(
 
 
 async def test_stopping_waits_for_the_write_or_cuts_it_off(autojump_clock: MockClock) -> None:
-    async with running_zone_worker(ScriptedProvider(send_s=10)) as harness:
-        harness.worker.apply_nowait(plan())
+    async with running_zone_worker(ScriptedProvider(send_delay_s=10)) as harness:
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(1)
         harness.gate.close("stopping")
         with trio.move_on_after(2) as timeout_scope:
@@ -492,14 +499,14 @@ def small_batch_provider(**errors_by_attribute: list[ProviderError | None]) -> S
     return provider
 
 
-FIVE_CHANGES = tuple(change(f"{n}.example.org") for n in "abcde")
+FIVE_CHANGES = tuple(make_change(f"{n}.example.org") for n in "abcde")
 
 
 async def test_large_plan_is_sent_in_batches_each_based_on_the_previous(
     autojump_clock: MockClock,
 ) -> None:
     async with running_zone_worker(small_batch_provider()) as harness:
-        harness.worker.apply_nowait(plan(*FIVE_CHANGES, basis="as read"))
+        harness.worker.apply_plan_nowait(plan(*FIVE_CHANGES, basis="as read"))
         await trio.sleep(1)
         assert [batch.changes for batch in harness.provider.sent_plans] == [
             FIVE_CHANGES[:2],
@@ -522,7 +529,7 @@ async def test_name_that_changes_address_family_is_not_empty_between_batches(
     key = RRsetKey(name, "AAAA")
     addition = Change(key, None, RRset(key, 60, ("2001:db8::1",)), "a test", "health")
     async with running_zone_worker(small_batch_provider()) as harness:
-        harness.worker.apply_nowait(plan(first_change, deletion, addition))
+        harness.worker.apply_plan_nowait(plan(first_change, deletion, addition))
         await trio.sleep(1)
         assert [batch.changes for batch in harness.provider.sent_plans] == [
             (first_change, addition),
@@ -557,7 +564,7 @@ async def test_failure_is_reported_only_for_the_batch_that_failed(
 ) -> None:
     errors = [*[None] * accepted_batch_count, ProviderRefusal("too much")]
     async with running_zone_worker(small_batch_provider(send_errors=errors)) as harness:
-        harness.worker.apply_nowait(plan(*FIVE_CHANGES))
+        harness.worker.apply_plan_nowait(plan(*FIVE_CHANGES))
         await trio.sleep(1)
         assert len(harness.provider.sent_plans) == accepted_batch_count + 1
         assert results_by_label(harness) == expected_results
@@ -568,7 +575,7 @@ async def test_gate_closing_between_batches_reports_the_rest_as_not_sent(
 ) -> None:
     async with running_zone_worker(small_batch_provider()) as harness:
         harness.provider.on_send = lambda: setattr(harness.gate, "closed_reason", "stopping")
-        harness.worker.apply_nowait(plan(*FIVE_CHANGES))
+        harness.worker.apply_plan_nowait(plan(*FIVE_CHANGES))
         await trio.sleep(1)
         assert len(harness.provider.sent_plans) == 1
         assert results_by_label(harness) == [("ab", "written"), ("cd", "gated"), ("e", "gated")]
@@ -596,11 +603,11 @@ async def test_change_rejected_by_name_servers_is_rolled_back(
     autojump_clock: MockClock,
 ) -> None:
     """Rule 2.6 of `safety.md`."""
-    good_plan, bad_plan = plan(change("a.example.org")), plan(change("b.example.org"))
+    good_plan, bad_plan = plan(make_change("a.example.org")), plan(make_change("b.example.org"))
     async with running_zone_worker(review=make_rejecting_review("b.example.org")) as harness:
-        harness.worker.apply_nowait(good_plan)
+        harness.worker.apply_plan_nowait(good_plan)
         await trio.sleep(1)
-        harness.worker.apply_nowait(bad_plan)
+        harness.worker.apply_plan_nowait(bad_plan)
         await trio.sleep(1)
         assert isinstance(harness.write_results[0], WriteReceipt)
         assert harness.write_results[1] == Failure("refused", "not loaded", jitter=0.25)
@@ -617,7 +624,7 @@ async def test_rollback_is_not_sent_without_the_lease(autojump_clock: MockClock)
         return await make_rejecting_review("www.example.org")(written_plan)
 
     async with running_zone_worker(review=review) as harness:
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(1)
         assert len(harness.provider.sent_plans) == 1
         assert harness.failure.sentence.startswith("not loaded; the rollback failed: not sent")
@@ -626,13 +633,15 @@ async def test_rollback_is_not_sent_without_the_lease(autojump_clock: MockClock)
 async def test_plan_queued_behind_rejected_plan_is_discarded(
     autojump_clock: MockClock,
 ) -> None:
-    provider = ScriptedProvider(send_s=1.0)
+    provider = ScriptedProvider(send_delay_s=1.0)
     async with running_zone_worker(
         provider, review=make_rejecting_review("www.example.org")
     ) as harness:
-        harness.worker.apply_nowait(plan())
+        harness.worker.apply_plan_nowait(plan())
         await trio.sleep(0.5)
-        harness.worker.apply_nowait(plan(change("www.example.org", "192.0.2.1", "192.0.2.2")))
+        harness.worker.apply_plan_nowait(
+            plan(make_change("www.example.org", "192.0.2.1", "192.0.2.2"))
+        )
         await trio.sleep(5)
         assert [r.kind for r in harness.write_results if isinstance(r, Failure)] == [
             "refused",

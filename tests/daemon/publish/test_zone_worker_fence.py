@@ -32,7 +32,7 @@ async def test_marker_is_taken_before_later_requests(
     token = lease().token
     async with running_zone_worker() as harness:
         harness.fence.take_delay_s = 2.0
-        harness.worker.take_fence_nowait(token)
+        harness.worker.claim_marker_nowait(token)
         harness.worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(1)
         assert harness.provider.calls == []
@@ -57,7 +57,7 @@ async def test_error_taking_marker_is_reported_as_failure(
 ) -> None:
     async with running_zone_worker() as harness:
         harness.fence.take_errors.append(error)
-        harness.worker.take_fence_nowait(lease().token)
+        harness.worker.claim_marker_nowait(lease().token)
         await trio.sleep(1)
         (event,) = harness.events
         assert isinstance(event, MarkerClaimEnded)
@@ -89,14 +89,14 @@ async def test_no_marker_is_taken_without_the_lease_or_under_another(
 ) -> None:
     async with running_zone_worker() as harness:
         harness.gate.set_lease(lease(term=1))
-        harness.worker.take_fence_nowait(lease().token)
+        harness.worker.claim_marker_nowait(lease().token)
         await trio.sleep(1)
         harness.gate.set_lease(None)
-        harness.worker.take_fence_nowait(lease(term=1).token)
+        harness.worker.claim_marker_nowait(lease(term=1).token)
         await trio.sleep(1)
         harness.gate.set_lease(lease())
         harness.gate.close("not sent: this instance is stopping")
-        harness.worker.take_fence_nowait(lease().token)
+        harness.worker.claim_marker_nowait(lease().token)
         await trio.sleep(1)
         assert harness.fence.taken_tokens == []
         failure_kinds = [
@@ -110,7 +110,7 @@ async def test_no_marker_is_taken_without_the_lease_or_under_another(
 async def test_taking_a_marker_ends_with_the_lease(autojump_clock: MockClock) -> None:
     async with running_zone_worker() as harness:
         harness.fence.take_delay_s = 20.0
-        harness.worker.take_fence_nowait(lease().token)
+        harness.worker.claim_marker_nowait(lease().token)
         await trio.sleep(1)
         harness.gate.set_lease(None)
         await trio.sleep(1)
@@ -125,6 +125,6 @@ async def test_pause_does_not_block_taking_marker(autojump_clock: MockClock) -> 
     """Taking the marker does not change what is published."""
     async with running_zone_worker() as harness:
         harness.pauses_by_scope[""] = Pause("", "kim", "a test", 0.0, None)
-        harness.worker.take_fence_nowait(lease().token)
+        harness.worker.claim_marker_nowait(lease().token)
         await trio.sleep(1)
         assert harness.events == [MarkerClaimEnded(ZONE, lease().token)]

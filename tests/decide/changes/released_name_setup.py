@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from dnslb.decide.events_and_actions import SettingsChanged
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, OLD_NAME = "www.example.org", "old.example.org"
-KEPT_LB, REMOVED_LB = balancer(WWW, "192.0.2.1"), balancer(OLD_NAME, "192.0.2.2", "2001:db8::2")
+KEPT_LB, REMOVED_LB = (
+    make_balancer(WWW, "192.0.2.1"),
+    make_balancer(OLD_NAME, "192.0.2.2", "2001:db8::2"),
+)
 
 
 def reload_with_names(sim: ControllerSim, *names: str) -> None:

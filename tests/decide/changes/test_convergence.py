@@ -8,7 +8,7 @@ from dnslb.decide.events_and_actions import SettingsChanged, WriteEnded, ZonesPo
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.dns.records import Plan, RRset, RRsetKey, WriteOutcome, WriteReceipt
 from dnslb.model.state.decision_settings import Settings
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW = "www.example.org"
 WWW_KEY = RRsetKey(WWW, "A")
@@ -36,7 +36,7 @@ def make_settings(
     ttl: int = 60, drift_policy: str = "restore", keeps_ttl: bool = False
 ) -> Settings:
     return settings(
-        balancer(WWW, IP_A, IP_B, IP_C, ttl=ttl, keeps_ttl=keeps_ttl), drift=drift_policy
+        make_balancer(WWW, IP_A, IP_B, IP_C, ttl=ttl, keeps_ttl=keeps_ttl), drift=drift_policy
     )
 
 
@@ -46,7 +46,7 @@ def start_healthy(sim: ControllerSim) -> ControllerSim:
     return sim
 
 
-def restart(sim: ControllerSim, new_settings: Settings) -> ControllerSim:
+def restart_sim(sim: ControllerSim, new_settings: Settings) -> ControllerSim:
     state = from_bytes(to_bytes(SavedState(sim.state)), "state.json").state
     return start_healthy(MinimumTtlSim(new_settings, records=sim.records, state=state))
 
@@ -58,7 +58,7 @@ def test_raised_ttl_is_not_drift_even_after_a_restart(drift_policy: str, keeps_t
         MinimumTtlSim(make_settings(drift_policy=drift_policy, keeps_ttl=keeps_ttl))
     )
     assert (len(sim.applied_plans), sim.alert_kinds()) == (1, [])
-    sim = restart(sim, sim.settings)
+    sim = restart_sim(sim, sim.settings)
     assert (sim.applied_plans, sim.alert_kinds()) == ([], [])
     sim.vote_all({IP_A: "down"})
     sim.wait(700)
@@ -85,13 +85,13 @@ def test_raised_ttl_is_not_drift_if_the_write_response_was_lost() -> None:
 def test_raised_ttl_is_not_drift_if_the_leader_stopped_during_the_write() -> None:
     sim = start_healthy(MinimumTtlSim(make_settings(drift_policy="hold"), holds_writes=True))
     sim._write(sim.queued_plans.pop())
-    sim = restart(sim, sim.settings)
+    sim = restart_sim(sim, sim.settings)
     assert len(sim.applied_plans) <= 1
     assert sim.alert_kinds() == []
 
 
 def test_ttl_that_was_configured_during_a_restart_is_written() -> None:
-    sim = restart(start_healthy(MinimumTtlSim(make_settings())), make_settings(ttl=600))
+    sim = restart_sim(start_healthy(MinimumTtlSim(make_settings())), make_settings(ttl=600))
     assert (len(sim.applied_plans), sim.records[WWW_KEY][0]) == (1, 600)
 
 

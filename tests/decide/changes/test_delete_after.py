@@ -14,19 +14,19 @@ from dnslb.decide.events_and_actions import (
 )
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.doubles.name_tables import (
     AMS_SOURCE,
     DOMAIN,
     FRA_SOURCE,
-    declaration,
-    name_table,
+    make_declaration,
+    make_name_table,
     stored_declarations,
 )
 
 NAMES = WEB, API, SHOP, BLOG = [f"{label}.{DOMAIN}" for label in ("web", "api", "shop", "blog")]
 IP_A, IP_B, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
-NAME_TABLE = name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=600.0)
+NAME_TABLE = make_name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=600.0)
 
 
 def report_discovery(sim, declarations=(), readable_sources=(FRA_SOURCE, AMS_SOURCE)):
@@ -45,12 +45,14 @@ def start_sim(table=NAME_TABLE, adopted_names=(), **options):
         sim.publish(name, IP_A)
     sim.start()
     for name in NAMES:
-        report_discovery(sim, stored_declarations(name, declaration(FRA_SOURCE, IP_A, IPV6)))
+        report_discovery(sim, stored_declarations(name, make_declaration(FRA_SOURCE, IP_A, IPV6)))
     assert published_names(sim) == NAMES
     return sim
 
 
-def restart(old_sim, downtime_s=0.0, new_settings=None, readable_sources=(FRA_SOURCE, AMS_SOURCE)):
+def restart_sim(
+    old_sim, downtime_s=0.0, new_settings=None, readable_sources=(FRA_SOURCE, AMS_SOURCE)
+):
     now = Now(50.0, 50.0, old_sim.now.wall + downtime_s)
     sim = ControllerSim(
         new_settings or old_sim.settings, records=old_sim.records, state=old_sim.state, now=now
@@ -63,7 +65,7 @@ def published_names(sim):
     return [name for name in NAMES if sim.dns(name) or sim.dns(name, "AAAA")]
 
 
-def alert(sim, name=WEB):
+def released_name_alert(sim, name=WEB):
     (alert,) = [alert for alert in sim.status.attention if alert[1:3] == ("released", name)]
     return alert.severity, alert.sentence
 
@@ -71,7 +73,7 @@ def alert(sim, name=WEB):
 def test_records_are_deleted_after_the_time_and_nothing_is_left():
     sim = start_sim()
     undeclare(sim, WEB)
-    assert alert(sim) == (
+    assert released_name_alert(sim) == (
         "info",
         (
             f"{WEB} is no longer declared; its records stay in DNS without failover until dnslb "
@@ -87,12 +89,12 @@ def test_records_are_deleted_after_the_time_and_nothing_is_left():
 
 
 def test_name_stays_without_delete_after_and_if_that_is_set_later():
-    sim = start_sim(name_table(FRA_SOURCE, AMS_SOURCE))
+    sim = start_sim(make_name_table(FRA_SOURCE, AMS_SOURCE))
     undeclare(sim, WEB)
-    assert "does not set delete-after" in alert(sim)[1]
+    assert "does not set delete-after" in released_name_alert(sim)[1]
     sim.feed(SettingsChanged(settings(name_tables=(NAME_TABLE,))))
     sim.wait(700)
-    assert (published_names(sim), alert(sim)[0]) == (NAMES, "warning")
+    assert (published_names(sim), released_name_alert(sim)[0]) == (NAMES, "warning")
 
 
 def test_name_with_an_adopted_rrset_is_kept_even_after_dnslb_restored_it():
@@ -103,14 +105,14 @@ def test_name_with_an_adopted_rrset_is_kept_even_after_dnslb_restored_it():
     undeclare(sim, WEB)
     sim.wait(700)
     assert (sim.dns(WEB), sim.dns(WEB, "AAAA")) == ((IP_A,), (IPV6,))
-    assert alert(sim)[0] == "warning"
-    assert "known to have created" in alert(sim)[1]
+    assert released_name_alert(sim)[0] == "warning"
+    assert "known to have created" in released_name_alert(sim)[1]
 
 
 def test_origin_outlasts_a_failover_and_a_restart():
     sim = start_sim()
-    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, IP_B)))
-    sim = restart(sim)
+    report_discovery(sim, stored_declarations(WEB, make_declaration(FRA_SOURCE, IP_B)))
+    sim = restart_sim(sim)
     undeclare(sim, WEB)
     sim.wait(601)
     assert published_names(sim) == NAMES[1:]
@@ -140,7 +142,7 @@ def test_declaring_the_name_again_restarts_the_time():
     sim = start_sim()
     undeclare(sim, WEB)
     sim.wait(500)
-    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, IP_A)))
+    report_discovery(sim, stored_declarations(WEB, make_declaration(FRA_SOURCE, IP_A)))
     undeclare(sim, WEB)
     sim.wait(500)
     assert published_names(sim) == NAMES
@@ -149,7 +151,7 @@ def test_declaring_the_name_again_restarts_the_time():
 def test_time_survives_a_restart():
     sim = start_sim()
     undeclare(sim, WEB)
-    sim = restart(sim, downtime_s=400)
+    sim = restart_sim(sim, downtime_s=400)
     sim.wait(190)
     assert published_names(sim) == NAMES
     sim.wait(10)
@@ -163,7 +165,7 @@ def test_wall_clock_does_not_shorten_the_time():
     sim.feed(DeadlineReached())
     sim.wait(590)
     assert published_names(sim) == NAMES
-    sim = restart(sim)
+    sim = restart_sim(sim)
     sim.wait(50)
     assert published_names(sim) == NAMES
     sim.wait(10)
@@ -173,11 +175,11 @@ def test_wall_clock_does_not_shorten_the_time():
 def test_deletion_waits_for_every_source_which_may_declare_the_name_again():
     sim = start_sim()
     undeclare(sim, WEB)
-    sim = restart(sim, downtime_s=700, readable_sources=(FRA_SOURCE,))
+    sim = restart_sim(sim, downtime_s=700, readable_sources=(FRA_SOURCE,))
     sim.wait(100)
-    assert "until all sources of its table have been read" in alert(sim)[1]
+    assert "until all sources of its table have been read" in released_name_alert(sim)[1]
     plan_count = len(sim.applied_plans)
-    report_discovery(sim, stored_declarations(WEB, declaration(AMS_SOURCE, IP_A, IPV6)))
+    report_discovery(sim, stored_declarations(WEB, make_declaration(AMS_SOURCE, IP_A, IPV6)))
     assert (published_names(sim), sim.applied_plans[plan_count:]) == (NAMES, [])
 
 
@@ -199,11 +201,11 @@ FAULTY_TABLE = replace(NAME_TABLE, templates=(LoadBalancer(f"*.{DOMAIN}", (), fa
 @pytest.mark.parametrize(
     "changed_settings",
     [
-        settings(balancer("www.example.org", IP_A), digest="ab"),
+        settings(make_balancer("www.example.org", IP_A), digest="ab"),
         settings(name_tables=(FAULTY_TABLE,), digest="ab"),
-        settings(name_tables=(name_table(FRA_SOURCE, delete_after_s=600.0),), digest="cd"),
+        settings(name_tables=(make_name_table(FRA_SOURCE, delete_after_s=600.0),), digest="cd"),
         settings(
-            name_tables=(name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=60.0),), digest="cd"
+            name_tables=(make_name_table(FRA_SOURCE, AMS_SOURCE, delete_after_s=60.0),), digest="cd"
         ),
         settings(name_tables=(replace(NAME_TABLE, domain="example.org"),), digest="ab"),
         settings(name_tables=(NAME_TABLE,), digest="ab", dry_run=True),
@@ -213,7 +215,7 @@ FAULTY_TABLE = replace(NAME_TABLE, templates=(LoadBalancer(f"*.{DOMAIN}", (), fa
 def test_nothing_is_deleted_under_another_table(changed_settings):
     sim = start_sim(digest="ab")
     undeclare(sim, WEB)
-    sim = restart(sim, new_settings=changed_settings)
+    sim = restart_sim(sim, new_settings=changed_settings)
     sim.wait(700)
     assert published_names(sim) == NAMES
 
@@ -223,7 +225,7 @@ def test_name_that_was_configured_meanwhile_is_kept():
     undeclare(sim, WEB)
     sim.feed(
         SettingsChanged(
-            settings(balancer(WEB, IP_A), balancer(API, IP_A), name_tables=(NAME_TABLE,))
+            settings(make_balancer(WEB, IP_A), make_balancer(API, IP_A), name_tables=(NAME_TABLE,))
         )
     )
     undeclare(sim, API)
@@ -234,7 +236,9 @@ def test_name_that_was_configured_meanwhile_is_kept():
 
 def test_name_of_a_removed_source_is_kept():
     sim = start_sim()
-    sim.feed(SettingsChanged(settings(name_tables=(name_table(AMS_SOURCE, delete_after_s=600.0),))))
+    sim.feed(
+        SettingsChanged(settings(name_tables=(make_name_table(AMS_SOURCE, delete_after_s=600.0),)))
+    )
     undeclare(sim, WEB)
     sim.wait(700)
     assert (published_names(sim), sim.held_ids()) == (NAMES, [])
@@ -254,9 +258,9 @@ def test_deletion_of_more_than_half_stays_held_until_it_is_approved():
     for name in (WEB, API, SHOP):
         undeclare(sim, name)
         sim.wait(100)
-    assert alert(sim)[0] == "warning"
+    assert released_name_alert(sim)[0] == "warning"
     sim.wait(5000)
-    sim = restart(sim)
+    sim = restart_sim(sim)
     sim.wait(70)
     held_ids_by_name = {
         change.key.name: change.id for change in sim.status.changes if change.state == "held"
@@ -265,7 +269,7 @@ def test_deletion_of_more_than_half_stays_held_until_it_is_approved():
     assert sim.alert_kinds().count("held-deletion") == 3
     assert sim.command("approve", held_ids_by_name[WEB]).ok
     assert sim.command("drop", held_ids_by_name[API]).ok
-    sim = restart(sim)
+    sim = restart_sim(sim)
     sim.wait(700)
     assert published_names(sim) == NAMES[1:]
     assert (sim.alert_kinds().count("held-deletion"), sim.alert_kinds().count("dropped")) == (1, 1)
@@ -282,7 +286,7 @@ def test_held_deletion_ends_when_the_names_return():
     sim.wait(700)
     assert len(sim.held_ids()) == 4
     for name in NAMES:
-        report_discovery(sim, stored_declarations(name, declaration(FRA_SOURCE, IP_A, IPV6)))
+        report_discovery(sim, stored_declarations(name, make_declaration(FRA_SOURCE, IP_A, IPV6)))
     assert (published_names(sim), sim.held_ids(), sim.alert_kinds()) == (NAMES, [], [])
 
 
@@ -290,21 +294,21 @@ def test_held_deletion_ends_when_the_names_return():
 @pytest.mark.parametrize("scope", [None, WEB])
 def test_drain_holds_when_the_name_is_declared_again(absent_s, scope):
     sim = start_sim()
-    declarations = stored_declarations(WEB, declaration(FRA_SOURCE, IP_A, IP_B))
+    declarations = stored_declarations(WEB, make_declaration(FRA_SOURCE, IP_A, IP_B))
     report_discovery(sim, declarations)
     assert sim.command("drain", IP_B, lb=scope).ok
     undeclare(sim, WEB)
     sim.wait(absent_s)
-    sim = restart(sim)
+    sim = restart_sim(sim)
     report_discovery(
-        sim, stored_declarations(WEB, declaration(FRA_SOURCE, IP_A, IP_B, path="/ready"))
+        sim, stored_declarations(WEB, make_declaration(FRA_SOURCE, IP_A, IP_B, path="/ready"))
     )
     assert sim.dns(WEB) == (IP_A,)
 
 
 def test_drain_covers_a_name_that_is_declared_later():
     sim, new_name = start_sim(), f"new.{DOMAIN}"
-    report_discovery(sim, stored_declarations(WEB, declaration(FRA_SOURCE, IP_A, IP_B)))
+    report_discovery(sim, stored_declarations(WEB, make_declaration(FRA_SOURCE, IP_A, IP_B)))
     assert sim.command("drain", IP_B).ok
-    report_discovery(sim, stored_declarations(new_name, declaration(FRA_SOURCE, IP_A, IP_B)))
+    report_discovery(sim, stored_declarations(new_name, make_declaration(FRA_SOURCE, IP_A, IP_B)))
     assert sim.dns(new_name) == (IP_A,)

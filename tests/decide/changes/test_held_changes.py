@@ -17,7 +17,7 @@ from tests.decide.changes.held_change_setup import (
     WWW,
     sim_with_held_change,
 )
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 
 def assert_still_held(sim: ControllerSim, held_id: str) -> None:
@@ -76,9 +76,9 @@ def test_held_change_stays_visible_after_a_reload_that_changes_every_check() -> 
     """No agent has run the new checks yet, so every address's health is unknown."""
     sim = sim_with_held_change()
     (held_id,) = sim.held_ids()
-    endpoints = [endpoint(f"http://{a}:80") for a in (IP_A, IP_B, IP_C, IP_D)]
-    changed_lb = balancer(WWW, *endpoints, max_withdraw=0.25)
-    sim.settings = replace(sim.settings, loadbalancers=(changed_lb, balancer(API, IP_C, IP_D)))
+    endpoints = [make_endpoint(f"http://{a}:80") for a in (IP_A, IP_B, IP_C, IP_D)]
+    changed_lb = make_balancer(WWW, *endpoints, max_withdraw=0.25)
+    sim.settings = replace(sim.settings, loadbalancers=(changed_lb, make_balancer(API, IP_C, IP_D)))
     sim.feed(SettingsChanged(sim.settings))
     assert_still_held(sim, held_id)
     sim.vote_all({IP_A: "down", IP_B: "down"})
@@ -88,9 +88,9 @@ def test_held_change_stays_visible_after_a_reload_that_changes_every_check() -> 
 def test_held_change_stays_visible_when_another_name_in_the_zone_changes() -> None:
     sim = sim_with_held_change()
     (held_id,) = sim.held_ids()
-    endpoints = [endpoint(f"http://{a}:80") for a in (IP_A, IP_B, IP_C, IP_D)]
-    changed_lb = balancer(WWW, *endpoints, max_withdraw=0.25)
-    sim.settings = replace(sim.settings, loadbalancers=(changed_lb, balancer(API, IP_C, IP_D)))
+    endpoints = [make_endpoint(f"http://{a}:80") for a in (IP_A, IP_B, IP_C, IP_D)]
+    changed_lb = make_balancer(WWW, *endpoints, max_withdraw=0.25)
+    sim.settings = replace(sim.settings, loadbalancers=(changed_lb, make_balancer(API, IP_C, IP_D)))
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all({IP_C: "up"})
     sim.vote_all({IP_D: "up"})
@@ -126,7 +126,7 @@ def test_recovery_cancels_the_held_withdrawal() -> None:
 
 
 def test_held_unmanaged_record_stays_visible_while_agents_do_not_report() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B)))
     sim.publish(WWW, "192.0.2.99")
     sim.start()
     sim.vote_all("up")
@@ -143,7 +143,7 @@ def test_held_unmanaged_record_stays_visible_while_agents_do_not_report() -> Non
 
 
 def test_external_edit_of_an_unmanaged_record_invalidates_its_held_change() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B)))
     sim.publish(WWW, "192.0.2.99")
     sim.start()
     sim.vote_all("up")
@@ -157,7 +157,7 @@ def test_external_edit_of_an_unmanaged_record_invalidates_its_held_change() -> N
 
 
 def test_approval_prompt_names_the_unmanaged_record_that_it_would_delete() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A)))
     sim.publish(WWW, IP_A)
     sim.publish(WWW, "2001:db8::9", rtype="AAAA")
     sim.start()

@@ -11,7 +11,7 @@ from dnslb.decide.events_and_actions import LeaseChanged, ZonesPossiblyChanged
 from dnslb.decide.status import explanations
 from dnslb.model.dns.records import Failure, RRsetKey
 from dnslb.model.state.stored_state import UNCONFIRMED_MAX, OwnedRRset
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW = "www.example.org"
 IP_A, IP_B, IP_C, IP_D, FOREIGN_IP = *(f"192.0.2.{i}" for i in range(1, 5)), "203.0.113.9"
@@ -19,7 +19,7 @@ IP_A, IP_B, IP_C, IP_D, FOREIGN_IP = *(f"192.0.2.{i}" for i in range(1, 5)), "20
 
 def test_unmanaged_record_is_not_adopted_while_health_is_unknown() -> None:
     """With unknown health, the desired set equals the existing one, which does not make it ours."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B)))
     sim.publish(WWW, FOREIGN_IP)
     sim.start()
     sim.vote_all("up")
@@ -32,7 +32,7 @@ def test_unmanaged_record_is_not_adopted_while_health_is_unknown() -> None:
 
 
 def test_unmanaged_record_is_not_adopted_while_all_endpoints_are_down() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B)))
     sim.publish(WWW, FOREIGN_IP)
     sim.start()
     sim.vote_all("down")
@@ -48,7 +48,7 @@ def test_external_edit_while_health_is_unknown_is_still_drift(
     edited_addresses: tuple[str, ...],
 ) -> None:
     """The drift policy still applies when health is known again."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), drift="hold")).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B), drift="hold")).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.wait(60, keep_fresh=False)
@@ -62,7 +62,9 @@ def test_external_edit_while_health_is_unknown_is_still_drift(
 
 def drifted_sim(drift_policy: str, **options: object) -> ControllerSim:
     """Return a simulation in which another writer has added and removed an address of our RRset."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), drift=drift_policy, **options)).start()
+    sim = ControllerSim(
+        settings(make_balancer(WWW, IP_A, IP_B), drift=drift_policy, **options)
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.publish(WWW, IP_A, FOREIGN_IP)
@@ -98,7 +100,7 @@ def test_drift_description_names_the_edit_even_among_many_addresses(
 def test_an_older_serial_is_raised_though_no_address_differs() -> None:
     """Secondaries would otherwise ignore the other writer's changes to the zone."""
     sim = ControllerSim(
-        settings(balancer(WWW, IP_A, IP_B), balancer("api.example.org", IP_A))
+        settings(make_balancer(WWW, IP_A, IP_B), make_balancer("api.example.org", IP_A))
     ).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -116,7 +118,7 @@ def test_an_older_serial_is_raised_though_no_address_differs() -> None:
 @pytest.mark.parametrize("cause", ["report", "pause", "nothing of ours"])
 def test_older_serial_is_not_raised_when_writing_is_not_allowed(cause: str) -> None:
     drift_policy = "report" if cause == "report" else "restore"
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), drift=drift_policy))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B), drift=drift_policy))
     if cause == "nothing of ours":
         sim.publish(WWW, FOREIGN_IP)
     sim.start()
@@ -173,7 +175,7 @@ def test_adding_and_removing_the_same_address_have_different_change_ids() -> Non
     """An id stands for a change with its direction."""
 
     def held_ids_after_edit(b_vote: str, *edited_addresses: str) -> list[str]:
-        sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), drift="hold")).start()
+        sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B), drift="hold")).start()
         sim.vote_all({IP_A: "up", IP_B: b_vote})
         sim.wait(5)
         sim.publish(WWW, *edited_addresses)
@@ -190,7 +192,7 @@ def test_adding_and_removing_the_same_address_have_different_change_ids() -> Non
 
 def test_approved_adoption_bypasses_the_guard_and_consumes_the_approval() -> None:
     """An approved change is written as approved, however small the budget."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, max_withdraw=0.0)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, max_withdraw=0.0)))
     sim.publish(WWW, FOREIGN_IP, "203.0.113.10")
     sim.start()
     sim.vote_all("up")
@@ -203,7 +205,7 @@ def test_approved_adoption_bypasses_the_guard_and_consumes_the_approval() -> Non
 
 
 def test_change_reason_mentions_that_it_replaces_an_unmanaged_record() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A), adopt_existing=True))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A), adopt_existing=True))
     sim.publish(WWW, FOREIGN_IP)
     sim.start()
     sim.vote_all("up")
@@ -215,7 +217,7 @@ def test_change_reason_mentions_that_it_replaces_an_unmanaged_record() -> None:
 def test_a_write_whose_outcome_is_unknown_is_never_taken_for_drift() -> None:
     """This holds whether or not it was applied, and whatever is desired next."""
     for is_applied in (True, False):
-        sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), drift="report")).start()
+        sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B), drift="report")).start()
         sim.vote_all("up")
         sim.wait(5)
         sim.lose_responses(is_applied, 2)
@@ -233,7 +235,7 @@ def test_desired_state_reverting_during_an_in_flight_write_is_not_drift(
 ) -> None:
     """Until the write has ended, DNS may already contain its result."""
     sim = ControllerSim(
-        settings(balancer(WWW, IP_A, IP_B), drift=drift_policy, upload_interval_s=1.0)
+        settings(make_balancer(WWW, IP_A, IP_B), drift=drift_policy, upload_interval_s=1.0)
     ).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -257,7 +259,7 @@ def test_new_desired_state_during_an_in_flight_write_is_not_drift(
     is_applied: bool, drift_policy: str, loses_lease: bool
 ) -> None:
     """The later plan has its own write intent, and the first one's result is still ours."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C), drift=drift_policy)).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, IP_C), drift=drift_policy)).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.holds_writes = True
@@ -282,7 +284,7 @@ def overlapping_writes_sim(drift: str = "report") -> ControllerSim:
     is stored and queued behind the first.
     """
     sim = ControllerSim(
-        settings(balancer(WWW, IP_A, IP_B, IP_C, max_withdraw=1.0), drift=drift)
+        settings(make_balancer(WWW, IP_A, IP_B, IP_C, max_withdraw=1.0), drift=drift)
     ).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -298,7 +300,7 @@ def overlapping_writes_sim(drift: str = "report") -> ControllerSim:
     return sim
 
 
-def successor_of(sim: ControllerSim) -> ControllerSim:
+def start_successor(sim: ControllerSim) -> ControllerSim:
     """Return another instance, which knows only the stored state and the content of DNS."""
     successor = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now)
     successor.start()
@@ -317,7 +319,7 @@ def test_new_leader_does_not_treat_in_flight_writes_of_the_old_leader_as_drift(
     """
     sim = overlapping_writes_sim(drift_policy)
     sim.publish(WWW, *applied_addresses)
-    successor = successor_of(sim)
+    successor = start_successor(sim)
     assert successor.dns(WWW) == (IP_C,)
     assert not [text for kind, text in successor.log if "outside dnslb" in text]
     assert "drift" not in " ".join(successor.alert_kinds())
@@ -343,7 +345,7 @@ def test_confirming_one_write_keeps_the_stored_intent_of_a_later_write(b_vote: s
 def test_record_that_matches_no_in_flight_write_is_still_drift() -> None:
     sim = overlapping_writes_sim("report")
     sim.publish(WWW, IP_A, FOREIGN_IP)
-    assert "drift" in successor_of(sim).alert_kinds()
+    assert "drift" in start_successor(sim).alert_kinds()
 
 
 def test_write_intents_that_were_never_applied_are_forgotten() -> None:
@@ -351,7 +353,7 @@ def test_write_intents_that_were_never_applied_are_forgotten() -> None:
 
     A read that shows the desired records clears them all.
     """
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C, max_withdraw=1.0))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, IP_C, max_withdraw=1.0))).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.refuse_writes(Failure("unknown", "sent, and no answer came"))
@@ -379,7 +381,7 @@ def test_earlier_write_intents_are_bounded_and_have_no_duplicates() -> None:
 
 
 def test_held_drift_alert_names_the_ttl_if_only_the_ttl_differs() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), drift="hold")).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B), drift="hold")).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.publish(WWW, IP_A, IP_B, ttl=300)
@@ -389,7 +391,7 @@ def test_held_drift_alert_names_the_ttl_if_only_the_ttl_differs() -> None:
 
 
 def test_without_a_ttl_in_the_configuration_a_record_keeps_its_own() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, keeps_ttl=True)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, keeps_ttl=True)))
     sim.publish(WWW, IP_A, IP_B, ttl=300)
     sim.start()
     sim.vote_all("up")
@@ -406,7 +408,7 @@ def test_without_a_ttl_in_the_configuration_a_record_keeps_its_own() -> None:
 
 def test_records_shadowed_by_another_zone_stay_owned() -> None:
     """This also holds if nothing is desired there meanwhile, so that no difference is visible."""
-    lb = balancer(WWW, IP_A, IP_B, when_all_down="none")
+    lb = make_balancer(WWW, IP_A, IP_B, when_all_down="none")
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all("up")
     sim.wait(5)

@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.decide.changes.zone_plan import ZoneDraft
 from dnslb.model.dns.records import Change, RRset, RRsetKey
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW = "www.example.org"
 IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
@@ -14,9 +14,9 @@ IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 def test_held_withdrawal_of_a_healthy_standby_keeps_one_change_id() -> None:
     """A primary comes up for the first time, and the guard holds the standby's withdrawal."""
-    standbys = [endpoint(f"tcp://{a}:80", priority=1) for a in (IP_B, IP_C)]
+    standbys = [make_endpoint(f"tcp://{a}:80", priority=1) for a in (IP_B, IP_C)]
     sim = ControllerSim(
-        settings(balancer(WWW, endpoint(f"tcp://{IP_A}:80"), *standbys, max_withdraw=0.5))
+        settings(make_balancer(WWW, make_endpoint(f"tcp://{IP_A}:80"), *standbys, max_withdraw=0.5))
     )
     sim.start()
     sim.vote_all({IP_A: "down", IP_B: "up", IP_C: "up"})
@@ -36,7 +36,7 @@ def test_held_withdrawal_of_a_healthy_standby_keeps_one_change_id() -> None:
 def test_a_record_is_not_withdrawn_while_the_aaaa_record_is_unmanaged() -> None:
     """A would be withdrawn because AAAA is healthy, but the AAAA record is unmanaged and held."""
     ipv6 = "2001:db8::1"
-    sim = ControllerSim(settings(balancer(WWW, IP_A, ipv6)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, ipv6)))
     sim.publish(WWW, IP_A)
     sim.publish(WWW, "2001:db8::bad", rtype="AAAA")
     sim.start()
@@ -54,8 +54,10 @@ def test_a_record_is_not_withdrawn_while_the_aaaa_record_is_unmanaged() -> None:
 
 def test_new_reason_for_an_in_flight_change_causes_no_second_write() -> None:
     """Health elsewhere changes while the write is in flight, and the write is sent only once."""
-    standby = endpoint(f"tcp://{IP_C}:80", priority=1)
-    lb = balancer(WWW, endpoint(f"tcp://{IP_A}:80"), endpoint(f"tcp://{IP_B}:80"), standby)
+    standby = make_endpoint(f"tcp://{IP_C}:80", priority=1)
+    lb = make_balancer(
+        WWW, make_endpoint(f"tcp://{IP_A}:80"), make_endpoint(f"tcp://{IP_B}:80"), standby
+    )
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -70,7 +72,9 @@ def test_new_reason_for_an_in_flight_change_causes_no_second_write() -> None:
 
 def test_approval_stays_valid_when_one_held_address_is_forced_down() -> None:
     """The ID covers only what is held, not addresses that are withdrawn anyway."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C, IP_D, max_withdraw=0.25))).start()
+    sim = ControllerSim(
+        settings(make_balancer(WWW, IP_A, IP_B, IP_C, IP_D, max_withdraw=0.25))
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({IP_A: "down", IP_B: "down", IP_C: "down"})
@@ -85,18 +89,20 @@ def test_approval_stays_valid_when_one_held_address_is_forced_down() -> None:
 
 def test_a_plan_with_a_name_that_is_not_ours_is_never_sent(monkeypatch: pytest.MonkeyPatch) -> None:
     """The plan validates itself, whatever bug produced it."""
-    sim = ControllerSim(settings(balancer("www.example.org", "192.0.2.1", "192.0.2.2"))).start()
+    sim = ControllerSim(
+        settings(make_balancer("www.example.org", "192.0.2.1", "192.0.2.2"))
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.publish("mail.example.org", "198.51.100.25")
     old_records_by_key = dict(sim.records)
 
-    def foreign_change(*_: object) -> Change:
+    def make_foreign_change(*_: object) -> Change:
         key = RRsetKey("mail.example.org", "A")
         old_rrset = RRset(key, 60, ("198.51.100.25",))
         return Change(key, old_rrset, RRset(key, 60, ("192.0.2.1",)), "a defect", "health")
 
-    monkeypatch.setattr(ZoneDraft, "to_change", foreign_change)
+    monkeypatch.setattr(ZoneDraft, "to_change", make_foreign_change)
     sim.vote_all({"192.0.2.1": "down"})
     sim.wait(60)
     assert sim.records == old_records_by_key
@@ -104,7 +110,7 @@ def test_a_plan_with_a_name_that_is_not_ours_is_never_sent(monkeypatch: pytest.M
 
 
 def test_a_dry_run_sends_nothing_even_with_a_lease() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), dry_run=True)).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B), dry_run=True)).start()
     sim.vote_all("up")
     sim.wait(60)
     assert (sim.applied_plans, sim.records) == ([], {})

@@ -10,7 +10,7 @@ from dnslb.decide.guard.withdrawal_guard import held_change_id
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Approval, OperatorState
 from dnslb.model.state.stored_state import StoredState
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, API, IP_A, IP_B = "www.example.org", "api.example.org", "192.0.2.1", "192.0.2.2"
 WWW_KEY = RRsetKey(WWW, "A")
@@ -33,7 +33,7 @@ def upgraded_sim(
     rejection = Approval(change_id, "kim", 0.0)
     if has_name:
         rejection = replace(rejection, lb=WWW, kind="first-contact")
-    lbs = (balancer(name, IP_A, IP_B, ttl=TTL) for name in (WWW, API))
+    lbs = (make_balancer(name, IP_A, IP_B, ttl=TTL) for name in (WWW, API))
     stored_state = StoredState(operator=OperatorState(dropped={change_id: rejection}))
     sim = ControllerSim(settings(*lbs, **options), state=stored_state)
     sim.publish(WWW, *published_addresses, ttl=ttl)

@@ -12,7 +12,7 @@ from tests.decide.changes.released_name_setup import (
     reload_with_names,
     sim_with_released_name,
 )
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 
 def test_released_records_stay_and_are_listed() -> None:
@@ -100,7 +100,7 @@ def test_name_with_a_config_error_is_not_released() -> None:
         [alert] = [alert for alert in new_sim.status.attention if alert.subject == OLD_NAME]
         assert (alert.severity, alert.kind) == ("critical", "frozen")
         assert alert.next.startswith("fix the configuration")
-    successor.settings = settings(KEPT_LB, balancer(OLD_NAME, "192.0.2.3"))
+    successor.settings = settings(KEPT_LB, make_balancer(OLD_NAME, "192.0.2.3"))
     successor.feed(SettingsChanged(successor.settings))
     successor.vote_all("up")
     successor.wait(5)

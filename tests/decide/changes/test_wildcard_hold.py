@@ -7,12 +7,12 @@ import pytest
 from dnslb.decide.events_and_actions import ZonesPossiblyChanged
 from dnslb.model.dns.records import RRsetKey
 from tests.decide.changes.wildcard_setup import IPV4, IPV6, SHOP, ZONE, start_sim
-from tests.decide.controller_sim import balancer
+from tests.decide.controller_sim import make_balancer
 
 
 @pytest.mark.parametrize("rtypes", [("A",), ("A", "AAAA")])
 def test_adopt_existing_creates_a_name_that_keeps_its_record_types(rtypes: tuple[str, ...]) -> None:
-    sim = start_sim(balancer(SHOP, IPV4, IPV6), rtypes=rtypes)
+    sim = start_sim(make_balancer(SHOP, IPV4, IPV6), rtypes=rtypes)
     assert (sim.dns(SHOP), sim.dns(SHOP, "AAAA"), sim.held_ids()) == ((IPV4,), (IPV6,), [])
 
 
@@ -26,12 +26,12 @@ def test_adopt_existing_creates_a_name_that_keeps_its_record_types(rtypes: tuple
     ],
 )
 def test_creation_is_held(name: str, rtypes: tuple[str, ...], adopt_existing: bool) -> None:
-    sim = start_sim(balancer(name, IPV4), rtypes=rtypes, adopt_existing=adopt_existing)
+    sim = start_sim(make_balancer(name, IPV4), rtypes=rtypes, adopt_existing=adopt_existing)
     assert ([alert.kind for alert in sim.status.attention], sim.records) == (["held-wildcard"], {})
 
 
 def test_one_approval_publishes_both_address_families() -> None:
-    sim = start_sim(balancer(SHOP, IPV4, IPV6))
+    sim = start_sim(make_balancer(SHOP, IPV4, IPV6))
     (alert,) = sim.status.attention
     assert (alert.kind, sim.records) == ("held-wildcard", {})
     assert alert.sentence.endswith(
@@ -44,21 +44,21 @@ def test_one_approval_publishes_both_address_families() -> None:
 
 
 def test_adding_a_record_at_the_name_ends_the_hold() -> None:
-    sim = start_sim(balancer(SHOP, IPV4))
+    sim = start_sim(make_balancer(SHOP, IPV4))
     sim.records[RRsetKey(SHOP, "MX")] = (60, ())
     sim.feed(ZonesPossiblyChanged((ZONE,)))
     assert (sim.dns(SHOP), sim.held_ids()) == ((IPV4,), [])
 
 
 def test_name_is_not_held_once_a_sibling_record_stops_the_wildcard_matching() -> None:
-    sim = start_sim(balancer(f"a.{SHOP}", IPV4), balancer(f"b.{SHOP}", IPV4))
+    sim = start_sim(make_balancer(f"a.{SHOP}", IPV4), make_balancer(f"b.{SHOP}", IPV4))
     sim.command("approve", sim.held_ids()[0])
     sim.wait(2)
     assert (len(sim.records), sim.held_ids()) == (2, [])
 
 
 def test_externally_removed_record_is_restored_without_approval() -> None:
-    sim = start_sim(balancer(SHOP, IPV4))
+    sim = start_sim(make_balancer(SHOP, IPV4))
     sim.command("approve", *sim.held_ids())
     sim.publish(SHOP)
     sim.feed(ZonesPossiblyChanged((ZONE,)))
@@ -66,7 +66,7 @@ def test_externally_removed_record_is_restored_without_approval() -> None:
 
 
 def test_name_that_was_emptied_while_all_was_down_recovers_without_approval() -> None:
-    sim = start_sim(balancer(SHOP, IPV4, when_all_down="none", max_withdraw=1.0))
+    sim = start_sim(make_balancer(SHOP, IPV4, when_all_down="none", max_withdraw=1.0))
     sim.command("approve", *sim.held_ids())
     sim.vote_all("down")
     sim.wait(400)

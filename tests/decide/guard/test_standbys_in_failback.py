@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.state.decision_settings import GuardSettings, Settings
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 IP_A, IP_B, IP_C, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
 NAMES = [f"n{i}.example.org" for i in range(10)]
@@ -15,8 +15,8 @@ NAMES = [f"n{i}.example.org" for i in range(10)]
 def tiered_settings(*addresses: str, total: float = 0.5, **policy_fields: object) -> Settings:
     """Return ten names that have ``addresses`` in order of priority."""
     hosts = [f"[{a}]" if ":" in a else a for a in addresses]
-    endpoints = [endpoint(f"tcp://{host}:80", priority=p) for p, host in enumerate(hosts)]
-    lbs = (balancer(name, *endpoints, **policy_fields) for name in NAMES)
+    endpoints = [make_endpoint(f"tcp://{host}:80", priority=p) for p, host in enumerate(hosts)]
+    lbs = (make_balancer(name, *endpoints, **policy_fields) for name in NAMES)
     return settings(*lbs, guard=GuardSettings(total))
 
 
@@ -50,8 +50,10 @@ def test_names_return_to_their_recovered_primary(outage_s: float, standby: str) 
 
 
 def test_failback_is_not_held_if_the_primary_recovers_while_the_failover_is_written() -> None:
-    endpoints = [endpoint(f"tcp://{ip}:80", priority=int(ip != IP_A)) for ip in (IP_A, IP_B, IP_C)]
-    sim = start_sim(settings(balancer(NAMES[0], *endpoints, max_withdraw=0.5)))
+    endpoints = [
+        make_endpoint(f"tcp://{ip}:80", priority=int(ip != IP_A)) for ip in (IP_A, IP_B, IP_C)
+    ]
+    sim = start_sim(settings(make_balancer(NAMES[0], *endpoints, max_withdraw=0.5)))
     sim.holds_writes = True
     sim.vote_all({IP_A: "down"})
     sent_plans, sim.queued_plans = sim.queued_plans, []  # It is too late to cancel this write.
@@ -92,8 +94,10 @@ def test_standbys_count_if_the_primary_is_only_forced_up() -> None:
 
 
 def test_standby_that_an_external_edit_added_counts() -> None:
-    endpoints = [endpoint(f"tcp://{ip}:80", priority=int(ip == IP_C)) for ip in (IP_A, IP_B, IP_C)]
-    sim = start_sim(settings(balancer(NAMES[0], *endpoints)))
+    endpoints = [
+        make_endpoint(f"tcp://{ip}:80", priority=int(ip == IP_C)) for ip in (IP_A, IP_B, IP_C)
+    ]
+    sim = start_sim(settings(make_balancer(NAMES[0], *endpoints)))
     sim.vote_all({IP_A: "down"})
     assert sim.command("pause").ok
     sim.publish(NAMES[0], IP_B, IP_C)

@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.decide.events_and_actions import LoopStalled
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW = "www.example.org"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
@@ -26,7 +26,7 @@ def report_partial_rounds(sim: ControllerSim, seconds: int) -> None:
 def test_agents_that_never_finish_a_round_raise_a_critical_alert(
     is_after_stall: bool, expected_text: str
 ) -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     if is_after_stall:
         sim.vote_all("up")
         sim.wait(100)
@@ -45,7 +45,7 @@ def test_agents_that_never_finish_a_round_raise_a_critical_alert(
 
 
 def test_missing_agents_raise_only_the_quorum_alert() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote("a1", "up")
     sim.wait(120)
     alerts = link_to_root_causes(sim.status.attention, sim.status.zones)

@@ -12,13 +12,13 @@ from dnslb.decide.guard.withdrawal_guard import Withdrawal, WithdrawalGuard
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import GuardSettings
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.guard.limits import apply_limits
 
 NOW = Now(1000.0, 1000.0, 1_700_000_000.0)
 
 
-def withdrawal(
+def make_withdrawal(
     lb: str, address_count: int, max_withdraw: float = 1.0, has_healthy_endpoint: bool = True
 ) -> Withdrawal:
     key = RRsetKey(lb, "A")
@@ -30,7 +30,7 @@ def withdrawal(
 def test_percentage_limit_is_rounded_up_without_floating_point_error(published_count: int) -> None:
     """7 % of 100 is 7, despite binary rounding."""
     for percent in range(100):
-        withdrawals = [withdrawal("w", published_count, percent / 100)]
+        withdrawals = [make_withdrawal("w", published_count, percent / 100)]
         held_ips_by_key = apply_limits(
             WithdrawalGuard(), withdrawals, {"w": published_count}, GuardSettings(1.0), NOW
         )
@@ -42,8 +42,8 @@ def test_percentage_limit_is_rounded_up_without_floating_point_error(published_c
 
 def test_name_with_a_healthy_endpoint_gets_the_withdrawal_budget_first() -> None:
     withdrawals = [
-        withdrawal("a", 6, has_healthy_endpoint=False),
-        withdrawal("b", 6, has_healthy_endpoint=True),
+        make_withdrawal("a", 6, has_healthy_endpoint=False),
+        make_withdrawal("b", 6, has_healthy_endpoint=True),
     ]
     for ordered_withdrawals in (withdrawals, withdrawals[::-1]):
         guard = WithdrawalGuard()
@@ -57,11 +57,11 @@ def test_name_with_a_healthy_endpoint_gets_the_withdrawal_budget_first() -> None
 def test_repeated_withdrawal_of_one_address_counts_once() -> None:
     """An address that is withdrawn, republished and withdrawn again counts once."""
     guard = WithdrawalGuard()
-    one_ip_requests = [withdrawal("w", 1, 0.1)]
+    one_ip_requests = [make_withdrawal("w", 1, 0.1)]
     for elapsed_s in range(0, 60, 10):
         now = NOW.advanced_by(elapsed_s)
         assert not apply_limits(guard, one_ip_requests, {"w": 10}, GuardSettings(1.0, 60.0), now)
-    two_ip_requests = [withdrawal("w", 2, 0.1)]
+    two_ip_requests = [make_withdrawal("w", 2, 0.1)]
     assert apply_limits(
         guard, two_ip_requests, {"w": 10}, GuardSettings(1.0, 60.0), NOW.advanced_by(59)
     )
@@ -70,7 +70,7 @@ def test_repeated_withdrawal_of_one_address_counts_once() -> None:
 def test_held_withdrawal_stays_held_after_the_window_expires() -> None:
     guard = WithdrawalGuard()
     key = RRsetKey("w", "A")
-    withdrawals = [withdrawal("w", 4, 0.5)]
+    withdrawals = [make_withdrawal("w", 4, 0.5)]
     held_ips = apply_limits(guard, withdrawals, {"w": 4}, GuardSettings(1.0), NOW)[key]
     for elapsed_s in (61, 200, 10_000, 10_000_000):
         held_withdrawals = [withdrawals[0]._replace(addresses=held_ips)]
@@ -86,14 +86,14 @@ def test_restored_guard_keeps_its_remaining_window_and_held_withdrawals() -> Non
     key = RRsetKey("w", "A")
     old_guard = WithdrawalGuard()
     held_ips = apply_limits(
-        old_guard, [withdrawal("w", 3, 0.5)], {"w": 4}, GuardSettings(1.0, 60.0), NOW
+        old_guard, [make_withdrawal("w", 3, 0.5)], {"w": 4}, GuardSettings(1.0, 60.0), NOW
     )[key]
     snapshot = old_guard.to_stored({}, NOW.advanced_by(10))
     for age_s, budget in ((20.0, 0), (60.0, 2)):
         new_guard = WithdrawalGuard()
         new_guard.restore(snapshot, age_s, Now(5.0, 5.0, NOW.wall + 10 + age_s))
         assert new_guard.episodes[key].addresses == held_ips
-        extra_withdrawal = withdrawal("w", 4, 0.5)
+        extra_withdrawal = make_withdrawal("w", 4, 0.5)
         extra_withdrawal = extra_withdrawal._replace(
             addresses=frozenset(a + "x" for a in extra_withdrawal.addresses)
         )
@@ -112,7 +112,8 @@ def test_stored_guard_state_is_small_and_yields_the_same_decisions() -> None:
         guard, now = WithdrawalGuard(), NOW
         for _ in range(6):
             withdrawals = [
-                withdrawal(lb, rng.randint(1, 4), 0.5) for lb in rng.sample([*published_counts], 3)
+                make_withdrawal(lb, rng.randint(1, 4), 0.5)
+                for lb in rng.sample([*published_counts], 3)
             ]
             snapshot = guard.to_stored({}, now)
             successor = WithdrawalGuard()
@@ -134,7 +135,7 @@ def test_unread_zones_count_toward_the_total_with_their_last_written_records() -
     """
     zones = tuple(f"z{i}.org" for i in range(5))
     lbs = [
-        balancer(f"www.{zone}", *[f"192.0.{i}.{j}" for j in range(1, 9)])
+        make_balancer(f"www.{zone}", *[f"192.0.{i}.{j}" for j in range(1, 9)])
         for i, zone in enumerate(zones)
     ]
     old_sim = ControllerSim(settings(*lbs), zones=zones).start()
@@ -158,7 +159,7 @@ def test_unread_zones_count_toward_the_total_with_their_last_written_records() -
 
 
 def twenty_address_sim() -> ControllerSim:
-    sim = ControllerSim(settings(balancer(NAME, *TWENTY_IPS))).start()
+    sim = ControllerSim(settings(make_balancer(NAME, *TWENTY_IPS))).start()
     sim.vote_all("up")
     sim.wait(5)
     return sim
@@ -207,7 +208,7 @@ def test_storm_of_failing_checks_withdraws_at_most_half(recovery_rate: float) ->
 
 def test_the_total_limit_holds_for_addresses_that_came_after_the_window_opened() -> None:
     """One of two published addresses fails, and only then are the other 18 found healthy."""
-    sim = ControllerSim(settings(balancer(NAME, *TWENTY_IPS))).start()
+    sim = ControllerSim(settings(make_balancer(NAME, *TWENTY_IPS))).start()
     sim.vote_all(dict.fromkeys(TWENTY_IPS[:2], "up"))
     sim.wait(5)
     sim.vote_all({TWENTY_IPS[0]: "down"})
@@ -221,14 +222,14 @@ def test_the_total_limit_holds_for_addresses_that_came_after_the_window_opened()
 
 def test_the_total_limit_holds_for_a_name_that_came_after_the_window_opened() -> None:
     first_lb, failing_ip = (
-        balancer("first.example.org", "198.51.100.1", "198.51.100.2"),
+        make_balancer("first.example.org", "198.51.100.1", "198.51.100.2"),
         "198.51.100.1",
     )
     sim = ControllerSim(settings(first_lb)).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({failing_ip: "down"})
-    sim.feed(SettingsChanged(settings(first_lb, balancer(NAME, *TWENTY_IPS))))
+    sim.feed(SettingsChanged(settings(first_lb, make_balancer(NAME, *TWENTY_IPS))))
     sim.vote_all(dict.fromkeys(TWENTY_IPS, "up"))
     sim.wait(5)
     assert len(sim.dns(NAME)) == 20
@@ -240,7 +241,7 @@ def test_server_withdrawn_at_two_providers_counts_as_one_withdrawal() -> None:
     """Ten servers, each with an address at two providers: five may leave, as with one provider."""
     limits, names = GuardSettings(0.5), ("w", "w@inside")
     guard = WithdrawalGuard()
-    withdrawals = [withdrawal(lb, 6) for lb in names]
+    withdrawals = [make_withdrawal(lb, 6) for lb in names]
     held_ips_by_key = apply_limits(guard, withdrawals, dict.fromkeys(names, 10), limits, NOW)
     assert {key.name: len(ips) for key, ips in held_ips_by_key.items()} == dict.fromkeys(names, 1)
     snapshot = guard.to_stored({}, NOW)
@@ -249,14 +250,14 @@ def test_server_withdrawn_at_two_providers_counts_as_one_withdrawal() -> None:
     assert new_guard.to_stored({}, NOW) == snapshot
     published_counts = dict.fromkeys(names, 9)
     assert not apply_limits(
-        WithdrawalGuard(), [withdrawal(lb, 6) for lb in names], published_counts, limits, NOW
+        WithdrawalGuard(), [make_withdrawal(lb, 6) for lb in names], published_counts, limits, NOW
     )
 
 
 def test_total_counts_names_that_were_published_after_the_window_opened() -> None:
     guard, limits = WithdrawalGuard(), GuardSettings(0.5)
-    assert not apply_limits(guard, [withdrawal("w", 5)], {"w": 10}, limits, NOW)
-    six_ip_requests = [withdrawal("w", 6)]
+    assert not apply_limits(guard, [make_withdrawal("w", 5)], {"w": 10}, limits, NOW)
+    six_ip_requests = [make_withdrawal("w", 6)]
     assert guard.needs_published_counts(six_ip_requests, limits, NOW)
     assert not apply_limits(guard, six_ip_requests, {"w": 5, "new": 2}, limits, NOW)
-    assert apply_limits(guard, [withdrawal("w", 7)], {"w": 4, "new": 2}, limits, NOW)
+    assert apply_limits(guard, [make_withdrawal("w", 7)], {"w": 4, "new": 2}, limits, NOW)

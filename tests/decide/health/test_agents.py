@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.checks.monitor import Monitor
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.reasons import decode_reasons
 
 WWW = "www.example.org"
@@ -14,14 +14,14 @@ IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
 
 def start_sim() -> ControllerSim:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
     sim.wait(5)
     return sim
 
 
 def test_bootstrap_raises_no_alert_while_the_agents_join_one_by_one() -> None:
-    base_settings = settings(balancer(WWW, IP_A, IP_B))
+    base_settings = settings(make_balancer(WWW, IP_A, IP_B))
     sim = ControllerSim(replace(base_settings, agents=())).start()
     sim.wait(60, keep_fresh=False)
     assert not sim.status.attention
@@ -33,7 +33,7 @@ def test_bootstrap_raises_no_alert_while_the_agents_join_one_by_one() -> None:
 
 
 def test_added_agent_that_never_reports_raises_an_alert() -> None:
-    base_settings = settings(balancer(WWW, IP_A, IP_B))
+    base_settings = settings(make_balancer(WWW, IP_A, IP_B))
     sim = ControllerSim(replace(base_settings, agents=("a1",))).start()
     sim.wait(20, keep_fresh=False)
     sim.vote("a1", {IP_A: "up", IP_B: "up"})
@@ -111,14 +111,14 @@ def test_report_that_is_stale_on_arrival_is_shown_as_stale_not_as_missing() -> N
 
 
 def test_future_dated_stored_report_is_shown_as_future_dated_not_as_missing() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote("a1", {}, stored=True, sent_wall=sim.now.wall + 120)
     messages = [agent.sentence for agent in sim.status.agents if agent.name == "a1"]
     assert messages == ["a1 is ignored, because its latest report was dated 120 s in the future"]
 
 
 def test_an_agent_that_alone_sees_most_endpoints_down_is_suspect() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, "192.0.2.3", "192.0.2.4"))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, "192.0.2.3", "192.0.2.4"))).start()
     sim.vote_all("up")
     sim.wait(5)
 
@@ -178,7 +178,7 @@ def test_alerts_about_disconnected_agents_keep_their_severity() -> None:
 
 def test_agent_with_only_inconclusive_checks_raises_a_warning() -> None:
     anchor = Monitor("tcp", "192.0.2.53", 53)
-    lb = balancer(WWW, IP_A, IP_B, endpoint("none://192.0.2.9:80"))
+    lb = make_balancer(WWW, IP_A, IP_B, make_endpoint("none://192.0.2.9:80"))
     sim = ControllerSim(settings(lb, anchors=(anchor,))).start()
     sim.vote_all("up")
     sim.wait(20)
@@ -195,7 +195,7 @@ def test_agent_with_only_inconclusive_checks_raises_a_warning() -> None:
 
 def test_displayed_failure_reason_follows_the_latest_report() -> None:
     """A stopped server restarts, and responds with an error."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), agents=("a1",))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B), agents=("a1",))).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.vote("a1", {IP_A: "down"})
@@ -210,7 +210,7 @@ def test_displayed_failure_reason_follows_the_latest_report() -> None:
 
 
 def test_missing_agents_raise_no_warning_during_the_startup_grace_period() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.wait(5, keep_fresh=False)
     assert sim.status.attention == ()
     sim.wait(60, keep_fresh=False)

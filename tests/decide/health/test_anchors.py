@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.checks.monitor import Monitor
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.reasons import decode_reasons
 
 ANCHOR_IPS = ("192.0.2.201", "192.0.2.202")
@@ -17,7 +17,7 @@ ENDPOINT_IPS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 
 def anchored_settings(*anchor_ips: str, **options) -> object:
     monitors = tuple(Monitor.from_url(f"tcp://{anchor}:53") for anchor in anchor_ips)
-    return settings(balancer("www.example.org", *ENDPOINT_IPS), anchors=monitors, **options)
+    return settings(make_balancer("www.example.org", *ENDPOINT_IPS), anchors=monitors, **options)
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def test_alerts_advise_checking_the_anchors_when_no_agent_reaches_one(sim) -> No
 def test_agents_that_never_reported_are_not_said_to_miss_the_anchors() -> None:
     anchors = (Monitor.from_url(f"tcp://{ANCHOR_IPS[0]}:53"),)
     sim = ControllerSim(
-        settings(balancer("www.example.org", *ENDPOINT_IPS), anchors=anchors)
+        settings(make_balancer("www.example.org", *ENDPOINT_IPS), anchors=anchors)
     ).start()
     sim.vote("a1", "up")
     sim.wait(20)
@@ -83,7 +83,7 @@ def test_agents_that_never_reported_are_not_said_to_miss_the_anchors() -> None:
 def test_alerts_name_the_sysctl_when_no_agent_reaches_a_ping_anchor() -> None:
     anchors = (Monitor.from_url(f"ping://{ANCHOR_IPS[0]}"),)
     sim = ControllerSim(
-        settings(balancer("www.example.org", *ENDPOINT_IPS), anchors=anchors)
+        settings(make_balancer("www.example.org", *ENDPOINT_IPS), anchors=anchors)
     ).start()
     sim.vote_all(dict.fromkeys(ENDPOINT_IPS, "up"))  # The anchor stays unknown.
     sim.wait(60)
@@ -179,7 +179,7 @@ def test_each_failure_waits_for_its_own_check_of_the_anchors(sim) -> None:
 def test_watchdog_does_not_wait_for_slow_anchors() -> None:
     anchors = (Monitor("tcp", ANCHOR_IPS[0], 53, interval_s=60),)
     sim = ControllerSim(
-        settings(balancer("www.example.org", *ENDPOINT_IPS), anchors=anchors)
+        settings(make_balancer("www.example.org", *ENDPOINT_IPS), anchors=anchors)
     ).start()
     sim.vote_all("up")
     sim.wait(90)

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.health.damping import FAILURE_MEMORY_S, FLAP_WINDOW_S, UP_AFTER_S_MAX, FlapDamper
+from dnslb.decide.health.damping import (
+    FAILURE_RETENTION_S,
+    FLAP_WINDOW_S,
+    UP_AFTER_S_MAX,
+    FlapDamper,
+)
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.current_time import Now
 from tests.bench.bench_flapping import PATTERNS_BY_NAME, count_dns_changes
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
-IMMEDIATE_RECOVERY = Policy(returns_at_once=True)
+IMMEDIATE_RECOVERY_POLICY = Policy(returns_at_once=True)
 START_TIME = Now(1000.0, 1000.0, 1_700_000_000.0)
 
 
@@ -68,7 +73,7 @@ def test_a_follower_counts_a_flap_once(leader_is_first: bool) -> None:
     for damper in (leader, follower)[: 1 if leader_is_first else 2]:
         damper.set_state("down", now)
         damper.settle(policy, True, now)
-    stored_flaps = leader.to_flaps(now.mono)
+    stored_flaps = leader.to_flap_history(now.mono)
     assert stored_flaps is not None
     now = now.advanced_by(0.1)
     follower.restore(stored_flaps, 0.1, now.mono)
@@ -96,7 +101,9 @@ def test_published_address_counts_as_healthy_without_recovery_delay() -> None:
 
 def test_status_shows_when_the_recovery_delay_of_an_address_ends() -> None:
     name, address = "www.example.org", "192.0.2.1"
-    sim = ControllerSim(settings(balancer(name, address, "192.0.2.2", up_after_s=20.0))).start()
+    sim = ControllerSim(
+        settings(make_balancer(name, address, "192.0.2.2", up_after_s=20.0))
+    ).start()
     sim.vote_all("up")
     sim.wait(30)
     sim.vote_all({address: "down"})
@@ -140,7 +147,7 @@ def recovery_delays(
         now = now.advanced_by(delays[-1])
         damper.settle(policy, False, now)
         if should_restart:
-            stored_flaps, damper = damper.to_flaps(now.mono), FlapDamper()
+            stored_flaps, damper = damper.to_flap_history(now.mono), FlapDamper()
             assert stored_flaps is not None
             now = now.advanced_by(1)
             damper.restore(stored_flaps, 1, now.mono)
@@ -153,17 +160,17 @@ def recovery_delays(
 def test_stable_endpoint_recovers_immediately_and_flapping_one_is_delayed(
     should_restart: bool,
 ) -> None:
-    assert recovery_delays(IMMEDIATE_RECOVERY, 7200, 4, should_restart=should_restart) == [
+    assert recovery_delays(IMMEDIATE_RECOVERY_POLICY, 7200, 4, should_restart=should_restart) == [
         0,
         0,
         0,
         0,
     ]
     assert recovery_delays(
-        IMMEDIATE_RECOVERY, 360, 7, should_restart=should_restart
+        IMMEDIATE_RECOVERY_POLICY, 360, 7, should_restart=should_restart
     ) == pytest.approx([0, 0.5, 1, 2, 3, 3, 3])
     assert recovery_delays(
-        IMMEDIATE_RECOVERY, 20, 5, should_restart=should_restart
+        IMMEDIATE_RECOVERY_POLICY, 20, 5, should_restart=should_restart
     ) == pytest.approx([0, 6, 12, 24, 48])
 
 
@@ -174,13 +181,13 @@ def test_explicit_up_after_applies_from_the_first_recovery() -> None:
 
 
 def test_failure_under_an_override_is_not_counted_as_a_flap() -> None:
-    assert recovery_delays(IMMEDIATE_RECOVERY, 20, 9, is_overridden=True) == [0] * 9
+    assert recovery_delays(IMMEDIATE_RECOVERY_POLICY, 20, 9, is_overridden=True) == [0] * 9
     assert recovery_delays(Policy(), 20, 9, is_overridden=True) == pytest.approx([3] * 9)
 
 
 def test_restarting_a_drained_server_is_not_counted_as_a_flap() -> None:
     name, address = "www.example.org", "192.0.2.1"
-    sim = ControllerSim(settings(balancer(name, address, "192.0.2.2"))).start()
+    sim = ControllerSim(settings(make_balancer(name, address, "192.0.2.2"))).start()
     sim.vote_all("up")
     sim.wait(4)
     for clears_first in (False, True) * 4:
@@ -198,16 +205,16 @@ def test_restarting_a_drained_server_is_not_counted_as_a_flap() -> None:
 
 
 def test_failure_during_the_recovery_delay_keeps_the_flap_count_from_decaying() -> None:
-    damper, now = damper_after_flaps(IMMEDIATE_RECOVERY, 3)
+    damper, now = damper_after_flaps(IMMEDIATE_RECOVERY_POLICY, 3)
     damper.set_state("down", now.advanced_by(1))
-    damper.settle(IMMEDIATE_RECOVERY, True, now.advanced_by(1))
+    damper.settle(IMMEDIATE_RECOVERY_POLICY, True, now.advanced_by(1))
     flap_count = damper.flap_count(now.mono + 1)
     for _ in range(1000):
         now = now.advanced_by(2)
         damper.set_state("up", now)
-        assert damper.settle(IMMEDIATE_RECOVERY, False, now) is not None
+        assert damper.settle(IMMEDIATE_RECOVERY_POLICY, False, now) is not None
         damper.set_state("down", now.advanced_by(1))
-        damper.settle(IMMEDIATE_RECOVERY, False, now.advanced_by(1))
+        damper.settle(IMMEDIATE_RECOVERY_POLICY, False, now.advanced_by(1))
     assert damper.flap_count(now.mono + 1) == flap_count
 
 
@@ -216,17 +223,17 @@ def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
     leader, follower, now = FlapDamper(), FlapDamper(), START_TIME
     for damper in (leader, follower):
         damper.set_state("up", now)
-        damper.settle(IMMEDIATE_RECOVERY, True, now)
+        damper.settle(IMMEDIATE_RECOVERY_POLICY, True, now)
     for failure_count in range(1, 5):
         now = now.advanced_by(400)
         for damper in (leader, follower)[: 1 if leader_is_first else 2]:
             damper.set_state("down", now)
-            damper.settle(IMMEDIATE_RECOVERY, True, now)
-        if (stored_flaps := leader.to_flaps(now.mono)) is not None:
+            damper.settle(IMMEDIATE_RECOVERY_POLICY, True, now)
+        if (stored_flaps := leader.to_flap_history(now.mono)) is not None:
             follower.restore(stored_flaps, 0.1, now.mono + 0.1)
         now = now.advanced_by(0.1)
         follower.set_state("down", now)
-        follower.settle(IMMEDIATE_RECOVERY, True, now)
+        follower.settle(IMMEDIATE_RECOVERY_POLICY, True, now)
         assert (
             follower.recent_failure_count(now.mono)
             == leader.recent_failure_count(now.mono)
@@ -235,8 +242,8 @@ def test_follower_counts_a_failure_once(leader_is_first: bool) -> None:
         now = now.advanced_by(2)
         for damper in (leader, follower):
             damper.set_state("up", now)
-            damper.settle(IMMEDIATE_RECOVERY, True, now)
-    assert follower.recent_failure_count(now.mono + FAILURE_MEMORY_S) == 0
+            damper.settle(IMMEDIATE_RECOVERY_POLICY, True, now)
+    assert follower.recent_failure_count(now.mono + FAILURE_RETENTION_S) == 0
 
 
 @pytest.mark.slow

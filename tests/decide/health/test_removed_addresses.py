@@ -10,7 +10,7 @@ from dnslb.decide.events_and_actions import SettingsChanged, StateLoaded
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.stored_state import StoredState
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.decide.state.discovery_setup import (
     IP_A,
     IP_B,
@@ -18,7 +18,7 @@ from tests.decide.state.discovery_setup import (
     IP_D,
     SOURCE_HOST,
     WWW,
-    discover,
+    discover_addresses,
     discovering_balancer,
 )
 
@@ -32,7 +32,7 @@ def with_empty_source(lb: LoadBalancer) -> LoadBalancer:
 def serving_sim(lb: LoadBalancer, *addresses: str) -> ControllerSim:
     sim = ControllerSim(settings(lb)).start()
     if addresses:
-        discover(sim, *addresses)
+        discover_addresses(sim, *addresses)
     sim.vote_all("up")
     sim.wait(15)
     return sim
@@ -50,7 +50,7 @@ def checked_hosts(sim: ControllerSim) -> set[str]:
 def test_empty_source_does_not_keep_an_address_that_another_source_dropped() -> None:
     """Rule 4.10 of `safety.md`."""
     sim = serving_sim(with_empty_source(discovering_balancer()), IP_A, IP_B)
-    discover(sim, IP_B)
+    discover_addresses(sim, IP_B)
     assert sim.dns(WWW) == (IP_B,)
 
 
@@ -67,8 +67,8 @@ def test_empty_source_does_not_keep_an_address_that_was_dropped_before_the_first
     sim.publish(WWW, IP_A)
     sim.holds_reads = True
     sim.start()
-    discover(sim, IP_A)
-    discover(sim, IP_B)
+    discover_addresses(sim, IP_A)
+    discover_addresses(sim, IP_B)
     sim.vote_all("up")
     sim.wait(15)
     sim.holds_reads = False
@@ -101,11 +101,11 @@ def test_empty_source_does_not_delay_the_all_down_policy() -> None:
 
 @pytest.mark.parametrize(
     "new_lb",
-    [balancer(WWW, IP_B, IP_C, down_after_s=5), discovering_balancer(IP_B, down_after_s=5)],
+    [make_balancer(WWW, IP_B, IP_C, down_after_s=5), discovering_balancer(IP_B, down_after_s=5)],
 )
 def test_removed_address_is_checked_until_it_leaves_dns(new_lb: LoadBalancer) -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving_sim(balancer(WWW, IP_A, IP_B))
+    sim = serving_sim(make_balancer(WWW, IP_A, IP_B))
     reload(sim, new_lb)
     sim.wait(30)
     assert IP_A in checked_hosts(sim)
@@ -122,23 +122,25 @@ def test_address_that_was_drained_at_its_removal_does_not_wait_for_a_replacement
     subject: str,
 ) -> None:
     """Rule 4.10 of `safety.md`. The pause keeps the drained address in DNS until it is removed."""
-    sim = serving_sim(balancer(WWW, replace(endpoint(f"tcp://{IP_A}:80"), site="fra"), IP_B))
+    sim = serving_sim(
+        make_balancer(WWW, replace(make_endpoint(f"tcp://{IP_A}:80"), site="fra"), IP_B)
+    )
     assert sim.command("pause").ok
     assert sim.command("drain", subject).ok
-    reload(sim, balancer(WWW, IP_B, IP_C))
+    reload(sim, make_balancer(WWW, IP_B, IP_C))
     assert sim.dns(WWW) == (IP_A, IP_B)
     assert sim.command("resume").ok
     assert sim.dns(WWW) == (IP_B,)
 
 
 def test_removed_address_keeps_its_own_check() -> None:
-    sim = serving_sim(balancer(WWW, f"http://{IP_A}:8080/old", IP_B))
-    reload(sim, balancer(WWW, IP_B, IP_C))
+    sim = serving_sim(make_balancer(WWW, f"http://{IP_A}:8080/old", IP_B))
+    reload(sim, make_balancer(WWW, IP_B, IP_C))
     assert f"http://{IP_A}:8080/old" in [monitor.url for monitor in sim.checked_monitors.monitors]
 
 
 def test_failed_removed_address_leaves_if_only_another_removed_one_is_healthy() -> None:
-    sim = serving_sim(balancer(WWW, IP_A, IP_B))
+    sim = serving_sim(make_balancer(WWW, IP_A, IP_B))
     reload(sim, discovering_balancer())
     sim.vote_all({IP_A: "down"})
     assert sim.dns(WWW) == (IP_B,)
@@ -148,8 +150,8 @@ def test_failed_removed_address_leaves_if_only_another_removed_one_is_healthy() 
 
 
 def test_failed_removed_primary_fails_over_to_the_standby() -> None:
-    standby = endpoint(f"tcp://{IP_D}:80", priority=1)
-    sim = serving_sim(balancer(WWW, IP_A, standby))
+    standby = make_endpoint(f"tcp://{IP_D}:80", priority=1)
+    sim = serving_sim(make_balancer(WWW, IP_A, standby))
     reload(sim, replace(discovering_balancer(), endpoints=(standby,)))
     sim.wait(30)
     assert sim.dns(WWW) == (IP_A,)
@@ -158,7 +160,7 @@ def test_failed_removed_primary_fails_over_to_the_standby() -> None:
 
 
 def test_after_a_restart_a_removed_address_borrows_the_check_of_another_endpoint() -> None:
-    old_sim = serving_sim(balancer(WWW, IP_A, IP_B))
+    old_sim = serving_sim(make_balancer(WWW, IP_A, IP_B))
     sim = ControllerSim(
         settings(discovering_balancer(IP_B)), records=old_sim.records, state=old_sim.state
     ).start()
@@ -170,8 +172,8 @@ def test_after_a_restart_a_removed_address_borrows_the_check_of_another_endpoint
 
 
 def test_removed_address_never_borrows_the_check_of_a_standby() -> None:
-    standby = endpoint(f"tcp://{IP_D}:8080", priority=1)
-    old_sim = serving_sim(balancer(WWW, IP_A, standby))
+    standby = make_endpoint(f"tcp://{IP_D}:8080", priority=1)
+    old_sim = serving_sim(make_balancer(WWW, IP_A, standby))
     new_settings = settings(replace(discovering_balancer(), endpoints=(standby,)))
     assert checked_hosts(
         ControllerSim(new_settings, records=old_sim.records, state=old_sim.state).start()
@@ -181,7 +183,7 @@ def test_removed_address_never_borrows_the_check_of_a_standby() -> None:
 def test_follower_checks_a_removed_address_while_the_leader_publishes_it() -> None:
     leader = serving_sim(discovering_balancer(), IP_A, IP_B)
     follower = ControllerSim(leader.settings, state=leader.state).start(with_lease=False)
-    discover(leader, IP_B, IP_C, source=SOURCE_HOST)
+    discover_addresses(leader, IP_B, IP_C, source=SOURCE_HOST)
     follower.feed(StateLoaded(leader.state, 0.0))
     assert checked_hosts(follower) == {IP_A, IP_B, IP_C}
     leader.vote_all({IP_A: "down"})
@@ -190,7 +192,7 @@ def test_follower_checks_a_removed_address_while_the_leader_publishes_it() -> No
     assert checked_hosts(follower) == {IP_B, IP_C}
 
 
-def restart(old_sim: ControllerSim, lb: LoadBalancer) -> ControllerSim:
+def restart_controller(old_sim: ControllerSim, lb: LoadBalancer) -> ControllerSim:
     sim = ControllerSim(settings(lb), records=old_sim.records, state=old_sim.state).start()
     sim.vote_all("up")
     sim.wait(15)
@@ -202,14 +204,14 @@ def test_empty_source_does_not_keep_a_removed_address_after_a_restart() -> None:
     sim = serving_sim(discovering_balancer(IP_A, IP_B))
     reload(sim, discovering_balancer(IP_B, IP_C))
     assert sim.dns(WWW) == (IP_A, IP_B)
-    assert restart(sim, discovering_balancer(IP_B, IP_C)).dns(WWW) == (IP_B, IP_C)
+    assert restart_controller(sim, discovering_balancer(IP_B, IP_C)).dns(WWW) == (IP_B, IP_C)
 
 
 def test_source_that_was_added_later_is_stored_without_a_dns_change() -> None:
     """Rule 4.10 of `safety.md`."""
-    sim = serving_sim(balancer(WWW, IP_A, IP_B))
+    sim = serving_sim(make_balancer(WWW, IP_A, IP_B))
     reload(sim, discovering_balancer(IP_A, IP_B))
-    assert restart(sim, discovering_balancer(IP_B)).dns(WWW) == (IP_B,)
+    assert restart_controller(sim, discovering_balancer(IP_B)).dns(WWW) == (IP_B,)
 
 
 def test_new_source_still_keeps_the_replaced_addresses_after_restarts() -> None:
@@ -218,7 +220,7 @@ def test_new_source_still_keeps_the_replaced_addresses_after_restarts() -> None:
         serving_sim(discovering_balancer(IP_A, IP_B)),
         discovering_balancer(IP_B, source=EMPTY_SOURCE),
     )
-    sim = restart(restart(sim, new_lb), new_lb)
+    sim = restart_controller(restart_controller(sim, new_lb), new_lb)
     assert sim.dns(WWW) == (IP_A, IP_B)
     message = sim.status.loadbalancers[WWW].sentence
     assert f"stays in DNS until {EMPTY_SOURCE} provides endpoints" in message
@@ -226,8 +228,8 @@ def test_new_source_still_keeps_the_replaced_addresses_after_restarts() -> None:
 
 def test_source_keeps_its_own_addresses_if_its_stored_targets_are_lost() -> None:
     sim = serving_sim(discovering_balancer(IP_C))
-    discover(sim, IP_A, IP_B)
+    discover_addresses(sim, IP_A, IP_B)
     sim.vote_all("up")
     sim.wait(15)
     sim.state = StoredState(checkpoint=sim.state.checkpoint)
-    assert restart(sim, discovering_balancer(IP_C)).dns(WWW) == (IP_A, IP_B, IP_C)
+    assert restart_controller(sim, discovering_balancer(IP_C)).dns(WWW) == (IP_A, IP_B, IP_C)

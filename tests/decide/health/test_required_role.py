@@ -9,7 +9,7 @@ import pytest
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import Monitor
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.reasons import decode_reasons
 
 DB_NAME = "db.example.org"
@@ -17,7 +17,7 @@ IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 REPLICA_ERROR = "the Redis server is a replica, not a primary"
 ROLE_CHECK = Endpoint(Monitor("tcp", IP_A, 6379, service="redis", role="primary"), IP_A)
 PORT_CHECKS = [Endpoint(Monitor("tcp", address, 80), address) for address in (IP_A, IP_B)]
-LB = replace(balancer(DB_NAME, ROLE_CHECK, *PORT_CHECKS), role="primary")
+LB = replace(make_balancer(DB_NAME, ROLE_CHECK, *PORT_CHECKS), role="primary")
 
 
 def test_address_without_a_role_check_is_never_added() -> None:
@@ -63,7 +63,7 @@ def test_total_outage_republishes_a_server_unless_its_last_known_role_is_wrong(
 ) -> None:
     other_endpoint = Endpoint(replace(ROLE_CHECK.monitor, host=IP_B), IP_B)
     sim = ControllerSim(
-        settings(replace(balancer(DB_NAME, ROLE_CHECK, other_endpoint), role="primary"))
+        settings(replace(make_balancer(DB_NAME, ROLE_CHECK, other_endpoint), role="primary"))
     ).start()
 
     def report_failures(failure_a: str | None, failure_b: str | None) -> None:

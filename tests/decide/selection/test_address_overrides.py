@@ -23,16 +23,16 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import CommandKind, Override, SetOverrides
 from dnslb.model.state.stored_state import StoredState
 from dnslb.model.views.status import StatusAlert
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW, IP_1, IP_2, IP_3 = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"
 OLD_URL, NEW_URL, TLS_URL = f"http://{IP_2}:80/old", f"http://{IP_2}:8080/new", f"tcp://{IP_2}:443"
 CDN_HOST = "a.example.net."
-each_kind = pytest.mark.parametrize("kind", ["drain", "force-down"])
+for_each_override_kind = pytest.mark.parametrize("kind", ["drain", "force-down"])
 
 
 def www_lb(*endpoints: str | Endpoint) -> LoadBalancer:
-    return balancer(WWW, IP_1, *endpoints)
+    return make_balancer(WWW, IP_1, *endpoints)
 
 
 def auto_check_lb() -> LoadBalancer:
@@ -52,10 +52,10 @@ def cname_lb(port: int | None) -> LoadBalancer:
         cname_endpoint(WWW, Endpoint(monitor, host), host)
         for host, monitor in monitor_by_host.items()
     )
-    return balancer(WWW, *endpoints, record="CNAME")
+    return make_balancer(WWW, *endpoints, record="CNAME")
 
 
-def settle(sim: ControllerSim, *down_ips: str) -> ControllerSim:
+def vote_and_settle(sim: ControllerSim, *down_ips: str) -> ControllerSim:
     for _ in range(3):
         sim.vote_all({ip: "down" if ip in down_ips else "up" for ip in (IP_1, IP_2)})
         sim.wait(10)
@@ -63,7 +63,7 @@ def settle(sim: ControllerSim, *down_ips: str) -> ControllerSim:
 
 
 def start_sim(lb: LoadBalancer, *overrides: Override) -> ControllerSim:
-    return settle(
+    return vote_and_settle(
         ControllerSim(settings(lb), state=StoredState().apply(SetOverrides(overrides))).start()
     )
 
@@ -71,26 +71,26 @@ def start_sim(lb: LoadBalancer, *overrides: Override) -> ControllerSim:
 def reload(sim: ControllerSim, lb: LoadBalancer) -> ControllerSim:
     sim.settings = settings(lb)
     sim.feed(SettingsChanged(sim.settings))
-    return settle(sim)
+    return vote_and_settle(sim)
 
 
-def restart(sim: ControllerSim, lb: LoadBalancer) -> ControllerSim:
+def restart_controller(sim: ControllerSim, lb: LoadBalancer) -> ControllerSim:
     state = from_bytes(to_bytes(SavedState(sim.state)), "the file").state
     new_sim = ControllerSim(settings(lb), records=sim.records, state=state, now=sim.now)
-    return settle(new_sim.start())
+    return vote_and_settle(new_sim.start())
 
 
-def alert(sim: ControllerSim, kind: str) -> StatusAlert:
+def single_alert_of_kind(sim: ControllerSim, kind: str) -> StatusAlert:
     (matching_alert,) = [alert for alert in sim.status.attention if alert.kind == kind]
     return matching_alert
 
 
 ApplyConfig = Callable[[ControllerSim, LoadBalancer], ControllerSim]
-each_change = pytest.mark.parametrize("change", [reload, restart])
+for_reload_and_restart = pytest.mark.parametrize("change", [reload, restart_controller])
 
 
-@each_kind
-@each_change
+@for_each_override_kind
+@for_reload_and_restart
 @pytest.mark.parametrize(
     ("subject", "lb"), [(IP_2, None), (IP_2, WWW), (OLD_URL, None), (f"{IP_2}:80", None)]
 )
@@ -99,28 +99,28 @@ def test_override_holds_under_a_new_check_until_it_is_cleared(
 ) -> None:
     sim = start_sim(www_lb(OLD_URL))
     assert sim.command(kind, subject, lb=lb).ok
-    sim = change(settle(sim), www_lb(NEW_URL))
+    sim = change(vote_and_settle(sim), www_lb(NEW_URL))
     assert sim.dns(WWW) == (IP_1,)
     assert list(sim.state.operator.overrides) == [(WWW, OLD_URL)], "older releases know this key"
     assert "address-reused" not in sim.alert_kinds()
     assert sim.command("clear", subject, lb=lb).ok
-    assert settle(sim).dns(WWW) == (IP_1, IP_2)
+    assert vote_and_settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
-@each_kind
+@for_each_override_kind
 def test_override_beats_a_force_up_of_the_site_that_the_address_moves_to(kind: CommandKind) -> None:
-    first_endpoint = replace(endpoint(f"tcp://{IP_1}:80"), site="fra")
-    sim = start_sim(balancer(WWW, first_endpoint, OLD_URL))
+    first_endpoint = replace(make_endpoint(f"tcp://{IP_1}:80"), site="fra")
+    sim = start_sim(make_balancer(WWW, first_endpoint, OLD_URL))
     assert sim.command(kind, IP_2).ok
     assert sim.command("force-up", "site:fra").ok
-    moved_endpoint = replace(endpoint(NEW_URL), site="fra")
-    assert reload(sim, balancer(WWW, first_endpoint, moved_endpoint)).dns(WWW) == (IP_1,)
+    moved_endpoint = replace(make_endpoint(NEW_URL), site="fra")
+    assert reload(sim, make_balancer(WWW, first_endpoint, moved_endpoint)).dns(WWW) == (IP_1,)
 
 
 def test_force_up_stays_with_its_check() -> None:
     sim = start_sim(www_lb(OLD_URL))
     assert sim.command("force-up", IP_2).ok
-    assert settle(reload(sim, www_lb(NEW_URL)), IP_2).dns(WWW) == (IP_1,)
+    assert vote_and_settle(reload(sim, www_lb(NEW_URL)), IP_2).dns(WWW) == (IP_1,)
     assert active_command_messages(sim.status)[0]["unmatched"]
 
 
@@ -130,7 +130,7 @@ def test_later_force_up_replaces_the_drain_of_an_earlier_check(subject: str) -> 
     sim.command("drain", IP_2)
     response = reload(sim, www_lb(NEW_URL)).command("force-up", subject)
     assert "this replaces the drain by kim" in response.sentence
-    assert settle(sim, IP_2).dns(WWW) == (IP_1, IP_2)
+    assert vote_and_settle(sim, IP_2).dns(WWW) == (IP_1, IP_2)
     assert list(sim.state.operator.overrides) == [(WWW, NEW_URL)]
 
 
@@ -138,7 +138,7 @@ def test_drain_of_a_removed_check_beats_the_force_up_of_another_check() -> None:
     sim = start_sim(www_lb(OLD_URL, TLS_URL))
     sim.command("drain", OLD_URL)
     sim.command("force-up", TLS_URL)
-    assert settle(sim).dns(WWW) == reload(sim, www_lb(TLS_URL)).dns(WWW) == (IP_1,)
+    assert vote_and_settle(sim).dns(WWW) == reload(sim, www_lb(TLS_URL)).dns(WWW) == (IP_1,)
 
 
 def test_clear_of_a_url_ends_only_that_override() -> None:
@@ -146,28 +146,28 @@ def test_clear_of_a_url_ends_only_that_override() -> None:
     sim.command("drain", OLD_URL, user="eve")
     sim.command("drain", TLS_URL)
     assert reload(sim, www_lb(TLS_URL)).command("clear", TLS_URL).ok
-    repeat_response = settle(sim).command("clear", TLS_URL)
-    assert (repeat_response.ok, settle(sim).dns(WWW)) == (False, (IP_1,))
+    repeat_response = vote_and_settle(sim).command("clear", TLS_URL)
+    assert (repeat_response.ok, vote_and_settle(sim).dns(WWW)) == (False, (IP_1,))
     assert repeat_response.sentence == (
         f'{IP_2} is drained by eve (reason "test"), but under an earlier check; to end that, run '
         f"dnslbctl --lb {WWW} clear {OLD_URL}"
     )
     assert sim.command("clear", OLD_URL, lb=WWW).ok
-    assert settle(sim).dns(WWW) == (IP_1, IP_2)
+    assert vote_and_settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
 def test_drain_of_an_address_can_be_cleared_through_its_new_check() -> None:
     sim = start_sim(www_lb(OLD_URL))
     sim.command("drain", IP_2)
     assert reload(sim, www_lb(NEW_URL)).command("clear", NEW_URL, lb=WWW).ok
-    assert settle(sim).dns(WWW) == (IP_1, IP_2)
+    assert vote_and_settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
 def test_short_drain_of_the_new_check_does_not_end_the_earlier_one() -> None:
     sim = start_sim(www_lb(OLD_URL))
     sim.command("drain", OLD_URL)
     assert reload(sim, www_lb(NEW_URL)).command("drain", NEW_URL, expires_wall=sim.now.wall + 5).ok
-    assert settle(sim).dns(WWW) == (IP_1,)
+    assert vote_and_settle(sim).dns(WWW) == (IP_1,)
     assert list(sim.state.operator.overrides) == [(WWW, OLD_URL)]
 
 
@@ -180,7 +180,7 @@ def test_repeated_drain_of_the_address_renews_the_override_of_the_earlier_check(
     sim = start_sim(lb)
     sim.command("drain", IP_2)
     assert reload(sim, www_lb(NEW_URL)).command("drain", IP_2, expires_wall=sim.now.wall + 5).ok
-    assert settle(sim).dns(WWW) == (IP_1, IP_2)
+    assert vote_and_settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
 def test_only_an_endpoint_without_its_own_check_shows_the_override() -> None:
@@ -206,21 +206,21 @@ def test_drain_of_the_same_server_has_no_last_resort(checks_per_reload: list[lis
     sim.command("drain", IP_2)
     for checks in checks_per_reload:
         reload(sim, www_lb(*checks))
-    assert settle(sim, IP_1).dns(WWW) == (IP_1,)
+    assert vote_and_settle(sim, IP_1).dns(WWW) == (IP_1,)
     assert "address-reused" not in sim.alert_kinds()
 
 
-@each_change
+@for_reload_and_restart
 def test_address_that_returns_with_another_check_has_a_last_resort_and_a_warning(
     change: ApplyConfig,
 ) -> None:
     sim = start_sim(www_lb(OLD_URL))
     sim.command("drain", IP_2)
     assert "unmatched" not in active_command_messages(sim.status)[0]
-    assert active_command_messages(reload(settle(sim), www_lb()).status)[0]["unmatched"]
+    assert active_command_messages(reload(vote_and_settle(sim), www_lb()).status)[0]["unmatched"]
     sim = change(sim, www_lb(NEW_URL))
     assert sim.dns(WWW) == (IP_1,)
-    warning_alert = alert(sim, "address-reused")
+    warning_alert = single_alert_of_kind(sim, "address-reused")
     assert warning_alert.sentence == (
         f'{WWW}: {IP_2} may now be another server, but is still drained by kim (reason "test"); '
         f"that override was set for {OLD_URL}"
@@ -229,10 +229,12 @@ def test_address_that_returns_with_another_check_has_a_last_resort_and_a_warning
         f"if it is the same server, repeat the drain of {IP_2}; otherwise run dnslbctl --lb {WWW} "
         f"clear {OLD_URL}"
     )
-    assert settle(sim, IP_1).dns(WWW) == (IP_2,)
-    assert f"{IP_2} is drained, but published" in alert(sim, "drain-ignored").sentence
-    assert settle(settle(sim)).command("drain", IP_2).ok
-    assert not {"address-reused", "drain-ignored"} & {*settle(sim, IP_1).alert_kinds()}
+    assert vote_and_settle(sim, IP_1).dns(WWW) == (IP_2,)
+    assert (
+        f"{IP_2} is drained, but published" in single_alert_of_kind(sim, "drain-ignored").sentence
+    )
+    assert vote_and_settle(vote_and_settle(sim)).command("drain", IP_2).ok
+    assert not {"address-reused", "drain-ignored"} & {*vote_and_settle(sim, IP_1).alert_kinds()}
     assert sim.dns(WWW) == (IP_1,)
 
 
@@ -240,7 +242,7 @@ def test_configuration_error_is_not_an_absence() -> None:
     sim = start_sim(www_lb(OLD_URL))
     sim.command("drain", IP_2)
     reload(sim, replace(www_lb(), endpoints=(), fault="invalid endpoint"))
-    assert settle(reload(sim, www_lb(NEW_URL)), IP_1).dns(WWW) == (IP_1,)
+    assert vote_and_settle(reload(sim, www_lb(NEW_URL)), IP_1).dns(WWW) == (IP_1,)
 
 
 @pytest.mark.parametrize(("url_at_upgrade", "expects_warning"), [(OLD_URL, False), (NEW_URL, True)])
@@ -252,7 +254,7 @@ def test_override_of_an_earlier_release_follows_its_address(
     )
     assert reload(sim, www_lb(NEW_URL)).dns(WWW) == (IP_1,)
     assert ("address-reused" in sim.alert_kinds()) == expects_warning
-    assert settle(sim, IP_1).dns(WWW) == ((IP_2,) if expects_warning else (IP_1,))
+    assert vote_and_settle(sim, IP_1).dns(WWW) == ((IP_2,) if expects_warning else (IP_1,))
 
 
 def test_force_up_that_followed_a_lapsed_drain_in_an_earlier_release_stays_in_effect() -> None:
@@ -261,43 +263,43 @@ def test_force_up_that_followed_a_lapsed_drain_in_an_earlier_release_stays_in_ef
     assert start_sim(www_lb(NEW_URL), drain_override, force_override).dns(WWW) == (IP_1, IP_2)
 
 
-@each_kind
+@for_each_override_kind
 def test_address_that_awaits_its_replacement_can_be_taken_out(kind: CommandKind) -> None:
     sim = reload(start_sim(www_lb(OLD_URL)), www_lb(IP_3))
     assert sim.dns(WWW) == (IP_1, IP_2), "the health of its replacement is unknown"
     assert sim.command(kind, IP_2).ok
-    assert settle(sim).dns(WWW) == (IP_1,)
+    assert vote_and_settle(sim).dns(WWW) == (IP_1,)
 
 
 def test_drained_address_that_is_removed_during_downtime_awaits_no_replacement() -> None:
     sim = start_sim(www_lb(OLD_URL))
     sim.command("pause")
     sim.command("drain", IP_2)
-    sim = restart(sim, www_lb(IP_3))
+    sim = restart_controller(sim, www_lb(IP_3))
     assert sim.command("resume").ok
-    assert settle(sim).dns(WWW) == (IP_1,)
+    assert vote_and_settle(sim).dns(WWW) == (IP_1,)
 
 
 def test_last_resort_of_a_drained_site_raises_a_warning() -> None:
-    sim = start_sim(www_lb(replace(endpoint(OLD_URL), site="fra")))
+    sim = start_sim(www_lb(replace(make_endpoint(OLD_URL), site="fra")))
     assert sim.command("drain", "site:fra").ok
-    assert "drain-ignored" not in settle(sim).alert_kinds()
-    assert alert(settle(sim, IP_1), "drain-ignored").severity == "warning"
+    assert "drain-ignored" not in vote_and_settle(sim).alert_kinds()
+    assert single_alert_of_kind(vote_and_settle(sim, IP_1), "drain-ignored").severity == "warning"
     assert active_command_messages(reload(sim, www_lb(OLD_URL)).status)[0]["unmatched"]
 
 
 def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
     def discovering_lb(source_name: str, port: int) -> LoadBalancer:
-        source = EndpointSource(source_name, (endpoint(f"tcp://{ANY_ADDRESS}:{port}"),))
+        source = EndpointSource(source_name, (make_endpoint(f"tcp://{ANY_ADDRESS}:{port}"),))
         return replace(www_lb(), sources=(source,))
 
     sim = start_sim(discovering_lb("old.example.net.", 80))
     sim.feed(EndpointsDiscovered({"old.example.net.": (Target(IP_2),)}))
-    assert settle(sim).command("drain", IP_2).ok
+    assert vote_and_settle(sim).command("drain", IP_2).ok
     reload(sim, discovering_lb("new.example.net.", 8080))
     sim.feed(EndpointsDiscovered({"new.example.net.": (Target(IP_2),)}))
     assert sim.status.loadbalancers[WWW].total == 2
-    assert settle(sim).dns(WWW) == settle(sim, IP_1).dns(WWW) == (IP_1,)
+    assert vote_and_settle(sim).dns(WWW) == vote_and_settle(sim, IP_1).dns(WWW) == (IP_1,)
 
 
 def test_url_of_an_earlier_check_still_selects_the_override_of_a_cname_target() -> None:
@@ -323,7 +325,7 @@ def is_flagged_as_reused(sim: ControllerSim, address: str) -> bool:
     return override.has_last_resort
 
 
-@each_change
+@for_reload_and_restart
 @pytest.mark.parametrize(
     ("address", "lb_versions", "expects_warning"),
     [
@@ -344,7 +346,7 @@ def test_override_stored_by_address_is_doubted_if_it_returns_with_another_check(
     sim = start_sim(lb_versions[0])
     assert sim.command("force-down", address).ok
     for lb in lb_versions[1:]:
-        sim = change(settle(sim), lb)
+        sim = change(vote_and_settle(sim), lb)
     assert is_flagged_as_reused(sim, address) == expects_warning
     # `clear` parses the key of an override that has lost its check as an endpoint id.
     orphaned_overrides = [
@@ -370,18 +372,20 @@ def test_override_that_matched_nothing_at_the_upgrade_is_doubted_until_it_is_rep
     subject: str, lb_at_upgrade: LoadBalancer, later_lb: LoadBalancer, expects_warning: bool
 ) -> None:
     old_override = Override(WWW, subject, "force-down", "test", "kim", 1_700_000_000.0)
-    sim = restart(start_sim(lb_at_upgrade, old_override), later_lb)
+    sim = restart_controller(start_sim(lb_at_upgrade, old_override), later_lb)
     assert is_flagged_as_reused(sim, old_override.target) == expects_warning
     assert sim.command("force-down", old_override.target).ok
-    assert not is_flagged_as_reused(settle(sim), old_override.target)
+    assert not is_flagged_as_reused(vote_and_settle(sim), old_override.target)
 
 
 def test_drain_of_a_bare_address_that_returns_with_a_check_has_a_last_resort() -> None:
     sim = start_sim(auto_check_lb())
     assert sim.command("drain", IP_2).ok
-    assert reload(reload(settle(sim), www_lb()), www_lb(NEW_URL)).dns(WWW) == (IP_1,)
-    assert alert(sim, "address-reused").sentence.endswith("was set for an earlier endpoint")
-    assert settle(sim, IP_1).dns(WWW) == (IP_2,)
+    assert reload(reload(vote_and_settle(sim), www_lb()), www_lb(NEW_URL)).dns(WWW) == (IP_1,)
+    assert single_alert_of_kind(sim, "address-reused").sentence.endswith(
+        "was set for an earlier endpoint"
+    )
+    assert vote_and_settle(sim, IP_1).dns(WWW) == (IP_2,)
 
 
 @pytest.mark.parametrize(
@@ -393,7 +397,7 @@ def test_force_up_stored_by_address_stays_with_its_check(
 ) -> None:
     sim = start_sim(old_lb)
     assert sim.command("force-up", address).ok
-    assert override_of(reload(settle(sim), new_lb), address) is None
+    assert override_of(reload(vote_and_settle(sim), new_lb), address) is None
     assert active_command_messages(sim.status)[0]["unmatched"]
     assert override_of(reload(sim, old_lb), address) is not None
 
@@ -411,5 +415,5 @@ def test_force_up_under_a_leader_of_an_earlier_release_replaces_the_drain(
     force_override = Override(WWW, NEW_URL, "force-up", "test", "kim", sim.now.wall)
     sim.state = sim.state.apply(SetOverrides((force_override,)))
     for _ in range(2):
-        sim = restart(sim, www_lb(NEW_URL))
+        sim = restart_controller(sim, www_lb(NEW_URL))
         assert sim.dns(WWW) == (IP_1, IP_2)

@@ -18,7 +18,7 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW = "www.example.org"
 HOST_A, HOST_B, HOST_C = "a.cdn.example.", "b.cdn.example.", "c.cdn.example."
@@ -31,7 +31,7 @@ def cname_lb(priority_by_target: dict[str, int], name: str = WWW, **policy: obje
         cname_endpoint(name, Endpoint(Monitor("tcp", target, 80), target, priority), target)
         for target, priority in priority_by_target.items()
     )
-    return balancer(name, *endpoints, record="CNAME", **policy)
+    return make_balancer(name, *endpoints, record="CNAME", **policy)
 
 
 def start_sim(*lbs: LoadBalancer, **options: object) -> ControllerSim:
@@ -227,7 +227,7 @@ def test_new_leaders_other_target_is_held_whole():
 
 
 def test_addresses_are_not_converted_until_the_operator_replaces_them():
-    sim = start_sim(balancer(WWW, ADDRESS))
+    sim = start_sim(make_balancer(WWW, ADDRESS))
     reload(sim, cname_lb({HOST_A: 0, HOST_B: 1}))
     assert (cname_after_vote(sim, "up"), sim.dns(WWW)) == ((), (ADDRESS,))
     assert "cname" in sim.alert_kinds()
@@ -241,7 +241,7 @@ def test_addresses_are_not_converted_until_the_operator_replaces_them():
 
 def test_cname_is_not_converted_to_addresses():
     sim = start_sim(cname_lb({HOST_A: 0}))
-    reload(sim, balancer(WWW, ADDRESS))
+    reload(sim, make_balancer(WWW, ADDRESS))
     assert (cname_after_vote(sim, "up"), sim.dns(WWW)) == ((HOST_A,), ())
     assert "cname" in sim.alert_kinds()
 
@@ -254,7 +254,7 @@ def test_apex_gets_an_alert_instead_of_a_cname():
 
 def test_released_cname_can_be_deleted():
     sim = start_sim(cname_lb({HOST_A: 0}))
-    reload(sim, balancer("other.example.org", ADDRESS))
+    reload(sim, make_balancer("other.example.org", ADDRESS))
     assert sim.command("release", WWW, delete=True).ok
     assert cname_after_vote(sim, "up") == ()
 

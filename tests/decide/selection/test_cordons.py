@@ -9,14 +9,14 @@ from dnslb.decide.events_and_actions import EndpointsDiscovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer, Policy
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.views.status import EndpointView
-from tests.decide.controller_sim import ControllerSim, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_endpoint, settings
 
 WWW, SOURCE = "www.example.org", "k8s://nodes"
 IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 
 def edge_lb(**policy: object) -> LoadBalancer:
-    sources = (EndpointSource(SOURCE, (endpoint(f"tcp://{ANY_ADDRESS}:80"),)),)
+    sources = (EndpointSource(SOURCE, (make_endpoint(f"tcp://{ANY_ADDRESS}:80"),)),)
     return LoadBalancer(WWW, (), Policy(**policy), sources)  # type: ignore[arg-type]
 
 

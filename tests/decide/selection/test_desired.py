@@ -27,7 +27,7 @@ class Selection(NamedTuple):
     sentence: str
 
 
-def candidate(
+def make_candidate(
     address: str,
     state: AddressState,
     *,
@@ -77,8 +77,8 @@ def test_safety_page_lists_the_rules_in_the_order_of_the_code() -> None:
 def test_preferred_priority_in_unknown_state_does_not_displace_a_healthy_one() -> None:
     """This happens if the agents stop reporting while the standby's withdrawal is held."""
     unknown_primary, healthy_standby = (
-        candidate(IP_A, "unknown"),
-        candidate(IP_B, "healthy", priority=1),
+        make_candidate(IP_A, "unknown"),
+        make_candidate(IP_B, "healthy", priority=1),
     )
     selection = select(unknown_primary, healthy_standby)
     assert selection.addresses == (IP_A, IP_B)
@@ -87,7 +87,8 @@ def test_preferred_priority_in_unknown_state_does_not_displace_a_healthy_one() -
 
 def test_preferred_priority_in_unknown_state_stays_published() -> None:
     assert select(
-        candidate(IP_A, "unknown"), candidate(IP_B, "healthy", is_published=False, priority=1)
+        make_candidate(IP_A, "unknown"),
+        make_candidate(IP_B, "healthy", is_published=False, priority=1),
     ).addresses == (IP_A,)
 
 
@@ -108,30 +109,34 @@ def test_omitted_address_has_the_reason_of_the_step_that_last_removed_it() -> No
 
 def test_healthy_preferred_priority_is_published_alone() -> None:
     primary, standby = (
-        candidate(IP_A, "healthy", is_published=False),
-        candidate(IP_B, "healthy", priority=1),
+        make_candidate(IP_A, "healthy", is_published=False),
+        make_candidate(IP_B, "healthy", priority=1),
     )
     assert select(primary, standby).addresses == (IP_A,)
 
 
 def test_force_down_and_drain_work_while_no_agent_reports() -> None:
     """That is when operators most need to steer manually."""
-    assert select(candidate(IP_A, "forced-down"), candidate(IP_B, "unknown")).addresses == (IP_B,)
-    assert select(candidate(IP_A, "drained"), candidate(IP_B, "unknown")).addresses == (IP_B,)
+    assert select(
+        make_candidate(IP_A, "forced-down"), make_candidate(IP_B, "unknown")
+    ).addresses == (IP_B,)
+    assert select(make_candidate(IP_A, "drained"), make_candidate(IP_B, "unknown")).addresses == (
+        IP_B,
+    )
 
 
 def test_force_down_does_not_withdraw_the_last_published_address() -> None:
     """No other address is in DNS or known to be healthy."""
     forced_candidate, unknown_candidate = (
-        candidate(IP_A, "forced-down"),
-        candidate(IP_B, "unknown", is_published=False),
+        make_candidate(IP_A, "forced-down"),
+        make_candidate(IP_B, "unknown", is_published=False),
     )
     assert select(forced_candidate, unknown_candidate).addresses == (IP_A,)
 
 
 def test_explanation_names_a_published_address_of_unknown_health() -> None:
     """It stays in DNS, so "1 of 2 addresses healthy" would not explain the records."""
-    selection = select(candidate(IP_A, "healthy"), candidate(IP_B, "unknown"))
+    selection = select(make_candidate(IP_A, "healthy"), make_candidate(IP_B, "unknown"))
     assert selection.sentence == (
         f"1 of 2 addresses healthy; {IP_B} stays in DNS while its health is unknown"
     )
@@ -141,7 +146,7 @@ def test_explanation_never_claims_dns_is_unchanged_when_an_address_is_withdrawn(
     states: list[AddressState] = ["healthy", "unhealthy", "unknown", "drained", "forced-down"]
     variants_per_address = [
         [
-            candidate(address, state, is_published=is_published, priority=priority)
+            make_candidate(address, state, is_published=is_published, priority=priority)
             for state, is_published in product(states, (True, False))
         ]
         for priority, address in enumerate((IP_A, IP_B, IP_C))
@@ -160,13 +165,13 @@ IPV6_A, IPV6_B = "2001:db8::6", "2001:db8::7"
 def test_min_published_percentage_applies_per_address_family() -> None:
     """The most recently healthy addresses stay; a number would count both families."""
     ipv4_candidates = [
-        candidate(IP_A, "healthy"),
-        candidate(IP_B, "unhealthy", healthy_mono=1.0),
-        candidate(IP_C, "unhealthy", healthy_mono=2.0),
+        make_candidate(IP_A, "healthy"),
+        make_candidate(IP_B, "unhealthy", healthy_mono=1.0),
+        make_candidate(IP_C, "unhealthy", healthy_mono=2.0),
     ]
     ipv6_candidates = [
-        candidate(IPV6_A, "unhealthy", healthy_mono=3.0),
-        candidate(IPV6_B, "unhealthy", healthy_mono=4.0),
+        make_candidate(IPV6_A, "unhealthy", healthy_mono=3.0),
+        make_candidate(IPV6_B, "unhealthy", healthy_mono=4.0),
     ]
     selection = select(*ipv4_candidates, *ipv6_candidates, min_published=0.5)
     assert selection.addresses == (IP_A, IP_C, IPV6_B)
@@ -184,11 +189,11 @@ def test_min_published_percentage_applies_per_address_family() -> None:
 
 def test_min_published_percentage_ignores_drained_and_standby_addresses() -> None:
     healthy_candidate, down_candidate = (
-        candidate(IP_A, "healthy"),
-        candidate(IP_B, "unhealthy", healthy_mono=1.0),
+        make_candidate(IP_A, "healthy"),
+        make_candidate(IP_B, "unhealthy", healthy_mono=1.0),
     )
-    drained_candidate = candidate(IP_C, "drained")
-    standby = candidate("192.0.2.4", "healthy", is_published=False, priority=1)
+    drained_candidate = make_candidate(IP_C, "drained")
+    standby = make_candidate("192.0.2.4", "healthy", is_published=False, priority=1)
     assert select(
         healthy_candidate, down_candidate, drained_candidate, standby, min_published=0.5
     ).addresses == (IP_A,)
@@ -198,13 +203,13 @@ def test_min_published_percentage_ignores_drained_and_standby_addresses() -> Non
 
 
 def test_unchecked_address_is_counted_separately() -> None:
-    unchecked_candidate = candidate(IP_B, "unknown", is_published=False)
-    selection = select(candidate(IP_A, "healthy"), unchecked_candidate, unchecked_ips=[IP_B])
+    unchecked_candidate = make_candidate(IP_B, "unknown", is_published=False)
+    selection = select(make_candidate(IP_A, "healthy"), unchecked_candidate, unchecked_ips=[IP_B])
     assert selection.sentence == "1 of 2 addresses healthy, 1 not checked yet"
 
 
 def test_kept_address_is_named_if_it_is_not_the_one_that_is_down() -> None:
-    selection = select(candidate(IP_A, "unhealthy", is_published=False), also_in_dns=[IP_B])
+    selection = select(make_candidate(IP_A, "unhealthy", is_published=False), also_in_dns=[IP_B])
     assert selection.sentence == (
         f"the only address is down, so DNS keeps {IP_B}, which is not among the endpoints "
         "(when-all-down = keep)"
@@ -212,7 +217,7 @@ def test_kept_address_is_named_if_it_is_not_the_one_that_is_down() -> None:
 
 
 def test_restored_address_is_not_described_as_kept() -> None:
-    down_candidates = [candidate(IP_A, "unhealthy"), candidate(IP_B, "unhealthy")]
+    down_candidates = [make_candidate(IP_A, "unhealthy"), make_candidate(IP_B, "unhealthy")]
     selection = select(*down_candidates, history=AddressHistory(withdrawn_s={IP_A: 5.0}))
     assert selection.sentence == (
         "0 of 2 addresses healthy; they stay in DNS as a last resort (when-all-down = keep)"

@@ -8,18 +8,20 @@ import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.model.balancers.loadbalancer import Endpoint
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "198.51.100.1"
 
 
 def site_endpoint(site: str, address: str, priority: int = 0) -> Endpoint:
-    return replace(endpoint(f"tcp://{address}:80", priority=priority), site=site)
+    return replace(make_endpoint(f"tcp://{address}:80", priority=priority), site=site)
 
 
 def start_sim(*endpoints: str | Endpoint, **policy: object) -> ControllerSim:
-    sim = ControllerSim(settings(balancer(WWW, *endpoints, failback="manual", **policy))).start()
+    sim = ControllerSim(
+        settings(make_balancer(WWW, *endpoints, failback="manual", **policy))
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
     return sim
@@ -158,7 +160,7 @@ def test_rejected_failback_stays_withdrawn_and_raises_no_warning() -> None:
 def test_disabling_manual_failback_publishes_the_held_endpoint() -> None:
     sim = start_sim(IP_A, IP_B)
     fail_and_recover(sim, IP_A)
-    sim.settings = settings(balancer(WWW, IP_A, IP_B))
+    sim.settings = settings(make_balancer(WWW, IP_A, IP_B))
     sim.feed(SettingsChanged(sim.settings))
     sim.wait(5)
     assert sim.dns(WWW) == (IP_A, IP_B)

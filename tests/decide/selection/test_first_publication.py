@@ -8,18 +8,18 @@ import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.model.dns.records import RRsetKey
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.decide.state.discovery_setup import (
     IP_A,
     IP_B,
     IP_C,
     IP_D,
     WWW,
-    discover,
+    discover_addresses,
     discovering_balancer,
 )
 
-STANDBY = endpoint(f"tcp://{IP_D}:80", priority=1)
+STANDBY = make_endpoint(f"tcp://{IP_D}:80", priority=1)
 
 
 def written_values(sim: ControllerSim) -> list[tuple[str, ...]]:
@@ -28,7 +28,7 @@ def written_values(sim: ControllerSim) -> list[tuple[str, ...]]:
 
 def test_record_with_the_desired_addresses_is_adopted_whatever_its_ttl() -> None:
     """Rule 3.3 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, ttl=60)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, ttl=60)))
     sim.publish(WWW, IP_A, IP_B, ttl=3600)
     sim.start().vote_all("up")
     assert sim.records[RRsetKey(WWW, "A")] == (60, (IP_A, IP_B))
@@ -37,7 +37,7 @@ def test_record_with_the_desired_addresses_is_adopted_whatever_its_ttl() -> None
 
 
 def test_ttl_of_an_unmanaged_record_is_unchanged_while_health_is_unknown() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, ttl=60)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, ttl=60)))
     sim.publish(WWW, IP_A, IP_B, ttl=3600)
     sim.start().vote_all("unknown")
     sim.wait(5)
@@ -49,7 +49,7 @@ def test_record_is_adopted_if_it_was_desired_before_its_first_read(
     initial_vote: str, is_adopted: bool
 ) -> None:
     """Rule 3.3 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, IP_C)))
     sim.publish(WWW, IP_A, IP_B, ttl=3600)
     sim.start(with_lease=False).vote_all(
         {IP_A: "up", IP_B: "up", IP_C: "down" if is_adopted else initial_vote}
@@ -62,7 +62,7 @@ def test_record_is_adopted_if_it_was_desired_before_its_first_read(
 
 def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> None:
     """Rule 3.3 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B)))
     sim.publish(WWW, IP_A, IP_B)
     sim.start(with_lease=False).vote_all({IP_A: "up"})
     sim.wait(1)
@@ -87,8 +87,8 @@ def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
     vote_rounds: list[dict[str, str]], is_adopted: bool
 ) -> None:
     """Rule 3.3 of `safety.md`."""
-    second_endpoint = endpoint(f"tcp://{IP_C}:80", address=IP_B)
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, second_endpoint)))
+    second_endpoint = make_endpoint(f"tcp://{IP_C}:80", address=IP_B)
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, second_endpoint)))
     sim.publish(WWW, IP_A, IP_B)
     sim.start().vote_all({IP_B: "up"})
     for votes_by_address in (*vote_rounds, {IP_A: "up"}):
@@ -105,8 +105,8 @@ def test_address_with_a_check_pending_is_adopted_only_if_a_passing_check_fails(
 
 def test_address_that_worked_only_as_a_standby_does_not_cause_adoption() -> None:
     """Rule 3.3 of `safety.md`."""
-    standby_endpoint = endpoint(f"tcp://{IP_C}:80", address=IP_B, priority=1)
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, standby_endpoint)))
+    standby_endpoint = make_endpoint(f"tcp://{IP_C}:80", address=IP_B, priority=1)
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, standby_endpoint)))
     sim.publish(WWW, IP_A, IP_B)
     sim.start().vote_all({IP_A: "up", IP_B: "down", IP_C: "up"})
     sim.wait(1)
@@ -117,7 +117,7 @@ def test_address_that_worked_only_as_a_standby_does_not_cause_adoption() -> None
 
 def test_record_that_is_edited_to_an_earlier_desired_set_is_not_adopted() -> None:
     """Rule 3.3 of `safety.md`."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B)))
     sim.publish(WWW, IP_C)
     sim.start().vote_all("up")
     sim.vote_all({IP_B: "down"})
@@ -129,12 +129,12 @@ def test_record_that_is_edited_to_an_earlier_desired_set_is_not_adopted() -> Non
 
 def sim_with_new_name() -> ControllerSim:
     """Return a running simulation whose new name has a standby already known to be healthy."""
-    other_lb = balancer("other.example.org", IP_D)
+    other_lb = make_balancer("other.example.org", IP_D)
     sim = ControllerSim(settings(other_lb)).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.applied_plans.clear()
-    sim.feed(SettingsChanged(settings(other_lb, balancer(WWW, IP_A, STANDBY))))
+    sim.feed(SettingsChanged(settings(other_lb, make_balancer(WWW, IP_A, STANDBY))))
     return sim
 
 
@@ -166,7 +166,7 @@ def test_new_name_waits_for_discovery_even_if_the_lease_comes_late() -> None:
     sim.wait(30)
     sim.feed(LeaseChanged(sim.make_lease()))
     sim.wait(2)
-    discover(sim, IP_A)
+    discover_addresses(sim, IP_A)
     sim.vote_all("up")
     sim.wait(5)
     assert written_values(sim) == [(IP_A,)]
@@ -177,7 +177,7 @@ def sim_restarted_with_primary_down() -> ControllerSim:
 
     The standby serves another name, so it does not wait for `up-after`. B has no result yet.
     """
-    lbs = balancer(WWW, IP_A, IP_B, STANDBY), balancer("other.example.org", IP_D)
+    lbs = make_balancer(WWW, IP_A, IP_B, STANDBY), make_balancer("other.example.org", IP_D)
     old_sim = ControllerSim(settings(*lbs)).start()
     old_sim.vote_all({IP_A: "up", IP_B: "down", IP_D: "up"})
     old_sim.wait(70)
@@ -222,7 +222,7 @@ def test_new_name_publishes_a_standby_that_is_forced_up_at_once() -> None:
 
 
 def test_existing_name_does_not_wait_for_a_primary_later() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, STANDBY))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, STANDBY))).start()
     sim.vote_all({IP_A: "up", IP_D: "up"})
     sim.wait(11)
     sim.vote_all({IP_A: "down"})

@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.decide.changes.active_config import load_balancer_digests
 from dnslb.model.balancers.loadbalancer import LoadBalancer
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 DB_NAME = "db-read.example.org"
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
@@ -21,11 +21,16 @@ def patroni_balancer() -> LoadBalancer:
 
     Each check has its own host here, because `ControllerSim.vote` distinguishes checks by host.
     """
-    return balancer(
+    return make_balancer(
         DB_NAME,
-        *(endpoint(f"http://{CHECK_HOSTS[a]['replica']}:8008/replica", a) for a in CHECK_HOSTS),
         *(
-            endpoint(f"http://{CHECK_HOSTS[address]['primary']}:8008/primary", address, priority=1)
+            make_endpoint(f"http://{CHECK_HOSTS[a]['replica']}:8008/replica", a)
+            for a in CHECK_HOSTS
+        ),
+        *(
+            make_endpoint(
+                f"http://{CHECK_HOSTS[address]['primary']}:8008/primary", address, priority=1
+            )
             for address in CHECK_HOSTS
         ),
     )
@@ -105,15 +110,15 @@ def test_swapping_the_priorities_of_two_checks_changes_the_config_fingerprint(
     is_swapped: bool,
 ) -> None:
     preferred_role, standby_role = ("replica", "primary") if is_swapped else ("primary", "replica")
-    lb = balancer(
+    lb = make_balancer(
         DB_NAME,
-        endpoint(f"http://{IP_A}:8008/{preferred_role}"),
-        endpoint(f"http://{IP_A}:8008/{standby_role}", priority=1),
+        make_endpoint(f"http://{IP_A}:8008/{preferred_role}"),
+        make_endpoint(f"http://{IP_A}:8008/{standby_role}", priority=1),
     )
-    original_lb = balancer(
+    original_lb = make_balancer(
         DB_NAME,
-        endpoint(f"http://{IP_A}:8008/primary"),
-        endpoint(f"http://{IP_A}:8008/replica", priority=1),
+        make_endpoint(f"http://{IP_A}:8008/primary"),
+        make_endpoint(f"http://{IP_A}:8008/replica", priority=1),
     )
     assert (
         load_balancer_digests(lb)[5:] == load_balancer_digests(original_lb)[5:]
@@ -122,7 +127,7 @@ def test_swapping_the_priorities_of_two_checks_changes_the_config_fingerprint(
 
 def test_enough_1_reports_healthy_while_one_address_is_up() -> None:
     """Only a database's primary passes at /primary, and after a failover only the new one."""
-    lb = balancer(DB_NAME, IP_A, IP_B, IP_C, enough=1)
+    lb = make_balancer(DB_NAME, IP_A, IP_B, IP_C, enough=1)
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all({IP_A: "up", IP_B: "down", IP_C: "down"})
     sim.wait(5)
@@ -142,7 +147,7 @@ def test_enough_1_reports_healthy_while_one_address_is_up() -> None:
 
 
 def test_without_enough_a_down_address_stays_published_briefly_after_an_outage() -> None:
-    sim = ControllerSim(settings(balancer(DB_NAME, IP_A, IP_B, IP_C))).start()
+    sim = ControllerSim(settings(make_balancer(DB_NAME, IP_A, IP_B, IP_C))).start()
     sim.vote_all({IP_A: "up", IP_B: "down", IP_C: "down"})
     sim.wait(5)
     sim.vote_all("down")
@@ -154,7 +159,9 @@ def test_without_enough_a_down_address_stays_published_briefly_after_an_outage()
 
 def test_healthy_standby_gives_its_priority_as_the_reason_until_it_takes_over() -> None:
     sim = ControllerSim(
-        settings(balancer(DB_NAME, IP_A, endpoint(f"http://{IP_B}:80/", IP_B, priority=1)))
+        settings(
+            make_balancer(DB_NAME, IP_A, make_endpoint(f"http://{IP_B}:80/", IP_B, priority=1))
+        )
     ).start()
 
     def endpoint_reasons() -> list[str]:

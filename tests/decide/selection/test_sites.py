@@ -9,14 +9,14 @@ import pytest
 from dnslb.decide.events_and_actions import DeadlineReached, SettingsChanged
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.state.decision_settings import GuardSettings
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
-WWW, API, SHOP = "www.example.org", "api.example.org", "shop.example.org"
+WWW, API, SHOP_NAME = "www.example.org", "api.example.org", "shop.example.org"
 FRA_IP_1, FRA_IP_2, AMS_IP_1, AMS_IP_2 = "192.0.2.1", "192.0.2.2", "198.51.100.1", "198.51.100.2"
 
 
 def site_endpoint(site: str, address: str, priority: int = 0) -> Endpoint:
-    return replace(endpoint(f"tcp://{address}:80", priority=priority), site=site)
+    return replace(make_endpoint(f"tcp://{address}:80", priority=priority), site=site)
 
 
 def start_sim(*loadbalancers: LoadBalancer) -> ControllerSim:
@@ -27,20 +27,22 @@ def start_sim(*loadbalancers: LoadBalancer) -> ControllerSim:
 
 
 def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None:
-    www_lb = balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
+    www_lb = make_balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
     sim = start_sim(
-        www_lb, balancer(API, site_endpoint("fra", FRA_IP_2), site_endpoint("ams", AMS_IP_2))
+        www_lb, make_balancer(API, site_endpoint("fra", FRA_IP_2), site_endpoint("ams", AMS_IP_2))
     )
     response = sim.command("drain", "site:FRA")
     assert response.sentence == "site fra (2 endpoints in 2 load balancers) is drained"
     assert (sim.dns(WWW), sim.dns(API)) == ((AMS_IP_1,), (AMS_IP_2,))
 
-    new_lb = balancer(SHOP, site_endpoint("fra", "192.0.2.3"), site_endpoint("ams", "198.51.100.3"))
+    new_lb = make_balancer(
+        SHOP_NAME, site_endpoint("fra", "192.0.2.3"), site_endpoint("ams", "198.51.100.3")
+    )
     sim.settings = settings(*sim.settings.loadbalancers, new_lb)
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(5)
-    assert sim.dns(SHOP) == ("198.51.100.3",)
+    assert sim.dns(SHOP_NAME) == ("198.51.100.3",)
 
     assert sim.command("clear", "site:fra").ok
     sim.wait(5)
@@ -48,8 +50,8 @@ def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None
 
 
 def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None:
-    www_lb = balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
-    sim = start_sim(www_lb, balancer(API, site_endpoint("fra", FRA_IP_2)))
+    www_lb = make_balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
+    sim = start_sim(www_lb, make_balancer(API, site_endpoint("fra", FRA_IP_2)))
     response = sim.command("drain", "site:fra")
     assert response.sentence.endswith(f"stay in DNS for {API} as a last resort")
     assert (sim.dns(WWW), sim.dns(API)) == ((AMS_IP_1,), (FRA_IP_2,))
@@ -65,7 +67,9 @@ def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None
 
 def test_drained_site_stays_published_while_the_health_of_the_others_is_unknown() -> None:
     """Unknown is not down, but an address of unknown health cannot be relied on alone either."""
-    sim = start_sim(balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1)))
+    sim = start_sim(
+        make_balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
+    )
     sim.vote_all({AMS_IP_1: "unknown"})
     assert sim.command("drain", "site:fra").ok
     sim.wait(5)
@@ -80,7 +84,7 @@ def test_drained_site_stays_published_while_the_health_of_the_others_is_unknown(
 
 def test_endpoint_override_takes_precedence_over_its_site_override() -> None:
     sim = start_sim(
-        balancer(
+        make_balancer(
             WWW,
             site_endpoint("fra", FRA_IP_1),
             site_endpoint("fra", FRA_IP_2),
@@ -95,9 +99,9 @@ def test_endpoint_override_takes_precedence_over_its_site_override() -> None:
 
 
 def test_a_site_can_be_drained_in_one_name_alone() -> None:
-    www_lb = balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
+    www_lb = make_balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
     sim = start_sim(
-        www_lb, balancer(API, site_endpoint("fra", FRA_IP_2), site_endpoint("ams", AMS_IP_2))
+        www_lb, make_balancer(API, site_endpoint("fra", FRA_IP_2), site_endpoint("ams", AMS_IP_2))
     )
     assert sim.command("drain", "site:fra", lb=WWW).ok
     assert (sim.dns(WWW), sim.dns(API)) == ((AMS_IP_1,), (FRA_IP_2, AMS_IP_2))
@@ -110,7 +114,7 @@ def test_a_site_can_be_drained_in_one_name_alone() -> None:
 
 def test_site_drain_below_min_published_is_refused_unless_the_operator_insists() -> None:
     endpoints = (site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
-    sim = start_sim(balancer(WWW, *endpoints, min_published=2))
+    sim = start_sim(make_balancer(WWW, *endpoints, min_published=2))
     response = sim.command("drain", "site:fra")
     assert not response.ok
     assert response.sentence.startswith(f"{WWW} would have fewer healthy addresses")
@@ -120,7 +124,7 @@ def test_site_drain_below_min_published_is_refused_unless_the_operator_insists()
 
 def test_site_that_is_down_can_be_drained_despite_min_published() -> None:
     sim = start_sim(
-        balancer(
+        make_balancer(
             WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1), min_published=2
         )
     )
@@ -131,12 +135,14 @@ def test_site_that_is_down_can_be_drained_despite_min_published() -> None:
 
 @pytest.mark.parametrize("subject", ["site:", "site:no where", "site:ber"])
 def test_an_unknown_site_is_refused(subject: str) -> None:
-    sim = start_sim(balancer(WWW, site_endpoint("fra", FRA_IP_1)))
+    sim = start_sim(make_balancer(WWW, site_endpoint("fra", FRA_IP_1)))
     assert not sim.command("drain", subject).ok
 
 
 def test_site_drain_without_expiry_raises_an_alert_with_the_clear_command() -> None:
-    sim = start_sim(balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1)))
+    sim = start_sim(
+        make_balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
+    )
     assert sim.command("drain", "site:fra").ok
     sim.now = sim.now.advanced_by(7 * 86400)
     sim.feed(DeadlineReached())
@@ -160,7 +166,7 @@ def vote_down(sim: ControllerSim, endpoints: list[Endpoint]) -> None:
 
 def test_failure_of_one_whole_site_is_exempt_from_the_withdrawal_limit() -> None:
     """Without sites, the guard would not allow withdrawing 8 of 12 addresses."""
-    sim = start_sim(balancer(WWW, *FRA_ENDPOINTS, *AMS_ENDPOINTS))
+    sim = start_sim(make_balancer(WWW, *FRA_ENDPOINTS, *AMS_ENDPOINTS))
     vote_down(sim, FRA_ENDPOINTS)
     assert sorted(sim.dns(WWW)) == [e.address for e in AMS_ENDPOINTS]
     assert not sim.held_ids()
@@ -168,7 +174,7 @@ def test_failure_of_one_whole_site_is_exempt_from_the_withdrawal_limit() -> None
 
 @pytest.mark.parametrize("pause_s", [0, 10])
 def test_two_sites_that_fail_at_once_are_held(pause_s: float) -> None:
-    sim = start_sim(balancer(WWW, *FRA_ENDPOINTS, *AMS_ENDPOINTS))
+    sim = start_sim(make_balancer(WWW, *FRA_ENDPOINTS, *AMS_ENDPOINTS))
     if pause_s:
         vote_down(sim, FRA_ENDPOINTS)
         sim.wait(pause_s)
@@ -181,7 +187,7 @@ def test_two_sites_that_fail_at_once_are_held(pause_s: float) -> None:
 
 
 def test_withdrawal_limit_applies_to_a_name_with_only_one_site() -> None:
-    sim = start_sim(balancer(WWW, *FRA_ENDPOINTS, *site_endpoints("fra", "198.51.100", 4)))
+    sim = start_sim(make_balancer(WWW, *FRA_ENDPOINTS, *site_endpoints("fra", "198.51.100", 4)))
     vote_down(sim, FRA_ENDPOINTS)
     assert len(sim.dns(WWW)) == 6
     assert len(sim.held_ids()) == 1
@@ -189,7 +195,7 @@ def test_withdrawal_limit_applies_to_a_name_with_only_one_site() -> None:
 
 def test_failover_to_a_standby_site_and_back_in_one_window_needs_no_approval() -> None:
     standbys = site_endpoints("ams", "198.51.100", 8, priority=1)
-    sim = start_sim(balancer(WWW, *FRA_ENDPOINTS, *standbys))
+    sim = start_sim(make_balancer(WWW, *FRA_ENDPOINTS, *standbys))
     vote_down(sim, FRA_ENDPOINTS)
     sim.wait(5)
     assert sorted(sim.dns(WWW)) == [e.address for e in standbys]
@@ -200,7 +206,7 @@ def test_failover_to_a_standby_site_and_back_in_one_window_needs_no_approval() -
 
 
 def test_zero_max_withdraw_also_applies_to_a_whole_site() -> None:
-    sim = start_sim(balancer(WWW, *FRA_ENDPOINTS, *AMS_ENDPOINTS, max_withdraw=0.0))
+    sim = start_sim(make_balancer(WWW, *FRA_ENDPOINTS, *AMS_ENDPOINTS, max_withdraw=0.0))
     vote_down(sim, FRA_ENDPOINTS)
     assert len(sim.dns(WWW)) == 12
 
@@ -208,7 +214,7 @@ def test_zero_max_withdraw_also_applies_to_a_whole_site() -> None:
 def test_zero_total_limit_also_applies_to_a_whole_site() -> None:
     """Rule 4.4 of `safety.md`."""
     sim = ControllerSim(
-        settings(balancer(WWW, *FRA_ENDPOINTS, *AMS_ENDPOINTS), guard=GuardSettings(0.0))
+        settings(make_balancer(WWW, *FRA_ENDPOINTS, *AMS_ENDPOINTS), guard=GuardSettings(0.0))
     ).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -217,7 +223,7 @@ def test_zero_total_limit_also_applies_to_a_whole_site() -> None:
 
 
 def test_status_counts_endpoints_per_site_and_a_down_site_raises_one_alert() -> None:
-    lbs = [balancer(name, *FRA_ENDPOINTS[:2], *AMS_ENDPOINTS[:1]) for name in (WWW, API)]
+    lbs = [make_balancer(name, *FRA_ENDPOINTS[:2], *AMS_ENDPOINTS[:1]) for name in (WWW, API)]
     sim = start_sim(*lbs)
     assert [(s.name, s.names, *s.counts) for s in sim.status.sites] == [
         ("ams", 2, 2, 2, 0, 2),

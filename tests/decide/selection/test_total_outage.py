@@ -9,7 +9,7 @@ import pytest
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.model.operator_commands import CommandKind
 from dnslb.model.views.status import Status
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"
 IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
@@ -17,7 +17,7 @@ IPV6_A, IPV6_B = "2001:db8::6", "2001:db8::7"
 
 
 def healthy_sim(*addresses: str, **policy: object) -> ControllerSim:
-    sim = ControllerSim(settings(balancer(WWW, *addresses, **policy))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, *addresses, **policy))).start()
     sim.vote_all("up")
     sim.wait(5)
     assert published_ips(sim) == addresses
@@ -34,7 +34,9 @@ def fail_in_turn(sim: ControllerSim, *addresses: str, gap_s: float = 1.0) -> Non
         sim.wait(gap_s)
 
 
-def restart(old_sim: ControllerSim, *, downtime_s: float = 1.0, **options: object) -> ControllerSim:
+def restart_controller(
+    old_sim: ControllerSim, *, downtime_s: float = 1.0, **options: object
+) -> ControllerSim:
     """Another process that takes over what was stored."""
     new_sim = ControllerSim(
         replace(old_sim.settings, **options),  # type: ignore[arg-type]
@@ -115,7 +117,7 @@ def test_ten_minute_republish_window_keeps_running_across_a_restart() -> None:
     for downtime_s, expected_ips in ((300, (IP_A, IP_B, IP_C)), (700, (IP_B, IP_C))):
         sim = healthy_sim(IP_A, IP_B, IP_C)
         fail_in_turn(sim, IP_A, gap_s=100)
-        sim = restart(sim, downtime_s=downtime_s)
+        sim = restart_controller(sim, downtime_s=downtime_s)
         sim.vote_all({IP_A: "down", IP_B: "up", IP_C: "up"})
         sim.wait(5)
         fail_in_turn(sim, IP_B, IP_C)
@@ -130,7 +132,7 @@ def test_total_outage_state_survives_a_restart(is_simultaneous: bool) -> None:
         sim.vote_all("down")
     else:
         fail_in_turn(sim, IP_A, IP_B, IPV6_A)
-    sim = restart(sim)
+    sim = restart_controller(sim)
     sim.vote_all({IP_A: "down", IP_B: "up", IPV6_A: "down"})
     assert published_ips(sim) == (IP_A, IP_B, IPV6_A)
     sim.wait(5)
@@ -141,7 +143,7 @@ def test_total_outage_state_survives_a_restart(is_simultaneous: bool) -> None:
 
 
 def test_single_failure_during_a_restart_is_not_a_total_outage() -> None:
-    sim = restart(healthy_sim(IP_A, IP_B, IP_C))
+    sim = restart_controller(healthy_sim(IP_A, IP_B, IP_C))
     sim.vote_all({IP_A: "down", IP_B: "up", IP_C: "up"})
     assert published_ips(sim) == (IP_B, IP_C)
 
@@ -164,7 +166,9 @@ def test_new_leader_continues_the_recovery_grace_period() -> None:
 
 
 def test_names_that_share_an_endpoint_are_evaluated_independently() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B), balancer(API, IP_B, IP_C))).start()
+    sim = ControllerSim(
+        settings(make_balancer(WWW, IP_A, IP_B), make_balancer(API, IP_B, IP_C))
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
     fail_in_turn(sim, IP_A, IP_B)
@@ -182,7 +186,7 @@ def test_a_reload_during_the_outage_changes_nothing() -> None:
     """This also holds if it changes every check, so that health is unknown for a while."""
     sim = healthy_sim(IP_A, IP_B, IP_C)
     fail_in_turn(sim, IP_A, IP_B, IP_C)
-    changed_lb = balancer(WWW, *(endpoint(f"http://{a}:80") for a in (IP_A, IP_B, IP_C)))
+    changed_lb = make_balancer(WWW, *(make_endpoint(f"http://{a}:80") for a in (IP_A, IP_B, IP_C)))
     sim.settings = replace(sim.settings, loadbalancers=(changed_lb,))
     sim._votes_by_agent.clear()
     sim.feed(SettingsChanged(sim.settings))
@@ -253,7 +257,7 @@ def test_manually_removed_address_is_not_republished() -> None:
 
 
 def test_a_first_start_into_an_outage_publishes_nothing() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("down")
     sim.wait(30)
     assert published_ips(sim) == ()
@@ -305,7 +309,7 @@ def test_removed_unhealthy_address_is_withdrawn_before_its_replacement_is_up() -
     sim = healthy_sim(IP_A, IP_B, min_published=2)
     fail_in_turn(sim, IP_A)
     assert published_ips(sim) == (IP_A, IP_B)
-    lb = balancer(WWW, IP_B, IP_C, min_published=2)
+    lb = make_balancer(WWW, IP_B, IP_C, min_published=2)
     sim.settings = replace(sim.settings, loadbalancers=(lb,))
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all({IP_B: "up"})
@@ -314,7 +318,7 @@ def test_removed_unhealthy_address_is_withdrawn_before_its_replacement_is_up() -
 
 def test_replacement_with_unknown_health_raises_a_warning_after_a_minute() -> None:
     sim = healthy_sim(IP_A, IP_B)
-    sim.settings = replace(sim.settings, loadbalancers=(balancer(WWW, IP_A, IP_C),))
+    sim.settings = replace(sim.settings, loadbalancers=(make_balancer(WWW, IP_A, IP_C),))
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all({IP_A: "up"})
     sim.wait(50)
@@ -335,10 +339,10 @@ def test_losing_an_address_family_of_a_standby_priority_raises_an_alert() -> Non
     """Its addresses were published as the standby for a failed address of the other family."""
     primary_ipv6, standby_ipv6, standby_ipv4 = "2001:db8::1", "2001:db8::2", "192.0.2.2"
     standbys = [
-        endpoint(f"tcp://[{standby_ipv6}]:80", priority=1),
-        endpoint(f"tcp://{standby_ipv4}:80", priority=1),
+        make_endpoint(f"tcp://[{standby_ipv6}]:80", priority=1),
+        make_endpoint(f"tcp://{standby_ipv4}:80", priority=1),
     ]
-    lb = balancer(WWW, endpoint(f"tcp://[{primary_ipv6}]:80"), *standbys)
+    lb = make_balancer(WWW, make_endpoint(f"tcp://[{primary_ipv6}]:80"), *standbys)
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all({primary_ipv6: "down", standby_ipv6: "up", standby_ipv4: "up"})
     sim.wait(5)

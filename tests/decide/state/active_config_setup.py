@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.model.balancers.loadbalancer import LoadBalancer
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW = "www.example.org"
 IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
@@ -21,7 +21,7 @@ def sim_with_active_config(
     return sim
 
 
-def next_leader(
+def start_next_leader(
     old_sim: ControllerSim, *lbs: LoadBalancer, digest: str = "new", **options: object
 ) -> ControllerSim:
     """Let a member with another configuration take over, with all endpoints healthy."""
@@ -37,8 +37,8 @@ def next_leader(
 
 def endpoint_at(address: str, priority: int = 0, path: str = "") -> object:
     url = f"http://{address}:80/{path}" if path else f"tcp://{address}:80"
-    return endpoint(url, address, priority)
+    return make_endpoint(url, address, priority)
 
 
-def lb(*endpoints: object, **policy: object) -> LoadBalancer:
-    return balancer(WWW, *endpoints, **policy)  # type: ignore[arg-type]
+def www_lb(*endpoints: object, **policy: object) -> LoadBalancer:
+    return make_balancer(WWW, *endpoints, **policy)  # type: ignore[arg-type]

@@ -13,7 +13,7 @@ from dnslb.decide.events_and_actions import (
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.stored_state import ActivateConfig, ConfigDigests
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.decide.state.active_config_setup import (
     FOREIGN_IP,
     IP_A,
@@ -21,9 +21,9 @@ from tests.decide.state.active_config_setup import (
     IP_C,
     IP_D,
     WWW,
-    lb,
-    next_leader,
     sim_with_active_config,
+    start_next_leader,
+    www_lb,
 )
 
 IPV6_A, IPV6_B = "2001:db8::1", "2001:db8::2"
@@ -31,7 +31,9 @@ IPV6_A, IPV6_B = "2001:db8::1", "2001:db8::2"
 
 def test_config_differences_of_a_new_leader_are_held() -> None:
     """Rule 3.5 of `safety.md`."""
-    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B, IP_C)), lb(IP_A, IP_B, IP_D, ttl=300))
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(IP_A, IP_B, IP_C)), www_lb(IP_A, IP_B, IP_D, ttl=300)
+    )
     assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
     [alert] = [alert for alert in sim.status.attention if alert.kind == "held-configuration"]
     assert alert.severity == "warning"
@@ -49,13 +51,13 @@ def test_name_of_the_active_configuration_that_the_leader_lacks_is_critical(
     resolution: str,
 ) -> None:
     """Rule 3.5 of `safety.md`."""
-    api_lb = balancer("api.example.org", IP_A, IP_B)
-    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B), api_lb), lb(IP_A, IP_B))
+    api_lb = make_balancer("api.example.org", IP_A, IP_B)
+    sim = start_next_leader(sim_with_active_config(www_lb(IP_A, IP_B), api_lb), www_lb(IP_A, IP_B))
     [alert] = sim.status.attention
     assert (alert.severity, alert.kind) == ("critical", "leader-lacks-name")
     assert alert.sentence.startswith("api.example.org is in the cluster's active configuration but")
     if resolution == "reload":
-        reload(sim, lb(IP_A, IP_B), api_lb, digest="old")
+        reload(sim, www_lb(IP_A, IP_B), api_lb, digest="old")
     elif resolution == "agreement":
         sim.feed(MemberConfigsCompared("new"))
     else:
@@ -65,12 +67,12 @@ def test_name_of_the_active_configuration_that_the_leader_lacks_is_critical(
 
 def test_name_that_the_leader_lacks_is_critical_before_its_first_write() -> None:
     old_sim, api_lb = (
-        sim_with_active_config(lb(IP_A, IP_B)),
-        balancer("api.example.org", IP_C, IP_D),
+        sim_with_active_config(www_lb(IP_A, IP_B)),
+        make_balancer("api.example.org", IP_C, IP_D),
     )
-    old_sim.feed(SettingsChanged(settings(lb(IP_A, IP_B), api_lb, digest="newer")))
+    old_sim.feed(SettingsChanged(settings(www_lb(IP_A, IP_B), api_lb, digest="newer")))
     assert old_sim.dns(api_lb.name) == ()
-    sim = next_leader(old_sim, lb(IP_A, IP_B), digest="old")
+    sim = start_next_leader(old_sim, www_lb(IP_A, IP_B), digest="old")
     assert sim.alert_kinds() == ["leader-lacks-name"]
     assert sim.command("release", api_lb.name).ok
     assert sim.alert_kinds() == []
@@ -79,19 +81,19 @@ def test_name_that_the_leader_lacks_is_critical_before_its_first_write() -> None
 
 
 def test_deleting_a_name_that_the_leader_lacks_removes_it_from_the_active_config() -> None:
-    api_lb = balancer("api.example.org", IP_A, IP_B)
-    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B), api_lb), lb(IP_A, IP_B))
+    api_lb = make_balancer("api.example.org", IP_A, IP_B)
+    sim = start_next_leader(sim_with_active_config(www_lb(IP_A, IP_B), api_lb), www_lb(IP_A, IP_B))
     assert sim.command("release", api_lb.name, delete=True).ok
     sim.wait(5)
     assert (sim.dns(api_lb.name), sim.alert_kinds()) == ((), [])
 
 
 def test_outdated_leader_does_not_undo_a_removal_whose_write_is_unconfirmed() -> None:
-    old_sim = sim_with_active_config(lb(IP_A, IP_B, IP_C))
+    old_sim = sim_with_active_config(www_lb(IP_A, IP_B, IP_C))
     old_sim.holds_writes = True
-    reload(old_sim, lb(IP_A, IP_B), digest="new")
+    reload(old_sim, www_lb(IP_A, IP_B), digest="new")
     old_sim.publish(WWW, IP_A, IP_B)
-    outdated_settings = settings(lb(IP_A, IP_B, IP_C), digest="old")
+    outdated_settings = settings(www_lb(IP_A, IP_B, IP_C), digest="old")
     sim = ControllerSim(outdated_settings, records=old_sim.records, state=old_sim.state).start(
         with_lease=False
     )
@@ -102,9 +104,9 @@ def test_outdated_leader_does_not_undo_a_removal_whose_write_is_unconfirmed() ->
 
 
 def test_name_that_the_leader_removes_by_a_reload_is_only_a_warning() -> None:
-    sim = sim_with_active_config(lb(IP_A, IP_B), balancer("api.example.org", IP_A, IP_B))
+    sim = sim_with_active_config(www_lb(IP_A, IP_B), make_balancer("api.example.org", IP_A, IP_B))
     sim.holds_commits = True
-    reload(sim, lb(IP_A, IP_B), digest="new")
+    reload(sim, www_lb(IP_A, IP_B), digest="new")
     assert [(alert.severity, alert.kind) for alert in sim.status.attention] == [
         ("warning", "released")
     ]
@@ -112,7 +114,9 @@ def test_name_that_the_leader_removes_by_a_reload_is_only_a_warning() -> None:
 
 def test_failover_continues_while_a_config_change_is_held() -> None:
     """Rule 3.5 of `safety.md`."""
-    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B, IP_C)), lb(IP_A, IP_B, IP_D, ttl=300))
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(IP_A, IP_B, IP_C)), www_lb(IP_A, IP_B, IP_D, ttl=300)
+    )
     sim.vote_all({IP_B: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (IP_A, IP_C)
@@ -124,7 +128,9 @@ def test_failover_continues_while_a_config_change_is_held() -> None:
 
 
 def test_the_id_of_what_is_held_does_not_change_with_health() -> None:
-    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B, IP_C)), lb(IP_A, IP_B, ttl=60))
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(IP_A, IP_B, IP_C)), www_lb(IP_A, IP_B, ttl=60)
+    )
     held_ids = sim.held_ids()
     sim.vote_all({IP_B: "down"})
     sim.wait(5)
@@ -136,7 +142,9 @@ def test_the_id_of_what_is_held_does_not_change_with_health() -> None:
 
 def test_held_config_is_applied_once_all_voters_have_it() -> None:
     """Rule 3.5 of `safety.md`."""
-    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B, IP_C)), lb(IP_A, IP_B, IP_D))
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(IP_A, IP_B, IP_C)), www_lb(IP_A, IP_B, IP_D)
+    )
     sim.feed(MemberConfigsCompared("old"))
     sim.wait(5)
     assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
@@ -151,8 +159,8 @@ def test_held_config_is_applied_once_all_voters_have_it() -> None:
 
 def test_new_leader_with_the_active_config_needs_no_activation() -> None:
     """Rule 3.5 of `safety.md`."""
-    sim = next_leader(
-        sim_with_active_config(lb(IP_A, IP_B, IP_C)), lb(IP_A, IP_B, IP_C), digest="old"
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(IP_A, IP_B, IP_C)), www_lb(IP_A, IP_B, IP_C), digest="old"
     )
     commit_count = len(sim.commits)
     sim.vote_all({IP_A: "down"})
@@ -168,7 +176,9 @@ def test_new_leader_with_the_active_config_needs_no_activation() -> None:
 
 
 def test_single_instance_never_holds_a_config_change() -> None:
-    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B), digest=""), lb(IP_B, IP_C), digest="")
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(IP_A, IP_B), digest=""), www_lb(IP_B, IP_C), digest=""
+    )
     assert sim.dns(WWW) == (IP_B, IP_C)
     assert sim.state.checkpoint.precedent == ConfigDigests()
 
@@ -176,14 +186,14 @@ def test_single_instance_never_holds_a_config_change() -> None:
 @pytest.mark.parametrize("voters_agree", [False, True])
 def test_active_config_is_stored_before_dns_is_written(voters_agree: bool) -> None:
     """A member that takes over midway must know which configuration the decisions were based on."""
-    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B)), lb(IP_A, IP_B, IP_C))
+    sim = start_next_leader(sim_with_active_config(www_lb(IP_A, IP_B)), www_lb(IP_A, IP_B, IP_C))
     sim.holds_commits = True
     if voters_agree:
         sim.feed(MemberConfigsCompared("new"))
     else:
-        sim = sim_with_active_config(lb(IP_A, IP_B))
+        sim = sim_with_active_config(www_lb(IP_A, IP_B))
         sim.holds_commits = True
-        reload(sim, lb(IP_A, IP_C), digest="newer")
+        reload(sim, www_lb(IP_A, IP_C), digest="newer")
     sim.wait(8)
     assert sim.dns(WWW) == (IP_A, IP_B)
     [commit] = sim.pending_commits
@@ -194,7 +204,7 @@ def test_active_config_is_stored_before_dns_is_written(voters_agree: bool) -> No
 
 
 def test_config_activation_is_retried_after_a_store_failure() -> None:
-    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B)), lb(IP_A, IP_B, IP_C))
+    sim = start_next_leader(sim_with_active_config(www_lb(IP_A, IP_B)), www_lb(IP_A, IP_B, IP_C))
     sim.log.clear()
     sim.commit_errors.extend(["the disk is full"] * 2)
     sim.feed(MemberConfigsCompared("new"))
@@ -206,7 +216,7 @@ def test_config_activation_is_retried_after_a_store_failure() -> None:
     assert [kind for kind, _ in sim.log].count("configuration") == 1
     # After a success the patience is as short as at first.
     sim.commit_errors.append("the disk is full")
-    reload(sim, lb(IP_A, IP_C), digest="newer", wait_s=1.5)
+    reload(sim, www_lb(IP_A, IP_C), digest="newer", wait_s=1.5)
     assert sim.state.checkpoint.precedent.digest == "newer"
 
 
@@ -216,10 +226,10 @@ def test_failover_continues_while_a_config_cannot_be_activated(has_active_config
     meanwhile.
     """
     old_sim = sim_with_active_config(
-        lb(IP_A, IP_B, IP_C), digest="old" if has_active_config else ""
+        www_lb(IP_A, IP_B, IP_C), digest="old" if has_active_config else ""
     )
     sim = ControllerSim(
-        settings(lb(IP_A, IP_B), digest="new"), records=old_sim.records, state=old_sim.state
+        settings(www_lb(IP_A, IP_B), digest="new"), records=old_sim.records, state=old_sim.state
     )
     sim.activation_error = "start the newer dnslb everywhere first"
     sim.start()
@@ -238,7 +248,7 @@ def test_failover_continues_while_a_config_cannot_be_activated(has_active_config
 
 def test_pending_activation_is_dropped_if_voters_disagree_under_the_next_lease() -> None:
     """The voters agreed once, and do not any more when this instance leads again."""
-    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B)), lb(IP_A, IP_B, IP_C))
+    sim = start_next_leader(sim_with_active_config(www_lb(IP_A, IP_B)), www_lb(IP_A, IP_B, IP_C))
     sim.commit_errors.extend(["the disk is full"])
     sim.feed(MemberConfigsCompared("new"))
     sim.feed(LeaseChanged(None))
@@ -250,7 +260,7 @@ def test_pending_activation_is_dropped_if_voters_disagree_under_the_next_lease()
 
 
 def test_pending_activation_completes_under_the_next_lease() -> None:
-    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B)), lb(IP_A, IP_B, IP_C))
+    sim = start_next_leader(sim_with_active_config(www_lb(IP_A, IP_B)), www_lb(IP_A, IP_B, IP_C))
     sim.commit_errors.extend(["the disk is full"])
     sim.feed(MemberConfigsCompared("new"))
     sim.feed(LeaseChanged(None))
@@ -267,8 +277,8 @@ def reload(sim: ControllerSim, *lbs: LoadBalancer, digest: str, wait_s: float = 
 
 
 def test_name_removed_by_a_reload_leaves_the_active_config() -> None:
-    sim = sim_with_active_config(lb(IP_A), balancer("api.example.org", IP_B))
-    reload(sim, lb(IP_A), digest="newer")
+    sim = sim_with_active_config(www_lb(IP_A), make_balancer("api.example.org", IP_B))
+    reload(sim, www_lb(IP_A), digest="newer")
     assert sim.state.checkpoint.precedent.digest == "newer"
     assert [*sim.state.checkpoint.precedent.prints] == [WWW]
 
@@ -276,16 +286,30 @@ def test_name_removed_by_a_reload_leaves_the_active_config() -> None:
 def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -> None:
     """None of them reverts what another one activated."""
     api_name, mail_name = "api.example.org", "mail.example.org"
-    sim = next_leader(
+    sim = start_next_leader(
         sim_with_active_config(
-            lb(IP_A, IP_B), balancer(api_name, IP_A, IP_B), balancer(mail_name, IP_A, IP_B)
+            www_lb(IP_A, IP_B),
+            make_balancer(api_name, IP_A, IP_B),
+            make_balancer(mail_name, IP_A, IP_B),
         ),
-        *(lb(IP_A), balancer(api_name, IP_A, IP_B), balancer(mail_name, IP_A, IP_B)),
+        *(www_lb(IP_A), make_balancer(api_name, IP_A, IP_B), make_balancer(mail_name, IP_A, IP_B)),
     )
     sim.holds_commits = True
     held_ids = sim.held_ids()
-    reload(sim, lb(IP_A), balancer(api_name, IP_A), balancer(mail_name, IP_A, IP_B), digest="newer")
-    reload(sim, lb(IP_A), balancer(api_name, IP_A), balancer(mail_name, IP_A), digest="newest")
+    reload(
+        sim,
+        www_lb(IP_A),
+        make_balancer(api_name, IP_A),
+        make_balancer(mail_name, IP_A, IP_B),
+        digest="newer",
+    )
+    reload(
+        sim,
+        www_lb(IP_A),
+        make_balancer(api_name, IP_A),
+        make_balancer(mail_name, IP_A),
+        digest="newest",
+    )
     sim.feed(CommandReceived(7, Command("approve", tuple(held_ids), "kim", "test")))
     assert {sim.dns(name) for name in (WWW, api_name, mail_name)} == {(IP_A, IP_B)}
     sim.finish_commits()
@@ -298,21 +322,23 @@ def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -
 def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
     """The leader's own change is applied, and changes that were already held stay held."""
     changed_name, unchanged_name = "api.example.org", "mail.example.org"
-    sim = next_leader(
+    sim = start_next_leader(
         sim_with_active_config(
-            lb(IP_A, IP_B, IP_C), balancer(changed_name, IP_A, IP_B), balancer(unchanged_name, IP_A)
+            www_lb(IP_A, IP_B, IP_C),
+            make_balancer(changed_name, IP_A, IP_B),
+            make_balancer(unchanged_name, IP_A),
         ),
-        lb(IP_A, IP_B),
-        balancer(changed_name, IP_A, IP_B),
-        balancer(unchanged_name, IP_A),
+        www_lb(IP_A, IP_B),
+        make_balancer(changed_name, IP_A, IP_B),
+        make_balancer(unchanged_name, IP_A),
     )
     assert len(sim.held_ids()) == 1
-    new_lb = balancer("new.example.org", IP_D)
+    new_lb = make_balancer("new.example.org", IP_D)
     reload(
         sim,
-        lb(IP_A, IP_B),
-        balancer(changed_name, IP_A),
-        balancer(unchanged_name, IP_A),
+        www_lb(IP_A, IP_B),
+        make_balancer(changed_name, IP_A),
+        make_balancer(unchanged_name, IP_A),
         new_lb,
         digest="newer",
     )
@@ -327,8 +353,8 @@ def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
 
 def test_approval_activates_the_config_of_one_name_only() -> None:
     other_name = "api.example.org"
-    old_sim = sim_with_active_config(lb(IP_A, IP_B), balancer(other_name, IP_A, IP_B))
-    sim = next_leader(old_sim, lb(IP_A), balancer(other_name, IP_A))
+    old_sim = sim_with_active_config(www_lb(IP_A, IP_B), make_balancer(other_name, IP_A, IP_B))
+    sim = start_next_leader(old_sim, www_lb(IP_A), make_balancer(other_name, IP_A))
     held_ids_by_name = {
         change.key.name: change.id for change in sim.status.changes if change.state == "held"
     }
@@ -338,7 +364,9 @@ def test_approval_activates_the_config_of_one_name_only() -> None:
     assert (sim.dns(WWW), sim.dns(other_name)) == ((IP_A,), (IP_A, IP_B))
     assert sim.state.checkpoint.precedent.digest not in ("", "old", "new"), "no member has it"
     # A member with the old file needs approval to revert that.
-    new_sim = next_leader(sim, lb(IP_A, IP_B), balancer(other_name, IP_A, IP_B), digest="old")
+    new_sim = start_next_leader(
+        sim, www_lb(IP_A, IP_B), make_balancer(other_name, IP_A, IP_B), digest="old"
+    )
     assert (new_sim.dns(WWW), new_sim.dns(other_name)) == ((IP_A,), (IP_A, IP_B))
     assert new_sim.alert_kinds().count("held-configuration") == 1
     new_sim.feed(MemberConfigsCompared("old"))
@@ -347,8 +375,8 @@ def test_approval_activates_the_config_of_one_name_only() -> None:
 
 
 def test_an_approved_configuration_passes_the_guard_like_a_reload() -> None:
-    sim = next_leader(
-        sim_with_active_config(lb(IP_A, IP_B, IP_C, IP_D)), lb(IP_A, max_withdraw=0.5)
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(IP_A, IP_B, IP_C, IP_D)), www_lb(IP_A, max_withdraw=0.5)
     )
     assert sim.command("approve", *sim.held_ids()).ok
     assert len(sim.dns(WWW)) == 2
@@ -356,7 +384,9 @@ def test_an_approved_configuration_passes_the_guard_like_a_reload() -> None:
 
 
 def test_both_address_families_of_a_name_share_one_held_change() -> None:
-    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B, IPV6_A, IPV6_B)), lb(IP_A, IPV6_A))
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(IP_A, IP_B, IPV6_A, IPV6_B)), www_lb(IP_A, IPV6_A)
+    )
     [held_id] = sim.held_ids()
     [alert] = [alert for alert in sim.status.attention if alert.kind == "held-configuration"]
     assert f"withdraw {IP_B}, {IPV6_B}" in alert.sentence
@@ -366,7 +396,9 @@ def test_both_address_families_of_a_name_share_one_held_change() -> None:
 
 def test_name_missing_from_the_active_config_is_published_only_on_approval() -> None:
     new_name = "new.example.org"
-    sim = next_leader(sim_with_active_config(lb(IP_A)), lb(IP_A), balancer(new_name, IP_B))
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(IP_A)), www_lb(IP_A), make_balancer(new_name, IP_B)
+    )
     assert sim.dns(new_name) == ()
     assert sim.command("approve", *sim.held_ids()).ok
     assert sim.dns(new_name) == (IP_B,)
@@ -374,31 +406,38 @@ def test_name_missing_from_the_active_config_is_published_only_on_approval() -> 
 
 def test_name_missing_from_the_active_config_is_not_adopted_without_approval() -> None:
     new_name = "new.example.org"
-    old_sim = sim_with_active_config(lb(IP_A))
+    old_sim = sim_with_active_config(www_lb(IP_A))
     old_sim.publish(new_name, FOREIGN_IP)
-    sim = next_leader(old_sim, lb(IP_A), balancer(new_name, IP_B), adopt_existing=True)
+    sim = start_next_leader(
+        old_sim, www_lb(IP_A), make_balancer(new_name, IP_B), adopt_existing=True
+    )
     assert sim.dns(new_name) == (FOREIGN_IP,)
     assert sim.alert_kinds().count("held-configuration") == 1
 
 
 def test_name_missing_from_the_config_of_a_new_leader_is_released() -> None:
     other_name = "api.example.org"
-    sim = next_leader(sim_with_active_config(lb(IP_A), balancer(other_name, IP_B)), lb(IP_A))
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(IP_A), make_balancer(other_name, IP_B)), www_lb(IP_A)
+    )
     assert sim.dns(other_name) == (IP_B,)
     assert (sim.status.released_names, sim.alert_kinds()) == ((other_name,), ["leader-lacks-name"])
 
 
 def test_leader_with_an_invalid_config_for_a_name_keeps_its_active_config() -> None:
     """The member with the right file needs no approval when it takes over again."""
-    www_lb, api_lb = balancer(WWW, endpoint(f"tcp://{IP_A}:80")), balancer("api.example.org", IP_B)
+    www_lb, api_lb = (
+        make_balancer(WWW, make_endpoint(f"tcp://{IP_A}:80")),
+        make_balancer("api.example.org", IP_B),
+    )
     first_leader = sim_with_active_config(www_lb, api_lb)
     invalid_lb = LoadBalancer(WWW, (), fault="its configuration has a mistake: x")
-    second_leader = next_leader(first_leader, invalid_lb, api_lb)
+    second_leader = start_next_leader(first_leader, invalid_lb, api_lb)
     assert (
         second_leader.state.checkpoint.precedent.prints
         == first_leader.state.checkpoint.precedent.prints
     )
     assert second_leader.dns(WWW) == (IP_A,)
-    third_leader = next_leader(second_leader, www_lb, api_lb, digest="old")
+    third_leader = start_next_leader(second_leader, www_lb, api_lb, digest="old")
     assert not third_leader.held_ids()
     assert third_leader.dns(WWW) == (IP_A,)

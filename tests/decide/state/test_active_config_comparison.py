@@ -15,17 +15,17 @@ from tests.decide.state.active_config_setup import (
     IP_D,
     WWW,
     endpoint_at,
-    lb,
-    next_leader,
     sim_with_active_config,
+    start_next_leader,
+    www_lb,
 )
 
 
 def test_endpoint_failing_a_check_that_is_not_yet_active_is_not_withdrawn() -> None:
     """A wrong path in one file looks like a failure, but the active check has not failed."""
-    sim = next_leader(
-        sim_with_active_config(lb(endpoint_at(IP_A), endpoint_at(IP_B))),
-        lb(endpoint_at(IP_A), endpoint_at(IP_B, path="typo")),
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(endpoint_at(IP_A), endpoint_at(IP_B))),
+        www_lb(endpoint_at(IP_A), endpoint_at(IP_B, path="typo")),
     )
     sim.vote_all({IP_B: "down"})
     sim.wait(5)
@@ -37,9 +37,9 @@ def test_endpoint_failing_a_check_that_is_not_yet_active_is_not_withdrawn() -> N
 
 
 def test_unapproved_priority_change_moves_no_traffic() -> None:
-    sim = next_leader(
-        sim_with_active_config(lb(endpoint_at(IP_A), endpoint_at(IP_B, 1))),
-        lb(endpoint_at(IP_A, 1), endpoint_at(IP_B)),
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(endpoint_at(IP_A), endpoint_at(IP_B, 1))),
+        www_lb(endpoint_at(IP_A, 1), endpoint_at(IP_B)),
     )
     assert sim.dns(WWW) == (IP_A,)
     sim.vote_all({IP_A: "down"})
@@ -51,8 +51,12 @@ def test_unapproved_priority_change_moves_no_traffic() -> None:
 
 def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> None:
     """The configurations differ in another setting of the name."""
-    old_sim = sim_with_active_config(lb(endpoint_at(IP_A), endpoint_at(IP_B, 1), min_published=1))
-    sim = next_leader(old_sim, lb(endpoint_at(IP_A), endpoint_at(IP_B, 1), up_after_s=4.0))
+    old_sim = sim_with_active_config(
+        www_lb(endpoint_at(IP_A), endpoint_at(IP_B, 1), min_published=1)
+    )
+    sim = start_next_leader(
+        old_sim, www_lb(endpoint_at(IP_A), endpoint_at(IP_B, 1), up_after_s=4.0)
+    )
     sim.holds_writes = True
     sim.vote_all({IP_A: "down"})
     sim.wait(5)
@@ -68,9 +72,9 @@ def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> N
 
 def test_fallback_works_if_both_configs_have_it() -> None:
     policy_options = {"when_all_down": "fallback", "fallback": (IP_D,)}
-    sim = next_leader(
-        sim_with_active_config(lb(IP_A, **policy_options)),
-        lb(IP_A, up_after_s=4.0, **policy_options),
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(IP_A, **policy_options)),
+        www_lb(IP_A, up_after_s=4.0, **policy_options),
     )
     sim.vote_all({IP_A: "down"})
     sim.wait(5)
@@ -78,14 +82,14 @@ def test_fallback_works_if_both_configs_have_it() -> None:
     sim.vote_all({IP_A: "up"})
     sim.wait(20)
     assert sim.dns(WWW) == (IP_A,)
-    sim = next_leader(sim_with_active_config(lb(IP_A)), lb(IP_A, **policy_options))
+    sim = start_next_leader(sim_with_active_config(www_lb(IP_A)), www_lb(IP_A, **policy_options))
     sim.vote_all({IP_A: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (IP_A,)
 
 
 def test_overrides_and_drift_repair_work_while_a_config_change_is_held() -> None:
-    sim = next_leader(sim_with_active_config(lb(IP_A, IP_B, IP_C)), lb(IP_A, IP_B))
+    sim = start_next_leader(sim_with_active_config(www_lb(IP_A, IP_B, IP_C)), www_lb(IP_A, IP_B))
     assert sim.command("drain", IP_A, reason="a new disk").ok
     assert sim.dns(WWW) == (IP_B, IP_C)
     sim.publish(WWW, IP_C, FOREIGN_IP, ttl=900)
@@ -99,9 +103,9 @@ def test_overrides_and_drift_repair_work_while_a_config_change_is_held() -> None
 
 def test_drift_repair_and_drain_work_on_an_endpoint_whose_config_differs() -> None:
     """The previous writer published it, so republishing it does not depend on the configuration."""
-    sim = next_leader(
-        sim_with_active_config(lb(endpoint_at(IP_A), endpoint_at(IP_B))),
-        lb(endpoint_at(IP_A), endpoint_at(IP_B, path="other")),
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(endpoint_at(IP_A), endpoint_at(IP_B))),
+        www_lb(endpoint_at(IP_A), endpoint_at(IP_B, path="other")),
     )
     sim.publish(WWW, IP_A)
     sim.command("sync")
@@ -111,18 +115,20 @@ def test_drift_repair_and_drain_work_on_an_endpoint_whose_config_differs() -> No
 
 
 def test_endpoint_order_does_not_affect_the_config_fingerprint() -> None:
-    assert load_balancer_digests(lb(IP_A, IP_B)) == load_balancer_digests(lb(IP_B, IP_A))
-    assert load_balancer_digests(lb(IP_A, IP_B)) != load_balancer_digests(lb(IP_A, IP_B, ttl=61))
-    assert load_balancer_digests(lb(IP_A, IP_B)) != load_balancer_digests(lb(IP_A, IP_C))
+    assert load_balancer_digests(www_lb(IP_A, IP_B)) == load_balancer_digests(www_lb(IP_B, IP_A))
+    assert load_balancer_digests(www_lb(IP_A, IP_B)) != load_balancer_digests(
+        www_lb(IP_A, IP_B, ttl=61)
+    )
+    assert load_balancer_digests(www_lb(IP_A, IP_B)) != load_balancer_digests(www_lb(IP_A, IP_C))
 
 
 def test_active_config_is_stored_and_replicated() -> None:
-    sim = sim_with_active_config(lb(IP_A, IP_B))
+    sim = sim_with_active_config(www_lb(IP_A, IP_B))
     active_config = sim.state.checkpoint.precedent
     saved_state = state_codec.SavedState(sim.state)
     assert state_codec.from_bytes(state_codec.to_bytes(saved_state), "here").state == sim.state
     change = ActivateConfig(active_config)
-    entry_bytes = state_machine.to_bytes((change,), proposer="n1", now_wall=1.0)
+    entry_bytes = state_machine.encode_cmd((change,), proposer="n1", now_wall=1.0)
     apply_result = state_machine.ReplicatedStateMachine().apply(1, entry_bytes)
     assert apply_result.checkpoint.precedent == active_config
     last_change = sim.commits[-1].changes[0]
@@ -131,8 +137,9 @@ def test_active_config_is_stored_and_replicated() -> None:
 
 
 def test_held_config_changes_do_not_use_the_withdrawal_budget() -> None:
-    sim = next_leader(
-        sim_with_active_config(lb(IP_A, IP_B, IP_C, IP_D)), lb(IP_A, IP_B, max_withdraw=0.25)
+    sim = start_next_leader(
+        sim_with_active_config(www_lb(IP_A, IP_B, IP_C, IP_D)),
+        www_lb(IP_A, IP_B, max_withdraw=0.25),
     )
     guard: WithdrawalGuard = sim.controller._store.decisions.guard
     assert guard.version == WithdrawalGuard().version

@@ -12,7 +12,7 @@ from dnslb.model.balancers.auto_checks import (
 )
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.votes.health import DOWN, UP, Report
-from tests.decide.auto_check_servers import WWW, check_message
+from tests.decide.auto_check_servers import WWW, check_result_message
 from tests.decide.controller_sim import ControllerSim, settings
 from tests.reasons import decode_reasons
 
@@ -37,7 +37,7 @@ def report_statuses(sim: ControllerSim, statuses_by_address: Mapping[str, tuple[
         for agent in 3 * sim.settings.agents:
             monitors, now = sim.status.monitors, sim.now
             failure_texts = [
-                check_message(
+                check_result_message(
                     monitor, (statuses_by_address[monitor.host][is_options_check(monitor)],) * 2
                 )
                 for monitor in monitors.monitors

@@ -9,16 +9,18 @@ from tests.decide.auto_check_servers import (
     CLOSED_MESSAGE,
     REFUSED_MESSAGE,
     WWW,
-    Responses,
+    ResponsesByHost,
     auto_checked_balancer,
     report_responses,
 )
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
-def report_for(sim: ControllerSim, responses_by_address: Responses, seconds: float = 5.0) -> None:
+def keep_reporting_responses(
+    sim: ControllerSim, responses_by_address: ResponsesByHost, seconds: float = 5.0
+) -> None:
     """Let all agents report these responses, also for the checks that are derived from them."""
     for _ in range(3):
         report_responses(sim, responses_by_address)
@@ -40,7 +42,7 @@ def monitor_urls(sim: ControllerSim) -> list[str]:
 def test_dns_is_unchanged_until_a_check_is_auto_detected_and_then_follows_health() -> None:
     sim = published_sim(IP_A, IP_B)
     assert monitor_urls(sim)[:2] == [f"https://{IP_A}:443/", f"http://{IP_A}:80/"]
-    report_for(
+    keep_reporting_responses(
         sim,
         {IP_A: (REFUSED_MESSAGE, REFUSED_MESSAGE), IP_B: (REFUSED_MESSAGE, REFUSED_MESSAGE)},
         60,
@@ -49,7 +51,7 @@ def test_dns_is_unchanged_until_a_check_is_auto_detected_and_then_follows_health
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
     assert "192.0.2.1: https connection refused" in alert.sentence
     assert "smtp://192.0.2.1" in alert.next
-    report_for(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")})
+    keep_reporting_responses(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")})
     assert monitor_urls(sim) == [
         f"https://{IP_A}:443/",
         f"tcp://{IP_A}:443",
@@ -57,7 +59,7 @@ def test_dns_is_unchanged_until_a_check_is_auto_detected_and_then_follows_health
         f"tcp://{IP_B}:443",
     ]
     assert "visitors" not in sim.alert_kinds()
-    report_for(sim, {IP_A: ("200", "200"), IP_B: ("502", "200")})
+    keep_reporting_responses(sim, {IP_A: ("200", "200"), IP_B: ("502", "200")})
     assert sim.dns(WWW) == (IP_A,)
 
 
@@ -85,14 +87,16 @@ def test_status_shows_one_endpoint_per_address_regardless_of_its_checks() -> Non
         ("200", "up"),
         (CLOSED_MESSAGE, "down"),
     ):
-        report_for(sim, {IP_A: ("200", "200"), IP_B: (response, "200")})
+        keep_reporting_responses(sim, {IP_A: ("200", "200"), IP_B: (response, "200")})
         assert endpoint_states() == [(IP_A, url, "up"), (IP_B, url, state)]
 
 
 def test_server_that_was_never_healthy_is_unknown_and_stays_published() -> None:
     """Safety rule 4.14."""
     sim = published_sim(IP_A, IP_B)
-    report_for(sim, {IP_A: ("200", "200"), IP_B: (REFUSED_MESSAGE, REFUSED_MESSAGE)}, 60)
+    keep_reporting_responses(
+        sim, {IP_A: ("200", "200"), IP_B: (REFUSED_MESSAGE, REFUSED_MESSAGE)}, 60
+    )
     assert sim.dns(WWW) == (IP_A, IP_B)
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
     assert alert.sentence.startswith(f"{IP_B} never passed the health check of {WWW}")
@@ -102,11 +106,15 @@ def test_server_that_was_never_healthy_is_unknown_and_stays_published() -> None:
 
 def test_once_healthy_server_that_fails_is_withdrawn_even_by_a_new_leader() -> None:
     sim = published_sim(IP_A, IP_B)
-    report_for(sim, {IP_A: ("200", "200"), IP_B: (REFUSED_MESSAGE, REFUSED_MESSAGE)}, 10)
-    report_for(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")}, 10)
+    keep_reporting_responses(
+        sim, {IP_A: ("200", "200"), IP_B: (REFUSED_MESSAGE, REFUSED_MESSAGE)}, 10
+    )
+    keep_reporting_responses(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")}, 10)
     successor = ControllerSim(sim.settings, state=sim.state, records=sim.records)
     successor.start()
-    report_for(successor, {IP_A: ("200", "200"), IP_B: (REFUSED_MESSAGE, REFUSED_MESSAGE)})
+    keep_reporting_responses(
+        successor, {IP_A: ("200", "200"), IP_B: (REFUSED_MESSAGE, REFUSED_MESSAGE)}
+    )
     assert successor.dns(WWW) == (IP_A,)
 
 
@@ -121,13 +129,13 @@ def test_one_agent_alone_cannot_determine_the_auto_detected_check() -> None:
 
 def test_status_404_from_all_servers_counts_as_down_until_the_learn_command() -> None:
     sim = published_sim(IP_A, IP_B)
-    report_for(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")})
-    report_for(sim, {IP_A: ("404", "404"), IP_B: ("404", "404")}, 120)
+    keep_reporting_responses(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")})
+    keep_reporting_responses(sim, {IP_A: ("404", "404"), IP_B: ("404", "404")}, 120)
     assert sim.status.loadbalancers[WWW].state == "down"
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
     assert alert.next.endswith(f"dnslbctl learn {WWW}")
     assert sim.command("learn", WWW).ok
-    report_for(sim, {IP_A: ("404", "404"), IP_B: ("404", "404")})
+    keep_reporting_responses(sim, {IP_A: ("404", "404"), IP_B: ("404", "404")})
     assert sim.status.loadbalancers[WWW].state == "healthy"
     assert sim.dns(WWW) == (IP_A, IP_B)
 
@@ -136,29 +144,35 @@ def test_temporary_certbot_listener_does_not_change_the_auto_detected_check() ->
     """Certbot listens on port 80 of a mail server for a few seconds."""
     sim = published_sim(IP_A, IP_B)
     mail_responses, certbot_responses = (REFUSED_MESSAGE, REFUSED_MESSAGE), (REFUSED_MESSAGE, "200")
-    report_for(sim, {IP_A: mail_responses, IP_B: mail_responses})
-    report_for(sim, {IP_A: certbot_responses, IP_B: mail_responses}, 20)
+    keep_reporting_responses(sim, {IP_A: mail_responses, IP_B: mail_responses})
+    keep_reporting_responses(sim, {IP_A: certbot_responses, IP_B: mail_responses}, 20)
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
     assert "started to respond" in alert.sentence
-    report_for(sim, {IP_A: mail_responses, IP_B: mail_responses}, 60)
+    keep_reporting_responses(sim, {IP_A: mail_responses, IP_B: mail_responses}, 60)
     assert f"http://{IP_A}:80/" in monitor_urls(sim)
     assert sim.dns(WWW) == (IP_A, IP_B)
-    report_for(sim, {IP_A: certbot_responses, IP_B: certbot_responses}, 40)
+    keep_reporting_responses(sim, {IP_A: certbot_responses, IP_B: certbot_responses}, 40)
     assert f"https://{IP_A}:443/" in monitor_urls(sim)
     assert "visitors" not in sim.alert_kinds()
-    report_for(sim, {IP_A: certbot_responses, IP_B: mail_responses})
+    keep_reporting_responses(sim, {IP_A: certbot_responses, IP_B: mail_responses})
     assert sim.dns(WWW) == (IP_A,)
 
 
 def test_check_moves_from_http_to_https_once_all_servers_serve_https() -> None:
     sim = published_sim(IP_A, IP_B)
-    report_for(sim, {IP_A: (REFUSED_MESSAGE, "200"), IP_B: (REFUSED_MESSAGE, "200")})
+    keep_reporting_responses(sim, {IP_A: (REFUSED_MESSAGE, "200"), IP_B: (REFUSED_MESSAGE, "200")})
     assert f"tcp://{IP_A}:80" in monitor_urls(sim)
-    report_for(sim, {IP_A: ("200", REFUSED_MESSAGE), IP_B: (REFUSED_MESSAGE, "200")}, 60)
+    keep_reporting_responses(
+        sim, {IP_A: ("200", REFUSED_MESSAGE), IP_B: (REFUSED_MESSAGE, "200")}, 60
+    )
     assert f"tcp://{IP_A}:80" in monitor_urls(sim)
-    report_for(sim, {IP_A: ("200", REFUSED_MESSAGE), IP_B: ("200", REFUSED_MESSAGE)}, 25)
+    keep_reporting_responses(
+        sim, {IP_A: ("200", REFUSED_MESSAGE), IP_B: ("200", REFUSED_MESSAGE)}, 25
+    )
     assert f"tcp://{IP_A}:80" in monitor_urls(sim)
-    report_for(sim, {IP_A: ("200", REFUSED_MESSAGE), IP_B: ("200", REFUSED_MESSAGE)}, 15)
+    keep_reporting_responses(
+        sim, {IP_A: ("200", REFUSED_MESSAGE), IP_B: ("200", REFUSED_MESSAGE)}, 15
+    )
     assert f"tcp://{IP_A}:443" in monitor_urls(sim)
     assert sim.status.loadbalancers[WWW].state == "healthy"
 
@@ -166,8 +180,8 @@ def test_check_moves_from_http_to_https_once_all_servers_serve_https() -> None:
 def test_auto_detected_https_check_never_downgrades_to_http() -> None:
     """Safety rule 4.14."""
     sim = published_sim(IP_A)
-    report_for(sim, {IP_A: ("200", "200")})
-    report_for(sim, {IP_A: (REFUSED_MESSAGE, "200")}, 300)
+    keep_reporting_responses(sim, {IP_A: ("200", "200")})
+    keep_reporting_responses(sim, {IP_A: (REFUSED_MESSAGE, "200")}, 300)
     assert sim.status.loadbalancers[WWW].state == "down"
     assert sim.dns(WWW) == (IP_A,)
 
@@ -175,38 +189,44 @@ def test_auto_detected_https_check_never_downgrades_to_http() -> None:
 def test_auto_detected_check_never_starts_accepting_an_error_status() -> None:
     """Rule 4.14 of `safety.md`."""
     sim = published_sim(IP_A)
-    report_for(sim, {IP_A: (REFUSED_MESSAGE, "200")})
-    report_for(sim, {IP_A: ("404", "502")}, 300)
+    keep_reporting_responses(sim, {IP_A: (REFUSED_MESSAGE, "200")})
+    keep_reporting_responses(sim, {IP_A: ("404", "502")}, 300)
     assert sim.status.loadbalancers[WWW].state == "down"
 
 
 def test_only_the_port_is_checked_if_agents_do_not_trust_the_certificate() -> None:
     sim = published_sim(IP_A, IP_B)
     tls_error = "certificate: it is self-signed, not issued by our CA"
-    report_for(sim, {IP_A: (tls_error, REFUSED_MESSAGE), IP_B: (tls_error, REFUSED_MESSAGE)})
+    keep_reporting_responses(
+        sim, {IP_A: (tls_error, REFUSED_MESSAGE), IP_B: (tls_error, REFUSED_MESSAGE)}
+    )
     assert sim.status.loadbalancers[WWW].state == "healthy"
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
     assert "ca = " in alert.next
-    report_for(sim, {IP_A: (tls_error, REFUSED_MESSAGE), IP_B: (REFUSED_MESSAGE, REFUSED_MESSAGE)})
+    keep_reporting_responses(
+        sim, {IP_A: (tls_error, REFUSED_MESSAGE), IP_B: (REFUSED_MESSAGE, REFUSED_MESSAGE)}
+    )
     assert sim.dns(WWW) == (IP_A,)
-    report_for(sim, {IP_A: ("200", REFUSED_MESSAGE), IP_B: (REFUSED_MESSAGE, REFUSED_MESSAGE)})
+    keep_reporting_responses(
+        sim, {IP_A: ("200", REFUSED_MESSAGE), IP_B: (REFUSED_MESSAGE, REFUSED_MESSAGE)}
+    )
     assert f"https://{IP_A}:443/" in monitor_urls(sim)
 
 
 def test_override_survives_a_change_of_the_auto_detected_check() -> None:
     sim = published_sim(IP_A, IP_B, adopt_existing=True)
-    report_for(
+    keep_reporting_responses(
         sim, {IP_A: (REFUSED_MESSAGE, REFUSED_MESSAGE), IP_B: (REFUSED_MESSAGE, REFUSED_MESSAGE)}
     )
     response = sim.command("drain", IP_A)
     assert (response.ok, response.sentence) == (True, f"{IP_A} in {WWW} is drained")
     assert sim.dns(WWW) == (IP_B,)
-    report_for(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")})
+    keep_reporting_responses(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")})
     assert sim.dns(WWW) == (IP_B,)
     assert (
         sim.command("clear", f"https://{IP_A}").sentence == f"override cleared for {IP_A} in {WWW}"
     )
-    report_for(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")})
+    keep_reporting_responses(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")})
     assert sim.dns(WWW) == (IP_A, IP_B)
 
 
@@ -215,27 +235,27 @@ def test_only_the_leader_stores_auto_detected_checks(is_leader: bool) -> None:
     sim = published_sim(IP_A)
     if not is_leader:
         sim.feed(LeaseChanged(None))
-    report_for(sim, {IP_A: ("200", "200")})
-    assert bool(sim.state.checkpoint.ways) is is_leader
+    keep_reporting_responses(sim, {IP_A: ("200", "200")})
+    assert bool(sim.state.checkpoint.checks) is is_leader
 
 
 def test_auto_detected_check_is_forgotten_when_the_name_stops_using_it() -> None:
     sim = published_sim(IP_A)
-    report_for(sim, {IP_A: ("200", "200")})
-    assert sim.state.checkpoint.ways[WWW].lived == (IP_A,)
-    sim.feed(SettingsChanged(settings(balancer(WWW, IP_A))))
-    assert sim.state.checkpoint.ways == {}
+    keep_reporting_responses(sim, {IP_A: ("200", "200")})
+    assert sim.state.checkpoint.checks[WWW].lived == (IP_A,)
+    sim.feed(SettingsChanged(settings(make_balancer(WWW, IP_A))))
+    assert sim.state.checkpoint.checks == {}
     assert not sim.command("learn", WWW).ok
 
 
 def test_failure_to_store_an_auto_detected_check_is_reported_and_retried() -> None:
     sim = published_sim(IP_A)
     sim.commit_errors.extend(["b did not say that it would understand it"] * 2)
-    report_for(sim, {IP_A: ("200", "200")}, 0)
+    keep_reporting_responses(sim, {IP_A: ("200", "200")}, 0)
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "visitors"]
     assert "b did not say" in alert.sentence
     assert alert.next.startswith("fix the storage error")
-    report_for(sim, {IP_A: ("200", "200")}, 20)
+    keep_reporting_responses(sim, {IP_A: ("200", "200")}, 20)
     assert sim.status.loadbalancers[WWW].state == "healthy"
 
 

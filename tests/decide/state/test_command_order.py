@@ -16,13 +16,13 @@ from dnslb.decide.events_and_actions import (
 from dnslb.election.raft.storage import state_machine
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.journal.codec import line_format
-from dnslb.journal.codec.input_codec import EventReader, EventWriter
-from dnslb.model.applied_commands import AppliedCommands
+from dnslb.journal.codec.input_codec import EventDecoder, EventEncoder
+from dnslb.model.applied_commands import RevisionTimeline
 from dnslb.model.command_stamp import Stamp, earliest_stamp
 from dnslb.model.operator_commands import HISTORY_MAX, Command, CommandKind
 from tests.decide.changes.held_change_setup import sim_with_held_change
 from tests.decide.changes.released_name_setup import OLD_NAME, sim_with_released_name
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
@@ -31,10 +31,10 @@ _sequence_numbers = count(1000)
 
 @pytest.fixture
 def sim() -> ControllerSim:
-    site_endpoint = replace(endpoint(f"tcp://{IP_C}:80"), site="fra")
+    site_endpoint = replace(make_endpoint(f"tcp://{IP_C}:80"), site="fra")
     lbs = (
-        balancer(WWW, IP_A, IP_B, site_endpoint),
-        balancer(API, IP_A, IP_B, f"tcp://{IP_B}:81", site_endpoint),
+        make_balancer(WWW, IP_A, IP_B, site_endpoint),
+        make_balancer(API, IP_A, IP_B, f"tcp://{IP_B}:81", site_endpoint),
     )
     new_sim = ControllerSim(settings(*lbs)).start()
     new_sim.vote_all("up")
@@ -63,7 +63,7 @@ def run_command(sim: ControllerSim, command: Command | str) -> RespondToCommand:
     return sim.responses_by_ticket[ticket]
 
 
-def restart(sim: ControllerSim) -> ControllerSim:
+def restart_controller(sim: ControllerSim) -> ControllerSim:
     state = from_bytes(to_bytes(SavedState(sim.state)), "the file").state
     new_sim = ControllerSim(sim.settings, records=sim.records, state=state).start(with_lease=False)
     new_sim.feed(LeaseChanged(new_sim.make_lease(term=sim.token.term + 1, nonce="n2")))
@@ -94,7 +94,7 @@ def test_late_command_is_refused_as_superseded(
 ) -> None:
     late_command = stamp_command(sim, earlier_line)
     assert run_command(sim, later_line).ok
-    sim = restart(sim) if should_restart else sim
+    sim = restart_controller(sim) if should_restart else sim
     old_state = sim.state.operator
     response = run_command(sim, late_command)
     assert not response.ok
@@ -135,7 +135,7 @@ def test_later_command_wins_if_the_earlier_one_arrives_just_before_it(
     sim: ControllerSim, should_restart: bool
 ) -> None:
     earlier_command = stamp_command(sim, f"force-up {IP_B}")
-    sim = restart(sim) if should_restart else sim
+    sim = restart_controller(sim) if should_restart else sim
     later_command = stamp_command(sim, f"force-down {IP_B}")
     assert run_command(sim, earlier_command).ok
     assert run_command(sim, later_command).ok
@@ -147,7 +147,7 @@ def test_command_issued_after_an_acknowledgement_survives_a_leader_change(
 ) -> None:
     run_command(sim, f"drain {IP_B}")
     clear_command = stamp_command(sim, f"clear {IP_B}")
-    sim = restart(sim)
+    sim = restart_controller(sim)
     assert run_command(sim, clear_command).ok
     assert not sim.state.operator.overrides
 
@@ -156,7 +156,7 @@ def test_command_of_a_former_lease_is_superseded_by_the_first_of_the_new_one(
     sim: ControllerSim,
 ) -> None:
     late_command = stamp_command(sim, f"clear {IP_B}")
-    sim = restart(sim)
+    sim = restart_controller(sim)
     assert run_command(sim, f"drain {IP_B}").ok
     assert "superseded" in run_command(sim, late_command).sentence
     assert IP_B not in sim.dns(WWW)
@@ -164,9 +164,9 @@ def test_command_of_a_former_lease_is_superseded_by_the_first_of_the_new_one(
 
 def test_command_that_was_stored_before_a_stamp_never_supersedes_it(sim: ControllerSim) -> None:
     run_command(sim, f"drain {IP_B}")
-    sim = restart(sim)
+    sim = restart_controller(sim)
     clear_command = stamp_command(sim, f"clear {IP_B}")
-    sim = restart(sim)
+    sim = restart_controller(sim)
     assert run_command(sim, clear_command).ok
     assert IP_B in sim.dns(WWW)
 
@@ -175,11 +175,11 @@ def delay_command_across_leader_change(
     sim: ControllerSim, line: str, intervening_line: str
 ) -> tuple[ControllerSim, Command]:
     """Issue a command that only the next leader stamps, after ``intervening_line`` was applied."""
-    applied_commands, issued_boot = AppliedCommands(), sim.now.boot
+    applied_commands, issued_boot = RevisionTimeline(), sim.now.boot
     applied_commands.record(sim.state.operator, issued_boot - 1)
     assert run_command(sim, intervening_line).ok
     applied_commands.record(sim.state.operator, sim.now.boot)
-    sim = restart(sim)
+    sim = restart_controller(sim)
     stamp = Stamp.make(sim.state.operator.revision, sim.token, issued_boot)
     return sim, replace(stamp_command(sim, line), stamp=applied_commands.backdate(stamp))
 
@@ -224,7 +224,7 @@ def test_other_commands_of_unknown_order_are_applied(
 
 
 def test_stamp_is_not_backdated_for_commands_of_its_own_lease(sim: ControllerSim) -> None:
-    applied_commands, issued_boot = AppliedCommands(), sim.now.boot
+    applied_commands, issued_boot = RevisionTimeline(), sim.now.boot
     run_command(sim, f"drain {IP_B}")
     applied_commands.record(sim.state.operator, sim.now.boot)
     stamp = Stamp.make(sim.state.operator.revision, sim.token, issued_boot)
@@ -290,7 +290,7 @@ def test_retry_gets_a_reply_but_is_not_applied_again(sim: ControllerSim) -> None
     clear_command = stamp_command(sim, f"clear {IP_B}")
     first_response = run_command(sim, clear_command)
     run_command(sim, f"drain {IP_B}")
-    sim = restart(sim)
+    sim = restart_controller(sim)
     retry_response = run_command(sim, clear_command)
     assert (retry_response.ok, retry_response.lbs, retry_response.addresses) == (
         True,
@@ -344,11 +344,11 @@ def test_drains_issued_while_all_members_restart_apply_despite_a_full_history(
     run_command(sim, f"drain {IP_B} {WWW}")
     for _ in range(HISTORY_MAX):
         run_command(sim, "resume")
-    sim = restart(sim)
+    sim = restart_controller(sim)
     command_lines = ("pause", f"clear {IP_B}", f"drain {IP_A} {API}", f"drain {IP_B} {WWW}")
     commands = [replace(stamp_command(sim, line), reason="new") for line in command_lines]
     # The log is replayed only after the election, so no stored command is known to be earlier.
-    applied_commands = AppliedCommands()
+    applied_commands = RevisionTimeline()
     applied_commands.record(sim.state.operator, sim.now.boot + 1)
     commands = [replace(c, stamp=applied_commands.backdate(c.stamp)) for c in commands]
     assert [run_command(sim, command).ok for command in commands] == [True, False, True, True]
@@ -360,13 +360,13 @@ def test_drains_issued_while_all_members_restart_apply_despite_a_full_history(
 
 
 def test_history_survives_the_raft_log_and_the_journal(sim: ControllerSim) -> None:
-    writer, reader = EventWriter(), EventReader(lambda zone, plan_id: sim.applied_plans[0])
+    writer, reader = EventEncoder(), EventDecoder(lambda zone, plan_id: sim.applied_plans[0])
     line_sizes = []
     for _ in range(10):
         run_command(sim, "resume")
         changes = sim.commits[-1].changes
         assert (
-            state_machine.from_bytes(state_machine.to_bytes(changes, proposer="", now_wall=0))[2]
+            state_machine.decode_cmd(state_machine.encode_cmd(changes, proposer="", now_wall=0))[2]
             == changes
         )
         assert state_machine.version_needed(changes) == 1, "every release can apply it"

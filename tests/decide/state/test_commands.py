@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import DeadlineReached, SettingsChanged
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW = "www.example.org"
 A, B = "192.0.2.1", "192.0.2.2"
@@ -18,7 +18,7 @@ SHARED_URL = "http://10.0.0.1:8080/ready"
 def test_drain_affects_only_one_of_two_addresses_that_share_a_health_check() -> None:
     """An override applies to an endpoint, not to others that share its monitor."""
     sim = ControllerSim(
-        settings(balancer(WWW, endpoint(SHARED_URL, A), endpoint(SHARED_URL, B)))
+        settings(make_balancer(WWW, make_endpoint(SHARED_URL, A), make_endpoint(SHARED_URL, B)))
     ).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -35,8 +35,8 @@ def test_drain_affects_only_one_of_two_addresses_that_share_a_health_check() -> 
 
 def test_refused_drain_lists_the_load_balancers_where_it_would_succeed() -> None:
     names = ["www.example.org", "api.example.org"]
-    lbs = [balancer(name, f"tcp://{A}:80", f"tcp://{B}:80") for name in names]
-    sim = ControllerSim(settings(balancer("mail.example.org", f"tcp://{B}:25"), *lbs)).start()
+    lbs = [make_balancer(name, f"tcp://{A}:80", f"tcp://{B}:80") for name in names]
+    sim = ControllerSim(settings(make_balancer("mail.example.org", f"tcp://{B}:25"), *lbs)).start()
     sim.vote_all("up")
     sim.wait(5)
     message = sim.command("drain", B).sentence
@@ -48,7 +48,7 @@ def test_refused_drain_lists_the_load_balancers_where_it_would_succeed() -> None
 
 
 def test_second_drain_extends_the_expiry_of_the_first() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
     start_wall = sim.now.wall
@@ -64,7 +64,7 @@ def test_second_drain_extends_the_expiry_of_the_first() -> None:
 
 def test_drained_endpoint_is_not_counted_as_down() -> None:
     """Alert rules use this number to detect that a name has lost endpoints."""
-    sim = ControllerSim(settings(balancer(WWW, A, B, "192.0.2.3"))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, A, B, "192.0.2.3"))).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.command("drain", A).ok
@@ -74,7 +74,7 @@ def test_drained_endpoint_is_not_counted_as_down() -> None:
 
 
 def test_rejected_change_stays_listed_and_is_marked_as_dropped() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A)))
+    sim = ControllerSim(settings(make_balancer(WWW, A)))
     sim.publish(WWW, "198.51.100.1")
     sim.start().vote_all("up")
     sim.wait(5)
@@ -90,13 +90,13 @@ def test_override_of_an_endpoint_removed_from_the_config_can_be_cleared(
     url: str, removed_part: str
 ) -> None:
     """Otherwise its alert would stay forever, and recommend a command that is refused."""
-    two_endpoint_lb = balancer(WWW, endpoint(url, A), endpoint(f"tcp://{B}:80"))
-    other_lb = balancer("api.example.org", "192.0.2.9")
+    two_endpoint_lb = make_balancer(WWW, make_endpoint(url, A), make_endpoint(f"tcp://{B}:80"))
+    other_lb = make_balancer("api.example.org", "192.0.2.9")
     sim = ControllerSim(settings(two_endpoint_lb, other_lb, download_interval_s=86400.0)).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.command("drain", A).ok
-    remaining_lbs = [balancer(WWW, B)] if removed_part == "endpoint" else []
+    remaining_lbs = [make_balancer(WWW, B)] if removed_part == "endpoint" else []
     sim.settings = settings(*remaining_lbs, other_lb, download_interval_s=86400.0)
     sim.feed(SettingsChanged(sim.settings))
     sim.now = sim.now.advanced_by(7 * 86400)
@@ -119,7 +119,9 @@ def test_override_of_an_endpoint_removed_from_the_config_can_be_cleared(
     ],
 )
 def test_commands_accept_every_spelling_of_an_endpoint(spelling: str) -> None:
-    sim = ControllerSim(settings(balancer(WWW, endpoint("https://[2001:db8::1]:443"), A))).start()
+    sim = ControllerSim(
+        settings(make_balancer(WWW, make_endpoint("https://[2001:db8::1]:443"), A))
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
     response = sim.command("drain", spelling)
@@ -129,8 +131,8 @@ def test_commands_accept_every_spelling_of_an_endpoint(spelling: str) -> None:
 
 def test_repeated_clear_or_release_succeeds_but_an_unknown_name_fails() -> None:
     """A deployment can be repeated."""
-    fra_endpoint = replace(endpoint(f"tcp://{A}:80"), site="fra")
-    www_lb, old_lb = balancer(WWW, fra_endpoint, B), balancer("old.example.org", B)
+    fra_endpoint = replace(make_endpoint(f"tcp://{A}:80"), site="fra")
+    www_lb, old_lb = make_balancer(WWW, fra_endpoint, B), make_balancer("old.example.org", B)
     sim = ControllerSim(settings(www_lb, old_lb)).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -163,7 +165,7 @@ def test_repeated_clear_or_release_succeeds_but_an_unknown_name_fails() -> None:
 
 
 def test_sync_reads_only_the_named_zones_and_rejects_unknown_names() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A), balancer("www.example.net", A)))
+    sim = ControllerSim(settings(make_balancer(WWW, A), make_balancer("www.example.net", A)))
     sim.zones = ("example.org", "example.net")
     sim.start()
     sim.vote_all("up")
@@ -184,7 +186,7 @@ def test_sync_reads_only_the_named_zones_and_rejects_unknown_names() -> None:
 
 def test_drain_reports_that_it_removes_the_expiry_of_an_earlier_drain() -> None:
     sim = ControllerSim(
-        settings(balancer(WWW, endpoint(SHARED_URL, A), endpoint(SHARED_URL, B)))
+        settings(make_balancer(WWW, make_endpoint(SHARED_URL, A), make_endpoint(SHARED_URL, B)))
     ).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -194,7 +196,7 @@ def test_drain_reports_that_it_removes_the_expiry_of_an_earlier_drain() -> None:
 
 
 def test_second_pause_reports_the_pause_that_it_replaces() -> None:
-    sim = ControllerSim(settings(balancer(WWW, endpoint(SHARED_URL, A)))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, make_endpoint(SHARED_URL, A)))).start()
     assert sim.command("pause", reason="audit").sentence == "DNS updates paused"
     assert sim.command("pause", reason="move").sentence == (
         'DNS updates were already paused by kim (reason "audit"); replaced that pause'
@@ -202,5 +204,5 @@ def test_second_pause_reports_the_pause_that_it_replaces() -> None:
 
 
 def test_command_with_a_partial_name_suggests_the_full_name() -> None:
-    sim = ControllerSim(settings(balancer(WWW, endpoint(SHARED_URL, A)))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, make_endpoint(SHARED_URL, A)))).start()
     assert sim.command("learn", "www").sentence.endswith(f"full name; did you mean {WWW}?")

@@ -19,7 +19,7 @@ from dnslb.model.balancers.loadbalancer import (
 )
 from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
 from dnslb.model.checks.monitor import Monitor
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.decide.state.discovery_setup import (
     IP_A,
     IP_B,
@@ -27,14 +27,14 @@ from tests.decide.state.discovery_setup import (
     IP_D,
     SOURCE_HOST,
     WWW,
-    discover,
+    discover_addresses,
     discovering_balancer,
 )
 
 
 def published_sim(*addresses: str, **policy: object) -> ControllerSim:
     sim = ControllerSim(settings(discovering_balancer(**policy))).start()
-    discover(sim, *addresses)
+    discover_addresses(sim, *addresses)
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == addresses
@@ -43,7 +43,7 @@ def published_sim(*addresses: str, **policy: object) -> ControllerSim:
 
 def test_old_addresses_stay_published_until_discovered_ones_pass_their_checks() -> None:
     sim = published_sim(IP_A, IP_B)
-    discover(sim, IP_A, IP_C)
+    discover_addresses(sim, IP_A, IP_C)
     assert sim.status.monitors.monitors[1] == Monitor("tcp", IP_C, 80)
     sim.wait(5)
     assert sim.dns(WWW) == (IP_A, IP_B)
@@ -85,13 +85,13 @@ def test_unstored_discovery_result_is_unused_and_failover_continues() -> None:
     """Rule 3.11 of `safety.md`."""
     sim = published_sim(IP_A, IP_B)
     sim.commit_errors.append("a member of an older release does not know this")
-    discover(sim, IP_A, IP_B, IP_C)
+    discover_addresses(sim, IP_A, IP_B, IP_C)
     assert len(sim.status.monitors) == 2
     assert "state-store" not in sim.alert_kinds()
     sim.vote_all({IP_B: "down"})
     sim.wait(6)
     assert sim.dns(WWW) == (IP_A,)
-    discover(sim, IP_A, IP_B, IP_C)
+    discover_addresses(sim, IP_A, IP_B, IP_C)
     assert len(sim.status.monitors) == 3
 
 
@@ -102,7 +102,7 @@ def test_new_leader_continues_with_the_stored_discovered_endpoints() -> None:
     )
     sim.start(with_lease=False)
     assert len(sim.status.monitors) == 2
-    discover(sim, IP_C)
+    discover_addresses(sim, IP_C)
     assert len(sim.status.monitors) == 2, "only the lease holder says what is found"
     sim.feed(LeaseChanged(sim.make_lease(term=1)))
     sim.vote_all("up")
@@ -112,8 +112,8 @@ def test_new_leader_continues_with_the_stored_discovered_endpoints() -> None:
 
 
 def test_switch_from_static_addresses_to_discovery_never_publishes_the_standby() -> None:
-    standby = endpoint(f"tcp://{IP_D}:80", priority=1)
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, standby))).start()
+    standby = make_endpoint(f"tcp://{IP_D}:80", priority=1)
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, standby))).start()
     sim.vote_all("up")
     sim.wait(5)
     plan_count = len(sim.applied_plans)
@@ -122,7 +122,7 @@ def test_switch_from_static_addresses_to_discovery_never_publishes_the_standby()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == (IP_A, IP_B)
-    discover(sim, IP_A, IP_B)
+    discover_addresses(sim, IP_A, IP_B)
     sim.vote_all("up")
     sim.wait(5)
     assert (sim.dns(WWW), len(sim.applied_plans)) == ((IP_A, IP_B), plan_count)
@@ -132,7 +132,7 @@ def test_rediscovered_endpoint_keeps_its_health_state_and_age() -> None:
     sim = published_sim(IP_A, IP_B)
     sim.wait(50)
     sim.log.clear()
-    discover(sim, IP_A, IP_B, IP_C)
+    discover_addresses(sim, IP_A, IP_B, IP_C)
     assert not [text for kind, text in sim.log if kind == "verdict"]
     ages_s = [sim.now.wall - e.since_wall for e in sim.status.loadbalancers[WWW].endpoints]
     assert [age_s > 50 for age_s in ages_s] == [True, True, False]
@@ -149,16 +149,16 @@ def test_a_follower_uses_what_the_leader_stores() -> None:
 def test_short_discovery_result_withdraws_at_most_half_at_once() -> None:
     """Rule 4.4 of `safety.md`."""
     sim = published_sim(*(f"192.0.2.{i}" for i in range(1, 9)))
-    discover(sim, IP_A)
+    discover_addresses(sim, IP_A)
     sim.wait(100)
     assert len(sim.dns(WWW)) == 4
     (held_id,) = sim.held_ids()
     assert sim.command("approve", held_id).ok
     assert sim.dns(WWW) == (IP_A,)
-    discover(sim, IP_A, IP_B, IP_C)
+    discover_addresses(sim, IP_A, IP_B, IP_C)
     sim.vote_all("up")
     sim.wait(5)
-    discover(sim, IP_B, IP_C)
+    discover_addresses(sim, IP_B, IP_C)
     sim.wait(5)
     assert sim.dns(WWW) == (IP_B, IP_C), "an ordinary change"
 
@@ -167,7 +167,7 @@ def test_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
     """Rule 4.4 of `safety.md`."""
     addresses = tuple(f"192.0.2.{i}" for i in range(10, 30))
     sim = published_sim(*addresses)
-    discover(sim, addresses[0])
+    discover_addresses(sim, addresses[0])
     sim.wait(100)
     assert len(sim.dns(WWW)) == 10
     assert "held-withdrawal" in sim.alert_kinds()
@@ -177,11 +177,11 @@ def test_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -> None:
     """Rule 4.4 of `safety.md`."""
     ipv6_address = "2001:db8::4"
     sim = ControllerSim(settings(discovering_balancer())).start()
-    discover(sim, IP_A, IP_B, ipv6_address)
+    discover_addresses(sim, IP_A, IP_B, ipv6_address)
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({IP_A: "down", IP_B: "down"})
-    discover(sim, IP_A, IP_B, IP_C)
+    discover_addresses(sim, IP_A, IP_B, IP_C)
     sim.vote_all({IP_C: "up"})
     sim.wait(5)
     assert (sim.dns(WWW), sim.dns(WWW, "AAAA"), sim.held_ids()) == ((IP_C,), (), [])
@@ -201,14 +201,14 @@ def test_discovery_result_is_not_held_as_a_configuration_change() -> None:
     old_sim = ControllerSim(sim_settings).start()
     old_sim.vote_all("up")
     old_sim.wait(5)
-    discover(old_sim, IP_B)
+    discover_addresses(old_sim, IP_B)
     sim = ControllerSim(
         sim_settings, records=old_sim.records, state=old_sim.state, now=old_sim.now
     ).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == (IP_A, IP_B)
-    discover(sim, IP_B, IP_C)
+    discover_addresses(sim, IP_B, IP_C)
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
@@ -219,13 +219,13 @@ def test_discovery_source_removed_from_the_config_is_forgotten() -> None:
     sim = published_sim(IP_A, IP_B)
     sim.feed(SettingsChanged(settings(discovering_balancer(IP_C, source="other.example"))))
     assert not sim.state.checkpoint.found
-    discover(sim, IP_D)
+    discover_addresses(sim, IP_D)
     assert not sim.state.checkpoint.found, "an answer that comes late"
 
 
 def test_static_endpoint_takes_precedence_over_its_discovered_duplicate() -> None:
     sim = ControllerSim(settings(discovering_balancer(IP_A, IP_B))).start()
-    discover(sim, IP_B, IP_C)
+    discover_addresses(sim, IP_B, IP_C)
     assert [monitor.host for monitor in sim.status.monitors.monitors] == [IP_A, IP_B, IP_C]
 
 
@@ -235,9 +235,9 @@ def test_rediscovered_failed_endpoint_still_needs_failback_approval() -> None:
     sim.vote_all({IP_A: "down"})
     sim.wait(5)
     assert sim.dns(WWW) == (IP_B,)
-    discover(sim, IP_B)
+    discover_addresses(sim, IP_B)
     sim.wait(60)
-    discover(sim, IP_A, IP_B)
+    discover_addresses(sim, IP_A, IP_B)
     sim.vote_all("up")
     sim.wait(10)
     assert sim.dns(WWW) == (IP_B,)
@@ -251,10 +251,10 @@ def test_failback_holds_are_forgotten_when_the_last_source_is_removed() -> None:
     sim = published_sim(IP_A, IP_B, failback="manual")
     sim.vote_all({IP_A: "down"})
     sim.wait(5)
-    discover(sim, IP_B)
+    discover_addresses(sim, IP_B)
     sim.wait(5)
     assert sim.state.checkpoint.guard.kept_out
-    sim.settings = settings(balancer(WWW, IP_B, failback="manual"))
+    sim.settings = settings(make_balancer(WWW, IP_B, failback="manual"))
     sim.feed(SettingsChanged(sim.settings))
     sim.wait(5)
     assert not sim.state.checkpoint.guard.kept_out
@@ -268,13 +268,13 @@ def test_hostname_fallback_is_published_only_once_it_is_resolved() -> None:
         (unresolved_policy, (IP_A, IP_B), (IP_D,)),
     ):
         sim = ControllerSim(
-            settings(replace(balancer(WWW, IP_A, IP_B), policy=case_policy))
+            settings(replace(make_balancer(WWW, IP_A, IP_B), policy=case_policy))
         ).start()
         sim.vote_all("up")
         sim.wait(5)
         sim.vote_all("down")
         sim.wait(5)
         assert sim.dns(WWW) == ips_before
-        discover(sim, IP_D, source="sorry.example")
+        discover_addresses(sim, IP_D, source="sorry.example")
         sim.wait(5)
         assert sim.dns(WWW) == ips_after

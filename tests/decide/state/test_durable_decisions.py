@@ -17,13 +17,13 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.state.decision_settings import Settings
 from tests.decide.changes.released_name_setup import OLD_NAME, sim_with_released_name
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, API = "www.example.org", "api.example.org"
-A, B, C, D = ALL_IPS = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
+A, B, IP_C, IP_D = ALL_IPS = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
 FOREIGN_IP = "198.51.100.9"
 Votes = dict[str, str]
-ALL_UP = dict.fromkeys(ALL_IPS, "up")
+ALL_UP_VOTES = dict.fromkeys(ALL_IPS, "up")
 
 
 def vote_and_wait(sim: ControllerSim, votes_by_ip: Votes) -> ControllerSim:
@@ -33,25 +33,26 @@ def vote_and_wait(sim: ControllerSim, votes_by_ip: Votes) -> ControllerSim:
 
 
 def set_up_held_adoption() -> tuple[ControllerSim, Votes]:
-    sim = ControllerSim(settings(balancer(WWW, *ALL_IPS)))
+    sim = ControllerSim(settings(make_balancer(WWW, *ALL_IPS)))
     sim.publish(WWW, FOREIGN_IP)
-    return vote_and_wait(sim.start(), ALL_UP), ALL_UP
+    return vote_and_wait(sim.start(), ALL_UP_VOTES), ALL_UP_VOTES
 
 
 def set_up_held_drift() -> tuple[ControllerSim, Votes]:
     sim = vote_and_wait(
-        ControllerSim(settings(balancer(WWW, *ALL_IPS), drift="hold")).start(), ALL_UP
+        ControllerSim(settings(make_balancer(WWW, *ALL_IPS), drift="hold")).start(), ALL_UP_VOTES
     )
     sim.publish(WWW, FOREIGN_IP)
     assert sim.command("sync").ok
-    return sim, ALL_UP
+    return sim, ALL_UP_VOTES
 
 
 def set_up_held_withdrawal() -> tuple[ControllerSim, Votes]:
     sim = vote_and_wait(
-        ControllerSim(settings(balancer(WWW, *ALL_IPS, max_withdraw=0.25))).start(), ALL_UP
+        ControllerSim(settings(make_balancer(WWW, *ALL_IPS, max_withdraw=0.25))).start(),
+        ALL_UP_VOTES,
     )
-    votes_by_ip = ALL_UP | dict.fromkeys((A, B, C), "down")
+    votes_by_ip = ALL_UP_VOTES | dict.fromkeys((A, B, IP_C), "down")
     vote_and_wait(sim, votes_by_ip)
     assert sim.command("force-down", sim.dns(WWW)[0]).ok
     return sim, votes_by_ip
@@ -59,9 +60,10 @@ def set_up_held_withdrawal() -> tuple[ControllerSim, Votes]:
 
 def set_up_held_failback() -> tuple[ControllerSim, Votes]:
     sim = vote_and_wait(
-        ControllerSim(settings(balancer(WWW, *ALL_IPS, failback="manual"))).start(), ALL_UP
+        ControllerSim(settings(make_balancer(WWW, *ALL_IPS, failback="manual"))).start(),
+        ALL_UP_VOTES,
     )
-    return vote_and_wait(vote_and_wait(sim, ALL_UP | {A: "down"}), ALL_UP), ALL_UP
+    return vote_and_wait(vote_and_wait(sim, ALL_UP_VOTES | {A: "down"}), ALL_UP_VOTES), ALL_UP_VOTES
 
 
 def sim_with_rejected_change(
@@ -98,7 +100,7 @@ def restart(sim: ControllerSim, votes_by_ip: Votes) -> ControllerSim:
     return new_sim
 
 
-def fail_over(sim: ControllerSim, votes_by_ip: Votes) -> ControllerSim:
+def fail_over_to_follower(sim: ControllerSim, votes_by_ip: Votes) -> ControllerSim:
     return vote_and_wait(gain_lease(vote_and_wait(start_successor(sim), votes_by_ip)), votes_by_ip)
 
 
@@ -112,7 +114,7 @@ def regain_lease(sim: ControllerSim, votes_by_ip: Votes) -> ControllerSim:
 each_hold_kind = pytest.mark.parametrize(
     "held", [set_up_held_adoption, set_up_held_drift, set_up_held_withdrawal, set_up_held_failback]
 )
-each_transition = pytest.mark.parametrize("change", [restart, fail_over, regain_lease])
+each_transition = pytest.mark.parametrize("change", [restart, fail_over_to_follower, regain_lease])
 HeldChangeSetup = Callable[[], tuple[ControllerSim, Votes]]
 Transition = Callable[[ControllerSim, Votes], ControllerSim]
 
@@ -144,7 +146,7 @@ def test_rejection_survives_restart_and_leader_change(
 
 def test_rejection_survives_a_restart_while_all_endpoints_are_down() -> None:
     sim, _ = sim_with_rejected_change(set_up_held_adoption)
-    sim = vote_and_wait(restart(sim, dict.fromkeys(ALL_IPS, "down")), ALL_UP)
+    sim = vote_and_wait(restart(sim, dict.fromkeys(ALL_IPS, "down")), ALL_UP_VOTES)
     assert sim.alert_kinds() == ["dropped"]
 
 
@@ -158,24 +160,24 @@ def test_rejection_lapses_if_the_record_was_fixed_meanwhile(change: Transition) 
 def test_rejection_lapses_although_another_load_balancer_has_no_health_state() -> None:
     sim, votes_by_ip = sim_with_rejected_change(set_up_held_adoption)
     sim.publish(WWW, *ALL_IPS)
-    sim.settings = settings(balancer(WWW, *ALL_IPS), balancer(API, "192.0.2.77"))
+    sim.settings = settings(make_balancer(WWW, *ALL_IPS), make_balancer(API, "192.0.2.77"))
     assert not restart(sim, votes_by_ip).state.operator.dropped
 
 
 def test_rejected_configuration_stays_rejected_while_another_member_leads() -> None:
-    usual_settings = settings(balancer(WWW, A, B), digest="usual")
-    other_settings = settings(balancer(WWW, A, B, C), digest="other")
+    usual_settings = settings(make_balancer(WWW, A, B), digest="usual")
+    other_settings = settings(make_balancer(WWW, A, B, IP_C), digest="other")
     sim = vote_and_wait(
         gain_lease(
             start_successor(
-                vote_and_wait(ControllerSim(usual_settings).start(), ALL_UP), other_settings
+                vote_and_wait(ControllerSim(usual_settings).start(), ALL_UP_VOTES), other_settings
             )
         ),
-        ALL_UP,
+        ALL_UP_VOTES,
     )
     assert sim.command("drop", *sim.held_ids()).ok
-    sim = vote_and_wait(gain_lease(start_successor(sim, usual_settings)), ALL_UP)
-    sim = vote_and_wait(gain_lease(start_successor(sim, other_settings)), ALL_UP)
+    sim = vote_and_wait(gain_lease(start_successor(sim, usual_settings)), ALL_UP_VOTES)
+    sim = vote_and_wait(gain_lease(start_successor(sim, other_settings)), ALL_UP_VOTES)
     assert ("dropped" in sim.alert_kinds(), "held-configuration" in sim.alert_kinds()) == (
         True,
         False,
@@ -218,14 +220,14 @@ def test_release_that_cannot_be_stored_has_no_effect() -> None:
 
 def test_deletion_survives_a_change_to_a_leader_with_another_key() -> None:
     def make_settings(location: str, *names: str) -> Settings:
-        return settings(*(balancer(name, A) for name in names), place=location)
+        return settings(*(make_balancer(name, A) for name in names), place=location)
 
     old_name = "old.example.net"
     sim = ControllerSim(make_settings("one", WWW, old_name), ("example.org", "example.net"))
-    vote_and_wait(sim.start(), ALL_UP).feed(SettingsChanged(make_settings("one", WWW)))
+    vote_and_wait(sim.start(), ALL_UP_VOTES).feed(SettingsChanged(make_settings("one", WWW)))
     assert sim.command("pause").ok
     assert sim.command("release", old_name, delete=True).ok
-    sim = vote_and_wait(start_successor(sim, make_settings("two", WWW)), ALL_UP)
+    sim = vote_and_wait(start_successor(sim, make_settings("two", WWW)), ALL_UP_VOTES)
     sim.holds_reads = True
     gain_lease(sim).pending_reads.sort(key=lambda read: read.zone != "example.org")
     sim.finish_read()
@@ -270,7 +272,7 @@ def test_command_that_is_not_stored_is_not_logged_as_done(
 
 
 def test_store_alert_clears_by_itself_after_a_refused_command() -> None:
-    sim = vote_and_wait(ControllerSim(settings(balancer(WWW, *ALL_IPS))).start(), ALL_UP)
+    sim = vote_and_wait(ControllerSim(settings(make_balancer(WWW, *ALL_IPS))).start(), ALL_UP_VOTES)
     sim.commit_errors.extend(["the disk is full"] * 3)
     assert not sim.command("drain", A).ok
     sim.wait(2)

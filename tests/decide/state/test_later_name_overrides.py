@@ -11,10 +11,10 @@ from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.operator_commands import CommandKind, Override, SetOverrides
 from dnslb.model.state.stored_state import StoredState
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 IP_1, IP_2, IP_3 = "192.0.2.1", "192.0.2.2", "192.0.2.3"
-LB_A, LB_B, LB_C = (balancer(f"{name}.example.org", IP_1, IP_2) for name in "abc")
+LB_A, LB_B, LB_C = (make_balancer(f"{name}.example.org", IP_1, IP_2) for name in "abc")
 
 
 def vote_and_wait(sim: ControllerSim, *down_ips: str) -> ControllerSim:
@@ -48,7 +48,7 @@ def test_later_name_never_publishes_the_address_until_clear(command_kind: Comman
 
 
 def test_existing_name_that_gets_the_address_is_covered() -> None:
-    sim = start_sim(LB_A, balancer(LB_B.name, IP_1))
+    sim = start_sim(LB_A, make_balancer(LB_B.name, IP_1))
     sim.command("drain", IP_2)
     assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1,)
 
@@ -80,7 +80,7 @@ def test_override_of_an_earlier_release_does_not_spread() -> None:
 def test_only_later_names_have_the_drained_address_as_a_last_resort() -> None:
     sim = start_sim(LB_A)
     sim.command("drain", IP_2)
-    vote_and_wait(reload(sim, LB_A, LB_B, balancer(LB_C.name, IP_2)), IP_1)
+    vote_and_wait(reload(sim, LB_A, LB_B, make_balancer(LB_C.name, IP_2)), IP_1)
     assert IP_2 not in sim.dns(LB_A.name)
     assert sim.dns(LB_B.name) == sim.dns(LB_C.name) == (IP_2,)
     assert vote_and_wait(vote_and_wait(vote_and_wait(sim))).dns(LB_B.name) == (IP_1,)
@@ -111,7 +111,7 @@ def test_command_for_one_name_sticks_and_the_drain_still_spreads(
 def test_drain_stops_spreading_once_no_name_has_the_address() -> None:
     sim = start_sim(LB_A)
     sim.command("drain", IP_2)
-    lb_without_ip_2 = balancer(LB_A.name, IP_1)
+    lb_without_ip_2 = make_balancer(LB_A.name, IP_1)
     reload(sim, lb_without_ip_2)
     assert reload(sim, lb_without_ip_2, LB_B).dns(LB_B.name) == (IP_1, IP_2)
 

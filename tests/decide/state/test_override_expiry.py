@@ -6,22 +6,22 @@ import pytest
 
 from dnslb.decide.events_and_actions import StateLoaded
 from dnslb.model.operator_commands import Override
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW = "www.example.org"
-A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
+A, B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 HOUR_S, YEAR_S = 3600.0, 365 * 86400.0
 
 
 def start_sim(*endpoints: str) -> ControllerSim:
-    lb = balancer(WWW, *(endpoints or (A, B)), max_withdraw=0.5)
+    lb = make_balancer(WWW, *(endpoints or (A, B)), max_withdraw=0.5)
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all("up")
     sim.wait(5)
     return sim
 
 
-def set_clock(sim: ControllerSim, offset_s: float) -> None:
+def shift_wall_clock(sim: ControllerSim, offset_s: float) -> None:
     sim.now = sim.now._replace(wall=sim.now.wall + offset_s)
 
 
@@ -44,7 +44,7 @@ def test_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
     assert old_sim.command("drain", A, expires_wall=old_sim.now.wall + HOUR_S).ok
     sim = reboot(old_sim, downtime_s=60, ahead_s=ahead_s)
     sim.wait(30)
-    set_clock(sim, -ahead_s)
+    shift_wall_clock(sim, -ahead_s)
     sim.wait(HOUR_S - 200)
     assert sim.dns(WWW) == (B,)
     sim.wait(200)
@@ -56,7 +56,7 @@ def test_pause_does_not_expire_early_if_the_clock_is_ahead_after_boot() -> None:
     assert old_sim.command("pause", expires_wall=old_sim.now.wall + HOUR_S).ok
     sim = reboot(old_sim, downtime_s=60, ahead_s=2 * HOUR_S)
     sim.wait(30)
-    set_clock(sim, -2 * HOUR_S)
+    shift_wall_clock(sim, -2 * HOUR_S)
     sim.vote_all({A: "down"})
     sim.wait(120)
     assert sim.dns(WWW) == (A, B)
@@ -81,7 +81,7 @@ def test_override_stays_active_until_a_clock_that_is_behind_is_corrected() -> No
     sim = reboot(old_sim, downtime_s=2 * HOUR_S, ahead_s=-50 * YEAR_S)
     sim.wait(600)
     assert sim.dns(WWW) == (B,)
-    set_clock(sim, 50 * YEAR_S)
+    shift_wall_clock(sim, 50 * YEAR_S)
     sim.wait(50)
     assert sim.dns(WWW) == (B,)
     sim.wait(20)
@@ -94,7 +94,7 @@ def test_override_created_while_the_clock_was_behind_keeps_its_duration() -> Non
     sim.wait(10)
     assert sim.command("drain", A, expires_wall=sim.now.wall + HOUR_S).ok
     sim.wait(60)
-    set_clock(sim, 8 * HOUR_S)
+    shift_wall_clock(sim, 8 * HOUR_S)
     sim.wait(HOUR_S - 120)
     assert sim.dns(WWW) == (B,)
     sim.wait(70)
@@ -105,10 +105,10 @@ def test_temporary_forward_clock_jump_expires_no_override() -> None:
     sim = start_sim()
     assert sim.command("drain", A, expires_wall=sim.now.wall + HOUR_S).ok
     sim.wait(600)
-    set_clock(sim, 5 * HOUR_S)
+    shift_wall_clock(sim, 5 * HOUR_S)
     sim.wait(600)
     assert sim.dns(WWW) == (B,)
-    set_clock(sim, -5 * HOUR_S)
+    shift_wall_clock(sim, -5 * HOUR_S)
     sim.wait(600)
     assert sim.dns(WWW) == (B,)
     assert [kind for kind, _ in sim.log].count("clock") == 2
@@ -135,14 +135,14 @@ def test_override_from_another_member_expires_on_time_despite_delay_or_skew() ->
 
 
 def test_an_approval_given_while_the_clock_was_ahead_does_not_count_hours_later() -> None:
-    sim = start_sim(A, B, C, D)
-    sim.vote_all({A: "down", B: "down", C: "down"})
+    sim = start_sim(A, B, IP_C, IP_D)
+    sim.vote_all({A: "down", B: "down", IP_C: "down"})
     sim.wait(1)
     [held_id] = sim.held_ids()
     assert sim.command("pause").ok
-    set_clock(sim, 2 * HOUR_S)
+    shift_wall_clock(sim, 2 * HOUR_S)
     assert sim.command("approve", held_id).ok
-    set_clock(sim, -2 * HOUR_S)
+    shift_wall_clock(sim, -2 * HOUR_S)
     sim.wait(2 * HOUR_S + 60)
     assert sim.command("resume").ok
     sim.wait(5)

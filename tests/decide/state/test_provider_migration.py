@@ -11,27 +11,27 @@ from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
 from dnslb.model.dns.records import Capabilities, Failure, RRsetKey
 from dnslb.model.election.lease import UNOWNED_EPOCH, FencingToken
 from dnslb.model.state.stored_state import StoredState
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 NAME, OTHER_NAME, REMOVED_NAME = "www.example.org", "www.example.net", "old.example.org"
 THREE_IPS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 FOREIGN_IP = "198.51.100.9"
 ZONES = ("example.org", "example.net")
-WITH_MARKER = Capabilities(fenced=True, marked=True, shared=True)
-WITHOUT_MARKER = Capabilities(shared=True)
+MARKER_CAPABILITIES = Capabilities(fenced=True, marked=True, shared=True)
+NO_MARKER_CAPABILITIES = Capabilities(shared=True)
 OUR_TOKEN = FencingToken("owner", 1, 0, "another run")
 
 
 def sim_at_location(
     location: str, state: StoredState, *names: str, **options: object
 ) -> ControllerSim:
-    balancers = [balancer(name, *THREE_IPS) for name in names or (NAME,)]
+    balancers = [make_balancer(name, *THREE_IPS) for name in names or (NAME,)]
     sim_settings = settings(*balancers, place=location, owner_id="owner", **options)
     return ControllerSim(sim_settings, zones=ZONES, state=state)
 
 
 def state_published_at(
-    location: str, *names: str, capabilities: Capabilities = WITH_MARKER
+    location: str, *names: str, capabilities: Capabilities = MARKER_CAPABILITIES
 ) -> StoredState:
     """Return the stored state of an instance that had published everything there."""
     sim = sim_at_location(location, StoredState(), *names, capabilities=capabilities).start()
@@ -47,13 +47,15 @@ def vote_and_wait(sim: ControllerSim, *down_ips: str) -> ControllerSim:
 
 
 def test_records_stay_owned_if_the_provider_location_is_unchanged() -> None:
-    sim = sim_at_location("a", state_published_at("a"), capabilities=WITH_MARKER)
+    sim = sim_at_location("a", state_published_at("a"), capabilities=MARKER_CAPABILITIES)
     sim.publish(NAME, FOREIGN_IP)
     vote_and_wait(sim.start())
     assert sim.dns(NAME) == THREE_IPS
 
 
-@pytest.mark.parametrize("capabilities", [Capabilities(), WITHOUT_MARKER, WITH_MARKER])
+@pytest.mark.parametrize(
+    "capabilities", [Capabilities(), NO_MARKER_CAPABILITIES, MARKER_CAPABILITIES]
+)
 def test_records_at_a_new_provider_location_are_unmanaged(capabilities: Capabilities) -> None:
     sim = sim_at_location("b", state_published_at("a"), capabilities=capabilities)
     sim.publish(NAME, FOREIGN_IP)
@@ -80,7 +82,7 @@ def test_records_stay_owned_at_a_new_server_that_has_our_ownership_marker(
     marker: FencingToken | None, expected_ips: tuple[str, ...]
 ) -> None:
     """A standby primary, at a moment when an address has to go."""
-    sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
+    sim = sim_at_location("b", state_published_at("a"), capabilities=MARKER_CAPABILITIES)
     sim.publish(NAME, *THREE_IPS)
     if marker is not None:
         sim.markers_by_zone["example.org"] = marker
@@ -91,7 +93,11 @@ def test_records_stay_owned_at_a_new_server_that_has_our_ownership_marker(
 
 def test_ownership_after_relocation_is_decided_per_zone() -> None:
     sim = sim_at_location(
-        "b", state_published_at("a", NAME, OTHER_NAME), NAME, OTHER_NAME, capabilities=WITH_MARKER
+        "b",
+        state_published_at("a", NAME, OTHER_NAME),
+        NAME,
+        OTHER_NAME,
+        capabilities=MARKER_CAPABILITIES,
     )
     sim.markers_by_zone["example.net"] = OUR_TOKEN
     sim.publish(NAME, FOREIGN_IP)
@@ -103,7 +109,7 @@ def test_ownership_after_relocation_is_decided_per_zone() -> None:
 
 def test_relocation_result_is_stored_before_the_ownership_marker_is_written() -> None:
     """A crash between the two must not turn unmanaged records into ours."""
-    sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
+    sim = sim_at_location("b", state_published_at("a"), capabilities=MARKER_CAPABILITIES)
     sim.publish(NAME, FOREIGN_IP)
     sim.holds_commits = True
     vote_and_wait(sim.start())
@@ -111,7 +117,7 @@ def test_relocation_result_is_stored_before_the_ownership_marker_is_written() ->
     sim.finish_commits()
     vote_and_wait(sim)
     assert sim.markers_by_zone["example.org"] == sim.token
-    new_sim = sim_at_location("b", sim.state, capabilities=WITH_MARKER)
+    new_sim = sim_at_location("b", sim.state, capabilities=MARKER_CAPABILITIES)
     new_sim.markers_by_zone.update(sim.markers_by_zone)
     new_sim.publish(NAME, FOREIGN_IP)
     vote_and_wait(new_sim.start())
@@ -121,11 +127,11 @@ def test_relocation_result_is_stored_before_the_ownership_marker_is_written() ->
 def test_state_of_an_older_release_is_bound_to_the_first_provider_location() -> None:
     state = state_published_at("a")
     state = replace(state, checkpoint=replace(state.checkpoint, places={}))
-    upgraded_sim = sim_at_location("a", state, capabilities=WITH_MARKER)
+    upgraded_sim = sim_at_location("a", state, capabilities=MARKER_CAPABILITIES)
     upgraded_sim.publish(NAME, *THREE_IPS[:1])
     vote_and_wait(upgraded_sim.start())
     assert upgraded_sim.dns(NAME) == THREE_IPS
-    relocated_sim = sim_at_location("b", upgraded_sim.state, capabilities=WITH_MARKER)
+    relocated_sim = sim_at_location("b", upgraded_sim.state, capabilities=MARKER_CAPABILITIES)
     relocated_sim.publish(NAME, FOREIGN_IP)
     vote_and_wait(relocated_sim.start())
     assert relocated_sim.dns(NAME) == (FOREIGN_IP,)
@@ -134,7 +140,7 @@ def test_state_of_an_older_release_is_bound_to_the_first_provider_location() -> 
 def test_provider_location_is_stored_even_if_dns_needs_no_write() -> None:
     state = state_published_at("a")
     state = replace(state, checkpoint=replace(state.checkpoint, places={}))
-    upgraded_sim = sim_at_location("a", state, capabilities=WITH_MARKER)
+    upgraded_sim = sim_at_location("a", state, capabilities=MARKER_CAPABILITIES)
     upgraded_sim.publish(NAME, *THREE_IPS)
     vote_and_wait(upgraded_sim.start())
     assert upgraded_sim.applied_plans == []
@@ -146,7 +152,7 @@ def test_released_names_stay_owned_only_if_the_relocated_zone_has_our_marker(
     has_our_marker: bool,
 ) -> None:
     sim = sim_at_location(
-        "b", state_published_at("a", NAME, REMOVED_NAME), capabilities=WITH_MARKER
+        "b", state_published_at("a", NAME, REMOVED_NAME), capabilities=MARKER_CAPABILITIES
     )
     if has_our_marker:
         sim.markers_by_zone["example.org"] = OUR_TOKEN
@@ -158,10 +164,10 @@ def test_released_names_stay_owned_only_if_the_relocated_zone_has_our_marker(
 
 
 def test_relocated_zone_is_not_written_until_its_marker_is_readable() -> None:
-    sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
+    sim = sim_at_location("b", state_published_at("a"), capabilities=MARKER_CAPABILITIES)
     sim.markers_by_zone["example.org"] = OUR_TOKEN
     sim.publish(NAME, FOREIGN_IP)
-    sim.marker_failures.extend([Failure("temporary", "the server is away")] * 3)
+    sim.marker_read_failures.extend([Failure("temporary", "the server is away")] * 3)
     vote_and_wait(sim.start(with_lease=False))
     sim.feed(LeaseChanged(sim.make_lease()))
     assert (sim.dns(NAME), sim.markers_by_zone["example.org"]) == ((FOREIGN_IP,), OUR_TOKEN)
@@ -176,7 +182,9 @@ def test_shared_directory_at_another_path_is_recognized_by_its_records(
 ) -> None:
     """There is no marker, but the records match, so a failed address is withdrawn."""
     sim = sim_at_location(
-        "b", state_published_at("a", capabilities=WITHOUT_MARKER), capabilities=WITHOUT_MARKER
+        "b",
+        state_published_at("a", capabilities=NO_MARKER_CAPABILITIES),
+        capabilities=NO_MARKER_CAPABILITIES,
     )
     sim.publish(NAME, *addresses)
     vote_and_wait(sim.start(), THREE_IPS[0])
@@ -187,12 +195,12 @@ def test_shared_directory_at_another_path_is_recognized_by_its_records(
 def test_without_a_marker_the_unconfirmed_first_write_of_the_last_leader_is_recognized(
     addresses: tuple[str, ...],
 ) -> None:
-    old_sim = sim_at_location("a", StoredState(), capabilities=WITHOUT_MARKER)
+    old_sim = sim_at_location("a", StoredState(), capabilities=NO_MARKER_CAPABILITIES)
     old_sim.holds_writes = True
     vote_and_wait(old_sim.start())
     (owned_rrset,) = old_sim.state.checkpoint.owned.values()
     assert (owned_rrset.values, owned_rrset.intended) == ((), THREE_IPS)
-    sim = sim_at_location("b", old_sim.state, capabilities=WITHOUT_MARKER)
+    sim = sim_at_location("b", old_sim.state, capabilities=NO_MARKER_CAPABILITIES)
     sim.publish(NAME, *addresses)
     vote_and_wait(sim.start(), THREE_IPS[0])
     assert sim.dns(NAME) == (THREE_IPS[1:] if addresses == THREE_IPS else addresses)
@@ -200,7 +208,7 @@ def test_without_a_marker_the_unconfirmed_first_write_of_the_last_leader_is_reco
 
 def test_follower_shows_records_published_by_a_member_with_another_location() -> None:
     """Members of one cluster may have keys and mount paths of their own."""
-    sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
+    sim = sim_at_location("b", state_published_at("a"), capabilities=MARKER_CAPABILITIES)
     vote_and_wait(sim.start(with_lease=False))
     assert sim.status.loadbalancers[NAME].published == THREE_IPS
     (provider,) = sim.settings.providers
@@ -212,7 +220,7 @@ def test_follower_shows_records_published_by_a_member_with_another_location() ->
 def test_leader_change_between_different_provider_locations_needs_no_approval() -> None:
     state, markers_by_zone = state_published_at("a", NAME, REMOVED_NAME), {"example.org": OUR_TOKEN}
     for term, location in enumerate("bab", 1):
-        sim = sim_at_location(location, state, capabilities=WITH_MARKER)
+        sim = sim_at_location(location, state, capabilities=MARKER_CAPABILITIES)
         sim.markers_by_zone.update(markers_by_zone)
         sim.publish(NAME, *THREE_IPS)
         sim.publish(REMOVED_NAME, *THREE_IPS)
@@ -226,8 +234,10 @@ def test_leader_change_between_different_provider_locations_needs_no_approval() 
 def test_without_a_marker_only_the_manually_edited_name_becomes_unmanaged() -> None:
     """A shared directory that is mounted elsewhere on this member."""
     other_name = "api.example.org"
-    state = state_published_at("a", NAME, other_name, REMOVED_NAME, capabilities=WITHOUT_MARKER)
-    sim = sim_at_location("b", state, NAME, other_name, capabilities=WITHOUT_MARKER)
+    state = state_published_at(
+        "a", NAME, other_name, REMOVED_NAME, capabilities=NO_MARKER_CAPABILITIES
+    )
+    sim = sim_at_location("b", state, NAME, other_name, capabilities=NO_MARKER_CAPABILITIES)
     sim.publish(NAME, *THREE_IPS)
     sim.publish(REMOVED_NAME, *THREE_IPS)
     sim.publish(other_name, FOREIGN_IP)
@@ -238,7 +248,7 @@ def test_without_a_marker_only_the_manually_edited_name_becomes_unmanaged() -> N
 
 
 def test_name_in_a_different_zone_at_the_new_location_is_unmanaged() -> None:
-    sim = sim_at_location("b", state_published_at("a"), capabilities=WITH_MARKER)
+    sim = sim_at_location("b", state_published_at("a"), capabilities=MARKER_CAPABILITIES)
     sim.zones = ("www.example.org", "example.org")
     sim.markers_by_zone["www.example.org"] = OUR_TOKEN
     sim.publish(NAME, FOREIGN_IP)
@@ -247,7 +257,7 @@ def test_name_in_a_different_zone_at_the_new_location_is_unmanaged() -> None:
 
 
 def test_location_change_at_runtime_makes_existing_records_unmanaged() -> None:
-    sim = sim_at_location("a", StoredState(), capabilities=WITH_MARKER).start()
+    sim = sim_at_location("a", StoredState(), capabilities=MARKER_CAPABILITIES).start()
     vote_and_wait(sim)
     sim.markers_by_zone.clear()
     sim.publish(NAME, FOREIGN_IP)
@@ -261,7 +271,7 @@ def test_location_change_at_runtime_makes_existing_records_unmanaged() -> None:
 
 def test_dry_run_shows_the_held_adoption_and_stores_nothing() -> None:
     state = state_published_at("a")
-    sim = sim_at_location("b", state, capabilities=WITH_MARKER, dry_run=True)
+    sim = sim_at_location("b", state, capabilities=MARKER_CAPABILITIES, dry_run=True)
     sim.publish(NAME, FOREIGN_IP)
     vote_and_wait(sim.start(with_lease=False))
     assert len(sim.held_ids()) == 1
@@ -270,13 +280,13 @@ def test_dry_run_shows_the_held_adoption_and_stores_nothing() -> None:
 
 def test_a_new_state_directory_finds_released_names_by_the_marker() -> None:
     old_sim = sim_at_location(
-        "a", StoredState(), NAME, REMOVED_NAME, capabilities=WITH_MARKER
+        "a", StoredState(), NAME, REMOVED_NAME, capabilities=MARKER_CAPABILITIES
     ).start()
     vote_and_wait(old_sim)
-    sim = sim_at_location("a", StoredState(), capabilities=WITH_MARKER)
-    sim.markers_by_zone, sim.listed, sim.records = (
+    sim = sim_at_location("a", StoredState(), capabilities=MARKER_CAPABILITIES)
+    sim.markers_by_zone, sim.listed_names_by_zone, sim.records = (
         old_sim.markers_by_zone,
-        old_sim.listed,
+        old_sim.listed_names_by_zone,
         old_sim.records,
     )
     sim.start(with_lease=False).feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
@@ -284,19 +294,19 @@ def test_a_new_state_directory_finds_released_names_by_the_marker() -> None:
     assert (sim.status.released_names, sim.dns(REMOVED_NAME)) == ((REMOVED_NAME,), THREE_IPS)
     assert sim.command("release", REMOVED_NAME).ok
     assert sim.status.released_names == ()
-    new_sim = sim_at_location("a", sim.state, capabilities=WITH_MARKER)
+    new_sim = sim_at_location("a", sim.state, capabilities=MARKER_CAPABILITIES)
     new_sim.markers_by_zone, new_sim.records = sim.markers_by_zone, sim.records
-    new_sim.listed = {"example.org": (NAME, REMOVED_NAME)}
+    new_sim.listed_names_by_zone = {"example.org": (NAME, REMOVED_NAME)}
     new_sim.start(with_lease=False).feed(LeaseChanged(new_sim.make_lease(term=2, nonce="n3")))
     vote_and_wait(new_sim)
     assert (new_sim.status.released_names, new_sim.dns(REMOVED_NAME)) == ((), THREE_IPS)
 
 
 def test_listing_in_the_marker_does_not_make_a_configured_name_owned() -> None:
-    old_sim = sim_at_location("a", StoredState(), capabilities=WITH_MARKER).start()
+    old_sim = sim_at_location("a", StoredState(), capabilities=MARKER_CAPABILITIES).start()
     vote_and_wait(old_sim)
-    sim = sim_at_location("a", StoredState(), capabilities=WITH_MARKER)
-    sim.markers_by_zone, sim.listed = (
+    sim = sim_at_location("a", StoredState(), capabilities=MARKER_CAPABILITIES)
+    sim.markers_by_zone, sim.listed_names_by_zone = (
         old_sim.markers_by_zone,
         {"example.org": (NAME, "www.example.com")},
     )

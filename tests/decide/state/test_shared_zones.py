@@ -14,14 +14,14 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
 from dnslb.model.dns.records import Capabilities
 from dnslb.model.state.decision_settings import ProviderSettings, Settings
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
-from tests.decide.state.discovery_setup import discover, discovering_balancer
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
+from tests.decide.state.discovery_setup import discover_addresses, discovering_balancer
 
 ZONE, WWW = "example.org", "www.example.org"
 ALL_IPS = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
-WITH_FENCING = Capabilities(fenced=True, marked=True, shared=True)
+FENCING_CAPABILITIES = Capabilities(fenced=True, marked=True, shared=True)
 EXTERNAL_PROVIDER, INTERNAL_PROVIDER, NEW_PROVIDER = (
-    ProviderSettings("bind", n, (), WITH_FENCING, place=n * 2) for n in ("out", "in", "new")
+    ProviderSettings("bind", n, (), FENCING_CAPABILITIES, place=n * 2) for n in ("out", "in", "new")
 )
 
 
@@ -31,7 +31,7 @@ def make_settings(*providers: ProviderSettings, only_provider: str = "") -> Sett
         f"{WWW}@{provider.name}" for provider in providers if only_provider in ("", provider.name)
     ]
     lbs = (
-        balancer(name, *ALL_IPS, max_withdraw=0.25)
+        make_balancer(name, *ALL_IPS, max_withdraw=0.25)
         for name in (qualified_names if providers[1:] else [WWW])
     )
     return settings(*lbs, providers=providers, owner_id="owner")
@@ -256,11 +256,13 @@ def split_view_settings(*providers: ProviderSettings) -> Settings:
     """Each server has another address inside, and one of each family there."""
     lbs = list(make_settings(*providers).loadbalancers)
     internal_endpoints = [
-        replace(endpoint(f"tcp://{address}:80"), address=f"{prefix}{address[-1]}")
+        replace(make_endpoint(f"tcp://{address}:80"), address=f"{prefix}{address[-1]}")
         for address in ALL_IPS
         for prefix in ("10.0.0.", "fd00::")
     ]
-    lbs = [balancer(lb.name, *internal_endpoints) if lb.name.endswith("@in") else lb for lb in lbs]
+    lbs = [
+        make_balancer(lb.name, *internal_endpoints) if lb.name.endswith("@in") else lb for lb in lbs
+    ]
     return settings(*lbs, providers=providers, owner_id="owner")
 
 
@@ -424,7 +426,7 @@ def test_dry_run_shows_no_drained_discovered_server_at_an_added_provider() -> No
         return replace(base_settings, loadbalancers=lbs)
 
     sim = ControllerSim(discovery_settings(EXTERNAL_PROVIDER), (ZONE, f"{ZONE}@in")).start()
-    discover(sim, *ALL_IPS)
+    discover_addresses(sim, *ALL_IPS)
     assert vote_and_wait(sim).command("drain", ALL_IPS[0]).ok
     dry_sim = _successor_sim(sim, INTERNAL_PROVIDER, EXTERNAL_PROVIDER)
     dry_sim.settings = replace(
@@ -516,12 +518,14 @@ def test_new_provider_inherits_a_drain_whose_check_has_changed(
     providers: tuple[ProviderSettings, ...], internal_ip: str
 ) -> None:
     def change_check(*providers: ProviderSettings) -> None:
-        def lb(name: str) -> LoadBalancer:
+        def make_lb(name: str) -> LoadBalancer:
             address = internal_ip if name.endswith("@in") else ALL_IPS[0]
-            return balancer(name, endpoint(f"tcp://{ALL_IPS[0]}:8080", address), *ALL_IPS[1:])
+            return make_balancer(
+                name, make_endpoint(f"tcp://{ALL_IPS[0]}:8080", address), *ALL_IPS[1:]
+            )
 
         base_settings = make_settings(*providers)
-        lbs = tuple(lb(old_lb.name) for old_lb in base_settings.loadbalancers)
+        lbs = tuple(make_lb(old_lb.name) for old_lb in base_settings.loadbalancers)
         sim.settings = replace(base_settings, loadbalancers=lbs)
         sim.feed(SettingsChanged(sim.settings))
         vote_and_wait(sim)
@@ -538,10 +542,10 @@ def test_new_provider_inherits_a_drain_for_both_the_same_check_and_the_same_addr
     assert sim.command("drain", f"{ALL_IPS[0]}:80").ok
     two_provider_settings = make_settings(EXTERNAL_PROVIDER, INTERNAL_PROVIDER)
     same_check_endpoint, same_address_url = (
-        endpoint(f"tcp://{ALL_IPS[0]}:80", "fd00::1"),
+        make_endpoint(f"tcp://{ALL_IPS[0]}:80", "fd00::1"),
         f"tcp://{ALL_IPS[0]}:443",
     )
-    internal_lb = balancer(f"{WWW}@in", same_check_endpoint, same_address_url, *ALL_IPS[1:])
+    internal_lb = make_balancer(f"{WWW}@in", same_check_endpoint, same_address_url, *ALL_IPS[1:])
     sim.settings = replace(
         two_provider_settings, loadbalancers=(two_provider_settings.loadbalancers[0], internal_lb)
     )

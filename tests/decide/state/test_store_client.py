@@ -8,16 +8,16 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import GuardSettings
 from dnslb.model.state.stored_state import OwnedRRset, StoredState
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW = "www.example.org"
 A, B = "192.0.2.1", "192.0.2.2"
 LBS = [
-    balancer(f"w{i}.example.org", *[f"198.51.100.{10 * i + j}" for j in range(1, 5)])
+    make_balancer(f"w{i}.example.org", *[f"198.51.100.{10 * i + j}" for j in range(1, 5)])
     for i in range(5)
 ]
-FIRST_FAILURES = {lb.addresses[j]: "down" for lb in LBS for j in (0, 1)}
-MORE_FAILURES = {lb.addresses[2]: "down" for lb in LBS}
+FIRST_DOWN_VOTES = {lb.addresses[j]: "down" for lb in LBS for j in (0, 1)}
+LATER_DOWN_VOTES = {lb.addresses[2]: "down" for lb in LBS}
 
 
 def published_count(sim: ControllerSim) -> int:
@@ -29,19 +29,19 @@ def test_a_new_lease_does_not_reset_the_withdrawal_window() -> None:
     sim = ControllerSim(settings(*LBS)).start()
     sim.vote_all("up")
     sim.wait(3600)
-    sim.vote_all(FIRST_FAILURES)
+    sim.vote_all(FIRST_DOWN_VOTES)
     assert published_count(sim) == 10
     sim.wait(1)
     sim.feed(LeaseChanged(None))
     sim.feed(LeaseChanged(sim.make_lease(term=1, nonce="n2")))
-    sim.vote_all(MORE_FAILURES)
+    sim.vote_all(LATER_DOWN_VOTES)
     sim.wait(1)
     assert published_count(sim) == 10
     assert len(sim.held_ids()) == 5
 
 
 def test_a_new_lease_does_not_reset_flaps() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B), guard=GuardSettings(1.0))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, A, B), guard=GuardSettings(1.0))).start()
     sim.vote_all("up")
     sim.wait(3600)
     for _ in range(3):
@@ -60,7 +60,7 @@ def test_a_new_lease_does_not_reset_flaps() -> None:
 
 def test_full_disk_blocks_writes_without_a_crash_until_space_is_available() -> None:
     """No write to DNS meanwhile, no crash after a thousand failures; then it goes on by itself."""
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.commit_errors.extend(["no space left on device"] * 2000)
@@ -77,7 +77,7 @@ def test_full_disk_blocks_writes_without_a_crash_until_space_is_available() -> N
 
 
 def test_any_successful_commit_resolves_the_store_alert() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.commit_errors.append("no space left on device")
@@ -91,7 +91,7 @@ def test_any_successful_commit_resolves_the_store_alert() -> None:
 
 def test_commit_failure_under_an_old_lease_raises_no_alert_and_blocks_nothing() -> None:
     """In a cluster, losing the lease fails every pending commit, even with a working disk."""
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.commit_errors.extend(["Another leader decided otherwise"] * 6)
@@ -114,7 +114,7 @@ def test_commit_failure_under_an_old_lease_raises_no_alert_and_blocks_nothing() 
 def test_new_lease_waits_for_the_pending_commit_of_this_instance() -> None:
     """A slow disk, and the lease lost and gained meanwhile: what was held stays held."""
     ip_c, ip_d = "192.0.2.3", "192.0.2.4"
-    sim = ControllerSim(settings(balancer(WWW, A, B, ip_c, ip_d, max_withdraw=0.5))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, A, B, ip_c, ip_d, max_withdraw=0.5))).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({A: "down", B: "down"})
@@ -134,7 +134,7 @@ def test_new_lease_waits_for_the_pending_commit_of_this_instance() -> None:
 
 
 def test_command_with_an_uncertain_commit_reports_an_unknown_outcome() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, A, B))).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.commit_errors.append("it may or may not be in force")

@@ -12,17 +12,17 @@ from dnslb.decide.events_and_actions import (
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from tests.decide.auto_check_servers import WWW, auto_checked_balancer, report_responses
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 A, API, HOST = "192.0.2.1", "api.example.org", "lb.provider.example"
-OTHER_LB = balancer("other.example.org", A)
+OTHER_LB = make_balancer("other.example.org", A)
 INVALID_LBS = tuple(LoadBalancer(name, (), fault="a typo") for name in (WWW, API))
 
 
 def start_successor(*lbs: LoadBalancer, is_cluster: bool = True) -> ControllerSim:
     """Store a check for `WWW` and endpoints for `API`, then let a leader with ``lbs`` take over."""
     old_digest, new_digest = ("first", "second") if is_cluster else ("", "")
-    source = EndpointSource(HOST, (endpoint(f"tcp://{ANY_ADDRESS}:80"),))
+    source = EndpointSource(HOST, (make_endpoint(f"tcp://{ANY_ADDRESS}:80"),))
     api_lb = LoadBalancer(API, (), sources=(source,))
     old_sim = ControllerSim(settings(auto_checked_balancer(A), api_lb, digest=old_digest)).start()
     old_sim.feed(EndpointsDiscovered({HOST: (Target(A),)}))
@@ -38,10 +38,10 @@ def start_successor(*lbs: LoadBalancer, is_cluster: bool = True) -> ControllerSi
 
 
 def stored_keys(sim: ControllerSim) -> set[str]:
-    return {*sim.state.checkpoint.ways, *sim.state.checkpoint.found}
+    return {*sim.state.checkpoint.checks, *sim.state.checkpoint.found}
 
 
-@pytest.mark.parametrize("lbs", [(OTHER_LB,), (balancer(WWW, A), balancer(API, A))])
+@pytest.mark.parametrize("lbs", [(OTHER_LB,), (make_balancer(WWW, A), make_balancer(API, A))])
 def test_results_are_kept_until_the_leaders_config_is_active(lbs: tuple[LoadBalancer, ...]) -> None:
     """Safety rule 3.5."""
     sim = start_successor(*lbs)

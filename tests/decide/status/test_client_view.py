@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.reasons import decode_reasons
 
 WWW, IP_A, IP_B = "www.example.org", "192.0.2.1", "192.0.2.2"
 
 
 def healthy_sim(**policy: object) -> ControllerSim:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, **policy))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, **policy))).start()
     sim.vote_all("up")
     sim.wait(5)
     return sim
@@ -66,7 +66,7 @@ def test_drain_is_not_counted_as_a_failover() -> None:
 def test_long_ttl_is_reported_unless_it_is_configured(
     ttl: int, policy: dict[str, object], is_reported: bool
 ) -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, **policy)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, **policy)))
     sim.publish(WWW, IP_A, IP_B, ttl=ttl)
     sim.start().vote_all("up")
     sim.wait(5)
@@ -78,7 +78,7 @@ def test_long_ttl_is_reported_unless_it_is_configured(
 
 @pytest.mark.parametrize(("ttl", "edited_ttl"), [(600, 60), (60, 600)])
 def test_long_ttl_alert_ignores_an_edit_that_is_being_reverted(ttl: int, edited_ttl: int) -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, keeps_ttl=True)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, keeps_ttl=True)))
     sim.publish(WWW, IP_A, IP_B, ttl=ttl)
     sim.start().vote_all("up")
     sim.wait(5)
@@ -90,7 +90,7 @@ def test_long_ttl_alert_ignores_an_edit_that_is_being_reverted(ttl: int, edited_
 
 
 def test_follower_reports_the_long_ttl_that_the_leader_stored() -> None:
-    leader = ControllerSim(settings(balancer(WWW, IP_A, IP_B, keeps_ttl=True)))
+    leader = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, keeps_ttl=True)))
     leader.publish(WWW, IP_A, IP_B, ttl=86400)
     leader.start().vote_all("up")
     leader.wait(5)
@@ -102,7 +102,7 @@ def test_follower_reports_the_long_ttl_that_the_leader_stored() -> None:
 
 
 def test_outage_alert_claims_nothing_about_dns_if_the_zone_is_unreadable() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B)))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B)))
     sim.publish(WWW, IP_A, IP_B)
     sim.refuse_reads("connection refused")
     sim.start().vote_all({IP_A: "up", IP_B: "down"})

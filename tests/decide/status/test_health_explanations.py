@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from dnslb.model.checks.check_failure_reason import Reason
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW = "www.example.org"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
 
 def start_sim() -> ControllerSim:
-    return ControllerSim(settings(balancer(WWW, IP_A, IP_B))).start()
+    return ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
 
 
 def health_explanation(sim: ControllerSim) -> str:
@@ -55,7 +55,7 @@ def test_failure_reason_with_parentheses_is_not_nested_in_more() -> None:
 
 
 def test_last_address_that_stays_despite_an_override_is_explained() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A))).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.command("force-down", IP_A).ok

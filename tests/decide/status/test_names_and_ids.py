@@ -14,7 +14,7 @@ from dnslb.decide.events_and_actions import (
 from dnslb.decide.status.peer_changes import changes_between
 from dnslb.model.dns.records import ConfirmedRRset, Failure, RRsetKey, VerificationReport
 from dnslb.model.votes.health import DOWN, UP, Report
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, IP_A, IP_B = "www.example.org", "192.0.2.1", "192.0.2.2"
 TCP_URL, HTTP_URL = f"tcp://{IP_A}:25", f"http://{IP_A}:80"
@@ -34,7 +34,7 @@ class RecordingSim(ControllerSim):
 
 
 def healthy_sim() -> RecordingSim:
-    sim = RecordingSim(settings(balancer(WWW, TCP_URL, HTTP_URL, IP_B), unverified=None))
+    sim = RecordingSim(settings(make_balancer(WWW, TCP_URL, HTTP_URL, IP_B), unverified=None))
     sim.start().vote_all("up")
     sim.wait(5)
     sim.log.clear()
@@ -105,7 +105,7 @@ def test_follower_derives_the_same_id_if_the_provider_raised_the_ttl():
 
 
 def test_approved_change_is_logged_with_the_id_under_which_it_was_held():
-    sim = RecordingSim(settings(balancer(WWW, IP_A)))
+    sim = RecordingSim(settings(make_balancer(WWW, IP_A)))
     sim.publish(WWW, IP_B)
     sim.start().vote_all("up")
     sim.wait(5)

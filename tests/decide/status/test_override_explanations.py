@@ -8,14 +8,14 @@ from dnslb.decide.status import explanations
 from dnslb.decide.status.plan_text import prefix_with_overrides
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.operator_commands import Override
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW = "www.example.org"
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
 def start_sim() -> ControllerSim:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, IP_C))).start()
     sim.vote_all("up")
     sim.wait(5)
     return sim
@@ -67,8 +67,8 @@ def test_only_the_drained_address_is_attributed_to_the_override() -> None:
 
 
 def test_failover_to_a_standby_is_not_attributed_to_its_cleared_drain() -> None:
-    standby = endpoint(f"http://{IP_B}:80", priority=1)
-    sim = ControllerSim(settings(balancer(WWW, IP_A, standby))).start()
+    standby = make_endpoint(f"http://{IP_B}:80", priority=1)
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, standby))).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.command("drain", IP_B).ok
@@ -149,7 +149,7 @@ def test_outdated_health_count_stays_if_the_reason_follows_from_it() -> None:
 )
 def test_failed_check_is_logged_with_the_default_path(path: str, reason: Reason, text: str) -> None:
     url = f"http://{IP_A}:80{path}"
-    sim = ControllerSim(settings(balancer(WWW, url))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, url))).start()
     for agent in sim.settings.agents:
         sim.vote(agent, "down", reasons={0: reason})
     messages = [line for kind, line in sim.log if kind == "verdict"]

@@ -23,14 +23,14 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Capabilities, Failure, RRsetKey, ServerLag, VerificationReport
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.auto_check_servers import REFUSED_MESSAGE, auto_checked_balancer, report_responses
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW = "www.example.org"
-A, B, C, D = (f"192.0.2.{n}" for n in range(1, 5))
+A, B, IP_C, IP_D = (f"192.0.2.{n}" for n in range(1, 5))
 
 
 def healthy_sim(*lbs, **options) -> ControllerSim:
-    sim = ControllerSim(settings(*(lbs or [balancer(WWW, A, B)]), **options)).start()
+    sim = ControllerSim(settings(*(lbs or [make_balancer(WWW, A, B)]), **options)).start()
     sim.vote_all("up")
     sim.wait(70)
     return sim
@@ -40,36 +40,36 @@ def linked_alerts(sim):
     return link_to_root_causes(sim.status.attention, sim.status.zones)
 
 
-def blocked_alerts(sim):
+def failover_blocked_alerts(sim):
     return [alert for alert in linked_alerts(sim) if alert.kind == "failover-blocked"]
 
 
 def assert_fires_after(sim, delay_s):
     """Assert that the alert fires exactly then, and return it."""
     sim.wait(delay_s - 0.1)
-    assert blocked_alerts(sim) == []
+    assert failover_blocked_alerts(sim) == []
     sim.wait(0.2)
-    (alert,) = blocked_alerts(sim)
+    (alert,) = failover_blocked_alerts(sim)
     assert (alert.severity, alert.subject) == ("critical", WWW)
     return alert
 
 
-def assert_no_alert(sim):
+def assert_no_failover_blocked_alert(sim):
     for _ in range(40):
         sim.wait(10)
-        assert blocked_alerts(sim) == []
+        assert failover_blocked_alerts(sim) == []
 
 
 def test_normal_failover_raises_nothing():
     sim = healthy_sim()
     sim.vote_all({A: "down"})
-    assert_no_alert(sim)
+    assert_no_failover_blocked_alert(sim)
     assert sim.dns(WWW) == (B,)
 
 
 @pytest.mark.parametrize("down_after_s", [0, 20])
 def test_write_that_hangs_fires_30_s_after_down_after_and_resolves(down_after_s):
-    sim = healthy_sim(balancer(WWW, A, B, down_after_s=down_after_s))
+    sim = healthy_sim(make_balancer(WWW, A, B, down_after_s=down_after_s))
     sim.holds_writes = True
     sim.vote_all({A: "down"})
     alert = assert_fires_after(sim, down_after_s + 30)
@@ -78,7 +78,7 @@ def test_write_that_hangs_fires_30_s_after_down_after_and_resolves(down_after_s)
     assert "the provider has not responded" in alert.sentence
     assert alert.part_of is None
     sim.finish_writes()
-    assert blocked_alerts(sim) == []
+    assert failover_blocked_alerts(sim) == []
 
 
 def test_bug_in_address_selection_is_caught(monkeypatch):
@@ -103,7 +103,8 @@ def test_update_that_resumes_after_a_read_failure_is_not_reported_as_a_bug(zone_
     names = [WWW, *(f"www.zone{i}.org" for i in range(1, zone_count))]
     sim = ControllerSim(
         settings(
-            *(balancer(name, A, B) for name in names), guard=GuardSettings(max_withdraw_total=1)
+            *(make_balancer(name, A, B) for name in names),
+            guard=GuardSettings(max_withdraw_total=1),
         ),
         zones=tuple(name.removeprefix("www.") for name in names),
     ).start()
@@ -127,24 +128,24 @@ def test_update_that_resumes_after_a_read_failure_is_not_reported_as_a_bug(zone_
     sim.wait(1)
     sim.finish_commits()
     sim.wait(1)
-    assert (sim.dns(WWW), blocked_alerts(sim)) == ((B,), [])
+    assert (sim.dns(WWW), failover_blocked_alerts(sim)) == ((B,), [])
     assert "the update is planned, and will be sent once dnslb has stored its state" in causes
     assert not [text for text in causes if "bug" in text]
     assert ("the update is being planned" in causes) == (zone_count > 1)
 
 
 def test_unmanaged_record_becomes_one_critical_alert_with_the_approve_command():
-    sim = ControllerSim(settings(balancer(WWW, A, B)))
-    sim.publish(WWW, A, D)
+    sim = ControllerSim(settings(make_balancer(WWW, A, B)))
+    sim.publish(WWW, A, IP_D)
     sim.start().vote_all("up")
-    assert_no_alert(sim)
+    assert_no_failover_blocked_alert(sim)
     sim.vote_all({A: "down"})
     alert = assert_fires_after(sim, 30)
     assert "dnslb does not manage yet" in alert.sentence
     assert f"dnslbctl approve {sim.held_ids()[0]}" in alert.next
     assert [r for r in linked_alerts(sim) if r.severity != "info" and r.part_of is None] == [alert]
     assert sim.command("drop", *sim.held_ids()).ok
-    assert_no_alert(sim)
+    assert_no_failover_blocked_alert(sim)
 
 
 def test_address_that_never_passed_its_check_is_covered():
@@ -154,7 +155,7 @@ def test_address_that_never_passed_its_check_is_covered():
     for _ in range(7):
         report_responses(sim, {A: (REFUSED_MESSAGE, REFUSED_MESSAGE), B: (REFUSED_MESSAGE, "200")})
         sim.wait(5, keep_fresh=False)
-    (alert,) = blocked_alerts(sim)
+    (alert,) = failover_blocked_alerts(sim)
     assert f"{A} never passed the health check" in alert.sentence
     assert f"dnslbctl drain {A}" in alert.next
 
@@ -169,16 +170,16 @@ def test_name_server_that_still_returns_the_address_fires_once_it_is_overdue():
             "example.org", lagging=(lag,), served_ips=((key, (A, B)),)
         )
         sim.feed(PublicationChecked(verification))
-        assert len(blocked_alerts(sim)) == is_overdue
-    assert f"{A} is down but still returned for {WWW}" in blocked_alerts(sim)[0].sentence
-    assert "name server ns2" in blocked_alerts(sim)[0].sentence
+        assert len(failover_blocked_alerts(sim)) == is_overdue
+    assert f"{A} is down but still returned for {WWW}" in failover_blocked_alerts(sim)[0].sentence
+    assert "name server ns2" in failover_blocked_alerts(sim)[0].sentence
     sim.feed(PublicationChecked(VerificationReport("example.org")))
-    assert blocked_alerts(sim) == []
+    assert failover_blocked_alerts(sim) == []
 
 
 def test_blocked_address_does_not_hide_one_that_a_name_server_still_returns():
-    sim = ControllerSim(settings(auto_checked_balancer(A, B, C), unverified=None))
-    sim.publish(WWW, A, B, C)
+    sim = ControllerSim(settings(auto_checked_balancer(A, B, IP_C), unverified=None))
+    sim.publish(WWW, A, B, IP_C)
     sim.start()
     for check_result in ("200", *[REFUSED_MESSAGE] * 7):
         report_responses(
@@ -186,29 +187,29 @@ def test_blocked_address_does_not_hide_one_that_a_name_server_still_returns():
             {
                 A: (REFUSED_MESSAGE, REFUSED_MESSAGE),
                 B: (REFUSED_MESSAGE, "200"),
-                C: (REFUSED_MESSAGE, check_result),
+                IP_C: (REFUSED_MESSAGE, check_result),
             },
         )
         sim.wait(8, keep_fresh=False)
     key = RRsetKey(WWW, "A")
-    lag = ServerLag("ns2", False, f"returns {C}", (str(key),), 1, sim.now.wall, True)
-    served_ips = ((key, (A, B, C)),)
+    lag = ServerLag("ns2", False, f"returns {IP_C}", (str(key),), 1, sim.now.wall, True)
+    served_ips = ((key, (A, B, IP_C)),)
     sim.feed(
         PublicationChecked(VerificationReport("example.org", (), (lag,), served_ips=served_ips))
     )
-    (alert,) = blocked_alerts(sim)
+    (alert,) = failover_blocked_alerts(sim)
     assert alert.sentence.startswith(f"{A} is down but not withdrawn")
-    assert alert.sentence.endswith(f"A name server also still returns the withdrawn {C}")
+    assert alert.sentence.endswith(f"A name server also still returns the withdrawn {IP_C}")
 
 
 @pytest.mark.parametrize(("interval_s", "limit_s"), [(1, 60), (40, 120)])
 def test_unknown_health_fires_after_a_minute_or_three_intervals(interval_s, limit_s):
     endpoints = [Endpoint(Monitor("tcp", a, 80, interval_s=interval_s), a) for a in (A, B)]
-    sim = healthy_sim(balancer(WWW, *endpoints))
+    sim = healthy_sim(make_balancer(WWW, *endpoints))
     sim.vote_all("unknown")
     assert f"a failure of {A}, {B} would go unnoticed" in assert_fires_after(sim, limit_s).sentence
     sim.vote_all({A: "up"})
-    assert blocked_alerts(sim) == []
+    assert failover_blocked_alerts(sim) == []
 
 
 @pytest.mark.parametrize("obstacle", ["zone", "guard", "agents", "store"])
@@ -221,7 +222,7 @@ def test_obstacle_with_its_own_critical_alert_is_the_only_notification(obstacle)
     if obstacle != "agents":
         sim.vote_all({A: "down"})
     sim.wait(120, keep_fresh=obstacle != "agents")
-    (alert,) = blocked_alerts(sim)
+    (alert,) = failover_blocked_alerts(sim)
     assert alert.part_of is not None
     status = replace(sim.status, attention=tuple(linked_alerts(sim)))
     critical_alerts = {
@@ -235,43 +236,43 @@ def test_obstacle_with_its_own_critical_alert_is_the_only_notification(obstacle)
 
 @pytest.mark.slow
 def test_more_names_than_are_listed_still_share_one_cause():
-    sim = healthy_sim(*(balancer(f"n{i}.example.org", A, B, C) for i in range(300)))
+    sim = healthy_sim(*(make_balancer(f"n{i}.example.org", A, B, IP_C) for i in range(300)))
     sim.refuse_writes(Failure("temporary", "the server is busy"))
     sim.vote_all({A: "down"})
     sim.wait(31)
-    assert len(blocked_alerts(sim)) == 101
-    assert {alert.part_of for alert in blocked_alerts(sim)} == {"example.org"}
+    assert len(failover_blocked_alerts(sim)) == 101
+    assert {alert.part_of for alert in failover_blocked_alerts(sim)} == {"example.org"}
 
 
 @pytest.mark.parametrize("command", [("force-up", A), ("pause",), ("drain", B)])
 def test_override_keeps_its_severity(command):
-    sim = healthy_sim(balancer(WWW, A, B, C))
+    sim = healthy_sim(make_balancer(WWW, A, B, IP_C))
     assert sim.command(*command).ok
     sim.holds_writes = True
-    sim.vote_all({A: "down", C: "down" if command[0] == "drain" else "up"})
-    assert_no_alert(sim)
+    sim.vote_all({A: "down", IP_C: "down" if command[0] == "drain" else "up"})
+    assert_no_failover_blocked_alert(sim)
     assert A in sim.dns(WWW)
 
 
 @pytest.mark.parametrize("min_published", [3, 0.75])
 def test_min_published_excuses_only_the_addresses_that_it_needs(min_published):
-    sim = healthy_sim(balancer(WWW, A, B, C, D, min_published=min_published))
+    sim = healthy_sim(make_balancer(WWW, A, B, IP_C, IP_D, min_published=min_published))
     sim.holds_writes = True
     sim.vote_all({A: "down", B: "down"})
     assert_fires_after(sim, 30)
     sim.finish_writes()
-    assert_no_alert(sim)
+    assert_no_failover_blocked_alert(sim)
     assert len(sim.dns(WWW)) == 3
 
 
 def min_published_sim(**policy) -> ControllerSim:
     """Simulate that B is down but kept in DNS, and the withdrawn C has just recovered."""
-    sim = healthy_sim(balancer(WWW, A, B, C, min_published=2, **policy))
-    for votes_by_address in ({C: "down"}, {B: "down"}):
+    sim = healthy_sim(make_balancer(WWW, A, B, IP_C, min_published=2, **policy))
+    for votes_by_address in ({IP_C: "down"}, {B: "down"}):
         sim.vote_all(votes_by_address)
         sim.wait(100)
     sim.holds_writes = True
-    sim.vote_all({C: "up"})
+    sim.vote_all({IP_C: "up"})
     return sim
 
 
@@ -281,7 +282,7 @@ def test_min_published_excuses_an_address_while_its_replacement_waits_for_up_aft
 
 def test_min_published_excuses_an_address_while_its_replacement_awaits_failback():
     sim = min_published_sim(failback="manual")
-    assert_no_alert(sim)
+    assert_no_failover_blocked_alert(sim)
     assert sim.command("approve", *sim.held_ids()).ok
     assert_fires_after(sim, 30)
 
@@ -297,19 +298,19 @@ def test_drift_setting_is_no_excuse_for_a_record_that_was_never_read():
 @pytest.mark.parametrize("drift", ["report", "hold"])
 def test_edited_record_that_the_drift_setting_keeps_raises_nothing(drift):
     sim = healthy_sim(drift=drift)
-    sim.publish(WWW, A, B, D)
+    sim.publish(WWW, A, B, IP_D)
     assert sim.command("sync").ok
     sim.vote_all({A: "down"})
-    assert_no_alert(sim)
+    assert_no_failover_blocked_alert(sim)
     assert A in sim.dns(WWW)
 
 
 def test_dry_run_and_follower_raise_nothing():
     for options in ({"dry_run": True}, {}):
-        sim = ControllerSim(settings(balancer(WWW, A, B), **options))
+        sim = ControllerSim(settings(make_balancer(WWW, A, B), **options))
         sim.publish(WWW, A, B)
         sim.start(with_lease=False).vote_all({A: "down", B: "up"})
-        assert_no_alert(sim)
+        assert_no_failover_blocked_alert(sim)
 
 
 def test_new_leaders_wait_is_excluded():
@@ -323,77 +324,79 @@ def test_new_leaders_wait_is_excluded():
 
 def test_damping_of_the_alternative_and_recovery_from_a_total_outage_are_excluded():
     """Safety rules 4.7 and 4.9."""
-    sim = healthy_sim(balancer(WWW, A, B, endpoint(f"tcp://{C}:80", priority=1), up_after_s=60))
+    sim = healthy_sim(
+        make_balancer(WWW, A, B, make_endpoint(f"tcp://{IP_C}:80", priority=1), up_after_s=60)
+    )
     sim.vote_all("down")
     sim.wait(100)
     sim.vote_all({B: "up"})
     sim.wait(65)
     assert A in sim.dns(WWW)
-    assert blocked_alerts(sim) == []
-    assert_no_alert(sim)
-    sim.vote_all({B: "down", C: "up"})
-    assert_no_alert(sim)
-    assert sim.dns(WWW) == (C,)
+    assert failover_blocked_alerts(sim) == []
+    assert_no_failover_blocked_alert(sim)
+    sim.vote_all({B: "down", IP_C: "up"})
+    assert_no_failover_blocked_alert(sim)
+    assert sim.dns(WWW) == (IP_C,)
 
 
 def test_failed_address_that_is_no_longer_configured_is_covered():
     sim = healthy_sim()
-    sim.feed(SettingsChanged(settings(balancer(WWW, B, C))))
+    sim.feed(SettingsChanged(settings(make_balancer(WWW, B, IP_C))))
     sim.holds_writes = True
     sim.vote_all({A: "down"})
     assert A in assert_fires_after(sim, 30).sentence
 
 
-def sim_adding_c(write_state: str) -> ControllerSim:
+def unconfirmed_addition_sim(write_state: str) -> ControllerSim:
     """Simulate that dnslb has sent the addition of C, but does not know the outcome."""
-    sim = healthy_sim(balancer(WWW, A, B, C))
-    sim.vote_all({C: "down"})
+    sim = healthy_sim(make_balancer(WWW, A, B, IP_C))
+    sim.vote_all({IP_C: "down"})
     sim.wait(70)
     if write_state == "in flight":
         sim.holds_writes = True
     else:
         sim.lose_responses(is_applied=True)
         sim.refuse_reads("timed out")
-    sim.vote_all({C: "up"})
+    sim.vote_all({IP_C: "up"})
     sim.wait(20)
-    assert sim.queued_plans or C in sim.dns(WWW)
+    assert sim.queued_plans or IP_C in sim.dns(WWW)
     return sim
 
 
 @pytest.mark.parametrize("write_state", ["in flight", "unanswered"])
 def test_address_of_an_unconfirmed_write_counts_as_possibly_published(write_state):
-    sim = sim_adding_c(write_state)
+    sim = unconfirmed_addition_sim(write_state)
     sent, sim.queued_plans = sim.queued_plans, []  # A write that has been sent cannot be cancelled.
-    sim.vote_all({C: "down"})
-    assert f"{C} is down but may still be in {WWW}" in assert_fires_after(sim, 30).sentence
-    (outage_alert,) = (alert for alert in sim.status.attention if alert.subject == C)
+    sim.vote_all({IP_C: "down"})
+    assert f"{IP_C} is down but may still be in {WWW}" in assert_fires_after(sim, 30).sentence
+    (outage_alert,) = (alert for alert in sim.status.attention if alert.subject == IP_C)
     assert "not in DNS" not in outage_alert.sentence
     sim.holds_writes, sim.queued_plans = False, sent + sim.queued_plans
     sim.refuse_reads(None)
     sim.finish_writes()
     sim.wait(60)
-    assert (sim.dns(WWW), blocked_alerts(sim)) == ((A, B), [])
+    assert (sim.dns(WWW), failover_blocked_alerts(sim)) == ((A, B), [])
 
 
 def test_unconfirmed_write_of_the_previous_leader_counts_until_the_zone_is_read():
-    old_sim = sim_adding_c("unanswered")
+    old_sim = unconfirmed_addition_sim("unanswered")
     sim = ControllerSim(old_sim.settings, records=old_sim.records, state=old_sim.state)
     sim.refuse_reads("timed out")
-    sim.start().vote_all({A: "up", B: "up", C: "down"})
+    sim.start().vote_all({A: "up", B: "up", IP_C: "down"})
     sim.wait(40)
-    assert [alert.facts.failed for alert in blocked_alerts(sim)] == [(C,)]
+    assert [alert.facts.failed for alert in failover_blocked_alerts(sim)] == [(IP_C,)]
 
 
 def test_address_that_the_provider_refused_is_not_reported_as_published():
     sim = healthy_sim()
     sim.refuse_writes(Failure("refused", "not allowed"))
-    sim.settings = settings(balancer(WWW, A, B, C))
+    sim.settings = settings(make_balancer(WWW, A, B, IP_C))
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(10)
     assert sim.refused_write_count
-    sim.vote_all({C: "down"})
-    assert_no_alert(sim)
+    sim.vote_all({IP_C: "down"})
+    assert_no_failover_blocked_alert(sim)
 
 
 def test_zone_alert_stays_critical_when_reads_start_to_fail_too():
@@ -410,18 +413,18 @@ def test_zone_alert_stays_critical_when_reads_start_to_fail_too():
 
 
 def test_alert_does_not_claim_that_a_record_that_was_never_read_has_the_address():
-    sim = ControllerSim(settings(balancer(WWW, A, B)))
+    sim = ControllerSim(settings(make_balancer(WWW, A, B)))
     sim.holds_reads = True
     sim.start().vote_all({A: "down", B: "up"})
     sim.wait(40)
-    (alert,) = blocked_alerts(sim)
+    (alert,) = failover_blocked_alerts(sim)
     assert alert.sentence.startswith(f"{A} is down but may still be in {WWW}")
 
 
 def test_stored_record_of_one_type_does_not_hide_an_unread_record_of_the_other():
     ipv6 = "2001:db8::1"
-    old_sim = ControllerSim(settings(balancer(WWW, A, B, endpoint(f"tcp://[{ipv6}]:80"))))
-    old_sim.publish(WWW, A, D)
+    old_sim = ControllerSim(settings(make_balancer(WWW, A, B, make_endpoint(f"tcp://[{ipv6}]:80"))))
+    old_sim.publish(WWW, A, IP_D)
     old_sim.publish(WWW, ipv6, rtype="AAAA")
     old_sim.start().vote_all("up")
     old_sim.wait(70)
@@ -434,9 +437,11 @@ def test_stored_record_of_one_type_does_not_hide_an_unread_record_of_the_other()
 
 def disputed_standby_sim(**policy) -> ControllerSim:
     """Simulate that A is published, and the agents have no majority on the standby B."""
-    standby = endpoint(f"tcp://{B}:80", priority=1)
+    standby = make_endpoint(f"tcp://{B}:80", priority=1)
     # The other name keeps the agent that votes both addresses down from being suspect.
-    sim = healthy_sim(balancer(WWW, A, standby, **policy), balancer("other.example.org", C))
+    sim = healthy_sim(
+        make_balancer(WWW, A, standby, **policy), make_balancer("other.example.org", IP_C)
+    )
     sim.vote("a1", {B: "down"})
     sim.vote("a2", {B: "unknown"})
     return sim
@@ -455,24 +460,24 @@ def test_name_whose_published_addresses_are_all_down_fires_without_an_alternativ
     parent_by_kind = {r.kind: r.part_of for r in linked_alerts(sim) if r.subject == WWW}
     assert parent_by_kind == {alert.kind: None, "unknown": WWW, "possibly-down": WWW}
     sim.vote_all({B: "up"})
-    assert (sim.dns(WWW), blocked_alerts(sim)) == ((B,), [])
+    assert (sim.dns(WWW), failover_blocked_alerts(sim)) == ((B,), [])
 
 
 def test_all_down_alert_replaces_the_watchdogs_only_while_it_fires():
     sim = disputed_standby_sim()
     sim.vote_all({A: "down", B: "down"})
-    assert_no_alert(sim)
+    assert_no_failover_blocked_alert(sim)
     assert "all-down" in sim.alert_kinds()
     sim.vote_all({B: "unknown"})
     assert "all-down" not in sim.alert_kinds()
-    assert len(blocked_alerts(sim)) == 1
+    assert len(failover_blocked_alerts(sim)) == 1
 
 
 def test_unknown_address_in_dns_keeps_the_name_from_counting_as_down():
     sim = healthy_sim()
     sim.vote_all({B: "unknown"})
     sim.vote_all({A: "down"})
-    assert_no_alert(sim)
+    assert_no_failover_blocked_alert(sim)
 
 
 @pytest.mark.parametrize("command", [("force-up", A), ("pause",)])
@@ -480,7 +485,7 @@ def test_name_that_is_down_by_the_operators_choice_raises_nothing(command):
     sim = disputed_standby_sim()
     assert sim.command(*command).ok
     sim.vote_all({A: "down"})
-    assert_no_alert(sim)
+    assert_no_failover_blocked_alert(sim)
 
 
 def test_forced_down_address_that_fails_and_cannot_be_replaced_fires():
@@ -491,21 +496,25 @@ def test_forced_down_address_that_fails_and_cannot_be_replaced_fires():
 
 
 def test_min_published_is_no_excuse_for_a_name_without_a_working_address():
-    sim = healthy_sim(balancer(WWW, A, endpoint(f"tcp://{B}:80", priority=1), min_published=2))
+    sim = healthy_sim(
+        make_balancer(WWW, A, make_endpoint(f"tcp://{B}:80", priority=1), min_published=2)
+    )
     sim.holds_writes = True
     sim.vote_all({A: "down"})
     assert "the provider has not responded" in assert_fires_after(sim, 30).sentence
 
 
 def test_name_server_that_returns_only_failed_addresses_fires_without_an_alternative():
-    sim = healthy_sim(balancer(WWW, A, endpoint(f"tcp://{B}:80", priority=1)), unverified=None)
+    sim = healthy_sim(
+        make_balancer(WWW, A, make_endpoint(f"tcp://{B}:80", priority=1)), unverified=None
+    )
     sim.vote_all({A: "down"})
     sim.vote_all({B: "unknown"})
     key = RRsetKey(WWW, "A")
     lag = ServerLag("ns2", False, f"returns {A}", (str(key),), 1, sim.now.wall, overdue=True)
     verification = VerificationReport("example.org", lagging=(lag,), served_ips=((key, (A,)),))
     sim.feed(PublicationChecked(verification))
-    assert f"{A} is down but still returned" in blocked_alerts(sim)[0].sentence
+    assert f"{A} is down but still returned" in failover_blocked_alerts(sim)[0].sentence
 
 
 @pytest.mark.parametrize("second_vote", ["up", "unknown"])
@@ -530,7 +539,7 @@ def test_address_with_a_down_vote_but_no_majority_warns_after_a_minute(second_vo
 
 
 def test_outvoted_or_missing_down_vote_raises_no_warning():
-    sim = healthy_sim(balancer(WWW, A, B, C))
+    sim = healthy_sim(make_balancer(WWW, A, B, IP_C))
     sim.vote("a1", {A: "down"})
     sim.vote_all({B: "unknown"})
     sim.wait(120)
@@ -546,20 +555,20 @@ def test_watchdogs_alerts_end_with_the_lease():
 
 
 def test_unread_record_stays_critical_when_another_address_recovers():
-    sim = ControllerSim(settings(balancer(WWW, A, B)))
+    sim = ControllerSim(settings(make_balancer(WWW, A, B)))
     sim.holds_reads = True
     sim.start().vote_all("down")
     sim.wait(40)
     sim.vote_all({B: "up"})
     for _ in range(60):
-        assert "all-down" in sim.alert_kinds() or [r.facts.failed for r in blocked_alerts(sim)] == [
-            (A,)
-        ]
+        assert "all-down" in sim.alert_kinds() or [
+            r.facts.failed for r in failover_blocked_alerts(sim)
+        ] == [(A,)]
         sim.wait(1)
 
 
 def test_failed_address_may_be_the_only_one_in_an_unread_record():
-    sim = ControllerSim(settings(balancer(WWW, A, B)))
+    sim = ControllerSim(settings(make_balancer(WWW, A, B)))
     sim.holds_reads = True
     sim.start().vote_all({A: "down", B: "unknown"})
     assert assert_fires_after(sim, 30).sentence.startswith(f"{A} is down but may still be in {WWW}")
@@ -579,7 +588,7 @@ def test_alert_keeps_firing_through_a_brief_loss_of_the_majority(addresses):
     for votes_by_address in [dict.fromkeys(addresses, "unknown"), {A: "down", B: "up"}] * 2:
         sim.vote_all(votes_by_address)
         for _ in range(10):
-            assert [alert.facts.failed for alert in blocked_alerts(sim)] == [(A,)]
+            assert [alert.facts.failed for alert in failover_blocked_alerts(sim)] == [(A,)]
             sim.wait(1)
 
 
@@ -587,7 +596,7 @@ def test_lasting_loss_of_the_majority_ends_the_alert_and_counts_as_unknown_from_
     sim = blocked_withdrawal_sim()
     sim.vote_all("unknown")
     sim.wait(14.9)
-    assert blocked_alerts(sim)
+    assert failover_blocked_alerts(sim)
     sim.wait(0.2)
-    assert blocked_alerts(sim) == []
+    assert failover_blocked_alerts(sim) == []
     assert "would go unnoticed" in assert_fires_after(sim, 44.9).sentence

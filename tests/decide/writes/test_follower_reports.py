@@ -7,20 +7,20 @@ import pytest
 from dnslb.control.served_records import served_dns_message
 from dnslb.decide.events_and_actions import LeaseChanged, StateLoaded
 from dnslb.model.dns.records import Failure
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, IP_A, IP_B, IPV6 = "www.example.org", "192.0.2.1", "192.0.2.2", "2001:db8::1"
 
 
-def leader_and_follower(*extra_names: str) -> tuple[ControllerSim, ControllerSim]:
+def start_leader_and_follower(*extra_names: str) -> tuple[ControllerSim, ControllerSim]:
     leader = ControllerSim(
-        settings(*(balancer(name, IP_A, IP_B, IPV6) for name in (WWW, *extra_names)))
+        settings(*(make_balancer(name, IP_A, IP_B, IPV6) for name in (WWW, *extra_names)))
     ).start()
     leader.vote_all("up")
     leader.wait(5)
-    follower = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IPV6)), state=leader.state).start(
-        with_lease=False
-    )
+    follower = ControllerSim(
+        settings(make_balancer(WWW, IP_A, IP_B, IPV6)), state=leader.state
+    ).start(with_lease=False)
     follower.vote_all("up")
     return leader, follower
 
@@ -32,7 +32,7 @@ def sync_and_get_reports(leader: ControllerSim, follower: ControllerSim) -> list
 
 @pytest.mark.parametrize("address", [IP_B, IPV6])
 def test_follower_logs_a_withdrawal_only_once_the_provider_has_accepted_it(address: str) -> None:
-    leader, follower = leader_and_follower()
+    leader, follower = start_leader_and_follower()
     leader.refuse_writes(Failure("refused", "the zone is frozen"))
     leader.vote_all({address: "down"})
     leader.wait(5)
@@ -46,7 +46,7 @@ def test_follower_logs_a_withdrawal_only_once_the_provider_has_accepted_it(addre
 
 
 def test_follower_does_not_claim_that_an_address_of_an_unconfirmed_write_is_absent() -> None:
-    leader = ControllerSim(settings(balancer(WWW, IP_A, IP_B)), holds_writes=True).start()
+    leader = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B)), holds_writes=True).start()
     leader.vote_all("up")
     leader.wait(5)
     follower = ControllerSim(leader.settings, state=leader.state).start(with_lease=False)
@@ -67,7 +67,7 @@ def test_follower_does_not_claim_that_an_address_of_an_unconfirmed_write_is_abse
 
 
 def test_only_the_leader_calls_a_name_released() -> None:
-    _, follower = leader_and_follower("api.example.org")
+    _, follower = start_leader_and_follower("api.example.org")
     assert "released" not in follower.alert_kinds()
     follower.feed(LeaseChanged(follower.make_lease(term=1)))
     assert "released" in follower.alert_kinds()
@@ -75,7 +75,7 @@ def test_only_the_leader_calls_a_name_released() -> None:
 
 @pytest.mark.parametrize("is_leader", [False, True], ids=["follower", "leader that cannot read"])
 def test_no_alert_claims_what_an_unread_and_unmanaged_rrset_has(is_leader: bool) -> None:
-    old_sim = ControllerSim(settings(balancer(WWW, IP_A, IPV6)))
+    old_sim = ControllerSim(settings(make_balancer(WWW, IP_A, IPV6)))
     old_sim.publish(WWW, IP_A, IP_B)
     old_sim.start().vote_all("up")
     old_sim.wait(5)
@@ -91,7 +91,7 @@ def test_no_alert_claims_what_an_unread_and_unmanaged_rrset_has(is_leader: bool)
 
 
 def test_follower_knows_that_an_rrset_which_the_leader_deleted_is_absent() -> None:
-    leader, follower = leader_and_follower()
+    leader, follower = start_leader_and_follower()
     leader.vote_all({IPV6: "down"})
     leader.wait(5)
     follower.feed(StateLoaded(leader.state, 0.0))

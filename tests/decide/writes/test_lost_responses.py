@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.decide.events_and_actions import LeaseChanged
 from dnslb.model.dns.records import RRsetKey
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, ZONE = "www.example.org", "example.org"
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
@@ -16,7 +16,7 @@ FOREIGN_IP = "192.0.2.99"
 def published_sim(**options: object) -> ControllerSim:
     """A, B and C are in DNS."""
     sim = ControllerSim(
-        settings(balancer(WWW, IP_A, IP_B, IP_C, max_withdraw=1.0), **options)
+        settings(make_balancer(WWW, IP_A, IP_B, IP_C, max_withdraw=1.0), **options)
     ).start()
     sim.vote_all("up")
     sim.wait(5)

@@ -11,7 +11,7 @@ from dnslb.daemon.commands.propagation_wait import effective_at_wall
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.stored_state import OwnedRRset
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, IP_A, IP_B, IP_C = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"
 WWW_KEY = RRsetKey(WWW, "A")
@@ -19,7 +19,7 @@ WWW_KEY = RRsetKey(WWW, "A")
 
 def lowered_ttl_sim(**options: object) -> ControllerSim:
     """Return a simulation in which dnslb has just lowered the TTL from 3600 s to 2 s."""
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C, ttl=2), **options))
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, IP_C, ttl=2), **options))
     sim.publish(WWW, IP_A, IP_B, IP_C, ttl=3600)
     sim.start().vote_all("up")
     assert sim.records[WWW_KEY][0] == 2
@@ -35,7 +35,7 @@ def restart(old_sim: ControllerSim) -> ControllerSim:
     return sim
 
 
-def drain_wait_s(sim: ControllerSim) -> float:
+def drain_and_get_wait_s(sim: ControllerSim) -> float:
     """Drain an address, and return how long clients may still use it."""
     response = sim.command("drain", IP_B)
     done_wall = effective_at_wall(
@@ -54,21 +54,21 @@ def test_lowered_ttl_survives_other_changes_and_a_restart(
     sim.wait(10)
     sim.vote_all({IP_C: "down"})
     sim.wait(elapsed_s - 10)
-    assert drain_wait_s(restart(sim)) == remaining_s
+    assert drain_and_get_wait_s(restart(sim)) == remaining_s
 
 
 def test_old_ttl_does_not_run_out_before_the_name_servers_stop_serving_it() -> None:
     sim = lowered_ttl_sim(unverified=None)
     sim.wait(600)
-    assert drain_wait_s(restart(sim)) == 3600
+    assert drain_and_get_wait_s(restart(sim)) == 3600
 
 
 def test_old_ttl_is_stored_before_the_write_is_sent() -> None:
-    sim = ControllerSim(settings(balancer(WWW, IP_A, IP_B, IP_C, ttl=2)), holds_writes=True)
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, IP_C, ttl=2)), holds_writes=True)
     sim.publish(WWW, IP_A, IP_B, IP_C, ttl=3600)
     sim.start().vote_all("up")
     sim.publish(WWW, IP_A, IP_B, IP_C, ttl=2)  # The write arrives, but its sender has been killed.
-    assert drain_wait_s(restart(sim)) == 3600
+    assert drain_and_get_wait_s(restart(sim)) == 3600
 
 
 def test_old_ttl_is_dropped_with_the_first_change_after_it_has_run_out() -> None:

@@ -18,7 +18,7 @@ from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
 from dnslb.model.dns.records import Capabilities, RRsetKey
 from dnslb.model.state.decision_settings import ProviderSettings
 from dnslb.model.state.stored_state import StoredState
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, CORP_NAME = "www.example.org", "db.corp.example"
 TWO_IPS = ("192.0.2.1", "192.0.2.2")
@@ -46,7 +46,7 @@ class MultiProviderSim(ControllerSim):
 def make_sim(
     *providers: ProviderSettings, state: StoredState | None = None, hung_zones: tuple[str, ...] = ()
 ) -> MultiProviderSim:
-    lbs = [balancer(name, *TWO_IPS) for name in (WWW, CORP_NAME)]
+    lbs = [make_balancer(name, *TWO_IPS) for name in (WWW, CORP_NAME)]
     sim_settings = settings(
         *lbs, providers=providers or (PUBLIC_PROVIDER, INTERNAL_PROVIDER), owner_id="owner"
     )

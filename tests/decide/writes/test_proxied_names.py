@@ -10,7 +10,7 @@ from dnslb.decide.events_and_actions import WriteEnded, ZonesPossiblyChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import Failure, Plan, WriteReceipt, ZoneReading
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
@@ -39,7 +39,7 @@ class ProxyingSim(ControllerSim):
 
 
 def start_sim(www_lb: LoadBalancer) -> ProxyingSim:
-    sim = ProxyingSim(settings(www_lb, balancer(API, IP_A, IP_B), unverified=None))
+    sim = ProxyingSim(settings(www_lb, make_balancer(API, IP_A, IP_B), unverified=None))
     sim.publish(WWW, *www_lb.addresses)
     sim.publish(API, IP_A, IP_B)
     sim.start()
@@ -49,7 +49,7 @@ def start_sim(www_lb: LoadBalancer) -> ProxyingSim:
 
 
 def test_proxied_name_is_not_verified_before_or_after_a_failover() -> None:
-    sim = start_sim(balancer(WWW, IP_A, IP_B))
+    sim = start_sim(make_balancer(WWW, IP_A, IP_B))
     assert sim.verified_names() == {API}
     sim.vote_all({IP_A: "down"})
     sim.wait(30)
@@ -58,7 +58,7 @@ def test_proxied_name_is_not_verified_before_or_after_a_failover() -> None:
 
 
 def test_verification_ends_when_the_proxy_is_turned_on() -> None:
-    sim = start_sim(balancer(WWW, IP_A, IP_B))
+    sim = start_sim(make_balancer(WWW, IP_A, IP_B))
     sim.proxied_names = frozenset({WWW, API})
     sim.feed(ZonesPossiblyChanged((ZONE,)))
     sim.wait(5)
@@ -69,7 +69,7 @@ def test_verification_ends_when_the_proxy_is_turned_on() -> None:
     "last_proxied_names", [{WWW}, {API}, set()], ids=["always", "turned on", "off"]
 )
 def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_proxied_names: set[str]) -> None:
-    sim = start_sim(balancer(WWW, IP_A, IP_B))
+    sim = start_sim(make_balancer(WWW, IP_A, IP_B))
     sim.proxied_names = frozenset(last_proxied_names)
     sim.feed(ZonesPossiblyChanged((ZONE,)))
     sim.vote_all({IP_A: "down"})
@@ -90,9 +90,9 @@ def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_proxied_names: 
 @pytest.mark.parametrize(
     ("www_lb", "cause"),
     [
-        (balancer(WWW, IP_A, IP_B), None),
-        (balancer(WWW, IP_A, "10.0.0.2"), "does not accept the private address 10.0.0.2"),
-        (balancer(WWW, IP_A, IP_B, when_all_down="none"), "and expose the origin server"),
+        (make_balancer(WWW, IP_A, IP_B), None),
+        (make_balancer(WWW, IP_A, "10.0.0.2"), "does not accept the private address 10.0.0.2"),
+        (make_balancer(WWW, IP_A, IP_B, when_all_down="none"), "and expose the origin server"),
     ],
 )
 def test_config_incompatible_with_the_proxy_raises_a_critical_alert(

@@ -25,7 +25,7 @@ from dnslb.model.dns.records import (
 )
 from dnslb.model.state.decision_settings import GuardSettings
 from dnslb.model.views.status import ChangeView
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"
 A, B = "192.0.2.1", "192.0.2.2"
@@ -35,7 +35,9 @@ WWW_KEY = RRsetKey(WWW, "A")
 def applied_sim(**options: object) -> ControllerSim:
     """Return a simulation with two addresses applied at ``www``, but not yet verified."""
     all_options = {"unverified": None, **options}
-    sim = ControllerSim(settings(balancer(WWW, A, B), balancer(API, A, B), **all_options)).start()
+    sim = ControllerSim(
+        settings(make_balancer(WWW, A, B), make_balancer(API, A, B), **all_options)
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == (A, B)
@@ -52,7 +54,7 @@ def confirm_rrsets(sim: ControllerSim, *keys: RRsetKey, **fields: object) -> Non
     sim.feed(PublicationChecked(VerificationReport(ZONE, seen, **fields)))  # type: ignore[arg-type]
 
 
-def server_lag(
+def make_server_lag(
     server: str = "ns2", is_overdue: bool = True, is_unreachable: bool = False
 ) -> ServerLag:
     message = "does not answer" if is_unreachable else "answers 192.0.2.9 for it"
@@ -116,7 +118,9 @@ def test_verification_changes_nothing_that_is_written() -> None:
     write_count = len(sim.applied_plans)
     sim.feed(
         PublicationChecked(
-            VerificationReport(ZONE, lagging=(server_lag(), server_lag("ns3", is_unreachable=True)))
+            VerificationReport(
+                ZONE, lagging=(make_server_lag(), make_server_lag("ns3", is_unreachable=True))
+            )
         )
     )
     sim.wait(600)
@@ -126,7 +130,7 @@ def test_verification_changes_nothing_that_is_written() -> None:
 
 def test_alert_mentions_views_only_for_a_server_that_may_serve_another_view() -> None:
     sim = applied_sim()
-    lags = replace(server_lag(), other_view=True), server_lag("ns3")
+    lags = replace(make_server_lag(), other_view=True), make_server_lag("ns3")
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=lags)))
     alerts_by_subject = {r.subject: r for r in sim.status.attention if r.kind == "not-published"}
     view_alert, lag_alert = alerts_by_subject[f"{ZONE} at ns2"], alerts_by_subject[f"{ZONE} at ns3"]
@@ -155,13 +159,15 @@ def test_names_removed_from_the_config_are_no_longer_verified() -> None:
 def test_verification_and_its_alerts_stop_when_the_lease_is_lost() -> None:
     sim = applied_sim()
     sim.feed(
-        PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),), unverified="why not"))
+        PublicationChecked(
+            VerificationReport(ZONE, lagging=(make_server_lag(),), unverified="why not")
+        )
     )
     assert sim.alert_kinds() == ["not-published", "not-verified"]
     sim.feed(LeaseChanged(None))
     assert sim.expected_rrsets_by_zone[ZONE] == {}
     assert sim.alert_kinds() == []
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(make_server_lag(),))))
     assert sim.alert_kinds() == []
 
 
@@ -181,7 +187,7 @@ def test_unchanged_owned_records_are_verified_when_a_lease_begins() -> None:
     assert sim.expected_rrsets_by_zone[ZONE].keys() == {WWW_KEY, RRsetKey(API, "A")}
     expectation = sim.expected_rrsets_by_zone[ZONE][WWW_KEY]
     assert (expectation.rrset, expectation.plan_id) == (RRset(WWW_KEY, 60, (A, B)), None)
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(make_server_lag(),))))
     assert "not-published" in sim.alert_kinds()
     confirmations = tuple(
         ConfirmedRRset(rrset, 1.0) for rrset in sim.expected_rrsets_by_zone.pop(ZONE).values()
@@ -204,7 +210,7 @@ def test_records_already_correct_at_first_start_are_verified() -> None:
     sim.wait(5)
     assert not sim.applied_plans
     assert not sim.status.zones[ZONE].is_confirmed
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(make_server_lag(),))))
     assert "not-published" in sim.alert_kinds()
 
 
@@ -237,10 +243,12 @@ def test_nothing_is_verified_at_startup_for_drifted_records_or_when_disabled() -
 
 def test_overdue_name_server_raises_an_alert_until_it_catches_up() -> None:
     sim = applied_sim()
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(is_overdue=False),))))
-    assert sim.status.zones[ZONE].lagging == (server_lag(is_overdue=False),)
+    sim.feed(
+        PublicationChecked(VerificationReport(ZONE, lagging=(make_server_lag(is_overdue=False),)))
+    )
+    assert sim.status.zones[ZONE].lagging == (make_server_lag(is_overdue=False),)
     assert sim.alert_kinds() == []
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(make_server_lag(),))))
     (alert,) = sim.status.attention
     assert (alert.severity, alert.kind, alert.subject) == (
         "warning",
@@ -263,7 +271,7 @@ def test_name_server_that_still_lags_is_not_logged_as_caught_up() -> None:
     for is_overdue in (True, False, True):
         sim.feed(
             PublicationChecked(
-                VerificationReport(ZONE, lagging=(server_lag(is_overdue=is_overdue),))
+                VerificationReport(ZONE, lagging=(make_server_lag(is_overdue=is_overdue),))
             )
         )
     assert [kind for kind, _ in sim.log].count("not-published") == 1
@@ -274,7 +282,7 @@ def test_name_server_that_still_lags_is_not_logged_as_caught_up() -> None:
 def test_log_distinguishes_a_server_that_caught_up_from_one_no_longer_queried() -> None:
     sim = applied_sim()
     for queried_servers in (("ns1", "ns2"), ("ns1",)):
-        sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
+        sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(make_server_lag(),))))
         sim.feed(PublicationChecked(VerificationReport(ZONE, queried_servers=queried_servers)))
     assert [text for kind, text in sim.log if kind == "caught-up"] == [
         "name server ns2 has caught up with the changes to example.org",
@@ -284,7 +292,7 @@ def test_log_distinguishes_a_server_that_caught_up_from_one_no_longer_queried() 
 
 def test_server_has_not_caught_up_when_the_name_servers_become_unknown() -> None:
     sim = applied_sim()
-    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(),))))
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(make_server_lag(),))))
     sim.feed(PublicationChecked(VerificationReport(ZONE, unverified="the NS lookup failed")))
     assert [text for kind, text in sim.log if kind == "caught-up"] == [
         "name server ns2 is no longer queried for example.org"
@@ -294,7 +302,9 @@ def test_server_has_not_caught_up_when_the_name_servers_become_unknown() -> None
 def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> None:
     sim = applied_sim()
     sim.feed(
-        PublicationChecked(VerificationReport(ZONE, lagging=(server_lag(is_unreachable=True),)))
+        PublicationChecked(
+            VerificationReport(ZONE, lagging=(make_server_lag(is_unreachable=True),))
+        )
     )
     (alert,) = sim.status.attention
     assert alert.sentence == (
@@ -303,7 +313,7 @@ def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> N
 
 
 def test_advice_for_a_local_server_that_refuses_the_zone_omits_ns_records() -> None:
-    refusal_lag = replace(server_lag(is_unreachable=True), rcode="REFUSED")
+    refusal_lag = replace(make_server_lag(is_unreachable=True), rcode="REFUSED")
     remote_advice = explanations.lag_next_step(refusal_lag, "file")
     local_advice = explanations.lag_next_step(replace(refusal_lag, is_here=True), "file")
     assert ("NS records" in remote_advice, "NS records" in local_advice) == (True, False)
@@ -353,7 +363,7 @@ def many_zones_sim(zone_count: int = 40) -> ControllerSim:
     finished.
     """
     zones = tuple(f"z{i}.example" for i in range(zone_count))
-    lbs = [balancer(f"www.{zone}", f"10.0.0.{i + 1}", B) for i, zone in enumerate(zones)]
+    lbs = [make_balancer(f"www.{zone}", f"10.0.0.{i + 1}", B) for i, zone in enumerate(zones)]
     guard = GuardSettings(max_withdraw_total=1.0)
     sim = ControllerSim(settings(*lbs, guard=guard, unverified=None), zones=zones).start()
     sim.vote_all("up")
@@ -424,10 +434,10 @@ def test_running_verification_is_updated_immediately_on_reload() -> None:
 
 
 def test_published_loopback_address_raises_a_warning() -> None:
-    lb = balancer(
+    lb = make_balancer(
         "www.example.org",
-        endpoint("http://127.0.0.1:80"),
-        endpoint("http://127.0.0.1:81", "192.0.2.1"),
+        make_endpoint("http://127.0.0.1:80"),
+        make_endpoint("http://127.0.0.1:81", "192.0.2.1"),
     )
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all("up")
@@ -439,7 +449,7 @@ def test_published_loopback_address_raises_a_warning() -> None:
 
 
 def test_outage_does_not_claim_a_withdrawal_while_a_name_server_returns_the_address() -> None:
-    sim = ControllerSim(settings(balancer(WWW, A, B), unverified=None)).start()
+    sim = ControllerSim(settings(make_balancer(WWW, A, B), unverified=None)).start()
     sim.vote_all("up")
     sim.wait(5)
     sim.vote_all({B: "down"})

@@ -21,7 +21,7 @@ from dnslb.model.dns.records import (
     WriteOutcome,
     ZoneReading,
 )
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 NAMES = [f"w{i:02}.example.org" for i in range(20)]
 INCLUDE_BLOCKER = Blocker("its records are in an included file", "move them to the zone file")
@@ -75,7 +75,9 @@ def ip_pair(i: int) -> list[str]:
 
 def start_sim(blockers_by_name: dict[str, Blocker], **options: object) -> BlockingSim:
     """DNS is as configured, so nothing has to be written."""
-    sim = BlockingSim(settings(*[balancer(n, *ip_pair(i)) for i, n in enumerate(NAMES)], **options))
+    sim = BlockingSim(
+        settings(*[make_balancer(n, *ip_pair(i)) for i, n in enumerate(NAMES)], **options)
+    )
     sim.blockers_by_name = blockers_by_name
     for i, name in enumerate(NAMES):
         sim.publish(name, *ip_pair(i))
@@ -194,10 +196,12 @@ def test_back_off_of_one_cause_does_not_delay_a_name_with_another() -> None:
 
 def test_new_address_family_is_probed_at_once() -> None:
     capabilities = Capabilities(probes_rrsets=True)
-    sim = ControllerSim(settings(balancer(NAMES[0], *ip_pair(0)), capabilities=capabilities))
+    sim = ControllerSim(settings(make_balancer(NAMES[0], *ip_pair(0)), capabilities=capabilities))
     sim.start()
     sim.holds_reads = True
-    sim.feed(SettingsChanged(replace(sim.settings, loadbalancers=(balancer(NAMES[0], "::1"),))))
+    sim.feed(
+        SettingsChanged(replace(sim.settings, loadbalancers=(make_balancer(NAMES[0], "::1"),)))
+    )
     (read_request,) = sim.pending_reads
     assert read_request.configured_keys == {RRsetKey(NAMES[0], "AAAA")}
 
@@ -258,7 +262,7 @@ def test_repair_that_waits_for_the_budget_does_not_delay_a_withdrawal() -> None:
 @pytest.mark.parametrize(("kind", "severity"), [("refused", "critical"), ("temporary", "warning")])
 def test_refused_marker_is_critical_at_once(kind: str, severity: str) -> None:
     capabilities = Capabilities(marked=True)
-    sim = ControllerSim(settings(balancer(NAMES[0], *ip_pair(0)), capabilities=capabilities))
+    sim = ControllerSim(settings(make_balancer(NAMES[0], *ip_pair(0)), capabilities=capabilities))
     sim.fence_failures.append(Failure(kind, "the marker was not written"))  # type: ignore[arg-type]
     sim.start()
     (alert,) = [alert for alert in sim.status.attention if alert.kind == "zone-error"]
@@ -270,7 +274,7 @@ def test_refused_marker_is_critical_at_once(kind: str, severity: str) -> None:
 )
 def test_zone_that_keeps_failing_is_critical_within_seconds(failures_attribute: str) -> None:
     capabilities = Capabilities(marked=True)
-    sim = ControllerSim(settings(balancer(NAMES[0], *ip_pair(0)), capabilities=capabilities))
+    sim = ControllerSim(settings(make_balancer(NAMES[0], *ip_pair(0)), capabilities=capabilities))
     getattr(sim, failures_attribute).extend(
         [Failure("temporary", "the signed copy is lagging")] * 100
     )
@@ -290,15 +294,17 @@ def test_marker_of_a_paused_zone_is_written_only_after_resume(scope: tuple[str, 
     sim.feed(LeaseChanged(sim.make_lease(term=1)))
     sim.fail_one_endpoint_of_each()
     sim.wait(30)
-    assert (sim.fence_count, sim.write_attempts, len(sim.readiness_alerts())) == (1, 0, 1)
+    assert (sim.marker_claim_count, sim.write_attempts, len(sim.readiness_alerts())) == (1, 0, 1)
     assert sim.command("resume", *scope).ok
     sim.wait(3)
-    assert (sim.fence_count, sim.names_not_failed_over()) == (2, NAMES[:1])
+    assert (sim.marker_claim_count, sim.names_not_failed_over()) == (2, NAMES[:1])
 
 
 def test_provider_specific_alias_is_reported_once_and_not_called_a_cname() -> None:
     name = NAMES[0]
-    sim = BlockingSim(settings(balancer(name, *ip_pair(0))), cnames={name: "elsewhere.example"})
+    sim = BlockingSim(
+        settings(make_balancer(name, *ip_pair(0))), cnames={name: "elsewhere.example"}
+    )
     sim.blockers_by_name = {name: Blocker(f"{name} has a record of type ALIAS")}
     sim.start()
     sim.vote_all("up")
@@ -326,7 +332,7 @@ def test_why_gives_the_current_zone_error_before_an_earlier_blocker() -> None:
 def test_single_instance_logs_whether_it_updates_dns(
     options: dict[str, Any], expected_message: str
 ) -> None:
-    sim = ControllerSim(replace(settings(balancer(NAMES[0], *ip_pair(0))), **options))
+    sim = ControllerSim(replace(settings(make_balancer(NAMES[0], *ip_pair(0))), **options))
     sim.start(with_lease=False)
     sim.feed(LeaseChanged(replace(sim.make_lease(), runs=frozenset({"n1"}))))
     assert [text for kind, text in sim.log if kind == "lease"] == [expected_message]

@@ -8,19 +8,19 @@ import pytest
 
 from dnslb.decide.events_and_actions import Action, Event, FindZones, ZoneLookupEnded
 from dnslb.model.dns.records import Failure
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, ADDRESS = "www.example.org", "192.0.2.1"
 
 
 class DeferredLookupSim(ControllerSim):
-    """A simulation whose first lookups fail, each with one of the waits in ``waits_s``."""
+    """A simulation whose first lookups fail, each with one of the waits in ``retry_delays_s``."""
 
-    waits_s: list[float]
+    retry_delays_s: list[float]
 
     def _execute(self, intent: Action) -> Iterable[Event]:
-        if isinstance(intent, FindZones) and self.waits_s:
-            failure = Failure("temporary", "try again later", self.waits_s.pop(0))
+        if isinstance(intent, FindZones) and self.retry_delays_s:
+            failure = Failure("temporary", "try again later", self.retry_delays_s.pop(0))
             return [ZoneLookupEnded(name, failure) for name in intent.names]
         return super()._execute(intent)
 
@@ -29,8 +29,8 @@ class DeferredLookupSim(ControllerSim):
     ("waits_s", "is_reported"), [([1.0], False), ([1.0, 1.0], True), ([3.0], True)]
 )
 def test_only_one_short_wait_goes_unreported(waits_s: list[float], is_reported: bool) -> None:
-    sim = DeferredLookupSim(settings(balancer(WWW, ADDRESS)))
-    sim.waits_s = list(waits_s)
+    sim = DeferredLookupSim(settings(make_balancer(WWW, ADDRESS)))
+    sim.retry_delays_s = list(waits_s)
     sim.start()
     sim.vote_all("up")
     alert_kinds = set(sim.alert_kinds())

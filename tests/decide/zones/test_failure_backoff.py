@@ -7,14 +7,14 @@ import pytest
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.decide.zones.failure_backoff import BACKOFF_S_MAX, REFUSED_S_MAX, backoff_s
 from dnslb.model.dns.records import Failure, FailureKind, ZoneReading
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW = "www.example.org"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
 
 def published_sim(*addresses: str) -> ControllerSim:
-    sim = ControllerSim(settings(balancer(WWW, *addresses))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, *addresses))).start()
     sim.vote_all("up")
     sim.wait(5)
     assert sim.dns(WWW) == addresses
@@ -187,7 +187,9 @@ def test_published_addresses_of_an_unread_name_are_unknown_not_empty() -> None:
     """Other names of its zone were read, which does not make this one empty."""
     sim = published_sim(IP_A, IP_B)
     sim.holds_reads = True
-    sim.settings = settings(balancer(WWW, IP_A, IP_B), balancer("api.example.org", "192.0.2.9"))
+    sim.settings = settings(
+        make_balancer(WWW, IP_A, IP_B), make_balancer("api.example.org", "192.0.2.9")
+    )
     sim.feed(SettingsChanged(sim.settings))
     assert sim.status.loadbalancers["api.example.org"].published is None
     assert sim.status.loadbalancers[WWW].published == (IP_A, IP_B)

@@ -8,10 +8,10 @@ from dataclasses import replace
 from dnslb.decide.events_and_actions import WriteEnded, ZonesPossiblyChanged
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.records import Capabilities, Failure, Plan, ZoneReading
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
-LIMITS = CallLimits((RateLimit(600, 300.0),), reads_per_write=4, calls_per_record=2)
+CALL_LIMITS = CallLimits((RateLimit(600, 300.0),), reads_per_write=4, calls_per_record=2)
 CALLS_PER_READ = 5
 ZONES = tuple(f"zone{n}.example" for n in range(20))
 LAST_NAME = f"www.{ZONES[-1]}"
@@ -40,9 +40,10 @@ class MeteredSim(ControllerSim):
 def saturated_sim(names: list[str]) -> MeteredSim:
     """Return a simulation in which comparisons alone would exceed the limit several times."""
     balancers = [
-        balancer(name, *((IP_C, IP_D) if name == LAST_NAME else (IP_A, IP_B))) for name in names
+        make_balancer(name, *((IP_C, IP_D) if name == LAST_NAME else (IP_A, IP_B)))
+        for name in names
     ]
-    capabilities = Capabilities(call_limits=LIMITS)
+    capabilities = Capabilities(call_limits=CALL_LIMITS)
     sim = MeteredSim(
         settings(*balancers, capabilities=capabilities, download_interval_s=5.0), ZONES
     )
@@ -101,7 +102,9 @@ def test_emptied_name_is_restored_ahead_of_waiting_comparisons() -> None:
 
 def test_comparisons_leave_room_to_restore_a_name_under_a_daily_limit() -> None:
     capabilities = Capabilities(call_limits=CallLimits((RateLimit(500, 86_400.0),)))
-    sim = MeteredSim(settings(balancer(LAST_NAME, IP_C, IP_D), capabilities=capabilities), ZONES)
+    sim = MeteredSim(
+        settings(make_balancer(LAST_NAME, IP_C, IP_D), capabilities=capabilities), ZONES
+    )
     sim.start().vote_all("up")
     sim.wait(3600)
     for _ in range(3):

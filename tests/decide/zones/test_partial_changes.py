@@ -7,12 +7,14 @@ from collections import Counter
 from dnslb.decide.zones.partial_changes import reduce_changes
 from dnslb.model.dns.records import Change, RRset, RRsetKey
 
-KEY = RRsetKey("www.example.org", "A")
+RRSET_KEY = RRsetKey("www.example.org", "A")
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 
 
 def make_change(old_ips: tuple[str, ...], new_ips: tuple[str, ...]) -> Change:
-    return Change(KEY, RRset(KEY, 60, old_ips), RRset(KEY, 60, new_ips), "a test", "health")
+    return Change(
+        RRSET_KEY, RRset(RRSET_KEY, 60, old_ips), RRset(RRSET_KEY, 60, new_ips), "a test", "health"
+    )
 
 
 def reduced_addresses(full_change: Change, **refusal_counts: int) -> tuple[str, ...]:

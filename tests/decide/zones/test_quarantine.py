@@ -10,7 +10,7 @@ import pytest
 from dnslb.decide.events_and_actions import SettingsChanged, WriteEnded
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.dns.records import Failure, Plan, RRsetKey, WriteOutcome
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.decide.zones.rejecting_sim import RejectingSim
 
 NAMES = [f"w{i}.example.org" for i in range(5)]
@@ -23,7 +23,7 @@ def ip_pair(i: int) -> list[str]:
 def rejecting_sim(
     *refused_names: str, sim_class: type[RejectingSim] = RejectingSim
 ) -> RejectingSim:
-    sim = sim_class(settings(*[balancer(name, *ip_pair(i)) for i, name in enumerate(NAMES)]))
+    sim = sim_class(settings(*[make_balancer(name, *ip_pair(i)) for i, name in enumerate(NAMES)]))
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
@@ -71,7 +71,7 @@ def test_accepted_names_fail_over_within_seconds_despite_refused_names(
 @pytest.mark.slow
 def test_one_refused_name_among_many_is_isolated_by_bisection() -> None:
     names = [f"w{i}.example.org" for i in range(250)]
-    sim = RejectingSim(settings(*[balancer(name, "192.0.2.1") for name in names]))
+    sim = RejectingSim(settings(*[make_balancer(name, "192.0.2.1") for name in names]))
     sim.denylist = (names[170],)
     sim.start()
     sim.vote_all("up")
@@ -195,11 +195,11 @@ class FamilyRejectingSim(RejectingSim):
 def test_a_family_that_is_refused_does_not_hold_up_the_other(other_count: int) -> None:
     """IPv6 is added to a name, and the server accepts only A records from us."""
     name, (first_ip, second_ip) = NAMES[0], ip_pair(0)
-    other_lbs = [balancer(NAMES[i], *ip_pair(i)) for i in range(1, other_count + 1)]
-    sim = FamilyRejectingSim(settings(balancer(name, first_ip, second_ip), *other_lbs)).start()
+    other_lbs = [make_balancer(NAMES[i], *ip_pair(i)) for i in range(1, other_count + 1)]
+    sim = FamilyRejectingSim(settings(make_balancer(name, first_ip, second_ip), *other_lbs)).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.settings = settings(balancer(name, first_ip, second_ip, "2001:db8::1"), *other_lbs)
+    sim.settings = settings(make_balancer(name, first_ip, second_ip, "2001:db8::1"), *other_lbs)
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(60)
@@ -218,10 +218,10 @@ def test_a_family_that_is_refused_does_not_hold_up_the_other(other_count: int) -
 
 def test_a_name_keeps_its_only_family_while_the_other_is_refused() -> None:
     name, (first_ip, _) = NAMES[0], ip_pair(0)
-    sim = FamilyRejectingSim(settings(balancer(name, first_ip))).start()
+    sim = FamilyRejectingSim(settings(make_balancer(name, first_ip))).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.settings = settings(balancer(name, first_ip, "2001:db8::1"))
+    sim.settings = settings(make_balancer(name, first_ip, "2001:db8::1"))
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(5)
@@ -232,7 +232,9 @@ def test_a_name_keeps_its_only_family_while_the_other_is_refused() -> None:
 
 def test_refusal_of_both_address_families_causes_no_retry_storm() -> None:
     """A frozen zone: each try costs, and none helps."""
-    dual_stack_lbs = [balancer(name, *ip_pair(i), f"2001:db8::{i}") for i, name in enumerate(NAMES)]
+    dual_stack_lbs = [
+        make_balancer(name, *ip_pair(i), f"2001:db8::{i}") for i, name in enumerate(NAMES)
+    ]
     sim = RejectingSim(settings(*dual_stack_lbs))
     sim.denylist = tuple(NAMES)
     sim.start()
@@ -252,10 +254,12 @@ def test_a_family_that_is_refused_for_many_names_prevents_no_failover() -> None:
     """Each name gets IPv6, and all share the endpoint that fails."""
     names = [f"w{i}.example.org" for i in range(50)]
     shared_ips = ("192.0.2.1", "192.0.2.2")
-    sim = FamilyRejectingSim(settings(*[balancer(name, *shared_ips) for name in names])).start()
+    sim = FamilyRejectingSim(
+        settings(*[make_balancer(name, *shared_ips) for name in names])
+    ).start()
     sim.vote_all("up")
     sim.wait(5)
-    sim.settings = settings(*[balancer(name, *shared_ips, "2001:db8::1") for name in names])
+    sim.settings = settings(*[make_balancer(name, *shared_ips, "2001:db8::1") for name in names])
     sim.feed(SettingsChanged(sim.settings))
     sim.vote_all("up")
     sim.wait(60)
@@ -279,7 +283,7 @@ class AddressRejectingSim(RejectingSim):
         return super()._write(plan)
 
 
-def refusing_sim(
+def address_rejecting_sim(
     denylist: tuple[str, ...], *lbs: LoadBalancer, **initial_ips_by_label: Sequence[str]
 ) -> RejectingSim:
     """Start with ``initial_ips_by_label`` in DNS, and all endpoints up."""
@@ -294,13 +298,13 @@ def refusing_sim(
     return sim
 
 
-def standby(address: str) -> Endpoint:
-    return endpoint(f"tcp://{address}:80", priority=1)
+def standby_endpoint(address: str) -> Endpoint:
+    return make_endpoint(f"tcp://{address}:80", priority=1)
 
 
 @pytest.mark.parametrize("elapsed_s", [0, 5, 900])
 def test_withdrawal_and_recovery_do_not_wait_for_a_refused_addition(elapsed_s: float) -> None:
-    sim = refusing_sim((IP_C,), balancer(WWW, IP_A, IP_B, IP_C), w0=(IP_A, IP_B))
+    sim = address_rejecting_sim((IP_C,), make_balancer(WWW, IP_A, IP_B, IP_C), w0=(IP_A, IP_B))
     sim.wait(elapsed_s)
     sim.vote_all({IP_A: "down"})
     sim.wait(3)
@@ -319,7 +323,9 @@ def test_withdrawal_and_recovery_do_not_wait_for_a_refused_addition(elapsed_s: f
 
 
 def test_refused_addition_never_empties_a_name() -> None:
-    sim = refusing_sim((IP_B,), balancer(WWW, IP_A, standby(IP_B)), w0=(IP_A,))
+    sim = address_rejecting_sim(
+        (IP_B,), make_balancer(WWW, IP_A, standby_endpoint(IP_B)), w0=(IP_A,)
+    )
     sim.vote_all({IP_A: "down"})
     sim.wait(1800)
     assert sim.dns(WWW) == (IP_A,)
@@ -329,8 +335,10 @@ def test_refused_addition_never_empties_a_name() -> None:
 @pytest.mark.parametrize("accepted_ip", [IP_B, IP_C, IP_D, IP_E])
 def test_failover_finds_the_one_standby_that_the_provider_accepts(accepted_ip: str) -> None:
     refused_ips = tuple(ip for ip in (IP_B, IP_C, IP_D, IP_E) if ip != accepted_ip)
-    sim = refusing_sim(
-        refused_ips, balancer(WWW, IP_A, *map(standby, (IP_B, IP_C, IP_D, IP_E))), w0=(IP_A,)
+    sim = address_rejecting_sim(
+        refused_ips,
+        make_balancer(WWW, IP_A, *map(standby_endpoint, (IP_B, IP_C, IP_D, IP_E))),
+        w0=(IP_A,),
     )
     sim.vote_all({IP_A: "down"})
     sim.wait(8)
@@ -338,16 +346,18 @@ def test_failover_finds_the_one_standby_that_the_provider_accepts(accepted_ip: s
 
 
 def test_partial_change_respects_min_published() -> None:
-    sim = refusing_sim((IP_C,), balancer(WWW, IP_A, IP_B, IP_C, min_published=2), w0=(IP_A, IP_B))
+    sim = address_rejecting_sim(
+        (IP_C,), make_balancer(WWW, IP_A, IP_B, IP_C, min_published=2), w0=(IP_A, IP_B)
+    )
     sim.vote_all({IP_A: "down"})
     sim.wait(120)
     assert sim.dns(WWW) == (IP_A, IP_B)
 
 
 def test_withdrawal_does_not_wait_for_refused_additions_at_other_names() -> None:
-    other_lbs = [balancer(name, IP_B, IP_C) for name in NAMES[1:3]]
-    sim = refusing_sim(
-        (IP_C,), balancer(WWW, IP_A, IP_B), *other_lbs, w0=(IP_A, IP_B), w1=(IP_B,), w2=(IP_B,)
+    other_lbs = [make_balancer(name, IP_B, IP_C) for name in NAMES[1:3]]
+    sim = address_rejecting_sim(
+        (IP_C,), make_balancer(WWW, IP_A, IP_B), *other_lbs, w0=(IP_A, IP_B), w1=(IP_B,), w2=(IP_B,)
     )
     sim.wait(3)
     assert sim.status.zones["example.org"].refused == tuple(NAMES[1:3])

@@ -15,13 +15,13 @@ from dnslb.model.dns.records import (
     VerificationReport,
     ZoneReading,
 )
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, ZONE = "www.example.org", "example.org"
 IP_A, IP_B, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 
 
-class Provider(ControllerSim):
+class ReadRecordingSim(ControllerSim):
     """A simulation that records its reads. ``proxied_names`` are behind the provider's proxy."""
 
     proxied_names: frozenset[str] = frozenset()
@@ -36,7 +36,7 @@ class Provider(ControllerSim):
         assert isinstance(reading, ZoneReading)
         return replace(reading, calls=1, proxied=self.proxied_names)
 
-    def start_and_fail(self, address: str) -> Provider:
+    def start_and_withdraw(self, address: str) -> ReadRecordingSim:
         """Start with healthy addresses, and then withdraw ``address``."""
         self.start().vote_all("up")
         self.wait(70)
@@ -53,7 +53,7 @@ class Provider(ControllerSim):
 
 @pytest.mark.parametrize("is_drained", [False, True])
 def test_restored_address_is_withdrawn_again(is_drained: bool) -> None:
-    sim = Provider(settings(balancer(WWW, IP_A, IP_B))).start_and_fail(IP_B)
+    sim = ReadRecordingSim(settings(make_balancer(WWW, IP_A, IP_B))).start_and_withdraw(IP_B)
     if is_drained:
         assert sim.command("drain", IP_B).ok
     for _ in range(5):
@@ -63,14 +63,14 @@ def test_restored_address_is_withdrawn_again(is_drained: bool) -> None:
 
 
 def test_restored_rrset_that_dnslb_had_deleted_is_unmanaged_and_raises_a_critical_alert() -> None:
-    sim = Provider(settings(balancer(WWW, IP_A, IPV6))).start_and_fail(IPV6)
+    sim = ReadRecordingSim(settings(make_balancer(WWW, IP_A, IPV6))).start_and_withdraw(IPV6)
     sim.publish(WWW, IPV6, rtype="AAAA")
     sim.wait(50.1)
     assert {"failover-blocked", "held-first-contact"} <= set(sim.alert_kinds())
 
 
 def test_restored_address_that_cannot_be_withdrawn_raises_a_critical_alert() -> None:
-    sim = Provider(settings(balancer(WWW, IP_A, IP_B))).start_and_fail(IP_B)
+    sim = ReadRecordingSim(settings(make_balancer(WWW, IP_A, IP_B))).start_and_withdraw(IP_B)
     sim.publish(WWW, IP_A, IP_B)
     sim.holds_writes = True
     sim.wait(50.1)
@@ -79,9 +79,9 @@ def test_restored_address_that_cannot_be_withdrawn_raises_a_critical_alert() -> 
 
 @pytest.mark.parametrize("resolution", ["recovery", "removal"])
 def test_one_read_covers_a_zones_names_until_no_address_is_down(resolution: str) -> None:
-    other_lb = balancer("www.example.net", IP_A)
-    lbs = [balancer(f"n{i}.{ZONE}", IP_A, IP_B) for i in range(5)]
-    sim = Provider(settings(other_lb, *lbs), (ZONE, "example.net")).start_and_fail(IP_B)
+    other_lb = make_balancer("www.example.net", IP_A)
+    lbs = [make_balancer(f"n{i}.{ZONE}", IP_A, IP_B) for i in range(5)]
+    sim = ReadRecordingSim(settings(other_lb, *lbs), (ZONE, "example.net")).start_and_withdraw(IP_B)
     sim.wait(19)
     assert sim.zones_read == []
     sim.wait(42)
@@ -89,7 +89,7 @@ def test_one_read_covers_a_zones_names_until_no_address_is_down(resolution: str)
     if resolution == "recovery":
         sim.vote_all("up")
     else:
-        sim.feed(SettingsChanged(settings(other_lb, balancer(WWW, IP_A))))
+        sim.feed(SettingsChanged(settings(other_lb, make_balancer(WWW, IP_A))))
     sim.zones_read.clear()
     sim.wait(150)
     assert sim.zones_read == []
@@ -97,9 +97,9 @@ def test_one_read_covers_a_zones_names_until_no_address_is_down(resolution: str)
 
 @pytest.mark.parametrize("down_s", [5, 3600])
 def test_failed_address_is_watched_for_ten_minutes_after_its_removal(down_s: int) -> None:
-    sim = Provider(settings(balancer(WWW, IP_A, IP_B))).start_and_fail(IP_B)
+    sim = ReadRecordingSim(settings(make_balancer(WWW, IP_A, IP_B))).start_and_withdraw(IP_B)
     sim.wait(down_s)
-    sim.feed(SettingsChanged(settings(balancer(WWW, IP_A))))
+    sim.feed(SettingsChanged(settings(make_balancer(WWW, IP_A))))
     for _ in range(29):  # Unlike the repair of another edit, this one never backs off.
         sim.publish(WWW, IP_A, IP_B)
         sim.wait(20)
@@ -111,9 +111,11 @@ def test_failed_address_is_watched_for_ten_minutes_after_its_removal(down_s: int
 
 
 def test_removed_address_is_watched_after_a_restart() -> None:
-    old_sim = Provider(settings(balancer(WWW, IP_A, IP_B))).start_and_fail(IP_B)
+    old_sim = ReadRecordingSim(settings(make_balancer(WWW, IP_A, IP_B))).start_and_withdraw(IP_B)
     old_sim.wait(5)
-    sim = Provider(settings(balancer(WWW, IP_A)), records=old_sim.records, state=old_sim.state)
+    sim = ReadRecordingSim(
+        settings(make_balancer(WWW, IP_A)), records=old_sim.records, state=old_sim.state
+    )
     sim.now = old_sim.now
     sim.start().vote_all("up")
     sim.wait(500)
@@ -123,7 +125,9 @@ def test_removed_address_is_watched_after_a_restart() -> None:
 
 
 def test_zone_is_left_to_the_verifier_while_its_name_servers_respond() -> None:
-    sim = Provider(settings(balancer(WWW, IP_A, IP_B), unverified=None)).start_and_fail(IP_B)
+    sim = ReadRecordingSim(
+        settings(make_balancer(WWW, IP_A, IP_B), unverified=None)
+    ).start_and_withdraw(IP_B)
     sim.wait(21)
     assert sim.zones_read == [ZONE], "the name servers have not confirmed the withdrawal"
     sim.confirm_at_name_servers()
@@ -135,8 +139,10 @@ def test_zone_is_left_to_the_verifier_while_its_name_servers_respond() -> None:
 
 
 def test_proxied_name_is_read_although_its_zone_is_verified() -> None:
-    sim = Provider(
-        settings(balancer(WWW, IP_A, IP_B), balancer(f"api.{ZONE}", IP_A), unverified=None)
+    sim = ReadRecordingSim(
+        settings(
+            make_balancer(WWW, IP_A, IP_B), make_balancer(f"api.{ZONE}", IP_A), unverified=None
+        )
     )
     sim.proxied_names = frozenset({WWW})
     sim.publish(WWW, IP_A, IP_B)
@@ -155,9 +161,11 @@ def test_proxied_name_is_read_although_its_zone_is_verified() -> None:
 def test_reads_stay_within_half_of_the_rate_limit_and_delay_no_withdrawal() -> None:
     """Rule 3.15 of `safety.md`."""
     zones = tuple(f"zone{n}.example" for n in range(8))
-    lbs = [balancer(f"www.{zone}", IP_A, IP_B, IPV6) for zone in zones]
+    lbs = [make_balancer(f"www.{zone}", IP_A, IP_B, IPV6) for zone in zones]
     capabilities = Capabilities(call_limits=CallLimits((RateLimit(30, 60.0),), 1, 1))
-    sim = Provider(settings(*lbs, capabilities=capabilities), zones).start_and_fail(IP_B)
+    sim = ReadRecordingSim(settings(*lbs, capabilities=capabilities), zones).start_and_withdraw(
+        IP_B
+    )
     sim.wait(300)
     assert len(sim.zones_read) <= 75
     assert min(map(sim.zones_read.count, zones)) > 300 / sim.settings.download_interval_s

@@ -27,18 +27,18 @@ from dnslb.model.dns.records import (
     WriteOutcome,
     WriteReceipt,
 )
-from tests.decide.controller_sim import ControllerSim, balancer, endpoint, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 WWW = "www.example.org"
 IP_A, IP_B, IP_C, IP_D = (f"192.0.2.{octet}" for octet in range(1, 5))
 IPV6 = "2001:db8::1"
 REFUSAL = Failure("refused", "not allowed")
 SERVFAIL = Failure("temporary", "SERVFAIL")
-FAILED_SET = Failure("unknown", "'set' exited with 1", is_isolated=True)
+SET_COMMAND_FAILURE = Failure("unknown", "'set' exited with 1", is_isolated=True)
 POSTPONEMENT = Failure("gated", "not sent")
 
 
-class Provider(ControllerSim):
+class WriteFailureSim(ControllerSim):
     """Fails the changes of the ``denylist`` names and addresses with ``failure``.
 
     An isolated failure leaves the other changes of the first batch written, as with ``exec``.
@@ -46,7 +46,7 @@ class Provider(ControllerSim):
 
     denylist: Sequence[str] = ()
     failure = REFUSAL
-    failed_calls = 0
+    failed_call_count = 0
     sent_plans: tuple[Plan, ...] = ()
 
     def _write(self, plan: Plan) -> WriteEnded:
@@ -65,9 +65,9 @@ class Provider(ControllerSim):
         if not refused_keys:
             return super()._write(plan)
         if not self.failure.is_isolated:
-            self.failed_calls += 1
+            self.failed_call_count += 1
             return WriteEnded(WriteOutcome(plan, self.failure))
-        self.failed_calls += len(refused_keys)
+        self.failed_call_count += len(refused_keys)
         unsent_keys = tuple(change.key for change in plan.changes[10:])
         key_failures = ((POSTPONEMENT, unsent_keys),) if unsent_keys else ()
         if not (accepted_keys := {change.key for change in batch}.difference(refused_keys)):
@@ -85,8 +85,8 @@ class Provider(ControllerSim):
         self.wait(4)
 
 
-def running_sim(*lbs: LoadBalancer) -> Provider:
-    sim = Provider(settings(*lbs, capabilities=Capabilities(batch_max=10)))
+def running_sim(*lbs: LoadBalancer) -> WriteFailureSim:
+    sim = WriteFailureSim(settings(*lbs, capabilities=Capabilities(batch_max=10)))
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
@@ -94,7 +94,7 @@ def running_sim(*lbs: LoadBalancer) -> Provider:
 
 
 def app_lbs(count: int, *addresses: str) -> list[LoadBalancer]:
-    return [balancer(f"app{i:03}.example.org", *addresses) for i in range(count)]
+    return [make_balancer(f"app{i:03}.example.org", *addresses) for i in range(count)]
 
 
 # ------------------------------------------------------------------------------------- the order
@@ -102,10 +102,10 @@ def app_lbs(count: int, *addresses: str) -> list[LoadBalancer]:
 
 @pytest.mark.parametrize("cause", ["failure", "drain"])
 def test_failover_with_its_replacement_is_sent_ahead_of_new_names(cause: str) -> None:
-    www_lb = balancer(WWW, IP_A, endpoint(f"tcp://{IP_B}:80", priority=1))
+    www_lb = make_balancer(WWW, IP_A, make_endpoint(f"tcp://{IP_B}:80", priority=1))
     sim = running_sim(www_lb)
     sim.holds_writes = True
-    sim.configure(www_lb, *app_lbs(15, IP_C), balancer("new.example.org", IP_D))
+    sim.configure(www_lb, *app_lbs(15, IP_C), make_balancer("new.example.org", IP_D))
     sim.vote_all({IP_D: "down"})
     assert [plan.is_failover for plan in sim.queued_plans] == [False, False]
     if cause == "drain":
@@ -145,9 +145,9 @@ def test_moving_names_to_another_healthy_server_is_not_a_failover() -> None:
 
 
 def test_changes_that_a_write_left_out_are_sent_later_without_an_error() -> None:
-    sim = running_sim(balancer(WWW, IP_A))
+    sim = running_sim(make_balancer(WWW, IP_A))
     sim.holds_writes = True
-    sim.configure(balancer(WWW, IP_A), *app_lbs(3, IP_C))
+    sim.configure(make_balancer(WWW, IP_A), *app_lbs(3, IP_C))
     (plan,), sim.holds_writes = sim.queued_plans, False
     first_key, *other_keys = sorted(plan.keys)
     sim._write(plan.subset({first_key}))
@@ -186,7 +186,7 @@ def test_overdue_changes_join_the_failovers_if_those_never_end() -> None:
 
 
 def test_overdue_changes_that_are_refused_fail_a_failover_only_once() -> None:
-    www_lb, refused_lbs = balancer(WWW, IP_A, IP_B), app_lbs(60, IP_C)
+    www_lb, refused_lbs = make_balancer(WWW, IP_A, IP_B), app_lbs(60, IP_C)
     sim = running_sim(www_lb)
     sim.holds_writes = True
     sim.configure(www_lb, *refused_lbs)
@@ -202,14 +202,14 @@ def test_overdue_changes_that_are_refused_fail_a_failover_only_once() -> None:
 
 
 def test_rrset_is_deleted_although_the_set_of_its_names_other_rrset_fails() -> None:
-    sim = running_sim(balancer(WWW, IP_A, IPV6))
-    sim.denylist, sim.failure = [IP_C], FAILED_SET
-    sim.configure(balancer(WWW, IP_A, IP_C, IPV6))
+    sim = running_sim(make_balancer(WWW, IP_A, IPV6))
+    sim.denylist, sim.failure = [IP_C], SET_COMMAND_FAILURE
+    sim.configure(make_balancer(WWW, IP_A, IP_C, IPV6))
     sim.vote_all({IPV6: "down"})
     assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((IP_A,), ())
 
 
-class RecordingSim(ControllerSim):
+class ExpediteRecordingSim(ControllerSim):
     expedited_zones: frozenset[str] = frozenset()
 
     def _execute(self, intent: Action) -> list:
@@ -220,8 +220,8 @@ class RecordingSim(ControllerSim):
 
 @pytest.mark.parametrize("has_state", [False, True], ids=["first start", "new leader"])
 def test_only_the_unread_zone_with_a_failed_address_is_expedited(has_state: bool) -> None:
-    lbs = (balancer(WWW, IP_A, IP_B), balancer("www.example.net", IP_C, IP_D))
-    sim = RecordingSim(settings(*lbs), zones=("example.org", "example.net"))
+    lbs = (make_balancer(WWW, IP_A, IP_B), make_balancer("www.example.net", IP_C, IP_D))
+    sim = ExpediteRecordingSim(settings(*lbs), zones=("example.org", "example.net"))
     sim.holds_reads = not has_state
     sim.start()
     sim.vote_all("up")
@@ -238,11 +238,11 @@ def test_only_the_unread_zone_with_a_failed_address_is_expedited(has_state: bool
 
 
 @pytest.mark.parametrize(
-    "failure", [REFUSAL, SERVFAIL, FAILED_SET], ids=lambda failure: failure.kind
+    "failure", [REFUSAL, SERVFAIL, SET_COMMAND_FAILURE], ids=lambda failure: failure.kind
 )
 @pytest.mark.parametrize("elapsed_s", [0, 90])
 def test_failing_names_delay_no_change_of_another_name(failure: Failure, elapsed_s: float) -> None:
-    www_lb, failing_lbs = balancer(WWW, IP_A, IP_B), app_lbs(20, IP_C)
+    www_lb, failing_lbs = make_balancer(WWW, IP_A, IP_B), app_lbs(20, IP_C)
     sim = running_sim(www_lb)
     sim.denylist, sim.failure = [lb.name for lb in failing_lbs], failure
     sim.configure(www_lb, *failing_lbs)
@@ -258,12 +258,12 @@ def test_failing_names_delay_no_change_of_another_name(failure: Failure, elapsed
 
 
 @pytest.mark.parametrize(
-    ("failure", "limit_s"), [(FAILED_SET, 1), (REFUSAL, 240)], ids=["exec", "atomic batch"]
+    ("failure", "limit_s"), [(SET_COMMAND_FAILURE, 1), (REFUSAL, 240)], ids=["exec", "atomic batch"]
 )
 def test_accepted_name_is_found_among_twenty_refused_ones(failure: Failure, limit_s: float) -> None:
-    sim, lbs = running_sim(balancer(WWW, IP_A)), app_lbs(21, IP_C)
+    sim, lbs = running_sim(make_balancer(WWW, IP_A)), app_lbs(21, IP_C)
     sim.denylist, sim.failure = [lb.name for lb in lbs[:20]], failure
-    sim.configure(balancer(WWW, IP_A), *lbs)
+    sim.configure(make_balancer(WWW, IP_A), *lbs)
     sim.wait(limit_s)
     assert sim.dns(lbs[20].name) == (IP_C,)
 
@@ -283,11 +283,13 @@ def test_name_with_a_lasting_server_error_is_separated_from_its_batch() -> None:
 
 @pytest.mark.parametrize("priority", [0, 1], ids=["new address", "standby"])
 def test_address_with_a_lasting_server_error_is_left_out_of_a_failover(priority: int) -> None:
-    other_endpoint = endpoint(f"tcp://{IP_D}:80", priority=priority)
-    sim = running_sim(balancer(WWW, IP_A, other_endpoint))
+    other_endpoint = make_endpoint(f"tcp://{IP_D}:80", priority=priority)
+    sim = running_sim(make_balancer(WWW, IP_A, other_endpoint))
     sim.denylist, sim.failure = [IP_C], SERVFAIL
     sim.configure(
-        balancer(WWW, IP_A, other_endpoint, endpoint(f"tcp://{IP_C}:80", priority=priority))
+        make_balancer(
+            WWW, IP_A, other_endpoint, make_endpoint(f"tcp://{IP_C}:80", priority=priority)
+        )
     )
     sim.vote_all({IP_A: "down"})
     sim.wait(25)
@@ -295,9 +297,9 @@ def test_address_with_a_lasting_server_error_is_left_out_of_a_failover(priority:
 
 
 def test_failed_set_stays_an_unknown_outcome_and_is_reported_for_its_name_only() -> None:
-    sim = running_sim(balancer(WWW, IP_A))
-    sim.denylist, sim.failure, sim.holds_reads = ["app001.example.org"], FAILED_SET, True
-    sim.configure(balancer(WWW, IP_A), *app_lbs(3, IP_C))
+    sim = running_sim(make_balancer(WWW, IP_A))
+    sim.denylist, sim.failure, sim.holds_reads = ["app001.example.org"], SET_COMMAND_FAILURE, True
+    sim.configure(make_balancer(WWW, IP_A), *app_lbs(3, IP_C))
     sim.finish_read()
     zone = sim.status.zones["example.org"]
     assert zone.refused == tuple(zone.unconfirmed_names) == ("app001.example.org",)
@@ -306,34 +308,36 @@ def test_failed_set_stays_an_unknown_outcome_and_is_reported_for_its_name_only()
     ]
 
 
-@pytest.mark.parametrize("failure", [REFUSAL, FAILED_SET], ids=lambda failure: failure.kind)
+@pytest.mark.parametrize(
+    "failure", [REFUSAL, SET_COMMAND_FAILURE], ids=lambda failure: failure.kind
+)
 def test_server_returns_at_once_to_a_name_with_a_refused_address(failure: Failure) -> None:
-    sim = running_sim(balancer(WWW, IP_A, IP_B))
+    sim = running_sim(make_balancer(WWW, IP_A, IP_B))
     sim.denylist, sim.failure = [IP_C], failure
-    sim.configure(balancer(WWW, IP_A, IP_B, IP_C))
+    sim.configure(make_balancer(WWW, IP_A, IP_B, IP_C))
     sim.wait(600)
-    initial_failed_calls = sim.failed_calls
+    initial_failed_calls = sim.failed_call_count
     sim.command("drain", IP_B)
     assert sim.dns(WWW) == (IP_A,)
     sim.command("clear", IP_B)
     assert sim.dns(WWW) == (IP_A, IP_B)
-    assert sim.failed_calls == initial_failed_calls
+    assert sim.failed_call_count == initial_failed_calls
     assert sim.status.zones["example.org"].refused_ips_by_name == {WWW: {IP_C}}
 
 
 @pytest.mark.parametrize(
-    "failure", [REFUSAL, SERVFAIL, FAILED_SET], ids=lambda failure: failure.kind
+    "failure", [REFUSAL, SERVFAIL, SET_COMMAND_FAILURE], ids=lambda failure: failure.kind
 )
 def test_retries_do_not_grow_with_the_number_of_failing_names(failure: Failure) -> None:
     sim, lbs = running_sim(*app_lbs(16, IP_A, IP_B)), app_lbs(16, IP_A)
     sim.denylist, sim.failure = [lb.name for lb in lbs], failure
     sim.vote_all({IP_A: "down"})
     sim.wait(100)
-    assert sim.failed_calls <= (160 if failure is FAILED_SET else 80)
-    sim.failed_calls = 0
+    assert sim.failed_call_count <= (160 if failure is SET_COMMAND_FAILURE else 80)
+    sim.failed_call_count = 0
     sim.wait(170)
     # One write in 34 s, which at most has a batch of calls.
-    assert 0 < sim.failed_calls <= (60 if failure is FAILED_SET else 6)
+    assert 0 < sim.failed_call_count <= (60 if failure is SET_COMMAND_FAILURE else 6)
     sim.denylist = ()
     sim.wait(300 if failure is REFUSAL else 45)
     assert {sim.dns(lb.name) for lb in lbs} == {(IP_B,)}
@@ -341,7 +345,7 @@ def test_retries_do_not_grow_with_the_number_of_failing_names(failure: Failure) 
 
 
 def test_new_failover_waits_while_the_zone_cannot_be_read() -> None:
-    sim = running_sim(balancer(WWW, IP_A, IP_B), balancer("api.example.org", IP_C, IP_D))
+    sim = running_sim(make_balancer(WWW, IP_A, IP_B), make_balancer("api.example.org", IP_C, IP_D))
     sim.refuse_writes(SERVFAIL)
     sim.refuse_reads("down")
     sim.vote_all({IP_A: "down"})

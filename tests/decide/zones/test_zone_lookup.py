@@ -16,7 +16,7 @@ from dnslb.decide.events_and_actions import (
     ZonesPossiblyChanged,
 )
 from dnslb.model.dns.records import Failure, ReadOutcome
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 NAME_COUNT = 100
 
@@ -40,7 +40,7 @@ class SlowLookupSim(ControllerSim):
 
 
 def slow_lookup_sim() -> SlowLookupSim:
-    lbs = [balancer(f"n{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(NAME_COUNT)]
+    lbs = [make_balancer(f"n{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(NAME_COUNT)]
     sim = SlowLookupSim(settings(*lbs))
     sim.start()
     sim.vote_all("up")
@@ -89,7 +89,7 @@ def test_reread_after_a_conflict_does_not_wait_for_a_pending_zone_lookup() -> No
 
 def test_former_leader_shows_the_records_written_by_the_new_leader() -> None:
     """It does not read; the others' writes reach it with the stored state."""
-    sim_settings = settings(balancer("www.example.org", "192.0.2.1", "192.0.2.2"))
+    sim_settings = settings(make_balancer("www.example.org", "192.0.2.1", "192.0.2.2"))
     new_leader, old_leader = (
         ControllerSim(sim_settings).start(),
         ControllerSim(sim_settings).start(),
@@ -119,7 +119,7 @@ def test_former_leader_shows_the_records_written_by_the_new_leader() -> None:
 
 def published_sim(**options: object) -> ControllerSim:
     """Two addresses at one name, written a while ago."""
-    sim_settings = settings(balancer("www.example.org", "192.0.2.1", "192.0.2.2"), **options)
+    sim_settings = settings(make_balancer("www.example.org", "192.0.2.1", "192.0.2.2"), **options)
     sim = ControllerSim(sim_settings).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -182,7 +182,7 @@ def test_refused_change_is_retried_at_once_when_the_zone_changes_externally() ->
 
 def test_zone_read_back_off_ends_once_another_zone_reaches_the_server() -> None:
     zone_a, zone_b = "a.example", "b.example"
-    lbs = [balancer(f"www.{zone}", "192.0.2.1") for zone in (zone_a, zone_b)]
+    lbs = [make_balancer(f"www.{zone}", "192.0.2.1") for zone in (zone_a, zone_b)]
     sim = ControllerSim(settings(*lbs), zones=(zone_a, zone_b))
     sim.holds_reads = True
     sim.start()

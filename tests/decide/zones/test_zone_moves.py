@@ -8,10 +8,10 @@ import pytest
 
 from dnslb.decide.events_and_actions import WriteEnded
 from dnslb.model.dns.records import Capabilities, Failure, Plan, RRsetKey, WriteOutcome, ZoneReading
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 ORG, SUB = "example.org", "sub.example.org"
-WWW, ONE, CHILD_B = f"www.{ORG}", f"a.{SUB}", f"b.{SUB}"
+WWW, ONE, SUBZONE_NAME_B = f"www.{ORG}", f"a.{SUB}", f"b.{SUB}"
 FENCING_CAPABILITIES = Capabilities(fenced=True, marked=True, shared=True)
 
 
@@ -47,8 +47,8 @@ class ZoneMoveSim(ControllerSim):
 
 
 def zone_move_sim(*zones: str, **options: object) -> ZoneMoveSim:
-    names = (WWW, ONE, CHILD_B)
-    lbs = [balancer(n, f"192.0.2.{i}1", f"192.0.2.{i}2") for i, n in enumerate(names, 1)]
+    names = (WWW, ONE, SUBZONE_NAME_B)
+    lbs = [make_balancer(n, f"192.0.2.{i}1", f"192.0.2.{i}2") for i, n in enumerate(names, 1)]
     sim = ZoneMoveSim(settings(*lbs, capabilities=FENCING_CAPABILITIES, **options), zones)
     sim.start()
     sim.vote_all("up")
@@ -57,11 +57,11 @@ def zone_move_sim(*zones: str, **options: object) -> ZoneMoveSim:
     return sim
 
 
-def assert_healthy(sim: ZoneMoveSim) -> None:
+def assert_failover_works(sim: ZoneMoveSim) -> None:
     sim.vote_all({"192.0.2.21": "down"})
     sim.wait(120)
     assert sim.dns(ONE) == ("192.0.2.22",)
-    assert len(sim.dns(WWW)) == len(sim.dns(CHILD_B)) == 2
+    assert len(sim.dns(WWW)) == len(sim.dns(SUBZONE_NAME_B)) == 2
     assert not {"zone-error", "drift", "no-zone"} & set(sim.alert_kinds())
     assert set(sim.status.zones) == set(sim.zones)
 
@@ -71,7 +71,7 @@ def test_subdomain_that_became_its_own_zone_is_detected() -> None:
     sim.set_zones(ORG, SUB)
     sim.wait(900)
     assert sim.markers_by_zone.keys() == {ORG, SUB}
-    assert_healthy(sim)
+    assert_failover_works(sim)
 
 
 def test_alert_for_a_new_child_zone_that_refuses_writes_reports_the_moved_name() -> None:
@@ -88,7 +88,7 @@ def test_alert_for_a_new_child_zone_that_refuses_writes_reports_the_moved_name()
     )
     sim.fence_failures.clear()
     sim.wait(600)
-    assert_healthy(sim)
+    assert_failover_works(sim)
 
 
 def shadow_names(sim: ControllerSim, *names: str) -> dict[RRsetKey, tuple[int, tuple[str, ...]]]:
@@ -105,12 +105,12 @@ def shadow_names(sim: ControllerSim, *names: str) -> dict[RRsetKey, tuple[int, t
 
 def test_name_shadowed_by_a_new_zone_is_not_reported_as_published() -> None:
     sim = zone_move_sim(ORG)
-    shadow_names(sim, ONE, CHILD_B)
+    shadow_names(sim, ONE, SUBZONE_NAME_B)
     views_by_name = sim.status.loadbalancers
     assert {name: lb.state for name, lb in views_by_name.items()} == {
         WWW: "healthy",
         ONE: "unknown",
-        CHILD_B: "unknown",
+        SUBZONE_NAME_B: "unknown",
     }
     assert views_by_name[ONE].published is None
     assert not any(endpoint.published for endpoint in views_by_name[ONE].endpoints)
@@ -131,7 +131,7 @@ def test_name_shadowed_by_a_new_zone_is_not_reported_as_published() -> None:
 def test_a_name_that_cannot_be_published_is_not_healthy(
     sim_options: dict[str, Any], reason: str
 ) -> None:
-    sim = ControllerSim(settings(balancer(WWW, "192.0.2.1")), **sim_options)
+    sim = ControllerSim(settings(make_balancer(WWW, "192.0.2.1")), **sim_options)
     sim.start()
     sim.vote_all("up")
     sim.wait(5)
@@ -149,7 +149,7 @@ def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> No
     shared_ips = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
     child_names = [f"n{i}.{SUB}" for i in range(8)]
     names = [*(f"n{i}.{ORG}" for i in range(4)), *child_names]
-    lbs = [balancer(name, *shared_ips) for name in names]
+    lbs = [make_balancer(name, *shared_ips) for name in names]
     sim = ZoneMoveSim(settings(*lbs, capabilities=FENCING_CAPABILITIES), (ORG,))
     sim.start()
     sim.vote_all("up")
@@ -171,7 +171,7 @@ def test_child_zone_merged_into_its_parent_is_detected() -> None:
     sim = zone_move_sim(ORG, SUB)
     sim.set_zones(ORG)
     sim.wait(900)
-    assert_healthy(sim)
+    assert_failover_works(sim)
 
 
 def test_names_recover_when_a_missing_zone_reappears() -> None:
@@ -184,12 +184,12 @@ def test_names_recover_when_a_missing_zone_reappears() -> None:
     del sim._serves
     sim.zones = (ORG, SUB)
     sim.wait(900)
-    assert_healthy(sim)
+    assert_failover_works(sim)
 
 
 def test_names_in_a_zone_that_is_gone_do_not_count_as_served() -> None:
     sim = ZoneMoveSim(
-        settings(balancer(WWW, "192.0.2.1"), balancer("www.example.net", "192.0.2.2")),
+        settings(make_balancer(WWW, "192.0.2.1"), make_balancer("www.example.net", "192.0.2.2")),
         (ORG, "example.net"),
     )
     sim.start()
@@ -221,7 +221,7 @@ def test_startup_with_a_stale_stored_zone_finds_the_new_zone() -> None:
     sim.start()
     sim.vote_all("up")
     sim.wait(120)
-    assert_healthy(sim)
+    assert_failover_works(sim)
 
 
 def test_existing_record_in_the_new_zone_is_unmanaged() -> None:
@@ -232,7 +232,7 @@ def test_existing_record_in_the_new_zone_is_unmanaged() -> None:
     sim.wait(900)
     assert sim.dns(ONE) == ("198.51.100.1",)
     assert [kind for kind in sim.alert_kinds() if kind.startswith("held")] == ["held-first-contact"]
-    assert len(sim.dns(CHILD_B)) == 2
+    assert len(sim.dns(SUBZONE_NAME_B)) == 2
 
 
 def test_sync_detects_a_zone_move_immediately_under_the_report_drift_policy() -> None:
@@ -240,4 +240,4 @@ def test_sync_detects_a_zone_move_immediately_under_the_report_drift_policy() ->
     sim.set_zones(ORG, SUB)
     assert sim.command("sync").ok
     sim.wait(2)
-    assert_healthy(sim)
+    assert_failover_works(sim)

@@ -29,7 +29,7 @@ DASHBOARD_FILE = ROOT / "docs/deploy/grafana/dnslb.json"
 MANUAL = ROOT / "docs/install/README.md"
 
 
-def example_from_manual(file_name: str) -> Any:
+def load_manual_example(file_name: str) -> Any:
     """Return the manual's example of this file."""
     (block,) = re.findall(rf"```yaml\n# {re.escape(file_name)}\n([^`]*)```", MANUAL.read_text())
     return yaml.safe_load(block)
@@ -56,7 +56,7 @@ class WebhookReceiver:
         self.url = f"http://127.0.0.1:{self._server.server_port}"
         threading.Thread(target=self._server.serve_forever, daemon=True).start()
 
-    def bodies(self, path: str) -> list[Any]:
+    def bodies_for_path(self, path: str) -> list[Any]:
         return [body for request_path, body in self.requests if request_path == path]
 
     def close(self) -> None:
@@ -64,7 +64,7 @@ class WebhookReceiver:
         self._server.server_close()
 
 
-class _Server:
+class _ServerProcess:
     def __init__(self, program: str, directory: Path, config: object, *flags: str) -> None:
         require_program(program)
         directory.mkdir(exist_ok=True)
@@ -102,11 +102,11 @@ class _Server:
         self._process.wait()
 
 
-class Alertmanager(_Server):
+class Alertmanager(_ServerProcess):
     """Sends the notifications for each of the manual's receivers to that path of ``url``."""
 
     def __init__(self, directory: Path, url: str) -> None:
-        config = example_from_manual("alertmanager.yml")
+        config = load_manual_example("alertmanager.yml")
         for receiver in config["receivers"]:
             for webhook in receiver["webhook_configs"]:
                 webhook["url"] = f"{url}/{receiver['name']}"
@@ -114,7 +114,7 @@ class Alertmanager(_Server):
         super().__init__("prometheus-alertmanager", directory, config, *flags)
 
 
-class Prometheus(_Server):
+class Prometheus(_ServerProcess):
     """Scrapes dnslb at ``ports``. ``settings`` replace top-level keys of the manual's example."""
 
     def __init__(
@@ -125,7 +125,7 @@ class Prometheus(_Server):
         rules_file: Path = RULES_FILE,
         **settings: object,
     ) -> None:
-        config = example_from_manual("prometheus.yml") | settings
+        config = load_manual_example("prometheus.yml") | settings
         (job,) = config["scrape_configs"]
         job["static_configs"][0]["targets"] = [f"127.0.0.1:{port}" for port in ports]
         (alerting_config,) = config["alerting"]["alertmanagers"]
@@ -151,6 +151,6 @@ class Prometheus(_Server):
         data = self.call_api("query_range", query=expr, start=now - 600, end=now, step=5)
         return [series["metric"] for series in data["result"]]
 
-    def rule_errors(self) -> list[str]:
+    def fetch_rule_errors(self) -> list[str]:
         rules = (rule for group in self.call_api("rules")["groups"] for rule in group["rules"])
         return [f"{rule['name']}: {rule['lastError']}" for rule in rules if "lastError" in rule]

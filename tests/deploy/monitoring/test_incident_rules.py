@@ -103,13 +103,13 @@ def assert_alerts(
     run_promtool(directory, timeline_by_series, promql_expr_test=checks)
 
 
-def alert(name: str, severity: str = "critical", instance: str = "", **labels: str) -> str:
+def alert_labels(name: str, severity: str = "critical", instance: str = "", **labels: str) -> str:
     text = series_name("", instance, alertname=name, severity=severity, **labels)
     return text.replace(' instance="",', "")
 
 
-OUTAGE_ALERT = alert("DnslbOutage", incident="i1", kind="outage", subject="www")
-NO_LEADER_ALERT = alert("DnslbNobodyMayWrite")
+OUTAGE_ALERT = alert_labels("DnslbOutage", incident="i1", kind="outage", subject="www")
+NO_LEADER_ALERT = alert_labels("DnslbNobodyMayWrite")
 
 
 def test_second_incident_of_the_same_kind_and_subject_is_another_alert(tmp_path: Path) -> None:
@@ -192,14 +192,16 @@ def test_warning_that_becomes_critical_pages(tmp_path: Path) -> None:
         incident_series_name(severity="warning"): "11--",
         incident_series_name(): "--1-",
     }
-    warning = alert("DnslbWarns", "warning", incident="i1", kind="outage", subject="www")
+    warning = alert_labels("DnslbWarns", "warning", incident="i1", kind="outage", subject="www")
     assert_alerts(tmp_path, timeline_by_series, {warning: "11--", OUTAGE_ALERT: "--1-"})
 
 
 def test_incident_of_an_instance_is_one_alert_whether_it_leads_or_not(tmp_path: Path) -> None:
     timeline_by_series = member_timelines("a", "1100") | member_timelines("b", "0011")
     timeline_by_series[incident_series_name("a", scope="instance", kind="state-directory")] = "1111"
-    paging_alert = alert("DnslbNeedsSomebody", incident="i1", kind="state-directory", subject="www")
+    paging_alert = alert_labels(
+        "DnslbNeedsSomebody", incident="i1", kind="state-directory", subject="www"
+    )
     assert_alerts(tmp_path, timeline_by_series, {paging_alert: "1111"})
 
 
@@ -224,7 +226,9 @@ def test_missing_leader_pages_after_a_minute_if_no_instance_reports_it(tmp_path:
 def test_missing_leader_does_not_page_again_for_a_reported_cause(tmp_path: Path) -> None:
     timeline_by_series = member_timelines("a", "1000000000")
     timeline_by_series[incident_series_name(scope="instance", kind="raft-slow")] = "--11111111"
-    paging_alert = alert("DnslbNeedsSomebody", incident="i1", kind="raft-slow", subject="www")
+    paging_alert = alert_labels(
+        "DnslbNeedsSomebody", incident="i1", kind="raft-slow", subject="www"
+    )
     assert_alerts(tmp_path, timeline_by_series, {paging_alert: "--11111111"})
 
 
@@ -235,7 +239,7 @@ def test_isolated_follower_warns_even_during_a_leader_change(tmp_path: Path) -> 
         | member_timelines("c", "00000")
     )
     timeline_by_series[incident_series_name("c", scope="instance", kind="raft-no-leader")] = "-111-"
-    warning = alert("DnslbStandbyWarns", "warning", "c", kind="raft-no-leader")
+    warning = alert_labels("DnslbStandbyWarns", "warning", "c", kind="raft-no-leader")
     assert_alerts(tmp_path, timeline_by_series, {warning: "-111-"})
 
 
@@ -248,7 +252,9 @@ def test_leader_of_release_040_pages_by_its_alerts(tmp_path: Path) -> None:
     timeline_by_series[
         series_name("dnslb_alerts", kind="journal", severity="warning", subject="j")
     ] = "-11111111-"
-    warning = alert("DnslbWarns", "warning", incident="journal/j", kind="journal", subject="j")
+    warning = alert_labels(
+        "DnslbWarns", "warning", incident="journal/j", kind="journal", subject="j"
+    )
     assert_alerts(
         tmp_path,
         timeline_by_series,
@@ -303,7 +309,7 @@ def test_every_kind_fires_one_rule_at_once(tmp_path: Path, severity: str) -> Non
 def test_rule_keeps_its_labels_of_040_and_gives_the_cause(
     tmp_path: Path, name: str, kind: str, subject: str, label_names: str
 ) -> None:
-    rule = alerting_rules(RULES_FILE)[name]
+    rule = load_alerting_rules(RULES_FILE)[name]
     severity = rule["labels"]["severity"]
     label_values = {"kind": kind, "title": "t", "subject": subject, "agent": "x", "lb": "www"}
     label_values |= {"zone": "example.org", "server": "ns1"}
@@ -314,7 +320,7 @@ def test_rule_keeps_its_labels_of_040_and_gives_the_cause(
     assert_alerts(
         tmp_path,
         member_timelines("a", "1") | {incident_series: "1"},
-        {alert(name, severity, incident="i1", **kept_labels): "1"},
+        {alert_labels(name, severity, incident="i1", **kept_labels): "1"},
     )
     assert "{{ . }}" in rule["annotations"]["description"].partition("with $labels.cause")[2]
 
@@ -326,7 +332,7 @@ def test_general_rule_shows_the_title_the_instance_and_the_cause(
     tmp_path: Path, subject: str, summary: str
 ) -> None:
     labels = {"kind": "no-zone", "title": "zone not found", "subject": subject}
-    annotations = alerting_rules(RULES_FILE)["DnslbNeedsSomebody"]["annotations"] | {
+    annotations = load_alerting_rules(RULES_FILE)["DnslbNeedsSomebody"]["annotations"] | {
         "summary": f"{summary} (dnslb)",
         "description": "First reported by a. Cause: {{ text }}",
         "manual": "docs/reference/alerts.md#no-zone",
@@ -346,14 +352,14 @@ def test_general_rule_shows_the_title_the_instance_and_the_cause(
     run_promtool(tmp_path, timeline_by_series, alert_rule_test=[alert_test])
 
 
-def alerting_rules(path: Path) -> dict[str, Any]:
+def load_alerting_rules(path: Path) -> dict[str, Any]:
     (group,) = yaml.safe_load(path.read_text())["groups"]
     return {rule["alert"]: rule for rule in group["rules"] if "alert" in rule}
 
 
 def test_every_rule_of_040_keeps_its_name_and_severity() -> None:
     old_severities, new_severities = (
-        {name: rule["labels"]["severity"] for name, rule in alerting_rules(path).items()}
+        {name: rule["labels"]["severity"] for name, rule in load_alerting_rules(path).items()}
         for path in (OLD_RULES_FILE, RULES_FILE)
     )
     assert old_severities.items() <= new_severities.items()

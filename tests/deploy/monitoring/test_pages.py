@@ -33,7 +33,7 @@ class MonitoringStack:
     def __init__(self, directory: Path, exit_stack: ExitStack) -> None:
         self.directory, self.exit_stack = directory, exit_stack
         self.receiver = exit_stack.enter_context(closing(WebhookReceiver()))
-        self.notify_table = f'[notify]\nwebhook = "{self.receiver.url}/dnslb"\n'
+        self.notify_toml = f'[notify]\nwebhook = "{self.receiver.url}/dnslb"\n'
         self._alertmanager = exit_stack.enter_context(
             closing(Alertmanager(directory / "alertmanager", self.receiver.url))
         )
@@ -43,14 +43,16 @@ class MonitoringStack:
         prometheus = Prometheus(self.directory / "prometheus", ports, self._alertmanager)
         self.prometheus = self.exit_stack.enter_context(closing(prometheus))
 
-    def pages(self, state: str = "firing") -> list[Any]:
+    def paged_alerts(self, state: str = "firing") -> list[Any]:
         """Return the alert in each of Alertmanager's pages."""
-        bodies = [body for body in self.receiver.bodies("/pager") if body["status"] == state]
+        bodies = [
+            body for body in self.receiver.bodies_for_path("/pager") if body["status"] == state
+        ]
         assert all(len(body["alerts"]) == 1 for body in bodies)
         return [body["alerts"][0] for body in bodies]
 
     def critical_webhooks(self, state: str = "firing") -> list[Any]:
-        bodies = self.receiver.bodies("/dnslb")
+        bodies = self.receiver.bodies_for_path("/dnslb")
         return [body for body in bodies if (body["state"], body["severity"]) == (state, "critical")]
 
     def wait_until(self, condition: Callable[[], object]) -> None:
@@ -59,12 +61,12 @@ class MonitoringStack:
                 return
             assert is_in_time, self.receiver.requests
 
-    def wait_for_counts(self, firing_count: int, resolved_count: int = 0) -> None:
+    def wait_for_notification_counts(self, firing_count: int, resolved_count: int = 0) -> None:
         """Wait until both ways have sent this many pages and resolutions, and allow no more."""
         expected_counts = [firing_count, firing_count, resolved_count, resolved_count]
 
         def notification_counts() -> list[int]:
-            notification_getters = (self.pages, self.critical_webhooks)
+            notification_getters = (self.paged_alerts, self.critical_webhooks)
             return [
                 len(get_notifications(state))
                 for state in ("firing", "resolved")
@@ -78,7 +80,7 @@ class MonitoringStack:
             )
         )
         assert notification_counts() == expected_counts, self.receiver.requests
-        assert self.prometheus.rule_errors() == []
+        assert self.prometheus.fetch_rule_errors() == []
 
     def wait_until_evaluated(self, condition: str) -> None:
         """Wait until a PromQL condition holds, and the rules have been evaluated since."""
@@ -98,7 +100,7 @@ def monitoring_stack(tmp_path: Path) -> Iterator[MonitoringStack]:
         yield MonitoringStack(tmp_path, stack)
 
 
-def name_table(name: str, endpoint: Endpoint, address: str) -> str:
+def lb_table_toml(name: str, endpoint: Endpoint, address: str) -> str:
     monitor = f'{{ monitor = "http://127.0.0.1:{endpoint.port}", address = "{address}" }}'
     return f'[lb."{name}.example.org"]\nup-after = 0.2\nendpoints = [{monitor}]\n'
 
@@ -108,7 +110,7 @@ def start_instance(
 ) -> tuple[DaemonHarness, int]:
     harness, port = DaemonHarness(monitoring_stack.directory), free_port()
     monitoring_stack.exit_stack.callback(harness.close)
-    harness.more = f"port = {port}\n{monitoring_stack.notify_table}{tables_toml}"
+    harness.more = f"port = {port}\n{monitoring_stack.notify_toml}{tables_toml}"
     harness.configure()
     harness.start()
     harness.wait_octets("1", "2")
@@ -120,13 +122,13 @@ def start_cluster(monitoring_stack: MonitoringStack, **endpoints_by_label: Endpo
     zone_dir.mkdir()
     (zone_dir / "example.org.zone").write_text(ZONE)
     tables = [
-        name_table(label, endpoint, f"192.0.2.{i}")
+        lb_table_toml(label, endpoint, f"192.0.2.{i}")
         for i, (label, endpoint) in enumerate(endpoints_by_label.items(), 1)
     ]
     cluster = Cluster(
         monitoring_stack.directory,
         provider_toml=f'provider = "file"\nfile-dir = "{zone_dir}"\nfile-shared = true',
-        lb_toml=monitoring_stack.notify_table + "".join(tables),
+        lb_toml=monitoring_stack.notify_toml + "".join(tables),
     )
     monitoring_stack.exit_stack.callback(cluster.close)
     for endpoint in endpoints_by_label.values():
@@ -144,7 +146,7 @@ def start_cluster(monitoring_stack: MonitoringStack, **endpoints_by_label: Endpo
     return cluster
 
 
-def dashboard_results(prometheus: Prometheus) -> dict[str, list[dict[str, str]]]:
+def run_dashboard_queries(prometheus: Prometheus) -> dict[str, list[dict[str, str]]]:
     """Run every query as Grafana would, and return the series of each panel, in order."""
     variables = {"$job": "dnslb", "$lb": ".*", "$__rate_interval": "1m"}
     results_by_panel: dict[str, list[dict[str, str]]] = {}
@@ -165,8 +167,8 @@ def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
     assert harness.ctl("drain", "192.0.2.1", "--reason", "test").returncode == 0
     harness.endpoints[1].down()
     monitoring_stack.start_prometheus([port])
-    monitoring_stack.wait_for_counts(1)
-    (page,), (webhook,) = monitoring_stack.pages(), monitoring_stack.critical_webhooks()
+    monitoring_stack.wait_for_notification_counts(1)
+    (page,), (webhook,) = monitoring_stack.paged_alerts(), monitoring_stack.critical_webhooks()
     assert page["labels"].keys() == {"alertname", "job", "severity", "incident", "kind", "subject"}
     assert page["labels"]["incident"] == webhook["id"]
     assert "www.example.org" in page["annotations"]["summary"]
@@ -175,7 +177,7 @@ def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
     monitoring_stack.wait_until(
         lambda: monitoring_stack.prometheus.query("rate(general_errors_total[1m])")
     )
-    results_by_panel = dashboard_results(monitoring_stack.prometheus)
+    results_by_panel = run_dashboard_queries(monitoring_stack.prometheus)
     incident_series, name_series, server_series = list(results_by_panel.values())[:3]
     assert [(labels["id"], labels["subject"]) for labels in incident_series] == [
         (webhook["id"], "www.example.org")
@@ -201,7 +203,7 @@ def test_copy_of_the_rules_of_040_still_pages(monitoring_stack: MonitoringStack)
     with closing(old_prometheus):
         monitoring_stack.wait_until(lambda: old_prometheus.query('ALERTS{alertstate="firing"}'))
         (alert_labels,) = old_prometheus.query('ALERTS{alertstate="firing"}')
-        assert old_prometheus.rule_errors() == []
+        assert old_prometheus.fetch_rule_errors() == []
     assert (alert_labels["alertname"], alert_labels["severity"]) == ("DnslbOutage", "critical")
     assert (alert_labels["kind"], alert_labels["subject"]) == ("outage", "www.example.org")
 
@@ -212,23 +214,23 @@ def test_overlapping_outages_page_and_resolve_separately_across_a_restart(
 ) -> None:
     staging_endpoint = Endpoint()
     harness, port = start_instance(
-        monitoring_stack, name_table("staging", staging_endpoint, "192.0.2.9")
+        monitoring_stack, lb_table_toml("staging", staging_endpoint, "192.0.2.9")
     )
     monitoring_stack.start_prometheus([port])
     staging_endpoint.down()
-    monitoring_stack.wait_for_counts(1)
+    monitoring_stack.wait_for_notification_counts(1)
     for endpoint in harness.endpoints:
         endpoint.down()
-    monitoring_stack.wait_for_counts(2)
-    subjects = [page["labels"]["subject"] for page in monitoring_stack.pages()]
+    monitoring_stack.wait_for_notification_counts(2)
+    subjects = [page["labels"]["subject"] for page in monitoring_stack.paged_alerts()]
     assert subjects == ["staging.example.org", "www.example.org"]
     harness.stop(signal.SIGKILL)
     monitoring_stack.wait_until_evaluated("up == 0")
     harness.start()
     monitoring_stack.wait_until_evaluated("up == 1")
     harness.endpoints[0].up()
-    monitoring_stack.wait_for_counts(2, resolved_count=1)
-    assert monitoring_stack.pages("resolved")[0]["labels"]["subject"] == "www.example.org"
+    monitoring_stack.wait_for_notification_counts(2, resolved_count=1)
+    assert monitoring_stack.paged_alerts("resolved")[0]["labels"]["subject"] == "www.example.org"
 
 
 @pytest.mark.long
@@ -238,7 +240,7 @@ def test_page_survives_leader_changes_and_followers_add_no_warning(
     www_endpoint = Endpoint()
     cluster = start_cluster(monitoring_stack, www=www_endpoint)
     www_endpoint.down()
-    monitoring_stack.wait_for_counts(1)
+    monitoring_stack.wait_for_notification_counts(1)
     first_leader = cluster.leader()
     cluster.raft(first_leader, "leadership-transfer")
     second_leader = cluster.leader(exclude=first_leader)
@@ -252,9 +254,9 @@ def test_page_survives_leader_changes_and_followers_add_no_warning(
     monitoring_stack.wait_until_evaluated(
         "min_over_time(dnslb_alerts[70s]) and dnslb_alerts offset 70s"
     )
-    monitoring_stack.wait_for_counts(1)
+    monitoring_stack.wait_for_notification_counts(1)
     www_endpoint.up()
-    monitoring_stack.wait_for_counts(1, resolved_count=1)
+    monitoring_stack.wait_for_notification_counts(1, resolved_count=1)
     assert monitoring_stack.prometheus.query_range('ALERTS{alertname="DnslbStandbyWarns"}') == []
 
 
@@ -265,11 +267,11 @@ def test_lost_quorum_is_one_page_and_one_resolution(monitoring_stack: Monitoring
     stopped_members = [leader, next(name for name in cluster.hosts_by_name if name != leader)]
     for name in stopped_members:
         cluster.stop(name, signal.SIGKILL)
-    monitoring_stack.wait_for_counts(1)
-    (page,) = monitoring_stack.pages()
+    monitoring_stack.wait_for_notification_counts(1)
+    (page,) = monitoring_stack.paged_alerts()
     assert page["labels"]["alertname"] == "DnslbNobodyMayWrite"
     assert "Cause: " in page["annotations"]["description"]
     for name in stopped_members:
         cluster.start(name)
-    monitoring_stack.wait_for_counts(1, resolved_count=1)
+    monitoring_stack.wait_for_notification_counts(1, resolved_count=1)
     assert monitoring_stack.prometheus.query_range('ALERTS{alertname="DnslbStandbyWarns"}') == []

@@ -12,17 +12,19 @@ from dnslb.model.command_stamp import Stamp
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslbctl.command import command_request
-from tests.dnslbctl.members import CliRunner, Member, running_members
-from tests.doubles.operations import FakeOperations, ep, lb, make_status
+from tests.dnslbctl.members import CliRunner, FakeMember, running_members
+from tests.doubles.operations import FakeOperations, ep, make_lb_view, make_status
 
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
-STATUS = make_status(lb("www.example.org", ep(f"tcp://{IP_A}:80"), ep(f"tcp://{IP_B}:80")))
+STATUS = make_status(
+    make_lb_view("www.example.org", ep(f"tcp://{IP_A}:80"), ep(f"tcp://{IP_B}:80"))
+)
 
 
 @pytest.fixture
-def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
+def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeMember]:
     monkeypatch.setattr(command_request, "RETRY_S", 0.01)
-    new_member = Member(
+    new_member = FakeMember(
         tmp_path / "a", fake_ops=FakeOperations(STATUS, current_stamp=Stamp(1, "1-a", 0))
     )
     with running_members(new_member):
@@ -35,7 +37,7 @@ def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
     [("--address", ["--wait"], 2), ("--leader", [], 2), ("--address", [], 1)],
 )
 def test_retry_keeps_the_id_and_the_first_leaders_stamp(
-    member: Member, cli: CliRunner, connection_option: str, flags: list[str], attempt_count: int
+    member: FakeMember, cli: CliRunner, connection_option: str, flags: list[str], attempt_count: int
 ) -> None:
     commands: list[Command] = []
 
@@ -55,7 +57,7 @@ def test_retry_keeps_the_id_and_the_first_leaders_stamp(
     assert ids_and_leases == [(commands[0].id, "1-a")] * attempt_count
 
 
-def test_wait_for_several_endpoints_repeats_their_ids(member: Member, cli: CliRunner) -> None:
+def test_wait_for_several_endpoints_repeats_their_ids(member: FakeMember, cli: CliRunner) -> None:
     assert cli.ctl("--address", member.address, "clear", IP_A, IP_B, "--wait")[0] == 0
     first_id, second_id, *wait_ids = (command.id for command, _ in member.fake_ops.commands)
     assert first_id != second_id

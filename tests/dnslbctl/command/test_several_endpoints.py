@@ -12,11 +12,11 @@ from dnslb.errors import CommandRefused
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslbctl.__main__ import main
 from tests.dnslbctl.daemon import Daemon, running_daemon
-from tests.doubles.operations import ep, lb, make_status
+from tests.doubles.operations import ep, make_lb_view, make_status
 
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 STATUS = make_status(
-    lb("www.example.org", *(ep(f"tcp://{address}:80") for address in (IP_A, IP_B, IP_C)))
+    make_lb_view("www.example.org", *(ep(f"tcp://{address}:80") for address in (IP_A, IP_B, IP_C)))
 )
 Output = pytest.CaptureFixture[str]
 

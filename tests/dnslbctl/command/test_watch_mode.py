@@ -17,11 +17,11 @@ from dnslbctl.command import watch_mode
 from dnslbctl.text import streams
 from tests.dnslbctl.daemon import Daemon, running_daemon
 from tests.dnslbctl.terminal import TerminalSession
-from tests.doubles.operations import ep, lb, log_entry, make_status
+from tests.doubles.operations import ep, make_lb_view, make_log_entry, make_status
 
-UP_STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
-DOWN_STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80", "down")))
-LATER_STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")), revision=9)
+UP_STATUS = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")))
+DOWN_STATUS = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80", "down")))
+LATER_STATUS = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")), revision=9)
 
 
 class ScriptedDaemon:
@@ -35,7 +35,7 @@ class ScriptedDaemon:
         monkeypatch.setenv("DNSLB_SOCKET", str(path))
 
     def start(self, status: Status = UP_STATUS, *events: str) -> None:
-        entries = [log_entry(event) for event in events]
+        entries = [make_log_entry(event) for event in events]
         self._daemon = self._exit_stack.enter_context(
             running_daemon(self.path, status, entries=entries)
         )
@@ -159,11 +159,11 @@ def test_error_on_the_first_request_exits_immediately(
 def test_at_a_terminal_the_page_is_drawn_in_place(tmp_path: Path) -> None:
     with running_daemon(tmp_path / "s", UP_STATUS) as daemon:
         session = TerminalSession(daemon, "endpoints", "--watch")
-        session.wait_for("✓ up")
+        session.wait_for_text("✓ up")
         daemon.fake_ops.status = Watchable(DOWN_STATUS)
-        session.wait_for("✗ down")
+        session.wait_for_text("✗ down")
         daemon.stop()
-        session.wait_for("last updated 2026-01-01 00:00:00Z: cannot reach the daemon")
+        session.wait_for_text("last updated 2026-01-01 00:00:00Z: cannot reach the daemon")
         session.type_text("q")
         assert session.wait_exit() == 0
     assert session.text.endswith("\x1b[?1049l"), "the shell has its own screen again"

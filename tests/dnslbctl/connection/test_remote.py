@@ -17,12 +17,12 @@ from dnslb.cli.framework.certificate_roles_lifetimes import Role
 from dnslb.model.election.cluster import ClusterReply
 from dnslb.net.tls import TlsFiles, server_context
 from dnslbctl.client import split_address
-from dnslbctl.connection.session import split_members
-from tests.dnslbctl.members import CliRunner, Member, Pki, running_members, tls_flags
-from tests.doubles.operations import FakeOperations, ep, lb, make_status
+from dnslbctl.connection.session import parse_members
+from tests.dnslbctl.members import CliRunner, FakeMember, Pki, running_members, tls_flags
+from tests.doubles.operations import FakeOperations, ep, make_lb_view, make_status
 from tests.net.certificates import encrypt_key
 
-STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
+STATUS = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")))
 LEADER_REPLY = ClusterReply(('id: "fra-1"',), {"id": "fra-1"})
 
 
@@ -32,19 +32,19 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Pki:
 
 
 @pytest.fixture
-def member(tmp_path: Path, pki: Pki) -> Iterator[Member]:
+def member(tmp_path: Path, pki: Pki) -> Iterator[FakeMember]:
     """One member with TLS, which leads."""
     if not (pki.directory / "fra-1.crt").exists():
         pki.issue_member_certificate("fra-1", "127.0.0.1", "localhost")
     tls_files = TlsFiles(*(pki.directory / name for name in ("ca.crt", "fra-1.crt", "fra-1.key")))
-    new_member = Member(
+    new_member = FakeMember(
         tmp_path / "s", tls_files, fake_ops=FakeOperations(STATUS, cluster_reply=LEADER_REPLY)
     )
     with running_members(new_member):
         yield new_member
 
 
-def cert_flags(pki: Pki, role: Role, name: str = "") -> list[str]:
+def issue_cert_flags(pki: Pki, role: Role, name: str = "") -> list[str]:
     """Options with a certificate of that role."""
     name = name or f"a-{role}"
     tls_files = TlsFiles(*(pki.directory / f for f in ("ca.crt", f"{name}.crt", f"{name}.key")))
@@ -56,8 +56,10 @@ def cert_flags(pki: Pki, role: Role, name: str = "") -> list[str]:
 # ------------------------------------------------------------------------------ with certificates
 
 
-def test_operator_role_can_read_and_send_commands(member: Member, pki: Pki, cli: CliRunner) -> None:
-    flags = ["--address", member.address, *cert_flags(pki, "operator", "alice")]
+def test_operator_role_can_read_and_send_commands(
+    member: FakeMember, pki: Pki, cli: CliRunner
+) -> None:
+    flags = ["--address", member.address, *issue_cert_flags(pki, "operator", "alice")]
     code, out, err = cli.ctl(*flags, "--json", "status")
     assert (code, json.loads(out)["instance_id"], err) == (0, "here", "")
     assert cli.ctl(*flags, "endpoints")[1].count("192.0.2.1") == 1
@@ -76,13 +78,13 @@ def test_operator_role_can_read_and_send_commands(member: Member, pki: Pki, cli:
     ("role", "may_read"), [("viewer", True), ("member", True), ("agent", False)]
 )
 def test_other_roles_have_read_only_or_no_access(
-    member: Member, pki: Pki, cli: CliRunner, role: Role, may_read: bool
+    member: FakeMember, pki: Pki, cli: CliRunner, role: Role, may_read: bool
 ) -> None:
-    flags = ["--address", member.address, *cert_flags(pki, role)]
+    flags = ["--address", member.address, *issue_cert_flags(pki, role)]
     for args in (["status"], ["raft", "leader"]):
         assert cli.ctl(*flags, *args)[0] == (0 if may_read else 1)
     for args in (["sync"], ["--yes", "raft", "shutdown"]):
-        code, err = cli.ctl_error(*flags, *args)
+        code, err = cli.run_ctl_expecting_error(*flags, *args)
         assert code == 1
         assert f"'a-{role}' at 127.0.0.1:" in err
         assert ("has read-only access" if may_read else "has no access") in err
@@ -92,7 +94,7 @@ def test_other_roles_have_read_only_or_no_access(
 
 
 def test_client_certificate_rejected_by_the_member_is_reported(
-    member: Member, pki: Pki, cli: CliRunner, tmp_path: Path
+    member: FakeMember, pki: Pki, cli: CliRunner, tmp_path: Path
 ) -> None:
     trusted_ca = pki.directory / "ca.crt"
     untrusted_cert = Pki(tmp_path / "foreign").issue(
@@ -105,7 +107,9 @@ def test_client_certificate_rejected_by_the_member_is_reported(
         (replace(expired_cert, ca=trusted_ca), "it rejected the client certificate: unknown CA"),
     ):
         for args in (["status"], ["sync"]):
-            code, err = cli.ctl_error("--address", member.address, *tls_flags(tls_files), *args)
+            code, err = cli.run_ctl_expecting_error(
+                "--address", member.address, *tls_flags(tls_files), *args
+            )
             assert code == 3
             assert err.startswith(
                 f"dnslbctl: cannot reach the daemon at {member.address}: {reason}"
@@ -122,17 +126,17 @@ def test_expired_client_or_server_certificate_is_reported(cli: CliRunner, tmp_pa
         CertificateRequest("fra-2", "member", ("127.0.0.1",), valid_days=1)
     )
     with running_members(
-        valid_member := Member(tmp_path / "a", server_cert),
-        expired_member := Member(tmp_path / "b", expired_server_cert),
+        valid_member := FakeMember(tmp_path / "a", server_cert),
+        expired_member := FakeMember(tmp_path / "b", expired_server_cert),
     ):
-        code, err = cli.ctl_error(
+        code, err = cli.run_ctl_expecting_error(
             "--address", valid_member.address, *tls_flags(expired_client_cert), "sync"
         )
         assert code == 3
         assert err.endswith(
             f"at {valid_member.address}: it rejected the client certificate: expired\n"
         )
-        code, err = cli.ctl_error(
+        code, err = cli.run_ctl_expecting_error(
             "--address", expired_member.address, *tls_flags(server_cert), "status"
         )
         assert code == 3
@@ -140,11 +144,13 @@ def test_expired_client_or_server_certificate_is_reported(cli: CliRunner, tmp_pa
 
 
 def test_untrusted_member_certificate_is_rejected(
-    member: Member, pki: Pki, cli: CliRunner, tmp_path: Path
+    member: FakeMember, pki: Pki, cli: CliRunner, tmp_path: Path
 ) -> None:
     untrusted_pki = Pki(tmp_path / "foreign")
     operator_cert = untrusted_pki.issue(CertificateRequest("alice", "operator"))
-    code, err = cli.ctl_error("--address", member.address, *tls_flags(operator_cert), "status")
+    code, err = cli.run_ctl_expecting_error(
+        "--address", member.address, *tls_flags(operator_cert), "status"
+    )
     assert code == 3
     assert "its certificate was not issued by the CA in --ca" in err
     wrong_host_cert = pki.issue(
@@ -156,10 +162,10 @@ def test_untrusted_member_certificate_is_rejected(
         (agent_cert, "is not a member certificate"),
     ):
         with running_members(
-            other_member := Member(tmp_path / f"{tls_files.cert}"[-9:], tls_files)
+            other_member := FakeMember(tmp_path / f"{tls_files.cert}"[-9:], tls_files)
         ):
-            flags = ["--address", other_member.address, *cert_flags(pki, "operator", "alice")]
-            code, err = cli.ctl_error(*flags, "sync")
+            flags = ["--address", other_member.address, *issue_cert_flags(pki, "operator", "alice")]
+            code, err = cli.run_ctl_expecting_error(*flags, "sync")
         assert code == 3
         assert f"its certificate {reason}" in err
         assert other_member.fake_ops.commands == []
@@ -183,9 +189,9 @@ def test_tls_close_without_close_notify_is_a_dropped_connection(pki: Pki, cli: C
         thread = threading.Thread(target=serve, args=(listener,))
         thread.start()
         address = f"127.0.0.1:{listener.getsockname()[1]}"
-        flags = ["--address", address, *cert_flags(pki, "viewer")]
+        flags = ["--address", address, *issue_cert_flags(pki, "viewer")]
         assert cli.ctl(*flags, "--json", "members") == (0, "[]\n", "")
-        code, err = cli.ctl_error(*flags, "--json", "members")
+        code, err = cli.run_ctl_expecting_error(*flags, "--json", "members")
         thread.join(10)
     assert code == 3
     assert f"the daemon at {address} dropped the connection" in err
@@ -224,13 +230,15 @@ def test_error_names_the_invalid_tls_file(pki: Pki, cli: CliRunner, tmp_path: Pa
         ),
         (replace(valid_files, key=encrypted_key), f"--key {encrypted_key}: the key is encrypted"),
     ):
-        code, err = cli.ctl_error("--address", "127.0.0.1:1", *tls_flags(tls_files), "status")
+        code, err = cli.run_ctl_expecting_error(
+            "--address", "127.0.0.1:1", *tls_flags(tls_files), "status"
+        )
         assert (code, err.count("\n")) == (1, 1)
         assert reason in err
 
 
-def test_world_readable_key_gives_one_warning(member: Member, pki: Pki, cli: CliRunner) -> None:
-    flags = ["--address", member.address, *cert_flags(pki, "viewer", "erin")]
+def test_world_readable_key_gives_one_warning(member: FakeMember, pki: Pki, cli: CliRunner) -> None:
+    flags = ["--address", member.address, *issue_cert_flags(pki, "viewer", "erin")]
     key_file = pki.directory / "erin.key"
     key_file.chmod(0o644)
     code, _, err = cli.ctl(*flags, "endpoints")
@@ -244,7 +252,7 @@ def test_world_readable_key_gives_one_warning(member: Member, pki: Pki, cli: Cli
 
 
 def test_without_tls_commands_are_redirected_to_the_control_socket(
-    plaintext_member: Member, cli: CliRunner
+    plaintext_member: FakeMember, cli: CliRunner
 ) -> None:
     flags = ["--address", plaintext_member.address]
     assert cli.ctl(*flags, "status")[0] == 0
@@ -260,28 +268,28 @@ def test_without_tls_commands_are_redirected_to_the_control_socket(
 
 
 def test_without_tls_command_fails_if_the_control_socket_is_missing(
-    plaintext_member: Member, cli: CliRunner
+    plaintext_member: FakeMember, cli: CliRunner
 ) -> None:
     plaintext_member.socket_path.unlink()
-    code, err = cli.ctl_error("--address", plaintext_member.address, "sync")
+    code, err = cli.run_ctl_expecting_error("--address", plaintext_member.address, "sync")
     assert code == 3
     assert f"socket {plaintext_member.socket_path} does not exist" in err
     assert plaintext_member.fake_ops.commands == []
 
 
 def test_tls_to_a_plaintext_member_suggests_trying_without_tls(
-    plaintext_member: Member, pki: Pki, cli: CliRunner
+    plaintext_member: FakeMember, pki: Pki, cli: CliRunner
 ) -> None:
-    flags = ["--address", plaintext_member.address, *cert_flags(pki, "operator", "alice")]
-    code, err = cli.ctl_error(*flags, "sync")
+    flags = ["--address", plaintext_member.address, *issue_cert_flags(pki, "operator", "alice")]
+    code, err = cli.run_ctl_expecting_error(*flags, "sync")
     assert code == 3
     assert "it closed the connection; see its log, or try without TLS" in err
 
 
 def test_plaintext_to_a_tls_member_suggests_the_certificate_flags(
-    member: Member, cli: CliRunner
+    member: FakeMember, cli: CliRunner
 ) -> None:
-    code, err = cli.ctl_error("--address", member.address, "status")
+    code, err = cli.run_ctl_expecting_error("--address", member.address, "status")
     assert code == 3
     assert "if it uses TLS (--raft-ca), pass --ca, --crt and --key" in err
 
@@ -310,7 +318,7 @@ def test_plaintext_to_a_tls_member_suggests_the_certificate_flags(
 def test_invalid_connection_options_are_usage_errors(
     args: str, expected_error: str, cli: CliRunner
 ) -> None:
-    code, err = cli.ctl_error(*args.split())
+    code, err = cli.run_ctl_expecting_error(*args.split())
     assert code == 2
     assert expected_error in err
 
@@ -318,16 +326,18 @@ def test_invalid_connection_options_are_usage_errors(
 def test_addresses_and_member_lists_are_parsed() -> None:
     assert split_address("[2001:db8::1]:3648") == ("2001:db8::1", 3648)
     assert split_address("m1.STRAẞE.example:1") == ("m1.xn--strae-oqa.example", 1)
-    assert split_members("multi:///a:1,b:2,a:1") == ["a:1", "b:2"]
+    assert parse_members("multi:///a:1,b:2,a:1") == ["a:1", "b:2"]
     with pytest.raises(ValueError, match="expected host:port"):
-        split_members("multi:///a:1,b")
+        parse_members("multi:///a:1,b")
 
 
 def test_destructive_commands_require_yes_without_a_terminal(
-    plaintext_member: Member, cli: CliRunner
+    plaintext_member: FakeMember, cli: CliRunner
 ) -> None:
     for args in (["remove_server", "b", "0"], ["demote_voter", "b", "0"], ["shutdown"]):
-        code, err = cli.ctl_error("--address", plaintext_member.address, "raft", *args)
+        code, err = cli.run_ctl_expecting_error(
+            "--address", plaintext_member.address, "raft", *args
+        )
         assert (code, err) == (
             1,
             f"dnslbctl: {args[0]} requires --yes when not run from a terminal\n",

@@ -15,7 +15,7 @@ async def submit(driver: ConsoleDriver) -> None:
     await driver.settle()
 
 
-async def to_endpoint(driver: ConsoleDriver, *search_terms: str) -> None:
+async def select_endpoint(driver: ConsoleDriver, *search_terms: str) -> None:
     """Puts the cursor on the first endpoint that these words find."""
     await driver.press("2", "slash")
     await driver.write(" ".join(search_terms))
@@ -23,7 +23,7 @@ async def to_endpoint(driver: ConsoleDriver, *search_terms: str) -> None:
 
 
 async def fill_drain_form(driver: ConsoleDriver) -> None:
-    await to_endpoint(driver, "www", "192.0.2.11")
+    await select_endpoint(driver, "www", "192.0.2.11")
     await driver.press("d")
     await driver.write("disk swap")
 

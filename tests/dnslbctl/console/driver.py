@@ -34,7 +34,7 @@ from tests.patience import WAIT_TIMEOUT_S
 SETTLE_ITERATIONS = 25
 """A number of event loop iterations; Textual needs fewer between two messages."""
 
-NEVER_S = 1e6
+DISABLED_TIMER_INTERVAL_S = 1e6
 
 
 def screen_rows(console: Console) -> list[str]:
@@ -162,7 +162,7 @@ class ConsoleDriver:
         assert isinstance(self.console.screen, FormScreen), self.console.screen
         return self.console.screen
 
-    def form_value(self) -> str:
+    def focused_field_value(self) -> str:
         """Return the value of the focused field."""
         field = self.console.focused
         assert isinstance(field, Input), field
@@ -217,7 +217,9 @@ async def run_console_async(
         message_counter.count_messages(),
         patch.object(Screen, "_compositor_refresh", lambda screen: None),
         # What is painted too late would be painted by them, and only a busy machine would show it.
-        patch.multiple(app, AGE_REFRESH_S=NEVER_S, VOTES_REFRESH_S=NEVER_S),
+        patch.multiple(
+            app, AGE_REFRESH_S=DISABLED_TIMER_INTERVAL_S, VOTES_REFRESH_S=DISABLED_TIMER_INTERVAL_S
+        ),
         patch.multiple(rowlist, ORDER_FREEZE_S=row_freeze_s, ROW_SHIFT_GUARD_S=row_freeze_s),
     ):
         async with console.run_test(size=size, notifications=True) as pilot:

@@ -14,16 +14,16 @@ from pathlib import Path
 class FaultProxy:
     """Carries connections from ``path`` to the socket behind it."""
 
-    def __init__(self, path: Path, upstream: Path) -> None:
+    def __init__(self, path: Path, upstream_path: Path) -> None:
         self.path = path
-        self._upstream = upstream
+        self._upstream_path = upstream_path
         self._server: asyncio.Server | None = None
         self._forwarding_event = asyncio.Event()
         self._forwarding_event.set()
         self._relay_tasks: set[asyncio.Task[None]] = set()
         self.request_lines: list[str] = []
         """The first line of each request."""
-        self.disconnect_on = ""
+        self.disconnect_trigger = ""
         """A request whose first line contains this reaches the daemon, but gets no response."""
 
     async def start(self) -> None:
@@ -54,10 +54,10 @@ class FaultProxy:
         try:
             request_line = await reader.readline()
             self.request_lines.append(request_line.decode())
-            daemon_reader, daemon_writer = await asyncio.open_unix_connection(self._upstream)
+            daemon_reader, daemon_writer = await asyncio.open_unix_connection(self._upstream_path)
             daemon_writer.write(request_line)
             request_task = asyncio.create_task(self._forward(reader, daemon_writer))
-            if self.disconnect_on and self.disconnect_on.encode() in request_line:
+            if self.disconnect_trigger and self.disconnect_trigger.encode() in request_line:
                 await daemon_reader.read(1)
                 return
             try:

@@ -1,6 +1,7 @@
 """A real cluster with three members, BIND, five names and forty web servers.
 
-It is started once for many tests, each of which breaks something; `LiveCluster.repair` restores it.
+It is started once for many tests, each of which breaks something; `LiveCluster.restore_health`
+restores it.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ IPS_BY_NAME = {
     for net, (name, size) in enumerate(SIZES.items(), 2)  # 127.0.1.1 is a host's own name in Debian
 }
 ADDRESSES = [address for addresses in IPS_BY_NAME.values() for address in addresses]
-WINDOW_S = 10.0
+GUARD_WINDOW_S = 10.0
 """The guard's window, in which twenty addresses may be withdrawn."""
 PRIOR_WITHDRAWALS_MAX = 5
 """This many withdrawals from an earlier incident do not block the next incident's."""
@@ -36,9 +37,9 @@ WATCHED_MEMBER = "m2"
 """The member that the console connects to; another member leads."""
 
 
-def _config_tables(port: int) -> str:
+def _render_config_tables(port: int) -> str:
     """Return the tables, in which ``max-withdraw-total`` (half of all addresses) is the limit."""
-    tables = [f"[guard]\nwindow = {WINDOW_S}\n"]
+    tables = [f"[guard]\nwindow = {GUARD_WINDOW_S}\n"]
     for name, addresses in IPS_BY_NAME.items():
         monitors = ", ".join(f'"http://{address}:{port}"' for address in addresses)
         tables.append(
@@ -58,7 +59,7 @@ class LiveCluster:
         self.cluster = Cluster(
             directory,
             provider_toml=bind_toml(self.named, directory),
-            lb_toml=_config_tables(self.web_servers.port),
+            lb_toml=_render_config_tables(self.web_servers.port),
         )
         self.cluster.bootstrap()
         self.cluster.hosts_by_name["m4"] = MemberHost(directory, "m4", HOST_NETNS)
@@ -75,8 +76,8 @@ class LiveCluster:
             self.cluster.stop(member, signal.SIGKILL)
 
     def kill_leader(self) -> str:
-        """Kill the leader and return it; on a busy machine, it may have changed since `repair`."""
-        self.cluster.wait(self._try_move_leadership)
+        """Kill the leader and return it; under load, it may have changed since `restore_health`."""
+        self.cluster.wait(self._try_transfer_leadership)
         leader = self.cluster.leader()
         self.kill_members(leader)
         return leader
@@ -94,7 +95,7 @@ class LiveCluster:
 
     # -------------------------------------------------------------------------------- mending
 
-    def repair(self) -> None:
+    def restore_health(self) -> None:
         """Restore all members and endpoints, and wait for DNS and for room in the guard's
         budget.
         """
@@ -107,7 +108,7 @@ class LiveCluster:
             if cluster[name].process is None:
                 cluster.start(name)
         cluster.wait_ready("m1", "m2", "m3")
-        cluster.wait(self._try_move_leadership)
+        cluster.wait(self._try_transfer_leadership)
         if (new_member := cluster["m4"]).process is not None:
             if any(member["id"] == "m4" for member in cluster.ctl_json("m1", "members")):
                 cluster.raft("m1", "--yes", "remove_server", "m4", "0")
@@ -116,7 +117,7 @@ class LiveCluster:
         self._clear_overrides()
         cluster.wait(self._is_healthy)
 
-    def _try_move_leadership(self) -> bool:
+    def _try_transfer_leadership(self) -> bool:
         """Return whether another member leads. If not, request a transfer, which may be refused."""
         if self.cluster.leader() != WATCHED_MEMBER:
             return True
@@ -133,12 +134,12 @@ class LiveCluster:
         return (
             self.status()["endpoints"]["living"] == len(ADDRESSES)
             and all(len(self.published_ips(name)) == len(ips) for name, ips in IPS_BY_NAME.items())
-            and self.withdrawal_count() <= PRIOR_WITHDRAWALS_MAX
+            and self.recent_withdrawal_count() <= PRIOR_WITHDRAWALS_MAX
         )
 
-    def withdrawal_count(self) -> int:
+    def recent_withdrawal_count(self) -> int:
         """Return how many addresses were withdrawn within the guard's window."""
-        window_start = time.time() - WINDOW_S
+        window_start = time.time() - GUARD_WINDOW_S
         return sum(
             len({*change["before"]} - {*change["after"]})
             for change in self.cluster.ctl_json(WATCHED_MEMBER, "changes")

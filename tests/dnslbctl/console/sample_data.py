@@ -21,13 +21,13 @@ from tests.doubles.operations import (
     NOW_WALL,
     SINGLETON_CLUSTER,
     ep,
-    lb,
     make_agent_view,
     make_change,
+    make_lb_view,
     make_status,
 )
 
-AGENTS = ("fra-1", "fra-2", "ams-3")
+AGENT_NAMES = ("fra-1", "fra-2", "ams-3")
 
 
 def endpoint_views(
@@ -95,7 +95,7 @@ def round_trip_s(monitor: Monitor) -> float | None:
 
 
 BUSY_STATUS: Status = make_status(
-    lb(
+    make_lb_view(
         "api.example.org",
         *api_endpoints,
         state="degraded",
@@ -103,9 +103,11 @@ BUSY_STATUS: Status = make_status(
         sentence="3 of 4 endpoints are living",
         down_since={"192.0.2.12": NOW_WALL - 42},
     ),
-    lb("img.example.org", *img_endpoints, state="degraded", sentence="2 of 3 endpoints are living"),
-    lb("mail.example.org", *endpoint_views("203.0.113", 3, "tcp", 25)),
-    lb(
+    make_lb_view(
+        "img.example.org", *img_endpoints, state="degraded", sentence="2 of 3 endpoints are living"
+    ),
+    make_lb_view("mail.example.org", *endpoint_views("203.0.113", 3, "tcp", 25)),
+    make_lb_view(
         "shop.example.org",
         *shop_endpoints,
         state="degraded",
@@ -114,7 +116,7 @@ BUSY_STATUS: Status = make_status(
         sentence="1 of 3 endpoints is living; 2 withdrawals are held by the guard",
         down_since=dict.fromkeys(("198.51.100.10", "198.51.100.11"), NOW_WALL - 671),
     ),
-    lb(
+    make_lb_view(
         "www.example.org", *endpoint_views("192.0.2", 2, "http", 80), ep("http://[2001:db8::80]:80")
     ),
     changes=(
@@ -196,7 +198,7 @@ def _with_agents(status: Status) -> Status:
     """Add three agents, of which one is not reporting and one disagrees on one endpoint."""
     agent_views = []
     votes = bytearray(status.agents[0].report.votes)  # type: ignore[union-attr]
-    for name in AGENTS:
+    for name in AGENT_NAMES:
         agent_view = make_agent_view(name, status.monitors, bytes(votes))
         if name == "ams-3":
             agent_view = replace(
@@ -224,9 +226,9 @@ def _recent_votes(status: Status) -> RecentVotes:
             assert monitor_index is not None
             votes[monitor_index] = DOWN if vote_wall >= down_wall else UP
         votes[flapping_index] = DOWN if ago_s in (430, 440, 200) else UP
-        votes_by_agent = {name: bytes(votes) for name in AGENTS[:2]}
+        votes_by_agent = {name: bytes(votes) for name in AGENT_NAMES[:2]}
         recent_votes = recent_votes.with_votes(
-            {**votes_by_agent, AGENTS[2]: b""}, status.monitors, vote_wall
+            {**votes_by_agent, AGENT_NAMES[2]: b""}, status.monitors, vote_wall
         )
     return recent_votes
 
@@ -299,11 +301,13 @@ RAFT_VIEW = ClusterView(
         ),
     ),
 )
-LONG_IDS = ("identifier_1", "identifier_2", "identifier_3")
+LONG_MEMBER_IDS = ("identifier_1", "identifier_2", "identifier_3")
 LONG_IDS_VIEW = replace(
     RAFT_VIEW,
-    leader=(LONG_IDS[0], "10.20.1.5:3648"),
-    members=tuple(replace(m, id=i) for m, i in zip(RAFT_VIEW.members, LONG_IDS, strict=False)),
+    leader=(LONG_MEMBER_IDS[0], "10.20.1.5:3648"),
+    members=tuple(
+        replace(m, id=i) for m, i in zip(RAFT_VIEW.members, LONG_MEMBER_IDS, strict=False)
+    ),
 )
 """Members whose IDs share a prefix and fill their column; the third voter is down."""
 K8S_VIEW = ClusterView(
@@ -341,7 +345,7 @@ CLUSTER_VIEWS = {
 def instance_info(election_mode: str = "singleton") -> InstanceInfo:
     """Describe the watched instance. With ``long``, it uses Raft and has the widest header."""
     if election_mode == "long":
-        return replace(instance_info("raft"), instance_id=LONG_IDS[0], is_fenced=False)
+        return replace(instance_info("raft"), instance_id=LONG_MEMBER_IDS[0], is_fenced=False)
     return replace(
         INSTANCE_INFO,
         instance_id="fra-1",
@@ -352,22 +356,24 @@ def instance_info(election_mode: str = "singleton") -> InstanceInfo:
     )
 
 
-def log_entry(kind: str, message: str, ago_s: float, **fields: object) -> LogEntry:
+def make_log_entry(kind: str, message: str, ago_s: float, **fields: object) -> LogEntry:
     return LogEntry(NOW_WALL - ago_s, kind, message, fields)
 
 
 LOG_ENTRIES = (
-    log_entry("role", "fra-1 leads, term 42", 3590),
-    log_entry("command", "kim drained http://203.0.113.13:80 in img.example.org", 5400 - 1800),
-    log_entry(
+    make_log_entry("role", "fra-1 leads, term 42", 3590),
+    make_log_entry("command", "kim drained http://203.0.113.13:80 in img.example.org", 5400 - 1800),
+    make_log_entry(
         "verdict",
         "https://198.51.100.10:443: health check failed",
         671,
         lb="shop.example.org",
     ),
-    log_entry(
+    make_log_entry(
         "held", "5f1c9a02 is held: shop.example.org A would lose 2 of 3", 670, lb="shop.example.org"
     ),
-    log_entry("agent", "ams-3 is silent: its votes do not count", 94),
-    log_entry("verdict", "https://192.0.2.12:443: health check failed", 42, lb="api.example.org"),
+    make_log_entry("agent", "ams-3 is silent: its votes do not count", 94),
+    make_log_entry(
+        "verdict", "https://192.0.2.12:443: health check failed", 42, lb="api.example.org"
+    ),
 )

@@ -42,34 +42,34 @@ ADDRESSES = [address for addresses in IPS_BY_NAME.values() for address in addres
 
 
 @dataclass(frozen=True)
-class Screenshot:
+class ScreenshotSpec:
     """One screenshot: the keys to press and the text to type, and the text to wait for."""
 
     name: str
     size: tuple[int, int]
-    keys: tuple[str, ...]
+    keys_to_press: tuple[str, ...]
     expected_text: str
     use_unicode: bool = True
     typed_text: str = ""
 
 
 SCREENSHOTS = (
-    Screenshot("all", LARGE_SIZE, ("2",), "s ago"),
-    Screenshot("now", SMALL_SIZE, (), "x Review"),
-    Screenshot("endpoints", SMALL_SIZE, ("2",), "in → held"),
-    Screenshot(
+    ScreenshotSpec("all", LARGE_SIZE, ("2",), "s ago"),
+    ScreenshotSpec("now", SMALL_SIZE, (), "x Review"),
+    ScreenshotSpec("endpoints", SMALL_SIZE, ("2",), "in → held"),
+    ScreenshotSpec(
         "drain", SMALL_SIZE, ("2", "G", "d"), "'disk swap' --for 2h", typed_text="disk swap"
     ),
-    Screenshot(
+    ScreenshotSpec(
         "several",
         SMALL_SIZE,
         ("2", "G", "space", "up", "up", "up", "up", "space", "d"),
         "'rack move' --for 2h",
         typed_text="rack move",
     ),
-    Screenshot("decide", SMALL_SIZE, ("4", "x", "right"), "type y to confirm"),
-    Screenshot("add-voter", SMALL_SIZE, ("a",), "has changed since index"),
-    Screenshot("ascii", SMALL_SIZE, ("2",), "in -> held", use_unicode=False),
+    ScreenshotSpec("decide", SMALL_SIZE, ("4", "x", "right"), "type y to confirm"),
+    ScreenshotSpec("add-voter", SMALL_SIZE, ("a",), "has changed since index"),
+    ScreenshotSpec("ascii", SMALL_SIZE, ("2",), "in -> held", use_unicode=False),
 )
 
 
@@ -116,9 +116,9 @@ def cluster_with_incident(directory: Path) -> Iterator[Path]:
         yield cluster[leader].socket
 
 
-def capture(screenshot: Screenshot, socket_path: Path) -> None:
+def capture_screenshot(screenshot: ScreenshotSpec, socket_path: Path) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
-        await driver.press(*screenshot.keys)
+        await driver.press(*screenshot.keys_to_press)
         if screenshot.typed_text:
             await driver.write(screenshot.typed_text)
         await driver.wait_text(screenshot.expected_text)
@@ -156,7 +156,7 @@ def main() -> None:
         cluster_with_incident(Path(temp_dir)) as socket_path,
     ):
         for screenshot in SCREENSHOTS:
-            capture(screenshot, socket_path)
+            capture_screenshot(screenshot, socket_path)
             print(f"docs/console/{screenshot.name}.svg")
 
 

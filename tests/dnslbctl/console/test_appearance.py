@@ -11,7 +11,7 @@ from dnslbctl.text.output import Terminal
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.sample_data import BUSY_STATUS, DRAIN_OVERRIDE, endpoint_views
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import NOW_WALL, ep, lb, make_change, make_status
+from tests.doubles.operations import NOW_WALL, ep, make_change, make_lb_view, make_status
 
 CONTRAST_MIN = 4.5
 """The contrast that the Web Content Accessibility Guidelines require for text."""
@@ -19,7 +19,8 @@ CONTRAST_MIN = 4.5
 
 def test_healthy_screen_summarizes_managed_names_and_last_change(daemon: Daemon) -> None:
     healthy_status = make_status(
-        lb("www.example.org", *endpoint_views("192.0.2", 3)), changes=BUSY_STATUS.changes[-1:]
+        make_lb_view("www.example.org", *endpoint_views("192.0.2", 3)),
+        changes=BUSY_STATUS.changes[-1:],
     )
     daemon.fake_ops.set_status(replace(healthy_status, operator=BUSY_STATUS.operator))
 
@@ -38,7 +39,7 @@ def test_healthy_screen_summarizes_managed_names_and_last_change(daemon: Daemon)
 
 
 def test_names_are_not_all_healthy_while_a_change_is_held(daemon: Daemon) -> None:
-    www_lb = lb("www.example.org", *endpoint_views("192.0.2", 3))
+    www_lb = make_lb_view("www.example.org", *endpoint_views("192.0.2", 3))
     daemon.fake_ops.set_status(make_status(www_lb, changes=(make_change(state="held"),)))
 
     async def scenario(driver: ConsoleDriver) -> None:
@@ -50,7 +51,9 @@ def test_names_are_not_all_healthy_while_a_change_is_held(daemon: Daemon) -> Non
 def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
     flapping_endpoint = ep("http://192.0.2.13:80", flap_count=3)
     daemon.fake_ops.set_status(
-        make_status(lb("www.example.org", *endpoint_views("192.0.2", 3), flapping_endpoint))
+        make_status(
+            make_lb_view("www.example.org", *endpoint_views("192.0.2", 3), flapping_endpoint)
+        )
     )
 
     async def scenario(driver: ConsoleDriver) -> None:
@@ -61,7 +64,7 @@ def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
 
 
 def test_withdrawn_address_is_shown_as_cached_until_its_ttl_has_passed(daemon: Daemon) -> None:
-    www_lb = lb(
+    www_lb = make_lb_view(
         "www.example.org", *endpoint_views("192.0.2", 1), ep("http://192.0.2.13:80", flap_count=3)
     )
     recent_change = make_change(

@@ -18,7 +18,7 @@ from dnslbctl import client as control_api
 from dnslbctl.client import Client, RemoteClient
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.tls import Credentials
-from tests.dnslbctl.console.actions import reset_view, submit, to_endpoint
+from tests.dnslbctl.console.actions import reset_view, select_endpoint, submit
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console_async
 from tests.dnslbctl.console.tmux import CONSOLE_COMMAND, Tmux
 from tests.programs import require_program
@@ -44,7 +44,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
     new_cluster.close()
 
 
-def bootstrap(cluster: Cluster) -> None:
+def bootstrap_cluster(cluster: Cluster) -> None:
     cluster.start("m1", "-raft-bootstrap")
     cluster.start("m2")
     cluster.start("m3")
@@ -68,7 +68,7 @@ def configuration_index(cluster: Cluster) -> str:
     return str(cluster.ctl_json("m1", "raft", "get_configuration")["index"])
 
 
-async def wait_for_index(driver: ConsoleDriver, cluster: Cluster) -> None:
+async def wait_for_form_config_index(driver: ConsoleDriver, cluster: Cluster) -> None:
     """Wait until the form has the index of the active configuration."""
     config_index = configuration_index(cluster)
     await driver.wait_until(
@@ -83,12 +83,14 @@ async def submit_and_expect(driver: ConsoleDriver, *texts: str) -> None:
     assert driver.form_count == 0
 
 
-async def fill_add_form(driver: ConsoleDriver, cluster: Cluster, key: str, name: str) -> None:
+async def fill_add_member_form(
+    driver: ConsoleDriver, cluster: Cluster, key: str, name: str
+) -> None:
     await driver.press(key)
     await driver.write(name)
     await driver.press("tab")
     await driver.write(cluster[name].address)
-    await wait_for_index(driver, cluster)
+    await wait_for_form_config_index(driver, cluster)
 
 
 def member_roles(driver: ConsoleDriver) -> dict[str, tuple[str, str]]:
@@ -105,17 +107,17 @@ LEADER, FOLLOWER, NONVOTER = ("leader", "voter"), ("follower", "voter"), ("follo
 
 async def change_members(driver: ConsoleDriver, cluster: Cluster) -> None:
     await driver.wait_text("leader m1 (here)", "voters 1/1")
-    await fill_add_form(driver, cluster, "a", "m2")
+    await fill_add_member_form(driver, cluster, "a", "m2")
     await driver.wait_text("voters 1 → 2, quorum 1 → 2")
     await submit_and_expect(driver, "m2 is now a voter")
-    await fill_add_form(driver, cluster, "n", "m3")
+    await fill_add_member_form(driver, cluster, "n", "m3")
     await submit_and_expect(driver, "m3 is now a non-voter")
     await driver.wait_until(
         lambda: member_roles(driver) == {"m1": LEADER, "m2": FOLLOWER, "m3": NONVOTER}
     )
     await driver.press("a")
     assert driver.form.values()["id"] == "m3", "the non-voter that is there is proposed"
-    await wait_for_index(driver, cluster)
+    await wait_for_form_config_index(driver, cluster)
     await submit_and_expect(driver, "m3 is now a voter")
     await driver.press("3", "g", "down", "t")
     await driver.wait_text(f"leadership-transfer-to-server m2 {cluster['m2'].address}")
@@ -130,11 +132,11 @@ async def change_members(driver: ConsoleDriver, cluster: Cluster) -> None:
     await submit_and_expect(driver, "is now the leader (term")
     await driver.wait_until(lambda: member_roles(driver)["m2"] == FOLLOWER)
     await driver.press("3", "g", "down", "m")
-    await wait_for_index(driver, cluster)
+    await wait_for_form_config_index(driver, cluster)
     await driver.write("y")
     await submit_and_expect(driver, "m2 was demoted to non-voter")
     await driver.press("r")
-    await wait_for_index(driver, cluster)
+    await wait_for_form_config_index(driver, cluster)
     await driver.write("y")
     await submit_and_expect(driver, "m2 was removed from the cluster")
     await driver.wait_until(lambda: "m2" not in member_roles(driver))
@@ -146,7 +148,7 @@ async def change_members(driver: ConsoleDriver, cluster: Cluster) -> None:
 # Each order of membership is also given to a double, and two of them to a cluster in tmux.
 @pytest.mark.long
 def test_members_are_added_removed_and_leadership_is_transferred(cluster: Cluster) -> None:
-    bootstrap(cluster)
+    bootstrap_cluster(cluster)
 
     async def scenario(driver: ConsoleDriver) -> None:
         await change_members(driver, cluster)
@@ -181,7 +183,7 @@ async def run_commands_at_follower(driver: ConsoleDriver, cluster: Cluster) -> N
     for endpoint in cluster.endpoints[:2]:
         endpoint.up()
     await driver.wait_text("UNVERIFIED")
-    await to_endpoint(driver, "192.0.2.3")
+    await select_endpoint(driver, "192.0.2.3")
     await driver.press("d")
     await driver.write("disk swap")
     # The reply may show the address still in DNS: a machine that stalled withdraws later.
@@ -289,7 +291,7 @@ def test_remote_console_fails_over_to_next_member(tmp_path: Path, cluster: Clust
 @pytest.fixture
 def tmux(tmp_path: Path, cluster: Cluster) -> Iterator[Tmux]:
     require_program("tmux")
-    bootstrap(cluster)
+    bootstrap_cluster(cluster)
     cluster.raft("m1", "add_voter", "m2", cluster["m2"].address, "0")
     session = Tmux(tmp_path, *CONSOLE_COMMAND, "--socket", str(cluster["m1"].socket))
     yield session

@@ -17,9 +17,9 @@ from dnslbctl.client import Broken, Client, NoLeader, Refused, Unreached
 from dnslbctl.console.connection import DaemonConnection
 from tests.dnslbctl.console.fault_proxy import fault_proxy
 from tests.dnslbctl.daemon import running_daemon
-from tests.doubles.operations import ep, lb, log_entry, make_status
+from tests.doubles.operations import ep, make_lb_view, make_log_entry, make_status
 
-STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
+STATUS = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")))
 
 
 async def consume_events(events: AsyncGenerator[object, None]) -> None:
@@ -60,7 +60,7 @@ def test_watch_yields_snapshot_then_events_until_shutdown(tmp_path: Path) -> Non
             async with aclosing(connection.watch()) as events:
                 first_event = await anext(events)
                 assert first_event["lbs"]["www.example.org"]["rows"]
-                daemon.emit_event_soon(log_entry("news"))
+                daemon.emit_event_soon(make_log_entry("news"))
                 while not (event := await anext(events)).get("events"):
                     pass
                 assert event["events"][0]["message"] == "news"
@@ -86,7 +86,7 @@ def test_interrupted_connection_is_reported(
                     with pytest.raises(Broken, match=r"has not responded for 0\.3 s"):
                         await consume_events(events)
                 proxy.resume()
-                proxy.disconnect_on = "POST /v1/commands"
+                proxy.disconnect_trigger = "POST /v1/commands"
                 with pytest.raises(Unreached, match="may or may not have been executed"):
                     await connection.post("/commands", {"kind": "sync"})
                 assert len(daemon.fake_ops.commands) == 1

@@ -10,14 +10,14 @@ from tests.control.previews import build_preview
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.sample_data import BUSY_STATUS
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import ep, lb
+from tests.doubles.operations import ep, make_lb_view
 
 EDGE_NAME = "edge.example.org"
 CORDON = Cordon.of(EDGE_NAME, "192.0.2.77", "edge-1")
 DRAINED_ENDPOINT = ep("tcp://192.0.2.77:80", override=CORDON, counts_as="drained", published=False)
 STATUS = replace(
     BUSY_STATUS,
-    loadbalancers={EDGE_NAME: lb(EDGE_NAME, ep("tcp://192.0.2.78:80"), DRAINED_ENDPOINT)},
+    loadbalancers={EDGE_NAME: make_lb_view(EDGE_NAME, ep("tcp://192.0.2.78:80"), DRAINED_ENDPOINT)},
 )
 
 

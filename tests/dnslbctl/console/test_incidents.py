@@ -22,7 +22,7 @@ from tests.system.daemons import Process
 from tests.system.raft.harness import RETRYABLE_ERROR_PATTERN
 from tests.system.waiting import wait_for
 
-WWW, SHOP = "www.example.org", "shop.example.org"
+WWW, SHOP_NAME = "www.example.org", "shop.example.org"
 
 
 @pytest.fixture(scope="module")
@@ -38,7 +38,7 @@ def cluster() -> Iterator[LiveCluster]:
 
 @pytest.fixture
 def live_cluster(cluster: LiveCluster) -> LiveCluster:
-    cluster.repair()
+    cluster.restore_health()
     return cluster
 
 
@@ -67,7 +67,7 @@ def test_failed_endpoint_is_shown_with_explanation(
     viewer.wait_for_text(
         "DEGRADED", "39/40", f"127.0.2.3 in {WWW} failed and was withdrawn", "11 of 12"
     )
-    viewer.press("w", f"dnslbctl why {WWW}", "127.0.2.3")
+    viewer.press_and_wait_for_text("w", f"dnslbctl why {WWW}", "127.0.2.3")
 
 
 def test_agent_reporting_all_down_is_shown_with_repair_steps(
@@ -75,7 +75,7 @@ def test_agent_reporting_all_down_is_shown_with_repair_steps(
 ) -> None:
     live_cluster.web_servers.ignored_marker = b"X-Member: m3\r\n"
     viewer.wait_for_text("ACTION REQUIRED", "m3 reports all endpoints down", "the host of agent m3")
-    viewer.press(
+    viewer.press_and_wait_for_text(
         "x", "on m3 (localhost): test an endpoint that other agents report as up", "> curl -vk"
     )
 
@@ -83,7 +83,7 @@ def test_agent_reporting_all_down_is_shown_with_repair_steps(
 def test_mass_outage_is_shown_with_held_changes(
     live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:
-    live_cluster.cluster.wait(lambda: live_cluster.withdrawal_count() == 0)
+    live_cluster.cluster.wait(lambda: live_cluster.recent_withdrawal_count() == 0)
     live_cluster.web_servers.close(
         *(a for addresses in IPS_BY_NAME.values() for a in addresses[: len(addresses) * 2 // 3])
     )
@@ -95,14 +95,14 @@ def test_mass_outage_is_shown_with_held_changes(
         "5 withdrawals",
     )
     viewer.tmux.wait_text("x Review")
-    viewer.press("x", "dnslbctl drop")
+    viewer.press_and_wait_for_text("x", "dnslbctl drop")
 
 
 def test_external_record_edit_is_shown(live_cluster: LiveCluster, viewer: TmuxViewer) -> None:
     live_cluster.replace_records(WWW, "127.0.2.1", "192.0.2.66")
     live_cluster.cluster.wait(lambda: live_cluster.published_ips(WWW) == IPS_BY_NAME[WWW])
     viewer.wait_for_text(f"{WWW} A was changed outside dnslb")
-    viewer.press("4", WWW, "-1 +11 addresses")
+    viewer.press_and_wait_for_text("4", WWW, "-1 +11 addresses")
 
 
 def test_killed_leader_is_shown_with_repair_steps(
@@ -112,9 +112,11 @@ def test_killed_leader_is_shown_with_repair_steps(
     viewer.wait_for_text(
         "ACTION REQUIRED", "voters 2/3", "1 down", "is not responding to the leader"
     )
-    viewer.press("x", f"on {leader_id} (localhost): start it", "> systemctl start dnslb")
+    viewer.press_and_wait_for_text(
+        "x", f"on {leader_id} (localhost): start it", "> systemctl start dnslb"
+    )
     viewer.tmux.send_keys("Enter")
-    viewer.press("3", "✗ unreachable", "failure tolerance 0")
+    viewer.press_and_wait_for_text("3", "✗ unreachable", "failure tolerance 0")
 
 
 def test_lost_quorum_is_shown_with_repair_steps(
@@ -123,9 +125,9 @@ def test_lost_quorum_is_shown_with_repair_steps(
     live_cluster.kill_members("m1", "m3")
     viewer.wait_for_text("NO LEADER", "no quorum", "DNS is not being updated")
     viewer.tmux.wait_text("m2 cannot find a leader")
-    viewer.press("x", *(f"on {m} (localhost): start it" for m in ("m1", "m3")))
+    viewer.press_and_wait_for_text("x", *(f"on {m} (localhost): start it" for m in ("m1", "m3")))
     viewer.tmux.send_keys("Enter")
-    viewer.press("3", "✗ unreachable", "m1", "m3")
+    viewer.press_and_wait_for_text("3", "✗ unreachable", "m1", "m3")
 
 
 @pytest.mark.slow
@@ -135,7 +137,7 @@ def test_dns_server_outage_is_shown_with_repair_steps(
     live_cluster.named.stop()
     live_cluster.web_servers.close("127.0.4.4")
     viewer.wait_for_text("CRITICAL", "DNS updates are not possible")
-    viewer.press("x", ": start BIND", "> systemctl start named")
+    viewer.press_and_wait_for_text("x", ": start BIND", "> systemctl start named")
 
 
 def try_add_voter(tmux: Tmux, address: str) -> str:
@@ -153,7 +155,7 @@ def try_add_voter(tmux: Tmux, address: str) -> str:
 def test_a_fourth_member_is_added(live_cluster: LiveCluster, viewer: TmuxViewer) -> None:
     live_cluster.cluster.start("m4")
     live_cluster.cluster.wait_ready("m4")
-    viewer.press("a", "Add voter", "voters 3 → 4, quorum 2 → 3")
+    viewer.press_and_wait_for_text("a", "Add voter", "voters 3 → 4, quorum 2 → 3")
     while (
         refusal := try_add_voter(viewer.tmux, live_cluster.cluster["m4"].address)
     ) and RETRYABLE_ERROR_PATTERN.search(refusal):
@@ -161,7 +163,7 @@ def test_a_fourth_member_is_added(live_cluster: LiveCluster, viewer: TmuxViewer)
         viewer.tmux.send_keys("a")
     viewer.wait_for_text("m4 is now a voter")
     viewer.tmux.send_keys("Enter")
-    viewer.press("3", "voters 4/4", "m4")
+    viewer.press_and_wait_for_text("3", "voters 4/4", "m4")
 
 
 def test_endpoint_is_found_by_filter(viewer: TmuxViewer) -> None:
@@ -178,7 +180,7 @@ def test_pause_is_shown_as_reason_for_unpublished_change(
     assert live_cluster.cluster.ctl(WATCHED_MEMBER, *args).returncode == 0
     live_cluster.web_servers.close("127.0.2.5")
     viewer.wait_for_text("PAUSED", "move of the data centre", "resume.", "127.0.2.5")
-    viewer.press("p", "Resume DNS updates", "-127.0.2.5")
+    viewer.press_and_wait_for_text("p", "Resume DNS updates", "-127.0.2.5")
 
 
 def test_a_server_is_drained_and_the_drain_extended(
@@ -187,14 +189,16 @@ def test_a_server_is_drained_and_the_drain_extended(
     viewer.tmux.send_keys("2", "/")
     viewer.tmux.type_text("127.0.5.2")
     viewer.tmux.send_keys("Enter", "Down")
-    viewer.press("d", "Drain", "healthy endpoints drop from 6 to 5", "enter a reason")
+    viewer.press_and_wait_for_text(
+        "d", "Drain", "healthy endpoints drop from 6 to 5", "enter a reason"
+    )
     viewer.tmux.type_text("disk swap")
     viewer.tmux.wait_text("'disk swap' --for 2h")
     viewer.tmux.send_keys("Tab", "Tab", "Tab", "Enter")
     viewer.wait_for_text("drained", "Close")
     viewer.tmux.send_keys("Enter")
     viewer.wait_for_text("‖ drained", "out")
-    viewer.press("d", "Drained", "disk swap", "extend the drain")
+    viewer.press_and_wait_for_text("d", "Drained", "disk swap", "extend the drain")
     viewer.tmux.send_keys("Right")
     viewer.tmux.wait_text("'disk swap' --for 2h")
     viewer.tmux.send_keys("Tab")
@@ -207,7 +211,7 @@ def test_a_server_is_drained_and_the_drain_extended(
 
 
 def test_form_keeps_input_when_terminal_is_resized(viewer: TmuxViewer) -> None:
-    viewer.press("p", "Pause DNS updates")
+    viewer.press_and_wait_for_text("p", "Pause DNS updates")
     viewer.tmux.type_text("disk swap")
     viewer.resize(60, 15)
     viewer.tmux.wait_text("disk swap")

@@ -12,7 +12,7 @@ from dnslb.api.alert_groups import grouped
 from dnslb.api.alert_kinds import Kind
 from dnslb.model.views.status import StatusAlert
 from dnslbctl.console.app import Console
-from dnslbctl.console.forms.approvals import republish_form
+from dnslbctl.console.forms.approvals import build_republish_form
 from dnslbctl.console.widgets.rowlist import RowList
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.sample_data import BUSY_STATUS
@@ -53,7 +53,7 @@ def test_review_of_grouped_failback_alerts_covers_all_their_names() -> None:
     (group_alert,) = grouped(
         {**common_fields, "subject": name, "about": {"held": [name]}} for name in names
     )
-    commands = republish_form(group_alert).preview_commands({"act": "approve"})
+    commands = build_republish_form(group_alert).preview_commands({"act": "approve"})
     assert commands == [{"kind": "approve", "subjects": [name]} for name in names]
 
 

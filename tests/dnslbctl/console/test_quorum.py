@@ -15,7 +15,7 @@ from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state
 from tests.dnslbctl.console.sample_data import RAFT_VIEW
-from tests.dnslbctl.console.watch_events import event_data
+from tests.dnslbctl.console.watch_events import parse_event_data
 from tests.doubles.operations import make_status
 
 
@@ -31,7 +31,7 @@ def quorum_texts(
     cluster = replace(RAFT_VIEW, members=voters)
     model = ViewModel()
     state = replace(watch_state(make_status()), cluster=cluster)
-    model.apply_event(event_data(b"".join(snapshot_chunks(1, state))))
+    model.apply_event(parse_event_data(b"".join(snapshot_chunks(1, state))))
     model.status["election"] = "raft"
     model.status["attention"] += alerts
     return header_and_pane_text(model)
@@ -84,7 +84,7 @@ def test_unobserved_member_is_not_counted_as_up(
 
 def test_follower_shows_that_leader_reads_the_zones() -> None:
     model = ViewModel()
-    model.apply_event(event_data(b"".join(snapshot_chunks(1, watch_state(make_status())))))
+    model.apply_event(parse_event_data(b"".join(snapshot_chunks(1, watch_state(make_status())))))
     formatter = RowFormatter(model, Terminal(width=120, colour=True, unicode=True))
     for role, expected_text in (
         ("leader", "ago, 1 zone"),

@@ -22,9 +22,9 @@ from tests.control.watch_streams import watch_state
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_console_async
 from tests.dnslbctl.console.fault_proxy import FaultProxy
 from tests.dnslbctl.console.sample_data import BUSY_STATUS, RAFT_VIEW, instance_info
-from tests.dnslbctl.console.watch_events import event_data
+from tests.dnslbctl.console.watch_events import parse_event_data
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import NOW, NOW_WALL, ep, lb, make_alert
+from tests.doubles.operations import NOW, NOW_WALL, ep, make_alert, make_lb_view
 
 LEADERLESS_CLUSTER = replace(
     RAFT_VIEW,
@@ -41,7 +41,7 @@ def model_with_alert(alert: StatusAlert, cluster: ClusterView = RAFT_VIEW) -> Vi
     message = status_message(instance_info("raft"), status, cluster, NOW)
     model = ViewModel()
     state = replace(watch_state(status), cluster=cluster, status_msg=message)
-    model.apply_event(event_data(b"".join(snapshot_chunks(1, state))))
+    model.apply_event(parse_event_data(b"".join(snapshot_chunks(1, state))))
     return model
 
 
@@ -280,7 +280,7 @@ def test_the_drain_of_a_site_is_prolonged_from_its_row(daemon: Daemon) -> None:
     endpoint = ep("tcp://192.0.2.1:80", override=override)
     alert = make_alert("warning", "ending-drain", "site:fra")
     daemon.fake_ops.set_status(
-        replace(BUSY_STATUS, attention=(alert,), loadbalancers={"a": lb("a", endpoint)})
+        replace(BUSY_STATUS, attention=(alert,), loadbalancers={"a": make_lb_view("a", endpoint)})
     )
 
     async def interact(driver: ConsoleDriver) -> None:

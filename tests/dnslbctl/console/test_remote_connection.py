@@ -20,7 +20,7 @@ from dnslbctl.tls import Credentials
 from tests.dnslbctl.console.actions import fill_drain_form, submit
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console_async
 from tests.dnslbctl.console.sample_data import BUSY_STATUS, LOG_ENTRIES, RAFT_VIEW
-from tests.dnslbctl.members import Member, Pki, running_members
+from tests.dnslbctl.members import FakeMember, Pki, running_members
 from tests.doubles.operations import FakeOperations
 
 
@@ -33,9 +33,9 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Pki:
 
 
 @pytest.fixture
-def member(tmp_path: Path, pki: Pki) -> Iterator[Member]:
+def member(tmp_path: Path, pki: Pki) -> Iterator[FakeMember]:
     tls_files = TlsFiles(*(pki.directory / name for name in ("ca.crt", "fra-1.crt", "fra-1.key")))
-    tls_member = Member(
+    tls_member = FakeMember(
         tmp_path / "s", tls_files, fake_ops=FakeOperations(BUSY_STATUS, LOG_ENTRIES, RAFT_VIEW)
     )
     with running_members(tls_member):
@@ -46,7 +46,7 @@ def alice_credentials(pki: Pki) -> Credentials:
     return Credentials(*(str(pki.directory / f) for f in ("ca.crt", "alice.crt", "alice.key")))
 
 
-def test_console_watches_and_sends_commands_over_tls(member: Member, pki: Pki) -> None:
+def test_console_watches_and_sends_commands_over_tls(member: FakeMember, pki: Pki) -> None:
     connection = DaemonConnection([RemoteClient(member.address, 10.0, alice_credentials(pki))])
 
     async def interact(driver: ConsoleDriver) -> None:
@@ -62,7 +62,9 @@ def test_console_watches_and_sends_commands_over_tls(member: Member, pki: Pki) -
 
 
 def test_without_tls_command_is_sent_through_control_socket(tmp_path: Path) -> None:
-    member = Member(tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, LOG_ENTRIES, RAFT_VIEW))
+    member = FakeMember(
+        tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, LOG_ENTRIES, RAFT_VIEW)
+    )
     with running_members(member):
         connection = DaemonConnection([RemoteClient(member.address, 10.0)])
 
@@ -75,8 +77,8 @@ def test_without_tls_command_is_sent_through_control_socket(tmp_path: Path) -> N
     assert len(member.fake_ops.commands) == 1
 
 
-def test_connection_errors_match_those_of_the_cli(member: Member, pki: Pki) -> None:
-    async def connection_error(client: RemoteClient) -> str:
+def test_connection_errors_match_those_of_the_cli(member: FakeMember, pki: Pki) -> None:
+    async def capture_connection_error(client: RemoteClient) -> str:
         with pytest.raises(Unreached) as exc_info:
             async with aclosing(DaemonConnection([client]).watch()) as events:
                 await anext(events)
@@ -84,13 +86,15 @@ def test_connection_errors_match_those_of_the_cli(member: Member, pki: Pki) -> N
 
     for credentials in (None, alice_credentials(pki)):
         unreachable_client = RemoteClient("127.0.0.1:1", 10.0, credentials)
-        message = asyncio.run(connection_error(unreachable_client))
+        message = asyncio.run(capture_connection_error(unreachable_client))
         assert message.startswith("cannot reach the daemon: connection refused at 127.0.0.1:1")
     wrong_host_client = RemoteClient(f"localhost:{member.port}", 10.0, alice_credentials(pki))
-    assert "is not valid for that host name" in asyncio.run(connection_error(wrong_host_client))
+    assert "is not valid for that host name" in asyncio.run(
+        capture_connection_error(wrong_host_client)
+    )
 
 
-def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: Member, pki: Pki) -> None:
+def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: FakeMember, pki: Pki) -> None:
     connection = DaemonConnection([RemoteClient(member.address, 10.0, alice_credentials(pki))])
     with pytest.raises(Failed, match="unknown load balancer nobody"):
         asyncio.run(connection.get("/why/nobody"))
@@ -99,10 +103,10 @@ def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: Member, pki: P
 def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Path) -> None:
     """Commands go to that member too."""
     (tmp_path / "b").mkdir()
-    first_member = Member(
+    first_member = FakeMember(
         tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, LOG_ENTRIES, RAFT_VIEW)
     )
-    second_member = Member(
+    second_member = FakeMember(
         tmp_path / "b" / "s", fake_ops=FakeOperations(BUSY_STATUS, LOG_ENTRIES, RAFT_VIEW)
     )
     with running_members(second_member), ExitStack() as stack:
@@ -131,11 +135,11 @@ def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Pa
 def test_console_connects_to_any_reachable_member_without_leader(tmp_path: Path) -> None:
     """Without a leader, the operator needs the cluster's status most."""
     leaderless_cluster = replace(RAFT_VIEW, role="candidate", leader=None)
-    member = Member(
+    member = FakeMember(
         tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, LOG_ENTRIES, leaderless_cluster)
     )
     with running_members(member):
-        invocation = cli.parse(["--leader", f"multi:///127.0.0.1:1,{member.address}"])
+        invocation = cli.parse_args(["--leader", f"multi:///127.0.0.1:1,{member.address}"])
         connection = DaemonConnection(CommandSession(invocation).console_clients())
         assert connection.path == member.address
 
@@ -148,10 +152,10 @@ def test_console_connects_to_any_reachable_member_without_leader(tmp_path: Path)
 def test_error_lists_each_unreachable_member_with_reason() -> None:
     with pytest.raises(Unreached) as exc_info:
         CommandSession(
-            cli.parse(["--leader", "multi:///127.0.0.1:1,127.0.0.1:2"])
+            cli.parse_args(["--leader", "multi:///127.0.0.1:1,127.0.0.1:2"])
         ).console_clients()
     text = str(exc_info.value)
     assert text.startswith("cannot reach any cluster member:\n  127.0.0.1:1: connection refused")
     assert "\n  127.0.0.1:2: connection refused" in text
     with pytest.raises(Unreached, match=r"connection refused at 127\.0\.0\.1:1"):
-        CommandSession(cli.parse(["--address", "127.0.0.1:1"])).console_clients()
+        CommandSession(cli.parse_args(["--address", "127.0.0.1:1"])).console_clients()

@@ -26,7 +26,12 @@ from dnslbctl.state.viewmodel import BalancerModel, EndpointRow, ViewModel
 from dnslbctl.text.output import Terminal
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_console_async
 from tests.dnslbctl.console.fault_proxy import fault_proxy
-from tests.dnslbctl.console.sample_data import BUSY_STATUS, LONG_IDS, PAUSED_STATUS, RAFT_VIEW
+from tests.dnslbctl.console.sample_data import (
+    BUSY_STATUS,
+    LONG_MEMBER_IDS,
+    PAUSED_STATUS,
+    RAFT_VIEW,
+)
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import NOW_WALL
 
@@ -43,7 +48,7 @@ def assert_matches_golden(driver: ConsoleDriver, name: str) -> None:
     assert screen_text == path.read_text(), f"{path.name} differs; the screen is:\n{screen_text}"
 
 
-async def resize(driver: ConsoleDriver, size: tuple[int, int]) -> None:
+async def resize_terminal(driver: ConsoleDriver, size: tuple[int, int]) -> None:
     await driver.pilot.resize_terminal(*size)
     await driver.settle()
 
@@ -56,13 +61,13 @@ def test_panes_match_golden_screens_at_small_and_large_size(
         for key in "12345":
             await driver.press(key)
             assert_matches_golden(driver, f"{election_mode}-80-{key}")
-        await resize(driver, LARGE_SIZE)
+        await resize_terminal(driver, LARGE_SIZE)
         await driver.press("2", "down", "down")
         await driver.wait_text(
             "fra-1  ✓ up", "not reporting; its last vote was up", "ttl 30  5f1c9a02"
         )
         assert_matches_golden(driver, f"{election_mode}-200")
-        await resize(driver, SMALL_SIZE)
+        await resize_terminal(driver, SMALL_SIZE)
         assert_matches_golden(driver, f"{election_mode}-80-back")
 
     run_console(daemon.path, interact)
@@ -72,11 +77,11 @@ def test_panes_match_golden_screens_at_small_and_large_size(
 def test_a_lost_voter_is_seen_beside_long_ids(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("3")
-        for name in LONG_IDS:
+        for name in LONG_MEMBER_IDS:
             assert f"{name} " in driver.text
         assert "voters 2/3" in driver.rows()[0]
         assert_matches_golden(driver, "long-80-3")
-        await resize(driver, LARGE_SIZE)
+        await resize_terminal(driver, LARGE_SIZE)
         assert "voters 2/3" in driver.rows()[0]
         await driver.wait_text("not reporting; its last vote was down", "ttl 30  5f1c9a02")
         assert_matches_golden(driver, "long-200")
@@ -90,12 +95,12 @@ def test_screen_matches_golden_with_delayed_message_handling(
     """`ConsoleDriver.settle` waits for all of it."""
     real_dispatch = MessagePump._dispatch_message
 
-    async def delayed_dispatch(pump: MessagePump, message: Message) -> None:
+    async def dispatch_with_delay(pump: MessagePump, message: Message) -> None:
         for _ in range(100):
             await asyncio.sleep(0)
         await real_dispatch(pump, message)
 
-    monkeypatch.setattr(MessagePump, "_dispatch_message", delayed_dispatch)
+    monkeypatch.setattr(MessagePump, "_dispatch_message", dispatch_with_delay)
 
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("3")
@@ -173,7 +178,7 @@ def test_ascii_mode_renders_only_ascii(daemon: Daemon) -> None:
         assert driver.text.isascii(), driver.text
         driver.console.clear_notifications()
         await driver.wait_until(lambda: "told" not in driver.text)
-        await resize(driver, LARGE_SIZE)
+        await resize_terminal(driver, LARGE_SIZE)
         await driver.wait_text("not reporting; its last vote was")
         assert_matches_golden(driver, "ascii-200")
         assert driver.text.isascii(), driver.text
@@ -206,7 +211,7 @@ def test_no_color_mode_renders_without_colour(
 def test_console_renders_at_extreme_terminal_sizes(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         for size in ((20, 6), (40, 12), (200, 60)):
-            await resize(driver, size)
+            await resize_terminal(driver, size)
             for key in ("1", "2", "d", "escape", "z", "question_mark", "escape", "z"):
                 await driver.press(key)
             assert len(driver.rows()) == size[1]
@@ -302,7 +307,7 @@ def test_banner_adds_no_full_stop_after_question_mark() -> None:
         ("is dnslb running?", "is dnslb running? R"),
         ("it is gone", "it is gone. R"),
     ):
-        banner = header_content.banner(formatter, header_content.Disconnection(reason, None))
+        banner = header_content.build_banner(formatter, header_content.Disconnection(reason, None))
         assert banner is not None
         assert expected_text in banner[0]
 

@@ -16,8 +16,8 @@ from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text import sparkline
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state
-from tests.dnslbctl.console.watch_events import event_data
-from tests.doubles.operations import NOW_WALL, ep, lb, make_change, make_status
+from tests.dnslbctl.console.watch_events import parse_event_data
+from tests.doubles.operations import NOW_WALL, ep, make_change, make_lb_view, make_status
 
 NAME = "www.example.org"
 CURRENT_MINUTE = int(NOW_WALL // 60)
@@ -47,7 +47,7 @@ def test_duration_sparkline_uses_fixed_scale() -> None:
 
 def make_view_model(status: Status) -> ViewModel:
     model = ViewModel()
-    model.apply_event(event_data(b"".join(snapshot_chunks(1, watch_state(status)))))
+    model.apply_event(parse_event_data(b"".join(snapshot_chunks(1, watch_state(status)))))
     return model
 
 
@@ -67,7 +67,9 @@ def make_vote_history(status: Status) -> RecentVotes:
 
 
 def test_console_extrapolates_history_like_the_daemon() -> None:
-    status = make_status(lb(NAME, ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")))
+    status = make_status(
+        make_lb_view(NAME, ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down"))
+    )
     recent_votes = make_vote_history(status)
     lb_model = make_view_model(replace(status, recent=recent_votes)).lbs[NAME]
     for minutes_later in (0, 1, 7, 40):
@@ -82,7 +84,7 @@ def test_console_extrapolates_history_like_the_daemon() -> None:
 
 
 def test_sparkline_column_is_hidden_for_older_daemon() -> None:
-    status = make_status(lb(NAME, ep("tcp://192.0.2.1:80")))
+    status = make_status(make_lb_view(NAME, ep("tcp://192.0.2.1:80")))
     for has_history in (True, False):
         model = make_view_model(status)
         model.has_history = has_history
@@ -98,7 +100,7 @@ def test_a_returning_endpoint_shows_when_it_counts_again() -> None:
         "tcp://192.0.2.1:80", counts_as="dead", published=False, settles_wall=NOW_WALL + 12
     )
     formatter = RowFormatter(
-        make_view_model(make_status(lb(NAME, endpoint_view))),
+        make_view_model(make_status(make_lb_view(NAME, endpoint_view))),
         Terminal(width=80, colour=True, unicode=True),
     )
     formatter.now_s = NOW_WALL + 2
@@ -113,7 +115,8 @@ def test_strip_shows_the_failover_times_that_the_daemon_measured() -> None:
     drain_change = make_change("c", cause="operator", applied_wall=NOW_WALL - 8)
     model = make_view_model(
         make_status(
-            lb(NAME, ep("tcp://192.0.2.1:80")), changes=(drain_change, newer_change, older_change)
+            make_lb_view(NAME, ep("tcp://192.0.2.1:80")),
+            changes=(drain_change, newer_change, older_change),
         )
     )
     assert model.recent_failover_times_s() == model.recent_failover_times_s(NAME) == [3, 10]

@@ -12,23 +12,25 @@ from dnslb.model.operator_commands import OperatorState, Override
 from dnslb.model.views.status import EndpointView, LoadBalancerView, Status, StatusAlert
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VerdictState
 from dnslbctl.console.forms.active_overrides import active_drain_form
-from dnslbctl.console.forms.approvals import republish_form
-from dnslbctl.console.forms.overrides import drain_form
+from dnslbctl.console.forms.approvals import build_republish_form
+from dnslbctl.console.forms.overrides import build_drain_form
 from dnslbctl.pages.overrides import overrides_page
 from dnslbctl.pages.overview import overview
 from dnslbctl.state.viewmodel import EndpointRow, ViewModel
 from dnslbctl.text.display_terms import RenderContext
 from dnslbctl.text.output import Terminal
 from tests.control.watch_streams import watch_state, with_votes
-from tests.dnslbctl.console.watch_events import event_data, populate_previews, snapshot_event
-from tests.doubles.operations import NOW, NOW_WALL, ep, lb, make_change, make_status
+from tests.dnslbctl.console.watch_events import parse_event_data, populate_previews, snapshot_event
+from tests.doubles.operations import NOW, NOW_WALL, ep, make_change, make_lb_view, make_status
 
 
 def random_lb_view(index: int, rng: random.Random) -> LoadBalancerView:
     state_choices: tuple[VerdictState, ...] = ("up", "up", "down", "unknown")
     states = [rng.choice(state_choices) for _ in range(rng.randrange(1, 4))]
     endpoints = [ep(f"tcp://10.0.{index}.{i}:80", state) for i, state in enumerate(states, 1)]
-    return lb(f"n{index}", *endpoints, state="healthy" if {*states} == {"up"} else "degraded")
+    return make_lb_view(
+        f"n{index}", *endpoints, state="healthy" if {*states} == {"up"} else "degraded"
+    )
 
 
 def watch_event_between(
@@ -36,8 +38,8 @@ def watch_event_between(
 ) -> dict[str, Any]:
     delta = delta_between(old_state, new_state, endpoint_index)
     if delta is None:
-        return event_data(b"".join(snapshot_chunks(seq, new_state)))
-    return event_data(b"".join(delta.chunks(seq)))
+        return parse_event_data(b"".join(snapshot_chunks(seq, new_state)))
+    return parse_event_data(b"".join(delta.chunks(seq)))
 
 
 def model_contents(model: ViewModel) -> object:
@@ -71,7 +73,7 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
     old_state = watch_state(status)
     model = ViewModel()
     assert not model.has_data
-    model.apply_event(event_data(b"".join(snapshot_chunks(1, old_state))))
+    model.apply_event(parse_event_data(b"".join(snapshot_chunks(1, old_state))))
     delta_count = 0
     for seq in range(2, 120):
         lbs_by_name = dict(status.loadbalancers)
@@ -110,14 +112,14 @@ def test_applying_deltas_equals_fresh_snapshot() -> None:
         delta_count += "row" not in event
         model.apply_event(event)
         fresh_model = ViewModel()
-        fresh_model.apply_event(event_data(b"".join(snapshot_chunks(1, new_state))))
+        fresh_model.apply_event(parse_event_data(b"".join(snapshot_chunks(1, new_state))))
         assert model_contents(model) == model_contents(fresh_model), seq
         old_state = new_state
     assert delta_count > 60, "most of it came as deltas"
 
 
 def test_apply_returns_the_parts_that_changed() -> None:
-    status = make_status(lb("a", ep("tcp://192.0.2.1:80")))
+    status = make_status(make_lb_view("a", ep("tcp://192.0.2.1:80")))
     model = ViewModel()
     changed_parts = model.apply_event(snapshot_event(status))
     assert changed_parts == {
@@ -133,7 +135,7 @@ def test_apply_returns_the_parts_that_changed() -> None:
 def test_rows_are_read_by_the_names_of_their_fields() -> None:
     """A newer daemon may send more fields, and in another order."""
     assert EndpointRow._fields == WATCH_ROW
-    status = make_status(lb("a", ep("tcp://192.0.2.1:80", "down")))
+    status = make_status(make_lb_view("a", ep("tcp://192.0.2.1:80", "down")))
     reference_model = ViewModel()
     reference_model.apply_event(snapshot_event(status))
     for field_names in ([*WATCH_ROW, "new"], ["new", *reversed(WATCH_ROW)]):
@@ -155,7 +157,9 @@ def endpoint_at_site(url: str, site: str, state: VerdictState = "up") -> Endpoin
 
 
 def test_site_is_none_with_older_daemon() -> None:
-    event = snapshot_event(make_status(lb("a", endpoint_at_site("tcp://192.0.2.1:80", "fra"))))
+    event = snapshot_event(
+        make_status(make_lb_view("a", endpoint_at_site("tcp://192.0.2.1:80", "fra")))
+    )
     model = ViewModel()
     model.apply_event(event)
     assert [row.site for row in model.lbs["a"].rows] == ["fra"]
@@ -171,12 +175,14 @@ def test_a_whole_site_can_be_drained() -> None:
     first_url, shared_url = "tcp://192.0.2.1:80", "tcp://192.0.2.2:80"
     model = ViewModel()
     status = make_status(
-        lb("a", endpoint_at_site(first_url, "fra"), endpoint_at_site(shared_url, "ams")),
-        lb("b", endpoint_at_site(first_url, "fra"), endpoint_at_site(shared_url, "ams", "down")),
+        make_lb_view("a", endpoint_at_site(first_url, "fra"), endpoint_at_site(shared_url, "ams")),
+        make_lb_view(
+            "b", endpoint_at_site(first_url, "fra"), endpoint_at_site(shared_url, "ams", "down")
+        ),
     )
     model.apply_event(snapshot_event(status))
     row = model.lbs["a"].rows[0]
-    form = drain_form(("a", row.id), row)
+    form = build_drain_form(("a", row.id), row)
     populate_previews(form, model, status)
     form_values = {"which": "site", "reason": "power", "for": "2h"}
     evaluation = form.evaluate(form_values, model)
@@ -198,7 +204,7 @@ def test_extending_site_drain_keeps_its_original_scope() -> None:
         model = ViewModel()
         operator_state = OperatorState(overrides={override.key: override})
         model.apply_event(
-            snapshot_event(make_status(lb("a", endpoint_view), operator=operator_state))
+            snapshot_event(make_status(make_lb_view("a", endpoint_view), operator=operator_state))
         )
         row = model.lbs["a"].rows[0]
         form = active_drain_form(("a", row.id), row.override, model)
@@ -216,7 +222,9 @@ def test_forms_select_the_override_of_an_earlier_check() -> None:
     endpoint_view, model = ep("tcp://192.0.2.1:8080", override=override), ViewModel()
     model.apply_event(
         snapshot_event(
-            make_status(lb("a", endpoint_view), operator=OperatorState({override.key: override}))
+            make_status(
+                make_lb_view("a", endpoint_view), operator=OperatorState({override.key: override})
+            )
         )
     )
     row = model.lbs["a"].rows[0]
@@ -239,7 +247,9 @@ def test_override_that_matches_nothing_is_marked() -> None:
         ViewModel(),
     )
     model.apply_event(
-        snapshot_event(make_status(lb("a", ep(matched_override.endpoint)), operator=operator_state))
+        snapshot_event(
+            make_status(make_lb_view("a", ep(matched_override.endpoint)), operator=operator_state)
+        )
     )
     terminal = Terminal(width=None, colour=False, unicode=False)
     rows = overrides_page(model.overrides, model.timestamp, terminal)[1:]
@@ -255,9 +265,9 @@ def test_override_that_matches_nothing_is_marked() -> None:
 def test_held_returns_of_a_site_are_approved_together() -> None:
     alert = StatusAlert("warning", "held-return", "site:fra", 0.0, "192.0.2.1 lives again", "")
     model = ViewModel()
-    status = make_status(lb("a", ep("tcp://192.0.2.1:80")), attention=(alert,))
+    status = make_status(make_lb_view("a", ep("tcp://192.0.2.1:80")), attention=(alert,))
     model.apply_event(snapshot_event(status))
-    form = republish_form(model.status["attention"][0])
+    form = build_republish_form(model.status["attention"][0])
     populate_previews(form, model, status)
     body = form.evaluate({"act": "approve"}, model).request.body
     assert (body["kind"], body["subjects"]) == ("approve", ["site:fra"])
@@ -274,7 +284,11 @@ def test_the_most_urgent_comes_first() -> None:
     ]
     model = ViewModel()
     model.apply_event(
-        snapshot_event(make_status(lb("b", endpoints[0]), lb("a", *endpoints, state="degraded")))
+        snapshot_event(
+            make_status(
+                make_lb_view("b", endpoints[0]), make_lb_view("a", *endpoints, state="degraded")
+            )
+        )
     )
     assert [b.name for b in model.sorted_balancers()] == ["a", "b"]
     assert [endpoint_id[-4] for _, endpoint_id in model.lbs["a"].ordered_keys] == [*"4321"]
@@ -286,7 +300,7 @@ def test_events_survive_snapshot_and_reset_after_daemon_restart() -> None:
     def make_event(seq: int, message: str) -> dict[str, object]:
         return {"seq": seq, "at": "2026-01-01T00:00:00Z", "kind": "k", "message": message}
 
-    status = make_status(lb("a", ep("tcp://192.0.2.1:80")))
+    status = make_status(make_lb_view("a", ep("tcp://192.0.2.1:80")))
     model = ViewModel()
     model.apply_event(
         {**snapshot_event(status), "events": [make_event(1, "a"), make_event(2, "b")]}
@@ -308,15 +322,17 @@ def test_events_survive_snapshot_and_reset_after_daemon_restart() -> None:
 def test_snapshot_of_same_endpoints_reuses_unchanged_objects() -> None:
     endpoints = [ep(f"tcp://192.0.2.{i}:80") for i in range(1, 4)]
     model = ViewModel()
-    model.apply_event(snapshot_event(make_status(lb("a", *endpoints), lb("b", endpoints[0]))))
+    model.apply_event(
+        snapshot_event(make_status(make_lb_view("a", *endpoints), make_lb_view("b", endpoints[0])))
+    )
     unchanged_row, balancer = model.lbs["a"].rows[1], model.lbs["a"]
     endpoints[2] = ep("tcp://192.0.2.3:80", "down")
     assert "names" not in model.apply_event(
-        snapshot_event(make_status(lb("a", *endpoints), lb("b", endpoints[0])))
+        snapshot_event(make_status(make_lb_view("a", *endpoints), make_lb_view("b", endpoints[0])))
     )
     assert model.lbs["a"] is balancer
     assert balancer.rows[1] is unchanged_row
     assert balancer.rows[2].state == "down"
     assert balancer.ordered_keys[0] == ("a", "tcp://192.0.2.3:80")
-    assert "names" in model.apply_event(snapshot_event(make_status(lb("a", *endpoints))))
+    assert "names" in model.apply_event(snapshot_event(make_status(make_lb_view("a", *endpoints))))
     assert [*model.lbs] == ["a"]

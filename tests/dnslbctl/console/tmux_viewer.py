@@ -17,7 +17,7 @@ from rich.text import Text
 from tests.dnslbctl.console.tmux import Tmux
 from tests.patience import poll_attempts
 
-SMALL_SIZE, LARGE_SIZE = (80, 24), (200, 60)
+SMALL_TERMINAL_SIZE, LARGE_TERMINAL_SIZE = (80, 24), (200, 60)
 SCREENSHOT_DIR_VAR, THEME_VAR = "DNSLB_TEST_PICTURES", "DNSLB_TEST_LOOK"
 """The variables for the screenshot directory (none are taken without it) and for the theme."""
 THEME_ENVIRONS: dict[str, dict[str, str]] = {
@@ -44,7 +44,7 @@ class TmuxViewer:
     def wait_for_text(self, *texts: str) -> None:
         """Assert that all these texts are visible in both terminals."""
         self._screen_count += 1
-        for size in (LARGE_SIZE, SMALL_SIZE):
+        for size in (LARGE_TERMINAL_SIZE, SMALL_TERMINAL_SIZE):
             self.resize(*size)
             self.tmux.wait_text(*texts)
             self._save_screenshot(size)
@@ -54,7 +54,7 @@ class TmuxViewer:
         self.tmux.resize(width, height)
         self.tmux.wait_until(lambda screen: len(screen.partition("\n")[0].rstrip()) == width - 1)
 
-    def press(self, key: str, *texts: str) -> None:
+    def press_and_wait_for_text(self, key: str, *texts: str) -> None:
         """Press one key, and assert that all these texts appear."""
         self.tmux.send_keys(key)
         self.wait_for_text(*texts)

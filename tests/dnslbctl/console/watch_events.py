@@ -13,12 +13,12 @@ from tests.control.previews import build_preview
 from tests.control.watch_streams import watch_state
 
 
-def event_data(event: bytes) -> dict[str, Any]:
+def parse_event_data(event: bytes) -> dict[str, Any]:
     return json.loads(event.partition(b"data: ")[2])  # type: ignore[no-any-return]
 
 
 def snapshot_event(status: Status) -> dict[str, Any]:
-    return event_data(b"".join(snapshot_chunks(1, watch_state(status))))
+    return parse_event_data(b"".join(snapshot_chunks(1, watch_state(status))))
 
 
 def populate_previews(form: Any, model: ViewModel, status: Status) -> None:

@@ -5,19 +5,19 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"
 
 
-def linked_status(sim):
+def status_with_linked_alerts(sim):
     alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
     return replace(sim.status, attention=tuple(alerts))
 
 
-def unmanaged_sim(lb_count):
+def start_unmanaged_sim(lb_count):
     names = [f"n{i:04}.example.org" for i in range(lb_count)]
-    sim = ControllerSim(settings(*(balancer(name, A) for name in names)))
+    sim = ControllerSim(settings(*(make_balancer(name, A) for name in names)))
     for name in names:
         sim.publish(name, B)
     sim.start().vote_all("up")
@@ -25,8 +25,8 @@ def unmanaged_sim(lb_count):
     return sim
 
 
-def healthy_sim(**options):
-    sim = ControllerSim(settings(balancer(WWW, A, B), **options)).start()
+def start_healthy_sim(**options):
+    sim = ControllerSim(settings(make_balancer(WWW, A, B), **options)).start()
     sim.vote_all("up")
     sim.wait(20)
     return sim

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.control.alert_facts import linked_alert_message
+from dnslb.control.alert_facts import alert_message_with_facts
 from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.notify.delivery import build_payload
@@ -18,23 +18,36 @@ from dnslb.model.dns.records import Failure, ServerLag, VerificationReport
 from dnslbctl.pages.alerts import alerts_page, root_cause_alerts
 from dnslbctl.text.output import Terminal
 from tests.decide.auto_check_servers import REFUSED_MESSAGE, auto_checked_balancer, report_responses
-from tests.decide.controller_sim import ControllerSim, balancer, check_commands, endpoint, settings
-from tests.dnslbctl.pages.alert_setup import WWW, A, B, healthy_sim, linked_status, unmanaged_sim
+from tests.decide.controller_sim import (
+    ControllerSim,
+    assert_commands_are_valid,
+    make_balancer,
+    make_endpoint,
+    settings,
+)
+from tests.dnslbctl.pages.alert_setup import (
+    WWW,
+    A,
+    B,
+    start_healthy_sim,
+    start_unmanaged_sim,
+    status_with_linked_alerts,
+)
 
 
 def displayed_alerts(sim):
-    status = linked_status(sim)
-    alerts = [linked_alert_message(alert, status.loadbalancers) for alert in status.attention]
+    status = status_with_linked_alerts(sim)
+    alerts = [alert_message_with_facts(alert, status.loadbalancers) for alert in status.attention]
     return root_cause_alerts({"attention": alerts})
 
 
 def client_impact(sim):
-    return served_dns_message(linked_status(sim))["impact"]
+    return served_dns_message(status_with_linked_alerts(sim))["impact"]
 
 
 def open_incident(sim):
     log = IncidentLog((), sim.now)
-    problems = problems_by_key(linked_status(sim))
+    problems = problems_by_key(status_with_linked_alerts(sim))
     for elapsed_s in range(60):
         log.update(problems, sim.now.advanced_by(elapsed_s))
     (notification,) = log.due_messages(sim.now)
@@ -43,28 +56,28 @@ def open_incident(sim):
 
 @pytest.mark.parametrize("alert_count", [60, 1000])
 def test_alike_alerts_fit_on_one_screen_with_their_count(alert_count):
-    sim = unmanaged_sim(alert_count)
+    sim = start_unmanaged_sim(alert_count)
     (alert,) = displayed_alerts(sim)
     lines = alerts_page([alert], alert["since"], Terminal(width=80, colour=False, unicode=True))
     assert len(lines) <= 20
     assert f"and {alert_count - 3} more" in lines[0]
     assert f"{alert_count:,} alerts" in alert["sentence"]
-    check_commands(alert["next"])
+    assert_commands_are_valid(alert["next"])
     text = build_payload(open_incident(sim)[1], "one", 0.0)["text"]
     assert text.count("next:") == 1
     assert f"{alert_count:,} alerts" in text
 
 
 def test_one_command_approves_the_whole_group():
-    sim = unmanaged_sim(60)
+    sim = start_unmanaged_sim(60)
     change_ids = displayed_alerts(sim)[0]["next"].partition("dnslbctl approve ")[2].split()
     assert sim.command("approve", *change_ids).ok
     assert sim.held_ids() == []
 
 
 def test_two_alerts_and_different_causes_stay_apart():
-    assert len(displayed_alerts(unmanaged_sim(2))) == 2
-    template_alert = displayed_alerts(unmanaged_sim(1))[0]
+    assert len(displayed_alerts(start_unmanaged_sim(2))) == 2
+    template_alert = displayed_alerts(start_unmanaged_sim(1))[0]
     alerts = [
         {**template_alert, "subject": f"s{i}", "group": {"cause": f"c{i % 2}"}} for i in range(6)
     ]
@@ -72,7 +85,7 @@ def test_two_alerts_and_different_causes_stay_apart():
 
 
 def test_outage_names_the_failure_and_the_drained_server_that_would_end_it():
-    sim = healthy_sim()
+    sim = start_healthy_sim()
     assert sim.command("drain", A, reason="kernel update").ok
     sim.vote_all({B: "down"})
     (outage_alert,) = [alert for alert in displayed_alerts(sim) if alert["severity"] == "critical"]
@@ -86,7 +99,7 @@ def test_outage_names_the_failure_and_the_drained_server_that_would_end_it():
 
 
 def test_outage_advises_clearing_the_site_if_the_site_is_overridden():
-    lb = balancer(WWW, replace(endpoint(f"tcp://{A}:80"), site="fra"), B)
+    lb = make_balancer(WWW, replace(make_endpoint(f"tcp://{A}:80"), site="fra"), B)
     sim = ControllerSim(settings(lb)).start()
     sim.vote_all("up")
     sim.wait(20)
@@ -97,7 +110,7 @@ def test_outage_advises_clearing_the_site_if_the_site_is_overridden():
 
 
 def test_incident_resolves_under_its_title_after_a_restart():
-    sim = healthy_sim()
+    sim = start_healthy_sim()
     sim.vote_all("down")
     log, message = open_incident(sim)
     log.record_delivery(message, sim.now)
@@ -112,7 +125,7 @@ def test_incident_resolves_under_its_title_after_a_restart():
 
 
 def test_rejected_key_is_one_alert_although_verification_fails_too():
-    sim = healthy_sim(unverified=None)
+    sim = start_healthy_sim(unverified=None)
     sim.refuse_writes(Failure("refused", "the server rejected the TSIG key"))
     sim.vote_all({A: "down"})
     sim.wait(20)
@@ -125,7 +138,7 @@ def test_rejected_key_is_one_alert_although_verification_fails_too():
 
 
 def test_impact_follows_what_clients_get():
-    sim = healthy_sim(unverified=None)
+    sim = start_healthy_sim(unverified=None)
     assert client_impact(sim)["level"] == "none"
     sim.feed(PublicationChecked(VerificationReport("example.org", silent=True)))
     assert "no name server of example.org gives" in client_impact(sim)["sentence"]
@@ -151,9 +164,9 @@ def test_impact_includes_a_published_address_that_never_passed_its_check():
 
 
 def test_impact_includes_a_failed_address_that_is_no_longer_configured():
-    sim = healthy_sim()
+    sim = start_healthy_sim()
     sim.holds_writes = True
-    sim.feed(SettingsChanged(settings(balancer(WWW, B))))
+    sim.feed(SettingsChanged(settings(make_balancer(WWW, B))))
     assert client_impact(sim)["sentence"].endswith(f"{A}, which is not one of its endpoints")
     sim.vote_all({A: "down"})
     sim.wait(31)
@@ -161,7 +174,7 @@ def test_impact_includes_a_failed_address_that_is_no_longer_configured():
 
 
 def test_without_a_majority_the_impact_reports_what_the_remaining_agent_sees():
-    sim = healthy_sim()
+    sim = start_healthy_sim()
     for agent in ("a2", "a3"):
         sim.vote(agent, {}, is_cut_off=True)
     assert client_impact(sim)["sentence"].endswith("a1 reports that no check is failing")
@@ -172,7 +185,7 @@ def test_without_a_majority_the_impact_reports_what_the_remaining_agent_sees():
 
 
 def test_flapping_address_is_reported():
-    sim = healthy_sim()
+    sim = start_healthy_sim()
     assert flapping_message(sim.status) is None
     for state in ("down", "up", "down"):
         sim.vote_all({A: state})

@@ -18,7 +18,7 @@ from dnslb.api import messages
 from dnslb.control.history.queries import HistoryResult
 from dnslbctl.__main__ import main
 from tests.dnslbctl.daemon import Daemon
-from tests.dnslbctl.sample_data import SAMPLES
+from tests.dnslbctl.sample_data import DAEMON_SAMPLES
 from tests.doubles.operations import FakeOperations
 
 GOLDEN_DIR = Path(__file__).with_name("golden")
@@ -103,19 +103,24 @@ def get_sample_socket(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Call
     """The control socket of the daemon of a scene. All end together, since each takes a second."""
     daemons_by_sample: dict[str, Daemon] = {}
 
-    def socket_of(name: str) -> Path:
+    def ensure_daemon_socket(name: str) -> Path:
         if name not in daemons_by_sample:
-            sample = SAMPLES[name]
+            sample = DAEMON_SAMPLES[name]
             operations = FakeOperations(sample.status, sample.log_entries, sample.cluster)
             journal = None if sample.availability is None else FakeJournal(sample.availability)
             path = tmp_path_factory.mktemp(name) / "s"
             daemons_by_sample[name] = Daemon(
-                path, operations, sample.info, sample.round_trip_s, sample.status_of, journal
+                path,
+                operations,
+                sample.info,
+                sample.get_round_trip_s,
+                sample.get_http_status,
+                journal,
             )
             daemons_by_sample[name].start()
         return daemons_by_sample[name].path
 
-    yield socket_of
+    yield ensure_daemon_socket
     for daemon in daemons_by_sample.values():
         daemon.stop_soon()
     for daemon in daemons_by_sample.values():

@@ -2,11 +2,11 @@
 
 from dnslbctl.pages.headline import headline
 from tests.dnslbctl.pages.messages import status
-from tests.dnslbctl.sample_data import SAMPLES
+from tests.dnslbctl.sample_data import DAEMON_SAMPLES
 
 
 def test_headline_is_not_healthy_while_a_rejected_change_keeps_dns_different() -> None:
-    status_json = status(SAMPLES["well"].status)
+    status_json = status(DAEMON_SAMPLES["well"].status)
     assert headline(status_json).label == "HEALTHY"
     status_json["attention"].append({"severity": "info", "kind": "dropped", "subject": "7319dbb7"})
     degraded_headline = headline(status_json)

@@ -3,11 +3,11 @@
 from dnslbctl.pages.alerts import root_cause_alerts
 from dnslbctl.pages.headline import headline
 from tests.dnslbctl.pages.messages import status
-from tests.dnslbctl.sample_data import SAMPLES
+from tests.dnslbctl.sample_data import DAEMON_SAMPLES
 
 
 def test_warning_is_listed_until_its_cause_is_more_than_a_notice() -> None:
-    status_json = status(SAMPLES["well"].status)
+    status_json = status(DAEMON_SAMPLES["well"].status)
     cause_alert = {"severity": "info", "kind": "no-quorum-of-agents", "subject": "agents"}
     dependent_alert = {
         "severity": "warning",

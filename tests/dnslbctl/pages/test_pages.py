@@ -28,9 +28,9 @@ from dnslbctl.pages.why import balancer_lines, why_page
 from dnslbctl.state.endpoint_filters import sort_endpoints
 from dnslbctl.state.viewmodel import BalancerModel
 from dnslbctl.text.display_terms import RenderContext, override_target
-from dnslbctl.text.output import Terminal, sanitize, text_of, time_left
+from dnslbctl.text.output import Terminal, format_time_left, sanitize, text_of
 from tests.dnslbctl.pages.messages import status
-from tests.dnslbctl.sample_data import SAMPLES, TROUBLED_STATUS
+from tests.dnslbctl.sample_data import DAEMON_SAMPLES, TROUBLED_STATUS
 from tests.doubles.operations import (
     INSTANCE_INFO,
     NOW,
@@ -38,9 +38,9 @@ from tests.doubles.operations import (
     SINGLETON_CLUSTER,
     VERIFIED_ZONE,
     ep,
-    lb,
     make_alert,
     make_change,
+    make_lb_view,
     make_status,
 )
 
@@ -73,7 +73,9 @@ def endpoint_rows(source_status: Status = TROUBLED_STATUS) -> Any:
 def test_headline_reflects_what_name_servers_serve(
     zones: tuple[ZoneView, ...], status_fields: dict[str, object], headline_word: str
 ) -> None:
-    healthy_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"), down_since={"192.0.2.9": NOW_WALL})
+    healthy_lb = make_lb_view(
+        "www.example.org", ep("tcp://192.0.2.1:80"), down_since={"192.0.2.9": NOW_WALL}
+    )
     status_json = status(
         make_status(
             healthy_lb,
@@ -90,10 +92,10 @@ def test_headline_reflects_what_name_servers_serve(
 
 def test_down_addresses_still_served_are_reported_first() -> None:
     """ns2 still returns www's failed and withdrawn address, and api has no address."""
-    www_lb = lb(
+    www_lb = make_lb_view(
         "www.example.org", ep("tcp://192.0.2.1:80"), down_since={"192.0.2.2": NOW_WALL - 90}
     )
-    api_lb = lb(
+    api_lb = make_lb_view(
         "api.example.org", ep("tcp://192.0.2.3:80"), down_since={"192.0.2.3": NOW_WALL - 30}
     )
     www_ips_by_key = {RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")}
@@ -134,7 +136,7 @@ def test_headline_word_summarizes_the_state(
     status_fields: dict[str, Any], cluster: ClusterView, headline_word: str
 ) -> None:
     source_status = make_status(
-        lb("www.example.org", ep("tcp://192.0.2.1:80"), state="degraded"), **status_fields
+        make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"), state="degraded"), **status_fields
     )
     assert headline(status(source_status, cluster)).label == headline_word
 
@@ -216,7 +218,7 @@ def test_control_characters_are_escaped_in_every_field() -> None:
 
 
 def test_closed_startup_gate_is_not_healthy() -> None:
-    healthy_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+    healthy_lb = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))
     status_json = status(
         make_status(
             healthy_lb, zones={healthy_lb.zone: VERIFIED_ZONE}, gate="nothing is withdrawn yet"
@@ -226,7 +228,7 @@ def test_closed_startup_gate_is_not_healthy() -> None:
 
 
 def test_untested_reload_is_not_healthy() -> None:
-    healthy_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+    healthy_lb = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))
     untested_alert = make_alert("info", "reload-untested", "zone files")
     status_json = status(
         make_status(healthy_lb, zones={healthy_lb.zone: VERIFIED_ZONE}, attention=(untested_alert,))
@@ -246,7 +248,7 @@ def test_serial_increment_is_not_shown_as_the_last_write() -> None:
 
 
 def test_unreachable_voter_is_not_healthy() -> None:
-    healthy_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+    healthy_lb = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))
     status_json = status(make_status(healthy_lb, zones={healthy_lb.zone: VERIFIED_ZONE}))
     unreachable_voter: Any = {"id": "b", "self": False, "suffrage": "voter", "reached": False}
     assert headline(status_json).label == "HEALTHY"
@@ -261,7 +263,9 @@ def test_unreachable_voter_is_not_healthy() -> None:
     ("gate", "headline_word"), [("no reports", "STARTING"), (None, "UNVERIFIED")]
 )
 def test_unknown_health_is_not_shown_as_zero_up(gate: str | None, headline_word: str) -> None:
-    unknown_lb = lb("www.example.org", ep("tcp://192.0.2.1:80", "unknown"), state="unknown")
+    unknown_lb = make_lb_view(
+        "www.example.org", ep("tcp://192.0.2.1:80", "unknown"), state="unknown"
+    )
     page = "\n".join(status_page(status(make_status(unknown_lb, gate=gate)), WIDE_TERMINAL))
     assert f"[{headline_word}]" in page
     assert "1, health unknown" in page
@@ -281,7 +285,7 @@ def test_healthy_endpoint_outside_dns_shows_the_real_reason(
 ) -> None:
     primary_endpoint = ep("tcp://192.0.2.1:80", primary_state, published=True)
     rows = endpoint_rows(
-        make_status(lb("www.example.org", primary_endpoint, ep("tcp://192.0.2.2:80")))
+        make_status(make_lb_view("www.example.org", primary_endpoint, ep("tcp://192.0.2.2:80")))
     )
     rows[1].update(priority=1, published=False)
     if primary_state == "up":
@@ -295,7 +299,7 @@ def test_healthy_endpoint_outside_dns_shows_the_real_reason(
 
 def test_failing_check_sorts_first_while_health_is_unknown() -> None:
     endpoint_views = (ep(f"tcp://192.0.2.{n}:80", "unknown") for n in (1, 2))
-    rows = endpoint_rows(make_status(lb("www.example.org", *endpoint_views)))
+    rows = endpoint_rows(make_status(make_lb_view("www.example.org", *endpoint_views)))
     rows[1]["votes"] = {"a1": {"vote": "down"}}
     assert [endpoint["address"] for endpoint in sort_endpoints(rows, ["state"])] == [
         "192.0.2.2",
@@ -305,7 +309,7 @@ def test_failing_check_sorts_first_while_health_is_unknown() -> None:
 
 @pytest.mark.parametrize(("seconds", "text"), [(7195, "1h59m"), (299, "4m59s"), (5.5, "5s")])
 def test_time_left_is_not_rounded_down_by_a_whole_unit(seconds: float, text: str) -> None:
-    assert time_left(seconds) == text
+    assert format_time_left(seconds) == text
 
 
 @pytest.mark.parametrize(
@@ -342,7 +346,7 @@ def test_service_check_is_shown_with_its_scheme_only_on_request() -> None:
     endpoint_view = endpoint_view._replace(
         endpoint=replace(endpoint_view.endpoint, monitor=monitor)
     )
-    status = make_status(lb("db.example.org", endpoint_view))
+    status = make_status(make_lb_view("db.example.org", endpoint_view))
     row_without_service, row_with_service = (
         json.loads(b"".join(endpoint_chunks(status, NOW, with_services=include_services)))[0]
         for include_services in (False, True)
@@ -361,7 +365,7 @@ def test_override_target_is_the_label_or_the_subject_from_an_older_daemon() -> N
 def test_voter_that_has_not_responded_since_the_election_degrades_the_headline() -> None:
     status: Any = serializers.status_message(
         INSTANCE_INFO,
-        make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"))),
+        make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))),
         SINGLETON_CLUSTER,
         NOW,
     )
@@ -431,7 +435,7 @@ def test_zone_row_omits_an_error_that_its_root_cause_shows(
 
 
 def test_withdrawal_blocked_by_a_zone_error_is_not_shown_as_none_pending() -> None:
-    www_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80"))
+    www_lb = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80"))
     www_lb = replace(www_lb, state="degraded", desired=("192.0.2.1",))
     status_json = status(make_status(www_lb, zones={www_lb.zone: VERIFIED_ZONE}))
     assert "failover is blocked for 1 name" in _status_text(status_json)
@@ -454,7 +458,7 @@ def test_withdrawal_blocked_by_a_zone_error_is_not_shown_as_none_pending() -> No
 
 
 def test_rejected_change_is_not_counted_as_held_for_approval() -> None:
-    status_json = status(make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"))))
+    status_json = status(make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))))
     alert = {
         "severity": "info",
         "since": status_json["at"],
@@ -470,7 +474,7 @@ def test_rejected_change_is_not_counted_as_held_for_approval() -> None:
 
 
 def test_rejected_changes_beyond_the_alert_limit_are_not_counted_as_held() -> None:
-    status_json = status(make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"))))
+    status_json = status(make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))))
     alert = {
         "severity": "info",
         "since": status_json["at"],
@@ -494,9 +498,9 @@ def _status_text(status_json: Any) -> str:
     return " ".join(" ".join(status_page(status_json, WIDE_TERMINAL)).split())
 
 
-@pytest.mark.parametrize("sample_name", SAMPLES)
+@pytest.mark.parametrize("sample_name", DAEMON_SAMPLES)
 def test_status_of_an_older_daemon_is_shown_without_the_optional_keys(sample_name: str) -> None:
-    status_json = status(SAMPLES[sample_name].status)
+    status_json = status(DAEMON_SAMPLES[sample_name].status)
     for key in ("dns", "dead_in_dns", "asked_zones", "overrides", "overrides_total"):
         del status_json[key]
     for alert in status_json["attention"]:
@@ -519,7 +523,7 @@ def test_last_write_shows_the_propagation_time_without_earlier_delays() -> None:
 
 def test_headline_gives_the_reason_for_unknown_health_if_the_names_share_one() -> None:
     reason = "waiting 3 s for the addresses to stay up (up-after)"
-    status_json = status(SAMPLES["well"].status)
+    status_json = status(DAEMON_SAMPLES["well"].status)
     waiting_lb = {"name": "a.org", "state": "unknown", "sentence": reason, "frozen": None}
     status_json["loadbalancers"]["unknown"], status_json["troubled"] = 1, [waiting_lb]
     assert headline(status_json) == ("UNVERIFIED", "warn", f"a.org: {reason}.")
@@ -538,7 +542,9 @@ def test_health_event_names_its_load_balancer() -> None:
 
 
 def test_status_shows_that_a_healthy_name_has_other_addresses_in_dns() -> None:
-    outdated_lb = lb("www.example.org", ep("tcp://192.0.2.1:80"), published=("192.0.2.9",))
+    outdated_lb = make_lb_view(
+        "www.example.org", ep("tcp://192.0.2.1:80"), published=("192.0.2.9",)
+    )
     held_change = make_change(state="held", before=("192.0.2.9",), after=("192.0.2.1",))
     status_json = status(make_status(outdated_lb, changes=(held_change,)))
     page = status_page(
@@ -555,7 +561,10 @@ def test_status_shows_that_a_healthy_name_has_other_addresses_in_dns() -> None:
 
 
 def test_status_calls_a_rejected_change_rejected() -> None:
-    www_lb, held_change = lb("www.example.org", ep("tcp://192.0.2.1:80")), make_change(state="held")
+    www_lb, held_change = (
+        make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")),
+        make_change(state="held"),
+    )
     status_json = status(make_status(www_lb, changes=(held_change,)))
     rejection_alert = {**status()["attention"][0], "kind": "dropped", "subject": held_change.id}
     status_json["attention"] = [rejection_alert]
@@ -574,7 +583,7 @@ def test_endpoint_about_to_be_published_is_not_shown_as_a_fault(
     change_state: str, reason: str
 ) -> None:
     rows = endpoint_rows(
-        make_status(lb("www.example.org", ep("tcp://192.0.2.1:80", published=False)))
+        make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80", published=False)))
     )
     adding_change = serializers.change_message(
         make_change(state=change_state, before=(), after=("192.0.2.1",))
@@ -586,7 +595,7 @@ def test_endpoint_about_to_be_published_is_not_shown_as_a_fault(
 
 
 def test_headline_blames_a_name_server_only_if_one_is_known_to_lag() -> None:
-    status_json = status(make_status(lb("www.example.org", ep("tcp://192.0.2.1:80"))))
+    status_json = status(make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))))
     status_json["dns"] = "unanswered"
     assert headline(status_json).detail.endswith("not yet verified on all name servers.")
     status_json["zones"][0]["lagging"] = [{"server": "192.0.2.53:53"}]
@@ -595,7 +604,9 @@ def test_headline_blames_a_name_server_only_if_one_is_known_to_lag() -> None:
 
 def test_endpoint_count_does_not_imply_that_the_others_are_unknown() -> None:
     endpoint_views = ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")
-    status_json = status(make_status(lb("www.example.org", *endpoint_views, state="unknown")))
+    status_json = status(
+        make_status(make_lb_view("www.example.org", *endpoint_views, state="unknown"))
+    )
     assert "1 of 2 up, 1 down or unknown" in "\n".join(status_page(status_json, WIDE_TERMINAL))
 
 

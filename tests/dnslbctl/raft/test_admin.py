@@ -17,13 +17,13 @@ from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.election.cluster import ClusterReply
 from dnslb.net.tls import TlsFiles
 from dnslbctl.raft.admin import canonical_command, quote
-from tests.dnslbctl.members import CliRunner, Member, Pki, running_members, tls_flags
+from tests.dnslbctl.members import CliRunner, FakeMember, Pki, running_members, tls_flags
 from tests.doubles.operations import FakeOperations, make_status
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.ports import free_port
 
 REPO_ROOT = Path(__file__).resolve().parents[3]
-SERVERS = [
+RAFT_SERVERS = [
     {"suffrage": "VOTER", "id": "a", "address": "a:3648"},
     {"suffrage": "NONVOTER", "id": "b", "address": "b:3648"},
 ]
@@ -36,12 +36,12 @@ def normalized_log(text: str) -> str:
     return re.sub(r'"[0-9a-f]{40}"', "TOKEN", "".join(messages))
 
 
-def set_cluster_reply(member: Member, **reply_values: Any) -> None:
+def set_cluster_reply(member: FakeMember, **reply_values: Any) -> None:
     member.fake_ops.cluster_reply = ClusterReply(("for people",), reply_values)
 
 
 def test_membership_change_is_logged_as_two_calls_like_the_original(
-    plaintext_member: Member, cli: CliRunner
+    plaintext_member: FakeMember, cli: CliRunner
 ) -> None:
     set_cluster_reply(plaintext_member, index=3)
     exit_code, out, err = cli.raftadmin(plaintext_member.address, "add_voter", "b", "b:3648", "0")
@@ -67,7 +67,7 @@ def test_membership_change_is_logged_as_two_calls_like_the_original(
         ("forget x", {"ok": True}, "\n"),
         (
             "get_configuration",
-            {"servers": SERVERS, "index": 3},
+            {"servers": RAFT_SERVERS, "index": 3},
             (
                 'servers:  {\n  id:  "a"\n  address:  "a:3648"\n}\n'
                 'servers:  {\n  suffrage:  NONVOTER\n  id:  "b"\n  address:  "b:3648"\n}\n'
@@ -84,7 +84,7 @@ def test_membership_change_is_logged_as_two_calls_like_the_original(
     ],
 )
 def test_responses_are_logged_in_the_original_format(
-    plaintext_member: Member,
+    plaintext_member: FakeMember,
     cli: CliRunner,
     command: str,
     reply_values: dict[str, Any],
@@ -98,7 +98,7 @@ def test_responses_are_logged_in_the_original_format(
 
 @pytest.mark.parametrize("refusal", [CommandRefused("b does not lead."), NoLeader("none leads")])
 def test_refusal_is_logged_in_the_response_error_field(
-    plaintext_member: Member, cli: CliRunner, refusal: CommandRefused
+    plaintext_member: FakeMember, cli: CliRunner, refusal: CommandRefused
 ) -> None:
     plaintext_member.fake_ops.cluster_reply = refusal
     exit_code, out, err = cli.raftadmin(plaintext_member.address, "remove_server", "b", "0")
@@ -114,7 +114,7 @@ def test_permission_denied_exits_with_1(tmp_path: Path, cli: CliRunner) -> None:
     pki = Pki(tmp_path / "pki")
     viewer_options = tls_flags(pki.issue(CertificateRequest("eve", "viewer")))
     tls_files: TlsFiles = pki.issue_member_certificate("fra-1")
-    member = Member(tmp_path / "s", tls_files, fake_ops=FakeOperations(make_status()))
+    member = FakeMember(tmp_path / "s", tls_files, fake_ops=FakeOperations(make_status()))
     with running_members(member):
         set_cluster_reply(member, id="fra-1", address="fra-1:3648")
         assert cli.raftadmin(*viewer_options, member.address, "leader")[0] == 0
@@ -126,7 +126,7 @@ def test_permission_denied_exits_with_1(tmp_path: Path, cli: CliRunner) -> None:
 
 
 def test_leader_json_and_async_options_are_supported(
-    plaintext_member: Member, cli: CliRunner
+    plaintext_member: FakeMember, cli: CliRunner
 ) -> None:
     set_cluster_reply(plaintext_member, id="a", address="a:3648")
     multi_address = f"multi:///{plaintext_member.address}"
@@ -174,12 +174,12 @@ def test_command_names_are_normalized_and_strings_quoted() -> None:
     assert quote('a "b"\\\n\x01é') == '"a \\"b\\"\\\\\\n\\u0001é"'
 
 
-RAFTADMIN_FUNCTION = """
+RAFTADMIN_SHELL_FUNCTION = """
 set -e
 raftadmin() { "$PYTHON" -c 'import sys; from dnslbctl.__main__ import raftadmin as run
 sys.exit(run())' "$@"; }
 """
-README_SCRIPT = f"""{RAFTADMIN_FUNCTION}
+README_SCRIPT = f"""{RAFTADMIN_SHELL_FUNCTION}
 raftadmin $A add_voter nodeB $B 0 2>&1 | grep --line-buffered -o -e Waiting -e 'Response: index: *3'
 raftadmin --leader multi:///$A,$B AddVoter nodeC $C 0 2>&1 | grep -c Invoking
 """
@@ -187,7 +187,7 @@ raftadmin --leader multi:///$A,$B AddVoter nodeC $C 0 2>&1 | grep -c Invoking
 
 def test_script_started_before_the_member_waits_for_it(tmp_path: Path) -> None:
     """The commands in the Go program's README."""
-    member = Member(tmp_path / "s", fake_ops=FakeOperations(make_status()), port=free_port())
+    member = FakeMember(tmp_path / "s", fake_ops=FakeOperations(make_status()), port=free_port())
     set_cluster_reply(member, index=3)
     env_vars = {
         "A": member.address,
@@ -212,14 +212,14 @@ def test_script_started_before_the_member_waits_for_it(tmp_path: Path) -> None:
     ("redirection", "expected_count"), [("2>/dev/null", 1), ("2>&1", 0), ("&>out; cat out", 0)]
 )
 def test_response_appears_once_when_stdout_and_stderr_are_merged(
-    plaintext_member: Member, tmp_path: Path, redirection: str, expected_count: int
+    plaintext_member: FakeMember, tmp_path: Path, redirection: str, expected_count: int
 ) -> None:
     set_cluster_reply(plaintext_member, id="a", address="a:3648")
     stdout = subprocess.run(
         [
             "bash",
             "-c",
-            f"{RAFTADMIN_FUNCTION} raftadmin {plaintext_member.address} leader {redirection}",
+            f"{RAFTADMIN_SHELL_FUNCTION} raftadmin {plaintext_member.address} leader {redirection}",
         ],
         cwd=tmp_path,
         env={**os.environ, "PYTHON": sys.executable, "PYTHONPATH": str(REPO_ROOT)},

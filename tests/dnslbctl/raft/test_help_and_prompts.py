@@ -14,7 +14,7 @@ from dnslbctl.command import prompt
 from dnslbctl.state import raft_outcome
 from dnslbctl.usage.raft_usage import COMMANDS
 from tests.dnslbctl.daemon import running_daemon
-from tests.doubles.operations import ep, lb, make_status
+from tests.doubles.operations import ep, make_lb_view, make_status
 
 THREE_VOTERS = ClusterView(
     role="leader",
@@ -37,7 +37,7 @@ THREE_VOTERS = ClusterView(
         )
     ),
 )
-STATUS = make_status(lb("www.example.org", ep("tcp://192.0.2.1:80")))
+STATUS = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")))
 
 
 def test_help_describes_each_command(capsys: pytest.CaptureFixture[str]) -> None:

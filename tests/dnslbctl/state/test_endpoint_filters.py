@@ -16,10 +16,10 @@ from dnslbctl.state.endpoint_filters import filter_endpoints, sort_endpoints
 from dnslbctl.state.name_matching import is_endpoint, resolve_partial_name
 from dnslbctl.state.viewmodel import ViewModel
 from tests.dnslbctl.console.watch_events import snapshot_event
-from tests.doubles.operations import NOW, NOW_WALL, ep, lb, make_status
+from tests.doubles.operations import NOW, NOW_WALL, ep, make_lb_view, make_status
 
-DRAIN = Override("b.org", "tcp://192.0.2.3:80", "drain", "kernel", "kim", NOW_WALL, None)
-FORCE_UP = replace(DRAIN, kind="force-up")
+DRAIN_OVERRIDE = Override("b.org", "tcp://192.0.2.3:80", "drain", "kernel", "kim", NOW_WALL, None)
+FORCE_UP_OVERRIDE = replace(DRAIN_OVERRIDE, kind="force-up")
 
 
 def endpoint_at_site(site: str, url: str, *state: Any, **fields: Any) -> Any:
@@ -29,18 +29,22 @@ def endpoint_at_site(site: str, url: str, *state: Any, **fields: Any) -> Any:
 
 def sample_status() -> Status:
     return make_status(
-        lb(
+        make_lb_view(
             "b.org",
             endpoint_at_site("fra", "tcp://192.0.2.1:80"),
             endpoint_at_site("ham", "tcp://192.0.2.2:80", "down"),
         ),
-        lb(
+        make_lb_view(
             "a.org",
             endpoint_at_site(
-                "ham", "tcp://192.0.2.3:80", "down", override=DRAIN, since_wall=NOW_WALL - 5
+                "ham",
+                "tcp://192.0.2.3:80",
+                "down",
+                override=DRAIN_OVERRIDE,
+                since_wall=NOW_WALL - 5,
             ),
             endpoint_at_site("fra", "tcp://192.0.2.4:80", "unknown"),
-            ep("tcp://192.0.2.5:80", "up", override=FORCE_UP, since_wall=NOW_WALL - 9),
+            ep("tcp://192.0.2.5:80", "up", override=FORCE_UP_OVERRIDE, since_wall=NOW_WALL - 9),
             ep("tcp://192.0.2.6:80", counts_as="dead", published=False),
         ),
     )
@@ -50,7 +54,7 @@ def sample_endpoint_rows() -> Any:
     return json.loads(b"".join(endpoint_chunks(sample_status(), NOW)))
 
 
-def last_digits(endpoint_rows: Any) -> str:
+def last_address_digits(endpoint_rows: Any) -> str:
     return "".join(endpoint["address"][-1] for endpoint in endpoint_rows)
 
 
@@ -70,7 +74,10 @@ def last_digits(endpoint_rows: Any) -> str:
 def test_endpoints_are_filtered_by_state_and_site(
     states: list[str], sites: list[str], expected_digits: str
 ) -> None:
-    assert last_digits(filter_endpoints(sample_endpoint_rows(), states, sites)) == expected_digits
+    assert (
+        last_address_digits(filter_endpoints(sample_endpoint_rows(), states, sites))
+        == expected_digits
+    )
 
 
 def test_unknown_site_error_lists_the_known_sites() -> None:
@@ -92,7 +99,7 @@ def test_unknown_site_error_lists_the_known_sites() -> None:
     ],
 )
 def test_endpoints_are_sorted_by_the_given_keys(sort_keys: list[str], expected_digits: str) -> None:
-    assert last_digits(sort_endpoints(sample_endpoint_rows(), sort_keys)) == expected_digits
+    assert last_address_digits(sort_endpoints(sample_endpoint_rows(), sort_keys)) == expected_digits
 
 
 def test_down_endpoints_still_in_dns_sort_first() -> None:
@@ -101,9 +108,9 @@ def test_down_endpoints_still_in_dns_sort_first() -> None:
         ep("tcp://192.0.2.2:80", "down", published=True),
     )
     endpoint_rows = json.loads(
-        b"".join(endpoint_chunks(make_status(lb("a.org", *endpoint_views)), NOW))
+        b"".join(endpoint_chunks(make_status(make_lb_view("a.org", *endpoint_views)), NOW))
     )
-    assert last_digits(sort_endpoints(endpoint_rows, ["state"])) == "21"
+    assert last_address_digits(sort_endpoints(endpoint_rows, ["state"])) == "21"
 
 
 def test_the_console_has_the_same_order() -> None:

@@ -111,10 +111,15 @@ def test_cell_width_accounts_for_wide_and_combining_characters() -> None:
     assert display_width("e\u0301") == 1
 
 
-CELLS = st.text("ab c日\x1b", max_size=12)
+CELL_TEXT_STRATEGY = st.text("ab c日\x1b", max_size=12)
 
 
-@given(st.lists(st.tuples(CELLS, CELLS, st.text("ab c", max_size=80)), min_size=1), st.integers(60))
+@given(
+    st.lists(
+        st.tuples(CELL_TEXT_STRATEGY, CELL_TEXT_STRATEGY, st.text("ab c", max_size=80)), min_size=1
+    ),
+    st.integers(60),
+)
 def test_a_table_is_aligned_and_fits(rows: list[tuple[str, str, str]], width: int) -> None:
     lines = table(("ONE", "TWO", "PROSE"), rows, make_terminal(width))
     assert all(display_width(line) <= width for line in lines if " " in line.strip())

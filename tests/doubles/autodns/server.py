@@ -23,8 +23,8 @@ import trio
 
 from tests.doubles.autodns.zones import RequestRefused, ZoneStore
 
-REQUESTS_MAX, RATE_WINDOW_S = 3, 1.0
-USER, PASSWORD, CONTEXT = "robot", 'geheim"ß+/=&', 4
+REQUESTS_PER_WINDOW_MAX, RATE_WINDOW_S = 3, 1.0
+USER, PASSWORD, ACCOUNT_CONTEXT = "robot", 'geheim"ß+/=&', 4
 SESSION_ID = "b3Nlc3Npb24tMTIzNDU2"
 BAD_GATEWAY_HTML = b"<html><body><h1>Bad Gateway</h1></body></html>"
 
@@ -65,7 +65,7 @@ def _queue_delay_s(stream: trio.SocketStream) -> float:
     return struct.unpack_from("I", tcp_info, 52)[0] / 1000
 
 
-class AutoDns:
+class FakeAutoDns:
     """The AutoDNS double. It serves ``zones``, which tests may edit directly."""
 
     starts_with_limiter = True
@@ -79,13 +79,13 @@ class AutoDns:
         self.password = PASSWORD
         self.login_data: dict[str, Any] = {"passwordExpired": False}
         self.login_status = 200
-        self.sends_session = True
+        self.sends_session_id = True
         self.open_session_count = 0
         self.includes_messages = True
         self.keep_alive = True
         self.clock: Callable[[], float] = time.time
         self.clock_ahead_s = 0.0
-        self.zone_s = 0.0
+        self.zone_update_duration_s = 0.0
         """What the change of one zone takes."""
         self.connection_count = 0
         self.after_request: Callable[[RecordedRequest], None] = lambda request: None
@@ -174,9 +174,9 @@ class AutoDns:
         else:
             self._record_request(method, target, headers, body, received_at)
             status, response_body, extra_headers = 0, b"", {}
-        if method == "PATCH" and self.zone_s and status == 200:
+        if method == "PATCH" and self.zone_update_duration_s and status == 200:
             zone_count = len(self.requests[-1].body.get("objects", ())) or 1
-            await trio.sleep(zone_count * self.zone_s)
+            await trio.sleep(zone_count * self.zone_update_duration_s)
         if fault is not None:
             await trio.sleep(fault.delay_s)
             if fault.reset:
@@ -263,7 +263,7 @@ class AutoDns:
             self._check_headers(request)
             if target == "/login":
                 data, result_code, total_count = [self._login(request)], "S11", None
-                if self.sends_session:
+                if self.sends_session_id:
                     extra_headers["X-Domainrobot-SessionId"] = SESSION_ID
             elif target == "/logout":
                 self.open_session_count -= 1
@@ -325,7 +325,7 @@ class AutoDns:
                 received_at - RATE_WINDOW_S + 1e-6 < grant_time <= received_at
                 for grant_time in grant_times[-100:]
             )
-            >= REQUESTS_MAX
+            >= REQUESTS_PER_WINDOW_MAX
         ):
             return False
         grant_times.append(received_at)
@@ -342,11 +342,13 @@ class AutoDns:
     def _check_credentials(self, request: RecordedRequest) -> None:
         basic_credentials = b64encode(f"{USER}:{self.password}".encode()).decode()
         is_authorized = request.headers.get("authorization") == f"Basic {basic_credentials}"
-        if not is_authorized or request.headers.get("x-domainrobot-context") != str(CONTEXT):
+        if not is_authorized or request.headers.get("x-domainrobot-context") != str(
+            ACCOUNT_CONTEXT
+        ):
             raise RequestRefused(401, "E00000", "Anmeldung fehlgeschlagen", [("EF00000", "")])
 
     def _login(self, request: RecordedRequest) -> dict[str, Any]:
-        expected_body = {"user": USER, "password": self.password, "context": CONTEXT}
+        expected_body = {"user": USER, "password": self.password, "context": ACCOUNT_CONTEXT}
         if (
             request.body != expected_body
             or "authorization" in request.headers
@@ -355,4 +357,4 @@ class AutoDns:
             status = self.login_status if self.login_status != 200 else 401
             raise RequestRefused(status, "E11", "Anmeldung fehlgeschlagen", [("EF00000", "")])
         self.open_session_count += 1
-        return {"user": USER, "context": CONTEXT, **self.login_data}
+        return {"user": USER, "context": ACCOUNT_CONTEXT, **self.login_data}

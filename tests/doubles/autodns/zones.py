@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import unquote
 
-PAGE_DEFAULT, PAGE_MAX, RECORDS_MAX = 100, 10_000, 10_000
+DEFAULT_PAGE_SIZE, PAGE_SIZE_MAX, RECORDS_MAX = 100, 10_000, 10_000
 SUMMARY_FIELDS = {
     "created",
     "updated",
@@ -77,10 +77,10 @@ def record(name: str, rtype: str, value: str, **extra_fields: Any) -> dict[str, 
 
 class ZoneStore:
     def __init__(self) -> None:
-        self.by_key: dict[tuple[str, str], dict[str, Any]] = {}
+        self.zones_by_key: dict[tuple[str, str], dict[str, Any]] = {}
         self.write_count = 0
         self.now_wall = 0.0
-        self.page_max = PAGE_MAX
+        self.page_size_max = PAGE_SIZE_MAX
         self.nests_results = False
         """Whether results of several zones come as a list within the list, which is how the
         description has them; its maker's own client takes them as a plain list."""
@@ -115,15 +115,17 @@ class ZoneStore:
             "action": "COMPLETE",
             "grants": [],
             "resourceRecords": list(records),
-            "roid": 4711 + len(self.by_key),
+            "roid": 4711 + len(self.zones_by_key),
             **extra_fields,
         }
-        self.by_key[origin, name_server] = zone
+        self.zones_by_key[origin, name_server] = zone
         return zone
 
     def records(self, origin: str, name_server: str = "a.ns14.net") -> list[dict[str, Any]]:
         """Return the zone's records as a mutable list."""
-        zone_records: list[dict[str, Any]] = self.by_key[origin, name_server]["resourceRecords"]
+        zone_records: list[dict[str, Any]] = self.zones_by_key[origin, name_server][
+            "resourceRecords"
+        ]
         return zone_records
 
     def handle_request(self, method: str, target: str, body: Any) -> ApiResult:
@@ -134,7 +136,7 @@ class ZoneStore:
             case "GET", ["zone", origin, name_server]:
                 return [copy.deepcopy(self._get_zone(origin, name_server))], "S0205", None
             case "PATCH", ["zone", origin, name_server]:
-                self._patch(self._get_zone(origin, name_server), body)
+                self._patch_zone(self._get_zone(origin, name_server), body)
                 return [{"origin": origin}], "S0202001", None
             case "PATCH", ["bulk", "zone"]:
                 return self._patch_zones(body), "S0202001", None
@@ -143,7 +145,7 @@ class ZoneStore:
         raise RequestRefused(405, "E00000", f"{method} {target} gehört nicht zu den Tatsachen", [])
 
     def _get_zone(self, origin: str, name_server: str) -> dict[str, Any]:
-        zone = self.by_key.get((origin, name_server))
+        zone = self.zones_by_key.get((origin, name_server))
         if zone is None:
             raise RequestRefused(404, "E0205", "Die Zone konnte nicht ermittelt werden.", [])
         return zone
@@ -164,13 +166,13 @@ class ZoneStore:
         ):
             raise RequestRefused(400, "E0205", "Abfrage", [("EF01000", str(unknown_keys))])
         paging = body.get("view", {})
-        limit = min(paging.get("limit", PAGE_DEFAULT), self.page_max)
+        limit = min(paging.get("limit", DEFAULT_PAGE_SIZE), self.page_size_max)
         offset = paging.get("offset", 0)
-        zones = [self.by_key[key] for key in sorted(self.by_key)]
+        zones = [self.zones_by_key[key] for key in sorted(self.zones_by_key)]
         summaries = [{k: v for k, v in zone.items() if k in SUMMARY_FIELDS} for zone in zones]
         return copy.deepcopy(summaries[offset : offset + limit]), "S0205", len(zones)
 
-    def _patch(self, zone: dict[str, Any], body: Any) -> None:
+    def _patch_zone(self, zone: dict[str, Any], body: Any) -> None:
         if not isinstance(body, dict) or set(body) - PATCH_KEYS:
             raise RequestRefused(400, "E0202001", "unbekanntes Feld", [("EF01000", str(body)[:60])])
         if any(body[key] is None for key in body):
@@ -224,7 +226,7 @@ class ZoneStore:
             "object": {"type": "Zone", "value": origin},
         }
         try:
-            self._patch(self._get_zone(origin, name_server), change)
+            self._patch_zone(self._get_zone(origin, name_server), change)
         except RequestRefused as refusal:
             envelope["status"] = {"code": refusal.code, "text": refusal.text, "type": "ERROR"}
             envelope["messages"] = [

@@ -42,16 +42,16 @@ class CallRejected(Exception):
 
 @dataclass
 class Fault:
-    """The next ``times`` calls with this method and end of the path get ``reply``."""
+    """The next ``remaining_count`` calls with this method and end of the path get ``reply``."""
 
     method: str
     path_suffix: str
     reply: Reply
-    times: float = 1
+    remaining_count: float = 1
 
 
 @dataclass
-class HostedApi(ABC):
+class FakeHostedApi(ABC):
     """A service with the zones `ZONE` and `INNER_ZONE`; only the former has records."""
 
     url: str = ""
@@ -66,7 +66,7 @@ class HostedApi(ABC):
         """Serve a call; may raise `CallRejected`."""
 
     @abstractmethod
-    def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+    def put_rrset(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         """Replace an RRset as another user would. No values remove it. Texts are quoted."""
 
     @abstractmethod
@@ -81,11 +81,11 @@ class HostedApi(ABC):
         self.calls.append(call)
         for fault in self.faults:
             if (
-                fault.times
+                fault.remaining_count
                 and call.method == fault.method
                 and call.path.endswith(fault.path_suffix)
             ):
-                fault.times -= 1
+                fault.remaining_count -= 1
                 return fault.reply
         try:
             return self.handle(call)
@@ -134,7 +134,7 @@ class HostedApi(ABC):
                 thread.join()
 
 
-def subname(name: str) -> str:
+def to_relative_name(name: str) -> str:
     """Return ``name`` relative to `ZONE`; empty for the apex."""
     return name.removesuffix(ZONE).removesuffix(".")
 

@@ -26,7 +26,7 @@ from tests.doubles.hosted.api import (
     ZONE,
     Call,
     CallRejected,
-    HostedApi,
+    FakeHostedApi,
     Reply,
     RRsets,
 )
@@ -75,7 +75,7 @@ def _reject(code: int, message: str) -> NoReturn:
 
 
 @dataclass
-class Cloudflare(HostedApi):
+class Cloudflare(FakeHostedApi):
     records_by_id: dict[str, Record] = field(default_factory=dict)
     """The records of `ZONE`, by id."""
     page_rules: list[object] | None = None
@@ -130,7 +130,7 @@ class Cloudflare(HostedApi):
             for record in records
         }
 
-    def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+    def put_rrset(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         other_records = (
             r for r in self.records_by_id.values() if (r["name"], r["type"]) != (name, rtype)
         )
@@ -184,7 +184,7 @@ class Cloudflare(HostedApi):
             case "GET", ["zones", zone_id, "dns_records"]:
                 return self._list_records(call, zone_id)
             case _, ["zones", zone_id, "dns_records", *path_segments] if zone_id == ZONE_ID:
-                return self._write(call, path_segments)
+                return self._handle_write(call, path_segments)
         return error(404, 7003, "No route for that URI")
 
     def _list_zones(self, call: Call) -> Reply:
@@ -209,7 +209,7 @@ class Cloudflare(HostedApi):
         ]
         return _page_reply(call, records, ("match", *_FILTERS), self.page_size_max)
 
-    def _write(self, call: Call, path: list[str]) -> Reply:
+    def _handle_write(self, call: Call, path: list[str]) -> Reply:
         """Apply all operations of ``call``, or none."""
         self.before_write()
         body = json.loads(call.body or "{}")

@@ -15,20 +15,20 @@ from tests.doubles.hosted.api import (
     INNER_ZONE,
     ZONE,
     Call,
-    HostedApi,
+    FakeHostedApi,
     Reply,
     RRsets,
     full_name,
-    subname,
+    to_relative_name,
 )
 
 
 @dataclass
-class Desec(HostedApi):
+class Desec(FakeHostedApi):
     rrsets_by_key: RRsets = field(default_factory=dict)
     minimum_ttl: int = 60
 
-    def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+    def put_rrset(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         self.rrsets_by_key.pop((name, rtype), None)
         if values:
             self.rrsets_by_key[name, rtype] = ttl, sorted(values)
@@ -46,7 +46,7 @@ class Desec(HostedApi):
             return Reply(200, [{"name": n, "minimum_ttl": minimum_ttl} for n in (ZONE, INNER_ZONE)])
         if (call.method, call.path) == ("GET", f"/{ZONE}/rrsets/"):
             listing = [
-                {"subname": subname(name), "type": rtype, "ttl": ttl, "records": values}
+                {"subname": to_relative_name(name), "type": rtype, "ttl": ttl, "records": values}
                 for (name, rtype), (ttl, values) in self.rrsets_by_key.items()
             ]
             return Reply(200, listing)
@@ -56,7 +56,7 @@ class Desec(HostedApi):
         if any(not self.minimum_ttl <= int(change["ttl"]) <= 86400 for change in changes):
             return Reply(400, [{"ttl": [f"The minimum is {self.minimum_ttl}."]}])
         for change in changes:
-            self.put(
+            self.put_rrset(
                 full_name(change["subname"]), change["type"], int(change["ttl"]), change["records"]
             )
         return Reply(200, changes)

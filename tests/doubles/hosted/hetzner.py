@@ -17,11 +17,11 @@ from tests.doubles.hosted.api import (
     ZONE,
     Call,
     CallRejected,
-    HostedApi,
+    FakeHostedApi,
     Reply,
     RRsets,
     full_name,
-    subname,
+    to_relative_name,
 )
 
 _SUCCESSFUL_ACTION = {"action": {"id": 1, "status": "success"}}
@@ -32,13 +32,13 @@ def error(status: int, code: str) -> Reply:
 
 
 @dataclass
-class Hetzner(HostedApi):
+class Hetzner(FakeHostedApi):
     rrsets_by_key: dict[tuple[str, str], dict[str, Any]] = field(default_factory=dict)
     """By relative name and type."""
     mode: str = "primary"
 
-    def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
-        key = subname(name) or "@", rtype
+    def put_rrset(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+        key = to_relative_name(name) or "@", rtype
         self.rrsets_by_key.pop(key, None)
         if values:
             self._store_rrset(key, {"ttl": ttl, "records": [{"value": value} for value in values]})

@@ -15,7 +15,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
-from tests.doubles.hosted.api import API_TOKEN, ZONE, Call, CallRejected, HostedApi, Reply, RRsets
+from tests.doubles.hosted.api import (
+    API_TOKEN,
+    ZONE,
+    Call,
+    CallRejected,
+    FakeHostedApi,
+    Reply,
+    RRsets,
+)
 
 PAGE_SIZE = 5
 """The number of records per page; small, so that every listing has several."""
@@ -38,7 +46,7 @@ class Record:
 
 
 @dataclass
-class RecordService(HostedApi):
+class RecordService(FakeHostedApi):
     provider_name: ClassVar[str]
     host: ClassVar[str]
     apex_label: ClassVar[str]
@@ -55,13 +63,13 @@ class RecordService(HostedApi):
             return Reply(401, {"error": "invalid token"})
         return self.route(call)
 
-    def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+    def put_rrset(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         label = self.apex_label if name == ZONE else name.removesuffix(f".{ZONE}")
         self.records = [
             record for record in self.records if (record.name, record.type) != (label, rtype)
         ]
         for value in values:
-            self.add(label, rtype, value, ttl)
+            self.add_record(label, rtype, value, ttl)
 
     def rrsets(self) -> RRsets:
         rrsets_by_key: RRsets = {}
@@ -70,7 +78,7 @@ class RecordService(HostedApi):
             rrsets_by_key.setdefault((name, record.type), (record.ttl, []))[1].append(record.value)
         return rrsets_by_key
 
-    def add(self, name: str, rtype: str, value: str, ttl: int) -> Record:
+    def add_record(self, name: str, rtype: str, value: str, ttl: int) -> Record:
         _require(
             name == self.apex_label or re.fullmatch(r"(\*|[\w-]+)(\.[\w-]+)*", name), "invalid name"
         )
@@ -89,7 +97,7 @@ class RecordService(HostedApi):
         self.records.append(Record(self.last_id, name, rtype, value, ttl))
         return self.records[-1]
 
-    def remove(self, record_id: str) -> None:
+    def remove_record(self, record_id: str) -> None:
         remaining_records = [record for record in self.records if str(record.id) != record_id]
         if remaining_records == self.records:
             raise CallRejected(_NOT_FOUND_REPLY)
@@ -116,10 +124,12 @@ class Linode(RecordService):
                 return Reply(200, {"data": [*map(self._record_json, records)], "pages": page_count})
             case "POST", ["v4", "domains", "7", "records"]:
                 body = json.loads(call.body)
-                new_record = self.add(body["name"], body["type"], body["target"], body["ttl_sec"])
+                new_record = self.add_record(
+                    body["name"], body["type"], body["target"], body["ttl_sec"]
+                )
                 return Reply(200, self._record_json(new_record))
             case "DELETE", ["v4", "domains", "7", "records", record_id]:
-                self.remove(record_id)
+                self.remove_record(record_id)
                 return Reply(200, {})
         return _NOT_FOUND_REPLY
 
@@ -156,10 +166,10 @@ class DigitalOcean(RecordService):
             case "POST", ["v2", "domains", "ZONE", "records"]:
                 body = json.loads(call.body)
                 _require(body["ttl"] >= 30, "the TTL is too short")
-                new_record = self.add(body["name"], body["type"], body["data"], body["ttl"])
+                new_record = self.add_record(body["name"], body["type"], body["data"], body["ttl"])
                 return Reply(201, {"domain_record": _record_json_with_data(new_record)})
             case "DELETE", ["v2", "domains", "ZONE", "records", record_id]:
-                self.remove(record_id)
+                self.remove_record(record_id)
                 return Reply(204, "")
         return _NOT_FOUND_REPLY
 
@@ -182,10 +192,10 @@ class Vultr(RecordService):
             case "POST", ["v2", "domains", "ZONE", "records"]:
                 body = json.loads(call.body)
                 _require(body["type"] != "TXT" or body["data"][0] == '"', "TXT needs quotes")
-                new_record = self.add(body["name"], body["type"], body["data"], body["ttl"])
+                new_record = self.add_record(body["name"], body["type"], body["data"], body["ttl"])
                 return Reply(201, {"record": _record_json_with_data(new_record)})
             case "DELETE", ["v2", "domains", "ZONE", "records", record_id]:
-                self.remove(record_id)
+                self.remove_record(record_id)
                 return Reply(204, "")
         return _NOT_FOUND_REPLY
 
@@ -217,7 +227,7 @@ class Hover(RecordService):
                 return Reply(200, {"domain": {"dns": records}})
             case "POST", "/api/control_panel/dns":
                 new_record = json.loads(call.body)["dns_record"]
-                self.add(
+                self.add_record(
                     new_record["name"],
                     new_record["type"],
                     new_record["content"],
@@ -226,6 +236,6 @@ class Hover(RecordService):
                 return Reply(200, {"succeeded": True})
             case "DELETE", "/api/control_panel/dns":
                 for record_id in json.loads(call.body)["domains"][0]["dns_records"]:
-                    self.remove(str(record_id))
+                    self.remove_record(str(record_id))
                 return Reply(200, {"succeeded": True})
         return _NOT_FOUND_REPLY

@@ -12,7 +12,15 @@ from typing import Any
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
-from tests.doubles.hosted.api import INNER_ZONE, ZONE, Call, CallRejected, HostedApi, Reply, RRsets
+from tests.doubles.hosted.api import (
+    INNER_ZONE,
+    ZONE,
+    Call,
+    CallRejected,
+    FakeHostedApi,
+    Reply,
+    RRsets,
+)
 
 
 def _to_xml(value: object) -> str:
@@ -29,7 +37,7 @@ DENIED_REPLY = error(403, "AccessDenied", "not authorized to perform this action
 
 
 @dataclass
-class Route53(HostedApi):
+class Route53(FakeHostedApi):
     record_sets: list[dict[str, Any]] = field(default_factory=list)
 
     def add(self, name: str, rtype: str, ttl: int, values: Sequence[str], **fields: str) -> None:
@@ -38,7 +46,7 @@ class Route53(HostedApi):
             {"Name": escaped_name, "Type": rtype, "TTL": ttl, "values": [*values], **fields}
         )
 
-    def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+    def put_rrset(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         self.record_sets = [
             rrset
             for rrset in self.record_sets

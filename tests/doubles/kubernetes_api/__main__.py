@@ -32,7 +32,7 @@ async def _serve(directory: Path, port: int, framing: Framing, client_names: lis
             )
         )
         for name in client_names:
-            client_files.token_kubeconfig(name)
+            client_files.write_token_kubeconfig(name)
         sys.stdout.write(json.dumps({"url": client_files.url}) + "\n")
         sys.stdout.flush()
 

@@ -69,7 +69,7 @@ class ClientFiles:
         path.chmod(0o600)
         return path
 
-    def token_kubeconfig(self, name: str, *, user: str = USER) -> Path:
+    def write_token_kubeconfig(self, name: str, *, user: str = USER) -> Path:
         """Write a kubeconfig whose token is in a separate file, ``<name>.token``."""
         token = f"token-of-{name}"
         self._users_by_client[name] = user

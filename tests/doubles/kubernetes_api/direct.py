@@ -1,6 +1,6 @@
 """Direct access to the double's objects, without HTTP, for tests on a mock clock.
 
-Implements `dnslb.election.kubernetes.api_codec.KubernetesObjects`, using the client's codec.
+Implements `dnslb.election.kubernetes.api_codec.KubernetesObjectApi`, using the client's codec.
 """
 
 from __future__ import annotations
@@ -31,11 +31,11 @@ from tests.doubles.kubernetes_api.kinds import (
     LEASES,
     Document,
     RequestRefused,
-    Resource,
+    ResourceType,
 )
 from tests.doubles.kubernetes_api.objects import ObjectStore, parse_body
 
-RESOURCE_BY_KIND: dict[ObjectKind, Resource] = {
+RESOURCE_BY_KIND: dict[ObjectKind, ResourceType] = {
     ObjectKind.LEASE: LEASES,
     ObjectKind.CONFIG_MAP: CONFIG_MAPS,
 }
@@ -53,7 +53,7 @@ class CallFault:
     error: KubernetesError | None
     takes_effect: bool = False
     is_delayed: bool = False
-    skip_calls: int = 0
+    calls_before_fault: int = 0
     """The number of such calls that succeed before the fault."""
 
 
@@ -61,7 +61,7 @@ class CallFault:
 class DirectObjectClient:
     """One client's access to the objects, which several clients may share."""
 
-    objects: ObjectStore
+    object_store: ObjectStore
     namespace: str = "dns"
     call_faults: list[CallFault] = field(default_factory=list)
     calls: list[ApiRequest] = field(default_factory=list)
@@ -69,27 +69,27 @@ class DirectObjectClient:
 
     def __post_init__(self) -> None:
         self._change_event = trio.Event()
-        previous_callback = self.objects.on_change
+        previous_callback = self.object_store.on_change
 
         def on_change() -> None:
             previous_callback()
             self._change_event.set()
             self._change_event = trio.Event()
 
-        self.objects.on_change = on_change
+        self.object_store.on_change = on_change
 
     async def read(self, kind: ObjectKind, name: str) -> KubernetesObject | None:
         request = self._record_request("get", kind, name)
         resource = RESOURCE_BY_KIND[kind]
         return await self._execute(
-            request, lambda: self.objects.get(resource, self.namespace, name)
+            request, lambda: self.object_store.get(resource, self.namespace, name)
         )
 
     async def create(self, kind: ObjectKind, name: str, payload: Payload) -> KubernetesObject:
         request = self._record_request("create", kind, name)
         body, resource = encode_create(request, payload), RESOURCE_BY_KIND[kind]
         created_object = await self._execute(
-            request, lambda: self.objects.create(resource, self.namespace, parse_body(body), 0)
+            request, lambda: self.object_store.create(resource, self.namespace, parse_body(body), 0)
         )
         assert created_object is not None
         return created_object
@@ -99,7 +99,7 @@ class DirectObjectClient:
         body, resource = encode_update(request, existing, payload), RESOURCE_BY_KIND[existing.kind]
         updated_object = await self._execute(
             request,
-            lambda: self.objects.replace(
+            lambda: self.object_store.replace(
                 resource, self.namespace, existing.name, parse_body(body), 0
             ),
         )
@@ -116,10 +116,10 @@ class DirectObjectClient:
     ) -> AsyncGenerator[KubernetesObject | None]:
         resource, seen_version = RESOURCE_BY_KIND[kind], -1
         while True:
-            if seen_version != self.objects.version:
-                seen_version = self.objects.version
+            if seen_version != self.object_store.version:
+                seen_version = self.object_store.version
                 request = ApiRequest("get", kind, self.namespace, name)
-                get_document = partial(self.objects.get, resource, self.namespace, name)
+                get_document = partial(self.object_store.get, resource, self.namespace, name)
                 yield self._respond(request, get_document)
             else:
                 await self._change_event.wait()
@@ -143,8 +143,8 @@ class DirectObjectClient:
     ) -> KubernetesObject | None:
         await trio.lowlevel.checkpoint()
         call_fault = next((fault for fault in self.call_faults if fault.verb == request.verb), None)
-        if call_fault is not None and call_fault.skip_calls:
-            call_fault.skip_calls -= 1
+        if call_fault is not None and call_fault.calls_before_fault:
+            call_fault.calls_before_fault -= 1
         elif call_fault is not None:
             self.call_faults.remove(call_fault)
             if call_fault.is_delayed:

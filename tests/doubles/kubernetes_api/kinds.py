@@ -29,7 +29,7 @@ class RequestRefused(Exception):
 
 
 @dataclass(frozen=True)
-class Resource:
+class ResourceType:
     name: str
     kind: str
     group: str
@@ -44,7 +44,7 @@ class Resource:
     def qualified_name(self) -> str:
         return f"{self.name}.{self.group}" if self.group else self.name
 
-    def bookmark(self, version: int) -> Document:
+    def bookmark_document(self, version: int) -> Document:
         return {
             "kind": self.kind,
             "apiVersion": self.api_version,
@@ -58,6 +58,6 @@ class Resource:
         return {**name_field, **group_field, "kind": kind or self.name}
 
 
-LEASES = Resource("leases", "Lease", "coordination.k8s.io", True, False)
-CONFIG_MAPS = Resource("configmaps", "ConfigMap", "", False, True)
+LEASES = ResourceType("leases", "Lease", "coordination.k8s.io", True, False)
+CONFIG_MAPS = ResourceType("configmaps", "ConfigMap", "", False, True)
 RESOURCES_BY_NAME = {resource.name: resource for resource in (LEASES, CONFIG_MAPS)}

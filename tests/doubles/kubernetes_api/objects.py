@@ -21,13 +21,13 @@ from tests.doubles.kubernetes_api.kinds import (
     LEASES,
     Document,
     RequestRefused,
-    Resource,
+    ResourceType,
 )
 
 BODY_BYTES_MAX = 3 * 1024 * 1024
 CONFIG_MAP_BYTES_MAX = 1024 * 1024
 _SUBDOMAIN_PATTERN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
-_DATA_KEY = re.compile(r"[-._a-zA-Z0-9]{1,253}")
+_DATA_KEY_PATTERN = re.compile(r"[-._a-zA-Z0-9]{1,253}")
 _MICRO_TIME_PATTERN = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}(Z|[+-]\d\d:\d\d)")
 _METADATA_FIELD_TYPES = {
     "name": str,
@@ -87,13 +87,13 @@ class ObjectStore:
     on_change: Callable[[], None] = lambda: None
     # A server continues from where it was; a reinstalled one counts from another number.
 
-    def get(self, resource: Resource, namespace: str, name: str) -> Document:
+    def get(self, resource: ResourceType, namespace: str, name: str) -> Document:
         document = self.documents_by_key.get((resource.name, namespace, name))
         if document is None:
             raise _not_found_error(resource, name)
         return copy.deepcopy(document)
 
-    def list(self, resource: Resource, namespace: str, name: str | None) -> Document:
+    def list(self, resource: ResourceType, namespace: str, name: str | None) -> Document:
         items = []
         for (resource_name, item_namespace, item_name), document in sorted(
             self.documents_by_key.items()
@@ -112,7 +112,7 @@ class ObjectStore:
         }
 
     def create(
-        self, resource: Resource, namespace: str, document: Document, now: float
+        self, resource: ResourceType, namespace: str, document: Document, now: float
     ) -> Document:
         new_document = self._decode_document(resource, namespace, document)
         metadata = new_document["metadata"]
@@ -139,7 +139,7 @@ class ObjectStore:
         return self._insert(key, new_document, now)
 
     def replace(
-        self, resource: Resource, namespace: str, name: str, document: Document, now: float
+        self, resource: ResourceType, namespace: str, name: str, document: Document, now: float
     ) -> Document:
         new_document = self._decode_document(resource, namespace, document)
         metadata = new_document["metadata"]
@@ -184,7 +184,7 @@ class ObjectStore:
             return copy.deepcopy(old_document)  # nothing is written, and the version stays
         return self._store_and_notify("MODIFIED", key, new_document)
 
-    def delete(self, resource: Resource, namespace: str, name: str) -> None:
+    def delete(self, resource: ResourceType, namespace: str, name: str) -> None:
         key = (resource.name, namespace, name)
         if key not in self.documents_by_key:
             raise _not_found_error(resource, name)
@@ -197,7 +197,7 @@ class ObjectStore:
         self.events.clear()
 
     def events_since(
-        self, resource: Resource, namespace: str, name: str | None, version: int
+        self, resource: ResourceType, namespace: str, name: str | None, version: int
     ) -> Iterator[ChangeEvent]:
         for event in self.events:
             *collection, object_name = event.key
@@ -237,7 +237,9 @@ class ObjectStore:
         self.on_change()
         return copy.deepcopy(stored_document)
 
-    def _decode_document(self, resource: Resource, namespace: str, document: Document) -> Document:
+    def _decode_document(
+        self, resource: ResourceType, namespace: str, document: Document
+    ) -> Document:
         """Decode as Go would: types are checked, and unknown fields are dropped with a warning."""
         gvk = (document.get("apiVersion"), document.get("kind"))
         if gvk != (resource.api_version, resource.kind):
@@ -336,7 +338,7 @@ def _require_strings(field_path: str, mapping: Document) -> None:
             )
 
 
-def _raise_if_invalid(resource: Resource, document: Document) -> None:
+def _raise_if_invalid(resource: ResourceType, document: Document) -> None:
     name = document["metadata"].get("name", "")
     if not name:
         raise _invalid_error(
@@ -355,7 +357,7 @@ def _raise_if_invalid(resource: Resource, document: Document) -> None:
         )
     size_bytes = 0
     for key, value in {**document.get("data", {}), **document.get("binaryData", {})}.items():
-        if not _DATA_KEY.fullmatch(key) or key == "." or key.startswith(".."):
+        if not _DATA_KEY_PATTERN.fullmatch(key) or key == "." or key.startswith(".."):
             raise _invalid_error(
                 resource, name, f"data[{key}]: a valid config key must consist of …"
             )
@@ -378,7 +380,7 @@ def _raise_if_invalid(resource: Resource, document: Document) -> None:
 
 
 def _raise_if_immutable(
-    resource: Resource, name: str, old_document: Document, new_document: Document
+    resource: ResourceType, name: str, old_document: Document, new_document: Document
 ) -> None:
     if old_document.get("immutable") and any(
         old_document.get(field_name) != new_document.get(field_name)
@@ -388,7 +390,7 @@ def _raise_if_immutable(
 
 
 def _raise_if_uid_differs(
-    resource: Resource, name: str, uid: str | None, old_document: Document | None
+    resource: ResourceType, name: str, uid: str | None, old_document: Document | None
 ) -> None:
     actual_uid = "" if old_document is None else old_document["metadata"]["uid"]
     # Checked before the lookup, which returns "not found" for a kind that no update creates.
@@ -400,17 +402,17 @@ def _raise_if_uid_differs(
         )
 
 
-def _not_found_error(resource: Resource, name: str) -> RequestRefused:
+def _not_found_error(resource: ResourceType, name: str) -> RequestRefused:
     return RequestRefused(
         404, "NotFound", f'{resource.qualified_name} "{name}" not found', resource.details(name)
     )
 
 
-def _conflict_error(resource: Resource, name: str, reason: str) -> RequestRefused:
+def _conflict_error(resource: ResourceType, name: str, reason: str) -> RequestRefused:
     message = f'Operation cannot be fulfilled on {resource.qualified_name} "{name}": {reason}'
     return RequestRefused(409, "Conflict", message, resource.details(name))
 
 
-def _invalid_error(resource: Resource, name: str, reason: str) -> RequestRefused:
+def _invalid_error(resource: ResourceType, name: str, reason: str) -> RequestRefused:
     message = f'{resource.kind}.{resource.group} "{name}" is invalid: {reason}'
     return RequestRefused(422, "Invalid", message, resource.details(name, resource.kind))

@@ -24,7 +24,12 @@ import h11
 import trio
 
 from tests.doubles.kubernetes_api.calls_and_faults import Fault, Framing, RecordedRequest
-from tests.doubles.kubernetes_api.kinds import RESOURCES_BY_NAME, Document, RequestRefused, Resource
+from tests.doubles.kubernetes_api.kinds import (
+    RESOURCES_BY_NAME,
+    Document,
+    RequestRefused,
+    ResourceType,
+)
 from tests.doubles.kubernetes_api.objects import ObjectStore, parse_body
 
 _PATH_PATTERNS = (
@@ -51,7 +56,7 @@ class KubernetesApi:
     If ``can_watch`` is False, only lists work. ``framing`` applies to every response.
     """
 
-    objects: ObjectStore = field(default_factory=ObjectStore)
+    object_store: ObjectStore = field(default_factory=ObjectStore)
     users_by_token: dict[str, str] = field(default_factory=dict)
     faults: list[Fault] = field(default_factory=list)
     requests: list[RecordedRequest] = field(default_factory=list)
@@ -68,7 +73,7 @@ class KubernetesApi:
         self._change_event, self._activity_event = trio.Event(), trio.Event()
         self._accept_scope = trio.CancelScope()
         self._activity_by_scope: dict[trio.CancelScope, str] = {}
-        self.objects.on_change = self._signal_change
+        self.object_store.on_change = self._signal_change
 
     def allow_token(self, token: str, user: str) -> None:
         self.users_by_token[token] = user
@@ -141,7 +146,7 @@ class KubernetesApi:
             ]
             connection = h11.Connection(h11.SERVER, max_incomplete_event_size=64 * 1024)
             while connection.our_state is h11.IDLE:
-                exchange = _Exchange(
+                exchange = _HttpExchange(
                     self, stream, connection, subject_names[-1] if subject_names else "", scope
                 )
                 if not await exchange.run():
@@ -162,7 +167,7 @@ class KubernetesApi:
             raise RequestRefused(401, "Unauthorized", "Unauthorized")
         return cert_user
 
-    def fault_for(self, verb: str, resource: str, user: str) -> Fault | None:
+    def consume_fault(self, verb: str, resource: str, user: str) -> Fault | None:
         for fault in self.faults:
             if fault.matches(verb, resource, user):
                 fault.times -= 1
@@ -198,7 +203,7 @@ class KubernetesApi:
 
 
 @dataclass
-class _Exchange:
+class _HttpExchange:
     """One request and its response."""
 
     api: KubernetesApi
@@ -239,13 +244,13 @@ class _Exchange:
         try:
             self.user = self.api.authenticate(headers.get("authorization", ""), self.cert_user)
             resource, namespace = self._parse_target(request.method.decode(), url_parts.path, query)
-            fault = self.api.fault_for(self.verb, self.resource, self.user)
+            fault = self.api.consume_fault(self.verb, self.resource, self.user)
             if fault is not None and fault.delay_s:
                 await trio.sleep(fault.delay_s)
             if fault is None or fault.takes_effect or not _replaces_response(fault):
                 if self.verb == "watch" and (fault is None or not _replaces_response(fault)):
-                    return await self._watch(resource, namespace, query)
-                response = self._execute(resource, namespace, headers, body)
+                    return await self._serve_watch(resource, namespace, query)
+                response = self._execute_verb(resource, namespace, headers, body)
             else:
                 response = {}
             status = 201 if self.verb == "create" else 200
@@ -258,7 +263,9 @@ class _Exchange:
             status, json.dumps(response).encode() + b"\n", {}, byte_delay_s
         )
 
-    def _parse_target(self, method: str, path: str, query: dict[str, str]) -> tuple[Resource, str]:
+    def _parse_target(
+        self, method: str, path: str, query: dict[str, str]
+    ) -> tuple[ResourceType, str]:
         for pattern in _PATH_PATTERNS:
             if match := pattern.fullmatch(path):
                 namespace, self.resource, name = match.groups()
@@ -276,10 +283,10 @@ class _Exchange:
             self.verb = _VERB_BY_METHOD.get(method, method.lower())
         return RESOURCES_BY_NAME[self.resource], namespace
 
-    def _execute(
-        self, resource: Resource, namespace: str, headers: dict[str, str], body: bytes
+    def _execute_verb(
+        self, resource: ResourceType, namespace: str, headers: dict[str, str], body: bytes
     ) -> Document:
-        object_store = self.api.objects
+        object_store = self.api.object_store
         if self.verb == "get":
             return object_store.get(resource, namespace, self.name)
         if self.verb == "list":
@@ -297,7 +304,9 @@ class _Exchange:
             return object_store.create(resource, namespace, self.body, time.time())
         return object_store.replace(resource, namespace, self.name, self.body, time.time())
 
-    async def _watch(self, resource: Resource, namespace: str, query: dict[str, str]) -> None:
+    async def _serve_watch(
+        self, resource: ResourceType, namespace: str, query: dict[str, str]
+    ) -> None:
         if not self.api.can_watch:
             raise RequestRefused(
                 405, "MethodNotAllowed", "watch is not supported on resources of this kind"
@@ -310,7 +319,7 @@ class _Exchange:
         self._record_request(200)
         self.api.activity_counts["watch"] += 1
         self.api.record_activity(self.scope, "watch")
-        objects = self.api.objects
+        objects = self.api.object_store
         if since_version == 0:
             for document in objects.list(resource, namespace, self.name or None)["items"]:
                 type_meta = {"kind": resource.kind, "apiVersion": resource.api_version}
@@ -330,7 +339,7 @@ class _Exchange:
                 await self._send_watch_event(event.type, event.watch_document())
             since_version = objects.version
             if now >= next_bookmark_at and query.get("allowWatchBookmarks") == "true":
-                await self._send_watch_event("BOOKMARK", resource.bookmark(since_version))
+                await self._send_watch_event("BOOKMARK", resource.bookmark_document(since_version))
                 next_bookmark_at = now + self.api.bookmark_interval_s
             await self.api.wait_for_change(min(deadline, next_bookmark_at) - now)
         await self._send_h11_event(h11.EndOfMessage())

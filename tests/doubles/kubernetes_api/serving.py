@@ -27,7 +27,7 @@ class ApiServerHarness:
         self.clients: list[KubernetesClient] = []
 
     def make_client(self, kubeconfig: Path | None = None) -> KubernetesClient:
-        path = kubeconfig or self.client_files.token_kubeconfig("a")
+        path = kubeconfig or self.client_files.write_token_kubeconfig("a")
         client = KubernetesClient(NAMESPACE, make_connector(path))
         self.clients.append(client)
         return client
@@ -59,4 +59,4 @@ async def running_api(directory: Path) -> AsyncIterator[ApiServerHarness]:
         for client in kube_api.clients:
             await client.aclose()
         nursery.cancel_scope.cancel()
-    assert api.objects.warnings == []
+    assert api.object_store.warnings == []

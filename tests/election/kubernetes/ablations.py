@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from dnslb.election.kubernetes.api_codec import KubernetesObject
 from dnslb.election.kubernetes.lease import (
-    Jitter,
+    JitterSource,
     LeaseElection,
     LeaseRecord,
     LeaseTenure,
@@ -19,7 +19,7 @@ from dnslb.election.kubernetes.lease import (
 from dnslb.model.current_time import Now
 
 
-class CountsFromResponse(LeaseElection):
+class StartsLeaseAtResponse(LeaseElection):
     """Removes the rule that the lease runs from when a renewal was sent, not from its response."""
 
     def on_write_succeeded(self, answer: KubernetesObject, now: Now) -> None:
@@ -35,7 +35,7 @@ class ExtendsOnUnknownOutcome(LeaseElection):
         sent_write = self._sent_write
         if unknown and sent_write is not None and self._tenure is not None:
             self._tenure = replace(
-                self._tenure, valid_until=sent_write.sent_boot + self.timing.deadline_s
+                self._tenure, valid_until_boot=sent_write.sent_boot + self.timing.renew_deadline_s
             )
         super().on_failure(now, unknown=unknown, retry_after_s=retry_after_s)
 
@@ -58,17 +58,17 @@ class TreatsEmptyHolderAsReleased(LeaseElection):
 class NeverRestartsWait(LeaseElection):
     """Removes the rule that the wait restarts with each new version."""
 
-    def _observe(
+    def _observe_lease(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
     ) -> None:
-        acquirable_at, previous_record = self._acquirable_at, self.record
-        super()._observe(found, record, at)
+        acquirable_at, previous_record = self._acquirable_at_boot, self.record
+        super()._observe_lease(found, record, at)
         if (
             previous_record is not None
             and record is not None
             and record.holder == previous_record.holder != ""
         ):
-            self._acquirable_at = acquirable_at
+            self._acquirable_at_boot = acquirable_at
 
 
 class HoldsLeaseOnCreation(LeaseElection):
@@ -79,7 +79,7 @@ class HoldsLeaseOnCreation(LeaseElection):
         was_created = self._sent_write.write.op == "create"
         super().on_write_succeeded(answer, now)
         if was_created:
-            self._acquirable_at = now.boot
+            self._acquirable_at_boot = now.boot
 
 
 class DetectsOwnWriteByName(LeaseElection):
@@ -106,7 +106,7 @@ class RenewsAfterGivingUp(LeaseElection):
         assert sent_write is not None
         super().on_write_succeeded(answer, now)
         if sent_write.write.op == "renew":
-            valid_until = sent_write.sent_boot + self.timing.deadline_s
+            valid_until = sent_write.sent_boot + self.timing.renew_deadline_s
             self._tenure = LeaseTenure(answer.uid, sent_write.write.record.transitions, valid_until)
 
 
@@ -122,6 +122,6 @@ class KeepsTenureAfterRelease(LeaseElection):
 class NoClockDriftMargin(LeaseElection):
     """Removes the rule that the renew deadline plus a tenth is less than the lease duration."""
 
-    def __init__(self, identity: str, timing: LeaseTiming, jitter: Jitter) -> None:
+    def __init__(self, identity: str, timing: LeaseTiming, jitter: JitterSource) -> None:
         deadline_s = timing.duration_s - 0.1
-        super().__init__(identity, replace(timing, deadline_s=deadline_s), jitter)
+        super().__init__(identity, replace(timing, renew_deadline_s=deadline_s), jitter)

@@ -18,10 +18,10 @@ from dnslb.election.kubernetes.lease import (
     parse_lease_spec,
     to_spec,
 )
-from tests.election.kubernetes.simulation import ConflictError, Machine
+from tests.election.kubernetes.simulation import ConflictError, SimulatedMachine
 
 
-class ClientGoMachine(Machine):
+class ClientGoMachine(SimulatedMachine):
     def start_election(self) -> None:
         self.identity = f"go-{self.index}_{self.run}"
         self.election = None
@@ -38,8 +38,8 @@ class ClientGoMachine(Machine):
     def on_watch_event(self, found: KubernetesObject | None) -> None:
         """Ignore the event, because client-go does not watch."""
 
-    def valid_until(self) -> float:
-        return self.clocks.true_s(self._leads_until) if self.is_running else -math.inf
+    def lease_expiry_s(self) -> float:
+        return self.clocks.boot_to_true_s(self._leads_until) if self.is_running else -math.inf
 
     def resign(self, calm_s: float) -> None:
         if self._leads_until < self._boot_time():
@@ -159,4 +159,4 @@ class ClientGoMachine(Machine):
             self._boot_time(),
         )
         if self._record.holder == self.identity:
-            self._leads_until = self._boot_time() + timing.retry_s + timing.deadline_s
+            self._leads_until = self._boot_time() + timing.retry_s + timing.renew_deadline_s

@@ -8,15 +8,15 @@ from contextlib import asynccontextmanager
 
 import trio
 
-from dnslb.election.kubernetes.api_codec import KubernetesObjects, ObjectKind
+from dnslb.election.kubernetes.api_codec import KubernetesObjectApi, ObjectKind
 from dnslb.election.kubernetes.elector import ElectorContext, KubernetesElector, LeaseIdentity
 from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming
 from dnslb.errors import StoreError
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.net.clock import Clock, FakeClock
-from tests.election.kubernetes.memory_api import MemoryClient, MemoryServer
+from tests.election.kubernetes.memory_api import InMemoryApiClient, InMemoryApiServer
 
-TIMING = LeaseTiming(15, 10.0, 2.0)
+LEASE_TIMING = LeaseTiming(15, 10.0, 2.0)
 EPOCH = 1_767_225_600
 
 
@@ -76,22 +76,22 @@ class Member:
 
     def __init__(
         self,
-        api_server: MemoryServer,
+        api_server: InMemoryApiServer,
         name: str,
         seed: int = 0,
         *,
-        timing: LeaseTiming = TIMING,
+        timing: LeaseTiming = LEASE_TIMING,
         clock: Clock | None = None,
     ) -> None:
         self.name = name
-        self.api_client = MemoryClient(api_server)
-        self.store, self.workers, self.alerts = FakeTermStore(), FakeWorkers(), AlertRecorder()
+        self.api_client = InMemoryApiClient(api_server)
+        self.term_store, self.workers, self.alerts = FakeTermStore(), FakeWorkers(), AlertRecorder()
         self.fake_clock = FakeClock()
         self.clock = clock or self.fake_clock
         self.log_lines: list[str] = []
         self.error_count = 0
         self.lease: Lease | None = None
-        self.loss_event, self.publish_event = trio.Event(), trio.Event()
+        self.lease_lost_event, self.publish_event = trio.Event(), trio.Event()
         self.published_leases: list[Lease | None] = []
         self.place = LeaseIdentity("dns", "dnslb", name, "example", f"n{seed}")
         rng = random.Random(f"{name} {seed}")
@@ -99,10 +99,10 @@ class Member:
         self.use_objects(self.api_client)
         self.cancel_scope = trio.CancelScope()
 
-    def use_objects(self, objects: KubernetesObjects) -> None:
+    def use_objects(self, objects: KubernetesObjectApi) -> None:
         """Use these objects instead of the in-memory server. Call this before `run`."""
         context = ElectorContext(
-            objects, self.store, self.workers, self._log_event, self.alerts, self._count_error
+            objects, self.term_store, self.workers, self._log_event, self.alerts, self._count_error
         )
         self.elector = KubernetesElector(self.place, self.election, context, self.clock)
 
@@ -115,8 +115,8 @@ class Member:
     def publish(self, lease: Lease | None) -> None:
         self.lease = lease
         if lease is None:
-            self.loss_event.set()
-            self.loss_event = trio.Event()
+            self.lease_lost_event.set()
+            self.lease_lost_event = trio.Event()
         self.publish_event.set()
         self.publish_event = trio.Event()
         self.published_leases.append(lease)
@@ -129,18 +129,18 @@ class Member:
         self.cancel_scope.cancel()
         self.lease = None
 
-    async def wait_publication(self) -> None:
+    async def wait_for_lease_update(self) -> None:
         """Wait until a lease is gained, extended or lost."""
         await self.publish_event.wait()
 
-    async def wait_loss(self) -> None:
-        await self.loss_event.wait()
+    async def wait_for_lease_loss(self) -> None:
+        await self.lease_lost_event.wait()
 
     def holds_lease(self) -> bool:
         return self.lease is not None and self.lease.is_valid_at(self.clock.now().boot)
 
 
-def lease_spec(api_server: MemoryServer) -> dict[str, object]:
+def lease_spec(api_server: InMemoryApiServer) -> dict[str, object]:
     return dict(api_server.objects_by_key[ObjectKind.LEASE, "dnslb"].payload)
 
 
@@ -165,7 +165,7 @@ async def running_members(*members: Member) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
-async def running_holder(api_server: MemoryServer) -> AsyncIterator[Member]:
+async def running_holder(api_server: InMemoryApiServer) -> AsyncIterator[Member]:
     """Run a single instance, and provide it as soon as it may write."""
     member = Member(api_server, "a")
     async with running_members(member):

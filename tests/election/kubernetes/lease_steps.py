@@ -12,7 +12,7 @@ from dnslb.election.kubernetes.lease import (
 )
 from dnslb.model.current_time import Now
 
-TIMING = LeaseTiming(15, 10.0, 2.0)
+LEASE_TIMING = LeaseTiming(15, 10.0, 2.0)
 START_WALL = 1_767_225_600.0
 
 
@@ -34,10 +34,10 @@ def foreign_lease(version: int = 1, **fields: JsonValue) -> KubernetesObject:
 
 
 def make_election(jitter: float = 0.0) -> LeaseElection:
-    return LeaseElection("a_1", TIMING, lambda: jitter)
+    return LeaseElection("a_1", LEASE_TIMING, lambda: jitter)
 
 
-def write_response(election: LeaseElection, write: WriteLease, version: int) -> KubernetesObject:
+def lease_after_write(election: LeaseElection, write: WriteLease, version: int) -> KubernetesObject:
     uid = "u1" if write.base_lease is None else write.base_lease.uid
     return KubernetesObject(ObjectKind.LEASE, "dnslb", uid, str(version), write.payload)
 
@@ -59,13 +59,13 @@ def has_tenure(election: LeaseElection, seconds: float) -> bool:
     return election.tenure_at(1000 + seconds) is not None
 
 
-def holding_election(seconds: float = 0.0) -> LeaseElection:
+def election_holding_lease(seconds: float = 0.0) -> LeaseElection:
     """Return an instance that acquired version 2 with a request sent at that time."""
     election = make_election()
     election.on_read(foreign_lease(), now_at(seconds - 15))
     next_call = expect_write(election, seconds, "acquire")
     election.on_write_sent(next_call, now_at(seconds))
-    election.on_write_succeeded(write_response(election, next_call, 2), now_at(seconds))
+    election.on_write_succeeded(lease_after_write(election, next_call, 2), now_at(seconds))
     return election
 
 

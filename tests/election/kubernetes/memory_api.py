@@ -24,7 +24,7 @@ CallOutcome = Literal["done", "hangs", "refused", "unknown", "lost"]
 """A call's fate. ``lost`` and ``unknown`` are executed, and then hang or lose the connection."""
 
 
-class MemoryServer:
+class InMemoryApiServer:
     def __init__(self) -> None:
         self.objects_by_key: dict[tuple[ObjectKind, str], KubernetesObject] = {}
         self.change_event = trio.Event()
@@ -53,12 +53,12 @@ class MemoryServer:
         self.change_event = trio.Event()
 
 
-class MemoryClient:
-    """Implements `dnslb.election.kubernetes.api_codec.KubernetesObjects` for one instance."""
+class InMemoryApiClient:
+    """Implements `dnslb.election.kubernetes.api_codec.KubernetesObjectApi` for one instance."""
 
     def __init__(
         self,
-        api_server: MemoryServer,
+        api_server: InMemoryApiServer,
         outcome_for: Callable[[str], CallOutcome] = lambda verb: "done",
     ):
         self.server = api_server

@@ -10,12 +10,12 @@ import trio
 from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.net.kubernetes.session import make_connector
 from tests.patience import WAIT_TIMEOUT_S
-from tests.system.kubernetes.kube_namespace import KubeObject, Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace, KubeObject
 
 
 @asynccontextmanager
 async def real_client(
-    kube_namespace: Namespace, rules: Sequence[KubeObject] | None = None
+    kube_namespace: KubeNamespace, rules: Sequence[KubeObject] | None = None
 ) -> AsyncIterator[KubernetesClient]:
     """Yield a client whose service account has ``rules`` (default: the shipped Role)."""
     async with aclosing(

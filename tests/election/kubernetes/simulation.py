@@ -19,7 +19,7 @@ from dnslb.election.kubernetes.api_codec import KubernetesObject, ObjectKind, Pa
 from dnslb.election.kubernetes.lease import LeaseElection, LeaseTiming, ReadLease, Wait, WriteLease
 from dnslb.model.current_time import Now
 
-WALL_JUMP_S = 1.0
+WALL_JUMP_S_MAX = 1.0
 SHORT_TIMING = LeaseTiming(15, 10.0, 2.0)
 LONG_TIMING = LeaseTiming(30, 15.0, 5.0)
 
@@ -80,7 +80,7 @@ class MachineClocks:
         elapsed_s = true_s * self.rate
         return Now(elapsed_s, self.initial_boot + elapsed_s, self.initial_wall + elapsed_s)
 
-    def true_s(self, boot_s: float) -> float:
+    def boot_to_true_s(self, boot_s: float) -> float:
         return (boot_s - self.initial_boot) / self.rate
 
 
@@ -103,24 +103,26 @@ class LeaseSim:
         self.rng = random.Random(plan.seed)
         self.server = LeaseServer()
         self.true_s = 0.0
-        self._queue: list[tuple[float, int, Callable[[], None]]] = []
+        self._event_queue: list[tuple[float, int, Callable[[], None]]] = []
         self._event_seq = 0
         self.trace: list[str] = []
         self.machines = [self.make_machine(index) for index in range(plan.machine_count)]
         self.tenures: set[tuple[str, str]] = set()
         self.faults_stopped = False
 
-    def make_machine(self, index: int) -> Machine:
+    def make_machine(self, index: int) -> SimulatedMachine:
         from tests.election.kubernetes.client_go_model import ClientGoMachine
 
-        machine_class = ClientGoMachine if self.plan.has_client_go and index == 0 else Machine
+        machine_class = (
+            ClientGoMachine if self.plan.has_client_go and index == 0 else SimulatedMachine
+        )
         return machine_class(self, index)
 
     # --------------------------------------------------------------------------- its course
 
     def call_at(self, true_s: float, callback: Callable[[], None]) -> None:
         self._event_seq += 1
-        heapq.heappush(self._queue, (max(true_s, self.true_s), self._event_seq, callback))
+        heapq.heappush(self._event_queue, (max(true_s, self.true_s), self._event_seq, callback))
 
     def call_after(self, delay_s: float, callback: Callable[[], None]) -> None:
         self.call_at(self.true_s + delay_s, callback)
@@ -134,8 +136,8 @@ class LeaseSim:
         injector.begin()
         self.call_at(self.plan.fault_phase_s, injector.end)
         end_s = self.plan.fault_phase_s + self.plan.recovery_phase_s
-        while self._queue and self._queue[0][0] <= end_s:
-            self.true_s, _, callback = heapq.heappop(self._queue)
+        while self._event_queue and self._event_queue[0][0] <= end_s:
+            self.true_s, _, callback = heapq.heappop(self._event_queue)
             callback()
             self.check_invariants()
         self.true_s = end_s
@@ -147,7 +149,7 @@ class LeaseSim:
     def holders(self) -> list[str]:
         """Return the instances that may write at this instant."""
         return [
-            machine.identity for machine in self.machines if machine.valid_until() > self.true_s
+            machine.identity for machine in self.machines if machine.lease_expiry_s() > self.true_s
         ]
 
     def check_invariants(self) -> None:
@@ -170,7 +172,7 @@ class LeaseSim:
                 machine.call_later(delay_s, partial(machine.on_watch_event, stored_lease))
 
 
-class Machine:
+class SimulatedMachine:
     """One machine and the instance on it, dnslb's or another."""
 
     def __init__(self, sim: LeaseSim, index: int) -> None:
@@ -180,7 +182,7 @@ class Machine:
         self.clocks = MachineClocks(rng.uniform(0.955, 1.045), rng.uniform(100, 9999), initial_wall)
         self.is_running = self.is_cut_off = self.is_paused = False
         self.run = 0
-        self.is_busy = False
+        self.has_request_in_flight = False
         self.backoff_until = -math.inf
         self.identity = ""
         self.election: LeaseElection | None = None
@@ -193,7 +195,7 @@ class Machine:
         if self.is_running:
             return
         self.run += 1
-        self.is_running, self.is_paused, self.is_busy = True, False, False
+        self.is_running, self.is_paused, self.has_request_in_flight = True, False, False
         self._deferred_calls = []
         self._last_now = None
         self.backoff_until = -math.inf
@@ -240,16 +242,16 @@ class Machine:
         now, last_now = self.clocks.now(self.sim.true_s), self._last_now
         if last_now is not None and self.election is not None:
             jump_s = (now.wall - last_now.wall) - (now.boot - last_now.boot)
-            if abs(jump_s) > WALL_JUMP_S:
+            if abs(jump_s) > WALL_JUMP_S_MAX:
                 self.election.invalidate_tenure(now)
         self._last_now = now
         return now
 
-    def valid_until(self) -> float:
+    def lease_expiry_s(self) -> float:
         if self.election is None:
             return -math.inf
         tenure = self.election.tenure_at(self.clocks.now(self.sim.true_s).boot)
-        return -math.inf if tenure is None else self.clocks.true_s(tenure.valid_until)
+        return -math.inf if tenure is None else self.clocks.boot_to_true_s(tenure.valid_until_boot)
 
     # ----------------------------------------------------------------------------- its doing
 
@@ -259,7 +261,7 @@ class Machine:
         self.step()
 
     def step(self) -> None:
-        if self.is_busy or self.is_paused or self.election is None:
+        if self.has_request_in_flight or self.is_paused or self.election is None:
             return
         now = self.now()
         next_call = self.election.next_call(now)
@@ -270,14 +272,14 @@ class Machine:
                     (next_call.until_boot - now.boot) / self.clocks.rate + 1e-6, self.step
                 )
             return
-        self.is_busy = True
+        self.has_request_in_flight = True
         InFlightRequest(self, next_call).begin(now)
 
     def resign(self, calm_s: float) -> None:
         """Give up the lease; writes in flight finish a little later."""
         if self.election is not None:
             self.backoff_until = self.now().boot + calm_s
-            self.election.give_up(self.backoff_until)
+            self.election.give_up_tenure(self.backoff_until)
             self.sim.add_trace(f"{self.identity} resigns")
             self.call_later(self.sim.rng.uniform(0, 2), self._on_quiesced)
 
@@ -290,17 +292,17 @@ class Machine:
 class InFlightRequest:
     """One request in flight, its fate, and the result that its sender sees."""
 
-    def __init__(self, machine: Machine, next_call: ReadLease | WriteLease) -> None:
-        self.machine, self.next_call, self.sim = machine, next_call, machine.sim
+    def __init__(self, machine: SimulatedMachine, next_call: ReadLease | WriteLease) -> None:
+        self.machine, self.lease_call, self.sim = machine, next_call, machine.sim
         self.run = machine.run
         self.is_finished = False
 
     def begin(self, now: Now) -> None:
         machine, rng = self.machine, self.sim.rng
         assert machine.election is not None
-        if isinstance(self.next_call, WriteLease):
-            machine.election.on_write_sent(self.next_call, now)
-        machine.call_later(self.next_call.within_s / machine.clocks.rate, self.on_timeout)
+        if isinstance(self.lease_call, WriteLease):
+            machine.election.on_write_sent(self.lease_call, now)
+        machine.call_later(self.lease_call.within_s / machine.clocks.rate, self.on_timeout)
         fault_roll = rng.random() if not self.sim.faults_stopped else 1.0
         if machine.is_cut_off or fault_roll < 0.03:
             return
@@ -322,16 +324,16 @@ class InFlightRequest:
     def execute(self, response_delay_s: float, *, is_response_lost: bool) -> None:
         """Execute the request at the server, whether or not its sender is still waiting."""
         server = self.sim.server
-        if isinstance(self.next_call, ReadLease):
+        if isinstance(self.lease_call, ReadLease):
             lease_object = server.lease
             self._respond(response_delay_s, is_response_lost, lambda: self.on_read(lease_object))
             return
         try:
-            stored_lease = server.apply_write(self.next_call.base_lease, self.next_call.payload)
+            stored_lease = server.apply_write(self.lease_call.base_lease, self.lease_call.payload)
         except ConflictError:
             self._respond(response_delay_s, is_response_lost, self.on_conflict)
             return
-        self.sim.add_trace(f"{self.machine.identity} did {self.next_call.op}")
+        self.sim.add_trace(f"{self.machine.identity} did {self.lease_call.op}")
         self.sim.notify_watchers()
         self._respond(response_delay_s, is_response_lost, lambda: self.on_written(stored_lease))
 
@@ -345,7 +347,7 @@ class InFlightRequest:
     def _finish(self) -> LeaseElection | None:
         if self.is_finished:
             return None
-        self.is_finished, self.machine.is_busy = True, False
+        self.is_finished, self.machine.has_request_in_flight = True, False
         return self.machine.election
 
     def on_read(self, lease_object: KubernetesObject | None) -> None:

@@ -51,11 +51,11 @@ class LeaseHolder:
             harness.clock,
             self.alerts,
             lambda: self.lease,
-            self.newest_epoch,
+            self.look_up_newest_epoch,
             hand_over=self._hand_over,
         )
         self.handover_count = 0
-        self.epoch = self.epoch_lookups = 0
+        self.epoch = self.epoch_lookup_count = 0
 
     async def take_lease(self, *, for_s: float = math.inf) -> None:
         harness = self.harness
@@ -65,8 +65,8 @@ class LeaseHolder:
         token = FencingToken("ours", self.epoch, term, self.name)
         self.lease = Lease(self.name, token, harness.clock.now().boot + for_s)
 
-    async def newest_epoch(self) -> int:
-        self.epoch_lookups += 1
+    async def look_up_newest_epoch(self) -> int:
+        self.epoch_lookup_count += 1
         return self.harness.newest_epoch
 
     async def _hand_over(self, reason: str) -> None:

@@ -14,16 +14,16 @@ from tests.election.kubernetes.elector_harness import (
     running_members,
     wait_holder,
 )
-from tests.election.kubernetes.memory_api import MemoryServer
+from tests.election.kubernetes.memory_api import InMemoryApiServer
 
 
 @pytest.fixture
-def api_server() -> MemoryServer:
-    return MemoryServer()
+def api_server() -> InMemoryApiServer:
+    return InMemoryApiServer()
 
 
 async def test_resigned_instance_yields_the_lease_and_competes_again_later(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
     async with running_members(member_a):
@@ -42,7 +42,7 @@ async def test_resigned_instance_yields_the_lease_and_competes_again_later(
 
 
 async def test_lease_with_a_maxed_out_transition_counter_raises_an_alert(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     """The counter was manually set to its maximum."""
     api_server.put(ObjectKind.LEASE, "dnslb", "uid-1", {"leaseTransitions": 2**31 - 1})
@@ -60,7 +60,7 @@ async def test_lease_with_a_maxed_out_transition_counter_raises_an_alert(
 
 
 async def test_single_instance_reacquires_the_lease_in_a_new_term_after_resigning(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     async with running_holder(api_server) as holder:
         for term, backoff_s in ((2, 10), (3, 20), (4, 40)):
@@ -73,7 +73,7 @@ async def test_single_instance_reacquires_the_lease_in_a_new_term_after_resignin
 
 
 async def test_resigning_just_after_lease_expiry_still_ends_the_term(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     """The right has just run out when it is given up: its term does not come back."""
     async with running_holder(api_server) as holder:
@@ -88,10 +88,10 @@ async def test_resigning_just_after_lease_expiry_still_ends_the_term(
 
 
 async def test_lease_is_not_published_before_the_state_is_claimed(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     member = Member(api_server, "a")
-    member.store.is_broken = True
+    member.term_store.is_broken = True
     async with running_members(member):
         await trio.sleep(18)
         assert lease_spec(api_server)["holderIdentity"] == "a_n0"
@@ -102,16 +102,16 @@ async def test_lease_is_not_published_before_the_state_is_claimed(
         )
         await trio.sleep(10)
         assert lease_spec(api_server)["holderIdentity"] == "", "another one may have more luck"
-        member.store.is_broken = False
+        member.term_store.is_broken = False
         await wait_holder(member, timeout_s=30)
         assert not member.alerts.active_alerts_by_kind
 
 
 async def test_state_claim_alert_resolves_once_another_instance_leads(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
-    member_a.store.is_broken = True
+    member_a.term_store.is_broken = True
     async with running_members(member_a):
         await trio.sleep(18)
         assert "lease-state" in member_a.alerts.active_alerts_by_kind
@@ -123,20 +123,20 @@ async def test_state_claim_alert_resolves_once_another_instance_leads(
 
 
 async def test_state_is_claimed_once_despite_concurrent_lease_updates(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     member = Member(api_server, "a")
-    member.store.delay_s = 3.0
+    member.term_store.delay_s = 3.0
     async with running_members(member):
         await trio.sleep(16)
         api_server.edit(ObjectKind.LEASE, "dnslb")
         await wait_holder(member, timeout_s=4)
         await trio.sleep(10)
-        assert len(member.store.claims) == 1
+        assert len(member.term_store.claims) == 1
 
 
 async def test_resignation_back_off_resets_after_a_stable_period(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     member = Member(api_server, "a")
     async with running_members(member):
@@ -153,7 +153,7 @@ async def test_resignation_back_off_resets_after_a_stable_period(
 
 
 async def test_resigning_instance_releases_the_lease_only_after_its_writes_finish(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     member = Member(api_server, "a")
     member.workers.quiesce_delay_s = 5

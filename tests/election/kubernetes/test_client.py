@@ -27,13 +27,13 @@ from tests.doubles.kubernetes_api.serving import running_api
 from tests.doubles.pki import Authority
 from tests.election.kubernetes.real_client import real_client
 from tests.election.kubernetes.sample_data import LEASE_SPEC
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 
 # --------------------------------------------------------------------------------- every call
 
 
 async def test_lease_spec_round_trips_through_create_read_and_replace(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     async with real_client(kube_namespace) as client:
         assert await client.read(ObjectKind.LEASE, NAME) is None
@@ -48,7 +48,7 @@ async def test_lease_spec_round_trips_through_create_read_and_replace(
         assert await client.read(ObjectKind.LEASE, NAME) == updated_lease
 
 
-async def test_configmap_text_round_trips(kube_namespace: Namespace) -> None:
+async def test_configmap_text_round_trips(kube_namespace: KubeNamespace) -> None:
     async with real_client(kube_namespace) as client:
         text = json.dumps({"ü": "\n\x7f"}) * 1000
         configmap = await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": text})
@@ -56,7 +56,7 @@ async def test_configmap_text_round_trips(kube_namespace: Namespace) -> None:
         assert (await client.replace(configmap, {"state": "x"})).payload == {"state": "x"}
 
 
-async def test_replace_keeps_fields_added_by_other_clients(kube_namespace: Namespace) -> None:
+async def test_replace_keeps_fields_added_by_other_clients(kube_namespace: KubeNamespace) -> None:
     async with real_client(kube_namespace) as client:
         await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": "x"})
         kube_namespace.patch(
@@ -76,7 +76,7 @@ async def test_replace_keeps_fields_added_by_other_clients(kube_namespace: Names
 # ------------------------------------------------------------------------------ compare and set
 
 
-async def test_only_the_version_that_was_read_is_replaced(kube_namespace: Namespace) -> None:
+async def test_only_the_version_that_was_read_is_replaced(kube_namespace: KubeNamespace) -> None:
     async with real_client(kube_namespace) as client:
         new_lease = await client.create(ObjectKind.LEASE, NAME, LEASE_SPEC)
         await client.replace(new_lease, {**LEASE_SPEC, "leaseTransitions": 4})
@@ -90,7 +90,7 @@ async def test_only_the_version_that_was_read_is_replaced(kube_namespace: Namesp
 
 @pytest.mark.parametrize("kind", list(ObjectKind))
 async def test_replace_of_a_deleted_or_recreated_object_is_a_conflict(
-    kube_namespace: Namespace, kind: ObjectKind
+    kube_namespace: KubeNamespace, kind: ObjectKind
 ) -> None:
     kind_name = {ObjectKind.LEASE: "Lease", ObjectKind.CONFIG_MAP: "ConfigMap"}[kind]
     async with real_client(kube_namespace) as client:
@@ -192,7 +192,7 @@ async def test_server_certificate_from_an_untrusted_ca_is_rejected(tmp_path: Pat
     ("verb", "kind"), [("get", ObjectKind.LEASE), ("create", ObjectKind.CONFIG_MAP)]
 )
 async def test_forbidden_error_names_the_missing_permission(
-    kube_namespace: Namespace, verb: str, kind: ObjectKind
+    kube_namespace: KubeNamespace, verb: str, kind: ObjectKind
 ) -> None:
     async with real_client(kube_namespace, rules=[]) as client:
         with pytest.raises(KubernetesRefusal) as exc_info:
@@ -205,7 +205,7 @@ async def test_forbidden_error_names_the_missing_permission(
         assert (kube_namespace.directory / "dnslb.token").read_text() not in message
 
 
-async def test_missing_namespace_is_reported_as_an_error(kube_namespace: Namespace) -> None:
+async def test_missing_namespace_is_reported_as_an_error(kube_namespace: KubeNamespace) -> None:
     """Only an account with cluster-wide permissions gets this far."""
     path = kube_namespace.server.write_kubeconfig(
         kube_namespace.directory / "admin", kube_namespace.server.admin_token, "absent"
@@ -223,7 +223,7 @@ async def test_unrelated_404_is_not_treated_as_a_missing_lease(tmp_path: Path, b
             await kube_api.make_client().read(ObjectKind.LEASE, NAME)
 
 
-async def test_a_config_map_that_is_too_large_is_refused(kube_namespace: Namespace) -> None:
+async def test_a_config_map_that_is_too_large_is_refused(kube_namespace: KubeNamespace) -> None:
     async with real_client(kube_namespace) as client:
         with pytest.raises(KubernetesRefusal, match=r"Too long: .* 1048576 bytes"):
             await client.create(ObjectKind.CONFIG_MAP, NAME, {"state": "x" * 1024 * 1025})

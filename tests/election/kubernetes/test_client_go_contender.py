@@ -17,12 +17,12 @@ from dnslb.election.kubernetes.lease import LeaseTiming
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.session import make_connector
 from tests.election.kubernetes.elector_harness import Member
-from tests.election.kubernetes.memory_api import MemoryServer
+from tests.election.kubernetes.memory_api import InMemoryApiServer
 from tests.programs import needs_program
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 
 CONTENDER_PROGRAM = "kube-scheduler"
-TIMING = LeaseTiming(6, 4.0, 0.5)
+LEASE_TIMING = LeaseTiming(6, 4.0, 0.5)
 pytestmark = [
     pytest.mark.long,
     needs_program(CONTENDER_PROGRAM),
@@ -32,7 +32,7 @@ pytestmark = [
 class GoContender:
     """A kube-scheduler process. It has no pods to schedule."""
 
-    def __init__(self, kube_namespace: Namespace, name: str) -> None:
+    def __init__(self, kube_namespace: KubeNamespace, name: str) -> None:
         self._log = kube_namespace.directory / f"{name}.log"
         kubeconfig = kube_namespace.server.write_kubeconfig(
             self._log.with_suffix(".kubeconfig"),
@@ -44,7 +44,7 @@ class GoContender:
             "--secure-port=0",
             "--leader-elect-resource-name=dnslb",
             f"--leader-elect-resource-namespace={kube_namespace.name}",
-            f"--leader-elect-lease-duration={TIMING.duration_s}s",
+            f"--leader-elect-lease-duration={LEASE_TIMING.duration_s}s",
             "--leader-elect-renew-deadline=4s",
             "--leader-elect-retry-period=500ms",
         ]
@@ -60,7 +60,7 @@ class GoContender:
         self.process.wait()
 
 
-def holder_identity(kube_namespace: Namespace) -> str:
+def holder_identity(kube_namespace: KubeNamespace) -> str:
     return kube_namespace.get("Lease", "dnslb")["spec"]["holderIdentity"]
 
 
@@ -71,31 +71,31 @@ async def wait_for(condition: Callable[[], bool]) -> None:
 
 
 async def test_lease_passes_between_dnslb_and_client_go_in_both_directions(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     """When either releases the Lease the other takes it; when either is killed, the other waits."""
     client = KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig()))
     first_contender = GoContender(kube_namespace, "first")
     await wait_for(first_contender.has_led)
-    member = Member(MemoryServer(), "ours", timing=TIMING, clock=Clock())
+    member = Member(InMemoryApiServer(), "ours", timing=LEASE_TIMING, clock=Clock())
     member.use_objects(client)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(member.run)
         await wait_for(lambda: member.election.holder == holder_identity(kube_namespace))
-        await trio.sleep(TIMING.duration_s + 1)
+        await trio.sleep(LEASE_TIMING.duration_s + 1)
         assert not member.holds_lease()
         first_contender.stop(signal.SIGTERM)
         await wait_for(member.holds_lease)
         assert member.lease is not None
         assert member.lease.term == 1
         second_contender = GoContender(kube_namespace, "second")
-        await trio.sleep(TIMING.duration_s + 1)
+        await trio.sleep(LEASE_TIMING.duration_s + 1)
         assert member.holds_lease()
         assert not second_contender.has_led()
         await member.elector.leave()
         await wait_for(second_contender.has_led)
         nursery.cancel_scope.cancel()
-    successor = Member(MemoryServer(), "heir", timing=TIMING, clock=Clock())
+    successor = Member(InMemoryApiServer(), "heir", timing=LEASE_TIMING, clock=Clock())
     successor.use_objects(client)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(successor.run)

@@ -7,15 +7,15 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.election.kubernetes.api_codec import ObjectKind
-from dnslb.election.kubernetes.cluster_status import KubernetesCluster, instance_id_of
+from dnslb.election.kubernetes.cluster_status import KubernetesClusterStatus, instance_id_of
 from dnslb.errors import CommandRefused
 from dnslb.model.election.cluster import ClusterCommand
 from tests.election.kubernetes.elector_harness import Member, wait_holder
-from tests.election.kubernetes.memory_api import MemoryServer
+from tests.election.kubernetes.memory_api import InMemoryApiServer
 
 
-def cluster_of(member: Member, *, is_participant: bool = True) -> KubernetesCluster:
-    return KubernetesCluster(
+def cluster_of(member: Member, *, is_participant: bool = True) -> KubernetesClusterStatus:
+    return KubernetesClusterStatus(
         member.place,
         "1.0",
         member.election,
@@ -28,7 +28,7 @@ def cluster_of(member: Member, *, is_participant: bool = True) -> KubernetesClus
 async def test_cluster_view_shows_the_lease_holder_and_this_instance(
     autojump_clock: MockClock,
 ) -> None:
-    server = MemoryServer()
+    server = InMemoryApiServer()
     member_a, member_b = Member(server, "a_1"), Member(server, "b")
     cluster_a, cluster_b = cluster_of(member_a), cluster_of(member_b)
     assert (cluster_a.view().role, cluster_a.view().leader, cluster_a.view().term) == (
@@ -63,7 +63,7 @@ async def test_cluster_view_shows_the_lease_holder_and_this_instance(
 async def test_resigned_or_non_participating_instance_is_shown_as_standby(
     autojump_clock: MockClock,
 ) -> None:
-    server = MemoryServer()
+    server = InMemoryApiServer()
     member = Member(server, "a")
     async with trio.open_nursery() as nursery:
         nursery.start_soon(member.run)
@@ -78,8 +78,8 @@ async def test_resigned_or_non_participating_instance_is_shown_as_standby(
 async def test_lease_holder_is_shown_as_candidate_until_it_claims_the_state(
     autojump_clock: MockClock,
 ) -> None:
-    member = Member(MemoryServer(), "a")
-    member.store.is_broken = True
+    member = Member(InMemoryApiServer(), "a")
+    member.term_store.is_broken = True
     async with trio.open_nursery() as nursery:
         nursery.start_soon(member.run)
         await trio.sleep(17)
@@ -92,7 +92,7 @@ async def test_lease_holder_is_shown_as_candidate_until_it_claims_the_state(
 
 
 async def test_lease_holder_that_is_not_dnslb_is_shown_as_leader(autojump_clock: MockClock) -> None:
-    server = MemoryServer()
+    server = InMemoryApiServer()
     server.put(
         ObjectKind.LEASE,
         "dnslb",
@@ -118,7 +118,7 @@ async def test_lease_holder_that_is_not_dnslb_is_shown_as_leader(autojump_clock:
 async def test_raft_commands_are_refused_with_an_explanation(
     name: str, explanation: str, autojump_clock: MockClock
 ) -> None:
-    cluster = cluster_of(Member(MemoryServer(), "a"))
+    cluster = cluster_of(Member(InMemoryApiServer(), "a"))
     with pytest.raises(
         CommandRefused, match=f"command {name} needs --election raft; .* dns/dnslb .*{explanation}"
     ):

@@ -19,18 +19,18 @@ from tests.election.kubernetes.elector_harness import (
     running_members,
     wait_holder,
 )
-from tests.election.kubernetes.memory_api import CallOutcome, MemoryServer
+from tests.election.kubernetes.memory_api import CallOutcome, InMemoryApiServer
 
 CALL_OUTCOMES: tuple[CallOutcome, ...] = ("done", "done", "refused", "unknown", "lost", "hangs")
 
 
 @pytest.fixture
-def api_server() -> MemoryServer:
-    return MemoryServer()
+def api_server() -> InMemoryApiServer:
+    return InMemoryApiServer()
 
 
 async def test_first_start_creates_the_lease_and_waits_one_lease_duration(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     member = Member(api_server, "a")
     async with running_members(member):
@@ -42,7 +42,7 @@ async def test_first_start_creates_the_lease_and_waits_one_lease_duration(
         assert lease_spec(api_server)["leaseTransitions"] == 1
         await trio.sleep(60)
         assert member.holds_lease()
-        assert member.store.claims == [("uid-1", 1, "n0")]
+        assert member.term_store.claims == [("uid-1", 1, "n0")]
         assert {lease.token for lease in member.published_leases if lease} == {member.lease.token}
         assert "replace" in member.api_client.requested_verbs
         # Renewed every two seconds, and read only at the start.
@@ -51,7 +51,7 @@ async def test_first_start_creates_the_lease_and_waits_one_lease_duration(
 
 
 async def test_follower_takes_over_when_the_lease_of_a_killed_leader_expires(
-    api_server: MemoryServer,
+    api_server: InMemoryApiServer,
     autojump_clock: MockClock,
 ) -> None:
     member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
@@ -67,7 +67,7 @@ async def test_follower_takes_over_when_the_lease_of_a_killed_leader_expires(
 
 
 async def test_follower_takes_over_immediately_after_a_graceful_shutdown(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
     async with running_members(member_a):
@@ -89,7 +89,7 @@ async def test_follower_takes_over_immediately_after_a_graceful_shutdown(
 
 
 async def test_a_lease_is_not_released_while_a_write_may_be_under_way(
-    api_server: MemoryServer,
+    api_server: InMemoryApiServer,
     autojump_clock: MockClock,
 ) -> None:
     member = Member(api_server, "a")
@@ -105,7 +105,7 @@ async def test_a_lease_is_not_released_while_a_write_may_be_under_way(
 
 
 async def test_shutdown_cancels_a_hanging_call_and_still_releases_the_lease(
-    api_server: MemoryServer,
+    api_server: InMemoryApiServer,
     autojump_clock: MockClock,
 ) -> None:
     async with running_holder(api_server) as holder:
@@ -118,7 +118,7 @@ async def test_shutdown_cancels_a_hanging_call_and_still_releases_the_lease(
 
 
 async def test_shutdown_finishes_in_time_if_the_api_server_is_unreachable(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     async with running_holder(api_server) as holder:
         holder.api_client.is_cut_off = True
@@ -128,7 +128,7 @@ async def test_shutdown_finishes_in_time_if_the_api_server_is_unreachable(
 
 
 async def test_follower_shutdown_does_not_affect_the_leader(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
     async with running_members(member_a):
@@ -141,18 +141,18 @@ async def test_follower_shutdown_does_not_affect_the_leader(
 
 
 async def test_lease_expires_during_an_api_server_outage_and_resumes_afterwards(
-    api_server: MemoryServer,
+    api_server: InMemoryApiServer,
     autojump_clock: MockClock,
 ) -> None:
     async with running_holder(api_server) as holder:
         await trio.sleep(10)
         holder.api_client.is_cut_off = True
         cut_off_at = trio.current_time()
-        await holder.wait_loss()
+        await holder.wait_for_lease_loss()
         assert 7.9 < trio.current_time() - cut_off_at < 10.1
         assert "no response within" in holder.alerts.active_alerts_by_kind["kubernetes"][1]
         assert holder.error_count > 2
-        assert holder.store.ended_term_count == 1
+        assert holder.term_store.ended_term_count == 1
         await trio.sleep(60)
         assert holder.published_leases[-1] is None
         holder.api_client.is_cut_off = False
@@ -163,7 +163,7 @@ async def test_lease_expires_during_an_api_server_outage_and_resumes_afterwards(
 
 
 async def test_single_failed_call_raises_no_alert(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     async with running_holder(api_server) as holder:
         holder.api_client.outcome_for = lambda verb: (
@@ -181,21 +181,21 @@ async def test_single_failed_call_raises_no_alert(
 
 
 async def test_wall_clock_step_suspends_the_lease_until_the_next_renewal(
-    api_server: MemoryServer,
+    api_server: InMemoryApiServer,
     autojump_clock: MockClock,
 ) -> None:
     async with running_holder(api_server) as holder:
-        await holder.wait_publication()
+        await holder.wait_for_lease_update()
         await trio.sleep(0.1)
         holder.fake_clock.jump_wall(-5)
         with trio.fail_after(1.1):
-            await holder.wait_loss()
+            await holder.wait_for_lease_loss()
         await wait_holder(holder, timeout_s=0.1)
         assert holder.holds_lease()
 
 
 async def test_manual_metadata_edit_does_not_interrupt_the_lease(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     async with running_holder(api_server) as holder:
         holder.published_leases.clear()
@@ -206,7 +206,7 @@ async def test_manual_metadata_edit_does_not_interrupt_the_lease(
 
 
 async def test_acquire_with_a_lost_response_is_confirmed_by_a_read(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
     async with running_members(member_a):
@@ -223,7 +223,7 @@ async def test_acquire_with_a_lost_response_is_confirmed_by_a_read(
 
 
 async def test_throttled_elector_honors_retry_after(
-    api_server: MemoryServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+    api_server: InMemoryApiServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def throttled_read(kind: ObjectKind, name: str) -> None:
         member.api_client.requested_verbs.append("read")
@@ -238,7 +238,7 @@ async def test_throttled_elector_honors_retry_after(
 
 
 async def test_lease_loss_is_published_at_expiry_not_at_the_next_retry(
-    api_server: MemoryServer, autojump_clock: MockClock
+    api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
     async with running_holder(api_server) as holder:
         await trio.sleep(5)
@@ -246,7 +246,7 @@ async def test_lease_loss_is_published_at_expiry_not_at_the_next_retry(
         lease = holder.lease
         assert lease is not None
         await trio.sleep(0.5)
-        await holder.wait_loss()
+        await holder.wait_for_lease_loss()
         assert 0 <= holder.clock.now().boot - lease.good_until_boot < 2.1
         (*_, last_lease, _lost_lease) = holder.published_leases
         assert last_lease is not None
@@ -254,7 +254,7 @@ async def test_lease_loss_is_published_at_expiry_not_at_the_next_retry(
 
 
 async def test_deleted_lease_ends_leadership_immediately_and_is_recreated(
-    api_server: MemoryServer,
+    api_server: InMemoryApiServer,
     autojump_clock: MockClock,
 ) -> None:
     member_a, member_b = Member(api_server, "a"), Member(api_server, "b")
@@ -272,7 +272,7 @@ async def test_deleted_lease_ends_leadership_immediately_and_is_recreated(
 
 
 async def test_instance_without_watch_permission_alerts_and_still_takes_over(
-    api_server: MemoryServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+    api_server: InMemoryApiServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse_watch(kind: ObjectKind, name: str) -> None:
         raise KubernetesRefusal("leases may not be watched")
@@ -295,7 +295,7 @@ async def test_instance_without_watch_permission_alerts_and_still_takes_over(
 
 @pytest.mark.parametrize("seed", range(8))
 async def test_random_faults_never_produce_two_lease_holders(
-    api_server: MemoryServer, autojump_clock: MockClock, seed: int
+    api_server: InMemoryApiServer, autojump_clock: MockClock, seed: int
 ) -> None:
     """These are a few of the simulation's runs, with the real elector around the state machine."""
     rng = random.Random(seed)

@@ -11,8 +11,8 @@ from trio.testing import MockClock
 
 from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
-from dnslb.election.kubernetes.error_advice import next_step
-from dnslb.election.kubernetes.state_store import STATE_ALERT
+from dnslb.election.kubernetes.error_advice import advice_for_error
+from dnslb.election.kubernetes.state_store import STATE_ALERT_KIND
 from dnslb.errors import (
     DnslbError,
     KubernetesAdmissionRefusal,
@@ -30,7 +30,7 @@ from tests.doubles.kubernetes_api.calls_and_faults import Fault
 from tests.doubles.kubernetes_api.direct import CallFault
 from tests.doubles.kubernetes_api.serving import running_api
 from tests.election.kubernetes.elector_harness import Member
-from tests.election.kubernetes.memory_api import MemoryServer
+from tests.election.kubernetes.memory_api import InMemoryApiServer
 from tests.election.kubernetes.state_store_harness import NAME, NAMESPACE, ConfigMapStoreHarness
 
 ROLE_ADVICE = "dnslb's Role"
@@ -52,7 +52,7 @@ ADVICE_CASES: list[tuple[DnslbError, str]] = [
 def test_advice_matches_the_error_and_mentions_the_role_only_if_forbidden(
     error: DnslbError, expected_advice: str
 ) -> None:
-    advice = next_step(error, NAMESPACE)
+    advice = advice_for_error(error, NAMESPACE)
     assert expected_advice in advice
     assert (ROLE_ADVICE in advice) == (expected_advice == ROLE_ADVICE)
 
@@ -67,7 +67,7 @@ async def test_state_alert_includes_the_advice_for_the_api_error(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(holder.store.run, PublishedStates())
         await trio.sleep(0.1)
-        advice = holder.alerts.next_steps_by_kind[STATE_ALERT]
+        advice = holder.alerts.next_steps_by_kind[STATE_ALERT_KIND]
         assert expected_advice in advice
         assert advice.endswith("; until then, DNS is not updated by this instance")
         nursery.cancel_scope.cancel()
@@ -87,7 +87,7 @@ async def test_lease_and_watch_alerts_include_the_advice_for_the_api_error(
         await trio.lowlevel.checkpoint()
         raise error
 
-    member = Member(MemoryServer(), "a")
+    member = Member(InMemoryApiServer(), "a")
     monkeypatch.setattr(member.api_client, "watch", failing_watch)
     monkeypatch.setattr(member.api_client, "read", failing_read)
     async with trio.open_nursery() as nursery:
@@ -104,7 +104,7 @@ def test_advice_for_an_unclaimed_state_follows_the_underlying_cause() -> None:
     for cause, expected_advice in ADVICE_CASES[:-1]:
         error = StoreError("is not claimed.")
         error.__cause__ = cause
-        assert expected_advice in next_step(error, NAMESPACE)
+        assert expected_advice in advice_for_error(error, NAMESPACE)
 
 
 async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: Path) -> None:
@@ -126,7 +126,7 @@ async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: P
             await KubernetesClient(NAMESPACE, make_connector(path)).read(ObjectKind.LEASE, NAME)
         errors_by_cause["gone"] = exc_info.value
         advice_by_cause = {
-            cause: next_step(error, NAMESPACE) for cause, error in errors_by_cause.items()
+            cause: advice_for_error(error, NAMESPACE) for cause, error in errors_by_cause.items()
         }
         assert "credentials" in advice_by_cause[401]
         assert ROLE_ADVICE in advice_by_cause[403]

@@ -12,14 +12,14 @@ from dnslb.errors import InvalidValue
 from tests.election.kubernetes.lease_steps import (
     START_WALL,
     current_record_as_write,
+    election_holding_lease,
     expect_wait_deadline,
     expect_write,
     foreign_lease,
     has_tenure,
-    holding_election,
+    lease_after_write,
     make_election,
     now_at,
-    write_response,
 )
 
 
@@ -40,7 +40,7 @@ class TestStanding:
             "leaseTransitions": 0,
         }
         election.on_write_sent(creation, now_at(0))
-        election.on_write_succeeded(write_response(election, creation, 1), now_at(0.2))
+        election.on_write_succeeded(lease_after_write(election, creation, 1), now_at(0.2))
         assert not has_tenure(election, 0.2)
         assert election.next_call(now_at(1)) == Wait(1015.2)
         acquisition = expect_write(election, 15.3, "acquire")
@@ -132,14 +132,14 @@ class TestHolding:
         election.on_read(foreign_lease(), now_at(0))
         next_call = expect_write(election, 15, "acquire")
         election.on_write_sent(next_call, now_at(15))
-        election.on_write_succeeded(write_response(election, next_call, 2), now_at(19))
+        election.on_write_succeeded(lease_after_write(election, next_call, 2), now_at(19))
         tenure = election.tenure_at(1019)
         assert tenure is not None
-        assert (tenure.uid, tenure.term, tenure.valid_until) == ("u1", 7, 1025.0)
+        assert (tenure.uid, tenure.term, tenure.valid_until_boot) == ("u1", 7, 1025.0)
         assert not has_tenure(election, 25.0)
 
     def test_renewal_extends_the_lease_and_keeps_its_acquire_time(self) -> None:
-        election = holding_election()
+        election = election_holding_lease()
         assert election.next_call(now_at(0)) == Wait(1002.0)
         next_call = expect_write(election, 2, "renew")
         assert next_call.base_lease is not None
@@ -152,23 +152,23 @@ class TestHolding:
             "leaseTransitions": 7,
         }
         election.on_write_sent(next_call, now_at(2))
-        election.on_write_succeeded(write_response(election, next_call, 3), now_at(2.5))
+        election.on_write_succeeded(lease_after_write(election, next_call, 3), now_at(2.5))
         tenure = election.tenure_at(1003)
         assert tenure is not None
-        assert tenure.valid_until == 1012.0
+        assert tenure.valid_until_boot == 1012.0
 
     def test_renewal_with_unknown_outcome_does_not_extend_the_lease(self) -> None:
-        election = holding_election()
+        election = election_holding_lease()
         next_call = expect_write(election, 2, "renew")
         election.on_write_sent(next_call, now_at(2))
         election.on_failure(now_at(6), unknown=True)
         tenure = election.tenure_at(1006)
         assert tenure is not None
-        assert tenure.valid_until == 1010.0
+        assert tenure.valid_until_boot == 1010.0
         assert election.next_call(now_at(6)) == Wait(1007.0)
         assert isinstance(election.next_call(now_at(7)), ReadLease)
-        election.on_read(write_response(election, next_call, 3), now_at(7))
-        assert expect_write(election, 7, "renew").base_lease == write_response(
+        election.on_read(lease_after_write(election, next_call, 3), now_at(7))
+        assert expect_write(election, 7, "renew").base_lease == lease_after_write(
             election, next_call, 3
         )
         assert has_tenure(election, 9.9)
@@ -180,36 +180,36 @@ class TestHolding:
         next_call = expect_write(election, 15, "acquire")
         election.on_write_sent(next_call, now_at(15))
         election.on_failure(now_at(20), unknown=True)
-        election.on_read(write_response(election, next_call, 2), now_at(23))
+        election.on_read(lease_after_write(election, next_call, 2), now_at(23))
         assert not has_tenure(election, 23)
         renewal = expect_write(election, 23, "renew")
         assert renewal.record.transitions == 7
         election.on_write_sent(renewal, now_at(23))
-        election.on_write_succeeded(write_response(election, renewal, 3), now_at(23))
+        election.on_write_succeeded(lease_after_write(election, renewal, 3), now_at(23))
         assert has_tenure(election, 30)
 
     def test_renewal_timeout_leaves_time_for_a_retry(self) -> None:
-        election = holding_election()
+        election = election_holding_lease()
         assert expect_write(election, 2, "renew").within_s == 4.0
         assert expect_write(election, 8.5, "renew").within_s == 1.0
         assert expect_write(election, 9.5, "renew").within_s == 0.5
 
     def test_conflict_triggers_an_immediate_read_and_a_metadata_edit_keeps_the_lease(self) -> None:
-        election = holding_election()
+        election = election_holding_lease()
         next_call = expect_write(election, 2, "renew")
         election.on_write_sent(next_call, now_at(2))
         election.on_conflict(now_at(2))
         assert isinstance(election.next_call(now_at(2)), ReadLease)
-        annotated_lease = write_response(election, current_record_as_write(election), 9)
+        annotated_lease = lease_after_write(election, current_record_as_write(election), 9)
         election.on_read(annotated_lease, now_at(2))
         assert has_tenure(election, 2)
         assert expect_write(election, 2, "renew").base_lease == annotated_lease
 
     def test_repeated_conflicts_back_off(self) -> None:
-        election = holding_election()
+        election = election_holding_lease()
         for attempt in range(40):
             election.on_read(
-                write_response(election, current_record_as_write(election), 10 + attempt),
+                lease_after_write(election, current_record_as_write(election), 10 + attempt),
                 now_at(2),
             )
             election.on_conflict(now_at(2))
@@ -227,8 +227,8 @@ class TestHolding:
     def test_manual_spec_edit_ends_the_lease_once_a_read_confirms_it(
         self, edited_fields: dict[str, JsonValue]
     ) -> None:
-        election = holding_election()
-        own_lease = write_response(election, current_record_as_write(election), 3)
+        election = election_holding_lease()
+        own_lease = lease_after_write(election, current_record_as_write(election), 3)
         edited_lease = KubernetesObject(
             ObjectKind.LEASE, "dnslb", "u1", "3", {**own_lease.payload, **edited_fields}
         )
@@ -242,8 +242,8 @@ class TestHolding:
         assert election.next_call(now_at(1)) == Wait(1016.0)
 
     def test_recreated_lease_object_ends_the_held_lease(self) -> None:
-        election = holding_election()
-        old_lease = write_response(election, current_record_as_write(election), 3)
+        election = election_holding_lease()
+        old_lease = lease_after_write(election, current_record_as_write(election), 3)
         election.on_watch_event(None, now_at(1))
         election.on_read(
             KubernetesObject(ObjectKind.LEASE, "dnslb", "u2", "4", old_lease.payload), now_at(1)
@@ -252,31 +252,31 @@ class TestHolding:
         assert election.next_call(now_at(1)) == Wait(1016.0)
 
     def test_response_with_another_uid_is_not_a_renewal(self) -> None:
-        election = holding_election()
+        election = election_holding_lease()
         next_call = expect_write(election, 2, "renew")
         election.on_write_sent(next_call, now_at(2))
         recreated_lease = KubernetesObject(ObjectKind.LEASE, "dnslb", "u2", "4", next_call.payload)
         election.on_write_succeeded(recreated_lease, now_at(2))
         tenure = election.tenure_at(1002)
         assert tenure is not None
-        assert tenure.valid_until == 1010.0
+        assert tenure.valid_until_boot == 1010.0
         election.on_read(recreated_lease, now_at(3))
         assert not has_tenure(election, 3)
         assert election.next_call(now_at(3)) == Wait(1018.0)
 
     def test_stale_watch_event_is_ignored(self) -> None:
-        election = holding_election()
+        election = election_holding_lease()
         next_call = expect_write(election, 2, "renew")
         election.on_write_sent(next_call, now_at(2))
-        election.on_write_succeeded(write_response(election, next_call, 3), now_at(2))
+        election.on_write_succeeded(lease_after_write(election, next_call, 3), now_at(2))
         election.on_watch_event(
-            write_response(election, current_record_as_write(election), 2), now_at(3)
+            lease_after_write(election, current_record_as_write(election), 2), now_at(3)
         )
         assert election.next_call(now_at(3)) == Wait(1004.0)
 
     def test_restored_copy_of_our_old_lease_is_treated_as_foreign(self) -> None:
         """An operator restores an old copy of the Lease while another instance may write."""
-        election = holding_election()
+        election = election_holding_lease()
         saved_write = current_record_as_write(election)
         election.on_failure(now_at(12))
         election.on_read(foreign_lease(20), now_at(20))
@@ -288,13 +288,15 @@ class TestHolding:
         assert election.next_call(now_at(25)) == Wait(1036.0)
 
     def test_expired_unclaimed_lease_is_renewed_in_the_same_term(self) -> None:
-        election = holding_election()
+        election = election_holding_lease()
         election.on_failure(now_at(9))
         assert not has_tenure(election, 11)
-        election.on_read(write_response(election, current_record_as_write(election), 2), now_at(13))
+        election.on_read(
+            lease_after_write(election, current_record_as_write(election), 2), now_at(13)
+        )
         next_call = expect_write(election, 13, "renew")
         election.on_write_sent(next_call, now_at(13))
-        election.on_write_succeeded(write_response(election, next_call, 3), now_at(13))
+        election.on_write_succeeded(lease_after_write(election, next_call, 3), now_at(13))
         tenure = election.tenure_at(1013)
         assert tenure is not None
         assert tenure.term == 7

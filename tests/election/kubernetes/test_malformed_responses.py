@@ -57,7 +57,7 @@ MALFORMED_RESPONSE_BY_NAME = {
 
 def put_lease(kube_api: ApiServerHarness, transition_count: int) -> None:
     """Create or replace the Lease externally."""
-    objects, lease_key = kube_api.api.objects, (LEASES.name, NAMESPACE, NAME)
+    objects, lease_key = kube_api.api.object_store, (LEASES.name, NAMESPACE, NAME)
     lease_manifest = {
         "kind": "Lease",
         "apiVersion": LEASES.api_version,
@@ -85,7 +85,7 @@ async def test_idle_watch_stays_open_with_every_http_framing(
         async with client.watch(ObjectKind.LEASE, NAME) as changes:
             assert (await anext(changes)) is not None
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(_put_once_watched, kube_api, 2, 0.8)
+                nursery.start_soon(_put_lease_when_watched, kube_api, 2, 0.8)
                 lease = await anext(changes)
         assert lease is not None
         assert lease.payload == {"leaseTransitions": 2}
@@ -138,7 +138,7 @@ async def test_watch_survives_malformed_responses(
                 async with client.watch(ObjectKind.LEASE, NAME) as changes:
                     assert (await anext(changes)) is not None
                     async with trio.open_nursery() as nursery:
-                        nursery.start_soon(_put_once_watched, kube_api, transition_count)
+                        nursery.start_soon(_put_lease_when_watched, kube_api, transition_count)
                         async for lease in changes:
                             assert lease is not None
                             if lease.payload == {"leaseTransitions": transition_count}:
@@ -158,7 +158,7 @@ async def test_throttled_watch_honors_retry_after(tmp_path: Path) -> None:
         assert retry_request.received_at - throttled_request.received_at >= 1.0
 
 
-async def _put_once_watched(
+async def _put_lease_when_watched(
     kube_api: ApiServerHarness, transition_count: int, after_s: float = 0.0
 ) -> None:
     await kube_api.api.wait_for_watch()

@@ -14,15 +14,15 @@ from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.session import make_connector
 from tests.conformance.state_store import CHANGES, running_store, state_after
 from tests.election.kubernetes.elector_harness import Member, wait_holder
-from tests.election.kubernetes.memory_api import MemoryServer
+from tests.election.kubernetes.memory_api import InMemoryApiServer
 from tests.election.kubernetes.sample_data import LEASE_SPEC
 from tests.election.kubernetes.state_store_harness import ConfigMapStoreHarness, LeaseHolder
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 
 NAME = "dnslb"
 
 
-async def test_lease_can_be_created_replaced_and_watched(kube_namespace: Namespace) -> None:
+async def test_lease_can_be_created_replaced_and_watched(kube_namespace: KubeNamespace) -> None:
     client = KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig()))
     assert await client.read(ObjectKind.LEASE, NAME) is None
     with trio.fail_after(60):
@@ -44,7 +44,7 @@ async def test_lease_can_be_created_replaced_and_watched(kube_namespace: Namespa
     await client.aclose()
 
 
-async def test_the_state_goes_from_one_holder_to_the_next(kube_namespace: Namespace) -> None:
+async def test_the_state_goes_from_one_holder_to_the_next(kube_namespace: KubeNamespace) -> None:
     harness = ConfigMapStoreHarness()
     client = KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig()))
 
@@ -57,7 +57,7 @@ async def test_the_state_goes_from_one_holder_to_the_next(kube_namespace: Namesp
             Clock(),
             new_holder.alerts,
             lambda: new_holder.lease,
-            new_holder.newest_epoch,
+            new_holder.look_up_newest_epoch,
         )
         return new_holder
 
@@ -69,7 +69,7 @@ async def test_the_state_goes_from_one_holder_to_the_next(kube_namespace: Namesp
         await first_holder.take_lease()
         state = await first_holder.store.propose(CHANGES)
         assert state == state_after(*CHANGES)
-        await published_states.wait_state(state)
+        await published_states.wait_for_state(state)
         await second_holder.take_lease()
         assert await second_holder.store.propose(()) == state
         assert second_holder.epoch == first_holder.epoch
@@ -77,11 +77,11 @@ async def test_the_state_goes_from_one_holder_to_the_next(kube_namespace: Namesp
 
 
 async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     """The Lease is created without a holder, taken, released, and taken again at once."""
     timing = LeaseTiming(2, 1.5, 0.3)
-    members = [Member(MemoryServer(), name, timing=timing, clock=Clock()) for name in "ab"]
+    members = [Member(InMemoryApiServer(), name, timing=timing, clock=Clock()) for name in "ab"]
     clients = [
         KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig()))
         for _ in members

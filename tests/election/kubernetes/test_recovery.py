@@ -12,8 +12,8 @@ import trio
 from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.election.kubernetes.configmap_codec import JSON_KEY
-from dnslb.election.kubernetes.error_advice import next_step
-from dnslb.election.kubernetes.state_store import STATE_ALERT, KubernetesStateStore
+from dnslb.election.kubernetes.error_advice import advice_for_error
+from dnslb.election.kubernetes.state_store import STATE_ALERT_KIND, KubernetesStateStore
 from dnslb.errors import KubernetesRefusal, StoreError
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.state.stored_state import StoredState
@@ -22,7 +22,7 @@ from dnslb.net.kubernetes.session import make_connector
 from tests.conformance.state_store import DRAIN, PAUSE, PublishedStates, running_store, state_after
 from tests.election.kubernetes.state_store_harness import FakeAlerts
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
-from tests.system.kubernetes.kube_namespace import KubeObject, Namespace, shipped_rules
+from tests.system.kubernetes.kube_namespace import KubeNamespace, KubeObject, shipped_rbac_rules
 
 NAME = "dnslb"
 
@@ -30,8 +30,8 @@ NAME = "dnslb"
 class Replica:
     """A state store whose Lease the test writes, in place of an elector."""
 
-    def __init__(self, kube_namespace: Namespace, client: KubernetesClient, name: str) -> None:
-        self.kube, self.name = kube_namespace, name
+    def __init__(self, kube_namespace: KubeNamespace, client: KubernetesClient, name: str) -> None:
+        self.kube_namespace, self.name = kube_namespace, name
         self.alerts, self.published_states = FakeAlerts(), PublishedStates()
         self.lease: Lease | None = None
         self.log_lines: list[str] = []
@@ -53,13 +53,13 @@ class Replica:
     async def take_lease(self, term: int) -> int:
         """Take the Lease and claim the state; return the epoch."""
         epoch = await self.store.begin_term(
-            assign_lease(self.kube, self.name, term), term, self.name
+            assign_lease(self.kube_namespace, self.name, term), term, self.name
         )
         self.lease = Lease(self.name, FencingToken("ours", epoch, term, self.name), math.inf)
         return epoch
 
 
-def assign_lease(kube_namespace: Namespace, name: str, term: int) -> str:
+def assign_lease(kube_namespace: KubeNamespace, name: str, term: int) -> str:
     write_object = (
         kube_namespace.create if kube_namespace.get("Lease", NAME) is None else kube_namespace.patch
     )
@@ -69,7 +69,7 @@ def assign_lease(kube_namespace: Namespace, name: str, term: int) -> str:
 
 @asynccontextmanager
 async def running_replica(
-    kube_namespace: Namespace, name: str, rules: list[KubeObject] | None = None
+    kube_namespace: KubeNamespace, name: str, rules: list[KubeObject] | None = None
 ) -> AsyncIterator[Replica]:
     client = KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig(rules)))
     new_replica = Replica(kube_namespace, client, name)
@@ -84,24 +84,24 @@ async def wait_until(condition: Callable[[], object]) -> None:
             await trio.sleep(0.01)
 
 
-async def state_after_restart(kube_namespace: Namespace) -> StoredState:
+async def state_after_restart(kube_namespace: KubeNamespace) -> StoredState:
     async with running_replica(kube_namespace, "restarted") as new_replica:
         return new_replica.published_states[0][0]
 
 
-def read_configmap(kube_namespace: Namespace) -> KubeObject:
+def read_configmap(kube_namespace: KubeNamespace) -> KubeObject:
     configmap = kube_namespace.get("ConfigMap", NAME)
     assert configmap is not None
     return configmap
 
 
-def restore_configmap(kube_namespace: Namespace, data: KubeObject) -> None:
+def restore_configmap(kube_namespace: KubeNamespace, data: KubeObject) -> None:
     kube_namespace.patch(
         "ConfigMap", NAME, data=dict.fromkeys(read_configmap(kube_namespace)["data"]) | data
     )
 
 
-def set_quota(kube_namespace: Namespace, configmap_limit: int) -> None:
+def set_configmap_quota(kube_namespace: KubeNamespace, configmap_limit: int) -> None:
     """Allow so many ConfigMaps, with the status that the controller manager would write."""
     hard_limits = {"count/configmaps": str(configmap_limit)}
     quota = kube_namespace.get("ResourceQuota", "few") or kube_namespace.create(
@@ -126,7 +126,7 @@ def set_quota(kube_namespace: Namespace, configmap_limit: int) -> None:
     "loss_kind", ["deleted", "emptied", "damaged", "newer format", "earlier term", "same term"]
 )
 async def test_idle_holder_rewrites_a_lost_configmap(
-    kube_namespace: Namespace, loss_kind: str
+    kube_namespace: KubeNamespace, loss_kind: str
 ) -> None:
     async with running_replica(kube_namespace, "a") as holder:
         await holder.take_lease(1)
@@ -150,7 +150,7 @@ async def test_idle_holder_rewrites_a_lost_configmap(
 
 
 async def test_deleted_configmap_is_not_rewritten_if_another_instance_holds_the_lease(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     async with running_replica(kube_namespace, "a") as old_holder:
         await old_holder.take_lease(1)
@@ -162,13 +162,13 @@ async def test_deleted_configmap_is_not_rewritten_if_another_instance_holds_the_
 
 
 async def test_successor_writes_back_what_a_restored_backup_lacks(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     async with running_replica(kube_namespace, "b") as successor:
         async with running_replica(kube_namespace, "a") as holder:
             await holder.take_lease(1)
             backup = read_configmap(kube_namespace)["data"]
-            await successor.published_states.wait_state(await holder.store.propose((DRAIN,)))
+            await successor.published_states.wait_for_state(await holder.store.propose((DRAIN,)))
         restore_configmap(kube_namespace, backup)
         await successor.take_lease(2)
     assert await state_after_restart(kube_namespace) == state_after(DRAIN)
@@ -176,7 +176,7 @@ async def test_successor_writes_back_what_a_restored_backup_lacks(
 
 @pytest.mark.parametrize("saw_state", [False, True])
 async def test_takeover_without_the_deleted_state_warns_that_overrides_are_lost(
-    kube_namespace: Namespace, saw_state: bool
+    kube_namespace: KubeNamespace, saw_state: bool
 ) -> None:
     async with running_replica(kube_namespace, "a") as holder:
         epoch = await holder.take_lease(1)
@@ -200,7 +200,9 @@ async def test_takeover_without_the_deleted_state_warns_that_overrides_are_lost(
             )
 
 
-async def test_backup_restored_while_no_instance_runs_is_used(kube_namespace: Namespace) -> None:
+async def test_backup_restored_while_no_instance_runs_is_used(
+    kube_namespace: KubeNamespace,
+) -> None:
     async with running_replica(kube_namespace, "a") as holder:
         await holder.take_lease(1)
         await holder.store.propose((PAUSE,))
@@ -210,7 +212,7 @@ async def test_backup_restored_while_no_instance_runs_is_used(kube_namespace: Na
     assert await state_after_restart(kube_namespace) == state_after(PAUSE)
 
 
-async def test_lease_with_a_lowered_term_gets_a_new_epoch(kube_namespace: Namespace) -> None:
+async def test_lease_with_a_lowered_term_gets_a_new_epoch(kube_namespace: KubeNamespace) -> None:
     async with (
         running_replica(kube_namespace, "a") as first_replica,
         running_replica(kube_namespace, "b") as second_replica,
@@ -223,29 +225,31 @@ async def test_lease_with_a_lowered_term_gets_a_new_epoch(kube_namespace: Namesp
 
 
 async def test_quota_that_blocks_the_rewrite_is_critical_and_overrides_are_refused(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     async with running_replica(kube_namespace, "a") as holder:
         await holder.take_lease(1)
         await holder.store.propose((DRAIN,))
-        set_quota(kube_namespace, 0)
+        set_configmap_quota(kube_namespace, 0)
         kube_namespace.delete("ConfigMap", NAME)
         await wait_until(lambda: holder.alerts.active_alerts_by_kind)
-        severity, message = holder.alerts.active_alerts_by_kind[STATE_ALERT]
+        severity, message = holder.alerts.active_alerts_by_kind[STATE_ALERT_KIND]
         assert severity == "critical"
         assert "was deleted and cannot be rewritten" in message
-        assert "kubectl describe resourcequota" in holder.alerts.next_steps_by_kind[STATE_ALERT]
-        assert "Role" not in message + holder.alerts.next_steps_by_kind[STATE_ALERT]
+        assert (
+            "kubectl describe resourcequota" in holder.alerts.next_steps_by_kind[STATE_ALERT_KIND]
+        )
+        assert "Role" not in message + holder.alerts.next_steps_by_kind[STATE_ALERT_KIND]
         with pytest.raises(StoreError, match="exceeded quota"):
             await holder.store.propose((PAUSE,))
-        set_quota(kube_namespace, 5)
+        set_configmap_quota(kube_namespace, 5)
         assert await holder.store.propose(()) == state_after(DRAIN)
         assert holder.alerts.active_alerts_by_kind == {}
 
 
 @pytest.mark.parametrize("verb", ["create", "update"])
 async def test_write_denied_by_rbac_points_to_the_role(
-    kube_namespace: Namespace, verb: str
+    kube_namespace: KubeNamespace, verb: str
 ) -> None:
     rules = [{"apiGroups": [""], "resources": ["configmaps"], "verbs": ["get"]}]
     client = KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig(rules)))
@@ -259,24 +263,24 @@ async def test_write_denied_by_rbac_points_to_the_role(
     )
     with pytest.raises(KubernetesRefusal, match=f"must allow {verb} on configmaps") as exc_info:
         await pending_write
-    assert "dnslb's Role" in next_step(exc_info.value, kube_namespace.name)
+    assert "dnslb's Role" in advice_for_error(exc_info.value, kube_namespace.name)
     await client.aclose()
 
 
 async def test_immutable_configmap_is_critical_until_it_is_deleted(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     async with running_replica(kube_namespace, "a") as holder:
         await holder.take_lease(1)
         await holder.store.propose((DRAIN,))
         kube_namespace.patch("ConfigMap", NAME, immutable=True)
         await wait_until(lambda: holder.alerts.active_alerts_by_kind)
-        assert holder.alerts.active_alerts_by_kind[STATE_ALERT][0] == "critical"
+        assert holder.alerts.active_alerts_by_kind[STATE_ALERT_KIND][0] == "critical"
         with pytest.raises(StoreError, match="is immutable"):
             await holder.store.propose((PAUSE,))
         assert (
             f"kubectl delete configmap {NAME} -n {kube_namespace.name}"
-            in holder.alerts.next_steps_by_kind[STATE_ALERT]
+            in holder.alerts.next_steps_by_kind[STATE_ALERT_KIND]
         )
         kube_namespace.delete("ConfigMap", NAME)
         await wait_until(lambda: not holder.alerts.active_alerts_by_kind)
@@ -284,22 +288,22 @@ async def test_immutable_configmap_is_critical_until_it_is_deleted(
 
 
 async def test_configmap_of_another_application_is_not_overwritten(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     async with running_replica(kube_namespace, "a") as holder:
         await holder.take_lease(1)
         restore_configmap(kube_namespace, {"dnslb.toml": "debug = true"})
         await wait_until(lambda: holder.alerts.active_alerts_by_kind)
-        assert holder.alerts.active_alerts_by_kind[STATE_ALERT][0] == "critical"
+        assert holder.alerts.active_alerts_by_kind[STATE_ALERT_KIND][0] == "critical"
         assert read_configmap(kube_namespace)["data"] == {"dnslb.toml": "debug = true"}
 
 
 async def test_empty_configmap_made_by_hand_needs_no_create_permission(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     labels = {"team": "dns", "app.kubernetes.io/managed-by": "Helm"}
     kube_namespace.create("ConfigMap", NAME, metadata={"labels": labels})
-    rules = [rule for rule in shipped_rules() if rule["verbs"] != ["create"]]
+    rules = [rule for rule in shipped_rbac_rules() if rule["verbs"] != ["create"]]
     async with running_replica(kube_namespace, "a", rules) as holder:
         await holder.take_lease(1)
         assert await holder.store.propose((DRAIN,)) == state_after(DRAIN)
@@ -311,7 +315,7 @@ async def test_empty_configmap_made_by_hand_needs_no_create_permission(
     ("kind", "component"), [(ObjectKind.LEASE, "lease"), (ObjectKind.CONFIG_MAP, "state")]
 )
 async def test_new_objects_have_the_recommended_labels_except_instance(
-    kube_namespace: Namespace, kind: ObjectKind, component: str
+    kube_namespace: KubeNamespace, kind: ObjectKind, component: str
 ) -> None:
     client = KubernetesClient(kube_namespace.name, make_connector(kube_namespace.kubeconfig()))
     await client.create(kind, NAME, {})

@@ -14,20 +14,34 @@ from dnslb.election.kubernetes.lease import (
 from dnslb.errors import FenceLost
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.bind.provider import Rfc2136Provider
-from tests.conformance.provider import MANAGED_NAMES, TOKEN, WWW, ZONE, apply_plan, plan_for, rrset
+from tests.conformance.provider import (
+    MANAGED_NAMES,
+    TOKEN,
+    WWW,
+    ZONE,
+    address_rrset,
+    apply_plan,
+    plan_for,
+)
 from tests.election.kubernetes.lease_steps import (
+    LEASE_TIMING,
     START_WALL,
-    TIMING,
     current_record_as_write,
+    election_holding_lease,
     expect_wait_deadline,
     expect_write,
     foreign_lease,
-    holding_election,
+    lease_after_write,
     make_election,
     now_at,
-    write_response,
 )
-from tests.system.servers.named import KEY, UPDATE_POLICY, NamedZone, StartNamed, start_named
+from tests.system.servers.named import (
+    DNSLB_TSIG_KEY,
+    UPDATE_POLICY,
+    NamedZone,
+    StartNamed,
+    start_named,
+)
 
 __all__ = ["start_named"]
 
@@ -42,7 +56,7 @@ def released_lease(version: int, elapsed_s: float, term: int) -> KubernetesObjec
 
 
 def test_edits_of_a_lease_that_we_just_acquired_do_not_resemble_a_release() -> None:
-    record = holding_election().record
+    record = election_holding_lease().record
     assert record is not None
     assert not parse_lease_spec(to_spec(record, {}) | RELEASE_FIELDS).is_released
 
@@ -89,23 +103,24 @@ def test_annotation_does_not_cancel_a_release() -> None:
 def test_holder_distrusts_a_new_version_of_its_renewal_only_after_its_tenure(
     elapsed_s: float, version: int, should_renew: bool
 ) -> None:
-    election = holding_election()
+    election = election_holding_lease()
     election.on_read(
-        write_response(election, current_record_as_write(election), version), now_at(elapsed_s)
+        lease_after_write(election, current_record_as_write(election), version), now_at(elapsed_s)
     )
     if should_renew:
         expect_write(election, elapsed_s, "renew")
     else:
         assert (
-            expect_wait_deadline(election, elapsed_s) == now_at(elapsed_s + TIMING.duration_s).boot
+            expect_wait_deadline(election, elapsed_s)
+            == now_at(elapsed_s + LEASE_TIMING.duration_s).boot
         )
 
 
 def test_holder_keeps_trying_to_renew_while_frequent_edits_outlast_its_tenure() -> None:
-    election = holding_election()
+    election = election_holding_lease()
     for elapsed_s in range(3, 30):
         election.on_read(
-            write_response(election, current_record_as_write(election), elapsed_s),
+            lease_after_write(election, current_record_as_write(election), elapsed_s),
             now_at(elapsed_s),
         )
     expect_write(election, 30, "renew")
@@ -119,20 +134,20 @@ async def test_fence_stops_the_holder_after_an_exact_imitation_of_a_release(
         assert tenure is not None
         return TOKEN._replace(term=tenure.term, nonce=election.identity)
 
-    holder, contender = holding_election(), LeaseElection("c_3", TIMING, lambda: 0.0)
+    holder, contender = election_holding_lease(), LeaseElection("c_3", LEASE_TIMING, lambda: 0.0)
     contender.on_read(released_lease(3, 1, term=token_of(holder).term), now_at(1))
     acquisition = expect_write(contender, 1, "acquire")
     contender.on_write_sent(acquisition, now_at(1))
-    contender.on_write_succeeded(write_response(contender, acquisition, 4), now_at(1))
+    contender.on_write_succeeded(lease_after_write(contender, acquisition, 4), now_at(1))
     # Both now believe that they may write.
     old_token, new_token = token_of(holder), token_of(contender)
 
     provider = Rfc2136Provider(
-        start_named(NamedZone(ZONE, "", UPDATE_POLICY)).address, KEY, TOKEN.owner_id
+        start_named(NamedZone(ZONE, "", UPDATE_POLICY)).address, DNSLB_TSIG_KEY, TOKEN.owner_id
     )
     assert provider.fence is not None
     await provider.fence.take(ZONE, old_token)
-    desired_rrset = rrset(WWW, "192.0.2.1")
+    desired_rrset = address_rrset(WWW, "192.0.2.1")
     plan = plan_for(await provider.read(ZONE, MANAGED_NAMES), {desired_rrset.key: desired_rrset})
     await provider.fence.take(ZONE, new_token)
     with pytest.raises(FenceLost):

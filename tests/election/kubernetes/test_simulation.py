@@ -32,7 +32,7 @@ def run_simulation(plan: SimPlan, sim_class: type[LeaseSim] = LeaseSim) -> Lease
 # The first run that fails without the rule. They were searched for, and `SEEDS` holds them all: a
 # rule that gets lost is noticed by the runs below, too.
 FAILING_SEED_BY_ABLATION: dict[type[LeaseElection], int] = {
-    ablations.CountsFromResponse: 1424,
+    ablations.StartsLeaseAtResponse: 1424,
     ablations.ExtendsOnUnknownOutcome: 315,
     ablations.TrustsRecordedDuration: 25,
     ablations.TreatsEmptyHolderAsReleased: 4,

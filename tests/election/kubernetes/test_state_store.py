@@ -20,7 +20,7 @@ from dnslb.election.kubernetes.configmap_codec import (
     decode_configmap,
     encode_configmap,
 )
-from dnslb.election.kubernetes.state_store import STATE_ALERT
+from dnslb.election.kubernetes.state_store import STATE_ALERT_KIND
 from dnslb.election.state_codec import SavedState
 from dnslb.errors import (
     KubernetesConflict,
@@ -34,7 +34,7 @@ from dnslb.errors import (
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.stored_state import (
     Flaps,
-    GuardMemory,
+    GuardState,
     OwnedRRset,
     RecordDecisions,
     StoredState,
@@ -130,8 +130,8 @@ async def test_follower_receives_the_state_that_the_holder_stores(
     holder, follower = store_harness.add_holder("a"), store_harness.add_holder("b")
     async with running_store(holder.store), running_store(follower.store) as published_states:
         await holder.take_lease()
-        await published_states.wait_state(await holder.store.propose((DRAIN,)))
-        await published_states.wait_state(await holder.store.propose((PAUSE,)))
+        await published_states.wait_for_state(await holder.store.propose((DRAIN,)))
+        await published_states.wait_for_state(await holder.store.propose((PAUSE,)))
 
 
 async def test_own_writes_are_not_republished_to_the_holder(
@@ -194,7 +194,7 @@ async def test_former_holder_adopts_the_successors_state_when_its_term_ends(
         await now.store.propose((DRAIN,))
         await wait_until_tasks_blocked()
         old_holder.lose_lease()
-        await published_states.wait_state(state_after(DRAIN))
+        await published_states.wait_for_state(state_after(DRAIN))
 
 
 async def test_earlier_term_cannot_claim_the_state(store_harness: ConfigMapStoreHarness) -> None:
@@ -246,9 +246,9 @@ async def test_a_new_epoch_is_newer_than_any_marker_of_ours(
     async with running_store(holder.store):
         store_harness.newest_epoch = int(store_harness.clock.now().wall) + 7000
         await holder.take_lease()
-        assert (holder.epoch, holder.epoch_lookups) == (store_harness.newest_epoch + 1, 1)
+        assert (holder.epoch, holder.epoch_lookup_count) == (store_harness.newest_epoch + 1, 1)
         await holder.take_lease()
-        assert (holder.epoch, holder.epoch_lookups) == (store_harness.newest_epoch + 1, 1)
+        assert (holder.epoch, holder.epoch_lookup_count) == (store_harness.newest_epoch + 1, 1)
 
 
 async def test_a_second_try_at_the_same_claim_changes_no_epoch(
@@ -258,7 +258,7 @@ async def test_a_second_try_at_the_same_claim_changes_no_epoch(
     async with running_store(holder.store):
         holder.api_client.call_faults = [
             CallFault("create", UNKNOWN_OUTCOME_ERROR, takes_effect=True),
-            CallFault("get", UNREACHABLE_ERROR, skip_calls=1),
+            CallFault("get", UNREACHABLE_ERROR, calls_before_fault=1),
         ]
         with pytest.raises(StoreUncertain):
             await holder.take_lease()
@@ -313,7 +313,7 @@ async def test_uncertain_write_that_is_applied_later_is_published(
         with pytest.raises(StoreUncertain):
             await holder.store.propose((DRAIN,))
         holder.api_client.apply_delayed_writes()
-        await published_states.wait_state(state_after(DRAIN))
+        await published_states.wait_for_state(state_after(DRAIN))
         assert await holder.store.propose((PAUSE,)) == state_after(DRAIN, PAUSE)
 
 
@@ -384,11 +384,11 @@ async def test_a_deleted_config_map_is_written_again_with_all_that_is_known(
     holder, follower = store_harness.add_holder("a"), store_harness.add_holder("b")
     async with running_store(holder.store), running_store(follower.store) as published_states:
         await holder.take_lease()
-        await published_states.wait_state(await holder.store.propose((DRAIN,)))
+        await published_states.wait_for_state(await holder.store.propose((DRAIN,)))
         store_harness.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
         await wait_until_tasks_blocked()
         assert await holder.store.propose((PAUSE,)) == state_after(DRAIN, PAUSE)
-        await published_states.wait_state(state_after(DRAIN, PAUSE))
+        await published_states.wait_for_state(state_after(DRAIN, PAUSE))
         store_harness.objects.delete(CONFIG_MAPS, NAMESPACE, NAME)
         await follower.take_lease()
         assert follower.epoch == holder.epoch
@@ -411,7 +411,7 @@ async def test_corrupt_configmap_error_names_recovery_step(
     holder, follower = store_harness.add_holder("a"), store_harness.add_holder("b")
     async with running_store(holder.store), running_store(follower.store) as published_states:
         await holder.take_lease()
-        await published_states.wait_state(await holder.store.propose((DRAIN, DECISIONS)))
+        await published_states.wait_for_state(await holder.store.propose((DRAIN, DECISIONS)))
         holder.lose_lease()
         intact_data = stored_configmap(store_harness)["data"]
         edited_data = {JSON_KEY: intact_data[JSON_KEY].replace("192.0.2.1", "192.0.2.9")}
@@ -420,7 +420,7 @@ async def test_corrupt_configmap_error_names_recovery_step(
             **(edited_data if corruption[next(iter(corruption))] == "edited" else corruption),
         )
         await wait_until_tasks_blocked()
-        severity, message = follower.alerts.active_alerts_by_kind[STATE_ALERT]
+        severity, message = follower.alerts.active_alerts_by_kind[STATE_ALERT_KIND]
         assert severity == "critical"
         assert f"kubectl get -n {NAMESPACE} configmap {NAME} -o yaml" in message
         assert f"kubectl delete -n {NAMESPACE} configmap {NAME}" in message
@@ -431,7 +431,7 @@ async def test_corrupt_configmap_error_names_recovery_step(
             await follower.take_lease()
         edit_configmap(store_harness, **intact_data)
         await wait_until_tasks_blocked()
-        assert STATE_ALERT not in follower.alerts.active_alerts_by_kind
+        assert STATE_ALERT_KIND not in follower.alerts.active_alerts_by_kind
         store_harness.term += 1
         await follower.take_lease()
         assert await follower.store.propose((PAUSE,)) == state_after(DRAIN, DECISIONS, PAUSE)
@@ -495,7 +495,7 @@ async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(
         edit_configmap(store_harness, **data)
         store_harness.term += 1
         await holder.take_lease()
-        shrink_command = RecordDecisions(dict.fromkeys(decisions.owned), GuardMemory())
+        shrink_command = RecordDecisions(dict.fromkeys(decisions.owned), GuardState())
         assert await holder.store.propose((shrink_command,)) == state_after(
             DRAIN, decisions, shrink_command
         )
@@ -517,7 +517,7 @@ async def test_a_state_that_is_too_large_is_refused(store_harness: ConfigMapStor
         with pytest.raises(
             StoreError, match=f"ConfigMap limit of {STATE_BYTES_MAX}; nothing was changed"
         ):
-            await holder.store.propose((RecordDecisions(huge_rrsets, GuardMemory()),))
+            await holder.store.propose((RecordDecisions(huge_rrsets, GuardState()),))
         assert len(holder.api_client.calls) == call_count, "nothing was sent"
         assert await holder.store.propose((DRAIN,)) == state_after(DRAIN)
 
@@ -542,7 +542,7 @@ async def test_startup_waits_until_the_state_can_be_read(
         nursery.start_soon(second_holder.store.run, published_states)
         await trio.sleep(0.1)
         assert published_states == []
-        assert second_holder.alerts.active_alerts_by_kind[STATE_ALERT][0] == "critical"
+        assert second_holder.alerts.active_alerts_by_kind[STATE_ALERT_KIND][0] == "critical"
         await trio.sleep(60.0)
         assert published_states[0][0] == state
         assert second_holder.alerts.active_alerts_by_kind == {}

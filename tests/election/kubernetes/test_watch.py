@@ -12,15 +12,15 @@ from dnslb.errors import KubernetesInvalidResponse, KubernetesTemporary
 from dnslb.net.kubernetes.session import WATCHES_MAX
 from tests.doubles.kubernetes_api.calls_and_faults import Fault
 from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE
-from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES, Document, Resource
+from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES, Document, ResourceType
 from tests.doubles.kubernetes_api.serving import ApiServerHarness, running_api
 from tests.election.kubernetes.real_client import real_client
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 
 
-def put_object(kube_api: ApiServerHarness, resource: Resource, **fields: object) -> None:
+def put_object(kube_api: ApiServerHarness, resource: ResourceType, **fields: object) -> None:
     """Create or replace the object externally."""
-    objects = kube_api.api.objects
+    objects = kube_api.api.object_store
     key = (resource.name, NAMESPACE, NAME)
     document: Document = {
         "kind": resource.kind,
@@ -47,7 +47,7 @@ def request_verbs(kube_api: ApiServerHarness) -> list[str]:
 
 
 async def test_watch_yields_the_current_state_and_then_each_change(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     async with (
         real_client(kube_namespace) as client,
@@ -69,7 +69,7 @@ async def test_watch_yields_the_current_state_and_then_each_change(
         assert await anext(changes) is None
 
 
-async def test_watch_ignores_other_objects(kube_namespace: Namespace) -> None:
+async def test_watch_ignores_other_objects(kube_namespace: KubeNamespace) -> None:
     async with real_client(kube_namespace) as client:
         kube_namespace.create("ConfigMap", NAME, data={"state": "x"})
         async with client.watch(ObjectKind.CONFIG_MAP, NAME) as changes:
@@ -120,7 +120,7 @@ async def test_bookmarks_advance_the_resume_version(tmp_path: Path) -> None:
             put_object(kube_api, CONFIG_MAPS, state="x")
             await trio.sleep(0.2)
             # What was before the bookmark is gone: without it the next watch would be too old.
-            kube_api.api.objects.compact()
+            kube_api.api.object_store.compact()
             kube_api.api.activity_counts.clear()
             await kube_api.api.wait_for_request("watch")
             put_object(kube_api, LEASES, leaseTransitions=3)
@@ -133,7 +133,7 @@ async def test_an_expired_version_lists_again(tmp_path: Path) -> None:
         async with kube_api.make_client().watch(ObjectKind.LEASE, NAME) as changes:
             await wait_for_transitions(changes, 1)
             put_object(kube_api, LEASES, leaseTransitions=2)
-            kube_api.api.objects.compact()
+            kube_api.api.object_store.compact()
             await wait_for_transitions(changes, 2)
             put_object(kube_api, LEASES, leaseTransitions=3)
             await wait_for_transitions(changes, 3)

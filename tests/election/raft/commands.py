@@ -20,11 +20,11 @@ def log_index_of(reply: ClusterReply) -> int:
     return int(str(reply.values["index"]))
 
 
-async def refusal_message(daemon: RaftDaemon, *args: str) -> str:
+async def expect_command_refused(daemon: RaftDaemon, *args: str) -> str:
     with pytest.raises(CommandRefused) as exc_info:
         await daemon.run_raft_command(*args)
     return str(exc_info.value)
 
 
-async def pause(leader: RaftDaemon, scope: str) -> None:
+async def propose_pause(leader: RaftDaemon, scope: str) -> None:
     await leader.member.store.propose((SetPause(Pause(scope, "why", "kim", 1.0)),))

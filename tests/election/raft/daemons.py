@@ -17,7 +17,7 @@ import trio.testing
 from dnslb.api import legacy_text
 from dnslb.election.interfaces import DaemonServices
 from dnslb.election.raft.member_assembly import MemberOptions, RaftElection
-from dnslb.election.raft.network.transport import Dial, accept_any_peer
+from dnslb.election.raft.network.transport import DialFn, accept_any_peer
 from dnslb.election.raft.status.members import MemberInfo
 from dnslb.errors import CommandRefused
 from dnslb.model.balancers.monitor_list import MonitorList
@@ -130,7 +130,7 @@ class RaftDaemon:
     def stop(self) -> None:
         self.is_stopped = True
 
-    async def deliver(self, report: Report) -> None:
+    async def deliver_report(self, report: Report) -> None:
         await trio.lowlevel.checkpoint()
         self.reports.append(report)
 
@@ -240,7 +240,9 @@ class RaftCluster:
                             lambda state, age_s: daemon.states.append((state, age_s)),
                         )
                         nursery.start_soon(election.guarded_elector.run, daemon.leases.append)
-                    nursery.start_soon(election.report_relay.run, daemon.deliver, daemon.monitors)
+                    nursery.start_soon(
+                        election.report_relay.run, daemon.deliver_report, daemon.monitors
+                    )
                     task_status.started()
         finally:
             daemon.running_member = None
@@ -248,7 +250,7 @@ class RaftCluster:
                 scope.cancel()
             election.close()
 
-    def _make_dialer(self, caller: RaftDaemon) -> Dial:
+    def _make_dialer(self, caller: RaftDaemon) -> DialFn:
         async def dial(address: str) -> trio.abc.Stream:
             await trio.lowlevel.checkpoint()
             daemon = self.daemons_by_name.get(address.removesuffix(":1"))
@@ -267,7 +269,7 @@ class RaftCluster:
                 raise ConnectionRefusedError(111, "Connection refused")
             local_end, remote_end = map(self._with_latency, trio.testing.memory_stream_pair())
             self.nursery.start_soon(self._serve, daemon, remote_end)
-            self.nursery.start_soon(self._serve_scope, caller, local_end)
+            self.nursery.start_soon(self._close_stream_on_kill, caller, local_end)
             return local_end
 
         return dial
@@ -279,7 +281,7 @@ class RaftCluster:
         self.nursery.start_soon(sender.run)
         return trio.StapledStream(sender, stream.receive_stream)
 
-    async def _serve_scope(self, caller: RaftDaemon, stream: trio.abc.Stream) -> None:
+    async def _close_stream_on_kill(self, caller: RaftDaemon, stream: trio.abc.Stream) -> None:
         """Serve a stream, and close it when the process is killed."""
         with trio.CancelScope() as scope:
             caller.stream_scopes.append(scope)

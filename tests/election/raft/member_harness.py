@@ -17,7 +17,7 @@ from dnslb.election.raft.consensus.log import (
     RaftLog,
     RaftServer,
     bootstrap_entry,
-    regular_command,
+    encode_regular_command,
 )
 from dnslb.election.raft.consensus.messages import (
     AppendEntries,
@@ -63,7 +63,7 @@ def raft_server(
     return RaftServer(member_id, f"{member_id}:1", suffrage, incarnation)  # type: ignore[arg-type]
 
 
-def configuration(voter_ids: str, nonvoter_ids: str = "") -> RaftConfiguration:
+def make_raft_config(voter_ids: str, nonvoter_ids: str = "") -> RaftConfiguration:
     servers = [raft_server(name) for name in voter_ids] + [
         raft_server(name, "nonvoter") for name in nonvoter_ids
     ]
@@ -71,7 +71,9 @@ def configuration(voter_ids: str, nonvoter_ids: str = "") -> RaftConfiguration:
 
 
 def raft_entry(index: int, term: int, data: bytes | None = None) -> RaftEntry:
-    return RaftEntry(regular_command(b"%d" % index if data is None else data, 1), index, term)
+    return RaftEntry(
+        encode_regular_command(b"%d" % index if data is None else data, 1), index, term
+    )
 
 
 class MemberHarness:
@@ -95,7 +97,7 @@ class MemberHarness:
         self.store = store or MemoryStore(INCARNATION)
         if store is None and voter_ids:
             log = RaftLog(self.store)
-            log.append(bootstrap_entry(configuration(voter_ids, nonvoter_ids)))
+            log.append(bootstrap_entry(make_raft_config(voter_ids, nonvoter_ids)))
             log.sync()
         self.start()
 
@@ -106,7 +108,7 @@ class MemberHarness:
         )
 
     def restart(self) -> None:
-        self.store = self.store.reopened()
+        self.store = self.store.reopen_after_power_loss()
         self.start()
 
     @property
@@ -126,7 +128,7 @@ class MemberHarness:
         return self.record_effects(self.member.tick(self.now))
 
     def propose(self, data: bytes) -> int:
-        [ticket], effects = self.member.propose_all([regular_command(data, 1)], self.now)
+        [ticket], effects = self.member.propose_all([encode_regular_command(data, 1)], self.now)
         self.record_effects(effects)
         return ticket
 
@@ -226,7 +228,7 @@ def snapshot_chunks(
             3,
             index,
             term,
-            configuration("abc"),
+            make_raft_config("abc"),
             2,
             len(state),
             zlib.crc32(state),

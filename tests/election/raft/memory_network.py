@@ -14,16 +14,16 @@ from dnslb.election.raft.consensus.messages import MESSAGE_BYTES_MAX, Message
 from dnslb.election.raft.network import transport
 from dnslb.election.raft.network.handshake import (
     ADMISSION_TIMEOUT_S,
-    MAGIC,
+    PROTOCOL_MAGIC,
     ConnectionFailure,
     FrameReader,
     Hello,
     LocalIdentity,
     RunIdMessage,
-    encode_greeting_frame,
+    encode_handshake_frame,
 )
 from dnslb.election.raft.network.transport import Transport
-from tests.election.raft.member_harness import configuration
+from tests.election.raft.member_harness import make_raft_config
 
 SETTLE_S = 0.01
 
@@ -34,7 +34,7 @@ class RecordingHandler:
 
     local_identity: LocalIdentity
     run_ids: list[str] = field(default_factory=lambda: ["01"])
-    accepted_runs: dict[str, str] = field(default_factory=dict)
+    accepted_run_ids_by_peer: dict[str, str] = field(default_factory=dict)
     events: list[tuple[str, object]] = field(default_factory=list)
     rejections: list[ConnectionFailure] = field(default_factory=list)
 
@@ -43,14 +43,16 @@ class RecordingHandler:
 
     def introduction(self, peer: str) -> RunIdMessage:
         return RunIdMessage(
-            self.run_ids[-1], self.accepted_runs.get(peer, ""), f"{self.local_identity.id}:1"
+            self.run_ids[-1],
+            self.accepted_run_ids_by_peer.get(peer, ""),
+            f"{self.local_identity.id}:1",
         )
 
     def has_run(self, run: str) -> bool:
         return run in self.run_ids
 
     def connected(self, peer: str, hello: Hello, run: str) -> None:
-        self.accepted_runs[peer] = run
+        self.accepted_run_ids_by_peer[peer] = run
         self.events.append(("connected", peer))
 
     def disconnected(self, peer: str) -> None:
@@ -67,8 +69,8 @@ class RecordingHandler:
         return [str(detail) for kind, detail in self.events if kind == "refused"]
 
 
-def identity(member_id: str) -> LocalIdentity:
-    return LocalIdentity(member_id, "ab", "c1", 1, configuration("abc"))
+def make_identity(member_id: str) -> LocalIdentity:
+    return LocalIdentity(member_id, "ab", "c1", 1, make_raft_config("abc"))
 
 
 @dataclass
@@ -77,12 +79,12 @@ class MemoryNetwork:
 
     nursery: trio.Nursery
     transports: dict[str, Transport] = field(default_factory=dict)
-    drivers: dict[str, RecordingHandler] = field(default_factory=dict)
+    handlers_by_id: dict[str, RecordingHandler] = field(default_factory=dict)
     dial_attempts: list[tuple[str, str]] = field(default_factory=list)
     streams: list[trio.abc.Stream] = field(default_factory=list)
 
     async def add_transport(self, member_id: str, **options: transport.VerifyPeer) -> Transport:
-        handler = RecordingHandler(identity(member_id))
+        handler = RecordingHandler(make_identity(member_id))
 
         async def dial(address: str) -> trio.abc.Stream:
             self.dial_attempts.append((member_id, address))
@@ -98,12 +100,12 @@ class MemoryNetwork:
         await self.nursery.start(new_transport.run)
         # From now on it takes part without the word of those who are not here.
         await trio.sleep(ADMISSION_TIMEOUT_S + SETTLE_S)
-        self.transports[member_id], self.drivers[member_id] = new_transport, handler
+        self.transports[member_id], self.handlers_by_id[member_id] = new_transport, handler
         return new_transport
 
 
 @asynccontextmanager
-async def network() -> AsyncIterator[MemoryNetwork]:
+async def open_memory_network() -> AsyncIterator[MemoryNetwork]:
     async with trio.open_nursery() as nursery:
         yield MemoryNetwork(nursery)
         nursery.cancel_scope.cancel()
@@ -121,7 +123,7 @@ async def open_raw_stream(
     local_end, remote_end = trio.testing.memory_stream_pair()
     nursery.start_soon(acceptor.accept, remote_end)
     hello = Hello(member_id, recipient, "c1", incarnation, 1)
-    await local_end.send_all(MAGIC + encode_greeting_frame(hello))
+    await local_end.send_all(PROTOCOL_MAGIC + encode_handshake_frame(hello))
     return local_end
 
 

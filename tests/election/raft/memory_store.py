@@ -65,7 +65,7 @@ class MemoryStore:
     def close(self) -> None:
         self.is_broken = True
 
-    def reopened(self) -> MemoryStore:
+    def reopen_after_power_loss(self) -> MemoryStore:
         """Return the store as a restart finds it after a power cut."""
         store = MemoryStore(self.durable_state.incarnation)
         store.durable_state, store.unsynced_max = self.durable_state, self.unsynced_max

@@ -22,7 +22,7 @@ from tests.election.raft.memory_store import MemoryStore
 
 
 @dataclass(eq=False)
-class RunningNode:
+class SimulatedHost:
     """One machine: its node, if that is running, and its persistent state."""
 
     id: str
@@ -49,11 +49,11 @@ class RunningNode:
 @dataclass(eq=False)
 class NodeCluster:
     nursery: trio.Nursery
-    nodes_by_id: dict[str, RunningNode] = field(default_factory=dict)
+    nodes_by_id: dict[str, SimulatedHost] = field(default_factory=dict)
 
-    async def start(self, member_id: str, *, should_bootstrap: bool = False) -> RunningNode:
+    async def start(self, member_id: str, *, should_bootstrap: bool = False) -> SimulatedHost:
         running_node = self.nodes_by_id.setdefault(
-            member_id, RunningNode(member_id, MemoryStore(f"{len(self.nodes_by_id):02x}"))
+            member_id, SimulatedHost(member_id, MemoryStore(f"{len(self.nodes_by_id):02x}"))
         )
         log = RaftLog(running_node.store)
         if should_bootstrap:
@@ -83,12 +83,12 @@ class NodeCluster:
             dial=self._dial,
         )
         running_node.scope = trio.CancelScope()
-        await self.nursery.start(self._run, running_node)
+        await self.nursery.start(self._run_node, running_node)
         return running_node
 
-    async def _run(
+    async def _run_node(
         self,
-        running_node: RunningNode,
+        running_node: SimulatedHost,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         node = running_node.node
@@ -112,7 +112,7 @@ class NodeCluster:
         self.nursery.start_soon(self._serve, running_node, remote_end)
         return local_end
 
-    async def _serve(self, running_node: RunningNode, stream: trio.abc.Stream) -> None:
+    async def _serve(self, running_node: SimulatedHost, stream: trio.abc.Stream) -> None:
         node = running_node.node
         if node is None:
             await stream.aclose()
@@ -126,9 +126,9 @@ class NodeCluster:
         running_node.scope.cancel()
         await trio.sleep(0.05)
         if isinstance(running_node.store, MemoryStore):
-            running_node.store = running_node.store.reopened()
+            running_node.store = running_node.store.reopen_after_power_loss()
 
-    def leader(self) -> RunningNode | None:
+    def leader(self) -> SimulatedHost | None:
         for running_node in self.nodes_by_id.values():
             if (
                 running_node.node is not None
@@ -138,15 +138,15 @@ class NodeCluster:
                 return running_node
         return None
 
-    async def wait_leader(self, *, ignore: str = "") -> RunningNode:
+    async def wait_leader(self, *, ignore: str = "") -> SimulatedHost:
         with trio.fail_after(20):
             while (leader := self.leader()) is None or leader.id == ignore:  # noqa: ASYNC110 (mock)
                 await trio.sleep(0.01)
         return leader
 
-    async def join(
-        self, leader: RunningNode, member_id: str, *, is_voter: bool = True
-    ) -> RunningNode:
+    async def add_member(
+        self, leader: SimulatedHost, member_id: str, *, is_voter: bool = True
+    ) -> SimulatedHost:
         running_node = await self.start(member_id)
         assert leader.node is not None
         hello = await leader.node.transport.probe(member_id, f"{member_id}:1")
@@ -161,13 +161,13 @@ class NodeCluster:
 
 
 @asynccontextmanager
-async def node_cluster(*peer_ids: str) -> AsyncIterator[tuple[NodeCluster, RunningNode]]:
+async def node_cluster(*peer_ids: str) -> AsyncIterator[tuple[NodeCluster, SimulatedHost]]:
     """Run a cluster that ``a`` bootstrapped and leads, and that the others joined."""
     async with trio.open_nursery() as nursery:
         cluster = NodeCluster(nursery)
         await cluster.start("a", should_bootstrap=True)
         leader = await cluster.wait_leader()
         for peer in peer_ids:
-            await cluster.join(leader, peer)
+            await cluster.add_member(leader, peer)
         yield cluster, leader
         nursery.cancel_scope.cancel()

@@ -208,7 +208,7 @@ async def test_no_leader_advice_warns_if_a_peer_belongs_to_another_cluster(
         assert daemon_a.advice["raft-no-leader", "a"].startswith(
             "if b was recovered with dnslb raft recover, stop a, move its state directory away"
         )
-        assert daemon_a.advice["raft-refused", "b"] == alert_text.OTHER_CLUSTER_STEP
+        assert daemon_a.advice["raft-refused", "b"] == alert_text.OTHER_CLUSTER_ADVICE
 
 
 async def test_no_leader_alert_states_a_shared_cause_once(

@@ -11,7 +11,7 @@ import trio.testing
 
 from dnslb.election.raft.consensus.lease import LAN_TIMINGS, promise_duration_s
 from dnslb.election.raft.storage.state_machine import RecordMarkers
-from dnslb.election.resignation_backoff import PAUSE_S_MIN
+from dnslb.election.resignation_backoff import BACKOFF_S_MIN
 from dnslb.errors import CommandRefused, StoreError, StoreUncertain
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command, Override, SetOverrides
@@ -19,7 +19,7 @@ from dnslb.model.state.stored_state import (
     ActivateConfig,
     ConfigDigests,
     Flaps,
-    GuardMemory,
+    GuardState,
     OwnedRRset,
     RecordDecisions,
     StoredState,
@@ -32,7 +32,7 @@ RRSET_KEY = RRsetKey("www.example.org", "A")
 
 def decisions_change(*addresses: str, episode_count: int = 1) -> RecordDecisions:
     owned_rrset = OwnedRRset("example.org", 60, addresses)
-    return RecordDecisions({RRSET_KEY: owned_rrset}, GuardMemory(episodes=episode_count))
+    return RecordDecisions({RRSET_KEY: owned_rrset}, GuardState(episodes=episode_count))
 
 
 def drain_change(endpoint: str) -> SetOverrides:
@@ -265,7 +265,7 @@ async def test_given_up_lease_is_not_reacquired_in_its_term_but_is_retried_later
         await daemon_a.member.elector.resign("another writer holds the fence")
         assert daemon_a.lease is None
         assert daemon_a.member.view().role == "leader"
-        await trio.sleep(PAUSE_S_MIN)
+        await trio.sleep(BACKOFF_S_MIN)
         assert daemon_a.lease is None
         assert all(daemon.lease is None for daemon in cluster.daemons_by_name.values())
         new_leader = await cluster.wait_for_lease_holder()
@@ -414,18 +414,18 @@ async def test_single_member_tracks_the_term_since_which_it_has_been_alone(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (cluster, daemon_a):
-        since_before_restart = daemon_a.member.sole_voter_since()
+        since_before_restart = daemon_a.member.sole_voter_term()
         assert since_before_restart is not None
         assert since_before_restart < daemon_a.member.node.member.term
         await cluster.kill(daemon_a)
         daemon_a.leases.clear()
         await cluster.open("a")
         await cluster.wait_for_lease_holder()
-        since_after_restart = daemon_a.member.sole_voter_since()
+        since_after_restart = daemon_a.member.sole_voter_term()
         assert since_after_restart is not None
         assert since_before_restart < since_after_restart < daemon_a.member.node.member.term
     async with raft_cluster(tmp_path / "more", "b", "c") as (_, daemon_a):
-        assert daemon_a.member.sole_voter_since() is None
+        assert daemon_a.member.sole_voter_term() is None
 
 
 async def test_guard_state_ages_by_the_local_clock_and_by_wall_time_during_downtime(
@@ -482,7 +482,7 @@ async def test_large_decisions_neither_bloat_the_log_nor_cause_an_election(
                 ("www.example.org", f"{address_index:0200}"): Flaps(episode, 1.0, 2.0)
                 for address_index in range(700)
             }
-            guard = GuardMemory(flaps=flaps_by_address, episodes=episode)
+            guard = GuardState(flaps=flaps_by_address, episodes=episode)
             await daemon_a.member.store.propose((RecordDecisions({}, guard),))
             total_bytes += len(daemon_a.member.node.member.log.entries[-1].command)
         await trio.sleep(1)

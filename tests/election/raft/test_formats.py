@@ -39,14 +39,14 @@ from dnslb.election.raft.consensus.messages import (
 )
 from dnslb.election.raft.network import peer_messages
 from dnslb.election.raft.network.handshake import (
+    CloneCheckMessage,
     CloneCheckResult,
     Greeting,
     HandshakeComplete,
     HandshakeRefusal,
     Hello,
-    RunCheck,
     RunIdMessage,
-    encode_greeting_frame,
+    encode_handshake_frame,
 )
 from dnslb.election.raft.network.peer_messages import (
     Alert,
@@ -103,7 +103,7 @@ RAFT_SAMPLES: list[tuple[Message, bytes]] = [
     (RunIdChallengeMessage(), b"\x91\xa5rival"),
     (RunIdRenewedMessage("ab"), b"\x92\xa7renewed\xa2ab"),
 ]
-GREETING_SAMPLES: list[tuple[Greeting | RunCheck, bytes]] = [
+GREETING_SAMPLES: list[tuple[Greeting | CloneCheckMessage, bytes]] = [
     (
         Hello("b", "a", "c1", "ab", 3, "member"),
         b"\x00\x00\x00\x19\x97\xa5hello\xa1b\xa1a\xa2c1\xa2ab\x03\xa6member",
@@ -235,19 +235,21 @@ ENCODED_COMMAND = (
 
 @pytest.mark.parametrize(("message", "wire_bytes"), RAFT_SAMPLES)
 def test_raft_message_encoding_is_stable(message: Message, wire_bytes: bytes) -> None:
-    assert messages.to_bytes(message) == wire_bytes
-    assert messages.from_bytes(wire_bytes) == message
+    assert messages.encode_message(message) == wire_bytes
+    assert messages.decode_message(wire_bytes) == message
 
 
 @pytest.mark.parametrize(("greeting", "wire_bytes"), GREETING_SAMPLES)
-def test_greeting_encoding_is_stable(greeting: Greeting | RunCheck, wire_bytes: bytes) -> None:
-    assert encode_greeting_frame(greeting) == wire_bytes
+def test_greeting_encoding_is_stable(
+    greeting: Greeting | CloneCheckMessage, wire_bytes: bytes
+) -> None:
+    assert encode_handshake_frame(greeting) == wire_bytes
 
 
 @pytest.mark.parametrize(("message", "wire_bytes"), PEER_MESSAGE_SAMPLES)
 def test_non_raft_peer_message_encoding_is_stable(message: PeerMessage, wire_bytes: bytes) -> None:
-    assert peer_messages.to_bytes(message) == wire_bytes
-    assert peer_messages.from_bytes(wire_bytes) == message
+    assert peer_messages.encode_peer_message(message) == wire_bytes
+    assert peer_messages.decode_peer_message(wire_bytes) == message
 
 
 def test_a_command_of_an_older_member_is_understood() -> None:
@@ -256,7 +258,7 @@ def test_a_command_of_an_older_member_is_understood() -> None:
         b"eason\xa0\xa2lb\xc0\xacexpires_wall\xc0\xa6insist\xc2\xa6delete\xc2\xcb?\xf8\x00"
         b"\x00\x00\x00\x00\x00"
     )
-    assert peer_messages.from_bytes(wire_bytes) == OperatorCommandRequest(
+    assert peer_messages.decode_peer_message(wire_bytes) == OperatorCommandRequest(
         2, Command("drop", ("h1",), "eve"), 1.5
     )
 
@@ -264,15 +266,15 @@ def test_a_command_of_an_older_member_is_understood() -> None:
 def test_every_message_type_has_an_encoding_sample() -> None:
     for message_union, samples in (
         (Message, RAFT_SAMPLES),
-        (Greeting | RunCheck, GREETING_SAMPLES),
+        (Greeting | CloneCheckMessage, GREETING_SAMPLES),
         (PeerMessage, PEER_MESSAGE_SAMPLES),
     ):
         assert set(get_args(message_union)) == {type(sample) for sample, _ in samples}
 
 
 def test_state_machine_command_encoding_is_stable() -> None:
-    assert state_machine.to_bytes(STATE_CHANGES, proposer="n1", now_wall=7.0) == ENCODED_COMMAND
-    assert state_machine.from_bytes(ENCODED_COMMAND) == ("n1", 7.0, STATE_CHANGES)
+    assert state_machine.encode_cmd(STATE_CHANGES, proposer="n1", now_wall=7.0) == ENCODED_COMMAND
+    assert state_machine.decode_cmd(ENCODED_COMMAND) == ("n1", 7.0, STATE_CHANGES)
 
 
 def test_sqlite_store_format_is_stable(tmp_path: Path) -> None:

@@ -98,12 +98,12 @@ async def test_without_a_progress_report_from_the_leader_direct_contact_is_shown
         daemon_b = cluster.daemons_by_name["b"]
         await trio.sleep(1.5)
         liveness = daemon_b.member.status.liveness
-        assert liveness.contact_of("c").lag == 0
+        assert liveness.contact_of("c").lag_entries == 0
         liveness.receive("c", ClusterProgressMessage(9, (MemberProgress("c", 60.0, 1, False),)))
         assert liveness.contact_of("c") == PeerContact(is_reachable=True), "c does not lead"
         await trio.sleep(1.5)
-        assert liveness.contact_of("c").lag == 0
-        liveness._progress_at -= REPORT_AGE_S_MAX
+        assert liveness.contact_of("c").lag_entries == 0
+        liveness._progress_received_mono -= REPORT_AGE_S_MAX
         assert liveness.contact_of("c") == PeerContact(is_reachable=True), (
             "its word is old, and c speaks to b, too"
         )
@@ -111,11 +111,11 @@ async def test_without_a_progress_report_from_the_leader_direct_contact_is_shown
 
 @pytest.mark.parametrize("age_s", [-1.0, math.nan, math.inf])
 def test_progress_message_with_an_invalid_age_is_rejected(age_s: float) -> None:
-    wire_bytes = peer_messages.to_bytes(
+    wire_bytes = peer_messages.encode_peer_message(
         ClusterProgressMessage(1, (MemberProgress("a", age_s, 1, True),))
     )
     with pytest.raises(InvalidValue):
-        peer_messages.from_bytes(wire_bytes)
+        peer_messages.decode_peer_message(wire_bytes)
 
 
 async def test_disconnected_followers_raise_a_zero_failure_tolerance_alert(

@@ -12,11 +12,11 @@ import trio.testing
 from dnslb.election.raft.consensus.core import bootstrap_cluster
 from dnslb.election.raft.consensus.lease import LAN_TIMINGS
 from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX, RaftLog, RaftServer
-from dnslb.election.raft.consensus.proposals import PENDING_MAX
+from dnslb.election.raft.consensus.proposals import PROPOSALS_MAX
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.memory_store import MemoryStore
-from tests.election.raft.nodes import NodeCluster, RunningNode, node_cluster
+from tests.election.raft.nodes import NodeCluster, SimulatedHost, node_cluster
 
 Clock = trio.testing.MockClock
 
@@ -90,7 +90,7 @@ async def test_concurrent_proposals_are_refused_individually(autojump_clock: Clo
         leader.member.transfer.freeze_reason = None
         # Enough wait for everybody's patience: the next one is told at once.
         async with trio.open_nursery() as nursery:
-            for i in range(PENDING_MAX + 1):
+            for i in range(PROPOSALS_MAX + 1):
                 nursery.start_soon(propose, b"%d" % i)
         [refusal] = (text for command, text in refusals_by_command.items() if command.isdigit())
         assert refusal == "1024 commands are already pending; try again later."
@@ -202,7 +202,7 @@ async def test_member_that_lost_its_directory_is_refused_until_it_is_readded(
 ) -> None:
     async with node_cluster("b", "c") as (cluster, leader):
         await cluster.stop("c")
-        cluster.nodes_by_id["c"] = RunningNode("c", MemoryStore("ee"))
+        cluster.nodes_by_id["c"] = SimulatedHost("c", MemoryStore("ee"))
         await cluster.start("c")
         await trio.sleep(2)
         assert any(
@@ -264,7 +264,7 @@ async def test_node_with_a_sqlite_store_keeps_its_state_across_a_restart(
 ) -> None:
     async with trio.open_nursery() as nursery:
         cluster = NodeCluster(nursery)
-        cluster.nodes_by_id["a"] = RunningNode("a", SqliteStore(tmp_path))
+        cluster.nodes_by_id["a"] = SimulatedHost("a", SqliteStore(tmp_path))
         await cluster.start("a", should_bootstrap=True)
         leader = await cluster.wait_leader()
         assert leader.node is not None

@@ -8,7 +8,7 @@ from typing import get_args
 import pytest
 
 from dnslb.decide import events_and_actions
-from dnslb.journal.codec.input_codec import EventReader, EventWriter
+from dnslb.journal.codec.input_codec import EventDecoder, EventEncoder
 from dnslb.journal.codec.line_format import from_bytes, to_bytes
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.current_time import Now
@@ -32,19 +32,19 @@ from dnslb.model.dns.records import (
 from dnslb.model.dns.wildcards import Wildcard
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import Command
-from dnslb.model.state.stored_state import GuardMemory, OwnedRRset, RecordDecisions, StoredState
+from dnslb.model.state.stored_state import GuardState, OwnedRRset, RecordDecisions, StoredState
 from dnslb.model.votes.health import DOWN, UP, Report
-from tests.decide.controller_sim import balancer, settings
+from tests.decide.controller_sim import make_balancer, settings
 from tests.reasons import decode_reasons
 
 NOW = Now(1.5, 2.5, 3.25)
 NAME, ZONE = "www.example.org", "example.org"
-KEY = RRsetKey(NAME, "A")
-RRSET = RRset(KEY, 60, ("192.0.2.1",))
-PLAN = Plan(ZONE, (Change(KEY, None, RRSET, "why", "health"),), 3)
+RRSET_KEY = RRsetKey(NAME, "A")
+RRSET = RRset(RRSET_KEY, 60, ("192.0.2.1",))
+PLAN = Plan(ZONE, (Change(RRSET_KEY, None, RRSET, "why", "health"),), 3)
 TOKEN = FencingToken("us", 1, 2, "nonce")
 FAILURE = Failure("temporary", "no answer", 2.5)
-SETTINGS = settings(balancer(NAME, "192.0.2.1", "192.0.2.2"))
+SETTINGS = settings(make_balancer(NAME, "192.0.2.1", "192.0.2.2"))
 DISCOVERED_TARGETS = {"srv://_http._tcp.example.org": (Target("192.0.2.7", 80),)}
 EVENTS = (
     events_and_actions.SettingsChanged(SETTINGS),
@@ -84,12 +84,15 @@ EVENTS = (
     events_and_actions.ZoneRead(
         ReadOutcome(
             ZONE,
-            ZoneReading(ZONE, frozenset({NAME}), {KEY: RRSET}, {"a": "b"}, None, frozenset({"c"})),
+            ZoneReading(
+                ZONE, frozenset({NAME}), {RRSET_KEY: RRSET}, {"a": "b"}, None, frozenset({"c"})
+            ),
         )
     ),
     events_and_actions.ZoneRead(
         ReadOutcome(
-            ZONE, ZoneReading(ZONE, frozenset({NAME}), {}, blockers={KEY: Blocker("why", "fix")})
+            ZONE,
+            ZoneReading(ZONE, frozenset({NAME}), {}, blockers={RRSET_KEY: Blocker("why", "fix")}),
         )
     ),
     events_and_actions.ZoneRead(
@@ -102,7 +105,7 @@ EVENTS = (
                 wildcards={NAME: Wildcard("*.a", ("MX",))},
                 proxied=frozenset({NAME}),
                 is_proxy_paused=True,
-                attributes={KEY: (("192.0.2.1", "{}"),)},
+                attributes={RRSET_KEY: (("192.0.2.1", "{}"),)},
                 calls=3,
             ),
         )
@@ -113,19 +116,20 @@ EVENTS = (
     ),
     events_and_actions.WriteEnded(
         WriteOutcome(
-            PLAN, WriteReceipt(proxied=frozenset({NAME}), attributes={KEY: (("192.0.2.1", "{}"),)})
+            PLAN,
+            WriteReceipt(proxied=frozenset({NAME}), attributes={RRSET_KEY: (("192.0.2.1", "{}"),)}),
         )
     ),
     events_and_actions.WriteEnded(WriteOutcome(PLAN, FAILURE)),
     events_and_actions.WriteEnded(
         WriteOutcome(
-            PLAN, WriteReceipt(), 1.0, ((Failure("unknown", "no", is_isolated=True), (KEY,)),)
+            PLAN, WriteReceipt(), 1.0, ((Failure("unknown", "no", is_isolated=True), (RRSET_KEY,)),)
         )
     ),
     events_and_actions.PublicationChecked(
         VerificationReport(
             ZONE,
-            (ConfirmedRRset(ExpectedRRset(KEY, RRSET, PLAN.id, 1.0, 2.0), 0.5),),
+            (ConfirmedRRset(ExpectedRRset(RRSET_KEY, RRSET, PLAN.id, 1.0, 2.0), 0.5),),
             (
                 ServerLag(
                     "ns1",
@@ -138,7 +142,7 @@ EVENTS = (
                     serials=SerialComparison(1, 2, "ns2"),
                 ),
             ),
-            served_ips=((KEY, ("192.0.2.9",)),),
+            served_ips=((RRSET_KEY, ("192.0.2.9",)),),
             silent=True,
             not_serving=("ns3 answers REFUSED",),
         )
@@ -156,8 +160,8 @@ EVENTS = (
 )
 def test_event_survives_encoding_round_trip(event) -> None:
     assert is_dataclass(event)
-    reader = EventReader(lambda zone, plan_id: PLAN)
-    lines = [from_bytes(to_bytes(line)) for line in EventWriter().encode_event(event, NOW)]
+    reader = EventDecoder(lambda zone, plan_id: PLAN)
+    lines = [from_bytes(to_bytes(line)) for line in EventEncoder().encode_event(event, NOW)]
     *_, last_event = (reader.decode(line) for line in lines)
     assert last_event == event
     assert lines[-1].at == NOW
@@ -200,7 +204,7 @@ def test_codec_covers_every_field_of_manually_encoded_classes(encoded_class, fie
 
 
 def test_changed_state_is_written_as_delta_and_read_back_complete() -> None:
-    writer, reader = EventWriter(), EventReader(lambda zone, plan_id: PLAN)
+    writer, reader = EventEncoder(), EventDecoder(lambda zone, plan_id: PLAN)
     owned_rrsets_by_key = {
         RRsetKey(f"w{i}.example.org", "A"): OwnedRRset(ZONE, 60, ("192.0.2.1",)) for i in range(50)
     }
@@ -209,8 +213,8 @@ def test_changed_state_is_written_as_delta_and_read_back_complete() -> None:
         owned_rrsets_by_key = {
             k: o for k, o in owned_rrsets_by_key.items() if k.name != f"w{i}.example.org"
         }
-        owned_rrsets_by_key[KEY] = OwnedRRset(ZONE, 60 + i, ("192.0.2.2",))
-        state = StoredState().apply(RecordDecisions(owned_rrsets_by_key, GuardMemory()))
+        owned_rrsets_by_key[RRSET_KEY] = OwnedRRset(ZONE, 60 + i, ("192.0.2.2",))
+        state = StoredState().apply(RecordDecisions(owned_rrsets_by_key, GuardState()))
         (line,) = writer.encode_event(events_and_actions.StateLoaded(state, 0.0), NOW)
         line_lengths.append(len(to_bytes(line)))
         assert reader.decode(from_bytes(to_bytes(line))) == events_and_actions.StateLoaded(

@@ -18,12 +18,12 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Change, RRset, RRsetKey
 from dnslb.model.views.status import ChangeView
 from dnslb.model.votes.health import DOWN, UP, Report
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.journal.recorded import MemberPair, attach_recorder
 
 NAMES = [f"w{i}.example.org" for i in range(1, 5)]
 HOSTS_BY_NAME = {name: [f"192.0.2.{name[1]}{i}" for i in (1, 2, 3)] for name in NAMES}
-KEY = RRsetKey(NAMES[0], "A")
+RRSET_KEY = RRsetKey(NAMES[0], "A")
 
 
 def compare_replay(directory, settings) -> list[ChangeComparison]:
@@ -41,7 +41,9 @@ def test_each_member_replays_the_changes_of_all_leaders(tmp_path) -> None:
     rng = random.Random(6)
     pair = MemberPair(
         tmp_path,
-        settings(*(balancer(name, *HOSTS_BY_NAME[name]) for name in NAMES), digest="all alike"),
+        settings(
+            *(make_balancer(name, *HOSTS_BY_NAME[name]) for name in NAMES), digest="all alike"
+        ),
     )
     votes_by_host = {host: "up" for name in NAMES for host in HOSTS_BY_NAME[name]}
     pair.vote_all(votes_by_host)
@@ -58,7 +60,7 @@ def test_each_member_replays_the_changes_of_all_leaders(tmp_path) -> None:
     for member in ("a", "b"):
         comparisons = compare_replay(tmp_path / member, pair.leader.settings)
         assert len(comparisons) > 10
-        assert [comparison for comparison in comparisons if comparison.delay_s is None] == []
+        assert [comparison for comparison in comparisons if comparison.replay_delay_s is None] == []
 
 
 def secret_header_options(name):
@@ -89,7 +91,7 @@ def test_checks_that_share_a_url_keep_their_own_votes(
             options = options_for(name) | (changes if name == failing_name else {})
             return (Endpoint(Monitor("http", host, 80, "/", **options), host) for host in hosts)
 
-        return settings(*(balancer(name, *endpoints_for(name)) for name in NAMES[:2]))
+        return settings(*(make_balancer(name, *endpoints_for(name)) for name in NAMES[:2]))
 
     sim = ControllerSim(settings_with({}))
     attach_recorder(sim, tmp_path, "0").start()
@@ -107,11 +109,11 @@ def test_checks_that_share_a_url_keep_their_own_votes(
     assert [
         (comparison.key.name, comparison.after) for comparison in comparisons if comparison.before
     ] == [(failing_name, hosts[1:])]
-    assert [comparison for comparison in comparisons if comparison.delay_s is None] == []
+    assert [comparison for comparison in comparisons if comparison.replay_delay_s is None] == []
 
 
 def test_gaps_in_journal_are_not_compared(tmp_path) -> None:
-    sim = ControllerSim(settings(balancer(NAMES[0], *HOSTS_BY_NAME[NAMES[0]])))
+    sim = ControllerSim(settings(make_balancer(NAMES[0], *HOSTS_BY_NAME[NAMES[0]])))
     attach_recorder(sim, tmp_path, "0").start()
     sim.vote_all("up")
     sim.wait(30)
@@ -124,7 +126,7 @@ def test_gaps_in_journal_are_not_compared(tmp_path) -> None:
     sim.vote_all("up")
     sim.wait(30)
     first_change, failback = compare_replay(tmp_path, sim.settings)
-    assert first_change.delay_s == failback.delay_s == 0
+    assert first_change.replay_delay_s == failback.replay_delay_s == 0
     with pytest.raises(HistoryUnavailable, match="could not be written from"):
         JournalArchive(tmp_path).status_at(sim.now.wall - 70)
 
@@ -135,7 +137,7 @@ def test_manual_dns_edit_is_reproduced_in_replay(tmp_path, drift_policy) -> None
     requires it.
     """
     name, hosts = NAMES[0], HOSTS_BY_NAME[NAMES[0]]
-    sim = ControllerSim(settings(balancer(name, *hosts)))
+    sim = ControllerSim(settings(make_balancer(name, *hosts)))
     attach_recorder(sim, tmp_path, "0").start()
     sim.vote_all("up")
     sim.wait(30)
@@ -144,17 +146,17 @@ def test_manual_dns_edit_is_reproduced_in_replay(tmp_path, drift_policy) -> None
         sim.publish(name, *values, ttl=ttl)
         sim.wait(400)
         assert set(sim.dns(name)) == set(hosts)
-    drift_settings = settings(balancer(name, *hosts), drift=drift_policy)
+    drift_settings = settings(make_balancer(name, *hosts), drift=drift_policy)
     _, *restorations = compare_replay(tmp_path, drift_settings)
     assert len(restorations) == len(edits)
-    assert [comparison.delay_s is None for comparison in restorations] == [
+    assert [comparison.replay_delay_s is None for comparison in restorations] == [
         drift_policy == "report"
     ] * len(edits)
 
 
 def test_serial_increment_is_replayed_as_such_and_not_as_a_ttl_edit(tmp_path) -> None:
     name = NAMES[0]
-    sim = ControllerSim(settings(balancer(name, *HOSTS_BY_NAME[name])))
+    sim = ControllerSim(settings(make_balancer(name, *HOSTS_BY_NAME[name])))
     attach_recorder(sim, tmp_path, "0").start()
     sim.vote_all("up")
     sim.wait(30)
@@ -174,7 +176,7 @@ def make_change(at_wall: float, old_ips: str, new_ips: str) -> ChangeView:
     return ChangeView(
         "id",
         "example.org",
-        KEY,
+        RRSET_KEY,
         (*old_ips,),
         (*new_ips,),
         60,
@@ -187,8 +189,8 @@ def make_change(at_wall: float, old_ips: str, new_ips: str) -> ChangeView:
 
 
 def simulated_change(at_wall: float, old_ips: str, new_ips: str) -> SimulatedChange:
-    rrsets = (RRset(KEY, 60, (*addresses,)) for addresses in (old_ips, new_ips))
-    return SimulatedChange(at_wall, Change(KEY, *rrsets, "why", "health"))
+    rrsets = (RRset(RRSET_KEY, 60, (*addresses,)) for addresses in (old_ips, new_ips))
+    return SimulatedChange(at_wall, Change(RRSET_KEY, *rrsets, "why", "health"))
 
 
 @pytest.mark.parametrize(
@@ -211,4 +213,4 @@ def test_identical_changes_are_paired_by_nearest_time(
         [make_change(*args) for args in real_changes],
         [simulated_change(*args) for args in replayed_changes],
     )
-    assert [comparison.delay_s for comparison in comparisons] == expected_delays_s
+    assert [comparison.replay_delay_s for comparison in comparisons] == expected_delays_s

@@ -7,7 +7,7 @@ import pytest
 from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
 from dnslb.compat.reasons import decode_reason
 from dnslb.model.balancers.auto_checks import (
-    HAS_SITE,
+    NOT_DEFAULT_PAGE_PATTERN,
     OK_RANGES,
     UP_RANGES,
     AutoCheck,
@@ -28,12 +28,12 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 
 NAME = "www.example.org"
-EXTERNAL_REDIRECT = (
+EXTERNAL_REDIRECT_ERROR = (
     "status code is `302`: it leads to https://login.example.com, which is not this endpoint"
 )
-REFUSAL = "connection refused"
-DEFAULT_PAGE = "it shows the first page of a new web server"
-BODY_MISMATCH = "the answer does not match the expression"
+CONNECTION_REFUSED_ERROR = "connection refused"
+DEFAULT_PAGE_ERROR = "it shows the first page of a new web server"
+BODY_MISMATCH_ERROR = "the answer does not match the expression"
 """The message that agents of 0.2.0 send."""
 SELF_SIGNED_ERROR = "certificate: it is self-signed, not issued by our CA"
 
@@ -73,9 +73,12 @@ def test_detection_requests_use_https_and_http_with_host_header() -> None:
             [("200", "redirected to https://www.example.org/: status code is `200`")],
             AutoCheck("https", 443),
         ),
-        ([(REFUSAL, "200"), (REFUSAL, "200")], AutoCheck("http", 80)),
+        (
+            [(CONNECTION_REFUSED_ERROR, "200"), (CONNECTION_REFUSED_ERROR, "200")],
+            AutoCheck("http", 80),
+        ),
         # https is being rolled out, which must not mark any server down
-        ([("200", "200"), (REFUSAL, "200")], AutoCheck("http", 80)),
+        ([("200", "200"), (CONNECTION_REFUSED_ERROR, "200")], AutoCheck("http", 80)),
         # a site behind a password returns what clients expect
         ([("401", "401")], AutoCheck("https", 443)),
         # an API without a page at /
@@ -87,25 +90,34 @@ def test_detection_requests_use_https_and_http_with_host_header() -> None:
         ),
         ([("200", "200"), ("404", "404"), ("404", "404")], AutoCheck("https", 443, 404)),
         (
-            [(EXTERNAL_REDIRECT, EXTERNAL_REDIRECT)],
+            [(EXTERNAL_REDIRECT_ERROR, EXTERNAL_REDIRECT_ERROR)],
             AutoCheck("https", 443, leads_to="https://login.example.com"),
         ),
         # these servers do not know the name, are broken, or lead nowhere
         ([("421", "400")], None),
         ([("502", "503")], None),
         ([("304", "302")], None),
-        ([(REFUSAL, "timed out after 10 s")], None),
+        ([(CONNECTION_REFUSED_ERROR, "timed out after 10 s")], None),
         # browsers may know this certificate
-        ([(SELF_SIGNED_ERROR, REFUSAL)], AutoCheck("tcp", 443)),
+        ([(SELF_SIGNED_ERROR, CONNECTION_REFUSED_ERROR)], AutoCheck("tcp", 443)),
         (
             [(SELF_SIGNED_ERROR, f"redirected to https://{NAME}/: {SELF_SIGNED_ERROR}")],
             AutoCheck("tcp", 443),
         ),
         ([(SELF_SIGNED_ERROR, "200")], AutoCheck("http", 80)),
-        ([("", REFUSAL)], AutoCheck("https", 443)),
+        ([("", CONNECTION_REFUSED_ERROR)], AutoCheck("https", 443)),
         # the first page of a new web server is no site, but perhaps all that is to be there
-        ([(REFUSAL, DEFAULT_PAGE), (REFUSAL, "")], AutoCheck("http", 80)),
-        ([(REFUSAL, DEFAULT_PAGE), (REFUSAL, BODY_MISMATCH)], AutoCheck("http", 80, 404)),
+        (
+            [(CONNECTION_REFUSED_ERROR, DEFAULT_PAGE_ERROR), (CONNECTION_REFUSED_ERROR, "")],
+            AutoCheck("http", 80),
+        ),
+        (
+            [
+                (CONNECTION_REFUSED_ERROR, DEFAULT_PAGE_ERROR),
+                (CONNECTION_REFUSED_ERROR, BODY_MISMATCH_ERROR),
+            ],
+            AutoCheck("http", 80, 404),
+        ),
     ],
 )
 def test_detected_check_is_the_one_most_servers_pass(
@@ -129,10 +141,10 @@ def test_missing_page_fails_check_only_if_page_existed_at_detection() -> None:
     )
     assert login_check.monitor.expect == (300, 399, *OK_RANGES)
     assert login_check.monitor.http is not None
-    assert login_check.monitor.http.body_regex == HAS_SITE
+    assert login_check.monitor.http.body_regex == NOT_DEFAULT_PAGE_PATTERN
     forbidden_check, _ = expand_check(template, AutoCheck("http", 80, 403))
     assert forbidden_check.monitor.expect == UP_RANGES
-    assert forbidden_check.monitor.http.body_regex == HAS_SITE
+    assert forbidden_check.monitor.http.body_regex == NOT_DEFAULT_PAGE_PATTERN
     not_found_check, _ = expand_check(template, AutoCheck("http", 80, 404))
     assert not_found_check.monitor.http is None
 
@@ -183,15 +195,18 @@ def test_check_that_accepts_a_former_failure_is_weaker(
 def test_check_is_common_if_most_servers_pass_it() -> None:
     https_check = AutoCheck("https", 443)
     assert works_for_majority(
-        https_check, detection_results(a=("200", "200"), b=("200", "200"), c=(REFUSAL, "200"))
+        https_check,
+        detection_results(a=("200", "200"), b=("200", "200"), c=(CONNECTION_REFUSED_ERROR, "200")),
     )
     assert not works_for_majority(
-        https_check, detection_results(a=("200", "200"), b=(REFUSAL, "200"))
+        https_check, detection_results(a=("200", "200"), b=(CONNECTION_REFUSED_ERROR, "200"))
     )
 
 
 def test_detection_failure_lists_each_response_and_next_step() -> None:
-    failed_results = detection_results(a=(REFUSAL, REFUSAL), b=("421", REFUSAL))
+    failed_results = detection_results(
+        a=(CONNECTION_REFUSED_ERROR, CONNECTION_REFUSED_ERROR), b=("421", CONNECTION_REFUSED_ERROR)
+    )
     assert describe_detection_failure(NAME, failed_results) == (
         "cannot auto-detect a health check for www.example.org, "
         "because no server returns a usable HTTP response "
@@ -206,7 +221,7 @@ def test_detection_failure_lists_each_response_and_next_step() -> None:
 @pytest.mark.parametrize(
     ("response", "advice"),
     [
-        (REFUSAL, "smtp://192.0.2.1"),
+        (CONNECTION_REFUSED_ERROR, "smtp://192.0.2.1"),
         ("timed out after 10 s", "firewall"),
         (SELF_SIGNED_ERROR, "ca = "),
         ("certificate: it is for another host name", "server-name"),
@@ -216,7 +231,9 @@ def test_detection_failure_lists_each_response_and_next_step() -> None:
     ],
 )
 def test_each_problem_has_a_next_step(response: str, advice: str) -> None:
-    assert advice in detection_failure_advice(detection_results(a=(response, REFUSAL)))
+    assert advice in detection_failure_advice(
+        detection_results(a=(response, CONNECTION_REFUSED_ERROR))
+    )
 
 
 def test_credentials_are_sent_only_over_https() -> None:

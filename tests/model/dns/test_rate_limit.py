@@ -7,13 +7,13 @@ import random
 
 import pytest
 
-from dnslb.model.dns.rate_limit import CallLimits, Cost, RateLimit, RoutineBudget
+from dnslb.model.dns.rate_limit import CallLimits, Cost, RateLimit, RoutineCallBudget
 
 CLOUDFLARE_LIMITS = CallLimits((RateLimit(1200, 300.0),))
 
 
 def spend_greedily(
-    budget: RoutineBudget, rng: random.Random, cost_max: int
+    budget: RoutineCallBudget, rng: random.Random, cost_max: int
 ) -> list[tuple[float, int]]:
     """Return when a caller with occasional breaks spends how much, as soon as it may."""
     call_log, now_mono = [], 0.0
@@ -29,10 +29,12 @@ def spend_greedily(
 def test_leader_and_probes_together_use_at_most_half_of_any_window(seed: int) -> None:
     rng = random.Random(seed)
     call_log = spend_greedily(
-        RoutineBudget(CLOUDFLARE_LIMITS), rng, cost_max=rng.choice((5, 90, 300))
+        RoutineCallBudget(CLOUDFLARE_LIMITS), rng, cost_max=rng.choice((5, 90, 300))
     )
     for _ in range(2):
-        call_log += spend_greedily(RoutineBudget.for_probes(CLOUDFLARE_LIMITS, 2), rng, cost_max=20)
+        call_log += spend_greedily(
+            RoutineCallBudget.for_probes(CLOUDFLARE_LIMITS, 2), rng, cost_max=20
+        )
     peak_calls = max(
         sum(n for spent_at, n in call_log if window_start <= spent_at < window_start + 300)
         for window_start, _ in call_log
@@ -41,14 +43,14 @@ def test_leader_and_probes_together_use_at_most_half_of_any_window(seed: int) ->
 
 
 def test_limit_on_writes_does_not_delay_reads() -> None:
-    budget = RoutineBudget(CallLimits((RateLimit(300, 86_400.0, writes_only=True),)))
+    budget = RoutineCallBudget(CallLimits((RateLimit(300, 86_400.0, writes_only=True),)))
     budget.spend(Cost(0, writes=100), 0.0)
     assert budget.ready_mono(Cost(5)) == -math.inf
     assert budget.ready_mono(Cost(5, writes=1)) > 3600
 
 
 def test_refund_makes_room_again() -> None:
-    budget = RoutineBudget(CLOUDFLARE_LIMITS)
+    budget = RoutineCallBudget(CLOUDFLARE_LIMITS)
     budget.spend(Cost(96), 0.0)
     assert budget.ready_mono(Cost(10)) > 0
     budget.spend(Cost(-20), 0.0)
@@ -56,6 +58,6 @@ def test_refund_makes_room_again() -> None:
 
 
 def test_service_without_limits_never_waits() -> None:
-    budget = RoutineBudget(None)
+    budget = RoutineCallBudget(None)
     budget.spend(Cost(10**6), 0.0)
     assert budget.ready_mono(Cost(10**6)) == -math.inf

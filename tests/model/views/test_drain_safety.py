@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.model.views.drain_safety import classify_remainder
+from dnslb.model.views.drain_safety import classify_drain_remainder
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def test_addresses_remaining_after_drain_are_checked_against_minimum(
     expected_remainder: str,
 ) -> None:
     assert (
-        classify_remainder(
+        classify_drain_remainder(
             {*healthy_addresses}, {*drained_addresses}, desired_addresses, min_published
         )
         == expected_remainder

@@ -7,11 +7,11 @@ from itertools import permutations
 import pytest
 
 from dnslb.model.views.status import changed_views
-from tests.doubles.operations import ep, lb
+from tests.doubles.operations import ep, make_lb_view
 
 ENDPOINT = ep("tcp://192.0.2.1:80")
-OLD_VIEWS = {name: lb(name, ENDPOINT) for name in ("a", "b", "c")}
-NEW_VIEWS = {name: lb(name, ENDPOINT) for name in ("a", "b", "c", "d")}
+OLD_VIEWS = {name: make_lb_view(name, ENDPOINT) for name in ("a", "b", "c")}
+NEW_VIEWS = {name: make_lb_view(name, ENDPOINT) for name in ("a", "b", "c", "d")}
 
 
 @pytest.mark.parametrize("lb_count", range(5))

@@ -21,7 +21,7 @@ from tests.system.servers.named import NamedZone, StartNamed, start_named
 from tests.verify.scripted_server import ScriptedServer
 
 __all__ = ["start_named"]
-RECORDS = """
+ZONE_RECORDS_TEXT = """
 lb A 192.0.2.2
 lb A 192.0.2.1
 lb AAAA 2001:db8::1
@@ -31,19 +31,21 @@ _http._tcp SRV 1 5 8081 lb
 _http._tcp SRV 2 5 8082 alias
 _ftp._tcp SRV 0 0 0 .
 """
-IP_A, IP_B, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
+IP_A, IP_B, IPV6_ADDRESS = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 IP_C = "192.0.2.9"
 
 
 async def test_records_are_resolved_and_errors_are_not_treated_as_empty(
     start_named: StartNamed,
 ) -> None:
-    server = start_named(NamedZone("example.org", RECORDS))
+    server = start_named(NamedZone("example.org", ZONE_RECORDS_TEXT))
     conf = ResolvConf((server.address[0],), timeout_s=WAIT_TIMEOUT_S)
     resolver = SystemResolver(conf, server.port)
-    assert await resolver.find_addresses("lb.example.org") == LookupResult((IP_A, IP_B, IPV6), 60)
+    assert await resolver.find_addresses("lb.example.org") == LookupResult(
+        (IP_A, IP_B, IPV6_ADDRESS), 60
+    )
     assert await resolver.find_addresses("alias.example.org") == LookupResult(
-        (IP_A, IP_B, IPV6), 30, aliases=("lb.example.org",)
+        (IP_A, IP_B, IPV6_ADDRESS), 30, aliases=("lb.example.org",)
     )
     assert await resolver.find_addresses("none.example.org") == LookupResult(())
     assert await resolver.find_services("_http._tcp.example.org") == LookupResult(
@@ -57,7 +59,9 @@ async def test_records_are_resolved_and_errors_are_not_treated_as_empty(
         with pytest.raises(LookupFailed, match=reason):
             await resolver.find_addresses(name)
     server.change("example.org", lambda update: update.replace("lb", 60, "A", "192.0.2.3"))
-    assert await resolver.find_addresses("lb.example.org") == LookupResult(("192.0.2.3", IPV6), 60)
+    assert await resolver.find_addresses("lb.example.org") == LookupResult(
+        ("192.0.2.3", IPV6_ADDRESS), 60
+    )
 
 
 async def test_zone_lookup_does_not_follow_cname(start_named: StartNamed) -> None:
@@ -74,13 +78,11 @@ class FakeDnsServer:
     """A server that has only A records, by name. ``servfail_names``: names that get SERVFAIL."""
 
     def __init__(self, **values_by_name: str) -> None:
-        self.values_by_name = {
-            name.replace("_", "."): value for name, value in values_by_name.items()
-        }
+        self.ips_by_name = {name.replace("_", "."): value for name, value in values_by_name.items()}
         self.servfail_names: set[str] = set()
         self.queried_names: list[str] = []
 
-    def reply(self, raw_query: bytes) -> list[bytes]:
+    def build_responses(self, raw_query: bytes) -> list[bytes]:
         query = dns.message.from_wire(raw_query)
         name = query.question[0].name.to_text(omit_final_dot=True)
         if query.question[0].rdtype == dns.rdatatype.A:
@@ -88,18 +90,18 @@ class FakeDnsServer:
         reply = dns.message.make_response(query)
         if name in self.servfail_names:
             reply.set_rcode(dns.rcode.SERVFAIL)
-        elif name not in self.values_by_name:
+        elif name not in self.ips_by_name:
             reply.set_rcode(dns.rcode.NXDOMAIN)
         elif query.question[0].rdtype == dns.rdatatype.A:
             reply.answer.append(
-                dns.rrset.from_text(f"{name}.", 60, "IN", "A", *self.values_by_name[name].split())
+                dns.rrset.from_text(f"{name}.", 60, "IN", "A", *self.ips_by_name[name].split())
             )
         return [reply.to_wire()]
 
     async def start_resolver(
         self, nursery: trio.Nursery, *search_domains: str, ndots: int = 1
     ) -> SystemResolver:
-        server = await ScriptedServer(self.reply).start(nursery)
+        server = await ScriptedServer(self.build_responses).start(nursery)
         conf = ResolvConf((server.address,), search_domains, ndots, timeout_s=WAIT_TIMEOUT_S)
         return SystemResolver(conf, server.port)
 
@@ -142,8 +144,8 @@ async def test_query_uses_edns_and_falls_back_if_refused(nursery: trio.Nursery) 
             response.use_edns(False)
             response.set_rcode(dns.rcode.FORMERR)
             return [response.to_wire()]
-        fake_dns.values_by_name["web"] = f"{IP_A} {IP_B} {IP_C}" if has_edns else IP_B
-        return fake_dns.reply(raw_query)
+        fake_dns.ips_by_name["web"] = f"{IP_A} {IP_B} {IP_C}" if has_edns else IP_B
+        return fake_dns.build_responses(raw_query)
 
     server = await ScriptedServer(reply).start(nursery)
     resolver = SystemResolver(ResolvConf((server.address,), timeout_s=WAIT_TIMEOUT_S), server.port)

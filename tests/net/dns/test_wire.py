@@ -19,8 +19,8 @@ import trio
 from hypothesis import given, strategies as st
 
 from dnslb.net.dns.wire import (
-    CHAOS,
-    IN,
+    CLASS_CHAOS,
+    CLASS_IN,
     BadMessage,
     DnsRequest,
     DnsResponse,
@@ -30,23 +30,23 @@ from dnslb.net.dns.wire import (
     encode_name,
     encode_query,
     parse_response,
-    sign,
+    sign_request,
 )
 from dnslb.providers.bind.primary_server import TsigKey
 from dnslb.providers.bind.update_messages import DynamicUpdate, Prerequisite
 from tests.system.servers.named import (
     ADMIN_KEY,
-    KEY,
+    DNSLB_TSIG_KEY,
     Named,
     NamedZone,
     StartNamed,
-    dns_key,
     start_named,
+    to_dnspython_key,
 )
 
 __all__ = ["start_named"]
 ZONE, WWW = "example.org", "www.example.org"
-RECORDS = (
+ZONE_RECORDS_TEXT = (
     "www 60 A 192.0.2.1\nwww 60 A 192.0.2.2\nwww 60 AAAA 2001:db8::1\n"
     '_dnslb 60 TXT "some text"\nalias CNAME WWW.other\nsub NS ns.sub\n'
     "ns.sub A 192.0.2.3\nmixed TXT a b\n*.wild A 192.0.2.4\n@ MX 5 www\nrenamed DNAME www\n"
@@ -84,7 +84,7 @@ def parse_with_dnspython(
     raw_response: bytes, request: DnsRequest, key: TsigKey | None = None
 ) -> DnsResponse:
     """Parse a message with dnspython, and let its errors propagate."""
-    keyring = {dns_key(key).name: dns_key(key)} if key else {}
+    keyring = {to_dnspython_key(key).name: to_dnspython_key(key)} if key else {}
     message = dns.message.from_wire(raw_response, keyring=keyring, request_mac=request.mac)
     sections = (
         tuple(
@@ -102,11 +102,13 @@ def parse_with_dnspython(
     return DnsResponse(int(message.flags), message.rcode(), *sections, signed_at)
 
 
-@pytest.mark.parametrize("key", [None, KEY, ADMIN_KEY], ids=["plain", "sha256", "sha512"])
+@pytest.mark.parametrize(
+    "key", [None, DNSLB_TSIG_KEY, ADMIN_KEY], ids=["plain", "sha256", "sha512"]
+)
 async def test_bind_responses_parse_the_same_as_with_dnspython(
     start_named: StartNamed, key: TsigKey | None
 ) -> None:
-    server = start_named(NamedZone(ZONE, RECORDS))
+    server = start_named(NamedZone(ZONE, ZONE_RECORDS_TEXT))
     update = DynamicUpdate(ZONE)
     update.replace(WWW, "A", 60, [b"\x01\x02\x03\x04"])
     request_builders: list[Callable[[int], bytes]] = [
@@ -117,15 +119,17 @@ async def test_bind_responses_parse_the_same_as_with_dnspython(
         lambda query_id: encode_query(WWW, "A", query_id, edns=True, dnssec_ok=True)
     )
     for build_request in request_builders:
-        request = sign(build_request(7), key.signer if key else None, time.time())
+        request = sign_request(build_request(7), key.signer if key else None, time.time())
         raw_response = await send_query(server, request)
         assert parse_response(raw_response, request) == parse_with_dnspython(
             raw_response, request, key
         )
 
 
-def response(request: DnsRequest, *rrsets: dns.rrset.RRset, key: TsigKey | None = None) -> bytes:
-    keyring = {dns_key(key).name: dns_key(key)} if key else {}
+def build_response(
+    request: DnsRequest, *rrsets: dns.rrset.RRset, key: TsigKey | None = None
+) -> bytes:
+    keyring = {to_dnspython_key(key).name: to_dnspython_key(key)} if key else {}
     query_message = dns.message.from_wire(request.wire, keyring=keyring)
     message = dns.message.make_response(query_message)
     message.answer = list(rrsets)
@@ -142,10 +146,10 @@ UNSIGNED_REQUEST = DnsRequest(encode_query(WWW, "A", 7))
 
 def test_tampering_with_any_byte_of_signed_response_is_detected() -> None:
     now = time.time()
-    request = sign(encode_query(WWW, "A", 7), KEY.signer, now)
-    raw_response = response(request, ADDRESS_RRSET, TEXT, key=KEY)
+    request = sign_request(encode_query(WWW, "A", 7), DNSLB_TSIG_KEY.signer, now)
+    raw_response = build_response(request, ADDRESS_RRSET, TEXT, key=DNSLB_TSIG_KEY)
     valid_response = parse_response(raw_response, request)
-    assert valid_response.signed_at is not None
+    assert valid_response.signed_wall is not None
     for offset in range(len(raw_response)):
         for bit in range(8):
             tampered_wire = bytearray(raw_response)
@@ -163,11 +167,13 @@ def test_tampering_with_any_byte_of_signed_response_is_detected() -> None:
 
 def test_signature_is_valid_only_for_its_request_key_and_time() -> None:
     now = time.time()
-    request = sign(encode_query(WWW, "A", 7), KEY.signer, now)
-    raw_response = response(request, ADDRESS_RRSET, key=KEY)
-    other_request = sign(encode_query(WWW, "A", 7), KEY.signer, now - 1)
-    wrong_secret_signer = TsigKey(KEY.name, KEY.algorithm, b"another secret").signer
-    wrong_name_signer = TsigKey("other-key", KEY.algorithm, KEY.secret).signer
+    request = sign_request(encode_query(WWW, "A", 7), DNSLB_TSIG_KEY.signer, now)
+    raw_response = build_response(request, ADDRESS_RRSET, key=DNSLB_TSIG_KEY)
+    other_request = sign_request(encode_query(WWW, "A", 7), DNSLB_TSIG_KEY.signer, now - 1)
+    wrong_secret_signer = TsigKey(
+        DNSLB_TSIG_KEY.name, DNSLB_TSIG_KEY.algorithm, b"another secret"
+    ).signer
+    wrong_name_signer = TsigKey("other-key", DNSLB_TSIG_KEY.algorithm, DNSLB_TSIG_KEY.secret).signer
     assert parse_response(raw_response, request)
     for wrong_request in (
         other_request,
@@ -179,7 +185,7 @@ def test_signature_is_valid_only_for_its_request_key_and_time() -> None:
         with pytest.raises(BadMessage):
             parse_response(raw_response, wrong_request)
     with pytest.raises(NotSigned):
-        parse_response(response(UNSIGNED_REQUEST, ADDRESS_RRSET), request)
+        parse_response(build_response(UNSIGNED_REQUEST, ADDRESS_RRSET), request)
 
 
 def test_response_that_echoes_the_update_is_accepted() -> None:
@@ -195,8 +201,8 @@ def overwrite_at(offset: int, data: bytes) -> Callable[[bytes], bytes]:
     return lambda message: message[:offset] + data + message[offset + len(data) :]
 
 
-QUESTION_END = 12 + len(encode_name(WWW)) + 4
-FIRST_TYPE_OFFSET = QUESTION_END + 2
+QUESTION_END_OFFSET = 12 + len(encode_name(WWW)) + 4
+FIRST_TYPE_OFFSET = QUESTION_END_OFFSET + 2
 OVERLONG_NAME = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\0"
 
 
@@ -214,12 +220,12 @@ OVERLONG_NAME = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\
         overwrite_at(4, b"\0\2"),
         overwrite_at(6, b"\xff\xff"),
         overwrite_at(13, b"x"),
-        overwrite_at(QUESTION_END - 3, b"\x1c"),
-        overwrite_at(QUESTION_END - 1, b"\3"),
-        overwrite_at(QUESTION_END, b"\xc0\xff"),
-        overwrite_at(QUESTION_END, bytes([0xC0, QUESTION_END])),
-        overwrite_at(QUESTION_END, b"\x7f"),
-        lambda message: message[:QUESTION_END] + OVERLONG_NAME + message[FIRST_TYPE_OFFSET:],
+        overwrite_at(QUESTION_END_OFFSET - 3, b"\x1c"),
+        overwrite_at(QUESTION_END_OFFSET - 1, b"\3"),
+        overwrite_at(QUESTION_END_OFFSET, b"\xc0\xff"),
+        overwrite_at(QUESTION_END_OFFSET, bytes([0xC0, QUESTION_END_OFFSET])),
+        overwrite_at(QUESTION_END_OFFSET, b"\x7f"),
+        lambda message: message[:QUESTION_END_OFFSET] + OVERLONG_NAME + message[FIRST_TYPE_OFFSET:],
         overwrite_at(FIRST_TYPE_OFFSET + 3, b"\3"),
         overwrite_at(FIRST_TYPE_OFFSET + 8, b"\0\3"),
         overwrite_at(FIRST_TYPE_OFFSET + 8, b"\xff\xff"),
@@ -234,7 +240,7 @@ OVERLONG_NAME = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\
 def test_corrupt_or_mismatched_response_is_rejected(
     corrupt: Callable[[bytes], bytes],
 ) -> None:
-    raw_response = response(UNSIGNED_REQUEST, ADDRESS_RRSET)
+    raw_response = build_response(UNSIGNED_REQUEST, ADDRESS_RRSET)
     assert parse_response(raw_response, UNSIGNED_REQUEST).answer
     with pytest.raises(BadMessage):
         parse_response(corrupt(raw_response), UNSIGNED_REQUEST)
@@ -253,13 +259,16 @@ def test_long_compression_pointer_chain_is_rejected() -> None:
         )
 
 
-PARSED_TYPES = {1, 2, 5, 6, 15, 16, 28, 33, 39}
+PARSED_RTYPES = {1, 2, 5, 6, 15, 16, 28, 33, 39}
 """Types whose data is looked at. dnspython also judges that of the others."""
 
 
 def test_fuzzed_response_is_rejected_or_parsed_the_same_as_with_dnspython() -> None:
     rng = random.Random(1)
-    raw_response, match_count = response(UNSIGNED_REQUEST, ADDRESS_RRSET, TEXT, CNAME_RRSET), 0
+    raw_response, match_count = (
+        build_response(UNSIGNED_REQUEST, ADDRESS_RRSET, TEXT, CNAME_RRSET),
+        0,
+    )
     for _ in range(5_000):
         corrupt_wire = bytearray(raw_response)
         for _ in range(rng.choice([1, 1, 2, 5])):
@@ -272,7 +281,7 @@ def test_fuzzed_response_is_rejected_or_parsed_the_same_as_with_dnspython() -> N
             continue
         if {
             rrset.rtype for rrset in parsed_response.answer + parsed_response.authority
-        } <= PARSED_TYPES:
+        } <= PARSED_RTYPES:
             match_count += 1
             assert parsed_response == parse_with_dnspython(bytes(corrupt_wire), UNSIGNED_REQUEST)
     assert match_count > 250
@@ -287,7 +296,7 @@ def test_every_name_is_written_as_dnspython_writes_it(labels: list[bytes]) -> No
     assert (decode_name(wire_name), encode_name(text)) == (text, wire_name)
 
 
-@pytest.mark.parametrize("rclass", [IN, CHAOS])
+@pytest.mark.parametrize("rclass", [CLASS_IN, CLASS_CHAOS])
 def test_a_question_is_written_as_dnspython_writes_it(rclass: int) -> None:
     for dnssec_ok in (False, True):
         message = dns.message.make_query(

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 import trio
 
-from dnslb.agent.upstream import Upstream
+from dnslb.agent.upstream import UpstreamClient
 from dnslb.daemon.notify.delivery import WebhookClient
 from dnslb.errors import ProviderTemporary, SourceError
 from dnslb.net.http.client import (
@@ -43,7 +43,7 @@ async def call_autodns(url: str) -> None:
 
 
 async def call_upstream(url: str) -> None:
-    await Upstream(url, "fra-1", ssl.create_default_context).fetch_monitors()
+    await UpstreamClient(url, "fra-1", ssl.create_default_context).fetch_monitors()
 
 
 async def call_webhook(url: str) -> None:
@@ -244,7 +244,7 @@ async def test_proxy_refusal_marks_request_as_not_sent(nursery: trio.Nursery) ->
     client = HttpClient(proxy=await ScriptedServer(refusal).start(nursery))
     with pytest.raises(HttpFailure, match="the proxy returned 407 Who are you") as exc_info:
         await send_request(client, "https://api.example.org")
-    assert (exc_info.value.was_sent, exc_info.value.by_proxy) == (False, True)
+    assert (exc_info.value.was_sent, exc_info.value.is_proxy_error) == (False, True)
     await client.aclose()
 
 

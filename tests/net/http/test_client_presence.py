@@ -12,7 +12,7 @@ from dnslb.net.http.messages import Response, ServerRequest
 from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp_listeners, open_unix_listener
 from dnslb.net.tls import ReloadingContext, TlsListener, client_context, server_context
-from tests.net.certificates import Authority
+from tests.net.certificates import CertificateAuthority
 from tests.net.raw_clients import HOST, LONG_TIMEOUT_LIMITS
 from tests.patience import WAIT_TIMEOUT_S
 
@@ -42,10 +42,12 @@ async def test_only_a_closed_client_has_left(
         (listener,) = await open_tcp_listeners(0)
         raw_stream = stream = await trio.open_tcp_stream("127.0.0.1", bound_port(listener))
     if transport == "tls":
-        authority = Authority.make(tmp_path)
-        tls_context = ReloadingContext(authority.issue("s", HOST), server_context, on_problem=print)
+        authority = CertificateAuthority.make(tmp_path)
+        tls_context = ReloadingContext(
+            authority.issue_certificate("s", HOST), server_context, on_problem=print
+        )
         listener = TlsListener(listener, tls_context.context)
-        client_ctx = client_context(authority.issue("c", "c.example.org"))
+        client_ctx = client_context(authority.issue_certificate("c", "c.example.org"))
         stream = trio.SSLStream(raw_stream, client_ctx, server_hostname=HOST, https_compatible=True)
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery, raw_stream:

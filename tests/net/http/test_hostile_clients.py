@@ -361,7 +361,7 @@ async def test_a_stalled_reader_does_not_hold_up_the_shutdown(
         await trio.testing.wait_all_tasks_blocked()
         httpd.server.shutdown()
     assert trio.current_time() == SMALL_LIMITS.grace_s
-    assert httpd.cleanups == [path[1:]]
+    assert httpd.closed_stream_names == [path[1:]]
     assert httpd.rejection_reasons == [RejectionReason.GRACE_ENDED]
 
 

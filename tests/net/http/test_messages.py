@@ -9,7 +9,7 @@ import pytest
 from dnslb.net.http.messages import (
     HttpError,
     Response,
-    Routes,
+    Router,
     ServerRequest,
     reason_phrase,
     split_target,
@@ -116,25 +116,25 @@ async def test_events_have_heartbeats() -> None:
 # --------------------------------------------------------------------------------------- routes
 
 
-async def _name_response(name: str, request: ServerRequest) -> Response:
+async def _respond_with_name(name: str, request: ServerRequest) -> Response:
     return Response.text(200, name)
 
 
 @pytest.fixture
-def routes() -> Routes:
+def routes() -> Router:
     async def handle_root(request: ServerRequest) -> Response:
-        return await _name_response("root", request)
+        return await _respond_with_name("root", request)
 
     async def handle_post(request: ServerRequest) -> Response:
-        return await _name_response("post", request)
+        return await _respond_with_name("post", request)
 
     async def handle_subpath(request: ServerRequest) -> Response:
-        return await _name_response("below", request)
+        return await _respond_with_name("below", request)
 
     async def handle_nested_path(request: ServerRequest) -> Response:
-        return await _name_response("deeper", request)
+        return await _respond_with_name("deeper", request)
 
-    return Routes(
+    return Router(
         {
             ("GET", "/"): handle_root,
             ("GET", "/a"): handle_root,
@@ -159,19 +159,19 @@ def routes() -> Routes:
     ],
 )
 async def test_request_is_routed_to_matching_handler(
-    routes: Routes, method: str, path: str, name: str
+    routes: Router, method: str, path: str, name: str
 ) -> None:
     assert (await routes(ServerRequest(method, path))).body == f"{name}\n".encode()
 
 
 @pytest.mark.parametrize("path", ["/b", "/why", "/a/", "*", "//"])
-async def test_unknown_path_returns_404(routes: Routes, path: str) -> None:
+async def test_unknown_path_returns_404(routes: Router, path: str) -> None:
     with pytest.raises(HttpError) as exc_info:
         await routes(ServerRequest("GET", path))
     assert exc_info.value.status == 404
 
 
-async def test_unsupported_method_returns_405_with_allow_header(routes: Routes) -> None:
+async def test_unsupported_method_returns_405_with_allow_header(routes: Router) -> None:
     with pytest.raises(HttpError) as exc_info:
         await routes(ServerRequest("DELETE", "/a"))
     assert exc_info.value.status == 405
@@ -180,4 +180,4 @@ async def test_unsupported_method_returns_405_with_allow_header(routes: Routes) 
 
 def test_a_route_begins_with_a_slash() -> None:
     with pytest.raises(ValueError, match="slash"):
-        Routes({("GET", "a"): lambda request: _name_response("a", request)})
+        Router({("GET", "a"): lambda request: _respond_with_name("a", request)})

@@ -70,7 +70,7 @@ async def test_full_server_evicts_from_peer_with_most_connections(
         ]
         for client in newcomers + light_clients:
             await assert_responds_promptly(client)
-        assert [str(peer) for _reason, peer, _ in httpd.refusals] == ["192.0.2.66:50000"] * 2
+        assert [str(peer) for _reason, peer, _ in httpd.rejections] == ["192.0.2.66:50000"] * 2
         httpd.server.shutdown()
 
 
@@ -250,7 +250,7 @@ async def test_cancellation_stops_server_immediately(autojump_clock: MockClock) 
         nursery.cancel_scope.cancel()
     assert trio.current_time() == 0
     assert listener.is_closed
-    assert (httpd.server.stats.open_conns, httpd.cleanups) == (0, ["events"])
+    assert (httpd.server.stats.open_conns, httpd.closed_stream_names) == (0, ["events"])
 
 
 # ----------------------------------------------------------------------- interruption, anywhere

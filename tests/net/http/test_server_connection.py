@@ -10,7 +10,7 @@ from trio.testing import MockClock
 from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.listeners import PeerIdentity
 from tests.net.raw_clients import (
-    GET_CLOSE,
+    GET_CLOSE_REQUEST,
     GET_REQUEST,
     HttpServerHarness,
     KeepAliveClient,
@@ -34,7 +34,7 @@ async def test_response_has_content_length_and_keeps_connection_alive(
     assert await stream.receive_some() == (
         b"HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ncontent-length: 5\r\n\r\nfine\n"
     )
-    await stream.send_all(GET_CLOSE)
+    await stream.send_all(GET_CLOSE_REQUEST)
     assert (await read_all(stream)).endswith(b"\r\nConnection: close\r\n\r\nfine\n")
     assert server_harness.server.stats.requests == 2
 
@@ -62,7 +62,7 @@ async def test_pipelined_requests_are_served_in_order(
 ) -> None:
     echo_head = b"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n"
     response = await send_request(
-        server_harness, nursery, echo_head + b"one" + echo_head + b"two" + GET_CLOSE
+        server_harness, nursery, echo_head + b"one" + echo_head + b"two" + GET_CLOSE_REQUEST
     )
     assert response.count(b"HTTP/1.1 200 OK") == 3
     assert response.index(b"one") < response.index(b"two") < response.index(b"fine")
@@ -134,10 +134,10 @@ async def test_expect_100_continue_with_oversized_body_returns_413(
 async def test_previously_received_bytes_are_part_of_the_request(
     server_harness: HttpServerHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    stream = connect(server_harness, nursery, received_bytes=GET_CLOSE[:7])
-    await stream.send_all(GET_CLOSE[7:])
+    stream = connect(server_harness, nursery, received_bytes=GET_CLOSE_REQUEST[:7])
+    await stream.send_all(GET_CLOSE_REQUEST[7:])
     assert (await read_all(stream)).endswith(b"fine\n")
-    prefilled_stream = connect(server_harness, nursery, received_bytes=GET_CLOSE)
+    prefilled_stream = connect(server_harness, nursery, received_bytes=GET_CLOSE_REQUEST)
     assert (await read_all(prefilled_stream)).endswith(b"fine\n")
 
 
@@ -211,7 +211,7 @@ async def test_client_disconnect_releases_stream_immediately(
     await trio.testing.wait_all_tasks_blocked()
     await stream.aclose()
     await trio.testing.wait_all_tasks_blocked()
-    assert server_harness.cleanups == ["events"]
+    assert server_harness.closed_stream_names == ["events"]
     assert server_harness.server.stats.open_conns == 0
     assert (trio.current_time(), server_harness.errors, server_harness.rejection_reasons) == (
         0,

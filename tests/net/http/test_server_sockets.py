@@ -19,9 +19,9 @@ from trio.testing import MockClock
 from dnslb.net.http.server_connection import RejectionReason
 from dnslb.net.listeners import bound_port, open_tcp_listeners, open_unix_listener
 from dnslb.net.tls import ReloadingContext, TlsFiles, TlsListener, client_context, server_context
-from tests.net.certificates import Authority
+from tests.net.certificates import CertificateAuthority
 from tests.net.raw_clients import (
-    GET_CLOSE,
+    GET_CLOSE_REQUEST,
     HOST,
     LONG_TIMEOUT_LIMITS,
     SMALL_LIMITS,
@@ -33,18 +33,18 @@ from tests.net.raw_clients import (
 
 
 @pytest.fixture(scope="module")
-def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
-    return Authority.make(tmp_path_factory.mktemp("ca"))
+def authority(tmp_path_factory: pytest.TempPathFactory) -> CertificateAuthority:
+    return CertificateAuthority.make(tmp_path_factory.mktemp("ca"))
 
 
 @pytest.fixture(scope="module")
-def server_tls_files(authority: Authority) -> TlsFiles:
-    return authority.issue("server", HOST)
+def server_tls_files(authority: CertificateAuthority) -> TlsFiles:
+    return authority.issue_certificate("server", HOST)
 
 
 @pytest.fixture(scope="module")
-def agent_context(authority: Authority) -> ssl.SSLContext:
-    return client_context(authority.issue("agent1", "agent1.example.org"))
+def agent_context(authority: CertificateAuthority) -> ssl.SSLContext:
+    return client_context(authority.issue_certificate("agent1", "agent1.example.org"))
 
 
 @asynccontextmanager
@@ -72,7 +72,9 @@ async def running_tls_server(
         yield bound_port(listeners[0])
 
 
-async def tls_stream(port: int, tls_context: ssl.SSLContext) -> trio.SSLStream[trio.SocketStream]:
+async def open_tls_stream(
+    port: int, tls_context: ssl.SSLContext
+) -> trio.SSLStream[trio.SocketStream]:
     stream = await trio.open_tcp_stream("127.0.0.1", port)
     ssl_stream = trio.SSLStream(stream, tls_context, server_hostname=HOST)
     await ssl_stream.do_handshake()
@@ -126,15 +128,15 @@ async def test_tls_request_carries_client_certificate_names(
 ) -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
     async with running_tls_server(httpd, server_tls_files) as port:
-        stream = await tls_stream(port, agent_context)
+        stream = await open_tls_stream(port, agent_context)
         assert stream.selected_alpn_protocol() == "http/1.1"
         client = KeepAliveClient(stream)
         assert await client.request("/echo", b"x" * 9000) == (200, b"x" * 9000)
         assert await client.request("/fine") == (200, b"fine\n")
         await stream.aclose()
     peer = httpd.requests[0].peer
-    assert peer.certificate is not None
-    assert peer.certificate.names == {"agent1", "agent1.example.org"}
+    assert peer.certificate_names is not None
+    assert peer.certificate_names.names == {"agent1", "agent1.example.org"}
     assert peer.address is not None
     assert peer.address[0] == "127.0.0.1"
 
@@ -144,8 +146,8 @@ async def test_tls_connection_ends_with_close_notify(
 ) -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
     async with running_tls_server(httpd, server_tls_files) as port:
-        stream = await tls_stream(port, agent_context)  # not https_compatible: a cut raises
-        await stream.send_all(GET_CLOSE)
+        stream = await open_tls_stream(port, agent_context)  # not https_compatible: a cut raises
+        await stream.send_all(GET_CLOSE_REQUEST)
         assert (await read_all(stream)).endswith(b"fine\n")
         await stream.aclose()
 
@@ -164,7 +166,7 @@ async def test_garbage_instead_of_tls_handshake_closes_connection(
             await junk_stream.send_eof()
             assert await read_to_end(junk_stream) == b""
             await junk_stream.aclose()
-        valid_stream = await tls_stream(port, agent_context)
+        valid_stream = await open_tls_stream(port, agent_context)
         assert await KeepAliveClient(valid_stream).request() == (200, b"fine\n")
         assert httpd.server.stats.open_conns == 1
         await valid_stream.aclose()
@@ -176,20 +178,22 @@ async def test_client_without_valid_certificate_is_disconnected(
     server_tls_files: TlsFiles, agent_context: ssl.SSLContext, tmp_path: Path
 ) -> None:
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
-    foreign_files = Authority.make(tmp_path / "foreign").issue("agent1", "agent1.example.org")
+    foreign_files = CertificateAuthority.make(tmp_path / "foreign").issue_certificate(
+        "agent1", "agent1.example.org"
+    )
     anonymous_context = client_context(TlsFiles(ca=server_tls_files.ca))
     wrong_ca_context = client_context(
         TlsFiles(server_tls_files.ca, foreign_files.cert, foreign_files.key)
     )
     async with running_tls_server(httpd, server_tls_files) as port:
         for tls_context in (anonymous_context, wrong_ca_context):
-            stream = await tls_stream(port, tls_context)  # TLS 1.3: this succeeds
+            stream = await open_tls_stream(port, tls_context)  # TLS 1.3: this succeeds
             assert await read_to_end(stream) == b""
             await trio.aclose_forcefully(stream)
-        valid_stream = await tls_stream(port, agent_context)
+        valid_stream = await open_tls_stream(port, agent_context)
         assert await KeepAliveClient(valid_stream).request() == (200, b"fine\n")
         await valid_stream.aclose()
-    assert [(reason, message) for reason, _peer, message in httpd.refusals] == [
+    assert [(reason, message) for reason, _peer, message in httpd.rejections] == [
         (RejectionReason.HANDSHAKE_FAILED, "the peer presented no certificate"),
         (
             RejectionReason.HANDSHAKE_FAILED,
@@ -205,7 +209,7 @@ async def test_many_idle_connections_do_not_block_valid_client(
     httpd = HttpServerHarness(LONG_TIMEOUT_LIMITS)
     async with running_tls_server(httpd, server_tls_files) as port:
         idle_streams = [await trio.open_tcp_stream("127.0.0.1", port) for _ in range(100)]
-        valid_stream = await tls_stream(port, agent_context)
+        valid_stream = await open_tls_stream(port, agent_context)
         assert await KeepAliveClient(valid_stream).request() == (200, b"fine\n")
         await valid_stream.aclose()
         for stream in idle_streams:

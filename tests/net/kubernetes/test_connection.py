@@ -21,32 +21,32 @@ from dnslb.errors import (
     KubernetesTemporary,
 )
 from dnslb.net.clock import boot_s
-from dnslb.net.kubernetes.session import CALLS_MAX, make_connector
+from dnslb.net.kubernetes.session import CONCURRENT_CALLS_MAX, make_connector
 from dnslb.net.kubernetes.threads import CancellableCall
 from tests.doubles.kubernetes_api.calls_and_faults import Fault
 from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE, USER, ClientFiles
 from tests.doubles.kubernetes_api.serving import ApiServerHarness, running_api, wait_until_idle
 from tests.election.kubernetes.real_client import real_client
-from tests.net.certificates import Authority
-from tests.system.kubernetes.kube_namespace import Namespace, shipped_rules
+from tests.net.certificates import CertificateAuthority
+from tests.system.kubernetes.kube_namespace import KubeNamespace, shipped_rbac_rules
 
 SECRET = "c2VjcmV0-very-secret"
 
 
-def connect(*paths: Path | None) -> object:
+def make_connection(*paths: Path | None) -> object:
     """Import the Kubernetes package late, since that takes as long as a dozen of these tests."""
     from dnslb.net.kubernetes.connection import ApiServerConnection
 
     return ApiServerConnection(*paths)
 
 
-def in_cluster_client(
+def make_in_cluster_client(
     kube_api: ApiServerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> tuple[KubernetesClient, Path]:
     directory = kube_api.client_files.write_service_account()
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kube_api.client_files.port))
-    client = KubernetesClient(NAMESPACE, partial(connect, None, directory))
+    client = KubernetesClient(NAMESPACE, partial(make_connection, None, directory))
     kube_api.clients.append(client)
     return client, directory
 
@@ -58,7 +58,7 @@ async def test_in_a_pod_its_service_account_is_used(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running_api(tmp_path) as kube_api:
-        client, _ = in_cluster_client(kube_api, monkeypatch)
+        client, _ = make_in_cluster_client(kube_api, monkeypatch)
         assert await client.load_config() == kube_api.client_files.url
         assert await client.read(ObjectKind.LEASE, NAME) is None
         assert kube_api.api.requests[0].user == USER
@@ -71,7 +71,7 @@ async def test_a_token_that_was_replaced_is_read_again_at_once(
     a lease.
     """
     async with running_api(tmp_path) as kube_api:
-        client, directory = in_cluster_client(kube_api, monkeypatch)
+        client, directory = make_in_cluster_client(kube_api, monkeypatch)
         lease = await client.create(ObjectKind.LEASE, NAME, {})
         kube_api.api.users_by_token = {"another": USER}
         (directory / "token").write_text("another")
@@ -145,7 +145,7 @@ async def test_a_ca_without_key_identifiers_is_trusted_on_each_python(
     from urllib3.util import ssl_
 
     monkeypatch.setattr(ssl_, "sys", SimpleNamespace(version_info=(3, 13)))
-    tls_files = Authority.make(tmp_path / "eks").issue_with_uris("api", "localhost")
+    tls_files = CertificateAuthority.make(tmp_path / "eks").issue_with_uris("api", "localhost")
     assert tls_files.cert is not None
     tls_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls_context.load_cert_chain(tls_files.cert, tls_files.key)
@@ -243,9 +243,9 @@ async def test_threads_of_abandoned_calls_exit_at_the_deadline(tmp_path: Path) -
                 await client.read(ObjectKind.LEASE, NAME)
 
         async with trio.open_nursery() as nursery:
-            for _ in range(CALLS_MAX * 3):
+            for _ in range(CONCURRENT_CALLS_MAX * 3):
                 nursery.start_soon(abandon_call)
-        assert client.busy_thread_count <= CALLS_MAX
+        assert client.busy_thread_count <= CONCURRENT_CALLS_MAX
         await wait_until_idle(client)
         kube_api.api.faults.clear()
         assert await client.read(ObjectKind.LEASE, NAME) is None
@@ -267,7 +267,7 @@ async def test_slowly_trickling_response_is_aborted_at_the_deadline(tmp_path: Pa
 async def test_abandoned_or_expired_request_is_not_sent(tmp_path: Path, is_abandoned: bool) -> None:
     async with running_api(tmp_path) as kube_api:
         connection = await trio.to_thread.run_sync(
-            connect, kube_api.client_files.token_kubeconfig("a")
+            make_connection, kube_api.client_files.write_token_kubeconfig("a")
         )
         pending_call = CancellableCall(boot_s() + (60 if is_abandoned else -0.001))
         if is_abandoned:
@@ -296,7 +296,7 @@ def test_cleanup_runs_once_whether_registered_before_or_after_abandonment() -> N
 @pytest.mark.parametrize("resource", ["leases", "configmaps"])
 @pytest.mark.parametrize("verb", ["create", "update", "get", "list", "watch"])
 async def test_each_permission_of_the_role_is_needed(
-    kube_namespace: Namespace, resource: str, verb: str
+    kube_namespace: KubeNamespace, resource: str, verb: str
 ) -> None:
     kind = ObjectKind.LEASE if resource == "leases" else ObjectKind.CONFIG_MAP
 
@@ -309,7 +309,7 @@ async def test_each_permission_of_the_role_is_needed(
 
     reduced_rules = [
         {**rule, "verbs": [rule_verb for rule_verb in rule["verbs"] if rule_verb != verb]}
-        for rule in shipped_rules()
+        for rule in shipped_rbac_rules()
         if rule["verbs"] != [verb]
     ]
     async with real_client(kube_namespace, reduced_rules) as client:

@@ -14,7 +14,7 @@ from dnslb.election.kubernetes.api_codec import ObjectKind
 from dnslb.election.kubernetes.client import KubernetesClient
 from dnslb.errors import ConfigError, KubernetesRefusal
 from dnslb.net.kubernetes import credential_plugin
-from dnslb.net.kubernetes.credentials_advice import captured_root_log
+from dnslb.net.kubernetes.credentials_advice import capture_root_log
 from dnslb.net.kubernetes.session import make_connector
 from tests.doubles.kubernetes_api.config_files import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import ApiServerHarness, running_api
@@ -211,7 +211,7 @@ def test_log_capture_takes_only_root_logger_messages_within_its_scope(
 ) -> None:
     root_logger, other_logger = logging.getLogger(), logging.getLogger("dnslb.other")
     root_logger.error("before")
-    with captured_root_log() as messages:
+    with capture_root_log() as messages:
         root_logger.error("meanwhile")
         other_logger.error("another's")
     root_logger.error("after")

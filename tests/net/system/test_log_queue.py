@@ -37,7 +37,7 @@ def full_pipe() -> Iterator[tuple[BinaryIO, int]]:
     os.close(write_fd)
 
 
-def next_line(reader: BinaryIO) -> str:
+def read_nonblank_line(reader: BinaryIO) -> str:
     return next(line for line in reader if line != b"\n").decode().rstrip()
 
 
@@ -50,10 +50,12 @@ def test_stalled_reader_gets_the_oldest_lines_and_the_number_dropped(full_pipe, 
     for i in range(500):
         log.warning("line %04d", i)
     assert queue.dropped_line_count == 400
-    assert [next_line(reader) for _ in range(100)] == [f"line {n:04d}" for n in range(100)]
-    assert next_line(reader) == "log lines dropped while standard error was not writable: 400"
+    assert [read_nonblank_line(reader) for _ in range(100)] == [f"line {n:04d}" for n in range(100)]
+    assert (
+        read_nonblank_line(reader) == "log lines dropped while standard error was not writable: 400"
+    )
     log.warning("café")
-    assert next_line(reader) == "caf\\xe9"
+    assert read_nonblank_line(reader) == "caf\\xe9"
     queue.stop()
 
 
@@ -84,5 +86,5 @@ def test_program_runs_and_exits_while_its_log_is_stalled(full_pipe, monkeypatch,
     stderr = io.TextIOWrapper(io.FileIO(write_fd, "w", closefd=False), "utf-8", write_through=True)
     with stderr, contextlib.redirect_stderr(stderr):
         assert run_dnslb(argv) == 0
-    while "running" not in next_line(reader):
+    while "running" not in read_nonblank_line(reader):
         pass

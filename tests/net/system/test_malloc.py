@@ -9,7 +9,7 @@ import sys
 import pytest
 
 # The last block stays allocated, so that the 50 MB before it are a hole in the heap.
-PROGRAM = """
+FREE_MEMORY_SCRIPT = """
 import pathlib, resource
 from dnslb.net.system.fd_limit_and_malloc import trim_heap
 
@@ -26,4 +26,4 @@ print(untrimmed_bytes - resident_bytes())
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc has malloc_trim")
 def test_trimming_releases_holes_in_the_heap() -> None:
-    assert int(subprocess.check_output([sys.executable, "-c", PROGRAM])) > 40_000_000
+    assert int(subprocess.check_output([sys.executable, "-c", FREE_MEMORY_SCRIPT])) > 40_000_000

@@ -19,7 +19,7 @@ from dnslb.model.election.lease import FencingToken
 from dnslb.providers.autodns.http import AutoDnsHttp
 from dnslb.providers.autodns.provider import AutoDnsProvider
 from dnslb.providers.common import marker
-from tests.doubles.autodns.server import CONTEXT, USER, AutoDns
+from tests.doubles.autodns.server import ACCOUNT_CONTEXT, USER, FakeAutoDns
 from tests.doubles.autodns.zones import record
 
 AUTOJUMP_THRESHOLD_S = 0.01
@@ -59,7 +59,7 @@ def foreign_records(count: int) -> list[dict[str, Any]]:
 class AutoDnsHarness:
     """A provider and the AutoDNS double. ``dump_lines`` collects the HTTP dump."""
 
-    api: AutoDns
+    api: FakeAutoDns
     dump_lines: list[str] = field(default_factory=list)
     provider: AutoDnsProvider = field(init=False)
 
@@ -74,7 +74,7 @@ class AutoDnsHarness:
             "url": self.api.url,
             "username": USER,
             "password": lambda: self.api.password,
-            "context": CONTEXT,
+            "context": ACCOUNT_CONTEXT,
             "dump": self.dump_lines.append,
             "jitter": lambda: 0.5,
         }
@@ -109,7 +109,7 @@ class AutoDnsHarness:
             TOKEN.term,
         )
 
-    async def refusal_reasons(self, *names: str) -> dict[str, str]:
+    async def read_refusal_reasons(self, *names: str) -> dict[str, str]:
         """Return the names that cannot be written, with the reasons that `prepare` would give."""
         return (await self.provider.read_snapshot(ZONE, names)).refused
 

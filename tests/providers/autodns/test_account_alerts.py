@@ -20,14 +20,14 @@ from tests.providers.autodns.harness import WWW, ZONE, AutoDnsHarness
 
 DAY_S = 86_400.0
 START_WALL = 1_767_225_600.0
-NAMES = frozenset({WWW})
+MANAGED_NAMES = frozenset({WWW})
 
 
 class FakeAlerts:
     """Implements `dnslb.ports.Alerts`, and keeps each kind's severity, text and next step."""
 
     def __init__(self) -> None:
-        self.by_kind: dict[str, tuple[Severity, str, str]] = {}
+        self.alerts_by_kind: dict[str, tuple[Severity, str, str]] = {}
 
     def put(
         self,
@@ -39,10 +39,10 @@ class FakeAlerts:
         facts: AlertFacts | None = NO_FACTS,
     ) -> None:
         assert subject == "autodns"
-        self.by_kind[kind] = (severity, sentence, next_step)
+        self.alerts_by_kind[kind] = (severity, sentence, next_step)
 
     def clear(self, kind: str, subject: str | None = None) -> None:
-        self.by_kind.pop(kind, None)
+        self.alerts_by_kind.pop(kind, None)
 
 
 @pytest.fixture
@@ -77,17 +77,17 @@ async def test_password_expiry_is_checked_daily_after_an_initial_delay(
     await trio.sleep(FIRST_CHECK_DELAY_S - 1)
     assert login_times(autodns_harness) == []
     await trio.sleep(5)
-    assert alerts.by_kind == {}
+    assert alerts.alerts_by_kind == {}
     await trio.sleep(3 * (CHECK_INTERVAL_S + FIRST_CHECK_DELAY_S + 5))
     assert len(login_times(autodns_harness)) == 4
-    severity, message, next_step = alerts.by_kind["password-expiry"]
+    severity, message, next_step = alerts.alerts_by_kind["password-expiry"]
     assert (severity, message.partition(";")[0]) == (
         "warning",
         "the AutoDNS password expires in 28 days",
     )
     assert "reload (SIGHUP)" in next_step
     await trio.sleep(23 * DAY_S)
-    assert alerts.by_kind["password-expiry"][0] == "critical"
+    assert alerts.alerts_by_kind["password-expiry"][0] == "critical"
     assert autodns_harness.api.open_session_count == 0
 
 
@@ -96,12 +96,12 @@ async def test_password_expiry_is_rechecked_after_reload(
 ) -> None:
     set_password_expiry(autodns_harness, 3)
     await trio.sleep(FIRST_CHECK_DELAY_S + 5)
-    assert alerts.by_kind["password-expiry"][0] == "critical"
+    assert alerts.alerts_by_kind["password-expiry"][0] == "critical"
     autodns_harness.api.password = "another"
     set_password_expiry(autodns_harness, 365)
     autodns_harness.provider.reload(lambda: "another")
     await trio.sleep(FIRST_CHECK_DELAY_S + 5)
-    assert alerts.by_kind == {}
+    assert alerts.alerts_by_kind == {}
 
 
 async def test_failed_password_check_leaves_alerts_unchanged(
@@ -109,18 +109,18 @@ async def test_failed_password_check_leaves_alerts_unchanged(
 ) -> None:
     set_password_expiry(autodns_harness, 20)
     await trio.sleep(FIRST_CHECK_DELAY_S + 5)
-    old_alerts_by_kind = dict(alerts.by_kind)
+    old_alerts_by_kind = dict(alerts.alerts_by_kind)
     assert old_alerts_by_kind
     autodns_harness.api.fail_next(status=502)
     await trio.sleep(CHECK_INTERVAL_S + FIRST_CHECK_DELAY_S + 5)
     assert "could not check" in caplog.text
-    assert alerts.by_kind == old_alerts_by_kind
+    assert alerts.alerts_by_kind == old_alerts_by_kind
     await trio.sleep(CHECK_RETRY_S + FIRST_CHECK_DELAY_S)
     assert len(login_times(autodns_harness)) == 3
     autodns_harness.api.login_status = 401
     await trio.sleep(CHECK_INTERVAL_S + FIRST_CHECK_DELAY_S + 5)
     assert len(login_times(autodns_harness)) == 4
-    assert alerts.by_kind["password-expiry"][0] == "warning"
+    assert alerts.alerts_by_kind["password-expiry"][0] == "warning"
     await trio.sleep(CHECK_RETRY_S * 2)
     assert len(login_times(autodns_harness)) == 4, (
         "a refused login is not repeated soon: it may lock the account"
@@ -130,13 +130,13 @@ async def test_failed_password_check_leaves_alerts_unchanged(
 async def test_rejected_credentials_raise_critical_alert_until_reload(
     autodns_harness: AutoDnsHarness, alerts: FakeAlerts
 ) -> None:
-    await autodns_harness.provider.read(ZONE, NAMES)
-    assert alerts.by_kind == {}
+    await autodns_harness.provider.read(ZONE, MANAGED_NAMES)
+    assert alerts.alerts_by_kind == {}
     autodns_harness.api.password = "changed elsewhere"
     with pytest.raises(ProviderRefusal):
-        await autodns_harness.provider.read(ZONE, NAMES)
+        await autodns_harness.provider.read(ZONE, MANAGED_NAMES)
     await trio.testing.wait_all_tasks_blocked()
-    severity, message, next_step = alerts.by_kind["credentials-rejected"]
+    severity, message, next_step = alerts.alerts_by_kind["credentials-rejected"]
     assert severity == "critical"
     assert "requests are suspended" in message
     assert "SIGHUP" in next_step
@@ -146,8 +146,8 @@ async def test_rejected_credentials_raise_critical_alert_until_reload(
     autodns_harness.api.password = PASSWORD
     autodns_harness.provider.reload(None)
     await trio.testing.wait_all_tasks_blocked()
-    assert alerts.by_kind == {}
-    await autodns_harness.provider.read(ZONE, NAMES)
+    assert alerts.alerts_by_kind == {}
+    await autodns_harness.provider.read(ZONE, MANAGED_NAMES)
 
 
 async def test_name_servers_come_from_the_last_read_without_extra_call(
@@ -156,9 +156,9 @@ async def test_name_servers_come_from_the_last_read_without_extra_call(
     name_servers = ("a.ns14.net", "b.ns14.net", "c.ns14.net", "d.ns14.net")
     assert await autodns_harness.provider.name_servers(ZONE) == name_servers
     request_count = len(autodns_harness.api.requests)
-    zone = autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"]
+    zone = autodns_harness.api.zones.zones_by_key[ZONE, "a.ns14.net"]
     assert await autodns_harness.provider.name_servers(ZONE) == name_servers
     assert len(autodns_harness.api.requests) == request_count
     zone["nameServers"] = [{"name": "A.ns14.net."}, {"name": "?"}, {"ttl": 5}, "x", {"name": None}]
-    await autodns_harness.provider.read(ZONE, NAMES)
+    await autodns_harness.provider.read(ZONE, MANAGED_NAMES)
     assert await autodns_harness.provider.name_servers(ZONE) == ("a.ns14.net",)

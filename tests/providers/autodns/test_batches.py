@@ -187,7 +187,7 @@ async def test_bulk_results_are_evaluated_per_zone(
     multi_zone_harness.api.zones.nests_results = nests_results
     _, changed_zone, deleted_zone, *other_zones = multi_zone_harness.zones
     multi_zone_harness.api.zones.records(changed_zone).remove(record("www", "A", DOWN_IP, ttl=60))
-    del multi_zone_harness.api.zones.by_key[deleted_zone, "a.ns14.net"]
+    del multi_zone_harness.api.zones.zones_by_key[deleted_zone, "a.ns14.net"]
     results_by_zone = await multi_zone_harness.write()
     assert isinstance(results_by_zone[changed_zone], ProviderConflict)
     assert isinstance(results_by_zone[deleted_zone], ProviderRefusal)
@@ -265,7 +265,7 @@ async def test_domainsafe_zone_is_excluded_from_bulk_call(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
     protected_zone = multi_zone_harness.zones[0]
-    multi_zone_harness.api.zones.by_key[protected_zone, "a.ns14.net"]["domainsafe"] = True
+    multi_zone_harness.api.zones.zones_by_key[protected_zone, "a.ns14.net"]["domainsafe"] = True
     await multi_zone_harness.read_all_zones()
     await multi_zone_harness.write()
     bulk_requests = [
@@ -457,7 +457,7 @@ async def test_bulk_call_is_sent_as_soon_as_all_zones_are_ready(
 async def test_batch_size_grows_while_calls_are_fast(
     autodns_harness: AutoDnsHarness, nursery: trio.Nursery
 ) -> None:
-    autodns_harness.api.zone_s = 0.1
+    autodns_harness.api.zone_update_duration_s = 0.1
     harness = MultiZoneHarness(autodns_harness, 100)
     await harness.read_all_zones()
     nursery.start_soon(harness.provider.watch, harness.listener)
@@ -583,7 +583,7 @@ async def test_read_that_raced_with_a_write_is_not_cached(
     zone = multi_zone_harness.zones[0]
     stale_response = {
         "status": {"code": "S0205", "type": "SUCCESS"},
-        "data": [multi_zone_harness.api.zones.by_key[zone, "a.ns14.net"]],
+        "data": [multi_zone_harness.api.zones.zones_by_key[zone, "a.ns14.net"]],
     }
     multi_zone_harness.api.fail_next(
         method="GET", status=200, body=json.dumps(stale_response).encode(), delay_s=10.0
@@ -599,7 +599,7 @@ async def test_a_listing_shows_which_zones_were_changed(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
     changed_zone = multi_zone_harness.zones[2]
-    zone = multi_zone_harness.api.zones.by_key[changed_zone, "a.ns14.net"]
+    zone = multi_zone_harness.api.zones.zones_by_key[changed_zone, "a.ns14.net"]
     zone["resourceRecords"].append(record("www", "A", "192.0.2.66", ttl=60))
     zone["updated"] = "2024-11-20T08:15:01.000+0100"
     await trio.sleep(120)
@@ -625,7 +625,7 @@ async def test_a_zone_that_changed_as_it_was_read_is_read_once_more(
 ) -> None:
     """Timestamps are in whole seconds, so a later change in the same second would be missed."""
     changed_zone = multi_zone_harness.zones[2]
-    zone = multi_zone_harness.api.zones.by_key[changed_zone, "a.ns14.net"]
+    zone = multi_zone_harness.api.zones.zones_by_key[changed_zone, "a.ns14.net"]
     zone["updated"] = f"{datetime.fromtimestamp(time.time(), UTC):%Y-%m-%dT%H:%M:%S}.000+0000"
     await multi_zone_harness.provider.read(changed_zone, frozenset({f"www.{changed_zone}"}))
     multi_zone_harness.api.requests.clear()

@@ -11,7 +11,7 @@ from hypothesis import given, strategies as st
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import Change, RRset, RRsetKey
 from dnslb.providers.autodns.responses import AutoDnsResponse
-from dnslb.providers.autodns.zone import PatchBody, parse_zone_contents, patch_body
+from dnslb.providers.autodns.zone import PatchBody, build_patch_body, parse_zone_contents
 from dnslb.providers.common.service_zone import ZoneSnapshot, names_to_read
 from tests.doubles.autodns.zones import ZoneStore, record
 
@@ -27,16 +27,16 @@ def parse_snapshot(response: AutoDnsResponse, zone: str, names: Collection[str])
 
 def snapshot_of(zones: ZoneStore) -> ZoneSnapshot:
     return parse_snapshot(
-        AutoDnsResponse(200, "SUCCESS", data=(zones.by_key[ZONE, NAME_SERVER],)), ZONE, NAMES
+        AutoDnsResponse(200, "SUCCESS", data=(zones.zones_by_key[ZONE, NAME_SERVER],)), ZONE, NAMES
     )
 
 
 def patch_body_for(snapshot: ZoneSnapshot, changes: list[Change]) -> PatchBody:
-    return patch_body(ZONE, snapshot.edits(changes))
+    return build_patch_body(ZONE, snapshot.edits(changes))
 
 
-def marker_body(snapshot: ZoneSnapshot, *texts: str) -> PatchBody:
-    return patch_body(ZONE, [snapshot.make_edit(snapshot.marker, 300, texts)])
+def marker_patch_body(snapshot: ZoneSnapshot, *texts: str) -> PatchBody:
+    return build_patch_body(ZONE, [snapshot.make_edit(snapshot.marker, 300, texts)])
 
 
 def name_spellings(name: str) -> st.SearchStrategy[str | None]:
@@ -73,7 +73,7 @@ def zone_records(draw: st.DrawFn) -> list[dict[str, Any]]:
     return list(draw(st.permutations([*address_records, *other_records])))
 
 
-DESIRED_RECORDS = st.dictionaries(
+DESIRED_RECORDS_STRATEGY = st.dictionaries(
     st.sampled_from(NAMES),
     st.none()
     | st.builds(
@@ -85,7 +85,7 @@ DESIRED_RECORDS = st.dictionaries(
 )
 
 
-@given(zone_records(), DESIRED_RECORDS)
+@given(zone_records(), DESIRED_RECORDS_STRATEGY)
 def test_patch_yields_desired_records_and_changes_nothing_else(
     records: list[dict[str, Any]], wanted: dict[str, tuple[tuple[str, ...], int] | None]
 ) -> None:
@@ -212,7 +212,7 @@ def test_new_marker_replaces_all_txt_records_at_the_marker_name() -> None:
     ]
     zones.add(ZONE, [*old_markers, record("_dnslb", "A", "192.0.2.1"), record("www", "TXT", "x")])
     snapshot = snapshot_of(zones)
-    body = marker_body(snapshot, "three")
+    body = marker_patch_body(snapshot, "three")
     assert body["resourceRecordsRem"] == old_markers
     assert body["resourceRecordsAdd"] == [record("_dnslb", "TXT", "three", ttl=300)]
-    assert marker_body(snapshot)["resourceRecordsAdd"] == []
+    assert marker_patch_body(snapshot)["resourceRecordsAdd"] == []

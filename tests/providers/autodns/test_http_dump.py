@@ -10,7 +10,7 @@ from hypothesis import given, strategies as st
 from dnslb.providers.common.http_dump import BODY_LENGTH_MAX, HttpDumpFormatter
 from dnslb.providers.common.redaction import REDACTED
 
-SECRETS = st.text(min_size=6, max_size=20).filter(lambda text: "*" not in text)
+SECRET_STRATEGY = st.text(min_size=6, max_size=20).filter(lambda text: "*" not in text)
 
 
 def test_dump_shows_request_and_response_with_sensitive_headers_masked() -> None:
@@ -33,7 +33,7 @@ def test_bodies_of_private_calls_are_hidden_whole() -> None:
     assert formatter.response(200, {}, b"anything").splitlines()[-1] == "< ***"
 
 
-@given(SECRETS, st.text(max_size=10))
+@given(SECRET_STRATEGY, st.text(max_size=10))
 def test_echoed_secret_is_redacted_in_every_encoding(secret: str, around: str) -> None:
     formatter = HttpDumpFormatter([secret])
     for encoded_secret in (secret, json.dumps(secret)[1:-1], quote(secret, safe="")):

@@ -9,7 +9,7 @@ import pytest
 
 from dnslb.errors import ProviderError
 from dnslb.providers.autodns.account_alerts import PasswordExpiry, fetch_password_expiry
-from tests.doubles.autodns.server import CONTEXT, PASSWORD, USER
+from tests.doubles.autodns.server import ACCOUNT_CONTEXT, PASSWORD, USER
 from tests.providers.autodns.harness import WWW, ZONE, AutoDnsHarness
 
 DAY_S = 86_400.0
@@ -27,7 +27,7 @@ async def test_password_check_logs_in_reads_expiry_and_logs_out(
     assert not expiry.is_expired
     login_request, logout_request = autodns_harness.api.requests
     assert (login_request.method, login_request.path) == ("POST", "/login")
-    assert login_request.body == {"user": USER, "password": PASSWORD, "context": CONTEXT}
+    assert login_request.body == {"user": USER, "password": PASSWORD, "context": ACCOUNT_CONTEXT}
     assert (logout_request.method, logout_request.path) == ("DELETE", "/logout")
     assert "authorization" not in login_request.headers | logout_request.headers
     assert autodns_harness.api.open_session_count == 0
@@ -52,7 +52,7 @@ async def test_missing_expiry_fields_are_treated_as_unknown(
 
 
 async def test_no_logout_is_sent_without_a_session(autodns_harness: AutoDnsHarness) -> None:
-    autodns_harness.api.sends_session = False
+    autodns_harness.api.sends_session_id = False
     await fetch_password_expiry(autodns_harness.provider.http)
     assert [request.path for request in autodns_harness.api.requests] == ["/login"]
 

@@ -216,11 +216,11 @@ async def test_write_missing_from_read_back_has_unknown_outcome(
     prepared_write = await autodns_harness.provider.prepare(
         await autodns_harness.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
     )
-    zone = copy.deepcopy(autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"])
+    zone = copy.deepcopy(autodns_harness.api.zones.zones_by_key[ZONE, "a.ns14.net"])
 
     def undo_write(request: RecordedRequest) -> None:
         if request.method == "PATCH":
-            autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"] = zone
+            autodns_harness.api.zones.zones_by_key[ZONE, "a.ns14.net"] = zone
 
     autodns_harness.api.after_request = undo_write
     with pytest.raises(OutcomeUnknown, match="still returns the old records"):
@@ -296,9 +296,9 @@ async def test_invalid_marker_blocks_write_and_suggests_fence_reset(
 async def test_legacy_main_address_is_read_but_blocks_writes_to_its_names(
     autodns_harness: AutoDnsHarness, zone_fields: dict[str, Any], refused_names: set[str]
 ) -> None:
-    autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"].update(zone_fields)
+    autodns_harness.api.zones.zones_by_key[ZONE, "a.ns14.net"].update(zone_fields)
     reading = await autodns_harness.provider.read(ZONE, frozenset({APEX, WWW, API}))
-    assert set(await autodns_harness.refusal_reasons(APEX, WWW, API)) == refused_names
+    assert set(await autodns_harness.read_refusal_reasons(APEX, WWW, API)) == refused_names
     for name in refused_names:
         address = zone_fields["main"]["address"]
         rtype = "AAAA" if ":" in address else "A"
@@ -310,7 +310,7 @@ async def test_legacy_main_address_is_read_but_blocks_writes_to_its_names(
 
 
 async def test_patch_omits_the_legacy_main_address(autodns_harness: AutoDnsHarness) -> None:
-    zone = autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"]
+    zone = autodns_harness.api.zones.zones_by_key[ZONE, "a.ns14.net"]
     zone["main"] = {"address": "198.51.100.1", "ttl": 300}
     await autodns_harness.write(address_rrset(API, "192.0.2.50"))
     patch_request = next(
@@ -336,7 +336,7 @@ async def test_name_with_alias_like_record_is_refused(
 async def test_a_name_below_a_delegation_is_refused(autodns_harness: AutoDnsHarness) -> None:
     autodns_harness.api.zones.records(ZONE).append(record("eu", "NS", "ns.example.net."))
     name = "www.eu.example.org"
-    assert set(await autodns_harness.refusal_reasons(name, WWW)) == {name}
+    assert set(await autodns_harness.read_refusal_reasons(name, WWW)) == {name}
     with pytest.raises(ProviderRefusal, match=r"NS records of eu\.example\.org"):
         await autodns_harness.write(address_rrset(name, "192.0.2.50"))
 
@@ -344,7 +344,7 @@ async def test_a_name_below_a_delegation_is_refused(autodns_harness: AutoDnsHarn
 async def test_refused_change_in_protected_zone_mentions_domainsafe(
     autodns_harness: AutoDnsHarness,
 ) -> None:
-    autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
+    autodns_harness.api.zones.zones_by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
     body = b'{"stid":"s-1","status":{"code":"E0202001","type":"ERROR"}}'
     autodns_harness.api.fail_next(status=400, body=body, method="PATCH")
     with pytest.raises(ProviderRefusal, match=r"E0202001, stid s-1.*DomainSafe"):
@@ -356,7 +356,7 @@ async def test_read_reports_write_blockers_with_one_api_call(
 ) -> None:
     names, key = frozenset({WWW}), RRsetKey(WWW, "A")
     assert (await autodns_harness.provider.read(ZONE, names)).blockers == {}
-    autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
+    autodns_harness.api.zones.zones_by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
     old_call_count = len(autodns_harness.api.methods)
     assert (
         "protected by DomainSafe"
@@ -409,7 +409,7 @@ async def test_malformed_zone_is_an_error_not_an_empty_result(
     autodns_harness: AutoDnsHarness, corrupt_zone: Callable[[dict[str, Any]], object]
 ) -> None:
     await autodns_harness.provider.read(ZONE, frozenset({WWW}))
-    corrupt_zone(autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"])
+    corrupt_zone(autodns_harness.api.zones.zones_by_key[ZONE, "a.ns14.net"])
     with pytest.raises(ProviderTemporary, match=r"AutoDNS .*example\.org"):
         await autodns_harness.provider.read(ZONE, frozenset({WWW}))
 
@@ -436,7 +436,7 @@ async def test_invalid_address_at_managed_name_blocks_writes(
     autodns_harness: AutoDnsHarness,
 ) -> None:
     autodns_harness.api.zones.records(ZONE).append(record("www", "A", "192.0.2.999", ttl=60))
-    assert set(await autodns_harness.refusal_reasons(WWW, API)) == {WWW}
+    assert set(await autodns_harness.read_refusal_reasons(WWW, API)) == {WWW}
     with pytest.raises(ProviderRefusal, match=r"invalid address '192\.0\.2\.999"):
         await autodns_harness.write(address_rrset(WWW, "192.0.2.1"))
 

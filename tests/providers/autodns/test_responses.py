@@ -20,37 +20,37 @@ from dnslb.providers.autodns.responses import (
     parse_response,
 )
 
-JSON_VALUES = st.recursive(
+JSON_VALUE_STRATEGY = st.recursive(
     st.none() | st.booleans() | st.integers() | st.text(max_size=20),
     lambda inner: (
         st.lists(inner, max_size=4) | st.dictionaries(st.text(max_size=8), inner, max_size=3)
     ),
     max_leaves=8,
 )
-ENVELOPE_KEYS = st.sampled_from(
+ENVELOPE_KEY_STRATEGY = st.sampled_from(
     ["stid", "status", "object", "data", "messages", "code", "type", "text", "summary"]
 )
-ENVELOPES = st.dictionaries(
-    ENVELOPE_KEYS,
-    JSON_VALUES
-    | st.dictionaries(ENVELOPE_KEYS, JSON_VALUES, max_size=4)
-    | st.lists(JSON_VALUES, max_size=4),
+ENVELOPE_STRATEGY = st.dictionaries(
+    ENVELOPE_KEY_STRATEGY,
+    JSON_VALUE_STRATEGY
+    | st.dictionaries(ENVELOPE_KEY_STRATEGY, JSON_VALUE_STRATEGY, max_size=4)
+    | st.lists(JSON_VALUE_STRATEGY, max_size=4),
 )
-STATUSES = st.integers(200, 599)
+HTTP_STATUS_STRATEGY = st.integers(200, 599)
 
 
-def envelope(**fields: Any) -> bytes:
+def encode_envelope(**fields: Any) -> bytes:
     return json.dumps(fields).encode()
 
 
 def error_response(*codes: str, status: int = 400) -> AutoDnsResponse:
     messages = [{"code": code, "status": "ERROR", "text": "Text"} for code in codes]
-    body = envelope(status={"code": "E0202001", "type": "ERROR"}, messages=messages)
+    body = encode_envelope(status={"code": "E0202001", "type": "ERROR"}, messages=messages)
     return parse_response(status, {}, body)
 
 
 def test_complete_success_response_is_parsed() -> None:
-    body = envelope(
+    body = encode_envelope(
         stid="20261123-app1-100001",
         status={"code": "S0205", "text": "Gut.", "type": "SUCCESS"},
         object={"type": "Zone", "summary": 3},
@@ -65,16 +65,16 @@ def test_complete_success_response_is_parsed() -> None:
 
 
 def test_legacy_result_code_field_is_accepted() -> None:
-    assert parse_response(200, {}, envelope(status={"resultCode": "E0205"})).code == "E0205"
+    assert parse_response(200, {}, encode_envelope(status={"resultCode": "E0205"})).code == "E0205"
 
 
 def test_codes_of_nested_messages_are_collected() -> None:
     messages = [{"text": "a", "messages": [{"code": "EF02022", "messages": [{"code": "EF1"}]}]}]
-    response = parse_response(400, {}, envelope(status={"type": "ERROR"}, messages=messages))
+    response = parse_response(400, {}, encode_envelope(status={"type": "ERROR"}, messages=messages))
     assert response.details == {"EF02022", "EF1"}
 
 
-@given(STATUSES, st.binary() | ENVELOPES.map(lambda e: json.dumps(e).encode()))
+@given(HTTP_STATUS_STRATEGY, st.binary() | ENVELOPE_STRATEGY.map(lambda e: json.dumps(e).encode()))
 def test_any_response_parses_and_only_success_yields_no_error(status: int, body: bytes) -> None:
     response = parse_response(status, {}, body)
     for error in (error_for_read(response, "reading z"), error_for_write(response, "writing z")):
@@ -89,7 +89,7 @@ def test_any_response_parses_and_only_success_yields_no_error(status: int, body:
 
 @given(st.text())
 def test_status_text_does_not_affect_error_type_and_prints_on_one_line(text: str) -> None:
-    response = parse_response(400, {}, envelope(status={"type": "ERROR", "text": text}))
+    response = parse_response(400, {}, encode_envelope(status={"type": "ERROR", "text": text}))
     assert type(error_for_write(response, "x")) is ProviderRefusal
     assert str(response).isprintable()
     assert len(str(response)) < 200

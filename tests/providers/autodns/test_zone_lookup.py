@@ -20,7 +20,7 @@ from tests.providers.autodns.harness import (
     marker_record,
 )
 
-OTHER_SERVER = "b.other.net"
+OTHER_NAME_SERVER = "b.other.net"
 
 
 def listing_response(*zones: dict[str, Any], total_count: int | None = None) -> dict[str, Any]:
@@ -49,7 +49,7 @@ async def test_all_pages_are_read(autodns_harness: AutoDnsHarness) -> None:
 
 
 async def test_pages_may_be_shorter_than_requested(autodns_harness: AutoDnsHarness) -> None:
-    autodns_harness.api.zones.page_max = 100
+    autodns_harness.api.zones.page_size_max = 100
     for n in range(250):
         autodns_harness.api.zones.add(f"zone{n:04}.example")
     assert await autodns_harness.provider.find_zone("www.zone0249.example") == "zone0249.example"
@@ -170,7 +170,7 @@ async def test_listing_is_aborted_at_the_zone_limit(autodns_harness: AutoDnsHarn
 async def test_zone_on_two_name_server_sets_is_refused_as_ambiguous(
     autodns_harness: AutoDnsHarness,
 ) -> None:
-    autodns_harness.api.zones.add(ZONE, [record("www", "A", "203.0.113.1")], OTHER_SERVER)
+    autodns_harness.api.zones.add(ZONE, [record("www", "A", "203.0.113.1")], OTHER_NAME_SERVER)
     assert await autodns_harness.provider.find_zone(WWW) == ZONE
     with pytest.raises(ProviderRefusal, match=r"a\.ns14\.net, b\.other\.net"):
         await autodns_harness.provider.read(ZONE, frozenset({WWW}))
@@ -180,12 +180,12 @@ async def test_configured_name_server_selects_among_duplicate_zones(
     autodns_harness: AutoDnsHarness,
 ) -> None:
     records = [record("www", "A", "203.0.113.1", ttl=60), marker_record(TOKEN)]
-    autodns_harness.api.zones.add(ZONE, records, OTHER_SERVER)
+    autodns_harness.api.zones.add(ZONE, records, OTHER_NAME_SERVER)
     autodns_harness.provider = autodns_harness.make_provider(name_server="B.other.net.")
     await autodns_harness.write(address_rrset(WWW, "203.0.113.2"))
     assert autodns_harness.values("www") == ["192.0.2.1", "192.0.2.2"]
     (www_record,) = [
-        r for r in autodns_harness.api.zones.records(ZONE, OTHER_SERVER) if r["type"] == "A"
+        r for r in autodns_harness.api.zones.records(ZONE, OTHER_NAME_SERVER) if r["type"] == "A"
     ]
     assert www_record["value"] == "203.0.113.2"
 
@@ -194,9 +194,9 @@ async def test_zone_moved_to_another_name_server_is_found_again(
     autodns_harness: AutoDnsHarness,
 ) -> None:
     await autodns_harness.provider.read(ZONE, frozenset({WWW}))
-    zone = autodns_harness.api.zones.by_key.pop((ZONE, "a.ns14.net"))
-    zone["virtualNameServer"] = OTHER_SERVER
-    autodns_harness.api.zones.by_key[ZONE, OTHER_SERVER] = zone
+    zone = autodns_harness.api.zones.zones_by_key.pop((ZONE, "a.ns14.net"))
+    zone["virtualNameServer"] = OTHER_NAME_SERVER
+    autodns_harness.api.zones.zones_by_key[ZONE, OTHER_NAME_SERVER] = zone
     await trio.sleep(1)
     assert (await autodns_harness.provider.read(ZONE, frozenset({WWW}))).rrsets
 
@@ -207,10 +207,10 @@ async def test_a_write_to_a_zone_that_moved_fails_and_the_next_reading_finds_it(
     prepared_write = await autodns_harness.provider.prepare(
         await autodns_harness.plan(address_rrset(WWW, "192.0.2.1")), TOKEN
     )
-    zone = autodns_harness.api.zones.by_key.pop((ZONE, "a.ns14.net"))
-    autodns_harness.api.zones.by_key[ZONE, OTHER_SERVER] = {
+    zone = autodns_harness.api.zones.zones_by_key.pop((ZONE, "a.ns14.net"))
+    autodns_harness.api.zones.zones_by_key[ZONE, OTHER_NAME_SERVER] = {
         **zone,
-        "virtualNameServer": OTHER_SERVER,
+        "virtualNameServer": OTHER_NAME_SERVER,
     }
     with pytest.raises(ProviderTemporary, match="HTTP 404"):
         await prepared_write.send()
@@ -221,7 +221,7 @@ async def test_a_write_to_a_zone_that_moved_fails_and_the_next_reading_finds_it(
 async def test_a_zone_that_was_deleted_is_an_error(autodns_harness: AutoDnsHarness) -> None:
     autodns_harness.api.zones.add("left.example")
     await autodns_harness.provider.read(ZONE, frozenset({WWW}))
-    del autodns_harness.api.zones.by_key[ZONE, "a.ns14.net"]
+    del autodns_harness.api.zones.zones_by_key[ZONE, "a.ns14.net"]
     await trio.sleep(1)
     with pytest.raises(ProviderRefusal, match=r"no zone example\.org in this account"):
         await autodns_harness.provider.read(ZONE, frozenset({WWW}))

@@ -15,7 +15,7 @@ from dnslb.net.clock import Clock
 from dnslb.ports import Fence
 from dnslb.providers.bind.primary_server import TsigKey
 from dnslb.providers.bind.provider import Rfc2136Provider
-from tests.system.servers.named import KEY, Named
+from tests.system.servers.named import DNSLB_TSIG_KEY, Named
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"
 TOKEN = FencingToken("tests", 1, 1, "nonce")
@@ -87,9 +87,9 @@ class FrozenClock(ShiftedClock):
 
 
 @asynccontextmanager
-async def provider_on(
+async def open_provider(
     server: Named,
-    key: TsigKey | None = KEY,
+    key: TsigKey | None = DNSLB_TSIG_KEY,
     *,
     owner_id: str = TOKEN.owner_id,
     uses_marker: bool = True,

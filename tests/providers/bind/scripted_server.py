@@ -20,7 +20,7 @@ from trio.testing import memory_stream_pair
 
 from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
-from tests.system.servers.named import dns_key
+from tests.system.servers.named import to_dnspython_key
 
 HOST, PORT = "ns.test", 53
 Stream = trio.abc.Stream
@@ -36,7 +36,8 @@ def socket_stream_pair() -> tuple[Stream, Stream]:
 class ScriptedServer:
     """A scripted server that passes each message to ``handler``, and records it in ``requests``.
 
-    ``open_connections`` tracks its connections, and ``make_stream_pair`` creates both ends of one.
+    ``open_connection_count`` tracks its connections, and ``make_stream_pair`` creates both ends of
+    one.
     """
 
     nursery: trio.Nursery
@@ -45,7 +46,7 @@ class ScriptedServer:
     make_stream_pair: Callable[[], tuple[Stream, Stream]] = memory_stream_pair
     requests: list[bytes] = field(default_factory=list)
     connect_count: int = 0
-    open_connections: int = 0
+    open_connection_count: int = 0
 
     def make_client(self, key: TsigKey | None = None) -> DnsServerClient:
         return DnsServerClient(PrimaryServer(HOST, PORT, key), connect=self.connect)
@@ -63,7 +64,7 @@ class ScriptedServer:
         return sum(message[2] >> 3 & 15 == dns.opcode.UPDATE for message in self.requests)
 
     async def _serve(self, stream: Stream) -> None:
-        self.open_connections += 1
+        self.open_connection_count += 1
         buffer = bytearray()
         try:
             while True:
@@ -80,11 +81,11 @@ class ScriptedServer:
         except (trio.ClosedResourceError, trio.BrokenResourceError):
             return
         finally:
-            self.open_connections -= 1
+            self.open_connection_count -= 1
             await trio.aclose_forcefully(stream)
 
 
-def response(
+def encode_response(
     request_bytes: bytes,
     key: TsigKey | None = None,
     *,
@@ -95,7 +96,7 @@ def response(
     flags: int = dns.flags.QR | dns.flags.AA,
 ) -> bytes:
     """Build a length-prefixed response without records."""
-    keyring: Any = {dns_key(key).name: dns_key(key)} if key else False
+    keyring: Any = {to_dnspython_key(key).name: to_dnspython_key(key)} if key else False
     request = dns.message.from_wire(request_bytes, keyring=keyring)
     reply = dns.message.Message(id=(request.id + id_change) & 0xFFFF)
     reply.flags = flags
@@ -104,7 +105,7 @@ def response(
     if request.opcode() == dns.opcode.QUERY:
         reply.question = list(request.question)
     if key is not None:
-        reply.use_tsig(dns_key(signing_key or key), tsig_error=tsig_error)
+        reply.use_tsig(to_dnspython_key(signing_key or key), tsig_error=tsig_error)
         reply.request_mac = request.mac or b""
     reply_bytes = reply.to_wire()
     assert reply_bytes is not None
@@ -112,13 +113,13 @@ def response(
 
 
 async def respond(scripted_server: ScriptedServer, stream: Stream, request_bytes: bytes) -> None:
-    await stream.send_all(response(request_bytes, scripted_server.key))
+    await stream.send_all(encode_response(request_bytes, scripted_server.key))
 
 
 async def respond_bytewise(
     scripted_server: ScriptedServer, stream: Stream, request_bytes: bytes
 ) -> None:
-    for byte in response(request_bytes, scripted_server.key):
+    for byte in encode_response(request_bytes, scripted_server.key):
         await stream.send_all(bytes([byte]))
         await trio.sleep(0.001)
 
@@ -133,7 +134,7 @@ async def respond_and_close(
 async def respond_twice(
     scripted_server: ScriptedServer, stream: Stream, request_bytes: bytes
 ) -> None:
-    await stream.send_all(response(request_bytes, scripted_server.key) * 2)
+    await stream.send_all(encode_response(request_bytes, scripted_server.key) * 2)
 
 
 async def close_connection(
@@ -149,12 +150,12 @@ async def never_respond(
 
 
 def respond_with(**options: Any) -> MessageHandler:
-    """Return a behaviour that replies to each message with `response` and these options."""
+    """Return a behaviour that replies to each message with `encode_response` and these options."""
 
     async def handler(
         scripted_server: ScriptedServer, stream: Stream, request_bytes: bytes
     ) -> None:
-        await stream.send_all(response(request_bytes, scripted_server.key, **options))
+        await stream.send_all(encode_response(request_bytes, scripted_server.key, **options))
 
     return handler
 

@@ -11,7 +11,7 @@ from dnslb.config.load import load_config
 from dnslb.daemon.factory import make_provider_bundle
 from dnslb.net.clock import Clock
 from tests.providers.bind.harness import WWW, ZONE
-from tests.system.servers.named import KEY, NamedZone, StartNamed, key_statement
+from tests.system.servers.named import DNSLB_TSIG_KEY, NamedZone, StartNamed, key_statement
 
 
 @pytest.mark.parametrize("dual_stack_labels", [(), ("api", "db")])
@@ -22,7 +22,7 @@ async def test_check_provider_requires_only_the_address_families_in_use(
     policy = f'update-policy {{ deny "dnslb-key." name v6.{ZONE}. A; {policy} }};'
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n", policy))
     key_file = tmp_path / "key"
-    key_file.write_text(key_statement(KEY))
+    key_file.write_text(key_statement(DNSLB_TSIG_KEY))
     flags = ["-election", "singleton", "-instance-id", "t1", "-provider", "bind", "-owner-id", "t"]
     flags += ["-bind-server", f"127.0.0.1:{server.port}", "-bind-key-file", str(key_file)]
     flags += ["-lb", f"{WWW}=tcp://127.0.0.1:9", "-lb", f"v6.{ZONE}=tcp://[::1]:9"]

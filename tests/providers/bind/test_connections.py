@@ -13,10 +13,10 @@ from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
 from dnslb.net.dns.wire import encode_query
 from dnslb.providers.bind.connections import (
     ASSUME_ALIVE_S,
-    CONNECT_S_MAX,
-    IDLE_S_MAX,
+    CONNECT_TIMEOUT_S,
+    IDLE_TIMEOUT_S,
     RESPONSE_S_MAX,
-    UPDATE_S_MAX,
+    UPDATE_TIMEOUT_S,
     DnsServerClient,
 )
 from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
@@ -27,22 +27,24 @@ from tests.providers.bind.scripted_server import (
     MessageHandler,
     ScriptedServer,
     close_connection,
+    encode_response,
     never_respond,
     respond,
     respond_and_close,
     respond_bytewise,
     respond_twice,
     respond_with,
-    response,
     socket_stream_pair,
 )
 from tests.system.ports import free_port
-from tests.system.servers.named import KEY, NamedZone, StartNamed
+from tests.system.servers.named import DNSLB_TSIG_KEY, NamedZone, StartNamed
 
 ZONE = "example.org"
-SOA_QUERY = partial(encode_query, ZONE, "SOA")
+ENCODE_SOA_QUERY = partial(encode_query, ZONE, "SOA")
 ENCODE_UPDATE = DynamicUpdate(ZONE).to_wire
-OTHER_KEY = TsigKey(KEY.name, KEY.algorithm, b"another secret, of anybody at all")
+OTHER_KEY = TsigKey(
+    DNSLB_TSIG_KEY.name, DNSLB_TSIG_KEY.algorithm, b"another secret, of anybody at all"
+)
 
 
 @pytest.fixture
@@ -53,7 +55,7 @@ def scripted_server(mock_time: None, nursery: trio.Nursery) -> ScriptedServer:
 async def test_sequential_queries_reuse_one_connection(scripted_server: ScriptedServer) -> None:
     client = scripted_server.make_client()
     for _ in range(5):
-        assert (await client.query(SOA_QUERY)).rcode == dns.rcode.NOERROR
+        assert (await client.query(ENCODE_SOA_QUERY)).rcode == dns.rcode.NOERROR
     assert (scripted_server.connect_count, len(scripted_server.requests), client.idle_count) == (
         1,
         5,
@@ -61,14 +63,14 @@ async def test_sequential_queries_reuse_one_connection(scripted_server: Scripted
     )
     await client.aclose()
     await trio.testing.wait_all_tasks_blocked()
-    assert (scripted_server.open_connections, client.idle_count) == (0, 0)
+    assert (scripted_server.open_connection_count, client.idle_count) == (0, 0)
 
 
 async def test_fragmented_response_is_reassembled(scripted_server: ScriptedServer) -> None:
     scripted_server.handler = respond_bytewise
     client = scripted_server.make_client()
-    await client.query(SOA_QUERY)
-    await client.query(SOA_QUERY)
+    await client.query(ENCODE_SOA_QUERY)
+    await client.query(ENCODE_SOA_QUERY)
     assert scripted_server.connect_count == 1
     await client.aclose()
 
@@ -78,8 +80,8 @@ async def test_query_is_retried_on_new_connection_if_server_closed_the_idle_one(
 ) -> None:
     scripted_server.handler = respond_and_close
     client = scripted_server.make_client()
-    await client.query(SOA_QUERY)
-    await client.query(SOA_QUERY)
+    await client.query(ENCODE_SOA_QUERY)
+    await client.query(ENCODE_SOA_QUERY)
     assert (scripted_server.connect_count, len(scripted_server.requests)) == (2, 2)
     await client.aclose()
 
@@ -93,7 +95,7 @@ async def test_connection_is_assumed_alive_shortly_after_a_response(
 ) -> None:
     scripted_server.handler, scripted_server.make_stream_pair = handler, socket_stream_pair
     client = scripted_server.make_client()
-    await client.query(SOA_QUERY)
+    await client.query(ENCODE_SOA_QUERY)
     await trio.testing.wait_all_tasks_blocked()
     await trio.sleep(idle_s)
     async with client.checkout() as checkout:
@@ -107,21 +109,21 @@ async def test_query_that_fails_on_a_new_connection_is_not_retried(
     scripted_server.handler = close_connection
     client = scripted_server.make_client()
     with pytest.raises(ProviderTemporary, match=r"gave no answer \(it closed the connection"):
-        await client.query(SOA_QUERY)
+        await client.query(ENCODE_SOA_QUERY)
     assert (scripted_server.connect_count, client.idle_count) == (1, 0)
 
 
 async def test_connection_idle_for_too_long_is_not_reused(scripted_server: ScriptedServer) -> None:
     client = scripted_server.make_client()
-    await client.query(SOA_QUERY)
-    await trio.sleep(IDLE_S_MAX - 1)
-    await client.query(SOA_QUERY)
+    await client.query(ENCODE_SOA_QUERY)
+    await trio.sleep(IDLE_TIMEOUT_S - 1)
+    await client.query(ENCODE_SOA_QUERY)
     assert scripted_server.connect_count == 1
-    await trio.sleep(IDLE_S_MAX + 1)
-    await client.query(SOA_QUERY)
+    await trio.sleep(IDLE_TIMEOUT_S + 1)
+    await client.query(ENCODE_SOA_QUERY)
     assert scripted_server.connect_count == 2
     await trio.testing.wait_all_tasks_blocked()
-    assert scripted_server.open_connections == 1
+    assert scripted_server.open_connection_count == 1
     await client.aclose()
 
 
@@ -131,7 +133,7 @@ async def test_an_update_is_never_sent_twice(
 ) -> None:
     client = scripted_server.make_client()
     if is_reused:
-        await client.query(SOA_QUERY)
+        await client.query(ENCODE_SOA_QUERY)
     scripted_server.handler = close_connection
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="did not respond to an update"):
@@ -150,7 +152,7 @@ async def test_update_that_times_out_has_unknown_outcome(scripted_server: Script
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match=r"after 10 s.*will be read again"):
             await checkout.send_update(client.sign(ENCODE_UPDATE))
-    assert trio.current_time() - start_time == pytest.approx(UPDATE_S_MAX)
+    assert trio.current_time() - start_time == pytest.approx(UPDATE_TIMEOUT_S)
     assert (scripted_server.update_count, client.idle_count) == (1, 0)
 
 
@@ -159,7 +161,7 @@ async def test_query_without_response_times_out(scripted_server: ScriptedServer)
     client = scripted_server.make_client()
     start_time = trio.current_time()
     with pytest.raises(ProviderTemporary, match="timed out after 5 s"):
-        await client.query(SOA_QUERY)
+        await client.query(ENCODE_SOA_QUERY)
     assert trio.current_time() - start_time == pytest.approx(RESPONSE_S_MAX)
     assert client.idle_count == 0
 
@@ -169,18 +171,18 @@ async def test_connection_of_a_cancelled_query_is_discarded(
     scripted_server: ScriptedServer, method: str
 ) -> None:
     client = scripted_server.make_client()
-    await client.query(SOA_QUERY)
+    await client.query(ENCODE_SOA_QUERY)
     scripted_server.handler = never_respond
     with trio.move_on_after(1) as scope:
         async with client.checkout() as checkout:
             if method == "ask":
-                await checkout.query(SOA_QUERY)
+                await checkout.query(ENCODE_SOA_QUERY)
             else:
                 await checkout.send_update(client.sign(ENCODE_UPDATE))
     assert scope.cancelled_caught
     assert client.idle_count == 0
     scripted_server.handler = respond
-    await client.query(SOA_QUERY)
+    await client.query(ENCODE_SOA_QUERY)
     assert scripted_server.connect_count == 2
     await client.aclose()
 
@@ -191,7 +193,7 @@ async def test_leftover_data_is_not_mistaken_for_the_next_response(
     scripted_server.handler = respond_twice
     client = scripted_server.make_client()
     for _ in range(3):
-        await client.query(SOA_QUERY)
+        await client.query(ENCODE_SOA_QUERY)
     assert (scripted_server.connect_count, client.idle_count) == (3, 0)
 
 
@@ -208,7 +210,7 @@ async def test_response_that_does_not_match_the_request_is_discarded(
     scripted_server.handler = handler
     client = scripted_server.make_client()
     with pytest.raises(ProviderTemporary, match="response does not match the request"):
-        await client.query(SOA_QUERY)
+        await client.query(ENCODE_SOA_QUERY)
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="response does not match the request"):
             await checkout.send_update(client.sign(ENCODE_UPDATE))
@@ -231,7 +233,7 @@ async def test_malformed_response_is_discarded(
     scripted_server.handler = partial(respond_raw, raw_response)
     client = scripted_server.make_client()
     with pytest.raises(ProviderTemporary, match="discarded an untrusted response"):
-        await client.query(SOA_QUERY)
+        await client.query(ENCODE_SOA_QUERY)
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown):
             await checkout.send_update(client.sign(ENCODE_UPDATE))
@@ -240,22 +242,22 @@ async def test_malformed_response_is_discarded(
 async def respond_unsigned(
     scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
 ) -> None:
-    await stream.send_all(response(raw_request, rcode=dns.rcode.REFUSED))
+    await stream.send_all(encode_response(raw_request, rcode=dns.rcode.REFUSED))
 
 
 async def respond_like_nsd(
     scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
 ) -> None:
-    await stream.send_all(response(raw_request, rcode=dns.rcode.NOTIMP))
+    await stream.send_all(encode_response(raw_request, rcode=dns.rcode.NOTIMP))
 
 
 async def respond_with_stale_signature(
     scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
 ) -> None:
     await stream.send_all(
-        response(
+        encode_response(
             scripted_server.requests[0],
-            KEY,
+            DNSLB_TSIG_KEY,
             id_change=id_difference(raw_request, scripted_server.requests[0]),
         )
     )
@@ -271,18 +273,21 @@ async def test_unsigned_notauth_is_reported_as_a_rejected_key(
     async def respond_like_powerdns(
         scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
-        await stream.send_all(response(raw_request, rcode=dns.rcode.NOTAUTH))
+        await stream.send_all(encode_response(raw_request, rcode=dns.rcode.NOTAUTH))
 
-    client, scripted_server.handler = scripted_server.make_client(KEY), respond_like_powerdns
+    client, scripted_server.handler = (
+        scripted_server.make_client(DNSLB_TSIG_KEY),
+        respond_like_powerdns,
+    )
     with pytest.raises(ProviderRefusal, match="an unknown key or a wrong secret"):
-        await client.query(SOA_QUERY)
+        await client.query(ENCODE_SOA_QUERY)
 
 
 async def test_response_is_accepted_only_with_a_valid_signature(
     scripted_server: ScriptedServer,
 ) -> None:
-    client, scripted_server.key = scripted_server.make_client(KEY), KEY
-    assert (await client.query(SOA_QUERY)).signed_at
+    client, scripted_server.key = scripted_server.make_client(DNSLB_TSIG_KEY), DNSLB_TSIG_KEY
+    assert (await client.query(ENCODE_SOA_QUERY)).signed_wall
     for handler, reason in (
         (respond_unsigned, r"not signed \(rcode REFUSED"),
         (respond_like_nsd, r"rcode NOTIMP: .* provider = .file"),
@@ -290,7 +295,7 @@ async def test_response_is_accepted_only_with_a_valid_signature(
     ):
         scripted_server.handler = handler
         with pytest.raises(ProviderTemporary, match=reason):
-            await client.query(SOA_QUERY)
+            await client.query(ENCODE_SOA_QUERY)
         async with client.checkout() as checkout:
             with pytest.raises(OutcomeUnknown, match=reason):
                 await checkout.send_update(client.sign(ENCODE_UPDATE))
@@ -303,21 +308,21 @@ async def test_response_signed_with_another_secret_is_discarded(
     async def respond_forged(
         scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
-        await stream.send_all(response(raw_request, KEY, signing_key=OTHER_KEY))
+        await stream.send_all(encode_response(raw_request, DNSLB_TSIG_KEY, signing_key=OTHER_KEY))
 
     scripted_server.handler = respond_forged
     with pytest.raises(ProviderTemporary, match="discarded an untrusted response"):
-        await scripted_server.make_client(KEY).query(SOA_QUERY)
+        await scripted_server.make_client(DNSLB_TSIG_KEY).query(ENCODE_SOA_QUERY)
 
 
 async def test_badkey_response_to_an_update_has_unknown_outcome(
     scripted_server: ScriptedServer,
 ) -> None:
     """That refusal carries no signature, so it proves nothing about what was sent before."""
-    client, scripted_server.key = scripted_server.make_client(KEY), KEY
+    client, scripted_server.key = scripted_server.make_client(DNSLB_TSIG_KEY), DNSLB_TSIG_KEY
     scripted_server.handler = respond_with(tsig_error=dns.rcode.BADKEY)
     with pytest.raises(ProviderRefusal, match="has no key of that name"):
-        await client.query(SOA_QUERY)
+        await client.query(ENCODE_SOA_QUERY)
     async with client.checkout() as checkout:
         with pytest.raises(OutcomeUnknown, match="has no key of that name"):
             await checkout.send_update(client.sign(ENCODE_UPDATE))
@@ -331,26 +336,26 @@ async def test_connect_timeout_is_reported_as_unreachable(mock_time: None) -> No
     client = DnsServerClient(PrimaryServer(HOST, PORT, None), connect=hanging_connect)
     start_time = trio.current_time()
     with pytest.raises(ProviderTemporary, match=r"ns\.test:53 cannot be reached.*after 3 s"):
-        await client.query(SOA_QUERY)
-    assert trio.current_time() - start_time == pytest.approx(CONNECT_S_MAX)
+        await client.query(ENCODE_SOA_QUERY)
+    assert trio.current_time() - start_time == pytest.approx(CONNECT_TIMEOUT_S)
 
 
 async def test_a_closed_port_is_unreachable() -> None:
     with pytest.raises(
         ProviderTemporary, match=r"connection refused\); check that named is running"
     ):
-        await DnsServerClient(PrimaryServer("127.0.0.1", free_port(), None)).query(SOA_QUERY)
+        await DnsServerClient(PrimaryServer("127.0.0.1", free_port(), None)).query(ENCODE_SOA_QUERY)
 
 
 async def test_a_restart_of_named_between_requests_is_not_noticed(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE))
-    client = DnsServerClient(PrimaryServer(*server.address, KEY))
-    first_response = await client.query(SOA_QUERY)
+    client = DnsServerClient(PrimaryServer(*server.address, DNSLB_TSIG_KEY))
+    first_response = await client.query(ENCODE_SOA_QUERY)
     assert client.idle_count == 1
     await trio.to_thread.run_sync(server.stop)
     await trio.to_thread.run_sync(server.start)
-    assert (await client.query(SOA_QUERY)).answer == first_response.answer
+    assert (await client.query(ENCODE_SOA_QUERY)).answer == first_response.answer
     await trio.to_thread.run_sync(server.stop)
     with pytest.raises(ProviderTemporary, match="cannot be reached"):
-        await client.query(SOA_QUERY)
+        await client.query(ENCODE_SOA_QUERY)
     assert client.idle_count == 0

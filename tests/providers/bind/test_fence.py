@@ -36,18 +36,18 @@ from tests.providers.bind.harness import (
     address_rrset,
     edit_zone,
     fence_of,
-    provider_on,
+    open_provider,
     read_records,
     write_rrsets,
 )
 from tests.providers.bind.scripted_server import ScriptedServer
-from tests.system.servers.named import KEY, UPDATE_POLICY, Named, NamedZone, StartNamed
+from tests.system.servers.named import DNSLB_TSIG_KEY, UPDATE_POLICY, Named, NamedZone, StartNamed
 
 MARKER_NAME = f"_dnslb.{ZONE}"
 FOREIGN_TOKEN = FencingToken("theirs", 9, 9, "their-nonce")
 
 
-async def marker_records(server: Named) -> list[str]:
+async def read_marker_records(server: Named) -> list[str]:
     """Return the records at the marker's name, of any type except signatures."""
     marker_lines = (
         line for line in await read_records(server) if line.startswith(f"{MARKER_NAME}. ")
@@ -62,11 +62,11 @@ async def query_server(server: Named, raw_request: bytes) -> bytes:
         return bytes(await upstream.receive_some())
 
 
-async def forward(server: Named, stream: trio.abc.Stream, raw_request: bytes) -> None:
+async def forward_to_server(server: Named, stream: trio.abc.Stream, raw_request: bytes) -> None:
     await stream.send_all(await query_server(server, raw_request))
 
 
-def is_change(raw_request: bytes) -> bool:
+def is_modifying_update(raw_request: bytes) -> bool:
     """Return whether the message is an update with more than prerequisites."""
     return raw_request[2] >> 3 & 15 == 5 and raw_request[8:10] != b"\0\0"
 
@@ -78,11 +78,11 @@ def marker_records_for(token: FencingToken) -> list[str]:
 async def test_a_marker_is_taken_read_and_reset(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
     records_before = await read_records(server)
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         fence = fence_of(provider)
         assert await fence.read(ZONE) is None
         await fence.take(ZONE, TOKEN)
-        assert await marker_records(server) == marker_records_for(TOKEN)
+        assert await read_marker_records(server) == marker_records_for(TOKEN)
         assert await fence.read(ZONE) == TOKEN
         await fence.reset(ZONE)
         await fence.reset(ZONE)
@@ -92,7 +92,7 @@ async def test_a_marker_is_taken_read_and_reset(start_named: StartNamed) -> None
 
 async def test_marker_already_owned_is_not_rewritten(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         serial = server.serial(ZONE)
         await fence_of(provider).take(ZONE, TOKEN)
         assert server.serial(ZONE) == serial
@@ -113,29 +113,29 @@ async def test_marker_is_replaced_only_by_a_newer_token(
     start_named: StartNamed, stored_token: FencingToken, token: FencingToken, is_newer: bool
 ) -> None:
     server = start_named(NamedZone(ZONE))
-    async with provider_on(server, fence_token=stored_token) as provider:
+    async with open_provider(server, fence_token=stored_token) as provider:
         if is_newer:
             await fence_of(provider).take(ZONE, token)
         else:
             with pytest.raises(FenceLost):
                 await fence_of(provider).take(ZONE, token)
-        assert await marker_records(server) == marker_records_for(
+        assert await read_marker_records(server) == marker_records_for(
             token if is_newer else stored_token
         )
 
 
 async def test_foreign_owner_is_refused_unless_named_in_takeover(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
-    async with provider_on(server, fence_token=FOREIGN_TOKEN) as provider:
+    async with open_provider(server, fence_token=FOREIGN_TOKEN) as provider:
         fence = fence_of(provider)
         for previous_owner in (None, "others", "tests"):
             with pytest.raises(ProviderRefusal, match=r"'theirs'.*dnslb adopt example\.org"):
                 await fence.take(ZONE, TOKEN, Takeover(previous_owner=previous_owner))
         with pytest.raises(ProviderRefusal, match="'theirs'"):
             await write_rrsets(provider, address_rrset(WWW, "192.0.2.2"))
-        assert await marker_records(server) == marker_records_for(FOREIGN_TOKEN)
+        assert await read_marker_records(server) == marker_records_for(FOREIGN_TOKEN)
         await fence.take(ZONE, TOKEN, Takeover(previous_owner="theirs"))
-        assert await marker_records(server) == marker_records_for(TOKEN)
+        assert await read_marker_records(server) == marker_records_for(TOKEN)
         await write_rrsets(provider, address_rrset(WWW, "192.0.2.2"))
 
 
@@ -148,7 +148,7 @@ async def test_exactly_one_of_many_concurrent_takes_succeeds(
     winning_tokens = []
 
     async def take_marker(token: FencingToken) -> None:
-        async with provider_on(server) as provider:
+        async with open_provider(server) as provider:
             try:
                 await fence_of(provider).take(ZONE, token)
             except FenceLost:
@@ -156,13 +156,13 @@ async def test_exactly_one_of_many_concurrent_takes_succeeds(
             winning_tokens.append(token)
 
     if stored_token is not None:
-        async with provider_on(server, fence_token=stored_token):
+        async with open_provider(server, fence_token=stored_token):
             pass
     async with trio.open_nursery() as nursery:
         for token in tokens:
             nursery.start_soon(take_marker, token)
     assert len(winning_tokens) == 1
-    assert await marker_records(server) == marker_records_for(winning_tokens[0])
+    assert await read_marker_records(server) == marker_records_for(winning_tokens[0])
 
 
 AsyncAction = Callable[[], Awaitable[None]]
@@ -191,8 +191,8 @@ async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(
     server = start_named(NamedZone(ZONE))
     newest_token = NEXT_TOKEN._replace(term=3)
     async with (
-        provider_on(server, fence_token=TOKEN) as rival_provider,
-        provider_on(server) as provider,
+        open_provider(server, fence_token=TOKEN) as rival_provider,
+        open_provider(server) as provider,
     ):
         fence, rival_fence = fence_of(provider), fence_of(rival_provider)
         with monkeypatch.context() as patch:
@@ -202,7 +202,7 @@ async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(
         inject_before_write(fence, partial(rival_fence.take, ZONE, newest_token), monkeypatch)
         with pytest.raises(ProviderConflict, match="was not removed"):
             await fence.reset(ZONE)
-    assert await marker_records(server) == marker_records_for(newest_token)
+    assert await read_marker_records(server) == marker_records_for(newest_token)
 
 
 @pytest.mark.parametrize("rival_token", [NEXT_TOKEN, NEXT_TOKEN._replace(term=5), FOREIGN_TOKEN])
@@ -218,18 +218,18 @@ async def test_marker_changed_between_query_and_update_is_reevaluated(
         scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
         nonlocal rival_take_count
-        if is_change(raw_request) and not rival_take_count:
+        if is_modifying_update(raw_request) and not rival_take_count:
             rival_take_count += 1
             await fence_of(rival_provider).take(
                 ZONE, rival_token, Takeover(previous_owner=TOKEN.owner_id)
             )
-        await forward(server, stream, raw_request)
+        await forward_to_server(server, stream, raw_request)
 
     newest_token = NEXT_TOKEN._replace(term=3)
-    async with provider_on(
+    async with open_provider(
         server, owner_id=rival_token.owner_id, fence_token=TOKEN
     ) as rival_provider:
-        client = ScriptedServer(nursery, forward_after_rival_take).make_client(KEY)
+        client = ScriptedServer(nursery, forward_after_rival_take).make_client(DNSLB_TSIG_KEY)
         fence = Rfc2136Fence(client, PrimaryZoneReader(client))
         if rival_token == NEXT_TOKEN:
             await fence.take(ZONE, newest_token)
@@ -238,7 +238,7 @@ async def test_marker_changed_between_query_and_update_is_reevaluated(
                 await fence.take(ZONE, newest_token)
         await client.aclose()
     assert rival_take_count == 1
-    assert await marker_records(server) == marker_records_for(
+    assert await read_marker_records(server) == marker_records_for(
         newest_token if rival_token == NEXT_TOKEN else rival_token
     )
 
@@ -251,14 +251,14 @@ async def test_a_marker_is_taken_in_two_exchanges(
     async def forward_request(
         scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
-        await forward(server, stream, raw_request)
+        await forward_to_server(server, stream, raw_request)
 
     peer = ScriptedServer(nursery, forward_request)
-    client = peer.make_client(KEY)
+    client = peer.make_client(DNSLB_TSIG_KEY)
     for request_count, token in ((2, TOKEN), (4, NEXT_TOKEN)):
         await Rfc2136Fence(client, PrimaryZoneReader(client)).take(ZONE, token)
         assert len(peer.requests) == request_count
-        assert await marker_records(server) == marker_records_for(token)
+        assert await read_marker_records(server) == marker_records_for(token)
     await client.aclose()
 
 
@@ -277,10 +277,12 @@ async def test_records_are_read_along_with_the_marker(
     async def forward_request(
         scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
-        await forward(server, stream, raw_request)
+        await forward_to_server(server, stream, raw_request)
 
     peer, clock = ScriptedServer(nursery, forward_request), FrozenClock()
-    provider = Rfc2136Provider(("ns.test", 53), KEY, "tests", clock=clock, connect=peer.connect)
+    provider = Rfc2136Provider(
+        ("ns.test", 53), DNSLB_TSIG_KEY, "tests", clock=clock, connect=peer.connect
+    )
     for term, (names, delay_s, is_cached) in enumerate(
         ((BOTH_NAMES, 0, True), (frozenset({WWW}), 0, False), (BOTH_NAMES, 60, False))
     ):
@@ -304,7 +306,7 @@ async def test_take_does_not_prefetch_wildcard_or_child_zone_answers(
 ) -> None:
     """A wildcard covers one name, and the other is in another zone."""
     server = start_named(NamedZone(ZONE, "* A 192.0.2.7\n"), NamedZone(API, "@ A 192.0.2.8\n"))
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         await fence_of(provider).take(ZONE, TOKEN, TAKEOVER)
         assert await fence_of(provider).read(ZONE) == TOKEN
         reading = await provider.read(ZONE, BOTH_NAMES)
@@ -331,7 +333,7 @@ async def test_invalid_marker_is_not_treated_as_absent(
 
     await edit_zone(server, add_invalid_marker)
     records_before = await read_records(server)
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         fence = fence_of(provider)
         for operation in (
             fence.read(ZONE),
@@ -344,7 +346,7 @@ async def test_invalid_marker_is_not_treated_as_absent(
         assert await read_records(server) == records_before
         await fence.reset(ZONE)
         await fence.take(ZONE, TOKEN)
-    assert await marker_records(server) == marker_records_for(TOKEN)
+    assert await read_marker_records(server) == marker_records_for(TOKEN)
 
 
 async def test_cname_or_delegation_at_the_marker_name_is_refused(start_named: StartNamed) -> None:
@@ -353,7 +355,7 @@ async def test_cname_or_delegation_at_the_marker_name_is_refused(start_named: St
         NamedZone("example.net", "_dnslb NS elsewhere.test.\n"),
         NamedZone("example.com", "* CNAME elsewhere.test.\n"),
     )
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         fence = fence_of(provider)
         with pytest.raises(ProviderRefusal, match=r"alias of elsewhere\.test.*remove the CNAME"):
             await fence.take(ZONE, TOKEN)
@@ -368,7 +370,7 @@ async def test_cname_or_delegation_at_the_marker_name_is_refused(start_named: St
 
 async def test_policy_without_the_marker_reports_the_missing_grant(start_named: StartNamed) -> None:
     options = 'update-policy { grant "dnslb-key." zonesub A AAAA; };'
-    async with provider_on(start_named(NamedZone(ZONE, "", options))) as provider:
+    async with open_provider(start_named(NamedZone(ZONE, "", options))) as provider:
         with pytest.raises(
             ProviderRefusal,
             match=r'marker .* add .grant "dnslb-key." name _dnslb.example.org. TXT;',
@@ -379,7 +381,7 @@ async def test_policy_without_the_marker_reports_the_missing_grant(start_named: 
 async def test_marker_in_inline_signed_zone_is_never_read_stale(start_named: StartNamed) -> None:
     options = UPDATE_POLICY + " dnssec-policy default; inline-signing yes;"
     server = start_named(NamedZone(ZONE, "", options))
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         for term in range(1, 30):
             token = NEXT_TOKEN._replace(term=term)
             await fence_of(provider).take(ZONE, token)
@@ -396,20 +398,20 @@ async def test_lost_response_to_marker_update_has_unknown_outcome(
         scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
         raw_response = await query_server(server, raw_request)
-        if is_change(raw_request):
+        if is_modifying_update(raw_request):
             await stream.aclose()
         else:
             await stream.send_all(raw_response)
 
-    client = ScriptedServer(nursery, drop_update_response).make_client(KEY)
+    client = ScriptedServer(nursery, drop_update_response).make_client(DNSLB_TSIG_KEY)
     with pytest.raises(OutcomeUnknown, match="will be read again"):
         await Rfc2136Fence(client, PrimaryZoneReader(client)).take(ZONE, TOKEN)
-    assert await marker_records(server) == marker_records_for(TOKEN)
+    assert await read_marker_records(server) == marker_records_for(TOKEN)
 
 
 async def test_unreachable_server_is_an_error_not_an_absent_marker(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         await trio.to_thread.run_sync(server.stop)
         for operation in (fence_of(provider).read(ZONE), fence_of(provider).take(ZONE, NEXT_TOKEN)):
             with pytest.raises(ProviderTemporary, match="cannot be reached"):
@@ -419,14 +421,14 @@ async def test_unreachable_server_is_an_error_not_an_absent_marker(start_named: 
 def test_empty_or_overlong_owner_id_is_rejected_at_construction() -> None:
     for owner_id in ("", "x" * 200):
         with pytest.raises(InvalidValue):
-            Rfc2136Provider(("127.0.0.1", 53), KEY, owner_id)
-        Rfc2136Provider(("127.0.0.1", 53), KEY, owner_id, uses_marker=False)
+            Rfc2136Provider(("127.0.0.1", 53), DNSLB_TSIG_KEY, owner_id)
+        Rfc2136Provider(("127.0.0.1", 53), DNSLB_TSIG_KEY, owner_id, uses_marker=False)
 
 
 async def test_fence_operations_fail_for_a_zone_the_server_does_not_serve(
     start_named: StartNamed,
 ) -> None:
-    async with provider_on(start_named(NamedZone(ZONE))) as provider:
+    async with open_provider(start_named(NamedZone(ZONE))) as provider:
         for operation in (
             fence_of(provider).read("example.net"),
             fence_of(provider).take("example.net", TOKEN),

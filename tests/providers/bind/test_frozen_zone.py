@@ -6,8 +6,8 @@ import pytest
 
 from dnslb.decide.events_and_actions import ZonesPossiblyChanged
 from tests.conformance.convergence import A, ControllerWithProvider
-from tests.decide.controller_sim import balancer
-from tests.providers.bind.harness import WWW, ZONE, provider_on
+from tests.decide.controller_sim import make_balancer
+from tests.providers.bind.harness import WWW, ZONE, open_provider
 from tests.system.servers.named import NamedZone, StartNamed
 
 
@@ -19,13 +19,13 @@ async def test_freeze_and_thaw_do_not_bypass_the_wildcard_approval(
 ) -> None:
     server = start_named(NamedZone(ZONE, f"{wildcard_record}\n"))
     server.rndc("freeze", ZONE)
-    async with provider_on(server, uses_marker=False) as provider:
+    async with open_provider(server, uses_marker=False) as provider:
         harness = await ControllerWithProvider(
-            provider, balancer(WWW, A, ttl=60), adopt_existing=False
+            provider, make_balancer(WWW, A, ttl=60), adopt_existing=False
         ).start()
         held_ids = harness.sim.held_ids()
         server.rndc("thaw", ZONE)
-        await harness.feed(ZonesPossiblyChanged((ZONE,)))
+        await harness.feed_event(ZonesPossiblyChanged((ZONE,)))
         await harness.wait(15)
     assert not harness.write_times
     assert [

@@ -10,7 +10,7 @@ import pytest
 
 from dnslb.errors import ConfigError
 from dnslb.providers.bind.primary_server import (
-    FILE_BYTES_MAX,
+    KEY_FILE_BYTES_MAX,
     TsigKey,
     load_key,
     parse_key,
@@ -105,7 +105,7 @@ def test_missing_or_unusable_key_file_is_a_config_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="directory"):
         load_key(tmp_path)
     large_file, binary_file = tmp_path / "large", tmp_path / "binary"
-    large_file.write_bytes(b" " * (FILE_BYTES_MAX + 1))
+    large_file.write_bytes(b" " * (KEY_FILE_BYTES_MAX + 1))
     with pytest.raises(ConfigError, match="larger than"):
         load_key(large_file)
     binary_file.write_bytes(b"\xff\x00")

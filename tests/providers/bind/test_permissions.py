@@ -13,8 +13,8 @@ from dnslb.errors import ProviderError, ProviderRefusal
 from dnslb.model.dns.records import RRsetKey
 from dnslb.providers.bind.provider import Rfc2136Provider
 from dnslb.providers.common.call_order import CURRENT_TURN, JobRank, Turn
-from tests.providers.bind.scripted_server import HOST, PORT, ScriptedServer, response
-from tests.system.servers.named import KEY, NamedZone, StartNamed
+from tests.providers.bind.scripted_server import HOST, PORT, ScriptedServer, encode_response
+from tests.system.servers.named import DNSLB_TSIG_KEY, NamedZone, StartNamed
 
 ZONE = "example.org"
 NAMES = [f"n{i}.{ZONE}" for i in range(450)]
@@ -30,7 +30,7 @@ async def test_permission_check_of_hundreds_of_names_changes_nothing(
 ) -> None:
     server = start_named(NamedZone(ZONE, "n7 A 192.0.2.7\n", GRANT_ALL))
     zone_before = server.serial(ZONE), server.records(ZONE)
-    provider = Rfc2136Provider(server.address, KEY, "tests")
+    provider = Rfc2136Provider(server.address, DNSLB_TSIG_KEY, "tests")
     message = await provider.rehearse(ZONE, NAMES)
     assert message == (
         "the server allows the key 'dnslb-key' to update the records of 450 names and the "
@@ -44,7 +44,7 @@ async def test_failover_interrupts_the_search_for_denied_names_once(
     start_named: StartNamed,
 ) -> None:
     server = start_named(NamedZone(ZONE, "", GRANT_ALL_BUT_ONE))
-    provider, turn = Rfc2136Provider(server.address, KEY, "tests"), Turn()
+    provider, turn = Rfc2136Provider(server.address, DNSLB_TSIG_KEY, "tests"), Turn()
     names = frozenset(NAMES[320:324])
     keys = frozenset(RRsetKey(name, "A") for name in names)
     turn.rank = JobRank.FAILOVER
@@ -60,7 +60,7 @@ async def test_failover_interrupts_the_search_for_denied_names_once(
 async def test_the_one_name_that_is_denied_is_found(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, "", GRANT_ALL_BUT_ONE))
     serial_before = server.serial(ZONE)
-    provider = Rfc2136Provider(server.address, KEY, "tests")
+    provider = Rfc2136Provider(server.address, DNSLB_TSIG_KEY, "tests")
     with pytest.raises(
         ProviderRefusal, match=r"^the server .* does not allow .* to update n321\.example\.org "
     ):
@@ -77,7 +77,7 @@ async def test_permission_check_is_a_no_op_even_if_server_ignores_prerequisites(
     async def accept_any_request(
         scripted_server: ScriptedServer, stream: trio.abc.Stream, raw_request: bytes
     ) -> None:
-        await stream.send_all(response(raw_request))
+        await stream.send_all(encode_response(raw_request))
 
     peer = ScriptedServer(nursery, accept_any_request)
     provider = Rfc2136Provider((HOST, PORT), None, "tests", connect=peer.connect)
@@ -107,7 +107,7 @@ async def test_reading_reports_what_the_policy_denies(start_named: StartNamed) -
         NamedZone("example.net", records, marker_policy),
     )
     zone_before = server.serial(ZONE), server.records(ZONE)
-    provider = Rfc2136Provider(server.address, KEY, "tests")
+    provider = Rfc2136Provider(server.address, DNSLB_TSIG_KEY, "tests")
     blockers_by_key = (await provider.read(ZONE, frozenset(NAMES))).blockers
     assert list(blockers_by_key) == [(f"n321.{ZONE}", "A")]
     assert (
@@ -140,7 +140,9 @@ async def test_acl_denial_in_the_form_of_an_unknown_key_is_a_blocker(
         message = dns.message.from_wire(raw_request, keyring=False)
         update_section = message.sections[2] if message.opcode() == dns.opcode.UPDATE else []
         if any(rrset.name.labels[0] == b"n1" for rrset in update_section):
-            await stream.send_all(response(raw_request, KEY, tsig_error=dns.rcode.BADKEY))
+            await stream.send_all(
+                encode_response(raw_request, DNSLB_TSIG_KEY, tsig_error=dns.rcode.BADKEY)
+            )
             return
         async with await trio.open_tcp_stream(*server.address) as upstream:
             await upstream.send_all(len(raw_request).to_bytes(2, "big") + raw_request)
@@ -150,7 +152,10 @@ async def test_acl_denial_in_the_form_of_an_unknown_key_is_a_blocker(
         await stream.send_all(raw_response)
 
     provider = Rfc2136Provider(
-        (HOST, PORT), KEY, "tests", connect=ScriptedServer(nursery, deny_one_name).connect
+        (HOST, PORT),
+        DNSLB_TSIG_KEY,
+        "tests",
+        connect=ScriptedServer(nursery, deny_one_name).connect,
     )
     reading = await provider.read(ZONE, frozenset(NAMES[:2]))
     assert list(reading.blockers) == [(NAMES[1], "A")]

@@ -26,7 +26,7 @@ from tests.providers.bind.harness import (
     edit_zone,
     fence_of,
     make_plan,
-    provider_on,
+    open_provider,
     read_records,
 )
 from tests.system.servers.named import Named, NamedZone, StartNamed
@@ -56,7 +56,7 @@ class RaceScenario:
         reading = await self.old_leader.read(ZONE, frozenset(NAMES))
         stale_plan = self.random_plan(reading)
         if pause_point == "sending":
-            return await self.race(stale_plan)
+            return await self.race_write_and_takeover(stale_plan)
         prepared_write = (
             await self.old_leader.prepare(stale_plan, self.token)
             if pause_point == "prepared"
@@ -67,19 +67,21 @@ class RaceScenario:
         records_before, serial = await read_records(self.server), self.server.serial(ZONE)
         error_type = ProviderRefusal if rival_kind == "stranger" else FenceLost
         with pytest.raises(error_type):
-            await self.resume(stale_plan, prepared_write)
+            await self.resume_stale_write(stale_plan, prepared_write)
         assert await read_records(self.server) == records_before
         assert self.server.serial(ZONE) == serial
         return stored_token
 
-    async def resume(self, stale_plan: Plan, prepared_write: PreparedUpdate | None) -> None:
+    async def resume_stale_write(
+        self, stale_plan: Plan, prepared_write: PreparedUpdate | None
+    ) -> None:
         prepared_write = prepared_write or await self.old_leader.prepare(stale_plan, self.token)
         try:
             await prepared_write.send()
         finally:
             await prepared_write.aclose()
 
-    async def race(self, stale_plan: Plan) -> FencingToken:
+    async def race_write_and_takeover(self, stale_plan: Plan) -> FencingToken:
         """Write and take over at the same instant.
 
         The write is applied only if it comes first, and what the new holder reads does not change
@@ -190,9 +192,9 @@ async def test_a_deposed_writer_changes_nothing(
     server = start_named(NamedZone(ZONE, "n0 A 192.0.2.1\nn1 AAAA 2001:db8::1\n"))
     token = FencingToken("tests", 1, 1, "first")
     async with (
-        provider_on(server) as old_leader,
-        provider_on(server) as new_leader,
-        provider_on(server, owner_id="x") as foreign_owner,
+        open_provider(server) as old_leader,
+        open_provider(server) as new_leader,
+        open_provider(server, owner_id="x") as foreign_owner,
     ):
         for seed in range(run_count):
             await fence_of(old_leader).reset(ZONE)

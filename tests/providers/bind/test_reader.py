@@ -19,9 +19,16 @@ from tests.providers.bind.harness import (
     edit_zone,
     fence_of,
     make_plan,
-    provider_on,
+    open_provider,
 )
-from tests.system.servers.named import ADMIN_KEY, KEY, UPDATE_POLICY, Named, NamedZone, StartNamed
+from tests.system.servers.named import (
+    ADMIN_KEY,
+    DNSLB_TSIG_KEY,
+    UPDATE_POLICY,
+    Named,
+    NamedZone,
+    StartNamed,
+)
 
 ZONE = "example.org"
 WWW, ABSENT_NAME, DELEGATED_NAME = f"www.{ZONE}", f"ghost.{ZONE}", f"a.cut.{ZONE}"
@@ -36,7 +43,7 @@ old DNAME new.example.net.
 
 
 async def test_wildcard_is_not_taken_for_records_of_a_name(start_named: StartNamed) -> None:
-    provider = provider_of(start_named(NamedZone(ZONE, RECORDS)))
+    provider = make_provider(start_named(NamedZone(ZONE, RECORDS)))
     reading = await provider.read(ZONE, frozenset({WWW, ABSENT_NAME, f"x.alias.{ZONE}"}))
     await provider.aclose()
     assert set(reading.rrsets) == {RRsetKey(WWW, "A")}
@@ -45,28 +52,28 @@ async def test_wildcard_is_not_taken_for_records_of_a_name(start_named: StartNam
 
 async def test_looping_wildcard_does_not_fail_the_reading(start_named: StartNamed) -> None:
     records = "www A 192.0.2.1\n*.sub CNAME gone.sub\nmail.sub MX 10 www\n"
-    provider = provider_of(start_named(NamedZone(ZONE, records)))
+    provider = make_provider(start_named(NamedZone(ZONE, records)))
     reading = await provider.read(ZONE, frozenset({WWW, f"mail.sub.{ZONE}"}))
     await provider.aclose()
     assert (set(reading.rrsets), reading.wildcards) == ({RRsetKey(WWW, "A")}, {})
 
 
 async def test_wildcard_itself_can_be_read(start_named: StartNamed) -> None:
-    provider = provider_of(start_named(NamedZone(ZONE, RECORDS)))
+    provider = make_provider(start_named(NamedZone(ZONE, RECORDS)))
     reading = await provider.read(ZONE, frozenset({f"*.{ZONE}"}))
     await provider.aclose()
     assert {key.rtype for key in reading.rrsets} == {"A", "AAAA"}
 
 
 async def test_name_below_a_dname_is_shown_as_an_alias(start_named: StartNamed) -> None:
-    provider = provider_of(start_named(NamedZone(ZONE, RECORDS)))
+    provider = make_provider(start_named(NamedZone(ZONE, RECORDS)))
     reading = await provider.read(ZONE, frozenset({f"a.old.{ZONE}"}))
     await provider.aclose()
     assert dict(reading.cnames) == {f"a.old.{ZONE}": "a.new.example.net"}
 
 
 async def test_delegated_name_does_not_belong_to_the_zone(start_named: StartNamed) -> None:
-    provider = provider_of(start_named(NamedZone(ZONE, RECORDS)))
+    provider = make_provider(start_named(NamedZone(ZONE, RECORDS)))
     with pytest.raises(ProviderRefusal, match=f"cut.{ZONE} is delegated by an NS or DNAME"):
         await provider.find_zone(DELEGATED_NAME)
     await provider.aclose()
@@ -96,7 +103,7 @@ async def test_name_moved_to_another_zone_does_not_block_other_names(
         moved_name = f"www.sub.{ZONE}"
         zones.append(NamedZone(f"sub.{ZONE}", "www A 192.0.2.7\n"))
     server = start_named(*zones)
-    provider = provider_of(server)
+    provider = make_provider(server)
     await fence_of(provider).take(ZONE, TOKEN)
     reading = await provider.read(
         ZONE, frozenset({WWW, moved_name, *extra_names}), scan=should_scan
@@ -119,7 +126,7 @@ async def test_name_is_writable_again_after_its_delegation_is_removed(
     start_named: StartNamed,
 ) -> None:
     server = start_named(NamedZone(ZONE, DELEGATION_RECORDS))
-    provider = provider_of(server)
+    provider = make_provider(server)
     await fence_of(provider).take(ZONE, TOKEN)
     await provider.read(ZONE, frozenset({DELEGATED_NAME}))
     await edit_zone(server, lambda update: update.delete(f"cut.{ZONE}."))
@@ -135,7 +142,7 @@ async def test_name_is_writable_again_after_its_delegation_is_removed(
 
 
 async def test_zone_that_is_gone_is_an_error_and_not_empty(start_named: StartNamed) -> None:
-    provider = provider_of(start_named(NamedZone("org", "")))
+    provider = make_provider(start_named(NamedZone("org", "")))
     for names in ({WWW}, {WWW, f"x.{ZONE}"}):
         with pytest.raises(
             ProviderRefusal, match=f"no longer in {ZONE} .it is now in the zone org"
@@ -149,14 +156,14 @@ async def test_zone_of_an_alias_is_that_of_its_own_name(start_named: StartNamed)
         NamedZone(ZONE, "alias CNAME www.other.test.\n"),
         NamedZone("other.test", "www A 192.0.2.1\n"),
     )
-    provider = provider_of(server)
+    provider = make_provider(server)
     assert await provider.find_zone(f"alias.{ZONE}") == ZONE
     await provider.aclose()
 
 
 async def test_refused_query_is_an_error_not_a_missing_zone(start_named: StartNamed) -> None:
     options = UPDATE_POLICY + ' allow-query { key "admin-key."; };'
-    provider = provider_of(start_named(NamedZone(ZONE, "", options)))
+    provider = make_provider(start_named(NamedZone(ZONE, "", options)))
     with pytest.raises(ProviderRefusal, match="'allow-query'"):
         await provider.find_zone(WWW)
     assert await provider.find_zone("www.example.net") is None
@@ -165,7 +172,7 @@ async def test_refused_query_is_an_error_not_a_missing_zone(start_named: StartNa
 
 async def test_zone_that_is_not_loaded_is_an_error(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, "www A not-an-address\n"))
-    provider = provider_of(server)
+    provider = make_provider(server)
     for operation in (provider.find_zone(WWW), provider.read(ZONE, frozenset({WWW}))):
         with pytest.raises(ProviderTemporary, match="SERVFAIL"):
             await operation
@@ -174,7 +181,7 @@ async def test_zone_that_is_not_loaded_is_an_error(start_named: StartNamed) -> N
 
 async def test_frozen_zone_can_still_be_read(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
-    provider = provider_of(server)
+    provider = make_provider(server)
     server.rndc("freeze", ZONE)
     reading = await provider.read(ZONE, frozenset({WWW}))
     await provider.aclose()
@@ -221,8 +228,8 @@ async def test_zone_that_refuses_updates_reads_like_one_that_accepts_them(
         servers[1].rndc("freeze", ZONE)
     assert len(WILDCARD_NAMES) >= TRANSFER_NAMES_MIN
     async with (
-        provider_on(servers[0]) as accepting_provider,
-        provider_on(servers[1]) as refusing_provider,
+        open_provider(servers[0]) as accepting_provider,
+        open_provider(servers[1]) as refusing_provider,
     ):
         for names in (
             [WILDCARD_NAMES] if uses_transfer else [frozenset({name}) for name in WILDCARD_NAMES]
@@ -250,7 +257,7 @@ async def test_wildcard_is_distinguished_from_an_identical_record_in_a_frozen_zo
         f"same.{ZONE}",
     )
     server.rndc("freeze", ZONE)
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         reading = await provider.read(ZONE, frozenset({identical_name, ABSENT_NAME}))
     assert set(reading.rrsets) == {RRsetKey(identical_name, "A")}
     assert reading.wildcards == {ABSENT_NAME: Wildcard(f"*.{ZONE}", ("A", "AAAA", "TXT"))}
@@ -261,7 +268,7 @@ async def test_frozen_zone_still_shows_cname_conflicts(start_named: StartNamed) 
     server.rndc("freeze", ZONE)
     names = frozenset({mail_name, ABSENT_NAME, f"real.alias.{ZONE}"})
     keys = frozenset(RRsetKey(name, "CNAME") for name in names)
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         reading = await provider.read(ZONE, names, configured=keys)
     assert {key.name for key, blocker in reading.blockers.items() if blocker.is_conflict} == {
         mail_name
@@ -271,7 +278,7 @@ async def test_frozen_zone_still_shows_cname_conflicts(start_named: StartNamed) 
 async def test_name_too_long_to_probe_in_a_frozen_zone_is_an_error(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, RECORDS))
     server.rndc("freeze", ZONE)
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         with pytest.raises(ProviderTemporary, match="cannot tell whether"):
             await provider.read(ZONE, frozenset({".".join(["a" * 59] * 4 + [ZONE])}))
 
@@ -279,14 +286,14 @@ async def test_name_too_long_to_probe_in_a_frozen_zone_is_an_error(start_named: 
 async def test_inline_signed_zone_is_never_read_stale(start_named: StartNamed) -> None:
     options = UPDATE_POLICY + " dnssec-policy default; inline-signing yes;"
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n", options))
-    provider = provider_of(server)
+    provider = make_provider(server)
     for host in range(1, 40):
         address = f"192.0.2.{host}"
 
-        def edit(update: dns.update.UpdateMessage, value: str = address) -> None:
+        def replace_www_address(update: dns.update.UpdateMessage, value: str = address) -> None:
             update.replace(f"{WWW}.", 60, "A", value)
 
-        await trio.to_thread.run_sync(server.change, ZONE, edit)
+        await trio.to_thread.run_sync(server.change, ZONE, replace_www_address)
         reading = await provider.read(ZONE, frozenset({WWW}))
         assert reading.rrsets[RRsetKey(WWW, "A")].values == (address,)
     await provider.aclose()
@@ -301,7 +308,7 @@ async def test_inline_signed_zone_is_never_read_stale(start_named: StartNamed) -
             ProviderRefusal,
             "'nobody' .BADKEY",
         ),
-        (TsigKey("dnslb-key", "hmac-sha512", KEY.secret), ProviderRefusal, "BADKEY"),
+        (TsigKey("dnslb-key", "hmac-sha512", DNSLB_TSIG_KEY.secret), ProviderRefusal, "BADKEY"),
     ],
 )
 async def test_error_for_wrong_key_names_the_cause(
@@ -328,5 +335,5 @@ async def test_many_names_share_few_connections(start_named: StartNamed) -> None
     await client.aclose()
 
 
-def provider_of(server: Named) -> Rfc2136Provider:
-    return Rfc2136Provider(server.address, KEY, "tests")
+def make_provider(server: Named) -> Rfc2136Provider:
+    return Rfc2136Provider(server.address, DNSLB_TSIG_KEY, "tests")

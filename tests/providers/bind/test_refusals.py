@@ -31,12 +31,19 @@ from tests.providers.bind.harness import (
     address_rrset,
     apply_plan,
     fence_of,
-    provider_on,
+    open_provider,
     read_records,
     write_rrsets,
 )
 from tests.providers.bind.scripted_server import ScriptedServer, respond_with
-from tests.system.servers.named import HOST, KEY, UPDATE_POLICY, Named, NamedZone, StartNamed
+from tests.system.servers.named import (
+    DNSLB_TSIG_KEY,
+    HOST,
+    UPDATE_POLICY,
+    Named,
+    NamedZone,
+    StartNamed,
+)
 
 OLD_RRSET, NEW_RRSET = address_rrset(WWW, "192.0.2.1"), address_rrset(WWW, "192.0.2.2")
 WWW_RECORD = "www A 192.0.2.1\n"
@@ -76,7 +83,7 @@ def with_and_without_dry_run(
 @pytest.mark.usefixtures("with_and_without_dry_run")
 async def test_update_to_unserved_zone_is_refused_with_server_hint(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE))
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         plan = make_plan("example.net", address_rrset("www.example.net", "192.0.2.2"), None)
         operation = apply_plan(provider, plan)
         await assert_refused(
@@ -86,7 +93,7 @@ async def test_update_to_unserved_zone_is_refused_with_server_hint(start_named: 
 
 async def test_refused_unsigned_update_suggests_a_key_file(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, WWW_RECORD))
-    async with provider_on(server, None, uses_marker=False) as provider:
+    async with open_provider(server, None, uses_marker=False) as provider:
         await assert_refused(
             server,
             write_rrsets(provider, NEW_RRSET),
@@ -98,7 +105,7 @@ async def test_refused_unsigned_update_suggests_a_key_file(start_named: StartNam
 
 async def test_update_allowed_by_source_address_needs_no_key(start_named: StartNamed) -> None:
     options = f"allow-update {{ {HOST}; key admin-key.; }};"
-    async with provider_on(
+    async with open_provider(
         start_named(NamedZone(ZONE, WWW_RECORD, options)), None, fence_token=TOKEN
     ) as provider:
         await write_rrsets(provider, NEW_RRSET)
@@ -108,7 +115,7 @@ async def test_update_allowed_by_source_address_needs_no_key(start_named: StartN
 @pytest.mark.usefixtures("with_and_without_dry_run")
 async def test_refusal_by_static_zone_suggests_an_update_policy(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, WWW_RECORD, ""))
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         policy_hint = 'update-policy includes \'grant "dnslb-key." zonesub A AAAA;'
         for operation in (apply_plan(provider, make_plan()), fence_of(provider).take(ZONE, TOKEN)):
             await assert_refused(server, operation, ProviderRefusal, policy_hint, "'dnslb-key'")
@@ -120,7 +127,7 @@ async def test_refusal_for_ungranted_name_suggests_the_missing_grant(
 ) -> None:
     options = UPDATE_POLICY.replace("zonesub A AAAA", f"name api.{ZONE} A AAAA")
     server = start_named(NamedZone(ZONE, WWW_RECORD, options))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         await assert_refused(
             server,
             write_rrsets(provider, NEW_RRSET),
@@ -143,7 +150,7 @@ async def test_invalid_hostname_is_refused_unless_check_names_is_ignored(
         start_named(NamedZone(ZONE, WWW_RECORD, options)),
         address_rrset(f"my_app.{ZONE}", "192.0.2.1"),
     )
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         if ignores:
             await write_rrsets(provider, invalid_rrset)
             return
@@ -163,7 +170,7 @@ async def test_missing_grant_is_not_misattributed_to_an_invalid_hostname(
     invalid_rrset = address_rrset(f"my_app.{ZONE}", "192.0.2.1")
     options = UPDATE_POLICY.replace("zonesub A AAAA", f"name {invalid_rrset.key.name} A AAAA")
     server = start_named(NamedZone(ZONE, "", f"{options} check-names ignore;"))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         operation = write_rrsets(provider, invalid_rrset, address_rrset(WWW, "192.0.2.1"))
         await assert_refused(server, operation, ProviderRefusal, f"name {WWW}. A AAAA;")
 
@@ -171,7 +178,7 @@ async def test_missing_grant_is_not_misattributed_to_an_invalid_hostname(
 @pytest.mark.usefixtures("with_and_without_dry_run")
 async def test_refusal_by_frozen_zone_suggests_rndc_thaw(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, WWW_RECORD))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         server.rndc("freeze", ZONE)
         for operation in (
             write_rrsets(provider, NEW_RRSET),
@@ -184,7 +191,7 @@ async def test_refusal_by_frozen_zone_suggests_rndc_thaw(start_named: StartNamed
 
 async def test_zone_frozen_after_prepare_suggests_rndc_thaw(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, WWW_RECORD))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         prepared_write = await provider.prepare(make_plan(), TOKEN)
         server.rndc("freeze", ZONE)
         await assert_refused(server, prepared_write.send(), ProviderRefusal, f"'rndc thaw {ZONE}'")
@@ -198,7 +205,7 @@ async def test_oversized_rrset_is_refused_with_max_records_per_type_hint(
     """It is a refusal, so that the name is quarantined and the others in its zone continue."""
     server = start_named(NamedZone(ZONE, WWW_RECORD))
     oversized_rrset = address_rrset(WWW, *(f"10.0.0.{i}" for i in range(101)))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         await assert_refused(
             server,
             write_rrsets(provider, oversized_rrset),
@@ -215,7 +222,7 @@ async def test_notzone_error_reports_that_the_name_is_outside_the_zone(
 ) -> None:
     """No plan can contain such a name today, but a changed zone cut could cause this error."""
     server = start_named(NamedZone(ZONE))
-    client = DnsServerClient(PrimaryServer(*server.address, KEY))
+    client = DnsServerClient(PrimaryServer(*server.address, DNSLB_TSIG_KEY))
     update = DynamicUpdate(ZONE)
     update.replace("www.example.net", "A", 60, [address_rdata("192.0.2.1")])
     async with client.checkout() as checkout:
@@ -226,7 +233,7 @@ async def test_notzone_error_reports_that_the_name_is_outside_the_zone(
     assert "is outside example.org (NOTZONE)" in str(error)
 
 
-async def wait_served(provider: Rfc2136Provider) -> None:
+async def wait_zone_served(provider: Rfc2136Provider) -> None:
     """Until a secondary has its zone."""
     for _ in range(1000):
         try:
@@ -243,8 +250,8 @@ async def test_update_to_a_secondary_is_refused(start_named: StartNamed) -> None
     primary = start_named(NamedZone(ZONE, WWW_RECORD))
     options = f"primaries {{ {HOST} port {primary.port} key dnslb-key.; }};"
     server = start_named(NamedZone(ZONE, "", options, kind="secondary"))
-    async with provider_on(server) as provider:
-        await wait_served(provider)
+    async with open_provider(server) as provider:
+        await wait_zone_served(provider)
         for operation in (apply_plan(provider, make_plan()), fence_of(provider).take(ZONE, TOKEN)):
             await assert_refused(server, operation, ProviderRefusal, "not a secondary")
 
@@ -256,48 +263,54 @@ async def test_update_through_a_forwarding_secondary_succeeds(start_named: Start
         " allow-update-forwarding { any; };"
     )
     server = start_named(NamedZone(ZONE, "", options, kind="secondary"))
-    async with provider_on(server) as provider, provider_on(primary, fence_token=TOKEN):
-        await wait_served(provider)
+    async with open_provider(server) as provider, open_provider(primary, fence_token=TOKEN):
+        await wait_zone_served(provider)
         await apply_plan(provider, make_plan())
     assert "192.0.2.2" in " ".join(await read_records(primary))
 
 
 # ----------------------------------------------------------------------------- keys and clocks
 
-Operation = Callable[[Rfc2136Provider], Awaitable[object]]
-OPERATIONS: dict[str, Operation] = {
+ProviderOperation = Callable[[Rfc2136Provider], Awaitable[object]]
+PROVIDER_OPERATIONS: dict[str, ProviderOperation] = {
     "find": lambda provider: provider.find_zone(WWW),
     "read": lambda provider: provider.read(ZONE, frozenset({WWW})),
     "fence": lambda provider: fence_of(provider).take(ZONE, NEXT_TOKEN),
     "write": lambda provider: apply_plan(provider, make_plan()),
 }
 WRONG_KEY_CASES = [
-    (TsigKey("nobody", "hmac-sha256", KEY.secret), "rejected the TSIG key 'nobody' (BADKEY)"),
-    (TsigKey(KEY.name, "hmac-sha512", KEY.secret), "of that name with algorithm hmac-sha512"),
     (
-        TsigKey(KEY.name, KEY.algorithm, b"wrong"),
+        TsigKey("nobody", "hmac-sha256", DNSLB_TSIG_KEY.secret),
+        "rejected the TSIG key 'nobody' (BADKEY)",
+    ),
+    (
+        TsigKey(DNSLB_TSIG_KEY.name, "hmac-sha512", DNSLB_TSIG_KEY.secret),
+        "of that name with algorithm hmac-sha512",
+    ),
+    (
+        TsigKey(DNSLB_TSIG_KEY.name, DNSLB_TSIG_KEY.algorithm, b"wrong"),
         "rejected the TSIG key 'dnslb-key' (BADSIG)",
     ),
 ]
 
 
-@pytest.mark.parametrize("operation", OPERATIONS.values(), ids=OPERATIONS)
+@pytest.mark.parametrize("operation", PROVIDER_OPERATIONS.values(), ids=PROVIDER_OPERATIONS)
 @pytest.mark.parametrize(("key", "message"), WRONG_KEY_CASES, ids=["name", "algorithm", "secret"])
 async def test_wrong_key_is_refused_with_its_cause(
-    start_named: StartNamed, key: TsigKey, message: str, operation: Operation
+    start_named: StartNamed, key: TsigKey, message: str, operation: ProviderOperation
 ) -> None:
     server = start_named(NamedZone(ZONE, WWW_RECORD))
-    async with provider_on(server, key) as provider:
+    async with open_provider(server, key) as provider:
         await assert_refused(server, operation(provider), ProviderRefusal, message, "same")
 
 
-@pytest.mark.parametrize("operation", OPERATIONS.values(), ids=OPERATIONS)
+@pytest.mark.parametrize("operation", PROVIDER_OPERATIONS.values(), ids=PROVIDER_OPERATIONS)
 @pytest.mark.parametrize("skew_s", [-400.0, 400.0])
 async def test_clock_skew_is_a_temporary_error_that_suggests_ntp(
-    start_named: StartNamed, skew_s: float, operation: Operation
+    start_named: StartNamed, skew_s: float, operation: ProviderOperation
 ) -> None:
     server = start_named(NamedZone(ZONE, WWW_RECORD))
-    async with provider_on(server, clock=ShiftedClock(wall_offset_s=skew_s)) as provider:
+    async with open_provider(server, clock=ShiftedClock(wall_offset_s=skew_s)) as provider:
         await assert_refused(
             server, operation(provider), ProviderTemporary, "differ by more than 300 s", "NTP"
         )
@@ -307,7 +320,7 @@ async def test_clock_jump_after_prepare_fails_only_later_requests(start_named: S
     """A request that was signed before the jump is accepted; later ones are not."""
     server = start_named(NamedZone(ZONE, WWW_RECORD))
     clock = ShiftedClock()
-    async with provider_on(server, fence_token=TOKEN, clock=clock) as provider:
+    async with open_provider(server, fence_token=TOKEN, clock=clock) as provider:
         prepared_write = await provider.prepare(make_plan(), TOKEN)
         clock.wall = 9999.0
         await prepared_write.send()
@@ -318,7 +331,7 @@ async def test_clock_jump_after_prepare_fails_only_later_requests(start_named: S
 
 # ---------------------------------------------------------------------------- every rcode there is
 
-SERVER = PrimaryServer("ns.test", 53, KEY)
+SERVER = PrimaryServer("ns.test", 53, DNSLB_TSIG_KEY)
 
 
 @pytest.mark.parametrize("rcode", [r for r in dns.rcode.Rcode if r != dns.rcode.NOERROR])

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderError
-from dnslb.net.dns.wire import encode_query, sign
+from dnslb.net.dns.wire import encode_query, sign_request
 from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey, parse_key
 from dnslb.providers.bind.provider import Rfc2136Provider
@@ -22,7 +22,7 @@ from tests.providers.bind.harness import (
     ZONE,
     address_rrset,
     fence_of,
-    provider_on,
+    open_provider,
     write_rrsets,
 )
 from tests.providers.bind.scripted_server import (
@@ -32,7 +32,7 @@ from tests.providers.bind.scripted_server import (
     never_respond,
     respond_with,
 )
-from tests.system.servers.named import KEY, NamedZone, StartNamed
+from tests.system.servers.named import DNSLB_TSIG_KEY, NamedZone, StartNamed
 
 SECRET = b"\xfbquite-secret\xff"
 ALGORITHM = "hmac-sha256"
@@ -75,7 +75,7 @@ def test_secret_is_absent_from_reprs() -> None:
 
 
 def test_secret_is_absent_from_requests() -> None:
-    request = sign(encode_query(ZONE, "SOA", 7), WRONG_KEY.signer, 0.0)
+    request = sign_request(encode_query(ZONE, "SOA", 7), WRONG_KEY.signer, 0.0)
     assert SECRET not in request.wire
     assert_no_secret(repr(request))
 
@@ -86,8 +86,8 @@ async def test_secret_is_absent_from_errors_and_logs(
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults="")
     names = frozenset(f"n{i}.{ZONE}" for i in range(50))
     caplog.set_level(logging.DEBUG)
-    for key in (WRONG_KEY, TsigKey("nobody", ALGORITHM, SECRET), KEY):
-        async with provider_on(server, key) as provider:
+    for key in (WRONG_KEY, TsigKey("nobody", ALGORITHM, SECRET), DNSLB_TSIG_KEY):
+        async with open_provider(server, key) as provider:
             operations = [
                 provider.find_zone(WWW),
                 provider.read(ZONE, names, scan=True),
@@ -101,7 +101,7 @@ async def test_secret_is_absent_from_errors_and_logs(
                 except ProviderError as error:
                     assert_no_secret(format_traceback(error), key.secret)
     assert "allow-transfer" in caplog.text
-    for secret in (SECRET, KEY.secret):
+    for secret in (SECRET, DNSLB_TSIG_KEY.secret):
         assert_no_secret(caplog.text, secret)
 
 
@@ -111,7 +111,7 @@ async def test_secret_is_absent_from_errors_and_logs(
         close_connection,
         never_respond,
         respond_with(id_change=1),
-        respond_with(signing_key=KEY),
+        respond_with(signing_key=DNSLB_TSIG_KEY),
         respond_with(tsig_error=17),
     ],
     ids=["close", "silent", "id", "signature", "key"],

@@ -15,13 +15,20 @@ from dnslb.providers.bind.primary_server import TsigKey, load_key
 from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.providers.bind.harness import TOKEN, WWW, ZONE, address_rrset, make_plan
 from tests.providers.bind.scripted_server import HOST, PORT, ScriptedServer, respond
-from tests.system.servers.named import ADMIN_KEY, KEY, Named, NamedZone, StartNamed, key_statement
+from tests.system.servers.named import (
+    ADMIN_KEY,
+    DNSLB_TSIG_KEY,
+    Named,
+    NamedZone,
+    StartNamed,
+    key_statement,
+)
 
-Servers = tuple[Named, Named]
+ServerPair = tuple[Named, Named]
 
 
 @pytest.fixture
-def servers(start_named: StartNamed) -> Servers:
+def servers(start_named: StartNamed) -> ServerPair:
     """Two servers with different records."""
     return start_named(NamedZone(ZONE, "www A 192.0.2.1\n")), start_named(
         NamedZone(ZONE, "www A 192.0.2.9\n")
@@ -29,10 +36,10 @@ def servers(start_named: StartNamed) -> Servers:
 
 
 @pytest.fixture
-async def first_provider(servers: Servers) -> AsyncIterator[Rfc2136Provider]:
+async def first_provider(servers: ServerPair) -> AsyncIterator[Rfc2136Provider]:
     """A provider for the first server, whose marker it holds."""
 
-    provider = Rfc2136Provider(servers[0].address, KEY, TOKEN.owner_id)
+    provider = Rfc2136Provider(servers[0].address, DNSLB_TSIG_KEY, TOKEN.owner_id)
     assert provider.fence is not None
     await provider.fence.take(ZONE, TOKEN)
     yield provider
@@ -45,16 +52,16 @@ async def read_www_addresses(provider: Rfc2136Provider) -> list[str]:
 
 
 async def test_reads_use_the_new_server_after_a_server_change(
-    first_provider: Rfc2136Provider, servers: Servers
+    first_provider: Rfc2136Provider, servers: ServerPair
 ) -> None:
     assert await read_www_addresses(first_provider) == ["192.0.2.1"]
-    first_provider.switch_server(servers[1].address, KEY)
+    first_provider.switch_server(servers[1].address, DNSLB_TSIG_KEY)
     assert await read_www_addresses(first_provider) == ["192.0.2.9"]
     assert first_provider.server == servers[1].address
 
 
 async def test_read_that_spans_a_server_or_key_change_is_a_temporary_error(
-    first_provider: Rfc2136Provider, servers: Servers
+    first_provider: Rfc2136Provider, servers: ServerPair
 ) -> None:
     async def read_during_switch(server: Named, key: TsigKey) -> None:
         async with first_provider._client.guard_server_switch():
@@ -62,9 +69,9 @@ async def test_read_that_spans_a_server_or_key_change_is_a_temporary_error(
             first_provider.switch_server(server.address, key)
 
     with pytest.raises(ProviderTemporary, match=r"a reload changed the name server from .* to 127"):
-        await read_during_switch(servers[1], KEY)
+        await read_during_switch(servers[1], DNSLB_TSIG_KEY)
     with pytest.raises(ProviderTemporary, match=r"the TSIG key for the name server .* has changed"):
-        await read_during_switch(servers[1], replace(KEY, secret=b"x" * 32))
+        await read_during_switch(servers[1], replace(DNSLB_TSIG_KEY, secret=b"x" * 32))
 
 
 async def test_rejected_key_is_reread_from_its_file(
@@ -72,7 +79,7 @@ async def test_rejected_key_is_reread_from_its_file(
 ) -> None:
     """`named` has had another key since its restart."""
     server, key_file = start_named(NamedZone(ZONE, "www A 192.0.2.1\n")), tmp_path / "key"
-    old_key = replace(KEY, secret=b"the secret before")
+    old_key = replace(DNSLB_TSIG_KEY, secret=b"the secret before")
 
     key_file.write_text(key_statement(old_key))
     provider = Rfc2136Provider(
@@ -86,10 +93,10 @@ async def test_rejected_key_is_reread_from_its_file(
         ProviderRefusal, match=r"rereading the key file also failed: .* is not a TSIG key file"
     ):
         await read_www_addresses(provider)
-    key_file.write_text(key_statement(replace(KEY, name="other-key")))
+    key_file.write_text(key_statement(replace(DNSLB_TSIG_KEY, name="other-key")))
     with pytest.raises(ProviderRefusal, match=r"different key, 'other-key'; run 'dnslbctl reload'"):
         await read_www_addresses(provider)
-    key_file.write_text(key_statement(KEY))
+    key_file.write_text(key_statement(DNSLB_TSIG_KEY))
     with pytest.raises(ProviderTemporary, match="has changed, so all zones will be read again"):
         await read_www_addresses(provider)
     assert await read_www_addresses(provider) == ["192.0.2.1"]
@@ -104,7 +111,7 @@ async def test_denied_update_advises_reload_if_the_key_file_has_changed(
     policy = 'update-policy { grant "dnslb-key." name _dnslb.%(zone)s. TXT; };'
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n", policy))
 
-    key_file.write_text(key_statement(KEY))
+    key_file.write_text(key_statement(DNSLB_TSIG_KEY))
     provider = Rfc2136Provider(
         server.address, load_key(key_file), TOKEN.owner_id, read_key=lambda: load_key(key_file)
     )
@@ -128,14 +135,14 @@ async def test_denied_update_advises_reload_if_the_key_file_has_changed(
 
 
 async def test_write_prepared_before_a_server_change_is_not_sent(
-    first_provider: Rfc2136Provider, servers: Servers
+    first_provider: Rfc2136Provider, servers: ServerPair
 ) -> None:
     reading = await first_provider.read(ZONE, frozenset({WWW}))
     prepared_write = await first_provider.prepare(
         make_plan(reading, address_rrset(WWW, "192.0.2.2")), TOKEN
     )
     records_before = [server.records(ZONE) for server in servers]
-    first_provider.switch_server(servers[1].address, KEY)
+    first_provider.switch_server(servers[1].address, DNSLB_TSIG_KEY)
     with pytest.raises(ProviderTemporary):
         await prepared_write.send()
     await prepared_write.aclose()

@@ -41,12 +41,12 @@ from tests.providers.bind.harness import (
     address_rrset,
     edit_zone,
     fence_of,
-    provider_on,
+    open_provider,
     write_rrsets,
 )
 from tests.system.servers.named import NamedZone, StartNamed
 
-APEX = encode_name(ZONE)
+APEX_WIRE_NAME = encode_name(ZONE)
 
 
 class FakeZoneListener:
@@ -90,13 +90,13 @@ async def test_external_changes_are_reported_and_own_changes_are_not(
 ) -> None:
     server, listener = start_named(NamedZone(ZONE, "www A 192.0.2.1\n")), FakeZoneListener()
 
-    async def read(provider: Rfc2136Provider) -> None:
+    async def read_zone(provider: Rfc2136Provider) -> None:
         await provider.read(ZONE, frozenset({WWW, API}))
 
-    async with provider_on(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
+    async with open_provider(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
         nursery.start_soon(provider.watch, listener)
         await listener.collect_changes()
-        await read(provider)
+        await read_zone(provider)
         assert await listener.collect_changes() == []
 
         await write_rrsets(provider, address_rrset(WWW, "192.0.2.2"))
@@ -104,7 +104,7 @@ async def test_external_changes_are_reported_and_own_changes_are_not(
 
         await edit_zone(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
         assert await listener.collect_changes() == [ZONE]
-        await read(provider)
+        await read_zone(provider)
         assert await listener.collect_changes() == []
 
         # A new zone below this one hides a name that stands in it.
@@ -123,7 +123,7 @@ async def test_zone_removed_from_the_server_is_reported(start_named: StartNamed)
     server, listener = start_named(NamedZone(ZONE)), FakeZoneListener()
     config_file = server.directory / "named.conf"
     text = config_file.read_text()
-    async with provider_on(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
+    async with open_provider(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
         nursery.start_soon(provider.watch, listener)
         await listener.collect_changes()
         await provider.read(ZONE, frozenset({WWW}))
@@ -143,7 +143,7 @@ async def test_unreachable_server_is_reported_as_outage_not_as_zone_change(
     recovers.
     """
     server, listener = start_named(NamedZone(ZONE)), FakeZoneListener()
-    async with provider_on(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
+    async with open_provider(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
         nursery.start_soon(provider.watch, listener)
         await listener.collect_changes()
         await provider.read(ZONE, frozenset({WWW}))
@@ -167,7 +167,7 @@ async def test_external_change_is_reported_if_every_name_is_a_cname(
         start_named(NamedZone(ZONE, "www CNAME a.cdn.example.\n")),
         FakeZoneListener(),
     )
-    async with provider_on(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
+    async with open_provider(server, fence_token=TOKEN) as provider, trio.open_nursery() as nursery:
         nursery.start_soon(provider.watch, listener)
         await listener.collect_changes()
         await provider.read(ZONE, frozenset({WWW}), configured=frozenset({RRsetKey(WWW, "CNAME")}))
@@ -182,7 +182,10 @@ async def test_what_others_change_after_the_marker_was_taken_is_read(
     start_named: StartNamed,
 ) -> None:
     server, listener = start_named(NamedZone(ZONE, "www A 192.0.2.1\n")), FakeZoneListener()
-    async with provider_on(server, clock=FrozenClock()) as provider, trio.open_nursery() as nursery:
+    async with (
+        open_provider(server, clock=FrozenClock()) as provider,
+        trio.open_nursery() as nursery,
+    ):
         await fence_of(provider).take(ZONE, TOKEN, Takeover(names=(API, WWW)))
         nursery.start_soon(provider.watch, listener)
         await listener.collect_changes()
@@ -196,11 +199,11 @@ async def test_what_others_change_after_the_marker_was_taken_is_read(
 async def test_polling_yields_to_pending_updates(mock_time: None, nursery: trio.Nursery) -> None:
     query_times = []
 
-    async def connect(host: str, port: int) -> trio.abc.Stream:
+    async def refuse_connection(host: str, port: int) -> trio.abc.Stream:
         query_times.append(trio.current_time() - start_time)
         raise ConnectionRefusedError
 
-    client = DnsServerClient(PrimaryServer("ns.test", 53, None), connect=connect)
+    client = DnsServerClient(PrimaryServer("ns.test", 53, None), connect=refuse_connection)
     start_time = trio.current_time()
     for slot in range(PARALLEL_UPDATES_MAX // 2):
         await client.update_limiter.acquire_on_behalf_of(slot)
@@ -220,9 +223,9 @@ def detect_changes(*polls: tuple[int, int, int]) -> list[bool]:
 
     A poll is (serial, our updates before the query, our updates at its response).
     """
-    zone, change_flags = WatchedZone(APEX, (WWW,)), []
+    zone, change_flags = WatchedZone(APEX_WIRE_NAME, (WWW,)), []
     for serial, writes_before, now in polls:
-        zone.record_poll(WWW, SoaPollResult(APEX, serial), writes_before, now)
+        zone.record_poll(WWW, SoaPollResult(APEX_WIRE_NAME, serial), writes_before, now)
         change_flags.append(zone.records.is_pending)
         zone.records.is_pending = False
     return change_flags
@@ -244,10 +247,10 @@ def test_update_without_serial_increase_does_not_mask_external_change() -> None:
 
 
 def test_constantly_changing_zone_is_reread_with_backoff() -> None:
-    zone, report_times = WatchedZone(APEX, (WWW,)), []
+    zone, report_times = WatchedZone(APEX_WIRE_NAME, (WWW,)), []
     for time_s in range(600):
-        zone.record_poll(WWW, SoaPollResult(APEX, time_s), 0, 0)
-        if zone.needs_reread(float(time_s)):
+        zone.record_poll(WWW, SoaPollResult(APEX_WIRE_NAME, time_s), 0, 0)
+        if zone.take_due_reread(float(time_s)):
             report_times.append(time_s)
     gaps_s = [later_s - earlier_s for earlier_s, later_s in itertools.pairwise(report_times)]
     assert gaps_s[0] <= 2 * ROUND_S
@@ -272,7 +275,7 @@ def soa_rrset(owner: str) -> dns.rrset.RRset:
 
 def test_zone_and_serial_are_extracted_from_soa_responses() -> None:
     nxdomain_response = soa_response(lambda m: m.authority.append(soa_rrset(ZONE)), "NXDOMAIN")
-    assert parse_soa_response(nxdomain_response) == SoaPollResult(APEX, 42)
+    assert parse_soa_response(nxdomain_response) == SoaPollResult(APEX_WIRE_NAME, 42)
     assert parse_soa_response(
         soa_response(lambda m: m.answer.append(soa_rrset(WWW)))
     ) == SoaPollResult(encode_name(WWW), 42)

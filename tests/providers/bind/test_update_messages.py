@@ -13,24 +13,24 @@ import dns.update
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.net.dns.wire import encode_query, sign
+from dnslb.net.dns.wire import encode_query, sign_request
 from dnslb.providers.bind.primary_server import TSIG_ALGORITHMS, TsigKey
 from dnslb.providers.bind.update_messages import (
     DynamicUpdate,
     MessageTooLarge,
     Prerequisite,
     address_rdata,
-    text_rdata,
+    txt_rdata,
 )
-from tests.system.servers.named import dns_key
+from tests.system.servers.named import to_dnspython_key
 
 ZONE = "example.org"
-LABELS = st.from_regex(r"[a-z0-9_]([a-z0-9_-]{0,20}[a-z0-9])?", fullmatch=True)
-NAMES = st.lists(LABELS, max_size=3).map(lambda labels: ".".join([*labels, ZONE]))
-IPV4_ADDRESSES = st.ip_addresses(v=4).map(str)
-IPV6_ADDRESSES = st.ip_addresses(v=6).map(str)
-ADDRESS_SETS = st.lists(
-    st.one_of(IPV4_ADDRESSES, IPV6_ADDRESSES), min_size=1, max_size=4, unique=True
+LABEL_STRATEGY = st.from_regex(r"[a-z0-9_]([a-z0-9_-]{0,20}[a-z0-9])?", fullmatch=True)
+NAME_STRATEGY = st.lists(LABEL_STRATEGY, max_size=3).map(lambda labels: ".".join([*labels, ZONE]))
+IPV4_STRATEGY = st.ip_addresses(v=4).map(str)
+IPV6_STRATEGY = st.ip_addresses(v=6).map(str)
+ADDRESS_SET_STRATEGY = st.lists(
+    st.one_of(IPV4_STRATEGY, IPV6_STRATEGY), min_size=1, max_size=4, unique=True
 )
 
 
@@ -50,7 +50,11 @@ def test_query_does_not_request_recursion() -> None:
     assert str(message.question[0]) == "www.example.org. IN AAAA"
 
 
-@given(st.lists(st.tuples(NAMES, ADDRESS_SETS, ADDRESS_SETS), min_size=1, max_size=4))
+@given(
+    st.lists(
+        st.tuples(NAME_STRATEGY, ADDRESS_SET_STRATEGY, ADDRESS_SET_STRATEGY), min_size=1, max_size=4
+    )
+)
 def test_update_is_equivalent_to_the_one_dnspython_builds(
     changes: list[tuple[str, list[str], list[str]]],
 ) -> None:
@@ -88,7 +92,7 @@ def section_lines(message: dns.update.UpdateMessage, section_index: int) -> list
 def test_rrset_deletion_and_txt_record_are_encoded_correctly() -> None:
     update = DynamicUpdate(ZONE)
     update.delete_rrset("www.example.org", "A")
-    update.replace("_dnslb.example.org", "TXT", 60, [text_rdata("a b;c")])
+    update.replace("_dnslb.example.org", "TXT", 60, [txt_rdata("a b;c")])
     message = parse_update(update.to_wire(7))
     update_lines = [str(rrset) for rrset in message.update]
     assert update_lines[0].endswith("ANY A")
@@ -98,8 +102,8 @@ def test_rrset_deletion_and_txt_record_are_encoded_correctly() -> None:
 @pytest.mark.parametrize("algorithm", TSIG_ALGORITHMS)
 def test_tsig_signature_is_verified_by_dnspython(algorithm: str) -> None:
     key = TsigKey("dnslb-key", algorithm, b"a secret of thirty-two characters")
-    request = sign(encode_query("www.example.org", "A", 99), key.signer, time.time())
-    dnspython_key = dns_key(key)
+    request = sign_request(encode_query("www.example.org", "A", 99), key.signer, time.time())
+    dnspython_key = to_dnspython_key(key)
     message = dns.message.from_wire(request.wire, keyring={dnspython_key.name: dnspython_key})
     assert message.had_tsig
     assert message.mac == request.mac
@@ -108,7 +112,7 @@ def test_tsig_signature_is_verified_by_dnspython(algorithm: str) -> None:
 
 def test_without_a_key_nothing_is_signed() -> None:
     query_bytes = encode_query("www.example.org", "A", 99)
-    assert sign(query_bytes, None, 0.0).wire == query_bytes
+    assert sign_request(query_bytes, None, 0.0).wire == query_bytes
 
 
 def test_names_beyond_compression_pointer_range_are_encoded_correctly() -> None:

@@ -28,7 +28,7 @@ from tests.providers.bind.harness import (
     apply_plan,
     edit_zone,
     make_plan,
-    provider_on,
+    open_provider,
     read_records,
     write_rrsets,
 )
@@ -44,7 +44,7 @@ from tests.system.servers.named import HOST, UPDATE_POLICY, Named, NamedZone, St
 
 SIGNED_OPTIONS = UPDATE_POLICY + " dnssec-policy default;"
 INLINE_SIGNED_OPTIONS = SIGNED_OPTIONS + " inline-signing yes;"
-KEY_A = RRsetKey(WWW, "A")
+WWW_A_KEY = RRsetKey(WWW, "A")
 
 
 def make_names(count: int) -> list[str]:
@@ -63,7 +63,7 @@ async def test_two_hundred_changes_are_one_update(
     rrsets = [
         address_rrset(name, f"192.0.2.{i}") for i, name in enumerate(make_names(BATCH_SIZE_MAX))
     ]
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         serial = server.serial(ZONE)
         receipt = await write_rrsets(provider, *rrsets)
         assert set(receipt.rrsets) == set(rrsets)
@@ -80,7 +80,7 @@ async def test_more_than_a_batch_is_refused_before_anything_is_sent(
     start_named: StartNamed,
 ) -> None:
     server = start_named(NamedZone(ZONE))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         with pytest.raises(ProviderRefusal, match="201 changes, and the limit is 200"):
             await write_rrsets(
                 provider,
@@ -95,7 +95,7 @@ def large_rrset(name: str, count: int = 100) -> RRset:
 async def test_plan_too_large_for_one_message_is_split(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE))
     rrsets = [large_rrset(name) for name in make_names(40)]
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         serial = server.serial(ZONE)
         receipt = await write_rrsets(provider, *rrsets)
         assert set(receipt.rrsets) == set(rrsets)
@@ -109,7 +109,7 @@ async def test_failure_partway_through_a_split_update_has_unknown_outcome(
 ) -> None:
     server = start_named(NamedZone(ZONE))
     rrsets = [large_rrset(name) for name in make_names(40)]
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset(make_names(40)))
         prepared_write = await provider.prepare(make_plan(reading, *rrsets), TOKEN)
         await edit_zone(
@@ -124,13 +124,13 @@ async def test_failure_partway_through_a_split_update_has_unknown_outcome(
 
 
 async def test_an_rrset_that_no_message_can_hold_is_refused(start_named: StartNamed) -> None:
-    async with provider_on(start_named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
+    async with open_provider(start_named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
         with pytest.raises(ProviderRefusal, match="too many addresses for one DNS message"):
             await write_rrsets(provider, large_rrset(WWW, 2500))
 
 
 async def test_a_write_is_sent_once(start_named: StartNamed) -> None:
-    async with provider_on(start_named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
+    async with open_provider(start_named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
         prepared_write = await provider.prepare(
             make_plan(reading, address_rrset(WWW, "192.0.2.1")), TOKEN
@@ -148,7 +148,7 @@ async def test_a_write_is_sent_once(start_named: StartNamed) -> None:
 async def test_cname_added_after_prepare_is_a_conflict(start_named: StartNamed) -> None:
     """BIND would return NOERROR and add nothing."""
     server = start_named(NamedZone(ZONE))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
         zone_plan = make_plan(
             reading, address_rrset(WWW, "192.0.2.1"), address_rrset(WWW, "2001:db8::1")
@@ -165,9 +165,9 @@ async def test_cname_added_after_prepare_is_a_conflict(start_named: StartNamed) 
 async def test_removing_an_already_removed_rrset_is_a_conflict(start_named: StartNamed) -> None:
     """BIND would return NOERROR for removing an RRset that does not exist."""
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
-        delete_plan = make_plan(reading, deleted_keys=(KEY_A,))
+        delete_plan = make_plan(reading, deleted_keys=(WWW_A_KEY,))
         prepared_write = await provider.prepare(delete_plan, TOKEN)
         await edit_zone(server, lambda update: update.delete(f"{WWW}.", "A"))
         with pytest.raises(ProviderConflict):
@@ -183,7 +183,7 @@ async def test_addresses_dropped_by_update_policy_limit_are_detected(
         NamedZone(ZONE, "api A 192.0.2.1\n", UPDATE_POLICY.replace(" A AAAA;", " A(1) AAAA;"))
     )
     oversized_rrset = address_rrset(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3")
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         assert (await write_rrsets(provider, address_rrset(WWW, "192.0.2.9"))).notices == ()
         with pytest.raises(ProviderRefusal, match=rf"{WWW} A is missing addresses.* A\(1\)"):
             await write_rrsets(provider, oversized_rrset)
@@ -202,7 +202,7 @@ async def test_a_ttl_beyond_the_zones_limit_is_noticed(start_named: StartNamed) 
     """BIND would return NOERROR and store a smaller TTL."""
     zone_options = UPDATE_POLICY + " max-zone-ttl 120;"
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n", zone_options))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         assert (
             await write_rrsets(provider, address_rrset(WWW, "192.0.2.2", ttl=100))
         ).notices == ()
@@ -217,20 +217,20 @@ async def test_a_ttl_beyond_the_zones_limit_is_noticed(start_named: StartNamed) 
 async def test_a_ttl_that_cannot_be_read_back_does_not_undo_the_write(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
-    provider = provider_of(
+    provider = make_scripted_provider(
         ScriptedServer(nursery, only_for_opcode(dns.opcode.QUERY, close_connection))
     )
     prepared_write = await provider.prepare(creation_plan(), TOKEN)
     receipt = await prepared_write.send()
     await prepared_write.aclose()
-    assert [rrset.key for rrset in receipt.rrsets] == [KEY_A]
+    assert [rrset.key for rrset in receipt.rrsets] == [WWW_A_KEY]
     assert "could not verify the new TTL" in receipt.notices[0]
     await provider.aclose()
 
 
 async def test_concurrent_ttl_change_is_not_a_conflict(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, "www 60 A 192.0.2.1\n"))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
         await edit_zone(server, lambda update: update.replace(f"{WWW}.", 300, "A", "192.0.2.1"))
         prepared_write = await provider.prepare(
@@ -238,7 +238,7 @@ async def test_concurrent_ttl_change_is_not_a_conflict(start_named: StartNamed) 
         )
         await prepared_write.send()
         await prepared_write.aclose()
-        assert (await provider.read(ZONE, frozenset({WWW}))).rrsets[KEY_A] == address_rrset(
+        assert (await provider.read(ZONE, frozenset({WWW}))).rrsets[WWW_A_KEY] == address_rrset(
             WWW, "192.0.2.2"
         )
 
@@ -258,7 +258,7 @@ async def test_change_of_a_signed_zone_is_served_with_its_signature(
     start_named: StartNamed, zone_options: str
 ) -> None:
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n", zone_options))
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         for host in range(2, 12):
             await write_rrsets(provider, address_rrset(WWW, f"192.0.2.{host}"))
             for _ in range(500):
@@ -284,7 +284,7 @@ def creation_plan(name: str = WWW) -> Plan:
     return Plan(ZONE, (Change(rrset.key, None, rrset, "a test", "health"),), TOKEN.term)
 
 
-def provider_of(scripted_server: ScriptedServer) -> Rfc2136Provider:
+def make_scripted_provider(scripted_server: ScriptedServer) -> Rfc2136Provider:
     return Rfc2136Provider(
         ("ns.test", 53), None, "tests", uses_marker=False, connect=scripted_server.connect
     )
@@ -293,14 +293,14 @@ def provider_of(scripted_server: ScriptedServer) -> Rfc2136Provider:
 async def test_number_of_concurrent_updates_is_limited(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
-    provider = provider_of(ScriptedServer(nursery))
+    provider = make_scripted_provider(ScriptedServer(nursery))
     prepared_writes: list[PreparedUpdate] = []
 
-    async def prepare(name: str) -> None:
+    async def prepare_write(name: str) -> None:
         prepared_writes.append(await provider.prepare(creation_plan(name), TOKEN))
 
     for name in make_names(PARALLEL_UPDATES_MAX + 4):
-        nursery.start_soon(prepare, name)
+        nursery.start_soon(prepare_write, name)
     await trio.testing.wait_all_tasks_blocked()
     assert len(prepared_writes) == PARALLEL_UPDATES_MAX
     # Reading goes on meanwhile.
@@ -323,16 +323,16 @@ async def test_most_writes_in_a_burst_skip_the_preflight_update(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
     peer, write_count = ScriptedServer(nursery), 100
-    provider = provider_of(peer)
+    provider = make_scripted_provider(peer)
 
-    async def send(name: str) -> None:
+    async def prepare_and_send_write(name: str) -> None:
         prepared_write = await provider.prepare(creation_plan(name), TOKEN)
         await prepared_write.send()
         await prepared_write.aclose()
 
     async with trio.open_nursery() as writer_nursery:
         for name in make_names(write_count):
-            writer_nursery.start_soon(send, name)
+            writer_nursery.start_soon(prepare_and_send_write, name)
     # The first ones find no connection that is alive.
     assert peer.update_count == write_count + PARALLEL_UPDATES_MAX
     await provider.aclose()
@@ -362,7 +362,7 @@ async def test_cancelled_write_leaks_no_connection(
         await handler(scripted_server, stream, request_bytes)
 
     peer.handler = dispatch
-    provider = provider_of(peer)
+    provider = make_scripted_provider(peer)
     with trio.move_on_after(1) as scope:
         prepared_write = await provider.prepare(creation_plan(), TOKEN)
         try:
@@ -372,17 +372,21 @@ async def test_cancelled_write_leaks_no_connection(
     assert scope.cancelled_caught
     assert provider._client.idle_count == 0
     await trio.testing.wait_all_tasks_blocked()
-    assert peer.open_connections == 0
+    assert peer.open_connection_count == 0
     await assert_no_leaks(provider)
 
 
 async def test_refused_write_releases_its_concurrency_slot(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE))
     change = Change(
-        KEY_A, address_rrset(WWW, "192.0.2.7"), address_rrset(WWW, "192.0.2.8"), "a test", "health"
+        WWW_A_KEY,
+        address_rrset(WWW, "192.0.2.7"),
+        address_rrset(WWW, "192.0.2.8"),
+        "a test",
+        "health",
     )
     stale_plan = Plan(ZONE, (change,), TOKEN.term)
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         for _ in range(PARALLEL_UPDATES_MAX + 1):
             with pytest.raises(ProviderConflict):
                 await apply_plan(provider, stale_plan)
@@ -400,7 +404,7 @@ async def test_many_writers_of_one_rrset_never_lose_a_change(start_named: StartN
                 reading = await provider.read(ZONE, frozenset({WWW}))
             except ProviderTemporary:
                 continue
-            desired_rrset = address_rrset(WWW, address, *reading.rrsets[KEY_A].values)
+            desired_rrset = address_rrset(WWW, address, *reading.rrsets[WWW_A_KEY].values)
             try:
                 prepared_write = await provider.prepare(make_plan(reading, desired_rrset), TOKEN)
             except ProviderConflict:
@@ -413,9 +417,9 @@ async def test_many_writers_of_one_rrset_never_lose_a_change(start_named: StartN
             finally:
                 await prepared_write.aclose()
 
-    async with provider_on(server, fence_token=TOKEN) as provider:
+    async with open_provider(server, fence_token=TOKEN) as provider:
         async with trio.open_nursery() as nursery:
             for host in range(20):
                 nursery.start_soon(partial(add_address, provider, f"192.0.2.{host}"))
         reading = await provider.read(ZONE, frozenset({WWW}))
-    assert len(reading.rrsets[KEY_A].values) == 21
+    assert len(reading.rrsets[WWW_A_KEY].values) == 21

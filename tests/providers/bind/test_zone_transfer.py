@@ -19,7 +19,7 @@ import trio
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import RRsetKey
-from dnslb.net.dns.wire import BadMessage, DnsRequest, encode_name, encode_query, sign
+from dnslb.net.dns.wire import BadMessage, DnsRequest, encode_name, encode_query, sign_request
 from dnslb.providers.bind import provider as rfc2136
 from dnslb.providers.bind.connections import DnsServerClient
 from dnslb.providers.bind.primary_server import PrimaryServer, TsigKey
@@ -29,16 +29,16 @@ from dnslb.providers.bind.provider import (
     TRANSFER_RETRY_S,
 )
 from dnslb.providers.bind.reader import ObservedRecords, TransferReader, read_by_axfr
-from tests.providers.bind.harness import WWW, ZONE, ShiftedClock, edit_zone, provider_on
+from tests.providers.bind.harness import WWW, ZONE, ShiftedClock, edit_zone, open_provider
 from tests.providers.bind.scripted_server import ScriptedServer
 from tests.system.servers.named import (
     ADMIN_KEY,
-    KEY,
+    DNSLB_TSIG_KEY,
     UPDATE_POLICY,
     Named,
     NamedZone,
     StartNamed,
-    dns_key,
+    to_dnspython_key,
 )
 
 NAMES = tuple(f"n{i}.{ZONE}" for i in range(3000))
@@ -63,7 +63,7 @@ async def test_a_large_zone_is_read_as_dnspython_reads_it(start_named: StartName
     server = start_named(NamedZone(ZONE, MEDIUM_ZONE + EXTRA_RECORDS, zone_options))
     alias_names = [f"c{i}.{ZONE}" for i in range(1000)]
     names = frozenset([*NAMES[:1000], *alias_names, ZONE, WWW, f"*.{ZONE}"])
-    client = DnsServerClient(PrimaryServer(*server.address, KEY))
+    client = DnsServerClient(PrimaryServer(*server.address, DNSLB_TSIG_KEY))
     types_by_name = query_types_for([*names, f"a.cut.{ZONE}", f"no.{ZONE}"])
     observed_records = await read_by_axfr(client, ZONE, types_by_name)
     full_zone = await trio.to_thread.run_sync(server.transfer, ZONE)
@@ -119,7 +119,7 @@ class RecordedTransfer:
         return reader
 
 
-async def record_transfer(server: Named, key: TsigKey | None = KEY) -> RecordedTransfer:
+async def record_transfer(server: Named, key: TsigKey | None = DNSLB_TSIG_KEY) -> RecordedTransfer:
     client = DnsServerClient(PrimaryServer(*server.address, key))
     request = client.sign(partial(encode_query, ZONE, "AXFR"))
     connection = await client.connect()
@@ -170,7 +170,7 @@ async def test_unsigned_transfer_is_rejected_when_a_key_is_configured(
     server = start_named(NamedZone(ZONE, LARGE_ZONE), zone_defaults="allow-transfer { any; };")
     transfer = await record_transfer(server, key=None)
     assert transfer.replay(transfer.messages).is_done
-    transfer.request = replace(transfer.request, signer=KEY.signer)
+    transfer.request = replace(transfer.request, signer=DNSLB_TSIG_KEY.signer)
     with pytest.raises(BadMessage, match="the response is not signed"):
         transfer.replay(transfer.messages)
 
@@ -185,7 +185,7 @@ async def test_transfer_with_unsigned_last_message_is_rejected(start_named: Star
         transfer.replay([*earlier_messages, unsigned_message])
 
 
-def make_messages(
+def make_transfer_messages(
     *records_per_message: list[str],
     request: DnsRequest,
     signed_indexes: Collection[int] = frozenset(),
@@ -202,7 +202,7 @@ def make_messages(
             rtype, rdata = type_and_rdata.split(" ", 1)
             message.answer.append(dns.rrset.from_text(name, 60, "IN", rtype, rdata))
         if index in signed_indexes:
-            message.use_tsig(dns_key(KEY))
+            message.use_tsig(to_dnspython_key(DNSLB_TSIG_KEY))
             message.request_mac = request.mac
         messages.append(message.to_wire(multi=True, tsig_ctx=tsig_context))
         if index in signed_indexes:
@@ -231,24 +231,24 @@ def test_transfer_of_invalid_structure_or_mixed_versions_is_rejected(
 ) -> None:
     request = DnsRequest(encode_query(ZONE, "AXFR", 7))
     with pytest.raises(BadMessage, match=reason):
-        RecordedTransfer(request, []).replay(make_messages(*sections, request=request))
+        RecordedTransfer(request, []).replay(make_transfer_messages(*sections, request=request))
 
 
 def test_a_whole_transfer_may_come_in_one_message_or_in_many() -> None:
     request = DnsRequest(encode_query(ZONE, "AXFR", 7))
     for records_per_message in ([[SOA, HOST, SOA]], [[SOA], [HOST], [SOA]]):
         reader = RecordedTransfer(request, []).replay(
-            make_messages(*records_per_message, request=request)
+            make_transfer_messages(*records_per_message, request=request)
         )
         assert reader.is_done
         assert reader.records.addresses == {(f"n1.{ZONE}", "A"): (60, [b"\xc0\0\2\1"])}
 
 
 def test_not_each_message_has_to_be_signed() -> None:
-    request = sign(encode_query(ZONE, "AXFR", 7), KEY.signer, time.time())
+    request = sign_request(encode_query(ZONE, "AXFR", 7), DNSLB_TSIG_KEY.signer, time.time())
     records_per_message = [[SOA], [HOST], [HOST], [HOST], [SOA]]
     for signed_indexes in ({0, 4}, {0, 2, 4}, {0, 1, 2, 3, 4}):
-        messages = make_messages(
+        messages = make_transfer_messages(
             *records_per_message, request=request, signed_indexes=signed_indexes
         )
         assert RecordedTransfer(request, []).replay(messages).is_done
@@ -266,7 +266,9 @@ def test_not_each_message_has_to_be_signed() -> None:
     ):
         with pytest.raises(BadMessage, match=reason):
             RecordedTransfer(request, []).replay(
-                make_messages(*records_per_message, request=request, signed_indexes=signed_indexes)
+                make_transfer_messages(
+                    *records_per_message, request=request, signed_indexes=signed_indexes
+                )
             )
 
 
@@ -284,7 +286,7 @@ def test_not_each_message_has_to_be_signed() -> None:
 )
 def test_a_malformed_message_is_dropped(corrupt_message: object) -> None:
     request = DnsRequest(encode_query(ZONE, "AXFR", 7))
-    (message,) = make_messages([SOA, HOST, SOA], request=request)
+    (message,) = make_transfer_messages([SOA, HOST, SOA], request=request)
     with pytest.raises(BadMessage):
         RecordedTransfer(request, []).replay([corrupt_message(message)])  # type: ignore[operator]
 
@@ -298,7 +300,7 @@ async def test_truncated_transfer_reports_the_closed_connection(
     async def send_truncated_transfer(
         scripted_server: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes
     ) -> None:
-        (message,) = make_messages([SOA, HOST], request=DnsRequest(request_bytes))
+        (message,) = make_transfer_messages([SOA, HOST], request=DnsRequest(request_bytes))
         await stream.send_all(len(message).to_bytes(2, "big") + message)
         await stream.aclose()
 
@@ -311,7 +313,9 @@ async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -
     async def send_slow_transfer(
         scripted_server: ScriptedServer, stream: trio.abc.Stream, request_bytes: bytes
     ) -> None:
-        soa_message, host_message = make_messages([SOA], [HOST], request=DnsRequest(request_bytes))
+        soa_message, host_message = make_transfer_messages(
+            [SOA], [HOST], request=DnsRequest(request_bytes)
+        )
         while True:
             await stream.send_all(len(soa_message).to_bytes(2, "big") + soa_message)
             soa_message = host_message
@@ -325,7 +329,7 @@ async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -
 @pytest.mark.parametrize(
     ("key", "zone", "message"),
     [
-        (KEY, ZONE, """add 'allow-transfer { key "dnslb-key."; };'"""),
+        (DNSLB_TSIG_KEY, ZONE, """add 'allow-transfer { key "dnslb-key."; };'"""),
         (None, ZONE, "add 'allow-transfer { ADDRESS; };'"),
         (ADMIN_KEY, "example.net", "is not authoritative for example.net"),
         (TsigKey("nobody", "hmac-sha256", b"x"), ZONE, "rejected the TSIG key 'nobody'"),
@@ -356,7 +360,7 @@ async def test_reading_many_names_uses_one_transfer(
     start_named: StartNamed, should_scan: bool
 ) -> None:
     server = start_named(NamedZone(ZONE, LARGE_ZONE))
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         names = NAMES[:500]
         full_reading = await provider.read(ZONE, frozenset(names), scan=should_scan)
         assert transfer_count(server) == 1
@@ -375,7 +379,7 @@ async def test_stale_transfer_is_corrected(
     """This can happen with an inline-signed zone, or a secondary that forwards updates."""
     server = start_named(NamedZone(ZONE, SMALL_ZONE))
     names = frozenset(NAMES[:50])
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         stale_records = await read_by_axfr(provider._client, ZONE, query_types_for(sorted(names)))
         await edit_zone(
             server, lambda update: update.replace(NAMES[3] + ".", 60, "A", "192.0.2.77")
@@ -398,7 +402,7 @@ async def test_refused_transfer_is_logged_once_and_falls_back_to_queries(
     server = start_named(NamedZone(ZONE, LARGE_ZONE), zone_defaults=DENY_TRANSFER_OPTIONS)
     clock = ShiftedClock()
     names = frozenset(NAMES[:50])
-    async with provider_on(server, clock=clock) as provider:
+    async with open_provider(server, clock=clock) as provider:
         expected_reading = await provider.read(ZONE, names)
         with caplog.at_level(logging.INFO):
             for _ in range(3):
@@ -420,7 +424,7 @@ async def test_few_names_in_a_large_zone_are_queried_instead_of_transferred(
     transfer_bytes = sum(map(len, (await record_transfer(server)).messages))
     assert transfer_bytes > len(names) * TRANSFER_BYTES_PER_NAME
     count_before = transfer_count(server)
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         for _ in range(2):
             reading = await provider.read(ZONE, names, scan=True)
             assert len(reading.rrsets) == 2 * len(names)
@@ -429,7 +433,7 @@ async def test_few_names_in_a_large_zone_are_queried_instead_of_transferred(
 
 async def test_scan_returns_current_records(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, SMALL_ZONE))
-    async with provider_on(server) as provider:
+    async with open_provider(server) as provider:
         names = frozenset(NAMES[:50])
         await provider.read(ZONE, names, scan=True)
         await edit_zone(

@@ -12,7 +12,7 @@ from dnslb.errors import ProviderConflict
 from dnslb.model.dns.records import Failure, WriteOutcome
 from tests.conformance.convergence import IP_B, IP_C, A, ControllerWithProvider
 from tests.conformance.provider import WWW, ZONE
-from tests.decide.controller_sim import balancer, endpoint
+from tests.decide.controller_sim import make_balancer, make_endpoint
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.providers.cloudflare.harness import CloudflareHarness, provider_harness
 
@@ -25,7 +25,7 @@ PRESERVED_FIELDS = ("ttl", "proxied", "comment", "tags", "settings")
 def cloudflare_api(provider_harness: CloudflareHarness) -> Cloudflare:
     """The double, without records at WWW."""
     for rtype in ("A", "AAAA"):
-        provider_harness.api.put(WWW, rtype, 0, ())
+        provider_harness.api.put_rrset(WWW, rtype, 0, ())
     return provider_harness.api
 
 
@@ -33,7 +33,7 @@ async def start_controller(
     provider_harness: CloudflareHarness, *addresses: str, **policy: Any
 ) -> ControllerWithProvider:
     harness = await ControllerWithProvider(
-        provider_harness.provider, balancer(WWW, *addresses, **policy)
+        provider_harness.provider, make_balancer(WWW, *addresses, **policy)
     ).start()
     await harness.vote(IPV6, "up")
     return harness
@@ -104,7 +104,7 @@ async def test_proxied_name_is_restored_proxied_after_an_external_edit(
     cloudflare_api.add(WWW, A, proxied=True)
     cloudflare_api.add(WWW, IP_B, proxied=True)
     harness = await start_controller(provider_harness, A, IP_B)
-    cloudflare_api.put(WWW, "A", 60, replacement_ips)
+    cloudflare_api.put_rrset(WWW, "A", 60, replacement_ips)
     await restart_controller(provider_harness, harness)
     assert cloudflare_api.fields_at(WWW, "proxied") == {A: (True,), IP_B: (True,)}
     assert "origin" not in cloudflare_api.served_outcomes(WWW)
@@ -139,9 +139,9 @@ async def test_proxy_that_the_operator_turns_off_stays_off(
     cloudflare_api.add(WWW, A, proxied=True)
     harness = await start_controller(provider_harness, A)
     cloudflare_api.edit(WWW, A, proxied=False)
-    await harness.feed(ZonesPossiblyChanged((ZONE,)))
+    await harness.feed_event(ZonesPossiblyChanged((ZONE,)))
     await harness.wait(5)
-    cloudflare_api.put(WWW, "A", 0, ())
+    cloudflare_api.put_rrset(WWW, "A", 0, ())
     await restart_controller(provider_harness, harness)
     assert cloudflare_api.fields_at(WWW, "ttl", "proxied") == {A: (60, False)}
 
@@ -214,7 +214,7 @@ async def test_drain_notices_that_the_zone_was_paused_since_the_last_read(
     plan = harness.sim.queued_plans[0]
     with pytest.raises(ProviderConflict, match="was paused"):
         await harness.run_pending_io()
-    await harness.feed(WriteEnded(WriteOutcome(plan, Failure("conflict", "was paused"))))
+    await harness.feed_event(WriteEnded(WriteOutcome(plan, Failure("conflict", "was paused"))))
     await harness.wait(2)
     assert list(cloudflare_api.fields_at(WWW)) == [IP_B]
     assert harness.sim.status.zones[ZONE].proxied_lbs == frozenset()
@@ -231,16 +231,16 @@ async def test_cname_at_the_apex_fails_over_only_if_it_is_proxied(
     is_config_proxied: bool | None,
     is_managed: bool,
 ) -> None:
-    cloudflare_api.put(ZONE, "A", 0, ())
+    cloudflare_api.put_rrset(ZONE, "A", 0, ())
     cloudflare_api.add(ZONE, "mail.example.net", type="MX")
     if is_record_proxied is not None:
         cloudflare_api.add(ZONE, "one.example", type="CNAME", proxied=is_record_proxied)
     old_fields_by_content = cloudflare_api.fields_at(ZONE, "proxied")
     endpoints = (
-        endpoint(f"tcp://{A}:80", "one.example."),
-        endpoint(f"tcp://{IP_B}:80", "two.example."),
+        make_endpoint(f"tcp://{A}:80", "one.example."),
+        make_endpoint(f"tcp://{IP_B}:80", "two.example."),
     )
-    lb = balancer(ZONE, *endpoints, record="CNAME", proxied=is_config_proxied)
+    lb = make_balancer(ZONE, *endpoints, record="CNAME", proxied=is_config_proxied)
     harness = await ControllerWithProvider(provider_harness.provider, lb).start()
     await harness.vote(A, "down")
     failover_fields_by_content = {"mail.example.net": (False,), "two.example": (True,)}

@@ -11,7 +11,16 @@ import pytest
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from tests.conformance.cname import TARGET_A, TARGET_B, cname_rrset
-from tests.conformance.provider import API, NEW_NAME, TOKEN, WWW, ZONE, apply_plan, plan_for, rrset
+from tests.conformance.provider import (
+    API,
+    NEW_NAME,
+    TOKEN,
+    WWW,
+    ZONE,
+    address_rrset,
+    apply_plan,
+    plan_for,
+)
 from tests.doubles.hosted.api import API_TOKEN, Fault, Reply
 from tests.doubles.hosted.cloudflare import THROTTLED_REPLY, ZONE_ID, Cloudflare, error
 from tests.providers.cloudflare.harness import CloudflareHarness, provider_harness
@@ -27,7 +36,7 @@ WWW_A_KEY = RRsetKey(WWW, "A")
 def cloudflare_api(provider_harness: CloudflareHarness) -> Cloudflare:
     """The double, without records at WWW."""
     for rtype in ("A", "AAAA"):
-        provider_harness.api.put(WWW, rtype, 0, ())
+        provider_harness.api.put_rrset(WWW, rtype, 0, ())
     return provider_harness.api
 
 
@@ -59,7 +68,7 @@ async def test_failover_takes_three_calls(
     cloudflare_api.calls.clear()
     reading = await provider_harness.provider.read(ZONE, names)
     assert len(cloudflare_api.calls) == reading.calls == 1
-    desired_by_key = {RRsetKey(name, "A"): rrset(name, IP_2, ttl=300) for name in names}
+    desired_by_key = {RRsetKey(name, "A"): address_rrset(name, IP_2, ttl=300) for name in names}
     await apply_plan(provider_harness.provider, plan_for(reading, desired_by_key), NEXT_TERM_TOKEN)
     assert [call.method for call in cloudflare_api.calls[1:]] == ["GET", "POST", "GET"]
     assert all(list(cloudflare_api.fields_at(name)) == [IP_2] for name in names)
@@ -69,7 +78,7 @@ async def test_large_change_is_split_into_batches_that_the_free_plan_accepts(
     provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
     names = frozenset(f"www{i}.{ZONE}" for i in range(70))
-    desired_by_key = {RRsetKey(name, "A"): rrset(name, IP_1, IP_2, IP_3) for name in names}
+    desired_by_key = {RRsetKey(name, "A"): address_rrset(name, IP_1, IP_2, IP_3) for name in names}
     await apply_plan(
         provider_harness.provider,
         plan_for(await provider_harness.provider.read(ZONE, names), desired_by_key),
@@ -153,7 +162,7 @@ async def test_remaining_record_deleted_between_read_and_write_stops_the_withdra
     remaining_id = list(cloudflare_api.records_by_id)[-1]
     await provider_harness.fence.take(ZONE, NEXT_TERM_TOKEN)
     cloudflare_api.before_write = lambda: cloudflare_api.records_by_id.pop(remaining_id)
-    plan = plan_for(await provider_harness.read(), {WWW_A_KEY: rrset(WWW, IP_2, ttl=300)})
+    plan = plan_for(await provider_harness.read(), {WWW_A_KEY: address_rrset(WWW, IP_2, ttl=300)})
     with pytest.raises(ProviderConflict):
         await apply_plan(provider_harness.provider, plan, NEXT_TERM_TOKEN)
     assert cloudflare_api.fields_at(WWW, "proxied") == {IP_1: (is_proxied,)}
@@ -165,7 +174,7 @@ async def test_proxy_moves_to_a_record_of_the_edited_type(
     cloudflare_api.add(WWW, IPV6)
     cloudflare_api.add(WWW, IP_1, proxied=True)
     cloudflare_api.add(WWW, IP_2)
-    await apply_change(provider_harness, rrset(WWW, IP_2, ttl=300))
+    await apply_change(provider_harness, address_rrset(WWW, IP_2, ttl=300))
     assert cloudflare_api.fields_at(WWW, "proxied") == {IPV6: (False,), IP_2: (True,)}
 
 
@@ -194,7 +203,7 @@ async def test_new_name_gets_the_proxy_setting_of_the_plan(
     provider_harness: CloudflareHarness, cloudflare_api: Cloudflare, is_proxied: bool
 ) -> None:
     cloudflare_api.add(f"shop.{ZONE}", IP_1, proxied=True)
-    await apply_change(provider_harness, rrset(WWW, IP_1), proxied=is_proxied)
+    await apply_change(provider_harness, address_rrset(WWW, IP_1), proxied=is_proxied)
     assert cloudflare_api.fields_at(WWW, "proxied") == {IP_1: (is_proxied,)}
 
 
@@ -207,10 +216,10 @@ async def test_name_with_unknown_proxy_setting_is_not_created_in_a_zone_that_use
     if evidence == "another name":
         provider_harness.write_marker(TOKEN)
     else:
-        cloudflare_api.put(NEW_NAME, "A", 0, ())
+        cloudflare_api.put_rrset(NEW_NAME, "A", 0, ())
     provider_harness.restart()
     await provider_harness.fence.take(ZONE, NEXT_TERM_TOKEN._replace(term=3))
-    plan = plan_for(await provider_harness.read(), {WWW_A_KEY: rrset(WWW, IP_1)})
+    plan = plan_for(await provider_harness.read(), {WWW_A_KEY: address_rrset(WWW, IP_1)})
     with pytest.raises(ProviderRefusal, match="set proxied = true or proxied = false"):
         await apply_plan(provider_harness.provider, plan, NEXT_TERM_TOKEN._replace(term=3))
     assert cloudflare_api.fields_at(WWW) == {}
@@ -267,7 +276,7 @@ async def test_write_of_a_former_leader_fails_as_a_whole(
     provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
     await provider_harness.fence.take(ZONE, NEXT_TERM_TOKEN)
-    plan = plan_for(await provider_harness.read(), {WWW_A_KEY: rrset(WWW, IP_1)})
+    plan = plan_for(await provider_harness.read(), {WWW_A_KEY: address_rrset(WWW, IP_1)})
     cloudflare_api.before_write = lambda: provider_harness.write_marker(
         NEXT_TERM_TOKEN._replace(term=3)
     )
@@ -478,10 +487,10 @@ async def test_subzone_is_chosen_only_if_it_is_active(
 async def test_missing_record_is_a_conflict_and_not_a_wrong_url(
     provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
-    cloudflare_api.put(WWW, "A", 60, (IP_1, IP_2))
-    cloudflare_api.before_write = lambda: cloudflare_api.put(WWW, "A", 60, (IP_3,))
+    cloudflare_api.put_rrset(WWW, "A", 60, (IP_1, IP_2))
+    cloudflare_api.before_write = lambda: cloudflare_api.put_rrset(WWW, "A", 60, (IP_3,))
     with pytest.raises(ProviderConflict) as exc_info:
-        await apply_change(provider_harness, rrset(WWW, IP_1))
+        await apply_change(provider_harness, address_rrset(WWW, IP_1))
     assert "cloudflare-url" not in f"{exc_info.value} {exc_info.value.__cause__}"
 
 
@@ -504,6 +513,6 @@ async def test_address_is_restored_proxied_and_without_tags_if_they_are_refused(
     cloudflare_api.tags_max = 0
     saved_attributes = ((IP_2, json.dumps({"comment": "second", "tags": ["site:b"]})),)
     await apply_change(
-        provider_harness, rrset(WWW, IP_1, IP_2, ttl=300), attributes=saved_attributes
+        provider_harness, address_rrset(WWW, IP_1, IP_2, ttl=300), attributes=saved_attributes
     )
     assert cloudflare_api.fields_at(WWW, "proxied", "comment", "tags")[IP_2] == (True, "second", [])

@@ -12,8 +12,10 @@ from dnslb.errors import FenceLost, InvalidValue, MarkerChanged, ProviderRefusal
 from dnslb.model.election.lease import FencingToken, Takeover, next_run_nonce
 from dnslb.providers.common import marker
 
-TEXTS = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=12)
-TOKENS = st.builds(FencingToken, TEXTS, *[st.integers(0, 10**17)] * 2, TEXTS)
+TEXT_STRATEGY = st.text(st.characters(exclude_categories=["Cs"]), min_size=1, max_size=12)
+FENCING_TOKEN_STRATEGY = st.builds(
+    FencingToken, TEXT_STRATEGY, *[st.integers(0, 10**17)] * 2, TEXT_STRATEGY
+)
 ZONE = "example.org"
 OWN_TOKEN = FencingToken("ours", 10, 5, "aa")
 
@@ -25,7 +27,7 @@ def test_text_is_as_documented() -> None:
     )
 
 
-@given(TOKENS)
+@given(FENCING_TOKEN_STRATEGY)
 def test_every_token_round_trips_and_needs_no_escaping(token: FencingToken) -> None:
     text = marker.format_marker(token)
     assert marker.parse_marker(text) == token
@@ -178,11 +180,11 @@ def test_names_are_appended_to_the_marker_up_to_the_size_limit() -> None:
     text = marker.format_marker(OWN_TOKEN, ZONE, names)
     assert text == "dnslb owner=ours epoch=10 term=5 nonce=aa~names~%40~www~%2A.a_b"
     assert marker.parse_marker(text) == OWN_TOKEN
-    assert marker.listed_names(ZONE, [text]) == names
+    assert marker.parse_marker_names(ZONE, [text]) == names
     many_names = tuple(f"host-{i}.example.org" for i in range(60))
     text = marker.format_marker(OWN_TOKEN, ZONE, many_names)
-    assert marker.TEXT_BYTES_MAX - 10 < len(text) <= marker.TEXT_BYTES_MAX
-    listed_names = marker.listed_names(ZONE, [text])
+    assert marker.TXT_STRING_BYTES_MAX - 10 < len(text) <= marker.TXT_STRING_BYTES_MAX
+    listed_names = marker.parse_marker_names(ZONE, [text])
     assert listed_names == many_names[: len(listed_names)]
 
 
@@ -195,7 +197,7 @@ def test_name_list_parses_as_part_of_the_nonce_in_release_0_1_0() -> None:
 
 @pytest.mark.parametrize("text", ["~names~%00~a..b~" + "x" * 70, "~names~", "~names"])
 def test_missing_or_invalid_name_list_yields_no_names(text: str) -> None:
-    assert marker.listed_names(ZONE, [f"dnslb owner=a epoch=1 term=1 nonce=a{text}"]) == ()
+    assert marker.parse_marker_names(ZONE, [f"dnslb owner=a epoch=1 term=1 nonce=a{text}"]) == ()
 
 
 def test_seen_returns_none_for_missing_invalid_or_ambiguous_marker() -> None:

@@ -27,7 +27,7 @@ from dnslb.net.clock import Clock
 from dnslb.providers.exec import command as command_module, provider as provider_module
 from dnslb.providers.exec.command import DnsCommand
 from dnslb.providers.exec.provider import ExecProvider
-from tests.config.loading import MINIMAL_ARGV, Loader
+from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 from tests.conformance.provider import (
     API,
     MANAGED_NAMES,
@@ -35,7 +35,7 @@ from tests.conformance.provider import (
     TOKEN,
     WWW,
     ZONE,
-    rrset,
+    address_rrset,
     write_rrsets,
 )
 
@@ -48,20 +48,20 @@ def shell_command(script: str) -> str:
     return shlex.join(["sh", "-c", script, "script"])
 
 
-def script_provider(script: str, *, uses_marker: bool = False) -> ExecProvider:
+def make_script_provider(script: str, *, uses_marker: bool = False) -> ExecProvider:
     return ExecProvider(
         DnsCommand(shell_command(script)), [ZONE], TOKEN.owner_id, uses_marker=uses_marker
     )
 
 
-def provider_printing(text: str) -> ExecProvider:
-    return script_provider(f"printf %s {shlex.quote(text)}")
+def make_provider_with_output(text: str) -> ExecProvider:
+    return make_script_provider(f"printf %s {shlex.quote(text)}")
 
 
-def hosts_provider(
+def make_hosts_file_provider(
     hosts_file: Path, *, uses_marker: bool = False, preamble: str = ""
 ) -> ExecProvider:
-    return script_provider(
+    return make_script_provider(
         f'{preamble}\nexec {HOSTS_SCRIPT} {hosts_file} "$@"', uses_marker=uses_marker
     )
 
@@ -71,8 +71,8 @@ def hosts_provider(
 
 async def test_output_of_dig_is_accepted_and_other_names_are_ignored() -> None:
     text = f"\nWWW.Example.org.\t60\tIN\tAAAA\t2001:DB8:0::1\r\n{API} 60 A 192.0.2.9\n"
-    reading = await provider_printing(text).read(ZONE, ONLY_WWW)
-    assert list(reading.rrsets.values()) == [rrset(WWW, "2001:db8::1")]
+    reading = await make_provider_with_output(text).read(ZONE, ONLY_WWW)
+    assert list(reading.rrsets.values()) == [address_rrset(WWW, "2001:db8::1")]
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ async def test_output_of_dig_is_accepted_and_other_names_are_ignored() -> None:
 )
 async def test_malformed_line_fails_the_whole_read(line: str) -> None:
     with pytest.raises(ProviderRefusal, match=r"'get example\.org': line 2 is '.*'; expected"):
-        await provider_printing(f"{WWW} 60 A 192.0.2.9\n{line}\n").read(ZONE, ONLY_WWW)
+        await make_provider_with_output(f"{WWW} 60 A 192.0.2.9\n{line}\n").read(ZONE, ONLY_WWW)
 
 
 @pytest.mark.parametrize(
@@ -106,13 +106,13 @@ async def test_malformed_line_fails_the_whole_read(line: str) -> None:
 )
 async def test_failed_get_is_an_error_despite_its_output(script: str, message: str) -> None:
     with pytest.raises(ProviderTemporary, match=message):
-        await script_provider(f"echo {WWW} 60 A 192.0.2.1; {script}").read(ZONE, ONLY_WWW)
+        await make_script_provider(f"echo {WWW} 60 A 192.0.2.1; {script}").read(ZONE, ONLY_WWW)
 
 
 async def test_hung_command_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(command_module, "CALL_S_MAX", 0.05)
     with pytest.raises(ProviderTemporary, match=r"did not finish within 0\.05 s"):
-        await script_provider("sleep 60").read(ZONE, ONLY_WWW)
+        await make_script_provider("sleep 60").read(ZONE, ONLY_WWW)
 
 
 async def test_get_fails_if_a_child_keeps_its_output_open() -> None:
@@ -120,7 +120,7 @@ async def test_get_fails_if_a_child_keeps_its_output_open() -> None:
     command = DnsCommand(shell_command("sleep 600 & exit 0"))
     for limit_s in (0.2, 10.0):  # On a busy machine, the shell may need the longer one to exit.
         with patch.object(command_module, "CALL_S_MAX", limit_s):
-            if (command_result := await command.run(["get"])).is_left_open:
+            if (command_result := await command.run(["get"])).is_output_left_open:
                 break
     error = command.failure(ProviderTemporary, "get", command_result)
     assert command_result.exit_code is None
@@ -128,10 +128,10 @@ async def test_get_fails_if_a_child_keeps_its_output_open() -> None:
 
 
 async def test_get_waits_for_the_output_of_its_children() -> None:
-    reading = await script_provider(f"(sleep 0.3; echo {WWW} 60 A 192.0.2.1) &").read(
+    reading = await make_script_provider(f"(sleep 0.3; echo {WWW} 60 A 192.0.2.1) &").read(
         ZONE, ONLY_WWW
     )
-    assert list(reading.rrsets.values()) == [rrset(WWW, "192.0.2.1")]
+    assert list(reading.rrsets.values()) == [address_rrset(WWW, "192.0.2.1")]
 
 
 async def test_missing_program_is_a_refusal() -> None:
@@ -142,7 +142,9 @@ async def test_missing_program_is_a_refusal() -> None:
 
 
 async def test_wildcard_that_a_new_name_would_mask_is_reported() -> None:
-    reading = await provider_printing(f"*.{ZONE} 60 MX 10 mail.{ZONE}.\n").read(ZONE, ONLY_WWW)
+    reading = await make_provider_with_output(f"*.{ZONE} 60 MX 10 mail.{ZONE}.\n").read(
+        ZONE, ONLY_WWW
+    )
     assert reading.wildcards[WWW].rtypes == ("MX",)
 
 
@@ -150,7 +152,7 @@ async def test_many_names_are_read_in_several_calls(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(provider_module, "NAMES_PER_CALL_MAX", 2)
     script = 'shift 2; [ $# -le 2 ] || exit 1; for name; do echo "$name 60 A 192.0.2.1"; done'
     assert {
-        key.name for key in (await script_provider(script).read(ZONE, MANAGED_NAMES)).rrsets
+        key.name for key in (await make_script_provider(script).read(ZONE, MANAGED_NAMES)).rrsets
     } == MANAGED_NAMES
 
 
@@ -159,8 +161,10 @@ async def test_many_names_are_read_in_several_calls(monkeypatch: pytest.MonkeyPa
 
 async def test_arguments_are_exact_and_deletions_come_last(tmp_path: Path) -> None:
     (tmp_path / "hosts").write_text(f"192.0.2.1 {WWW}\n")
-    provider = hosts_provider(tmp_path / "hosts", preamble=f'IFS=,; echo "$*" >>{tmp_path}/calls')
-    new_rrset = rrset(WWW, "2001:db8::1", "2001:db8::2", ttl=5)
+    provider = make_hosts_file_provider(
+        tmp_path / "hosts", preamble=f'IFS=,; echo "$*" >>{tmp_path}/calls'
+    )
+    new_rrset = address_rrset(WWW, "2001:db8::1", "2001:db8::2", ttl=5)
     await write_rrsets(provider, {RRsetKey(WWW, "A"): None, new_rrset.key: new_rrset}, ONLY_WWW)
     assert list(dict.fromkeys((tmp_path / "calls").read_text().splitlines())) == [
         f"get,{ZONE},*.{ZONE},{WWW}",
@@ -172,10 +176,13 @@ async def test_arguments_are_exact_and_deletions_come_last(tmp_path: Path) -> No
 async def test_rejected_name_keeps_its_records_and_other_names_are_written(tmp_path: Path) -> None:
     hosts_file = tmp_path / "hosts"
     hosts_file.write_text(f"192.0.2.1 {WWW}\n")
-    provider = hosts_provider(
+    provider = make_hosts_file_provider(
         hosts_file, preamble='[ "$1 $4" != "set AAAA" ] || { echo no IPv6 >&2; exit 1; }'
     )
-    ipv6_rrset, other_rrset = rrset(WWW, "2001:db8::1"), rrset(NEW_NAME, "192.0.2.30")
+    ipv6_rrset, other_rrset = (
+        address_rrset(WWW, "2001:db8::1"),
+        address_rrset(NEW_NAME, "192.0.2.30"),
+    )
     desired_by_key = {
         RRsetKey(WWW, "A"): None,
         ipv6_rrset.key: ipv6_rrset,
@@ -201,19 +208,21 @@ async def test_failed_set_is_quoted(tmp_path: Path, script: str, message: str) -
     preamble = f'if [ "$1 $3" = "set {WWW}" ]; then {script}; exit; fi; [ $1 = get ] || echo done'
     desired_by_key = {
         record_set.key: record_set
-        for record_set in (rrset(NEW_NAME, "192.0.2.30"), rrset(WWW, "192.0.2.1"))
+        for record_set in (address_rrset(NEW_NAME, "192.0.2.30"), address_rrset(WWW, "192.0.2.1"))
     }
     with pytest.raises(OutcomeUnknown, match=f"'set {ZONE} {WWW} A' {message}"):
         await write_rrsets(
-            hosts_provider(tmp_path / "hosts", preamble=preamble), desired_by_key, MANAGED_NAMES
+            make_hosts_file_provider(tmp_path / "hosts", preamble=preamble),
+            desired_by_key,
+            MANAGED_NAMES,
         )
 
 
 async def test_value_of_another_writer_in_the_read_back_is_a_conflict(tmp_path: Path) -> None:
-    provider = hosts_provider(
+    provider = make_hosts_file_provider(
         tmp_path / "hosts", preamble='[ "$1" = get ] || set -- "$@" 192.0.2.200'
     )
-    new_rrset = rrset(WWW, "192.0.2.1")
+    new_rrset = address_rrset(WWW, "192.0.2.1")
     with pytest.raises(ProviderConflict, match="another writer"):
         await write_rrsets(provider, {new_rrset.key: new_rrset}, MANAGED_NAMES)
 
@@ -243,7 +252,7 @@ async def test_argument_that_looks_like_an_option_is_refused(tmp_path: Path) -> 
 
 @pytest.mark.parametrize("exit_code", [0, 1], ids=["dropped", "rejected"])
 async def test_marker_that_cannot_be_stored_names_the_setting(exit_code: int) -> None:
-    fence = script_provider(f'[ "$1" = get ] || exit {exit_code}', uses_marker=True).fence
+    fence = make_script_provider(f'[ "$1" = get ] || exit {exit_code}', uses_marker=True).fence
     assert fence is not None
     with pytest.raises(ProviderError, match='exec-ownership = "off"'):
         await fence.take(ZONE, TOKEN)
@@ -279,7 +288,7 @@ async def test_command_that_cannot_be_killed_is_not_reported_as_never_started(
     monkeypatch.setattr(command_module, "CALL_S_MAX", 0.01)
     monkeypatch.setattr(os, "killpg", Mock(side_effect=PermissionError(1, "not permitted")))
     with pytest.raises(ProviderTemporary, match=r"did not finish within 0\.01 s$"):
-        await script_provider("sleep 0.5; exit 1").read(ZONE, ONLY_WWW)
+        await make_script_provider("sleep 0.5; exit 1").read(ZONE, ONLY_WWW)
 
 
 # ---------------------------------------------------------------------- environment and secrets
@@ -317,7 +326,7 @@ async def test_only_named_variables_are_passed(monkeypatch: pytest.MonkeyPatch) 
     ids=["stderr", "stdout", "cut line", "cut message", "cut buffer", "failure", "cut failure"],
 )
 async def test_errors_contain_no_part_of_a_passed_secret(
-    loader: Loader, monkeypatch: pytest.MonkeyPatch, script: str
+    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch, script: str
 ) -> None:
     monkeypatch.setenv("TOKEN", "QZJQZJQZJ-QZJQZJQZJ")
     argv = [*MINIMAL_ARGV, "--exec-command", shell_command(script), "--exec-environment", "TOKEN"]
@@ -334,7 +343,7 @@ async def test_output_of_an_ineffective_set_is_masked() -> None:
         await fence.take(ZONE, TOKEN)
 
 
-async def test_errors_contain_no_secret_of_another_provider(loader: Loader) -> None:
+async def test_errors_contain_no_secret_of_another_provider(loader: ConfigLoader) -> None:
     config = loader.load(f"""owner-id = "x"
         [provider.a]
         type = "exec"
@@ -352,11 +361,11 @@ async def test_errors_contain_no_secret_of_another_provider(loader: Loader) -> N
 
 
 @pytest.fixture
-def loader(tmp_path: Path) -> Loader:
-    return Loader(tmp_path)
+def loader(tmp_path: Path) -> ConfigLoader:
+    return ConfigLoader(tmp_path)
 
 
-def test_cluster_must_confirm_that_members_reach_the_same_data(loader: Loader) -> None:
+def test_cluster_must_confirm_that_members_reach_the_same_data(loader: ConfigLoader) -> None:
     argv = ["--election", "k8s", "--k8s-lock-namespace", "dns", "--instance-id", "one"]
     (problem,) = loader.problems(SETTINGS, argv)
     assert "reach the same DNS data with exec-command; set exec-shared" in problem
@@ -377,7 +386,11 @@ def test_cluster_must_confirm_that_members_reach_the_same_data(loader: Loader) -
     ],
 )
 def test_check_names_why_the_command_cannot_be_run(
-    loader: Loader, capsys: pytest.CaptureFixture[str], text: str | None, mode: int, reason: str
+    loader: ConfigLoader,
+    capsys: pytest.CaptureFixture[str],
+    text: str | None,
+    mode: int,
+    reason: str,
 ) -> None:
     script_path = loader.directory / "script"
     if text is not None:
@@ -392,12 +405,12 @@ def test_check_names_why_the_command_cannot_be_run(
 @pytest.mark.parametrize(
     "command", ["sh -c x", str(HOSTS_SCRIPT), str(HOSTS_SCRIPT.with_name("lexicon"))]
 )
-def test_command_that_can_be_run_gets_no_warning(loader: Loader, command: str) -> None:
+def test_command_that_can_be_run_gets_no_warning(loader: ConfigLoader, command: str) -> None:
     warnings = loader.warnings(SETTINGS, [*MINIMAL_ARGV, "--exec-command", command])
     assert not [warning for warning in warnings if "cannot be run" in warning]
 
 
-def test_empty_list_of_zones_is_an_error(loader: Loader) -> None:
+def test_empty_list_of_zones_is_an_error(loader: ConfigLoader) -> None:
     (problem,) = loader.problems(SETTINGS.replace('"example.org"', ""))
     assert "exec-zones" in problem
 
@@ -409,8 +422,10 @@ async def test_hosts_example_changes_only_its_own_lines(tmp_path: Path) -> None:
     hosts_file = tmp_path / "hosts"
     other_lines = f"# {WWW} is ours\n198.51.100.1 nas nas.{ZONE}\n2001:db8::1 {WWW} # 30\n"
     hosts_file.write_text(f"192.0.2.1 {WWW.upper()}\n{other_lines}")
-    new_rrset = rrset(WWW, "192.0.2.2", ttl=5)
-    await write_rrsets(hosts_provider(hosts_file), {new_rrset.key: new_rrset}, MANAGED_NAMES)
+    new_rrset = address_rrset(WWW, "192.0.2.2", ttl=5)
+    await write_rrsets(
+        make_hosts_file_provider(hosts_file), {new_rrset.key: new_rrset}, MANAGED_NAMES
+    )
     assert hosts_file.read_text() == f"{other_lines}192.0.2.2 {WWW} # 5\n"
     assert os.listdir(tmp_path) == ["hosts"]
 
@@ -421,10 +436,12 @@ async def test_hosts_example_withdraws_an_address_from_a_line_of_the_operator(
 ) -> None:
     hosts_file = tmp_path / "hosts"
     hosts_file.write_bytes(f"192.0.2.1 {WWW}{line_suffix}\n".encode())
-    new_rrset = rrset(WWW, "192.0.2.2")
-    reading = await hosts_provider(hosts_file).read(ZONE, MANAGED_NAMES)
-    assert reading.rrsets == {new_rrset.key: rrset(WWW, "192.0.2.1", ttl=86400)}
-    await write_rrsets(hosts_provider(hosts_file), {new_rrset.key: new_rrset}, MANAGED_NAMES)
+    new_rrset = address_rrset(WWW, "192.0.2.2")
+    reading = await make_hosts_file_provider(hosts_file).read(ZONE, MANAGED_NAMES)
+    assert reading.rrsets == {new_rrset.key: address_rrset(WWW, "192.0.2.1", ttl=86400)}
+    await write_rrsets(
+        make_hosts_file_provider(hosts_file), {new_rrset.key: new_rrset}, MANAGED_NAMES
+    )
     assert hosts_file.read_text() == f"192.0.2.2 {WWW} # 60\n"
 
 
@@ -440,11 +457,11 @@ async def test_hosts_example_does_not_delete_a_line_that_has_other_names(tmp_pat
 
 async def test_hosts_example_reports_setup_errors_on_read(tmp_path: Path) -> None:
     hosts_file = tmp_path / "hosts"
-    assert (await hosts_provider(hosts_file).read(ZONE, MANAGED_NAMES)).rrsets == {}
+    assert (await make_hosts_file_provider(hosts_file).read(ZONE, MANAGED_NAMES)).rrsets == {}
     with pytest.raises(ProviderError, match='exec-ownership = "off"'):
-        await hosts_provider(hosts_file, uses_marker=True).read(ZONE, MANAGED_NAMES)
+        await make_hosts_file_provider(hosts_file, uses_marker=True).read(ZONE, MANAGED_NAMES)
     with pytest.raises(ProviderError, match="does not exist"):
-        await hosts_provider(tmp_path / "no" / "hosts").read(ZONE, MANAGED_NAMES)
+        await make_hosts_file_provider(tmp_path / "no" / "hosts").read(ZONE, MANAGED_NAMES)
     hosts_file.write_text(f"192.0.2.1 nas {WWW}\n")
     with pytest.raises(ProviderError, match="must be alone on its line"):
-        await hosts_provider(hosts_file).read(ZONE, MANAGED_NAMES)
+        await make_hosts_file_provider(hosts_file).read(ZONE, MANAGED_NAMES)

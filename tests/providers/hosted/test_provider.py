@@ -21,7 +21,7 @@ from dnslb.providers.hosted.api import Batch, ZoneListing
 from dnslb.providers.hosted.provider import HostedProvider
 from tests.conformance.fence import FenceHarness, FenceSuite, fence_of
 from tests.conformance.provider import (
-    ALIAS,
+    ALIAS_NAME,
     ALIAS_TARGET,
     API,
     INITIAL_RRSETS,
@@ -32,37 +32,37 @@ from tests.conformance.provider import (
     WWW,
     ZONE,
     ProviderSuite,
+    address_rrset,
     apply_plan,
     plan_for,
-    rrset,
     write_rrsets,
 )
 from tests.doubles.memory_hosted_api import MemoryHostedApi
 
 MARKER_NAME = f"_dnslb.{ZONE}"
 NEWER_TOKEN = TOKEN._replace(term=2)
-FAILOVER_RRSET = rrset(WWW, "192.0.2.1")
+FAILOVER_RRSET = address_rrset(WWW, "192.0.2.1")
 
 
 class MemoryApiHarness:
     def __init__(self, *, checks_condition: bool = True, filler_count: int = 200) -> None:
         self.api = api = MemoryHostedApi(ZONE, INNER_ZONE, compares=checks_condition)
         for record_set in INITIAL_RRSETS:
-            api.put(ZONE, *record_set.key, record_set.ttl, record_set.values)
-        api.put(ZONE, ALIAS, "CNAME", 60, [ALIAS_TARGET])
+            api.put_rrset(ZONE, *record_set.key, record_set.ttl, record_set.values)
+        api.put_rrset(ZONE, ALIAS_NAME, "CNAME", 60, [ALIAS_TARGET])
         for i in range(filler_count):
-            api.put(ZONE, f"host{i}.{ZONE}", "A", 60, ["198.51.100.1", "198.51.100.2"])
+            api.put_rrset(ZONE, f"host{i}.{ZONE}", "A", 60, ["198.51.100.1", "198.51.100.2"])
         self.write_marker(TOKEN)
         self.provider = HostedProvider(api, TOKEN.owner_id, RateLimit(5, 1.0))
 
     def write_marker(self, token: FencingToken) -> None:
-        self.api.put(ZONE, MARKER_NAME, "TXT", 300, [marker.format_marker(token)])
+        self.api.put_rrset(ZONE, MARKER_NAME, "TXT", 300, [marker.format_marker(token)])
 
     async def edit(self, key: RRsetKey, new: RRset | None) -> None:
-        self.api.put(ZONE, *key, new.ttl if new else 0, new.values if new else ())
+        self.api.put_rrset(ZONE, *key, new.ttl if new else 0, new.values if new else ())
 
     async def set_cname(self, name: str, target: str) -> None:
-        self.api.put(ZONE, name, "CNAME", 60, [target])
+        self.api.put_rrset(ZONE, name, "CNAME", 60, [target])
 
     async def break_zone(self) -> None:
         del self.api.records_by_zone[ZONE]
@@ -116,7 +116,7 @@ async def test_failover_takes_three_calls(
 
 
 async def test_names_share_a_batch_and_the_zone_is_read_if_that_takes_fewer_calls() -> None:
-    rrsets = [rrset(f"host{i}.{ZONE}", "198.51.100.1") for i in range(50)]
+    rrsets = [address_rrset(f"host{i}.{ZONE}", "198.51.100.1") for i in range(50)]
     assert await MemoryApiHarness(filler_count=50).fail_over(*rrsets) == [
         MARKER_NAME,
         "batch",
@@ -126,7 +126,7 @@ async def test_names_share_a_batch_and_the_zone_is_read_if_that_takes_fewer_call
 
 async def test_oversized_change_is_split_into_conditional_batches() -> None:
     harness = MemoryApiHarness()
-    await harness.fail_over(*(rrset(f"host{n}.{ZONE}", "198.51.100.1") for n in range(100)))
+    await harness.fail_over(*(address_rrset(f"host{n}.{ZONE}", "198.51.100.1") for n in range(100)))
     assert [(len(batch.edits), len(batch.condition)) for batch in harness.api.batches] == [
         (64, 1),
         (36, 1),
@@ -140,7 +140,7 @@ async def test_failover_ends_a_write_before_its_next_batch(
     """Rule 3.17 of `safety.md`."""
     harness, rrsets = (
         MemoryApiHarness(),
-        [rrset(f"host{n}.{ZONE}", "198.51.100.1") for n in range(100)],
+        [address_rrset(f"host{n}.{ZONE}", "198.51.100.1") for n in range(100)],
     )
     is_preempted = property(lambda _: len(harness.api.batches) >= batches_before_failover)
     monkeypatch.setattr(Turn, "is_displaced", is_preempted, raising=False)
@@ -158,8 +158,8 @@ async def test_failover_ends_a_write_before_its_next_batch(
 
 async def test_read_by_name_reports_its_calls_and_finds_a_delegation() -> None:
     harness, name = MemoryApiHarness(), f"a.deep.{ZONE}"
-    harness.api.put(ZONE, name, "A", 60, ["192.0.2.1"])
-    harness.api.put(ZONE, f"deep.{ZONE}", "NS", 60, ["ns.example.net."])
+    harness.api.put_rrset(ZONE, name, "A", 60, ["192.0.2.1"])
+    harness.api.put_rrset(ZONE, f"deep.{ZONE}", "NS", 60, ["ns.example.net."])
     reading = await harness.provider.read(ZONE, frozenset({name}))
     assert reading.calls == len(harness.api.calls) == 3
     assert "below the NS records" in str(reading.blockers[RRsetKey(name, "A")])
@@ -167,7 +167,7 @@ async def test_read_by_name_reports_its_calls_and_finds_a_delegation() -> None:
 
 async def test_read_by_name_finds_the_wildcard_that_covers_an_absent_name() -> None:
     harness = MemoryApiHarness()
-    harness.api.put(ZONE, f"*.{ZONE}", "MX", 60, ["10 mail.example.net."])
+    harness.api.put_rrset(ZONE, f"*.{ZONE}", "MX", 60, ["10 mail.example.net."])
     reading = await harness.provider.read(ZONE, MANAGED_NAMES)
     assert {name: wildcard.owner for name, wildcard in reading.wildcards.items()} == {
         NEW_NAME: f"*.{ZONE}"
@@ -177,7 +177,7 @@ async def test_read_by_name_finds_the_wildcard_that_covers_an_absent_name() -> N
 async def test_outdated_remembered_records_do_not_block_a_write() -> None:
     harness = MemoryApiHarness()
     reading = await harness.provider.read(ZONE, MANAGED_NAMES)
-    await harness.edit(FAILOVER_RRSET.key, rrset(WWW, "192.0.2.77"))
+    await harness.edit(FAILOVER_RRSET.key, address_rrset(WWW, "192.0.2.77"))
     await harness.provider.read(ZONE, MANAGED_NAMES)
     await harness.edit(FAILOVER_RRSET.key, INITIAL_RRSETS[0])
     await apply_plan(harness.provider, plan_for(reading, {FAILOVER_RRSET.key: FAILOVER_RRSET}))
@@ -308,7 +308,7 @@ async def test_urgent_call_overtakes_waiting_reads(autojump_clock: trio.testing.
 
 async def test_long_throttling_fails_calls_at_once(autojump_clock: trio.testing.MockClock) -> None:
     budget = CallBudget("The service", RateLimit(5, 1.0))
-    budget.close_for(300)
+    budget.pause_for(300)
     with pytest.raises(ProviderTemporary) as exc_info:
         await budget.spend()
     assert (exc_info.value.retry_after_s, trio.current_time()) == (300, 0)

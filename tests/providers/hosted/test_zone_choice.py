@@ -8,8 +8,8 @@ from dnslb.errors import ProviderRefusal
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.lease import Takeover
 from dnslb.providers.common import marker
-from tests.conformance.provider import MANAGED_NAMES, TOKEN, WWW, ZONE, rrset, write_rrsets
-from tests.decide.controller_sim import balancer
+from tests.conformance.provider import MANAGED_NAMES, TOKEN, WWW, ZONE, address_rrset, write_rrsets
+from tests.decide.controller_sim import make_balancer
 from tests.doubles.hosted.api import Fault
 from tests.doubles.route53_moto import error
 from tests.providers.route53.harness import MARKER_NAME, Route53Harness, provider_harness
@@ -85,7 +85,7 @@ async def test_of_two_zones_with_records_the_one_with_the_endpoints_wins_or_neit
     add_record(provider_harness, id_by_zone[ZONE], NAME, value=public_ip)
     add_record(provider_harness, id_by_zone[EU_ZONE], NAME, value=private_ip)
     provider_harness.provider.configure(
-        [balancer(NAME, "tcp://192.0.2.1:80", "tcp://192.0.2.2:80")]
+        [make_balancer(NAME, "tcp://192.0.2.1:80", "tcp://192.0.2.2:80")]
     )
     if expected_zone is None:
         with pytest.raises(
@@ -107,7 +107,7 @@ async def test_managed_name_stays_in_a_private_zone_without_its_endpoints(
         NAME,
         value="10.0.0.1",
     )
-    provider_harness.provider.configure([balancer(NAME, "tcp://192.0.2.1:80")])
+    provider_harness.provider.configure([make_balancer(NAME, "tcp://192.0.2.1:80")])
     await provider_harness.provider.read(EU_ZONE, frozenset({NAME}))
     assert await provider_harness.provider.find_zone(NAME) == EU_ZONE
 
@@ -181,9 +181,9 @@ async def test_of_two_zones_of_one_name_only_the_one_with_the_records_is_used(
 ) -> None:
     private_zone_id = provider_harness.aws.add_zone(ZONE, private=True)
     add_record(provider_harness, private_zone_id, f"internal.{ZONE}")
-    provider_harness.aws.put(MARKER_NAME, "TXT", 0, ())
+    provider_harness.aws.put_rrset(MARKER_NAME, "TXT", 0, ())
     assert await provider_harness.provider.find_zone(WWW) == ZONE
-    assert (await provider_harness.api.hosted_zone(ZONE)).id == provider_harness.zone_id
+    assert (await provider_harness.api.resolve_zone(ZONE)).id == provider_harness.zone_id
     with pytest.raises(ProviderRefusal, match="route53-zones"):
         await provider_harness.provider.find_zone(f"internal.{ZONE}")
 
@@ -193,7 +193,7 @@ async def test_of_two_zones_of_one_name_the_one_with_the_marker_is_used_after_a_
 ) -> None:
     add_record(provider_harness, provider_harness.aws.add_zone(ZONE, private=True), WWW)
     await provider_harness.provider.read(ZONE, MANAGED_NAMES)
-    assert (await provider_harness.api.hosted_zone(ZONE)).id == provider_harness.zone_id
+    assert (await provider_harness.api.resolve_zone(ZONE)).id == provider_harness.zone_id
 
 
 async def test_stale_zone_id_affects_only_its_own_zone(provider_harness: Route53Harness) -> None:
@@ -201,7 +201,7 @@ async def test_stale_zone_id_affects_only_its_own_zone(provider_harness: Route53
         {"example.net": "ZGONE", "org": "ZGONE", ZONE: provider_harness.zone_id}
     )
     assert await provider_harness.provider.find_zone(WWW) == ZONE
-    new_rrset = rrset(WWW, "192.0.2.1")
+    new_rrset = address_rrset(WWW, "192.0.2.1")
     await write_rrsets(provider_harness.provider, {new_rrset.key: new_rrset}, MANAGED_NAMES)
     assert provider_harness.aws.rrsets()[WWW, "A"][1] == ["192.0.2.1"]
     with pytest.raises(ProviderRefusal, match="route53-zones"):

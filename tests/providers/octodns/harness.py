@@ -24,8 +24,8 @@ from dnslb.providers.octodns.class_loader import (
 )
 from dnslb.providers.octodns.provider import OctodnsProvider, OctodnsService, OctodnsSession
 from dnslb.providers.octodns.worker import TaskExecutor
-from dnslb.providers.octodns.worker_pool import Worker, WorkerPool, to_error
-from dnslb.providers.octodns.worker_protocol import ProviderClass, Task, TaskResult
+from dnslb.providers.octodns.worker_pool import Worker, WorkerPool, to_provider_error
+from dnslb.providers.octodns.worker_protocol import ProviderSpec, Task, TaskResult
 from dnslb.providers.octodns.write_behaviour import WriteBehaviour
 from tests.doubles.octodns_shelf import NAME, Zone, change_zone, read_zone
 
@@ -48,12 +48,12 @@ def initial_zone() -> Zone:
     }
 
 
-def rrset(key: RRsetKey, *values: str, ttl: int = 60) -> RRset:
+def make_rrset(key: RRsetKey, *values: str, ttl: int = 60) -> RRset:
     return RRset(key, ttl, values)
 
 
-OLD_RRSET = rrset(WWW_KEY, "192.0.2.1", "192.0.2.2")
-NEW_RRSET = rrset(WWW_KEY, "192.0.2.1")
+OLD_RRSET = make_rrset(WWW_KEY, "192.0.2.1", "192.0.2.2")
+NEW_RRSET = make_rrset(WWW_KEY, "192.0.2.1")
 
 
 class OctodnsHarness:
@@ -71,19 +71,19 @@ class OctodnsHarness:
             NAME, self.settings, TOKEN.owner_id, accepted_behaviour=accepted_behaviour, **options
         )
 
-    def in_process_provider(
+    def make_in_process_provider(
         self, *, uses_marker: bool = True, **hooks_by_name: Callable[[], object]
     ) -> ServiceProvider:
-        """A provider whose class runs in this process. ``hooks_by_name``: see `LocalJob`."""
+        """A provider whose class runs in this process. ``hooks_by_name``: see `InProcessJob`."""
         return ServiceProvider(
-            LocalService(ProviderClass(NAME, self.settings, "zone", uses_marker), hooks_by_name),
+            InProcessService(ProviderSpec(NAME, self.settings, "zone", uses_marker), hooks_by_name),
             TOKEN.owner_id,
             Capabilities(),
             uses_marker=uses_marker,
         )
 
     def read_snapshot(self, *names: str, zone: str = ZONE) -> ZoneSnapshot:
-        return trio.run(self.in_process_provider().read_snapshot, zone, names)
+        return trio.run(self.make_in_process_provider().read_snapshot, zone, names)
 
     def write(
         self,
@@ -93,10 +93,10 @@ class OctodnsHarness:
         **hooks_by_name: Callable[[], object],
     ) -> WriteReceipt:
         """Write a change. ``before_read`` is called after the write was prepared."""
-        zone_plan = plan(*(change(old_rrset, new_rrset) for old_rrset, new_rrset in changes))
+        zone_plan = plan(*(make_change(old_rrset, new_rrset) for old_rrset, new_rrset in changes))
 
         async def prepare_and_send() -> WriteReceipt:
-            prepared_write = await self.in_process_provider(
+            prepared_write = await self.make_in_process_provider(
                 uses_marker=uses_marker, **hooks_by_name
             ).prepare(zone_plan, TOKEN)
             before_read()
@@ -106,7 +106,7 @@ class OctodnsHarness:
 
     def fence(self, do: Callable[[ServiceFence], Any]) -> Any:
         """Run the operation ``do`` on the fence."""
-        fence = self.in_process_provider().fence
+        fence = self.make_in_process_provider().fence
         assert fence is not None
 
         async def run_operation() -> Any:
@@ -114,7 +114,7 @@ class OctodnsHarness:
 
         return trio.run(run_operation)
 
-    def change(self, name: str, rtype: str, rrset: list[Any] | None) -> None:
+    def change_rrset_externally(self, name: str, rtype: str, rrset: list[Any] | None) -> None:
         change_zone(self.path, name, rtype, rrset)
 
     @property
@@ -127,11 +127,11 @@ class OctodnsHarness:
         return calls_file.read_text().splitlines() if calls_file.exists() else []
 
 
-class LocalJob:
+class InProcessJob:
     """A worker's tasks in this process. ``before_write``: what happens before the class writes."""
 
     def __init__(
-        self, provider: ProviderClass, *, before_write: Callable[[], object] = lambda: None
+        self, provider: ProviderSpec, *, before_write: Callable[[], object] = lambda: None
     ) -> None:
         self._executor = TaskExecutor(provider)
         self._before_write = before_write
@@ -145,9 +145,9 @@ class LocalJob:
         try:
             result = self._executor.run(task)
         except ProviderClassError as error:
-            raise to_error(error.failure, scrubber) from error
+            raise to_provider_error(error.failure, scrubber) from error
         except DnslbError as error:
-            raise to_error(failure_from_error(error), scrubber) from error
+            raise to_provider_error(failure_from_error(error), scrubber) from error
         assert isinstance(result, expected)
         return result
 
@@ -155,25 +155,25 @@ class LocalJob:
         """Do nothing, because there is no process."""
 
 
-class LocalService(OctodnsService):
-    def __init__(self, provider: ProviderClass, hooks_by_name: Any) -> None:
+class InProcessService(OctodnsService):
+    def __init__(self, provider: ProviderSpec, hooks_by_name: Any) -> None:
         super().__init__(WorkerPool(provider, SecretScrubber((), {})))
         self._provider = provider
         self._hooks_by_name = hooks_by_name
 
     async def _list_zones_in_worker(self) -> frozenset[str]:
-        result = await LocalJob(self._provider).run_task(
+        result = await InProcessJob(self._provider).run_task(
             worker_protocol.ListZonesTask(), worker_protocol.ListZonesResult
         )
         assert isinstance(result, worker_protocol.ListZonesResult)
         return result.zones
 
     def session(self, purpose: str = "") -> OctodnsSession:
-        job: Any = LocalJob(self._provider, **self._hooks_by_name)
+        job: Any = InProcessJob(self._provider, **self._hooks_by_name)
         return OctodnsSession(job, self._metadata_by_name)
 
 
-def change(old_rrset: RRset | None, new_rrset: RRset | None) -> Change:
+def make_change(old_rrset: RRset | None, new_rrset: RRset | None) -> Change:
     key = (old_rrset or new_rrset or NEW_RRSET).key
     return Change(key, old_rrset, new_rrset, "a test", "health", "a test empties it")
 
@@ -182,7 +182,7 @@ def plan(*changes: Change) -> Plan:
     return Plan(ZONE, changes, TOKEN.term)
 
 
-FAILOVER_PLAN = plan(change(OLD_RRSET, NEW_RRSET))
+FAILOVER_PLAN = plan(make_change(OLD_RRSET, NEW_RRSET))
 FAILOVER_EDIT = RRsetEdit(
     WWW_KEY,
     tuple(ServiceRecord(WWW_KEY.name, "A", OLD_RRSET.ttl, value) for value in OLD_RRSET.values),

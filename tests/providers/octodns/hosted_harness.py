@@ -16,27 +16,27 @@ from dnslb.model.dns.records import Capabilities, RRset, RRsetKey, ZoneReading
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from dnslb.providers.common.generic_provider import ServiceProvider
-from dnslb.providers.octodns.worker_protocol import ProviderClass
+from dnslb.providers.octodns.worker_protocol import ProviderSpec
 from tests.conformance.provider import (
-    ALIAS,
+    ALIAS_NAME,
     ALIAS_TARGET,
     INITIAL_RRSETS,
     MANAGED_NAMES,
     TOKEN,
     ZONE,
-    rrset,
+    address_rrset,
     write_rrsets,
 )
-from tests.doubles.hosted.api import API_TOKEN, Fault, HostedApi, Reply
+from tests.doubles.hosted.api import API_TOKEN, FakeHostedApi, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.hosted.desec import Desec
 from tests.doubles.hosted.hetzner import Hetzner
 from tests.doubles.hosted.route53 import Route53
-from tests.providers.octodns.harness import LocalService
+from tests.providers.octodns.harness import InProcessService
 
-A = TypeVar("A", bound=HostedApi)
+A = TypeVar("A", bound=FakeHostedApi)
 MARKER_NAME = f"_dnslb.{ZONE}"
-PROVIDER_CLASS_BY_API: dict[type[HostedApi], str] = {
+PROVIDER_CLASS_BY_API: dict[type[FakeHostedApi], str] = {
     Cloudflare: "octodns_cloudflare.CloudflareProvider",
     Desec: "octodns_desec.DesecProvider",
     Hetzner: "octodns_hetzner.HetznerProvider",
@@ -45,29 +45,31 @@ PROVIDER_CLASS_BY_API: dict[type[HostedApi], str] = {
 
 
 class HostedHarness(Generic[A]):
-    """Implements `ProviderHarness` and `FenceHarness`. ``sleeps_s`` has the class's pauses."""
+    """Implements `ProviderHarness` and `FenceHarness`. ``sleep_durations_s`` has the pauses."""
 
-    def __init__(self, api: A, settings: dict[str, Any], sleeps_s: list[float]) -> None:
+    def __init__(self, api: A, settings: dict[str, Any], sleep_durations_s: list[float]) -> None:
         self.api = api
         self.settings = settings
-        self.sleeps_s = sleeps_s
+        self.sleep_durations_s = sleep_durations_s
         self.restart()
         for record_set in INITIAL_RRSETS:
-            api.put(*record_set.key, record_set.ttl, record_set.values)
-        api.put(ALIAS, "CNAME", 300, [f"{ALIAS_TARGET}."])
-        api.put(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
+            api.put_rrset(*record_set.key, record_set.ttl, record_set.values)
+        api.put_rrset(ALIAS_NAME, "CNAME", 300, [f"{ALIAS_TARGET}."])
+        api.put_rrset(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
         self.write_marker(TOKEN)
 
     def restart(self, **settings: object) -> None:
         """Start with a provider that remembers nothing, and has these settings in addition."""
-        provider = ProviderClass(PROVIDER_CLASS_BY_API[type(self.api)], self.settings | settings)
+        provider = ProviderSpec(PROVIDER_CLASS_BY_API[type(self.api)], self.settings | settings)
         capabilities = Capabilities(write_s_max=1.0)
-        self.provider = ServiceProvider(LocalService(provider, {}), TOKEN.owner_id, capabilities)
+        self.provider = ServiceProvider(
+            InProcessService(provider, {}), TOKEN.owner_id, capabilities
+        )
         assert self.provider.fence is not None
         self.fence = self.provider.fence
 
     def write_marker(self, token: FencingToken) -> None:
-        self.api.put(MARKER_NAME, "TXT", 300, [f'"{marker.format_marker(token)}"'])
+        self.api.put_rrset(MARKER_NAME, "TXT", 300, [f'"{marker.format_marker(token)}"'])
 
     async def read(self) -> ZoneReading:
         return await self.provider.read(ZONE, MANAGED_NAMES)
@@ -80,17 +82,17 @@ class HostedHarness(Generic[A]):
             values = [address for address in addresses if (":" in address) == (rtype == "AAAA")]
             key, new_rrset = (
                 RRsetKey(name, rtype),
-                rrset(name, *values, ttl=ttl) if values else None,
+                address_rrset(name, *values, ttl=ttl) if values else None,
             )
             if new_rrset != current_by_key.get(key):
                 desired_by_key[key] = new_rrset
         await write_rrsets(self.provider, desired_by_key, MANAGED_NAMES)
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        self.api.put(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
+        self.api.put_rrset(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
 
     async def set_cname(self, name: str, target: str) -> None:
-        self.api.put(name, "CNAME", 300, [f"{target}."])
+        self.api.put_rrset(name, "CNAME", 300, [f"{target}."])
 
     async def break_zone(self) -> None:
         self.api.faults.append(Fault("GET", "", Reply(500, "broken"), float("inf")))
@@ -123,7 +125,7 @@ def service_host(monkeypatch: pytest.MonkeyPatch) -> Iterator[Host[Any]]:
 
 
 def _redirect_provider_to(
-    api: HostedApi, monkeypatch: pytest.MonkeyPatch, sleeps_s: list[float]
+    api: FakeHostedApi, monkeypatch: pytest.MonkeyPatch, sleeps_s: list[float]
 ) -> dict[str, Any]:
     """Return the settings of the class. Only Cloudflare's has one for the URL."""
     match api:

@@ -231,7 +231,7 @@ async def test_conflict_during_prepare_stops_the_worker(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     harness = OctodnsHarness(tmp_path)
-    harness.change("www", "A", [60, ["192.0.2.2"]])
+    harness.change_rrset_externally("www", "A", [60, ["192.0.2.2"]])
     closed_workers: list[Worker] = []
     real_aclose = Worker.aclose
 

@@ -16,7 +16,7 @@ from tests.providers.octodns.harness import (
     TOKEN,
     ZONE,
     OctodnsHarness,
-    change,
+    make_change,
     plan,
 )
 
@@ -32,14 +32,14 @@ async def test_a_new_leader_takes_the_marker_and_the_old_one_writes_no_more(
     fence = provider.fence
     assert fence is not None
     assert await fence.read(ZONE) == TOKEN
-    write = await provider.prepare(plan(change(OLD_RRSET, NEW_RRSET)), TOKEN)
+    write = await provider.prepare(plan(make_change(OLD_RRSET, NEW_RRSET)), TOKEN)
     await fence.take(ZONE, NEXT_TOKEN)
     with pytest.raises(FenceLost, match="term 2"):
         await write.send()
     await write.aclose()
     assert harness.zone["www"]["A"] == [60, list(OLD_RRSET.values)]
     with pytest.raises(FenceLost):
-        await provider.prepare(plan(change(OLD_RRSET, NEW_RRSET)), TOKEN)
+        await provider.prepare(plan(make_change(OLD_RRSET, NEW_RRSET)), TOKEN)
     await fence.reset(ZONE)
     assert await fence.read(ZONE) is None
     assert "TXT" not in harness.zone["_dnslb"]

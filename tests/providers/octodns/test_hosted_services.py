@@ -11,9 +11,9 @@ from dnslb.model.dns.records import Change, Plan, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.octodns.adapters.selection import with_default_settings
 from dnslb.providers.octodns.class_loader import load_provider_class
-from tests.conformance.provider import API, NEW_NAME, TOKEN, WWW, ZONE, apply_plan, rrset
+from tests.conformance.provider import API, NEW_NAME, TOKEN, WWW, ZONE, address_rrset, apply_plan
 from tests.doubles.hosted import cloudflare, hetzner, route53
-from tests.doubles.hosted.api import Fault, HostedApi, Reply
+from tests.doubles.hosted.api import FakeHostedApi, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.hosted.desec import Desec
 from tests.doubles.hosted.hetzner import Hetzner
@@ -34,18 +34,20 @@ for_each_service = pytest.mark.parametrize(
 )
 
 
-def remove_records(api: HostedApi, *names: str) -> None:
+def remove_records(api: FakeHostedApi, *names: str) -> None:
     """Remove the records at ``names``, or all."""
     for name, rtype in api.rrsets():
         if name in names or not names:
-            api.put(name, rtype, 0, ())
+            api.put_rrset(name, rtype, 0, ())
 
 
 # -------------------------------------------------------------------------------- all services
 
 
 @for_each_service
-async def test_zone_without_records_works(service_host: Host[Any], double: type[HostedApi]) -> None:
+async def test_zone_without_records_works(
+    service_host: Host[Any], double: type[FakeHostedApi]
+) -> None:
     harness = service_host(double())
     remove_records(harness.api)
     assert (await harness.read()).rrsets == {}
@@ -57,7 +59,7 @@ async def test_zone_without_records_works(service_host: Host[Any], double: type[
 
 @for_each_service
 async def test_read_only_credentials_are_refused_at_the_marker(
-    service_host: Host[Any], double: type[HostedApi]
+    service_host: Host[Any], double: type[FakeHostedApi]
 ) -> None:
     harness = service_host(double(is_read_only=True))
     assert (await harness.read()).blockers == {}
@@ -68,7 +70,7 @@ async def test_read_only_credentials_are_refused_at_the_marker(
 
 @for_each_service
 async def test_name_is_never_empty_while_it_moves_to_ipv6(
-    service_host: Host[Any], double: type[HostedApi]
+    service_host: Host[Any], double: type[FakeHostedApi]
 ) -> None:
     harness = service_host(double())
     await harness.publish(API, IPV6)
@@ -78,18 +80,18 @@ async def test_name_is_never_empty_while_it_moves_to_ipv6(
 
 @for_each_service
 async def test_one_bad_gateway_delays_a_failover_by_a_second_at_most(
-    service_host: Host[Any], double: type[HostedApi]
+    service_host: Host[Any], double: type[FakeHostedApi]
 ) -> None:
     harness = service_host(double())
     harness.api.faults.append(Fault("GET", "", Reply(502, "bad gateway")))
     await harness.publish(WWW, IP_2)
     assert harness.api.rrsets()[WWW, "A"] == (60, [IP_2])
-    assert 0 < sum(harness.sleeps_s) <= 1
+    assert 0 < sum(harness.sleep_durations_s) <= 1
 
 
 @for_each_service
 async def test_readiness_check_makes_no_api_call(
-    service_host: Host[Any], double: type[HostedApi]
+    service_host: Host[Any], double: type[FakeHostedApi]
 ) -> None:
     harness = service_host(double())
     await harness.fence.read(ZONE)
@@ -100,7 +102,7 @@ async def test_readiness_check_makes_no_api_call(
 
 @for_each_service
 async def test_apply_disabled_blocks_all_names(
-    service_host: Host[Any], double: type[HostedApi]
+    service_host: Host[Any], double: type[FakeHostedApi]
 ) -> None:
     harness = service_host(double())
     harness.restart(apply_disabled=True)
@@ -219,7 +221,7 @@ async def test_new_provider_creates_a_name_proxied_if_the_plan_requests_it(
     cloudflare_harness: HostedHarness[Cloudflare],
 ) -> None:
     restore_change = Change(
-        RRsetKey(WWW, "A"), None, rrset(WWW, IP_1, IP_2), "test", "drift", proxied=True
+        RRsetKey(WWW, "A"), None, address_rrset(WWW, IP_1, IP_2), "test", "drift", proxied=True
     )
     await apply_plan(cloudflare_harness.provider, Plan(ZONE, (restore_change,), TOKEN.term))
     assert cloudflare_harness.api.fields_at(WWW, "proxied") == {IP_1: (True,), IP_2: (True,)}

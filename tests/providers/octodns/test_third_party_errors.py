@@ -14,16 +14,16 @@ from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.providers.octodns import class_loader
 from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR, ProviderClassError
 from dnslb.providers.octodns.worker import TaskExecutor
-from dnslb.providers.octodns.worker_protocol import ListZonesTask, ProviderClass
+from dnslb.providers.octodns.worker_protocol import ListZonesTask, ProviderSpec
 from tests.doubles.octodns_shelf import NAME
 from tests.providers.octodns.harness import WWW_KEY, OctodnsHarness
 
-PIP_INSTALL = f"{sys.executable} -m pip install"
+PIP_INSTALL_COMMAND = f"{sys.executable} -m pip install"
 
 
 def refusal_message(name: str, **settings: Any) -> str:
     with pytest.raises((ProviderRefusal, ProviderClassError)) as exc_info:
-        TaskExecutor(ProviderClass(name, settings, "zone")).run(ListZonesTask())
+        TaskExecutor(ProviderSpec(name, settings, "zone")).run(ListZonesTask())
     error = exc_info.value
     if isinstance(error, ProviderClassError):
         assert error.failure.kind == "refused"
@@ -34,14 +34,14 @@ def refusal_message(name: str, **settings: Any) -> str:
 def test_missing_package_or_class_error_names_what_to_install() -> None:
     assert refusal_message("octodns_nowhere.NowhereProvider") == (
         "the octoDNS provider octodns_nowhere.NowhereProvider needs the package octodns_nowhere, "
-        f"which is not installed: {PIP_INSTALL} 'dnslb[octodns]' octodns-nowhere"
+        f"which is not installed: {PIP_INSTALL_COMMAND} 'dnslb[octodns]' octodns-nowhere"
     )
     assert refusal_message("nowhere.X").endswith(
-        f"is not installed: {PIP_INSTALL} 'dnslb[octodns]'"
+        f"is not installed: {PIP_INSTALL_COMMAND} 'dnslb[octodns]'"
     )
     assert refusal_message("octodns_bind.nowhere.X") == (
         "the octoDNS provider octodns_bind.nowhere.X needs the module octodns_bind.nowhere, "
-        f"which is not installed: {PIP_INSTALL} 'dnslb[octodns]' octodns-bind"
+        f"which is not installed: {PIP_INSTALL_COMMAND} 'dnslb[octodns]' octodns-bind"
     )
     assert refusal_message("octodns_bind.Rfc2137Provider") == (
         "the module octodns_bind has no class Rfc2137Provider; available: BindProvider, "
@@ -54,10 +54,10 @@ def test_missing_package_or_class_error_names_what_to_install() -> None:
 def test_missing_octodns_error_shows_the_install_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
     assert refusal_message("octodns_route53.Route53Provider") == (
-        f"octoDNS is not installed: {PIP_INSTALL} 'dnslb[octodns]' octodns-route53"
+        f"octoDNS is not installed: {PIP_INSTALL_COMMAND} 'dnslb[octodns]' octodns-route53"
     )
     assert refusal_message("octodns.provider.yaml.YamlProvider") == (
-        f"octoDNS is not installed: {PIP_INSTALL} 'dnslb[octodns]'"
+        f"octoDNS is not installed: {PIP_INSTALL_COMMAND} 'dnslb[octodns]'"
     )
     monkeypatch.setattr(sys, "path", [*sys.path, PACKAGED_CLASS_DIR])
     assert refusal_message("octodns_route53.Route53Provider").endswith(

@@ -24,7 +24,7 @@ from dnslb.providers.octodns.worker_protocol import (
     ListZonesResult,
     ListZonesTask,
     PlanEditsTask,
-    ProviderClass,
+    ProviderSpec,
     ReadZoneTask,
 )
 from dnslb.providers.octodns.zone_conversion import to_zone_contents
@@ -40,9 +40,9 @@ from tests.providers.octodns.harness import (
     WWW_KEY,
     ZONE,
     OctodnsHarness,
-    change,
     initial_zone,
-    rrset,
+    make_change,
+    make_rrset,
 )
 
 NAMES = (WWW_KEY.name, API_RRSET_KEY.name, NEW_NAME_KEY.name)
@@ -57,7 +57,7 @@ def rrsets_in(snapshot: ZoneSnapshot) -> set[Any]:
 
 def test_read_returns_requested_names_and_total_record_count(tmp_path: Path) -> None:
     snapshot = OctodnsHarness(tmp_path).read_snapshot(*NAMES)
-    assert rrsets_in(snapshot) == {OLD_RRSET, rrset(API_RRSET_KEY, "192.0.2.9", ttl=300)}
+    assert rrsets_in(snapshot) == {OLD_RRSET, make_rrset(API_RRSET_KEY, "192.0.2.9", ttl=300)}
     assert (snapshot.cnames, snapshot.contents.record_count) == ({}, 6)
     assert OctodnsHarness(tmp_path).read_snapshot("alias.example.org").cnames == {
         "alias.example.org": "elsewhere.example.net"
@@ -89,7 +89,7 @@ def test_zone_existence_falls_back_to_ns_records_or_zone_listing(tmp_path: Path)
 
 def test_listed_zone_names_are_normalized(tmp_path: Path) -> None:
     settings = OctodnsHarness(tmp_path).settings
-    result = TaskExecutor(ProviderClass(NAME, settings, "zone")).run(ListZonesTask())
+    result = TaskExecutor(ProviderSpec(NAME, settings, "zone")).run(ListZonesTask())
     assert result == ListZonesResult(frozenset({"example.org", "example.net"}))
 
 
@@ -98,7 +98,7 @@ def test_listed_zone_names_are_normalized(tmp_path: Path) -> None:
 
 def test_only_our_rrsets_change(tmp_path: Path) -> None:
     harness = OctodnsHarness(tmp_path)
-    new_rrset = rrset(NEW_NAME_KEY, "192.0.2.30")
+    new_rrset = make_rrset(NEW_NAME_KEY, "192.0.2.30")
     assert harness.write((OLD_RRSET, NEW_RRSET), (None, new_rrset)) == WriteReceipt(
         (NEW_RRSET, new_rrset)
     )
@@ -164,7 +164,7 @@ def test_record_changed_since_the_read_is_a_conflict(tmp_path: Path, fault: str)
     with pytest.raises(ProviderConflict, match="changed since it was read"):
         harness.write(
             (OLD_RRSET, NEW_RRSET),
-            before_read=lambda: harness.change("www", "A", [60, ["192.0.2.2"]]),
+            before_read=lambda: harness.change_rrset_externally("www", "A", [60, ["192.0.2.2"]]),
         )
     assert harness.zone["www"]["A"] == [60, ["192.0.2.2"]]
 
@@ -172,7 +172,7 @@ def test_record_changed_since_the_read_is_a_conflict(tmp_path: Path, fault: str)
 def test_ttl_mismatch_is_a_conflict(tmp_path: Path) -> None:
     harness = OctodnsHarness(tmp_path)
     with pytest.raises(ProviderConflict):
-        harness.write((rrset(WWW_KEY, *OLD_RRSET.values, ttl=61), NEW_RRSET))
+        harness.write((make_rrset(WWW_KEY, *OLD_RRSET.values, ttl=61), NEW_RRSET))
 
 
 def test_the_marker_is_compared_before_and_after(tmp_path: Path) -> None:
@@ -181,7 +181,9 @@ def test_the_marker_is_compared_before_and_after(tmp_path: Path) -> None:
     with pytest.raises(FenceLost, match="term 2"):
         harness.write(
             (OLD_RRSET, NEW_RRSET),
-            before_read=lambda: harness.change("_dnslb", "TXT", [300, [newer_marker]]),
+            before_read=lambda: harness.change_rrset_externally(
+                "_dnslb", "TXT", [300, [newer_marker]]
+            ),
         )
     assert not [call for call in harness.calls if call.startswith("apply")]
     harness = OctodnsHarness(tmp_path, fault="takes the marker")
@@ -211,7 +213,7 @@ def test_provider_class_deviating_from_the_plan_is_detected(
     tmp_path: Path, fault: str, error: type[Exception], message: str
 ) -> None:
     harness = OctodnsHarness(tmp_path, fault=fault)
-    desired_rrset = rrset(WWW_KEY, "192.0.2.1", "192.0.2.3")
+    desired_rrset = make_rrset(WWW_KEY, "192.0.2.1", "192.0.2.3")
     with pytest.raises(error, match=message):
         harness.write((OLD_RRSET, desired_rrset))
     if error is ProviderRefusal:
@@ -221,7 +223,7 @@ def test_provider_class_deviating_from_the_plan_is_detected(
 def test_ttl_enforced_by_the_class_is_accepted_with_a_notice(tmp_path: Path) -> None:
     harness = OctodnsHarness(tmp_path, fault="keeps ttl")
     receipt = harness.write((OLD_RRSET, NEW_RRSET))
-    assert receipt.rrsets == (rrset(WWW_KEY, "192.0.2.1", ttl=300),)
+    assert receipt.rrsets == (make_rrset(WWW_KEY, "192.0.2.1", ttl=300),)
     (notice,) = receipt.notices
     assert notice == (
         "the provider stored www.example.org A with TTL 300 instead of 60; set ttl = 300 for this "
@@ -251,7 +253,7 @@ def test_names_with_conflicting_record_types_are_refused(
     key = RRsetKey(f"{name}.example.org", "A")
     old_rrset = harness.read_snapshot(key.name).rrsets.get(key)
     with pytest.raises(ProviderRefusal, match=message):
-        harness.write((old_rrset, rrset(key, "192.0.2.30")))
+        harness.write((old_rrset, make_rrset(key, "192.0.2.30")))
     assert harness.zone == zone
 
 
@@ -264,7 +266,7 @@ def test_invalid_address_is_reported_and_not_overwritten() -> None:
     snapshot = ZoneSnapshot(NAME, ZONE, frozenset({WWW_KEY.name}), contents)
     assert snapshot.rrsets[WWW_KEY].values == ("192.0.2.1", "fe80::1%eth0")
     with pytest.raises(ProviderRefusal, match=r"invalid address .*; correct the record manually"):
-        snapshot.edits([change(snapshot.rrsets[WWW_KEY], NEW_RRSET)])
+        snapshot.edits([make_change(snapshot.rrsets[WWW_KEY], NEW_RRSET)])
 
 
 def test_a_dynamic_record_is_not_replaced(tmp_path: Path) -> None:
@@ -275,13 +277,13 @@ def test_a_dynamic_record_is_not_replaced(tmp_path: Path) -> None:
     }
     harness = OctodnsHarness(tmp_path, {**initial_zone(), "www": {"A": [60, dynamic_record]}})
     with pytest.raises(ProviderRefusal, match="is a dynamic record"):
-        harness.write((NEW_RRSET, rrset(WWW_KEY, "192.0.2.2")))
+        harness.write((NEW_RRSET, make_rrset(WWW_KEY, "192.0.2.2")))
 
 
 def test_provider_specific_record_settings_are_preserved(tmp_path: Path) -> None:
     proxied_record = {"values": ["192.0.2.1", "192.0.2.2"], "octodns": {"shelf": {"proxied": True}}}
     harness = OctodnsHarness(tmp_path, {**initial_zone(), "www": {"A": [60, proxied_record]}})
-    executor = TaskExecutor(ProviderClass(NAME, harness.settings, "zone"))
+    executor = TaskExecutor(ProviderSpec(NAME, harness.settings, "zone"))
     executor.run(ReadZoneTask(ZONE, frozenset({WWW_KEY.name})))
     executor.run(PlanEditsTask((FAILOVER_EDIT,)))
     assert executor._plan.changes[0].new.octodns == {"shelf": {"proxied": True}}
@@ -298,7 +300,7 @@ def test_failover_of_all_names_is_not_blocked_by_default_thresholds(tmp_path: Pa
     harness = OctodnsHarness(tmp_path, zone_with_hosts(20))
     keys = [RRsetKey(f"h{n}.example.org", "A") for n in range(20)]
     replacements = [
-        (rrset(key, f"192.0.2.{index}"), rrset(key, f"203.0.113.{index}"))
+        (make_rrset(key, f"192.0.2.{index}"), make_rrset(key, f"203.0.113.{index}"))
         for index, key in enumerate(keys)
     ]
     harness.write(*replacements)
@@ -307,7 +309,7 @@ def test_failover_of_all_names_is_not_blocked_by_default_thresholds(tmp_path: Pa
 
 def test_only_thresholds_that_the_user_set_limit_a_change(tmp_path: Path) -> None:
     keys = [RRsetKey(f"h{n}.example.org", "A") for n in range(10)]
-    deletions = [(rrset(key, f"192.0.2.{n}"), None) for n, key in enumerate(keys)]
+    deletions = [(make_rrset(key, f"192.0.2.{n}"), None) for n, key in enumerate(keys)]
     with pytest.raises(ProviderRefusal, match=r"unsafe .*Too many deletes.*delete_pcent_threshold"):
         OctodnsHarness(tmp_path, zone_with_hosts(20), delete_pcent_threshold=0.3).write(*deletions)
     default_harness = OctodnsHarness(tmp_path, zone_with_hosts(20))
@@ -316,15 +318,15 @@ def test_only_thresholds_that_the_user_set_limit_a_change(tmp_path: Path) -> Non
     assert default_harness.zone["h0"] == {}
     strict_harness = OctodnsHarness(tmp_path, zone_with_hosts(20), update_pcent_threshold=0.3)
     updates = [
-        (rrset(key, f"192.0.2.{index}"), rrset(key, "203.0.113.1"))
+        (make_rrset(key, f"192.0.2.{index}"), make_rrset(key, "203.0.113.1"))
         for index, key in enumerate(keys)
     ]
     with pytest.raises(ProviderRefusal, match="Too many updates"):
         strict_harness.write(*updates)
 
 
-def blockers_of(harness: OctodnsHarness, *names: str) -> dict[RRsetKey, str]:
-    reading = trio.run(harness.in_process_provider().read, ZONE, frozenset(names))
+def read_blockers(harness: OctodnsHarness, *names: str) -> dict[RRsetKey, str]:
+    reading = trio.run(harness.make_in_process_provider().read, ZONE, frozenset(names))
     assert harness.calls == ["populate"]
     return {key: str(blocker) for key, blocker in reading.blockers.items()}
 
@@ -340,7 +342,7 @@ def test_read_reports_blockers_for_records_the_class_would_not_change(
     tmp_path: Path, record: object, fault: str, message: str
 ) -> None:
     harness = OctodnsHarness(tmp_path, {**initial_zone(), "www": {"A": [60, record]}}, fault=fault)
-    blockers_by_key = blockers_of(harness, *NAMES)
+    blockers_by_key = read_blockers(harness, *NAMES)
     assert list(blockers_by_key) == [WWW_KEY]
     assert message in blockers_by_key[WWW_KEY]
 
@@ -354,7 +356,7 @@ def test_reading_shows_a_threshold_that_would_stop_a_failover(
     for index in range(10):
         zone[f"h{index}"]["AAAA"] = [60, [f"2001:db8::{index + 1}"]]
     harness = OctodnsHarness(tmp_path, zone, **{setting: threshold})
-    blockers_by_key = blockers_of(harness, *(f"h{n}.{ZONE}" for n in range(10)))
+    blockers_by_key = read_blockers(harness, *(f"h{n}.{ZONE}" for n in range(10)))
     assert len(blockers_by_key) == (20 if is_blocked else 0)
     assert all(f"remove {setting} from" in text for text in blockers_by_key.values())
 

@@ -21,7 +21,7 @@ from dnslb.providers.octodns import worker_pool as process
 from dnslb.providers.octodns.class_loader import SecretScrubber
 from dnslb.providers.octodns.provider import OctodnsProvider
 from dnslb.providers.octodns.worker_pool import PROCESSES_MAX, Worker, WorkerJob, WorkerPool
-from dnslb.providers.octodns.worker_protocol import ListZonesResult, ListZonesTask, ProviderClass
+from dnslb.providers.octodns.worker_protocol import ListZonesResult, ListZonesTask, ProviderSpec
 from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.octodns.harness import (
     NEW_RRSET,
@@ -79,7 +79,7 @@ async def test_settings_files_are_reread_after_a_failure(tmp_path: Path) -> None
 # --------------------------------------------------------------------- processes of other kinds
 
 
-async def fake_worker_error(
+async def run_failing_worker(
     monkeypatch: pytest.MonkeyPatch, source_code: str, deadline_s: float = WAIT_TIMEOUT_S
 ) -> str:
     """Run this program as the worker, and return the resulting error."""
@@ -102,16 +102,16 @@ async def test_hanging_worker_is_killed_by_its_own_timer(monkeypatch: pytest.Mon
         "configure_process(); channel = DaemonChannel(); channel.set_kill_timer(1)\n"
         "while True: pass"
     )
-    assert "timed out and was killed" in await fake_worker_error(monkeypatch, script)
+    assert "timed out and was killed" in await run_failing_worker(monkeypatch, script)
 
 
 async def test_response_of_the_wrong_type_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     script = 'print(\'{"type": "Planned"}\')'
-    assert "a response of the wrong type" in await fake_worker_error(monkeypatch, script)
+    assert "a response of the wrong type" in await run_failing_worker(monkeypatch, script)
 
 
 async def test_output_without_newline_is_not_a_response(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert "exited with code 0 without responding" in await fake_worker_error(
+    assert "exited with code 0 without responding" in await run_failing_worker(
         monkeypatch, "import sys; sys.stdin.readline(); sys.stdout.write('{}')"
     )
 
@@ -121,7 +121,7 @@ async def test_worker_that_closes_stdout_but_keeps_running_is_killed(
 ) -> None:
     monkeypatch.setattr(process, "EXIT_TIMEOUT_S", 0.1)
     script = "import os, time; os.close(1); time.sleep(3600)"
-    assert "did not respond" in await fake_worker_error(monkeypatch, script)
+    assert "did not respond" in await run_failing_worker(monkeypatch, script)
 
 
 async def test_failure_to_start_the_worker_is_a_temporary_error(
@@ -136,7 +136,7 @@ async def test_number_of_concurrent_workers_is_limited(monkeypatch: pytest.Monke
     monkeypatch.setattr(
         process, "WORKER_COMMAND", ("sh", "-c", 'while read line; do echo "{}"; done')
     )
-    pool = WorkerPool(ProviderClass("a.B", {}), SecretScrubber((), {}))
+    pool = WorkerPool(ProviderSpec("a.B", {}), SecretScrubber((), {}))
     jobs = [WorkerJob(pool) for _ in range(PROCESSES_MAX + 1)]
 
     async def run_job(job: WorkerJob) -> None:
@@ -148,13 +148,13 @@ async def test_number_of_concurrent_workers_is_limited(monkeypatch: pytest.Monke
     with trio.move_on_after(0.05) as timeout_scope:
         await run_job(jobs[-1])
     assert timeout_scope.cancelled_caught
-    assert pool.slots.borrowed_tokens == PROCESSES_MAX
+    assert pool.process_limiter.borrowed_tokens == PROCESSES_MAX
     await jobs[0].aclose()
     await run_job(jobs[-1])
     for job in jobs:
         await job.aclose()
         await job.aclose()
-    assert pool.slots.borrowed_tokens == 0
+    assert pool.process_limiter.borrowed_tokens == 0
 
 
 def test_non_utf8_setting_is_a_config_error_that_hides_the_value() -> None:

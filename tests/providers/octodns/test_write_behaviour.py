@@ -10,14 +10,14 @@ import pytest
 from dnslb.errors import ProviderRefusal
 from dnslb.providers.octodns.class_loader import class_defining_apply, load_provider_class
 from dnslb.providers.octodns.write_behaviour import (
-    KNOWN_CLASSES,
+    KNOWN_WRITE_BEHAVIOURS,
     WRITE_BEHAVIOURS,
     WriteBehaviour,
     check_write_behaviour,
 )
 
 DOC_PATH = Path(__file__).parents[3] / "docs" / "providers/octodns.md"
-ACCEPTING_BY_BEHAVIOUR = {
+ACCEPTING_SETTINGS_BY_BEHAVIOUR = {
     behaviour: WRITE_BEHAVIOURS[i:] for i, behaviour in enumerate(WRITE_BEHAVIOURS)
 }
 
@@ -26,10 +26,10 @@ ACCEPTING_BY_BEHAVIOUR = {
 def test_accepted_write_behaviour_also_allows_safer_behaviours(
     accepted_behaviour: WriteBehaviour,
 ) -> None:
-    for writer_name, known_class in KNOWN_CLASSES.items():
+    for writer_name, known_class in KNOWN_WRITE_BEHAVIOURS.items():
         if (
             known_class.behaviour is not None
-            and accepted_behaviour in ACCEPTING_BY_BEHAVIOUR[known_class.behaviour]
+            and accepted_behaviour in ACCEPTING_SETTINGS_BY_BEHAVIOUR[known_class.behaviour]
         ):
             check_write_behaviour("a.B", writer_name, {}, accepted_behaviour)
         else:
@@ -81,7 +81,7 @@ def test_class_is_identified_by_the_class_that_defines_its_apply(
     name: str, writer_class: str
 ) -> None:
     assert class_defining_apply(load_provider_class(name)) == writer_class
-    assert writer_class in KNOWN_CLASSES
+    assert writer_class in KNOWN_WRITE_BEHAVIOURS
 
 
 def test_subclass_that_overrides_apply_is_unknown() -> None:
@@ -89,12 +89,12 @@ def test_subclass_that_overrides_apply_is_unknown() -> None:
     plain_subclass = type("Quiet", (base_class,), {})
     overriding_subclass = type("Other", (base_class,), {"_apply": lambda self, plan: None})
     assert class_defining_apply(plain_subclass) == "octodns_bind.Rfc2136Provider"
-    assert class_defining_apply(overriding_subclass) not in KNOWN_CLASSES
+    assert class_defining_apply(overriding_subclass) not in KNOWN_WRITE_BEHAVIOURS
 
 
 def test_documentation_lists_the_reviewed_package_versions() -> None:
     text = DOC_PATH.read_text()
-    for writer_name, known_class in KNOWN_CLASSES.items():
+    for writer_name, known_class in KNOWN_WRITE_BEHAVIOURS.items():
         package = writer_name.partition(".")[0].replace("_", "-")
         suffix_pattern = re.escape(package.removeprefix("octodns"))
         version = re.escape(known_class.version)

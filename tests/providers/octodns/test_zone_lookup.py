@@ -17,7 +17,7 @@ from dnslb.providers.common.generic_provider import (
 from dnslb.providers.octodns.class_loader import SecretScrubber
 from dnslb.providers.octodns.provider import OctodnsService
 from dnslb.providers.octodns.worker_pool import WorkerPool
-from dnslb.providers.octodns.worker_protocol import ProviderClass
+from dnslb.providers.octodns.worker_protocol import ProviderSpec
 from tests.providers.octodns.harness import OctodnsHarness
 
 pytestmark = pytest.mark.usefixtures("fast_worker_startup")
@@ -27,7 +27,7 @@ class ScriptedListingService(OctodnsService):
     """A service whose listings return each of ``responses`` in turn, repeating the last."""
 
     def __init__(self, *responses: frozenset[str] | ProviderError) -> None:
-        super().__init__(WorkerPool(ProviderClass("a.B", {}), SecretScrubber((), {})))
+        super().__init__(WorkerPool(ProviderSpec("a.B", {}), SecretScrubber((), {})))
         self._responses = list(responses)
         self.listing_count = 0
 
@@ -40,7 +40,7 @@ class ScriptedListingService(OctodnsService):
         return response
 
 
-def directory(
+def make_scripted_provider(
     *responses: frozenset[str] | ProviderError,
 ) -> tuple[ServiceProvider, ScriptedListingService]:
     service = ScriptedListingService(*responses)
@@ -51,7 +51,7 @@ BOTH_ZONES = frozenset({"example.org", "sub.example.org"})
 
 
 async def test_one_listing_serves_many_names(autojump_clock: trio.testing.MockClock) -> None:
-    provider, service = directory(BOTH_ZONES)
+    provider, service = make_scripted_provider(BOTH_ZONES)
     zone_by_name: dict[str, str | None] = {}
 
     async def look_up_zone(name: str) -> None:
@@ -71,7 +71,7 @@ async def test_one_listing_serves_many_names(autojump_clock: trio.testing.MockCl
 async def test_cached_listing_expires_sooner_for_misses_than_for_hits(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    provider, service = directory(frozenset({"example.org"}), BOTH_ZONES)
+    provider, service = make_scripted_provider(frozenset({"example.org"}), BOTH_ZONES)
     assert await provider.find_zone("example.com") is None
     await trio.sleep(ZONE_MISS_AGE_S_MAX - 2)
     assert await provider.find_zone("example.com") is None
@@ -89,7 +89,7 @@ async def test_cached_listing_expires_sooner_for_misses_than_for_hits(
 async def test_failed_or_empty_listing_is_an_error_not_a_missing_zone(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    provider, _ = directory(ProviderTemporary("no luck"), frozenset(), BOTH_ZONES)
+    provider, _ = make_scripted_provider(ProviderTemporary("no luck"), frozenset(), BOTH_ZONES)
     with pytest.raises(ProviderTemporary, match="no luck"):
         await provider.find_zone("example.com")
     with pytest.raises(ProviderRefusal, match="lists no zones"):
@@ -100,7 +100,7 @@ async def test_failed_or_empty_listing_is_an_error_not_a_missing_zone(
 async def test_failed_listing_fails_all_waiters_without_retry(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    provider, service = directory(ProviderTemporary("no luck"), BOTH_ZONES)
+    provider, service = make_scripted_provider(ProviderTemporary("no luck"), BOTH_ZONES)
     failure_count = 0
 
     async def try_lookup() -> None:

@@ -8,11 +8,11 @@ from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService
-from tests.system.servers.pdns import API_KEY, rrset
+from tests.system.servers.pdns import API_KEY, make_api_rrset
 
 ZONE, WWW = "example.org", "www.example.org"
 TOKEN = FencingToken("tests", 1, 1, "nonce")
-MARKER_RRSET = rrset(f"_dnslb.{ZONE}", "TXT", f'"{marker.format_marker(TOKEN)}"', ttl=300)
+MARKER_RRSET = make_api_rrset(f"_dnslb.{ZONE}", "TXT", f'"{marker.format_marker(TOKEN)}"', ttl=300)
 OLD_RRSET = RRset(RRsetKey(WWW, "A"), 60, ("192.0.2.1", "192.0.2.2"))
 NEW_RRSET = RRset(OLD_RRSET.key, 60, ("192.0.2.1",))
 

@@ -26,12 +26,12 @@ from tests.providers.powerdns.harness import (
     provider,
     write_rrset,
 )
-from tests.system.servers.pdns import Pdns, pdns, pdns_server, rrset, start_pdns
+from tests.system.servers.pdns import Pdns, make_api_rrset, pdns, pdns_server, start_pdns
 
 __all__ = ["pdns", "pdns_server"]
 API_NAME = f"api.{ZONE}"
 NAMES = frozenset({WWW})
-WWW_RRSET = rrset(WWW, "A", *OLD_RRSET.values)
+WWW_RRSET = make_api_rrset(WWW, "A", *OLD_RRSET.values)
 
 
 def with_disabled_record(rrset: dict[str, Any], content: str) -> dict[str, Any]:
@@ -52,10 +52,10 @@ class InterceptingProxy:
 
     async def start(self, nursery: trio.Nursery) -> str:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        nursery.start_soon(trio.serve_listeners, self._handle, [listener])
+        nursery.start_soon(trio.serve_listeners, self._handle_connection, [listener])
         return f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
 
-    async def _handle(self, stream: trio.SocketStream) -> None:
+    async def _handle_connection(self, stream: trio.SocketStream) -> None:
         # The provider cancels its other requests when one fails.
         with suppress(trio.BrokenResourceError):
             async with stream:
@@ -137,7 +137,7 @@ async def test_primary_zone_on_server_that_never_notifies_is_not_ready(
 ) -> None:
     name = "www.example.net"
     pdns_without_rectify_or_notify.add_zone(
-        "example.net", rrset(name, "A", "192.0.2.1"), kind="Master"
+        "example.net", make_api_rrset(name, "A", "192.0.2.1"), kind="Master"
     )
     dns_provider = provider(pdns_without_rectify_or_notify.url)
     assert (
@@ -211,7 +211,7 @@ async def test_disabled_standby_is_enabled_when_published(
     pdns: Pdns, rtype: str, primary_ip: str, standby_ip: str
 ) -> None:
     pdns.add_zone(
-        ZONE, with_disabled_record(rrset(WWW, rtype, primary_ip), standby_ip), MARKER_RRSET
+        ZONE, with_disabled_record(make_api_rrset(WWW, rtype, primary_ip), standby_ip), MARKER_RRSET
     )
     key = RRsetKey(WWW, rtype)
     dns_provider = provider(pdns.url)
@@ -231,7 +231,7 @@ async def test_malformed_record_at_another_name_blocks_nothing_and_disabled_reco
     assert (reading.rrsets, reading.blockers) == ({OLD_RRSET.key: OLD_RRSET}, {})
     assert await dns_provider.name_servers(ZONE) == ("ns.example.net",)
     await write_rrset(dns_provider, OLD_RRSET, NEW_RRSET)
-    pdns.change(ZONE, rrset(corrupt_name, "MX"))
+    pdns.change(ZONE, make_api_rrset(corrupt_name, "MX"))
     assert pdns.records(ZONE)[WWW, "A"] == (60, ["#192.0.2.9", "192.0.2.1"])
 
 
@@ -247,8 +247,10 @@ async def test_malformed_address_blocks_only_its_name_and_is_not_read_as_absent(
 
 
 async def test_reading_by_name_finds_wildcards_and_delegations(pdns: Pdns) -> None:
-    wildcard = rrset(f"*.{ZONE}", "MX", "10 mail.example.net.")
-    pdns.add_zone(ZONE, wildcard, rrset(f"sub.{ZONE}", "NS", "ns.example.net."), MARKER_RRSET)
+    wildcard = make_api_rrset(f"*.{ZONE}", "MX", "10 mail.example.net.")
+    pdns.add_zone(
+        ZONE, wildcard, make_api_rrset(f"sub.{ZONE}", "NS", "ns.example.net."), MARKER_RRSET
+    )
     store_invalid_record(pdns, f"other.{ZONE}", "A")
     reading = await provider(pdns.url).read(ZONE, NAMES | {f"a.sub.{ZONE}"})
     assert {name: wildcard.rtypes for name, wildcard in reading.wildcards.items()} == {WWW: ("MX",)}
@@ -291,7 +293,7 @@ async def test_name_in_a_zone_variant_is_not_ready_but_still_written(
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
     """The responses about variants have the form that PowerDNS 5.1.4 gives them."""
-    pdns.add_zone(ZONE, WWW_RRSET, rrset(API_NAME, "A", "192.0.2.1"), MARKER_RRSET)
+    pdns.add_zone(ZONE, WWW_RRSET, make_api_rrset(API_NAME, "A", "192.0.2.1"), MARKER_RRSET)
     variant_id = f"{ZONE}..inside"
     zone_names = (f"{ZONE}.", variant_id, f"{ZONE}..deleted", "example.net..inside")
     variant = {"id": variant_id, "name": variant_id}

@@ -31,7 +31,7 @@ from tests.providers.powerdns.harness import (
     provider,
     write_rrset,
 )
-from tests.system.servers.pdns import API_KEY, Pdns, pdns, pdns_server, rrset
+from tests.system.servers.pdns import API_KEY, Pdns, make_api_rrset, pdns, pdns_server
 
 __all__ = ["pdns", "pdns_server"]
 
@@ -40,7 +40,7 @@ __all__ = ["pdns", "pdns_server"]
 
 
 async def test_disabled_records_and_comments_are_preserved(pdns: Pdns) -> None:
-    www_rrset = rrset(WWW, "A", *OLD_RRSET.values, "192.0.2.9")
+    www_rrset = make_api_rrset(WWW, "A", *OLD_RRSET.values, "192.0.2.9")
     www_rrset["records"][2]["disabled"] = True
     www_rrset["comments"] = [{"content": "do not touch", "account": "ops"}]
     pdns.add_zone(ZONE, www_rrset, MARKER_RRSET)
@@ -61,10 +61,10 @@ async def test_plan_is_applied_atomically(pdns: Pdns) -> None:
 
     class RacingService(PowerDnsService):
         async def change(self, *arguments: Any) -> None:
-            pdns.change(ZONE, rrset("new.example.org", "CNAME", "elsewhere.example.net."))
+            pdns.change(ZONE, make_api_rrset("new.example.org", "CNAME", "elsewhere.example.net."))
             await super().change(*arguments)
 
-    pdns.add_zone(ZONE, rrset(WWW, "A", *OLD_RRSET.values), MARKER_RRSET)
+    pdns.add_zone(ZONE, make_api_rrset(WWW, "A", *OLD_RRSET.values), MARKER_RRSET)
     dns_provider = PowerDnsProvider(RacingService(pdns.url, lambda: API_KEY), TOKEN.owner_id)
     changes = (
         Change(OLD_RRSET.key, OLD_RRSET, NEW_RRSET, "t", "health"),
@@ -79,10 +79,22 @@ async def test_plan_is_applied_atomically(pdns: Pdns) -> None:
 @pytest.mark.parametrize(
     ("name", "record", "message"),
     [
-        ("a.b.example.org", rrset("b.example.org", "NS", "ns.example.net."), "below the NS"),
-        ("a.d.example.org", rrset("d.example.org", "DNAME", "example.net."), "below the DNAME"),
-        (WWW, rrset(WWW, "ALIAS", "example.net."), "type ALIAS at PowerDNS"),
-        (WWW, rrset(WWW, "LUA", "A \"ifportup(443, {'192.0.2.1'})\""), "type LUA at PowerDNS"),
+        (
+            "a.b.example.org",
+            make_api_rrset("b.example.org", "NS", "ns.example.net."),
+            "below the NS",
+        ),
+        (
+            "a.d.example.org",
+            make_api_rrset("d.example.org", "DNAME", "example.net."),
+            "below the DNAME",
+        ),
+        (WWW, make_api_rrset(WWW, "ALIAS", "example.net."), "type ALIAS at PowerDNS"),
+        (
+            WWW,
+            make_api_rrset(WWW, "LUA", "A \"ifportup(443, {'192.0.2.1'})\""),
+            "type LUA at PowerDNS",
+        ),
     ],
 )
 async def test_names_with_conflicting_record_types_are_refused(
@@ -97,7 +109,7 @@ async def test_names_with_conflicting_record_types_are_refused(
 
 async def test_secondary_zone_is_refused(pdns: Pdns) -> None:
     pdns.add_zone(ZONE, kind="Slave", nameservers=[], masters=["127.0.0.9"])
-    pdns.change(ZONE, rrset(WWW, "A", "192.0.2.1"))
+    pdns.change(ZONE, make_api_rrset(WWW, "A", "192.0.2.1"))
     with pytest.raises(ProviderRefusal, match="point dnslb at its primary server"):
         await provider(pdns.url).read(ZONE, frozenset({WWW}))
 
@@ -170,7 +182,7 @@ async def test_rejected_api_key_is_reread_from_its_file(pdns: Pdns, tmp_path: Pa
 
 
 async def test_dump_shows_requests_but_not_the_api_key(pdns: Pdns) -> None:
-    pdns.add_zone(ZONE, rrset(WWW, "A", *OLD_RRSET.values), MARKER_RRSET)
+    pdns.add_zone(ZONE, make_api_rrset(WWW, "A", *OLD_RRSET.values), MARKER_RRSET)
     dump_lines: list[str] = []
     await write_rrset(provider(pdns.url, dump=dump_lines.append), OLD_RRSET, NEW_RRSET)
     dump = "\n".join(dump_lines)

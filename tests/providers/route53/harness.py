@@ -11,10 +11,10 @@ from dnslb.model.dns.rate_limit import RateLimit
 from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
-from dnslb.providers.route53.credentials import AwsCredentials
+from dnslb.providers.route53.credentials import AwsSigner
 from dnslb.providers.route53.provider import Route53Api, Route53Provider
 from tests.conformance.provider import (
-    ALIAS,
+    ALIAS_NAME,
     ALIAS_TARGET,
     INITIAL_RRSETS,
     INNER_ZONE,
@@ -23,7 +23,7 @@ from tests.conformance.provider import (
     ZONE,
 )
 from tests.doubles.hosted.api import API_TOKEN
-from tests.doubles.route53_moto import KEY_ID, MotoRoute53
+from tests.doubles.route53_moto import ACCESS_KEY_ID, MotoRoute53
 
 MARKER_NAME = f"_dnslb.{ZONE}"
 AWS_ENVIRONMENT = {
@@ -31,7 +31,7 @@ AWS_ENVIRONMENT = {
     "AWS_CONFIG_FILE": os.devnull,
     "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
     "BOTO_CONFIG": os.devnull,
-    "AWS_ACCESS_KEY_ID": KEY_ID,
+    "AWS_ACCESS_KEY_ID": ACCESS_KEY_ID,
     "AWS_SECRET_ACCESS_KEY": API_TOKEN,
 }
 
@@ -43,11 +43,11 @@ class Route53Harness:
         self.aws = moto_route53
         self.zone_id = moto_route53.add_zone(ZONE)
         moto_route53.add_zone(INNER_ZONE)
-        moto_route53.put(INNER_ZONE, "NS", 300, ["ns-2048.awsdns-64.com."])
+        moto_route53.put_rrset(INNER_ZONE, "NS", 300, ["ns-2048.awsdns-64.com."])
         for record_set in INITIAL_RRSETS:
-            moto_route53.put(*record_set.key, record_set.ttl, record_set.values)
-        moto_route53.put(ALIAS, "CNAME", 300, [ALIAS_TARGET])
-        moto_route53.put(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
+            moto_route53.put_rrset(*record_set.key, record_set.ttl, record_set.values)
+        moto_route53.put_rrset(ALIAS_NAME, "CNAME", 300, [ALIAS_TARGET])
+        moto_route53.put_rrset(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
         self.write_marker(TOKEN)
         self.dump_lines: list[str] = []
         self.started_providers: list[Route53Provider] = []
@@ -55,7 +55,7 @@ class Route53Harness:
 
     def restart(self, zone_ids: Mapping[str, str] = {}, profile: str | None = None) -> None:
         """Replace the provider with one that remembers nothing."""
-        credentials = AwsCredentials(self.aws.url, profile)
+        credentials = AwsSigner(self.aws.url, profile)
         high_limit = RateLimit(10_000, 1.0)
         self.api = Route53Api(
             self.aws.url, credentials, zone_ids, dump=self.dump_lines.append, limit=high_limit
@@ -64,7 +64,7 @@ class Route53Harness:
         self.started_providers.append(self.provider)
 
     def write_marker(self, token: FencingToken) -> None:
-        self.aws.put(MARKER_NAME, "TXT", 300, [f'"{marker.format_marker(token)}"'])
+        self.aws.put_rrset(MARKER_NAME, "TXT", 300, [f'"{marker.format_marker(token)}"'])
 
     def add_filler_names(self, count: int) -> None:
         """Add ``count`` names that sort between the ownership marker and www."""
@@ -72,10 +72,10 @@ class Route53Harness:
             self.aws.add(f"host{i}.{ZONE}", "A", 60, ["198.51.100.1", "198.51.100.2"])
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
-        self.aws.put(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
+        self.aws.put_rrset(*key, *((rrset.ttl, rrset.values) if rrset else (0, ())))
 
     async def set_cname(self, name: str, target: str) -> None:
-        self.aws.put(name, "CNAME", 300, [f"{target}."])
+        self.aws.put_rrset(name, "CNAME", 300, [f"{target}."])
 
     async def break_zone(self) -> None:
         del self.aws.backend.zones[self.zone_id]

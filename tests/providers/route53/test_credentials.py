@@ -18,7 +18,7 @@ from botocore.credentials import ProcessProvider
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from tests.conformance.provider import MANAGED_NAMES, ZONE
 from tests.doubles.hosted.api import API_TOKEN, Call, Reply
-from tests.doubles.route53_moto import KEY_ID, error
+from tests.doubles.route53_moto import ACCESS_KEY_ID, error
 from tests.providers.route53.harness import Route53Harness, provider_harness
 
 __all__ = ["provider_harness"]
@@ -33,7 +33,7 @@ def credential_script(
     """The profile's credential_process, which issues credentials that are due for a refresh."""
     expires_at = (datetime.now(UTC) + timedelta(minutes=5)).isoformat()
     credentials = {
-        "AccessKeyId": KEY_ID,
+        "AccessKeyId": ACCESS_KEY_ID,
         "SecretAccessKey": API_TOKEN,
         "SessionToken": "session-token",
     }
@@ -41,7 +41,7 @@ def credential_script(
     (path := tmp_path / "issue").write_text(f"echo '{credentials_json}'")
     (tmp_path / "config").write_text(f"[profile dns]\ncredential_process = sh {path}\n")
     monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
-    provider_harness.aws.credentials_by_key_id = {KEY_ID: (API_TOKEN, "session-token")}
+    provider_harness.aws.credentials_by_key_id = {ACCESS_KEY_ID: (API_TOKEN, "session-token")}
     provider_harness.restart(profile="dns")
     return path
 
@@ -53,7 +53,7 @@ def unblock_event() -> Iterator[threading.Event]:
     event.set()
 
 
-def hang_until(event: threading.Event, monkeypatch: pytest.MonkeyPatch) -> None:
+def block_credential_process_until(event: threading.Event, monkeypatch: pytest.MonkeyPatch) -> None:
     real_retrieve = ProcessProvider._retrieve_credentials_using
 
     def blocking_retrieve(*arguments: Any) -> Any:
@@ -85,7 +85,7 @@ async def test_valid_credentials_stay_in_use_if_their_refresh_hangs(
 ) -> None:
     await provider_harness.provider.read(ZONE, MANAGED_NAMES)
     monkeypatch.setattr("dnslb.providers.route53.credentials.REFRESH_WAIT_S_MAX", 0.01)
-    hang_until(unblock_event, monkeypatch)
+    block_credential_process_until(unblock_event, monkeypatch)
     assert (await provider_harness.provider.read(ZONE, MANAGED_NAMES)).rrsets
 
 
@@ -99,7 +99,7 @@ async def test_rejection_is_reported_if_reloading_the_credentials_hangs(
     await trio.Path(credential_script).write_text(re.sub('"Expiration": "[^"]*", ', "", text))
     await provider_harness.provider.read(ZONE, MANAGED_NAMES)
     monkeypatch.setattr("dnslb.providers.common.http_api.CREDENTIAL_RELOAD_S_MAX", 0.01)
-    hang_until(unblock_event, monkeypatch)
+    block_credential_process_until(unblock_event, monkeypatch)
     provider_harness.aws.credentials_by_key_id = {}
     with pytest.raises(ProviderRefusal, match="InvalidClientTokenId"):
         await provider_harness.provider.read(ZONE, MANAGED_NAMES)
@@ -137,7 +137,7 @@ async def test_echoed_authorization_header_is_redacted(
         await provider_harness.provider.read(ZONE, MANAGED_NAMES)
     signature = provider_harness.aws.calls[0].headers["Authorization"].rpartition("=")[2]
     output = f"{exc_info.value} {provider_harness.dump_lines}"
-    assert KEY_ID not in output
+    assert ACCESS_KEY_ID not in output
     assert signature not in output
 
 

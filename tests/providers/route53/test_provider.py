@@ -21,7 +21,7 @@ from dnslb.errors import (
 from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.providers.hosted.api import Batch
 from dnslb.providers.hosted.condition_probe import BatchConditionProbe
-from dnslb.providers.route53.credentials import AwsCredentials
+from dnslb.providers.route53.credentials import AwsSigner
 from tests.conformance.fence import fence_of
 from tests.conformance.provider import (
     API,
@@ -30,13 +30,13 @@ from tests.conformance.provider import (
     TOKEN,
     WWW,
     ZONE,
+    address_rrset,
     apply_plan,
     plan_for,
-    rrset,
     write_rrsets,
 )
 from tests.doubles.hosted.api import API_TOKEN, Fault, Reply
-from tests.doubles.route53_moto import KEY_ID, error
+from tests.doubles.route53_moto import ACCESS_KEY_ID, error
 from tests.providers.route53.harness import (
     MARKER_NAME,
     Route53Harness,
@@ -45,7 +45,7 @@ from tests.providers.route53.harness import (
 )
 
 __all__ = ["provider_harness"]
-FAILOVER_RRSET = rrset(WWW, "192.0.2.1")
+FAILOVER_RRSET = address_rrset(WWW, "192.0.2.1")
 SOA_XML = (
     f"<ResourceRecordSet><Name>{ZONE}.</Name><Type>SOA</Type><TTL>1</TTL><ResourceRecords>"
     "<ResourceRecord><Value>ns. me. 1 1 1 1 1</Value></ResourceRecord></ResourceRecords>"
@@ -90,7 +90,7 @@ async def test_failover_takes_three_calls(
 
 async def test_fifty_names_share_one_batch(provider_harness: Route53Harness) -> None:
     provider_harness.add_filler_names(50)
-    rrsets = [rrset(f"host{i}.{ZONE}", "198.51.100.1") for i in range(50)]
+    rrsets = [address_rrset(f"host{i}.{ZONE}", "198.51.100.1") for i in range(50)]
     assert await fail_over(provider_harness, *rrsets) == ["GET", "POST", "GET"]
 
 
@@ -100,7 +100,7 @@ async def test_change_beyond_the_batch_limit_is_split_and_pages_are_followed(
 ) -> None:
     provider_harness.add_filler_names(400)
     addresses = [f"192.0.2.{host}" for host in range(1, 9)]
-    rrsets = [rrset(f"host{i}.{ZONE}", *addresses) for i in range(150)]
+    rrsets = [address_rrset(f"host{i}.{ZONE}", *addresses) for i in range(150)]
     assert await fail_over(provider_harness, *rrsets) == [
         *(f"GET {MARKER_NAME}.", "POST", "POST", "GET"),
         f"GET {provider_harness.aws.calls[-1].query['name']}",
@@ -151,7 +151,7 @@ async def test_condition_probe_reports_what_the_service_does_and_never_sends_the
 async def test_condition_probe_leaves_a_foreign_txt_record_alone(
     provider_harness: Route53Harness,
 ) -> None:
-    provider_harness.aws.put(API, "TXT", 60, ['"theirs"'])
+    provider_harness.aws.put_rrset(API, "TXT", 60, ['"theirs"'])
     probe = BatchConditionProbe(provider_harness.api)
     with pytest.raises(ProviderRefusal, match="already has a TXT record"):
         await probe.run(ZONE, API)
@@ -167,8 +167,8 @@ async def test_wildcard_is_created_and_withdrawn(
     provider_harness: Route53Harness, filler_count: int
 ) -> None:
     provider_harness.add_filler_names(filler_count)
-    await fail_over(provider_harness, rrset(f"*.{ZONE}", "192.0.2.1", "192.0.2.2"))
-    await fail_over(provider_harness, rrset(f"*.{ZONE}", "192.0.2.2"))
+    await fail_over(provider_harness, address_rrset(f"*.{ZONE}", "192.0.2.1", "192.0.2.2"))
+    await fail_over(provider_harness, address_rrset(f"*.{ZONE}", "192.0.2.2"))
     assert stored_addresses(provider_harness, rf"\052.{ZONE}") == ["192.0.2.2"]
 
 
@@ -188,7 +188,7 @@ async def test_special_record_set_blocks_only_its_name(
     assert {key.name for key in reading.blockers} == {NEW_NAME}
     assert f"uses {feature}" in reading.blockers[RRsetKey(NEW_NAME, "A")].cause
     with pytest.raises(ProviderRefusal, match=feature):
-        await fail_over(provider_harness, rrset(NEW_NAME, "192.0.2.8"))
+        await fail_over(provider_harness, address_rrset(NEW_NAME, "192.0.2.8"))
     assert provider_harness.aws.writes == []
     await fail_over(provider_harness, FAILOVER_RRSET)
 
@@ -197,7 +197,7 @@ async def test_ambiguous_zone_is_refused_until_its_id_is_configured(
     provider_harness: Route53Harness,
 ) -> None:
     private_zone_id = provider_harness.aws.add_zone(ZONE, private=True)
-    provider_harness.aws.put(MARKER_NAME, "TXT", 0, ())
+    provider_harness.aws.put_rrset(MARKER_NAME, "TXT", 0, ())
     with pytest.raises(ProviderRefusal, match=rf"{private_zone_id} \(private\).*route53-zones"):
         await provider_harness.provider.read(ZONE, MANAGED_NAMES)
     provider_harness.aws.denied_actions = {"ListHostedZones"}
@@ -205,7 +205,7 @@ async def test_ambiguous_zone_is_refused_until_its_id_is_configured(
     public_rrsets = provider_harness.aws.rrsets()
     await fence_of(provider_harness).take(ZONE, TOKEN)
     await fail_over(provider_harness, FAILOVER_RRSET)
-    assert (await provider_harness.api.hosted_zone(ZONE)).is_private
+    assert (await provider_harness.api.resolve_zone(ZONE)).is_private
     assert provider_harness.aws.rrsets() == public_rrsets
 
 
@@ -282,7 +282,7 @@ async def test_next_page_starts_at_the_set_identifier(provider_harness: Route53H
 async def test_unusable_listing_is_an_error_and_not_an_empty_zone(
     provider_harness: Route53Harness, reply: Reply
 ) -> None:
-    provider_harness.aws.faults.append(Fault("GET", "/rrset", reply, times=3))
+    provider_harness.aws.faults.append(Fault("GET", "/rrset", reply, remaining_count=3))
     with pytest.raises(ProviderTemporary):
         await provider_harness.provider.read(ZONE, MANAGED_NAMES)
 
@@ -304,7 +304,7 @@ async def test_failed_batch_is_classified(
 ) -> None:
     monkeypatch.setattr("dnslb.providers.common.http_api.THROTTLE_PAUSES_S", (0.001,))
     await fence_of(provider_harness).take(ZONE, TOKEN)
-    provider_harness.aws.faults.append(Fault("POST", "/rrset/", reply, times=2))
+    provider_harness.aws.faults.append(Fault("POST", "/rrset/", reply, remaining_count=2))
     with pytest.raises(error_type):
         await fail_over(provider_harness, FAILOVER_RRSET)
 
@@ -315,7 +315,7 @@ async def test_throttled_batch_is_repeated(
 ) -> None:
     monkeypatch.setattr("dnslb.providers.common.http_api.THROTTLE_PAUSES_S", (0.001, 0.001))
     provider_harness.aws.faults.append(
-        Fault("POST", "/rrset/", error(400, error_code, "busy"), times=2)
+        Fault("POST", "/rrset/", error(400, error_code, "busy"), remaining_count=2)
     )
     assert await fail_over(provider_harness, FAILOVER_RRSET) == [
         "GET",
@@ -386,8 +386,12 @@ async def test_expiring_credentials_are_refreshed(
     provider_harness: Route53Harness, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     def issue_credentials(token: str, expires_at: str) -> None:
-        provider_harness.aws.credentials_by_key_id = {KEY_ID: (API_TOKEN, token)}
-        credentials = {"AccessKeyId": KEY_ID, "SecretAccessKey": API_TOKEN, "SessionToken": token}
+        provider_harness.aws.credentials_by_key_id = {ACCESS_KEY_ID: (API_TOKEN, token)}
+        credentials = {
+            "AccessKeyId": ACCESS_KEY_ID,
+            "SecretAccessKey": API_TOKEN,
+            "SessionToken": token,
+        }
         (tmp_path / "issued").write_text(
             json.dumps({"Version": 1, "Expiration": expires_at, **credentials})
         )
@@ -409,7 +413,7 @@ async def test_wrong_secret_is_explained_and_no_secret_is_shown(
 ) -> None:
     token = "session/token+value=="
     monkeypatch.setenv("AWS_SESSION_TOKEN", token)
-    provider_harness.aws.credentials_by_key_id = {KEY_ID: ("another secret", token)}
+    provider_harness.aws.credentials_by_key_id = {ACCESS_KEY_ID: ("another secret", token)}
     with pytest.raises(ProviderRefusal, match="check the AWS secret access key") as exc_info:
         await provider_harness.provider.read(ZONE, MANAGED_NAMES)
     output = "\n".join([str(exc_info.value), *provider_harness.dump_lines])
@@ -452,11 +456,11 @@ async def test_signing_region_follows_the_partition(
     monkeypatch: pytest.MonkeyPatch, host: str, region: str
 ) -> None:
     use_fake_aws_credentials(monkeypatch)
-    authorization = await AwsCredentials(f"https://{host}").sign("GET", f"https://{host}/", b"")
+    authorization = await AwsSigner(f"https://{host}").sign("GET", f"https://{host}/", b"")
     assert f"/{region}/route53/aws4_request" in authorization.headers["Authorization"]
 
 
 def test_missing_botocore_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "botocore", None)
     with pytest.raises(ConfigError, match="install dnslb with its route53 extra"):
-        AwsCredentials("https://route53.amazonaws.com")
+        AwsSigner("https://route53.amazonaws.com")

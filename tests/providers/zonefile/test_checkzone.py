@@ -15,7 +15,7 @@ from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, ServerSerial
 from dnslb.model.election.lease import FencingToken
 from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile import checkzone as checkzone_module
-from dnslb.providers.zonefile.checkzone import ALERT_KIND, ALERTS_MAX, NewZoneFileCheck
+from dnslb.providers.zonefile.checkzone import ALERT_KIND, ALERTS_MAX, NewZoneFileChecker
 from dnslb.providers.zonefile.lint import find_limit_violations, find_zone_errors
 from dnslb.providers.zonefile.named_read_access import NamedProcess
 from dnslb.providers.zonefile.provider import ZoneFileProvider
@@ -33,9 +33,9 @@ $TTL 300
 ns1 A 127.0.0.1
 www 60 A 192.0.2.1
 """
-BROKEN_TEXT = TEXT + "mail A 192.0.2.300\n"
-GDNSD_TEXT = TEXT + "geo 30 DYNA weighted!w\ncdn 30/10 DYNC geoip!c\n"
-UNDERSCORE_TEXT = TEXT + "my_app A 192.0.2.5\n"
+INVALID_ZONE_TEXT = TEXT + "mail A 192.0.2.300\n"
+GDNSD_ZONE_TEXT = TEXT + "geo 30 DYNA weighted!w\ncdn 30/10 DYNC geoip!c\n"
+UNDERSCORE_ZONE_TEXT = TEXT + "my_app A 192.0.2.5\n"
 
 
 class FakeZoneListener:
@@ -51,13 +51,13 @@ class FakeZoneListener:
         pass
 
 
-class ZoneDirectory:
+class ZoneDirectoryHarness:
     """A provider at work on the files of a directory."""
 
     def __init__(self, directory: Path, nursery: trio.Nursery) -> None:
         self.directory = directory
         self.nursery = nursery
-        self.recorder = AlertRecorder()
+        self.alert_recorder = AlertRecorder()
         self.listener = FakeZoneListener(ZONE)
         self.provider = ZoneFileProvider(directory)
 
@@ -65,7 +65,7 @@ class ZoneDirectory:
         self.provider = ZoneFileProvider(
             self.directory, clock=FakeClock(wall_at=0.0), query_serials=query_serials
         )
-        self.nursery.start_soon(self.provider.run, self.recorder)
+        self.nursery.start_soon(self.provider.run, self.alert_recorder)
         self.nursery.start_soon(self.provider.watch, self.listener)
 
     async def write_externally(self, text: str, zone: str = ZONE) -> None:
@@ -85,7 +85,7 @@ class ZoneDirectory:
         """Return each alert's severity and text by subject."""
         return {
             subject: alert
-            for (kind, subject), alert in self.recorder.alerts_by_key.items()
+            for (kind, subject), alert in self.alert_recorder.alerts_by_key.items()
             if kind == ALERT_KIND
         }
 
@@ -97,13 +97,13 @@ def which_except_nice(program: str) -> str | None:
 @pytest.fixture
 async def zone_dir(
     tmp_path: Path, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
-) -> ZoneDirectory:
+) -> ZoneDirectoryHarness:
     for name in ("POLL_INTERVAL_S", "RECHECK_INTERVAL_S", "WRITE_PAUSE_S"):
         monkeypatch.setattr(checkzone_module, name, 0.01)
     monkeypatch.setattr(checkzone_module, "TIME_SHARE_MAX", 1.0)
     # At the lowest priority its turn may not come for minutes beside other tests.
     monkeypatch.setattr(checkzone_module, "_find_program", which_except_nice)
-    return ZoneDirectory(tmp_path, nursery)
+    return ZoneDirectoryHarness(tmp_path, nursery)
 
 
 @pytest.fixture
@@ -118,9 +118,11 @@ async def wait_until(condition: Callable[[], bool]) -> None:
 
 
 @pytest.mark.usefixtures("require_checkconf")
-async def test_syntax_error_raises_alert_without_blocking_writes(zone_dir: ZoneDirectory) -> None:
+async def test_syntax_error_raises_alert_without_blocking_writes(
+    zone_dir: ZoneDirectoryHarness,
+) -> None:
     zone_dir.start()
-    await zone_dir.write_externally(BROKEN_TEXT)
+    await zone_dir.write_externally(INVALID_ZONE_TEXT)
     await wait_until(lambda: bool(zone_dir.alerts()))
     severity, message = zone_dir.alerts()[ZONE]
     assert severity == "critical"
@@ -131,7 +133,7 @@ async def test_syntax_error_raises_alert_without_blocking_writes(zone_dir: ZoneD
     assert zone_dir.alerts()
     await zone_dir.write_externally(TEXT)
     await wait_until(lambda: not zone_dir.alerts())
-    await zone_dir.write_externally(BROKEN_TEXT)
+    await zone_dir.write_externally(INVALID_ZONE_TEXT)
     await wait_until(lambda: bool(zone_dir.alerts()))
     zone_dir.listener.kept = []  # the zone has left the configuration, or another instance writes
     await wait_until(lambda: not zone_dir.alerts())
@@ -139,7 +141,7 @@ async def test_syntax_error_raises_alert_without_blocking_writes(zone_dir: ZoneD
 
 @pytest.mark.usefixtures("require_checkconf")
 async def test_included_file_is_found_where_named_finds_it(
-    zone_dir: ZoneDirectory, tmp_path: Path
+    zone_dir: ZoneDirectoryHarness, tmp_path: Path
 ) -> None:
     """Below its own directory, which is mostly one above that of the zone files."""
     zone_dir.directory = tmp_path / "zones"
@@ -156,11 +158,11 @@ async def test_included_file_is_found_where_named_finds_it(
 
 
 async def test_built_in_parser_validates_when_check_tools_are_missing(
-    zone_dir: ZoneDirectory, monkeypatch: pytest.MonkeyPatch
+    zone_dir: ZoneDirectoryHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(checkzone_module, "_find_program", lambda program: None)
     zone_dir.start()
-    await zone_dir.write_externally(BROKEN_TEXT)
+    await zone_dir.write_externally(INVALID_ZONE_TEXT)
     await wait_until(lambda: bool(zone_dir.alerts()))
     assert (
         f"{ZONE}.zone: line 6: '192.0.2.300' is not a valid address" in zone_dir.alerts()[ZONE][1]
@@ -204,7 +206,7 @@ def test_our_own_reader_agrees_with_the_tools(tmp_path: Path, line: str, is_brok
     "line", ["$GENERATE 1-3 host$ A 192.0.2", "mail A 192.0.2.300", "my_app A 192.0.2.5"]
 )
 async def test_existing_errors_do_not_block_adding_a_name(
-    zone_dir: ZoneDirectory, line: str
+    zone_dir: ZoneDirectoryHarness, line: str
 ) -> None:
     file = zone_dir.directory / f"{ZONE}.zone"
     file.write_text(f"{TEXT}{line}\n")
@@ -218,7 +220,7 @@ async def test_existing_errors_do_not_block_adding_a_name(
 
 
 @pytest.mark.usefixtures("require_checkconf")
-async def test_rrset_above_the_record_limit_raises_alert(zone_dir: ZoneDirectory) -> None:
+async def test_rrset_above_the_record_limit_raises_alert(zone_dir: ZoneDirectoryHarness) -> None:
     """Its tools do not count them."""
     zone_dir.listener.kept = [ZONE, "good.example"]
     zone_dir.start()
@@ -247,7 +249,7 @@ def test_name_above_the_type_limit_is_reported() -> None:
 
 
 async def test_file_unreadable_by_named_raises_alert(
-    zone_dir: ZoneDirectory, world_readable_dir: Path, monkeypatch: pytest.MonkeyPatch
+    zone_dir: ZoneDirectoryHarness, world_readable_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     other_user_process = NamedProcess(os.getuid() + 1, frozenset({os.getgid() + 1}))
     monkeypatch.setattr(checkzone_module, "running_named_processes", lambda: [other_user_process])
@@ -264,7 +266,7 @@ async def test_file_unreadable_by_named_raises_alert(
     await wait_until(lambda: not zone_dir.alerts())
 
 
-def serial_querier(serial: int | None) -> QuerySerials:
+def make_serial_querier(serial: int | None) -> QuerySerials:
     async def query_serials(zone: str) -> list[ServerSerial]:
         await trio.lowlevel.checkpoint()
         return [ServerSerial("ns1", "127.0.0.1", serial, f"returns serial {serial}", True)]
@@ -276,25 +278,25 @@ def serial_querier(serial: int | None) -> QuerySerials:
 @pytest.mark.parametrize(
     ("text", "ask", "severity"),
     [
-        (UNDERSCORE_TEXT, None, "warning"),
-        (f"{UNDERSCORE_TEXT}mail A 192.0.2.300\n", None, "critical"),
-        (UNDERSCORE_TEXT, serial_querier(6), "critical"),
+        (UNDERSCORE_ZONE_TEXT, None, "warning"),
+        (f"{UNDERSCORE_ZONE_TEXT}mail A 192.0.2.300\n", None, "critical"),
+        (UNDERSCORE_ZONE_TEXT, make_serial_querier(6), "critical"),
         # Its server is configured to accept such names.
-        (UNDERSCORE_TEXT, serial_querier(7), None),
+        (UNDERSCORE_ZONE_TEXT, make_serial_querier(7), None),
         # No server accepts this, because the serial was not raised.
-        (BROKEN_TEXT, serial_querier(7), "critical"),
-        (GDNSD_TEXT, serial_querier(7), None),
-        (GDNSD_TEXT, serial_querier(6), "critical"),
+        (INVALID_ZONE_TEXT, make_serial_querier(7), "critical"),
+        (GDNSD_ZONE_TEXT, make_serial_querier(7), None),
+        (GDNSD_ZONE_TEXT, make_serial_querier(6), "critical"),
     ],
 )
 async def test_alert_severity_depends_on_whether_the_server_loaded_the_file(
-    zone_dir: ZoneDirectory, text: str, ask: QuerySerials | None, severity: str | None
+    zone_dir: ZoneDirectoryHarness, text: str, ask: QuerySerials | None, severity: str | None
 ) -> None:
     zone_dir.listener.kept = [ZONE, "broken.example"]
     zone_dir.start(ask)
     await zone_dir.write_externally(text)
     await trio.sleep(0.1)
-    await zone_dir.write_externally(BROKEN_TEXT, "broken.example")  # comes later
+    await zone_dir.write_externally(INVALID_ZONE_TEXT, "broken.example")  # comes later
     await wait_until(lambda: "broken.example" in zone_dir.alerts())
     assert zone_dir.alerts().get(ZONE, (None,))[0] == severity
 
@@ -302,13 +304,13 @@ async def test_alert_severity_depends_on_whether_the_server_loaded_the_file(
 @pytest.mark.usefixtures("require_checkconf")
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_file_is_accepted_once_the_server_has_loaded_our_write(
-    zone_dir: ZoneDirectory, tmp_path: Path, restarts: bool
+    zone_dir: ZoneDirectoryHarness, tmp_path: Path, restarts: bool
 ) -> None:
     """The write comes before the first check, and may come from the process before this one."""
     state_file, written_serials = tmp_path / "versions.json", list[int]()
 
     async def query_serials(zone: str) -> Collection[ServerSerial]:
-        return await serial_querier(written_serials[0] if zone == ZONE else None)(zone)
+        return await make_serial_querier(written_serials[0] if zone == ZONE else None)(zone)
 
     zone_dir.provider = ZoneFileProvider(
         zone_dir.directory, query_serials=query_serials, state_file=state_file
@@ -327,19 +329,19 @@ async def test_file_is_accepted_once_the_server_has_loaded_our_write(
         )
         await zone_dir.provider.read(ZONE, frozenset({f"www.{ZONE}"}))
     zone_dir.listener.kept = [ZONE, "broken.example"]
-    await zone_dir.write_externally(BROKEN_TEXT, "broken.example")
-    zone_dir.nursery.start_soon(zone_dir.provider.run, zone_dir.recorder)
+    await zone_dir.write_externally(INVALID_ZONE_TEXT, "broken.example")
+    zone_dir.nursery.start_soon(zone_dir.provider.run, zone_dir.alert_recorder)
     zone_dir.nursery.start_soon(zone_dir.provider.watch, zone_dir.listener)
     await wait_until(lambda: "broken.example" in zone_dir.alerts())
     assert ZONE not in zone_dir.alerts()
 
 
 @pytest.mark.usefixtures("require_checkconf")
-async def test_alerts_for_many_broken_files_are_capped(zone_dir: ZoneDirectory) -> None:
+async def test_alerts_for_many_broken_files_are_capped(zone_dir: ZoneDirectoryHarness) -> None:
     zone_dir.listener.kept = [f"z{i}.example" for i in range(ALERTS_MAX + 3)]
     zone_dir.start()
     for zone in zone_dir.listener.kept:
-        await zone_dir.write_externally(BROKEN_TEXT, zone)
+        await zone_dir.write_externally(INVALID_ZONE_TEXT, zone)
     await wait_until(
         lambda: (
             zone_dir.alerts()
@@ -355,20 +357,20 @@ class BlockingCheckconf:
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         directory.mkdir()
-        self.call_log, self.gate_file = directory / "asked", directory / "door"
+        self.call_log_file, self.gate_file = directory / "asked", directory / "door"
         program, real_program = directory / "named-checkconf", shutil.which("named-checkconf")
         program.write_text(
-            f"#!/bin/sh\necho x >> {self.call_log}\n"
+            f"#!/bin/sh\necho x >> {self.call_log_file}\n"
             f"while ! [ -e {self.gate_file} ]; do sleep 0.01; done\n"
             f'exec {real_program} "$@"\n'
         )
         program.chmod(0o755)
-        self.call_log.touch()
+        self.call_log_file.touch()
         monkeypatch.setenv("PATH", f"{directory}:{os.environ['PATH']}")
 
     @property
     def run_count(self) -> int:
-        return len(self.call_log.read_text().split())
+        return len(self.call_log_file.read_text().split())
 
 
 @pytest.fixture
@@ -379,10 +381,10 @@ def blocking_checkconf(
 
 
 async def test_file_changed_during_validation_is_validated_again(
-    zone_dir: ZoneDirectory, blocking_checkconf: BlockingCheckconf
+    zone_dir: ZoneDirectoryHarness, blocking_checkconf: BlockingCheckconf
 ) -> None:
     zone_dir.start()
-    await zone_dir.write_externally(BROKEN_TEXT)
+    await zone_dir.write_externally(INVALID_ZONE_TEXT)
     await wait_until(lambda: blocking_checkconf.run_count == 1)
     await zone_dir.write_externally(TEXT)
     blocking_checkconf.gate_file.touch()
@@ -392,10 +394,10 @@ async def test_file_changed_during_validation_is_validated_again(
 
 
 async def test_running_validation_does_not_delay_writes(
-    zone_dir: ZoneDirectory, blocking_checkconf: BlockingCheckconf
+    zone_dir: ZoneDirectoryHarness, blocking_checkconf: BlockingCheckconf
 ) -> None:
     zone_dir.start()
-    await zone_dir.write_externally(BROKEN_TEXT)
+    await zone_dir.write_externally(INVALID_ZONE_TEXT)
     await wait_until(lambda: blocking_checkconf.run_count == 1)
     await zone_dir.replace_address(1, 2)  # does not wait
     await wait_until(lambda: blocking_checkconf.run_count > 1)
@@ -404,14 +406,16 @@ async def test_running_validation_does_not_delay_writes(
 
 
 async def test_valid_file_is_not_revalidated_after_own_writes(
-    zone_dir: ZoneDirectory, blocking_checkconf: BlockingCheckconf, monkeypatch: pytest.MonkeyPatch
+    zone_dir: ZoneDirectoryHarness,
+    blocking_checkconf: BlockingCheckconf,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(checkzone_module, "RECHECK_INTERVAL_S", 1000.0)
     blocking_checkconf.gate_file.touch()
     zone_dir.listener.kept = [ZONE, "broken.example"]
     zone_dir.start()
     await zone_dir.write_externally(TEXT)
-    await zone_dir.write_externally(BROKEN_TEXT, "broken.example")
+    await zone_dir.write_externally(INVALID_ZONE_TEXT, "broken.example")
     await wait_until(lambda: bool(zone_dir.alerts()))
     old_run_count = blocking_checkconf.run_count
     await zone_dir.replace_address(1, 2)
@@ -423,13 +427,13 @@ async def test_valid_file_is_not_revalidated_after_own_writes(
 async def test_new_files_are_validated_in_a_batch_and_the_broken_one_is_reported(
     tmp_path: Path,
 ) -> None:
-    check, error_by_zone = NewZoneFileCheck(), dict[str, str | None]()
+    check, error_by_zone = NewZoneFileChecker(), dict[str, str | None]()
     old_file = tmp_path / "old"
     old_file.write_text(TEXT)
 
     async def validate_zone(index: int) -> None:
         zone, new_file = f"z{index}.example", tmp_path / f"new{index}"
-        new_file.write_text(BROKEN_TEXT if index == 5 else TEXT)
+        new_file.write_text(INVALID_ZONE_TEXT if index == 5 else TEXT)
         error_by_zone[zone] = await check.find_new_error(
             zone, new_file, old_file, tmp_path, any_name=False
         )

@@ -11,17 +11,17 @@ import pytest
 from dnslb.errors import ProviderConflict, ProviderRefusal
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.providers.zonefile.edit import apply_plan, locate_entries, next_serial, rrsets_of
-from dnslb.providers.zonefile.parser import ZoneText, parse
+from dnslb.providers.zonefile.parser import ZoneText, parse_zone_file
 from tests.programs import require_program
 
 ZONE = "example.org"
 ZONE_HEADER = "$TTL 300\n@ SOA ns1 hostmaster 7 3600 900 1w 300\n@ NS ns1\n"
-BUMPED_HEADER = ZONE_HEADER.replace(" 7 ", " 8 ")
+NEXT_SERIAL_HEADER = ZONE_HEADER.replace(" 7 ", " 8 ")
 NAMES = frozenset(f"{label}.{ZONE}" for label in ("www", "new", "new.sub", "sub", "www.sub", "w1"))
 
 
 def parse_zone(body: str, header: str = ZONE_HEADER) -> ZoneText:
-    return parse(header + dedent(body), ZONE, "the zone", NAMES)
+    return parse_zone_file(header + dedent(body), ZONE, "the zone", NAMES)
 
 
 def make_change(zone: ZoneText, name: str, *values: str, rtype: str = "A", ttl: int = 60) -> Change:
@@ -34,8 +34,8 @@ def make_change(zone: ZoneText, name: str, *values: str, rtype: str = "A", ttl: 
 def edited_text(zone: ZoneText, *changes: Change) -> str:
     zone = apply_plan(zone, Plan(ZONE, changes, 0), "the zone")
     text = zone.text
-    assert parse(text, ZONE, "the zone", NAMES).records == zone.records
-    return text.removeprefix(BUMPED_HEADER)
+    assert parse_zone_file(text, ZONE, "the zone", NAMES).records == zone.records
+    return text.removeprefix(NEXT_SERIAL_HEADER)
 
 
 MIXED_TTL_CASES = {

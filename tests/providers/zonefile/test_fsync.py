@@ -11,14 +11,14 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.providers.zonefile.disk import DirectorySync
+from dnslb.providers.zonefile.disk import DirectorySyncer
 
 
 class SlowDisk:
     """A disk on which each sync blocks until the test releases it."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.started_count = 0
+        self.started_sync_count = 0
         self.error: OSError | None = None
         self._permits = threading.Semaphore(0)
         self._sync_started = trio.Event()
@@ -31,11 +31,11 @@ class SlowDisk:
             raise self.error
 
     def _record_start(self) -> None:
-        self.started_count += 1
+        self.started_sync_count += 1
         self._sync_started.set()
 
     async def wait_started(self, count: int) -> None:
-        while self.started_count < count:
+        while self.started_sync_count < count:
             self._sync_started = trio.Event()
             await self._sync_started.wait()
 
@@ -46,7 +46,7 @@ class SlowDisk:
 async def test_concurrent_waiters_share_the_next_directory_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    disk, directory_sync, finished_names = SlowDisk(monkeypatch), DirectorySync(), []
+    disk, directory_sync, finished_names = SlowDisk(monkeypatch), DirectorySyncer(), []
 
     async def sync(name: str) -> None:
         await directory_sync.sync(tmp_path)
@@ -63,13 +63,13 @@ async def test_concurrent_waiters_share_the_next_directory_sync(
         assert finished_names == ["first"]
         disk.release_syncs()
     assert len(finished_names) == 51
-    assert disk.started_count == 2
+    assert disk.started_sync_count == 2
 
 
 async def test_failed_sync_fails_only_its_own_waiters(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    disk, directory_sync, errnos = SlowDisk(monkeypatch), DirectorySync(), []
+    disk, directory_sync, errnos = SlowDisk(monkeypatch), DirectorySyncer(), []
     disk.error = OSError(errno.EIO, "broken")
 
     async def sync() -> None:
@@ -92,9 +92,9 @@ async def test_cancelled_caller_still_waits_for_the_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The new file is already in place, so its durability is part of the write's outcome."""
-    disk, directory_sync = SlowDisk(monkeypatch), DirectorySync()
+    disk, directory_sync = SlowDisk(monkeypatch), DirectorySyncer()
     disk.release_syncs()
     with trio.CancelScope() as scope:
         scope.cancel()
         await directory_sync.sync(tmp_path)
-    assert disk.started_count == 1
+    assert disk.started_sync_count == 1

@@ -5,17 +5,17 @@ from __future__ import annotations
 import pytest
 
 from dnslb.errors import ProviderRefusal
-from dnslb.providers.zonefile.parser import IndirectRecord, ReadInclude, ZoneText, parse
+from dnslb.providers.zonefile.parser import IndirectRecord, ReadInclude, ZoneText, parse_zone_file
 
 SOA_TEXT = "@ 60 SOA ns1 hostmaster 7 3600 900 1w 300\n@ 60 NS ns1\n"
 WWW_LINE = "www 60 A 192.0.2.1\n"
-NAMES = frozenset({"www.example.org", "api.example.org"})
+MANAGED_NAMES = frozenset({"www.example.org", "api.example.org"})
 
 
 def parse_zone(text: str, read_include: ReadInclude | None = None) -> ZoneText:
     """Parse ``text`` as a UTF-8 file."""
     text = text.encode().decode("latin-1")
-    zone = parse(text, "example.org", "the zone", NAMES, read_include)
+    zone = parse_zone_file(text, "example.org", "the zone", MANAGED_NAMES, read_include)
     assert zone.text == text
     return zone
 
@@ -24,7 +24,7 @@ def parse_zone(text: str, read_include: ReadInclude | None = None) -> ZoneText:
 def test_utf_16_file_is_refused_with_encoding_hint(encoding: str) -> None:
     text = (SOA_TEXT + WWW_LINE).encode(encoding).decode("latin-1")
     with pytest.raises(ProviderRefusal, match=r"the zone is encoded as UTF-16.*save it as UTF-8"):
-        parse(text, "example.org", "the zone", NAMES)
+        parse_zone_file(text, "example.org", "the zone", MANAGED_NAMES)
 
 
 def parse_a_records(text: str) -> list[tuple[str, int, str]]:

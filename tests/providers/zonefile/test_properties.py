@@ -16,7 +16,7 @@ from dnslb.errors import ProviderRefusal
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
 from dnslb.providers.zonefile.edit import apply_plan, locate_entries, rrsets_of
 from dnslb.providers.zonefile.lint import find_zone_errors
-from dnslb.providers.zonefile.parser import ZoneFileEntry, ZoneText, parse
+from dnslb.providers.zonefile.parser import ZoneFileEntry, ZoneText, parse_zone_file
 from tests.programs import needs_program, require_program
 from tests.providers.zonefile.zone_strategies import (
     ADDRESSES_BY_RTYPE,
@@ -25,13 +25,17 @@ from tests.providers.zonefile.zone_strategies import (
     zone_texts,
 )
 
-NAMES = tuple(f"{label}{ZONE}" for label in ("www.", "api.", "new.", "deep.sub.", "www.sub.", ""))
-KEYS = tuple(RRsetKey(name, rtype) for name in NAMES for rtype in ADDRESSES_BY_RTYPE)
+MANAGED_NAMES = tuple(
+    f"{label}{ZONE}" for label in ("www.", "api.", "new.", "deep.sub.", "www.sub.", "")
+)
+MANAGED_RRSET_KEYS = tuple(
+    RRsetKey(name, rtype) for name in MANAGED_NAMES for rtype in ADDRESSES_BY_RTYPE
+)
 
 
 @st.composite
 def desired_states(draw: st.DrawFn) -> dict[RRsetKey, RRset | None]:
-    keys = draw(st.lists(st.sampled_from(KEYS), min_size=1, max_size=4, unique=True))
+    keys = draw(st.lists(st.sampled_from(MANAGED_RRSET_KEYS), min_size=1, max_size=4, unique=True))
     desired_by_key: dict[RRsetKey, RRset | None] = {}
     for key in keys:
         addresses = ADDRESSES_BY_RTYPE[key.rtype]
@@ -42,7 +46,7 @@ def desired_states(draw: st.DrawFn) -> dict[RRsetKey, RRset | None]:
 
 
 def plan_for(zone: ZoneText, desired_by_key: dict[RRsetKey, RRset | None]) -> Plan | None:
-    current_by_key = rrsets_of(zone, locate_entries(zone, NAMES))
+    current_by_key = rrsets_of(zone, locate_entries(zone, MANAGED_NAMES))
     changes = tuple(
         Change(key, current_by_key.get(key), new_rrset, "a test", "health", "a test empties it")
         for key, new_rrset in desired_by_key.items()
@@ -68,13 +72,13 @@ def parse_with_dnspython(text: str) -> ZoneRecords:
     return records_by_key
 
 
-def foreign_text(entries: Iterable[ZoneFileEntry]) -> str:
+def unmanaged_text(entries: Iterable[ZoneFileEntry]) -> str:
     """All that is not an address at one of NAMES; the last line end left out, and the SOA with its
     serial blanked."""
     text = "".join(
         entry.text
         for entry in entries
-        if not (entry.owner in NAMES and entry.rtype in ADDRESSES_BY_RTYPE)
+        if not (entry.owner in MANAGED_NAMES and entry.rtype in ADDRESSES_BY_RTYPE)
     )
     return re.sub(r"\( \d+ ;", "( serial ;", text).rstrip("\r\n")
 
@@ -86,9 +90,9 @@ def edited_zone_or_refusal(zone: ZoneText, plan: Plan) -> ZoneText | str:
         return str(refusal)
 
 
-def check_step(text: str, desired_by_key: dict[RRsetKey, RRset | None]) -> str:
+def apply_and_verify(text: str, desired_by_key: dict[RRsetKey, RRset | None]) -> str:
     """Apply ``desired_by_key`` to ``text``, and check the result against the invariant."""
-    zone = parse(text, ZONE, "the zone", NAMES)
+    zone = parse_zone_file(text, ZONE, "the zone", MANAGED_NAMES)
     plan = plan_for(zone, desired_by_key)
     if plan is None:
         event("nothing to do")
@@ -100,8 +104,11 @@ def check_step(text: str, desired_by_key: dict[RRsetKey, RRset | None]) -> str:
         event("refused")
         return text
     event("written")
-    assert parse(zone_or_refusal.text, ZONE, "the zone", NAMES).records == zone_or_refusal.records
-    assert foreign_text(zone_or_refusal.entries) == foreign_text(zone.entries)
+    assert (
+        parse_zone_file(zone_or_refusal.text, ZONE, "the zone", MANAGED_NAMES).records
+        == zone_or_refusal.records
+    )
+    assert unmanaged_text(zone_or_refusal.entries) == unmanaged_text(zone.entries)
     expected_by_key = parse_with_dnspython(text)
     for change in plan.changes:
         expected_by_key.pop(change.key, None)
@@ -116,13 +123,13 @@ def test_only_what_the_plan_names_changes(
     text: str, steps: list[dict[RRsetKey, RRset | None]]
 ) -> None:
     for desired_by_key in steps:
-        text = check_step(text, desired_by_key)
+        text = apply_and_verify(text, desired_by_key)
 
 
 def parse_with_dnslb(text: str) -> ZoneRecords:
     """The addresses at NAMES as dnslb reads them."""
-    zone = parse(text, ZONE, "the zone", NAMES)
-    rrsets = rrsets_of(zone, locate_entries(zone, NAMES)).values()
+    zone = parse_zone_file(text, ZONE, "the zone", MANAGED_NAMES)
+    rrsets = rrsets_of(zone, locate_entries(zone, MANAGED_NAMES)).values()
     return {(r.key.name, r.key.rtype): (r.ttl, frozenset(r.values)) for r in rrsets}
 
 
@@ -144,7 +151,7 @@ def test_our_names_are_read_as_dnspython_reads_them(text: str) -> None:
 
 
 def is_managed(name: str, rtype: str) -> bool:
-    return name in NAMES and rtype in ADDRESSES_BY_RTYPE
+    return name in MANAGED_NAMES and rtype in ADDRESSES_BY_RTYPE
 
 
 @settings(max_examples=25)
@@ -245,7 +252,7 @@ def test_truncated_or_garbled_file_is_parsed_or_refused_without_crashing(
     for position in data.draw(st.sets(st.integers(0, len(tokens) - 1), max_size=3)):
         tokens[position] += data.draw(st.sampled_from(GARBAGE_FRAGMENTS))
     with suppress(ProviderRefusal):
-        zone = parse("".join(tokens), ZONE, "the zone", NAMES)
+        zone = parse_zone_file("".join(tokens), ZONE, "the zone", MANAGED_NAMES)
         if (plan := plan_for(zone, wanted)) is not None:
             apply_plan(zone, plan, "the zone")
     with suppress(ProviderRefusal):
@@ -254,4 +261,4 @@ def test_truncated_or_garbled_file_is_parsed_or_refused_without_crashing(
 
 @given(zone_texts())
 def test_parsing_preserves_the_text_exactly(text: str) -> None:
-    assert parse(text, ZONE, "the zone", NAMES).text == text
+    assert parse_zone_file(text, ZONE, "the zone", MANAGED_NAMES).text == text

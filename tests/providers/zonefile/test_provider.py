@@ -42,7 +42,7 @@ from tests.providers.alert_recorder import AlertRecorder
 
 ZONE = "example.org"
 WWW_KEY = RRsetKey("www.example.org", "A")
-NAMES = frozenset({WWW_KEY.name})
+MANAGED_NAMES = frozenset({WWW_KEY.name})
 TOKEN = FencingToken("tests", 1, 0, "nonce")
 TEXT = """\
 $TTL 300
@@ -103,7 +103,7 @@ async def test_ambiguous_zone_file_candidates_are_refused(tmp_path: Path) -> Non
     assert await provider.find_zone("www.local") is None
 
 
-def rrset(*values: str) -> RRset:
+def www_rrset(*values: str) -> RRset:
     return RRset(WWW_KEY, 60, tuple(sorted(values)))
 
 
@@ -111,7 +111,7 @@ def change_plan(old_rrset: RRset, new_rrset: RRset) -> Plan:
     return Plan(ZONE, (Change(WWW_KEY, old_rrset, new_rrset, "a test", "health"),), 0)
 
 
-FAILOVER_PLAN = change_plan(rrset("192.0.2.1"), rrset("192.0.2.2"))
+FAILOVER_PLAN = change_plan(www_rrset("192.0.2.1"), www_rrset("192.0.2.2"))
 
 
 async def write(provider: ZoneFileProvider, plan: Plan = FAILOVER_PLAN) -> tuple[str, ...]:
@@ -165,7 +165,7 @@ async def test_large_file_is_written_as_intended_without_reading_it_whole_again(
 async def test_serial_stays_ahead_of_what_was_served_before(zone_path: Path) -> None:
     provider = make_provider_for(zone_path)
     zone_path.write_text(TEXT.replace(" 7 ", " 2025010203 "))
-    await provider.read(ZONE, NAMES)
+    await provider.read(ZONE, MANAGED_NAMES)
     zone_path.write_text(TEXT)  # an old copy is put back
     await write(provider)
     assert " 2025010204 " in zone_path.read_text()
@@ -175,17 +175,17 @@ async def test_address_in_an_included_file_is_read_and_never_duplicated(zone_pat
     provider = make_provider_for(zone_path)
     zone_path.write_text(TEXT.replace("www 60 A 192.0.2.1\n", "$INCLUDE common\n"))
     with pytest.raises(ProviderRefusal, match=r"'common', .* was not found .* an absolute path"):
-        await provider.read(ZONE, NAMES)
+        await provider.read(ZONE, MANAGED_NAMES)
     included_file = zone_path.parent.parent / "common"  # below the directory of `named`
     included_file.write_text("www 60 A 192.0.2.1\n")
-    assert (await provider.read(ZONE, NAMES)).rrsets == {WWW_KEY: rrset("192.0.2.1")}
+    assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets == {WWW_KEY: www_rrset("192.0.2.1")}
     with pytest.raises(ProviderRefusal, match="comes from the included file common"):
         await write(provider)
     included_file.write_text("mail 60 A 192.0.2.1\n")
-    assert (await provider.read(ZONE, NAMES)).rrsets == {}
+    assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets == {}
     (zone_path.parent / "common").write_text("www 60 A 192.0.2.1\n")
     with pytest.raises(ProviderRefusal, match="is ambiguous"):
-        await make_provider_for(zone_path).read(ZONE, NAMES)
+        await make_provider_for(zone_path).read(ZONE, MANAGED_NAMES)
 
 
 @pytest.mark.parametrize("file_kind", ["missing", "directory", "link to nothing", "pipe", "loop"])
@@ -201,7 +201,7 @@ async def test_unusable_zone_file_is_an_error(zone_path: Path, file_kind: str) -
         zone_path.symlink_to(zone_path.name)
     provider = make_provider_for(zone_path)
     with pytest.raises(ProviderRefusal, match=r"example\.org\.zone"):
-        await provider.read(ZONE, NAMES)
+        await provider.read(ZONE, MANAGED_NAMES)
     with pytest.raises(ProviderRefusal):
         await provider.prepare(FAILOVER_PLAN, TOKEN)
     if file_kind != "missing":  # a broken link must not send us to the zone above
@@ -239,7 +239,7 @@ async def test_journal_with_newer_changes_means_that_named_owns_the_file(zone_pa
     prepared_write = await provider.prepare(FAILOVER_PLAN, TOKEN)
     write_bind_journal(zone_path, 8)
     with pytest.raises(ProviderRefusal, match=r"up to serial 8.* serial 7.* serial above 8"):
-        await provider.read(ZONE, NAMES)
+        await provider.read(ZONE, MANAGED_NAMES)
     with pytest.raises(ProviderRefusal, match="has a BIND journal"):
         await prepared_write.send()
     await prepared_write.aclose()
@@ -254,20 +254,20 @@ async def test_file_written_by_named_is_refused_if_it_has_a_journal(
 ) -> None:
     zone_path.write_text(text)
     await make_provider_for(zone_path).read(
-        ZONE, NAMES
+        ZONE, MANAGED_NAMES
     )  # without a journal, an operator put it here
     write_bind_journal(zone_path, 7)
     with pytest.raises(
         ProviderRefusal, match=r"named rewrites this file itself.* provider = .bind"
     ):
-        await make_provider_for(zone_path).read(ZONE, NAMES)
+        await make_provider_for(zone_path).read(ZONE, MANAGED_NAMES)
 
 
 async def test_file_with_unparsable_journal_is_refused(zone_path: Path) -> None:
     for header in (b"", b"something else".ljust(64)):
         Path(f"{zone_path}.jnl").write_bytes(header)
         with pytest.raises(ProviderRefusal, match="named rewrites this file itself"):
-            await make_provider_for(zone_path).read(ZONE, NAMES)
+            await make_provider_for(zone_path).read(ZONE, MANAGED_NAMES)
 
 
 async def test_static_zone_may_have_a_journal(zone_path: Path) -> None:
@@ -286,16 +286,16 @@ async def test_older_serial_is_noticed_and_raised(zone_path: Path) -> None:
     """An operator deploys their own version of the file, in which our addresses are correct."""
     provider = make_provider_for(zone_path)
     await write(provider)
-    await write(provider, change_plan(rrset("192.0.2.2"), rrset("192.0.2.1")))
-    assert not (await provider.read(ZONE, NAMES)).serial_fell
+    await write(provider, change_plan(www_rrset("192.0.2.2"), www_rrset("192.0.2.1")))
+    assert not (await provider.read(ZONE, MANAGED_NAMES)).serial_fell
     zone_path.write_text(TEXT.replace(" 7 ", " 8 ").replace("192.0.2.99", "192.0.2.98"))
-    reading = await provider.read(ZONE, NAMES)
+    reading = await provider.read(ZONE, MANAGED_NAMES)
     assert reading.serial_fell
     deployed_text, current_rrset = zone_path.read_text(), reading.rrsets[WWW_KEY]
     renewal = Change(WWW_KEY, current_rrset, current_rrset, "a test", "drift", is_renewal=True)
     await write(provider, Plan(ZONE, (renewal,), 0))
     assert zone_path.read_text() == deployed_text.replace(" 8 ", " 10 ")
-    assert not (await provider.read(ZONE, NAMES)).serial_fell
+    assert not (await provider.read(ZONE, MANAGED_NAMES)).serial_fell
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
@@ -307,22 +307,22 @@ async def test_content_change_without_serial_increase_is_detected_and_fixed(
     state_file = tmp_path / "versions"
     provider = ZoneFileProvider(zone_path.parent, clock=FakeClock(), state_file=state_file)
     await write(provider)
-    assert not (await provider.read(ZONE, NAMES)).serial_fell
+    assert not (await provider.read(ZONE, MANAGED_NAMES)).serial_fell
     if is_restarted:
         await provider.aclose()
         provider = ZoneFileProvider(zone_path.parent, clock=FakeClock(), state_file=state_file)
-        assert not (await provider.read(ZONE, NAMES)).serial_fell
+        assert not (await provider.read(ZONE, MANAGED_NAMES)).serial_fell
     deployed_text = (
         zone_path.read_text().replace(" 8 ", f" {serial} ").replace("192.0.2.99", "192.0.2.98")
     )
     zone_path.write_text(deployed_text)
-    reading = await provider.read(ZONE, NAMES)
+    reading = await provider.read(ZONE, MANAGED_NAMES)
     assert reading.serial_fell
     current_rrset = reading.rrsets[WWW_KEY]
     renewal = Change(WWW_KEY, current_rrset, current_rrset, "a test", "drift", is_renewal=True)
     await write(provider, Plan(ZONE, (renewal,), 0))
     assert zone_path.read_text() == deployed_text.replace(f" {serial} ", " 9 ")
-    assert not (await provider.read(ZONE, NAMES)).serial_fell
+    assert not (await provider.read(ZONE, MANAGED_NAMES)).serial_fell
 
 
 async def test_included_file_change_without_serial_increase_is_detected(zone_path: Path) -> None:
@@ -330,9 +330,9 @@ async def test_included_file_change_without_serial_increase_is_detected(zone_pat
     included_file.write_text("mail A 192.0.2.99\n")
     zone_path.write_text(TEXT.replace("mail A 192.0.2.99\n", "$INCLUDE more\n"))
     provider = make_provider_for(zone_path)
-    assert not (await provider.read(ZONE, NAMES)).serial_fell
+    assert not (await provider.read(ZONE, MANAGED_NAMES)).serial_fell
     included_file.write_text("mail A 192.0.2.98\n")
-    assert (await provider.read(ZONE, NAMES)).serial_fell
+    assert (await provider.read(ZONE, MANAGED_NAMES)).serial_fell
 
 
 async def test_corrupt_serial_cache_is_ignored_and_rewritten(
@@ -342,7 +342,7 @@ async def test_corrupt_serial_cache_is_ignored_and_rewritten(
     for corrupt_text in ("", "[]", '{"example.org": 7}', '{"example.org": [1, 2, 3, 4, 5]}'):
         state_file.write_text(corrupt_text)
         provider = ZoneFileProvider(zone_path.parent, clock=FakeClock(), state_file=state_file)
-        assert not (await provider.read(ZONE, NAMES)).serial_fell
+        assert not (await provider.read(ZONE, MANAGED_NAMES)).serial_fell
         await provider.aclose()
         assert "[7, " in state_file.read_text()
 
@@ -388,7 +388,7 @@ async def test_read_only_or_hard_linked_file_is_refused(
 
 async def test_edit_of_other_records_between_reading_and_writing_is_kept(zone_path: Path) -> None:
     provider = make_provider_for(zone_path)
-    await provider.read(ZONE, NAMES)
+    await provider.read(ZONE, MANAGED_NAMES)
     edited_text = TEXT.replace("192.0.2.99", "192.0.2.98")
     zone_path.write_text(edited_text)
     await write(provider)
@@ -415,7 +415,7 @@ async def test_recently_modified_file_is_not_read_until_it_is_stable(
 ) -> None:
     clock = FakeClock(wall_at=1_000_000.0 - trio.current_time())
     provider = ZoneFileProvider(zone_path.parent, clock=clock)
-    await provider.read(ZONE, NAMES)
+    await provider.read(ZONE, MANAGED_NAMES)
     zone_path.write_text("\n".join(TEXT.splitlines()[:3]) + "\n")  # half a file, yet a valid zone
     os.utime(zone_path, (1_000_000.0, 1_000_000.0))
     sleeps_s: list[float] = []
@@ -429,15 +429,15 @@ async def test_recently_modified_file_is_not_read_until_it_is_stable(
 
     monkeypatch.setattr(trio, "sleep", keep_editing)
     with pytest.raises(ProviderTemporary, match="modified less than 1 s ago") as exc_info:
-        await provider.read(ZONE, NAMES)
+        await provider.read(ZONE, MANAGED_NAMES)
     assert (exc_info.value.retry_after_s, sleeps_s) == (1.0, [1.0] * 5)
     with pytest.raises(ProviderTemporary):
         await provider.prepare(FAILOVER_PLAN, TOKEN)
     monkeypatch.setattr(trio, "sleep", stop_editing)
-    assert (await provider.read(ZONE, NAMES)).rrsets == {}
+    assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets == {}
 
 
-def failing_stub(error: int, calls: list[str], name: str) -> Callable[..., object]:
+def make_failing_stub(error: int, calls: list[str], name: str) -> Callable[..., object]:
     def fail(*arguments: object, **kwargs: object) -> object:
         calls.append(name)
         raise OSError(error, os.strerror(error))
@@ -451,9 +451,9 @@ async def test_failure_at_any_step_leaves_the_old_file(
     zone_path: Path, monkeypatch: pytest.MonkeyPatch, syscall: str, error: int
 ) -> None:
     provider = make_provider_for(zone_path)
-    await provider.read(ZONE, NAMES)
+    await provider.read(ZONE, MANAGED_NAMES)
     calls: list[str] = []
-    real_open, fail = os.open, failing_stub(error, calls, syscall)
+    real_open, fail = os.open, make_failing_stub(error, calls, syscall)
 
     def open_or_fail(path: Path, flags: int, mode: int = 0o777) -> object:
         return fail() if flags & os.O_CREAT else real_open(path, flags, mode)
@@ -476,11 +476,11 @@ async def test_directory_that_cannot_be_synced_is_an_unknown_outcome(
     provider = make_provider_for(zone_path)
     prepared_write = await provider.prepare(FAILOVER_PLAN, TOKEN)
     with monkeypatch.context() as patch:
-        patch.setattr(os, "fsync", failing_stub(errno.EIO, [], "fsync"))
+        patch.setattr(os, "fsync", make_failing_stub(errno.EIO, [], "fsync"))
         with pytest.raises(OutcomeUnknown, match="directory could not be synced"):
             await prepared_write.send()
     await prepared_write.aclose()
-    assert (await provider.read(ZONE, NAMES)).rrsets == {WWW_KEY: rrset("192.0.2.2")}
+    assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets == {WWW_KEY: www_rrset("192.0.2.2")}
 
 
 async def test_every_error_of_reading_is_a_provider_error(
@@ -488,9 +488,9 @@ async def test_every_error_of_reading_is_a_provider_error(
 ) -> None:
     for error in (errno.EACCES, errno.EIO, errno.EMFILE, errno.ESTALE):
         with monkeypatch.context() as patch:
-            patch.setattr(os, "read", failing_stub(error, [], "read"))
+            patch.setattr(os, "read", make_failing_stub(error, [], "read"))
             with pytest.raises(ProviderError, match=os.strerror(error)):
-                await make_provider_for(zone_path).read(ZONE, NAMES)
+                await make_provider_for(zone_path).read(ZONE, MANAGED_NAMES)
 
 
 async def test_stale_temporary_files_are_removed(zone_path: Path) -> None:
@@ -789,7 +789,7 @@ def logged_runs(log: Path) -> list[str]:
 
 async def wait_for_reloads(provider: ZoneFileProvider, log: Path, *, run_count: int) -> None:
     """Lets ``provider`` begin, as at a start, until the command has run ``run_count`` times."""
-    await provider.read(ZONE, NAMES)
+    await provider.read(ZONE, MANAGED_NAMES)
     async with trio.open_nursery() as nursery:
         listener = FakeZoneListener()
         nursery.start_soon(provider.watch, listener)
@@ -819,7 +819,7 @@ async def test_unconfirmed_reload_is_repeated_at_startup(
     zone_path.write_text(zone_path.read_text().replace(" 8 ", " 9 "))  # by another member
     await wait_for_reloads(make_provider(second_command), log, run_count=3)
     provider = make_provider(None)
-    await provider.read(ZONE, NAMES)
+    await provider.read(ZONE, MANAGED_NAMES)
     provider.set_reload_command(first_command)
     await wait_for_reloads(provider, log, run_count=4)
     assert logged_runs(log) == [ZONE] * 4
@@ -876,7 +876,7 @@ async def test_external_change_is_detected_once(
 
     zone_path.write_text(TEXT.replace("mail A 192.0.2.99\n", "$INCLUDE more\n"))
     (zone_path.parent / "more").write_text("mail A 192.0.2.99\n")
-    await provider.read(ZONE, NAMES)
+    await provider.read(ZONE, MANAGED_NAMES)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(provider.watch, listener)
         assert await collect_changes() == []
@@ -891,7 +891,7 @@ async def test_external_change_is_detected_once(
             assert await collect_changes() == [ZONE]
             assert await collect_changes() == []
         zone_path.write_text(TEXT)
-        await provider.read(ZONE, NAMES)
+        await provider.read(ZONE, MANAGED_NAMES)
         await collect_changes()  # one may have come between
         assert await collect_changes() == []
         nursery.cancel_scope.cancel()
@@ -903,7 +903,7 @@ async def test_change_is_reported_although_a_zone_lookup_saw_it_first(
     """The leader of a cluster probes the provider with such lookups every few seconds."""
     monkeypatch.setattr(disk_module, "POLL_INTERVAL_S", 0.01)
     provider, listener = make_provider_for(zone_path), FakeZoneListener()
-    await provider.read(ZONE, NAMES)
+    await provider.read(ZONE, MANAGED_NAMES)
     zone_path.write_text(TEXT.replace("192.0.2.99", "192.0.2.198"))
     os.utime(zone_path, (1, 1))
     assert await provider.find_zone(WWW_KEY.name) == ZONE
@@ -911,7 +911,7 @@ async def test_change_is_reported_although_a_zone_lookup_saw_it_first(
         nursery.start_soon(provider.watch, listener)
         await wait_until(lambda: listener.poll_count >= 6)
         assert listener.changed_zones == [ZONE]
-        await provider.read(ZONE, NAMES)
+        await provider.read(ZONE, MANAGED_NAMES)
         await write(provider)
         target_poll_count = listener.poll_count + 6
         await wait_until(lambda: listener.poll_count >= target_poll_count)
@@ -931,7 +931,7 @@ async def test_the_name_servers_are_read_from_the_zone_files(zone_path: Path) ->
 
 async def test_the_first_serial_of_a_file_is_remembered(zone_path: Path, tmp_path: Path) -> None:
     """A server with an old version can then be recognized as having one of ours."""
-    failback_plan = change_plan(rrset("192.0.2.2"), rrset("192.0.2.1"))
+    failback_plan = change_plan(www_rrset("192.0.2.2"), www_rrset("192.0.2.1"))
     for plan, expected_serials in ((FAILOVER_PLAN, (7, 8)), (failback_plan, (7, 9))):
         provider = ZoneFileProvider(zone_path.parent, state_file=tmp_path / "memory")
         await write(provider, plan)

@@ -12,9 +12,9 @@ from trio.testing import MockClock
 
 from dnslb.model.current_time import Now
 from dnslb.model.dns.readiness import WriteBlocked
-from dnslb.model.dns.records import ServedText
+from dnslb.model.dns.records import TxtQueryResult
 from dnslb.net.clock import Clock
-from dnslb.providers.zonefile.parser import ZoneText, parse
+from dnslb.providers.zonefile.parser import ZoneText, parse_zone_file
 from dnslb.providers.zonefile.reload import ReloadCommand
 from dnslb.providers.zonefile.reload_marker import (
     ReloadMarker,
@@ -30,7 +30,7 @@ ZONE_HEADER = "$TTL 60\n@ SOA ns h 1 3600 600 86400 300\n@ NS ns.example.net.\n"
 
 
 def parse_zone(text: str) -> ZoneText:
-    return parse(text, ZONE, "file", frozenset(), lambda name: "")
+    return parse_zone_file(text, ZONE, "file", frozenset(), lambda name: "")
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ class ReloadHarness:
     def __init__(self, *, dry_run: bool = False, timeout_s: float = 60.0) -> None:
         self.clock, self.alerts = SimulatedClock(), AlertRecorder()
         self.marker: ReloadMarker | None = None
-        self.served_text: ServedText | None = ServedText(1, (), is_guessed=False)
+        self.served_text: TxtQueryResult | None = TxtQueryResult(1, (), is_server_guessed=False)
         self.loads_at_once = False
         self.is_paused = False
         self.write_count = 0
@@ -82,7 +82,7 @@ class ReloadHarness:
         )
         self.probe.set_listener(self)
 
-    async def _query_servers(self, zone: str, name: str) -> list[ServedText]:
+    async def _query_servers(self, zone: str, name: str) -> list[TxtQueryResult]:
         return [self.served_text] if self.served_text else []
 
     def _get_probed_file(self, zone: str) -> ProbedFile:
@@ -106,7 +106,9 @@ class ReloadHarness:
 
     def load_zone(self) -> None:
         assert self.marker is not None
-        self.served_text = ServedText(1 + self.write_count, (self.marker.text,), is_guessed=False)
+        self.served_text = TxtQueryResult(
+            1 + self.write_count, (self.marker.text,), is_server_guessed=False
+        )
 
     async def run(self, seconds: float) -> None:
         with trio.move_on_after(seconds):
@@ -189,9 +191,9 @@ async def test_zone_that_may_not_be_written_is_reported_as_untested(
     assert reason in harness.untested_message
 
 
-@pytest.mark.parametrize("served_text", [None, ServedText(77, (), is_guessed=True)])
+@pytest.mark.parametrize("served_text", [None, TxtQueryResult(77, (), is_server_guessed=True)])
 async def test_nothing_is_written_if_no_server_has_this_zone(
-    autojump_clock: MockClock, served_text: ServedText | None
+    autojump_clock: MockClock, served_text: TxtQueryResult | None
 ) -> None:
     harness = ReloadHarness()
     harness.served_text = served_text

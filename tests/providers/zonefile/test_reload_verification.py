@@ -16,8 +16,8 @@ from dnslb.providers.zonefile import reload_verification as served_module
 from dnslb.providers.zonefile.provider import ZoneFileProvider
 from dnslb.providers.zonefile.reload_verification import (
     LoadedSerialMonitor,
-    RollbackAlerts,
-    ZoneLoadCheck,
+    RollbackAlertTracker,
+    ZoneLoadChecker,
 )
 from tests.providers.alert_recorder import AlertRecorder
 
@@ -52,7 +52,7 @@ class ScriptedServers:
 
 async def rejection_reason(*responses: list[ServerSerial]) -> str | None:
     """Return the result of verifying serial 8 after 7."""
-    check = ZoneLoadCheck(ScriptedServers(*responses).query_serials, Clock())
+    check = ZoneLoadChecker(ScriptedServers(*responses).query_serials, Clock())
     return await check.wait_until_loaded(ZONE, 8, 0, await check.up_to_date_local_servers(ZONE, 7))
 
 
@@ -104,16 +104,16 @@ async def test_server_that_does_not_load_the_new_serial_is_reported(
     assert await rejection_reason(*responses) == expected_reason
 
 
-def change(label: str, old_rrset: RRset | None, new_rrset: RRset | None) -> Change:
+def make_change(label: str, old_rrset: RRset | None, new_rrset: RRset | None) -> Change:
     key = RRsetKey(f"{label}.{ZONE}", "A")
     return Change(key, old_rrset, new_rrset, "a test", "health", "a test")
 
 
-def rrset(label: str, *values: str, ttl: int = 60) -> RRset:
+def make_rrset(label: str, *values: str, ttl: int = 60) -> RRset:
     return RRset(RRsetKey(f"{label}.{ZONE}", "A"), ttl, values)
 
 
-WWW_RRSET = rrset("www", "192.0.2.1")
+WWW_RRSET = make_rrset("www", "192.0.2.1")
 
 
 @pytest.fixture
@@ -143,9 +143,9 @@ async def test_rejected_zone_rolls_back_new_names_and_ttls_but_not_failovers(
     rollback = await verify_reload(
         zone_file,
         ScriptedServers([server_serial(LOCAL_IP, 7)]),
-        change("www", WWW_RRSET, rrset("www", "192.0.2.9")),
-        change("new", None, rrset("new", "192.0.2.2")),
-        change("ttl", rrset("ttl", "192.0.2.3"), rrset("ttl", "192.0.2.4", ttl=999)),
+        make_change("www", WWW_RRSET, make_rrset("www", "192.0.2.9")),
+        make_change("new", None, make_rrset("new", "192.0.2.2")),
+        make_change("ttl", make_rrset("ttl", "192.0.2.3"), make_rrset("ttl", "192.0.2.4", ttl=999)),
     )
     assert rollback is not None
     assert rollback.sentence.endswith(
@@ -161,7 +161,9 @@ async def test_failover_waits_for_no_server(tmp_path: Path) -> None:
     zone_file.write_text(TEXT)
     servers = ScriptedServers([server_serial(LOCAL_IP, 7)])
     assert (
-        await verify_reload(zone_file, servers, change("www", WWW_RRSET, rrset("www", "192.0.2.9")))
+        await verify_reload(
+            zone_file, servers, make_change("www", WWW_RRSET, make_rrset("www", "192.0.2.9"))
+        )
         is None
     )
     assert servers.query_count == 0
@@ -170,7 +172,7 @@ async def test_failover_waits_for_no_server(tmp_path: Path) -> None:
 async def test_rejection_alert_lasts_until_the_name_is_loaded_with_any_ttl(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    recorder, rollback_alerts = AlertRecorder(), RollbackAlerts(Clock())
+    recorder, rollback_alerts = AlertRecorder(), RollbackAlertTracker(Clock())
     async with trio.open_nursery() as nursery:
         nursery.start_soon(rollback_alerts.run, recorder)
         await trio.testing.wait_all_tasks_blocked()

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 ZONE = "example.org"
 MANAGED_OWNERS = ("www", "WWW", "api", "new", "deep.sub", "www.example.org.", "@")
-FOREIGN_OWNERS = ("mail", "ftp", "www2", "a.sub", "_dmarc", "*.wild", "ns1")
+UNMANAGED_OWNERS = ("mail", "ftp", "www2", "a.sub", "_dmarc", "*.wild", "ns1")
 UNPARSABLE_RECORDS = (
     'b\xc3\xbcro TXT "UTF-8"',
     '\xc3\xa0 TXT "a byte of this name is a space in Latin-1"',
@@ -29,7 +29,7 @@ _ADDRESS_SPELLINGS = {
     "2001:db8::1": ("2001:db8::1", "2001:DB8:0::0001"),
     "2001:db8::ffff": ("2001:DB8::FFFF",),
 }
-FOREIGN_RDATA = (
+UNMANAGED_RDATA = (
     'TXT "plain"',
     'TXT "semi;colon" "and (paren" "quote\\" inside"',
     'TXT ( "on"\n   "two" ; with a comment (\n   "lines" )',
@@ -53,7 +53,7 @@ class ZoneFileStyle:
     ends_with_newline: bool
 
 
-styles = st.builds(
+zone_file_styles = st.builds(
     ZoneFileStyle,
     newline=st.sampled_from(("\n", "\n", "\r\n")),
     default_ttl=st.sampled_from(("$TTL 300\n", "$ttl 1h ; one hour\n", "")),
@@ -79,14 +79,14 @@ def records(draw: st.DrawFn, owner: str, rdata: str, *, may_inherit: bool) -> st
 @st.composite
 def blocks(draw: st.DrawFn) -> str:
     """Generate consecutive records of one owner, with gaps between them."""
-    owner = draw(st.sampled_from(MANAGED_OWNERS + MANAGED_OWNERS + FOREIGN_OWNERS))
+    owner = draw(st.sampled_from(MANAGED_OWNERS + MANAGED_OWNERS + UNMANAGED_OWNERS))
     record_kinds = draw(
         st.lists(st.sampled_from(("A", "AAAA", "other", "other")), min_size=2, max_size=5)
     )
     text = ""
     for record_kind in record_kinds:
         if record_kind == "other":
-            rdata = draw(st.sampled_from(FOREIGN_RDATA))
+            rdata = draw(st.sampled_from(UNMANAGED_RDATA))
         else:
             address = draw(st.sampled_from(ADDRESSES_BY_RTYPE[record_kind]))
             spellings = _ADDRESS_SPELLINGS.get(address, (address,))
@@ -98,7 +98,7 @@ def blocks(draw: st.DrawFn) -> str:
 
 @st.composite
 def zone_texts(draw: st.DrawFn) -> str:
-    style = draw(styles)
+    style = draw(zone_file_styles)
     serial = draw(st.sampled_from(("1", "2025010199", "4294967295", "1767225600")))
     text = style.default_ttl + draw(st.sampled_from(("", "$ORIGIN example.org.\n", "; header\n")))
     text += f"@ {style.soa_ttl}IN SOA ns1 hostmaster ( {serial} ; serial ( \n 3600 900 1w 300 )\n"

@@ -18,12 +18,12 @@ from dnslb.errors import SourceError
 from dnslb.net.clock import FakeClock
 from dnslb.net.http.client import ClientResponse
 from dnslb.sources.etcd import source
-from dnslb.sources.etcd.apis import EtcdV2, EtcdV3
-from dnslb.sources.etcd.client import NO_LOGIN, Credentials, EtcdHttp, EtcdResponseTooLarge
+from dnslb.sources.etcd.apis import EtcdV2Api, EtcdV3Api
+from dnslb.sources.etcd.client import NO_CREDENTIALS, Credentials, EtcdHttp, EtcdResponseTooLarge
 from dnslb.sources.etcd.codec import KeyReading, KeyVersion
-from dnslb.sources.etcd.source import OMITTED_KIND, EtcdMonitorList
+from dnslb.sources.etcd.source import OMITTED_KIND, EtcdMonitorListStore
 from tests.sources.etcd.sample_data import OWN_MONITORS, REAUTHENTICATION_ERRORS, monitor_list
-from tests.sources.statuses import HTTP_MONITOR, READY_MONITOR
+from tests.sources.statuses import HTTP_MONITOR, READY_PATH_MONITOR
 
 URL = "http://192.0.2.53:2379"
 V2_HEADERS = {"x-etcd-index": "9", "x-etcd-cluster-id": "c"}
@@ -104,7 +104,7 @@ async def test_long_poll_returns_value_only_for_change_during_the_poll() -> None
         return v2_value_response("new", change_index)
 
     http = ScriptedEtcdHttp(lambda method, path, content: v2_value_response("old"), poll)
-    api = EtcdV2(as_http(http), NO_LOGIN)
+    api = EtcdV2Api(as_http(http), NO_CREDENTIALS)
     change_index = 10
     assert await api.wait(URL, "ams", 7) == KeyVersion("ams", b"new", 10)
     assert http.opened_paths == ["/v2/keys/ams?wait=true&waitIndex=8"]
@@ -120,7 +120,7 @@ async def test_oversized_long_poll_response_signals_change_without_value() -> No
     def respond(method: str, path: str, content: bytes | None) -> ClientResponse:
         raise EtcdResponseTooLarge("too large", V2_HEADERS)
 
-    api = EtcdV2(as_http(ScriptedEtcdHttp(respond, poll)), NO_LOGIN)
+    api = EtcdV2Api(as_http(ScriptedEtcdHttp(respond, poll)), NO_CREDENTIALS)
     assert await api.wait(URL, "ams", 7) is None
     # What stands there is no report, whatever it is, and the next poll waits behind it.
     assert await api.read(URL, "ams") == KeyReading(KeyVersion("ams", b"", 9), 9, "c")
@@ -133,7 +133,7 @@ async def test_a_poll_that_ends_without_an_event_is_a_failure() -> None:
 
     http = ScriptedEtcdHttp(lambda method, path, content: v2_value_response("old"), poll)
     with pytest.raises(SourceError, match="without reporting a change"):
-        await EtcdV2(as_http(http), NO_LOGIN).wait(URL, "ams", 7)
+        await EtcdV2Api(as_http(http), NO_CREDENTIALS).wait(URL, "ams", 7)
 
 
 async def test_v2_reads_request_quorum() -> None:
@@ -143,7 +143,7 @@ async def test_v2_reads_request_quorum() -> None:
         paths.append(path)
         return v2_value_response("fine")
 
-    await EtcdV2(as_http(ScriptedEtcdHttp(respond)), NO_LOGIN).read(URL, "a/b")
+    await EtcdV2Api(as_http(ScriptedEtcdHttp(respond)), NO_CREDENTIALS).read(URL, "a/b")
     assert paths == ["/v2/keys/a%2Fb?quorum=true"]
 
 
@@ -171,13 +171,13 @@ class OversizedValueStore:
 
 
 async def test_oversized_value_reads_as_empty_unless_replaced_meanwhile() -> None:
-    api = EtcdV3(as_http(ScriptedEtcdHttp(OversizedValueStore())), NO_LOGIN)
+    api = EtcdV3Api(as_http(ScriptedEtcdHttp(OversizedValueStore())), NO_CREDENTIALS)
     assert await api.read(URL, "ams") == KeyReading(KeyVersion("ams", b"", 3), 9, "7")
-    api = EtcdV3(as_http(ScriptedEtcdHttp(OversizedValueStore(valid_at_read=2))), NO_LOGIN)
+    api = EtcdV3Api(as_http(ScriptedEtcdHttp(OversizedValueStore(valid_at_read=2))), NO_CREDENTIALS)
     assert (await api.read(URL, "ams")).version.value == b"fine"
 
 
-class Stream:
+class ScriptedWatchStream:
     """The lines of v3 watches, one stream after the other; an error ends a stream."""
 
     def __init__(self, *lines: Mapping[str, Any] | Exception) -> None:
@@ -203,17 +203,19 @@ def put_event(key: str, revision: int) -> dict[str, Any]:
     return watch_message(revision, events=[{"kv": kv}])
 
 
-async def watch_results(api: EtcdV3, **index_by_key: int) -> dict[str, KeyVersion | None]:
+async def collect_watch_results(
+    api: EtcdV3Api, **index_by_key: int
+) -> dict[str, KeyVersion | None]:
     """Return what each key's watch reports after its index, within 1,000 s."""
     versions_by_key: dict[str, KeyVersion | None] = {}
 
-    async def wait(key: str, index: int) -> None:
+    async def wait_for_key(key: str, index: int) -> None:
         versions_by_key[key] = await api.wait(URL, key, index)
 
     with trio.move_on_after(1000):
         async with trio.open_nursery() as nursery:
             for key, index in index_by_key.items():
-                nursery.start_soon(wait, key, index)
+                nursery.start_soon(wait_for_key, key, index)
             await trio.testing.wait_all_tasks_blocked()
             nursery.start_soon(api.watch, URL, tuple(index_by_key))
     return versions_by_key
@@ -222,15 +224,15 @@ async def watch_results(api: EtcdV3, **index_by_key: int) -> dict[str, KeyVersio
 async def test_watch_delivers_changes_per_key(autojump_clock: MockClock) -> None:
     created_message = watch_message(9, created=True)
     # The watches of fra and waw begin later, which is reported after the change of ams.
-    stream = Stream(
+    stream = ScriptedWatchStream(
         created_message,
         created_message,
         put_event("ams", 11),
         watch_message(10, created=True),
         put_event("fra", 12),
     )
-    api = EtcdV3(as_http(stream.http), NO_LOGIN)
-    versions_by_key = await watch_results(api, ams=9, fra=10, waw=10)
+    api = EtcdV3Api(as_http(stream.http), NO_CREDENTIALS)
+    versions_by_key = await collect_watch_results(api, ams=9, fra=10, waw=10)
     assert versions_by_key == {
         "ams": KeyVersion("ams", b"x", 11),
         "fra": KeyVersion("fra", b"x", 12),
@@ -238,14 +240,17 @@ async def test_watch_delivers_changes_per_key(autojump_clock: MockClock) -> None
     # Ends a watch at a member that has lost its peers, which would otherwise hang forever.
     assert stream.http.opened_headers[0]["Grpc-Metadata-hasleader"] == "true"
     # The next connection may lead to another store, whose revisions are lower.
-    assert await watch_results(api, ams=0) == {}
+    assert await collect_watch_results(api, ams=0) == {}
 
 
 async def test_change_that_may_predate_the_wait_requires_a_read(autojump_clock: MockClock) -> None:
-    api = EtcdV3(as_http(Stream(watch_message(9, created=True)).http), NO_LOGIN)
-    assert await watch_results(api, ams=8) == {"ams": None}
-    api = EtcdV3(
-        as_http(Stream(watch_message(9, created=True), put_event("ams", 11)).http), NO_LOGIN
+    api = EtcdV3Api(
+        as_http(ScriptedWatchStream(watch_message(9, created=True)).http), NO_CREDENTIALS
+    )
+    assert await collect_watch_results(api, ams=8) == {"ams": None}
+    api = EtcdV3Api(
+        as_http(ScriptedWatchStream(watch_message(9, created=True), put_event("ams", 11)).http),
+        NO_CREDENTIALS,
     )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(api.watch, URL, ("ams",))
@@ -262,15 +267,15 @@ async def test_after_a_message_that_is_too_large_every_key_has_to_be_read(
         watch_message(9, created=True),
         EtcdResponseTooLarge("too large", {}),
     )
-    stream = Stream(
+    stream = ScriptedWatchStream(
         created_message,
         created_message,
         size_error,
         watch_message(10, created=True),
         watch_message(10, created=True),
     )
-    api = EtcdV3(as_http(stream.http), NO_LOGIN)
-    assert await watch_results(api, ams=9, fra=9) == {"ams": None, "fra": None}
+    api = EtcdV3Api(as_http(stream.http), NO_CREDENTIALS)
+    assert await collect_watch_results(api, ams=9, fra=9) == {"ams": None, "fra": None}
     assert stream.http.opened_paths == ["/v3/watch"] * 2
 
 
@@ -283,7 +288,7 @@ class AuthenticatedStore:
 
     def __init__(self, error_message: str) -> None:
         self.http = ScriptedEtcdHttp(self)
-        self.sentence, self.token = error_message, "first"
+        self.error_message, self.token = error_message, "first"
 
     def __call__(self, method: str, path: str, content: bytes | None) -> ClientResponse:
         if path == "/v3/auth/authenticate":
@@ -291,7 +296,7 @@ class AuthenticatedStore:
                 return self._error_response("etcdserver: authentication is not enabled", 9)
             return ClientResponse(200, {}, json.dumps({"token": self.token}).encode())
         if self.http.last_headers.get("Authorization", "") != self.token:
-            return self._error_response(self.sentence, 3)
+            return self._error_response(self.error_message, 3)
         body = {"header": {"cluster_id": "7", "revision": "9"}}
         return ClientResponse(200, {}, json.dumps(body).encode())
 
@@ -302,7 +307,7 @@ class AuthenticatedStore:
 @pytest.mark.parametrize("message", REAUTHENTICATION_ERRORS)
 async def test_client_logs_in_again_when_token_is_rejected(message: str) -> None:
     etcd = AuthenticatedStore(message)
-    api = EtcdV3(as_http(etcd.http), Credentials("dnslb", lambda: "geheim-1"))
+    api = EtcdV3Api(as_http(etcd.http), Credentials("dnslb", lambda: "geheim-1"))
     for token in ("first", "after a change of users", "", "login needed again"):
         etcd.token = token
         assert (await api.read(URL, "ams")).version == KeyVersion("ams", None, 0)
@@ -315,10 +320,10 @@ async def test_monitor_list_above_etcd_size_limit_is_not_sent(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     alerts = ActiveAlerts(float, lambda: None)
-    etcd_list = EtcdMonitorList(FakeClock(), alerts, "warning")
+    etcd_list = EtcdMonitorListStore(FakeClock(), alerts, "warning")
     await etcd_list.set_desired(OWN_MONITORS)
     http = ScriptedEtcdHttp(lambda method, path, content: v2_value_response("another"))
-    etcd_list.set_connection(EtcdV2(as_http(http), NO_LOGIN), URL)
+    etcd_list.set_connection(EtcdV2Api(as_http(http), NO_CREDENTIALS), URL)
     assert await etcd_list.prepare(OWN_MONITORS) is not None
     monkeypatch.setattr(source, "MONITOR_LIST_BYTES_MAX", 10)
     with pytest.raises(SourceError, match="exceeds etcd's size limit of 10 bytes"):
@@ -330,9 +335,9 @@ async def test_omitted_monitors_alert_has_configured_severity(
     autojump_clock: MockClock, severity: Any
 ) -> None:
     alerts = ActiveAlerts(float, lambda: None)
-    etcd_list = EtcdMonitorList(FakeClock(), alerts, severity)
-    await etcd_list.set_desired(monitor_list(HTTP_MONITOR.url, READY_MONITOR.url))
+    etcd_list = EtcdMonitorListStore(FakeClock(), alerts, severity)
+    await etcd_list.set_desired(monitor_list(HTTP_MONITOR.url, READY_PATH_MONITOR.url))
     alert = alerts._alerts[OMITTED_KIND, "monitors"]
     assert alert.severity == severity
-    assert READY_MONITOR.url in alert.sentence
+    assert READY_PATH_MONITOR.url in alert.sentence
     assert HTTP_MONITOR.url not in alert.sentence

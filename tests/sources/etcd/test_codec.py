@@ -21,11 +21,11 @@ from dnslb.sources.etcd.codec import (
     parse_v2_reading,
     parse_v3_reading,
     parse_v3_token,
+    parse_v3_txn_revision,
     parse_v3_watch_message,
-    split_time,
+    split_report_timestamp,
     v2_is_supported,
     v3_refusal,
-    v3_revision,
     v3_txn_body,
     v3_watch_body,
 )
@@ -177,9 +177,9 @@ class TestV3:
         ):
             (compare,) = json.loads(v3_txn_body(old_version, b"y"))["compare"]
             assert compare["mod_revision"] == revision
-        assert v3_revision(v3_response(header=V3_HEADER, succeeded=True)) == 9
+        assert parse_v3_txn_revision(v3_response(header=V3_HEADER, succeeded=True)) == 9
         with pytest.raises(CompareFailed):
-            v3_revision(v3_response(header=V3_HEADER))
+            parse_v3_txn_revision(v3_response(header=V3_HEADER))
 
     def test_watch_request_creates_one_watch_per_key(self) -> None:
         requests = [
@@ -237,7 +237,7 @@ class TestV3:
                 parse_v3_token(v3_response(token=token))
 
 
-JSON_VALUES = st.recursive(
+JSON_VALUE_STRATEGY = st.recursive(
     st.none() | st.booleans() | st.integers(-5, 500) | st.text(max_size=5),
     lambda inner: (
         st.lists(inner, max_size=3)
@@ -251,7 +251,7 @@ JSON_VALUES = st.recursive(
 )
 
 
-@given(JSON_VALUES, st.sampled_from([200, 201, 204, 301, 401, 404, 500, 503]))
+@given(JSON_VALUE_STRATEGY, st.sampled_from([200, 201, 204, 301, 401, 404, 500, 503]))
 def test_only_genuine_etcd_response_decodes_as_missing_key(body: Any, status: int) -> None:
     for decode, headers in (
         (parse_v2_reading, V2_HEADERS),
@@ -285,8 +285,10 @@ def test_value_stored_by_healthd_is_decoded() -> None:
             parse_stored_report(b'{"Status":[],"Time":' + time_text.encode() + b"}")
 
 
-STATUSES = st.sampled_from([b"[]", b'[{"IP":"a"}]', b'[{"IP":"]}"},{"IP":"b"}]', b"null", b"{}"])
-VALUE_SUFFIXES = st.sampled_from(
+STATUSES_STRATEGY = st.sampled_from(
+    [b"[]", b'[{"IP":"a"}]', b'[{"IP":"]}"},{"IP":"b"}]', b"null", b"{}"]
+)
+VALUE_SUFFIX_STRATEGY = st.sampled_from(
     [
         *(b',"Time":5}', b',"Time":1700000000}', b',"Time":0}', b',"Time":100000000000}'),
         *(b',"Time":5.5}', b',"Time":5} ', b',"Time":5,"Status":[]}', b',"Time":5}}', b"}", b""),
@@ -296,10 +298,10 @@ VALUE_SUFFIXES = st.sampled_from(
 
 
 @given(
-    STATUSES,
-    VALUE_SUFFIXES,
+    STATUSES_STRATEGY,
+    VALUE_SUFFIX_STRATEGY,
     st.sampled_from([b'{"Status":', b'{ "Status":', b'{"Time":4,"Status":']),
-    VALUE_SUFFIXES,
+    VALUE_SUFFIX_STRATEGY,
 )
 def test_unchanged_value_shortcut_agrees_with_full_parse(
     statuses: bytes, first: bytes, front: bytes, then: bytes
@@ -310,8 +312,8 @@ def test_unchanged_value_shortcut_agrees_with_full_parse(
         report = parse_stored_report(value)
     except SourceError:
         return
-    prefix, _ = split_time(value)
-    other_prefix, sent_wall = split_time(other_value)
+    prefix, _ = split_report_timestamp(value)
+    other_prefix, sent_wall = split_report_timestamp(other_value)
     if other_prefix == prefix and sent_wall is not None:
         other_report = parse_stored_report(other_value)
         assert (other_report.sent_wall, other_report.statuses_json) == (

@@ -8,16 +8,16 @@ from trio.testing import MockClock
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.net.clock import FakeClock
 from dnslb.sources.etcd.codec import KeyVersion
-from dnslb.sources.etcd.source import LIST_PROPAGATION_S, EtcdMonitorList
+from dnslb.sources.etcd.source import LIST_PROPAGATION_S, EtcdMonitorListStore
 from tests.sources.etcd.sample_data import OWN_MONITORS, monitor_list
 
 MONITORS_BODY = b'["http://192.0.2.1:80","tcp://192.0.2.1:80"]'
 REORDERED_BODY = b'["tcp://192.0.2.1:80","http://192.0.2.1:80"]'
 
 
-async def make_etcd_list() -> EtcdMonitorList:
+async def make_etcd_list() -> EtcdMonitorListStore:
     clock = FakeClock()
-    etcd_list = EtcdMonitorList(
+    etcd_list = EtcdMonitorListStore(
         clock, ActiveAlerts(lambda: clock.now().wall, lambda: None), "warning"
     )
     await etcd_list.set_desired(OWN_MONITORS)

@@ -20,7 +20,7 @@ from dnslb.net.watchable import Watchable
 from dnslb.sources.etcd.client import EtcdHttp
 from dnslb.sources.etcd.codec import KeyReading, KeyVersion
 from dnslb.sources.etcd.source import (
-    FRESH_S_MAX,
+    FRESH_VALUE_AGE_S_MAX,
     KEY_IDLE_S_MAX,
     WATCH_LAG_S_MAX,
     AgentKeyReader,
@@ -186,7 +186,7 @@ class FakeEtcdApi:
             False,
             "c",
         )
-        self.index = 5
+        self.etcd_index = 5
         self.read_counts: Counter[str] = Counter()
         self._versions_by_key: dict[str, KeyVersion] = {}
         self._change_event = trio.Event()
@@ -200,8 +200,8 @@ class FakeEtcdApi:
         )
 
     def _put(self, key: str, value: bytes) -> None:
-        self.index += 1
-        self._versions_by_key[key] = KeyVersion(key, value, self.index)
+        self.etcd_index += 1
+        self._versions_by_key[key] = KeyVersion(key, value, self.etcd_index)
         self._change_event.set()
         self._change_event = trio.Event()
 
@@ -214,21 +214,21 @@ class FakeEtcdApi:
 
     async def read(self, url: str, key: str) -> KeyReading:
         self.read_counts[key] += 1
-        reading = KeyReading(self._get(key), self.index, self.cluster)
+        reading = KeyReading(self._get(key), self.etcd_index, self.cluster)
         await trio.sleep(self.delay_s)
         return reading
 
     async def write(self, url: str, over: KeyVersion, value: bytes) -> int:
         await trio.lowlevel.checkpoint()
         self._put(over.key, value)
-        return self.index
+        return self.etcd_index
 
     async def watch(self, url: str, keys: Sequence[str]) -> None:
         await trio.sleep_forever()
 
     async def wait(self, url: str, key: str, index: int) -> KeyVersion | None:
         await trio.sleep(self.delay_s)
-        start_index = self.index
+        start_index = self.etcd_index
         while self.is_watch_muted or self._get(key).index <= index:
             await self._change_event.wait()
         version = self._get(key)
@@ -290,7 +290,7 @@ async def test_watched_change_is_delivered_as_fresh_without_a_read(
     assert api.read_counts["ams"] == 1
 
 
-@pytest.mark.parametrize("delay_s", [FRESH_S_MAX / 10, FRESH_S_MAX * 3])
+@pytest.mark.parametrize("delay_s", [FRESH_VALUE_AGE_S_MAX / 10, FRESH_VALUE_AGE_S_MAX * 3])
 async def test_change_before_watch_starts_is_read_and_aged_by_the_gap(
     autojump_clock: MockClock, delay_s: float
 ) -> None:
@@ -306,10 +306,10 @@ async def test_change_before_watch_starts_is_read_and_aged_by_the_gap(
     _, late_report = harness.reports
     assert late_report.votes == b"\x02\x02"
     if late_report.stored:
-        assert delay_s > FRESH_S_MAX
+        assert delay_s > FRESH_VALUE_AGE_S_MAX
         assert late_report.age_s == 0.0
     else:
-        assert delay_s < FRESH_S_MAX
+        assert delay_s < FRESH_VALUE_AGE_S_MAX
         assert late_report.age_s == pytest.approx(
             late_report.arrived_mono - harness.start_mono - delay_s
         )

@@ -35,7 +35,7 @@ async def run_endpoint(
         nursery.cancel_scope.cancel()
 
 
-def tls_context(certificate: trustme.LeafCert) -> ssl.SSLContext:
+def make_server_tls_context(certificate: trustme.LeafCert) -> ssl.SSLContext:
     """Return a server context with this certificate."""
     ssl_context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     certificate.configure_cert(ssl_context)

@@ -14,7 +14,7 @@ from dnslb.sources.prober.result import CheckResult
 from tests.patience import WAIT_TIMEOUT_S
 
 
-async def check_both_ways(
+async def check_with_and_without_task(
     monitor: Monitor, trust_store: TrustStore | None = None, published_names: Collection[str] = ()
 ) -> CheckResult:
     """Run the check in both ways, and return their common result."""

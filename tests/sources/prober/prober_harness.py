@@ -29,12 +29,12 @@ def tcp_monitor(index: int, **options: float) -> Monitor:
 
 
 class ProberHarness:
-    """The endpoints' responses, which take ``duration_s``, and the prober's reports."""
+    """The endpoints' responses, which take ``check_duration_s``, and the prober's reports."""
 
     def __init__(self, *monitors: Monitor) -> None:
         self.monitors = Watchable(MonitorList(monitors))
         self.results_by_monitor: dict[Monitor, CheckResult | None] = {}
-        self.duration_s = 0.0
+        self.check_duration_s = 0.0
         self.check_starts: list[tuple[float, Monitor]] = []
         self.cancel_count = 0
         self.reports: list[Report] = []
@@ -108,7 +108,7 @@ class FakeCheckRunner:
     ) -> RunningCheck | CheckResult:
         self._harness.check_starts.append((trio.current_time(), monitor))
         result = self._harness.results_by_monitor.get(monitor, PASS_RESULT)
-        if result is not None and self._harness.duration_s == 0:
+        if result is not None and self._harness.check_duration_s == 0:
             return result
         handle = FakeRunningCheck(self._harness)
         if result is not None:
@@ -118,7 +118,7 @@ class FakeCheckRunner:
     async def _finish_check(
         self, check: Check, handle: FakeRunningCheck, result: CheckResult
     ) -> None:
-        await trio.sleep(self._harness.duration_s)
+        await trio.sleep(self._harness.check_duration_s)
         self._results.append((check, handle, result))
         self._wake()
 

@@ -10,7 +10,7 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from dnslb.sources.prober.scheduling.probe import Check
-from dnslb.sources.prober.scheduling.schedule import Schedule
+from dnslb.sources.prober.scheduling.schedule import CheckScheduler
 
 TimedResult = tuple[CheckResult, float] | None
 Responder = Callable[[Monitor, float], TimedResult]
@@ -35,7 +35,7 @@ class ScheduleSim:
     """Runs a schedule in simulated time.
 
     ``responder`` gives a check's result and duration, or None if it never responds.
-    ``is_connected`` is whether the endpoints accept connections meanwhile.
+    ``accepts_connections`` is whether the endpoints accept connections meanwhile.
     """
 
     def __init__(
@@ -45,12 +45,12 @@ class ScheduleSim:
         *,
         concurrency: int = 1000,
         start_at: float = 0.0,
-        is_connected: bool = False,
+        accepts_connections: bool = False,
     ) -> None:
         self.now = start_at
-        self.is_connected = is_connected
-        self.schedule = Schedule(concurrency)
-        self.starts_by_monitor: dict[Monitor, list[float]] = {}
+        self.accepts_connections = accepts_connections
+        self.schedule = CheckScheduler(concurrency)
+        self.start_times_by_monitor: dict[Monitor, list[float]] = {}
         self.reports: list[tuple[float, bytes, bool]] = []
         self.handles: list[FakeRunningCheck] = []
         self._responder = responder
@@ -76,16 +76,16 @@ class ScheduleSim:
             expired_handle.cancel()
         for check in due_checks:
             check.sent_at = self.now
-            self._start(check)
+            self._start_check(check)
         self._record_report()
 
-    def is_complete(self) -> bool:
+    def is_report_complete(self) -> bool:
         return self.schedule.report.is_complete
 
-    def _start(self, check: Check) -> None:
-        self.starts_by_monitor.setdefault(check.probe.monitor, []).append(self.now)
+    def _start_check(self, check: Check) -> None:
+        self.start_times_by_monitor.setdefault(check.probe.monitor, []).append(self.now)
         timed_result = self._responder(check.probe.monitor, self.now)
-        handle = FakeRunningCheck(self.is_connected)
+        handle = FakeRunningCheck(self.accepts_connections)
         self.handles.append(handle)
         if timed_result is None:
             check.handle = handle

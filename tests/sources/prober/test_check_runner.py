@@ -24,7 +24,7 @@ from dnslb.sources.prober.result import (
     CheckResult,
     RunningCheck,
     failed,
-    not_checked,
+    inconclusive,
 )
 from tests.patience import WAIT_TIMEOUT_S
 from tests.reasons import health_and_message
@@ -65,19 +65,19 @@ async def collect_results(runner: CheckRunner[str], count: int) -> dict[str, Che
     return results_by_key
 
 
-def open_fds() -> set[str]:
+def list_open_fds() -> set[str]:
     return set(os.listdir("/proc/self/fd"))
 
 
 async def test_tcp_checks_are_collected_by_key() -> None:
     with endpoints.listening_port() as port, endpoints.refusing_port() as closed_port:
         async with open_runner() as (runner, _):
-            fds_before = open_fds()
+            fds_before = list_open_fds()
             for i in range(10):
                 runner.start(f"good {i}", monitor("tcp", port))
                 runner.start(f"bad {i}", monitor("tcp", closed_port))
             results_by_key = await collect_results(runner, 20)
-            assert open_fds() == fds_before
+            assert list_open_fds() == fds_before
     assert {key.partition(" ")[0]: result.message for key, result in results_by_key.items()} == {
         "good": "success",
         "bad": "connection refused",
@@ -126,7 +126,7 @@ async def test_checks_that_are_redirected_wake_their_collector() -> None:
 async def test_redirects_to_https_load_the_cas_in_a_thread_until_that_succeeds(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    ca_load_failure = not_checked("too many open files")
+    ca_load_failure = inconclusive("too many open files")
     threads: list[threading.Thread] = []
 
     def build_context(_: TrustStore) -> ssl.SSLContext | CheckResult:
@@ -154,14 +154,14 @@ async def test_redirects_to_https_load_the_cas_in_a_thread_until_that_succeeds(
 async def wait_for_wake(runner: CheckRunner[str], waker: Waker) -> None:
     """Wait until a check that runs as a task has ended."""
 
-    async def collect() -> None:
+    async def assert_no_results_arrive() -> None:
         while True:
             await runner.wait()
             assert runner.collect() == []
 
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(collect)
+            nursery.start_soon(assert_no_results_arrive)
             await waker.wake_event.wait()
             nursery.cancel_scope.cancel()
 
@@ -175,14 +175,14 @@ async def test_protocol_none_passes_immediately() -> None:
 async def test_cancelled_tcp_check_yields_no_result() -> None:
     with endpoints.listening_port() as port:
         async with open_runner() as (runner, _):
-            fds_before = open_fds()
+            fds_before = list_open_fds()
             handle = runner.start("a", monitor("tcp", port))
             assert not isinstance(handle, CheckResult)
             await runner.wait()
             handle.cancel()
             handle.cancel()
             assert runner.collect() == []
-            assert open_fds() == fds_before
+            assert list_open_fds() == fds_before
 
 
 async def test_check_completes_while_forked_child_holds_its_socket() -> None:
@@ -204,7 +204,7 @@ async def test_check_completes_while_forked_child_holds_its_socket() -> None:
 def socket_fds() -> set[int]:
     """The descriptors of those that are open."""
     fds = set()
-    for descriptor in open_fds():
+    for descriptor in list_open_fds():
         with contextlib.suppress(OSError):  # that of the directory itself
             if os.readlink(f"/proc/self/fd/{descriptor}").startswith("socket:"):
                 fds.add(int(descriptor))
@@ -214,14 +214,14 @@ def socket_fds() -> set[int]:
 async def test_cancelled_http_check_yields_no_result() -> None:
     async with endpoints.run_endpoint(endpoints.make_responder(REDIRECT_RESPONSE)) as port:
         async with open_runner() as (runner, waker):
-            fds_before = open_fds()
+            fds_before = list_open_fds()
             handles = [runner.start("early", monitor("http", port))]
             handles.append(runner.start("late", monitor("http", port)))
             cancel_twice(handles.pop(0))
             await wait_for_wake(runner, waker)
             cancel_twice(handles.pop())
             assert runner.collect() == []
-            assert open_fds() == fds_before
+            assert list_open_fds() == fds_before
         assert runner.ended_checks == []
 
 
@@ -247,12 +247,12 @@ def cancel_twice(handle: RunningCheck | CheckResult) -> None:
 
 async def test_nothing_is_left_open_at_the_end() -> None:
     with endpoints.timeout_port() as port:
-        fds_before = open_fds()
+        fds_before = list_open_fds()
         async with open_runner() as (runner, _):
             for i in range(5):
                 runner.start(str(i), monitor("tcp", port))
-            assert len(open_fds()) > len(fds_before)
-        assert open_fds() == fds_before
+            assert len(list_open_fds()) > len(fds_before)
+        assert list_open_fds() == fds_before
 
 
 async def test_full_epoll_set_yields_unknown_instead_of_down(
@@ -264,13 +264,13 @@ async def test_full_epoll_set_yields_unknown_instead_of_down(
 
     with endpoints.listening_port() as port:
         async with open_runner() as (runner, _):
-            fds_before = open_fds()
+            fds_before = list_open_fds()
             with monkeypatch.context() as patch:
                 patch.setattr(runner, "epoll", FullEpoll())
                 result = runner.start("a", monitor("tcp", port))
             assert isinstance(result, CheckResult)
             assert result.healthy is None
-            assert open_fds() == fds_before
+            assert list_open_fds() == fds_before
 
 
 async def test_epoll_creation_failure_raises_local_error(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -310,13 +310,13 @@ async def test_endpoint_that_accepts_and_hangs_times_out(
 async def test_an_endpoint_that_trickles_cannot_outlast_the_time_out(
     autojump_clock: MockClock,
 ) -> None:
-    async def trickle(stream: trio.abc.Stream) -> None:
+    async def trickle_headers(stream: trio.abc.Stream) -> None:
         await stream.send_all(b"HTTP/1.1 103 Early Hints\r\n")
         while True:
             await stream.send_all(b"X: y\r\n")
             await trio.sleep(0.1)
 
-    async with endpoints.run_endpoint(trickle) as port:
+    async with endpoints.run_endpoint(trickle_headers) as port:
         result = await check_once(monitor("http", port, timeout_s=1.0), CheckContext(TrustStore()))
     assert health_and_message(result) == (False, "timed out after 1 s")
 

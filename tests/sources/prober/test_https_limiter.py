@@ -98,7 +98,7 @@ async def test_one_request_is_admitted_per_event_loop_iteration(autojump_clock: 
     limiter, iteration_count, admissions = HandshakeLimiter(), 0, []
 
     async def take_turn() -> None:
-        await limiter.take_turn()
+        await limiter.wait_for_cpu_turn()
         admissions.append(iteration_count)
 
     async with trio.open_nursery() as nursery:

@@ -30,13 +30,13 @@ from dnslb.net.watchable import Watchable
 from dnslb.sources.prober import graceful_close, idle_connections
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.idle_connections import (
-    BACKOFF_S,
     DROPPED_BYTES_MAX,
     EARLY_CLOSES_MAX,
+    INITIAL_BACKOFF_S,
     SLOW_CHECK_S,
     SPARE_CONNECTIONS,
     TRIAL_S,
-    IdleConnections,
+    IdleConnectionManager,
 )
 from dnslb.sources.prober.prober import Prober
 from tests.patience import WAIT_TIMEOUT_S as TEST_S
@@ -82,7 +82,7 @@ async def wait_until(condition: Callable[[], bool]) -> None:
             await trio.sleep(0.01)
 
 
-class ProberRun:
+class RunningProber:
     """A running prober on real sockets, and its reports."""
 
     def __init__(self, prober: Prober) -> None:
@@ -102,15 +102,15 @@ class ProberRun:
                 await self.report_event.wait()
 
     async def wait_idle_count(self, count: int) -> None:
-        await wait_until(lambda: self.prober.counts.idle_count == count)
+        await wait_until(lambda: self.prober.counts.idle_conns == count)
 
 
 @contextlib.asynccontextmanager
-async def run_prober(
+async def running_prober(
     *monitors: Monitor, trust_store: TrustStore | None = None, timeout_s: float = TEST_S
-) -> AsyncIterator[ProberRun]:
+) -> AsyncIterator[RunningProber]:
     """Run a prober. ``timeout_s`` is long, because these servers are slow on a busy machine."""
-    run = ProberRun(Prober("fra-1", trust=trust_store))
+    run = RunningProber(Prober("fra-1", trust=trust_store))
     with mock.patch.multiple(idle_connections, SLOW_CHECK_S=timeout_s, TRIAL_S=timeout_s):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(run.prober.run, run.deliver, Watchable(MonitorList(monitors)))
@@ -126,20 +126,20 @@ def http_monitor(port: int, **options: object) -> Monitor:
 async def test_server_process_exit_is_detected_immediately() -> None:
     with server_process("ThreadingHTTPServer") as (process, port):
         monitors = [http_monitor(port, host_header=f"{n}.example.org") for n in range(5)]
-        async with run_prober(
+        async with running_prober(
             *monitors, Monitor("tcp", "127.0.0.1", port, interval_s=LONG_INTERVAL_S)
         ) as run:
             await run.wait_votes(*[UP] * 6)
             await run.wait_idle_count(1)
             process.send_signal(signal.SIGKILL)
             await run.wait_votes(*[DOWN] * 6)
-            assert run.prober.counts.idle_count == 0
+            assert run.prober.counts.idle_conns == 0
 
 
 async def test_tcp_connection_is_kept_open_if_hold_is_set() -> None:
     with server_process("ThreadingHTTPServer") as (process, port):
         monitor = Monitor("tcp", "127.0.0.1", port, interval_s=LONG_INTERVAL_S, hold=True)
-        async with run_prober(monitor) as run:
+        async with running_prober(monitor) as run:
             await run.wait_votes(UP)
             await run.wait_idle_count(1)
             process.send_signal(signal.SIGKILL)
@@ -150,7 +150,7 @@ async def test_no_connection_is_kept_to_single_threaded_server() -> None:
     """It serves no other client while an idle connection is open."""
     with server_process("HTTPServer") as (_, port):
         monitors = [http_monitor(port, fall=1, path=path) for path in ("/one", "/other")]
-        async with run_prober(*monitors, timeout_s=SLOW_CHECK_S) as run:
+        async with running_prober(*monitors, timeout_s=SLOW_CHECK_S) as run:
             await run.wait_votes(UP, UP)
             await run.wait_idle_count(0)
             with trio.fail_after(TEST_S):
@@ -198,7 +198,7 @@ async def test_graceful_restart_triggers_recheck_but_no_down_vote() -> None:
     # With `fall=1`, no other check begins beside one that a busy machine makes slow.
     async with (
         endpoints.run_endpoint(server.serve) as port,
-        run_prober(http_monitor(port, fall=1)) as run,
+        running_prober(http_monitor(port, fall=1)) as run,
     ):
         await run.wait_votes(UP)
         # The second check finds out whether others are served meanwhile, and replaces the first.
@@ -220,7 +220,7 @@ async def test_a_gateway_that_drops_all_connections_costs_one_check_each() -> No
         ]
         # With `fall=1`, no second check begins beside one that a busy machine makes slow.
         monitors = [http_monitor(port, fall=1) for port in ports]
-        run = await stack.enter_async_context(run_prober(*monitors))
+        run = await stack.enter_async_context(running_prober(*monitors))
         await wait_until(
             lambda: (
                 run.prober.counts.passed_count == 100 and len(server.streams_by_request_id) == 50
@@ -258,19 +258,19 @@ async def test_connection_is_not_kept_if_it_takes_last_server_slot(
     protocol: str, tmp_path: Path
 ) -> None:
     server = ConnectionLimitedServer(1)
-    ssl_context, trust_store = make_tls(tmp_path)
+    ssl_context, trust_store = make_context_and_trust_store(tmp_path)
     async with endpoints.run_endpoint(
         server.serve, ssl_context if protocol == "https" else None
     ) as port:
         monitor = Monitor(protocol, "127.0.0.1", port, interval_s=0.1, timeout_s=60.0, fall=1)
-        async with run_prober(monitor, trust_store=trust_store) as run:
+        async with running_prober(monitor, trust_store=trust_store) as run:
             await wait_until(lambda: server.refusal_count > 0)
             # The first, the one that is made again, and one that came after all that was refused.
             await server.wait_requests(3)
             refusals_before = server.refusal_count
             await server.wait_requests(5)
             await wait_until(lambda: not server.client_count)
-            assert (server.refusal_count, run.prober.counts.idle_count) == (refusals_before, 0)
+            assert (server.refusal_count, run.prober.counts.idle_conns) == (refusals_before, 0)
             assert DOWN not in b"".join(run.vote_history)
 
 
@@ -281,10 +281,13 @@ async def test_connection_is_kept_only_if_server_has_spare_slots(
     connections_max: int, is_kept: bool
 ) -> None:
     server = ConnectionLimitedServer(connections_max)
-    async with endpoints.run_endpoint(server.serve) as port, run_prober(http_monitor(port)) as run:
+    async with (
+        endpoints.run_endpoint(server.serve) as port,
+        running_prober(http_monitor(port)) as run,
+    ):
         await server.wait_requests(2)
         await wait_until(lambda: server.client_count == is_kept)
-        assert run.prober.counts.idle_count == is_kept
+        assert run.prober.counts.idle_conns == is_kept
         assert set(run.vote_history) <= {b"\0", bytes([UP])}
 
 
@@ -300,7 +303,7 @@ async def test_idle_connection_does_not_block_graceful_server_shutdown() -> None
     async with trio.open_nursery() as handler_nursery:
         handler_nursery.start_soon(accept, handler_nursery)
         monitor = http_monitor(listener.socket.getsockname()[1], interval_s=0.1)
-        async with run_prober(monitor) as run:
+        async with running_prober(monitor) as run:
             await run.wait_votes(UP)
             await run.wait_idle_count(1)
             accept_scope.cancel()
@@ -311,7 +314,7 @@ async def test_idle_connection_does_not_block_graceful_server_shutdown() -> None
 async def test_a_server_that_closes_idle_connections_is_recognised() -> None:
     server = KeepAliveServer(OK_RESPONSE, closes_after_response=True)
     server_context = endpoints.run_endpoint(server.serve)
-    async with server_context as port, run_prober(http_monitor(port, interval_s=0.1)) as run:
+    async with server_context as port, running_prober(http_monitor(port, interval_s=0.1)) as run:
         await wait_until(
             lambda: bool(server.requests) and b"Connection: close" in server.requests[-1]
         )
@@ -339,19 +342,19 @@ async def test_server_can_finish_response_after_check_is_decided(
             await trio.sleep(0.001)
         response_sent.set()
 
-    ssl_context, trust_store = make_tls(tmp_path)
+    ssl_context, trust_store = make_context_and_trust_store(tmp_path)
     async with endpoints.run_endpoint(serve, ssl_context if protocol == "https" else None) as port:
         monitor = Monitor(protocol, "127.0.0.1", port, interval_s=LONG_INTERVAL_S, hold=False)
-        async with run_prober(monitor, trust_store=trust_store) as run:
+        async with running_prober(monitor, trust_store=trust_store) as run:
             with trio.fail_after(TEST_S):
                 await response_sent.wait()
 
 
-def make_tls(directory: Path) -> tuple[ssl.SSLContext, TrustStore]:
+def make_context_and_trust_store(directory: Path) -> tuple[ssl.SSLContext, TrustStore]:
     """A server's context, and the trust in it."""
     authority = trustme.CA()
     authority.cert_pem.write_to_path(directory / "ca.pem")
-    ssl_context = endpoints.tls_context(authority.issue_cert("127.0.0.1"))
+    ssl_context = endpoints.make_server_tls_context(authority.issue_cert("127.0.0.1"))
     return ssl_context, TrustStore(TlsFiles(ca=directory / "ca.pem"))
 
 
@@ -374,21 +377,24 @@ async def test_response_determines_whether_connection_is_kept(
     response: bytes, is_kept: bool
 ) -> None:
     server = KeepAliveServer(response)
-    async with endpoints.run_endpoint(server.serve) as port, run_prober(http_monitor(port)) as run:
+    async with (
+        endpoints.run_endpoint(server.serve) as port,
+        running_prober(http_monitor(port)) as run,
+    ):
         await run.wait_votes(UP)
         if is_kept:
             await run.wait_idle_count(1)
         else:
             await wait_until(lambda: not server.streams_by_request_id)
-            assert (run.prober.counts.idle_count, len(server.requests)) == (0, 1)
+            assert (run.prober.counts.idle_conns, len(server.requests)) == (0, 1)
 
 
 async def test_https_connection_is_kept_open(tmp_path: Path) -> None:
-    ssl_context, trust_store = make_tls(tmp_path)
+    ssl_context, trust_store = make_context_and_trust_store(tmp_path)
     server = KeepAliveServer(OK_RESPONSE)
     async with endpoints.run_endpoint(server.serve, ssl_context) as port:
         monitor = Monitor("https", "127.0.0.1", port, interval_s=LONG_INTERVAL_S)
-        async with run_prober(monitor, trust_store=trust_store) as run:
+        async with running_prober(monitor, trust_store=trust_store) as run:
             await run.wait_votes(UP)
             await server.wait_requests(2)
             await run.wait_idle_count(1)
@@ -408,7 +414,7 @@ class IdlePoolHarness:
         monkeypatch.setattr(graceful_close, "PORTS_RATE", math.inf)  # these sockets have no ports
         monkeypatch.setattr(idle_connections, "SPARE_CONNECTIONS", 0)
         self.epoll = select.epoll()
-        self.connections = IdleConnections[str](self.epoll, count_max)
+        self.connections = IdleConnectionManager[str](self.epoll, count_max)
         self.peer_sockets: list[socket.socket] = []
 
     def simulate_check(
@@ -474,7 +480,7 @@ def test_checks_of_same_address_and_port_share_one_idle_connection(
     assert pool_harness.simulate_check(monitor, "b")
     assert len(pool_harness.connections) == 1
     assert pool_harness.simulate_check(http_monitor(81), "c")
-    pool_harness.connections.retain({("127.0.0.1", 81)}, lambda key: True)
+    pool_harness.connections.retain_servers({("127.0.0.1", 81)}, lambda key: True)
     assert len(pool_harness.connections) == 1
 
 
@@ -486,7 +492,7 @@ def test_reload_closes_idle_connection_of_changed_check(pool_harness: IdlePoolHa
     )
     assert changed_socket is not None
     assert kept_socket is not None
-    pool_harness.connections.retain(
+    pool_harness.connections.retain_servers(
         {("127.0.0.1", 80), ("127.0.0.1", 81)}, lambda key: key != "old"
     )
     assert changed_socket.recv(1) == b""
@@ -515,7 +521,7 @@ def test_backoff_grows_while_healthy_server_closes_idle_connections(
             assert pool_harness.poll_recheck_keys() == ["a"]
         pool_harness.now += 10
     gaps_s = [later_at - earlier_at for earlier_at, later_at in itertools.pairwise(attempt_times)]
-    assert gaps_s[:4] == [10, BACKOFF_S, 2 * BACKOFF_S, 4 * BACKOFF_S]
+    assert gaps_s[:4] == [10, INITIAL_BACKOFF_S, 2 * INITIAL_BACKOFF_S, 4 * INITIAL_BACKOFF_S]
     assert len(attempt_times) < 15
 
 
@@ -558,7 +564,7 @@ def test_idle_connection_is_closed_to_unblock_waiting_check(pool_harness: IdlePo
     pool_harness.connections.end(request, True)
     pool_harness.now += 1
     assert pool_harness.simulate_check(monitor) is None
-    pool_harness.now += BACKOFF_S
+    pool_harness.now += INITIAL_BACKOFF_S
     assert pool_harness.simulate_check(monitor)
 
 
@@ -604,7 +610,7 @@ def test_simultaneously_waiting_checks_do_not_prove_server_concurrency(
     assert len(pool_harness.connections) == 0
     for request in requests:
         pool_harness.connections.end(request, True)
-    pool_harness.now += BACKOFF_S
+    pool_harness.now += INITIAL_BACKOFF_S
     request = pool_harness.connections.begin("a", monitor, 80)
     local_socket, peer_socket = socket.socketpair()
     pool_harness.peer_sockets.append(peer_socket)

@@ -8,28 +8,30 @@ from dnslb.compat.reasons import decode_reason
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
-from dnslb.sources.prober.result import PASS_RESULT, CheckResult, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, inconclusive
 from dnslb.sources.prober.scheduling.cadence import GRID_STEP_S
 from dnslb.sources.prober.scheduling.probe import FOLLOW_UP_DELAY_S, NEVER, Probe
-from dnslb.sources.prober.scheduling.schedule import Schedule
+from dnslb.sources.prober.scheduling.schedule import CheckScheduler
 from dnslb.sources.prober.scheduling.vote import FAILURE_GAP_S, NOT_CHECKED_YET, STALE_RESULT
 
-FAILURE = CheckResult(False, decode_reason("connection reset"))
-LOCAL_ERROR = not_checked("no file descriptor left")
+FAILURE_RESULT = CheckResult(False, decode_reason("connection reset"))
+LOCAL_ERROR_RESULT = inconclusive("no file descriptor left")
 
 
 def make_probe(**options: float) -> Probe:
     return Probe(Monitor("tcp", "192.0.2.1", 80, **options), 0.5, 100.0)  # type: ignore[arg-type]
 
 
-def make_schedule(**options: float) -> tuple[Schedule, Probe]:
+def make_schedule(**options: float) -> tuple[CheckScheduler, Probe]:
     """Return a schedule with one monitor, and that monitor's probe."""
-    monitor, schedule = make_probe(**options).monitor, Schedule(10)
+    monitor, schedule = make_probe(**options).monitor, CheckScheduler(10)
     schedule.set_monitors(MonitorList((monitor,), ()), 100.0)
     return schedule, schedule.probes[monitor]
 
 
-def run_check(schedule: Schedule, result: CheckResult, now: float, duration_s: float = 0.0) -> None:
+def run_check(
+    schedule: CheckScheduler, result: CheckResult, now: float, duration_s: float = 0.0
+) -> None:
     schedule.recheck(schedule.monitors.monitors[0], now)
     _, (check,) = schedule.process_due(now)
     schedule.record_result(check, result, now + duration_s)
@@ -44,9 +46,9 @@ def test_first_check_is_scheduled_at_its_phase_in_the_interval() -> None:
 def test_the_check_after_a_failure_follows_at_once(interval_s: float) -> None:
     schedule, probe = make_schedule(interval_s=interval_s)
     due_at = probe.due_at
-    run_check(schedule, FAILURE, due_at, duration_s=0.01)
+    run_check(schedule, FAILURE_RESULT, due_at, duration_s=0.01)
     assert probe.due_at == pytest.approx(due_at + 0.01 + FOLLOW_UP_DELAY_S)
-    run_check(schedule, FAILURE, probe.due_at)
+    run_check(schedule, FAILURE_RESULT, probe.due_at)
     assert probe.vote.value == DOWN
     assert probe.due_at == pytest.approx(due_at + interval_s)
 
@@ -54,8 +56,8 @@ def test_the_check_after_a_failure_follows_at_once(interval_s: float) -> None:
 def test_follow_ups_continue_until_fall_or_a_passed_check() -> None:
     schedule, probe = make_schedule(fall=4)
     due_at = probe.due_at
-    run_check(schedule, FAILURE, due_at)
-    run_check(schedule, FAILURE, probe.due_at)
+    run_check(schedule, FAILURE_RESULT, due_at)
+    run_check(schedule, FAILURE_RESULT, probe.due_at)
     assert probe.due_at == pytest.approx(due_at + 2 * FOLLOW_UP_DELAY_S)
     run_check(schedule, PASS_RESULT, probe.due_at)
     assert probe.due_at == pytest.approx(due_at + 1.0)
@@ -65,25 +67,25 @@ def test_failures_that_lie_close_together_count_as_one() -> None:
     schedule, probe = make_schedule()
     run_check(schedule, PASS_RESULT, 100.0)
     for now in (100.5, 100.51, 100.5 + FAILURE_GAP_S - 0.001):
-        run_check(schedule, FAILURE, now)
+        run_check(schedule, FAILURE_RESULT, now)
         assert probe.vote.value == UP
-    run_check(schedule, FAILURE, 100.5 + FAILURE_GAP_S)
+    run_check(schedule, FAILURE_RESULT, 100.5 + FAILURE_GAP_S)
     assert probe.vote.value == DOWN
 
 
 def test_regular_check_soon_after_failure_does_not_delay_follow_up() -> None:
     schedule, probe = make_schedule()
     run_check(schedule, PASS_RESULT, 100.0)
-    run_check(schedule, FAILURE, 100.5)
-    run_check(schedule, FAILURE, 100.53)
+    run_check(schedule, FAILURE_RESULT, 100.5)
+    run_check(schedule, FAILURE_RESULT, 100.53)
     assert probe.due_at == pytest.approx(100.5 + FOLLOW_UP_DELAY_S)
 
 
 def test_passing_checks_after_down_keep_regular_interval() -> None:
     schedule, probe = make_schedule(rise=3)
     due_at = probe.due_at
-    run_check(schedule, FAILURE, due_at)
-    run_check(schedule, FAILURE, probe.due_at)
+    run_check(schedule, FAILURE_RESULT, due_at)
+    run_check(schedule, FAILURE_RESULT, probe.due_at)
     run_check(schedule, PASS_RESULT, probe.due_at)
     assert probe.due_at == pytest.approx(due_at + 2.0)
 
@@ -91,14 +93,14 @@ def test_passing_checks_after_down_keep_regular_interval() -> None:
 def test_follow_up_is_never_later_than_next_regular_check() -> None:
     schedule, probe = make_schedule(timeout_s=0.95)
     due_at = probe.due_at
-    run_check(schedule, FAILURE, due_at, duration_s=0.95)
+    run_check(schedule, FAILURE_RESULT, due_at, duration_s=0.95)
     assert probe.due_at == pytest.approx(due_at + 1.0)
 
 
 def test_inconclusive_check_gets_no_follow_up() -> None:
     schedule, probe = make_schedule()
     due_at = probe.due_at
-    run_check(schedule, LOCAL_ERROR, due_at)
+    run_check(schedule, LOCAL_ERROR_RESULT, due_at)
     assert probe.due_at == pytest.approx(due_at + 1.0)
     assert (probe.vote.value, str(probe.vote.reason)) == (
         UNKNOWN,
@@ -133,7 +135,14 @@ def test_messages_explain_why_the_vote_is_not_up_or_may_soon_not_be() -> None:
     assert probe.vote.reason == NOT_CHECKED_YET
     votes = []
     timeout_result = CheckResult(False, decode_reason("timed out after 1 s"))
-    for result in (FAILURE, PASS_RESULT, FAILURE, timeout_result, PASS_RESULT, PASS_RESULT):
+    for result in (
+        FAILURE_RESULT,
+        PASS_RESULT,
+        FAILURE_RESULT,
+        timeout_result,
+        PASS_RESULT,
+        PASS_RESULT,
+    ):
         run_check(schedule, result, probe.due_at)
         votes.append((probe.vote.value, str(probe.vote.reason or "")))
     assert votes == [

@@ -14,7 +14,7 @@ import trustme
 
 from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
 from dnslb.cli.check.endpoints import check_endpoints_once
-from dnslb.cli.check.http_diagnosis import accepted_response
+from dnslb.cli.check.http_diagnosis import fetch_accepted_response
 from dnslb.model.balancers.auto_checks import (
     OK_RANGES,
     detection_result,
@@ -111,7 +111,7 @@ class ReportQueue:
 
 
 @asynccontextmanager
-async def run_prober(monitor: Monitor) -> AsyncIterator[tuple[Prober, ReportQueue]]:
+async def running_prober(monitor: Monitor) -> AsyncIterator[tuple[Prober, ReportQueue]]:
     prober, reports = Prober("a", keep_alive_s=0.1), ReportQueue()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(prober.run, reports.send.send, Watchable(MonitorList((monitor,), (0,))))
@@ -136,7 +136,7 @@ async def test_check_notes_what_responds_in_place_of_the_application(
 async def test_check_looks_at_a_404_that_auto_detection_accepts(nginx_site: NginxSite) -> None:
     monitor = replace(nginx_site.monitor("web", "/missing"), expect=OK_RANGES)
     context = CheckContext(http.TrustStore())
-    response = await accepted_response(monitor, await http.check(monitor), context)
+    response = await fetch_accepted_response(monitor, await http.check(monitor), context)
     assert response is not None
     assert (response.status, response.origin_sign) == (404, "proxy")
 
@@ -145,7 +145,7 @@ async def test_cached_page_is_reported_as_stale_once_the_application_fails(
     nginx_site: NginxSite,
 ) -> None:
     monitor = nginx_site.monitor("web", "/cached")
-    async with run_prober(monitor) as (_, reports):
+    async with running_prober(monitor) as (_, reports):
         await reports.wait_for(lambda report: report.origins == {0: "cache"})
         (nginx_site.directory / "down/cached").touch()
         report = await reports.wait_for(lambda report: report.origins == {0: "stale"})
@@ -155,7 +155,7 @@ async def test_cached_page_is_reported_as_stale_once_the_application_fails(
 
 
 async def test_page_that_turns_into_a_file_is_reported(nginx_site: NginxSite) -> None:
-    async with run_prober(nginx_site.monitor("web", "/maintained")) as (prober, reports):
+    async with running_prober(nginx_site.monitor("web", "/maintained")) as (prober, reports):
         assert not (await reports.wait_for(lambda _: prober.counts.passed_count >= 2)).origins
         (nginx_site.directory / "maintenance.html").write_text("back soon")
         report = await reports.wait_for(lambda report: report.origins)
@@ -178,10 +178,10 @@ async def test_failure_names_its_cause_and_the_fix(
     (failure,) = (await check_endpoints_once(balancers_for(monitor))).failures
     assert cause in failure.sentence
     assert advice in failure.sentence
-    async with run_prober(monitor) as (_, reports):
+    async with running_prober(monitor) as (_, reports):
         report = await reports.wait_for(lambda report: advice in str(report.reasons.get(0)))
     assert str(report.reasons[0]) == failure.sentence
-    async with run_prober(replace(monitor, expect=OK_RANGES)) as (_, reports):
+    async with running_prober(replace(monitor, expect=OK_RANGES)) as (_, reports):
         report = await reports.wait_for(
             lambda report: any(r.cause for r in report.reasons.values())
         )
@@ -211,7 +211,7 @@ async def test_idle_connection_trial_does_not_fail_a_server_with_a_rate_limit(
     nginx_site: NginxSite,
 ) -> None:
     monitor = replace(nginx_site.monitor("web", "/limited"), interval_s=3600)
-    async with run_prober(monitor) as (prober, reports):
+    async with running_prober(monitor) as (prober, reports):
         await reports.wait_for(lambda _: prober.counts.started >= 3)
         for _ in range(3):
             report = await reports.wait_for(lambda _: True)

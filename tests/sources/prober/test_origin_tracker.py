@@ -9,12 +9,12 @@ import pytest
 from dnslb.advice.response_origin import PassingCheck, checks_not_reaching_app
 from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.model.balancers.monitor_list import MonitorList
-from dnslb.model.checks.check_failure_reason import Cause, Reason
+from dnslb.model.checks.check_failure_reason import FailureCause, Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.response_origin import OriginSign
 from dnslb.model.votes.health import UP
 from dnslb.sources.prober.origin_tracker import STATIC_FILE_ALERT_S, OriginTracker
-from dnslb.sources.receiver.codec import WireMonitors, parse_monitors, write_statuses
+from dnslb.sources.receiver.codec import WireMonitors, encode_statuses, parse_monitors
 
 MONITOR = Monitor("http", "192.0.2.1", 80)
 MONITORS = MonitorList((MONITOR,), (0,))
@@ -81,17 +81,17 @@ def test_note_is_dropped_if_another_check_of_the_address_shows_no_sign() -> None
 def test_agent_sends_its_notes_and_unknown_ones_are_ignored() -> None:
     wire_monitors = WireMonitors(MONITORS)
     fetched_list = parse_monitors(wire_monitors.rich_body, is_rich=True)
-    body = write_statuses(fetched_list, bytes([UP]), {}, origins_by_index={0: "stale"})
+    body = encode_statuses(fetched_list, bytes([UP]), {}, origins_by_index={0: "stale"})
     assert wire_monitors.match(body, is_rich=True).origins_by_index == {0: "stale"}
     matched_votes = wire_monitors.match(body.replace(b"stale", b"other"), is_rich=True)
     assert (matched_votes.votes, matched_votes.origins_by_index) == (bytes([UP]), {})
 
 
-@pytest.mark.parametrize("cause", get_args(Cause))
+@pytest.mark.parametrize("cause", get_args(FailureCause))
 @pytest.mark.parametrize(
     "reason", [Reason("other", "; more"), Reason("certificate"), Reason("status", status=400)]
 )
-def test_cause_survives_the_wire_format(reason: Reason, cause: Cause) -> None:
+def test_cause_survives_the_wire_format(reason: Reason, cause: FailureCause) -> None:
     assert decode_reason(encode_reason(reason._replace(cause=cause))) == reason._replace(
         cause=cause
     )

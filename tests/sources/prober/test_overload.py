@@ -53,7 +53,7 @@ async def test_cpu_overload_from_https_checks_causes_no_down_votes(
     monkeypatch.setattr(ssl.SSLContext, "sslobject_class", SlowSSLObject)
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
-    tls_context = endpoints.tls_context(authority.issue_cert("www.example.org"))
+    tls_context = endpoints.make_server_tls_context(authority.issue_cert("www.example.org"))
     prober = Prober("fra-1", trust=TrustStore(TlsFiles(ca=tmp_path / "ca.pem")))
     all_healthy_event = trio.Event()
 

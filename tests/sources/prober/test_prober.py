@@ -16,11 +16,11 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.net.clock import FakeClock
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.prober.prober import KEEP_ALIVE_S, REPORTS_PER_S, Prober
-from dnslb.sources.prober.result import PASS_RESULT, CheckResult, RunningCheck, not_checked
+from dnslb.sources.prober.prober import KEEP_ALIVE_S, REPORTS_PER_S_MAX, Prober
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, RunningCheck, inconclusive
 from dnslb.sources.prober.scheduling.probe import Check
-from dnslb.sources.prober.scheduling.report import EARLY_REPORT_BURST, EARLY_VOTES_RATE
-from dnslb.sources.prober.scheduling.schedule import RECHECK_BURST, RECHECK_RATE
+from dnslb.sources.prober.scheduling.report import EARLY_REPORT_BURST, EARLY_REPORT_VOTES_PER_S
+from dnslb.sources.prober.scheduling.schedule import RECHECK_BURST, RECHECKS_PER_S
 from dnslb.sources.prober.scheduling.vote import NOT_CHECKED_YET, STALE_RESULT
 from tests.reasons import reason_texts
 from tests.sources.prober import endpoints
@@ -37,7 +37,7 @@ async def test_reports_are_incomplete_until_every_monitor_is_checked(
     autojump_clock: MockClock,
 ) -> None:
     harness = ProberHarness(tcp_monitor(1), tcp_monitor(2), tcp_monitor(3))
-    harness.duration_s = 0.01
+    harness.check_duration_s = 0.01
     harness.results_by_monitor[tcp_monitor(3)] = REFUSED_RESULT
     async with harness.run_prober():
         await trio.sleep(5)
@@ -133,7 +133,7 @@ async def test_lost_packets_cost_few_reports(autojump_clock: MockClock) -> None:
             harness.results_by_monitor = {}
             await trio.sleep(0.02)
     early_reports = [report for report in harness.reports if DOWN not in report.votes]
-    assert len(early_reports) <= EARLY_REPORT_BURST + 41 * EARLY_VOTES_RATE / len(monitors)
+    assert len(early_reports) <= EARLY_REPORT_BURST + 41 * EARLY_REPORT_VOTES_PER_S / len(monitors)
 
 
 async def test_failure_seen_by_other_agent_triggers_immediate_recheck(
@@ -148,7 +148,7 @@ async def test_failure_seen_by_other_agent_triggers_immediate_recheck(
         await trio.sleep(0.01)
         assert RECHECK_BURST <= len(harness.check_starts) < RECHECK_BURST * 1.2
         await trio.sleep(0.99)
-        assert len(harness.check_starts) < RECHECK_BURST + RECHECK_RATE * 1.2
+        assert len(harness.check_starts) < RECHECK_BURST + RECHECKS_PER_S * 1.2
         harness.results_by_monitor = dict.fromkeys(monitors, REFUSED_RESULT)
         await trio.sleep(70)
         harness.check_starts.clear()
@@ -185,12 +185,12 @@ async def test_mass_failure_is_reported_at_limited_rate(autojump_clock: MockCloc
         harness.results_by_monitor = dict.fromkeys(monitors, REFUSED_RESULT)
         await trio.sleep(1.1)
     assert harness.last_report.votes == bytes([DOWN]) * 1000
-    assert 10 < len(harness.reports) <= REPORTS_PER_S * 1.1
+    assert 10 < len(harness.reports) <= REPORTS_PER_S_MAX * 1.1
 
 
 async def test_changed_monitor_list_triggers_immediate_report(autojump_clock: MockClock) -> None:
     harness = ProberHarness(tcp_monitor(1), tcp_monitor(2))
-    harness.duration_s = 0.01
+    harness.check_duration_s = 0.01
     async with harness.run_prober():
         await trio.sleep(5)
         harness.monitors.set(MonitorList((tcp_monitor(3), tcp_monitor(2))))
@@ -212,7 +212,7 @@ async def test_changed_monitor_list_triggers_immediate_report(autojump_clock: Mo
 
 async def test_a_hanging_endpoint_is_down_after_two_time_outs(autojump_clock: MockClock) -> None:
     harness = ProberHarness(tcp_monitor(1), tcp_monitor(2, timeout_s=2))
-    harness.duration_s = 0.01
+    harness.check_duration_s = 0.01
     async with harness.run_prober() as prober:
         await trio.sleep(10)
         harness.results_by_monitor[tcp_monitor(2, timeout_s=2)] = NO_RESPONSE
@@ -229,7 +229,7 @@ async def test_local_error_yields_unknown_instead_of_down(autojump_clock: MockCl
     harness = ProberHarness(tcp_monitor(1), tcp_monitor(2))
     async with harness.run_prober():
         await trio.sleep(5)
-        local_error_result = not_checked("this process has too many open files")
+        local_error_result = inconclusive("this process has too many open files")
         harness.results_by_monitor = dict.fromkeys(
             (tcp_monitor(1), tcp_monitor(2)), local_error_result
         )
@@ -245,7 +245,7 @@ async def test_local_error_yields_unknown_instead_of_down(autojump_clock: MockCl
 async def test_reported_stall_discards_checks_in_flight(autojump_clock: MockClock) -> None:
     monitor = tcp_monitor(1, interval_s=10, timeout_s=5)
     harness = ProberHarness(monitor, tcp_monitor(2, interval_s=100))
-    harness.duration_s = 3.0
+    harness.check_duration_s = 3.0
     async with harness.run_prober() as prober:
         await trio.sleep(20.5)
         assert harness.last_report.complete
@@ -270,7 +270,7 @@ async def test_unreported_stall_is_detected(mock_clock: MockClock) -> None:
     mock_clock.autojump_threshold = 0
     monitor = tcp_monitor(1, fall=1)
     harness = ProberHarness(monitor)
-    harness.duration_s = 0.01
+    harness.check_duration_s = 0.01
     async with harness.run_prober() as prober:
         await trio.sleep(5.5)
         harness.results_by_monitor[monitor] = NO_RESPONSE

@@ -20,7 +20,7 @@ from tests.doubles.nginx import free_ports, running_nginx
 from tests.patience import WAIT_TIMEOUT_S
 
 MONITOR = Monitor("http", "192.0.2.1", 80)
-RATE_LIMITED = Reason("status", status=503)
+RATE_LIMITED_REASON = Reason("status", status=503)
 CONFIG = """
 limit_req_zone $binary_remote_addr zone=one:1m rate=10r/s;
 server {{
@@ -33,7 +33,7 @@ server {{
 
 def active_pacer() -> RequestPacer:
     pacer = RequestPacer()
-    pacer.record_failure(MONITOR, RATE_LIMITED, 0.0)
+    pacer.record_failure(MONITOR, RATE_LIMITED_REASON, 0.0)
     return pacer
 
 

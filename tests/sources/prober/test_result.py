@@ -10,7 +10,7 @@ from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
 from dnslb.sources.prober.result import (
     delayed_error_result,
     immediate_error_result,
-    not_checked,
+    inconclusive,
     timed_out,
 )
 from tests.reasons import health_and_message
@@ -80,4 +80,4 @@ def test_unrecognized_error_after_sending_means_down() -> None:
 def test_messages_are_stable_and_limited_in_length() -> None:
     assert timed_out(1.0).message == "timed out after 1 s"
     assert timed_out(0.25).message == "timed out after 0.25 s"
-    assert len(not_checked("x" * 1000).message) <= MESSAGE_LENGTH_MAX
+    assert len(inconclusive("x" * 1000).message) <= MESSAGE_LENGTH_MAX

@@ -7,8 +7,8 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.model.checks.monitor import Monitor
-from dnslb.sources.prober.result import PASS_RESULT, CheckResult, not_checked
-from dnslb.sources.prober.scheduling.schedule import Schedule
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, inconclusive
+from dnslb.sources.prober.scheduling.schedule import CheckScheduler
 from tests.sources.prober.prober_harness import REFUSED_RESULT, ProberHarness, tcp_monitor
 from tests.sources.prober.schedule_sim import ScheduleSim, always_up, monitor_list
 
@@ -39,7 +39,7 @@ def test_round_trip_is_that_of_last_response_and_none_after_timeout() -> None:
 def test_instant_result_or_local_error_has_no_round_trip() -> None:
     results_by_monitor = {
         tcp_monitor(1): (PASS_RESULT, 0.0),
-        tcp_monitor(2): (not_checked("no memory"), 0.01),
+        tcp_monitor(2): (inconclusive("no memory"), 0.01),
     }
     sim = ScheduleSim(
         monitor_list(*results_by_monitor), lambda monitor, now: results_by_monitor[monitor]
@@ -53,7 +53,9 @@ def test_instant_result_or_local_error_has_no_round_trip() -> None:
 
 
 def test_round_trip_survives_stall_and_expires_with_vote() -> None:
-    schedule: Schedule = (sim := ScheduleSim(monitor_list(tcp_monitor(1)), always_up)).schedule
+    schedule: CheckScheduler = (
+        sim := ScheduleSim(monitor_list(tcp_monitor(1)), always_up)
+    ).schedule
     sim.run_until(3.0)
     schedule.discard_in_flight(sim.now)
     assert schedule.probes[tcp_monitor(1)].round_trip_s == pytest.approx(0.01)
@@ -63,13 +65,13 @@ def test_round_trip_survives_stall_and_expires_with_vote() -> None:
 
 async def test_changed_round_trip_triggers_no_report(autojump_clock: MockClock) -> None:
     harness = ProberHarness(tcp_monitor(1))
-    harness.duration_s = 0.01
+    harness.check_duration_s = 0.01
     async with harness.run_prober(keep_alive_s=1000, age_s_max=3000) as prober:
         await trio.sleep(5.5)
         assert prober.round_trip_s(tcp_monitor(1)) == pytest.approx(0.01)
         assert prober.round_trip_s(tcp_monitor(4)) is None
         harness.reports.clear()
-        harness.duration_s = 0.05
+        harness.check_duration_s = 0.05
         await trio.sleep(5)
         assert prober.round_trip_s(tcp_monitor(1)) == pytest.approx(0.05)
         assert prober.round_trip_s(tcp_monitor(2)) is None

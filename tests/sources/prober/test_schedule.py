@@ -15,22 +15,22 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
-from dnslb.sources.prober.result import PASS_RESULT, RETRY_RESULT, CheckResult, failed, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, RETRY_RESULT, CheckResult, failed, inconclusive
 from dnslb.sources.prober.scheduling.cadence import GRID_STEP_S
 from dnslb.sources.prober.scheduling.counts import LatenessDetector, ProberCounts
 from dnslb.sources.prober.scheduling.limits import HANDSHAKES_MAX
 from dnslb.sources.prober.scheduling.probe import (
-    EARLY_MARGIN_S,
+    EARLY_TIMER_MARGIN_S,
     RELOAD_FACTOR,
     RELOAD_S_MAX,
     Check,
 )
 from dnslb.sources.prober.scheduling.schedule import (
     RECHECK_BURST,
-    RECHECK_RATE,
-    ROUND_RATE,
+    RECHECKS_PER_S,
+    ROUND_CHECKS_PER_S_MAX,
     STARTS_MAX,
-    Schedule,
+    CheckScheduler,
 )
 from dnslb.sources.prober.scheduling.vote import FAILURE_GAP_S, NO_RESPONSE_YET, NOT_CHECKED_YET
 from tests.reasons import reason_texts
@@ -43,8 +43,8 @@ from tests.sources.prober.schedule_sim import (
     monitor_list,
 )
 
-REFUSED = CheckResult(False, decode_reason("connection refused"))
-PHASES = (0.001, 0.3, 0.6, 0.999)
+REFUSED_RESULT = CheckResult(False, decode_reason("connection refused"))
+INTERVAL_PHASES = (0.001, 0.3, 0.6, 0.999)
 """The points within an interval at which an event happens."""
 
 
@@ -61,12 +61,14 @@ def test_checks_keep_their_interval_and_are_evenly_spread() -> None:
     monitors = [tcp_monitor(n) for n in range(1, 101)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(20.5)
-    for starts in sim.starts_by_monitor.values():
+    for starts in sim.start_times_by_monitor.values():
         assert len(starts) in (20, 21)
         for i, start in enumerate(starts):
-            assert start == pytest.approx(starts[0] + i, abs=EARLY_MARGIN_S)
-    all_starts = sorted(start for starts in sim.starts_by_monitor.values() for start in starts)
-    assert max(b - a for a, b in itertools.pairwise(all_starts)) < GRID_STEP_S + EARLY_MARGIN_S
+            assert start == pytest.approx(starts[0] + i, abs=EARLY_TIMER_MARGIN_S)
+    all_starts = sorted(start for starts in sim.start_times_by_monitor.values() for start in starts)
+    assert (
+        max(b - a for a, b in itertools.pairwise(all_starts)) < GRID_STEP_S + EARLY_TIMER_MARGIN_S
+    )
     assert (
         max(Counter(round(start / GRID_STEP_S) for start in all_starts).values())
         < 2 * 100 * GRID_STEP_S
@@ -74,10 +76,10 @@ def test_checks_keep_their_interval_and_are_evenly_spread() -> None:
     assert sim.schedule.counts.skipped_count == 0
 
 
-def start_histogram(sim: ScheduleSim, since_s: float) -> Counter[float]:
+def count_check_starts(sim: ScheduleSim, since_s: float) -> Counter[float]:
     """Return how many checks start at each instant of the next second."""
     sim.run_until(since_s + 1.0)
-    all_starts = (start for starts in sim.starts_by_monitor.values() for start in starts)
+    all_starts = (start for starts in sim.start_times_by_monitor.values() for start in starts)
     return Counter(round(start, 2) for start in all_starts if since_s <= start < since_s + 1.0)
 
 
@@ -86,8 +88,8 @@ def test_few_endpoints_wake_the_event_loop_twice_a_second(stagger_fraction: floa
     monitors = [tcp_monitor(n) for n in range(1, 67)]
     sim = ScheduleSim(monitor_list(*monitors), always_up, start_at=0.03)
     if stagger_fraction is not None:
-        sim.schedule.stagger(stagger_fraction, 0.0, sim.now)
-    starts_by_wakeup = start_histogram(sim, 10.015)
+        sim.schedule.stagger_checks(stagger_fraction, 0.0, sim.now)
+    starts_by_wakeup = count_check_starts(sim, 10.015)
     assert len(starts_by_wakeup) == 2
     assert max(starts_by_wakeup.values()) < 36
 
@@ -101,7 +103,7 @@ def test_few_endpoints_wake_the_event_loop_twice_a_second(stagger_fraction: floa
     ids=["two for each server", "https"],
 )
 def test_few_other_checks_start_four_times_a_second(monitors: list[Monitor]) -> None:
-    starts_by_wakeup = start_histogram(
+    starts_by_wakeup = count_check_starts(
         ScheduleSim(monitor_list(*monitors), always_up, start_at=0.03), 10.015
     )
     assert len(starts_by_wakeup) == 4
@@ -110,7 +112,7 @@ def test_few_other_checks_start_four_times_a_second(monitors: list[Monitor]) -> 
 
 def test_few_checks_of_one_server_stay_spread() -> None:
     monitors = [Monitor("http", "192.0.2.1", 80, f"/{n}") for n in range(66)]
-    starts_by_wakeup = start_histogram(ScheduleSim(monitor_list(*monitors), always_up), 10.05)
+    starts_by_wakeup = count_check_starts(ScheduleSim(monitor_list(*monitors), always_up), 10.05)
     assert max(starts_by_wakeup.values()) <= 8
 
 
@@ -125,12 +127,15 @@ def test_agents_stagger_their_checks_of_each_endpoint(interval_s: float) -> None
             monitor_list(*monitors), always_up, start_at=1_767_225_700.0 - clock_offset_s
         )
         sim.run_until(sim.now + 1.4 * interval_s)
-        sim.schedule.stagger(index / 3, clock_offset_s, sim.now)
+        sim.schedule.stagger_checks(index / 3, clock_offset_s, sim.now)
         sim.run_until(sim.now + 3 * interval_s)
-        for monitor, times in sim.starts_by_monitor.items():
-            assert max(b - a for a, b in itertools.pairwise(times)) <= interval_s + EARLY_MARGIN_S
+        for monitor, times in sim.start_times_by_monitor.items():
+            assert (
+                max(b - a for a, b in itertools.pairwise(times))
+                <= interval_s + EARLY_TIMER_MARGIN_S
+            )
             phases_by_monitor[monitor].append((times[-1] + clock_offset_s) % interval_s)
-        last_starts = [times[-1] + clock_offset_s for times in sim.starts_by_monitor.values()]
+        last_starts = [times[-1] + clock_offset_s for times in sim.start_times_by_monitor.values()]
         grid_slots.append(
             {round(start % GRID_STEP_S / GRID_STEP_S * 3) % 3 for start in last_starts}
         )
@@ -149,25 +154,28 @@ def test_a_hanging_endpoint_delays_no_other() -> None:
     )
     sim.run_until(30.0)
     for monitor in monitors:
-        gaps = [b - a for a, b in itertools.pairwise(sim.starts_by_monitor[monitor])]
+        gaps = [b - a for a, b in itertools.pairwise(sim.start_times_by_monitor[monitor])]
         expected_gap_s = 5.0 if monitor is hung_monitor else 1.0
-        assert all(gap == pytest.approx(expected_gap_s, abs=2 * EARLY_MARGIN_S) for gap in gaps)
+        assert all(
+            gap == pytest.approx(expected_gap_s, abs=2 * EARLY_TIMER_MARGIN_S) for gap in gaps
+        )
 
 
 def test_hanging_endpoint_with_the_default_times_is_checked_every_second() -> None:
     sim = ScheduleSim(monitor_list(tcp_monitor(1)), no_response)
     sim.run_until(10.5)
-    assert len(sim.starts_by_monitor[tcp_monitor(1)]) == 11
+    assert len(sim.start_times_by_monitor[tcp_monitor(1)]) == 11
     assert sim.schedule.counts.skipped_count == 0
 
 
 @pytest.mark.parametrize("interval_s", [0.2, 1.0, 5.0, 30.0])
-@pytest.mark.parametrize("phase", PHASES)
+@pytest.mark.parametrize("phase", INTERVAL_PHASES)
 def test_a_refusing_endpoint_is_down_in_time(interval_s: float, phase: float) -> None:
     failed_at = 60.0 + phase * interval_s
     monitor = tcp_monitor(1, interval_s=interval_s)
     sim = ScheduleSim(
-        monitor_list(monitor), lambda m, now: (PASS_RESULT if now < failed_at else REFUSED, 0.001)
+        monitor_list(monitor),
+        lambda m, now: (PASS_RESULT if now < failed_at else REFUSED_RESULT, 0.001),
     )
     sim.run_until(200.0)
     assert sim.reports[-1][1] == bytes([DOWN])
@@ -175,7 +183,7 @@ def test_a_refusing_endpoint_is_down_in_time(interval_s: float, phase: float) ->
 
 
 @pytest.mark.parametrize("timeout_s", [0.2, 1.0, 3.0])
-@pytest.mark.parametrize("phase", PHASES)
+@pytest.mark.parametrize("phase", INTERVAL_PHASES)
 def test_unresponsive_endpoint_is_down_in_time(timeout_s: float, phase: float) -> None:
     failed_at = 60.0 + phase
     monitor = tcp_monitor(1, timeout_s=timeout_s)
@@ -188,7 +196,7 @@ def test_unresponsive_endpoint_is_down_in_time(timeout_s: float, phase: float) -
 
 
 @pytest.mark.parametrize("resets_first_check", [False, True])
-@pytest.mark.parametrize("phase", PHASES)
+@pytest.mark.parametrize("phase", INTERVAL_PHASES)
 def test_server_that_pauses_for_application_reload_stays_up(
     phase: float, resets_first_check: bool
 ) -> None:
@@ -198,20 +206,20 @@ def test_server_that_pauses_for_application_reload_stays_up(
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
         if now < began_at or now >= ends_at:
             return PASS_RESULT, 0.001
-        if resets_first_check and len(sim.starts_by_monitor[monitor]) == old_check_count + 1:
-            return REFUSED, 0.001
+        if resets_first_check and len(sim.start_times_by_monitor[monitor]) == old_check_count + 1:
+            return REFUSED_RESULT, 0.001
         return PASS_RESULT, ends_at - now
 
-    sim = ScheduleSim(monitor_list(tcp_monitor(1)), respond, is_connected=True)
+    sim = ScheduleSim(monitor_list(tcp_monitor(1)), respond, accepts_connections=True)
     sim.run_until(began_at)
-    old_check_count = len(sim.starts_by_monitor[tcp_monitor(1)])
+    old_check_count = len(sim.start_times_by_monitor[tcp_monitor(1)])
     sim.run_until(100.0)
     assert {votes for _, votes, _ in sim.reports[1:]} == {bytes([UP])}
     assert sim.schedule.counts.failed == resets_first_check
 
 
 @pytest.mark.parametrize("timeout_s", [0.2, 1.0, 3.0])
-@pytest.mark.parametrize("phase", PHASES)
+@pytest.mark.parametrize("phase", INTERVAL_PHASES)
 def test_a_server_that_takes_connections_and_hangs_is_down_in_time(
     timeout_s: float, phase: float
 ) -> None:
@@ -220,7 +228,7 @@ def test_a_server_that_takes_connections_and_hangs_is_down_in_time(
     sim = ScheduleSim(
         monitor_list(monitor),
         lambda m, now: (PASS_RESULT, 0.001) if now < failed_at else None,
-        is_connected=True,
+        accepts_connections=True,
     )
     sim.run_until(100.0)
     assert sim.reports[-1][1] == bytes([DOWN])
@@ -232,7 +240,7 @@ def test_server_that_always_responds_too_late_is_down() -> None:
     sim = ScheduleSim(
         monitor_list(tcp_monitor(1)),
         lambda m, now: (PASS_RESULT, 0.001 if now < 60.0 else 1.2),
-        is_connected=True,
+        accepts_connections=True,
     )
     sim.run_until(64.0)
     assert sim.schedule.report.votes == bytes([DOWN])
@@ -246,16 +254,16 @@ def test_retried_check_is_repeated_soon_and_not_counted_as_failure(
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float]:
         if now < 60.0:
             return PASS_RESULT, 0.001
-        if len(sim.starts_by_monitor[monitor]) == old_check_count + 1:
+        if len(sim.start_times_by_monitor[monitor]) == old_check_count + 1:
             return RETRY_RESULT, 0.001
-        return (REFUSED if is_down else PASS_RESULT), 0.001
+        return (REFUSED_RESULT if is_down else PASS_RESULT), 0.001
 
     monitor = tcp_monitor(1, interval_s=30.0)
     sim = ScheduleSim(monitor_list(monitor), respond)
     sim.run_until(59.9)
-    old_check_count = len(sim.starts_by_monitor[monitor])
+    old_check_count = len(sim.start_times_by_monitor[monitor])
     sim.run_until(60.25)
-    first_at, second_at, *later_starts = sim.starts_by_monitor[monitor][old_check_count:]
+    first_at, second_at, *later_starts = sim.start_times_by_monitor[monitor][old_check_count:]
     assert second_at - first_at < 0.1
     assert len(later_starts) == is_down
     assert sim.schedule.report.votes == bytes([expected_vote])
@@ -275,19 +283,19 @@ def test_report_is_due_on_vote_change_and_round_completion() -> None:
 
 
 def test_a_round_ends_with_the_last_check_even_if_no_vote_changes() -> None:
-    sim = ScheduleSim(monitor_list(tcp_monitor(1, fall=9)), lambda m, now: (REFUSED, 0.0))
+    sim = ScheduleSim(monitor_list(tcp_monitor(1, fall=9)), lambda m, now: (REFUSED_RESULT, 0.0))
     sim.run_until(0.05)
     assert sim.reports[-1] == (0.0, bytes([UNKNOWN]), True)
 
 
 def test_local_error_counts_as_checked_and_votes_unknown() -> None:
     sim = ScheduleSim(
-        monitor_list(tcp_monitor(1)), lambda m, now: (not_checked("no port left"), 0.0)
+        monitor_list(tcp_monitor(1)), lambda m, now: (inconclusive("no port left"), 0.0)
     )
     sim.run_until(3.5)
     assert sim.reports[-1][1:] == (bytes([UNKNOWN]), True)
     assert reason_texts(sim.schedule.report.reasons) == {0: "not checked: no port left"}
-    assert len(sim.starts_by_monitor[tcp_monitor(1)]) == 4
+    assert len(sim.start_times_by_monitor[tcp_monitor(1)]) == 4
     assert sim.schedule.counts.inconclusive_count == 4
 
 
@@ -295,11 +303,11 @@ def test_the_first_round_does_not_wait_for_long_intervals() -> None:
     monitors = [tcp_monitor(n, interval_s=3600.0) for n in range(1, 11)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(1.1)
-    assert sim.is_complete()
+    assert sim.is_report_complete()
     sim.run_until(3601.0)
     assert all(
         len(starts) == 2
-        for monitor, starts in sim.starts_by_monitor.items()
+        for monitor, starts in sim.start_times_by_monitor.items()
         if monitor is not monitors[0]
     )
 
@@ -309,8 +317,8 @@ def test_first_round_of_many_monitors_is_rate_limited() -> None:
     sim = ScheduleSim(monitor_list(*monitors), always_up)
     for second in range(1, 5):
         sim.run_until(second)
-        assert sim.schedule.counts.started <= second * ROUND_RATE * 1.1
-    assert sim.is_complete()
+        assert sim.schedule.counts.started <= second * ROUND_CHECKS_PER_S_MAX * 1.1
+    assert sim.is_report_complete()
 
 
 def test_first_round_is_rate_limited_per_server() -> None:
@@ -322,7 +330,7 @@ def test_first_round_is_rate_limited_per_server() -> None:
     for second in range(1, 51):
         sim.run_until(second)
         assert sim.schedule.counts.started <= second * 11
-    assert sim.is_complete()
+    assert sim.is_report_complete()
 
 
 def test_added_monitors_do_not_wait_for_those_that_were_already_checked() -> None:
@@ -333,9 +341,9 @@ def test_added_monitors_do_not_wait_for_those_that_were_already_checked() -> Non
     sim = ScheduleSim(monitor_list(*page_monitors[:100]), always_up)
     sim.run_until(20.0)
     sim.schedule.set_monitors(monitor_list(*page_monitors), sim.now)
-    assert not sim.is_complete()
+    assert not sim.is_report_complete()
     sim.run_until(21.1)
-    assert sim.is_complete()
+    assert sim.is_report_complete()
 
 
 def test_concurrency_has_a_limit_and_waiting_is_counted() -> None:
@@ -345,7 +353,7 @@ def test_concurrency_has_a_limit_and_waiting_is_counted() -> None:
     counts = sim.schedule.counts
     assert counts.in_flight_peak == 3
     assert counts.waited_count > 0
-    start_counts = [len(starts) for starts in sim.starts_by_monitor.values()]
+    start_counts = [len(starts) for starts in sim.start_times_by_monitor.values()]
     assert max(start_counts) - min(start_counts) <= 2
     assert sum(start_counts) == pytest.approx(3 * 30, abs=3)
     assert sim.schedule.report.votes == bytes([DOWN]) * 10
@@ -361,7 +369,7 @@ def test_hanging_https_and_tcp_checks_share_concurrency_limit_fairly() -> None:
     )
     sim.run_until(60.0)
     for group in monitor_groups:
-        start_counts = [len(sim.starts_by_monitor[monitor]) for monitor in group]
+        start_counts = [len(sim.start_times_by_monitor[monitor]) for monitor in group]
         assert min(start_counts) >= 3
         assert max(start_counts) - min(start_counts) <= 3
 
@@ -373,11 +381,11 @@ def test_no_https_check_begins_while_responses_wait_to_be_verified() -> None:
     for tenth in range(1, 30):
         sim.now = tenth / 10
         sim.step()
-    assert https_monitor not in sim.starts_by_monitor
-    assert len(sim.starts_by_monitor[tcp_monitor(2)]) >= 2
+    assert https_monitor not in sim.start_times_by_monitor
+    assert len(sim.start_times_by_monitor[tcp_monitor(2)]) >= 2
     sim.schedule.concurrency.backlog = 0
     sim.step()
-    assert len(sim.starts_by_monitor[https_monitor]) == 1
+    assert len(sim.start_times_by_monitor[https_monitor]) == 1
 
 
 def test_a_failed_https_check_is_repeated_before_others() -> None:
@@ -386,18 +394,20 @@ def test_a_failed_https_check_is_repeated_before_others() -> None:
     down_monitor = monitors[50]
     sim = ScheduleSim(
         monitor_list(*monitors),
-        lambda m, now: (REFUSED if m is down_monitor else PASS_RESULT, 0.01),
+        lambda m, now: (REFUSED_RESULT if m is down_monitor else PASS_RESULT, 0.01),
     )
     sim.run_until(0.5)
     sim.schedule.concurrency.backlog = HANDSHAKES_MAX - 1
     while DOWN not in sim.schedule.report.votes:
         sim.now = max(sim.now + 0.01, 2.0)
         sim.step()
-    first_at, second_at = sim.starts_by_monitor[down_monitor][:2]
+    first_at, second_at = sim.start_times_by_monitor[down_monitor][:2]
     monitors_between = [
         monitor
         for monitor in monitors
-        if any(first_at < start < second_at for start in sim.starts_by_monitor.get(monitor, []))
+        if any(
+            first_at < start < second_at for start in sim.start_times_by_monitor.get(monitor, [])
+        )
     ]
     assert len(monitors_between) < 20
 
@@ -427,7 +437,7 @@ def test_checks_skipped_for_slow_endpoint_are_not_counted_as_missed() -> None:
 def test_missed_checks_are_reported_only_if_sustained() -> None:
     detector = LatenessDetector()
     warnings = [
-        detector.lateness_warning(ProberCounts(started=start_count, missed=miss_count))
+        detector.check_lateness(ProberCounts(started=start_count, missed=miss_count))
         for start_count, miss_count in [
             (0, 0),
             (300, 100),
@@ -444,19 +454,19 @@ def test_missed_checks_are_reported_only_if_sustained() -> None:
 def test_monitor_kept_in_new_list_keeps_vote_and_schedule() -> None:
     sim = ScheduleSim(monitor_list(tcp_monitor(1), tcp_monitor(2)), always_up)
     sim.run_until(5.2)
-    first_at = sim.starts_by_monitor[tcp_monitor(2)][0]
+    first_at = sim.start_times_by_monitor[tcp_monitor(2)][0]
     assert not sim.schedule.set_monitors(monitor_list(tcp_monitor(3), tcp_monitor(2)), sim.now)
     assert sim.schedule.report.votes == bytes([UNKNOWN, UP])
     assert sim.schedule.report.reasons == {0: NOT_CHECKED_YET}
-    assert not sim.is_complete()
+    assert not sim.is_report_complete()
     assert sim.schedule.report.is_due
     sim.run_until(10.0)
     assert sim.schedule.report.votes == bytes([UP, UP])
-    assert sim.is_complete()
-    assert sim.starts_by_monitor[tcp_monitor(2)][9] == pytest.approx(
-        first_at + 9, abs=EARLY_MARGIN_S
+    assert sim.is_report_complete()
+    assert sim.start_times_by_monitor[tcp_monitor(2)][9] == pytest.approx(
+        first_at + 9, abs=EARLY_TIMER_MARGIN_S
     )
-    assert max(sim.starts_by_monitor[tcp_monitor(1)]) < 5.2
+    assert max(sim.start_times_by_monitor[tcp_monitor(1)]) < 5.2
 
 
 def test_running_check_of_removed_monitor_is_cancelled() -> None:
@@ -467,7 +477,7 @@ def test_running_check_of_removed_monitor_is_cancelled() -> None:
     assert len(handles) == 1
     assert sim.schedule.concurrency.in_flight_count == 0
     sim.run_until(9.0)
-    assert len(sim.starts_by_monitor[tcp_monitor(1)]) == 1
+    assert len(sim.start_times_by_monitor[tcp_monitor(1)]) == 1
 
 
 def test_queued_check_of_removed_monitor_never_starts() -> None:
@@ -475,14 +485,14 @@ def test_queued_check_of_removed_monitor_never_starts() -> None:
         monitor_list(tcp_monitor(1, timeout_s=5.0), tcp_monitor(2)), no_response, concurrency=1
     )
     sim.run_until(2.0)
-    assert tcp_monitor(2) not in sim.starts_by_monitor
+    assert tcp_monitor(2) not in sim.start_times_by_monitor
     sim.schedule.set_monitors(monitor_list(tcp_monitor(1, timeout_s=5.0)), sim.now)
     sim.run_until(9.0)
-    assert tcp_monitor(2) not in sim.starts_by_monitor
+    assert tcp_monitor(2) not in sim.start_times_by_monitor
 
 
 def test_preparing_monitors_in_advance_does_not_change_schedule() -> None:
-    plain_schedule, prepared_schedule = Schedule(10), Schedule(10)
+    plain_schedule, prepared_schedule = CheckScheduler(10), CheckScheduler(10)
     monitors = monitor_list(*(tcp_monitor(n) for n in range(1, 50)))
     prepared_schedule.prepare_probes(monitors.monitors[:30], 0.0)
     for schedule in (plain_schedule, prepared_schedule):
@@ -495,7 +505,7 @@ def test_preparing_monitors_in_advance_does_not_change_schedule() -> None:
 
 
 def test_an_empty_list_is_complete_and_never_due() -> None:
-    schedule = Schedule(10)
+    schedule = CheckScheduler(10)
     schedule.set_monitors(MonitorList(), 0.0)
     assert schedule.report.is_complete
     assert schedule.report.is_due
@@ -507,7 +517,7 @@ def test_protocol_none_is_always_up_and_never_checked() -> None:
     sim = ScheduleSim(monitor_list(*monitors, tcp_monitor(9)), always_up)
     assert sim.schedule.report.votes == bytes([UP, UP, UP, UNKNOWN])
     sim.run_until(100.0)
-    assert sim.starts_by_monitor.keys() == {tcp_monitor(9)}
+    assert sim.start_times_by_monitor.keys() == {tcp_monitor(9)}
     assert sim.schedule.report.votes == bytes([UP] * 4)
     assert sim.schedule.report.reasons == {}
     sim.schedule.report.expire_votes(45.0, 1000.0)
@@ -520,7 +530,7 @@ def test_round_without_real_checks_is_complete_immediately() -> None:
     sim.schedule.discard_in_flight(5.0)
     assert sim.schedule.next_due_at() == float("inf")
     assert sim.schedule.report.is_due
-    assert sim.is_complete()
+    assert sim.is_report_complete()
 
 
 def test_checks_discarded_by_stall_are_rerun_and_round_restarts() -> None:
@@ -532,23 +542,23 @@ def test_checks_discarded_by_stall_are_rerun_and_round_restarts() -> None:
     )
     sim.run_until(9.5)
     assert sim.schedule.report.votes == bytes([DOWN, UP])
-    assert sim.is_complete()
+    assert sim.is_report_complete()
     sim.run_until(10.0)
     (handle,) = sim.schedule.discard_in_flight(10.0)
     handle.cancel()
-    assert not sim.is_complete()
+    assert not sim.is_report_complete()
     assert sim.schedule.report.votes == bytes([DOWN, UP])  # what was known stays
     sim.step()
-    assert sim.starts_by_monitor[tcp_monitor(1)][-1] == 10.0
+    assert sim.start_times_by_monitor[tcp_monitor(1)][-1] == 10.0
     sim.run_until(11.1)
-    assert sim.is_complete()
-    assert [start >= 10.0 for start in sim.starts_by_monitor[slow_monitor]] == [False, True]
+    assert sim.is_report_complete()
+    assert [start >= 10.0 for start in sim.start_times_by_monitor[slow_monitor]] == [False, True]
     assert sim.schedule.counts.discarded_count == 1
 
 
 def test_local_processing_delay_does_not_count_toward_timeout() -> None:
     """Rule 3.2 of `safety.md`."""
-    schedule = Schedule(10)
+    schedule = CheckScheduler(10)
     schedule.set_monitors(monitor_list(tcp_monitor(1, timeout_s=0.5)), 0.0)
     _, (check,) = schedule.process_due(0.0)
     check.handle = handle = FakeRunningCheck()
@@ -565,7 +575,7 @@ def test_hung_server_is_down_after_one_timeout_although_its_check_was_delayed_lo
     sim = ScheduleSim(
         monitor_list(monitor), lambda _, now: None if now > 5 else (PASS_RESULT, 0.01)
     )
-    while sim.starts_by_monitor.get(monitor, [0.0])[-1] <= 5:
+    while sim.start_times_by_monitor.get(monitor, [0.0])[-1] <= 5:
         sim.run_until(sim.now + 0.01)
     hung_at = sim.now
     sim.handles[-1].delayed_s = 0.002
@@ -578,13 +588,13 @@ def test_second_stall_does_not_restart_round_again() -> None:
     monitors = [tcp_monitor(n, interval_s=100.0) for n in (1, 2, 3)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
     sim.run_until(10.0)
-    assert sim.is_complete()
+    assert sim.is_report_complete()
     for stalled_until in (10.0, 10.55):
         sim.run_until(stalled_until)
         sim.schedule.discard_in_flight(stalled_until)
-        assert not sim.is_complete()
+        assert not sim.is_report_complete()
     sim.run_until(10.7)
-    assert sim.is_complete()
+    assert sim.is_report_complete()
 
 
 def test_check_discarded_by_stall_does_not_change_vote() -> None:
@@ -620,13 +630,13 @@ def test_stale_votes_become_unknown() -> None:
 
 
 def test_rescheduled_timers_use_bounded_memory() -> None:
-    schedule = Schedule(10)
+    schedule = CheckScheduler(10)
     schedule.set_monitors(monitor_list(tcp_monitor(1, interval_s=3600.0, fall=100)), 0.0)
     now = 0.0
     for _ in range(20_000):
         now = max(now, schedule.next_due_at())
         for check in schedule.process_due(now)[1]:
-            result = PASS_RESULT if schedule.counts.started % 2 else REFUSED
+            result = PASS_RESULT if schedule.counts.started % 2 else REFUSED_RESULT
             schedule.record_result(check, result, now)
         schedule.discard_in_flight(now)
         now += 0.3
@@ -635,7 +645,7 @@ def test_rescheduled_timers_use_bounded_memory() -> None:
 
 def test_zero_concurrency_is_rejected() -> None:
     with pytest.raises(ValueError, match="concurrency"):
-        Schedule(0)
+        CheckScheduler(0)
 
 
 def test_recheck_runs_immediately_or_after_running_check() -> None:
@@ -651,10 +661,10 @@ def test_recheck_runs_immediately_or_after_running_check() -> None:
     for monitor in (slow_monitor, hung_monitor, tcp_monitor(3)):
         sim.schedule.recheck(monitor, 1.0)
     sim.run_until(20.0)
-    assert sim.starts_by_monitor[slow_monitor][1:] == [1.0]
+    assert sim.start_times_by_monitor[slow_monitor][1:] == [1.0]
     assert [
-        start - sim.starts_by_monitor[hung_monitor][0]
-        for start in sim.starts_by_monitor[hung_monitor][1:]
+        start - sim.start_times_by_monitor[hung_monitor][0]
+        for start in sim.start_times_by_monitor[hung_monitor][1:]
     ] == [4.0]
     assert sim.schedule.counts.recheck_count == 2
 
@@ -672,7 +682,7 @@ def test_rechecks_are_limited_in_number() -> None:
     regular_rate = len(monitors) / 10
     assert (
         sim.schedule.counts.started - old_start_count
-        <= RECHECK_BURST + RECHECK_RATE + 1.1 * regular_rate
+        <= RECHECK_BURST + RECHECKS_PER_S + 1.1 * regular_rate
     )
     assert sim.schedule.report.votes == bytes([UP]) * 3000
 
@@ -684,13 +694,13 @@ def test_failed_recheck_triggers_rechecks_of_same_address() -> None:
     is_up = True
     sim = ScheduleSim(
         monitor_list(*monitors, other_monitor),
-        lambda m, now: (PASS_RESULT if is_up else REFUSED, 0.001),
+        lambda m, now: (PASS_RESULT if is_up else REFUSED_RESULT, 0.001),
     )
     sim.run_until(5.0)
     probe = sim.schedule.probes[monitors[0]]
     sim.schedule.recheck_suspect(probe, 5.0)
     sim.run_until(6.0)
-    assert [len(sim.starts_by_monitor[monitor]) for monitor in monitors] == [2, 1, 1, 1, 1]
+    assert [len(sim.start_times_by_monitor[monitor]) for monitor in monitors] == [2, 1, 1, 1, 1]
     is_up = False
     sim.schedule.recheck_suspect(probe, 6.0)
     sim.run_until(6.2)
@@ -708,23 +718,23 @@ def test_refused_connection_triggers_rechecks_of_same_address() -> None:
     sim = ScheduleSim(
         monitor_list(*monitors, other_monitor),
         lambda monitor, now: (
-            REFUSED if monitor is not other_monitor and now >= closed_at else PASS_RESULT,
+            REFUSED_RESULT if monitor is not other_monitor and now >= closed_at else PASS_RESULT,
             0.001,
         ),
     )
     sim.run_until(closed_at)
-    starts_before = sim.starts_by_monitor[other_monitor].copy()
+    starts_before = sim.start_times_by_monitor[other_monitor].copy()
     sim.run_until(closed_at + 2.0)
     first_at = min(
         start
         for monitor in monitors
-        for start in sim.starts_by_monitor[monitor]
+        for start in sim.start_times_by_monitor[monitor]
         if start >= closed_at
     )
     down_at = min(time_s for time_s, votes, _ in sim.reports if votes == bytes([DOWN] * 9 + [UP]))
     assert FAILURE_GAP_S < down_at - first_at < 3 * FAILURE_GAP_S
     assert sim.schedule.counts.recheck_count == len(monitors) - 1
-    assert sim.starts_by_monitor[other_monitor] == starts_before
+    assert sim.start_times_by_monitor[other_monitor] == starts_before
 
 
 @pytest.mark.parametrize("hint", ["the end of a held connection", "another agent"])
@@ -732,7 +742,8 @@ def test_recheck_hint_does_not_count_as_failure(hint: str) -> None:
     """Rule 4.11: two checks must still fail."""
     monitor = tcp_monitor(1, interval_s=100.0)
     sim = ScheduleSim(
-        monitor_list(monitor), lambda m, now: (REFUSED if 5.0 <= now < 5.01 else PASS_RESULT, 0.001)
+        monitor_list(monitor),
+        lambda m, now: (REFUSED_RESULT if 5.0 <= now < 5.01 else PASS_RESULT, 0.001),
     )
     sim.run_until(5.0)
     if hint == "another agent":
@@ -740,7 +751,7 @@ def test_recheck_hint_does_not_count_as_failure(hint: str) -> None:
     else:
         sim.schedule.recheck_suspect(sim.schedule.probes[monitor], 5.0)
     sim.run_until(10.0)
-    assert len(sim.starts_by_monitor[monitor]) == 3
+    assert len(sim.start_times_by_monitor[monitor]) == 3
     assert bytes([DOWN]) not in [votes for _, votes, _ in sim.reports]
 
 
@@ -753,7 +764,7 @@ def test_brief_interruption_causes_no_down_vote(outage_s: float) -> None:
         sim = ScheduleSim(
             monitor_list(monitor),
             lambda _monitor, now, began_at=began_at: (
-                REFUSED if began_at <= now < began_at + outage_s else PASS_RESULT,
+                REFUSED_RESULT if began_at <= now < began_at + outage_s else PASS_RESULT,
                 0.0005,
             ),
         )
@@ -781,7 +792,9 @@ def test_healthy_host_that_stops_responding_gets_two_overlapping_checks(fall: in
     assert sim.reports[-1][1] == bytes([UP]), "told, so that others look as well"
     sim.run_until(20.0)
     (down_at,) = [time_s for time_s, votes, _ in sim.reports if votes == bytes([DOWN])]
-    starts = [start for start in sim.starts_by_monitor[tcp_monitor(1, fall=fall)] if start > 10.5]
+    starts = [
+        start for start in sim.start_times_by_monitor[tcp_monitor(1, fall=fall)] if start > 10.5
+    ]
     assert down_at - starts[0] <= {1: 1.01, 2: 1.07, 3: 2.2}[fall]
     assert down_at >= starts[fall - 1] + 1.0, "each check has its whole time-out"
     assert sim.schedule.concurrency.in_flight_count == 2, (
@@ -789,7 +802,7 @@ def test_healthy_host_that_stops_responding_gets_two_overlapping_checks(fall: in
     )
 
 
-@pytest.mark.parametrize("responder", [no_response, lambda m, now: (REFUSED, 0.001)])
+@pytest.mark.parametrize("responder", [no_response, lambda m, now: (REFUSED_RESULT, 0.001)])
 def test_failure_suspected_by_other_agent_is_not_reported_early_again(responder: Responder) -> None:
     sim = failing_sim(responder)
     sim.run_until(10.6)
@@ -812,7 +825,7 @@ def test_early_reports_of_lost_packets_decrease_with_monitor_count(
         if now < loss_time_by_monitor.get(monitor, math.inf):
             return PASS_RESULT, 0.001
         del loss_time_by_monitor[monitor]
-        return REFUSED, 0.001
+        return REFUSED_RESULT, 0.001
 
     sim = ScheduleSim(monitor_list(*lossy_monitors, *other_monitors), respond)
     sim.run_until(30.0)
@@ -836,7 +849,7 @@ def test_one_lost_response_is_not_a_failure() -> None:
 
 def test_a_second_check_that_is_refused_ends_the_first() -> None:
     results = iter([None])
-    sim = failing_sim(lambda m, now: next(results, (REFUSED, 0.01)))
+    sim = failing_sim(lambda m, now: next(results, (REFUSED_RESULT, 0.01)))
     sim.run_until(11.5)
     assert sim.schedule.report.votes == bytes([DOWN])
     assert sim.schedule.concurrency.in_flight_count == 0
@@ -844,11 +857,11 @@ def test_a_second_check_that_is_refused_ends_the_first() -> None:
 
 @pytest.mark.timeout(10)
 def test_scheduler_step_just_before_timeout_terminates() -> None:
-    """Near a power of two, adding `EARLY_MARGIN_S` makes the two instants equal."""
+    """Near a power of two, adding `EARLY_TIMER_MARGIN_S` makes the two instants equal."""
     began_at, near_timeout_at = 6.999999897652189, 7.999999897652188
-    schedule = Schedule(10)
+    schedule = CheckScheduler(10)
     schedule.set_monitors(monitor_list(tcp_monitor(1)), began_at)
-    for now in (began_at, began_at + 0.5, near_timeout_at, near_timeout_at + EARLY_MARGIN_S):
+    for now in (began_at, began_at + 0.5, near_timeout_at, near_timeout_at + EARLY_TIMER_MARGIN_S):
         schedule.process_due(now)
     assert schedule.counts.timeout_count == 1
 
@@ -867,19 +880,19 @@ def test_every_check_that_began_is_ended_or_cancelled(seed: int) -> None:
 
     def respond(monitor: Monitor, now: float) -> tuple[CheckResult, float] | None:
         result = rng.choice(
-            (PASS_RESULT, PASS_RESULT, PASS_RESULT, REFUSED, not_checked("no port left"))
+            (PASS_RESULT, PASS_RESULT, PASS_RESULT, REFUSED_RESULT, inconclusive("no port left"))
         )
         return None if rng.random() < 0.2 else (result, rng.choice((0.0, 0.001, 0.07, 0.5)))
 
     sim = ScheduleSim(monitor_list(*monitors), respond, concurrency=20)
-    original_start = sim._start
+    original_start = sim._start_check
 
     def record_start(check: Check) -> None:
         original_start(check)
         if check.handle is not None:
             handles.append(check.handle)  # type: ignore[arg-type]
 
-    sim._start = record_start  # type: ignore[method-assign]
+    sim._start_check = record_start  # type: ignore[method-assign]
     for second in range(1, 30):
         sim.run_until(float(second))
         assert 0 <= sim.schedule.concurrency.in_flight_count <= 20
@@ -901,7 +914,7 @@ def measure_recovery(outage_s: float, protocol: str = "tcp", **options: float) -
     path = "/check" if protocol == "exec" else ""
     monitor = Monitor(protocol, "192.0.2.1", 80, path, **options)  # type: ignore[arg-type]
     outage_seconds = range(100, 100 + round(outage_s))
-    failure = failed("connection refused") if protocol == "exec" else REFUSED
+    failure = failed("connection refused") if protocol == "exec" else REFUSED_RESULT
 
     def respond(_: Monitor, now: float) -> tuple[CheckResult, float]:
         return (failure if int(now) in outage_seconds else PASS_RESULT, 0.001)
@@ -911,7 +924,7 @@ def measure_recovery(outage_s: float, protocol: str = "tcp", **options: float) -
     up_at, votes, _ = sim.reports[-1]
     assert votes == bytes([UP])
     refusal_times = [
-        start for start in sim.starts_by_monitor[monitor] if int(start) in outage_seconds
+        start for start in sim.start_times_by_monitor[monitor] if int(start) in outage_seconds
     ]
     return up_at - (100.0 + outage_s), len(refusal_times)
 
@@ -936,12 +949,12 @@ def test_high_rise_and_exec_checks_get_no_fast_recovery_polling() -> None:
 
 def test_recovery_polling_of_refusing_hosts_is_capped_at_100_per_second() -> None:
     monitors = [tcp_monitor(n, interval_s=20.0) for n in range(1, 1001)]
-    sim = ScheduleSim(monitor_list(*monitors), lambda m, now: (REFUSED, 0.001))
+    sim = ScheduleSim(monitor_list(*monitors), lambda m, now: (REFUSED_RESULT, 0.001))
     sim.run_until(100.0)
-    starts = [start for times in sim.starts_by_monitor.values() for start in times]
+    starts = [start for times in sim.start_times_by_monitor.values() for start in times]
     starts_per_second = Counter(int(start) for start in starts if start >= 10.0)
     assert max(starts_per_second.values()) <= 100 + 1000 / 20 + 10
-    assert all(len(times) >= 8 for times in sim.starts_by_monitor.values())
+    assert all(len(times) >= 8 for times in sim.start_times_by_monitor.values())
 
 
 def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
@@ -982,7 +995,10 @@ def test_recovery_polling_of_unresponsive_hosts_is_capped_at_100_per_second() ->
     )
     sim.run_until(60.0)
     starts_per_second = Counter(
-        int(start) for times in sim.starts_by_monitor.values() for start in times if start >= 35.0
+        int(start)
+        for times in sim.start_times_by_monitor.values()
+        for start in times
+        if start >= 35.0
     )
     assert max(starts_per_second.values()) <= 1000 / 10 + 100 + 10
     assert sim.schedule.report.votes == bytes([DOWN]) * 1000
@@ -994,10 +1010,10 @@ def test_hanging_server_and_exec_check_get_no_overlapping_checks() -> None:
         sim = ScheduleSim(
             monitor_list(monitor),
             lambda m, now: (PASS_RESULT, 0.001) if now < 20 else None,
-            is_connected=is_connected,
+            accepts_connections=is_connected,
         )
         sim.run_until(60.0)
-        assert len([start for start in sim.starts_by_monitor[monitor] if start >= 30]) <= 31
+        assert len([start for start in sim.start_times_by_monitor[monitor] if start >= 30]) <= 31
 
 
 @pytest.mark.parametrize("status", [429, 503])
@@ -1012,7 +1028,7 @@ def test_server_recovers_although_its_rate_limit_refuses_the_follow_up_check(sta
         return PASS_RESULT, 0.001
 
     monitor = Monitor("http", "192.0.2.1", 80, interval_s=10)
-    sim = ScheduleSim(MonitorList((monitor,), (0,)), respond, is_connected=True)
+    sim = ScheduleSim(MonitorList((monitor,), (0,)), respond, accepts_connections=True)
     sim.run_until(60)
     votes = [votes[0] for _, votes, _ in sim.reports if votes[0] != UNKNOWN]
     assert [vote for vote, _ in itertools.groupby(votes)] == [UP, DOWN, UP]
@@ -1029,7 +1045,7 @@ def test_greeting_time_applies_only_once_connected(
     is_connected: bool, expected_down_at: float
 ) -> None:
     monitor = Monitor("tcp", "192.0.2.1", 25, service="smtp", greeting_s=10, fall=1)
-    sim = ScheduleSim(monitor_list(monitor), no_response, is_connected=is_connected)
+    sim = ScheduleSim(monitor_list(monitor), no_response, accepts_connections=is_connected)
     sim.run_until(30)
     assert first_vote_at(sim, 0, DOWN, 0) == pytest.approx(expected_down_at, abs=0.1)
     assert reason_texts(sim.schedule.report.reasons) == {
@@ -1040,14 +1056,16 @@ def test_greeting_time_applies_only_once_connected(
 def test_server_that_greets_after_the_timeout_stays_up() -> None:
     monitor = Monitor("tcp", "192.0.2.1", 25, service="smtp", greeting_s=10)
     sim = ScheduleSim(
-        monitor_list(monitor), lambda _, now: (PASS_RESULT, 6.0 * (now > 5)), is_connected=True
+        monitor_list(monitor),
+        lambda _, now: (PASS_RESULT, 6.0 * (now > 5)),
+        accepts_connections=True,
     )
     sim.run_until(60)
     assert (sim.schedule.report.votes, sim.schedule.counts.failed) == (bytes([UP]), 0)
 
 
 def test_wrong_response_is_reported_instead_of_the_timeout() -> None:
-    sim = ScheduleSim(monitor_list(tcp_monitor(1)), no_response, is_connected=True)
+    sim = ScheduleSim(monitor_list(tcp_monitor(1)), no_response, accepts_connections=True)
     sim.run_until(0.5)
     sim.handles[0].failure_so_far = failed("wrong")
     sim.run_until(1.02)
@@ -1055,7 +1073,7 @@ def test_wrong_response_is_reported_instead_of_the_timeout() -> None:
 
 
 PAGE_MONITOR = Monitor("http", "192.0.2.1", 80, interval_s=10, timeout_s=10, expect=OK_RANGES)
-BAD_GATEWAY = CheckResult(False, Reason("status", status=502))
+BAD_GATEWAY_RESULT = CheckResult(False, Reason("status", status=502))
 
 
 @pytest.mark.parametrize("recovers_at", [60.0, 62.3, 65.1, 68.8])
@@ -1073,9 +1091,9 @@ def test_page_is_checked_at_once_when_its_host_is_reachable_again(recovers_at: f
 @pytest.mark.parametrize("recovers_at", [22.0, 24.5, 61.0])
 def test_failed_page_is_noticed_to_recover_within_a_second(recovers_at: float) -> None:
     def respond(_: Monitor, now: float) -> TimedResult:
-        return BAD_GATEWAY if 15 < now < recovers_at else PASS_RESULT, 0.01
+        return BAD_GATEWAY_RESULT if 15 < now < recovers_at else PASS_RESULT, 0.01
 
-    sim = ScheduleSim(monitor_list(PAGE_MONITOR), respond, is_connected=True)
+    sim = ScheduleSim(monitor_list(PAGE_MONITOR), respond, accepts_connections=True)
     sim.run_until(80)
     assert first_vote_at(sim, 0, DOWN, 0) < recovers_at
     assert first_vote_at(sim, 0, UP, recovers_at) < recovers_at + 1.2
@@ -1084,18 +1102,21 @@ def test_failed_page_is_noticed_to_recover_within_a_second(recovers_at: float) -
 def test_page_that_stays_down_returns_to_its_interval() -> None:
     sim = ScheduleSim(
         monitor_list(PAGE_MONITOR),
-        lambda _, now: (BAD_GATEWAY if now > 15 else PASS_RESULT, 0.01),
-        is_connected=True,
+        lambda _, now: (BAD_GATEWAY_RESULT if now > 15 else PASS_RESULT, 0.01),
+        accepts_connections=True,
     )
     sim.run_until(800)
-    assert len([start for start in sim.starts_by_monitor[PAGE_MONITOR] if 695 < start < 795]) == 10
+    assert (
+        len([start for start in sim.start_times_by_monitor[PAGE_MONITOR] if 695 < start < 795])
+        == 10
+    )
 
 
 def test_page_that_never_passed_waits_for_its_port_check_instead_of_being_retried() -> None:
     sim = ScheduleSim(
         monitor_list(PAGE_MONITOR, tcp_monitor(1)),
-        lambda _, now: (REFUSED if now < 35 else PASS_RESULT, 0.01),
+        lambda _, now: (REFUSED_RESULT if now < 35 else PASS_RESULT, 0.01),
     )
     sim.run_until(40)
-    assert len([start for start in sim.starts_by_monitor[PAGE_MONITOR] if 5 < start < 35]) == 3
+    assert len([start for start in sim.start_times_by_monitor[PAGE_MONITOR] if 5 < start < 35]) == 3
     assert first_vote_at(sim, 0, UP, 35) < 35.5

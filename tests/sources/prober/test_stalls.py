@@ -25,13 +25,13 @@ from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, RunningCheck
 from dnslb.sources.prober.scheduling.probe import Check
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 NAME = "www.example.org"
 FAST_IP, SLOW_IP, REFUSING_IP, HUNG_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 HEALTHY_IPS, FAILING_IPS = (FAST_IP, SLOW_IP), (REFUSING_IP, HUNG_IP)
 REFUSED_RESULT = CheckResult(False, decode_reason("connection refused"))
-RETRANSMIT_S = 1.0
+RETRANSMIT_TIMEOUT_S = 1.0
 RUN_TIME_S_MAX = 7.0
 """Two checks of an unresponsive endpoint, each with the extra second that a stall grants."""
 
@@ -66,7 +66,7 @@ class FakeRunningCheck:
         self.is_cancelled = True
 
 
-class MultiStepChecks:
+class MultiStepCheckRunner:
     """Checks that, like http, have several steps, each of which needs the process to be running."""
 
     idle_count = backlog = 0
@@ -95,7 +95,7 @@ class MultiStepChecks:
         self, key: Check, monitor: Monitor, names: Collection[str]
     ) -> RunningCheck | CheckResult:
         handle = FakeRunningCheck()
-        is_down = self._instance.has_failed and monitor.host in FAILING_IPS
+        is_down = self._instance.has_failed_endpoints and monitor.host in FAILING_IPS
         if not (is_down and monitor.host == HUNG_IP):
             result = REFUSED_RESULT if is_down else PASS_RESULT
             self._nursery.start_soon(self._finish_check, key, handle, result)
@@ -108,11 +108,11 @@ class MultiStepChecks:
         for _ in range(step_count):
             sent_at = trio.current_time()
             loss_count = -1
-            while loss_count != self._instance.loss_count:
-                loss_count = self._instance.loss_count
+            while loss_count != self._instance.packet_loss_count:
+                loss_count = self._instance.packet_loss_count
                 await trio.sleep(step_s)
-                if loss_count != self._instance.loss_count:
-                    await trio.sleep_until(sent_at + RETRANSMIT_S)
+                if loss_count != self._instance.packet_loss_count:
+                    await trio.sleep_until(sent_at + RETRANSMIT_TIMEOUT_S)
         self._results.append((check, handle, result))
         self._wake()
 
@@ -145,16 +145,16 @@ class StallingInstance:
         self._mock_clock = clock
         self._clock = FakeClock()
         self.sim = ControllerSim(
-            settings(balancer(NAME, *HEALTHY_IPS, *FAILING_IPS), agents=("a1",))
+            settings(make_balancer(NAME, *HEALTHY_IPS, *FAILING_IPS), agents=("a1",))
         )
-        self.has_failed = False
-        self.loss_count = 0
+        self.has_failed_endpoints = False
+        self.packet_loss_count = 0
         self.run_time_s = 0.0
         self._prober = Prober(
             "a1",
             clock=self._clock,
             concurrency=100,
-            open_backend=lambda nursery, _, wake: MultiStepChecks(nursery, wake, self),
+            open_backend=lambda nursery, _, wake: MultiStepCheckRunner(nursery, wake, self),
         )
 
     async def run(self) -> None:
@@ -166,7 +166,7 @@ class StallingInstance:
             nursery.start_soon(self._fire_deadlines)
             while self.sim.dns(NAME) != (*HEALTHY_IPS, *FAILING_IPS):
                 await self._run_then_stall()
-            self.has_failed = True
+            self.has_failed_endpoints = True
             while self.sim.dns(NAME) != HEALTHY_IPS:
                 assert self.run_time_s < RUN_TIME_S_MAX, (
                     f"{self.sim.dns(NAME)} after {self.run_time_s} s"
@@ -183,19 +183,19 @@ class StallingInstance:
         await trio.sleep(run_s)
         stalled_s = self._rng.uniform(*self._stall_pattern.stall_range_s)
         self._mock_clock.jump(stalled_s)
-        self.loss_count += self._stall_pattern.loses_packets
+        self.packet_loss_count += self._stall_pattern.loses_packets
         if stalled_s > STALL_THRESHOLD_S:
             if stalled_s >= LONG_STALL_S:
                 self._prober.discard_in_flight()
             self._feed(LoopStalled(stalled_s, self._clock.now().mono))
-        self.run_time_s += (run_s + min(stalled_s, 0.05)) * self.has_failed
-        assert set(HEALTHY_IPS) <= set(self.sim.dns(NAME)) or not self.has_failed
+        self.run_time_s += (run_s + min(stalled_s, 0.05)) * self.has_failed_endpoints
+        assert set(HEALTHY_IPS) <= set(self.sim.dns(NAME)) or not self.has_failed_endpoints
 
     async def _deliver(self, report: Report) -> None:
         await trio.lowlevel.checkpoint()
         votes = zip(report.monitors.monitors, report.votes, strict=True)
         down_hosts = {monitor.host for monitor, vote in votes if vote == DOWN}
-        assert down_hosts <= (set(FAILING_IPS) if self.has_failed else set())
+        assert down_hosts <= (set(FAILING_IPS) if self.has_failed_endpoints else set())
         self._feed(ReportArrived(report))
 
     async def _fire_deadlines(self) -> None:

@@ -8,10 +8,10 @@ import pytest
 
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
-from dnslb.sources.prober.result import PASS_RESULT, failed, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, failed, inconclusive
 from dnslb.sources.prober.scheduling.vote import FAILING_STATES, Vote
 
-RESULTS_BY_SYMBOL = {"+": PASS_RESULT, "-": failed("bad response"), "?": not_checked("no memory")}
+RESULTS_BY_SYMBOL = {"+": PASS_RESULT, "-": failed("bad response"), "?": inconclusive("no memory")}
 
 
 def votes_after_each(result_symbols: str, rise: int, fall: int) -> Iterator[Vote]:

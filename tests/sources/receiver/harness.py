@@ -45,7 +45,7 @@ class ReceiverHarness:
     ) -> None:
         self.authority = Authority(directory / "ca")
         self.untrusted_ca = Authority(directory / "stranger")
-        self.server_files = self.authority.issue("127.0.0.1", "localhost", name="server")
+        self.server_tls_files = self.authority.issue("127.0.0.1", "localhost", name="server")
         self.agents = {"fra-1", "ams-1.example.org"}
         self.monitors = Watchable(monitor_list(*monitors))
         self.reports: list[Report] = []
@@ -56,8 +56,8 @@ class ReceiverHarness:
         self.receiver = HealthdReceiver(
             host="127.0.0.1",
             port=0,
-            tls_files=self.server_files,
-            get_agents=lambda: self.agents,
+            tls_files=self.server_tls_files,
+            get_agent_names=lambda: self.agents,
             clock=self.clock,
             alerts=self.alerts,
             limits=limits,

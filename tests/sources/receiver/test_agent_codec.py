@@ -15,21 +15,21 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.receiver.codec import (
-    STATUSES_BYTES_MAX,
+    GO_HEALTHD_BODY_BYTES_MAX,
     FetchedMonitorList,
     WireMonitors,
+    encode_statuses,
     parse_monitors,
-    write_statuses,
 )
 from tests.reasons import decode_reasons, reason_texts
 from tests.sources.statuses import (
-    BODIES,
+    BODY_STRATEGY,
     EMPTY_STATUS,
     HTTP_MONITOR,
     IPV6_MONITOR,
     OTHER_TCP_MONITOR,
     TCP_MONITOR,
-    to_wire,
+    make_wire_monitors,
 )
 
 
@@ -39,10 +39,10 @@ def round_trip(monitors: WireMonitors, *, is_rich: bool) -> FetchedMonitorList:
 
 @pytest.mark.parametrize("is_rich", [True, False])
 def test_monitor_list_and_statuses_survive_round_trip(is_rich: bool) -> None:
-    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0, 2))
+    monitors = make_wire_monitors(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0, 2))
     fetched_list = round_trip(monitors, is_rich=is_rich)
     assert fetched_list.monitors.monitors == (HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR)
-    body = write_statuses(
+    body = encode_statuses(
         fetched_list,
         bytes([DOWN, UP, UNKNOWN]),
         decode_reasons({0: "refused"}),
@@ -56,19 +56,21 @@ def test_monitor_list_and_statuses_survive_round_trip(is_rich: bool) -> None:
 
 def test_rich_monitor_survives_round_trip() -> None:
     monitor = Monitor("https", "2001:db8::1", 443, "/r", 2.0, 0.3, "example.org", (204, 204), 1, 5)
-    assert round_trip(to_wire(monitor), is_rich=True).monitors.monitors == (monitor,)
+    assert round_trip(make_wire_monitors(monitor), is_rich=True).monitors.monitors == (monitor,)
 
 
 def test_hold_setting_survives_round_trip_and_default_keeps_digests() -> None:
     """The default adds nothing to the wire format or to digests."""
-    default_list = to_wire(Monitor("http", "192.0.2.1", 80), Monitor("tcp", "192.0.2.1", 80))
+    default_list = make_wire_monitors(
+        Monitor("http", "192.0.2.1", 80), Monitor("tcp", "192.0.2.1", 80)
+    )
     assert b"hold" not in default_list.rich_body
     assert [monitor.id for monitor in default_list.monitors.monitors] == [
         "cab12274a25b",
         "0dc9dd364767",
     ]
     assert not any("hold" in monitor.fingerprint() for monitor in default_list.monitors.monitors)
-    explicit_list = to_wire(
+    explicit_list = make_wire_monitors(
         Monitor("http", "192.0.2.1", 80, hold=False), Monitor("tcp", "192.0.2.1", 80, hold=True)
     )
     assert round_trip(explicit_list, is_rich=True).monitors == explicit_list.monitors
@@ -88,7 +90,7 @@ def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> 
         for host in ("192.0.2.1", "192.0.2.2")
     )
     ranges_monitor = Monitor("http", "192.0.2.3", 80, expect=(200, 299, 401, 401))
-    sent_list = to_wire(HTTP_MONITOR, monitor_a, monitor_b, ranges_monitor)
+    sent_list = make_wire_monitors(HTTP_MONITOR, monitor_a, monitor_b, ranges_monitor)
     fetched_list = round_trip(sent_list, is_rich=True)
     assert fetched_list.problems == ()
     assert fetched_list.ids == tuple(
@@ -115,9 +117,9 @@ def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> 
 
 
 def test_certificate_expiry_survives_round_trip() -> None:
-    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR)
+    monitors = make_wire_monitors(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR)
     fetched_list = round_trip(monitors, is_rich=True)
-    body = write_statuses(
+    body = encode_statuses(
         fetched_list, bytes([UP] * 3), {}, is_complete=True, expiries_by_index={1: 1.8e9}
     )
     assert monitors.match(body, is_rich=True).cert_expiries == {1: 1.8e9}
@@ -132,15 +134,18 @@ def test_published_names_survive_round_trip() -> None:
     names = (("www.example.org", "192.0.2.1"), ())
     monitor_list = MonitorList((HTTP_MONITOR, TCP_MONITOR), (0, 1), names)
     assert round_trip(WireMonitors(monitor_list), is_rich=True).monitors == monitor_list
-    assert round_trip(to_wire(HTTP_MONITOR, TCP_MONITOR), is_rich=True).monitors.names == ()
+    assert (
+        round_trip(make_wire_monitors(HTTP_MONITOR, TCP_MONITOR), is_rich=True).monitors.names == ()
+    )
 
 
 def test_legacy_statuses_have_exactly_the_form_of_the_go_agent() -> None:
     none_monitor = Monitor("none", "10.0.0.3", 1)
     fetched_list = round_trip(
-        to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR, none_monitor, TCP_MONITOR), is_rich=False
+        make_wire_monitors(HTTP_MONITOR, OTHER_TCP_MONITOR, none_monitor, TCP_MONITOR),
+        is_rich=False,
     )
-    body = write_statuses(
+    body = encode_statuses(
         fetched_list,
         bytes([UP, DOWN, UP, UNKNOWN]),
         decode_reasons({1: "refused"}),
@@ -156,37 +161,39 @@ def test_legacy_statuses_have_exactly_the_form_of_the_go_agent() -> None:
 
 def test_inconclusive_check_is_distinguished_from_pending_check() -> None:
     """An agent without IPv6 never knows of SIX; its reports are complete all the same."""
-    monitors = to_wire(HTTP_MONITOR, IPV6_MONITOR)
+    monitors = make_wire_monitors(HTTP_MONITOR, IPV6_MONITOR)
     fetched_list = round_trip(monitors, is_rich=True)
     votes = bytes([UP, UNKNOWN])
     matched_votes = monitors.match(
-        write_statuses(fetched_list, votes, {}, is_complete=True), is_rich=True
+        encode_statuses(fetched_list, votes, {}, is_complete=True), is_rich=True
     )
     assert (matched_votes.votes, matched_votes.is_complete) == (votes, True)
     matched_votes = monitors.match(
-        write_statuses(fetched_list, votes, {}, is_complete=False), is_rich=True
+        encode_statuses(fetched_list, votes, {}, is_complete=False), is_rich=True
     )
     assert (matched_votes.votes, matched_votes.is_complete) == (votes, False)
 
 
 def test_reason_for_unknown_is_sent_only_if_receiver_supports_it() -> None:
-    monitors = to_wire(HTTP_MONITOR, IPV6_MONITOR, TCP_MONITOR)
+    monitors = make_wire_monitors(HTTP_MONITOR, IPV6_MONITOR, TCP_MONITOR)
     fetched_list = round_trip(monitors, is_rich=True)
     votes, reasons_by_index = bytes([UP, UNKNOWN, UNKNOWN]), decode_reasons({1: "no route"})
-    body = write_statuses(fetched_list, votes, reasons_by_index, is_complete=True, has_reasons=True)
+    body = encode_statuses(
+        fetched_list, votes, reasons_by_index, is_complete=True, has_reasons=True
+    )
     matched_votes = monitors.match(body, is_rich=True)
     assert (matched_votes.votes, matched_votes.reasons, matched_votes.is_complete) == (
         votes,
         reasons_by_index,
         True,
     )
-    body = write_statuses(
+    body = encode_statuses(
         fetched_list, votes, reasons_by_index, is_complete=False, has_reasons=True
     )
     assert not monitors.match(body, is_rich=True).is_complete
     assert (
         "no route"
-        not in write_statuses(fetched_list, votes, reasons_by_index, is_complete=True).decode()
+        not in encode_statuses(fetched_list, votes, reasons_by_index, is_complete=True).decode()
     )
 
 
@@ -206,16 +213,16 @@ def test_unsupported_entry_does_not_affect_other_entries() -> None:
     assert problem.startswith(
         "monitor 1 is not checked: invalid endpoint 'grpc://10.0.0.9:1': unknown protocol 'grpc'"
     )
-    body = write_statuses(fetched_list, bytes([UP]), {})
+    body = encode_statuses(fetched_list, bytes([UP]), {})
     assert json.loads(body)[0] == EMPTY_STATUS
     body = b'[{"id":"a","url":"tcp://10.0.0.2:443","rise":0},{"id":"b","url":"tcp://10.0.0.2:443"}]'
     fetched_list = parse_monitors(body, is_rich=True)
     assert fetched_list.problems == (
         "monitor 1 is not checked: invalid rise 0: must be between 1 and 100",
     )
-    assert [entry["id"] for entry in json.loads(write_statuses(fetched_list, bytes([UP]), {}))] == [
-        "b"
-    ]
+    assert [
+        entry["id"] for entry in json.loads(encode_statuses(fetched_list, bytes([UP]), {}))
+    ] == ["b"]
 
 
 @pytest.mark.parametrize(
@@ -234,7 +241,7 @@ def test_malformed_monitor_list_is_rejected_entirely(
     assert str(exc_info.value).lower().startswith(message.lower())
 
 
-@given(BODIES, st.booleans())
+@given(BODY_STRATEGY, st.booleans())
 def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: bool) -> None:
     message = ""
     try:
@@ -246,9 +253,11 @@ def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: boo
 
 
 def test_mass_failure_report_fits_size_limit() -> None:
-    monitors = to_wire(*(Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(9000)))
+    monitors = make_wire_monitors(
+        *(Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(9000))
+    )
     fetched_list = round_trip(monitors, is_rich=False)
     reasons_by_index = dict.fromkeys(range(9000), Reason("other", "m" * MESSAGE_LENGTH_MAX))
-    body = write_statuses(fetched_list, bytes([DOWN]) * 9000, reasons_by_index)
-    assert len(body) <= STATUSES_BYTES_MAX
+    body = encode_statuses(fetched_list, bytes([DOWN]) * 9000, reasons_by_index)
+    assert len(body) <= GO_HEALTHD_BODY_BYTES_MAX
     assert monitors.match(body, is_rich=False).votes == bytes([DOWN]) * 9000

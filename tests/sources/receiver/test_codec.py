@@ -14,24 +14,24 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.receiver.codec import CONTRADICTION_REASON, UNPRINTABLE_REASON, MatchedVotes
 from tests.reasons import decode_reasons, reason_texts
 from tests.sources.statuses import (
-    BODIES,
+    BODY_STRATEGY,
     EMPTY_STATUS,
     HTTP_MONITOR,
     IPV6_MONITOR,
     OTHER_TCP_MONITOR,
-    READY_MONITOR,
+    READY_PATH_MONITOR,
     TCP_MONITOR,
+    make_wire_monitors,
     match_legacy,
     match_rich,
     status,
-    to_wire,
 )
 
 # ------------------------------------------------------------------------------------- lists
 
 
 def test_the_legacy_list_has_one_entry_per_endpoint_in_order() -> None:
-    monitors = to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0))
+    monitors = make_wire_monitors(HTTP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0))
     assert json.loads(monitors.legacy_body) == [
         "http://10.0.0.1:80",
         "tcp://10.0.0.2:443",
@@ -43,20 +43,20 @@ def test_the_legacy_list_has_one_entry_per_endpoint_in_order() -> None:
     "monitor",
     [
         IPV6_MONITOR,
-        READY_MONITOR,
+        READY_PATH_MONITOR,
         Monitor("http", "10.0.0.1", 80, host_header="www.example.org"),
         Monitor("http", "10.0.0.1", 80, expect=(200, 399)),
     ],
     ids=["IPv6", "path", "host header", "expected codes"],
 )
 def test_monitors_unsupported_by_legacy_agents_are_omitted_and_listed(monitor: Monitor) -> None:
-    monitors = to_wire(HTTP_MONITOR, monitor, OTHER_TCP_MONITOR)
+    monitors = make_wire_monitors(HTTP_MONITOR, monitor, OTHER_TCP_MONITOR)
     assert json.loads(monitors.legacy_body) == ["http://10.0.0.1:80", "tcp://10.0.0.2:443"]
     assert monitors.omitted_urls == (monitor.url,)
 
 
 def test_default_healthz_path_is_omitted_from_legacy_list() -> None:
-    monitors = to_wire(Monitor("http", "10.0.0.1", 80, path="/healthz"))
+    monitors = make_wire_monitors(Monitor("http", "10.0.0.1", 80, path="/healthz"))
     assert monitors.legacy_body == b'["http://10.0.0.1:80"]'
     assert monitors.omitted_urls == ()
 
@@ -74,7 +74,7 @@ def test_rich_list_has_each_monitor_once_with_all_settings() -> None:
         rise=3,
         fall=4,
     )
-    assert json.loads(to_wire(monitor, slots=(0, 0)).rich_body) == [
+    assert json.loads(make_wire_monitors(monitor, slots=(0, 0)).rich_body) == [
         {
             "id": monitor.id,
             "url": "https://[2001:db8::1]:8443/ready",
@@ -89,7 +89,7 @@ def test_rich_list_has_each_monitor_once_with_all_settings() -> None:
 
 
 def test_an_empty_configuration_is_an_empty_list() -> None:
-    assert to_wire().legacy_body == to_wire().rich_body == b"[]"
+    assert make_wire_monitors().legacy_body == make_wire_monitors().rich_body == b"[]"
 
 
 # -------------------------------------------------------------------------- legacy statuses
@@ -97,7 +97,7 @@ def test_an_empty_configuration_is_an_empty_list() -> None:
 
 def test_report_in_list_order_is_matched_by_position() -> None:
     matched_votes = match_legacy(
-        to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR),
+        make_wire_monitors(HTTP_MONITOR, OTHER_TCP_MONITOR),
         status(HTTP_MONITOR, True, "success"),
         status(OTHER_TCP_MONITOR, False, "no"),
     )
@@ -108,7 +108,7 @@ def test_report_in_list_order_is_matched_by_position() -> None:
 
 def test_position_distinguishes_two_monitors_of_one_address() -> None:
     matched_votes = match_legacy(
-        to_wire(HTTP_MONITOR, TCP_MONITOR),
+        make_wire_monitors(HTTP_MONITOR, TCP_MONITOR),
         status(HTTP_MONITOR, False, "code"),
         status(TCP_MONITOR, True),
     )
@@ -117,7 +117,7 @@ def test_position_distinguishes_two_monitors_of_one_address() -> None:
 
 
 def test_position_means_nothing_to_an_agent_that_did_not_fetch_this_list() -> None:
-    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR)
+    monitors = make_wire_monitors(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR)
     statuses = (
         status(HTTP_MONITOR, False),
         status(TCP_MONITOR, True),
@@ -132,7 +132,7 @@ def test_position_means_nothing_to_an_agent_that_did_not_fetch_this_list() -> No
 @pytest.mark.parametrize("is_healthy", [True, False])
 def test_without_position_statuses_of_one_address_count_where_they_agree(is_healthy: bool) -> None:
     matched_votes = match_legacy(
-        to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR),
+        make_wire_monitors(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR),
         status(HTTP_MONITOR, is_healthy),
         status(TCP_MONITOR, is_healthy),
     )
@@ -142,7 +142,7 @@ def test_without_position_statuses_of_one_address_count_where_they_agree(is_heal
 
 def test_one_misplaced_status_falls_back_to_matching_by_address() -> None:
     matched_votes = match_legacy(
-        to_wire(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR),
+        make_wire_monitors(HTTP_MONITOR, TCP_MONITOR, OTHER_TCP_MONITOR),
         status(HTTP_MONITOR, False),
         status(OTHER_TCP_MONITOR, True),
         status(TCP_MONITOR, True),
@@ -153,14 +153,16 @@ def test_one_misplaced_status_falls_back_to_matching_by_address() -> None:
 
 def test_a_blank_status_is_no_vote_and_makes_the_report_incomplete() -> None:
     matched_votes = match_legacy(
-        to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR), EMPTY_STATUS, status(OTHER_TCP_MONITOR, True)
+        make_wire_monitors(HTTP_MONITOR, OTHER_TCP_MONITOR),
+        EMPTY_STATUS,
+        status(OTHER_TCP_MONITOR, True),
     )
     assert matched_votes == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "position")
 
 
 def test_a_blank_status_out_of_place_is_no_vote_either() -> None:
     matched_votes = match_legacy(
-        to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR),
+        make_wire_monitors(HTTP_MONITOR, OTHER_TCP_MONITOR),
         status(OTHER_TCP_MONITOR, True),
         EMPTY_STATUS,
         EMPTY_STATUS,
@@ -169,36 +171,41 @@ def test_a_blank_status_out_of_place_is_no_vote_either() -> None:
 
 
 def test_blank_status_marked_healthy_is_no_vote() -> None:
-    matched_votes = match_legacy(to_wire(HTTP_MONITOR), {**EMPTY_STATUS, "Healthy": True})
+    matched_votes = match_legacy(
+        make_wire_monitors(HTTP_MONITOR), {**EMPTY_STATUS, "Healthy": True}
+    )
     assert matched_votes == MatchedVotes(bytes([UNKNOWN]), {}, False, "position")
 
 
 def test_monitors_that_the_agents_list_lacked_are_unknown_but_leave_the_report_complete() -> None:
     matched_votes = match_legacy(
-        to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR, IPV6_MONITOR), status(HTTP_MONITOR, True)
+        make_wire_monitors(HTTP_MONITOR, OTHER_TCP_MONITOR, IPV6_MONITOR),
+        status(HTTP_MONITOR, True),
     )
     assert matched_votes == MatchedVotes(bytes([UP, UNKNOWN, UNKNOWN]), {}, True, "address")
 
 
 def test_statuses_of_what_we_do_not_monitor_are_counted_and_dropped() -> None:
     matched_votes = match_legacy(
-        to_wire(HTTP_MONITOR), status(OTHER_TCP_MONITOR, False), status(HTTP_MONITOR, True)
+        make_wire_monitors(HTTP_MONITOR),
+        status(OTHER_TCP_MONITOR, False),
+        status(HTTP_MONITOR, True),
     )
     assert matched_votes == MatchedVotes(bytes([UP]), {}, True, "address", unmatched_count=1)
 
 
 def test_legacy_status_is_never_matched_to_rich_only_monitor() -> None:
     """READY has the ip:port of OTHER, but an old agent never requested its path."""
-    monitors = to_wire(OTHER_TCP_MONITOR, READY_MONITOR)
+    monitors = make_wire_monitors(OTHER_TCP_MONITOR, READY_PATH_MONITOR)
     assert match_legacy(monitors, status(OTHER_TCP_MONITOR, False)).votes == bytes([DOWN, UNKNOWN])
     matched_votes = match_legacy(
-        monitors, status(OTHER_TCP_MONITOR, True), status(READY_MONITOR, True)
+        monitors, status(OTHER_TCP_MONITOR, True), status(READY_PATH_MONITOR, True)
     )
     assert matched_votes.votes == bytes([UP, UNKNOWN])
 
 
 def test_a_monitor_in_several_slots_has_one_vote_when_they_agree() -> None:
-    monitors = to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0))
+    monitors = make_wire_monitors(HTTP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0))
     matched_votes = match_legacy(
         monitors,
         status(HTTP_MONITOR, True),
@@ -209,7 +216,7 @@ def test_a_monitor_in_several_slots_has_one_vote_when_they_agree() -> None:
 
 
 def test_a_monitor_in_several_slots_is_unknown_when_they_disagree() -> None:
-    monitors = to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0, 0))
+    monitors = make_wire_monitors(HTTP_MONITOR, OTHER_TCP_MONITOR, slots=(0, 1, 0, 0))
     up_status, down_status = status(HTTP_MONITOR, True), status(HTTP_MONITOR, False, "refused")
     for statuses in (
         (up_status, down_status, down_status),
@@ -227,7 +234,7 @@ def test_a_monitor_in_several_slots_is_unknown_when_they_disagree() -> None:
 
 
 def test_an_empty_report_is_no_vote() -> None:
-    assert match_legacy(to_wire(HTTP_MONITOR)) == MatchedVotes(
+    assert match_legacy(make_wire_monitors(HTTP_MONITOR)) == MatchedVotes(
         bytes([UNKNOWN]), {}, True, "address"
     )
 
@@ -244,9 +251,11 @@ def test_position_and_address_agree_wherever_every_address_has_one_monitor(
         EMPTY_STATUS if is_healthy is None else status(monitor, is_healthy)
         for monitor, is_healthy in zip(monitors, health_states, strict=True)
     ]
-    matched_votes = match_legacy(to_wire(*monitors), *statuses)
+    matched_votes = match_legacy(make_wire_monitors(*monitors), *statuses)
     shuffled_statuses = data.draw(st.permutations(statuses))
-    shuffled_votes = match_legacy(to_wire(*monitors), *shuffled_statuses, trust_position=False)
+    shuffled_votes = match_legacy(
+        make_wire_monitors(*monitors), *shuffled_statuses, trust_position=False
+    )
     assert (matched_votes.votes, matched_votes.is_complete) == (
         shuffled_votes.votes,
         shuffled_votes.is_complete,
@@ -260,7 +269,7 @@ def test_position_and_address_agree_wherever_every_address_has_one_monitor(
 
 
 def test_rich_statuses_are_matched_by_id_in_any_order() -> None:
-    monitors = to_wire(HTTP_MONITOR, TCP_MONITOR, IPV6_MONITOR)
+    monitors = make_wire_monitors(HTTP_MONITOR, TCP_MONITOR, IPV6_MONITOR)
     statuses = [
         status(IPV6_MONITOR, False, "refused", id=IPV6_MONITOR.id),
         status(HTTP_MONITOR, True, id=HTTP_MONITOR.id),
@@ -275,7 +284,7 @@ def test_rich_statuses_are_matched_by_id_in_any_order() -> None:
 
 def test_rich_statuses_of_removed_monitors_are_ignored() -> None:
     matched_votes = match_rich(
-        to_wire(HTTP_MONITOR),
+        make_wire_monitors(HTTP_MONITOR),
         status(OTHER_TCP_MONITOR, False, id=OTHER_TCP_MONITOR.id),
         status(HTTP_MONITOR, True, id=HTTP_MONITOR.id),
     )
@@ -285,12 +294,12 @@ def test_rich_statuses_of_removed_monitors_are_ignored() -> None:
 def test_status_for_old_monitor_id_does_not_match_changed_monitor() -> None:
     changed_monitor = Monitor("http", "10.0.0.1", 80, timeout_s=2.0)
     assert match_rich(
-        to_wire(changed_monitor), status(HTTP_MONITOR, False, id=HTTP_MONITOR.id)
+        make_wire_monitors(changed_monitor), status(HTTP_MONITOR, False, id=HTTP_MONITOR.id)
     ).votes == bytes([UNKNOWN])
 
 
 def test_rich_blank_statuses_make_the_report_incomplete() -> None:
-    monitors = to_wire(HTTP_MONITOR, OTHER_TCP_MONITOR)
+    monitors = make_wire_monitors(HTTP_MONITOR, OTHER_TCP_MONITOR)
     matched_votes = match_rich(
         monitors,
         {**EMPTY_STATUS, "id": HTTP_MONITOR.id},
@@ -304,8 +313,10 @@ def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:
         status(HTTP_MONITOR, True, id=HTTP_MONITOR.id),
         status(HTTP_MONITOR, False, id=HTTP_MONITOR.id),
     )
-    assert match_rich(to_wire(HTTP_MONITOR), up_status, up_status).votes == bytes([UP])
-    assert match_rich(to_wire(HTTP_MONITOR), up_status, down_status).votes == bytes([UNKNOWN])
+    assert match_rich(make_wire_monitors(HTTP_MONITOR), up_status, up_status).votes == bytes([UP])
+    assert match_rich(make_wire_monitors(HTTP_MONITOR), up_status, down_status).votes == bytes(
+        [UNKNOWN]
+    )
 
 
 # ------------------------------------------------------------------------- messages, limits
@@ -321,18 +332,25 @@ def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:
     ],
 )
 def test_messages_are_bounded_and_printable(message: str, expected_text: str | None) -> None:
-    matched_votes = match_legacy(to_wire(HTTP_MONITOR), status(HTTP_MONITOR, False, message))
+    matched_votes = match_legacy(
+        make_wire_monitors(HTTP_MONITOR), status(HTTP_MONITOR, False, message)
+    )
     assert reason_texts(matched_votes.reasons).get(0) == expected_text
 
 
 def test_healthy_status_keeps_no_message() -> None:
-    assert match_legacy(to_wire(HTTP_MONITOR), status(HTTP_MONITOR, True, "success")).reasons == {}
+    assert (
+        match_legacy(
+            make_wire_monitors(HTTP_MONITOR), status(HTTP_MONITOR, True, "success")
+        ).reasons
+        == {}
+    )
 
 
 def test_number_of_sanitized_messages_is_limited() -> None:
     monitors = [Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(1000)]
     matched_votes = match_legacy(
-        to_wire(*monitors), *(status(monitor, False, "a\tb") for monitor in monitors)
+        make_wire_monitors(*monitors), *(status(monitor, False, "a\tb") for monitor in monitors)
     )
     assert matched_votes.votes == bytes([DOWN]) * 1000
     assert str(matched_votes.reasons[0]) == "a b"
@@ -363,26 +381,31 @@ def test_number_of_sanitized_messages_is_limited() -> None:
 )
 def test_malformed_status_error_names_its_location(body: bytes, message: str) -> None:
     with pytest.raises(SourceError) as exc_info:
-        to_wire(HTTP_MONITOR).match(body, is_rich=False)
+        make_wire_monitors(HTTP_MONITOR).match(body, is_rich=False)
     assert str(exc_info.value) == message
 
 
 def test_invalid_utf8_is_refused() -> None:
     """The message is msgspec's, and differs between its releases."""
     with pytest.raises(SourceError, match="UTF-8"):
-        to_wire(HTTP_MONITOR).match(b'[{"IP":"\xff","Port":0,"Healthy":true}]', is_rich=False)
+        make_wire_monitors(HTTP_MONITOR).match(
+            b'[{"IP":"\xff","Port":0,"Healthy":true}]', is_rich=False
+        )
 
 
 def test_rich_statuses_without_ids_are_refused() -> None:
     with pytest.raises(SourceError, match="status 1: object missing required field id"):
-        match_rich(to_wire(HTTP_MONITOR), status(HTTP_MONITOR, True))
+        match_rich(make_wire_monitors(HTTP_MONITOR), status(HTTP_MONITOR, True))
 
 
-@given(BODIES, st.booleans())
+@given(BODY_STRATEGY, st.booleans())
 def test_arbitrary_bytes_yield_votes_or_printable_error(body: bytes, is_rich: bool) -> None:
     message = ""
     try:
-        assert len(to_wire(HTTP_MONITOR, TCP_MONITOR).match(body, is_rich=is_rich).votes) == 2
+        assert (
+            len(make_wire_monitors(HTTP_MONITOR, TCP_MONITOR).match(body, is_rich=is_rich).votes)
+            == 2
+        )
     except SourceError as error:
         message = str(error)
     assert message.isprintable()

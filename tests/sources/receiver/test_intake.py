@@ -27,9 +27,9 @@ from dnslb.sources.receiver.receiver import (
     RequestRateLimiter,
 )
 
-TCP_A = Monitor("tcp", "10.0.0.1", 80)
-TCP_B = Monitor("tcp", "10.0.0.2", 80)
-WIRE_LIST = WireMonitors(MonitorList((TCP_A, TCP_B), (0, 1)))
+TCP_MONITOR_A = Monitor("tcp", "10.0.0.1", 80)
+TCP_MONITOR_B = Monitor("tcp", "10.0.0.2", 80)
+WIRE_MONITORS = WireMonitors(MonitorList((TCP_MONITOR_A, TCP_MONITOR_B), (0, 1)))
 BURST_SIZE = int(POSTS_BURST)
 
 
@@ -39,9 +39,9 @@ class IntakeHarness:
         self.counts: Counter[str] = Counter()
         self.reports: list[Report] = []
         self.delivery_times: list[float] = []
-        self.wire_list = WIRE_LIST
+        self.wire_monitors = WIRE_MONITORS
         self.trusts_position = True
-        self.delay_s = 0.0
+        self.delivery_delay_s = 0.0
         self.handler = AgentPostHandler(
             "fra-1",
             self.deliver,
@@ -51,19 +51,19 @@ class IntakeHarness:
         )
 
     async def deliver(self, report: Report) -> None:
-        await trio.sleep(self.delay_s)
+        await trio.sleep(self.delivery_delay_s)
         self.reports.append(report)
         self.delivery_times.append(self.clock.now().mono)
 
     def make_post(self, *health_states: bool) -> Post:
         statuses = [
             {"IP": monitor.host, "Port": 80, "Healthy": is_up}
-            for monitor, is_up in zip((TCP_A, TCP_B), health_states, strict=False)
+            for monitor, is_up in zip((TCP_MONITOR_A, TCP_MONITOR_B), health_states, strict=False)
         ]
         return Post(json.dumps(statuses).encode(), False, self.clock.now())
 
     async def submit(self, nursery: trio.Nursery, post: Post) -> None:
-        await self.handler.handle_post(post, lambda: self.wire_list, nursery)
+        await self.handler.handle_post(post, lambda: self.wire_monitors, nursery)
 
 
 @pytest.fixture
@@ -159,7 +159,7 @@ async def test_sustained_flood_is_delivered_at_allowed_rate(
 async def test_a_newer_post_never_overtakes_an_older_one(
     intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
-    intake_harness.delay_s = 0.5
+    intake_harness.delivery_delay_s = 0.5
     async with trio.open_nursery() as sender_nursery:
         for is_healthy in (True, False, True, False):
             sender_nursery.start_soon(
@@ -197,19 +197,19 @@ async def test_unchanged_body_is_reinterpreted_when_monitor_list_changes(
     intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     await intake_harness.submit(nursery, intake_harness.make_post(True, False))
-    intake_harness.wire_list = WireMonitors(
-        MonitorList((TCP_B, TCP_A, Monitor("tcp", "10.0.0.3", 80)), (0, 1, 2))
+    intake_harness.wire_monitors = WireMonitors(
+        MonitorList((TCP_MONITOR_B, TCP_MONITOR_A, Monitor("tcp", "10.0.0.3", 80)), (0, 1, 2))
     )
     await intake_harness.submit(nursery, intake_harness.make_post(True, False))
     assert intake_harness.reports[-1].votes == bytes([DOWN, UP, UNKNOWN])
-    assert intake_harness.reports[-1].monitors is intake_harness.wire_list.monitors
+    assert intake_harness.reports[-1].monitors is intake_harness.wire_monitors.monitors
 
 
 async def test_an_unchanged_body_is_read_again_when_its_order_is_no_longer_trusted(
     intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     http_monitor = Monitor("http", "10.0.0.1", 80)
-    intake_harness.wire_list = WireMonitors(MonitorList((TCP_A, http_monitor), (0, 1)))
+    intake_harness.wire_monitors = WireMonitors(MonitorList((TCP_MONITOR_A, http_monitor), (0, 1)))
     address_fields = {"IP": "10.0.0.1", "Port": 80}
     body = json.dumps(
         [{**address_fields, "Healthy": True}, {**address_fields, "Healthy": False}]

@@ -23,7 +23,7 @@ from dnslb.sources.receiver.codec import (
     RECHECK_HEADER,
     RECHECK_MEDIA_TYPE,
     RECHECKS_MAX,
-    SEND_REPORT,
+    REPORT_REQUEST_ENTRY,
 )
 from dnslb.sources.receiver.receiver import (
     HTTP_LIMITS,
@@ -101,7 +101,7 @@ async def test_agent_that_has_not_posted_is_asked_for_a_report_once(
 ) -> None:
     async with receiver_harness.client() as client:
         assert (await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})).json() == [
-            SEND_REPORT
+            REPORT_REQUEST_ENTRY
         ]
         receiver_harness.receiver.recheck_if_up([HTTP_MONITOR], "ams-1.example.org")
         assert (await client.get("", headers={"Accept": RECHECK_MEDIA_TYPE})).json() == [
@@ -350,8 +350,8 @@ async def test_port_in_use_raises_listen_error(
     second_receiver = HealthdReceiver(
         host="127.0.0.1",
         port=receiver_harness.receiver.port,
-        tls_files=receiver_harness.server_files,
-        get_agents=set,
+        tls_files=receiver_harness.server_tls_files,
+        get_agent_names=set,
         clock=receiver_harness.clock,
         alerts=receiver_harness.alerts,
     )
@@ -361,7 +361,7 @@ async def test_port_in_use_raises_listen_error(
 
 async def test_missing_certificate_raises_tls_error(tmp_path: Path) -> None:
     harness = ReceiverHarness(tmp_path)
-    harness.server_files.cert.unlink()  # type: ignore[union-attr]
+    harness.server_tls_files.cert.unlink()  # type: ignore[union-attr]
     with pytest.raises(TlsError, match=r"server\.crt cannot be read: No such file"):
         await harness.receiver.open()
 

@@ -77,7 +77,7 @@ def test_lost_packet_is_repeated_within_the_timeout(host_network: Network) -> No
 def test_forbidden_ping_gives_no_vote_and_names_the_sysctl(host_network: Network, url: str) -> None:
     allow_ping(host_network, "1 0")
     result = check_from_agent(host_network, url)
-    assert result == ping.PING_NOT_ALLOWED
+    assert result == ping.PING_NOT_ALLOWED_RESULT
     assert result.healthy is None
     assert "net.ipv4.ping_group_range" in result.message
 

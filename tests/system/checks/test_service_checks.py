@@ -36,16 +36,16 @@ LOG_LINES_PER_CHECK = {
 """How many lines each server logs per check, as docs/guides/health-checks.md states."""
 
 
-class Checker:
+class ServiceChecker:
     """Runs checks of one server, and remembers their state as the prober does."""
 
     def __init__(self, scheme: str, server: ServiceServer) -> None:
         self._scheme, self._port = scheme, server.port
-        self.states = ServerStates()
+        self.server_states = ServerStates()
         self.proxy_protocol = ""
 
     def close(self) -> None:
-        self.states.close()
+        self.server_states.close()
 
     async def check(self, timeout_s: float = WAIT_TIMEOUT_S) -> CheckResult:
         service = service_for_scheme(self._scheme)
@@ -53,7 +53,9 @@ class Checker:
         monitor = Monitor.from_url(
             url, service=service, timeout_s=min(timeout_s, 60), proxy_protocol=self.proxy_protocol
         )
-        return await check_once(monitor, CheckContext(TrustStore(), server_states=self.states))
+        return await check_once(
+            monitor, CheckContext(TrustStore(), server_states=self.server_states)
+        )
 
     async def wait_for(self, expected_result: CheckResult) -> None:
         with trio.fail_after(WAIT_TIMEOUT_S):
@@ -61,7 +63,7 @@ class Checker:
                 await trio.sleep(0.1)
 
 
-async def settled_log(server: ServiceServer) -> list[str]:
+async def wait_for_stable_log(server: ServiceServer) -> list[str]:
     """Return the server's log once it has stopped growing."""
     previous_lines = None
     while (lines := server.log_lines()) != previous_lines:
@@ -72,11 +74,11 @@ async def settled_log(server: ServiceServer) -> list[str]:
 
 @pytest.mark.parametrize("scheme", LOG_LINES_PER_CHECK)
 async def test_check_follows_the_state_of_the_server(scheme: str) -> None:
-    with running_server(scheme) as server, closing(Checker(scheme, server)) as checker:
+    with running_server(scheme) as server, closing(ServiceChecker(scheme, server)) as checker:
         await checker.wait_for(PASS_RESULT)
-        line_count = len(await settled_log(server))
+        line_count = len(await wait_for_stable_log(server))
         assert [await checker.check() for _ in range(CHECK_COUNT)] == [PASS_RESULT] * CHECK_COUNT
-        new_lines = (await settled_log(server))[line_count:]
+        new_lines = (await wait_for_stable_log(server))[line_count:]
         assert len(new_lines) == CHECK_COUNT * LOG_LINES_PER_CHECK[scheme], new_lines[:6]
 
         server.freeze()
@@ -92,15 +94,18 @@ async def test_check_follows_the_state_of_the_server(scheme: str) -> None:
 
 @pytest.mark.parametrize("scheme", ["smtp", "imap", "mysql", "http"])
 async def test_server_accepts_both_versions_of_the_proxy_header(scheme: str) -> None:
-    with running_server(f"proxied-{scheme}") as server, closing(Checker(scheme, server)) as checker:
+    with (
+        running_server(f"proxied-{scheme}") as server,
+        closing(ServiceChecker(scheme, server)) as checker,
+    ):
         checker.proxy_protocol = "v1"
         await checker.wait_for(PASS_RESULT)
         for checker.proxy_protocol in ("v1", "v2"):
-            line_count = len(await settled_log(server))
+            line_count = len(await wait_for_stable_log(server))
             assert [await checker.check() for _ in range(CHECK_COUNT)] == [
                 PASS_RESULT
             ] * CHECK_COUNT
-            new_lines = (await settled_log(server))[line_count:]
+            new_lines = (await wait_for_stable_log(server))[line_count:]
             assert len(new_lines) == CHECK_COUNT * LOG_LINES_PER_CHECK.get(scheme, 0), new_lines[:6]
 
 
@@ -118,17 +123,17 @@ async def test_role_check_follows_a_redis_failover() -> None:
         )
         return (await check_once(monitor, CheckContext(TrustStore()))).healthy
 
-    with running_server("redis") as server, closing(Checker("redis", server)) as checker:
+    with running_server("redis") as server, closing(ServiceChecker("redis", server)) as checker:
         await checker.wait_for(PASS_RESULT)
         assert (await has("primary"), await has("replica")) == (True, False)
-        await redis_cli(server, "replicaof", "127.0.0.1", str(server.port))
-        await redis_cli(server, "config", "set", "requirepass", "pw")
+        await run_redis_cli(server, "replicaof", "127.0.0.1", str(server.port))
+        await run_redis_cli(server, "config", "set", "requirepass", "pw")
         assert (await has("primary"), await has("replica")) == (False, False)  # not synchronized
         assert await has("replica", "wrong") is None
         assert await checker.check() == PASS_RESULT
 
 
-async def redis_cli(server: ServiceServer, *args: str) -> None:
+async def run_redis_cli(server: ServiceServer, *args: str) -> None:
     await trio.run_process(
         [require_program("redis-cli"), "-p", str(server.port), *args], capture_stdout=True
     )
@@ -148,16 +153,18 @@ async def test_replica_is_healthy_once_synchronized_and_while_it_serves_reads() 
         base = Monitor("tcp", "127.0.0.1", server.port, timeout_s=9, service="redis")
         monitor = replace(base, role="replica", user="me", password=SourcedValue("", "pw"))
         await wait_message(base, "success")
-        await redis_cli(server, "acl", "setuser", "me", "on", ">pw", "+ping", "+role", "+info")
+        await run_redis_cli(server, "acl", "setuser", "me", "on", ">pw", "+ping", "+role", "+info")
         primary.send_signal(signal.SIGSTOP)
-        await redis_cli(server, "replicaof", "127.0.0.1", str(primary.port))
+        await run_redis_cli(server, "replicaof", "127.0.0.1", str(primary.port))
         assert (await wait_message(monitor, "has not synchronized")).healthy is False
         primary.send_signal(signal.SIGCONT)
         await wait_message(monitor, "success")
         primary.stop()
-        await redis_cli(server, "config", "set", "requirepass", "other")
+        await run_redis_cli(server, "config", "set", "requirepass", "other")
         assert await check_once(monitor, CheckContext(TrustStore())) == PASS_RESULT
-        await redis_cli(server, "-a", "other", "config", "set", "replica-serve-stale-data", "no")
+        await run_redis_cli(
+            server, "-a", "other", "config", "set", "replica-serve-stale-data", "no"
+        )
         assert (await wait_message(replace(monitor, role=None), "MASTERDOWN")).healthy is False
         assert await check_once(base, CheckContext(TrustStore())) == PASS_RESULT  # NOAUTH hides it
 
@@ -173,38 +180,38 @@ async def test_postscreen_passes_with_any_timeout_and_sees_no_early_command() ->
         monitor = Monitor("tcp", "127.0.0.1", server.port, service="smtp")
         await wait_message(monitor, "success")
         await wait_message(replace(monitor, greeting_s=SMTP_GREETING_TIMEOUT_S), "success")
-        log = "\n".join(await settled_log(server))
+        log = "\n".join(await wait_for_stable_log(server))
     assert "PASS NEW" in log
     assert "PREGREET" not in log
 
 
 async def test_hung_mariadb_finds_no_aborted_handshakes_when_it_resumes() -> None:
-    with running_server("mysql") as server, closing(Checker("mysql", server)) as checker:
+    with running_server("mysql") as server, closing(ServiceChecker("mysql", server)) as checker:
         await checker.wait_for(PASS_RESULT)
-        log_before = await settled_log(server)
+        log_before = await wait_for_stable_log(server)
         server.send_signal(signal.SIGSTOP)
         assert not any([(await checker.check(0.05)).healthy for _ in range(CHECK_COUNT)])
         server.send_signal(signal.SIGCONT)
         await checker.wait_for(PASS_RESULT)
-        assert await settled_log(server) == log_before
+        assert await wait_for_stable_log(server) == log_before
 
 
 async def test_mariadb_sees_nothing_between_refused_logins(monkeypatch: pytest.MonkeyPatch) -> None:
     with (
         running_server("mysql-without-account") as server,
-        closing(Checker("mysql", server)) as checker,
+        closing(ServiceChecker("mysql", server)) as checker,
     ):
         await checker.wait_for(mysql.LOGIN_REFUSED_RESULT)
-        log_before = await settled_log(server)
+        log_before = await wait_for_stable_log(server)
         assert [await checker.check() for _ in range(CHECK_COUNT)] == [
             mysql.LOGIN_REFUSED_RESULT
         ] * CHECK_COUNT
-        assert await settled_log(server) == log_before
+        assert await wait_for_stable_log(server) == log_before
 
         with monkeypatch.context() as patch:
             patch.setattr(mysql, "REFUSED_RETRY_S", 0.0)
             assert await checker.check() == mysql.LOGIN_REFUSED_RESULT
-        (line,) = (await settled_log(server))[len(log_before) :]
+        (line,) = (await wait_for_stable_log(server))[len(log_before) :]
         assert "Access denied for user 'dnslb'" in line
 
         server.stop()

@@ -12,7 +12,7 @@ from tests.system.ports import HOST
 from tests.system.servers.pdns import API_KEY, Pdns, pdns, pdns_server
 
 __all__ = ["pdns", "pdns_server"]
-ZONE, CANARY = "example.org", "canary.example.org"
+ZONE, CANARY_NAME = "example.org", "canary.example.org"
 ADD_ONLY_SCRIPT = """#!/bin/sh
 [ "$1" = set ] || exec cat "$0.records"
 name=$3 type=$4 ttl=$5; shift 5
@@ -21,12 +21,12 @@ for value; do echo "$name $ttl $type $value"; done >>"$0.records"
 """
 
 
-def canary_errors(directory: Path, capsys, provider: str) -> list[str]:
+def collect_canary_errors(directory: Path, capsys, provider: str) -> list[str]:
     """Run the canary test, check that it cleans up, and return its errors."""
     config = directory / "dnslb.toml"
     config.touch(0o600)
     config.write_text(f'election = "singleton"\nowner-id = "tests"\nverify-timeout = 1\n{provider}')
-    exit_code = run(["check", "provider", "-cfg", str(config), "--json", "--canary", CANARY])
+    exit_code = run(["check", "provider", "-cfg", str(config), "--json", "--canary", CANARY_NAME])
     findings = json.loads(capsys.readouterr().out)["findings"]
     assert findings[-1]["sentence"] == "the canary test left nothing behind"
     errors = [finding["sentence"] for finding in findings if finding["level"] == "error"]
@@ -41,7 +41,7 @@ def test_script_that_cannot_withdraw_an_address_fails(tmp_path: Path, capsys) ->
     records_file.touch()
     provider = f'provider = "exec"\nexec-command = "{script}"\nexec-zones = ["{ZONE}"]\n'
     provider += 'exec-ownership = "off"\nverify-servers = "off"\n'
-    (error,) = canary_errors(tmp_path, capsys, provider)
+    (error,) = collect_canary_errors(tmp_path, capsys, provider)
     assert error.startswith("withdrawing 192.0.2.3 from the test record failed")
     assert records_file.read_text() == ""
 
@@ -58,8 +58,8 @@ def test_serial_must_increase_where_secondaries_depend_on_it(
         f'provider = "powerdns"\npowerdns-url = "{pdns.url}"\npowerdns-key = "{API_KEY}"\n'
         f'verify-servers = "{HOST}:{pdns.port}"\n'
     )
-    errors = canary_errors(tmp_path, capsys, provider)
+    errors = collect_canary_errors(tmp_path, capsys, provider)
     assert ["the serial of example.org did not increase" in error for error in errors] == [
         True
     ] * should_fail
-    assert (CANARY, "A") not in pdns.records(ZONE)
+    assert (CANARY_NAME, "A") not in pdns.records(ZONE)

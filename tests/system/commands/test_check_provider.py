@@ -25,7 +25,7 @@ from tests.system.servers.named import UPDATE_POLICY, StartNamed
 
 pytestmark = pytest.mark.usefixtures("no_rate_limit")
 Capture = pytest.CaptureFixture[str]
-WWW, CANARY = f"www.{ZONE}", f"canary.{ZONE}"
+WWW, CANARY_NAME = f"www.{ZONE}", f"canary.{ZONE}"
 OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 OTHER_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 
@@ -196,7 +196,7 @@ def test_a_canary_is_written_measured_and_removed(
     dns_setup = check_runner.dns_setup
     dns_setup.set_marker(marker_text)
     foreign_records = dns_setup.foreign()
-    exit_code, report = check_runner.run_json("--canary", CANARY)
+    exit_code, report = check_runner.run_json("--canary", CANARY_NAME)
     assert exit_code == 0, report
     canary_result = report["canary"]
     assert (canary_result["zone"], canary_result["left"]) == (ZONE, None)
@@ -217,7 +217,7 @@ def test_a_canary_is_written_measured_and_removed(
             "warning",
             "unfenced",
         )
-    assert dns_setup.values(CANARY) == set()
+    assert dns_setup.values(CANARY_NAME) == set()
     assert dns_setup.foreign() == foreign_records
     assert dns_setup.markers() == ([marker_text] if marker_text else [])
     assert report["findings"][-1]["sentence"] == "the canary test left nothing behind"
@@ -247,12 +247,12 @@ def test_canary_name_that_may_be_in_use_is_refused(
 
 
 def test_leftover_of_a_killed_canary_is_reported(check_runner: ProviderCheckRunner) -> None:
-    check_runner.dns_setup.set_values(CANARY, "192.0.2.1")
-    exit_code, _ = check_runner.text("--canary", CANARY)
+    check_runner.dns_setup.set_values(CANARY_NAME, "192.0.2.1")
+    exit_code, _ = check_runner.text("--canary", CANARY_NAME)
     assert exit_code == 1
     assert "left over from a killed canary test; remove it manually" in check_runner.stderr
-    check_runner.dns_setup.set_values(CANARY, "192.0.2.9")
-    check_runner.text("--canary", CANARY)
+    check_runner.dns_setup.set_values(CANARY_NAME, "192.0.2.9")
+    check_runner.text("--canary", CANARY_NAME)
     assert "remove it" not in check_runner.stderr
 
 
@@ -260,13 +260,13 @@ def test_a_foreign_zone_and_a_dry_run_get_no_canary(check_runner: ProviderCheckR
     dns_setup = check_runner.dns_setup
     dns_setup.set_marker(OTHER_MARKER)
     zone_version = dns_setup.version()
-    errors = check_runner.errors("--canary", CANARY)
+    errors = check_runner.errors("--canary", CANARY_NAME)
     assert "belongs to owner id 'them' (another installation), so the test record" in errors[-1]
-    exit_code, _ = check_runner.text("--canary", CANARY, "-dry-run")
+    exit_code, _ = check_runner.text("--canary", CANARY_NAME, "-dry-run")
     assert exit_code == 1
     assert "cannot be combined with --dry-run" in check_runner.stderr
-    (error,) = check_runner.errors("--canary", CANARY, "-dry-run", "-owner-id=them")
-    assert error.startswith(f"{CANARY}: --canary writes a test record")
+    (error,) = check_runner.errors("--canary", CANARY_NAME, "-dry-run", "-owner-id=them")
+    assert error.startswith(f"{CANARY_NAME}: --canary writes a test record")
     assert dns_setup.version() == zone_version
 
 
@@ -296,9 +296,9 @@ def test_an_interrupted_canary_is_removed(
         await trio.sleep_forever()
 
     monkeypatch.setattr(CanaryTest, step_name, interrupt_step)
-    errors = check_runner.errors("--canary", CANARY)
-    assert errors == [f"{CANARY}: the canary test was interrupted before it finished"]
-    assert check_runner.dns_setup.values(CANARY) == set()
+    errors = check_runner.errors("--canary", CANARY_NAME)
+    assert errors == [f"{CANARY_NAME}: the canary test was interrupted before it finished"]
+    assert check_runner.dns_setup.values(CANARY_NAME) == set()
     assert check_runner.dns_setup.markers() == []
     assert check_runner.dns_setup.foreign() == foreign_records
 
@@ -314,7 +314,7 @@ def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
         return await real_write(canary, wanted, token)
 
     monkeypatch.setattr(CanaryTest, "_write", refuse_low_ttl)
-    exit_code, report = check_runner.run_json("--canary", CANARY)
+    exit_code, report = check_runner.run_json("--canary", CANARY_NAME)
     assert exit_code == 0
     assert report["canary"]["ttl_stands"] == 60
     refusal_text = "; a TTL of 1 s was refused: at least 30 s"
@@ -326,11 +326,11 @@ def test_canary_that_the_policy_refuses_is_reported_once(
 ) -> None:
     policy = UPDATE_POLICY.replace("zonesub A AAAA", "name www.%(zone)s. A AAAA")
     runner = ProviderCheckRunner(BindSetup(tmp_path, start_named, policy), tmp_path, capsys)
-    exit_code, report = runner.run_json("--canary", CANARY)
+    exit_code, report = runner.run_json("--canary", CANARY_NAME)
     assert exit_code == 1
     problems = [f for f in report["findings"] if f["level"] != "ok"]
-    assert [f["subject"] for f in problems] == [CANARY]
-    assert f"to update {CANARY} (REFUSED)" in problems[0]["sentence"]
+    assert [f["subject"] for f in problems] == [CANARY_NAME]
+    assert f"to update {CANARY_NAME} (REFUSED)" in problems[0]["sentence"]
     assert not any("--canary" in finding["sentence"] for finding in report["findings"])
     assert report["canary"]["left"] is None
     assert runner.dns_setup.markers() == []
@@ -344,11 +344,11 @@ def test_a_canary_that_takes_too_long_is_removed(
 
     monkeypatch.setattr(CanaryTest, "_test_fencing", hang)
     monkeypatch.setattr(provider, "CHECK_S_MAX", 1.0)
-    exit_code, stdout = check_runner.text("--canary", CANARY)
+    exit_code, stdout = check_runner.text("--canary", CANARY_NAME)
     assert exit_code == 1
     assert "took longer than 1 s" in check_runner.stderr
     assert "the canary test left nothing behind" in stdout
-    assert check_runner.dns_setup.values(CANARY) == set()
+    assert check_runner.dns_setup.values(CANARY_NAME) == set()
     assert check_runner.dns_setup.markers() == []
 
 
@@ -360,28 +360,30 @@ def test_failed_canary_cleanup_reports_the_leftover_records(
 
     monkeypatch.setattr(CanaryTest, "_delete_canary", fail)
     monkeypatch.setattr(canary, "CLEANUP_S_MAX", 0.5)
-    exit_code, report = check_runner.run_json("--canary", CANARY)
-    assert (exit_code, report["canary"]["left"]) == (1, CANARY)
+    exit_code, report = check_runner.run_json("--canary", CANARY_NAME)
+    assert (exit_code, report["canary"]["left"]) == (1, CANARY_NAME)
     messages = [f["sentence"] for f in report["findings"] if f["level"] == "error"]
     assert messages[0] == "the disk is full"
-    assert f"{CANARY} A 192.0.2.1 may be left in {ZONE}" in messages[1]
+    assert f"{CANARY_NAME} A 192.0.2.1 may be left in {ZONE}" in messages[1]
     assert "could not be removed (the disk is full)" in messages[1]
     assert messages[1].endswith("remove it manually")
     assert f"'dnslb fence reset {ZONE} --config FILE'" in messages[2]
-    assert check_runner.dns_setup.values(CANARY) == {"192.0.2.1"}
+    assert check_runner.dns_setup.values(CANARY_NAME) == {"192.0.2.1"}
 
 
 def test_canary_cleanup_keeps_an_address_written_by_another_writer(
     check_runner: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def write_externally(canary: CanaryTest) -> None:
-        await trio.to_thread.run_sync(check_runner.dns_setup.set_values, CANARY, "198.51.100.9")
+        await trio.to_thread.run_sync(
+            check_runner.dns_setup.set_values, CANARY_NAME, "198.51.100.9"
+        )
 
     monkeypatch.setattr(CanaryTest, "_test_fencing", write_externally)
     monkeypatch.setattr(canary, "CLEANUP_S_MAX", 0.5)
-    errors = check_runner.errors("--canary", CANARY)
-    assert f"another writer changed {CANARY} A" in errors[0]
-    assert check_runner.dns_setup.values(CANARY) == {"198.51.100.9"}
+    errors = check_runner.errors("--canary", CANARY_NAME)
+    assert f"another writer changed {CANARY_NAME} A" in errors[0]
+    assert check_runner.dns_setup.values(CANARY_NAME) == {"198.51.100.9"}
 
 
 def test_an_instance_that_takes_the_zone_meanwhile_keeps_it(
@@ -391,11 +393,11 @@ def test_an_instance_that_takes_the_zone_meanwhile_keeps_it(
         await trio.to_thread.run_sync(check_runner.dns_setup.set_marker, OWN_MARKER)
 
     monkeypatch.setattr(CanaryTest, "_test_fencing", claim_zone)
-    exit_code, report = check_runner.run_json("--canary", CANARY)
+    exit_code, report = check_runner.run_json("--canary", CANARY_NAME)
     assert (exit_code, report["canary"]["left"]) == (1, None)
     assert "a running dnslb has claimed the zone" in report["findings"][-2]["sentence"]
     assert check_runner.dns_setup.markers() == [OWN_MARKER]
-    assert check_runner.dns_setup.values(CANARY) == set()
+    assert check_runner.dns_setup.values(CANARY_NAME) == set()
 
 
 def test_ineffective_fencing_is_an_error(
@@ -403,9 +405,9 @@ def test_ineffective_fencing_is_an_error(
 ) -> None:
     """The provider behaves as if it compared nothing, and accepts a foreign token as ours."""
     monkeypatch.setattr(FencingToken, "_replace", lambda token, **changes: token)
-    exit_code, report = check_runner.run_json("--canary", CANARY)
+    exit_code, report = check_runner.run_json("--canary", CANARY_NAME)
     assert (exit_code, report["canary"]["fence"]) == (1, "broken")
-    assert check_runner.dns_setup.values(CANARY) == set()
+    assert check_runner.dns_setup.values(CANARY_NAME) == set()
     assert check_runner.dns_setup.markers() == []
 
 
@@ -414,7 +416,7 @@ def test_wildcard_answer_after_the_deletion_is_correct(
 ) -> None:
     runner = ProviderCheckRunner(BindSetup(tmp_path, start_named), tmp_path, capsys)
     runner.dns_setup.set_values(f"*.{ZONE}", canary.ADDRESS)
-    exit_code, report = runner.run_json("--canary", CANARY)
+    exit_code, report = runner.run_json("--canary", CANARY_NAME)
     assert (exit_code, report["canary"]["deleted"][0]["sentence"]) == (
         0,
         "returns 192.0.2.1 (TTL 60)",
@@ -436,18 +438,18 @@ def test_server_that_keeps_the_withdrawn_address_is_an_error_unless_its_serial_l
     runner = ProviderCheckRunner(BindSetup(tmp_path, start_named), tmp_path, capsys)
     (tmp_path / "copy").mkdir()
     replica = BindSetup(tmp_path / "copy", start_named)
-    replica.set_values(CANARY, canary.ADDRESS, canary.REMOVED_IP, ttl=1)
+    replica.set_values(CANARY_NAME, canary.ADDRESS, canary.REMOVED_IP, ttl=1)
     for i in range(extra_change_count):
         replica.set_values(f"other{i}.{ZONE}", "198.51.100.1")
     servers = [f"127.0.0.1:{setup.named.port}" for setup in (runner.dns_setup, replica)]
-    _, report = runner.run_json("--canary", CANARY, f"-verify-servers={','.join(servers)}")
+    _, report = runner.run_json("--canary", CANARY_NAME, f"-verify-servers={','.join(servers)}")
     (finding,) = (
         finding for finding in report["findings"] if finding["level"] in ("warning", "error")
     )
     assert finding["level"] == level
     assert finding["sentence"].startswith(f"{servers[1]} {text}")
     assert f"{servers[1]} may still return the test record" in report["findings"][-1]["sentence"]
-    assert runner.dns_setup.values(CANARY) == set()
+    assert runner.dns_setup.values(CANARY_NAME) == set()
 
 
 def test_canary_works_with_zone_files_and_is_cleaned_up(tmp_path: Path, capsys: Capture) -> None:
@@ -459,9 +461,9 @@ def test_canary_works_with_zone_files_and_is_cleaned_up(tmp_path: Path, capsys: 
         'verify-servers = "off"\n'
         f'[lb]\n"{WWW}" = ["tcp://192.0.2.9:80"]\n'
     )
-    assert run(["check", "provider", "-cfg", str(config), "--canary", CANARY]) == 0
+    assert run(["check", "provider", "-cfg", str(config), "--canary", CANARY_NAME]) == 0
     stdout = capsys.readouterr().out
     assert "no ownership marker is used" in stdout
     assert "the canary test left nothing behind" in stdout
-    assert CANARY not in zone.read_text()
+    assert CANARY_NAME not in zone.read_text()
     assert "; nobody touches this\n" in zone.read_text()

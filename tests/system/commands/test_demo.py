@@ -43,7 +43,7 @@ def running_demo(
         process.wait()
 
 
-def watch_demo(*arguments: str, tmp_path: Path, is_done: Callable[[str], bool]) -> None:
+def run_demo_until(*arguments: str, tmp_path: Path, is_done: Callable[[str], bool]) -> None:
     """Interrupt the demo once it has printed enough, and check that it cleans up."""
     stderr_path = tmp_path / "stderr"
     options = ("--plain", "--duration", str(2 * WAIT_TIMEOUT_S), *arguments)
@@ -84,7 +84,7 @@ def test_endpoint_failure_and_recovery_show_in_the_zone(tmp_path: Path) -> None:
         )
         return saw_sequence and "connection refused" in output
 
-    watch_demo(tmp_path=tmp_path, is_done=is_done)
+    run_demo_until(tmp_path=tmp_path, is_done=is_done)
 
 
 def test_failover_continues_after_the_leader_is_killed(tmp_path: Path) -> None:
@@ -106,7 +106,7 @@ def test_failover_continues_after_the_leader_is_killed(tmp_path: Path) -> None:
             and re.search(rf"\[{new_leader}\] .*192\.0\.2\.3", later_output) is not None
         )
 
-    watch_demo("--cluster", tmp_path=tmp_path, is_done=is_done)
+    run_demo_until("--cluster", tmp_path=tmp_path, is_done=is_done)
 
 
 def test_console_address_accepts_connections_as_soon_as_it_is_printed(tmp_path: Path) -> None:
@@ -115,7 +115,7 @@ def test_console_address_accepts_connections_as_soon_as_it_is_printed(tmp_path: 
             socket.create_connection((match[1], int(match[2])), WAIT_TIMEOUT_S).close()
         return match is not None
 
-    watch_demo(tmp_path=tmp_path, is_done=is_done)
+    run_demo_until(tmp_path=tmp_path, is_done=is_done)
 
 
 @pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM])
@@ -146,15 +146,18 @@ def test_a_killed_demo_leaves_no_process(tmp_path: Path) -> None:
             if "-> zone file: www.demo.test A" in line:
                 break
         pids = (int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdecimal())
-        member_pids = [pid for pid in pids if process_state(pid)[1] == process.pid]
+        member_pids = [pid for pid in pids if process_state_and_parent(pid)[1] == process.pid]
         assert len(member_pids) == 3
         os.kill(member_pids[0], signal.SIGSTOP)
         process.kill()
         process.wait()
-    assert any(all(process_state(pid)[0] in "ZX" for pid in member_pids) for _ in poll_attempts())
+    assert any(
+        all(process_state_and_parent(pid)[0] in "ZX" for pid in member_pids)
+        for _ in poll_attempts()
+    )
 
 
-def process_state(pid: int) -> tuple[str, int]:
+def process_state_and_parent(pid: int) -> tuple[str, int]:
     """Return a process's state as in proc(5), and its parent. Z is a zombie."""
     try:
         state, parent_pid = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[:2]
@@ -191,15 +194,15 @@ async def test_member_startup_failure_is_reported_immediately_with_its_cause(
 
 
 async def test_endpoint_can_be_made_unreachable_for_a_single_agent(nursery: trio.Nursery) -> None:
-    async def response_to(agent_number: int) -> bytes:
+    async def request_as_agent(agent_number: int) -> bytes:
         async with await trio.open_tcp_stream("127.0.0.1", server.port) as stream:
             await stream.send_all(b"GET / HTTP/1.1\r\nX-Agent: %d\r\n\r\n" % agent_number)
             return b"".join([chunk async for chunk in stream])
 
     server = DemoWebServer("192.0.2.1", free_port(), {3})
     await server.start(nursery)
-    assert await response_to(3) == b""
-    assert (await response_to(1)).startswith(b"HTTP/1.1 200 ")
+    assert await request_as_agent(3) == b""
+    assert (await request_as_agent(1)).startswith(b"HTTP/1.1 200 ")
     server.blocked_agents.clear()
-    assert (await response_to(3)).startswith(b"HTTP/1.1 200 ")
+    assert (await request_as_agent(3)).startswith(b"HTTP/1.1 200 ")
     server.crash()

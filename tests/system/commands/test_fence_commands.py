@@ -15,7 +15,7 @@ from tests.system.provider_setups import ZONE, BindSetup, ProviderSetup
 from tests.system.servers.named import UPDATE_POLICY, NamedZone, StartNamed
 
 pytestmark = pytest.mark.usefixtures("no_rate_limit")
-Capture = pytest.CaptureFixture[str]
+OutputCapture = pytest.CaptureFixture[str]
 FOREIGN_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 
@@ -25,7 +25,7 @@ class CliRunner:
     output.
     """
 
-    def __init__(self, dns_setup: ProviderSetup, directory: Path, capsys: Capture) -> None:
+    def __init__(self, dns_setup: ProviderSetup, directory: Path, capsys: OutputCapture) -> None:
         self.dns_setup = dns_setup
         self.config_path = directory / "dnslb.toml"
         self.config_path.write_text(f'election = "singleton"\n{dns_setup.toml}')
@@ -41,7 +41,7 @@ class CliRunner:
 
 
 @pytest.fixture
-def cli(dns_setup: ProviderSetup, tmp_path: Path, capsys: Capture) -> CliRunner:
+def cli(dns_setup: ProviderSetup, tmp_path: Path, capsys: OutputCapture) -> CliRunner:
     return CliRunner(dns_setup, tmp_path, capsys)
 
 
@@ -159,7 +159,7 @@ def test_invalid_input_gives_one_error_and_changes_nothing(
 
 
 def test_commands_fail_for_a_provider_without_ownership_markers(
-    start_named: StartNamed, tmp_path: Path, capsys: Capture
+    start_named: StartNamed, tmp_path: Path, capsys: OutputCapture
 ) -> None:
     cli = CliRunner(BindSetup(tmp_path, start_named, UPDATE_POLICY), tmp_path, capsys)
     assert cli.run("adopt", ZONE, "-bind-ownership=off") == 1
@@ -173,7 +173,7 @@ ZONES = (ZONE, "example.net", "example.com")
 
 
 @pytest.fixture
-def multi_zone_cli(start_named: StartNamed, tmp_path: Path, capsys: Capture) -> CliRunner:
+def multi_zone_cli(start_named: StartNamed, tmp_path: Path, capsys: OutputCapture) -> CliRunner:
     """Three zones, each with a configured name, and a name that has none."""
     other_zones = [NamedZone(zone) for zone in ZONES[1:]]
     dns_setup = BindSetup(
@@ -264,7 +264,7 @@ def test_unread_zones_are_not_reported_as_needing_no_change(
     assert "not all markers could be read, so nothing was changed" in multi_zone_cli.err
 
 
-def test_help_prints_usage(capsys: Capture) -> None:
+def test_help_prints_usage(capsys: OutputCapture) -> None:
     for argv in (["adopt", "-h"], ["fence", "--help"], ["fence", "reset", "-help"]):
         assert run(argv) == 0
         assert capsys.readouterr().out.startswith("usage: dnslb ")

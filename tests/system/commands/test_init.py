@@ -20,7 +20,7 @@ from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
 from tests.system.faults.network import MakeNetwork, NetNamespace
 from tests.system.harness import DAEMON_COMMAND
-from tests.system.servers.named import KEY, key_statement
+from tests.system.servers.named import DNSLB_TSIG_KEY, key_statement
 from tests.system.servers.web_servers import WebServers
 
 ZONE = """$TTL 60
@@ -53,7 +53,7 @@ class SingleHostHandler(BaseHTTPRequestHandler):
         pass
 
 
-class Site:
+class InitTestHost:
     """A host with a `named` and web servers. The caller closes it."""
 
     def __init__(self, netns: NetNamespace, directory: Path) -> None:
@@ -73,7 +73,7 @@ class Site:
         """Start named on the default port. ``extra_zones`` are further zones."""
         directory = self.directory
         root = "" if use_chroot else directory
-        (directory / "dnslb.key").write_text(key_statement(KEY))
+        (directory / "dnslb.key").write_text(key_statement(DNSLB_TSIG_KEY))
         (directory / "dnslb.key").chmod(0o600)
         (directory / "example.org.zone").write_text(
             ZONE.format(ns=name_server, address=self.netns.address)
@@ -148,10 +148,12 @@ class Site:
 
 
 @pytest.fixture
-def sites(make_network: MakeNetwork, tmp_path: Path) -> Iterator[tuple[Site, Site]]:
+def sites(make_network: MakeNetwork, tmp_path: Path) -> Iterator[tuple[InitTestHost, InitTestHost]]:
     require_program("named")
     namespaces_by_name = make_network("here", "away").hosts
-    site_pair = tuple(Site(namespaces_by_name[name], tmp_path / name) for name in ("here", "away"))
+    site_pair = tuple(
+        InitTestHost(namespaces_by_name[name], tmp_path / name) for name in ("here", "away")
+    )
     yield site_pair  # type: ignore[misc]
     for site in site_pair:
         site.close()
@@ -163,7 +165,7 @@ def parse_config(result: subprocess.CompletedProcess[str]) -> dict[str, Any]:
 
 @pytest.mark.parametrize("use_chroot", [False, True])
 def test_init_generates_configuration_for_a_dynamic_zone(
-    sites: tuple[Site, Site], use_chroot: bool
+    sites: tuple[InitTestHost, InitTestHost], use_chroot: bool
 ) -> None:
     site, _ = sites
     site.start_named(UPDATE_POLICY, use_chroot=use_chroot)
@@ -190,7 +192,9 @@ def test_init_generates_configuration_for_a_dynamic_zone(
 
 
 @pytest.mark.slow
-def test_init_generates_configuration_for_a_static_zone_file(sites: tuple[Site, Site]) -> None:
+def test_init_generates_configuration_for_a_static_zone_file(
+    sites: tuple[InitTestHost, InitTestHost],
+) -> None:
     site, _ = sites
     site.start_named("")
     site.start_web_servers(80, "192.0.2.1", "192.0.2.2")
@@ -212,7 +216,9 @@ def test_init_generates_configuration_for_a_static_zone_file(sites: tuple[Site, 
     assert f"{path} already exists; refusing to overwrite it" in rerun_result.stderr
 
 
-def test_init_generates_octodns_configuration_for_a_hosted_zone(sites: tuple[Site, Site]) -> None:
+def test_init_generates_octodns_configuration_for_a_hosted_zone(
+    sites: tuple[InitTestHost, InitTestHost],
+) -> None:
     """The zone's name servers identify the service, and provide its records."""
     site, remote_site = sites
     remote_site.start_named("", "ns.hetzner.com", name_server="helium.ns.hetzner.com.")
@@ -240,7 +246,7 @@ def test_init_generates_octodns_configuration_for_a_hosted_zone(sites: tuple[Sit
 @pytest.mark.slow
 @pytest.mark.parametrize("uses_resolver", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_init_recognizes_cloudflare_and_reads_the_origins_from_its_api(
-    sites: tuple[Site, Site], uses_resolver: bool
+    sites: tuple[InitTestHost, InitTestHost], uses_resolver: bool
 ) -> None:
     site, remote_site = sites
     remote_site.start_named("", "ns.cloudflare.com", name_server="ada.ns.cloudflare.com.")
@@ -266,7 +272,7 @@ def test_init_recognizes_cloudflare_and_reads_the_origins_from_its_api(
 
 @pytest.mark.slow
 def test_init_needs_provider_settings_for_unrecognized_name_servers(
-    sites: tuple[Site, Site],
+    sites: tuple[InitTestHost, InitTestHost],
 ) -> None:
     site, remote_site = sites
     remote_site.start_named(UPDATE_POLICY)

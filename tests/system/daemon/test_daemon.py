@@ -27,7 +27,7 @@ def daemon_harness(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness.close()
 
 
-def has_round_trips(daemon_harness: DaemonHarness) -> list[bool]:
+def round_trip_flags(daemon_harness: DaemonHarness) -> list[bool]:
     """Return for each endpoint whether a round-trip time is reported."""
     endpoints = daemon_harness.json("endpoints")
     return [
@@ -45,10 +45,10 @@ def test_refusing_and_hanging_endpoints_leave_and_return(daemon_harness: DaemonH
     daemon_harness.wait_octets("1", "2")
     daemon_harness.endpoints[0].up(hangs=True)
     daemon_harness.wait_octets("2")
-    daemon_harness.wait(lambda: has_round_trips(daemon_harness) == [False, True])
+    daemon_harness.wait(lambda: round_trip_flags(daemon_harness) == [False, True])
     daemon_harness.endpoints[0].up()
     daemon_harness.wait_octets("1", "2")
-    daemon_harness.wait(lambda: has_round_trips(daemon_harness) == [True, True])
+    daemon_harness.wait(lambda: round_trip_flags(daemon_harness) == [True, True])
     assert all({*endpoint["history"]} - {*"9?"} for endpoint in daemon_harness.json("endpoints"))
     text = daemon_harness.zone.read_text()
     assert "; nobody touches this\nmail   IN   A   192.0.2.77   ; nor this\n" in text

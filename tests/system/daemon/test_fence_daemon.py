@@ -34,7 +34,7 @@ class FencedDeployment:
         assert result.returncode == 0, result.stderr
         return result.stdout
 
-    def alert(self, kind: str) -> dict[str, Any] | None:
+    def find_alert(self, kind: str) -> dict[str, Any] | None:
         alerts = self.instance.json("status")["attention"]
         return next((alert for alert in alerts if alert["kind"] == kind), None)
 
@@ -79,7 +79,7 @@ def test_a_marker_that_is_removed_is_taken_again(deployment: FencedDeployment) -
     instance.endpoints[0].down()
     deployment.wait_for_addresses({"192.0.2.2"})
     assert deployment.dns_setup.markers() == markers
-    assert deployment.alert("resigned") is None
+    assert deployment.find_alert("resigned") is None
     assert instance.stop() == 0
 
 
@@ -102,7 +102,7 @@ def test_zone_recreated_without_marker_is_reclaimed_and_republished(
     instance.endpoints[0].down()
     deployment.wait_for_addresses({"192.0.2.2"})
     assert len(deployment.dns_setup.markers()) == 1
-    assert deployment.alert("resigned") is None
+    assert deployment.find_alert("resigned") is None
     assert instance.stop() == 0
 
 
@@ -124,18 +124,18 @@ def test_marker_fences_out_one_of_two_singletons_until_fence_reset(
     new_markers = deployment.dns_setup.markers()
     for _ in range(2):
         instance.endpoints[0].down()
-        instance.wait(lambda: deployment.alert("resigned") is not None)
+        instance.wait(lambda: deployment.find_alert("resigned") is not None)
         assert (deployment.dns_setup.markers(), deployment.dns_setup.values(WWW)) == (
             new_markers,
             BOTH_IPS,
         )
-        alert = deployment.alert("resigned")
+        alert = deployment.find_alert("resigned")
         assert alert is not None
         assert "dnslb fence reset" in alert["next"]
         assert "restart this instance" in alert["next"]
         assert instance.stop() == 0
         instance.start()
-    instance.wait(lambda: deployment.alert("resigned") is not None)
+    instance.wait(lambda: deployment.find_alert("resigned") is not None)
     deployment.run_command("fence", "reset", ZONE, "--yes")
     assert instance.stop() == 0
     instance.start()
@@ -182,8 +182,8 @@ def test_records_at_a_new_provider_are_unmanaged_without_our_marker(
     if is_marker_copied:
         deployment.wait_for_addresses(BOTH_IPS)
     else:
-        instance.wait(lambda: deployment.alert("held-first-contact") is not None)
-        assert "that dnslb does not manage yet" in str(deployment.alert("held-first-contact"))
+        instance.wait(lambda: deployment.find_alert("held-first-contact") is not None)
+        assert "that dnslb does not manage yet" in str(deployment.find_alert("held-first-contact"))
         assert deployment.dns_setup.values(WWW) == {"192.0.2.99"}
     assert instance.stop() == 0
 
@@ -204,8 +204,8 @@ def test_released_name_is_reported_after_losing_the_state_directory(
     (instance.directory / "state").mkdir()
     instance.config.write_text(text)
     instance.start()
-    instance.wait(lambda: deployment.alert("released") is not None)
-    assert old_name in str(deployment.alert("released"))
+    instance.wait(lambda: deployment.find_alert("released") is not None)
+    assert old_name in str(deployment.find_alert("released"))
     assert deployment.dns_setup.values(old_name) == {"192.0.2.7"}
     assert instance.ctl("release", old_name, "--delete").returncode == 0
     instance.wait(lambda: deployment.dns_setup.values(old_name) == set())

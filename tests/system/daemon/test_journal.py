@@ -9,7 +9,7 @@ import pytest
 
 from dnslb.api.codec import from_time, to_time
 from dnslb.journal.files import DIRECTORY
-from tests.journal.recorded import recorded_and_replayed
+from tests.journal.recorded import recorded_and_replayed_lines
 from tests.system.harness import DaemonHarness
 
 
@@ -58,7 +58,7 @@ def test_an_outage_before_a_crash_is_explained_after_it(daemon_harness) -> None:
     assert availability_rows[2]["withdrawal_seconds"] < 60
 
     assert daemon_harness.stop() == 0
-    decisions, replayed_decisions = recorded_and_replayed(
+    decisions, replayed_decisions = recorded_and_replayed_lines(
         daemon_harness.directory / "state" / DIRECTORY
     )
     assert len(decisions) > 20

@@ -23,9 +23,9 @@ import pytest
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.harness import DaemonHarness, Endpoint
 from tests.system.servers.named import (
+    DNSLB_TSIG_KEY,
     HOST,
-    KEY,
-    ZONE_HEAD,
+    ZONE_HEADER,
     Named,
     NamedZone,
     StartNamed,
@@ -43,7 +43,7 @@ class Installation:
     def __init__(self, directory: Path, start_named: StartNamed) -> None:
         self.named = start_named(*(NamedZone(zone, FOREIGN_RECORD) for zone in ZONES))
         self.key_file = directory / "tsig.key"
-        self.key_file.write_text(key_statement(KEY))
+        self.key_file.write_text(key_statement(DNSLB_TSIG_KEY))
         self.key_file.chmod(0o600)
         self.instance = DaemonHarness(directory, endpoints=0)
         self.endpoints_by_address = {f"192.0.2.{i}": Endpoint() for i in (1, 2)}
@@ -116,7 +116,7 @@ class DnsWatcher:
         self._installation = installation
         self._stop_event = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
-        self.size_counts: Counter[int] = Counter()
+        self.answer_size_counts: Counter[int] = Counter()
         self.exempt_substring = ""
         self.bad_responses: list[tuple[str, list[str]]] = []
 
@@ -132,7 +132,7 @@ class DnsWatcher:
         while not self._stop_event.wait(0.3):
             for name in NAMES:
                 addresses = self._installation.resolve(name)
-                self.size_counts[len(addresses)] += 1
+                self.answer_size_counts[len(addresses)] += 1
                 if not addresses and not (self.exempt_substring and self.exempt_substring in name):
                     self.bad_responses.append((name, sorted(addresses)))
 
@@ -168,13 +168,13 @@ def test_names_always_resolve_through_a_year_of_operational_events(
         recreate_zone(installation, watcher)
         rotate_the_key(installation)
         shadow_a_name(installation, watcher)
-        change_the_policy(installation, watcher)
+        change_all_down_policy(installation, watcher)
         endpoints_by_address["192.0.2.3"].down()
         installation.wait_until_all_resolve_to("192.0.2.2")
         endpoints_by_address["192.0.2.3"].up()
         installation.wait_until_all_resolve_to("192.0.2.2", "192.0.2.3")
     assert watcher.bad_responses == []
-    assert sum(watcher.size_counts.values()) > len(NAMES)
+    assert sum(watcher.answer_size_counts.values()) > len(NAMES)
     instance.wait(lambda: instance.ctl("status", "--check").returncode == 0)
     assert foreign_records(installation.named) == records_before
     assert instance.process is not None
@@ -183,7 +183,7 @@ def test_names_always_resolve_through_a_year_of_operational_events(
 
 def replace_an_address(installation: Installation, watcher: DnsWatcher) -> None:
     """The new one comes before the old one goes."""
-    watcher.size_counts.clear()
+    watcher.answer_size_counts.clear()
     endpoints_by_address = installation.endpoints_by_address
     old_endpoint, endpoints_by_address["192.0.2.3"] = (
         endpoints_by_address.pop("192.0.2.1"),
@@ -192,7 +192,7 @@ def replace_an_address(installation: Installation, watcher: DnsWatcher) -> None:
     installation.reload()
     installation.wait_until_all_resolve_to("192.0.2.2", "192.0.2.3")
     old_endpoint.down()
-    assert watcher.size_counts[1] == 0
+    assert watcher.answer_size_counts[1] == 0
 
 
 def recreate_zone(installation: Installation, watcher: DnsWatcher) -> None:
@@ -205,7 +205,7 @@ def recreate_zone(installation: Installation, watcher: DnsWatcher) -> None:
     installation.wait_until_all_resolve_to("192.0.2.3", excluded_substring=zone)
     for file in (server.directory / f"{zone}.db", server.directory / f"{zone}.db.jnl"):
         file.unlink(missing_ok=True)
-    (server.directory / f"{zone}.db").write_text(ZONE_HEAD + FOREIGN_RECORD)
+    (server.directory / f"{zone}.db").write_text(ZONE_HEADER + FOREIGN_RECORD)
     installation.reconfigure_named({f'zone "not-{zone}"': f'zone "{zone}"'})
     installation.wait_until_all_resolve_to("192.0.2.3")
     installation.endpoints_by_address["192.0.2.2"].up()
@@ -214,8 +214,10 @@ def recreate_zone(installation: Installation, watcher: DnsWatcher) -> None:
 
 
 def rotate_the_key(installation: Installation) -> None:
-    new_key = replace(KEY, secret=b"the secret that comes after it, as long")
-    old_secret, new_secret = (base64.b64encode(key.secret).decode() for key in (KEY, new_key))
+    new_key = replace(DNSLB_TSIG_KEY, secret=b"the secret that comes after it, as long")
+    old_secret, new_secret = (
+        base64.b64encode(key.secret).decode() for key in (DNSLB_TSIG_KEY, new_key)
+    )
     installation.reconfigure_named({old_secret: new_secret})
     installation.key_file.write_text(key_statement(new_key))
     installation.send_sighup()
@@ -229,7 +231,7 @@ def shadow_a_name(installation: Installation, watcher: DnsWatcher) -> None:
     """Create a subzone of one of our zones, which does not contain the name."""
     name, server = f"shop.{ZONES[5]}", installation.named
     watcher.exempt_substring = name
-    (server.directory / "new.db").write_text(ZONE_HEAD.replace("60\n", "60\n", 1))
+    (server.directory / "new.db").write_text(ZONE_HEADER.replace("60\n", "60\n", 1))
     conf_path = server.directory / "named.conf"
     original_conf = conf_path.read_text()
     zone_block = f'zone "{name}" {{ type primary; file "{server.directory}/new.db"; }};\n'
@@ -242,7 +244,7 @@ def shadow_a_name(installation: Installation, watcher: DnsWatcher) -> None:
     watcher.exempt_substring = ""
 
 
-def change_the_policy(installation: Installation, watcher: DnsWatcher) -> None:
+def change_all_down_policy(installation: Installation, watcher: DnsWatcher) -> None:
     """An outage with `none` empties all names; `keep` restores their addresses, even
     failed ones.
     """

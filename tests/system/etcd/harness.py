@@ -53,7 +53,7 @@ class EtcdSourceHarness:
     def last_report(self, agent: str) -> Report | None:
         return next((r for r in reversed(self.reports) if r.agent == agent), None)
 
-    def votes(self, agent: str) -> str:
+    def votes_text(self, agent: str) -> str:
         report = self.last_report(agent)
         return " ".join(VOTE_STATES[vote] for vote in report.votes) if report else "-"
 
@@ -72,7 +72,7 @@ class EtcdSourceHarness:
             await trio.sleep(0.01)
 
     async def wait_votes(self, agent: str, expected_votes: str) -> None:
-        await self.wait_until(lambda: self.votes(agent) == expected_votes)
+        await self.wait_until(lambda: self.votes_text(agent) == expected_votes)
 
     async def wait_alert(self, kind: str) -> None:
         await self.wait_until(lambda: kind in self.alert_texts_by_kind)
@@ -121,14 +121,14 @@ async def running_source(
     )
     harness = EtcdSourceHarness(source, agents, Watchable(monitors), alerts)
 
-    async def deliver(report: Report) -> None:
+    async def record_report(report: Report) -> None:
         harness.reports.append(report)
         await trio.lowlevel.checkpoint()
 
     try:
         await source.open()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(source.run, deliver, harness.monitors)
+            nursery.start_soon(source.run, record_report, harness.monitors)
             yield harness
             nursery.cancel_scope.cancel()
     finally:

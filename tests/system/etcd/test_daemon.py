@@ -17,10 +17,10 @@ from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd, report_json
 
 AGENTS = ("ams", "fra", "waw")
 # Which API is spoken makes no difference to a daemon; that both are alike is tried at the source.
-with_both_apis = pytest.mark.parametrize("installation", ["v2", "v3"], indirect=True)
+parametrize_api_version = pytest.mark.parametrize("installation", ["v2", "v3"], indirect=True)
 
 
-class Installation:
+class EtcdInstallation:
     """A daemon whose agents report to a Go healthd, of which only its keys in etcd are seen."""
 
     def __init__(self, directory: Path, server: Etcd, api_version: str) -> None:
@@ -50,7 +50,7 @@ class Installation:
             votes_by_address = dict(zip(self.addresses, health_flags, strict=True))
             self.store.put_report(agent, votes_by_address, age_s=age_s)
 
-    def assert_stable(self, *octets: str, duration_s: float = 1.0) -> None:
+    def assert_zone_stable(self, *octets: str, duration_s: float = 1.0) -> None:
         deadline = time.monotonic() + duration_s
         while time.monotonic() < deadline:
             assert self.instance.zone_octets() == set(octets)
@@ -68,8 +68,8 @@ class Installation:
 
 
 @pytest.fixture
-def created_installations() -> Iterator[list[Installation]]:
-    installations: list[Installation] = []
+def created_installations() -> Iterator[list[EtcdInstallation]]:
+    installations: list[EtcdInstallation] = []
     yield installations
     for installation in installations:
         installation.close()
@@ -80,18 +80,18 @@ def installation(
     request: pytest.FixtureRequest,
     tmp_path: Path,
     start_etcd: StartEtcd,
-    created_installations: list[Installation],
-) -> Installation:
+    created_installations: list[EtcdInstallation],
+) -> EtcdInstallation:
     """Return an installation that is not started yet, with the v2 API unless a test requests v3."""
     api_version: str = getattr(request, "param", "v2")
     created_installations.append(
-        Installation(tmp_path, start_etcd(v2=api_version == "v2"), api_version)
+        EtcdInstallation(tmp_path, start_etcd(v2=api_version == "v2"), api_version)
     )
     return created_installations[0]
 
 
-@with_both_apis
-def test_monitor_list_is_written_and_restored_after_an_edit(installation: Installation) -> None:
+@parametrize_api_version
+def test_monitor_list_is_written_and_restored_after_an_edit(installation: EtcdInstallation) -> None:
     instance, store = installation.instance, installation.store
     instance.start()
     installation.wait_monitor_list()
@@ -107,21 +107,21 @@ def test_monitor_list_is_written_and_restored_after_an_edit(installation: Instal
     removed_endpoint.down()
 
 
-@with_both_apis
-def test_two_of_three_agents_decide(installation: Installation) -> None:
+@parametrize_api_version
+def test_two_of_three_agents_decide(installation: EtcdInstallation) -> None:
     instance = installation.instance
     installation.vote(True, True)
     instance.start()
     instance.wait_octets("1", "2")
     installation.vote(True, False, agents=("ams",))
-    installation.assert_stable("1", "2")
+    installation.assert_zone_stable("1", "2")
     installation.vote(True, False, agents=("fra",))
     instance.wait_octets("1")
     installation.vote(True, True, agents=("waw", "fra"))
     instance.wait_octets("1", "2")
 
 
-def test_five_minute_old_report_does_not_count(installation: Installation) -> None:
+def test_five_minute_old_report_does_not_count(installation: EtcdInstallation) -> None:
     instance = installation.instance
     installation.vote(True, True)
     instance.start()
@@ -131,25 +131,27 @@ def test_five_minute_old_report_does_not_count(installation: Installation) -> No
     installation.vote(True, False, agents=("fra",), age_s=300)
     instance.start()
     instance.wait(lambda: instance.json("endpoints")[1]["votes"]["ams"]["vote"] == "down")
-    installation.assert_stable("1", "2")
+    installation.assert_zone_stable("1", "2")
     votes = instance.json("endpoints")[1]["votes"]
     assert votes["fra"]["vote"] == "unknown"
     installation.vote(True, False, agents=("fra",))
     instance.wait_octets("1")
 
 
-def test_all_down_leaves_the_name_alone(installation: Installation) -> None:
+def test_all_down_leaves_the_name_alone(installation: EtcdInstallation) -> None:
     instance = installation.instance
     installation.vote(True, True)
     instance.start()
     instance.wait_octets("1", "2")
     installation.vote(False, False)
     instance.wait(lambda: instance.json("status")["loadbalancers"]["down"] == 1)
-    installation.assert_stable("1", "2")
+    installation.assert_zone_stable("1", "2")
     assert instance.ctl("status", "--check").returncode == 1
 
 
-def test_etcd_outage_raises_an_alert_and_leaves_dns_unchanged(installation: Installation) -> None:
+def test_etcd_outage_raises_an_alert_and_leaves_dns_unchanged(
+    installation: EtcdInstallation,
+) -> None:
     instance, server = installation.instance, installation.server
     installation.vote(True, True)
     instance.start()
@@ -159,17 +161,17 @@ def test_etcd_outage_raises_an_alert_and_leaves_dns_unchanged(installation: Inst
     alert = instance.wait_alert("etcd")
     assert "DNS is left unchanged" in alert["sentence"]
     assert alert["since"]
-    installation.assert_stable("1", "2")
+    installation.assert_zone_stable("1", "2")
     server.start()
     # An empty etcd: the list is written again, and nothing is concluded from missing keys.
     installation.wait_monitor_list()
-    installation.assert_stable("1", "2")
+    installation.assert_zone_stable("1", "2")
     installation.vote(True, False)
     instance.wait_octets("1")
     assert instance.stop() == 0
 
 
-def test_a_dry_run_writes_no_list(installation: Installation) -> None:
+def test_a_dry_run_writes_no_list(installation: EtcdInstallation) -> None:
     instance = installation.instance
     installation.vote(True, True)
     instance.start("-dry-run")
@@ -179,7 +181,7 @@ def test_a_dry_run_writes_no_list(installation: Installation) -> None:
 
 
 def test_agent_with_wrong_clock_is_reported_and_its_votes_are_ignored(
-    installation: Installation,
+    installation: EtcdInstallation,
 ) -> None:
     instance = installation.instance
     installation.vote(True, True)
@@ -205,14 +207,14 @@ def test_agent_with_wrong_clock_is_reported_and_its_votes_are_ignored(
             return bool(skew_match) and -61.5 < ams_agent["skew_seconds"] < -58.5
 
         instance.wait(is_skew_reported)
-        installation.assert_stable("1", "2")
+        installation.assert_zone_stable("1", "2")
     finally:
         stop_event.set()
         post_thread.join()
 
 
 def test_daemon_starts_while_etcd_is_unreachable(
-    installation: Installation,
+    installation: EtcdInstallation,
 ) -> None:
     instance = installation.instance
     installation.server.stop()

@@ -17,7 +17,7 @@ import trio
 
 from dnslb.net.http.messages import Response, ServerRequest
 from dnslb.net.tls import TlsFiles, client_context
-from tests.doubles.healthd import GoHealthd
+from tests.doubles.healthd import FakeGoHealthd
 from tests.doubles.pki import Authority
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.daemons import Process
@@ -26,7 +26,7 @@ from tests.system.ports import free_port
 from tests.system.servers.etcd import Etcd, StartEtcd
 
 
-class StoringHealthd(GoHealthd):
+class StoringHealthd(FakeGoHealthd):
     """A healthd double that stores reports in etcd by the v2 API, as Go's does."""
 
     def __init__(self, tls_files: TlsFiles, server: Etcd) -> None:
@@ -53,7 +53,7 @@ class GoHealthagent:
         self._url, self._headers = url, {"X-Agent-Name": name}
         self._tls_context = client_context(tls_files)
 
-    def post(self, *health_flags: bool) -> None:
+    def post_report(self, *health_flags: bool) -> None:
         with httpx.Client(
             verify=self._tls_context, trust_env=False, headers=self._headers, timeout=WAIT_TIMEOUT_S
         ) as client:
@@ -139,13 +139,13 @@ def run_scenario(fleet: Fleet) -> None:
     fleet.start_agent("fra", f"https://127.0.0.1:{fleet.port}/")  # ours → straight
     go_agent = GoHealthagent("waw", fleet.healthd.url, fleet.issue_certificate("waw"))
     instance.wait_octets("1", "2")
-    go_agent.post(True, True)
+    go_agent.post_report(True, True)
     instance.wait(lambda: fleet.votes_by_agent(1) == {"ams": "up", "fra": "up", "waw": "up"})
     # One of them alone is not believed; with one of ours it decides.
-    go_agent.post(True, False)
+    go_agent.post_report(True, False)
     instance.wait(lambda: fleet.votes_by_agent(1)["waw"] == "down")
     assert instance.zone_octets() == {"1", "2"}
-    go_agent.post(True, True)
+    go_agent.post_report(True, True)
     instance.endpoints[1].down()
     instance.wait_octets("1")
     instance.endpoints[1].up()
@@ -154,5 +154,5 @@ def run_scenario(fleet: Fleet) -> None:
     direct_agent = GoHealthagent(
         "waw", f"https://127.0.0.1:{fleet.port}/", fleet.issue_certificate("waw")
     )
-    direct_agent.post(False, True)
+    direct_agent.post_report(False, True)
     instance.wait(lambda: fleet.votes_by_agent(0)["waw"] == "down")

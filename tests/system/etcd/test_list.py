@@ -26,18 +26,18 @@ from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd
 
 __all__ = ["fast_retries"]
 pytestmark = pytest.mark.usefixtures("fast_retries")
-with_both_apis = pytest.mark.parametrize("api", ["v2", "v3"])
+parametrize_api_version = pytest.mark.parametrize("api", ["v2", "v3"])
 OWN_LIST_JSON = f'["http://{ADDR_A}","http://{ADDR_B}"]'
 
 
-async def list_differs(harness: EtcdSourceHarness) -> bool:
+async def monitor_list_differs(harness: EtcdSourceHarness) -> bool:
     with trio.move_on_after(0.3):
         await harness.source.wait_differs(harness.monitors.value)
         return True
     return False
 
 
-@with_both_apis
+@parametrize_api_version
 async def test_list_is_written_if_missing_or_different_ignoring_whitespace(
     start_etcd: StartEtcd, api: str
 ) -> None:
@@ -52,13 +52,13 @@ async def test_list_is_written_if_missing_or_different_ignoring_whitespace(
             await harness.put_monitor_list()
             assert store.get("monitors") == OWN_LIST_JSON
         store.put("monitors", f'[ "http://{ADDR_A}",\n "http://{ADDR_B}" ]')
-        assert not await list_differs(harness)
+        assert not await monitor_list_differs(harness)
         assert await harness.source.prepare(MONITORS) is None
         store.delete("monitors")
         await harness.source.wait_differs(MONITORS)
 
 
-@with_both_apis
+@parametrize_api_version
 async def test_concurrently_changed_list_is_not_overwritten(
     start_etcd: StartEtcd, api: str
 ) -> None:
@@ -85,7 +85,7 @@ async def test_an_empty_list_is_never_written(start_etcd: StartEtcd) -> None:
     for monitors in (MonitorList(), monitor_list("http://[2001:db8::1]:80")):
         async with running_source(server.url, monitors=monitors) as harness:
             await harness.wait_connected()
-            assert not await list_differs(harness)
+            assert not await monitor_list_differs(harness)
             assert await harness.source.prepare(monitors) is None
     assert server.get("monitors") == OWN_LIST_JSON
 
@@ -128,8 +128,8 @@ async def test_v2_is_preferred_and_keys_in_both_stores_raise_an_alert(
             in harness.alert_texts_by_kind["etcd-both"]
         )
         assert "dnslb reads only the v2 store" in harness.alert_texts_by_kind["etcd-both"]
-        assert harness.votes("ams") == "up up"
-        assert harness.votes("fra") == "-"
+        assert harness.votes_text("ams") == "up up"
+        assert harness.votes_text("fra") == "-"
         await harness.put_monitor_list()
         assert server.get("monitors") == OWN_LIST_JSON
         assert server.get_v3("monitors") is None
@@ -172,7 +172,7 @@ async def test_etcd_without_v2_or_v3_gateway_raises_an_alert(start_etcd: StartEt
                 in harness.alert_texts_by_kind.get("etcd", "")
             )
         )
-        assert not await list_differs(harness)
+        assert not await monitor_list_differs(harness)
 
 
 async def test_v3_is_used_only_when_no_endpoint_serves_v2(start_etcd: StartEtcd) -> None:
@@ -186,10 +186,10 @@ async def test_v3_is_used_only_when_no_endpoint_serves_v2(start_etcd: StartEtcd)
         await trio.to_thread.run_sync(v2_server.stop)
         await harness.wait_until(lambda: "etcd" in harness.alert_texts_by_kind)
         assert "querying another etcd endpoint failed" in harness.alert_texts_by_kind["etcd"]
-        assert harness.votes("ams") == "up up"
+        assert harness.votes_text("ams") == "up up"
 
 
-@with_both_apis
+@parametrize_api_version
 async def test_user_and_password_authentication_works(start_etcd: StartEtcd, api: str) -> None:
     server = start_etcd(v2=api == "v2")
     _enable_auth(server, api)
@@ -213,7 +213,7 @@ async def test_user_and_password_authentication_works(start_etcd: StartEtcd, api
         await harness.wait_votes("ams", "down up")
 
 
-@with_both_apis
+@parametrize_api_version
 @pytest.mark.parametrize("user", ["root", None])
 async def test_wrong_password_raises_an_alert_without_showing_it(
     start_etcd: StartEtcd, caplog: pytest.LogCaptureFixture, api: str, user: str | None
@@ -268,7 +268,7 @@ async def test_source_logs_in_when_authentication_is_enabled_later(start_etcd: S
         await harness.wait_votes("ams", "down up")
 
 
-@with_both_apis
+@parametrize_api_version
 async def test_changed_password_file_is_picked_up_without_reload(
     start_etcd: StartEtcd, tmp_path: Path, api: str
 ) -> None:
@@ -280,7 +280,7 @@ async def test_changed_password_file_is_picked_up_without_reload(
     secret = read_secret(f"file:{password_file}", {})
     async with running_source(server.url, api_version=api, user="root", password=secret) as harness:
         await harness.wait_alert("etcd")
-        assert harness.votes("ams") == "-"
+        assert harness.votes_text("ams") == "-"
         password_file.write_text("geheim-1")
         await harness.wait_connected()
         await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
@@ -294,7 +294,7 @@ def _enable_auth(server: Etcd, api_version: str) -> None:
         assert client.put("/v2/auth/enable", auth=root_auth).is_success
         assert client.delete("/v2/auth/roles/guest", auth=root_auth).is_success
         credentials = b64encode(b"root:geheim-1").decode()
-        server.authorization = {"Authorization": f"Basic {credentials}"}
+        server.auth_headers = {"Authorization": f"Basic {credentials}"}
         return
     server.call_v3("auth/user/add", name="root", password="geheim-1")
     server.call_v3("auth/role/add", name="root")
@@ -304,12 +304,12 @@ def _enable_auth(server: Etcd, api_version: str) -> None:
 
 
 def _log_in_as_root(server: Etcd) -> None:
-    server.authorization = {}
+    server.auth_headers = {}
     token = server.call_v3("auth/authenticate", name="root", password="geheim-1")["token"]
-    server.authorization = {"Authorization": token}
+    server.auth_headers = {"Authorization": token}
 
 
-@with_both_apis
+@parametrize_api_version
 async def test_mutual_tls_works_and_certificate_errors_raise_an_alert(
     start_etcd: StartEtcd, tmp_path: Path, api: str
 ) -> None:

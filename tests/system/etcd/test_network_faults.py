@@ -10,30 +10,30 @@ import trio
 
 from dnslb.errors import SourceError
 from dnslb.sources.etcd import client, source
-from tests.doubles.proxy import BOGUS_RESPONSES, Proxy
+from tests.doubles.proxy import BOGUS_RESPONSES, FaultProxy
 from tests.system.etcd.harness import ADDR_A, ADDR_B, fast_retries, running_source
 from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd
 
 __all__ = ["fast_retries"]
 
 pytestmark = pytest.mark.usefixtures("fast_retries")
-both_apis = pytest.mark.parametrize("api", ["v2", "v3"])
-StartProxy = Callable[[Etcd], Awaitable[Proxy]]
+parametrize_api_version = pytest.mark.parametrize("api", ["v2", "v3"])
+StartProxy = Callable[[Etcd], Awaitable[FaultProxy]]
 
 
 @pytest.fixture
 def start_proxy(nursery: trio.Nursery) -> StartProxy:
     """Puts a proxy before a server."""
 
-    async def start(server: Etcd) -> Proxy:
-        proxy = Proxy(server.port)
+    async def start(server: Etcd) -> FaultProxy:
+        proxy = FaultProxy(server.port)
         await nursery.start(proxy.run)
         return proxy
 
     return start
 
 
-@both_apis
+@parametrize_api_version
 async def test_watch_resumes_after_a_dropped_connection(
     start_etcd: StartEtcd, start_proxy: StartProxy, api: str
 ) -> None:
@@ -129,7 +129,7 @@ async def test_keys_are_reread_after_v2_event_history_overflows(
         await harness.wait_votes("ams", "up up")
 
 
-@both_apis
+@parametrize_api_version
 async def test_bogus_responses_yield_neither_votes_nor_an_empty_monitor_list(
     start_etcd: StartEtcd, start_proxy: StartProxy, api: str
 ) -> None:
@@ -159,7 +159,7 @@ async def test_bogus_responses_yield_neither_votes_nor_an_empty_monitor_list(
         await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
-@both_apis
+@parametrize_api_version
 async def test_unresponsive_endpoint_is_detected_and_another_is_used(
     start_etcd: StartEtcd, start_proxy: StartProxy, monkeypatch: pytest.MonkeyPatch, api: str
 ) -> None:
@@ -186,7 +186,7 @@ async def test_unresponsive_endpoint_is_detected_and_another_is_used(
         await harness.wait_votes("ams", "down down")
 
 
-@both_apis
+@parametrize_api_version
 async def test_slow_connection_only_delays_reports(
     start_etcd: StartEtcd, start_proxy: StartProxy, api: str
 ) -> None:
@@ -202,7 +202,7 @@ async def test_slow_connection_only_delays_reports(
         await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
-@both_apis
+@parametrize_api_version
 async def test_paused_etcd_raises_an_alert_until_it_resumes(
     start_etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch, api: str
 ) -> None:
@@ -211,17 +211,17 @@ async def test_paused_etcd_raises_an_alert_until_it_resumes(
     store = EtcdStore(server, api)
     async with running_source(server.url) as harness:
         await harness.wait_connected()
-        server.pause(True)
+        server.set_paused(True)
         await harness.wait_until(
             lambda: "no response within" in harness.alert_texts_by_kind.get("etcd", "")
         )
-        server.pause(False)
+        server.set_paused(False)
         store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
         await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
-@both_apis
+@parametrize_api_version
 async def test_watch_position_is_not_reused_across_different_clusters(
     start_etcd: StartEtcd, start_proxy: StartProxy, api: str
 ) -> None:

@@ -24,10 +24,10 @@ from tests.system.servers.etcd import EtcdStore, StartEtcd, report_json_from_lis
 __all__ = ["fast_retries"]
 
 pytestmark = pytest.mark.usefixtures("fast_retries")
-both_apis = pytest.mark.parametrize("api", ["v2", "v3"])
+parametrize_api_version = pytest.mark.parametrize("api", ["v2", "v3"])
 
 
-@both_apis
+@parametrize_api_version
 async def test_existing_reports_are_marked_stored_and_updates_are_delivered(
     start_etcd: StartEtcd, api: str
 ) -> None:
@@ -52,13 +52,13 @@ async def test_existing_reports_are_marked_stored_and_updates_are_delivered(
         live_report = harness.last_report("ams")
         assert live_report is not None
         assert not live_report.stored
-        assert harness.votes("fra") == "-"
+        assert harness.votes_text("fra") == "-"
         # A key that was never there has not been removed.
         assert harness.source.counters["removed"] == 0
         await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
-@both_apis
+@parametrize_api_version
 async def test_rapid_updates_of_every_agent_are_delivered(start_etcd: StartEtcd, api: str) -> None:
     server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
@@ -72,7 +72,7 @@ async def test_rapid_updates_of_every_agent_are_delivered(start_etcd: StartEtcd,
         assert not any(report.stored for report in harness.reports)
 
 
-@both_apis
+@parametrize_api_version
 async def test_unchecked_slots_and_positions_are_honoured(start_etcd: StartEtcd, api: str) -> None:
     server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
@@ -89,13 +89,13 @@ async def test_unchecked_slots_and_positions_are_honoured(start_etcd: StartEtcd,
         store.put("ams", report_json_from_list([(ADDR_A, True), (ADDR_A, False)], at=time.time()))
         await harness.wait_until(lambda: harness.source.counters["reports"] == 2)
         # Who fetched which list cannot be known so soon: what contradicts itself is no vote.
-        assert harness.votes("ams") == "unknown unknown"
+        assert harness.votes_text("ams") == "unknown unknown"
         harness.source._monitor_list._unchanged_since_mono = trio.current_time() - 3600
         store.put("fra", report_json_from_list([(ADDR_A, True), (ADDR_A, False)], at=time.time()))
         await harness.wait_votes("fra", "up down")
 
 
-@both_apis
+@parametrize_api_version
 async def test_malformed_report_raises_an_alert_and_affects_only_its_agent(
     start_etcd: StartEtcd, api: str
 ) -> None:
@@ -118,7 +118,7 @@ async def test_malformed_report_raises_an_alert_and_affects_only_its_agent(
             )
         store.put_report("fra", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("fra", "up up")
-        assert harness.votes("ams") == "-"
+        assert harness.votes_text("ams") == "-"
         store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
         await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
@@ -170,7 +170,7 @@ async def test_oversized_report_affects_only_its_agent(
         assert harness.source.counters["failures"] == 0
 
 
-@both_apis
+@parametrize_api_version
 async def test_deleted_key_yields_no_vote_and_does_not_end_the_watch(
     start_etcd: StartEtcd, api: str
 ) -> None:
@@ -187,7 +187,7 @@ async def test_deleted_key_yields_no_vote_and_does_not_end_the_watch(
         await harness.wait_votes("ams", "down up")
 
 
-@both_apis
+@parametrize_api_version
 async def test_report_of_the_maximum_healthd_size_is_accepted(
     start_etcd: StartEtcd, api: str
 ) -> None:
@@ -205,7 +205,7 @@ async def test_report_of_the_maximum_healthd_size_is_accepted(
         assert (store.get("monitors") or "").count("tcp://") == 9000
 
 
-@both_apis
+@parametrize_api_version
 async def test_watched_agents_follow_configuration_changes(start_etcd: StartEtcd, api: str) -> None:
     server = start_etcd(v2=api == "v2")
     store = EtcdStore(server, api)
@@ -217,11 +217,11 @@ async def test_watched_agents_follow_configuration_changes(start_etcd: StartEtcd
         store.put_report("waw", {ADDR_A: True, ADDR_B: False})
         store.put_report("ams", {ADDR_A: True, ADDR_B: True})
         await harness.wait_votes("ams", "up up")
-        assert harness.votes("waw") == "-"
+        assert harness.votes_text("waw") == "-"
 
 
 @pytest.mark.parametrize("signum", [9, 15])
-@both_apis
+@parametrize_api_version
 async def test_missed_reports_are_read_after_an_etcd_restart(
     start_etcd: StartEtcd, api: str, signum: int
 ) -> None:
@@ -246,7 +246,7 @@ async def test_missed_reports_are_read_after_an_etcd_restart(
         await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
-@both_apis
+@parametrize_api_version
 async def test_source_resynchronizes_after_etcd_loses_its_data(
     start_etcd: StartEtcd, api: str
 ) -> None:

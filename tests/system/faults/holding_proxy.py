@@ -14,7 +14,7 @@ _UPDATE_OPCODE = 5
 
 
 class HoldingProxy:
-    """The proxy, which listens on ``port``; the caller closes it. ``message_held`` is set during
+    """The proxy on ``port``; the caller closes it. ``message_held_event`` is set during
     a delay.
     """
 
@@ -22,25 +22,25 @@ class HoldingProxy:
         self._upstream = upstream
         self._listener = socket.create_server((HOST, 0))
         self.port: int = self._listener.getsockname()[1]
-        self._hold_requested = threading.Event()
+        self._hold_request_event = threading.Event()
         self._drops_messages = False
-        self.message_held = threading.Event()
+        self.message_held_event = threading.Event()
         self._release_event = threading.Event()
         self._release_event.set()
         threading.Thread(target=self._accept_loop, daemon=True).start()
 
     def hold_next_update(self) -> None:
         """The next update that changes something is held until `release`."""
-        self.message_held.clear()
+        self.message_held_event.clear()
         self._release_event.clear()
-        self._hold_requested.set()
+        self._hold_request_event.set()
 
     def drop_all(self) -> None:
         """Drop every message from now on."""
         self._drops_messages = True
 
     def release(self) -> None:
-        self._hold_requested.clear()
+        self._hold_request_event.clear()
         self._release_event.set()
 
     def close(self) -> None:
@@ -62,7 +62,7 @@ class HoldingProxy:
                 continue
             for forward, sockets in (
                 (self._forward_queries, (client, server)),
-                (_pipe, (server, client)),
+                (_forward_bytes, (server, client)),
             ):
                 threading.Thread(target=forward, args=sockets, daemon=True).start()
 
@@ -75,9 +75,9 @@ class HoldingProxy:
                     has_changes = (
                         message[2] >> 3 & 15 == _UPDATE_OPCODE and message[8:10] != b"\0\0"
                     )
-                    if has_changes and self._hold_requested.is_set():
-                        self._hold_requested.clear()
-                        self.message_held.set()
+                    if has_changes and self._hold_request_event.is_set():
+                        self._hold_request_event.clear()
+                        self.message_held_event.set()
                         self._release_event.wait()
                     if not self._drops_messages:
                         server.sendall(length_prefix + message)
@@ -85,7 +85,7 @@ class HoldingProxy:
                 return
 
 
-def _pipe(source: socket.socket, target: socket.socket) -> None:
+def _forward_bytes(source: socket.socket, target: socket.socket) -> None:
     try:
         while data := source.recv(65_536):
             target.sendall(data)

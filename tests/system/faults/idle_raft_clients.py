@@ -14,10 +14,10 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from dnslb.election.raft.network.handshake import MAGIC
+from dnslb.election.raft.network.handshake import PROTOCOL_MAGIC
 
 CONNECTION_COUNT = 250
-"""More connections per address than the port allows (`PortLimits`)."""
+"""More connections per address than the port allows (`PendingConnectionLimits`)."""
 SPARE_FDS = 200
 # Of one host's many addresses; members come from the first one, too.
 SOURCE_IPS = ("127.0.0.1", "127.0.0.2")
@@ -31,7 +31,7 @@ def stall_handshake(sock: socket.socket, index: int) -> socket.socket:
     return sock
 
 
-def stall_greeting(cert_path: Path) -> StallStrategy:
+def make_greeting_stall_strategy(cert_path: Path) -> StallStrategy:
     """Complete the handshake with a non-member's certificate, and send only part of MAGIC."""
     context = ssl.create_default_context(cafile=str(cert_path.parent / "ca.crt"))
     context.load_cert_chain(f"{cert_path}.crt", f"{cert_path}.key")
@@ -39,7 +39,7 @@ def stall_greeting(cert_path: Path) -> StallStrategy:
     def stall(sock: socket.socket, index: int) -> socket.socket:
         tls_socket = context.wrap_socket(sock, server_hostname="localhost")
         try:
-            tls_socket.sendall(MAGIC[: 1 + index % (len(MAGIC) - 1)])
+            tls_socket.sendall(PROTOCOL_MAGIC[: 1 + index % (len(PROTOCOL_MAGIC) - 1)])
         except OSError:
             tls_socket.close()
             raise
@@ -48,7 +48,7 @@ def stall_greeting(cert_path: Path) -> StallStrategy:
     return stall
 
 
-class IdleClients:
+class IdleClientPool:
     """Keeps as many connections of one kind from one address as allowed, and reconnects."""
 
     def __init__(
@@ -90,16 +90,20 @@ class IdleClients:
 
 
 @contextlib.contextmanager
-def idle_clients(cert_path: Path, *ports: int) -> Iterator[list[IdleClients]]:
+def running_idle_clients(cert_path: Path, *ports: int) -> Iterator[list[IdleClientPool]]:
     """Keep idle connections open in the context. ``cert_path`` is a non-member's certificate."""
     soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     fd_count = CONNECTION_COUNT + SPARE_FDS
     resource.setrlimit(
         resource.RLIMIT_NOFILE, (min(max(soft_limit, fd_count), hard_limit), hard_limit)
     )
-    strategies = (stall_handshake, stall_greeting(cert_path), stall_greeting(cert_path))
+    strategies = (
+        stall_handshake,
+        make_greeting_stall_strategy(cert_path),
+        make_greeting_stall_strategy(cert_path),
+    )
     variants = list(itertools.product(ports, SOURCE_IPS, strategies))
-    groups = [IdleClients(*variant, CONNECTION_COUNT // len(variants)) for variant in variants]
+    groups = [IdleClientPool(*variant, CONNECTION_COUNT // len(variants)) for variant in variants]
     try:
         yield groups
     finally:

@@ -19,8 +19,8 @@ import pytest
 
 from tests.programs import require_program
 
-_PROGRAMS = ("ip", "nsenter", "unshare")
-_HOLDER_COMMAND = ("unshare", "--net", "sh", "-c", "ip link set lo up && echo && exec cat")
+_REQUIRED_PROGRAMS = ("ip", "nsenter", "unshare")
+_NETNS_HOLDER_COMMAND = ("unshare", "--net", "sh", "-c", "ip link set lo up && echo && exec cat")
 # A rule drops without an error, and can match the sender, which a blackhole route cannot.
 _DROP_RULE_PRIORITY = 100
 
@@ -37,18 +37,22 @@ class NetNamespace:
     pid: int | None = None
 
     @property
-    def namespaces(self) -> tuple[str, ...]:
+    def namespace_paths(self) -> tuple[str, ...]:
         """Return the namespaces that a process must `enter_namespace` to run there."""
         return () if self.pid is None else (f"/proc/{self.pid}/ns/net",)
 
     @property
     def command(self) -> tuple[str, ...]:
         """Return the prefix for a command that is to run there."""
-        return ("nsenter", f"--net={self.namespaces[0]}", "--") if self.namespaces else ()
+        return ("nsenter", f"--net={self.namespace_paths[0]}", "--") if self.namespace_paths else ()
 
     def inside(self) -> AbstractContextManager[None]:
         """Create this thread's sockets in the namespace for the duration of the context."""
-        return _in_namespace(self.namespaces[0]) if self.namespaces else contextlib.nullcontext()
+        return (
+            _in_namespace(self.namespace_paths[0])
+            if self.namespace_paths
+            else contextlib.nullcontext()
+        )
 
 
 HOST_NETNS = NetNamespace()
@@ -65,10 +69,10 @@ class Network:
     _router: NetNamespace = HOST_NETNS
 
     def build(self, *hosts: str) -> None:
-        self._router = NetNamespace(pid=self._start_holder())
+        self._router = NetNamespace(pid=self._start_netns_holder())
         _run(self._router, "sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward")
         for index, host in enumerate(hosts, 1):
-            pid, gateway, address = self._start_holder(), f"10.0.{index}.1", f"10.0.{index}.2"
+            pid, gateway, address = self._start_netns_holder(), f"10.0.{index}.1", f"10.0.{index}.2"
             self.hosts[host] = netns = NetNamespace(address, address, pid)
             _run_ip(
                 self._router,
@@ -83,9 +87,11 @@ class Network:
                 f"route add default via {gateway}",
             )
 
-    def _start_holder(self) -> int:
+    def _start_netns_holder(self) -> int:
         """A process that keeps a namespace until we are gone; its id."""
-        holder = subprocess.Popen(_HOLDER_COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        holder = subprocess.Popen(
+            _NETNS_HOLDER_COMMAND, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        )
         self._netns_processes.append(holder)
         assert holder.stdout is not None
         assert holder.stdout.read(1) == b"\n"
@@ -157,7 +163,7 @@ def _set_namespace(namespace: int) -> None:
 
 
 def _require_namespaces() -> None:
-    for program in _PROGRAMS:
+    for program in _REQUIRED_PROGRAMS:
         require_program(program)
     result = subprocess.run(
         ["unshare", "--net", "ip", "link", "add", "a1", "type", "veth", "peer", "name", "a2"],

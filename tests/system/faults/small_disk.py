@@ -16,7 +16,7 @@ import pytest
 
 from tests.system.faults.network import NetNamespace
 
-_HOLDER_SCRIPT = 'mount -t tmpfs -o size="$2",mode=0700 tmpfs "$1" && echo && exec cat'
+_TMPFS_MOUNT_SCRIPT = 'mount -t tmpfs -o size="$2",mode=0700 tmpfs "$1" && echo && exec cat'
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +26,7 @@ class SmallDisk(NetNamespace):
     directory: Path = Path()
 
     @property
-    def namespaces(self) -> tuple[str, ...]:
+    def namespace_paths(self) -> tuple[str, ...]:
         return (f"/proc/{self.pid}/ns/mnt",)
 
     def inside(self) -> AbstractContextManager[None]:
@@ -63,7 +63,16 @@ def make_small_disk() -> Iterator[MakeDisk]:
 
     def make_disk(directory: Path, size: str) -> SmallDisk:
         directory.mkdir(parents=True)
-        command = ["unshare", "--mount", "sh", "-c", _HOLDER_SCRIPT, "sh", str(directory), size]
+        command = [
+            "unshare",
+            "--mount",
+            "sh",
+            "-c",
+            _TMPFS_MOUNT_SCRIPT,
+            "sh",
+            str(directory),
+            size,
+        ]
         pipe = subprocess.PIPE
         holder = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe)
         holders.append(holder)

@@ -34,10 +34,10 @@ class TcpRelay:
 
     def drop_all(self) -> None:
         """Drop all connections and refuse new ones, like a server that has stopped."""
-        _shut_down(self._listener)
+        _shut_down_socket(self._listener)
         self._accept_thread.join()
         for connection in self._sockets:
-            _shut_down(connection)
+            _shut_down_socket(connection)
         self.resume()
 
     def close(self) -> None:
@@ -64,7 +64,7 @@ class TcpRelay:
             while data := source.recv(65536):
                 self._forwarding_enabled.wait()
                 sink.sendall(data)
-        _shut_down(sink)
+        _shut_down_socket(sink)
 
 
 def _start_thread(target: Callable[..., None], *arguments: object) -> threading.Thread:
@@ -73,6 +73,6 @@ def _start_thread(target: Callable[..., None], *arguments: object) -> threading.
     return thread
 
 
-def _shut_down(connection: socket.socket) -> None:
+def _shut_down_socket(connection: socket.socket) -> None:
     with suppress(OSError):  # already disconnected
         connection.shutdown(socket.SHUT_RDWR)

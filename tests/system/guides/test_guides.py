@@ -168,7 +168,7 @@ def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
     zone_match = re.search(r"example\.org\.zone <<'END'\n(.*?)END\n", FIRST_ZONE_SCRIPT, re.DOTALL)
     assert zone_match is not None
     zone_copy.write_text(zone_match[1])
-    server = DefaultPortNamed(host, zone_copy)
+    server = DefaultPortBindServer(host, zone_copy)
     user = TutorialUser(tmp_path, FIRST_ZONE_SCRIPT, host)
     headlines: list[str] = []
 
@@ -202,7 +202,7 @@ def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
         server.stop()
 
 
-class DefaultPortNamed:
+class DefaultPortBindServer:
     """named at the usual port of a host, with ``zone_file`` as example.org."""
 
     def __init__(self, net_namespace: NetNamespace, zone_file: Path) -> None:
@@ -285,7 +285,7 @@ def test_pod_hooks_drain_within_the_grace_period_and_clear_on_start() -> None:
         *shell_argv, command = action["exec"]["command"]
         assert shell_argv == ["sh", "-c"]
         argv = shlex.split(Template(command).substitute(env_vars).partition("||")[0])
-        invocation_by_hook[hook] = cli.parse(argv[1:])
+        invocation_by_hook[hook] = cli.parse_args(argv[1:])
     pre_stop, post_start = invocation_by_hook["preStop"], invocation_by_hook["postStart"]
     assert (pre_stop.command, pre_stop.arguments) == ("drain", ["192.0.2.1"])
     assert (post_start.command, post_start.arguments) == ("clear", ["192.0.2.1"])

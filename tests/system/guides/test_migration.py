@@ -28,7 +28,7 @@ from tests.system.daemons import Process
 from tests.system.provider_setups import ZONE, AutoDnsSetup
 from tests.system.servers.etcd import Etcd, StartEtcd, report_json
 
-GUIDE = Path(__file__).resolve().parents[3] / "docs" / "migrating-from-go.md"
+GUIDE_PATH = Path(__file__).resolve().parents[3] / "docs" / "migrating-from-go.md"
 AGENTS = ("ams-1", "fra-1", "waw-1")
 IP_A, IP_B, STALE_IP = "192.0.2.1", "192.0.2.2", "192.0.2.9"
 MONITOR_LIST_JSON = f'["http://{IP_A}:80","http://{IP_B}:80"]'
@@ -38,7 +38,7 @@ HOST_COMMANDS = ("python3", "export", "systemctl")
 
 def section_blocks(heading: str, language: str) -> list[str]:
     """The fenced blocks of one section, by the words of its heading."""
-    section = re.split(rf"(?m)^## {re.escape(heading)}.*$", GUIDE.read_text())[1]
+    section = re.split(rf"(?m)^## {re.escape(heading)}.*$", GUIDE_PATH.read_text())[1]
     section = re.split(r"(?m)^## ", section)[0]
     return re.findall(rf"(?ms)^```{language}\n(.*?)^```$", section)
 
@@ -101,12 +101,12 @@ class MigrationHarness:
     def run(self, words: list[str]) -> subprocess.CompletedProcess[str]:
         return daemons.run(*words[1:], program=words[0], **self.where)
 
-    def start(self, argv: list[str]) -> None:
+    def start_daemon(self, argv: list[str]) -> None:
         with (self.directory / "log").open("ab") as log:
             self.daemons.append(Process(*argv[1:], stderr=log, **self.where))
         self.wait(lambda: self.run(["dnslbctl", "status"]).returncode == 0)
 
-    def stop(self) -> None:
+    def stop_daemon(self) -> None:
         daemon = self.daemons.pop()
         daemon.send_signal(signal.SIGTERM)
         assert daemon.wait(timeout=WAIT_TIMEOUT_S) == 0
@@ -168,7 +168,7 @@ def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration_harness: Migrat
 
 def do_dry_run(migration_harness: MigrationHarness) -> None:
     dry_run_cmd, *inspect_cmds = section_commands("4. Do a dry run")
-    migration_harness.start(dry_run_cmd)
+    migration_harness.start_daemon(dry_run_cmd)
     migration_harness.wait(lambda: STALE_IP in migration_harness.ctl_output("changes"))
     for argv in inspect_cmds:
         result = migration_harness.run(argv)
@@ -177,12 +177,12 @@ def do_dry_run(migration_harness: MigrationHarness) -> None:
     assert all(agent in why_output for agent in AGENTS)
     assert "(-192.0.2.9)" in migration_harness.ctl_output("why", f"www.{ZONE}")
     assert "DRY RUN" in migration_harness.run(["dnslbctl", "status"]).stdout
-    migration_harness.stop()
+    migration_harness.stop_daemon()
 
 
 def switch_over(migration_harness: MigrationHarness) -> None:
     start_cmd, inspect_cmd, approve_cmd = section_commands("5. Switch")
-    migration_harness.start(start_cmd)
+    migration_harness.start_daemon(start_cmd)
     migration_harness.wait(lambda: re.search(r"\bheld\b", migration_harness.ctl_output("changes")))
     (marker,) = migration_harness.autodns.markers()
     assert "owner=example-eu " in marker
@@ -194,7 +194,7 @@ def switch_over(migration_harness: MigrationHarness) -> None:
     migration_harness.vote(a_is_up=True, b_is_up=False)
     migration_harness.wait(lambda: migration_harness.autodns.values(f"www.{ZONE}") == {IP_A})
     assert migration_harness.server.get("monitors") == MONITOR_LIST_JSON
-    migration_harness.stop()
+    migration_harness.stop_daemon()
 
 
 def roll_back(migration_harness: MigrationHarness) -> None:
@@ -214,19 +214,19 @@ def test_correct_records_of_the_go_program_are_adopted_without_approval(
     harness.autodns.set_values(f"www.{ZONE}", IP_A, IP_B)
     convert_cmd, _ = section_commands("2. Convert the file")
     assert harness.run(convert_cmd).returncode == 0
-    harness.start(section_commands("5. Switch")[0])
+    harness.start_daemon(section_commands("5. Switch")[0])
     harness.wait(lambda: "  yes  " in harness.ctl_output("endpoints"))
     assert harness.autodns.markers()
     assert harness.autodns.api.zones.write_count == 1
     harness.vote(a_is_up=False, b_is_up=True)
     harness.wait(lambda: harness.autodns.values(f"www.{ZONE}") == {IP_B})
-    harness.stop()
+    harness.stop_daemon()
 
 
 def test_only_host_specific_guide_commands_are_not_run() -> None:
     lines = [
         line
-        for block in re.findall(r"(?ms)^```sh\n(.*?)^```$", GUIDE.read_text())
+        for block in re.findall(r"(?ms)^```sh\n(.*?)^```$", GUIDE_PATH.read_text())
         for line in block.splitlines()
     ]
     programs = {line.split()[0] for line in lines}

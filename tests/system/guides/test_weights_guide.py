@@ -28,26 +28,32 @@ from tests.system.guides.code_blocks import code_blocks
 from tests.system.harness import DaemonHarness
 from tests.system.ports import HOST
 from tests.system.servers import geoip
-from tests.system.servers.named import KEY, ZONE_HEAD, StartNamed, key_statement, start_named
-from tests.system.servers.pdns import API_KEY, Pdns, rrset, start_pdns, start_pdns_49
+from tests.system.servers.named import (
+    DNSLB_TSIG_KEY,
+    ZONE_HEADER,
+    StartNamed,
+    key_statement,
+    start_named,
+)
+from tests.system.servers.pdns import API_KEY, Pdns, make_api_rrset, start_pdns, start_pdns_49
 
 __all__ = ["start_named"]
 
-GUIDE = "docs/guides/weights-and-geo.md"
-PLAIN_NAME_TOML, POOLS_TOML = code_blocks(GUIDE, "toml")
-LUA_SETTINGS, GEOIP_SETTINGS = code_blocks(GUIDE, "ini")
+GUIDE_PATH = "docs/guides/weights-and-geo.md"
+PLAIN_NAME_TOML, POOLS_TOML = code_blocks(GUIDE_PATH, "toml")
+LUA_SETTINGS, GEOIP_SETTINGS = code_blocks(GUIDE_PATH, "ini")
 (
     WEIGHTED_RECORD,
     NEAREST_RECORD,
     ORDERED_RECORD,
     WEIGHTED_POOL_RECORD,
-    BY_NETWORK,
+    NETWORK_POOL_RECORD,
     CONTINENT_POOL_RECORD,
     VIEW_RECORDS,
-) = code_blocks(GUIDE, "dns")
-CANARY_SHIFT_SCRIPT, _ = code_blocks(GUIDE, "sh")
-(VIEWS_CONFIG,) = code_blocks(GUIDE, "text")
-(WEIGHTED_BATCH,) = code_blocks(GUIDE, "json")
+) = code_blocks(GUIDE_PATH, "dns")
+CANARY_SHIFT_SCRIPT, _ = code_blocks(GUIDE_PATH, "sh")
+(VIEWS_CONFIG,) = code_blocks(GUIDE_PATH, "text")
+(WEIGHTED_BATCH,) = code_blocks(GUIDE_PATH, "json")
 ROUTE53_BATCHES = {
     "weight": WEIGHTED_BATCH,
     "latency": WEIGHTED_BATCH.replace('"Weight": 3', '"Region": "eu-central-1"').replace(
@@ -61,7 +67,7 @@ MADRID_NETWORK, CHICAGO_NETWORK, UNLISTED_NETWORK = (
     "198.18.1.0/24",
     "198.18.0.0/24",
 )
-LOCATIONS = {
+GEOIP_LOCATIONS = {
     FRA_IP: geoip.Location("EU", 50.1, 8.7),
     IAD_IP: geoip.Location("NA", 38.9, -77.5),
     MADRID_NETWORK: geoip.Location("EU", 40.4, -3.7),
@@ -120,8 +126,8 @@ def resolve(port: int, *, source_ip: str = HOST, subnet: str = "", name: str = W
     return record.to_text()
 
 
-def geoip_settings(directory: Path) -> str:
-    (directory / "GeoLite2-City.mmdb").write_bytes(geoip.build_database(LOCATIONS))
+def set_up_geoip(directory: Path) -> str:
+    (directory / "GeoLite2-City.mmdb").write_bytes(geoip.build_database(GEOIP_LOCATIONS))
     return GEOIP_SETTINGS.replace("/var/lib/GeoIP", str(directory))
 
 
@@ -132,7 +138,7 @@ class ApexHarness(DaemonHarness):
     """PowerDNS 4.9 with the guide's settings, and the daemon with the guide's plain name."""
 
     def __init__(self, directory: Path) -> None:
-        self.server = start_pdns_49(directory / "pdns", LUA_SETTINGS, geoip_settings(directory))
+        self.server = start_pdns_49(directory / "pdns", LUA_SETTINGS, set_up_geoip(directory))
         self.server.add_zone(ZONE)
         super().__init__(
             directory, publisher=f'owner-id = "t"\n{powerdns_provider_toml(self.server)}'
@@ -216,11 +222,11 @@ def test_canary_gets_its_share_and_weight_zero_is_a_last_resort(apex_harness: Ap
 @pytest.mark.long
 def test_malformed_or_missing_weights_leave_the_apex_resolvable(apex_harness: ApexHarness) -> None:
     apex_harness.server.append_zone_lines(ZONE, WEIGHTED_RECORD)
-    apex_harness.server.change(ZONE, rrset(f"up.{ZONE}", "A", FRA_IP, IAD_IP))
+    apex_harness.server.change(ZONE, make_api_rrset(f"up.{ZONE}", "A", FRA_IP, IAD_IP))
     for weight in ("0.5", "-1", "", "3,", "five", "9" * 30):
         apex_harness.shift_weights(weight, weight)
         assert apex_harness.query() in ({FRA_IP}, {IAD_IP}, {FRA_IP, IAD_IP})
-    apex_harness.server.change(ZONE, rrset(f"weights.{ZONE}", "TXT"))
+    apex_harness.server.change(ZONE, make_api_rrset(f"weights.{ZONE}", "TXT"))
     assert apex_harness.query() in ({FRA_IP}, {IAD_IP})
 
 
@@ -267,10 +273,10 @@ def test_ipv6_copy_returns_no_address_or_an_unlisted_one(
 ) -> None:
     steering_record = records[records.index(f"{ZONE}. 30 IN LUA A ") :]
     apex_harness.server.append_zone_lines(ZONE, records + re.sub(r"\bA\b", "AAAA", steering_record))
-    apex_harness.server.change(ZONE, rrset(f"up.{ZONE}", "A", FRA_IP))
+    apex_harness.server.change(ZONE, make_api_rrset(f"up.{ZONE}", "A", FRA_IP))
     assert (apex_harness.query("A"), apex_harness.query("AAAA")) == ({FRA_IP}, set())
     apex_harness.server.change(
-        ZONE, rrset(f"up.{ZONE}", "A"), rrset(f"up.{ZONE}", "AAAA", "2001:db8::1")
+        ZONE, make_api_rrset(f"up.{ZONE}", "A"), make_api_rrset(f"up.{ZONE}", "AAAA", "2001:db8::1")
     )
     assert (apex_harness.query("A"), apex_harness.query("AAAA")) == (set(), {"2001:db8::1"})
 
@@ -286,7 +292,9 @@ def start_powerdns(tmp_path: Path) -> Iterator[StartPdns]:
     def start(record: str, *settings: str) -> Pdns:
         servers.append(start_pdns(tmp_path / "pdns", LUA_SETTINGS, *settings))
         name, ttl, _, rtype, content = record.strip().split(None, 4)
-        servers[0].add_zone(ZONE, rrset(name.removesuffix("."), rtype, content, ttl=int(ttl)))
+        servers[0].add_zone(
+            ZONE, make_api_rrset(name.removesuffix("."), rtype, content, ttl=int(ttl))
+        )
         return servers[0]
 
     yield start
@@ -316,7 +324,7 @@ def test_powerdns_splits_responses_by_weight_until_a_pool_fails(
 def test_powerdns_steers_by_network_and_a_site_can_be_drained(
     pools_harness: PoolsHarness, start_powerdns: StartPdns
 ) -> None:
-    server = start_powerdns(BY_NETWORK)
+    server = start_powerdns(NETWORK_POOL_RECORD)
     pools_harness.start_with_provider(powerdns_provider_toml(server))
     subnets = ("10.1.2.0/24", "10.2.2.0/24")
     assert [resolve(server.port, subnet=subnet) for subnet in subnets] == [FRA_IP, IAD_IP]
@@ -329,7 +337,7 @@ def test_powerdns_steers_by_continent_until_a_pool_fails(
     pools_harness: PoolsHarness, start_powerdns: StartPdns, tmp_path: Path
 ) -> None:
     require_program("libgeoipbackend.so")
-    server = start_powerdns(CONTINENT_POOL_RECORD, geoip_settings(tmp_path))
+    server = start_powerdns(CONTINENT_POOL_RECORD, set_up_geoip(tmp_path))
     pools_harness.start_with_provider(powerdns_provider_toml(server))
     assert [
         resolve(server.port, subnet=subnet) for subnet in (MADRID_NETWORK, UNLISTED_NETWORK)
@@ -351,7 +359,9 @@ def test_bind_secondary_returns_an_empty_answer_for_a_lua_record(
     start_powerdns: StartPdns, start_named: StartNamed
 ) -> None:
     primary, secondary = start_powerdns(WEIGHTED_POOL_RECORD), start_named()
-    primary.change(ZONE, *(rrset(f"{site}.pool.{ZONE}", "A", FRA_IP) for site in ("fra", "iad")))
+    primary.change(
+        ZONE, *(make_api_rrset(f"{site}.pool.{ZONE}", "A", FRA_IP) for site in ("fra", "iad"))
+    )
     with (secondary.directory / "named.conf").open("a") as conf:
         primaries_clause = f"primaries port {primary.port} {{ {HOST}; }};"
         print(f'zone "{ZONE}" {{ type secondary; {primaries_clause} }};', file=conf)
@@ -394,7 +404,7 @@ def test_bind_views_steer_by_network_until_a_pool_fails(
     pools_harness: PoolsHarness, start_named: StartNamed, fra_network: str
 ) -> None:
     server = start_named()
-    server_dir, zone_head = server.directory, re.sub(r"\bns1\b", "ns", ZONE_HEAD)
+    server_dir, zone_head = server.directory, re.sub(r"\bns1\b", "ns", ZONE_HEADER)
     (server_dir / f"pool.{ZONE}.db").write_text(zone_head)
     for view in ("fra", "iad"):
         (server_dir / f"{ZONE}.{view}.db").write_text(zone_head + VIEW_RECORDS.replace("fra", view))
@@ -405,7 +415,7 @@ def test_bind_views_steer_by_network_until_a_pool_fails(
             )
         )
     server.rndc("reconfig")
-    (key_file := server_dir / "dnslb.key").write_text(key_statement(KEY))
+    (key_file := server_dir / "dnslb.key").write_text(key_statement(DNSLB_TSIG_KEY))
     key_file.chmod(0o600)
     address = f"{HOST}:{server.port}"
     pools_harness.start_with_provider(

@@ -24,12 +24,12 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.system.daemons import Process, run_dnslbctl
 from tests.system.faults.tcp_relay import TcpRelay
 from tests.system.harness import Endpoint
-from tests.system.kubernetes.kube_namespace import Namespace, shipped_rules
+from tests.system.kubernetes.kube_namespace import KubeNamespace, shipped_rbac_rules
 from tests.system.ports import HOST, free_port
 from tests.system.upgrades.releases import Release
 from tests.system.waiting import find_leader, wait_for
 
-LEASE_S, DEADLINE_S, RETRY_S = 6, 4.0, 0.5
+LEASE_DURATION_S, RENEW_DEADLINE_S, RETRY_S = 6, 4.0, 0.5
 
 
 class RelayedApiServer:
@@ -37,23 +37,23 @@ class RelayedApiServer:
     unreachable.
     """
 
-    def __init__(self, kube_namespace: Namespace) -> None:
+    def __init__(self, kube_namespace: KubeNamespace) -> None:
         self.namespace = kube_namespace.name
-        self._kube = kube_namespace
+        self._kube_namespace = kube_namespace
         self._relay = TcpRelay(kube_namespace.server.port)
 
     def kubeconfig(self, name: str) -> Path:
         """Return the kubeconfig of a replica, which has a service account of the same name."""
-        kube, url = self._kube, f"https://{HOST}:{self._relay.port}"
+        kube, url = self._kube_namespace, f"https://{HOST}:{self._relay.port}"
         path = kube.directory / f"{name}.kubeconfig"
         if not path.exists():
-            kube.grant(shipped_rules(), name)
+            kube.grant(shipped_rbac_rules(), name)
             kube.server.write_kubeconfig(path, kube.token(name), kube.name, url)
         return path
 
     def lease(self) -> Any:
         """Return the Lease's spec, or None while there is no Lease."""
-        return (self._kube.get("Lease", "dnslb") or {}).get("spec")
+        return (self._kube_namespace.get("Lease", "dnslb") or {}).get("spec")
 
     def pause(self) -> None:
         self._relay.pause()
@@ -146,8 +146,8 @@ class Fleet:
             f'election = "k8s"\ninstance-identifier = "{replica.name}"\n'
             f'k8s-kubeconfig = "{self.server.kubeconfig(replica.name)}"\n'
             f'k8s-lock-namespace = "{self.server.namespace}"\n'
-            f"k8s-lease-duration = {LEASE_S}\n"
-            f"k8s-renew-deadline = {DEADLINE_S}\nk8s-retry-period = {RETRY_S}\n"
+            f"k8s-lease-duration = {LEASE_DURATION_S}\n"
+            f"k8s-renew-deadline = {RENEW_DEADLINE_S}\nk8s-retry-period = {RETRY_S}\n"
             f'control-socket = "{replica.socket}"\nverify-servers = "off"\nport = {free_port()}\n'
             f"zone-sync-interval-upload = 0.05\n"
             f"{self.provider_toml.replace('{member}', replica.name)}\n{self.extra_toml}\n"
@@ -227,7 +227,7 @@ class Fleet:
 
 
 @pytest.fixture
-def make_fleet(kube_namespace: Namespace, tmp_path: Path) -> Iterator[Callable[..., Fleet]]:
+def make_fleet(kube_namespace: KubeNamespace, tmp_path: Path) -> Iterator[Callable[..., Fleet]]:
     """Makes fleets, and ends them all with the test."""
     fleets: list[Fleet] = []
 

@@ -23,7 +23,7 @@ from tests.system.servers.kube_apiserver import KubeApiServer
 from tests.tidy import ROOT
 
 KubeObject = dict[str, Any]
-ACCOUNT = "dnslb"
+SERVICE_ACCOUNT = "dnslb"
 _RBAC_GROUP = "rbac.authorization.k8s.io"
 _API_VERSIONS = {
     "Deployment": "apps/v1",
@@ -39,14 +39,14 @@ _API_VERSIONS = {
 """Kinds that are not listed belong to the core group."""
 
 
-def shipped_rules() -> list[KubeObject]:
+def shipped_rbac_rules() -> list[KubeObject]:
     """Return the rules of the Role in docs/deploy, which covers objects named "dnslb"."""
     text = (ROOT / "docs/deploy/kubernetes/lease/rbac.yaml").read_text()
     (role,) = (manifest for manifest in yaml.safe_load_all(text) if manifest["kind"] == "Role")
     return role["rules"]
 
 
-class Namespace:
+class KubeNamespace:
     """A new namespace that enforces the "restricted" Pod Security Standard."""
 
     def __init__(
@@ -94,18 +94,20 @@ class Namespace:
     def delete(self, kind: str, name: str) -> None:
         _success_json(self.admin.delete(self.path(kind, name)))
 
-    def token(self, account: str = ACCOUNT) -> str:
+    def token(self, account: str = SERVICE_ACCOUNT) -> str:
         """Issue a token for an existing service account."""
         path = f"{self.path('ServiceAccount', account)}/token"
         return _success_json(self.admin.post(path, json={"spec": {}}))["status"]["token"]
 
-    def kubeconfig(self, rules: Sequence[KubeObject] | None = None, account: str = ACCOUNT) -> Path:
-        """Return the kubeconfig of a service account with ``rules`` (default: `shipped_rules`)."""
-        self.grant(shipped_rules() if rules is None else rules, account)
+    def kubeconfig(
+        self, rules: Sequence[KubeObject] | None = None, account: str = SERVICE_ACCOUNT
+    ) -> Path:
+        """Return a service account kubeconfig with ``rules`` (default: `shipped_rbac_rules`)."""
+        self.grant(shipped_rbac_rules() if rules is None else rules, account)
         path = self.directory / f"{account}.kubeconfig"
         return self.server.write_kubeconfig(path, self.token(account), self.name)
 
-    def grant(self, rules: Sequence[KubeObject], account: str = ACCOUNT) -> None:
+    def grant(self, rules: Sequence[KubeObject], account: str = SERVICE_ACCOUNT) -> None:
         """Replace the permissions of a service account, and wait until they are in effect."""
         # The authorizer reads Roles from a cache. A unique rule shows when it has this version.
         marker = secrets.token_hex(4)
@@ -120,7 +122,7 @@ class Namespace:
             self.patch("Role", account, rules=rules)
         self.wait_allowed({"verb": "get", "resource": marker}, account)
 
-    def wait_allowed(self, attributes: Mapping[str, str], account: str = ACCOUNT) -> None:
+    def wait_allowed(self, attributes: Mapping[str, str], account: str = SERVICE_ACCOUNT) -> None:
         """Wait until the authorizer allows a request, given as ``resourceAttributes``."""
         spec = {
             "user": f"system:serviceaccount:{self.name}:{account}",
@@ -165,6 +167,6 @@ def _success_json(response: httpx.Response) -> KubeObject:
 @pytest.fixture
 def kube_namespace(
     kube_apiserver: KubeApiServer, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[Namespace]:
+) -> Iterator[KubeNamespace]:
     with kube_apiserver.client(kube_apiserver.admin_token) as admin_client:
-        yield Namespace(kube_apiserver, admin_client, tmp_path_factory.mktemp("kube"))
+        yield KubeNamespace(kube_apiserver, admin_client, tmp_path_factory.mktemp("kube"))

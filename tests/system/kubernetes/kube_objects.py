@@ -12,7 +12,7 @@ from typing import Any
 import httpx
 
 from tests.patience import poll_attempts
-from tests.system.kubernetes.kube_namespace import KubeObject, Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace, KubeObject
 from tests.system.ports import HOST
 
 GATEWAY_GROUP = "gateway.networking.k8s.io"
@@ -24,8 +24,8 @@ _API_PATHS = {
     "gateways": f"/apis/{GATEWAY_GROUP}/v1",
     "httproutes": f"/apis/{GATEWAY_GROUP}/v1",
 }
-_BACKEND = {"service": {"name": "web", "port": {"number": 80}}}
-_LISTENER = {"name": "http", "port": 80, "protocol": "HTTP"}
+_INGRESS_BACKEND = {"service": {"name": "web", "port": {"number": 80}}}
+_GATEWAY_LISTENER = {"name": "http", "port": 80, "protocol": "HTTP"}
 _BODY_BY_RESOURCE: dict[str, KubeObject] = {
     "services": {
         "spec": {
@@ -34,23 +34,23 @@ _BODY_BY_RESOURCE: dict[str, KubeObject] = {
             "ports": [{"port": 80}],
         }
     },
-    "ingresses": {"spec": {"defaultBackend": _BACKEND}},
+    "ingresses": {"spec": {"defaultBackend": _INGRESS_BACKEND}},
     "gateways": {
         "apiVersion": f"{GATEWAY_GROUP}/v1",
         "kind": "Gateway",
-        "spec": {"gatewayClassName": "test", "listeners": [_LISTENER]},
+        "spec": {"gatewayClassName": "test", "listeners": [_GATEWAY_LISTENER]},
     },
 }
 
 
-def _success_json(response: httpx.Response) -> KubeObject:
+def _require_success_json(response: httpx.Response) -> KubeObject:
     assert response.is_success, response.text
     return response.json()
 
 
 def _merge_patch(admin_client: httpx.Client, path: str, patch: KubeObject) -> KubeObject:
     headers = {"Content-Type": "application/merge-patch+json"}
-    return _success_json(admin_client.patch(path, json=patch, headers=headers))
+    return _require_success_json(admin_client.patch(path, json=patch, headers=headers))
 
 
 def node_status(addresses: list[tuple[str, str]], images: int = 0) -> KubeObject:
@@ -80,16 +80,16 @@ def node_status(addresses: list[tuple[str, str]], images: int = 0) -> KubeObject
     }
 
 
-class Nodes:
+class NodeManager:
     """One test's nodes. Nodes have no namespace, so their names and a label contain the test's."""
 
-    def __init__(self, kube_namespace: Namespace) -> None:
-        self._kube = kube_namespace
+    def __init__(self, kube_namespace: KubeNamespace) -> None:
+        self._kube_namespace = kube_namespace
         self.url = f"k8s://nodes?selector=test%3D{kube_namespace.name}"
         self._heartbeat_count = 0
 
     def name(self, index: int) -> str:
-        return f"{self._kube.name}-{index}"
+        return f"{self._kube_namespace.name}-{index}"
 
     def add(
         self,
@@ -102,34 +102,34 @@ class Nodes:
             addresses = [("InternalIP", HOST), ("ExternalIP", f"192.0.2.{index}")]
         metadata = {
             "name": self.name(index),
-            "labels": {"test": self._kube.name, **(labels or {})},
+            "labels": {"test": self._kube_namespace.name, **(labels or {})},
         }
         node = {"metadata": metadata, "status": node_status(addresses)}
-        _success_json(self._kube.admin.post(NODES_PATH, json=node))
+        _require_success_json(self._kube_namespace.admin.post(NODES_PATH, json=node))
 
     def patch(self, index: int, **fields: Any) -> None:
-        _merge_patch(self._kube.admin, f"{NODES_PATH}/{self.name(index)}", fields)
+        _merge_patch(self._kube_namespace.admin, f"{NODES_PATH}/{self.name(index)}", fields)
 
     def cordon(self, index: int, *, is_cordoned: bool = True) -> None:
         self.patch(index, spec={"unschedulable": is_cordoned})
 
-    def heartbeat(self, index: int) -> None:
+    def send_heartbeat(self, index: int) -> None:
         self._heartbeat_count += 1
         timestamp = f"2026-01-02T00:00:{self._heartbeat_count % 60:02}Z"
         conditions = [{"type": "Ready", "status": "True", "lastHeartbeatTime": timestamp}]
         path = f"{NODES_PATH}/{self.name(index)}/status"
-        _merge_patch(self._kube.admin, path, {"status": {"conditions": conditions}})
+        _merge_patch(self._kube_namespace.admin, path, {"status": {"conditions": conditions}})
 
     def delete(self, index: int) -> None:
-        _success_json(self._kube.admin.delete(f"{NODES_PATH}/{self.name(index)}"))
+        _require_success_json(self._kube_namespace.admin.delete(f"{NODES_PATH}/{self.name(index)}"))
 
-    def allow(self, *verbs: str, account: str = "dnslb") -> None:
+    def grant_verbs(self, *verbs: str, account: str = "dnslb") -> None:
         """Let an existing service account use exactly ``verbs`` on nodes."""
-        grant_cluster_role(self._kube, "", ["nodes"], verbs, account)
+        grant_cluster_role(self._kube_namespace, "", ["nodes"], verbs, account)
 
 
 def grant_cluster_role(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
     group: str,
     resources: Sequence[str],
     verbs: Sequence[str] = ("list", "watch"),
@@ -139,30 +139,34 @@ def grant_cluster_role(
     name = f"{kube_namespace.name}-{account}"
     rules = [{"apiGroups": [group], "resources": list(resources), "verbs": list(verbs)}]
     role = {"metadata": {"name": name}, "rules": rules}
-    _success_json(kube_namespace.admin.put(f"{RBAC_PATH}/clusterroles/{name}", json=role))
+    _require_success_json(kube_namespace.admin.put(f"{RBAC_PATH}/clusterroles/{name}", json=role))
     binding = {
         "metadata": {"name": name},
         "roleRef": {"kind": "ClusterRole", "name": name},
         "subjects": [{"kind": "ServiceAccount", "name": account, "namespace": kube_namespace.name}],
     }
-    _success_json(kube_namespace.admin.put(f"{RBAC_PATH}/clusterrolebindings/{name}", json=binding))
+    _require_success_json(
+        kube_namespace.admin.put(f"{RBAC_PATH}/clusterrolebindings/{name}", json=binding)
+    )
     request = {"namespace": "", "group": group, "resource": resources[-1], "verb": verbs[-1]}
     kube_namespace.wait_allowed(request, account)
 
 
-def object_path(kube_namespace: Namespace, resource: str, name: str = "") -> str:
+def object_path(kube_namespace: KubeNamespace, resource: str, name: str = "") -> str:
     return f"{_API_PATHS[resource]}/namespaces/{kube_namespace.name}/{resource}/{name}".rstrip("/")
 
 
-def create_object(kube_namespace: Namespace, resource: str, name: str) -> None:
+def create_object(kube_namespace: KubeNamespace, resource: str, name: str) -> None:
     """Create a Service, Ingress or Gateway that has no address yet."""
     if resource == "gateways":
-        define_gateways(kube_namespace)
+        define_gateway_crd(kube_namespace)
     body = {"metadata": {"name": name}, **_BODY_BY_RESOURCE[resource]}
-    _success_json(kube_namespace.admin.post(object_path(kube_namespace, resource), json=body))
+    _require_success_json(
+        kube_namespace.admin.post(object_path(kube_namespace, resource), json=body)
+    )
 
 
-def set_addresses(kube_namespace: Namespace, resource: str, name: str, *values: str) -> None:
+def set_addresses(kube_namespace: KubeNamespace, resource: str, name: str, *values: str) -> None:
     """Put IP addresses and host names, which end with a letter, into an object's status."""
     status: KubeObject
     if resource == "gateways":
@@ -182,7 +186,7 @@ def set_addresses(kube_namespace: Namespace, resource: str, name: str, *values: 
     )
 
 
-def define_gateways(kube_namespace: Namespace) -> None:
+def define_gateway_crd(kube_namespace: KubeNamespace) -> None:
     """Register a minimal Gateway CRD, which tests may share.
 
     Its ``status.addresses`` follows the type GatewayStatusAddress of the Gateway API, version v1.
@@ -201,9 +205,9 @@ def define_gateways(kube_namespace: Namespace) -> None:
     _define_crd(kube_namespace, "Gateway", properties)
 
 
-def define_routes(kube_namespace: Namespace) -> None:
+def define_httproute_crd(kube_namespace: KubeNamespace) -> None:
     """Register a minimal HTTPRoute CRD, with the defaults of the Gateway API's ParentReference."""
-    define_gateways(kube_namespace)
+    define_gateway_crd(kube_namespace)
 
     def object_schema(**properties: KubeObject) -> KubeObject:
         return {"type": "object", "properties": properties}
@@ -239,7 +243,7 @@ def define_routes(kube_namespace: Namespace) -> None:
     )
 
 
-def _define_crd(kube_namespace: Namespace, kind: str, properties: KubeObject) -> None:
+def _define_crd(kube_namespace: KubeNamespace, kind: str, properties: KubeObject) -> None:
     plural = f"{kind.lower()}s"
     version = {
         "name": "v1",
@@ -270,42 +274,46 @@ def _define_crd(kube_namespace: Namespace, kind: str, properties: KubeObject) ->
     )
 
 
-def patch_object(kube_namespace: Namespace, resource: str, name: str, **fields: Any) -> None:
+def patch_object(kube_namespace: KubeNamespace, resource: str, name: str, **fields: Any) -> None:
     _merge_patch(kube_namespace.admin, object_path(kube_namespace, resource, name), fields)
 
 
-def delete_object(kube_namespace: Namespace, resource: str, name: str) -> None:
-    _success_json(kube_namespace.admin.delete(object_path(kube_namespace, resource, name)))
+def delete_object(kube_namespace: KubeNamespace, resource: str, name: str) -> None:
+    _require_success_json(kube_namespace.admin.delete(object_path(kube_namespace, resource, name)))
 
 
 def create_ingress(
-    kube_namespace: Namespace, name: str, hosts: Sequence[str], *addresses: str, **metadata: Any
+    kube_namespace: KubeNamespace, name: str, hosts: Sequence[str], *addresses: str, **metadata: Any
 ) -> None:
     spec = {"rules": [{"host": host} for host in hosts]}
     body = {"metadata": {"name": name, **metadata}, "spec": spec}
-    _success_json(kube_namespace.admin.post(object_path(kube_namespace, "ingresses"), json=body))
+    _require_success_json(
+        kube_namespace.admin.post(object_path(kube_namespace, "ingresses"), json=body)
+    )
     set_addresses(kube_namespace, "ingresses", name, *addresses)
 
 
 def create_route(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
     name: str,
     hosts: Sequence[str],
     *parents: KubeObject,
     **metadata: Any,
 ) -> None:
-    """Create an HTTPRoute that no parent has accepted yet; see `define_routes`."""
+    """Create an HTTPRoute that no parent has accepted yet; see `define_httproute_crd`."""
     body = {
         "apiVersion": f"{GATEWAY_GROUP}/v1",
         "kind": "HTTPRoute",
         "metadata": {"name": name, **metadata},
         "spec": {"hostnames": hosts, "parentRefs": parents},
     }
-    _success_json(kube_namespace.admin.post(object_path(kube_namespace, "httproutes"), json=body))
+    _require_success_json(
+        kube_namespace.admin.post(object_path(kube_namespace, "httproutes"), json=body)
+    )
 
 
 def accept_route(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
     name: str,
     *parents: KubeObject,
     refusing_parents: Sequence[KubeObject] = (),

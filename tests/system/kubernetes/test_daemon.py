@@ -13,7 +13,7 @@ from pathlib import Path
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from tests.system.harness import read_metric
-from tests.system.kubernetes.harness import DEADLINE_S, Fleet
+from tests.system.kubernetes.harness import RENEW_DEADLINE_S, Fleet
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.observer import DnsObserver
 from tests.system.servers.named import StartNamed
@@ -28,7 +28,7 @@ class ReplicaDeployment:
         self.fleet, self.dns_setup = fleet, dns_setup
         self.foreign_records = dns_setup.foreign()
         fleet.start(*fleet.replicas_by_name)
-        self.wait_values(IP_A, IP_B)
+        self.wait_for_addresses(IP_A, IP_B)
         self._observer: DnsObserver | None = None
 
     @property
@@ -38,7 +38,7 @@ class ReplicaDeployment:
             self._observer = DnsObserver(self.dns_setup.named, WWW, ZONE, self.fleet.endpoints)
         return self._observer
 
-    def wait_values(self, *values: str) -> None:
+    def wait_for_addresses(self, *values: str) -> None:
         self.fleet.wait(lambda: self.dns_setup.values(WWW) == set(values))
 
     def fail_endpoint(self, address: str) -> None:
@@ -48,7 +48,7 @@ class ReplicaDeployment:
     def recover_endpoint(self, address: str) -> None:
         self.fleet.wait(lambda: not self.observer.states_by_ip[address].published)
         self.observer.recover_endpoint(address)
-        self.wait_values(IP_A, IP_B)
+        self.wait_for_addresses(IP_A, IP_B)
         self.fleet.wait(lambda: self.observer.is_settled)
 
     def marker_token(self) -> FencingToken:
@@ -97,7 +97,9 @@ def check_status_output(deployment: ReplicaDeployment) -> None:
     assert "relies only on its own health checks" in fleet.alert_text(follower, "decides-alone")
     assert fleet.server.lease()["holderIdentity"] == f"{holder}_{deployment.marker_token().nonce}"
     port = fleet.status(holder)["port"]
-    fleet.wait(lambda: 0 < (read_metric(port, "dnslb_lease_remaining_seconds") or 0) <= DEADLINE_S)
+    fleet.wait(
+        lambda: 0 < (read_metric(port, "dnslb_lease_remaining_seconds") or 0) <= RENEW_DEADLINE_S
+    )
     assert read_metric(status["port"], "dnslb_lease_remaining_seconds") is None
     replica_names = {holder, follower}
     fleet.wait(lambda: replica_names <= set(fleet.ctl(follower, "members").stdout.split()))
@@ -125,7 +127,7 @@ def kill_holder(deployment: ReplicaDeployment) -> None:
     assert deployment.dns_setup.values(WWW) == {IP_B}
     result = fleet.ctl(successor, "clear", IP_A)
     assert result.returncode == 0, result.stderr
-    deployment.wait_values(IP_A, IP_B)
+    deployment.wait_for_addresses(IP_A, IP_B)
     fleet.start(holder)
     fleet.wait(lambda: fleet.status(holder)["role"] == "follower")
 
@@ -138,7 +140,7 @@ def terminate_holder(deployment: ReplicaDeployment) -> None:
     assert "released the Lease" in fleet[holder].log
     assert fleet.wait_for_holder() == deployment.other_replica(holder)
     deployment.fail_endpoint(IP_A)
-    deployment.wait_values(IP_B)
+    deployment.wait_for_addresses(IP_B)
     assert deployment.marker_token().term > term
     fleet.start(holder)
     deployment.recover_endpoint(IP_A)
@@ -151,7 +153,7 @@ def suspend_holder(deployment: ReplicaDeployment) -> None:
     fleet.send_signal(holder, signal.SIGSTOP)
     successor = fleet.wait_for_holder(exclude=holder)
     deployment.fail_endpoint(IP_A)
-    deployment.wait_values(IP_B)
+    deployment.wait_for_addresses(IP_B)
     token, serial = deployment.marker_token(), deployment.serial()
     fleet.send_signal(holder, signal.SIGCONT)
     fleet.wait(lambda: (fleet.status(holder)["leader"] or {}).get("id") == successor)
@@ -174,7 +176,7 @@ def pause_api_server(deployment: ReplicaDeployment) -> None:
     fleet.wait(lambda: "health check failed" in fleet.ctl(names[0], "events").stdout)
     assert deployment.serial() == serial
     fleet.server.resume()
-    deployment.wait_values(IP_B)
+    deployment.wait_for_addresses(IP_B)
     fleet.wait(lambda: not any(fleet.alert_text(name, "kubernetes") for name in names))
     deployment.recover_endpoint(IP_A)
 

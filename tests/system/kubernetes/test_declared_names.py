@@ -7,14 +7,14 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.kubernetes.kube_objects import (
     GATEWAY_GROUP,
     accept_route,
     create_ingress,
     create_object,
     create_route,
-    define_routes,
+    define_httproute_crd,
     delete_object,
     grant_cluster_role,
     patch_object,
@@ -26,7 +26,7 @@ from tests.system.servers.kube_apiserver import KubeApiServer
 from tests.system.servers.web_servers import WebServers
 
 DOMAIN = "apps.example.org"
-WEB, API = f"web.{DOMAIN}", f"api.{DOMAIN}"
+WEB_NAME, API = f"web.{DOMAIN}", f"api.{DOMAIN}"
 FRA_IP, AMS_IP, HIJACK_IP = "127.0.0.11", "127.0.0.12", "127.0.0.13"
 LABELS = {"dnslb": "yes"}
 
@@ -50,7 +50,7 @@ class TwoClusterDeployment:
         for server, (group, *resources) in zip(servers, api_resources, strict=True):
             server.wait_ready()
             admin = stack.enter_context(server.client(server.admin_token))
-            namespaces.append(shop := Namespace(server, admin, server.directory, "shop"))
+            namespaces.append(shop := KubeNamespace(server, admin, server.directory, "shop"))
             urls.append(
                 f"k8s://*/{resources[0]}?selector=dnslb%3Dyes&check=http:{self.web_servers.port}/"
                 f"&kubeconfig={shop.kubeconfig([])}&site={server.directory.name}"
@@ -74,9 +74,9 @@ class TwoClusterDeployment:
 
     def fail_over(self, failing_ip, healthy_ip):
         self.web_servers.close(failing_ip)
-        self.wait_dns(WEB, healthy_ip)
+        self.wait_dns(WEB_NAME, healthy_ip)
         self.web_servers.open(failing_ip)
-        self.wait_dns(WEB, failing_ip, healthy_ip)
+        self.wait_dns(WEB_NAME, failing_ip, healthy_ip)
 
 
 @pytest.mark.long
@@ -88,7 +88,7 @@ def test_two_clusters_declare_one_name(tmp_path, start_named, make_cluster):
         declare_in_both_clusters(deployment)
         claim_from_another_namespace(deployment)
         break_the_annotation(deployment)
-        undeclare(deployment)
+        undeclare_api_name(deployment)
         restart_without_an_api_server(deployment)
         assert [
             line for line in deployment.dns_setup.foreign() if DOMAIN not in line
@@ -96,34 +96,34 @@ def test_two_clusters_declare_one_name(tmp_path, start_named, make_cluster):
 
 
 def declare_in_both_clusters(deployment):
-    create_ingress(deployment.fra, "web", [WEB, "www.example.org"], FRA_IP, labels=LABELS)
-    deployment.wait_dns(WEB, FRA_IP)
+    create_ingress(deployment.fra, "web", [WEB_NAME, "www.example.org"], FRA_IP, labels=LABELS)
+    deployment.wait_dns(WEB_NAME, FRA_IP)
     deployment.wait_alert("endpoints-from", "install the Gateway API's CRDs")
-    define_routes(deployment.ams)
-    infra_namespace = Namespace(
+    define_httproute_crd(deployment.ams)
+    infra_namespace = KubeNamespace(
         deployment.ams.server, deployment.ams.admin, deployment.ams.directory
     )
     create_object(infra_namespace, "gateways", "edge")
     set_addresses(infra_namespace, "gateways", "edge", AMS_IP)
     parent = {"name": "edge", "namespace": infra_namespace.name}
-    create_route(deployment.ams, "web", [WEB], parent, labels=LABELS)
+    create_route(deployment.ams, "web", [WEB_NAME], parent, labels=LABELS)
     accept_route(deployment.ams, "web", parent)
-    deployment.wait_dns(WEB, FRA_IP, AMS_IP)
+    deployment.wait_dns(WEB_NAME, FRA_IP, AMS_IP)
     assert not deployment.alert_text("endpoints-from")
     assert not deployment.dns_setup.values("www.example.org")
     # Only checks that send the name as Host fail now.
-    deployment.web_servers.ignored_marker = f"Host: {WEB}".encode()
-    deployment.wait_alert("all-down", WEB)
+    deployment.web_servers.ignored_marker = f"Host: {WEB_NAME}".encode()
+    deployment.wait_alert("all-down", WEB_NAME)
     deployment.web_servers.ignored_marker = b""
     deployment.fail_over(FRA_IP, AMS_IP)
 
 
 def claim_from_another_namespace(deployment):
     """The name stays with shop, also under a new leader."""
-    other_namespace = Namespace(
+    other_namespace = KubeNamespace(
         deployment.fra.server, deployment.fra.admin, deployment.fra.directory, "other"
     )
-    create_ingress(other_namespace, "web", [WEB, API], HIJACK_IP, labels=LABELS)
+    create_ingress(other_namespace, "web", [WEB_NAME, API], HIJACK_IP, labels=LABELS)
     deployment.wait_dns(API, HIJACK_IP)
     deployment.wait_alert("declaration-refused", "that name belongs to the namespace shop")
     leader = deployment.cluster.leader()
@@ -146,7 +146,7 @@ def break_the_annotation(deployment):
     deployment.cluster.wait(lambda: "shop/web" not in deployment.alert_text("declaration-refused"))
 
 
-def undeclare(deployment):
+def undeclare_api_name(deployment):
     delete_object(deployment.other, "ingresses", "web")
     deployment.wait_alert("released", API)
     assert not deployment.alert_text("declaration-refused")
@@ -164,4 +164,4 @@ def restart_without_an_api_server(deployment):
     )
     deployment.fail_over(FRA_IP, AMS_IP)
     delete_object(deployment.fra, "ingresses", "web")
-    deployment.wait_dns(WEB, AMS_IP)
+    deployment.wait_dns(WEB_NAME, AMS_IP)

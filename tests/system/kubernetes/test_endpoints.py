@@ -13,8 +13,8 @@ from dnslb.cli.main import run as main_run
 from dnslb.net.kubernetes import session
 from tests.system.daemons import run
 from tests.system.harness import DaemonHarness
-from tests.system.kubernetes.kube_namespace import Namespace, shipped_rules
-from tests.system.kubernetes.kube_objects import Nodes
+from tests.system.kubernetes.kube_namespace import KubeNamespace, shipped_rbac_rules
+from tests.system.kubernetes.kube_objects import NodeManager
 from tests.system.servers.kube_apiserver import KubeApiServer
 
 WWW = "www.example.org"
@@ -23,11 +23,11 @@ WWW = "www.example.org"
 class NodeDaemonHarness(DaemonHarness):
     """A daemon that publishes the test's nodes, whose health checks all go to one local server."""
 
-    def __init__(self, directory: Path, kube_namespace: Namespace, **lb: object) -> None:
+    def __init__(self, directory: Path, kube_namespace: KubeNamespace, **lb: object) -> None:
         super().__init__(directory, endpoints=1, **lb)
-        self.nodes = Nodes(kube_namespace)
+        self.nodes = NodeManager(kube_namespace)
         self.kubeconfig = kube_namespace.kubeconfig([])
-        self.nodes.allow("list", "watch")
+        self.nodes.grant_verbs("list", "watch")
         self.use_source(self.nodes.url)
 
     def use_source(self, url: str) -> None:
@@ -39,7 +39,7 @@ class NodeDaemonHarness(DaemonHarness):
 
 
 @pytest.fixture
-def daemon_harness(tmp_path: Path, kube_namespace: Namespace) -> Iterator[NodeDaemonHarness]:
+def daemon_harness(tmp_path: Path, kube_namespace: KubeNamespace) -> Iterator[NodeDaemonHarness]:
     harness = NodeDaemonHarness(tmp_path, kube_namespace, interval=0.1, **{"up-after": 0})
     yield harness
     harness.close()
@@ -101,7 +101,7 @@ def test_restart_without_the_api_server_keeps_the_nodes_and_their_cordons(
 @pytest.mark.long
 def test_two_clusters_feed_one_name_and_the_outage_of_one_does_not_affect_the_other(
     daemon_harness: NodeDaemonHarness,
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
     """The source without a kubeconfig reads the cluster that also holds the election's Lease."""
@@ -110,13 +110,13 @@ def test_two_clusters_feed_one_name_and_the_outage_of_one_does_not_affect_the_ot
         stack.callback(server.stop)
         server.wait_ready()
         admin_client = stack.enter_context(server.client(server.admin_token))
-        remote_namespace = Namespace(server, admin_client, server.directory)
-        remote_nodes, kubeconfig = Nodes(remote_namespace), remote_namespace.kubeconfig([])
-        remote_nodes.allow("list", "watch")
+        remote_namespace = KubeNamespace(server, admin_client, server.directory)
+        remote_nodes, kubeconfig = NodeManager(remote_namespace), remote_namespace.kubeconfig([])
+        remote_nodes.grant_verbs("list", "watch")
         remote_nodes.add(3)
         daemon_harness.nodes.add(1)
         daemon_harness.nodes.add(2)
-        kube_namespace.grant(shipped_rules())
+        kube_namespace.grant(shipped_rbac_rules())
         check_parameter = f"check=http:{daemon_harness.endpoints[0].port}"
         urls = [
             f"{daemon_harness.nodes.url}&{check_parameter}",

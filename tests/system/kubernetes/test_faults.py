@@ -17,34 +17,36 @@ from typing import Any
 import pytest
 
 from dnslb.election.kubernetes.configmap_codec import JSON_KEY
-from tests.system.kubernetes.harness import LEASE_S, Fleet
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.harness import LEASE_DURATION_S, Fleet
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.servers.named import StartNamed
 
 WWW = f"www.{ZONE}"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
-LEASE, CONFIG_MAP = "Lease", "ConfigMap"
+LEASE_KIND, CONFIG_MAP_KIND = "Lease", "ConfigMap"
 EDITS_MAX = 400
 
 
-class Administrator:
+class KubeObjectEditor:
     """An administrator who edits the objects."""
 
-    def __init__(self, kube_namespace: Namespace) -> None:
-        self.kube = kube_namespace
+    def __init__(self, kube_namespace: KubeNamespace) -> None:
+        self.kube_namespace = kube_namespace
 
     def get(self, kind: str) -> Any:
-        return self.kube.get(kind, "dnslb")
+        return self.kube_namespace.get(kind, "dnslb")
 
     def put(self, kind: str, document: Any) -> int:
-        return self.kube.admin.put(self.kube.path(kind, "dnslb"), json=document).status_code
+        return self.kube_namespace.admin.put(
+            self.kube_namespace.path(kind, "dnslb"), json=document
+        ).status_code
 
-    def edit_data(self, **data: str) -> None:
+    def edit_config_map_data(self, **data: str) -> None:
         while True:
-            document = self.get(CONFIG_MAP)
+            document = self.get(CONFIG_MAP_KIND)
             document["data"] |= data
-            if self.put(CONFIG_MAP, document) == 200:
+            if self.put(CONFIG_MAP_KIND, document) == 200:
                 return
 
     @contextmanager
@@ -70,18 +72,18 @@ class Administrator:
 
 
 class ReplicaDeployment:
-    def __init__(self, fleet: Fleet, dns_setup: BindSetup, kube_namespace: Namespace) -> None:
+    def __init__(self, fleet: Fleet, dns_setup: BindSetup, kube_namespace: KubeNamespace) -> None:
         self.fleet, self.dns_setup = fleet, dns_setup
-        self.admin = Administrator(kube_namespace)
+        self.admin = KubeObjectEditor(kube_namespace)
         fleet.start(*fleet.replicas_by_name)
-        self.wait_values(IP_A, IP_B)
-        self.holder = fleet.wait_for_holder()
+        self.wait_for_addresses(IP_A, IP_B)
+        self.lease_holder = fleet.wait_for_holder()
 
-    def wait_values(self, *values: str) -> None:
+    def wait_for_addresses(self, *values: str) -> None:
         self.fleet.wait(lambda: self.dns_setup.values(WWW) == set(values))
 
     def lease_spec(self) -> Any:
-        return self.admin.get(LEASE)["spec"]
+        return self.admin.get(LEASE_KIND)["spec"]
 
     def wait_renewed(self) -> None:
         renew_time = self.lease_spec()["renewTime"]
@@ -92,14 +94,14 @@ class ReplicaDeployment:
         endpoint = self.fleet.endpoints[(IP_A, IP_B).index(address)]
         (other_address,) = {IP_A, IP_B} - {address}
         endpoint.down()
-        self.wait_values(other_address)
+        self.wait_for_addresses(other_address)
         endpoint.up()
-        self.wait_values(IP_A, IP_B)
+        self.wait_for_addresses(IP_A, IP_B)
 
 
 @pytest.mark.long
 def test_leader_survives_token_rotation_and_edits_of_lease_and_state(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
     start_named: StartNamed,
     tmp_path: Path,
     make_fleet: Callable[..., Fleet],
@@ -111,7 +113,7 @@ def test_leader_survives_token_rotation_and_edits_of_lease_and_state(
     edit_lease_continuously(deployment)
     edit_state_continuously(deployment)
     assert (deployment.fleet.wait_for_holder(), deployment.lease_spec()["leaseTransitions"]) == (
-        deployment.holder,
+        deployment.lease_holder,
         term,
     )
     corrupt_state(deployment)
@@ -119,7 +121,7 @@ def test_leader_survives_token_rotation_and_edits_of_lease_and_state(
 
 def rotate_tokens(deployment: ReplicaDeployment) -> None:
     """The Lease is kept when the old tokens are revoked."""
-    kube = deployment.admin.kube
+    kube = deployment.admin.kube_namespace
     for name in deployment.fleet.replicas_by_name:
         token_file = deployment.fleet.server.kubeconfig(name).with_suffix(".token")
         revoked_token = token_file.read_text()
@@ -128,38 +130,38 @@ def rotate_tokens(deployment: ReplicaDeployment) -> None:
         token_file.write_text(kube.token(name))
     # The server caches a successful authentication for 10 s.
     with kube.server.client(revoked_token) as client:
-        while client.get(kube.path(LEASE, "dnslb")).status_code != 401:
+        while client.get(kube.path(LEASE_KIND, "dnslb")).status_code != 401:
             deployment.wait_renewed()
     started_at = time.monotonic()
-    while time.monotonic() - started_at < LEASE_S * 1.5:
+    while time.monotonic() - started_at < LEASE_DURATION_S * 1.5:
         deployment.wait_renewed()
     deployment.check_failover(IP_A)
 
 
 def edit_lease_continuously(deployment: ReplicaDeployment) -> None:
-    with deployment.admin.keep_relabelling(LEASE) as status_codes:
+    with deployment.admin.keep_relabelling(LEASE_KIND) as status_codes:
         for _ in range(5):
             deployment.wait_renewed()
     assert 409 in status_codes or len(status_codes) > 5
 
 
 def edit_state_continuously(deployment: ReplicaDeployment) -> None:
-    with deployment.admin.keep_relabelling(CONFIG_MAP):
+    with deployment.admin.keep_relabelling(CONFIG_MAP_KIND):
         deployment.check_failover(IP_B)
-    assert deployment.admin.get(CONFIG_MAP)["metadata"]["labels"]["edit"]
+    assert deployment.admin.get(CONFIG_MAP_KIND)["metadata"]["labels"]["edit"]
 
 
 def corrupt_state(deployment: ReplicaDeployment) -> None:
     """The holder rewrites the state from memory, and failover goes on."""
     fleet, admin = deployment.fleet, deployment.admin
-    valid_state = admin.get(CONFIG_MAP)["data"][JSON_KEY]
-    admin.edit_data(**{JSON_KEY: valid_state.replace("192.0.2.1", "192.0.2.9", 1)})
-    fleet.wait(lambda: "was damaged; rewritten" in fleet[deployment.holder].log)
+    valid_state = admin.get(CONFIG_MAP_KIND)["data"][JSON_KEY]
+    admin.edit_config_map_data(**{JSON_KEY: valid_state.replace("192.0.2.1", "192.0.2.9", 1)})
+    fleet.wait(lambda: "was damaged; rewritten" in fleet[deployment.lease_holder].log)
     fleet.endpoints[0].down()
-    deployment.wait_values(IP_B)
-    (follower,) = fleet.replicas_by_name.keys() - {deployment.holder}
+    deployment.wait_for_addresses(IP_B)
+    (follower,) = fleet.replicas_by_name.keys() - {deployment.lease_holder}
     fleet.wait(partial(lambda: fleet.alert_text(follower, "kubernetes-state") == ""))
-    assert json.loads(admin.get(CONFIG_MAP)["data"][JSON_KEY])["format"] == 1
+    assert json.loads(admin.get(CONFIG_MAP_KIND)["data"][JSON_KEY])["format"] == 1
 
 
 def test_start_without_api_server_raises_an_alert_and_stops_cleanly(

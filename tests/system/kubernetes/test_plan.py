@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.main import run as main_run
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 
 
 def test_plan_reports_a_configmap_that_it_may_not_read(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],

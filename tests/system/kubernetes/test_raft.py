@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.kubernetes.kube_namespace import Namespace
-from tests.system.kubernetes.kube_objects import Nodes
+from tests.system.kubernetes.kube_namespace import KubeNamespace
+from tests.system.kubernetes.kube_objects import NodeManager
 from tests.system.raft.harness import Cluster
 
 WWW = "www.example.org"
@@ -19,10 +19,10 @@ ZONE = "$ORIGIN example.org.\n$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n
 
 @pytest.mark.long
 def test_new_leader_keeps_a_cordon_without_the_api_server_and_then_follows_the_uncordon(
-    make_cluster: Callable[..., Cluster], kube_namespace: Namespace, tmp_path: Path
+    make_cluster: Callable[..., Cluster], kube_namespace: KubeNamespace, tmp_path: Path
 ) -> None:
-    nodes, kubeconfig = Nodes(kube_namespace), kube_namespace.kubeconfig([])
-    nodes.allow("list", "watch")
+    nodes, kubeconfig = NodeManager(kube_namespace), kube_namespace.kubeconfig([])
+    nodes.grant_verbs("list", "watch")
     nodes.add(1)
     nodes.add(2)
     (zone := tmp_path / "example.org.zone").write_text(ZONE)

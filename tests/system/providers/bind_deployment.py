@@ -11,7 +11,7 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.holding_proxy import HoldingProxy
 from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import BindSetup
-from tests.system.servers.named import HOST, KEY, Named, StartNamed, key_statement
+from tests.system.servers.named import DNSLB_TSIG_KEY, HOST, Named, StartNamed, key_statement
 
 WWW = "www.example.org"
 
@@ -19,7 +19,7 @@ WWW = "www.example.org"
 def bind_toml(server: Named, directory: Path, port: int = 0) -> str:
     """Return the configuration. ``port`` is that of a proxy in front of the server."""
     key_path = directory / "tsig.key"
-    key_path.write_text(key_statement(KEY))
+    key_path.write_text(key_statement(DNSLB_TSIG_KEY))
     key_path.chmod(0o600)
     return (
         f'provider = "bind"\nowner-id = "tests"\nbind-server = "{HOST}:{port or server.port}"\n'

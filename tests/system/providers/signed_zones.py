@@ -21,10 +21,10 @@ from tests.system import daemons
 from tests.system.faults.network import MakeNetwork, NetNamespace
 from tests.system.harness import DAEMON_COMMAND, DaemonHarness, Endpoint
 from tests.system.ports import HOST, free_port
-from tests.system.servers.named import KEY, key_statement
+from tests.system.servers.named import DNSLB_TSIG_KEY, key_statement
 
 ZONE, WWW = "example.org", "www.example.org."
-TARGETS = ("a.cdn.example.org.", "b.cdn.example.org.")
+CNAME_TARGETS = ("a.cdn.example.org.", "b.cdn.example.org.")
 
 
 class SignedZone(NamedTuple):
@@ -46,20 +46,20 @@ def net_namespace(make_network: MakeNetwork) -> Iterator[NetNamespace]:
 
 
 def zone_records_text(net_namespace: NetNamespace) -> str:
-    return f"{WWW} CNAME {TARGETS[0]}\n" + "".join(
-        f"{target} A {net_namespace.address}\n" for target in TARGETS
+    return f"{WWW} CNAME {CNAME_TARGETS[0]}\n" + "".join(
+        f"{target} A {net_namespace.address}\n" for target in CNAME_TARGETS
     )
 
 
-def dynamic_zone(port: int, directory: Path) -> SignedZone:
+def configure_dynamic_zone(port: int, directory: Path) -> SignedZone:
     """Return the settings for dynamic updates, with a key file in ``directory``."""
-    (key_path := directory / "tsig.key").write_text(key_statement(KEY))
+    (key_path := directory / "tsig.key").write_text(key_statement(DNSLB_TSIG_KEY))
     key_path.chmod(0o600)
     server_setting = f'bind-server = "{HOST}:{port}"\n'
     return SignedZone(port, f'provider = "bind"\n{server_setting}bind-key-file = "{key_path}"\n')
 
 
-def trust_anchors(port: int) -> list[str]:
+def wait_for_trust_anchors(port: int) -> list[str]:
     """Wait until the server has signed the names under test, and return the zone's keys."""
 
     def lookup(name: str, rtype: str) -> dict[int, list[str]]:
@@ -67,7 +67,7 @@ def trust_anchors(port: int) -> list[str]:
         rrsets = dns.query.tcp(query, HOST, WAIT_TIMEOUT_S, port).answer
         return {rrset.rdtype: [record.to_text() for record in rrset] for rrset in rrsets}
 
-    questions = [(ZONE, "DNSKEY"), (WWW, "CNAME"), *((target, "A") for target in TARGETS)]
+    questions = [(ZONE, "DNSKEY"), (WWW, "CNAME"), *((target, "A") for target in CNAME_TARGETS)]
     for has_time_left in poll_attempts():
         if all(dns.rdatatype.RRSIG in lookup(*question) for question in questions):
             break
@@ -98,9 +98,9 @@ class CnameDaemon(DaemonHarness):
     def __init__(self, directory: Path, net_namespace: NetNamespace, zone: SignedZone) -> None:
         extra_toml = f'verify-servers = "{HOST}:{zone.port}"\nadopt-existing = true\n'
         super().__init__(directory, 0, f'owner-id = "tests"\n{zone.provider}{extra_toml}')
-        self.endpoints = [Endpoint(net_namespace) for _ in TARGETS]
+        self.endpoints = [Endpoint(net_namespace) for _ in CNAME_TARGETS]
         targets_and_ports = zip(
-            TARGETS, (endpoint.port for endpoint in self.endpoints), strict=True
+            CNAME_TARGETS, (endpoint.port for endpoint in self.endpoints), strict=True
         )
         urls = ", ".join(f'"http://{target[:-1]}:{port}/"' for target, port in targets_and_ports)
         self.config.write_text(

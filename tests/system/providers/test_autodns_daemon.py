@@ -21,7 +21,7 @@ import pytest
 from tests.doubles.autodns.server import (
     BAD_GATEWAY_HTML,
     PASSWORD,
-    REQUESTS_MAX,
+    REQUESTS_PER_WINDOW_MAX,
     SESSION_ID,
     USER,
     Fault,
@@ -79,7 +79,9 @@ class AutoDnsDeployment:
     def check_rate_limit(self) -> None:
         """Check that the calls never exceed AutoDNS's limit, nor our own rate for long."""
         request_times = sorted(request.received_at for request in self.api.requests)
-        for first_at, last_at in zip(request_times, request_times[REQUESTS_MAX:], strict=False):
+        for first_at, last_at in zip(
+            request_times, request_times[REQUESTS_PER_WINDOW_MAX:], strict=False
+        ):
             assert last_at - first_at > 1.0
         assert len(request_times) <= CALLS_PER_S * (request_times[-1] - request_times[0]) + 2
         assert self.api.throttled_count == 0
@@ -164,16 +166,16 @@ BAD_RESPONSES = [
     Fault(status=204),
 ]
 THROTTLED_RESPONSE = Fault(status=429, headers={"Retry-After": "1"})
-BAD_GATEWAY = Fault(status=502, body=BAD_GATEWAY_HTML)
+BAD_GATEWAY_RESPONSE = Fault(status=502, body=BAD_GATEWAY_HTML)
 LOST_RESPONSE = Fault(method="PATCH", reset=True, takes_effect=True)
 SHORT_FAULT_BURSTS = [
     [THROTTLED_RESPONSE, Fault(reset=True), BAD_RESPONSES[0], Fault(hangs_up=True)],
     [LOST_RESPONSE],
-    [BAD_GATEWAY],
+    [BAD_GATEWAY_RESPONSE],
 ]
 LONG_FAULT_BURSTS = [
     [THROTTLED_RESPONSE] * 3,
-    [BAD_GATEWAY] * 3,
+    [BAD_GATEWAY_RESPONSE] * 3,
     [Fault(reset=True), Fault(reset=True, takes_effect=True), Fault(reset=True)],
     [LATE_RESPONSE, Fault(hangs_up=True), Fault(drip_s=0.002, takes_effect=True)],
     BAD_RESPONSES,
@@ -196,7 +198,7 @@ def test_zone_converges_despite_repeated_api_faults(
         deployment.api.faults.extend(map(copy, faults))
         endpoint.up() if i % 2 else endpoint.down()
         deployment.instance.wait(lambda: not deployment.api.faults)
-        if BAD_GATEWAY in faults:
+        if BAD_GATEWAY_RESPONSE in faults:
             deployment.instance.wait(
                 lambda: "AutoDNS server error" in str(deployment.alerts_by_kind())
             )

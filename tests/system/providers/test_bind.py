@@ -19,7 +19,7 @@ from dnslbctl.client import Client
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.harness import DaemonHarness
 from tests.system.providers.bind_deployment import WWW, BindDeployment, bind_toml
-from tests.system.servers.named import KEY, NamedZone, StartNamed
+from tests.system.servers.named import DNSLB_TSIG_KEY, NamedZone, StartNamed
 
 RIVAL_MARKER = marker.format_marker(FencingToken("tests", 10**12, 1, "rival"))
 
@@ -81,9 +81,9 @@ def test_tsig_secret_never_appears_in_any_output(deployment: BindDeployment) -> 
     all_output = "\n".join([*outputs, harness.log])
     assert "example.org" in all_output
     for encoded_secret in (
-        KEY.secret.decode(),
-        base64.b64encode(KEY.secret).decode(),
-        KEY.secret.hex(),
+        DNSLB_TSIG_KEY.secret.decode(),
+        base64.b64encode(DNSLB_TSIG_KEY.secret).decode(),
+        DNSLB_TSIG_KEY.secret.hex(),
     ):
         assert encoded_secret not in all_output
         assert encoded_secret[:12] not in all_output
@@ -92,7 +92,7 @@ def test_tsig_secret_never_appears_in_any_output(deployment: BindDeployment) -> 
 # -------------------------------------------------------------------------------- the fence
 
 
-def assert_unchanged(deployment: BindDeployment, zone_version: object) -> None:
+def assert_zone_stays_unchanged(deployment: BindDeployment, zone_version: object) -> None:
     """Assert that DNS stays unchanged for longer than a deposed writer would need to change it."""
     deadline = time.monotonic() + 1.0
     while time.monotonic() < deadline:
@@ -111,7 +111,7 @@ def test_a_daemon_that_sleeps_between_plan_and_write_changes_nothing(
     zone_version = deployment.dns_setup.version()
     deployment.send_signal(signal.SIGCONT)
     deployment.instance.wait(lambda: "DNS updates stopped" in deployment.instance.log)
-    assert_unchanged(deployment, zone_version)
+    assert_zone_stays_unchanged(deployment, zone_version)
     assert deployment.served_octets() == {"1", "2"}
     assert deployment.alert_kinds()
 
@@ -127,7 +127,7 @@ def test_an_update_that_arrives_after_another_took_over_changes_nothing(
     deployment.wait_octets("1", "2")
     deployment.proxy.hold_next_update()
     deployment.instance.endpoints[0].down()
-    assert deployment.proxy.message_held.wait(timeout=WAIT_TIMEOUT_S)
+    assert deployment.proxy.message_held_event.wait(timeout=WAIT_TIMEOUT_S)
     if is_stopped:
         deployment.send_signal(signal.SIGSTOP)
     deployment.dns_setup.set_marker(RIVAL_MARKER)
@@ -137,7 +137,7 @@ def test_an_update_that_arrives_after_another_took_over_changes_nothing(
         time.sleep(0.2)
         deployment.send_signal(signal.SIGCONT)
     deployment.instance.wait(lambda: "DNS updates stopped" in deployment.instance.log)
-    assert_unchanged(deployment, zone_version)
+    assert_zone_stays_unchanged(deployment, zone_version)
     assert deployment.served_octets() == {"1", "2"}
     assert deployment.dns_setup.markers() == [RIVAL_MARKER]
 

@@ -11,9 +11,16 @@ from pathlib import Path
 import pytest
 
 from tests.system.providers.bind_deployment import BindDeployment
-from tests.system.servers.named import ADMIN_KEY, KEY, Named, NamedZone, StartNamed, key_statement
+from tests.system.servers.named import (
+    ADMIN_KEY,
+    DNSLB_TSIG_KEY,
+    Named,
+    NamedZone,
+    StartNamed,
+    key_statement,
+)
 
-ROTATED_KEY = replace(KEY, secret=b"the secret that comes after it, as long")
+ROTATED_KEY = replace(DNSLB_TSIG_KEY, secret=b"the secret that comes after it, as long")
 
 
 @pytest.fixture
@@ -45,7 +52,9 @@ def assert_healthy(deployment: BindDeployment) -> None:
 
 def test_a_rotated_key_needs_no_restart(deployment: BindDeployment, tmp_path: Path) -> None:
     named_conf = deployment.named.directory / "named.conf"
-    old_secret, new_secret = (base64.b64encode(key.secret).decode() for key in (KEY, ROTATED_KEY))
+    old_secret, new_secret = (
+        base64.b64encode(key.secret).decode() for key in (DNSLB_TSIG_KEY, ROTATED_KEY)
+    )
     named_conf.write_text(named_conf.read_text().replace(old_secret, new_secret))
     deployment.named.rndc("reconfig")
     reload_with_rotated_key(deployment, tmp_path, deployment.named, deployment.named.port)

@@ -37,7 +37,7 @@ def test_new_leader_restores_deleted_records_with_their_proxy_and_attributes(
         cluster.endpoints[1].down()
         cluster.wait(lambda: "verified through the provider's API" in cluster[leader].log)
         cluster.stop(leader, signal.SIGKILL)
-        api.put(WWW, "A", 0, ())
+        api.put_rrset(WWW, "A", 0, ())
         cluster.endpoints[1].up()
         cluster.wait(lambda: len(api.fields_at(WWW)) == 2)
         cluster.close()

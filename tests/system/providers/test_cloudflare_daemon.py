@@ -48,7 +48,7 @@ def start_and_adopt(harness: DaemonHarness, *flags: str) -> None:
     harness.wait(lambda: IP_B in state_path.read_text())
 
 
-def check_provider(harness: DaemonHarness, *flags: str) -> tuple[int, str]:
+def run_provider_check(harness: DaemonHarness, *flags: str) -> tuple[int, str]:
     result = daemons.run("check", "provider", "-cfg", str(harness.config), *flags)
     return result.returncode, " ".join((result.stdout + result.stderr).split())
 
@@ -58,7 +58,7 @@ def test_check_provider_names_the_missing_write_permission(
     daemon_harness: DaemonHarness, cloudflare_api: Cloudflare
 ) -> None:
     cloudflare_api.is_read_only = True
-    exit_code, output = check_provider(daemon_harness)
+    exit_code, output = run_provider_check(daemon_harness)
     assert exit_code == 1
     assert f"Zone:DNS:Edit for {ZONE}" in output
     assert "a failover does not wait for a TTL" in output
@@ -74,7 +74,7 @@ def test_canary_reports_whether_a_stale_batch_is_rejected(
         checks_batch_ids,
         dict(cloudflare_api.records_by_id),
     )
-    exit_code, output = check_provider(daemon_harness, "--canary", f"canary.{ZONE}")
+    exit_code, output = run_provider_check(daemon_harness, "--canary", f"canary.{ZONE}")
     assert exit_code == 0
     assert ("Cloudflare itself also refused a stale write" in output) == checks_batch_ids
     assert "instead of" not in output

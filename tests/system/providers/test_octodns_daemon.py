@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from tests.system.harness import DaemonHarness
-from tests.system.servers.named import KEY, NamedZone, StartNamed
+from tests.system.servers.named import DNSLB_TSIG_KEY, NamedZone, StartNamed
 
 FOREIGN_RECORDS = {
     "": [{"type": "NS", "values": ["ns1.example.net.", "ns2.example.net."]}],
@@ -42,7 +42,7 @@ class OctodnsDeployment:
         zone: dict[str, Any] = yaml.safe_load(self.file.read_text())
         return zone
 
-    def wait_octets(self, *octets: str) -> None:
+    def wait_for_last_octets(self, *octets: str) -> None:
         expected_ips = {f"192.0.2.{octet}" for octet in octets}
 
         def is_published() -> bool:
@@ -68,12 +68,12 @@ def test_failover_and_recovery_leave_foreign_records_unchanged(
     harness.start()
     assert harness.stop() == 0
     harness.start()
-    deployment.wait_octets("1", "2")
+    deployment.wait_for_last_octets("1", "2")
     assert deployment.zone["_dnslb"]["value"].startswith("dnslb owner=tests epoch=")
     harness.endpoints[1].down()
-    deployment.wait_octets("1")
+    deployment.wait_for_last_octets("1")
     harness.endpoints[1].up()
-    deployment.wait_octets("1", "2")
+    deployment.wait_for_last_octets("1", "2")
     status = harness.json("status")
     assert (status["provider"], status["fenced"]) == ("octodns", False)
     assert {name: deployment.zone[name] for name in FOREIGN_RECORDS} == {
@@ -81,7 +81,7 @@ def test_failover_and_recovery_leave_foreign_records_unchanged(
         "mail": {"type": "A", "value": "198.51.100.25"},
     }
     assert harness.stop(signal.SIGTERM) == 0
-    deployment.wait_octets("1", "2")
+    deployment.wait_for_last_octets("1", "2")
 
 
 def test_externally_removed_records_are_detected_by_querying_name_servers(
@@ -97,8 +97,8 @@ def test_externally_removed_records_are_detected_by_querying_name_servers(
     with harness.config.open("a") as config_file:
         config_file.write(
             f'[octodns]\nhost = "127.0.0.1"\nport = {server.port}\ndnslb-zones = "example.org"\n'
-            f'key_name = "{KEY.name}."\nkey_algorithm = "{KEY.algorithm}"\n'
-            f'key_secret = "{b64encode(KEY.secret).decode()}"\n'
+            f'key_name = "{DNSLB_TSIG_KEY.name}."\nkey_algorithm = "{DNSLB_TSIG_KEY.algorithm}"\n'
+            f'key_secret = "{b64encode(DNSLB_TSIG_KEY.secret).decode()}"\n'
         )
     try:
         # After a clean end, the next run need not wait for a predecessor's write.

@@ -9,7 +9,7 @@ import pytest
 
 from tests.system import daemons
 from tests.system.harness import DaemonHarness
-from tests.system.servers.pdns import API_KEY, Pdns, pdns, pdns_server, rrset
+from tests.system.servers.pdns import API_KEY, Pdns, make_api_rrset, pdns, pdns_server
 
 __all__ = ["pdns", "pdns_server"]
 ZONE, WWW_A_KEY = "example.org", ("www.example.org", "A")
@@ -17,7 +17,7 @@ ZONE, WWW_A_KEY = "example.org", ("www.example.org", "A")
 
 @pytest.fixture
 def daemon_harness(tmp_path: Path, pdns: Pdns) -> Iterator[DaemonHarness]:
-    pdns.add_zone(ZONE, rrset("mail.example.org", "A", "198.51.100.25"))
+    pdns.add_zone(ZONE, make_api_rrset("mail.example.org", "A", "198.51.100.25"))
     (tmp_path / "key").write_text(f"{API_KEY}\n")
     provider_toml = (
         f'provider = "powerdns"\nowner-id = "tests"\npowerdns-url = "{pdns.url}"\n'
@@ -31,7 +31,7 @@ def daemon_harness(tmp_path: Path, pdns: Pdns) -> Iterator[DaemonHarness]:
 def test_failover_and_recovery_leave_foreign_records_unchanged(
     daemon_harness: DaemonHarness, pdns: Pdns
 ) -> None:
-    def wait_octets(*octets: int) -> None:
+    def wait_for_last_octets(*octets: int) -> None:
         expected_ips = [f"192.0.2.{octet}" for octet in octets]
         daemon_harness.wait(lambda: pdns.records(ZONE).get(WWW_A_KEY, (0, []))[1] == expected_ips)
 
@@ -40,13 +40,13 @@ def test_failover_and_recovery_leave_foreign_records_unchanged(
     daemon_harness.start()
     assert daemon_harness.stop() == 0
     daemon_harness.start()
-    wait_octets(1, 2)
+    wait_for_last_octets(1, 2)
     # The name server itself was queried.
     daemon_harness.wait(lambda: "event=published" in daemon_harness.log)
     daemon_harness.endpoints[1].down()
-    wait_octets(1)
+    wait_for_last_octets(1)
     daemon_harness.endpoints[1].up()
-    wait_octets(1, 2)
+    wait_for_last_octets(1, 2)
     status = daemon_harness.json("status")
     assert (status["provider"], status["fenced"]) == ("powerdns", False)
     assert foreign_by_key.items() <= pdns.records(ZONE).items()

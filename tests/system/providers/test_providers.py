@@ -6,7 +6,13 @@ from pathlib import Path
 
 from tests.system.daemons import run
 from tests.system.harness import DaemonHarness
-from tests.system.servers.named import KEY, NamedZone, StartNamed, key_statement, start_named
+from tests.system.servers.named import (
+    DNSLB_TSIG_KEY,
+    NamedZone,
+    StartNamed,
+    key_statement,
+    start_named,
+)
 
 __all__ = ["start_named"]
 DB_FQDN = "db.corp.example"
@@ -18,7 +24,7 @@ def test_a_provider_that_is_down_delays_nothing_at_the_other(
     server = start_named(NamedZone("corp.example"))
     server.stop()
     key_path = tmp_path / "tsig.key"
-    key_path.write_text(key_statement(KEY))
+    key_path.write_text(key_statement(DNSLB_TSIG_KEY))
     key_path.chmod(0o600)
     harness = DaemonHarness(tmp_path, publisher='owner-id = "tests"\n')
     harness.more = f"""

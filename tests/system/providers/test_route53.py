@@ -21,7 +21,7 @@ from tests.providers.route53.harness import MARKER_NAME, use_fake_aws_credential
 from tests.system.daemon.names_file import DOMAIN, WEB, declare_names
 from tests.system.harness import DaemonHarness, Endpoint
 
-WWW, CANARY = f"www.{ZONE}", f"canary.{ZONE}"
+WWW, CANARY_NAME = f"www.{ZONE}", f"canary.{ZONE}"
 TOP_LEVEL_TOML = 'election = "singleton"\nowner-id = "tests"\n'
 LB = f'[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n'
 
@@ -34,11 +34,11 @@ def moto_route53(monkeypatch: pytest.MonkeyPatch) -> Iterator[MotoRoute53]:
     account = MotoRoute53()
     with account.serving():
         account.add_zone(ZONE)
-        account.put(WWW, "A", 60, ["192.0.2.1", "192.0.2.2"])
+        account.put_rrset(WWW, "A", 60, ["192.0.2.1", "192.0.2.2"])
         yield account
 
 
-def provider_keys(moto_route53: MotoRoute53) -> str:
+def provider_toml(moto_route53: MotoRoute53) -> str:
     return f'route53-url = "{moto_route53.url}"\nverify-servers = "off"\n'
 
 
@@ -47,7 +47,7 @@ def check_provider(
 ) -> tuple[int, Any]:
     path = directory / "dnslb.toml"
     path.write_text(
-        f'{TOP_LEVEL_TOML}[provider.aws]\ntype = "route53"\n{provider_keys(moto_route53)}{LB}'
+        f'{TOP_LEVEL_TOML}[provider.aws]\ntype = "route53"\n{provider_toml(moto_route53)}{LB}'
     )
     exit_code = run(["check", "provider", "--config", str(path), "--json", *flags])
     return exit_code, json.loads(capsys.readouterr().out)
@@ -57,7 +57,7 @@ def test_canary_tests_the_condition_and_leaves_nothing_behind(
     moto_route53: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     old_rrsets_by_key = moto_route53.rrsets()
-    exit_code, report = check_provider(moto_route53, tmp_path, capsys, "--canary", CANARY)
+    exit_code, report = check_provider(moto_route53, tmp_path, capsys, "--canary", CANARY_NAME)
     assert (exit_code, report["canary"]["condition"], report["canary"]["left"]) == (
         0,
         "holds",
@@ -125,7 +125,7 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
     def served_addresses() -> list[str]:
         return moto_route53.rrsets().get((WWW, "A"), (0, []))[1]
 
-    def record_history() -> list[object]:
+    def zone_history_without_marker() -> list[object]:
         return [
             {key: rrset for key, rrset in zone.items() if key[0] != MARKER_NAME}
             for zone in moto_route53.history
@@ -133,7 +133,7 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
 
     monkeypatch.setenv("AWS_ENDPOINT_URL", moto_route53.url)
     monkeypatch.setenv("AWS_DEFAULT_REGION", "us-east-1")
-    moto_route53.put(WWW, "A", 60, [])
+    moto_route53.put_rrset(WWW, "A", 60, [])
     octodns_toml = 'provider = "octodns"\noctodns-class = "octodns_route53.Route53Provider"\n'
     harness = DaemonHarness(tmp_path, endpoints=3, publisher=f'owner-id = "tests"\n{octodns_toml}')
     try:
@@ -142,10 +142,10 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
         harness.endpoints[2].down()
         harness.wait(lambda: len(harness.json(f"why/{WWW}")["published"] or ()) == 2)
         assert harness.stop() == 0
-        old_records = record_history()[-1]
+        old_records = zone_history_without_marker()[-1]
         moto_route53.history.clear()
         harness.provider_toml = (
-            f'owner-id = "tests"\nprovider = "route53"\n{provider_keys(moto_route53)}'
+            f'owner-id = "tests"\nprovider = "route53"\n{provider_toml(moto_route53)}'
         )
         harness.configure()
         harness.start()
@@ -154,7 +154,7 @@ def test_switch_from_octodns_changes_no_record_and_holds_no_change(
                 moto_route53.history != [] and harness.json(f"why/{WWW}")["published"] is not None
             )
         )
-        assert all(zone == old_records for zone in record_history())
+        assert all(zone == old_records for zone in zone_history_without_marker())
         assert harness.json("status")["held_changes"] == 0
         harness.endpoints[2].up()
         harness.wait(lambda: len(served_addresses()) == 3)
@@ -173,10 +173,10 @@ def test_addresses_of_a_discovered_name_choose_among_its_zones(
     private_zone.add_rrset(
         {"Name": f"{WEB}.", "Type": "A", "TTL": 60, "ResourceRecords": ["10.0.0.1"]}
     )
-    moto_route53.put(WEB, "A", 60, ["192.0.2.1", "192.0.2.9"])
+    moto_route53.put_rrset(WEB, "A", 60, ["192.0.2.1", "192.0.2.9"])
     (path := tmp_path / "dnslb.toml").write_text(
         f'{TOP_LEVEL_TOML}provider = "route53"\nstate-dir = "{tmp_path}"\n'
-        f"{provider_keys(moto_route53)}" + declare_names(tmp_path, [endpoint := Endpoint()], WEB)
+        f"{provider_toml(moto_route53)}" + declare_names(tmp_path, [endpoint := Endpoint()], WEB)
     )
     run(["plan", "--config", str(path), "--json"])
     endpoint.down()

@@ -13,14 +13,14 @@ from tests.system.daemons import run
 from tests.system.harness import DaemonHarness
 from tests.system.servers.named import (
     ADMIN_KEY,
-    KEY,
-    ZONE_HEAD,
+    DNSLB_TSIG_KEY,
+    ZONE_HEADER,
     Named,
     NamedZone,
     StartNamed,
-    dns_key,
     key_statement,
     start_named,
+    to_dnspython_key,
 )
 
 __all__ = ["start_named"]
@@ -29,7 +29,7 @@ INTRANET_NAME = "intranet.example.org"
 
 def make_split_horizon_instance(tmp_path: Path, server: Named) -> DaemonHarness:
     key_path = tmp_path / "tsig.key"
-    key_path.write_text(key_statement(KEY))
+    key_path.write_text(key_statement(DNSLB_TSIG_KEY))
     key_path.chmod(0o600)
     harness = DaemonHarness(tmp_path, publisher='owner-id = "tests"\n')
     endpoints_toml = ", ".join(
@@ -119,14 +119,14 @@ def test_both_views_follow_one_health_while_one_of_them_is_down(
         harness.close()
 
 
-KEYS_BY_VIEW = {"outside": KEY, "inside": ADMIN_KEY}
+KEYS_BY_VIEW = {"outside": DNSLB_TSIG_KEY, "inside": ADMIN_KEY}
 
 
 def serve_views(server: Named) -> None:
     """The key chooses the view."""
     named_conf = server.directory / "named.conf"
     for view, key in KEYS_BY_VIEW.items():
-        (zone_path := server.directory / f"{view}.db").write_text(ZONE_HEAD)
+        (zone_path := server.directory / f"{view}.db").write_text(ZONE_HEADER)
         (key_path := server.directory / f"{view}.key").write_text(key_statement(key))
         key_path.chmod(0o600)
         acl = f'{{ key "{key.name}."; }};'
@@ -140,7 +140,7 @@ def serve_views(server: Named) -> None:
 def served_octets(server: Named, view: str) -> set[str]:
     """Return the last octets of www's addresses."""
     query = dns.message.make_query("www.example.org", "A")
-    query.use_tsig(dns_key(KEYS_BY_VIEW[view]))
+    query.use_tsig(to_dnspython_key(KEYS_BY_VIEW[view]))
     response = dns.query.tcp(query, server.address[0], port=server.port, timeout=WAIT_TIMEOUT_S)
     return {rdata.to_text().rpartition(".")[2] for rrset in response.answer for rdata in rrset}
 
@@ -164,7 +164,7 @@ def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
         result = harness.ctl(*arguments)
         assert result.returncode == 0, result
 
-    def wait_octets(outside: str, inside: str) -> None:
+    def wait_for_last_octets(outside: str, inside: str) -> None:
         harness.wait(
             lambda: (
                 [served_octets(server, view) for view in KEYS_BY_VIEW] == [{*outside}, {*inside}]
@@ -174,13 +174,13 @@ def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
     try:
         configure("outside")
         harness.start()
-        wait_octets("1234", "")
+        wait_for_last_octets("1234", "")
         configure("inside", "outside")
         ctl("reload")
-        wait_octets("1234", "1234")
+        wait_for_last_octets("1234", "1234")
         ctl("drain", "192.0.2.1", "--lb", "www.example.org@outside", "--reason", "x")
         ctl("drain", "192.0.2.2", "--lb", "www.example.org@inside", "--reason", "x")
-        wait_octets("234", "134")
+        wait_for_last_octets("234", "134")
         for view in KEYS_BY_VIEW:
             name = f"www.example.org@{view}"
             assert f"--lb {name} clear " in " ".join(harness.ctl("why", name).stdout.split())
@@ -188,17 +188,17 @@ def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
         ctl("reload")
         harness.wait(lambda: "provider outside was removed" in harness.log)
         harness.endpoints[2].down()
-        wait_octets("234", "14")
+        wait_for_last_octets("234", "14")
         configure("outside", "inside")
         ctl("reload")
-        wait_octets("24", "14")
+        wait_for_last_octets("24", "14")
         harness.stop()
         configure("inside")
         harness.start()
         harness.endpoints[2].up()
-        wait_octets("24", "134")
+        wait_for_last_octets("24", "134")
         ctl("clear", "192.0.2.2", "--lb", "www.example.org")
-        wait_octets("24", "1234")
+        wait_for_last_octets("24", "1234")
         assert harness.json("why/www.example.org")["name"] == "www.example.org@inside"
         configure("outside", "inside")
         refusal_result = run("fence", "reset", "example.org", "--yes", "-cfg", str(harness.config))

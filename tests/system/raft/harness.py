@@ -66,7 +66,7 @@ class Cluster:
     - ``cert_paths_by_member``: each member's key pair, as a path without extension, with ca.crt
       beside it.
     - ``netns_by_member``, ``web``: the namespaces of the members, by name, and of the endpoints.
-    - ``profile``: one of dnslb's, which lose leaders on a busy machine, or
+    - ``timing_profile``: one of dnslb's, which lose leaders on a busy machine, or
       `daemons.relax_leader_timeout`.
     - ``omitted_indexes_by_member``: for each member, the endpoints (from 1) that its configuration
       omits.
@@ -93,7 +93,7 @@ class Cluster:
         self.omitted_indexes_by_member: dict[str, set[int]] = {}
         self.lb = lb
         self.lb_toml = lb_toml
-        self.profile = profile
+        self.timing_profile = profile
         self.endpoints = [Endpoint(web) for _ in range(endpoints)]
         names = [f"m{i}" for i in range(1, size + 1)]
         self.hosts_by_name = {
@@ -118,7 +118,7 @@ class Cluster:
             tls_toml = f'raft-ca = "{cert_path.parent / "ca.crt"}"\nraft-crt = "{cert_path}.crt"\n'
             tls_toml += f'raft-key = "{cert_path}.key"\n'
         path = self.directory / f"{member_host.name}.toml"
-        profile = "wan" if self.profile == "steady" else self.profile
+        profile = "wan" if self.timing_profile == "steady" else self.timing_profile
         path.write_text(
             f'election = "raft"\nraft-profile = "{profile}"\n'
             f'instance-identifier = "{member_host.name}"\n'
@@ -133,7 +133,7 @@ class Cluster:
 
     def start(self, name: str, *flags: str) -> MemberHost:
         member_host = self.hosts_by_name[name]
-        preset = "steady" if self.profile == "steady" else ""
+        preset = "steady" if self.timing_profile == "steady" else ""
         with member_host.log_file.open("ab") as log:
             args = ["-cfg", str(self.configure(member_host)), *flags]
             environ = {**os.environ, "MEMBER": name}

@@ -22,7 +22,7 @@ from tests.system.harness import Endpoint
 from tests.system.servers.named import Named
 
 POLL_INTERVAL_S = 0.03
-RESPONSE_S_MAX = 10.0
+RESPONSE_TIMEOUT_S = 10.0
 
 
 @dataclass
@@ -65,7 +65,7 @@ class DnsObserver:
         ]
         with named.netns.inside():
             self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-        self._socket.settimeout(RESPONSE_S_MAX)
+        self._socket.settimeout(RESPONSE_TIMEOUT_S)
         self._socket.connect(named.address)
         self._lock = threading.Lock()
         self._violations: list[str] = []

@@ -27,7 +27,7 @@ ENDPOINT_COUNT = 4
 # No cooldown, or after a few failures no address would return during the test. Only a refused
 # connection is a failure, so that machine load does not count as one.
 LB = "up-after = 0\ninterval = 0.2\ntimeout = 5"
-STEP_S_MAX = 0.4
+STEP_PAUSE_S_MAX = 0.4
 OUTAGE_S_MAX = 1.5
 LONG_RUN_S = 600.0
 
@@ -45,11 +45,11 @@ class ObservedDeployment:
         self.wait(lambda: self.observer.is_settled)
 
     def wait(self, condition: Callable[[], bool]) -> None:
-        def check_and_test() -> bool:
+        def check_invariants_and_condition() -> bool:
             self.observer.assert_no_violations()
             return condition()
 
-        self.cluster.wait(check_and_test)
+        self.cluster.wait(check_invariants_and_condition)
 
     def assert_converged(self) -> None:
         """Check that all members run and agree, all endpoints are published, and nothing else
@@ -120,15 +120,17 @@ class FaultInjector:
             if time.monotonic() >= due_at:
                 del self.recoveries_by_member[name]
                 recover()
-        self.rng.choice((self.stop_members, self.endpoint, self.endpoint))()
-        time.sleep(self.rng.uniform(0, STEP_S_MAX))
+        self.rng.choice(
+            (self.stop_members, self.toggle_random_endpoint, self.toggle_random_endpoint)
+        )()
+        time.sleep(self.rng.uniform(0, STEP_PAUSE_S_MAX))
 
     def recover_members(self) -> None:
         for _, recover in self.recoveries_by_member.values():
             recover()
         self.recoveries_by_member.clear()
 
-    def endpoint(self) -> None:
+    def toggle_random_endpoint(self) -> None:
         observer = self.deployment.observer
         address = self.rng.choice(sorted(observer.states_by_ip))
         endpoint_state = observer.states_by_ip[address]
@@ -238,7 +240,7 @@ def check_stale_write(deployment: ObservedDeployment) -> None:
     old_token = observer.token
     deployment.proxy.hold_next_update()
     observer.fail_endpoint("192.0.2.1")
-    assert deployment.proxy.message_held.wait(timeout=WAIT_TIMEOUT_S)
+    assert deployment.proxy.message_held_event.wait(timeout=WAIT_TIMEOUT_S)
     cluster.send_signal(leader, signal.SIGSTOP)
     deployment.wait(lambda: not observer.states_by_ip["192.0.2.1"].published)
     assert observer.token != old_token

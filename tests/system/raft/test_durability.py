@@ -22,7 +22,7 @@ from tests.system.raft.harness import Cluster
 MakeCluster = Callable[..., Cluster]
 LB = "www.example.org"
 # A client gets a response within this time, or the outcome is unknown.
-RESPONSE_S = 8.0
+RESPONSE_TIMEOUT_S = 8.0
 
 
 @dataclass
@@ -61,7 +61,7 @@ class Operator:
 
 
 def post_command(cluster: Cluster, name: str, address: str, **fields: str) -> None:
-    client = cluster.client(name, RESPONSE_S)
+    client = cluster.client(name, RESPONSE_TIMEOUT_S)
     client.post("/commands", {"subjects": [address], "lb": LB, **fields})
 
 
@@ -105,7 +105,7 @@ def wait_for_agreed_reasons(cluster: Cluster) -> dict[str, str | None]:
     def try_pause() -> bool:
         try:
             command = {"kind": "pause", "reason": barrier_reason}
-            cluster.client("m1", RESPONSE_S).post("/commands", command)
+            cluster.client("m1", RESPONSE_TIMEOUT_S).post("/commands", command)
         except Failed:
             return False
         return True

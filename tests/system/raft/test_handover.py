@@ -15,7 +15,7 @@ def proxy_flags(proxy):
     return "-bind-server", f"{HOST}:{proxy.port}"
 
 
-def leader_of(members):
+def wait_for_leader(members):
     return members.leader() if isinstance(members, Cluster) else members.wait_for_holder()
 
 
@@ -25,11 +25,11 @@ def alert_keys(status):
 
 def fail_over_without_the_leader(members, dns_setup, proxy, leader, successor):
     members.wait(lambda: dns_setup.values(WWW) == {IP_A, IP_B})
-    assert leader_of(members) == leader
+    assert wait_for_leader(members) == leader
     proxy.drop_all()
     members.endpoints[1].down()
     members.wait(lambda: dns_setup.values(WWW) == {IP_A})
-    assert leader_of(members) == successor
+    assert wait_for_leader(members) == successor
     members.wait(lambda: ("provider-unreachable", leader) in alert_keys(members.status(leader)))
     assert f"{leader} handed the leadership over to {successor}" in members[leader].log
 
@@ -58,7 +58,7 @@ def test_lease_holder_hands_over_to_the_replica_that_reaches_bind(
     fleet = make_fleet(publisher=dns_setup.toml, size=3)
     with closing(HoldingProxy((HOST, dns_setup.named.port))) as proxy:
         fleet.start("r1", flags=proxy_flags(proxy))
-        assert leader_of(fleet) == "r1"
+        assert wait_for_leader(fleet) == "r1"
         fleet.start("r2", flags=proxy_flags(proxy))
         fleet.start("r3")
         fail_over_without_the_leader(fleet, dns_setup, proxy, "r1", "r3")

@@ -16,16 +16,21 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.election.raft.network.handshake import MAGIC, Hello, encode_frame, encode_greeting_frame
+from dnslb.election.raft.network.handshake import (
+    PROTOCOL_MAGIC,
+    Hello,
+    encode_frame,
+    encode_handshake_frame,
+)
 from dnslbctl.client import Failed
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.raft.harness import Cluster
 
 MakeCluster = Callable[..., Cluster]
 FLOOD_BYTES = 4 * 1024 * 1024
-GROWTH_KB_MAX = 16 * 1024
+RSS_GROWTH_KB_MAX = 16 * 1024
 TLS_HANDSHAKE_PREFIX = b"\x16\x03\x01\x40\x00\x01\x00\x3f\xfc\x03\x03"
-FOREIGN_HELLO = encode_greeting_frame(Hello("zz", "m1", "c0ffee", "ab", 1))
+FOREIGN_HELLO = encode_handshake_frame(Hello("zz", "m1", "c0ffee", "ab", 1))
 Attack = Callable[[str, random.Random], None]
 
 
@@ -91,7 +96,7 @@ def exhaust_slots(address: str, rng: random.Random) -> None:
                 sock = stack.enter_context(
                     socket.create_connection(_split_address(address), timeout=5)
                 )
-                sock.sendall(MAGIC[: i % (len(MAGIC) + 1)])
+                sock.sendall(PROTOCOL_MAGIC[: i % (len(PROTOCOL_MAGIC) + 1)])
         time.sleep(1.0)
 
 
@@ -101,15 +106,17 @@ def _split_address(address: str) -> tuple[str, int]:
 
 
 ATTACKS: dict[str, Attack] = {
-    "a huge length": make_send_attack(MAGIC, b"\xff\xff\xff\xff", flood_chunk=bytes(65_536)),
-    "no length": make_send_attack(MAGIC, bytes(4), flood_chunk=bytes(65_536)),
-    "a greeting of garbage": make_send_attack(MAGIC, encode_frame(b"\xc1" * 2000)),
-    "a greeting nested deeply": make_send_attack(MAGIC, encode_frame(b"\x91" * 2000)),
-    "a stranger that goes on": make_send_attack(
-        MAGIC, FOREIGN_HELLO, flood_chunk=encode_frame(bytes(60_000))
+    "a huge length": make_send_attack(
+        PROTOCOL_MAGIC, b"\xff\xff\xff\xff", flood_chunk=bytes(65_536)
     ),
-    "half a greeting": make_truncation_attack(MAGIC, FOREIGN_HELLO),
-    "a dripping greeting": make_slow_attack(MAGIC + FOREIGN_HELLO),
+    "no length": make_send_attack(PROTOCOL_MAGIC, bytes(4), flood_chunk=bytes(65_536)),
+    "a greeting of garbage": make_send_attack(PROTOCOL_MAGIC, encode_frame(b"\xc1" * 2000)),
+    "a greeting nested deeply": make_send_attack(PROTOCOL_MAGIC, encode_frame(b"\x91" * 2000)),
+    "a stranger that goes on": make_send_attack(
+        PROTOCOL_MAGIC, FOREIGN_HELLO, flood_chunk=encode_frame(bytes(60_000))
+    ),
+    "half a greeting": make_truncation_attack(PROTOCOL_MAGIC, FOREIGN_HELLO),
+    "a dripping greeting": make_slow_attack(PROTOCOL_MAGIC + FOREIGN_HELLO),
     "a dripping request": make_slow_attack(
         b"GET /v1/status HTTP/1.1\r\nHost: x\r\nA: " + b"y" * 30
     ),
@@ -170,7 +177,7 @@ def run_attacks(cluster: Cluster, name: str) -> None:
         drain_future.result()
     assert len(drain_results) > 10
     assert all(drain_results)
-    assert rss_samples_kb[1] - rss_samples_kb[0] < GROWTH_KB_MAX
+    assert rss_samples_kb[1] - rss_samples_kb[0] < RSS_GROWTH_KB_MAX
 
 
 @pytest.mark.slow

@@ -15,7 +15,7 @@ from tests.system.provider_setups import BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 
-RUN_S = 3600.0
+RUN_DURATION_S = 3600.0
 CHANGES_PER_S = 4
 SAMPLE_COUNT = 60
 ENDPOINT_COUNT = 24
@@ -32,7 +32,7 @@ class ResourceUsage(NamedTuple):
     fd_count: int
 
 
-def usage_of(cluster: Cluster, name: str) -> ResourceUsage:
+def measure_resource_usage(cluster: Cluster, name: str) -> ResourceUsage:
     process = cluster[name].process
     assert process is not None
     proc_dir = Path("/proc") / str(process.pid)
@@ -62,7 +62,7 @@ def test_resource_use_levels_off_during_an_hour_of_changes(
     samples_by_member: dict[str, list[ResourceUsage]] = {name: [] for name in cluster.hosts_by_name}
     started_at = time.monotonic()
     for sample_number in range(1, SAMPLE_COUNT + 1):
-        while time.monotonic() < started_at + sample_number * RUN_S / SAMPLE_COUNT:
+        while time.monotonic() < started_at + sample_number * RUN_DURATION_S / SAMPLE_COUNT:
             if len(down_indexes) >= ENDPOINT_COUNT // 4:
                 cluster.endpoints[down_indexes.pop(0)].up()
             else:
@@ -71,7 +71,7 @@ def test_resource_use_levels_off_during_an_hour_of_changes(
                 down_indexes.append(index)
             time.sleep(1 / CHANGES_PER_S)
         for name, samples in samples_by_member.items():
-            samples.append(usage_of(cluster, name))
+            samples.append(measure_resource_usage(cluster, name))
         print({name: samples[-1] for name, samples in samples_by_member.items()})
     assert (cluster.leader(), cluster.status(leader)["term"]) == (leader, term)
     for samples in samples_by_member.values():

@@ -62,11 +62,11 @@ class MultiHostDeployment:
         self.cluster.close()
 
     def wait(self, condition: Callable[[], bool]) -> None:
-        def check_and_test() -> bool:
+        def check_invariants_and_condition() -> bool:
             self.observer.assert_no_violations()
             return condition()
 
-        self.cluster.wait(check_and_test)
+        self.cluster.wait(check_invariants_and_condition)
 
     def peers_of(self, name: str) -> list[str]:
         return [member for member in MEMBERS if member != name]
@@ -77,7 +77,7 @@ class MultiHostDeployment:
     def alert_kinds(self, name: str) -> set[str]:
         return {alert["kind"] for alert in self.cluster.status(name)["attention"]}
 
-    def writers(self) -> list[str]:
+    def update_senders(self) -> list[str]:
         """Return the sender of each update that the server accepted, in order."""
         hosts_by_address = {netns.address: name for name, netns in self.network.hosts.items()}
         return [
@@ -173,7 +173,7 @@ def test_a_leader_that_is_cut_off_writes_nothing_any_more(
     successor = deployment.cluster.leader(exclude=old_leader)
     deployment.wait(lambda: deployment.role(old_leader) != "leader")
     deployment.fail_endpoint("192.0.2.1")
-    write_count = len(deployment.writers())
+    write_count = len(deployment.update_senders())
     deployment.recover_endpoint("192.0.2.1")
     message = f"{old_leader} (this member) is no longer the leader"
     deployment.wait(lambda: message in deployment.cluster.ctl(old_leader, "events").stdout)
@@ -182,8 +182,8 @@ def test_a_leader_that_is_cut_off_writes_nothing_any_more(
         f"error alert firing: {old_leader} cannot find a leader"
         in deployment.cluster[old_leader].log
     )
-    assert deployment.writers()[write_count:]
-    assert old_leader not in deployment.writers()[write_count:]
+    assert deployment.update_senders()[write_count:]
+    assert old_leader not in deployment.update_senders()[write_count:]
     deployment.network.heal(*routes)
     deployment.assert_converged()
     print(f"{old_leader} was cut off, {successor} led; terms {deployment.observer.stats.terms}")
@@ -201,7 +201,7 @@ def test_nothing_is_written_if_no_member_reaches_a_majority(
     zone_version = deployment.dns_setup.version()
     deployment.observer.fail_endpoint("192.0.2.1")
     for name in MEMBERS:
-        deployment.wait(lambda name=name: dead(deployment, name, "192.0.2.1"))  # type: ignore[misc]
+        deployment.wait(lambda name=name: down(deployment, name, "192.0.2.1"))  # type: ignore[misc]
     assert deployment.dns_setup.version() == zone_version
     assert deployment.observer.states_by_ip["192.0.2.1"].published
     deployment.network.heal(*routes)
@@ -210,7 +210,7 @@ def test_nothing_is_written_if_no_member_reaches_a_majority(
     deployment.assert_converged()
 
 
-def dead(deployment: MultiHostDeployment, name: str, address: str) -> bool:
+def down(deployment: MultiHostDeployment, name: str, address: str) -> bool:
     """Return whether this member's agent reports the endpoint as down."""
     endpoints = deployment.cluster.client(name).get("/endpoints").value
     (endpoint,) = [endpoint for endpoint in endpoints if endpoint["address"] == address]

@@ -20,7 +20,7 @@ WWW = f"www.{ZONE}"
 DRAINED_IP = "192.0.2.4"
 SMALL_DISK_MEMBER = "m2"
 """The member whose disk fills up."""
-DECISIONS_MAX = 500
+DRAIN_COMMANDS_MAX = 500
 
 
 def drain(cluster: Cluster, name: str, reason: str) -> None:
@@ -181,7 +181,7 @@ def try_drain(cluster: Cluster, name: str, drain_reason: str) -> bool:
 def drain_until_exit(cluster: Cluster) -> set[str]:
     """Return what may then be in effect: the last acknowledged command, and any sent since."""
     valid_reasons = {"before"}
-    for i in range(DECISIONS_MAX):
+    for i in range(DRAIN_COMMANDS_MAX):
         drain_reason = f"at the end of the disk {i}"
         try:
             drain(cluster, SMALL_DISK_MEMBER, drain_reason)

@@ -94,7 +94,7 @@ def test_snapshot_restores_a_cluster_after_total_loss(dns_setup: BindSetup, tmp_
         cluster.endpoints[0].down()
         cluster.endpoints[0].up()
         cluster.wait(
-            lambda: dns_setup.markers() != [] and token_of(dns_setup).epoch > old_token.epoch
+            lambda: dns_setup.markers() != [] and marker_token(dns_setup).epoch > old_token.epoch
         )
         assert "kept" in cluster.ctl("m1", "overrides").stdout
         assert dns_setup.values(WWW) == {"192.0.2.2"}
@@ -102,5 +102,5 @@ def test_snapshot_restores_a_cluster_after_total_loss(dns_setup: BindSetup, tmp_
         cluster.close()
 
 
-def token_of(dns_setup: BindSetup) -> FencingToken:
+def marker_token(dns_setup: BindSetup) -> FencingToken:
     return marker.parse_marker(*dns_setup.markers())

@@ -30,12 +30,12 @@ def test_dns_stays_correct_across_leader_changes(
     deployment = RaftDeployment(make_cluster(provider_toml=dns_setup.toml, endpoints=2), dns_setup)
     for name in deployment.cluster.hosts_by_name:
         deployment.cluster.wait(partial(reports_all_published, deployment.cluster, name))
-    kill_leader(deployment)
-    command_at_follower(deployment)
-    suspend_leader(deployment)
-    kill_all_members(deployment)
+    check_leader_kill(deployment)
+    check_command_at_follower(deployment)
+    check_leader_suspension(deployment)
+    check_restart_of_all_members(deployment)
     old_leader = hand_over_at_sigterm(deployment)
-    restart_without_directory(deployment, old_leader)
+    check_restart_without_directory(deployment, old_leader)
     assert deployment.dns_setup.foreign() == deployment.foreign_records
 
 
@@ -43,7 +43,7 @@ def reports_all_published(cluster: Cluster, name: str) -> bool:
     return all(endpoint["published"] for endpoint in cluster.ctl_json(name, "endpoints"))
 
 
-def kill_leader(deployment: RaftDeployment) -> None:
+def check_leader_kill(deployment: RaftDeployment) -> None:
     """Another one takes the marker, and publishes what its agents saw in between."""
     cluster = deployment.cluster
     leader, old_token = cluster.leader(), deployment.fencing_token()
@@ -110,7 +110,7 @@ def check_previous_leader_history(
     )
 
 
-def suspend_leader(deployment: RaftDeployment) -> None:
+def check_leader_suspension(deployment: RaftDeployment) -> None:
     """A leader that resumes after a pause, with stale leadership and health, writes nothing."""
     cluster = deployment.cluster
     leader = cluster.leader()
@@ -130,7 +130,7 @@ def suspend_leader(deployment: RaftDeployment) -> None:
     assert deployment.fencing_token() == token
 
 
-def command_at_follower(deployment: RaftDeployment) -> None:
+def check_command_at_follower(deployment: RaftDeployment) -> None:
     """An operator need not know the leader, and an override survives the leader's failure."""
     cluster = deployment.cluster
     leader = cluster.leader()
@@ -152,7 +152,7 @@ def is_newest_change_applied(cluster: Cluster, name: str, *addresses: str) -> bo
     return (change["after"], change["state"]) == ([*addresses], "applied")
 
 
-def kill_all_members(deployment: RaftDeployment) -> None:
+def check_restart_of_all_members(deployment: RaftDeployment) -> None:
     cluster = deployment.cluster
     for name in cluster.hosts_by_name:
         cluster.stop(name, signal.SIGKILL)
@@ -168,7 +168,7 @@ def kill_all_members(deployment: RaftDeployment) -> None:
     deployment.wait_for_addresses("192.0.2.1", "192.0.2.2")
 
 
-def restart_without_directory(deployment: RaftDeployment, name: str) -> None:
+def check_restart_without_directory(deployment: RaftDeployment, name: str) -> None:
     """Its unit still has -raft-bootstrap, but it takes over nothing, and prints what to do."""
     cluster, token, serial = (
         deployment.cluster,

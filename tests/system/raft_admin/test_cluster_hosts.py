@@ -31,7 +31,7 @@ class Host:
         return self.log_file.read_text()
 
     def join_and_start(self) -> None:
-        cluster("join", f"{self.name}.dnslb", "-dir", str(self.directory))
+        run_cluster_command("join", f"{self.name}.dnslb", "-dir", str(self.directory))
         flags = (f"-cfg={self.directory}/dnslb.toml", f"-control-socket={self.directory}/s")
         with self.log_file.open("ab") as log:
             self.process = daemons.Process(*flags, stderr=log)
@@ -57,7 +57,7 @@ class Host:
         }
 
 
-def cluster(*args: str) -> None:
+def run_cluster_command(*args: str) -> None:
     result = daemons.run("cluster", *args)
     assert result.returncode == 0, result.stderr
 
@@ -82,7 +82,7 @@ def test_renewal_works_after_a_move_and_a_replacement(hosts: list[Host]) -> None
         wait_for(lambda: hosts, lambda: host_a.try_raft_command(*args))
 
     Path("all.toml").write_text('owner-id = "tests"\nport = 0\n')
-    cluster(
+    run_cluster_command(
         "new",
         *(f"{name}={address}" for name, address in address_by_member.items()),
         "-cfg",
@@ -97,21 +97,21 @@ def test_renewal_works_after_a_move_and_a_replacement(hosts: list[Host]) -> None
 
     host_b.stop()
     address_by_member["b"] = f"127.0.0.2:{free_port()}"
-    cluster("move", f"b={address_by_member['b']}")
+    run_cluster_command("move", f"b={address_by_member['b']}")
     host_b.join_and_start()
     change_membership("add_voter", "b", address_by_member["b"])
     wait_for(lambda: hosts, lambda: host_b.voter_addresses() == address_by_member)
 
     host_c.stop()
     address_by_member["d"] = address_by_member.pop("c")
-    cluster("remove", "c")
-    cluster("add", f"d={address_by_member['d']}")
+    run_cluster_command("remove", "c")
+    run_cluster_command("add", f"d={address_by_member['d']}")
     change_membership("remove_server", "c", "--yes")
     host_d.join_and_start()
     change_membership("add_voter", "d", address_by_member["d"])
     wait_for(lambda: hosts, lambda: host_d.voter_addresses() == address_by_member)
 
-    cluster("renew")
+    run_cluster_command("renew")
     for host in (host_b, host_d):
         host.stop()
         host.join_and_start()

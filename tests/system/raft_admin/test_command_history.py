@@ -6,7 +6,7 @@ import pytest
 
 from tests.system.raft_admin.command_history import CommandRecord, Outcome, find_violations
 
-DRAIN = CommandRecord("a", "drain", 2, 3, "acknowledged")
+DRAIN_RECORD = CommandRecord("a", "drain", 2, 3, "acknowledged")
 
 
 @pytest.mark.parametrize(
@@ -28,7 +28,7 @@ DRAIN = CommandRecord("a", "drain", 2, 3, "acknowledged")
 def test_final_values_that_a_clear_around_a_drain_explains(
     began_at: float, ended_at: float, outcome: Outcome, valid_final_values: set[str | None]
 ) -> None:
-    records = [DRAIN, CommandRecord("a", None, began_at, ended_at, outcome)]
+    records = [DRAIN_RECORD, CommandRecord("a", None, began_at, ended_at, outcome)]
     assert {
         value for value in ("drain", None, "other") if not any(find_violations(records, value))
     } == valid_final_values

@@ -137,11 +137,11 @@ def settle_and_read_reasons(cluster: Cluster, barrier_reason: str) -> dict[str, 
     return reasons_by_subject
 
 
-ALL_ROUNDS = pytest.param(300, marks=[pytest.mark.long, pytest.mark.timeout(2400)])
+LONG_ROUND_COUNT_PARAM = pytest.param(300, marks=[pytest.mark.long, pytest.mark.timeout(2400)])
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("round_count", [len(FAULTS), ALL_ROUNDS])
+@pytest.mark.parametrize("round_count", [len(FAULTS), LONG_ROUND_COUNT_PARAM])
 def test_some_order_of_the_commands_explains_the_final_state(
     make_cluster: MakeCluster, round_count: int
 ) -> None:

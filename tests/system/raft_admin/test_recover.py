@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.election import state_codec
-from dnslb.election.singleton import STATE_NAME
+from dnslb.election.singleton import STATE_FILE_NAME
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from tests.system import daemons
@@ -26,7 +26,9 @@ FUTURE_EPOCH = 4_102_444_800
 """An epoch that no wall clock has reached."""
 
 
-def recover(cluster: Cluster, member: str, *flags: str) -> subprocess.CompletedProcess[str]:
+def run_raft_recover(
+    cluster: Cluster, member: str, *flags: str
+) -> subprocess.CompletedProcess[str]:
     return daemons.run("raft", "recover", "-cfg", str(cluster.directory / f"{member}.toml"), *flags)
 
 
@@ -60,14 +62,14 @@ def test_recovered_member_fences_out_the_surviving_old_cluster(
     old_token, foreign_records = marker_token(dns_setup), dns_setup.foreign()
     dead_flags = ("--dead", "m1", "--dead", "m2")
 
-    refusal_result = recover(cluster, "m3", *dead_flags)
+    refusal_result = run_raft_recover(cluster, "m3", *dead_flags)
     assert refusal_result.returncode == 1
     assert "Only a stopped member can be recovered." in refusal_result.stderr
     cluster.stop("m3", signal.SIGKILL)
-    preview_result = recover(cluster, "m3")
+    preview_result = run_raft_recover(cluster, "m3")
     assert preview_result.returncode == 1
     assert "use --dead m1 --dead m2; nothing was changed" in preview_result.stderr
-    result = recover(cluster, "m3", *dead_flags)
+    result = run_raft_recover(cluster, "m3", *dead_flags)
     assert result.returncode == 0, result.stderr
     assert "After that, the provider (bind) rejects their writes" in result.stdout
 
@@ -109,7 +111,7 @@ def test_cluster_takes_over_from_a_single_instance_only_on_request(
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=2, size=1)
     (tmp_path / "single").mkdir(mode=0o700)
     future_state = state_codec.to_bytes(state_codec.SavedState(epoch=FUTURE_EPOCH))
-    (tmp_path / "single" / STATE_NAME).write_bytes(future_state)
+    (tmp_path / "single" / STATE_FILE_NAME).write_bytes(future_state)
     singleton_flags = ("-election", "singleton", "-state-dir", str(tmp_path / "single"))
     cluster.start("m1", *singleton_flags)
     cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"})

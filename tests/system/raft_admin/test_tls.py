@@ -13,17 +13,17 @@ import pytest
 from dnslb.cli.certificates.ca import CertificateAuthority, CertificateRequest
 from dnslb.election.raft.network.handshake import (
     HELLO_BYTES_MAX,
-    MAGIC,
+    PROTOCOL_MAGIC,
     FrameReader,
     HandshakeRefusal,
     Hello,
-    encode_greeting_frame,
+    encode_handshake_frame,
     greeting_from_bytes,
 )
 from dnslb.net.clock import wall_s
 from dnslbctl.client import Failed
 from tests.patience import WAIT_TIMEOUT_S
-from tests.system.faults.idle_raft_clients import CONNECTION_COUNT, idle_clients
+from tests.system.faults.idle_raft_clients import CONNECTION_COUNT, running_idle_clients
 from tests.system.raft.certificates import make_pki, run_pki
 from tests.system.raft.harness import Cluster
 
@@ -41,7 +41,7 @@ def send_hello(address: str, cert_path: Path, hello: Hello) -> HandshakeRefusal 
         socket.create_connection((host, int(port)), timeout=WAIT_TIMEOUT_S) as tcp_socket,
         context.wrap_socket(tcp_socket, server_hostname=host) as tls_socket,
     ):
-        tls_socket.sendall(MAGIC + encode_greeting_frame(hello))
+        tls_socket.sendall(PROTOCOL_MAGIC + encode_handshake_frame(hello))
         while (frame := reader.next_frame()) is None:
             data = tls_socket.recv(4096)
             assert data, "it hung up without a word"
@@ -99,7 +99,7 @@ def check_idle_flood(cluster: Cluster, cert_path: Path) -> None:
     leader = cluster.leader()
     follower = next(name for name in cluster.hosts_by_name if name != leader)
     ports = [int(cluster[name].address.rpartition(":")[2]) for name in (leader, follower)]
-    with idle_clients(cert_path, *ports) as client_groups:
+    with running_idle_clients(cert_path, *ports) as client_groups:
         cluster.wait(lambda: sum(group.opened_count for group in client_groups) > CONNECTION_COUNT)
         cluster.wait(lambda: accepts_command(cluster))
         cluster.stop(follower, signal.SIGKILL)

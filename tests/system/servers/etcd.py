@@ -71,7 +71,7 @@ class Etcd:
             base_url=self.url, verify=context, trust_env=False, timeout=WAIT_TIMEOUT_S
         )
         self._process: subprocess.Popen[bytes] | None = None
-        self.authorization: dict[str, str] = {}
+        self.auth_headers: dict[str, str] = {}
         self._launch()
         if len(peer_ports) == 1:
             self.wait_ready()
@@ -111,14 +111,14 @@ class Etcd:
             self._process.wait(timeout=WAIT_TIMEOUT_S)
             self._process = None
 
-    def pause(self, paused: bool) -> None:
+    def set_paused(self, paused: bool) -> None:
         """Pause the process, so that connections stay open but get no response."""
         assert self._process is not None
         self._process.send_signal(signal.SIGSTOP if paused else signal.SIGCONT)
 
     def close(self) -> None:
         if self._process is not None:
-            self.pause(False)
+            self.set_paused(False)
         self.stop()
         self._http.close()
 
@@ -130,23 +130,27 @@ class Etcd:
     # --------------------------------------------------------------------------------------- v2
 
     def put(self, key: str, value: str) -> None:
-        response = self._http.put(_path(key), data={"value": value}, headers=self.authorization)
+        response = self._http.put(
+            _v2_key_path(key), data={"value": value}, headers=self.auth_headers
+        )
         assert response.status_code in (200, 201), response.text
 
     def get(self, key: str) -> str | None:
-        response = self._http.get(_path(key), params={"quorum": "true"}, headers=self.authorization)
+        response = self._http.get(
+            _v2_key_path(key), params={"quorum": "true"}, headers=self.auth_headers
+        )
         if response.status_code == 404:
             return None
         value: str = response.json()["node"]["value"]
         return value
 
     def delete(self, key: str) -> None:
-        assert self._http.delete(_path(key)).status_code == 200
+        assert self._http.delete(_v2_key_path(key)).status_code == 200
 
     # --------------------------------------------------------------------------------------- v3
 
     def call_v3(self, path: str, **body: object) -> dict[str, Any]:
-        response = self._http.post(f"/v3/{path}", json=body, headers=self.authorization)
+        response = self._http.post(f"/v3/{path}", json=body, headers=self.auth_headers)
         assert response.status_code == 200, response.text
         payload: dict[str, Any] = response.json()
         return payload
@@ -216,7 +220,7 @@ def report_json_from_list(statuses: Sequence[tuple[str, bool]], *, at: float) ->
     return json.dumps({"Status": entries, "Time": int(at)}, separators=(",", ":"))
 
 
-def _path(key: str) -> str:
+def _v2_key_path(key: str) -> str:
     return f"/v2/keys/{quote(key, safe='')}"
 
 

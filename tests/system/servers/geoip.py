@@ -7,7 +7,7 @@ from ipaddress import IPv4Network
 from typing import NamedTuple
 
 _STRING, _DOUBLE, _UINT16, _UINT32, _MAP, _UINT64, _ARRAY = 2, 3, 5, 6, 7, 9, 11
-_SEPARATOR = bytes(16)
+_DATA_SECTION_SEPARATOR = bytes(16)
 
 
 class Location(NamedTuple):
@@ -63,7 +63,7 @@ def build_database(location_by_network: dict[str, Location]) -> bytes:
     # A record holds the next node; the node count, for no data; or more, for a data offset.
     index_by_prefix = {prefix: index for index, prefix in enumerate(prefixes)}
     index_by_prefix |= {
-        prefix: node_count + len(_SEPARATOR) + offset
+        prefix: node_count + len(_DATA_SECTION_SEPARATOR) + offset
         for prefix, offset in offsets_by_prefix.items()
     }
     tree = b"".join(
@@ -82,4 +82,4 @@ def build_database(location_by_network: dict[str, Location]) -> bytes:
         build_epoch=_encode_number(_UINT64, 1),
         description=_encode_map(),
     )
-    return tree + _SEPARATOR + data + b"\xab\xcd\xefMaxMind.com" + metadata
+    return tree + _DATA_SECTION_SEPARATOR + data + b"\xab\xcd\xefMaxMind.com" + metadata

@@ -13,7 +13,7 @@ from tests.patience import poll_attempts
 from tests.programs import require_program
 from tests.system.faults.network import HOST_NETNS
 from tests.system.ports import HOST, free_port
-from tests.system.servers.named import ADMIN_KEY, KEY, ZONE_HEAD, Named
+from tests.system.servers.named import ADMIN_KEY, DNSLB_TSIG_KEY, ZONE_HEADER, Named
 
 
 class Knot:
@@ -26,11 +26,11 @@ class Knot:
         directory.mkdir()
         self.port = free_port()
         self.address = (HOST, self.port)
-        (directory / f"{zone}.zone").write_text(ZONE_HEAD + records)
+        (directory / f"{zone}.zone").write_text(ZONE_HEADER + records)
         keys_yaml = "".join(
             f"  - id: {key.name}\n    algorithm: {key.algorithm}\n"
             f"    secret: {base64.b64encode(key.secret).decode()}\n"
-            for key in (KEY, ADMIN_KEY)
+            for key in (DNSLB_TSIG_KEY, ADMIN_KEY)
         )
         (directory / "knot.conf").write_text(f"""\
 server:
@@ -44,7 +44,7 @@ database:
 key:
 {keys_yaml}acl:
   - id: writers
-    key: [{KEY.name}, {ADMIN_KEY.name}]
+    key: [{DNSLB_TSIG_KEY.name}, {ADMIN_KEY.name}]
     action: [update, transfer]
 zone:
   - domain: {zone}

@@ -27,7 +27,7 @@ from tests.system.ports import HOST, free_port
 
 IN_CLUSTER_NAME = "kubernetes.default.svc"
 # Also ends the servers when pytest is killed.
-_EXIT_WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
+_EXIT_WITH_PARENT_PREFIX = ("setpriv", "--pdeathsig", "KILL")
 _PROGRAMS = ("kube-apiserver", "etcd")
 
 
@@ -54,15 +54,17 @@ class KubeApiServer:
             "unsafe-no-fsync": "true",
         }
         self._processes = [
-            self._start("etcd", etcd_flags),
-            self._start("kube-apiserver", self._apiserver_flags(authority, etcd_url)),
+            self._start_process("etcd", etcd_flags),
+            self._start_process(
+                "kube-apiserver", self._prepare_apiserver_flags(authority, etcd_url)
+            ),
         ]
 
     def __getstate__(self) -> dict[str, object]:
         """Leave out the processes, which only their parent can stop."""
         return {**vars(self), "_processes": []}
 
-    def _apiserver_flags(self, authority: Authority, etcd_url: str) -> dict[str, object]:
+    def _prepare_apiserver_flags(self, authority: Authority, etcd_url: str) -> dict[str, object]:
         server_tls_files = authority.issue(HOST, IN_CLUSTER_NAME, name="server")
         signing_key = authority.issue(name="service-accounts").key
         users_file = self.directory / "users.csv"
@@ -84,11 +86,11 @@ class KubeApiServer:
             "endpoint-reconciler-type": "none",
         }
 
-    def _start(self, program: str, flags: Mapping[str, object]) -> subprocess.Popen[bytes]:
+    def _start_process(self, program: str, flags: Mapping[str, object]) -> subprocess.Popen[bytes]:
         arguments = [f"--{name}={value}" for name, value in flags.items()]
         with (self.directory / f"{program}.log").open("wb") as log:
             return subprocess.Popen(
-                [*_EXIT_WITH_PARENT, program, *arguments],
+                [*_EXIT_WITH_PARENT_PREFIX, program, *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -140,7 +142,7 @@ class KubeApiServer:
             process.wait()
 
 
-class SharedServer:
+class SharedKubeServerPlugin:
     """A pytest plugin that runs the server until its last test ends: an idle one still uses CPU.
 
     Only xdist's workers know the tests' fixtures, so the first one lists those tests in a file.
@@ -155,21 +157,21 @@ class SharedServer:
     def pytest_collection_finish(self, session: pytest.Session) -> Iterator[None]:
         nodeids = [item.nodeid for item in session.items if "kube_apiserver" in item.fixturenames]
         if not hasattr(self._config, "workerinput"):
-            self._start(nodeids)
+            self._start_server(nodeids)
         elif self._config.workerinput["workerid"] == "gw0":
             _shared_file(self._config, "kube-tests").write_text(json.dumps(nodeids))
         return (yield)
 
     def pytest_xdist_node_collection_finished(self, node: WorkerController) -> None:
         if node.gateway.id == "gw0":
-            self._start(json.loads(_shared_file(self._config, "kube-tests").read_text()))
+            self._start_server(json.loads(_shared_file(self._config, "kube-tests").read_text()))
 
     def pytest_runtest_logfinish(self, nodeid: str) -> None:
         self._pending_tests.discard(nodeid)
         if self._server and not self._pending_tests:
             self._server.stop()
 
-    def _start(self, nodeids: list[str]) -> None:
+    def _start_server(self, nodeids: list[str]) -> None:
         config = self._config
         if not nodeids or config.option.collectonly or not all(map(find_program, _PROGRAMS)):
             return

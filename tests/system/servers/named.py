@@ -29,16 +29,16 @@ from tests.system.faults.network import HOST_NETNS, NetNamespace
 from tests.system.ports import HOST, free_port
 
 APPARMOR_PROFILE = Path("/etc/apparmor.d/usr.sbin.named")
-ZONE_HEAD = "$TTL 60\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1 A 127.0.0.1\n"
+ZONE_HEADER = "$TTL 60\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1 A 127.0.0.1\n"
 # The key under test has the documented permissions; the other one represents other writers.
-KEY = TsigKey("dnslb-key", "hmac-sha256", b"a secret of thirty-two characters")
+DNSLB_TSIG_KEY = TsigKey("dnslb-key", "hmac-sha256", b"a secret of thirty-two characters")
 ADMIN_KEY = TsigKey("admin-key", "hmac-sha512", b"another secret, for all the others")
 UPDATE_POLICY = """update-policy {
     grant "admin-key." zonesub ANY;
     grant "dnslb-key." zonesub A AAAA;
     grant "dnslb-key." name _dnslb.%(zone)s. TXT;
 };"""
-CNAME_POLICY = UPDATE_POLICY.replace("A AAAA", "A AAAA CNAME")
+CNAME_UPDATE_POLICY = UPDATE_POLICY.replace("A AAAA", "A AAAA CNAME")
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +61,7 @@ class Named:
         self,
         directory: Path,
         *zones: NamedZone,
-        keys: tuple[TsigKey, ...] = (KEY, ADMIN_KEY),
+        keys: tuple[TsigKey, ...] = (DNSLB_TSIG_KEY, ADMIN_KEY),
         options: str = "",
         zone_defaults: str = 'allow-transfer { key "dnslb-key."; key "admin-key."; };',
         place: NetNamespace = HOST_NETNS,
@@ -73,7 +73,7 @@ class Named:
         directory.mkdir(parents=True, exist_ok=True)
         self._log = directory / "log"
         for zone in zones:
-            self._zone_file(zone).write_text(ZONE_HEAD + zone.records)
+            self._zone_file(zone).write_text(ZONE_HEADER + zone.records)
         options = (
             f'directory "{directory}"; pid-file "{directory}/pid"; recursion no; notify no;'
             " empty-zones-enable no;"
@@ -169,7 +169,7 @@ class Named:
 
     def change(self, zone: str, edit: Callable[[dns.update.UpdateMessage], object]) -> None:
         """Change the zone externally, with an update that ``edit`` fills in."""
-        update = dns.update.UpdateMessage(zone, keyring=dns_key(ADMIN_KEY))
+        update = dns.update.UpdateMessage(zone, keyring=to_dnspython_key(ADMIN_KEY))
         edit(update)
         with self.netns.inside():
             response = dns.query.tcp(
@@ -180,7 +180,7 @@ class Named:
     def transfer(self, zone: str) -> dns.zone.Zone:
         """Return the whole zone by transfer."""
         zone_data = dns.zone.Zone(zone, relativize=False)
-        query, _ = dns.xfr.make_query(zone_data, keyring=dns_key(ADMIN_KEY))
+        query, _ = dns.xfr.make_query(zone_data, keyring=to_dnspython_key(ADMIN_KEY))
         with self.netns.inside():
             dns.query.inbound_xfr(
                 self.netns.address, zone_data, query, port=self.port, timeout=WAIT_TIMEOUT_S
@@ -201,7 +201,7 @@ def key_statement(key: TsigKey) -> str:
     return f'key "{key.name}." {{ algorithm {key.algorithm}; secret "{secret}"; }};'
 
 
-def dns_key(key: TsigKey) -> dns.tsig.Key:
+def to_dnspython_key(key: TsigKey) -> dns.tsig.Key:
     return dns.tsig.Key(key.name, key.secret, key.algorithm)
 
 

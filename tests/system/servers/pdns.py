@@ -30,7 +30,7 @@ API_KEY = "the-key-of-the-api"
 RRset = dict[str, Any]
 
 
-def rrset(name: str, rtype: str, *contents: str, ttl: int = 60) -> RRset:
+def make_api_rrset(name: str, rtype: str, *contents: str, ttl: int = 60) -> RRset:
     """Build an RRset for PowerDNS's API. ``name`` has no final dot, and None deletes the RRset."""
     records = [{"content": content, "disabled": False} for content in contents]
     return {"name": f"{name}.", "type": rtype, "ttl": ttl, "records": records}
@@ -74,7 +74,7 @@ zone-metadata-cache-ttl=0
             command = [program, f"--config-dir={directory}", "--daemon=no", "--guardian=no"]
             self._process = subprocess.Popen(command, stderr=log, stdout=log)
         for _ in range(int(WAIT_TIMEOUT_S / 0.01)):
-            if self._process.poll() is not None or self._responds():
+            if self._process.poll() is not None or self._is_api_up():
                 break
             time.sleep(0.01)
         else:
@@ -87,7 +87,7 @@ zone-metadata-cache-ttl=0
         self._process.kill()
         self._process.wait()
 
-    def clear(self) -> None:
+    def delete_all_zones(self) -> None:
         """Removes all zones."""
         for zone in self.call_api("GET", ""):
             self.call_api("DELETE", f"/{zone['id']}")
@@ -153,7 +153,7 @@ zone-metadata-cache-ttl=0
         with urllib.request.urlopen(request, timeout=WAIT_TIMEOUT_S) as response:
             return json.loads(response.read() or b"null")
 
-    def _responds(self) -> bool:
+    def _is_api_up(self) -> bool:
         try:
             self.call_api("GET", "")
         except urllib.error.URLError:
@@ -188,4 +188,4 @@ def pdns_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pdns]:
 def pdns(pdns_server: Pdns) -> Iterator[Pdns]:
     """The shared server, without any zones."""
     yield pdns_server
-    pdns_server.clear()
+    pdns_server.delete_all_zones()

@@ -25,7 +25,7 @@ def _write_file(path: Path, *lines: str) -> str:
     return str(path)
 
 
-def _run(*command: str) -> None:
+def _run_command(*command: str) -> None:
     subprocess.run(command, check=True, capture_output=True, timeout=120)
 
 
@@ -46,7 +46,7 @@ def _prepare_postgres(home: Path, port: int) -> Command:
         f"--regid={nobody.pw_gid}",
         "--clear-groups",
     ]
-    _run(*setpriv_prefix, initdb, "--no-sync", "--locale=C", "--auth=trust", str(data_dir))
+    _run_command(*setpriv_prefix, initdb, "--no-sync", "--locale=C", "--auth=trust", str(data_dir))
     _write_file(data_dir / "pg_hba.conf", "host all all 127.0.0.1/32 scram-sha-256")
     postgres = require_program("postgres")
     return [*setpriv_prefix, postgres, f"-D{data_dir}", "-h127.0.0.1", f"-p{port}", f"-k{home}"]
@@ -61,7 +61,7 @@ def _prepare_mariadb(home: Path, port: int, account: str, *options: str) -> Comm
     ]
     # A starting server deletes all temporary tables in its tmpdir, also those of other servers.
     base_flags.append(f"--tmpdir={home}")
-    _run(require_program("mariadb-install-db"), *base_flags, "--skip-test-db")
+    _run_command(require_program("mariadb-install-db"), *base_flags, "--skip-test-db")
     init_file = _write_file(home / "setup.sql", f"CREATE USER IF NOT EXISTS {account};")
     return [
         *(
@@ -110,7 +110,7 @@ def _prepare_postfix(
         "proxymap unix - - n - - proxymap",
         "postlog unix-dgram n - n - 1 postlogd",
     )
-    _run(postfix, "-c", str(home), "check")
+    _run_command(postfix, "-c", str(home), "check")
     return ["/usr/lib/postfix/sbin/master", "-c", str(home), "-d"]
 
 
@@ -128,7 +128,7 @@ def _prepare_dovecot(home: Path, port: int, haproxy: str = "no") -> Command:
 def _prepare_sshd(home: Path, port: int) -> Command:
     sshd = require_program("sshd")
     Path("/run/sshd").mkdir(exist_ok=True)  # its privilege separation directory
-    _run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", f"{home}/key")
+    _run_command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", f"{home}/key")
     config = _write_file(
         home / "sshd_config",
         f"ListenAddress 127.0.0.1:{port}\nHostKey {home}/key\nPidFile none\nAllowUsers nobody",

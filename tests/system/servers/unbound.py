@@ -13,7 +13,7 @@ from tests.system.ports import HOST
 
 
 @contextlib.contextmanager
-def validating_unbound(
+def running_validating_unbound(
     directory: Path, zone: str, server_port: int, dnskeys: Iterable[str]
 ) -> Iterator[None]:
     """Run Unbound on port 53, which needs a private network namespace.

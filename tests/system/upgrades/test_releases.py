@@ -28,7 +28,7 @@ from tests.system.upgrades.releases import (
 
 WWW = "www.example.org"
 USAGE_EXIT_CODE = 2
-Ctl = Callable[..., subprocess.CompletedProcess[str]]
+CtlRunner = Callable[..., subprocess.CompletedProcess[str]]
 
 
 @pytest.fixture
@@ -45,7 +45,7 @@ def daemon_harness(tmp_path: Path) -> Iterator[DaemonHarness]:
     harness.close()
 
 
-def run_ctl(ctl: Ctl, *argv: str) -> None:
+def run_ctl_with_retries(ctl: CtlRunner, *argv: str) -> None:
     """Run a command, retrying while there is no lease or the members are still connecting."""
     for has_time_left in poll_attempts():
         if (result := ctl(*argv)).returncode == 0:
@@ -54,7 +54,7 @@ def run_ctl(ctl: Ctl, *argv: str) -> None:
         assert has_time_left, result.stderr
 
 
-def stable_fields(overrides: Any) -> set[tuple[object, ...]]:
+def stable_override_fields(overrides: Any) -> set[tuple[object, ...]]:
     """Return what every release must keep of each override."""
     return {
         tuple(override[key] for key in ("kind", "lb", "reason", "by", "created_at", "expires_at"))
@@ -82,32 +82,34 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
     def restart(target_release: Release | None) -> None:
         """Restart with another release, which must keep all overrides and leave DNS unchanged."""
         old_overrides, zone = (
-            stable_fields(daemon_harness.json("overrides")),
+            stable_override_fields(daemon_harness.json("overrides")),
             daemon_harness.zone_octets(),
         )
         assert daemon_harness.stop() == 0
         daemon_harness.start(release=target_release)
         daemon_harness.wait(
-            lambda: stable_fields(daemon_harness.json("overrides")) == old_overrides
+            lambda: stable_override_fields(daemon_harness.json("overrides")) == old_overrides
         )
         daemon_harness.wait_octets(*zone)
 
     daemon_harness.start(release=release)
     daemon_harness.wait_octets(*"123456")
-    run_ctl(old_ctl, "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
-    run_ctl(old_ctl, "force-up", "192.0.2.6", "--reason", "broken check", "--for", "1h")
+    run_ctl_with_retries(old_ctl, "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
+    run_ctl_with_retries(
+        old_ctl, "force-up", "192.0.2.6", "--reason", "broken check", "--for", "1h"
+    )
     daemon_harness.endpoints[5].down()
     daemon_harness.wait_octets(*"23456")
-    run_ctl(old_ctl, "pause", WWW, "--reason", "dns work")
+    run_ctl_with_retries(old_ctl, "pause", WWW, "--reason", "dns work")
 
     restart(None)
     assert f"dnslb {__version__} starting" in daemon_harness.log
     assert "dns work" in daemon_harness.ctl("overrides").stdout
-    run_ctl(old_ctl, "resume", WWW)
+    run_ctl_with_retries(old_ctl, "resume", WWW)
     # The records are still ours, so neither change needs an approval.
     daemon_harness.endpoints[1].down()
     daemon_harness.wait_octets(*"3456")
-    run_ctl(daemon_harness.ctl, "drain", "192.0.2.3", "--reason", "disk")
+    run_ctl_with_retries(daemon_harness.ctl, "drain", "192.0.2.3", "--reason", "disk")
     daemon_harness.wait_octets(*"456")
 
     if release.name == "0.1.0":
@@ -122,7 +124,7 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
         return
     restart(release)
     daemon_harness.endpoints[1].up()
-    run_ctl(daemon_harness.ctl, "clear", "192.0.2.3")
+    run_ctl_with_retries(daemon_harness.ctl, "clear", "192.0.2.3")
     daemon_harness.wait_octets(*"23456")
 
 
@@ -133,13 +135,15 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
 ) -> None:
     dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=6)
-    ctl_for = partial(ctl_of, cluster)
+    ctl_for = partial(ctl_runner_for, cluster)
 
     def wait_dns(*last_octets: int) -> None:
         cluster.wait(lambda: dns_setup.values(WWW) == ips_from_octets(*last_octets))
 
     def make_leader(name: str) -> None:
-        run_ctl(ctl_for("m2"), "raft", "leadership_transfer_to_server", name, cluster[name].address)
+        run_ctl_with_retries(
+            ctl_for("m2"), "raft", "leadership_transfer_to_server", name, cluster[name].address
+        )
         cluster.wait(lambda: cluster.status(name)["role"] == "leader")
 
     def check_failover(*last_octets: int) -> None:
@@ -151,7 +155,7 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
 
     def restart(name: str, target_release: Release | None) -> None:
         """Restart a member with another release; all members must then have the same overrides."""
-        old_overrides = stable_fields(cluster.ctl_json(cluster.leader(), "overrides"))
+        old_overrides = stable_override_fields(cluster.ctl_json(cluster.leader(), "overrides"))
         assert old_overrides
         assert cluster.stop(name) == 0
         cluster[name].release = target_release
@@ -161,7 +165,7 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
         for member in cluster.hosts_by_name:
             cluster.wait(
                 lambda member=member: (
-                    stable_fields(cluster.ctl_json(member, "overrides")) == old_overrides
+                    stable_override_fields(cluster.ctl_json(member, "overrides")) == old_overrides
                 )
             )
 
@@ -170,7 +174,7 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
     cluster.bootstrap()
     wait_dns(1, 2, 3, 4, 5, 6)
     foreign_records = dns_setup.foreign()
-    run_ctl(ctl_for("m2"), "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
+    run_ctl_with_retries(ctl_for("m2"), "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
     wait_dns(2, 3, 4, 5, 6)
 
     # An old leader with a new follower.
@@ -178,24 +182,28 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
     make_leader("m1")
     expected_versions = [release.version, release.version, __version__]
     cluster.wait(lambda: member_versions(cluster, "m3") == expected_versions)
-    run_ctl(ctl_for("m3"), "drain", "192.0.2.2", "--reason", "disk")
+    run_ctl_with_retries(ctl_for("m3"), "drain", "192.0.2.2", "--reason", "disk")
     check_failover(3, 4, 5)
 
     # A new leader with old followers.
     make_leader("m3")
-    run_ctl(ctl_for("m1"), "clear", "192.0.2.2")
-    run_ctl(ctl_for("m3"), "force-down", "192.0.2.3", "--reason", "corrupt", "--for", "1h")
+    run_ctl_with_retries(ctl_for("m1"), "clear", "192.0.2.2")
+    run_ctl_with_retries(
+        ctl_for("m3"), "force-down", "192.0.2.3", "--reason", "corrupt", "--for", "1h"
+    )
     check_failover(2, 4, 5)
 
     restart("m2", None)
     # Members can roll back to 0.1.0 individually only while one of them still runs it.
     if release.name != "0.1.0":
         restart("m1", None)
-        run_ctl(ctl_for("m1"), "force-up", "192.0.2.4", "--reason", "broken check", "--for", "1h")
+        run_ctl_with_retries(
+            ctl_for("m1"), "force-up", "192.0.2.4", "--reason", "broken check", "--for", "1h"
+        )
         check_failover(2, 4, 5)
     for name in ("m3", "m2", "m1"):
         restart(name, release)
-    run_ctl(ctl_for("m1"), "clear", "192.0.2.3")
+    run_ctl_with_retries(ctl_for("m1"), "clear", "192.0.2.3")
     check_failover(2, 3, 4, 5)
     assert dns_setup.foreign() == foreign_records
 
@@ -208,11 +216,11 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
     dns_setup = BindSetup(tmp_path, start_named, members=("r1", "r2"))
     fleet = make_fleet(publisher=dns_setup.toml, endpoints=6)
 
-    def on_holder(*argv: str) -> subprocess.CompletedProcess[str]:
-        return ctl_of(fleet, fleet.wait_for_holder())(*argv)
+    def run_ctl_on_holder(*argv: str) -> subprocess.CompletedProcess[str]:
+        return ctl_runner_for(fleet, fleet.wait_for_holder())(*argv)
 
-    def overrides() -> set[tuple[object, ...]]:
-        return stable_fields(json.loads(on_holder("--json", "overrides").stdout))
+    def fetch_overrides() -> set[tuple[object, ...]]:
+        return stable_override_fields(json.loads(run_ctl_on_holder("--json", "overrides").stdout))
 
     def wait_dns(*last_octets: int) -> None:
         fleet.wait(lambda: dns_setup.values(WWW) == ips_from_octets(*last_octets))
@@ -226,7 +234,7 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
 
     def restart(name: str, target_release: Release | None) -> None:
         """Restart a replica with another release; the other one must then hold the same state."""
-        old_overrides, addresses = overrides(), dns_setup.values(WWW)
+        old_overrides, addresses = fetch_overrides(), dns_setup.values(WWW)
         assert old_overrides
         assert fleet.stop(name) == 0
         fleet.wait_for_holder(exclude=name)
@@ -235,7 +243,7 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
         assert fleet.status(name)["version"] == (
             target_release.version if target_release else __version__
         )
-        assert (overrides(), dns_setup.values(WWW)) == (old_overrides, addresses)
+        assert (fetch_overrides(), dns_setup.values(WWW)) == (old_overrides, addresses)
 
     for replica in fleet.replicas_by_name.values():
         replica.release = release
@@ -243,7 +251,9 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
     wait_dns(1, 2, 3, 4, 5, 6)
     fleet.start("r2")
     foreign_records = dns_setup.foreign()
-    run_ctl(on_holder, "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h")
+    run_ctl_with_retries(
+        run_ctl_on_holder, "drain", "192.0.2.1", "--reason", "kernel", "--for", "2h"
+    )
     wait_dns(2, 3, 4, 5, 6)
 
     # An old holder with a new follower.
@@ -253,7 +263,9 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
     # A new holder with an old follower.
     restart("r1", release)
     assert fleet.wait_for_holder() == "r2"
-    run_ctl(on_holder, "force-down", "192.0.2.2", "--reason", "corrupt", "--for", "1h")
+    run_ctl_with_retries(
+        run_ctl_on_holder, "force-down", "192.0.2.2", "--reason", "corrupt", "--for", "1h"
+    )
     check_failover(3, 4, 5)
 
     restart("r1", None)
@@ -264,12 +276,12 @@ def test_lease_replicas_keep_their_state_through_rolling_upgrade_and_rollback(
     restart("r1", release)
     restart("r2", release)
     assert fleet.wait_for_holder() == "r1"
-    run_ctl(on_holder, "clear", "192.0.2.2")
+    run_ctl_with_retries(run_ctl_on_holder, "clear", "192.0.2.2")
     check_failover(2, 3, 4, 5)
     assert dns_setup.foreign() == foreign_records
 
 
-def ctl_of(cluster: Cluster | Fleet, name: str) -> Ctl:
+def ctl_runner_for(cluster: Cluster | Fleet, name: str) -> CtlRunner:
     """Return the client of the release that the member runs."""
     member_host = cluster[name]
     return (
@@ -335,8 +347,10 @@ def test_older_member_and_cluster_rollback_leave_discovered_names_unchanged(
         cluster.wait_ready(name)
 
     def make_leader(name: str) -> None:
-        m2_ctl = ctl_of(cluster, "m2")
-        run_ctl(m2_ctl, "raft", "leadership_transfer_to_server", name, cluster[name].address)
+        m2_ctl = ctl_runner_for(cluster, "m2")
+        run_ctl_with_retries(
+            m2_ctl, "raft", "leadership_transfer_to_server", name, cluster[name].address
+        )
         cluster.wait(lambda: cluster.status(name)["role"] == "leader")
 
     def wait_dns(configured_ips: set[str], discovered_ips: set[str]) -> None:

@@ -48,12 +48,12 @@ def _pdns_zones(path: Path) -> Iterator[LocalZone]:
 
 
 _NAMED_CONFS = ("/etc/bind/named.conf", "/etc/named.conf")
-_PDNS_CONFS = tuple(f"{directory}/pdns.conf" for directory in CONFIG_DIRECTORIES)
+_PDNS_CONF_PATHS = tuple(f"{directory}/pdns.conf" for directory in CONFIG_DIRECTORIES)
 SERVER_PROGRAMS = (
     NameServerProgram("named", "named", _NAMED_CONFS, ("-c",), bind_zones, "AcdDELMmnNpStTUuxX"),
     NameServerProgram("nsd", "NSD", (NSD_CONF,), ("-c",), nsd_zones, "acfiIlNnPpstuV"),
     NameServerProgram("knotd", "Knot", (KNOT_CONF,), ("-c", "--config"), knot_zones, "cCms"),
-    NameServerProgram("pdns_server", "PowerDNS", _PDNS_CONFS, ("--config-dir",), _pdns_zones),
+    NameServerProgram("pdns_server", "PowerDNS", _PDNS_CONF_PATHS, ("--config-dir",), _pdns_zones),
 )
 
 

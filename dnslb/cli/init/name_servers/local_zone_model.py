@@ -17,7 +17,7 @@ from dnslb.errors import DnslbError
 from dnslb.model.names import is_ip_address
 from dnslb.net.system.file_io_timeouts import decode_text, read_file
 
-BYTES_MAX = 16 * 1024 * 1024
+CONFIG_BYTES_MAX = 16 * 1024 * 1024
 DNS_PORT = 53
 SYMLINKS_MAX = 40
 NO_CHROOT = Path("/")
@@ -56,13 +56,13 @@ def read_config_text(path: Path) -> str:
     and `DnslbError` if the file is missing, too large or not text.
     """
     try:
-        data = read_file(path, BYTES_MAX)
+        data = read_file(path, CONFIG_BYTES_MAX)
     except PermissionError as error:
         raise ConfigPermissionError(f"permission denied for {path}") from error
     except OSError as error:
         raise DnslbError(read_error_text(path, error.strerror)) from error
-    if len(data) > BYTES_MAX:
-        raise DnslbError(f"{path} is larger than {BYTES_MAX} bytes")
+    if len(data) > CONFIG_BYTES_MAX:
+        raise DnslbError(f"{path} is larger than {CONFIG_BYTES_MAX} bytes")
     try:
         text = decode_text(data)
     except UnicodeDecodeError:
@@ -109,7 +109,7 @@ def resolve_in_chroot(chroot: Path, path: Path) -> Path:
     return out_path
 
 
-def to_port(text: str, location: str) -> int:
+def parse_port(text: str, location: str) -> int:
     """Parse a port number. Raises a `DnslbError` whose message starts with ``location``."""
     if not re.fullmatch("[0-9]{1,5}", text) or int(text) > 65535:
         # Do not print a long value: it may include a continuation line that contains a secret.

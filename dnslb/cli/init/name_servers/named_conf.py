@@ -1,7 +1,7 @@
 """Parses BIND's named.conf to find its zones, and the TSIG keys that may update them.
 
-``named-checkconf -p`` is not used, since it does not show which file contains each key. `_Parser`
-discards all secrets. As in `named`, keywords and ACL names are case-insensitive.
+``named-checkconf -p`` is not used, since it does not show which file contains each key.
+`_NamedConfParser` discards all secrets. As in `named`, keywords and ACL names are case-insensitive.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from dnslb.cli.init.name_servers.local_zone_model import (
     LocalZone,
     choose_query_address,
     expand_include,
+    parse_port,
     read_config_text,
     resolve_in_chroot,
-    to_port,
 )
 from dnslb.errors import DnslbError
 
 INCLUDE_DEPTH_MAX = 10
 BLOCK_DEPTH_MAX = 50
-SESSION_KEY = Path("/run/named/session.key")
+SESSION_KEY_PATH = Path("/run/named/session.key")
 SESSION_KEY_NAME = "local-ddns"
 _PRIMARY_TYPES, _SECONDARY_TYPES = ("primary", "master"), ("secondary", "slave")
 _LOOPBACK_MATCHES = ("any", "localhost", "127.0.0.1", "0.0.0.0/0", "127.0.0.0/8")
@@ -91,7 +91,7 @@ def _ends_with_block(words: list[str], parents: tuple[Statement, ...]) -> bool:
     return is_top_level and bool(words) and words[0] in _BLOCK_KEYWORDS
 
 
-class _Parser:
+class _NamedConfParser:
     """Parses a named.conf and the files that it includes. Raises `DnslbError` for syntax errors."""
 
     def __init__(self, directory: Path, chroot: Path) -> None:
@@ -171,25 +171,25 @@ def bind_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[LocalZone]:
     ``path`` is the file's path as seen inside ``chroot``. The paths in the result are as seen from
     outside it.
     """
-    statements = _Parser(path.parent, chroot).parse_file(resolve_in_chroot(chroot, path))
+    statements = _NamedConfParser(path.parent, chroot).parse_file(resolve_in_chroot(chroot, path))
     root = Statement((), tuple(statements), path)
     options = next(root.find_all("options"), Statement((), (), path))
     views = list(root.find_all("view"))
-    keys = _key_files([root, *views])
+    keys = _key_files_by_name([root, *views])
     directory = Path(options.last_value("directory") or ".")
-    session_key = options.last_value("session-keyfile") or str(SESSION_KEY)
+    session_key = options.last_value("session-keyfile") or str(SESSION_KEY_PATH)
     if session_key.lower() != "none":
         name = _normalize_key_name(options.last_value("session-keyname") or SESSION_KEY_NAME)
         keys.setdefault(name, resolve_in_chroot(chroot, directory / session_key))
     acls = {acl.words[1].lower(): acl.block for acl in root.find_all("acl") if acl.words[1:]}
-    address = _query_address(options)
+    address = _choose_listen_address(options)
     for scope in (root, *views):
         for zone in scope.find_all("zone"):
             zone_type = (zone.last_value("type") or "").lower()
             if len(zone.words) < 2 or zone_type not in (*_PRIMARY_TYPES, *_SECONDARY_TYPES):
                 continue
             name = zone.words[1].lower().removesuffix(".")
-            update_keys = _update_key_names(zone, (scope, options), acls, options)
+            update_keys = _key_names_allowed_to_update(zone, (scope, options), acls, options)
             key_paths = tuple(dict.fromkeys(keys[key] for key in update_keys or () if key in keys))
             zone_file = zone.last_value("file")
             yield LocalZone(
@@ -209,13 +209,13 @@ def _normalize_key_name(name: str) -> str:
     return name.lower().removesuffix(".")
 
 
-def _key_files(scopes: Iterable[Statement]) -> dict[str, Path]:
+def _key_files_by_name(scopes: Iterable[Statement]) -> dict[str, Path]:
     """Return the file that defines each TSIG key, by key name."""
     keys = (key for scope in scopes for key in scope.find_all("key") if key.words[1:] and key.block)
     return {_normalize_key_name(key.words[1]): key.file for key in keys}
 
 
-def _update_key_names(
+def _key_names_allowed_to_update(
     zone_statement: Statement,
     outer_scopes: Iterable[Statement],
     acls_by_name: Mapping[str, tuple[Statement, ...]],
@@ -261,17 +261,17 @@ def _primary_addresses(zone: Statement, root: Statement) -> tuple[str, ...]:
     return tuple(address for addr_list in groups for address in addr_list)
 
 
-def _query_address(options_statement: Statement) -> tuple[str, int]:
+def _choose_listen_address(options_statement: Statement) -> tuple[str, int]:
     """Return where to query the server, preferring loopback. Raises `DnslbError`."""
     default_port = DNS_PORT
     for opt in options_statement.find_all("port"):
-        default_port = to_port(" ".join(opt.words[1:]), opt.location)
+        default_port = parse_port(" ".join(opt.words[1:]), opt.location)
     listeners = []
     for opt in options_statement.find_all("listen-on"):
         words = [*(word.lower() for word in opt.words), ""]
         port = default_port
         if "port" in words:
-            port = to_port(words[words.index("port") + 1], opt.location)
+            port = parse_port(words[words.index("port") + 1], opt.location)
         hosts = [element.words[0] for element in opt.block if element.words]
         listeners += [("127.0.0.1" if host in _LOOPBACK_MATCHES else host, port) for host in hosts]
     return choose_query_address([addr for addr in listeners if addr[0] != "none"], default_port)

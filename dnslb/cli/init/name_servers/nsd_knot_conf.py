@@ -12,19 +12,19 @@ from dnslb.cli.init.name_servers.local_zone_model import (
     LocalZone,
     choose_query_address,
     expand_include,
+    parse_port,
     read_config_text,
-    to_port,
 )
 from dnslb.errors import DnslbError
 
 INCLUDE_DEPTH_MAX = 10
 NSD_CONF, NSD_ZONES_DIR, NSD_ZONE_LIST = "/etc/nsd/nsd.conf", "/etc/nsd", "/var/lib/nsd/zone.list"
-KNOT_CONF, KNOT_STORAGE_DIR, KNOT_ZONE_FILE = "/etc/knot/knot.conf", "/var/lib/knot", "%s.zone"
+KNOT_CONF, KNOT_STORAGE_DIR, KNOT_FILE_TEMPLATE = "/etc/knot/knot.conf", "/var/lib/knot", "%s.zone"
 """The default paths in Debian's packages."""
 _NSD_CLAUSE_NAMES = ("server", "verify", "key", "pattern", "zone", "tls-auth", "remote-control")
 _NSD_TOKEN_PATTERN = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s"]+)|(")""")
 _KNOT_TOKEN_PATTERN = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s,\[\]"]+)|(")""")
-_BLANKS_BEFORE_COLON = re.compile(r"^([ \t-]*+[\w-]++)[ \t]+:(?!\S)")
+_SPACE_BEFORE_COLON_PATTERN = re.compile(r"^([ \t-]*+[\w-]++)[ \t]+:(?!\S)")
 _PATH_KEYS = ("file", "storage", "zonefile", "zonesdir", "zonelistfile")
 _SINGLE_VALUE_KEYS = ("domain", "name", "port", *_PATH_KEYS)
 _LISTEN_KEYS = ("listen", "ip-address", "interface")
@@ -82,7 +82,7 @@ def read_clauses(path: Path, *, is_nsd: bool, depth: int = 0) -> Iterator[Clause
 def _tokenize(path: Path, *, is_nsd: bool) -> Iterator[tuple[str, str, bool, int]]:
     """Yield each word's file and line, its text, whether it is unquoted, and its column."""
     for line_number, line in enumerate(read_config_text(path).split("\n"), 1):
-        text = line if is_nsd else _BLANKS_BEFORE_COLON.sub(r"\1:", line)
+        text = line if is_nsd else _SPACE_BEFORE_COLON_PATTERN.sub(r"\1:", line)
         for match in (_NSD_TOKEN_PATTERN if is_nsd else _KNOT_TOKEN_PATTERN).finditer(text):
             if match[4]:
                 raise DnslbError(f"{path}:{line_number}: a quotation mark is never closed")
@@ -101,9 +101,9 @@ def _check_value(section: str, key: str, value: str, value_count: int, location:
     if is_used_section and key in _SINGLE_VALUE_KEYS and value_count > 1:
         raise DnslbError(f"{location}: {key} takes one value; quote it if it contains spaces")
     if section == "server" and key == "port":
-        to_port(value, location)
+        parse_port(value, location)
     if section == "server" and key in _LISTEN_KEYS and "@" in value and not value.startswith("/"):
-        to_port(value.partition("@")[2], location)
+        parse_port(value.partition("@")[2], location)
 
 
 def nsd_zones(path: Path) -> Iterator[LocalZone]:
@@ -134,7 +134,7 @@ def nsd_zones(path: Path) -> Iterator[LocalZone]:
         yield LocalZone(
             name,
             "NSD",
-            _query_address(listen_addrs, server.value("port")),
+            _choose_listen_address(listen_addrs, server.value("port")),
             directory / _expand_nsd_placeholders(zone_files[-1], name) if zone_files else None,
             reload_command=reload_cmd,
             primaries=tuple(address.partition("@")[0] for address in primary_addrs),
@@ -209,13 +209,13 @@ def knot_zones(path: Path) -> Iterator[LocalZone]:
         key_names = [key_name for acl in update_acls for key_name in acl.get_all("key")]
         key_files = [by_id["key", key].file for key in key_names if ("key", key) in by_id]
         storage_dir = settings.get("storage", [KNOT_STORAGE_DIR])[-1]
-        file_template = settings.get("file", [KNOT_ZONE_FILE])[-1]
+        file_template = settings.get("file", [KNOT_FILE_TEMPLATE])[-1]
         remotes = [by_id.get(("remote", remote_id)) for remote_id in settings.get("master", ())]
         primary_addrs = [addr for remote in remotes if remote for addr in remote.get_all("address")]
         yield LocalZone(
             name,
             "Knot",
-            _query_address(server_clause.get_all("listen"), None),
+            _choose_listen_address(server_clause.get_all("listen"), None),
             Path(storage_dir) / _expand_knot_formatters(file_template, name),
             key_files=tuple(dict.fromkeys(key_files)),
             is_dynamic=bool(update_acls),
@@ -243,7 +243,7 @@ def _expand_knot_formatters(file_template: str, zone: str) -> str:
     return _KNOT_FORMATTER_PATTERN.sub(expand_formatter, file_template)
 
 
-def _query_address(listen_addrs: list[str], port: str | None) -> tuple[str, int]:
+def _choose_listen_address(listen_addrs: list[str], port: str | None) -> tuple[str, int]:
     """Return the address and port at which to query the name server.
 
     ``listen_addrs`` has the server's listen addresses, each with or without ``@PORT``.

@@ -13,14 +13,14 @@ from dnslb.cli.init.name_servers.local_zone_model import (
     LocalZone,
     choose_query_address,
     expand_include,
+    parse_port,
     read_config_text,
-    to_port,
 )
 from dnslb.cli.init.name_servers.named_conf import bind_zones
 
 CONFIG_DIRECTORIES = ("/etc/powerdns", "/etc/pdns")
 """The configuration directories of the Debian and Fedora packages."""
-DEFAULT_API = ("127.0.0.1", 8081)
+DEFAULT_API_ADDRESS = ("127.0.0.1", 8081)
 _HOST_PORT_PATTERN = re.compile(r"\[(.*)\](?::(.*))?|([^:]*):([^:]*)")
 _COMMENT_PATTERN = re.compile(r"(?<!\S)#.*")
 
@@ -49,7 +49,7 @@ def read_powerdns_conf(path: Path) -> PowerDnsSettings:
     for file in expand_include("*.conf", Path(directory)) if directory else ():
         settings = _read_settings(file, settings)
     backends = {backend.partition(":")[0] for backend in _split_list(settings.get("launch", ""))}
-    port = to_port(settings.get("local-port") or str(DNS_PORT), str(path))
+    port = parse_port(settings.get("local-port") or str(DNS_PORT), str(path))
     listeners = _parse_listen_addresses(settings.get("local-address", ""), port, str(path))
     address = choose_query_address(listeners, port)
     file_zones = []
@@ -72,22 +72,22 @@ def read_powerdns_conf(path: Path) -> PowerDnsSettings:
         address,
         tuple(file_zones),
         has_database=bool(backends - {"bind"}),
-        accepts_updates=_is_on(settings, "dnsupdate"),
-        has_api=_is_on(settings, "api"),
-        api_address=_api_address(settings, str(path)),
+        accepts_updates=_is_setting_enabled(settings, "dnsupdate"),
+        has_api=_is_setting_enabled(settings, "api"),
+        api_address=_parse_api_address(settings, str(path)),
     )
 
 
-def _is_on(settings: dict[str, str], key: str) -> bool:
+def _is_setting_enabled(settings: dict[str, str], key: str) -> bool:
     return settings.get(key, "no").lower() not in ("no", "off", "0", "")
 
 
-def _api_address(settings: dict[str, str], location: str) -> tuple[str, int] | None:
+def _parse_api_address(settings: dict[str, str], location: str) -> tuple[str, int] | None:
     """Return the loopback address of the web server, if it has one. Raises `DnslbError`."""
-    text = settings.get("webserver-address") or DEFAULT_API[0]
+    text = settings.get("webserver-address") or DEFAULT_API_ADDRESS[0]
     if text.startswith("/"):  # a Unix socket
         return None
-    port = to_port(settings.get("webserver-port") or str(DEFAULT_API[1]), location)
+    port = parse_port(settings.get("webserver-port") or str(DEFAULT_API_ADDRESS[1]), location)
     host, port = choose_query_address(_parse_listen_addresses(text, port, location), port)
     return (host, port) if ip_address(host).is_loopback else None
 
@@ -103,7 +103,7 @@ def _parse_listen_addresses(text: str, port: int, location: str) -> list[tuple[s
         match = _HOST_PORT_PATTERN.fullmatch(address)
         host = (match[1] or match[3] or "") if match else address
         port_text = (match[2] or match[4]) if match else None
-        listen_addresses.append((host, to_port(port_text, location) if port_text else port))
+        listen_addresses.append((host, parse_port(port_text, location) if port_text else port))
     return listen_addresses
 
 
@@ -113,7 +113,7 @@ def _read_settings(path: Path, base_settings: dict[str, str] | None = None) -> d
         settings[key] = f"{settings[key]},{value}" if is_append and settings.get(key) else value
         # Validate ports here, so that an error can name the file and line.
         if key in ("local-port", "webserver-port") and value:
-            to_port(settings[key], f"{path}:{line_number}")
+            parse_port(settings[key], f"{path}:{line_number}")
         elif key == "local-address":
             _parse_listen_addresses(value, DNS_PORT, f"{path}:{line_number}")
     return settings

@@ -15,7 +15,7 @@ from urllib.parse import urljoin, urlsplit
 
 REFERENCES_MAX = 2000
 _PREFIX_DEPTH_MAX = 3
-_ATTRIBUTE_PATTERN = re.compile(
+_URL_ATTRIBUTE_PATTERN = re.compile(
     r"""\s(?:href|src|action|data-[\w-]{1,40})\s{0,9}=\s{0,9}["']?([^\s"'<>]{1,200})""",
     re.IGNORECASE,
 )
@@ -26,12 +26,12 @@ _URL_RE = re.compile(
     r"""((?:https?://[\w.:-]{1,260})?/[\w.~/-]{1,200}|(?:\./)?api/[\w./-]{0,200})["'`?$]"""
 )
 _ROBOTS_RE = re.compile(r"^(?:dis)?allow:[ \t]*(/[\w./-]{1,200})", re.IGNORECASE | re.MULTILINE)
-_SOURCE_FILE = re.compile(r".*(\.m?js|\.webmanifest|(manifest|config|env|settings)\.json)")
+_SOURCE_FILE_PATTERN = re.compile(r".*(\.m?js|\.webmanifest|(manifest|config|env|settings)\.json)")
 _LIBRARY_RE = re.compile("vendor|polyfill|runtime|jquery|bootstrap")
 _PLAIN_SEGMENT_PATTERN = re.compile(r"(?=.{1,24}\Z)(-|[_.]?[A-Za-z][A-Za-z_-]*[0-9]{0,2})")
 # Requesting a script runs it, whatever the method, so only scripts with these names are requested.
 _READ_ONLY_SCRIPT_RE = re.compile(r"(index|api|search|status|health|ping|version)\.(php|cgi)")
-_QUERY_SCRIPT = re.compile(
+_READ_ONLY_RE = re.compile(
     r"empty|blank|ping|health|status|version|info|time|config|index|api|search|query|ajax|data"
     r"|stats|feed|(get|list|load|fetch|read|show|view)[\w-]*",
     re.IGNORECASE,
@@ -76,7 +76,7 @@ def referenced_paths(body: bytes, host: str, base_path: str) -> list[str]:
     text = body.decode(errors="replace").replace("\\/", "/")
     references = [*_REFRESH_RE.findall(text), *_URL_RE.findall(text), *_ROBOTS_RE.findall(text)]
     if text.lstrip("\ufeff \t\r\n").startswith("<"):
-        references = [*map(html.unescape, _ATTRIBUTE_PATTERN.findall(text)), *references]
+        references = [*map(html.unescape, _URL_ATTRIBUTE_PATTERN.findall(text)), *references]
     unique_refs = list(dict.fromkeys(references))[:REFERENCES_MAX]
     return list(filter(None, (same_origin_path(ref, host, base_path) for ref in unique_refs)))
 
@@ -104,12 +104,12 @@ def read_only_scripts(paths: Iterable[str]) -> list[str]:
     PHP and CGI run a script whatever the request method, so other scripts are never requested.
     """
     scripts = (path for path in dict.fromkeys(paths) if path.endswith(_SERVER_SCRIPT_SUFFIXES))
-    return [p for p in scripts if _QUERY_SCRIPT.fullmatch(p.rpartition("/")[2].rpartition(".")[0])]
+    return [p for p in scripts if _READ_ONLY_RE.fullmatch(p.rpartition("/")[2].rpartition(".")[0])]
 
 
 def source_files(paths: Iterable[str]) -> list[str]:
     """Return the scripts and manifests among ``paths``, with third-party libraries last."""
-    files = [path for path in dict.fromkeys(paths) if _SOURCE_FILE.fullmatch(path)]
+    files = [path for path in dict.fromkeys(paths) if _SOURCE_FILE_PATTERN.fullmatch(path)]
     return sorted(filter(is_read_only, files), key=lambda path: bool(_LIBRARY_RE.search(path)))
 
 

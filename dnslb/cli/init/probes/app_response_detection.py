@@ -24,7 +24,7 @@ _WEB_SERVER_PATTERN = re.compile(
     re.IGNORECASE,
 )
 _LIGHTTPD_PAGE_RE = re.compile(rb"</title>\n </head>\n <body>\n  <h1>[45]\d\d ")
-_PASSWORD_FIELD = re.compile(rb"""<input[^>]{0,300}type=["']?password""", re.IGNORECASE)
+_PASSWORD_FIELD_RE = re.compile(rb"""<input[^>]{0,300}type=["']?password""", re.IGNORECASE)
 # A login service needs the whole URL to return to. Frameworks pass a path, or call it "next".
 _SSO_URL_PATTERN = re.compile(r"oauth|oidc|\bsso\b|saml|(?<!next)=https?(:|%3A)", re.IGNORECASE)
 _LOGIN_URL_PATTERN = re.compile(r"log[_-]?[io]n|sign[_-]?in|auth|sso|saml", re.IGNORECASE)
@@ -93,7 +93,7 @@ def requires_login(response: ClientResponse) -> bool:
     if 300 <= response.status < 400:
         return bool(_LOGIN_URL_PATTERN.search(response.headers.get("location", "")))
     is_login_page = response.status == 403 and bool(_LOGIN_PAGE_PATTERN.search(response.body))
-    return response.status == 401 or is_login_page or bool(_PASSWORD_FIELD.search(response.body))
+    return response.status == 401 or is_login_page or bool(_PASSWORD_FIELD_RE.search(response.body))
 
 
 def is_application_login(challenge: ClientResponse, landing_page: ClientResponse) -> bool:

@@ -46,13 +46,13 @@ from dnslb.cli.init.probes.app_response_detection import (
     requires_login,
     server_software,
 )
-from dnslb.cli.init.probes.proxied_paths import NO_PROXY, ProxyConfig, unchecked_paths
+from dnslb.cli.init.probes.proxied_paths import EMPTY_PROXY_CONFIG, ProxyConfig, unchecked_paths
 from dnslb.model.balancers.auto_checks import BAD_HOST_CODES, OK_RANGES
 from dnslb.model.checks.http_options import Method
 from dnslb.model.checks.response_origin import passed_through_cache
 from dnslb.net.http.cache_busting import has_unique_query, with_unique_query
 from dnslb.net.http.client import ClientResponse
-from dnslb.sources.prober.checks.web.http import request_target
+from dnslb.sources.prober.checks.web.http import fill_unique_query
 
 HEALTH_PATHS = (
     "/health",  # the health path of Mastodon and Synapse
@@ -72,10 +72,10 @@ HEALTH_PATHS = (
     "/ping",
 )
 PREFIXED_HEALTH_PATHS = ("health", "healthz", "api/health", "actuator/health", "-/ready", "ping")
-UNKNOWN_PAGE = "dnslb-check"
+MISSING_PAGE = "dnslb-check"
 _API = "/api/"
 _API_ROUTES = {"/": "pages", _API: "API"}
-OPTIONS_PATHS = ("/", f"/{UNKNOWN_PAGE}", _API + UNKNOWN_PAGE)
+OPTIONS_PATHS = ("/", f"/{MISSING_PAGE}", _API + MISSING_PAGE)
 CONVENTIONAL_PREFIXES = (
     "/api/",
     "/api/v1/",
@@ -110,7 +110,7 @@ TIMEOUTS_MAX = 2
 SEARCH_TIMEOUT_S = 60.0
 RATE_LIMIT_PAUSE_S = 1.1
 PAUSES_MAX = 8
-_LAST_RESORT_REQUESTS = 25
+_RESERVED_REQUEST_COUNT = 25
 _IMAGE_SUFFIX = "x.gif"
 """nginx derives the Content-Type of a fixed response from the extension in the URL."""
 _GATEWAY_ERROR_CODES = frozenset({502, 503, 504})
@@ -158,7 +158,7 @@ class ApplicationCheck:
     """Whether a cache could answer the GET request in ``health``, and no OPTIONS request was found
     that would bypass the cache.
     """
-    obstacle: Obstacle | None = None
+    failure: Obstacle | None = None
     """Why no suitable GET or OPTIONS request was found, if the reason is known."""
     down_servers: tuple[str, ...] = ()
     """The servers whose web server responds while their application does not."""
@@ -170,12 +170,12 @@ class ApplicationCheck:
     """Whether the front page, or the given path, evidently comes from the web server itself."""
     front_status: int = 0
     """The status of the front page; 0 if there was no response."""
-    front_response: ClientResponse | None = field(default=None, compare=False)
+    front_page_response: ClientResponse | None = field(default=None, compare=False)
     is_options_only: bool = False
     """Whether the check sends no GET request, not even for the front page."""
     login: LoginSource | None = None
     """What demands a login, if even a request for a page that does not exist needs one."""
-    proxy: ProxyConfig = NO_PROXY
+    proxy: ProxyConfig = EMPTY_PROXY_CONFIG
     has_separate_api: bool = False
     """Whether the responses under /api/ name other software than those at the top level."""
 
@@ -207,8 +207,8 @@ class ApplicationCheck:
         get_check = self.health
         if get_check is None and self.custom_path:
             return replace(self, options=None)
-        if get_check is None and self.front_response is not None and self.options.path == "/":
-            get_check = Exchange("GET", "/", self.front_response, self.options.may_be_fixed)
+        if get_check is None and self.front_page_response is not None and self.options.path == "/":
+            get_check = Exchange("GET", "/", self.front_page_response, self.options.may_be_fixed)
         if get_check is None or self.proxy.has_cache:
             return replace(self, health=None, is_options_only=True)
         needs_header = bool(self.custom_path) or (self.is_static and get_check.path in HEALTH_PATHS)
@@ -252,11 +252,11 @@ class ApplicationCheck:
         return {"rise": 1, "hold": False} if self.is_rate_limited else {}
 
 
-class _Trial(NamedTuple):
+class _TrialResult(NamedTuple):
     """The result of testing whether a request is usable as a check."""
 
     has_passed: bool
-    obstacle: Obstacle | None = None
+    failure_reason: Obstacle | None = None
     down_servers: frozenset[str] = frozenset()
 
 
@@ -269,7 +269,7 @@ async def find_application_check(
     servers: Sequence[str],
     path: str = "",
     host: str = "",
-    proxy: ProxyConfig = NO_PROXY,
+    proxy: ProxyConfig = EMPTY_PROXY_CONFIG,
 ) -> ApplicationCheck:
     """Search ``servers`` for requests that reach the application rather than only its web server.
 
@@ -315,7 +315,7 @@ class _Client:
         serves_host = any(0 < status < 500 and status not in BAD_HOST_CODES for status in statuses)
         return response.status in BAD_REQUEST_CODES and serves_host and not is_web_server(response)
 
-    async def repeat_cache_miss(self, server: str, exchange: Exchange) -> ClientResponse | None:
+    async def retry_if_cache_miss(self, server: str, exchange: Exchange) -> ClientResponse | None:
         """Return the response in ``exchange``, or a second response if that was a cache miss."""
         method, path, response, _ = exchange
         if not passed_through_cache(response.headers) or is_cache_hit(response):
@@ -385,7 +385,7 @@ class _Client:
         if self.request_counts[server] >= REQUESTS_MAX:
             raise _RequestLimitReached
         self.request_counts[server] += 1
-        return await self._send_request(server, method, request_target(path))
+        return await self._send_request(server, method, fill_unique_query(path))
 
 
 class _ApplicationSearch:
@@ -402,7 +402,7 @@ class _ApplicationSearch:
         self._proxy = proxy
         self._prefixes = [p for p in proxy.routes if p != "/" and is_safe_prefix(p)][:PREFIXES_MAX]
         self._random_path = f"/dnslb-{secrets.token_hex(6)}"
-        self._obstacle: Obstacle | None = None
+        self._failure: Obstacle | None = None
         self._is_static = False
         self._login: LoginSource | None = None
         self._has_separate_api = False
@@ -439,16 +439,16 @@ class _ApplicationSearch:
         options = await self._find_options_path(server, self._options_paths(get_check), get_check)
         if get_check is None and options is None and not self._custom_path:
             get_check, options = await self._search_prefixes(server, redirect_chain)
-        return await self._best_check(server, get_check, options)
+        return await self._build_best_check(server, get_check, options)
 
-    async def _best_check(
+    async def _build_best_check(
         self, server: str, get_check: Exchange | None, options: Exchange | None
     ) -> ApplicationCheck:
         """Build the check from the GET and OPTIONS requests found, or from weaker substitutes."""
         if options is not None and self._client.is_rate_limited:
             # Drop the OPTIONS check on a rate-limited server: the daemon may send both checks at
             # once, and would count the resulting 503 as a failure.
-            options, self._obstacle = None, "rate-limit"
+            options, self._failure = None, "rate-limit"
         if options is None and get_check is not None and is_cacheable(get_check.response):
             get_check = await self._find_uncached_get(server, get_check.path) or get_check
         if options is None and get_check is None and not self._custom_path:
@@ -465,17 +465,17 @@ class _ApplicationSearch:
     ) -> ApplicationCheck:
         """Return the chosen requests together with what the search has learned about the site."""
         options = None if self._client.is_rate_limited else options
-        known_obstacle = self._obstacle or ("unfinished" if self._client.is_budget_spent else None)
+        known_obstacle = self._failure or ("unfinished" if self._client.is_budget_spent else None)
         return ApplicationCheck(
             get_check,
             options,
-            obstacle=obstacle or (known_obstacle if options is None or self._custom_path else None),
+            failure=obstacle or (known_obstacle if options is None or self._custom_path else None),
             down_servers=tuple(sorted(self._down_servers)),
             is_rate_limited=self._client.is_rate_limited,
             custom_path=self._custom_path,
             is_static=self._is_static,
             front_status=self._front_page.status if self._front_page else 0,
-            front_response=self._front_page,
+            front_page_response=self._front_page,
             login=self._login,
             proxy=self._proxy,
             has_separate_api=self._has_separate_api,
@@ -491,7 +491,7 @@ class _ApplicationSearch:
                 continue
             if self._proxy.has_auth_gateway or (page.status == 401 and is_web_server(page)):
                 return "gateway"
-            baseline = await self._probe(server, "GET", f"{path.rpartition('/')[0]}/{UNKNOWN_PAGE}")
+            baseline = await self._probe(server, "GET", f"{path.rpartition('/')[0]}/{MISSING_PAGE}")
             if baseline is None or (baseline.status != 404 and requires_login(baseline)):
                 if is_application_login(page, redirect_chain[-1][1]):
                     return "page"
@@ -502,7 +502,7 @@ class _ApplicationSearch:
     async def _is_api_separate(self, server: str) -> bool:
         """Return whether different software reports a missing page under / and under /api/."""
         software_names = set()
-        for path in (self._random_path, _API + UNKNOWN_PAGE):
+        for path in (self._random_path, _API + MISSING_PAGE):
             page = await self._probe(server, "GET", path)
             if page is None or page.status >= 500 or is_web_server(page):
                 return False
@@ -538,7 +538,7 @@ class _ApplicationSearch:
             return "/", *paths
         upstreams_by_path = _API_ROUTES if self._has_separate_api else self._proxy.routes
         missed_paths = unchecked_paths(upstreams_by_path, [get_check.path if get_check else "/"])
-        return (_API + UNKNOWN_PAGE, *paths) if {_API, _API[:-1]} & set(missed_paths) else paths
+        return (_API + MISSING_PAGE, *paths) if {_API, _API[:-1]} & set(missed_paths) else paths
 
     async def _follow_redirects(self, server: str, path: str) -> list[tuple[str, ClientResponse]]:
         """Request ``path``, follow redirects within the site, and return each path and response."""
@@ -564,17 +564,17 @@ class _ApplicationSearch:
                     exchange = Exchange("GET", self._custom_path, page, may_be_fixed=is_constant)
                     return exchange if self._client.is_rejection(server, page) else None
                 if is_constant and not is_cache_hit(page):
-                    self._obstacle = "constant"
+                    self._failure = "constant"
                     return None
                 return Exchange("GET", self._custom_path, page)
-        self._obstacle = "not-application" if hops else self._obstacle
+        self._failure = "not-application" if hops else self._failure
         return None
 
     async def _find_health_path(
         self, server: str, paths: Sequence[str], prefix: str = "/"
     ) -> Exchange | None:
         front_page = await self._probe(server, "GET", prefix)
-        control_path = self._random_path if prefix == "/" else prefix + UNKNOWN_PAGE
+        control_path = self._random_path if prefix == "/" else prefix + MISSING_PAGE
         control_page = await self._get_from_application(server, control_path)
         for path in paths:
             response = await self._probe(server, "GET", path)
@@ -587,7 +587,7 @@ class _ApplicationSearch:
             exchange = Exchange("GET", path, response, may_be_fixed=is_constant)
             if is_constant and self._fallback_get:
                 continue
-            self._record(trial := await self._try_on_all_servers(exchange))
+            self._record_trial(trial := await self._try_on_all_servers(exchange))
             if not trial.has_passed:
                 continue
             if not is_constant:
@@ -628,7 +628,7 @@ class _ApplicationSearch:
             if not (is_rejection or is_from_application(response)):
                 continue
             exchange = Exchange("OPTIONS", path, response)
-            self._record(trial := await self._rule_out_cache(server, exchange))
+            self._record_trial(trial := await self._rule_out_cache(server, exchange))
             if not trial.has_passed:
                 continue
             is_health_path = get_check is not None and path == get_check.path
@@ -636,7 +636,7 @@ class _ApplicationSearch:
             fallback = await self._better_fallback(server, exchange, page) if is_constant else None
             if is_constant and fallback is None:
                 continue
-            self._record(trial := await self._try_on_all_servers(exchange))
+            self._record_trial(trial := await self._try_on_all_servers(exchange))
             if trial.has_passed:
                 self.fallback = fallback or self.fallback
                 if fallback is None or (self._has_separate_api and not fallback.may_be_fixed):
@@ -661,7 +661,7 @@ class _ApplicationSearch:
             return False  # The path may be the health endpoint of a login gateway.
         if self._login == "page" and requires_login(page):
             return True
-        if self._proxy.forwards(path) and _media_type(page):  # Caddy's own errors have no type.
+        if self._proxy.proxies_path(path) and _media_type(page):  # Caddy's own errors have no type.
             return True
         if lacks_front_server_headers(page):
             # Traefik names no server in its own responses, which are a 404 and /ping.
@@ -689,16 +689,16 @@ class _ApplicationSearch:
             reply is not None and is_same(page, reply) and _media_type(reply) != _media_type(page)
         )
 
-    async def _rule_out_cache(self, server: str, exchange: Exchange) -> _Trial:
+    async def _rule_out_cache(self, server: str, exchange: Exchange) -> _TrialResult:
         """Test that a request gets a response, and not from a cache."""
-        response = await self._client.repeat_cache_miss(server, exchange)
+        response = await self._client.retry_if_cache_miss(server, exchange)
         if response is not None and is_cache_hit(response):
-            return _Trial(has_passed=False, obstacle="cache")
-        return _Trial(has_passed=response is not None)
+            return _TrialResult(has_passed=False, failure_reason="cache")
+        return _TrialResult(has_passed=response is not None)
 
     async def _search_prefixes(self, server: str, hops: _RedirectChain) -> _GetAndOptionsChecks:
         """Return the GET and OPTIONS requests for the first prefix with an application."""
-        if self._obstacle == "cache" and not self._is_static:
+        if self._failure == "cache" and not self._is_static:
             return None, None  # The application is at the top level, and only the cache hides it.
         references, files = await self._crawl_site(server, hops) if self._is_static else ([], [])
         if script_check := await self._find_script_check(server, read_only_scripts(files)):
@@ -710,7 +710,7 @@ class _ApplicationSearch:
         if control_page:
             self._reached_prefixes["/"] = None
         for prefix in dict.fromkeys(prefixes):
-            if self._client.request_counts[server] > REQUESTS_MAX - _LAST_RESORT_REQUESTS:
+            if self._client.request_counts[server] > REQUESTS_MAX - _RESERVED_REQUEST_COUNT:
                 break
             # A web server redirects /api to /api/, and a well-known URI to the application.
             redirects = await self._follow_redirects(server, prefix)
@@ -730,12 +730,12 @@ class _ApplicationSearch:
 
     async def _search_prefix(self, server: str, app_root: str) -> _GetAndOptionsChecks:
         """Return the GET and OPTIONS requests for the application at ``app_root``."""
-        if _is_page(app_root):
+        if _is_leaf_path(app_root):
             return None, await self._find_options_path(server, [app_root], None)
         directory = f"{app_root.rstrip('/')}/"
         health_paths = [directory + suffix for suffix in PREFIXED_HEALTH_PATHS]
         get_check = await self._find_health_path(server, health_paths, directory)
-        paths = [*([get_check.path] if get_check else []), app_root, directory + UNKNOWN_PAGE]
+        paths = [*([get_check.path] if get_check else []), app_root, directory + MISSING_PAGE]
         return get_check, await self._find_options_path(server, paths, get_check)
 
     async def _crawl_site(self, server: str, hops: _RedirectChain) -> tuple[list[str], list[str]]:
@@ -762,14 +762,14 @@ class _ApplicationSearch:
             response = await self._probe(server, "OPTIONS", path)
             if response is None or not is_script_output(response, None):
                 continue
-            missing_path = f"{path.rpartition('/')[0]}/{UNKNOWN_PAGE}.{path.rpartition('.')[2]}"
+            missing_path = f"{path.rpartition('/')[0]}/{MISSING_PAGE}.{path.rpartition('.')[2]}"
             exchange = Exchange("OPTIONS", path, response)
             if not is_script_output(response, await self._probe(server, "OPTIONS", missing_path)):
                 continue
             trial = await self._rule_out_cache(server, exchange)
             if trial.has_passed:
                 trial = await self._try_on_all_servers(exchange)
-            self._record(trial)
+            self._record_trial(trial)
             if trial.has_passed:
                 return exchange
         return None
@@ -783,7 +783,7 @@ class _ApplicationSearch:
                 paths.append(prefix)
         # Under a prefix, request a page that never exists, since any real page may be removed.
         paths += (
-            prefix if _is_page(prefix) else f"{prefix.rstrip('/')}/{UNKNOWN_PAGE}"
+            prefix if _is_leaf_path(prefix) else f"{prefix.rstrip('/')}/{MISSING_PAGE}"
             for prefix in self._reached_prefixes
         )
         for path in paths:
@@ -810,31 +810,31 @@ class _ApplicationSearch:
             if not redirect_chain or is_web_server(first_page := redirect_chain[0][1]):
                 continue
             status = redirect_chain[-1][1].status
-            is_not_found = status == first_page.status == 404 and UNKNOWN_PAGE in path
+            is_not_found = status == first_page.status == 404 and MISSING_PAGE in path
             is_rejection = self._client.is_rejection(server, first_page)
             if not (200 <= status < 300 or status == 401 or is_not_found or is_rejection):
                 continue
             exchange = Exchange("GET", target_path, first_page)
-            self._record(trial := await self._rule_out_cache(server, exchange))
+            self._record_trial(trial := await self._rule_out_cache(server, exchange))
             if not trial.has_passed:
                 continue
             may_be_fixed = is_not_found and not (
                 has_application_headers(first_page) or await self._is_forwarded(server, path, page)
             )
-            self._record(trial := await self._try_on_all_servers(exchange))
+            self._record_trial(trial := await self._try_on_all_servers(exchange))
             if trial.has_passed:
                 return exchange._replace(may_be_fixed=may_be_fixed)
         return None
 
-    async def _try_on_all_servers(self, exchange: Exchange) -> _Trial:
+    async def _try_on_all_servers(self, exchange: Exchange) -> _TrialResult:
         """Test that a request works on every server that is up."""
         differing_servers, down_servers = await self._client.compare_servers(exchange)
         if differing_servers:
-            return _Trial(has_passed=False, obstacle="servers-differ")
-        return _Trial(has_passed=True, down_servers=frozenset(down_servers))
+            return _TrialResult(has_passed=False, failure_reason="servers-differ")
+        return _TrialResult(has_passed=True, down_servers=frozenset(down_servers))
 
-    def _record(self, trial: _Trial) -> None:
-        self._obstacle = trial.obstacle or self._obstacle
+    def _record_trial(self, trial: _TrialResult) -> None:
+        self._failure = trial.failure_reason or self._failure
         self._down_servers |= trial.down_servers
 
 
@@ -856,7 +856,7 @@ def _may_hit_cache(page: ClientResponse, *, needs_header: bool = False) -> bool:
     return is_cacheable(page) or (is_nginx(page) and not needs_header and not forbids_caching(page))
 
 
-def _is_page(prefix: str) -> bool:
+def _is_leaf_path(prefix: str) -> bool:
     """Return whether a prefix is one script or well-known URI, with no other paths below it."""
     return "." in prefix and not prefix.endswith("/")
 

@@ -9,17 +9,17 @@ from dnslb.api.text import join_limited
 from dnslb.cli.init.probes.app_response_detection import is_cache_hit
 from dnslb.cli.init.probes.application_check import ApplicationCheck, Exchange, Obstacle
 from dnslb.model.checks.response_origin import passed_through_cache
-from dnslb.net.http.cache_busting import QUERY_PARAM, has_unique_query
+from dnslb.net.http.cache_busting import CACHE_BUSTER, has_unique_query
 
 PATHS_SHOWN_MAX = 8
-_SET_PATH = "set the check's path to a health endpoint of the application"
-_OBSTACLE_ADVICE: Mapping[Obstacle | None, str] = {
-    None: f"If there is an application, {_SET_PATH}",
+_PATH_ADVICE = "set the check's path to a health endpoint of the application"
+_ADVICE_BY_FAILURE_REASON: Mapping[Obstacle | None, str] = {
+    None: f"If there is an application, {_PATH_ADVICE}",
     "rate-limit": "A second check request could exceed the rate limit, and a healthy server would "
     "then return status 503. Make the limit return 429, and run dnslb init again",
-    "servers-differ": f"The servers respond differently to the same request: {_SET_PATH} that "
+    "servers-differ": f"The servers respond differently to the same request: {_PATH_ADVICE} that "
     "exists on all servers",
-    "unfinished": f"dnslb gave up searching for a URL that reaches the application: {_SET_PATH}",
+    "unfinished": f"dnslb gave up searching for a URL that reaches the application: {_PATH_ADVICE}",
     "cache": "A cache answers every request that dnslb tried: exclude a page of the "
     "application from caching, and check that page",
     "not-application": "The given path is answered by a static file or by the web server itself: "
@@ -27,7 +27,7 @@ _OBSTACLE_ADVICE: Mapping[Obstacle | None, str] = {
     "constant": "The given path returns the same response to every HTTP method, so the response "
     "may come from the web server itself. If it does, check a path that the application answers",
 }
-_CUSTOM_PATH_OBSTACLES = ("rate-limit", "not-application", "constant")
+_CUSTOM_PATH_FAILURE_REASONS = ("rate-limit", "not-application", "constant")
 
 
 def describe_requests(app_check: ApplicationCheck) -> str:
@@ -44,7 +44,7 @@ def application_warnings(app_check: ApplicationCheck) -> Iterator[str]:
     """Yield each observed reason why the check may miss a failed application."""
     if app_check.down_servers:
         yield f"The application is not responding on {join_limited(app_check.down_servers, 3)}"
-    if reason := _unreached_reason(app_check):
+    if reason := _app_not_reached_reason(app_check):
         yield reason
     if cache_note := _describe_cache(app_check):
         yield (
@@ -69,7 +69,7 @@ def application_warnings(app_check: ApplicationCheck) -> Iterator[str]:
         )
 
 
-def _unreached_reason(check: ApplicationCheck) -> str:
+def _app_not_reached_reason(check: ApplicationCheck) -> str:
     """Return the strongest sign that the web server or a gateway answers the check, or ""."""
     if check.is_behind_login and check.login == "gateway":
         return (
@@ -83,15 +83,15 @@ def _unreached_reason(check: ApplicationCheck) -> str:
         )
     if not check.chosen_requests:
         return _describe_failed_search(check)
-    if check.obstacle == "not-application":
-        return _OBSTACLE_ADVICE[check.obstacle]
+    if check.failure == "not-application":
+        return _ADVICE_BY_FAILURE_REASON[check.failure]
     if all(exchange.may_be_fixed for exchange in check.chosen_requests):
         req = check.chosen_requests[0]
         return (
             f"The response to {req.method} {req.path} has no sign of an application, and may be a "
-            f"fixed one of the web server. If it is, {_SET_PATH}"
+            f"fixed one of the web server. If it is, {_PATH_ADVICE}"
         )
-    return _OBSTACLE_ADVICE[check.obstacle] if check.obstacle == "rate-limit" else ""
+    return _ADVICE_BY_FAILURE_REASON[check.failure] if check.failure == "rate-limit" else ""
 
 
 def _describe_cache(app_check: ApplicationCheck) -> str:
@@ -111,18 +111,18 @@ def application_notes(app_check: ApplicationCheck) -> Iterator[str]:
     """Yield explanations of the chosen keys, and ways to improve the check."""
     get_check = app_check.health
     if get_check is not None and has_unique_query(get_check.path):
-        yield f"{QUERY_PARAM} changes with each request to bypass caches, so limit their size"
+        yield f"{CACHE_BUSTER} changes with each request to bypass caches, so limit their size"
         if not passed_through_cache(get_check.response.headers):
             yield "Make sure that no cache ignores the query string"
     if app_check.may_be_cached and get_check and not _describe_cache(app_check):
         yield f"Make sure that no cache stores {get_check.path}"
-    if app_check.options is not None and app_check.obstacle == "constant":
-        yield _OBSTACLE_ADVICE["constant"]
+    if app_check.options is not None and app_check.failure == "constant":
+        yield _ADVICE_BY_FAILURE_REASON["constant"]
     if app_check.options is not None:
         yield "Most caches forward OPTIONS. Any status below 500, and 501, counts as healthy"
     is_front_page = get_check is None or get_check.path.partition("?")[0] == "/"
     if app_check.chosen_requests and is_front_page and not app_check.custom_path:
-        yield f"To detect failures such as a lost database, {_SET_PATH}"
+        yield f"To detect failures such as a lost database, {_PATH_ADVICE}"
     if app_check.is_rate_limited:
         yield "The settings rise = 1 and hold = false keep the checks within the rate limit"
 
@@ -143,18 +143,18 @@ def _describe_failed_search(check: ApplicationCheck) -> str:
             f"Only the web server is checked: it answers {check.custom_path or '/'} itself, so a "
             "server whose application has failed would stay in DNS"
         )
-    elif check.obstacle is not None:
-        return _OBSTACLE_ADVICE[check.obstacle]
-    elif check.front_response is None or check.custom_path:
+    elif check.failure is not None:
+        return _ADVICE_BY_FAILURE_REASON[check.failure]
+    elif check.front_page_response is None or check.custom_path:
         text = f"GET {check.custom_path or '/'} got no usable response from an application"
     else:
         text = (
             f"The response to GET / (status {check.front_status}) has no sign of an application, "
             "and may be a fixed one of the web server"
         )
-    if check.custom_path and check.obstacle not in _CUSTOM_PATH_OBSTACLES:
+    if check.custom_path and check.failure not in _CUSTOM_PATH_FAILURE_REASONS:
         return text
-    return f"{text}. {_OBSTACLE_ADVICE[check.obstacle]}"
+    return f"{text}. {_ADVICE_BY_FAILURE_REASON[check.failure]}"
 
 
 def _describe_exchange(exchange: Exchange) -> str:

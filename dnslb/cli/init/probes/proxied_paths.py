@@ -15,14 +15,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-FILES_MAX = 500
+CONFIG_FILES_MAX = 500
 FILE_BYTES_MAX = 1024 * 1024
 _COMMENT_PATTERN = re.compile(r"(?:^|(?<=\s))#.*", re.MULTILINE)
 _INCLUDE_PATTERN = re.compile(
     r"""\b(?:include|includeoptional|import)[ \t]+["']?([^\s;"']+)["']?""", re.IGNORECASE
 )
 _NGINX_TOKEN_PATTERN = re.compile(r""""[^"]*"|'[^']*'|[{};]|[^\s{};]+""")
-_URL_PATH = re.compile(r"\A(\w+://(?!unix:)[^/$]+).*")
+_URL_ORIGIN_RE = re.compile(r"\A(\w+://(?!unix:)[^/$]+).*")
 _LITERAL_PREFIX_PATTERN = re.compile(r"\^?(/[\w./-]*)(?:\((?:\?:)?([\w./|-]+)\))?", re.ASCII)
 _PHP_LOCATION_PATTERN = re.compile(r"(?!\^?/[\w-]+/).*\\\.php")
 _CADDY_MATCHER_RE = re.compile(r"(@\S+)\s+(?:\{[^}]*?)?\bpath((?:[ \t]+/\S*)+)")
@@ -60,12 +60,12 @@ class ProxyConfig(NamedTuple):
     may_answer_directly: bool = True
     """False if the configuration names the site, and defines no fixed response for it."""
 
-    def forwards(self, path: str) -> bool:
+    def proxies_path(self, path: str) -> bool:
         """Return whether ``path`` has an upstream, and cannot get a fixed response instead."""
         return not self.may_answer_directly and bool(self.routes.get(_route_for(self.routes, path)))
 
 
-NO_PROXY = ProxyConfig()
+EMPTY_PROXY_CONFIG = ProxyConfig()
 
 
 class _Site(NamedTuple):
@@ -93,7 +93,7 @@ def _parse_nginx_sites(text: str) -> Iterator[_Site]:
                 continue
             elif len(words) > 1 and words[0].endswith("_pass") and any(location_stack):
                 location = [block for block in location_stack if block][-1]
-                upstream = _URL_PATH.sub(r"\1", words[1])
+                upstream = _URL_ORIGIN_RE.sub(r"\1", words[1])
                 # These locations usually receive whatever is not a file, through try_files.
                 if location.startswith("@") or _PHP_LOCATION_PATTERN.match(location):
                     routes.setdefault("/", upstream)
@@ -151,20 +151,20 @@ class _WebServer(NamedTuple):
     parse_sites: Callable[[str], Iterator[_Site]]
 
 
-_NGINX_CONFS = (
+_NGINX_CONFIG_PATHS = (
     "/etc/nginx/nginx.conf",
     "/usr/local/nginx/conf/nginx.conf",
     "/usr/local/openresty/nginx/conf/nginx.conf",
 )
-_APACHE_CONFS = (
+_APACHE_CONFIG_PATHS = (
     "/etc/apache2/apache2.conf",
     "/etc/httpd/conf/httpd.conf",
     "/usr/local/apache2/conf/httpd.conf",
 )
 _WEB_SERVERS = (
-    _WebServer("nginx: master", "-c", _NGINX_CONFS, _parse_nginx_sites),
+    _WebServer("nginx: master", "-c", _NGINX_CONFIG_PATHS, _parse_nginx_sites),
     _WebServer(r"(\S*/)?caddy ", "--?config|-c", ("Caddyfile",), _parse_caddy_sites),
-    _WebServer(r"(\S*/)?(apache2|httpd) ", "-f", _APACHE_CONFS, _parse_apache_sites),
+    _WebServer(r"(\S*/)?(apache2|httpd) ", "-f", _APACHE_CONFIG_PATHS, _parse_apache_sites),
     _WebServer(r"(\S*/)?haproxy ", "-f", ("/etc/haproxy/haproxy.cfg",), _parse_haproxy_sites),
 )
 
@@ -230,7 +230,7 @@ def _read_configuration(pid_dir: Path, name: str) -> str:
     # Also resolve relative includes against the parent directory: on Red Hat, Apache's main file is
     # in conf/, but its includes are relative to the directory above.
     bases = (directory, os.path.dirname(directory))
-    files_left = FILES_MAX
+    files_left = CONFIG_FILES_MAX
 
     def expand_include(match: re.Match[str], parents: tuple[str, ...]) -> str:
         patterns = [root + match[1]] if match[1][0] == "/" else [f"{b}/{match[1]}" for b in bases]

@@ -175,7 +175,7 @@ BANNER_PORTS: Mapping[int, ServiceCheck] = {
 """The checks for well-known ports whose servers send a greeting."""
 
 
-class Request(NamedTuple):
+class ProbeRequest(NamedTuple):
     """A harmless request that identifies a server which waits for its client to speak first."""
 
     text: str
@@ -190,7 +190,7 @@ class Request(NamedTuple):
     """The well-known ports on which the service runs without TLS."""
     tls_ports: tuple[int, ...] = ()
 
-    def check_for(self, response: bytes, *, is_tls: bool) -> ServiceCheck | None:
+    def check_for_response(self, response: bytes, *, is_tls: bool) -> ServiceCheck | None:
         """Return the check for a server that sent ``response``; None for another kind of server."""
         if (match := self.response_re.match(response)) is None:
             return None
@@ -200,7 +200,7 @@ class Request(NamedTuple):
         return replace(self.check, scheme="tcp", send=self.text, expect_text=expected_text)
 
 
-PING_REQUEST = Request(
+PING_REQUEST = ProbeRequest(
     "PING\r\n",
     re.compile(rb"(\+PONG)|-(?:NOAUTH|NOPERM|LOADING|DENIED|MASTERDOWN|BUSY)"),
     ServiceCheck(
@@ -211,7 +211,7 @@ PING_REQUEST = Request(
     (6379, 26379),  # 26379 is Redis Sentinel
     (6380,),
 )
-VERSION_REQUEST = Request(
+VERSION_REQUEST = ProbeRequest(
     "version\r\n",
     re.compile(rb"(VERSION) "),
     ServiceCheck(
@@ -221,7 +221,7 @@ VERSION_REQUEST = Request(
 )
 # A query for the root's NS records, with the id "lb" and EDNS version 1. The response is
 # BADVERS (RFC 6891 6.1.3), which has no TTL, so caches do not store it.
-DNS_OVER_TCP_REQUEST = Request(
+DNS_OVER_TCP_REQUEST = ProbeRequest(
     "\0\x1clb\0\0\0\x01\0\0\0\0\0\x01\0\0\x02\0\x01\0\0)\x04\0\0\x01\0\0\0\0",
     re.compile(rb"..(lb)[\x80-\xff]", re.DOTALL),
     ServiceCheck("tcp", "with a DNS query"),
@@ -229,13 +229,13 @@ DNS_OVER_TCP_REQUEST = Request(
 )
 REQUESTS = (
     PING_REQUEST,  # first, so that Redis never receives another request
-    Request(
+    ProbeRequest(
         postgres.STARTUP_MESSAGE.decode(),
         re.compile(rb"[RE]\0\0"),
         POSTGRES_CHECK,
         (5432, 6432),  # 6432 is PgBouncer
     ),
-    Request(
+    ProbeRequest(
         mqtt.CONNECT_PACKET.decode(),
         re.compile(rb"( \x02)[\0\x01]"),
         ServiceCheck("mqtt", "with an MQTT CONNECT", LOGGED_NOTE),
@@ -243,7 +243,7 @@ REQUESTS = (
         (8883,),
     ),
     # A compare of the root entry's objectClass (RFC 4511 4.10). Unlike a bind, it is valid text.
-    Request(
+    ProbeRequest(
         "0\x1b\x02\x01\x01n\x16\x04\x000\x12\x04\x0bobjectClass\x04\x03top",
         re.compile(rb"0.{1,5}(\x02\x01\x01o)", re.DOTALL),
         ServiceCheck("ldap", "with an anonymous LDAP request"),
@@ -281,7 +281,7 @@ def check_for_greeting(sample: ResponseSample, port: int, *, is_tls: bool) -> Se
     """Return the check for a server that speaks first; None if its greeting has no fixed text."""
     greeting = sample.data
     if mysql.is_greeting(greeting):
-        return _TUNNELED_MYSQL_CHECK if is_tls else _check_for_mysql(sample)
+        return _TUNNELED_MYSQL_CHECK if is_tls else _choose_mysql_check(sample)
     warning = _MAIL_PROXY_WARNING if _PROXY_GREETING_PATTERN.match(greeting) else ""
     if not is_tls:
         if greeting.startswith(b"SSH-"):
@@ -296,7 +296,7 @@ def check_for_greeting(sample: ResponseSample, port: int, *, is_tls: bool) -> Se
     return None
 
 
-def _check_for_mysql(sample: ResponseSample) -> ServiceCheck:
+def _choose_mysql_check(sample: ResponseSample) -> ServiceCheck:
     if re.search(rb"(?i)proxysql|maxscale", sample.data + sample.login_error):
         return _POOLED_MYSQL_CHECK
     if sample.login_result is None or sample.login_result == mysql.LOGIN_REFUSED_RESULT:

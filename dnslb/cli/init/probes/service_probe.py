@@ -16,7 +16,7 @@ from dnslb.cli.init.probes.service_check_presets import (
     DNS_CHECK,
     DNS_PORT,
     TCP_CHECK,
-    Request,
+    ProbeRequest,
     ServiceCheck,
 )
 from dnslb.cli.init.probes.web_probe import WebProber
@@ -42,9 +42,9 @@ LATE_GREETING_WAIT_S = 7.0
 """The last wait for a greeting. It outlasts a server's reverse lookup that times out after 5 s."""
 RESPONSE_S = 1.5
 TIMEOUT_S = 2.0
-SERVERS_MAX = 5
+PROBED_SERVERS_MAX = 5
 """The number of a name's servers that are probed."""
-_HTTP_STATUS = re.compile(rb"HTTP/1\.[01] ([1-5]\d\d)")
+_HTTP_STATUS_PATTERN = re.compile(rb"HTTP/1\.[01] ([1-5]\d\d)")
 _HTML = re.compile(rb"\s*<(?:!doctype html|html|head|body|title|h1)", re.IGNORECASE)
 _HTTP_PROBE = "HEAD / HTTP/1.0\r\n\r\n"
 """A request that is safe for any server: it has no Host header, which Redis logs as an attack."""
@@ -57,7 +57,7 @@ async def choose_check(
 
     ``path`` is the URL path that the operator chose, if any.
     """
-    servers = _ServerGroup(name, addresses[:SERVERS_MAX], port)
+    servers = _ServerGroup(name, addresses[:PROBED_SERVERS_MAX], port)
     check = await _detect_protocol(servers)
     if check.scheme in HTTP_PORTS:
         return await servers.refine_http_check(check, path, prober)
@@ -97,14 +97,14 @@ async def _detect_protocol(servers: _ServerGroup) -> ServiceCheck:
 
 async def responds_to_dns(addresses: Sequence[str]) -> bool:
     """Return whether any of the addresses is that of a name server."""
-    results = await _ServerGroup("", addresses[:SERVERS_MAX], DNS_PORT).run(DNS_CHECK)
-    return PASS_RESULT in results or dns.SERVER_FAILURE in results
+    results = await _ServerGroup("", addresses[:PROBED_SERVERS_MAX], DNS_PORT).run(DNS_CHECK)
+    return PASS_RESULT in results or dns.SERVFAIL_RESULT in results
 
 
 async def _check_for_silent_servers(servers: _ServerGroup) -> ServiceCheck:
     """Return the check for servers that accept connections but have sent no greeting."""
     port_requests = [request for request in catalog.REQUESTS if servers.port in request.ports]
-    if check := await servers.find_by_request(port_requests):
+    if check := await servers.find_check_by_request(port_requests):
         return check
     tls_servers = replace(servers, is_tls=True)
     handshakes = await tls_servers.run(tls_servers.adapt_to_tls(catalog.TLS_CHECK))
@@ -120,7 +120,7 @@ async def _check_for_silent_servers(servers: _ServerGroup) -> ServiceCheck:
     if PASS_RESULT in handshakes:
         port_requests = [r for r in catalog.REQUESTS if servers.port in r.ports + r.tls_ports]
         return (
-            await tls_servers.find_by_request(port_requests)
+            await tls_servers.find_check_by_request(port_requests)
             or await tls_servers.find_by_greeting(await tls_servers.sample("", GREETING_WAIT_S))
             or await tls_servers.find_exchange_check()
             or tls_servers.adapt_to_tls(catalog.TLS_CHECK)
@@ -151,7 +151,7 @@ class _ServerGroup:
 
     async def detect_dns(self) -> ServiceCheck | None:
         results = await self.run(DNS_CHECK)
-        if dns.SERVER_FAILURE in results and PASS_RESULT not in results:
+        if dns.SERVFAIL_RESULT in results and PASS_RESULT not in results:
             return await self.confirm_check(replace(catalog.DNS_BY_NAME, path=f"/{self.name}"))
         return DNS_CHECK if PASS_RESULT in results else None
 
@@ -163,15 +163,15 @@ class _ServerGroup:
             return None
         return await self.confirm_check(checks[0]) if checks[0].expect_text else checks[0]
 
-    async def find_by_request(self, requests: Sequence[Request]) -> ServiceCheck | None:
+    async def find_check_by_request(self, requests: Sequence[ProbeRequest]) -> ServiceCheck | None:
         """Return the check for the first of ``requests`` that gets its protocol's response."""
         for request in requests:
             samples = await self.sample(request.text, RESPONSE_S)
             for sample in samples:
-                if check := request.check_for(sample.data, is_tls=self.is_tls):
+                if check := request.check_for_response(sample.data, is_tls=self.is_tls):
                     return await self._refine_check(check, request)
                 # Send Host only to a server that has responded in HTTP: Redis logs it as an attack.
-                if _HTTP_STATUS.match(sample.data):
+                if _HTTP_STATUS_PATTERN.match(sample.data):
                     return self._http_check()
             # Python's http.server takes junk for HTTP/0.9, and sends a page without a status line.
             if any(_HTML.match(reply.data) for reply in samples) and await self._responds_to_http():
@@ -183,7 +183,7 @@ class _ServerGroup:
 
     async def find_exchange_check(self) -> ServiceCheck | None:
         """Try all known protocols, and then whether the servers respond to text at all."""
-        if check := await self.find_by_request(catalog.REQUESTS):
+        if check := await self.find_check_by_request(catalog.REQUESTS):
             return check
         # A web server may ignore a malformed request, or reject it without a status line.
         if await self._responds_to_http():
@@ -192,9 +192,9 @@ class _ServerGroup:
 
     async def _responds_to_http(self) -> bool:
         samples = await self.sample(_HTTP_PROBE, RESPONSE_S)
-        return any(_HTTP_STATUS.match(sample.data) for sample in samples)
+        return any(_HTTP_STATUS_PATTERN.match(sample.data) for sample in samples)
 
-    async def _refine_check(self, check: ServiceCheck, request: Request) -> ServiceCheck:
+    async def _refine_check(self, check: ServiceCheck, request: ProbeRequest) -> ServiceCheck:
         """Return the check for a recognized protocol, given what else the servers reveal."""
         if check is catalog.POSTGRES_CHECK:
             monitors = self._monitors(TCP_CHECK)

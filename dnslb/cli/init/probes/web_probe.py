@@ -46,12 +46,12 @@ from dnslb.net.http.client import (
 from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import expects_proxy_protocol
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.tcp import check_tcp
-from dnslb.sources.prober.checks.web.codec import HUNG_UP
+from dnslb.sources.prober.checks.web.codec import CLOSED
 from dnslb.sources.prober.checks.web.http import TrustStore, first_target, send_request, server_name
 from dnslb.sources.prober.result import CheckFailed
 
 CONCURRENCY_MAX = 200
-REQUEST_S_MAX = 5.0
+REQUEST_TIMEOUT_S = 5.0
 """The timeout of each request that looks for an application's health check.
 
 It is half of the timeout that the resulting check will have.
@@ -120,7 +120,7 @@ class WebProber:
         servers = [template_endpoint(name, address, path or "/") for address in addresses]
         result = await self._probe_servers(servers, path)
         # Without the header, nginx and HAProxy close the connection, and Caddy may return 400.
-        is_rejected = any(r.problem == HUNG_UP.reason or r.status == 400 for r in result.detections)
+        is_rejected = any(r.problem == CLOSED.reason or r.status == 400 for r in result.detections)
         if result.auto_check is None and is_rejected and await self._expects_proxy_header(servers):
             proxied = [replace(s, monitor=replace(s.monitor, proxy_protocol="v2")) for s in servers]
             if (retry_result := await self._probe_servers(proxied, path)).auto_check is not None:
@@ -138,7 +138,7 @@ class WebProber:
 
     async def _run_detection(self, endpoints: Sequence[Endpoint]) -> tuple[DetectionResult, ...]:
         checks = detection_checks(endpoints)
-        return tuple(map(detection_result, checks, await gather(checks, self._check_failure)))
+        return tuple(map(detection_result, checks, await gather(checks, self._run_check)))
 
     async def _probe_servers(self, endpoints: Sequence[Endpoint], path: str) -> WebProbeResult:
         detections = await self._run_detection(endpoints)
@@ -197,7 +197,7 @@ class WebProber:
 
         ``host`` is the Host header, which may include a port.
         """
-        transport = self._send_with_proxy_header if proxy_protocol else self._send
+        transport = self._send_with_proxy_header if proxy_protocol else self._send_request
         send = partial(transport, auto_check, host)
         proxy = await trio.to_thread.run_sync(read_local_proxy, host.partition(":")[0])
         return await find_application_check(send, addresses, path, host, proxy)
@@ -218,7 +218,7 @@ class WebProber:
             proxy_protocol="v2",
         )
         async with self._locks_by_server[address], self._limiter:
-            with trio.move_on_after(REQUEST_S_MAX):
+            with trio.move_on_after(REQUEST_TIMEOUT_S):
                 try:
                     response = await send_request(monitor, first_target(monitor), self._trust, None)
                 except CheckFailed:
@@ -226,7 +226,7 @@ class WebProber:
                 return ClientResponse(response.status, response.headers, response.body)
         return "timeout"
 
-    async def _send(
+    async def _send_request(
         self, auto_check: AutoCheck, host: str, address: str, method: Method, path: str
     ) -> ClientResponse | SendError:
         """Send one request for ``host`` to ``address``, over a new connection as a check does."""
@@ -238,7 +238,7 @@ class WebProber:
             name = host.partition(":")[0]
             request = client.build_request(method, url, headers=headers, server_name=name)
             async with self._locks_by_server[address], self._limiter:
-                return await client.send(request, s_max=REQUEST_S_MAX, bytes_max=bytes_max)
+                return await client.send(request, s_max=REQUEST_TIMEOUT_S, bytes_max=bytes_max)
         except ResponseTooLarge as failure:
             return failure.response or "error"
         except HttpFailure as failure:
@@ -246,7 +246,7 @@ class WebProber:
         finally:
             await client.aclose()
 
-    async def _check_failure(self, endpoint: Endpoint) -> Reason | None:
+    async def _run_check(self, endpoint: Endpoint) -> Reason | None:
         context = CheckContext(self._trust, self._names_by_address[endpoint.address])
         async with self._limiter:
             return (await check_once(endpoint.monitor, context)).failure

@@ -158,7 +158,7 @@ def shared_address_warning(
             return
 
 
-def resolution_step(source: KubernetesSource) -> str:
+def address_advice(source: KubernetesSource) -> str:
     """Return the next step if the objects were read, but their addresses cannot be used."""
     if not source.name:
         return "select fewer nodes with the source's selector, and reload dnslb"

@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from dnslb.config.tables.kubernetes_source import ALL_NAMESPACES, KubernetesSource, Resource
+from dnslb.config.tables.kubernetes_source import ALL_NAMESPACES, KubernetesSource, ResourceType
 from dnslb.daemon.endpoints.kubernetes_discovery.objects import Metadata
 from dnslb.errors import (
     KubernetesError,
@@ -33,19 +33,19 @@ GATEWAY_GROUP = "gateway.networking.k8s.io"
 T = TypeVar("T")
 
 
-class ResourceNames(NamedTuple):
+class GroupKind(NamedTuple):
     """The kind and API group of a resource. All of them have the API version v1."""
 
     kind: str
     group: str
 
 
-RESOURCES: dict[Resource, ResourceNames] = {
-    "nodes": ResourceNames("Node", ""),
-    "services": ResourceNames("Service", ""),
-    "ingresses": ResourceNames("Ingress", "networking.k8s.io"),
-    "gateways": ResourceNames("Gateway", GATEWAY_GROUP),
-    "httproutes": ResourceNames("HTTPRoute", GATEWAY_GROUP),
+RESOURCES: dict[ResourceType, GroupKind] = {
+    "nodes": GroupKind("Node", ""),
+    "services": GroupKind("Service", ""),
+    "ingresses": GroupKind("Ingress", "networking.k8s.io"),
+    "gateways": GroupKind("Gateway", GATEWAY_GROUP),
+    "httproutes": GroupKind("HTTPRoute", GATEWAY_GROUP),
 }
 
 

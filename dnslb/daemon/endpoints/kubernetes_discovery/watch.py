@@ -61,7 +61,7 @@ log = logging.getLogger("dnslb.daemon.discovery")
 
 BACKOFF = Backoff(initial_s=0.25, max_s=15.0)
 _RETRY_AFTER_S_MAX = 60.0
-_REQUEST_S_MAX = 2 * CALL_S_MAX
+_REQUEST_TIMEOUT_S = 2 * CALL_S_MAX
 """The time limit of a request, including a credential plugin."""
 _READ_ONCE_S_MAX = 60.0
 _THROTTLE_RETRIES_MAX = 10
@@ -282,7 +282,7 @@ class SourceWatch(ObjectWatch[Listing]):
         super().__init__(source, kubeconfigs, _decode_listing, source.place, self._signal_change)
         # The names that use this source, and those of them that are CNAMEs.
         self.own_names: frozenset[str] = frozenset()
-        self._cnames: list[str] = []
+        self._cname_lb_names: list[str] = []
         self._nodes_by_ip: dict[str, CheckedNode] = {}
         # Set whenever `listing` or `problem` may have changed, but not for other object changes.
         self.change_signal: Watchable[None] = Watchable(None)
@@ -292,7 +292,7 @@ class SourceWatch(ObjectWatch[Listing]):
         """Tell the watch which of the configured load balancers use its source."""
         source_lbs = [lb for lb in lbs if self.source.place in lb.places]
         self.own_names = frozenset(plain_name(lb.name) for lb in source_lbs)
-        self._cnames = [lb.name for lb in source_lbs if lb.policy.is_cname]
+        self._cname_lb_names = [lb.name for lb in source_lbs if lb.policy.is_cname]
         self._signal_change()
 
     @property
@@ -317,7 +317,7 @@ class SourceWatch(ObjectWatch[Listing]):
 
     def warnings(self, watches_by_url: Mapping[str, SourceWatch]) -> list[SourceProblem]:
         """Return the warnings and then the notices of a source that works, given all sources."""
-        warnings = list(advice.status_warnings(self.source, self.listing, self._cnames))
+        warnings = list(advice.status_warnings(self.source, self.listing, self._cname_lb_names))
         if self.nodes_by_address:
             nodes_by_source = {url: watch.nodes_by_address for url, watch in watches_by_url.items()}
             warnings += advice.shared_address_warning(self.source.place, nodes_by_source)
@@ -345,6 +345,6 @@ def _retry_after_s(error: KubernetesError) -> float:
 
 
 async def _with_timeout(request: SourceRequest, send: Callable[[], Awaitable[T]]) -> T:
-    with trio.move_on_after(_REQUEST_S_MAX):
+    with trio.move_on_after(_REQUEST_TIMEOUT_S):
         return await send()
-    raise KubernetesTemporary(f"The {request} timed out after {_REQUEST_S_MAX:g} s.")
+    raise KubernetesTemporary(f"The {request} timed out after {_REQUEST_TIMEOUT_S:g} s.")

@@ -29,7 +29,7 @@ def load_balancer_alerts(view: LoadBalancerView, settings: Settings) -> list[Sta
 
 def _override_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[StatusAlert]:
     """Yield the alerts about drains and force-downs that may not do what the operator meant."""
-    if addrs := view.last_resorts:
+    if addrs := view.last_resort_addresses:
         text = (
             f"{view.name}: {join_limited(addrs, 3)} {is_or_are(addrs)} drained, but published as "
             "a last resort, because no other endpoint is healthy"
@@ -46,7 +46,7 @@ def _override_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[Sta
             text += f"; the same applies to {join_limited(other_targets, 3)}"
         next_step = (
             f"if it is the same server, repeat the {entry.kind} of {entry.target}; otherwise run "
-            f"{explanations.clear_command(entry, settings)}"
+            f"{explanations.format_clear_command(entry, settings)}"
         )
         yield StatusAlert.new("warning", Kind.ADDRESS_REUSED, view.name, text, next_step)
 
@@ -75,7 +75,7 @@ def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[Statu
     elif view.is_unserved:
         pass  # DNS does not serve this name's records, and the zone's alert already explains why.
     elif view.state == "unknown":
-        severity: Severity = "info" if view.is_new else "warning"
+        severity: Severity = "info" if view.awaits_new_addresses else "warning"
         yield StatusAlert.new(severity, Kind.UNKNOWN, name, f"{name}: {view.sentence}", why_command)
     elif view.state == "degraded":
         text = f"{name} is degraded: {view.living} of {view.total} endpoints healthy"
@@ -83,7 +83,7 @@ def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[Statu
             healthy_min = share_of(healthy_min, view.total)
         severity = "warning" if 0 < view.down_count > view.total - healthy_min else "info"
         yield StatusAlert.new(severity, Kind.DEGRADED, name, text, why_command)
-    if families_text := " and ".join(view.families_lost):
+    if families_text := " and ".join(view.down_families):
         effect = "" if view.published is None else f", so it has no {families_text} record in DNS"
         text = f"{name}: all {families_text} addresses are down{effect}"
         yield StatusAlert.new("warning", Kind.FAMILY_DOWN, name, text, why_command)

@@ -19,7 +19,7 @@ from dnslb.decide.status.explanations import (
 )
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.balancers.discovered_names import template_name
-from dnslb.model.balancers.site_names import to_subject
+from dnslb.model.balancers.site_names import site_selector
 from dnslb.model.cname import APEX_ADVICE
 from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import OperatorState
@@ -28,19 +28,19 @@ from dnslb.model.views.status import DRIFT_RESTORED, AlertFacts, ChangeView, Sev
 
 SINGLE_NAME_KINDS = frozenset({Kind.CNAME, Kind.DRIFT, Kind.RIVAL_WRITER, Kind.WOULD_EMPTY})
 """The alert kinds that explain why the planner leaves one name unchanged."""
-_REVERT_ALERT_S = 3600.0
+_REVERT_ALERT_DURATION_S = 3600.0
 """How long an alert stays listed after dnslb has reverted an external change."""
-_IS_CNAME = "is a CNAME to {} and cannot have address records"
+_CNAME_CONFLICT_TEMPLATE = "is a CNAME to {} and cannot have address records"
 _REPLACE_CNAME_ADVICE = "replace the CNAME with address records, or remove the name from dnslb"
 _REPLACE_ADDRESSES_ADVICE = (
     'replace the address records with a CNAME to one of the targets, or remove record = "CNAME"'
 )
 _TYPE_CONFLICT_TEXTS = {
     "cname": (
-        _IS_CNAME,
+        _CNAME_CONFLICT_TEMPLATE,
         f'{_REPLACE_CNAME_ADVICE}; to fail over between host names instead, set record = "CNAME"',
     ),
-    "unusual-cname": (_IS_CNAME, _REPLACE_CNAME_ADVICE),
+    "unusual-cname": (_CNAME_CONFLICT_TEMPLATE, _REPLACE_CNAME_ADVICE),
     "apex": ("is the apex of its zone, where a CNAME is not allowed", APEX_ADVICE),
     "addresses": ("is configured as a CNAME but has address records", _REPLACE_ADDRESSES_ADVICE),
     "alias": (
@@ -72,7 +72,7 @@ def held_change_alerts(held_changes: Iterable[HeldChange], settings: Settings) -
         if held_change.kind == "return":
             for address in held_change.addresses:
                 site = settings.site_of((held_change.lb, address))
-                subject = to_subject(site) if site else held_change.lb
+                subject = site_selector(site) if site else held_change.lb
                 failbacks_by_subject.setdefault(subject, set()).add(address)
             continue
         severity: Severity = "critical" if held_change.kind == "withdrawal" else "warning"
@@ -171,13 +171,13 @@ def reverted_drift_alerts(
 ) -> list[StatusAlert]:
     """Return an alert for each RRset where dnslb reverted an external change recently.
 
-    The alert stays for `_REVERT_ALERT_S`, so that operators who were not watching still see it.
-    ``holds`` has the held changes by id.
+    The alert stays for `_REVERT_ALERT_DURATION_S`, so that operators who were not watching still
+    see it. ``holds`` has the held changes by id.
     """
     alerts_by_rrset: dict[str, StatusAlert] = {}
     for change in reverts:
         assert change.applied_wall is not None
-        is_recent = now.wall - change.applied_wall < _REVERT_ALERT_S
+        is_recent = now.wall - change.applied_wall < _REVERT_ALERT_DURATION_S
         if is_recent and (key := str(change.key)) not in alerts_by_rrset:
             edit = describe_external_edit(change.before, change.after, is_past=True)
             ts = format_time(change.applied_wall)
@@ -205,7 +205,7 @@ def _foreign_addresses_left(
     return sorted({a for h in held if h.change.key == change.key for a in h.addresses & kept_ips})
 
 
-def problem_alert(problem: reasons.Problem) -> StatusAlert:
+def problem_alert(problem: reasons.PlanProblem) -> StatusAlert:
     """Return the alert for a problem that the planner found."""
     match problem:
         case reasons.TypeConflict(key, conflict, target):

@@ -21,7 +21,7 @@ from dnslb.decide.status.alerts.outage import (
     HeldWithdrawals,
     Outage,
 )
-from dnslb.decide.status.alerts.outage_text import GetBlocker, build_outage_alert
+from dnslb.decide.status.alerts.outage_text import BlockerGetter, build_outage_alert
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import (
@@ -77,14 +77,14 @@ class OutageGrouper:
         self._unconfirmed_ips_by_zone: dict[str, dict[str, set[str]]] = {}
         """By zone and name, the addresses of the writes whose outcome is not known."""
 
-    def put_served(self, zone: str, responses: Iterable[tuple[RRsetKey, Iterable[str]]]) -> None:
+    def set_served(self, zone: str, responses: Iterable[tuple[RRsetKey, Iterable[str]]]) -> None:
         """Record what a zone's name servers return for the RRsets on which one of them lags."""
         served_by_name: dict[str, set[str]] = {}
         for key, addresses in responses:
             served_by_name.setdefault(key.name, set()).update(addresses)
         self._replace_zone_addresses(self._served_ips_by_zone, zone, served_by_name)
 
-    def put_unconfirmed_ips(self, zone: str, addresses_by_name: dict[str, set[str]]) -> None:
+    def set_unconfirmed_ips(self, zone: str, addresses_by_name: dict[str, set[str]]) -> None:
         """Record, by name, the addresses that unconfirmed writes may have added to a zone."""
         self._replace_zone_addresses(self._unconfirmed_ips_by_zone, zone, addresses_by_name)
 
@@ -104,7 +104,7 @@ class OutageGrouper:
         old_view = self._views_by_name.pop(name, None)
         if view is not None:
             self._views_by_name[name] = view
-        if _change_key(old_view) == _change_key(view):
+        if _outage_cache_key(old_view) == _outage_cache_key(view):
             return
         self._endpoint_count += 0 if view is None else view.total
         self._endpoint_count -= 0 if old_view is None else old_view.total
@@ -162,7 +162,7 @@ class OutageGrouper:
         alerts: Iterable[StatusAlert],
         held_changes_by_id: Mapping[str, HeldChange],
         settings: Settings,
-        get_blocker: GetBlocker,
+        get_blocker: BlockerGetter,
     ) -> list[StatusAlert]:
         """Return the alerts in ``alerts``, preceded by one alert for each of the newest outages.
 
@@ -208,12 +208,12 @@ class OutageGrouper:
     def _covering_subject(self, outage: Outage) -> str | None:
         """Return the subject of the later outage that took down all names of this one, or None."""
         down_lbs = outage.down_lbs
-        if len(down_lbs) < len(outage.by_lb) or self._shared_names(outage) != [*down_lbs]:
+        if len(down_lbs) < len(outage.by_lb) or self._shared_down_names(outage) != [*down_lbs]:
             return None
         subjects = {self._newest_outage_subject(name) for name in down_lbs}
         return subjects.pop() if len(subjects) == 1 and outage.subject not in subjects else None
 
-    def _shared_names(self, outage: Outage) -> list[str]:
+    def _shared_down_names(self, outage: Outage) -> list[str]:
         """Return the outage's names that are down and also have failures in other outages."""
         return [n for n in outage.down_lbs if len(outage.by_lb[n]) < len(self._failures_by_name[n])]
 
@@ -223,7 +223,7 @@ class OutageGrouper:
         Only the newest outage of a name reports that it is down, and then includes the name's
         earlier failures.
         """
-        if not (shared_names := self._shared_names(outage)):
+        if not (shared_names := self._shared_down_names(outage)):
             return outage
         summary = outage.restricted_to(outage.by_lb)
         for name in shared_names:
@@ -289,7 +289,7 @@ def _subject_candidates(name: str, address: str) -> Iterator[str]:
     return chain((address, long_subject), (f"{long_subject} ({suffix})" for suffix in count(2)))
 
 
-def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
+def _outage_cache_key(view: LoadBalancerView | None) -> tuple[object, ...]:
     """Return the parts of a load balancer's status that outage alerts depend on.
 
     Callers compare two results to find out whether the alerts need an update.
@@ -297,7 +297,7 @@ def _change_key(view: LoadBalancerView | None) -> tuple[object, ...]:
     if view is None:
         return ()
     health_summary = (view.living, view.total, view.state)
-    dns_state = (view.published, view.desired, view.rule, view.is_unserved, view.families_lost)
+    dns_state = (view.published, view.desired, view.rule, view.is_unserved, view.down_families)
     failure_details = view.down_addresses and (*dns_state, view.failure, view.overridden_up)
     return (view.down_addresses, *health_summary, failure_details)
 

@@ -13,7 +13,7 @@ from dnslb.api.text import is_or_are, join_words, plural
 from dnslb.decide.status.alerts.balancers import published_suffix
 from dnslb.decide.status.alerts.outage import OUTAGE_GAP_S, HeldWithdrawals, Outage
 from dnslb.decide.status.explanations import describe_override
-from dnslb.model.balancers.site_names import to_subject
+from dnslb.model.balancers.site_names import site_selector
 from dnslb.model.operator_commands import Cordon
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import NO_FACTS, OUTAGE, AlertFacts, LoadBalancerView, StatusAlert
@@ -43,7 +43,7 @@ _STATUS_ORDER = (
 )
 """The order in which an outage alert reports the DNS statuses."""
 
-GetBlocker = Callable[[LoadBalancerView], str]
+BlockerGetter = Callable[[LoadBalancerView], str]
 """Returns why a load balancer's records cannot be updated now, as a clause; "" if they can."""
 
 
@@ -54,13 +54,13 @@ def build_outage_alert(
     endpoint_count: int,
     *,
     settings: Settings,
-    get_blocker: GetBlocker,
+    get_blocker: BlockerGetter,
 ) -> StatusAlert:
     """Build an outage's alert, key facts first because narrow terminals truncate it.
 
     ``views`` and ``endpoint_count`` cover all load balancers.
     """
-    text = _OutageText(outage, views, withdrawals, get_blocker)
+    text = _OutageFormatter(outage, views, withdrawals, get_blocker)
     worst_names = outage.down_lbs or withdrawals.held_by_lb
     lb_names = _shown_names(worst_names or outage.by_lb)
     lead_in = ". There is"
@@ -71,10 +71,10 @@ def build_outage_alert(
         lb_names += sorted(outage.by_lb)
     else:
         message = text.describe_many_names(endpoint_count)
-    if affected_lbs := [name for name in outage.by_lb if views[name].families_lost]:
-        families = views[affected_lbs[0]].families_lost
-        affected_lbs = [name for name in affected_lbs if views[name].families_lost == families]
-        message += f"{lead_in} no healthy {families[0]} address for {_list_names(affected_lbs)}"
+    if affected_lbs := [name for name in outage.by_lb if views[name].down_families]:
+        families = views[affected_lbs[0]].down_families
+        affected_lbs = [name for name in affected_lbs if views[name].down_families == families]
+        message += f"{lead_in} no healthy {families[0]} address for {_format_names(affected_lbs)}"
     next_step, facts = _next_step(outage, withdrawals)
     # These outages are notified, so their text must be enough to act on.
     site_names = outage.by_lb if len(outage.by_site) == 1 and any(outage.by_site) else ()
@@ -94,7 +94,7 @@ def _describe_overridden(view: LoadBalancerView, settings: Settings) -> tuple[st
     address, override = view.overridden_up[0]
     address, name = address.removesuffix("."), settings.unambiguous_name(view.name)
     note = f"{address} is healthy, but {describe_override(override)}"
-    target = to_subject(override.site) if override.site else address
+    target = site_selector(override.site) if override.site else address
     command = f"dnslbctl clear {target} --lb {name}"
     if isinstance(override, Cordon):
         command = f"kubectl uncordon {override.node}, unless that node is being removed"
@@ -102,13 +102,13 @@ def _describe_overridden(view: LoadBalancerView, settings: Settings) -> tuple[st
 
 
 @dataclass(frozen=True, slots=True)
-class _OutageText:
+class _OutageFormatter:
     """Words the alert of one outage. The more names it affects, the less is said about each."""
 
     outage: Outage
     views_by_name: Mapping[str, LoadBalancerView]
     holds: HeldWithdrawals
-    get_blocker: GetBlocker
+    get_blocker: BlockerGetter
 
     def describe_one_name(self, limit_text: str) -> str:
         """Describe the outage of a single load balancer, with the DNS status of every endpoint."""
@@ -150,7 +150,7 @@ class _OutageText:
             names_by_status.setdefault((statuses, addresses), []).append(name)
         sentences: list[str] = []
         for names in names_by_status.values():
-            part, name_list = outage.restricted_to(names), _list_names(names)
+            part, name_list = outage.restricted_to(names), _format_names(names)
             prefix = location = ""
             if part.down_lbs:
                 prefix = f"{name_list} {is_or_are(names)} down: "
@@ -172,15 +172,15 @@ class _OutageText:
         """Summarize the outage with totals; ``endpoint_count`` covers all load balancers."""
         outage, lbs = self.outage, self.outage.down_lbs
         if len(lbs) == len(outage.by_lb):
-            return f"{_list_names(lbs)} are down: {self._failures(outage)}{self._status(outage)}"
+            return f"{_format_names(lbs)} are down: {self._failures(outage)}{self._status(outage)}"
         text = self._failures(outage, total=endpoint_count) + self._status(outage)
         if not lbs and 0 < len(held_counts := self.holds.held_by_lb) < len(outage.by_lb):
             impact_text = f"This affects {len(outage.by_lb)} names"
-            return f"{text}. {impact_text}, with withdrawals held in {_list_names(held_counts)}"
+            return f"{text}. {impact_text}, with withdrawals held in {_format_names(held_counts)}"
         if not lbs:
-            return f"{text}. This affects {_list_names(outage.by_lb)}"
+            return f"{text}. This affects {_format_names(outage.by_lb)}"
         verb = is_or_are(lbs)
-        return f"{_list_names(lbs)} {verb} down, and more names are affected. In total, {text}"
+        return f"{_format_names(lbs)} {verb} down, and more names are affected. In total, {text}"
 
     def _is_degraded_by_withdrawal(self, outage: Outage) -> bool:
         """Return whether all failed addresses were withdrawn, and all names are only degraded."""
@@ -278,7 +278,7 @@ def _shown_names(names: Collection[str]) -> list[str]:
     return nsmallest(_NAMES_SHOWN_MAX, names)
 
 
-def _list_names(names: Collection[str]) -> str:
+def _format_names(names: Collection[str]) -> str:
     """List the first few load balancers and count the rest, e.g. ``a, b, c and 2 other names``."""
     labels = _shown_names(names)
     if omitted_count := len(names) - len(labels):

@@ -51,7 +51,7 @@ def override_and_pause_alerts(
         endpoint_arg = shlex.quote(override.endpoint)
         if override.expires_wall is None:
             kind, text = Kind(f"endless-{override.kind}"), f"{text}; this override has no expiry"
-            next_step = explanations.clear_command(override, settings)
+            next_step = explanations.format_clear_command(override, settings)
         else:
             kind, text = Kind(f"ending-{override.kind}"), f"{text}; this override expires soon"
             command = f"dnslbctl{lb_option} {override.kind} {endpoint_arg} --reason TEXT --for 1h"

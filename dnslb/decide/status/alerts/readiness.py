@@ -11,7 +11,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import NOT_READY, AlertFacts, StatusAlert
 
-CAUSES_MAX = 10
+ZONE_CAUSES_MAX = 10
 """The maximum number of failover problems that get an alert per zone.
 
 Without a limit, each of thousands of names could raise its own alert.
@@ -19,7 +19,7 @@ Without a limit, each of thousands of names could raise its own alert.
 _RECHECK_ADVICE = "once the cause is fixed, run dnslbctl sync to check again"
 
 
-class ReadinessAlerts:
+class ReadinessAlertCache:
     """Caches each zone's readiness alerts until its blockers or the configuration change."""
 
     def __init__(self) -> None:
@@ -59,7 +59,7 @@ def _build_readiness_alerts(
     """Return one critical alert for each cause. Its subject is the first name with that cause."""
     groups = list(names_by_blocker(blockers_by_key, configured_names).items())
     alerts: dict[str, StatusAlert] = {}
-    for blocker, names in groups[:CAUSES_MAX]:
+    for blocker, names in groups[:ZONE_CAUSES_MAX]:
         text = f"{join_limited(names, 3)} cannot fail over: {blocker.cause}"
         # Each alert needs a unique subject. A name appears twice if its A and AAAA records are
         # blocked for different reasons, so the second alert gets a suffix.
@@ -68,7 +68,7 @@ def _build_readiness_alerts(
         if len(names) > 1:
             facts = facts._replace(shown_subject=join_limited(names, 2))
         alerts[subject] = StatusAlert.new("critical", NOT_READY, subject, text, next_step, facts)
-    if omitted_names := sorted({name for _, names in groups[CAUSES_MAX:] for name in names}):
+    if omitted_names := sorted({name for _, names in groups[ZONE_CAUSES_MAX:] for name in names}):
         text = f"more names in zone {zone} cannot fail over: {join_limited(omitted_names, 3)}"
         next_step = "run 'dnslb check provider --config FILE' to list every cause"
         subject = f"{zone} (more)"

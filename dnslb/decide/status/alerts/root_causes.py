@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping
 
 from dnslb.api.alert_kinds import Kind, entry_of
-from dnslb.model.views.status import DNS_SERVER, NO_FACTS, StatusAlert, ZoneView
+from dnslb.model.views.status import DNS_SUBJECT, NO_FACTS, StatusAlert, ZoneView
 
 _CAUSES = frozenset(
     cause.id for kind in Kind if kind is not Kind.FAILOVER_BLOCKED for cause in kind.entry.causes
@@ -118,7 +118,7 @@ def _is_cause_of(
         case "zone":
             return subject == zone and (alert.severity, cause.severity) != ("critical", "warning")
         case "provider":
-            return subject in (DNS_SERVER, "file-reload-command", provider_alert_subject(provider))
+            return subject in (DNS_SUBJECT, "file-reload-command", provider_alert_subject(provider))
         case "host" if entry_of(alert.kind).scope == "host":
             return cause.subject == alert.subject
     return group_size == 1

@@ -35,13 +35,13 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
         text = f"zone {failure.error}"
     elif zone.read_errors and not zone.marker_errors:
         text = f"cannot read {text}"
-    if zone.moved_from:
-        name, old_zone = min(zone.moved_from.items())
+    if zone.old_zones:
+        name, old_zone = min(zone.old_zones.items())
         text = (
             f"{name} has moved from zone {old_zone} to zone {zone.name}, so its old records are "
             f"no longer served, and dnslb cannot update the new zone: {failure.error}"
         )
-    advice, facts = _retry_step(failure, with_count=True), _failure_facts(failure)
+    advice, facts = _failure_next_step(failure, with_count=True), _failure_facts(failure)
     if zone.refused_names and (blocker := zone.quarantine.explaining_blocker) is not None:
         # The readiness check words the same refusal differently. Its wording links the two alerts.
         facts = facts._replace(provider_error=blocker.cause)
@@ -49,7 +49,7 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
     return [StatusAlert.new(severity, Kind.ZONE_ERROR, zone.name, text, advice, facts)]
 
 
-def _retry_step(failure: FailureStreak, *, with_count: bool = False) -> str:
+def _failure_next_step(failure: FailureStreak, *, with_count: bool = False) -> str:
     """Return the next step for a provider failure, whose own text usually gives the fix."""
     if failure.next_step:
         return failure.next_step
@@ -89,7 +89,7 @@ def provider_failure_alerts(
                 text = f"{len(zones)} zones{at_provider} have errors; the first to fail was {name}"
             text += f": {oldest_failure.error}"
             severity, facts = _severity([oldest_failure], now), _failure_facts(oldest_failure)
-            subject, advice = provider_alert_subject(provider), _retry_step(oldest_failure)
+            subject, advice = provider_alert_subject(provider), _failure_next_step(oldest_failure)
             alerts.append(StatusAlert.new(severity, Kind.ZONE_ERRORS, subject, text, advice, facts))
     return alerts
 
@@ -154,7 +154,7 @@ def zone_lookup_alerts(
         provider_suffix = f" at {provider}" if provider else ""
         cause = f"the zone lookup{provider_suffix} failed: {error}"
         text = f"cannot update {join_limited(names, 3)}, because {cause}"
-        advice, facts = _retry_step(failures[names[0]]), _failure_facts(failures[names[0]])
+        advice, facts = _failure_next_step(failures[names[0]]), _failure_facts(failures[names[0]])
         alerts.append(StatusAlert.new(severity, Kind.ZONE_UNKNOWN, names[0], text, advice, facts))
     return alerts
 

@@ -18,7 +18,7 @@ class SnapshotDraft:
     encode: Callable[[], bytes]
 
 
-class LogCompaction:
+class LogCompactor:
     """Measures the growth of the log since the last snapshot, and takes the next one."""
 
     def __init__(self, context: MemberContext) -> None:
@@ -38,8 +38,8 @@ class LogCompaction:
             self._byte_count += len(log.entries[index - log.first].command)
         self._counted_index = max(self._counted_index, applied_index)
         # A snapshot rewrites the whole state, so let the log grow longer when the state is large.
-        threshold = max(settings.compact_bytes, 2 * len(snapshot.state) if snapshot else 0)
-        return applied_index - base_index >= settings.compact_every or self._byte_count >= threshold
+        threshold = max(settings.compact_after_bytes, 2 * len(snapshot.state) if snapshot else 0)
+        return applied_index - base_index >= settings.compact_after or self._byte_count >= threshold
 
     def draft_snapshot(self) -> SnapshotDraft:
         """Capture the current state. Encode it in a thread, then call `RaftMember.compact`."""

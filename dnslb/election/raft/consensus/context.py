@@ -32,16 +32,16 @@ class RaftSettings:
     timings: RaftTimings
     command_version: int = 1
     """The newest command version that the state machine supports."""
-    compact_every: int = 8192
+    compact_after: int = 8192
     """A snapshot is due after this many applied entries."""
-    compact_bytes: int = 1024 * 1024
+    compact_after_bytes: int = 1024 * 1024
     """A snapshot is also due after this many bytes of applied commands."""
     keep_entries: int = 1024
     """How many entries stay in the log after a snapshot, for slightly lagging followers."""
     keep_bytes: int = 1024 * 1024
     """The maximum total size of the entries that stay in the log after a snapshot."""
     compacts_in_background: bool = False
-    """Whether the caller takes the snapshots itself, using `LogCompaction.draft_snapshot`."""
+    """Whether the caller takes the snapshots itself, using `LogCompactor.draft_snapshot`."""
 
 
 @dataclass(eq=False, slots=True)

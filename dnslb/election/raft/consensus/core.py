@@ -11,9 +11,9 @@ import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from dnslb.election.raft.consensus.compaction import LogCompaction, SnapshotDraft
+from dnslb.election.raft.consensus.compaction import LogCompactor, SnapshotDraft
 from dnslb.election.raft.consensus.context import MemberContext, RaftSettings, StateMachine
-from dnslb.election.raft.consensus.elections import Elections
+from dnslb.election.raft.consensus.elections import ElectionManager
 from dnslb.election.raft.consensus.follower import Follower
 from dnslb.election.raft.consensus.lease import LeaseInterval, LeaseState
 from dnslb.election.raft.consensus.log import (
@@ -26,7 +26,7 @@ from dnslb.election.raft.consensus.log import (
     RaftServer,
     bootstrap_entry,
     change_refusal_reason,
-    configuration_command,
+    encode_config_command,
 )
 from dnslb.election.raft.consensus.messages import (
     AppendEntries,
@@ -50,7 +50,7 @@ from dnslb.election.raft.consensus.pysyncobj_adapter import (
     EngineHooks,
     SyncObjEngine,
 )
-from dnslb.election.raft.consensus.replication import Replication
+from dnslb.election.raft.consensus.replication import LogReplicator
 from dnslb.election.raft.consensus.transfer import LeadershipTransfer
 from dnslb.errors import CommandRefused, StoreError
 from dnslb.model.current_time import Now
@@ -80,7 +80,7 @@ class RaftMember:
     - `Elections`: pre-votes, votes and the election timer.
     - `Replication` (on the leader) and `Follower`: entries, snapshot chunks and heartbeats.
     - `ProposalTracker`: pending commands, and applying the committed ones.
-    - `LogCompaction`: snapshots of this member's own state.
+    - `LogCompactor`: snapshots of this member's own state.
     - `LeadershipTransfer`: the handover to a successor.
 
     Roles and transitions:
@@ -122,11 +122,11 @@ class RaftMember:
         lease = LeaseState.at_startup(member_id, now=now.boot, lease_s=lease_s, longest_s=longest_s)
         log.record_lease_duration(lease_s)
         self._context = context = MemberContext(member_id, log, state_machine, settings, now, lease)
-        self.elections = Elections(context, rng)
-        self.replication = Replication(context)
+        self.elections = ElectionManager(context, rng)
+        self.replication = LogReplicator(context)
         self.proposals = ProposalTracker(context)
         self._follower = Follower(context, self.proposals)
-        self.compaction = LogCompaction(context)
+        self.compaction = LogCompactor(context)
         self.transfer = LeadershipTransfer(context)
         hooks = EngineHooks(
             elections=self.elections,
@@ -211,7 +211,7 @@ class RaftMember:
     def next_tick(self) -> float:
         """Return when `tick` is next due, on trio's clock. Any event may change this."""
         engine = self._engine
-        return engine.heartbeat_due_at if engine.is_leader else self.elections.deadline()
+        return engine.heartbeat_due_at if engine.is_leader else self.elections.next_deadline_mono()
 
     # -------------------------------------------------------------------------------- events
 
@@ -230,7 +230,7 @@ class RaftMember:
         """
 
         def append_bootstrap_entry() -> None:
-            if is_unused(self.log):
+            if is_log_unused(self.log):
                 self.log.append(bootstrap_entry(configuration))
 
         return self._handle_event(now, append_bootstrap_entry)
@@ -273,10 +273,10 @@ class RaftMember:
     def propose_all(self, commands: Sequence[bytes], now: Now) -> tuple[list[int], Effects]:
         """Propose encoded commands, and return the tickets that their `ProposalResult` will carry.
 
-        The commands come from `regular_command` or `opaque_command`, and share one disk sync and
-        one round of messages. `CommandRefused` rejects all of them together. Each proposal gets its
-        result once. Losing the leadership does not produce a result, since the next leader may
-        still commit the entry.
+        The commands come from `encode_regular_command` or `encode_opaque_command`, and share one
+        disk sync and one round of messages. `CommandRefused` rejects all of them together. Each
+        proposal gets its result once. Losing the leadership does not produce a result, since the
+        next leader may still commit the entry.
         """
         self._refuse_unless_leading()
         if self.transfer.freeze_reason is not None:
@@ -301,7 +301,7 @@ class RaftMember:
         change = ConfigurationChange(self.configuration, new)
         if (refusal := change_refusal_reason(change, leader=self.id)) is not None:
             raise CommandRefused(refusal)
-        [ticket], effects = self.propose_all((configuration_command(change),), now)
+        [ticket], effects = self.propose_all((encode_config_command(change),), now)
         return ticket, effects
 
     def begin_round(self, now: Now) -> tuple[tuple[int, int], Effects]:
@@ -327,7 +327,7 @@ class RaftMember:
         return True if confirmed_round >= round_number else None
 
     @property
-    def confirmed_boot(self) -> float:
+    def confirmed_heartbeat_sent_boot(self) -> float:
         """The boot clock time at which the latest heartbeat that a quorum acknowledged was sent.
 
         Minus infinity if there is no such heartbeat, or it no longer counts toward the lease.
@@ -379,7 +379,7 @@ class RaftMember:
             act()
             self._use_newest_configuration()
             self._run_due_work()
-            self._accept_runs()
+            self._record_peer_run_ids()
             self.log.sync()
         except BaseException as error:
             self._fatal_error = error
@@ -402,7 +402,7 @@ class RaftMember:
         """
         for _ in range(APPLY_ROUNDS_MAX):
             self._engine.tick()
-            if not self._engine.is_leader or self.replication.is_announced():
+            if not self._engine.is_leader or self.replication.is_broadcast_current():
                 break
             self.replication.broadcast()
         if self.transfer.is_overdue():
@@ -410,7 +410,7 @@ class RaftMember:
         if not self.settings.compacts_in_background and self.compaction.is_due():
             self.compaction.compact_now()
 
-    def _accept_runs(self) -> None:
+    def _record_peer_run_ids(self) -> None:
         """Record the run id (the id of the running process) of each connected peer.
 
         This is repeated because a peer may have become a member after it connected.
@@ -480,7 +480,7 @@ class RaftMember:
         self.transfer.end()
 
 
-def is_unused(log: RaftLog) -> bool:
+def is_log_unused(log: RaftLog) -> bool:
     """Return whether this member's directory has never belonged to a cluster."""
     hard_state = log.hard_state
     return not (hard_state.cluster_id or hard_state.term or log.last > 1)
@@ -496,7 +496,7 @@ def bootstrap_cluster(
     string. ``epoch`` is the greater of the Unix time and the highest epoch in an ownership marker
     plus 1. Raises `InvalidValue` or `StoreError`.
     """
-    if not is_unused(log):
+    if not is_log_unused(log):
         return False
     member = RaftServer(member_id, address, "voter", log.incarnation)
     log.append(bootstrap_entry(RaftConfiguration(cluster_id, epoch, (member,))))

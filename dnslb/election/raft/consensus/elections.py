@@ -22,13 +22,13 @@ from dnslb.election.raft.consensus.messages import (
 )
 from dnslb.election.raft.consensus.pysyncobj_adapter import CANDIDATE
 
-LEADER_STICKINESS = 0.7
+LEADER_STICKINESS_FRACTION = 0.7
 """For this fraction of the minimum election timeout after a message from the leader, a member
 rejects pre-votes.
 """
 
 
-class Elections:
+class ElectionManager:
     """The state of the current pre-vote or election. Implements `pysyncobj_adapter.ElectionHooks`.
 
     ``rng`` randomizes election timeouts.
@@ -46,9 +46,9 @@ class Elections:
         self._release: LeaseRelease | None = None
         self._trusts_leader_until = -math.inf
         # The term of the last pre-vote that this member started or granted; transfers have none.
-        self.unplanned_term = 0
+        self.last_pre_vote_term = 0
         # When the last message from a leader arrived, on trio's clock.
-        self.last_contact_at: float | None = None
+        self.leader_contact_mono: float | None = None
 
     def _is_voter(self) -> bool:
         """Return whether this member may campaign for leader.
@@ -62,7 +62,7 @@ class Elections:
 
     # ------------------------------------------------------------------------ the election timer
 
-    def deadline(self) -> float:
+    def next_deadline_mono(self) -> float:
         """Return when a member that is not the leader must next act, on trio's clock."""
         engine = self._context.engine
         due_at = engine.election_due_at
@@ -75,8 +75,8 @@ class Elections:
 
     def record_leader_contact(self) -> None:
         """Abandon our own pre-vote, and reject those of others for a while."""
-        now = self.last_contact_at = self._context.now.mono
-        self._trusts_leader_until = now + LEADER_STICKINESS * self._timings.election_s_min
+        now = self.leader_contact_mono = self._context.now.mono
+        self._trusts_leader_until = now + LEADER_STICKINESS_FRACTION * self._timings.election_s_min
         self._pre_votes, self._pre_vote_deadline = set(), -math.inf
 
     def on_leader_disconnected(self) -> None:
@@ -120,7 +120,7 @@ class Elections:
         if context.now.mono >= self._pre_vote_deadline:
             self._pre_vote_deadline = context.now.mono + self.election_timeout_s()
             self._pre_vote_term, self._pre_votes = term, {context.id}
-            self.unplanned_term = term
+            self.last_pre_vote_term = term
             engine.leader = None
             for peer in sorted(voters - {context.id}):
                 context.send(peer, PreVote(term, log.last, log.last_term))
@@ -133,7 +133,7 @@ class Elections:
         has_leader = engine.is_leader or context.now.mono < self._trusts_leader_until
         is_granted = request.term > engine.term and is_up_to_date and not has_leader
         if is_granted:
-            self.unplanned_term = request.term
+            self.last_pre_vote_term = request.term
         context.send(peer, PreVoteReply(request.term, engine.term, is_granted))
 
     def on_pre_vote_reply(self, peer: str, reply: PreVoteReply) -> None:

@@ -91,7 +91,7 @@ WAN_TIMINGS = RaftTimings(election_s_min=1.0, election_s_max=2.0, heartbeat_s=0.
 TIMING_PROFILES = {"lan": LAN_TIMINGS, "wan": WAN_TIMINGS}
 
 
-ROUNDS_MAX = 256
+HEARTBEAT_ROUNDS_MAX = 256
 """The number of recent heartbeats that the leader remembers.
 
 A late acknowledgement of an older heartbeat is ignored. That is safe, because it can only shorten
@@ -282,10 +282,10 @@ class LeaseState(Struct, frozen=True):
         return replace(
             self.promise(now_boot=now_boot, lease_s=self.lease_s),
             newest_round=new_round.number,
-            rounds=(*tail[1 - ROUNDS_MAX :], new_round),
+            rounds=(*tail[1 - HEARTBEAT_ROUNDS_MAX :], new_round),
         )
 
-    def acknowledge(self, voter: str, *, term: int, round_number: int) -> Self:
+    def record_ack(self, voter: str, *, term: int, round_number: int) -> Self:
         """Record that ``voter`` acknowledged round ``round_number`` of ``term``."""
         if not self.leading or term != self.term or round_number > self.newest_round:
             return self

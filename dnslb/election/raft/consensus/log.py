@@ -165,7 +165,7 @@ def decode(decoder: msgspec.msgpack.Decoder[Decoded], data: bytes, error_text: s
         raise InvalidValue(f"{error_text}: {error}") from error
 
 
-def to_bytes(change: ConfigurationChange) -> bytes:
+def encode_change(change: ConfigurationChange) -> bytes:
     return _encode(change)
 
 
@@ -205,12 +205,12 @@ FIRST_ENTRY = RaftEntry(NO_OP, 1, 0)
 """Every log starts with this entry, so that each real entry has a predecessor."""
 
 
-def regular_command(data: bytes, version: int) -> bytes:
+def encode_regular_command(data: bytes, version: int) -> bytes:
     """Encode a state machine command that requires command version ``version`` or newer."""
     return COMMAND_TYPE + bytes((version,)) + data
 
 
-def opaque_command(data: bytes) -> bytes:
+def encode_opaque_command(data: bytes) -> bytes:
     """Encode a command that the state machine ignores. Empty ``data`` gives a no-op barrier."""
     return OPAQUE_TYPE + data if data else NO_OP
 
@@ -220,14 +220,14 @@ def decode_config_command(command: bytes) -> ConfigurationChange | None:
     return decode_change(command[1:]) if command[:1] == CONFIGURATION_TYPE else None
 
 
-def configuration_command(change: ConfigurationChange) -> bytes:
-    return CONFIGURATION_TYPE + to_bytes(change)
+def encode_config_command(change: ConfigurationChange) -> bytes:
+    return CONFIGURATION_TYPE + encode_change(change)
 
 
 def bootstrap_entry(configuration: RaftConfiguration) -> RaftEntry:
     """Return the entry with a new cluster's initial configuration, which follows `FIRST_ENTRY`."""
     change = ConfigurationChange(RaftConfiguration(), configuration)
-    return RaftEntry(configuration_command(change), 2, 0)
+    return RaftEntry(encode_config_command(change), 2, 0)
 
 
 class HardState(Struct, frozen=True):
@@ -476,7 +476,7 @@ class RaftLog:
             )
         self.hard_state = replace(hard_state, term=term, voted=voted)
 
-    def set_commit(self, index: int) -> None:
+    def set_commit_index(self, index: int) -> None:
         """Advance the commit index.
 
         It is saved lazily, since a stale one is safe after a restart.
@@ -502,7 +502,7 @@ class RaftLog:
         self.run = run_id
         self._new_run_ids.append(run_id)
 
-    def has_run(self, run_id: str) -> bool:
+    def has_run_id(self, run_id: str) -> bool:
         """Return whether this member's state directory has a record of ``run_id``."""
         return run_id in self._new_run_ids or self._store.has_run(run_id)
 

@@ -21,9 +21,9 @@ from dnslb.election.raft.consensus.log import (
 )
 from dnslb.errors import InvalidValue
 
-Count = Annotated[int, Meta(ge=0, lt=2**62)]
+NonNegativeInt = Annotated[int, Meta(ge=0, lt=2**62)]
 LeaseSeconds = Annotated[float, Meta(gt=0, le=LEASE_S_MAX)]
-PromiseRemaining = Annotated[float, Meta(ge=0, le=PROMISE_S_MAX)]
+PromiseRemainingSeconds = Annotated[float, Meta(ge=0, le=PROMISE_S_MAX)]
 
 ENTRIES_MAX = 1024
 BATCH_BYTES_MAX = 1024 * 1024
@@ -36,20 +36,20 @@ MESSAGE_BYTES_MAX = BATCH_BYTES_MAX + COMMAND_BYTES_MAX + ENTRIES_MAX * 32 + 64 
 class _RaftMessage(Struct, frozen=True, tag=True, array_like=True, forbid_unknown_fields=True):
     """The base class of Raft messages. Tags are part of the wire format, and must never change."""
 
-    term: Count
+    term: NonNegativeInt
 
 
 class AppendEntries(_RaftMessage, frozen=True, tag="append"):
     """Replicates the leader's entries after ``prev_index``; with no entries, it is a heartbeat."""
 
-    round: Count
+    round: NonNegativeInt
     """The heartbeat round. Acknowledging it grants the leader a lease of ``lease_s``."""
     lease_s: LeaseSeconds
-    sequence: Count
+    sequence: NonNegativeInt
     """The sequence number among the leader's messages to this follower."""
-    commit: Count
-    prev_index: Count
-    prev_term: Count
+    commit: NonNegativeInt
+    prev_index: NonNegativeInt
+    prev_term: NonNegativeInt
     entries: Annotated[tuple[RaftEntry, ...], Meta(max_length=ENTRIES_MAX)] = ()
 
 
@@ -59,47 +59,47 @@ class InstallSnapshot(_RaftMessage, frozen=True, tag="chunk"):
     ``size`` and ``digest`` (CRC-32) cover the whole snapshot.
     """
 
-    round: Count
+    round: NonNegativeInt
     lease_s: LeaseSeconds
-    sequence: Count
-    index: Count
-    index_term: Count
+    sequence: NonNegativeInt
+    index: NonNegativeInt
+    index_term: NonNegativeInt
     configuration: RaftConfiguration
-    configuration_index: Count
+    configuration_index: NonNegativeInt
     size: Annotated[int, Meta(ge=0, le=STATE_BYTES_MAX)]
-    digest: Count
-    offset: Count
+    digest: NonNegativeInt
+    offset: NonNegativeInt
     data: Annotated[bytes, Meta(max_length=CHUNK_BYTES_MAX)]
 
 
 class AppendEntriesReply(_RaftMessage, frozen=True, tag="heard"):
     """A follower's response to `AppendEntries` or `InstallSnapshot`."""
 
-    round: Count
-    sequence: Count
-    next_index: Count
+    round: NonNegativeInt
+    sequence: NonNegativeInt
+    next_index: NonNegativeInt
     matches: bool
     """Whether all entries before ``next_index`` match the leader's.
 
     If not, the leader should retry from ``next_index``.
     """
-    snapshot: Count = 0
+    snapshot: NonNegativeInt = 0
     """The index of the snapshot being received, or 0 if none."""
-    offset: Count = 0
+    offset: NonNegativeInt = 0
     """How many bytes of the snapshot being received have arrived."""
 
 
 class RequestVote(_RaftMessage, frozen=True, tag="ask"):
     """A candidate's request for a vote, with the index and term of its last log entry."""
 
-    last_index: Count
-    last_term: Count
+    last_index: NonNegativeInt
+    last_term: NonNegativeInt
 
 
 class RequestVoteReply(_RaftMessage, frozen=True, tag="vote"):
     """A granted vote. No message is sent for a denied vote."""
 
-    left_s: PromiseRemaining
+    left_s: PromiseRemainingSeconds
     """The seconds until the last lease that the voter acknowledged expires.
 
     The new leader must wait that long before it writes.
@@ -112,8 +112,8 @@ class PreVote(_RaftMessage, frozen=True, tag="sound"):
     See Ongaro's thesis, 9.6.
     """
 
-    last_index: Count
-    last_term: Count
+    last_index: NonNegativeInt
+    last_term: NonNegativeInt
 
 
 class PreVoteReply(_RaftMessage, frozen=True, tag="echo"):
@@ -122,7 +122,7 @@ class PreVoteReply(_RaftMessage, frozen=True, tag="echo"):
     ``term`` echoes the request; ``current_term`` is the responder's.
     """
 
-    current_term: Count
+    current_term: NonNegativeInt
     granted: bool
 
 
@@ -133,7 +133,7 @@ class StaleTermMessage(_RaftMessage, frozen=True, tag="outdated"):
 class TimeoutNow(_RaftMessage, frozen=True, tag="stand-now"):
     """Tells a follower to start an election at once, after the leader has given up its lease."""
 
-    wait_s: PromiseRemaining
+    wait_s: PromiseRemainingSeconds
     """How long the new leader must wait before it writes DNS.
 
     The sender has given up its own lease, but the lease of the sender's predecessor may not have
@@ -160,8 +160,8 @@ class RunIdRenewedMessage(Struct, frozen=True, tag="renewed", array_like=True):
     run: Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
 
 
-RunMessage = RunIdChallengeMessage | RunIdRenewedMessage
-"""The messages that are sent only to peers whose command version is at least `RUN_IDS_SINCE`."""
+RunIdMessage = RunIdChallengeMessage | RunIdRenewedMessage
+"""The messages sent only to peers whose command version is at least `RUN_IDS_VERSION_MIN`."""
 Message = (
     AppendEntries
     | InstallSnapshot
@@ -173,18 +173,18 @@ Message = (
     | StaleTermMessage
     | TimeoutNow
     | PeerPayload
-    | RunMessage
+    | RunIdMessage
 )
 
 _encode = msgspec.msgpack.Encoder().encode
 _message_decoder = msgspec.msgpack.Decoder(Message)
 
 
-def to_bytes(message: Message) -> bytes:
+def encode_message(message: Message) -> bytes:
     return _encode(message)
 
 
-def from_bytes(data: bytes) -> Message:
+def decode_message(data: bytes) -> Message:
     """Decode and validate a Raft message. Raises `InvalidValue` if it is malformed."""
     message: Message = decode(_message_decoder, data, "invalid Raft message")
     if isinstance(message, AppendEntries):

@@ -10,7 +10,7 @@ from dnslb.election.raft.consensus.context import MemberContext
 from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX, COMMAND_TYPE, RaftEntry
 from dnslb.errors import CommandRefused, StoreError
 
-PENDING_MAX = 1024
+PROPOSALS_MAX = 1024
 """The maximum number of proposals that may be waiting for a result."""
 
 
@@ -46,8 +46,8 @@ class ProposalTracker:
 
         ``queued_count`` is the number of other commands that the caller will propose first.
         """
-        if len(self.open_by_index) + queued_count + len(commands) > PENDING_MAX:
-            raise CommandRefused(f"{PENDING_MAX} commands are already pending; try again later.")
+        if len(self.open_by_index) + queued_count + len(commands) > PROPOSALS_MAX:
+            raise CommandRefused(f"{PROPOSALS_MAX} commands are already pending; try again later.")
         if any(len(command) > COMMAND_BYTES_MAX for command in commands):
             raise CommandRefused(f"The command exceeds the limit of {COMMAND_BYTES_MAX} bytes.")
 

@@ -39,7 +39,7 @@ PINNED_VERSION = "0.3.17"
 
 
 class ElectionHooks(Protocol):
-    """The callbacks for the steps of an election. Implemented by `elections.Elections`."""
+    """The callbacks for the steps of an election. Implemented by `elections.ElectionManager`."""
 
     def may_campaign(self) -> bool:
         """Return whether to start an election, now that the election timeout has expired."""
@@ -79,7 +79,7 @@ class EngineClock:
 class _SyncObjJournal:
     """Exposes our `RaftLog` through pysyncobj's journal interface.
 
-    The methods that remove entries are left out on purpose: only `Follower` and `LogCompaction`
+    The methods that remove entries are left out on purpose: only `Follower` and `LogCompactor`
     may do that.
     """
 
@@ -96,7 +96,7 @@ class _SyncObjJournal:
         return len(self._log.entries)
 
     def setRaftCommitIndex(self, index: int) -> None:  # noqa: N802 (its name)
-        self._log.set_commit(index)
+        self._log.set_commit_index(index)
 
     def getRaftCommitIndex(self) -> int:  # noqa: N802 (its name)
         return self._log.hard_state.commit
@@ -306,7 +306,7 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         """
         if index > self.commit:
             self._SyncObj__raftCommitIndex = index
-            self._log.set_commit(index)
+            self._log.set_commit_index(index)
 
     def restored_snapshot(self, index: int) -> None:
         """Record that the state machine was loaded from a snapshot up to entry ``index``."""
@@ -364,7 +364,7 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self._hooks.apply(self._log.entries[self.applied + 1 - self._log.first])
 
     def _SyncObj__tryLogCompaction(self) -> None:  # noqa: N802 (its name)
-        """Do nothing; `LogCompaction` takes the snapshots."""
+        """Do nothing; `LogCompactor` takes the snapshots."""
 
 
 OVERRIDDEN_METHODS = tuple(name for name in vars(SyncObjEngine) if name.startswith("_SyncObj__"))

@@ -53,46 +53,46 @@ class _FollowerProgress:
         self.next = index
 
 
-class Replication:
+class LogReplicator:
     """Tracks what each follower has, and sends it what it lacks."""
 
     def __init__(self, context: MemberContext) -> None:
         self._context = context
         self._log = context.log
         self._timings = context.settings.timings
-        self._followers: defaultdict[str, _FollowerProgress] = defaultdict(_FollowerProgress)
+        self._progress: defaultdict[str, _FollowerProgress] = defaultdict(_FollowerProgress)
         # The (last index, commit index) of the latest broadcast.
         self._announced_indexes = (0, 0)
         # Caches the (index, CRC-32) of the snapshot being sent.
-        self._snapshot_digest = (0, 0)
+        self._snapshot_index_and_crc = (0, 0)
 
     def replied_at(self, peer: str) -> float | None:
         """Return when this leader last got a response from ``peer``, on trio's clock."""
-        return self._followers[peer].last_reply_at
+        return self._progress[peer].last_reply_at
 
     def on_became_leader(self) -> None:
         """Forget the followers' progress in earlier terms."""
-        for peer, old_progress in self._followers.items():
+        for peer, old_progress in self._progress.items():
             # Continue each peer's sequence numbers instead of restarting them, so that a reply from
             # an earlier term cannot match a new request.
-            self._followers[peer] = _FollowerProgress(sent_seq=old_progress.sent_seq)
-            self._followers[peer].restart_at(self._log.last + 1)
+            self._progress[peer] = _FollowerProgress(sent_seq=old_progress.sent_seq)
+            self._progress[peer].restart_at(self._log.last + 1)
 
     def on_member_added(self, peer: str) -> None:
         """Assume that a new member has the whole log, until its first response shows otherwise.
 
         A re-added member may have a different log than before.
         """
-        self._followers[peer].next = self._log.last + 1
+        self._progress[peer].next = self._log.last + 1
 
     def on_connected(self, peer: str) -> None:
         """Resume replication on a new connection; messages on the previous one are lost."""
         engine = self._context.engine
-        self._followers[peer].restart_at((engine.match_of(peer) or self._log.last) + 1)
+        self._progress[peer].restart_at((engine.match_of(peer) or self._log.last) + 1)
         if engine.is_leader and self._log.configuration.member(peer) is not None:
             engine.heartbeat_due_at = self._context.now.mono - 1
 
-    def is_announced(self) -> bool:
+    def is_broadcast_current(self) -> bool:
         """Return whether the latest broadcast covered the last entry and the commit index."""
         return self._announced_indexes == (self._log.last, self._context.engine.commit)
 
@@ -115,9 +115,9 @@ class Replication:
 
         Nothing is sent if the follower is up to date or too many messages are in flight.
         """
-        progress, log = self._followers[peer], self._log
+        progress, log = self._progress[peer], self._log
         if progress.next <= log.first:
-            return self._send_chunk(peer)
+            return self._send_snapshot_chunk(peer)
         old_sequence = progress.sent_seq
         while progress.next <= log.last and progress.sent_seq - progress.acked_seq < INFLIGHT_MAX:
             entries = log.read_from(progress.next, bytes_max=BATCH_BYTES_MAX, count_max=ENTRIES_MAX)
@@ -131,7 +131,7 @@ class Replication:
         If the follower needs a snapshot, the message refers to `FIRST_ENTRY`, which every log
         matches.
         """
-        index = self._followers[peer].next
+        index = self._progress[peer].next
         needs_snapshot = index <= self._log.first
         self._send_append_entries(peer, FIRST_ENTRY.position if needs_snapshot else index - 1, ())
 
@@ -146,7 +146,7 @@ class Replication:
                 f"cannot send log entries to {peer}: the preceding entry ({prev_index}) is not in "
                 "this member's Raft log"
             )
-        progress = self._followers[peer]
+        progress = self._progress[peer]
         progress.sent_seq += 1
         request = AppendEntries(
             term=self._context.engine.term,
@@ -160,19 +160,19 @@ class Replication:
         )
         self._context.send(peer, request)
 
-    def _send_chunk(self, peer: str) -> bool:
+    def _send_snapshot_chunk(self, peer: str) -> bool:
         """Send the follower's next snapshot chunk, and return whether it was sent.
 
         Nothing is sent while a recently sent chunk is still unacknowledged.
         """
-        progress, snapshot = self._followers[peer], self._log.snapshot
+        progress, snapshot = self._progress[peer], self._log.snapshot
         if snapshot is None:
             raise RaftInvariantError(f"{peer} needs a snapshot, but none exists")
         resend_at = progress.chunk_sent_at + self._timings.election_s_max
         if progress.chunk_sequence > progress.acked_seq and self._context.now.mono < resend_at:
             return False
-        if self._snapshot_digest[0] != snapshot.index:
-            self._snapshot_digest = (snapshot.index, zlib.crc32(snapshot.state))
+        if self._snapshot_index_and_crc[0] != snapshot.index:
+            self._snapshot_index_and_crc = (snapshot.index, zlib.crc32(snapshot.state))
         offset = min(progress.snapshot_offset, len(snapshot.state))
         progress.sent_seq += 1
         progress.chunk_sequence, progress.chunk_sent_at = progress.sent_seq, self._context.now.mono
@@ -186,7 +186,7 @@ class Replication:
             configuration=snapshot.configuration,
             configuration_index=snapshot.configuration_index,
             size=len(snapshot.state),
-            digest=self._snapshot_digest[1],
+            digest=self._snapshot_index_and_crc[1],
             offset=offset,
             data=snapshot.state[offset : offset + CHUNK_BYTES_MAX],
         )
@@ -201,7 +201,7 @@ class Replication:
         context, engine = self._context, self._context.engine
         if not (engine.is_leader and reply.term == engine.term and engine.has_peer(peer)):
             return
-        progress, last_index, index = self._followers[peer], self._log.last, engine.match_of(peer)
+        progress, last_index, index = self._progress[peer], self._log.last, engine.match_of(peer)
         is_past_end = reply.matches and reply.next_index > last_index + 1
         if reply.sequence > progress.sent_seq or is_past_end:
             raise RaftInvariantError(
@@ -211,7 +211,7 @@ class Replication:
             )
         progress.last_reply_at = context.now.mono
         progress.acked_seq = max(progress.acked_seq, reply.sequence)
-        context.lease = context.lease.acknowledge(peer, term=reply.term, round_number=reply.round)
+        context.lease = context.lease.record_ack(peer, term=reply.term, round_number=reply.round)
         if reply.matches:
             if reply.next_index - 1 > index:
                 index = reply.next_index - 1

@@ -13,7 +13,7 @@ class LeadershipTransfer:
     def __init__(self, context: MemberContext) -> None:
         self._context = context
         # When the lease was first given up, on trio's clock.
-        self._released_at: float | None = None
+        self._lease_released_at: float | None = None
         # While set, new proposals are rejected with this text, so that a successor can catch up.
         self.freeze_reason: str | None = None
 
@@ -52,15 +52,15 @@ class LeadershipTransfer:
         """Give up the lease for the rest of this term, and then ask ``successor`` to campaign."""
         context = self._context
         context.lease, release = context.lease.release(now_boot=context.now.boot)
-        if self._released_at is None:
-            self._released_at = context.now.mono
+        if self._lease_released_at is None:
+            self._lease_released_at = context.now.mono
         context.send(successor, TimeoutNow(context.engine.term, release.wait_s))
 
     def is_overdue(self) -> bool:
         """Return whether a successor should have taken over by now."""
         timeout_s = 2 * self._context.settings.timings.election_s_max
-        released_at = self._released_at
+        released_at = self._lease_released_at
         return released_at is not None and self._context.now.mono > released_at + timeout_s
 
     def end(self) -> None:
-        self.freeze_reason = self._released_at = None
+        self.freeze_reason = self._lease_released_at = None

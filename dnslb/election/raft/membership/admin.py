@@ -16,9 +16,9 @@ from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft.consensus.log import RaftConfiguration, RaftServer, Suffrage, majority
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.membership.join_version_check import may_join
-from dnslb.election.raft.membership.removals import RemovalNotices
+from dnslb.election.raft.membership.removals import RemovalNotifier
 from dnslb.election.raft.network.handshake import ProbeFailed
-from dnslb.election.raft.node import RaftNode, await_outcome
+from dnslb.election.raft.node import RaftNode, await_proposal
 from dnslb.election.raft.peers.forwarding import RequestForwarder
 from dnslb.election.raft.peers.peer_queries import NAMED_LEADER_PATH
 from dnslb.errors import CommandRefused, InvalidValue, NoLeader
@@ -45,7 +45,7 @@ def why_not_electable(voters: Collection[str], reachable_ids: Collection[str]) -
     )
 
 
-class MembershipChanges:
+class MembershipManager:
     """Adds, promotes, demotes and removes members, one command at a time.
 
     No command may leave a cluster that cannot elect a leader. A new member becomes a voter only
@@ -286,7 +286,7 @@ class MembershipChanges:
         return frozenset({member.id, *up_peers})
 
     async def _commit_configuration(self, config: RaftConfiguration) -> int:
-        result = await await_outcome(self._node, lambda: self._node.propose_configuration(config))
+        result = await await_proposal(self._node, lambda: self._node.propose_configuration(config))
         if result is None or result.outcome != "applied":
             raise CommandRefused(
                 "Leadership was lost during the membership change, so it may or may not have "
@@ -333,7 +333,7 @@ class _Operation:
     outcome: ClusterReply | CommandRefused | None = None
 
 
-class AsyncOperations:
+class AsyncOperationRunner:
     """Runs mutating commands in the background, each identified by a token.
 
     An operation continues if its caller disconnects. The number of operations is limited, and
@@ -435,12 +435,12 @@ TOKEN_COMMANDS = frozenset(("await", "forget"))
 LEADER_COMMANDS = MUTATING_COMMANDS | TOKEN_COMMANDS | {"verify_leader"}
 QUERY_COMMANDS = frozenset(("applied_index", "get_configuration", "last_index", "state", "stats"))
 """Commands that only read this member's local state."""
-OPAQUE_BYTES_MAX = 64 * 1024
+OPAQUE_ENTRY_BYTES_MAX = 64 * 1024
 NEW_LEADER_WAIT_S = 5.0
 SHUTDOWN_DELAY_S = 0.2
 """The delay before shutting down, so that the response still reaches the caller."""
 _STATE_BY_ROLE: Mapping[Role, str] = {"leader": "LEADER", "candidate": "CANDIDATE"}
-_encode = msgspec.msgpack.Encoder().encode
+_encode_msgpack = msgspec.msgpack.Encoder().encode
 
 
 @dataclass(eq=False)
@@ -452,13 +452,13 @@ class RaftCommands:
 
     node: RaftNode
     elector: RaftElector
-    membership: MembershipChanges
+    membership: MembershipManager
     forwarder: RequestForwarder
-    removals: RemovalNotices
+    removal_notifier: RemovalNotifier
     record_event: EventRecorder
     stop_daemon: Callable[[], None]
     """Asks the daemon to shut down."""
-    operations: AsyncOperations = field(default_factory=AsyncOperations, init=False)
+    operations: AsyncOperationRunner = field(default_factory=AsyncOperationRunner, init=False)
     _is_stopping: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:
@@ -570,7 +570,7 @@ class RaftCommands:
             no_op_comment = f"# {member_id} was removed before: nothing was left to do"
             return _index_reply(index, *[no_op_comment] * is_removal)
         if is_removal:
-            self.removals.announce(member_id, command.by, index)
+            self.removal_notifier.announce_removal(member_id, command.by, index)
         outcome_text = "was removed from the cluster" if is_removal else "was demoted to a nonvoter"
         text = f"{member_id} {outcome_text} by {command.by}"
         self.record_event("membership", text, by=command.by, index=index)
@@ -588,10 +588,10 @@ class RaftCommands:
     async def _append_opaque_entry(self, command: ClusterCommand) -> ClusterReply:
         data = b""
         if command.name == "apply_log":
-            data = _encode([argument.encode() for argument in command.arguments])
-            if len(data) > OPAQUE_BYTES_MAX:
-                raise CommandRefused(f"apply_log takes at most {OPAQUE_BYTES_MAX} bytes")
-        result = await await_outcome(self.node, lambda: self.node.propose_opaque(data))
+            data = _encode_msgpack([argument.encode() for argument in command.arguments])
+            if len(data) > OPAQUE_ENTRY_BYTES_MAX:
+                raise CommandRefused(f"apply_log takes at most {OPAQUE_ENTRY_BYTES_MAX} bytes")
+        result = await await_proposal(self.node, lambda: self.node.propose_opaque(data))
         if result is None or result.outcome != "applied":
             raise CommandRefused(
                 "leadership was lost before a quorum confirmed the log entry, so it may or may "
@@ -674,7 +674,7 @@ class RaftCommands:
         """
         member, now = self.node.member, self.node.clock.now().mono
         if member.role != "leader":
-            contact_at = member.elections.last_contact_at
+            contact_at = member.elections.leader_contact_mono
             return None if contact_at is None else now - contact_at
         voters = member.configuration.voters
         contact_times = [

@@ -18,7 +18,7 @@ import trio
 from dnslb.election.raft import alert_text
 from dnslb.election.raft.consensus.lease import TIMING_PROFILES, promise_duration_s
 from dnslb.election.raft.consensus.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftServer
-from dnslb.election.raft.membership.admin import MembershipChanges
+from dnslb.election.raft.membership.admin import MembershipManager
 from dnslb.election.raft.membership.join_version_check import may_join
 from dnslb.election.raft.network.handshake import (
     ConnectionFailure,
@@ -56,7 +56,7 @@ class ClusterBootstrap:
     def __init__(
         self,
         node: RaftNode,
-        membership: MembershipChanges,
+        membership: MembershipManager,
         initial_members: Mapping[str, str],
         *,
         may_bootstrap: bool,
@@ -76,7 +76,7 @@ class ClusterBootstrap:
         """Take part in the bootstrap, and return once the cluster is allowed to write."""
         member = self._node.member
         while self.is_initial_member and not member.configuration.cluster_id:
-            await self._probe_all()
+            await self._probe_all_members()
             if self._is_bootstrap_member and len(self._hellos_by_peer) == len(self._addr_by_peer):
                 self._node.bootstrap(self._initial_configuration())
             await trio.sleep(PROBE_INTERVAL_S)
@@ -87,7 +87,7 @@ class ClusterBootstrap:
             else:
                 await self._node.wait_event()
 
-    async def _probe_all(self) -> None:
+    async def _probe_all_members(self) -> None:
         """Probe all other initial members concurrently for their identities."""
         self._hellos_by_peer = {}
         async with trio.open_nursery() as nursery:

@@ -18,7 +18,7 @@ from dnslb.election.raft.node import RaftNode
 REMOVALS_KEPT_MAX = 64
 
 
-class RemovalNotices:
+class RemovalNotifier:
     """Sends and receives notices about removed members.
 
     ``send`` sends a message to a peer, without guaranteed delivery.
@@ -32,7 +32,7 @@ class RemovalNotices:
         self._send = send
         self._own_removal: tuple[float, str] | None = None
 
-    def announce(self, member_id: str, operator: str, log_index: int) -> None:
+    def announce_removal(self, member_id: str, operator: str, log_index: int) -> None:
         """Notify all peers that this leader removed a member on behalf of ``operator``."""
         self._record_removal(MemberRemovedMessage(member_id, operator[:300], log_index, 0.0))
         for peer in self._node.transport.peers:
@@ -77,7 +77,7 @@ class RemovalNotices:
         member = self._node.member
         if self._own_removal is None:
             return None
-        last_seen = member.elections.last_contact_at
+        last_seen = member.elections.leader_contact_mono
         if member.role == "leader" or (last_seen is not None and last_seen > self._own_removal[0]):
             self._own_removal = None
             self._node.removal_text_by_id.pop(member.id, None)

@@ -32,7 +32,7 @@ from dnslb.api import legacy_text
 from dnslb.api.legacy_text import ADDRESS_PLACEHOLDER, RefusalKind
 from dnslb.api.text import join_words
 from dnslb.election.raft.alert_text import (
-    OTHER_CLUSTER_STEP,
+    OTHER_CLUSTER_ADVICE,
     add_voter_command,
     replace_member_commands,
 )
@@ -51,7 +51,7 @@ _encode = msgspec.msgpack.Encoder().encode
 #                                           from both, if both support run ids
 #     frame(message) ◄──► frame(message)
 
-MAGIC = b"\x00dnslb\x00\x01"
+PROTOCOL_MAGIC = b"\x00dnslb\x00\x01"
 """The first bytes of a Raft connection.
 
 The leading zero distinguishes it from HTTP and TLS, and the last byte is the protocol version.
@@ -61,15 +61,15 @@ HELLO_BYTES_MAX = 2048
 REASON_LENGTH_MAX = 500
 _LENGTH_PREFIX = struct.Struct(">I")
 
-_Id = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9._-]{1,128}\Z")]
+_MemberId = Annotated[str, Meta(pattern=r"\A[A-Za-z0-9._-]{1,128}\Z")]
 _Token = Annotated[str, Meta(pattern=r"\A[0-9a-f]{0,64}\Z")]
 
 
 class Hello(Struct, frozen=True, array_like=True, tag="hello", forbid_unknown_fields=True):
     """The first handshake message, in which each side identifies itself."""
 
-    id: _Id
-    to: _Id
+    id: _MemberId
+    to: _MemberId
     """The member id that the sender expects the receiver to have."""
     cluster_id: _Token
     """The sender's cluster id, or "" if it has not joined a cluster yet."""
@@ -89,7 +89,7 @@ class HandshakeRefusal(
     """Whether the sender is the leader of the cluster from which the receiver was removed."""
 
 
-RUN_IDS_SINCE = 3
+RUN_IDS_VERSION_MIN = 3
 """The first command version that supports run ids. 0.1.0 announces version 2, and rejects a `Hello`
 with unknown fields, so run ids are exchanged in separate messages.
 """
@@ -124,16 +124,16 @@ class HandshakeComplete(Struct, frozen=True, array_like=True, tag="begin"):
 
 
 Greeting = Hello | HandshakeRefusal
-RunCheck = RunIdMessage | CloneCheckResult | HandshakeComplete
+CloneCheckMessage = RunIdMessage | CloneCheckResult | HandshakeComplete
 _greeting_decoder = msgspec.msgpack.Decoder(Greeting)
-_run_checks = msgspec.msgpack.Decoder(RunCheck)
+_run_decoder = msgspec.msgpack.Decoder(CloneCheckMessage)
 
 
 def encode_frame(payload: bytes) -> bytes:
     return _LENGTH_PREFIX.pack(len(payload)) + payload
 
 
-def encode_greeting_frame(greeting: Greeting | RunCheck) -> bytes:
+def encode_handshake_frame(greeting: Greeting | CloneCheckMessage) -> bytes:
     return encode_frame(_encode(greeting))
 
 
@@ -212,7 +212,7 @@ class ConnectionFailure:
         ``event_text`` says which connection was rejected.
         """
         kind, reason, next_step = legacy_text.parse_refusal(text)
-        next_step = OTHER_CLUSTER_STEP if kind == "other-cluster" else next_step
+        next_step = OTHER_CLUSTER_ADVICE if kind == "other-cluster" else next_step
         next_step = next_step.replace(ADDRESS_PLACEHOLDER, address)
         message = f"{event_text} because {reason}." if event_text else f"{reason}."
         return cls(message, is_removed=is_removed, step=next_step, kind=kind, reason=reason)
@@ -270,7 +270,7 @@ class LocalIdentity:
     removal_text_by_id: Mapping[str, str] = field(default_factory=dict)
     """For each removed member's id, a phrase that says who removed it and when."""
 
-    def hello(self, to: str, purpose: Literal["member", "probe"] = "member") -> Hello:
+    def build_hello(self, to: str, purpose: Literal["member", "probe"] = "member") -> Hello:
         return Hello(self.id, to, self.cluster_id, self.incarnation, self.command_version, purpose)
 
 
@@ -289,7 +289,7 @@ def _refusal_and_advice(local: LocalIdentity, hello: Hello) -> tuple[str, str] |
     """
     if hello.to != local.id:
         reason = f"{hello.id} expected member {hello.to}, but reached member {local.id}"
-        return reason, _wrong_member_step(local, hello)
+        return reason, _wrong_member_advice(local, hello)
     if hello.purpose == "probe":
         return None
     if hello.id == local.id:
@@ -303,7 +303,7 @@ def _refusal_and_advice(local: LocalIdentity, hello: Hello) -> tuple[str, str] |
         reason = f"{hello.id} lost its state directory, or another instance is using its id"
         return reason, f"if its state is lost, run {commands}"
     add_cmd = add_voter_command(hello.id)
-    if is_removed(local, hello):
+    if is_peer_removed(local, hello):
         step = f"stop {hello.id} and move its state directory away, or add it again with {add_cmd}"
         return f"{hello.id} {describe_removal(local, hello.id)}", step
     if member is None and local.cluster_id and (local.is_leader or not hello.cluster_id):
@@ -318,7 +318,7 @@ def describe_removal(identity: LocalIdentity, member_id: str) -> str:
     return f"was removed from this cluster {note}" if note else "is no longer a member"
 
 
-def _wrong_member_step(local: LocalIdentity, hello: Hello) -> str:
+def _wrong_member_advice(local: LocalIdentity, hello: Hello) -> str:
     """Return the next step for a peer that expected a different member at this address."""
     is_member = local.cluster_id and local.cluster_id == hello.cluster_id
     if is_member or hello.purpose == "probe":
@@ -326,7 +326,7 @@ def _wrong_member_step(local: LocalIdentity, hello: Hello) -> str:
     return f"if {local.id} replaces {hello.to}, run {replace_member_commands(hello.to, local.id)}"
 
 
-def is_removed(identity: LocalIdentity, hello: Hello) -> bool:
+def is_peer_removed(identity: LocalIdentity, hello: Hello) -> bool:
     """Return whether the peer was removed from the cluster that this member leads."""
     is_same_cluster = bool(identity.cluster_id) and hello.cluster_id == identity.cluster_id
     is_leader_of_cluster = identity.is_leader and is_same_cluster
@@ -366,16 +366,16 @@ CHALLENGE_TIMEOUT_S = 3.0
 many seconds to prove that it is still running.
 """
 CLONE_CHECK_TIMEOUT_S = CHALLENGE_TIMEOUT_S + ADMISSION_TIMEOUT_S + 1.0
-RUN_ID_RENEWAL_S = 3600.0
+RUN_ID_RENEWAL_INTERVAL_S = 3600.0
 """How often a member creates a new run id while its log is growing.
 
 Backups of its state directory that were made before then lack the new id, so peers recognize them
 as outdated. A newer backup is indistinguishable from the member itself if the original never runs
 again.
 """
-CLONES_MAX = 64
+CLONE_RUN_IDS_KEPT_MAX = 64
 
-Check = TypeVar("Check", bound=RunCheck)
+Check = TypeVar("Check", bound=CloneCheckMessage)
 
 
 class RunHistory(Protocol):
@@ -422,11 +422,11 @@ class CloneDetector:
         self._streams = streams
         self._waits_for_unresponsive = True
         # Each peer's objection to this process; None if it accepted us or is unreachable.
-        self._objections_by_peer: dict[str, str | None] = {}
-        self._name_conflict_count = 0
+        self._rejection_reasons_by_peer: dict[str, str | None] = {}
+        self._id_conflict_count = 0
         self._change_event = trio.Event()
         self._handshakes: Counter[tuple[str, str]] = Counter()
-        self._cloned_run_ids: deque[str] = deque(maxlen=CLONES_MAX)
+        self._cloned_run_ids: deque[str] = deque(maxlen=CLONE_RUN_IDS_KEPT_MAX)
 
     async def run(self) -> None:
         """Limit the time for which this process waits for voters to confirm that it is not a clone.
@@ -435,41 +435,41 @@ class CloneDetector:
         `ADMISSION_TIMEOUT_S` after each report that another process uses this member's id.
         """
         while True:
-            conflict_count = self._name_conflict_count
+            conflict_count = self._id_conflict_count
             await trio.sleep(ADMISSION_TIMEOUT_S)
-            if conflict_count == self._name_conflict_count:
+            if conflict_count == self._id_conflict_count:
                 self._waits_for_unresponsive = False
                 self.wake_handshakes()
-            while conflict_count == self._name_conflict_count:
+            while conflict_count == self._id_conflict_count:
                 await self._change_event.wait()
 
     # ---------------------------------------------------------------- agreement of the others
 
     @property
-    def objection(self) -> str | None:
+    def clone_rejection_reason(self) -> str | None:
         """The reason why another member considers this process a clone, or None.
 
         While there is an objection, this process does not participate in the cluster.
         """
-        return next(filter(None, self._objections_by_peer.values()), None)
+        return next(filter(None, self._rejection_reasons_by_peer.values()), None)
 
     def mark_unreachable(self, peer: str) -> None:
         """Stop waiting for an unreachable peer to confirm that this process is not a clone.
 
         If the peer has already accepted or rejected this process, that result still counts.
         """
-        self._objections_by_peer.setdefault(peer, None)
+        self._rejection_reasons_by_peer.setdefault(peer, None)
         self.wake_handshakes()
 
     def forget_result(self, peer: str) -> None:
         """Discard the result of the peer's check of whether this process is a clone."""
-        self._objections_by_peer.pop(peer, None)
+        self._rejection_reasons_by_peer.pop(peer, None)
         self.wake_handshakes()
 
     def _record_response(self, peer: str, objection: str | None) -> None:
         if self._run_history.identity().configuration.member(peer) is None:
             return
-        self._objections_by_peer[peer] = objection
+        self._rejection_reasons_by_peer[peer] = objection
         self.wake_handshakes()
         if objection is not None:
             self._streams.hang_up_all()
@@ -485,16 +485,16 @@ class CloneDetector:
         ``peer`` reported the conflict. Neither process participates until one of them is accepted
         by all voters at the same time.
         """
-        self._name_conflict_count += 1
-        if self._objections_by_peer.get(peer) is None:
-            self._objections_by_peer.pop(peer, None)
+        self._id_conflict_count += 1
+        if self._rejection_reasons_by_peer.get(peer) is None:
+            self._rejection_reasons_by_peer.pop(peer, None)
         self._waits_for_unresponsive = True
         self.wake_handshakes()
 
     async def _wait_admission(self) -> bool:
         """Wait until this process may participate; return False if a peer objects."""
-        conflict_count = self._name_conflict_count
-        while self.objection is None and conflict_count == self._name_conflict_count:
+        conflict_count = self._id_conflict_count
+        while self.clone_rejection_reason is None and conflict_count == self._id_conflict_count:
             if not self._waits_for_unresponsive or self._have_all_responded():
                 return True
             await self._change_event.wait()
@@ -503,7 +503,7 @@ class CloneDetector:
     def _have_all_responded(self) -> bool:
         identity = self._run_history.identity()
         return all(
-            voter in self._objections_by_peer or self._streams.is_connected(voter)
+            voter in self._rejection_reasons_by_peer or self._streams.is_connected(voter)
             for voter in identity.configuration.voters - {identity.id}
         )
 
@@ -529,7 +529,7 @@ class CloneDetector:
 
     def _both_support_run_ids(self, hello: Hello) -> bool:
         local_version = self._run_history.identity().command_version
-        return min(local_version, hello.command_version) >= RUN_IDS_SINCE
+        return min(local_version, hello.command_version) >= RUN_IDS_VERSION_MIN
 
     async def _exchange_results(
         self, stream: trio.abc.Stream, reader: FrameReader, peer: str
@@ -661,8 +661,8 @@ class CloneDetector:
 
 async def _exchange(stream: trio.abc.Stream, reader: FrameReader, message: Check) -> Check:
     """Send one handshake message, and return the peer's message of the same type."""
-    await stream.send_all(encode_greeting_frame(message))
-    reply = decode(_run_checks, await read_frame(stream, reader), "invalid Raft handshake message")
+    await stream.send_all(encode_handshake_frame(message))
+    reply = decode(_run_decoder, await read_frame(stream, reader), "invalid Raft handshake message")
     if not isinstance(reply, type(message)):
         raise InvalidValue(f"expected {type(message).__name__}, received {type(reply).__name__}")
     return reply

@@ -21,7 +21,7 @@ from dnslb.model.views.status import Severity
 MONITORS_MAX = 100_000
 REPORT_MESSAGES_MAX = 1000
 ALERTS_MAX = 50
-REACHABLE_PEERS_VERSION = 3
+REACHABLE_PEERS_VERSION_MIN = 3
 """The first command version that supports `ReachablePeersMessage`. 0.1.0 (version 2) closes the
 connection when it receives an unknown message.
 """
@@ -147,7 +147,7 @@ class ClusterProgressMessage(_PeerMessage, frozen=True, tag="standings"):
 
 
 class ReachablePeersMessage(_PeerMessage, frozen=True, tag="reached"):
-    """The members that the sender is in contact with. Requires `REACHABLE_PEERS_VERSION`."""
+    """The members that the sender is in contact with. Requires `REACHABLE_PEERS_VERSION_MIN`."""
 
     ids: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS_MAX)]
 
@@ -191,11 +191,11 @@ PeerMessage = (
     | LeaderReply
 )
 
-to_bytes = msgspec.msgpack.Encoder().encode
+encode_peer_message = msgspec.msgpack.Encoder().encode
 _message_decoder = msgspec.msgpack.Decoder(PeerMessage)
 
 
-def from_bytes(data: bytes) -> PeerMessage:
+def decode_peer_message(data: bytes) -> PeerMessage:
     """Decode and validate a peer message. Raises `InvalidValue` if it is malformed."""
     message: PeerMessage = decode(_message_decoder, data, "invalid peer message")
     ages_s: tuple[float, ...] = ()

@@ -20,17 +20,17 @@ import trio
 
 from dnslb.api import legacy_text
 from dnslb.election.raft.alert_text import (
-    check_certificates_step,
+    certificate_advice,
     enable_local_tls_step,
     enable_peer_tls_step,
-    issue_certificate_step,
+    issue_certificate_advice,
 )
 from dnslb.election.raft.consensus.messages import (
     MESSAGE_BYTES_MAX,
     Message,
     RunIdChallengeMessage,
-    from_bytes,
-    to_bytes,
+    decode_message,
+    encode_message,
 )
 from dnslb.election.raft.network.direct_stream import DirectStream, with_direct_io
 from dnslb.election.raft.network.handshake import (
@@ -38,7 +38,7 @@ from dnslb.election.raft.network.handshake import (
     CLONE_CHECK_TIMEOUT_S,
     HANDSHAKE_ERRORS,
     HELLO_BYTES_MAX,
-    MAGIC,
+    PROTOCOL_MAGIC,
     REASON_LENGTH_MAX,
     CloneDetector,
     ConnectionFailure,
@@ -50,9 +50,9 @@ from dnslb.election.raft.network.handshake import (
     RunHistory,
     describe_removal,
     encode_frame,
-    encode_greeting_frame,
+    encode_handshake_frame,
     greeting_from_bytes,
-    is_removed,
+    is_peer_removed,
     read_frame,
     read_some,
     refusal_reason,
@@ -61,15 +61,15 @@ from dnslb.errors import InvalidValue
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import mono_s
 from dnslb.net.dial_errors import describe_connect_error
-from dnslb.net.listeners import ConnectionSlots, read_peer_identity, split_address
-from dnslb.net.tls import describe_handshake_error, is_hang_up
+from dnslb.net.listeners import ConnectionLimiter, read_peer_identity, split_address
+from dnslb.net.tls import describe_handshake_error, is_unexpected_eof
 
 GREETING_TIMEOUT_S = 2.0
-CLOSE_S = 0.2
+CLOSE_TIMEOUT_S = 0.2
 DIAL_DELAY_S = 0.3
 """How long the member with the lower id waits, so that the other one connects first."""
 HANDSHAKES_MAX = 64
-GREETINGS_PER_HOST_MAX = 8
+HANDSHAKES_PER_HOST_MAX = 8
 UNKNOWN_PEERS_MAX = 16
 """The limit on connections from peers outside our configuration.
 
@@ -79,10 +79,10 @@ QUEUE_FRAMES_MAX = 4096
 QUEUE_BYTES_MAX = 16 * 1024 * 1024
 TCP_USER_TIMEOUT_MS = 3000
 REDIAL_BACKOFF = Backoff(initial_s=0.05, max_s=1.0)
-LINGER_S = 0.5
+REMOVED_PEER_LINGER_S = 0.5
 """How long a removed member stays connected, so that it can be notified of its removal."""
 
-Dial = Callable[[str], Awaitable[trio.abc.Stream]]
+DialFn = Callable[[str], Awaitable[trio.abc.Stream]]
 VerifyPeer = Callable[[trio.abc.Stream, str], str | None]
 
 
@@ -126,7 +126,7 @@ def accept_any_peer(_: trio.abc.Stream, __: str) -> str | None:
     return None
 
 
-class _PeerStream:
+class _PeerConn:
     """The active connection to one peer, with its send queue and the peer's run id."""
 
     def __init__(self, stream: trio.abc.Stream, run_id: str) -> None:
@@ -137,7 +137,7 @@ class _PeerStream:
         self.closed = trio.Event()
         self.queue: deque[bytes] = deque()
         self.queued_bytes = 0
-        self.data_queued = trio.Event()
+        self.data_queued_event = trio.Event()
 
     def send_frame(self, frame: bytes) -> None:
         if isinstance(self.stream, DirectStream) and not (self.is_writing or self.closed.is_set()):
@@ -151,7 +151,7 @@ class _PeerStream:
         self.queue.append(frame)
         self.queued_bytes += len(frame)
         self.is_writing = True
-        self.data_queued.set()
+        self.data_queued_event.set()
 
     def mark_closed(self) -> None:
         self.closed.set()
@@ -161,11 +161,11 @@ class _PeerStream:
         """Send the queued frames until the connection breaks."""
         with suppress(*BROKEN_STREAM_ERRORS):
             while True:
-                await self.data_queued.wait()
+                await self.data_queued_event.wait()
                 data = b"".join(self.queue)
                 self.queue.clear()
                 self.queued_bytes = 0
-                self.data_queued = trio.Event()
+                self.data_queued_event = trio.Event()
                 await self.stream.send_all(data)
                 self.is_writing = bool(self.queue)
         self.mark_closed()
@@ -183,7 +183,7 @@ class Transport:
         self,
         handler: TransportHandler,
         *,
-        dial: Dial = dial_tcp,
+        dial: DialFn = dial_tcp,
         verify_peer: VerifyPeer = accept_any_peer,
         rng: random.Random,
     ) -> None:
@@ -192,9 +192,9 @@ class Transport:
         self._verify_peer = verify_peer
         self._rng = rng
         self._nursery: trio.Nursery | None = None
-        self._streams: dict[str, _PeerStream] = {}
+        self._conns_by_peer: dict[str, _PeerConn] = {}
         self._dial_tasks_by_peer: dict[str, tuple[str, trio.CancelScope]] = {}
-        self._handshake_slots = ConnectionSlots(HANDSHAKES_MAX, GREETINGS_PER_HOST_MAX)
+        self._handshake_slots = ConnectionLimiter(HANDSHAKES_MAX, HANDSHAKES_PER_HOST_MAX)
         self.clone_detector = CloneDetector(handler, self)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -211,10 +211,10 @@ class Transport:
         for peer, (address, scope) in list(self._dial_tasks_by_peer.items()):
             if address_by_peer.get(peer) != address:
                 del self._dial_tasks_by_peer[peer]
-                if peer in address_by_peer or peer not in self._streams:
+                if peer in address_by_peer or peer not in self._conns_by_peer:
                     scope.cancel()
                 else:
-                    scope.deadline = mono_s() + LINGER_S
+                    scope.deadline = mono_s() + REMOVED_PEER_LINGER_S
                 if peer not in address_by_peer:
                     self.clone_detector.forget_result(peer)
         for peer, address in address_by_peer.items():
@@ -225,33 +225,33 @@ class Transport:
 
     def send(self, peer: str, message: Message) -> None:
         """Queue a message, or drop it if the peer is not connected or its queue is full."""
-        connection = self._streams.get(peer)
+        connection = self._conns_by_peer.get(peer)
         if connection is not None:
-            connection.send_frame(encode_frame(to_bytes(message)))
+            connection.send_frame(encode_frame(encode_message(message)))
 
     @property
     def peers(self) -> frozenset[str]:
         """The ids of all connected peers."""
-        return frozenset(self._streams)
+        return frozenset(self._conns_by_peer)
 
     def disconnect(self, peer: str) -> None:
         """Close the connection to ``peer``, if there is one."""
-        connection = self._streams.get(peer)
+        connection = self._conns_by_peer.get(peer)
         if connection is not None:
             connection.mark_closed()
 
     def hang_up_all(self) -> None:
         """Close all connections, which the peers notice at once."""
-        for connection in self._streams.values():
+        for connection in self._conns_by_peer.values():
             connection.mark_closed()
 
     def is_connected(self, peer: str) -> bool:
-        connection = self._streams.get(peer)
+        connection = self._conns_by_peer.get(peer)
         return connection is not None and not connection.closed.is_set()
 
     def challenge(self, peer: str) -> bool:
         """Ask the connected peer to create a new run id; return False if it cannot be asked."""
-        connection = self._streams.get(peer)
+        connection = self._conns_by_peer.get(peer)
         if connection is None or not connection.run:
             return False
         self.send(peer, RunIdChallengeMessage())
@@ -266,7 +266,7 @@ class Transport:
                 await trio.sleep(DIAL_DELAY_S)
             # Removing the peer sets a deadline, ending this loop.
             while scope.deadline == math.inf:
-                connection = self._streams.get(peer)
+                connection = self._conns_by_peer.get(peer)
                 if connection is not None:
                     await connection.closed.wait()
                     attempt = 0
@@ -312,8 +312,8 @@ class Transport:
         try:
             with trio.move_on_after(GREETING_TIMEOUT_S):
                 stream = await self._dial(address)
-                hello = self._handler.identity().hello(peer, purpose)
-                await stream.send_all(MAGIC + encode_greeting_frame(hello))
+                hello = self._handler.identity().build_hello(peer, purpose)
+                await stream.send_all(PROTOCOL_MAGIC + encode_handshake_frame(hello))
                 greeting = await _read_greeting(stream, reader)
                 if isinstance(greeting, HandshakeRefusal):
                     event_text = f"the connection to {peer_label} failed"
@@ -327,7 +327,7 @@ class Transport:
                 if verify_error is not None:
                     return ConnectionFailure(
                         f"the identity of {peer_label} cannot be verified because {verify_error}",
-                        step=issue_certificate_step(peer),
+                        step=issue_certificate_advice(peer),
                     )
                 keep_open = True
                 return stream, reader, greeting
@@ -376,7 +376,7 @@ class Transport:
         hello: Hello | None = None
         run_id: str | None = None
         try:
-            with self._handshake_slots.occupy(read_peer_identity(stream).owner_key):
+            with self._handshake_slots.occupy_slot(read_peer_identity(stream).identity_key):
                 with trio.move_on_after(GREETING_TIMEOUT_S):
                     hello = await self._respond_to_greeting(stream, reader, prefix)
                 if hello is not None and hello.purpose == "probe":
@@ -398,11 +398,11 @@ class Transport:
     ) -> Hello | None:
         """Read and answer the peer's `Hello`; return it, or None if the peer was rejected."""
         head = bytearray(prefix)
-        while len(head) < len(MAGIC):
+        while len(head) < len(PROTOCOL_MAGIC):
             head += await read_some(stream)
-        if not head.startswith(MAGIC):
+        if not head.startswith(PROTOCOL_MAGIC):
             raise InvalidValue("invalid Raft handshake")
-        reader.feed(head[len(MAGIC) :])
+        reader.feed(head[len(PROTOCOL_MAGIC) :])
         hello = await _read_greeting(stream, reader)
         if isinstance(hello, HandshakeRefusal):
             raise InvalidValue(
@@ -412,19 +412,19 @@ class Transport:
         verify_error = self._verify_peer(stream, hello.id)
         refusal = refusal_reason(identity, hello)
         if verify_error is not None:
-            refusal = legacy_text.refusal(verify_error, issue_certificate_step(hello.id))
+            refusal = legacy_text.refusal(verify_error, issue_certificate_advice(hello.id))
         if refusal is not None:
             event_text = f"rejected a connection from {hello.id}"
             failure = ConnectionFailure.from_refusal(refusal, event_text=event_text)
-            was_removed = verify_error is None and is_removed(identity, hello)
+            was_removed = verify_error is None and is_peer_removed(identity, hello)
             if was_removed and hello.to == identity.id:
                 message = f"{event_text}, which {describe_removal(identity, hello.id)}."
                 failure = replace(failure, sentence=message)
             self._handler.refused(hello.id, failure)
             reply = HandshakeRefusal(refusal[:REASON_LENGTH_MAX], was_removed)
-            await stream.send_all(encode_greeting_frame(reply))
+            await stream.send_all(encode_handshake_frame(reply))
             return None
-        await stream.send_all(encode_greeting_frame(identity.hello(hello.id)))
+        await stream.send_all(encode_handshake_frame(identity.build_hello(hello.id)))
         return hello
 
     # ----------------------------------------------------------------------------- streaming
@@ -438,12 +438,12 @@ class Transport:
             await _close(stream)
             return
         stream = with_direct_io(stream)
-        peer, connection = hello.id, _PeerStream(stream, run_id)
-        old_connection = self._streams.pop(peer, None)
+        peer, connection = hello.id, _PeerConn(stream, run_id)
+        old_connection = self._conns_by_peer.pop(peer, None)
         if old_connection is not None:
             old_connection.mark_closed()
             self._handler.disconnected(peer)
-        self._streams[peer] = connection
+        self._conns_by_peer[peer] = connection
         self._limit_unknown_peers()
         reader.bytes_max = MESSAGE_BYTES_MAX
         try:
@@ -456,24 +456,24 @@ class Transport:
         finally:
             connection.closed.set()
             self.clone_detector.wake_handshakes()
-            if self._streams.get(peer) is connection:
-                del self._streams[peer]
+            if self._conns_by_peer.get(peer) is connection:
+                del self._conns_by_peer[peer]
                 self._handler.disconnected(peer)
             await _close(stream)
 
     def _limit_unknown_peers(self) -> None:
         """Close the oldest connections from non-members, since each can buffer a whole message."""
         configuration = self._handler.identity().configuration
-        unknown_peers = [peer for peer in self._streams if configuration.member(peer) is None]
+        unknown_peers = [peer for peer in self._conns_by_peer if configuration.member(peer) is None]
         for peer in unknown_peers[:-UNKNOWN_PEERS_MAX]:
-            self._streams[peer].mark_closed()
+            self._conns_by_peer[peer].mark_closed()
 
-    async def _read_messages(self, connection: _PeerStream, reader: FrameReader, peer: str) -> None:
+    async def _read_messages(self, connection: _PeerConn, reader: FrameReader, peer: str) -> None:
         """Deliver messages to the handler until the connection ends or is replaced."""
         try:
             while not connection.closed.is_set():
                 for frame in reader.frames():
-                    message = from_bytes(frame)
+                    message = decode_message(frame)
                     if connection.closed.is_set():
                         return
                     self._handler.receive(peer, message)
@@ -495,9 +495,9 @@ def _diagnose_connection_error(
     """Explain why a connection broke before the greeting; ``stream`` is None if dialling failed."""
     peer_label, advice, reason = f"{peer} at {address}", "", _describe_connection_error(cause)
     error = cause if isinstance(cause, ssl.SSLError) else cause.__cause__
-    if isinstance(error, ssl.SSLError) and (stream or not is_hang_up(error)):
+    if isinstance(error, ssl.SSLError) and (stream or not is_unexpected_eof(error)):
         lacks_tls = error.reason == "WRONG_VERSION_NUMBER"
-        advice = enable_peer_tls_step(peer, address) if lacks_tls else check_certificates_step(peer)
+        advice = enable_peer_tls_step(peer, address) if lacks_tls else certificate_advice(peer)
         message = f"the TLS connection to {peer_label} failed ({reason})."
         return ConnectionFailure(message, step=advice, kind="tls", reason=reason)
     if stream and not isinstance(stream, trio.SSLStream):
@@ -521,5 +521,5 @@ def _describe_connection_error(error: BaseException) -> str:
 
 
 async def _close(stream: trio.abc.Stream) -> None:
-    with trio.move_on_after(CLOSE_S, shield=True):
+    with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
         await trio.aclose_forcefully(stream)

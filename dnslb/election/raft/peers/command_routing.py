@@ -16,11 +16,11 @@ import trio
 from dnslb.election.interfaces import ExecuteCommand
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peers.forwarding import LEADER_S_MAX, RequestForwarder
+from dnslb.election.raft.peers.forwarding import LEADER_WAIT_S_MAX, RequestForwarder
 from dnslb.election.raft.peers.peer_queries import REVISION
 from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
 from dnslb.errors import CommandInDoubt, CommandRefused, InvalidValue, NoLeader, NotLeader
-from dnslb.model.applied_commands import AppliedCommands
+from dnslb.model.applied_commands import RevisionTimeline
 from dnslb.model.command_stamp import Stamp, earliest_stamp
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import mono_s
@@ -43,7 +43,7 @@ class CommandRouter:
     forwarder: RequestForwarder
     run_locally: ExecuteCommand
     """Runs a command in this process."""
-    _applied_commands: AppliedCommands = field(default_factory=AppliedCommands, init=False)
+    _applied_commands: RevisionTimeline = field(default_factory=RevisionTimeline, init=False)
 
     def after_event(self) -> None:
         """Record the commands that this member has just applied."""
@@ -56,13 +56,13 @@ class CommandRouter:
             while len(stamps) < _STAMP_ATTEMPTS_MAX and self._is_in_cluster:
                 with suppress(NoLeader, NotLeader):
                     leader_id, sent_mono = await self.forwarder.find_leader(), mono_s()
-                    stamps.append(await self._stamp_from(leader_id, sent_mono - issued_mono))
+                    stamps.append(await self._get_stamp(leader_id, sent_mono - issued_mono))
                     if mono_s() - sent_mono < _STAMP_RTT_S_MAX:
                         break
                 await trio.sleep(RETRY_S)
         return earliest_stamp(stamps[0], stamps[-1]) if stamps else None
 
-    async def _stamp_from(self, leader_id: str, age_s: float) -> Stamp | None:
+    async def _get_stamp(self, leader_id: str, age_s: float) -> Stamp | None:
         """Return the leader's stamp, or None if it makes none. Raises `NoLeader` or `NotLeader`."""
         if leader_id == self.node.member.id:
             return await self._local_stamp(age_s)
@@ -136,8 +136,8 @@ class CommandRouter:
         self, command: Command, timeout_s: float, error: CommandInDoubt | None
     ) -> CommandReply:
         """Send the command once. ``error`` is set if an earlier attempt may have been applied."""
-        leader = await self.forwarder.find_leader(min(timeout_s + RETRY_S, LEADER_S_MAX))
-        if error is not None and (command.stamp is None or not await self._stamp_from(leader, 0.0)):
+        leader = await self.forwarder.find_leader(min(timeout_s + RETRY_S, LEADER_WAIT_S_MAX))
+        if error is not None and (command.stamp is None or not await self._get_stamp(leader, 0.0)):
             raise error
         if leader == self.node.member.id:
             return await self.execute_locally(command, timeout_s)

@@ -37,7 +37,7 @@ IN_FLIGHT_MAX = 100
 RAFT_S_MAX = 60.0
 READ_TIMEOUT_S = 5.0
 READ_BYTES_MAX = PEER_PAYLOAD_BYTES_MAX - 1024
-LEADER_S_MAX = 3.0
+LEADER_WAIT_S_MAX = 3.0
 """How long a command waits for a leader to be elected; enough for several elections."""
 MARGIN_S = 5.0
 LATE_REPLY_GRACE_S = 2.0
@@ -57,7 +57,7 @@ _REFUSAL_TYPES = {
 """The error for a refusal, by whether it lacked a leader and whether it may have been applied."""
 
 
-class LeaderCommands(Protocol):
+class RequestHandler(Protocol):
     """The requests that a member serves for its peers. Implemented by `RaftElection`."""
 
     async def execute_as_leader(self, command: ClusterCommand) -> ClusterReply: ...
@@ -87,9 +87,9 @@ class RequestForwarder:
     ``leader`` executes the incoming requests.
     """
 
-    def __init__(self, node: RaftNode, leader: LeaderCommands, record_event: EventRecorder) -> None:
+    def __init__(self, node: RaftNode, leader: RequestHandler, record_event: EventRecorder) -> None:
         self._node = node
-        self._leader_commands = leader
+        self._request_handler = leader
         self._record_event = record_event
         self._oversized_types: set[type[PeerMessage]] = set()
         self._ticket_counter = count(1)
@@ -106,7 +106,7 @@ class RequestForwarder:
 
     # ------------------------------------------------------------------------------- who leads
 
-    async def find_leader(self, timeout_s: float = LEADER_S_MAX) -> str:
+    async def find_leader(self, timeout_s: float = LEADER_WAIT_S_MAX) -> str:
         """Wait for a leader and return its id, possibly this member's own. Raises `NoLeader`."""
         member = self._node.member
         with trio.move_on_after(timeout_s):
@@ -237,7 +237,7 @@ class RequestForwarder:
         An oversized message, which its own limits should prevent, is dropped and logged once per
         message type.
         """
-        body = peer_messages.to_bytes(message)
+        body = peer_messages.encode_peer_message(message)
         if len(body) <= PEER_PAYLOAD_BYTES_MAX:
             self._node.transport.send(peer, PeerPayload(body))
         elif type(message) not in self._oversized_types:
@@ -290,17 +290,17 @@ class RequestForwarder:
             return LeaderReply(ticket, refusal=message, leaderless=True)
         try:
             if isinstance(request, RaftCommandRequest):
-                cluster_reply = await self._leader_commands.execute_as_leader(request.command)
+                cluster_reply = await self._request_handler.execute_as_leader(request.command)
                 return LeaderReply(ticket, raft=cluster_reply)
             if isinstance(request, ReadRequest):
-                body = await self._leader_commands.read_here(request.path, request.parameters)
+                body = await self._request_handler.read_here(request.path, request.parameters)
                 if len(body) > READ_BYTES_MAX:
                     raise CommandRefused(
                         "the response is too large to forward between members; run the "
                         f"command directly on {member.id}"
                     )
                 return LeaderReply(ticket, read=body)
-            reply = await self._leader_commands.perform_here(request.command, request.timeout_s)
+            reply = await self._request_handler.perform_here(request.command, request.timeout_s)
             return LeaderReply(ticket, command=reply)
         except CommandRefused as refusal:
             is_leaderless = isinstance(refusal, NoLeader | NotLeader)

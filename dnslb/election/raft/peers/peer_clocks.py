@@ -14,11 +14,11 @@ from dnslb.net.clock import Clock
 
 CLOCK = "own-clock"
 """The path of the query for a member's wall clock. Older releases reject it."""
-OFFSET_S_MAX = 10.0
+SKEW_S_MAX = 10.0
 """A larger difference noticeably moves the expiry of overrides when the leader changes."""
 
 
-class PeerClocks:
+class ClockSkewDetector:
     """Measures the offset of each peer's wall clock. ``query_peer`` takes ``(peer, path)``."""
 
     def __init__(
@@ -52,7 +52,7 @@ class PeerClocks:
 
     def alerts(self) -> Iterator[tuple[str, AlertText]]:
         """Yield each member whose clock is off, with its alert."""
-        skew_by_peer = {p: s for p, s in sorted(self._offsets_s.items()) if abs(s) > OFFSET_S_MAX}
+        skew_by_peer = {p: s for p, s in sorted(self._offsets_s.items()) if abs(s) > SKEW_S_MAX}
         if 1 < len(skew_by_peer) == len(self._offsets_s):
             peer = min(skew_by_peer)
             yield self._local_id, _alert(self._local_id, peer, -skew_by_peer[peer])

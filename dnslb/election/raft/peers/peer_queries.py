@@ -56,7 +56,7 @@ _decode_features = msgspec.msgpack.Decoder(frozenset[str]).decode
 _decode_digests = msgspec.msgpack.Decoder(dict[str, dict[str, str]]).decode
 
 
-class OwnAlerts:
+class LocalAlertRecorder:
     """A `dnslb.ports.Alerts` wrapper that keeps a copy of each alert for other members to query."""
 
     def __init__(self, alerts: Alerts) -> None:
@@ -90,7 +90,7 @@ class PeerPoller:
     def __init__(self, local_id: str, query_peer: PeerQuery) -> None:
         self._id = local_id
         self._query_peer = query_peer
-        self._differences: dict[tuple[str, str, str], str] = {}
+        self._config_diffs: dict[tuple[str, str, str], str] = {}
         # The local alerts of each connected member.
         self.alerts_by_peer: dict[str, tuple[Alert, ...]] = {}
         self._features: dict[str, frozenset[str]] = {}
@@ -141,19 +141,19 @@ class PeerPoller:
         # Ignore a rejected query or a malformed response; older releases produce both.
         with suppress(CommandRefused, msgspec.MsgspecError):
             self.alerts_by_peer[peer] = _decode_alerts(await self._query_peer(peer, ALERTS_PATH))
-            if peer_digest == ours or (peer, peer_digest, ours) in self._differences:
+            if peer_digest == ours or (peer, peer_digest, ours) in self._config_diffs:
                 return
             items = _decode_digests(await self._query_peer(peer, CONFIGURATION_PATH))
             own_items = await trio.to_thread.run_sync(self.get_item_digests)
-            cache = {k: difference for k, difference in self._differences.items() if k[0] != peer}
+            cache = {k: difference for k, difference in self._config_diffs.items() if k[0] != peer}
             cache[peer, peer_digest, ours] = _describe_differences(items, own_items, peer, self._id)
-            self._differences = cache
+            self._config_diffs = cache
 
     def describe_difference(self, peer: str, peer_digest: str, own_digest: str) -> str:
         """Describe how the configurations with these digests differ, or return "" if unknown."""
-        return self._differences.get((peer, peer_digest, own_digest), "")
+        return self._config_diffs.get((peer, peer_digest, own_digest), "")
 
-    async def handle_query(self, path: str, alerts: OwnAlerts) -> bytes:
+    async def handle_query(self, path: str, alerts: LocalAlertRecorder) -> bytes:
         """Return the response to another member's query for our alerts or configuration."""
         if path == ALERTS_PATH:
             await trio.lowlevel.checkpoint()

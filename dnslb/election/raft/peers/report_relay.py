@@ -19,7 +19,7 @@ from dnslb.election.raft.network.peer_messages import (
 )
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.current_time import Now
-from dnslb.model.sanitize_text import bounded_message
+from dnslb.model.sanitize_text import sanitize_message
 from dnslb.model.votes.health import UNKNOWN, VOTE_STATES, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import DeliverReport, Observable
@@ -73,7 +73,7 @@ class ReportRelay:
     clock: Clock
     send: Callable[[str, PeerMessage], None]
     _monitors_by_peer: dict[str, _PeerMonitors] = field(default_factory=dict)
-    _newest_by_agent: dict[str, Report] = field(default_factory=dict)
+    _direct_reports: dict[str, Report] = field(default_factory=dict)
     _inbox: dict[str, Report] = field(default_factory=dict)
     _last_relayed: dict[str, Report] = field(default_factory=dict)
     _raw_reports: dict[str, _ReceivedReport] = field(default_factory=dict)
@@ -87,7 +87,7 @@ class ReportRelay:
         """Send the latest report of each agent to a newly connected peer."""
         self._monitors_by_peer[peer] = _PeerMonitors()
         self._expiry_by_peer.pop(peer, None)
-        for report in self._newest_by_agent.values():
+        for report in self._direct_reports.values():
             self._send_report(peer, report)
 
     def on_disconnected(self, peer: str) -> None:
@@ -103,9 +103,9 @@ class ReportRelay:
         """
         if report.via.startswith(VIA_PREFIX) or report.stored:
             return
-        if report.agent not in self._newest_by_agent and len(self._newest_by_agent) >= AGENTS_MAX:
+        if report.agent not in self._direct_reports and len(self._direct_reports) >= AGENTS_MAX:
             return
-        self._newest_by_agent[report.agent] = report
+        self._direct_reports[report.agent] = report
         for peer in self._monitors_by_peer:
             self._send_report(peer, report)
 
@@ -118,7 +118,7 @@ class ReportRelay:
         reported_age_s = None if report.sent_wall is None else now.wall - report.sent_wall
         reasons = islice(report.reasons.items(), REPORT_MESSAGES_MAX)
         messages_by_index = {index: encode_reason(reason) for index, reason in reasons}
-        age_s = max(0.0, now.mono - report.seen_mono)
+        age_s = max(0.0, now.mono - report.produced_mono)
         message = RelayedReport(
             report.agent, report.votes, age_s, reported_age_s, report.complete, messages_by_index
         )
@@ -180,7 +180,7 @@ class ReportRelay:
             reasons={
                 own_index_by_pos[position]: decode_reason(line)
                 for position, text in message.messages.items()
-                if position in own_index_by_pos and (line := bounded_message(text))
+                if position in own_index_by_pos and (line := sanitize_message(text))
             },
             arrived_mono=now.mono,
             arrived_wall=now.wall,

@@ -22,7 +22,7 @@ _REQUEST = "request"
 
 
 @dataclass(frozen=True)
-class RaftSuccessors:
+class RaftSuccessorProber:
     """Implements `dnslb.election.interfaces.SuccessorCandidates` for a Raft cluster."""
 
     node: RaftNode

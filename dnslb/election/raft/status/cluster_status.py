@@ -9,23 +9,23 @@ import trio
 from dnslb.api.alert_kinds import Kind, PeerKind
 from dnslb.election.interfaces import EventRecorder
 from dnslb.election.raft.alert_text import AlertsByKey
-from dnslb.election.raft.membership.admin import MembershipChanges
+from dnslb.election.raft.membership.admin import MembershipManager
 from dnslb.election.raft.membership.bootstrap import ClusterBootstrap
-from dnslb.election.raft.membership.removals import RemovalNotices
+from dnslb.election.raft.membership.removals import RemovalNotifier
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peers.forwarding import RequestForwarder
-from dnslb.election.raft.peers.peer_clocks import PeerClocks
+from dnslb.election.raft.peers.peer_clocks import ClockSkewDetector
 from dnslb.election.raft.peers.peer_queries import POLL_INTERVAL_S, PeerPoller
 from dnslb.election.raft.status.connectivity import (
     REPORT_AGE_S_MAX,
-    ConnectionFailures,
-    PeerLiveness,
+    ConnectionFailureTracker,
+    PeerLivenessTracker,
 )
-from dnslb.election.raft.status.leader_changes import LeaderChanges
+from dnslb.election.raft.status.leader_changes import LeaderTracker
 from dnslb.election.raft.status.local_alerts import UPDATE_INTERVAL_S, LocalAlerts, StoppedSibling
-from dnslb.election.raft.status.members import MemberInfo, MemberList
-from dnslb.election.raft.status.peer_alerts import PeerAlerts
-from dnslb.election.raft.status.shared_alerts import SharedAlerts
+from dnslb.election.raft.status.members import MemberInfo, MemberViewBuilder
+from dnslb.election.raft.status.peer_alerts import PeerAlertEvaluator
+from dnslb.election.raft.status.shared_alerts import LeaderAlertRelay
 from dnslb.net.clock import next_tick
 from dnslb.ports import Alerts
 
@@ -36,7 +36,7 @@ Until the peers have been heard again, they all seem to have been silent during 
 """
 
 
-class ClusterStatus:
+class ClusterStatusMonitor:
     """This member's view of the cluster, and the alerts that follow from it.
 
     The caller passes events and the messages of other members to the public parts.
@@ -46,10 +46,10 @@ class ClusterStatus:
         self,
         info: MemberInfo,
         node: RaftNode,
-        membership: MembershipChanges,
+        membership: MembershipManager,
         log: EventRecorder,
         forwarder: RequestForwarder,
-        removals: RemovalNotices,
+        removals: RemovalNotifier,
         bootstrap: ClusterBootstrap,
         *,
         sibling: StoppedSibling | None,
@@ -57,18 +57,18 @@ class ClusterStatus:
         is_lease_unstable: Callable[[], bool],
     ) -> None:
         self._node = node
-        self.liveness = liveness = PeerLiveness(node, forwarder.send)
-        self.connection_failures = failures = ConnectionFailures(node.clock)
+        self.liveness = liveness = PeerLivenessTracker(node, forwarder.send)
+        self.connection_failures = failures = ConnectionFailureTracker(node.clock)
         self.poller = PeerPoller(info.id, forwarder.query_member)
-        self.clocks = PeerClocks(info.id, node.clock, forwarder.query_member)
-        self.members = MemberList(info, node, liveness, membership, removals, dry_run)
-        self.shared_alerts = SharedAlerts(node, self.poller, forwarder.send)
-        self.leader_changes = changes = LeaderChanges(node, log, self.shared_alerts.on_new_leader)
+        self.peer_clocks = ClockSkewDetector(info.id, node.clock, forwarder.query_member)
+        self.members = MemberViewBuilder(info, node, liveness, membership, removals, dry_run)
+        self.shared_alerts = LeaderAlertRelay(node, self.poller, forwarder.send)
+        self.leader_changes = changes = LeaderTracker(node, log, self.shared_alerts.on_new_leader)
         self._local_alerts = LocalAlerts(
             info, node, liveness, failures, changes, removals, bootstrap, sibling, is_lease_unstable
         )
-        self._peer_alerts = PeerAlerts(
-            node, self.members, liveness, failures, changes, self.poller, self.clocks
+        self._peer_alerts = PeerAlertEvaluator(
+            node, self.members, liveness, failures, changes, self.poller, self.peer_clocks
         )
         self._firing_subjects: dict[Kind | PeerKind, set[str]] = {}
 
@@ -101,7 +101,7 @@ class ClusterStatus:
             await trio.sleep_until(next_tick(POLL_INTERVAL_S))
             digests_by_peer = self.members.peer_digests()
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self.clocks.poll, digests_by_peer)
+                nursery.start_soon(self.peer_clocks.poll, digests_by_peer)
                 await self.poller.poll(digests_by_peer, self.members.digest)
 
     def _evaluate_alerts(self) -> AlertsByKey:
@@ -109,13 +109,13 @@ class ClusterStatus:
         node, now, alerts = self._node, self._node.clock.now().mono, AlertsByKey()
         local_alerts, peers = self._local_alerts, self._peer_alerts
         removal_key = (Kind.RAFT_REMOVED, node.member.id)
-        is_clone = node.transport.clone_detector.objection is not None
+        is_clone = node.transport.clone_detector.clone_rejection_reason is not None
         local_alerts.add_membership_alert(alerts, now)
         if removal_key not in alerts and not is_clone:
             peers.add_member_alerts(alerts, now, self._firing_subjects.get(Kind.CONFIG_DIFFERS, ()))
         peers.add_failure_tolerance_alert(alerts, now)
         local_alerts.add_instability_alert(alerts)
-        self.shared_alerts.add_leader_alerts(alerts, now, self.leader_changes.elected_at)
+        self.shared_alerts.add_leader_alerts(alerts, now, self.leader_changes.elected_mono)
         if removal_key not in alerts:
             peers.keep_unresolved_member_alerts(alerts, now)
         if not is_clone:

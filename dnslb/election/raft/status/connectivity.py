@@ -10,7 +10,7 @@ from itertools import combinations
 from dnslb.election.raft.consensus.log import majority
 from dnslb.election.raft.network.handshake import ConnectionFailure
 from dnslb.election.raft.network.peer_messages import (
-    REACHABLE_PEERS_VERSION,
+    REACHABLE_PEERS_VERSION_MIN,
     ClusterProgressMessage,
     MemberProgress,
     PeerMessage,
@@ -28,7 +28,7 @@ REPORT_AGE_S_MAX = 3.0
 """How long a peer's status message stays valid; peers send one every second."""
 RETENTION_S = 15.0
 """How long a connection failure is remembered."""
-FAILURES_MAX = 64
+FAILED_PEERS_MAX = 64
 
 
 def disconnected_pairs(
@@ -81,12 +81,12 @@ class PeerContact:
     """
     match: int | None = None
     """The highest log index known to be replicated on the member."""
-    lag: int | None = None
+    lag_entries: int | None = None
     """How many entries the member is behind the leader."""
     is_reachable: bool | None = None
 
 
-class PeerLiveness:
+class PeerLivenessTracker:
     """Tracks which members are reachable, and how far their logs lag.
 
     Followers use the leader's periodic reports. Without a leader, a member reports only its own
@@ -98,7 +98,7 @@ class PeerLiveness:
         self._node = node
         self._send = send
         self._progress_by_member: dict[str, MemberProgress] = {}
-        self._progress_sender, self._progress_at, self._leader_last_index = "", 0.0, 0
+        self._progress_sender, self._progress_received_mono, self._leader_last_index = "", 0.0, 0
         self._reachable_by_peer: dict[str, ReachablePeersMessage] = {}
 
     @property
@@ -115,7 +115,7 @@ class PeerLiveness:
         member_ids = {server.id for server in member.configuration.members}
         message = ReachablePeersMessage(tuple(sorted(self.responsive_peers() & member_ids)))
         for peer in self._node.transport.peers:
-            if self._node.peer_command_version(peer) >= REACHABLE_PEERS_VERSION:
+            if self._node.peer_command_version(peer) >= REACHABLE_PEERS_VERSION_MIN:
                 self._send(peer, message)
         if member.role != "leader":
             return
@@ -131,7 +131,7 @@ class PeerLiveness:
     def receive(self, peer: str, progress: ClusterProgressMessage) -> None:
         self._progress_by_member = {p.id: p for p in progress.rows}
         self._progress_sender, self._leader_last_index = peer, progress.last
-        self._progress_at = self._node.clock.now().mono
+        self._progress_received_mono = self._node.clock.now().mono
 
     def receive_reachable(self, peer: str, message: ReachablePeersMessage) -> None:
         self._reachable_by_peer[peer] = message
@@ -157,8 +157,8 @@ class PeerLiveness:
         return {
             peer
             for peer in node.transport.peers
-            if node.peer_command_version(peer) < REACHABLE_PEERS_VERSION
-            or (last_seen_at := node.last_seen_at(peer)) is None
+            if node.peer_command_version(peer) < REACHABLE_PEERS_VERSION_MIN
+            or (last_seen_at := node.last_seen_mono(peer)) is None
             or now - last_seen_at <= REPORT_AGE_S_MAX
         }
 
@@ -195,13 +195,13 @@ class PeerLiveness:
         if name == member.id:
             return PeerContact(None, own_index, max(0, last_idx - row.match) if row else None, True)
         if name == member.leader:
-            last_seen_s, is_reachable = self._contact(member.elections.last_contact_at, name)
+            last_seen_s, is_reachable = self._contact(member.elections.leader_contact_mono, name)
             return PeerContact(last_seen_s, is_reachable=is_reachable)
         if row is None:
             return PeerContact(is_reachable=self._is_responsive(name, now))
         if row.age_s is None:
             return PeerContact(match=row.match, is_reachable=row.reached)
-        last_seen_s = row.age_s + now - self._progress_at
+        last_seen_s = row.age_s + now - self._progress_received_mono
         return PeerContact(last_seen_s, row.match, max(0, last_idx - row.match), row.reached)
 
     def _contact(self, last_seen_at: float | None, name: str) -> tuple[float | None, bool | None]:
@@ -221,15 +221,15 @@ class PeerLiveness:
         """
         if name not in self._node.transport.peers:
             return False
-        seen_at = self._node.last_seen_at(name)
+        seen_at = self._node.last_seen_mono(name)
         return True if seen_at is not None and now - seen_at <= self.unreachable_after_s else None
 
     def _has_fresh_progress(self, now: float) -> bool:
-        is_fresh = now - self._progress_at <= REPORT_AGE_S_MAX
+        is_fresh = now - self._progress_received_mono <= REPORT_AGE_S_MAX
         return is_fresh and self._progress_sender == self._node.member.leader
 
 
-class ConnectionFailures:
+class ConnectionFailureTracker:
     """Remembers why recent connections to or from each peer failed."""
 
     def __init__(self, clock: Clock) -> None:
@@ -251,7 +251,7 @@ class ConnectionFailures:
         failed_at, previous_failure = self.by_peer.get(peer, (-math.inf, failure))
         if previous_failure.responded and not failure.responded and now - failed_at <= RETENTION_S:
             return
-        if len(self.by_peer) < FAILURES_MAX or peer in self.by_peer:
+        if len(self.by_peer) < FAILED_PEERS_MAX or peer in self.by_peer:
             self.by_peer[peer] = (now, failure)
 
     def latest(self, peer: str) -> ConnectionFailure | None:

@@ -9,7 +9,7 @@ from dnslb.election.raft.node import RaftNode
 from dnslb.model.election.cluster import Role
 
 
-class LeaderChanges:
+class LeaderTracker:
     """Follows this member's role, term and leader from one Raft event to the next.
 
     ``on_new_leader`` is called with the id of the previous leader, or "" if there was none.
@@ -25,7 +25,7 @@ class LeaderChanges:
         # The most recent leader, or "" if there has been none, and its term.
         self.last_leader, self._last_leader_term = "", 0
         # When the most recent leader became known, and when a leader was last lost.
-        self.elected_at = self.lost_at = node.clock.now().mono
+        self.elected_mono = self.lost_mono = node.clock.now().mono
 
     def after_event(self) -> None:
         """Log changes of leader and membership. Call this after every event of the node."""
@@ -36,7 +36,7 @@ class LeaderChanges:
         old_role, _, old_leader = self._last_raft_state or state
         self._last_raft_state = state
         if old_leader is not None and leader is None:
-            self.lost_at = self._node.clock.now().mono
+            self.lost_mono = self._node.clock.now().mono
         if old_role == "leader" and role != "leader":
             self._log("election", f"{member.id} (this member) is no longer the leader", term=term)
         if old_role == "waiting" and role != "waiting":
@@ -45,7 +45,7 @@ class LeaderChanges:
         if leader is not None and (leader, term) != (self.last_leader, self._last_leader_term):
             self._on_new_leader(self.last_leader)
             self.last_leader, self._last_leader_term = leader, term
-            self.elected_at = self._node.clock.now().mono
+            self.elected_mono = self._node.clock.now().mono
             suffix = " (this member)" if role == "leader" else ""
             text = f"{leader}{suffix} is now the leader (term {term})"
             self._log("election", text, term=term, leader=leader)

@@ -14,11 +14,11 @@ from dnslb.election.raft.alert_text import AlertsByKey, AlertText
 from dnslb.election.raft.consensus.lease import WAN_TIMINGS
 from dnslb.election.raft.consensus.log import majority
 from dnslb.election.raft.membership.bootstrap import ClusterBootstrap
-from dnslb.election.raft.membership.removals import RemovalNotices
+from dnslb.election.raft.membership.removals import RemovalNotifier
 from dnslb.election.raft.network.handshake import ConnectionFailure, summarize_failures
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.status.connectivity import ConnectionFailures, PeerLiveness
-from dnslb.election.raft.status.leader_changes import LeaderChanges
+from dnslb.election.raft.status.connectivity import ConnectionFailureTracker, PeerLivenessTracker
+from dnslb.election.raft.status.leader_changes import LeaderTracker
 from dnslb.election.raft.status.members import MemberInfo
 from dnslb.election.raft.storage.sibling_directories import SiblingMember
 from dnslb.model.views.status import NO_FACTS, AlertFacts
@@ -34,7 +34,7 @@ It is shorter than `LEADERLESS_S` because no election can succeed in that situat
 """
 WINDOW_S = 30.0
 _TERM_SAMPLES_MAX = int(WINDOW_S / UPDATE_INTERVAL_S)
-ELECTIONS_MAX = 5
+ELECTIONS_PER_WINDOW_MAX = 5
 """An alert fires if there are more unplanned elections than this within `WINDOW_S`, which happens
 when the members respond to each other too slowly. Leadership transfers do not count.
 """
@@ -64,10 +64,10 @@ class LocalAlerts:
 
     me: MemberInfo
     node: RaftNode
-    liveness: PeerLiveness
-    failures: ConnectionFailures
-    leader_changes: LeaderChanges
-    removals: RemovalNotices
+    liveness: PeerLivenessTracker
+    failures: ConnectionFailureTracker
+    leader_changes: LeaderTracker
+    removals: RemovalNotifier
     bootstrap: ClusterBootstrap
     sibling: StoppedSibling | None
     is_lease_unstable: Callable[[], bool]
@@ -77,7 +77,7 @@ class LocalAlerts:
     def add_membership_alert(self, alerts_by_key: AlertsByKey, now: float) -> None:
         """Add the first reason why this member does not take part in a working cluster, if any."""
         member, info = self.node.member, self.me
-        if (objection := self.node.transport.clone_detector.objection) is not None:
+        if (objection := self.node.transport.clone_detector.clone_rejection_reason) is not None:
             message = (
                 "this process is running on an outdated copy of the state directory of "
                 f"{info.id}, and is excluded from the cluster: {objection}"
@@ -97,7 +97,7 @@ class LocalAlerts:
             )
             removal_alert = AlertText("warning", removal, step, self._join_facts)
             alerts_by_key[Kind.RAFT_REMOVED, info.id] = removal_alert
-        elif member.leader is None and now - self.leader_changes.lost_at > self._alert_delay_s():
+        elif member.leader is None and now - self.leader_changes.lost_mono > self._alert_delay_s():
             alerts_by_key[Kind.RAFT_NO_LEADER, info.id] = self._no_leader_alert()
         elif (bootstrap_alert := self.bootstrap.waiting_alert()) is not None:
             alerts_by_key[Kind.RAFT_WAITING, info.id] = bootstrap_alert
@@ -108,8 +108,8 @@ class LocalAlerts:
         if self.is_lease_unstable():
             lease_s = member.settings.timings.lease_s
             alerts[key] = alert_text.unstable_lease_alert(self.me.id, lease_s, is_wan=self._is_wan)
-        self._terms.append(member.elections.unplanned_term)
-        if (count := len({*self._terms})) > ELECTIONS_MAX:
+        self._terms.append(member.elections.last_pre_vote_term)
+        if (count := len({*self._terms})) > ELECTIONS_PER_WINDOW_MAX:
             alerts[key] = alert_text.frequent_elections_alert(count, WINDOW_S, is_wan=self._is_wan)
 
     def add_address_alert(self, alerts_by_key: AlertsByKey) -> None:
@@ -208,7 +208,7 @@ class LocalAlerts:
             # one.
             return alert._replace(step=alert_text.other_cluster_step(self.me.id, foreign_peers[0]))
         if (untrusted_peers := ids_with("tls")) and len(up_voters) + len(untrusted_peers) >= quorum:
-            step = alert_text.check_certificates_step(*untrusted_peers)
+            step = alert_text.certificate_advice(*untrusted_peers)
             # A connection that is closed without a response may only have reached a proxy.
             is_certain = all(failures[peer].responded for peer in untrusted_peers)
             return alert._replace(step=step if is_certain else f"{step}; otherwise {alert.step}")

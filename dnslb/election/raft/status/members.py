@@ -6,11 +6,11 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from dnslb.election.raft.consensus.log import RaftServer
-from dnslb.election.raft.membership.admin import MembershipChanges
-from dnslb.election.raft.membership.removals import RemovalNotices
+from dnslb.election.raft.membership.admin import MembershipManager
+from dnslb.election.raft.membership.removals import RemovalNotifier
 from dnslb.election.raft.network.peer_messages import SoftwareInfoMessage
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.status.connectivity import PeerLiveness
+from dnslb.election.raft.status.connectivity import PeerLivenessTracker
 from dnslb.model.election.cluster import ClusterView, MemberView, Role, Suffrage
 
 
@@ -24,7 +24,7 @@ class MemberInfo:
 
 
 @dataclass(eq=False)
-class MemberList:
+class MemberViewBuilder:
     """Collects what the members announce about their software, and describes each of them.
 
     With ``dry_run``, this member does not participate, so it knows only who the members are.
@@ -32,9 +32,9 @@ class MemberList:
 
     me: MemberInfo
     node: RaftNode
-    liveness: PeerLiveness
-    membership: MembershipChanges
-    removals: RemovalNotices
+    liveness: PeerLivenessTracker
+    membership: MembershipManager
+    removals: RemovalNotifier
     dry_run: bool
     digest: str = field(default="", init=False)
     """The digest of this member's dnslb configuration; a reload may change it."""
@@ -111,6 +111,6 @@ class MemberList:
             config_digest=software.digest,
             last_contact_s=contact.last_seen_s,
             match_index=contact.match,
-            lag=contact.lag,
+            lag=contact.lag_entries,
             reached=None if self.dry_run and not is_self else contact.is_reachable,
         )

@@ -14,20 +14,20 @@ from dnslb.election.raft.alert_text import AlertsByKey, AlertText
 from dnslb.election.raft.consensus.log import RaftServer, majority
 from dnslb.election.raft.network.handshake import ConnectionFailure
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.peers.peer_clocks import PeerClocks
+from dnslb.election.raft.peers.peer_clocks import ClockSkewDetector
 from dnslb.election.raft.peers.peer_queries import PeerPoller
 from dnslb.election.raft.status.connectivity import (
-    ConnectionFailures,
-    PeerLiveness,
+    ConnectionFailureTracker,
+    PeerLivenessTracker,
     irreplaceable_voters,
 )
-from dnslb.election.raft.status.leader_changes import LeaderChanges
+from dnslb.election.raft.status.leader_changes import LeaderTracker
 from dnslb.election.raft.status.local_alerts import UPDATE_INTERVAL_S
-from dnslb.election.raft.status.members import MemberList
+from dnslb.election.raft.status.members import MemberViewBuilder
 
 UNREACHABLE_ALERT_S = 10.0
 """How long a member may be unreachable from the leader before an alert fires."""
-NO_TOLERANCE_ALERT_S = 7.0
+NO_TOLERANCE_ALERT_DELAY_S = 7.0
 """How long the cluster may be unable to survive the failure of some voter before an alert fires.
 
 This is longer than a member takes to restart.
@@ -35,21 +35,21 @@ This is longer than a member takes to restart.
 
 
 @dataclass(eq=False)
-class PeerAlerts:
+class PeerAlertEvaluator:
     """Evaluates the alerts whose subject is another member, or the cluster as a whole."""
 
     node: RaftNode
-    members: MemberList
-    liveness: PeerLiveness
-    failures: ConnectionFailures
-    leader_changes: LeaderChanges
+    members: MemberViewBuilder
+    liveness: PeerLivenessTracker
+    failures: ConnectionFailureTracker
+    leader_changes: LeaderTracker
     poller: PeerPoller
-    clocks: PeerClocks
+    peer_clocks: ClockSkewDetector
 
     def __post_init__(self) -> None:
         self._id = self.node.member.id
         # When each current member was first seen in the cluster configuration.
-        self._member_since: dict[str, float] = {}
+        self._first_seen_mono: dict[str, float] = {}
         # The kinds of alert that can be evaluated only over a connection to their subject.
         self._peer_kinds: set[str] = {Kind.CONFIG_DIFFERS, Kind.RAFT_REFUSED, Kind.RAFT_CLOCK}
         # For each unreachable member, the alert that was last shown about it.
@@ -70,11 +70,11 @@ class PeerAlerts:
         configuration = self.node.member.configuration
         member_ids = {server.id for server in configuration.members}
         self.failures.expire(now)
-        for removed_id in self._member_since.keys() - member_ids:
+        for removed_id in self._first_seen_mono.keys() - member_ids:
             self.failures.forget(removed_id)
-        self._member_since = {peer: self._member_since.get(peer, now) for peer in member_ids}
+        self._first_seen_mono = {peer: self._first_seen_mono.get(peer, now) for peer in member_ids}
         self._add_config_alerts(alerts, member_ids, subjects)
-        alerts.update(((Kind.RAFT_CLOCK, peer), text) for peer, text in self.clocks.alerts())
+        alerts.update(((Kind.RAFT_CLOCK, peer), text) for peer, text in self.peer_clocks.alerts())
         for server in configuration.members:
             if server.id != self._id:
                 self._add_polled_alerts(alerts, server.id)
@@ -96,8 +96,8 @@ class PeerAlerts:
             return
         failure = self.failures.latest(peer.id) or ConnectionFailure("reason unknown", False)
         last_reply_at = member.replication.replied_at(peer.id)
-        since_mono = self._member_since[peer.id] if last_reply_at is None else last_reply_at
-        unreachable_s = now - max(self.leader_changes.elected_at, since_mono)
+        since_mono = self._first_seen_mono[peer.id] if last_reply_at is None else last_reply_at
+        unreachable_s = now - max(self.leader_changes.elected_mono, since_mono)
         if not failure.responded and unreachable_s > UNREACHABLE_ALERT_S:
             alerts[Kind.RAFT_SILENT, peer.id] = alert_text.unreachable_member_alert(
                 peer.id,
@@ -119,7 +119,7 @@ class PeerAlerts:
             alerts[Kind.RAFT_COPY, peer] = AlertText("warning", failure.sentence, next_step)
         for peer, (_, failure) in self.failures.by_peer.items():
             if (Kind.RAFT_SILENT, peer) not in alerts and peer not in self.node.transport.peers:
-                next_step = failure.step or alert_text.check_member_step(peer)
+                next_step = failure.step or alert_text.unreachable_member_advice(peer)
                 server = self.node.member.configuration.member(peer)
                 is_rejected_member = failure.responded and server is not None
                 if server is not None and server.suffrage == "nonvoter":
@@ -180,7 +180,7 @@ class PeerAlerts:
             self._no_tolerance_since, self._no_tolerance_alert = now, None
         elif len(self.liveness.connected_voters()) < majority(len(voters)):
             pass  # The quorum is already lost, and this member is about to step down.
-        elif now - self._no_tolerance_since > NO_TOLERANCE_ALERT_S:
+        elif now - self._no_tolerance_since > NO_TOLERANCE_ALERT_DELAY_S:
             failed_ids = (voter for voter in sorted(voters) if (Kind.RAFT_REFUSED, voter) in alerts)
             peer_ids = [voter for voter in failed_ids if self.failures.by_peer[voter][1].responded]
             self._no_tolerance_alert = alert_text.no_failure_tolerance_alert(
@@ -195,7 +195,7 @@ class PeerAlerts:
         Only a leader raises them, and a new one only after `UNREACHABLE_ALERT_S`. Dropping them in
         between would report a member that is still down as recovered.
         """
-        member, leader_age_s = self.node.member, now - self.leader_changes.elected_at
+        member, leader_age_s = self.node.member, now - self.leader_changes.elected_mono
         if member.leader is None or leader_age_s <= UNREACHABLE_ALERT_S + 2 * UPDATE_INTERVAL_S:
             responsive_peers = {*self.liveness.responsive_peers(), member.leader}
             for peer, alert in self._unreachable_alerts_by_peer.items():

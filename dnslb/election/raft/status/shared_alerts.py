@@ -32,7 +32,7 @@ on their way to it, or if they date from an earlier term.
 _AGENT_KINDS = (Kind.NO_QUORUM_OF_AGENTS, Kind.AGENT_SILENT)
 
 
-class SharedAlerts:
+class LeaderAlertRelay:
     """The alerts that this member sends as the leader, and those that it shows as a follower.
 
     ``send_to_peer`` sends a message to a peer, without guaranteed delivery.
@@ -50,9 +50,9 @@ class SharedAlerts:
         self._last_sent: dict[str, tuple[tuple[StatusAlert, ...], bool]] = {}
         # The member that last sent its alerts, and those alerts.
         self._received_alerts: tuple[str, AlertsByKey] = ("", {})
-        self._received_predate_term = False
+        self._are_received_alerts_stale = False
         # The leader whose alerts are shown, and the keys of those alerts.
-        self._shown_for_leader: tuple[str | None, set[tuple[str, str]]] = (None, set())
+        self._shown_leader_alerts: tuple[str | None, set[tuple[str, str]]] = (None, set())
         # When the leader last changed while its alerts were shown, and the keys of those alerts.
         self._former_leader_alerts: tuple[float, set[tuple[str, str]]] = (-math.inf, set())
         self._name_dropped_event = trio.Event()
@@ -94,19 +94,19 @@ class SharedAlerts:
         if _listed_names(self._received_alerts[1].values()) - _listed_names(new_alerts.values()):
             self._name_dropped_event.set()
         self._received_alerts = (peer, new_alerts)
-        self._received_predate_term = False
+        self._are_received_alerts_stale = False
 
     def on_new_leader(self, previous_leader: str) -> None:
         # Do not discard the old alerts: up to 0.3.0, a leader that is quickly elected again sends
         # its alerts only if they have changed.
         if self._received_alerts[0] == previous_leader:
-            self._received_predate_term = True
+            self._are_received_alerts_stale = True
         self._last_sent = {}
 
     def add_leader_alerts(self, alerts: AlertsByKey, now: float, elected_at: float) -> None:
         """Add the current leader's alerts, and remember those that a former leader left behind."""
         member, (sender, leader_alerts) = self._node.member, self._received_alerts
-        leader, shown_keys = self._shown_for_leader
+        leader, shown_keys = self._shown_leader_alerts
         if shown_keys and leader != member.leader:
             self._former_leader_alerts = (now, shown_keys)
         is_current = member.role != "leader" and sender == member.leader
@@ -114,9 +114,9 @@ class SharedAlerts:
             key: alert for key, alert in leader_alerts.items() if is_current and key not in alerts
         }
         if now - elected_at < _NEW_LEADER_SETTLE_S:
-            candidates = {} if self._received_predate_term else extras
+            candidates = {} if self._are_received_alerts_stale else extras
             extras = {key: alert for key, alert in candidates.items() if key[0] not in _AGENT_KINDS}
-        self._shown_for_leader = (member.leader, set(extras))
+        self._shown_leader_alerts = (member.leader, set(extras))
         alerts.update(extras)
 
     def ended_with_leader(self, kind: str, subject: str) -> bool:
@@ -139,8 +139,8 @@ def _to_message(
     feature `ALERT_FACTS_FEATURE`.
     """
     if not with_facts:
-        return LeaderAlerts(tuple(_to_alert(alert, now_wall) for alert in alerts))
-    rows = tuple((_to_alert(alert, now_wall), _to_shared_facts(alert.facts)) for alert in alerts)
+        return LeaderAlerts(tuple(_to_wire(alert, now_wall) for alert in alerts))
+    rows = tuple((_to_wire(alert, now_wall), _to_shared_facts(alert.facts)) for alert in alerts)
     return LeaderAlertsWithFacts(rows)
 
 
@@ -158,7 +158,7 @@ def _from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> AlertsByKey:
     return alerts_by_key
 
 
-def _to_alert(alert: StatusAlert, now_wall: float) -> Alert:
+def _to_wire(alert: StatusAlert, now_wall: float) -> Alert:
     """Convert an alert to its wire form, truncating its fields to the size limits."""
     kind, subject = alert.kind[:300], alert.subject[:300]
     age_s = max(0.0, now_wall - alert.since_wall)

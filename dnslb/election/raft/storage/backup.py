@@ -21,13 +21,13 @@ CONFIRM_TIMEOUT_S = 3.0
 Executor = Callable[[ClusterCommand], Awaitable[ClusterReply]]
 
 
-def is_empty(state: StoredState) -> bool:
+def is_state_empty(state: StoredState) -> bool:
     """Return whether the state is empty.
 
     That means no owned records, operator commands, discovered endpoints or auto-detected checks.
     """
     checkpoint = state.checkpoint
-    has_content = checkpoint.owned or checkpoint.found or checkpoint.ways
+    has_content = checkpoint.owned or checkpoint.found or checkpoint.checks
     return not has_content and state.operator == OperatorState()
 
 
@@ -37,8 +37,8 @@ async def take_backup(node: RaftNode, machine: ReplicatedStateMachine, execute: 
     ``execute`` runs a Raft command on the leader. Raises `CommandRefused` if the state is empty, so
     that an empty backup never replaces a good one.
     """
-    stale_reason = await _staleness_reason(node, execute)
-    if is_empty(machine.state):
+    stale_reason = await _try_catch_up(node, execute)
+    if is_state_empty(machine.state):
         reason_text = (
             f" and may be out of date ({stale_reason}); take the snapshot on another member"
             if stale_reason
@@ -52,7 +52,7 @@ async def take_backup(node: RaftNode, machine: ReplicatedStateMachine, execute: 
     return Backup(state_codec.to_bytes(saved_state), stale_reason)
 
 
-async def _staleness_reason(node: RaftNode, execute: Executor) -> str | None:
+async def _try_catch_up(node: RaftNode, execute: Executor) -> str | None:
     """Wait until this member has applied every committed log entry.
 
     Returns None on success, and otherwise the reason why its state may be outdated. The wait uses a

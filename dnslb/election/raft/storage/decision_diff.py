@@ -20,15 +20,15 @@ from dnslb.compat.stored_state import (
     StoredFlaps,
     decode_flaps,
     decode_places,
+    encode_destinations_and_holders,
     encode_flaps,
-    encode_places,
 )
 from dnslb.model.balancers.provider_suffix_rules import ALL_ZONES_KEY
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.stored_state import (
     Checkpoint,
     Flaps,
-    GuardMemory,
+    GuardState,
     HeldWithdrawals,
     LbAddress,
     OwnedRRset,
@@ -104,7 +104,7 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
             member for member, is_kept in self.kept_out.items() if is_kept
         )
         loss_ages = {m: None if age_s is None else age_s - past_s for m, age_s in self.lost.items()}
-        guard = GuardMemory(
+        guard = GuardState(
             self._updated_window(old_guard.window),
             _apply_changes(old_guard.held, held_updates_by_key),
             _apply_changes(old_guard.flaps, flaps_by_member),
@@ -143,7 +143,7 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
 _MAPPING_FIELDS = ("base", "withdrawn", "held", "flaps", "lost", "owned", "places", "kept_out")
 
 
-def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: float) -> DecisionStep:
+def diff_decisions(record: RecordDecisions, old: GuardState, *, since_wall: float) -> DecisionStep:
     """Return the decisions in ``record`` as a diff against the stored guard state ``old``.
 
     The ages in ``old`` are measured at a fixed earlier reference time (the anchor), not at the
@@ -157,10 +157,10 @@ def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: flo
         shift_s,
         new_guard.episodes,
         held=_diff_mappings(old.held, new_guard.held, partial(_is_same_hold, shift_s)),
-        flaps={member: _to_row(history) for member, history in flaps.items()},
+        flaps={member: _flaps_to_row(history) for member, history in flaps.items()},
         lost=_diff_mappings(old.lost, new_guard.lost, partial(_has_aged_by, shift_s)),
         owned=dict(record.owned),
-        places=_order_zone_locations(encode_places(record.places, record.naming)),
+        places=_order_zone_locations(encode_destinations_and_holders(record.places, record.naming)),
         kept_out=dict.fromkeys(old.kept_out - new_guard.kept_out, False)
         | dict.fromkeys(new_guard.kept_out - old.kept_out, True),
     )
@@ -186,7 +186,7 @@ def _with_window(
     return with_(step, base=base_counts, withdrawn=dict.fromkeys(new.withdrawn - old.withdrawn))
 
 
-def _anchor_age_s(old_guard: GuardMemory, new_guard: GuardMemory) -> float:
+def _anchor_age_s(old_guard: GuardState, new_guard: GuardState) -> float:
     """Estimate the seconds since the ages in ``old_guard`` were measured (the anchor time).
 
     The estimate is the median increase of the ages that appear in both ``old_guard`` and
@@ -237,7 +237,7 @@ def _has_aged_by(by_s: float, old_age_s: float | None, new_age_s: float | None) 
     return -AGE_TOLERANCE_S <= old_age_s + by_s - new_age_s <= AGE_TOLERANCE_S
 
 
-def _to_row(flaps: Flaps | None) -> tuple[int, float | None, float] | None:
+def _flaps_to_row(flaps: Flaps | None) -> tuple[int, float | None, float] | None:
     if flaps is None:
         return None
     return encode_flaps(flaps).count, flaps.returned_age_s, flaps.changed_age_s

@@ -21,8 +21,8 @@ from dnslb.election.raft.consensus.log import (
     RaftSnapshot,
     WriteBatch,
     bootstrap_entry,
-    configuration_command,
     decode_config_command,
+    encode_config_command,
 )
 from dnslb.election.raft.storage.state_machine import DELTA_VERSION, ReplicatedStateMachine
 from dnslb.election.state_codec import SavedState
@@ -99,7 +99,7 @@ def _current_configurations(log: RaftLog) -> list[RaftConfiguration]:
     return [committed_config, *(change.new for change in changes if change is not None)]
 
 
-def recover_cluster(
+def recovery_batch(
     log: RaftLog, survivor: RaftServer, *, cluster_id: str, incarnation: str, epoch: int
 ) -> WriteBatch:
     """Return the write batch that makes ``survivor`` the only voter of a new cluster.
@@ -116,7 +116,7 @@ def recover_cluster(
     configuration = RaftConfiguration(cluster_id, epoch, (member,))
     # Use a new term, so that no other log can contain the same entry.
     term = log.hard_state.term + 1
-    change = configuration_command(ConfigurationChange(RaftConfiguration(), configuration))
+    change = encode_config_command(ConfigurationChange(RaftConfiguration(), configuration))
     entry = RaftEntry(change, log.last + 1, term)
     hard_state = structs.replace(
         log.hard_state, term=term, voted=survivor.id, commit=entry.position, cluster_id=cluster_id

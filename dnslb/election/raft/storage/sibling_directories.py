@@ -30,7 +30,7 @@ class SiblingMember(NamedTuple):
     """When this member's Raft database was last modified, as a Unix time."""
 
 
-def sibling_members(raft_dir: Path) -> Iterator[SiblingMember]:
+def find_siblings(raft_dir: Path) -> Iterator[SiblingMember]:
     """Yield each member that has a directory in ``raft_dir``, without modifying anything.
 
     Skips directories that are unreadable, belong to no cluster yet, or are renamed copies.
@@ -65,7 +65,7 @@ def previous_member_id(raft_dir: Path, address: str) -> str | None:
 
     The result is cached, so that a configuration reload gets the same id.
     """
-    matches = [sibling for sibling in sibling_members(raft_dir) if sibling.address == address]
+    matches = [sibling for sibling in find_siblings(raft_dir) if sibling.address == address]
     return max(matches, key=lambda sibling: sibling.modified_at).id if matches else None
 
 
@@ -74,5 +74,5 @@ def last_stopped_sibling(directory: Path) -> SiblingMember | None:
 
     It may be this member under an earlier name.
     """
-    siblings = [s for s in sibling_members(directory.parent) if not is_in_use(s.directory)]
+    siblings = [s for s in find_siblings(directory.parent) if not is_in_use(s.directory)]
     return max(siblings, key=lambda sibling: sibling.modified_at, default=None)

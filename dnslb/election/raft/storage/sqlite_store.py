@@ -37,8 +37,8 @@ from dnslb.net.system.path_checks import exists, is_file
 DATABASE_NAME = "raft.sqlite"
 APPLICATION_ID = 0x646E736C
 FORMAT_VERSION = 1
-DELETE_ENTRIES_MAX = 256
-DELETE_BYTES_MAX = 1024 * 1024
+DELETE_BATCH_ENTRIES_MAX = 256
+DELETE_BATCH_BYTES_MAX = 1024 * 1024
 COPY_ATTEMPTS_MAX = 20
 _RECOVERY_ADVICE = (
     "dnslb never resets the store automatically, because it may hold an election vote or "
@@ -61,7 +61,7 @@ create table snapshot (
     one integer primary key check (one = 1), content blob not null, digest integer not null
 ) strict;
 """
-_RUNS_SCHEMA = """
+_RUN_IDS_SCHEMA = """
 create table if not exists runs (
     run text primary key, digest integer not null
 ) strict, without rowid;
@@ -83,7 +83,7 @@ class _HardStateRow(msgspec.Struct, forbid_unknown_fields=True):
     facts: HardState
 
 
-_encode = msgspec.msgpack.Encoder(order="deterministic").encode
+_encode_msgpack = msgspec.msgpack.Encoder(order="deterministic").encode
 _hard_state_decoder = msgspec.msgpack.Decoder(_HardStateRow)
 _snapshot_decoder = msgspec.msgpack.Decoder(RaftSnapshot)
 
@@ -105,7 +105,7 @@ class SqliteStore:
         self._open()
 
     def _open(self) -> None:
-        _make_file(self.path)
+        _create_file_if_missing(self.path)
         try:
             self._database = sqlite3.connect(self.path, timeout=0, isolation_level=None)
         except sqlite3.Error as error:
@@ -117,7 +117,7 @@ class SqliteStore:
             self._database.close()
             raise
         self._accepted_runs_by_member = dict(self._stored_member.accepted_runs)
-        self._stamps = self._read_stamps()
+        self._file_stamps = self._read_file_stamps()
         self._was_changed_externally = False
 
     def load(self) -> StoredMember:
@@ -156,7 +156,7 @@ class SqliteStore:
                 raise StoreError(f"{self.path} is another program's database: {_RECOVERY_ADVICE}")
             [version] = execute("pragma user_version").fetchone()
             if version == FORMAT_VERSION:
-                for statement in filter(str.strip, _RUNS_SCHEMA.split(";")):
+                for statement in filter(str.strip, _RUN_IDS_SCHEMA.split(";")):
                     execute(statement)
             execute("commit")
 
@@ -180,10 +180,10 @@ class SqliteStore:
             entries = []
             log_query = "select position, term, command, digest from log order by position"
             for index, term, command, digest in execute(log_query):
-                if _entry_digest(index, term, command) != digest:
+                if _entry_checksum(index, term, command) != digest:
                     raise self._corruption_error(f"checksum mismatch in entry {index}")
                 entries.append(RaftEntry(command, index, term))
-            runs_by_member = self._read_runs()
+            runs_by_member = self._load_run_ids()
             stored_member = StoredMember(
                 state_row.incarnation, state_row.facts, tuple(entries), snapshot, runs_by_member
             )
@@ -193,17 +193,17 @@ class SqliteStore:
             self._oldest_index = entries[0].position if entries else 0
             return stored_member
 
-    def _read_runs(self) -> dict[str, AcceptedRun]:
+    def _load_run_ids(self) -> dict[str, AcceptedRun]:
         """Load our own run ids, and return the accepted run ids of the other members."""
         execute = self._database.execute
         runs_by_member = {}
         self._run_ids: set[str] = set()
         for run_id, digest in execute("select run, digest from runs"):
-            if _digest(run_id) != digest:
+            if _checksum(run_id) != digest:
                 raise self._corruption_error("checksum mismatch in the run ids")
             self._run_ids.add(run_id)
         for member, incarnation, run_id, digest in execute("select * from accepted"):
-            if _digest(member, incarnation, run_id) != digest:
+            if _checksum(member, incarnation, run_id) != digest:
                 raise self._corruption_error("checksum mismatch in the run ids of other members")
             runs_by_member[member] = AcceptedRun(incarnation, run_id)
         return runs_by_member
@@ -240,12 +240,12 @@ class SqliteStore:
 
     # ----------------------------------------------------------------- files that have vanished
 
-    def _read_stamps(self) -> tuple[FileStamp | None, FileStamp | None]:
+    def _read_file_stamps(self) -> tuple[FileStamp | None, FileStamp | None]:
         return read_stamp(self.path), read_stamp(Path(f"{self.path}-wal"))
 
     def is_in_place(self) -> bool:
         """Return whether the path still holds the open database, unmodified by others."""
-        return not self._was_changed_externally and self._read_stamps() == self._stamps
+        return not self._was_changed_externally and self._read_file_stamps() == self._file_stamps
 
     def is_replaced(self) -> bool:
         """Return whether a different database file is now at the path."""
@@ -302,19 +302,19 @@ class SqliteStore:
         try:
             execute("begin immediate")
             if batch.snapshot is not None:
-                self._write_single_row("snapshot", _encode(batch.snapshot))
+                self._write_single_row("snapshot", _encode_msgpack(batch.snapshot))
             execute("delete from log where position >= ?", (batch.rewrite_from,))
             oldest_index = self._delete_compacted(batch.first)
             log_rows = (
-                (index, term, command, _entry_digest(index, term, command))
+                (index, term, command, _entry_checksum(index, term, command))
                 for command, index, term in batch.entries
             )
             self._database.executemany("insert into log values (?, ?, ?, ?)", log_rows)
-            run_rows = ((run, _digest(run)) for run in batch.run_ids)
+            run_rows = ((run, _checksum(run)) for run in batch.run_ids)
             self._database.executemany("insert into runs values (?, ?)", run_rows)
             self._database.executemany(
                 "insert or replace into accepted values (?, ?, ?, ?)",
-                ((peer, *run, _digest(peer, *run)) for peer, run in batch.accepted_runs.items()),
+                ((peer, *run, _checksum(peer, *run)) for peer, run in batch.accepted_runs.items()),
             )
             incarnation = batch.incarnation or self._incarnation
             if batch.hard_state is not None:
@@ -339,10 +339,10 @@ class SqliteStore:
 
         Also records whether one of the files was deleted or replaced since the previous call.
         """
-        old_stamps, self._stamps = self._stamps, self._read_stamps()
+        old_stamps, self._file_stamps = self._file_stamps, self._read_file_stamps()
         self._was_changed_externally |= any(
             old_stamp is not None and (new_stamp is None or new_stamp.inode != old_stamp.inode)
-            for old_stamp, new_stamp in zip(old_stamps, self._stamps, strict=True)
+            for old_stamp, new_stamp in zip(old_stamps, self._file_stamps, strict=True)
         )
 
     def _delete_compacted(self, first_index: int) -> int:
@@ -356,16 +356,16 @@ class SqliteStore:
         execute = self._database.execute
         total_bytes, end_index = 0, first_index
         query = "select position, length(command) from log where position < ? order by position"
-        rows = execute(f"{query} limit {DELETE_ENTRIES_MAX}", (first_index,)).fetchall()
+        rows = execute(f"{query} limit {DELETE_BATCH_ENTRIES_MAX}", (first_index,)).fetchall()
         for position, length in rows:
             total_bytes, end_index = total_bytes + length, position + 1
-            if total_bytes >= DELETE_BYTES_MAX:
+            if total_bytes >= DELETE_BATCH_BYTES_MAX:
                 break
         execute("delete from log where position < ?", (end_index,))
         return end_index
 
     def _write_hard_state(self, incarnation: str, hard_state: HardState) -> None:
-        self._write_single_row("facts", _encode(_HardStateRow(incarnation, hard_state)))
+        self._write_single_row("facts", _encode_msgpack(_HardStateRow(incarnation, hard_state)))
 
     def _write_single_row(self, table: str, content: bytes) -> None:
         """Replace the content of a single-row table, and its checksum."""
@@ -438,7 +438,7 @@ def _move_database_to_backup(path: Path) -> Path | None:
     return backup_path if has_database else None
 
 
-def _make_file(path: Path) -> None:
+def _create_file_if_missing(path: Path) -> None:
     """Create the file if it is missing, with mode 0600, and sync its directory entry."""
     try:
         os.close(open_and_chown(path, os.O_RDWR | os.O_CREAT))
@@ -447,11 +447,11 @@ def _make_file(path: Path) -> None:
         raise StoreError(f"The Raft store {path} cannot be created: {error.strerror}.") from error
 
 
-def _entry_digest(index: int, term: int, command: bytes) -> int:
+def _entry_checksum(index: int, term: int, command: bytes) -> int:
     return zlib.crc32(command, zlib.crc32(struct.pack("<QQ", index, term)))
 
 
-def _digest(*texts: str) -> int:
+def _checksum(*texts: str) -> int:
     return zlib.crc32(" ".join(texts).encode())
 
 

@@ -33,7 +33,7 @@ from dnslb.compat.stored_state import (
 from dnslb.election import state_codec
 from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX
 from dnslb.election.raft.consensus.proposals import ProposalResult
-from dnslb.election.raft.node import RaftNode, await_outcome
+from dnslb.election.raft.node import RaftNode, await_proposal
 from dnslb.election.raft.storage.decision_diff import DecisionStep, diff_decisions
 from dnslb.election.state_codec import SavedState
 from dnslb.errors import CommandRefused, InvalidValue, StoreError, StoreUncertain
@@ -50,7 +50,7 @@ from dnslb.model.operator_commands import (
 )
 from dnslb.model.state.stored_state import (
     ActivateConfig,
-    GuardMemory,
+    GuardState,
     RecordAutoChecks,
     RecordDecisions,
     RecordDiscovered,
@@ -142,7 +142,7 @@ _MIN_VERSION_BY_KIND = {
 }
 """The command version that introduced each kind of command; 1 for those not listed."""
 PART_BYTES_MAX = 256 * 1024
-_NAMES = {change_type: name for name, change_type in _TYPES.items()}
+_KIND_BY_TYPE = {change_type: name for name, change_type in _TYPES.items()}
 _encode = msgspec.msgpack.Encoder().encode
 _decoders = {name: msgspec.msgpack.Decoder(wire_type).decode for name, wire_type in _TYPES.items()}
 
@@ -223,7 +223,7 @@ def _required_version(change: ReplicatedChange) -> int:
         guard = change.guard
         has_new_fields = change.places or change.naming or guard.lost or guard.kept_out
         return DELTA_VERSION if has_new_fields else 1
-    return _MIN_VERSION_BY_KIND.get(_NAMES[type(_encode_change(change))], 1)
+    return _MIN_VERSION_BY_KIND.get(_KIND_BY_TYPE[type(_encode_change(change))], 1)
 
 
 def without_new_fields(changes: tuple[ReplicatedChange, ...]) -> tuple[ReplicatedChange, ...]:
@@ -255,9 +255,9 @@ def commands_for_older_members(
         yield legacy_changes
         return
     guard = record.guard
-    if not _fits_in_entry(guard, reserved_bytes=_RESERVED_BYTES):
+    if not _fits_in_entry(guard, reserved_bytes=_OWNED_RECORDS_RESERVE_BYTES):
         guard = replace(guard, flaps={})
-    if guard.window and not _fits_in_entry(guard, reserved_bytes=_RESERVED_BYTES):
+    if guard.window and not _fits_in_entry(guard, reserved_bytes=_OWNED_RECORDS_RESERVE_BYTES):
         base_counts = {"": sum(guard.window.base.values())}
         guard = replace(guard, window=replace(guard.window, base=base_counts))
     pending_chunks = [dict(record.owned)]
@@ -271,18 +271,18 @@ def commands_for_older_members(
             pending_chunks += [dict(islice(owned_items, len(chunk) // 2)), dict(owned_items)]
 
 
-_RESERVED_BYTES = COMMAND_BYTES_MAX // 4
+_OWNED_RECORDS_RESERVE_BYTES = COMMAND_BYTES_MAX // 4
 """The bytes to leave free for owned records in a Raft command that also contains the withdrawal
 guard's state.
 """
 
 
-def _fits_in_entry(value: RecordDecisions | GuardMemory, reserved_bytes: int = 1024) -> bool:
-    wire_value = encode_guard(value) if isinstance(value, GuardMemory) else encode_decisions(value)
+def _fits_in_entry(value: RecordDecisions | GuardState, reserved_bytes: int = 1024) -> bool:
+    wire_value = encode_guard(value) if isinstance(value, GuardState) else encode_decisions(value)
     return len(_encode(wire_value)) <= COMMAND_BYTES_MAX - reserved_bytes
 
 
-def to_bytes(changes: tuple[ReplicatedChange, ...], *, proposer: str, now_wall: float) -> bytes:
+def encode_cmd(changes: tuple[ReplicatedChange, ...], *, proposer: str, now_wall: float) -> bytes:
     """Encode changes as a command from the process with nonce ``proposer``, at ``now_wall``.
 
     Raises `StoreError` if the command would not decode to the same changes.
@@ -290,10 +290,10 @@ def to_bytes(changes: tuple[ReplicatedChange, ...], *, proposer: str, now_wall: 
     try:
         wire_changes = map(_encode_change, changes)
         named_changes = [
-            (_NAMES[type(change)], msgspec.Raw(_encode(change))) for change in wire_changes
+            (_KIND_BY_TYPE[type(change)], msgspec.Raw(_encode(change))) for change in wire_changes
         ]
         data = _encode(_Command(proposer, now_wall, named_changes))
-        if from_bytes(data)[2] != changes:
+        if decode_cmd(data)[2] != changes:
             raise StoreError(
                 "The change was not saved because of an internal encoding error; please "
                 "report this bug."
@@ -312,7 +312,7 @@ def split_command(data: bytes, *, nonce: str, wall: float) -> tuple[bytes, ...]:
     return tuple(_encode(_Command(nonce, wall, [("part", msgspec.Raw(_encode(p)))])) for p in parts)
 
 
-def from_bytes(data: bytes) -> tuple[str, float, tuple[ReplicatedChange, ...]]:
+def decode_cmd(data: bytes) -> tuple[str, float, tuple[ReplicatedChange, ...]]:
     """Decode a command into (proposer's nonce, wall time, changes). Raises `InvalidValue`."""
     try:
         command = _decode_command(data)
@@ -336,15 +336,15 @@ class ReplicatedStateMachine:
         # Incremented on every change of the state.
         self.version = 0
         # The nonce of the process that proposed the latest change; "" after loading a snapshot.
-        self.proposer = ""
+        self.proposer_nonce = ""
         # Incremented on every change of the withdrawal guard's state.
-        self.decision_count = 0
+        self.guard_revision = 0
         # The proposer's wall clock time at the latest change of the guard's state.
         self.guard_wall = 0.0
         # The ages in the withdrawal guard's state are all measured at one reference time, which
         # lies this many seconds before ``guard_wall`` (see `decision_diff`).
-        self.anchor_age_s = 0.0
-        self._parts: tuple[CommandPart, ...] = ()
+        self.guard_reference_age_s = 0.0
+        self._pending_command_parts: tuple[CommandPart, ...] = ()
 
     def apply(self, index: int, data: bytes) -> StoredState:
         """Apply a command atomically, and return the new state.
@@ -352,8 +352,8 @@ class ReplicatedStateMachine:
         If another command interrupts a split one, the proposer lost its leadership, and the parts
         received so far are dropped.
         """
-        earlier_parts, self._parts = self._parts, ()
-        proposer, proposed_wall, changes = from_bytes(data)
+        earlier_parts, self._pending_command_parts = self._pending_command_parts, ()
+        proposer, proposed_wall, changes = decode_cmd(data)
         if len(changes) == 1 and isinstance(part := changes[0], CommandPart):
             self.version_in_use = max(self.version_in_use, version_needed(changes))
             parts = (*earlier_parts, part) if part.number > 1 else (part,)
@@ -363,11 +363,11 @@ class ReplicatedStateMachine:
                     "parts are missing"
                 )
             if part.number < part.count:
-                self._parts = parts
+                self._pending_command_parts = parts
                 return self.state
-            proposer, proposed_wall, changes = from_bytes(b"".join(piece.data for piece in parts))
+            proposer, proposed_wall, changes = decode_cmd(b"".join(piece.data for piece in parts))
         state, marked_zones, has_decisions = self.state, self.marked_zones, False
-        anchor_age_s = self.anchor_age_s
+        anchor_age_s = self.guard_reference_age_s
         for change in changes:
             if isinstance(change, RecordMarkers):
                 marked_zones |= frozenset(change.zones)
@@ -390,10 +390,10 @@ class ReplicatedStateMachine:
         self.state, self.marked_zones = state, marked_zones
         self.version_in_use = max(self.version_in_use, version_needed(changes))
         self.version += 1
-        self.proposer = proposer
+        self.proposer_nonce = proposer
         if has_decisions:
-            self.decision_count += 1
-            self.guard_wall, self.anchor_age_s = proposed_wall, anchor_age_s
+            self.guard_revision += 1
+            self.guard_wall, self.guard_reference_age_s = proposed_wall, anchor_age_s
         return state
 
     def as_diff(self, record: RecordDecisions) -> DecisionStep:
@@ -406,7 +406,7 @@ class ReplicatedStateMachine:
         zones, version = self.marked_zones, self.version_in_use
         # Older releases cannot read a snapshot with these two newer fields, so omit them until the
         # cluster has used a command version above 2.
-        tail = (self._parts, self.anchor_age_s) if version > 2 else ()
+        tail = (self._pending_command_parts, self.guard_reference_age_s) if version > 2 else ()
         return lambda: _encode((state_codec.to_bytes(saved_state), sorted(zones), version, *tail))
 
     def load(self, state: bytes) -> None:
@@ -417,11 +417,11 @@ class ReplicatedStateMachine:
             raise StoreError(f"The snapshot of the replicated state cannot be read: {e}.") from e
         saved_state = state_codec.from_bytes(snapshot.saved, "The snapshot of the replicated state")
         self.state, self.marked_zones = saved_state.state, frozenset(snapshot.marked)
-        self.version_in_use, self._parts = snapshot.language, snapshot.parts
+        self.version_in_use, self._pending_command_parts = snapshot.language, snapshot.parts
         self.version += 1
-        self.proposer = ""
-        self.decision_count += 1
-        self.guard_wall, self.anchor_age_s = saved_state.guard_wall, snapshot.anchor_age_s
+        self.proposer_nonce = ""
+        self.guard_revision += 1
+        self.guard_wall, self.guard_reference_age_s = saved_state.guard_wall, snapshot.anchor_age_s
 
 
 class RaftStateStore:
@@ -437,7 +437,7 @@ class RaftStateStore:
         self._machine = machine
         self._nonce = nonce
         self._publish_state: PublishState | None = None
-        self._seen_version = 0
+        self._seen_revision = 0
         self._has_unknown_outcome = False
         self._seen_count = 0
         self._guard_boot = 0.0
@@ -453,12 +453,12 @@ class RaftStateStore:
         later is taken to be new, because the leader's clock may differ from ours.
         """
         machine = self._machine
-        if machine.decision_count == self._seen_count:
+        if machine.guard_revision == self._seen_count:
             return
-        self._seen_count = machine.decision_count
+        self._seen_count = machine.guard_revision
         now = self._node.clock.now()
         age_s = now.wall - machine.guard_wall if 0 < machine.guard_wall < self._start_wall else 0.0
-        self._guard_boot = now.boot - age_s - machine.anchor_age_s
+        self._guard_boot = now.boot - age_s - machine.guard_reference_age_s
 
     @property
     def _guard_age_s(self) -> float:
@@ -474,15 +474,15 @@ class RaftStateStore:
         """
         self._update_guard_age()
         machine = self._machine
-        if machine.version == self._seen_version or self._publish_state is None:
+        if machine.version == self._seen_revision or self._publish_state is None:
             return
-        self._seen_version = machine.version
-        if machine.proposer != self._nonce or self._has_unknown_outcome:
+        self._seen_revision = machine.version
+        if machine.proposer_nonce != self._nonce or self._has_unknown_outcome:
             self._publish_state(machine.state, self._guard_age_s)
 
     async def run(self, publish_state: PublishState) -> None:
         self._publish_state = publish_state
-        self._seen_version = self._machine.version
+        self._seen_revision = self._machine.version
         publish_state(self._machine.state, self._guard_age_s)
         await trio.sleep_forever()
 
@@ -540,13 +540,13 @@ class RaftStateStore:
             # The command was validated in an earlier term, and another leader has run since.
             raise StoreError("The leader changed in the meantime, so nothing was changed.")
         proposer, base_version = self._nonce, max(self._machine.version_in_use, BASELINE_VERSION)
-        parts: tuple[bytes, ...] = (to_bytes(changes, proposer=proposer, now_wall=now_wall),)
+        parts: tuple[bytes, ...] = (encode_cmd(changes, proposer=proposer, now_wall=now_wall),)
         version = version_needed(changes)
         if not self._node.members_lacking_version(DELTA_VERSION, base_version):
             parts = split_command(parts[0], nonce=proposer, wall=now_wall)
             version = version if len(parts) == 1 else DELTA_VERSION
         try:
-            result = await await_outcome(
+            result = await await_proposal(
                 self._node, lambda: self._node.propose(*parts, version=version, in_use=base_version)
             )
         except CommandRefused as error:

@@ -3,7 +3,7 @@
 octoDNS assumes that it owns the whole zone, so its provider classes drop whatever its data model
 cannot represent. An adapter inspects the API objects that the class has already fetched, and
 patches individual methods of one instance. It relies on the internals of the version listed in
-`write_behaviour.KNOWN_CLASSES`.
+`write_behaviour.KNOWN_WRITE_BEHAVIOURS`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 from dnslb.errors import ProviderRefusal
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
 from dnslb.providers.octodns.http_trace import DENIED_STATUSES
-from dnslb.providers.octodns.worker_protocol import Attributes, RecordMetadata
+from dnslb.providers.octodns.worker_protocol import RecordAttributes, RecordMetadata
 
 WITHDRAWN_MAX = 100
 """The maximum number of withdrawn addresses per name whose record attributes are remembered."""
@@ -25,7 +25,7 @@ class Adapter:
 
     timeout_s: ClassVar[float | None] = None
     """The HTTP timeout to impose on provider classes that have no timeout setting."""
-    permanent_statuses: ClassVar[tuple[int, ...]] = ()
+    permanent_error_statuses: ClassVar[tuple[int, ...]] = ()
     """The HTTP statuses, besides `DENIED_STATUSES`, after which a retry cannot succeed."""
 
     def __init__(self, octodns_provider: Any) -> None:
@@ -51,7 +51,7 @@ class Adapter:
 
     def is_permanent_error(self, status: int, error: BaseException) -> bool:
         """Return whether a failure with this HTTP status and exception is permanent."""
-        return status in self.permanent_statuses or status in DENIED_STATUSES
+        return status in self.permanent_error_statuses or status in DENIED_STATUSES
 
     def patch_method(self, owner: Any, method_name: str, replacement: Callable[..., Any]) -> Any:
         """Replace a method of ``owner``, and return the original.
@@ -69,7 +69,7 @@ class Adapter:
         return original_method
 
     def remember_attributes(
-        self, name: str, by_address: Mapping[str, Attributes], is_proxied: bool = False
+        self, name: str, by_address: Mapping[str, RecordAttributes], is_proxied: bool = False
     ) -> None:
         """Store the attributes of the addresses in ``by_address``.
 
@@ -81,6 +81,6 @@ class Adapter:
         old_attrs = [item for item in attrs.items() if item[0] not in by_address][-WITHDRAWN_MAX:]
         self.metadata[name] = RecordMetadata({**dict(old_attrs), **by_address}, is_proxied)
 
-    def attributes_of(self, name: str, address: str) -> Attributes | None:
+    def attributes_of(self, name: str, address: str) -> RecordAttributes | None:
         """Return the last known attributes of an address record, or None if it was never read."""
         return self.metadata.get(name, RecordMetadata()).attributes.get(address)

@@ -15,7 +15,7 @@ from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
 from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.worker_protocol import Attributes, RecordMetadata
+from dnslb.providers.octodns.worker_protocol import RecordAttributes, RecordMetadata
 from dnslb.providers.octodns.zone_conversion import absolute_name
 
 AUTO_TTL_API_VALUE, AUTO_TTL_S = 1, 300
@@ -26,7 +26,7 @@ ApiRecord = dict[str, Any]
 
 
 class CloudflareAdapter(Adapter):
-    permanent_statuses = (400,)
+    permanent_error_statuses = (400,)
 
     def __init__(self, octodns_provider: Any) -> None:
         super().__init__(octodns_provider)
@@ -125,7 +125,7 @@ def _address(record: ApiRecord) -> str:
     return address_of(content, record["type"]) or content
 
 
-def _attributes(record: ApiRecord) -> Attributes:
+def _attributes(record: ApiRecord) -> RecordAttributes:
     return {key: record[key] for key in _ATTRIBUTE_FIELDS if record.get(key)}
 
 

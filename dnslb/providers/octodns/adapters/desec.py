@@ -6,7 +6,7 @@ from dnslb.providers.octodns.adapters.adapter import Adapter
 
 
 class DesecAdapter(Adapter):
-    permanent_statuses = (400,)
+    permanent_error_statuses = (400,)
 
     def minimum_ttl(self, zone: str) -> int:
         domains = self.provider.desec_api.get_domains()

@@ -19,7 +19,7 @@ TTL_MIN_S = 60
 
 class HetznerAdapter(Adapter):
     timeout_s = 5.0
-    permanent_statuses = (400, 422)
+    permanent_error_statuses = (400, 422)
 
     def __init__(self, octodns_provider: Any) -> None:
         super().__init__(octodns_provider)

@@ -22,7 +22,7 @@ _CLOUDFLARE_DEFAULTS = {
     "records_per_page": 5000,
     "timeout": 10,
 }
-DEFAULT_SETTINGS: dict[str, Mapping[str, object]] = {
+DEFAULT_SETTINGS_BY_CLASS: dict[str, Mapping[str, object]] = {
     # Turn off page rules: reading them needs a permission that a DNS-only API token lacks.
     "octodns_cloudflare.CloudflareProvider": {**_CLOUDFLARE_DEFAULTS, "pagerules": False},
     "octodns_cloudflare.CloudflareInternalProvider": _CLOUDFLARE_DEFAULTS,
@@ -46,7 +46,7 @@ _ADAPTERS: dict[str, type[Adapter]] = {
 
 def with_default_settings(cls: type, settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return ``settings`` plus those of dnslb's defaults that the installed class accepts."""
-    defaults = DEFAULT_SETTINGS.get(class_defining_method(cls, "__init__"), {})
+    defaults = DEFAULT_SETTINGS_BY_CLASS.get(class_defining_method(cls, "__init__"), {})
     constructors = [vars(base)["__init__"] for base in cls.__mro__ if "__init__" in vars(base)]
     parameters = {name for init in constructors for name in inspect.signature(init).parameters}
     return {key: value for key, value in defaults.items() if key in parameters} | dict(settings)

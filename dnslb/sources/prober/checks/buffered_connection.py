@@ -13,7 +13,7 @@ from dnslb.sources.prober.checks.web.http import result_of_connection_error
 from dnslb.sources.prober.result import CheckFailed, failed
 
 RECEIVED_BYTES_MAX = 65_536
-CLOSE_S_MAX = 0.1
+CLOSE_TIMEOUT_S = 0.1
 """How long `Connection.close_gracefully` waits for the server to close its side."""
 CLOSED = failed("the server closed the connection")
 RESPONSE_TOO_LONG = failed(f"no valid response in the first {RECEIVED_BYTES_MAX // 1024} KiB")
@@ -88,7 +88,7 @@ class Connection:
 
         Closing with unread data would send a reset, which servers log as an error.
         """
-        deadline = min(until, mono_s() + CLOSE_S_MAX)
+        deadline = min(until, mono_s() + CLOSE_TIMEOUT_S)
         # The result of the check is already known, and a failure to say goodbye does not change it.
         with contextlib.suppress(CheckFailed, OSError), trio.CancelScope(deadline=deadline):
             await self.send(goodbye)

@@ -23,12 +23,12 @@ import trio
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.sanitize_text import bounded_message
+from dnslb.model.sanitize_text import sanitize_message
 from dnslb.net.clock import mono_s
 from dnslb.net.dns.name_watcher import TTL_S_MAX, TTL_S_MIN, LookupFailed
 from dnslb.net.dns.resolver import SystemResolver
 from dnslb.sources.prober.checks.web.http import CheckServices
-from dnslb.sources.prober.result import CheckResult, failed, not_checked
+from dnslb.sources.prober.result import CheckResult, failed, inconclusive
 
 LOOKUP_WAIT_S = 1.0
 """How long checks wait for a lookup. After that they use the previous result, if there is one."""
@@ -37,7 +37,7 @@ PARALLEL_LOOKUPS_MAX = 20
 ADDRESSES_MAX = 16
 """The maximum number of addresses that are checked per address family."""
 
-_WaitScope = Callable[[], AbstractContextManager[None]]
+_WaitScopeFactory = Callable[[], AbstractContextManager[None]]
 
 
 class _Resolution(NamedTuple):
@@ -54,7 +54,7 @@ class _Resolution(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Host:
+class _HostCacheEntry:
     """The cached lookup of one host name."""
 
     resolution: _Resolution | None = None
@@ -93,8 +93,8 @@ class TargetResolver:
     ) -> None:
         self._nursery = nursery
         self._resolver = resolver or SystemResolver()
-        self._limiter = trio.CapacityLimiter(PARALLEL_LOOKUPS_MAX)
-        self._hosts: dict[str, _Host] = {}
+        self._lookup_limiter = trio.CapacityLimiter(PARALLEL_LOOKUPS_MAX)
+        self._cache: dict[str, _HostCacheEntry] = {}
         self._by_server: dict[tuple[str, int], HostAddresses] = {}
         # For each published name, its targets and the host and port at which each is checked.
         self._targets: dict[str, dict[str, tuple[str, int]]] = {}
@@ -111,15 +111,15 @@ class TargetResolver:
             if (rest := {target: server for target, server in targets.items() if server in servers})
         }
         cutoff_at = mono_s() - TTL_S_MAX
-        self._hosts = {
+        self._cache = {
             name: host
-            for name, host in self._hosts.items()
+            for name, host in self._cache.items()
             if host.refresh_done is not None or host.expires_at > cutoff_at
         }
         return {(a, port) for (_, port), host in self._by_server.items() for a in host.addresses}
 
     async def lookup(
-        self, monitor: Monitor, on_wait: _WaitScope = nullcontext
+        self, monitor: Monitor, on_wait: _WaitScopeFactory = nullcontext
     ) -> HostAddresses | CheckResult:
         """Return the addresses to check, or the check's result if the lookups already decide it.
 
@@ -149,7 +149,7 @@ class TargetResolver:
         return host_addresses
 
     async def _result_without_addresses(
-        self, name: str, host: str, resolution: _Resolution, wait_scope: _WaitScope
+        self, name: str, host: str, resolution: _Resolution, wait_scope: _WaitScopeFactory
     ) -> CheckResult | None:
         """Return the check's result if the lookup of ``host`` failed or found no address; else
         None.
@@ -160,7 +160,7 @@ class TargetResolver:
             if resolution.addresses:
                 return None
             return _dns_failure(f"{host.removesuffix('.')} has no A or AAAA record")
-        cached_host = self._hosts.get(host, _Host())
+        cached_host = self._cache.get(host, _HostCacheEntry())
         failing_since = cached_host.failing_since
         if failing_since is None or not await self._resolves_any(name, failing_since, wait_scope):
             cached_host.others_resolved_at.pop(name, None)
@@ -168,9 +168,9 @@ class TargetResolver:
         # as down only if a later lookup of it fails too.
         elif cached_host.queried_at > cached_host.others_resolved_at.setdefault(name, mono_s()):
             return _dns_failure(f"{host.removesuffix('.')} {resolution.error}")
-        return not_checked(f"{host.removesuffix('.')} {resolution.error}")
+        return inconclusive(f"{host.removesuffix('.')} {resolution.error}")
 
-    async def _resolves_any(self, name: str, cutoff: float, on_wait: _WaitScope) -> bool:
+    async def _resolves_any(self, name: str, cutoff: float, on_wait: _WaitScopeFactory) -> bool:
         """Return whether a target of ``name`` resolved in a lookup that started after ``cutoff``.
 
         An older success does not prove that the resolver still works. If there are only older ones,
@@ -179,7 +179,7 @@ class TargetResolver:
         resolved_hosts_by_target = {
             target: host
             for target in self._targets.get(name, ())
-            if (host := self._hosts.get(target)) and host.resolution and host.resolution.addresses
+            if (host := self._cache.get(target)) and host.resolution and host.resolution.addresses
         }
         if not resolved_hosts_by_target:
             return False
@@ -190,7 +190,7 @@ class TargetResolver:
         return bool((await self._resolve(target, on_wait)).addresses) and host.queried_at >= cutoff
 
     async def _find_wildcard_loop(
-        self, name: str, target: str, resolution: _Resolution, wait_scope: _WaitScope
+        self, name: str, target: str, resolution: _Resolution, wait_scope: _WaitScopeFactory
     ) -> CheckResult | None:
         """Detect a ``target`` that resolves only because it matches the wildcard ``name`` itself.
 
@@ -213,16 +213,16 @@ class TargetResolver:
                         f"{name}, which would be a CNAME loop"
                     )
             elif subdomain_resolution.error and not resolution.error:
-                return not_checked(
+                return inconclusive(
                     f"cannot rule out a CNAME loop, because the test name dnslb-probe.{alias} "
                     f"{subdomain_resolution.error}"
                 )
         return None
 
-    async def _resolve(self, name: str, wait_scope: _WaitScope) -> _Resolution:
+    async def _resolve(self, name: str, wait_scope: _WaitScopeFactory) -> _Resolution:
         if self._nursery is None:
-            return await self._look_up(name)
-        host, now = self._hosts.setdefault(name, _Host()), mono_s()
+            return await self._resolve_uncached(name)
+        host, now = self._cache.setdefault(name, _HostCacheEntry()), mono_s()
         if host.refresh_done is None and now >= host.expires_at:
             host.refresh_done, host.wait_deadline = trio.Event(), now + LOOKUP_WAIT_S
             self._nursery.start_soon(self._refresh, name, host, host.refresh_done)
@@ -231,10 +231,10 @@ class TargetResolver:
                 await host.refresh_done.wait()
         return host.resolution or _Resolution(error="is still being looked up")
 
-    async def _refresh(self, name: str, host: _Host, refresh_done: trio.Event) -> None:
-        async with self._limiter:
+    async def _refresh(self, name: str, host: _HostCacheEntry, refresh_done: trio.Event) -> None:
+        async with self._lookup_limiter:
             started_at = mono_s()
-            resolution = await self._look_up(name)
+            resolution = await self._resolve_uncached(name)
         host.resolution, host.queried_at = resolution, started_at
         if not resolution.error:
             host.failing_since, host.others_resolved_at = None, {}
@@ -244,7 +244,7 @@ class TargetResolver:
         host.refresh_done = None
         refresh_done.set()
 
-    async def _look_up(self, name: str) -> _Resolution:
+    async def _resolve_uncached(self, name: str) -> _Resolution:
         try:
             response = await self._resolver.find_public_addresses(name)
         except LookupFailed as error:
@@ -265,7 +265,7 @@ class TargetResolver:
 
 
 def _dns_failure(text: str) -> CheckResult:
-    return CheckResult(False, Reason("unresolved", bounded_message(text)))
+    return CheckResult(False, Reason("unresolved", sanitize_message(text)))
 
 
 class ConcurrentServices:

@@ -29,7 +29,7 @@ QUERY_ATTEMPTS = 3
 """How often the query is sent within the timeout, so that one lost packet fails no check."""
 _DATAGRAM_BYTES_MAX = 4096
 _RECURSION_AVAILABLE = 0x0080
-SERVER_FAILURE = failed("the server returned SERVFAIL; if it is a DNS proxy, check its backends")
+SERVFAIL_RESULT = failed("the server returned SERVFAIL; if it is a DNS proxy, check its backends")
 
 
 async def check(monitor: Monitor) -> CheckResult:
@@ -76,7 +76,7 @@ def _evaluate_response(datagram: bytes, request: wire.DnsRequest, name: str) -> 
     except wire.BadMessage:
         return failed("the response is not valid DNS")
     if not name:
-        return SERVER_FAILURE if response.rcode == dns.rcode.SERVFAIL else PASS_RESULT
+        return SERVFAIL_RESULT if response.rcode == dns.rcode.SERVFAIL else PASS_RESULT
     if response.rcode != dns.rcode.NOERROR:
         return failed(f"the query for {name} returned {dns.rcode.to_text(response.rcode)}")
     final_response_flags = wire.AUTHORITATIVE | wire.TRUNCATED | _RECURSION_AVAILABLE

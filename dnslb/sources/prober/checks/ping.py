@@ -16,12 +16,12 @@ from dnslb.sources.prober.result import (
     CheckResult,
     delayed_error_result,
     immediate_error_result,
-    not_checked,
+    inconclusive,
 )
 
 ECHO_ATTEMPTS = 3
 """How often a request is sent within the timeout, so that one lost packet fails no check."""
-PING_NOT_ALLOWED = not_checked(
+PING_NOT_ALLOWED_RESULT = inconclusive(
     "ping is not allowed for this process; add its group to the sysctl net.ipv4.ping_group_range"
 )
 _HEADER_BYTES = 8
@@ -37,7 +37,7 @@ async def check(monitor: Monitor) -> CheckResult:
     try:
         sock = trio.socket.socket(family, socket.SOCK_DGRAM, protocol)
     except PermissionError:
-        return PING_NOT_ALLOWED
+        return PING_NOT_ALLOWED_RESULT
     except OSError as error:
         return immediate_error_result(error.errno or 0)
     with sock:

@@ -11,7 +11,7 @@ import socket
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import tcp
 
-LOCAL_HEADER = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"
+V2_LOCAL_HEADER = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0"
 """A version 2 header with the command LOCAL, which is meant for health checks."""
 
 
@@ -31,10 +31,10 @@ def send_header(sock: socket.socket, monitor: Monitor) -> None:
         return
     # If the server has already reset the connection, the check's next read reports that.
     with contextlib.suppress(OSError):
-        sock.send(LOCAL_HEADER if monitor.proxy_protocol == "v2" else _text_header(sock))
+        sock.send(V2_LOCAL_HEADER if monitor.proxy_protocol == "v2" else _build_v1_header(sock))
 
 
-def _text_header(sock: socket.socket) -> bytes:
+def _build_v1_header(sock: socket.socket) -> bytes:
     """Return a version 1 header with the connection's addresses; Postfix rejects ``UNKNOWN``."""
     family = "TCP6" if sock.family == socket.AF_INET6 else "TCP4"
     local_address, peer = sock.getsockname(), sock.getpeername()

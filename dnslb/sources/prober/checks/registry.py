@@ -63,7 +63,7 @@ class CheckContext(NamedTuple):
     """The prober's services for checks: keeping idle connections, pacing TLS handshakes and
     matching regular expressions.
     """
-    next_target: RequestTarget | None = None
+    redirect_target: RequestTarget | None = None
     """The redirect target at which to continue an HTTP check, if `check_runner` has already made
     the first request itself.
     """
@@ -76,7 +76,7 @@ class CheckContext(NamedTuple):
     progress: Progress | None = None
 
 
-RunCheck = Callable[[Monitor, CheckContext], Awaitable[CheckResult]]
+CheckFunction = Callable[[Monitor, CheckContext], Awaitable[CheckResult]]
 
 
 class DiagnoseFunction(typing.Protocol):
@@ -103,9 +103,9 @@ class CheckType:
     No field has a default, so that a new type must set each of them deliberately.
     """
 
-    run: RunCheck
+    run: CheckFunction
     """Runs one check. The caller enforces the timeout by cancelling it."""
-    runner: RunnerKind
+    runner_kind: RunnerKind
     diagnose: DiagnoseFunction | None
     needs_trust: bool
     """Whether the check may verify certificates, so that CA certificates must be loaded first."""
@@ -120,13 +120,13 @@ def _protocol_check_type(protocol: Protocol) -> CheckType:
         case "http":
             return CheckType(
                 run=_check_http,
-                runner="epoll-http",
+                runner_kind="epoll-http",
                 diagnose=http_diagnosis.diagnose,
                 needs_trust=True,  # An http check may be redirected to https.
                 is_costly=False,
             )
         case "https":
-            return replace(_protocol_check_type("http"), runner="task", is_costly=True)
+            return replace(_protocol_check_type("http"), runner_kind="task", is_costly=True)
         case "dns":
             return _simple_type(lambda monitor, _: dns.check(monitor))
         case "ping":
@@ -134,7 +134,7 @@ def _protocol_check_type(protocol: Protocol) -> CheckType:
         case "tls":
             return CheckType(
                 run=lambda monitor, c: tls.check(monitor, c.trust, c.services, c.progress),
-                runner="task",
+                runner_kind="task",
                 diagnose=None,
                 needs_trust=True,
                 is_costly=True,
@@ -169,9 +169,9 @@ def _service_check_type(name: Service) -> CheckType:
             assert_never(name)
 
 
-def _simple_type(run: RunCheck, *, runner: RunnerKind = "task") -> CheckType:
+def _simple_type(run: CheckFunction, *, runner: RunnerKind = "task") -> CheckType:
     """Return the `CheckType` for a check that is cheap and has no certificates or diagnosis."""
-    return CheckType(run=run, runner=runner, diagnose=None, needs_trust=False, is_costly=False)
+    return CheckType(run=run, runner_kind=runner, diagnose=None, needs_trust=False, is_costly=False)
 
 
 def _exchange_check_type(exchange: Exchange, *, may_idle: bool = False) -> CheckType:
@@ -192,7 +192,7 @@ def _stateful_check_type(
 
 def _check_http(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResult]:
     return http.check(
-        monitor, context.trust, context.names, context.services, next_target=context.next_target
+        monitor, context.trust, context.names, context.services, next_target=context.redirect_target
     )
 
 
@@ -205,25 +205,25 @@ CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
     **{name: _service_check_type(name) for name in SERVICES},
 }
 _SCRIPTED_TCP = _simple_type(lambda monitor, c: tcp_script.check(monitor, c.services, c.progress))
-_PROXIED_CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
+_PROXY_PROTOCOL_CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
     **CHECK_TYPES,
     "tcp": _SCRIPTED_TCP,
-    "http": replace(CHECK_TYPES["http"], runner="task"),
+    "http": replace(CHECK_TYPES["http"], runner_kind="task"),
 }
 """The check types for monitors with a PROXY header, which the epoll fast paths do not send."""
 
 
-def _check_target(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResult]:
+def _check_cname_target(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResult]:
     assert context.host is not None, "the caller resolves the target before the timeout starts"
     child_ctx = context._replace(services=context.services and ConcurrentServices(context.services))
     return check_any_address(monitor, context.host, lambda m: check_type_of(m).run(m, child_ctx))
 
 
-_CNAME_TARGET_CHECKS: Mapping[Protocol | Service, CheckType] = {
+_CNAME_CHECK_TYPES: Mapping[Protocol | Service, CheckType] = {
     kind: replace(
         base_type,
-        run=_check_target,
-        runner="command" if base_type.runner == "command" else "task",
+        run=_check_cname_target,
+        runner_kind="command" if base_type.runner_kind == "command" else "task",
         diagnose=None,
     )
     for kind, base_type in CHECK_TYPES.items()
@@ -234,10 +234,10 @@ _CNAME_TARGET_CHECKS: Mapping[Protocol | Service, CheckType] = {
 def check_type_of(monitor: Monitor) -> CheckType:
     """Return the implementation of a monitor's check."""
     if monitor.cname is not None:
-        return _CNAME_TARGET_CHECKS[monitor.kind]
+        return _CNAME_CHECK_TYPES[monitor.kind]
     if monitor.protocol == "tcp" and monitor.has_script:
         return _SCRIPTED_TCP
-    return (_PROXIED_CHECK_TYPES if monitor.proxy_protocol else CHECK_TYPES)[monitor.kind]
+    return (_PROXY_PROTOCOL_CHECK_TYPES if monitor.proxy_protocol else CHECK_TYPES)[monitor.kind]
 
 
 async def check_once(monitor: Monitor, context: CheckContext) -> CheckResult:

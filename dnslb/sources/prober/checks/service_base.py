@@ -21,13 +21,13 @@ import trio
 
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.sanitize_text import bounded_message
+from dnslb.model.sanitize_text import sanitize_message
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import proxy_header
 from dnslb.sources.prober.checks.buffered_connection import Connection
-from dnslb.sources.prober.checks.spoken_protocols import SeenProtocols, ServerKey
+from dnslb.sources.prober.checks.spoken_protocols import SeenProtocolStore, ServerKey
 from dnslb.sources.prober.checks.web.http import CheckServices
-from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, inconclusive
 
 SOFT_TIMEOUT_FRACTION = 0.8
 """After this fraction of its timeout, a check gives up optional waits, such as for the server to
@@ -51,15 +51,15 @@ class Session(Connection):
     def __init__(self, sock: socket.socket, monitor: Monitor) -> None:
         super().__init__(sock)
         self.monitor = monitor
-        self.deadline = math.inf
+        self.soft_deadline_mono = math.inf
         """The check's `soft_deadline`."""
         self.cancel_scope = trio.CancelScope()
         """The scope in which `run_exchange` runs the exchange."""
-        self.fallback_reply: Reply | None = None
+        self.fallback_outcome: Reply | None = None
 
     def set_fallback(self, reply: Reply) -> None:
         """Make ``reply`` the outcome unless the exchange returns before the soft deadline."""
-        self.fallback_reply, self.cancel_scope.deadline = reply, self.deadline
+        self.fallback_outcome, self.cancel_scope.deadline = reply, self.soft_deadline_mono
 
 
 Exchange = Callable[[Session], Awaitable[Reply]]
@@ -68,7 +68,7 @@ Exchange = Callable[[Session], Awaitable[Reply]]
 
 def quote_error(text: bytes) -> str:
     """Return a server's error message in a form that is safe to show."""
-    return f'"{bounded_message(text.decode(errors="replace"))[:_QUOTE_LENGTH_MAX]}"'
+    return f'"{sanitize_message(text.decode(errors="replace"))[:_QUOTE_LENGTH_MAX]}"'
 
 
 def tolerated_error(error: str) -> CheckResult:
@@ -109,8 +109,8 @@ class ServerState:
 class ServerStates:
     """The `ServerState` of each checked server. It survives changes of a monitor's options."""
 
-    def __init__(self, seen_protocols: SeenProtocols | None = None) -> None:
-        self.seen_protocols = seen_protocols or SeenProtocols()
+    def __init__(self, seen_protocols: SeenProtocolStore | None = None) -> None:
+        self.seen_protocols = seen_protocols or SeenProtocolStore()
         self._states_by_server: dict[ServerKey, ServerState] = {}
 
     def state_for(self, monitor: Monitor) -> ServerState:
@@ -147,19 +147,19 @@ async def run_exchange(
     """
     key, msg = server_key(session.monitor), "no response in time"
     has_responded = key in states.seen_protocols
-    session.deadline = deadline
+    session.soft_deadline_mono = deadline
     with trio.CancelScope(deadline=math.inf if has_responded else deadline) as session.cancel_scope:
         try:
-            session.fallback_reply = await exchange(session)
+            session.fallback_outcome = await exchange(session)
         except CheckFailed as failure:
-            if has_responded or session.fallback_reply or failure.result.healthy is None:
+            if has_responded or session.fallback_outcome or failure.result.healthy is None:
                 return Reply(failure.result)
             msg = failure.result.message
-    if session.fallback_reply is not None:
+    if session.fallback_outcome is not None:
         states.seen_protocols.add(key)
-        return session.fallback_reply
+        return session.fallback_outcome
     if session.monitor.role is not None:
-        return Reply(not_checked(f"the role is unknown: the server has never spoken Redis: {msg}"))
+        return Reply(inconclusive(f"the role is unknown: the server has never spoken Redis: {msg}"))
     return Reply(CheckResult(True, Reason("connect-only", msg)))
 
 

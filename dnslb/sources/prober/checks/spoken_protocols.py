@@ -29,7 +29,7 @@ ServerKey = tuple[str, int, str | None]
 log = logging.getLogger(__name__)
 
 
-class SeenProtocols:
+class SeenProtocolStore:
     """The set of servers that have spoken their protocol, stored in ``directory`` if given.
 
     A server stays in the set when its check is removed, because the monitor list is incomplete
@@ -64,7 +64,7 @@ class SeenProtocols:
                 has_failed = False
             except OSError as error:
                 if not has_failed:
-                    _warn(self._path, f"cannot be written: {error.strerror}")
+                    _warn_file_problem(self._path, f"cannot be written: {error.strerror}")
                 has_failed = True
             await trio.sleep(RETRY_S if has_failed else _SAVE_DELAY_S)
 
@@ -75,9 +75,9 @@ def _read_servers(path: Path) -> list[ServerKey]:
     except FileNotFoundError:
         pass  # No service check has had a reply yet.
     except OSError as error:
-        _warn(path, f"cannot be read: {error.strerror}")
+        _warn_file_problem(path, f"cannot be read: {error.strerror}")
     except (msgspec.DecodeError, UnicodeDecodeError):
-        _warn(path, "is corrupt")
+        _warn_file_problem(path, "is corrupt")
     return []
 
 
@@ -91,5 +91,5 @@ def _write_file(path: Path, data: bytes) -> None:
     temp_path.replace(path)
 
 
-def _warn(path: Path, problem: str) -> None:
+def _warn_file_problem(path: Path, problem: str) -> None:
     log.warning("%s %s; a server that hangs when dnslb starts may pass as healthy", path, problem)

@@ -17,7 +17,7 @@ import trio
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import proxy_header, service_base, tcp_script
-from dnslb.sources.prober.checks.buffered_connection import CLOSE_S_MAX, CLOSED, Connection
+from dnslb.sources.prober.checks.buffered_connection import CLOSE_TIMEOUT_S, CLOSED, Connection
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.client_identity import FailedBeforeCertificate
 from dnslb.sources.prober.checks.web.http import CheckServices, TrustStore
@@ -48,7 +48,7 @@ class _EncryptedConnection(Connection):
         """Send ``goodbye``, then close_notify, then FIN. Failures no longer affect the result."""
         if goodbye:
             # Let the server respond and close first, or it logs that it could not write.
-            deadline = min(until, mono_s() + CLOSE_S_MAX)
+            deadline = min(until, mono_s() + CLOSE_TIMEOUT_S)
             with contextlib.suppress(CheckFailed), trio.CancelScope(deadline=deadline):
                 await self.send(goodbye)
                 while True:

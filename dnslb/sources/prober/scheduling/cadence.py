@@ -48,7 +48,7 @@ def coalesced_phase(phase: float, monitor: Monitor, monitors: MonitorList) -> fl
     count_on_port = len(monitors.by_host_port[monitor.host, monitor.port])
     if count_on_port > COALESCED_PER_PORT_MAX:
         return None
-    uses_epoll = check_type_of(monitor).runner in ("epoll-tcp", "epoll-http")
+    uses_epoll = check_type_of(monitor).runner_kind in ("epoll-tcp", "epoll-http")
     step_s = LONE_CHECK_GRID_S if uses_epoll and count_on_port == 1 else COALESCED_GRID_S
     offset_s = phase * monitor.interval_s
     # Add a millisecond, so that rounding errors cannot move it to the previous grid point.

@@ -34,7 +34,7 @@ class ProberCounts:
     recheck_count: int = 0
     """Extra checks that were run ahead of schedule."""
     in_flight_peak: int = 0
-    idle_count: int = 0
+    idle_conns: int = 0
     """The current number of idle connections (a gauge)."""
 
 
@@ -45,7 +45,7 @@ class LatenessDetector:
         self._prev_started = self._prev_missed = 0
         self._was_late = False
 
-    def lateness_warning(self, counts: ProberCounts) -> str | None:
+    def check_lateness(self, counts: ProberCounts) -> str | None:
         """Return a warning if checks were behind in both this period and the previous one.
 
         Call this every `LATENESS_PERIOD_S`. Requiring two periods keeps a single stall from

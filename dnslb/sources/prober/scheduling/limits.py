@@ -16,19 +16,19 @@ Checks that are still waiting for their handshake count against this limit.
 
 
 @dataclass(slots=True)
-class RateLimit:
+class RateLimiter:
     """Allows ``rate`` events per second, and saves up unused capacity for ``burst_s``."""
 
     rate: float
     burst_s: float = 0.0
-    next_at: float = -NEVER
+    allowed_at: float = -NEVER
     """The earliest time at which the next event is allowed."""
 
     def consume(self, use_at: float) -> None:
-        self.next_at = max(self.next_at, use_at - self.burst_s) + 1 / self.rate
+        self.allowed_at = max(self.allowed_at, use_at - self.burst_s) + 1 / self.rate
 
 
-class ConcurrencyLimit:
+class ConcurrencyLimiter:
     """Counts the checks in flight, and queues the probes that cannot start yet.
 
     TLS checks have their own queue, because `HANDSHAKES_MAX` also limits them.

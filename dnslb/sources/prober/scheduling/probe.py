@@ -3,7 +3,7 @@
 A `Probe` is in one of these states, and `Schedule` moves it along `TRANSITIONS`:
 
     idle      The next check starts at `Probe.due_at`.
-    queued    A check is due, but waits for the `ConcurrencyLimit`.
+    queued    A check is due, but waits for the `ConcurrencyLimiter`.
     running   A check is in flight.
     overrun   A check is in flight, and a regular slot has come due meanwhile. The next check starts
               as soon as this one ends, so an endpoint that hangs is checked once per timeout.
@@ -42,12 +42,12 @@ TRANSITIONS: dict[ProbeState, dict[ProbeEvent, ProbeState]] = {
 IN_FLIGHT: tuple[ProbeState, ...] = ("running", "overrun")
 
 NEVER = math.inf
-EARLY_MARGIN_S = 0.002
+EARLY_TIMER_MARGIN_S = 0.002
 """Timers due within this time fire early, in the same event loop iteration.
 
 This saves a fifth of the cost of a check, and does not shift the schedule.
 """
-FOLLOW_UP_DELAY_S = FAILURE_GAP_S + 1.5 * EARLY_MARGIN_S
+FOLLOW_UP_DELAY_S = FAILURE_GAP_S + 1.5 * EARLY_TIMER_MARGIN_S
 """The delay (53 ms) before an extra check that confirms a result and may change the vote."""
 RATE_LIMIT_WINDOW_S = 0.25
 """A check that starts within this time after a pass may exceed the server's rate limit."""
@@ -99,7 +99,7 @@ class Check:
         """The time that the check has waited for this process, not for the server."""
         return 0.0 if self.handle is None else self.handle.delayed_s
 
-    def extension_s(self, stalled_s: float) -> float:
+    def deadline_extension_s(self, stalled_s: float) -> float:
         """Return how far to extend the deadline for stalls and other local delays.
 
         A stall adds at least one retransmission timeout, because packets may have been lost during
@@ -113,7 +113,7 @@ class Check:
     def is_late(self, now: float, stalled_s: float) -> bool:
         """Return whether the check has exceeded the monitor's limit, allowing for local delays."""
         limit_at = self.deadline_at + self.probe.monitor.time_limit_s - self.probe.monitor.timeout_s
-        return now > limit_at + self.extension_s(stalled_s) + STALL_S_MIN
+        return now > limit_at + self.deadline_extension_s(stalled_s) + STALL_S_MIN
 
 
 @dataclass(slots=True, eq=False)
@@ -163,7 +163,7 @@ class Probe:
         self.cadence = Cadence(first_at - first_at % GRID_STEP_S, self.monitor.interval_s)
         self.check_type = check_type_of(self.monitor)
         self.vote, self.check = Vote(self.monitor, now), Check(self, sent_at=now)
-        if self.check_type.runner == "constant":
+        if self.check_type.runner_kind == "constant":
             self.state, self.vote = "constant", Vote(self.monitor, NEVER, "up", UP, reason=None)
 
     # ------------------------------------------------------------------------- transitions
@@ -178,7 +178,7 @@ class Probe:
         check.started_at, check.deadline_at = now, now + self.monitor.timeout_s
         check.stalled_s = stalled_s
         self.extra_check_at, self.second_at = NEVER, self._overlapping_retry_at(now)
-        return self.cadence.advance(now + EARLY_MARGIN_S)
+        return self.cadence.advance(now + EARLY_TIMER_MARGIN_S)
 
     def promote_second_check(self, second_check: Check, now: float) -> None:
         """Continue with a running second check, in place of any extra check that is requested."""
@@ -216,7 +216,7 @@ class Probe:
         self.extra_check_at = min(self.extra_check_at, due_at)
 
     def stagger(self, interval_fraction: float, wall_offset_s: float, now: float) -> None:
-        """Shift the regular slots by a fraction of the interval; see `Schedule.stagger`."""
+        """Shift the regular slots by a fraction of the interval; see `Schedule.stagger_checks`."""
         interval_s, due_at = self.monitor.interval_s, self.cadence.next_slot_at
         phase_s = (self.phase + interval_fraction) % 1.0 * interval_s
         # Start times are rounded to multiples of `GRID_STEP_S`. Give each agent its own offset
@@ -233,7 +233,7 @@ class Probe:
         """
         return max(RETRY_S, (now - self.vote.changed_at) * RETRY_DELAY_FRACTION)
 
-    def page_retry_s(self, now: float) -> float:
+    def page_retry_delay_s(self, now: float) -> float:
         """Return the delay before the next check of a page that is down and returns an error.
 
         The server handles each of these requests, so the delay grows faster than `retry_s`.
@@ -251,20 +251,20 @@ class Probe:
     # ----------------------------------------------------------------- the check in flight
 
     def times_out_at(self, stalled_s: float) -> float:
-        """Return when the check in flight times out, plus `EARLY_MARGIN_S` to never be early.
+        """Return when the check in flight times out, plus `EARLY_TIMER_MARGIN_S` to never be early.
 
         Once connected, a healthy server gets extra time in case it is reloading, and so does any
         server whose greeting may be delayed (``limit_s``, which is otherwise the timeout).
         """
         check, deadline_at = self.check, self.check.deadline_at
         if check.handle is None and check.stalled_s == stalled_s:  # It is only just starting.
-            return deadline_at + EARLY_MARGIN_S
+            return deadline_at + EARLY_TIMER_MARGIN_S
         if check.is_connected:
             limit_s = self.monitor.time_limit_s
             if self.vote.value == UP and not self.has_timed_out:
                 limit_s = max(limit_s, min(RELOAD_FACTOR * self.monitor.timeout_s, RELOAD_S_MAX))
             deadline_at = check.started_at + limit_s
-        return deadline_at + check.extension_s(stalled_s) + EARLY_MARGIN_S
+        return deadline_at + check.deadline_extension_s(stalled_s) + EARLY_TIMER_MARGIN_S
 
     def next_event_at(self, stalled_s: float) -> float:
         """Return when the check in flight times out, overruns a slot or needs a second check."""

@@ -7,18 +7,18 @@ from collections.abc import Collection, Iterable
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.votes.health import UNKNOWN
 from dnslb.sources.prober.checks.diagnosis.http_diagnosis import is_worth_diagnosing
-from dnslb.sources.prober.scheduling.limits import RateLimit
+from dnslb.sources.prober.scheduling.limits import RateLimiter
 from dnslb.sources.prober.scheduling.probe import Probe
 
 EARLY_REPORT_BURST = 5
 EARLY_REPORT_RATE_MIN, EARLY_REPORT_RATE_MAX = 1.0, 10.0
-EARLY_VOTES_RATE = 2000.0
+EARLY_REPORT_VOTES_PER_S = 2000.0
 """The limit on early reports in votes per second, within the above bounds in reports per second.
 
 The limit counts votes, because each report has a vote for every monitor, and every cluster member
 reads them all.
 """
-UNDIAGNOSED_MAX = 20
+DIAGNOSIS_QUEUE_LENGTH_MAX = 20
 """The most failures that may wait for a diagnosis. Others are queued when they fail again."""
 
 
@@ -43,7 +43,7 @@ class ReportDraft:
         self._probes: Collection[Probe] = ()
         self._unchecked_probes: set[Probe] = set()
         self._is_in_round = True
-        self._early_report_limit = RateLimit(EARLY_REPORT_RATE_MAX)
+        self._early_report_limit = RateLimiter(EARLY_REPORT_RATE_MAX)
 
     @property
     def is_complete(self) -> bool:
@@ -56,7 +56,7 @@ class ReportDraft:
         self.reasons = {probe.index: probe.vote.reason for probe in probes if probe.vote.reason}
         self._unchecked_probes = self._unchecked_probes.intersection(probes).union(new_probes)
         self._is_in_round &= not self.is_complete
-        rate = EARLY_VOTES_RATE / max(len(probes), 1)
+        rate = EARLY_REPORT_VOTES_PER_S / max(len(probes), 1)
         self._early_report_limit.rate = min(max(rate, EARLY_REPORT_RATE_MIN), EARLY_REPORT_RATE_MAX)
         self._early_report_limit.burst_s = (EARLY_REPORT_BURST - 1) / self._early_report_limit.rate
 
@@ -82,7 +82,7 @@ class ReportDraft:
             return
         is_first_failure_sign = index not in self.reasons and not probe.peer_saw_failure
         self.reasons[index] = vote.reason
-        if is_first_failure_sign and not self.is_due and self._early_report_limit.next_at <= now:
+        if is_first_failure_sign and not self.is_due and self._early_report_limit.allowed_at <= now:
             self._early_report_limit.consume(now)
             self.is_due = True
 
@@ -97,7 +97,7 @@ class ReportDraft:
 
     def request_diagnosis(self, probe: Probe, reason: Reason) -> None:
         """Queue a bad response for diagnosis, once per outage."""
-        if probe.vote.was_diagnosed or len(self.diagnosis_queue) >= UNDIAGNOSED_MAX:
+        if probe.vote.was_diagnosed or len(self.diagnosis_queue) >= DIAGNOSIS_QUEUE_LENGTH_MAX:
             return
         if is_worth_diagnosing(probe.monitor, reason, has_passed=probe.vote.has_passed):
             self.diagnosis_queue[probe], probe.vote.was_diagnosed = reason, True

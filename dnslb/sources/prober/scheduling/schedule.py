@@ -9,13 +9,14 @@ checks never move the slots, and starting a check clears the request for one. Th
     a pass leaves it rising, with default rise    after `FOLLOW_UP_DELAY_S`       `_plan_next_check`
     down, and the connection is refused           after `Probe.retry_s`           `_plan_next_check`
     down, and the host is unreachable             after `Probe.retry_s`           `_handle_timeout`
-    down, and an auto-detected page is bad        after `Probe.page_retry_s`      `record_result`
-    `RETRY_RESULT`, or a first late pass          after `FOLLOW_UP_DELAY_S`       `record_result`
-    a check ends that overran a slot              at once                         `Probe.end_check`
-    another agent reports a failure               at once                         `recheck_if_up`
-    the idle connection is closed                 at once                         `recheck_suspect`
-    a monitor on the same port fails or recovers  at once                         `_apply_result`
-    startup, a new monitor or a long stall        within about                    `_schedule_round`
+    down, and an auto-detected page is bad        after `Probe.page_retry_delay_s`
+    `record_result` `RETRY_RESULT`, or a first late pass          after `FOLLOW_UP_DELAY_S`
+    `record_result` a check ends that overran a slot              at once
+    `Probe.end_check` another agent reports a failure               at once
+    `recheck_if_up` the idle connection is closed                 at once
+    `recheck_suspect` a monitor on the same port fails or recovers  at once
+    `_apply_result` startup, a new monitor or a long stall        within about
+    `_schedule_round`
                                                   `ROUND_DURATION_S`
 
 Every result and timeout goes to the probe's `Vote`, except those that `record_result` ignores. Time
@@ -35,9 +36,9 @@ from dnslb.model.votes.health import DOWN, LONG_STALL_S, UP
 from dnslb.sources.prober.result import REFUSED, RETRY_RESULT, CheckResult, RunningCheck, timed_out
 from dnslb.sources.prober.scheduling.cadence import coalesced_phase, nth_phase
 from dnslb.sources.prober.scheduling.counts import ProberCounts
-from dnslb.sources.prober.scheduling.limits import ConcurrencyLimit, RateLimit
+from dnslb.sources.prober.scheduling.limits import ConcurrencyLimiter, RateLimiter
 from dnslb.sources.prober.scheduling.probe import (
-    EARLY_MARGIN_S,
+    EARLY_TIMER_MARGIN_S,
     FOLLOW_UP_DELAY_S,
     IN_FLIGHT,
     NEVER,
@@ -51,16 +52,16 @@ from dnslb.sources.prober.scheduling.vote import FAILING_STATES, NO_RESPONSE_YET
 
 STARTS_MAX = 64
 """The maximum number of checks started per iteration, which blocks the event loop for a few ms."""
-RECHECK_RATE, RECHECK_BURST = 500.0, 100
+RECHECKS_PER_S, RECHECK_BURST = 500.0, 100
 """The limit on rechecks of all monitors together: per second, and at once."""
-RETRY_RATE, RETRY_BURST = 100.0, 10
+RETRIES_PER_S, RETRY_BURST = 100.0, 10
 """The limit on extra checks of all servers that are down: per second, and second checks at once.
 
 Second checks need a burst, because those that start together also come due together the next time.
 """
 PORT_RECHECK_GAP_S = 1.0
 """The minimum time between rechecks of all monitors on a port that refuses connections."""
-ROUND_DURATION_S, ROUND_RATE = 1.0, 1000.0
+ROUND_DURATION_S, ROUND_CHECKS_PER_S_MAX = 1.0, 1000.0
 """A round of checks is spread over this time, or longer if it would exceed this rate."""
 ROUND_SPEEDUP_MAX = 10.0
 """During a round, a server receives at most this many times its usual rate of checks."""
@@ -70,7 +71,7 @@ HUNG_AFTER_S = 1.0
 """If dnslb itself has delayed a check, the server counts as slow only after this long."""
 
 
-class Schedule:
+class CheckScheduler:
     """Drives one `Probe` per monitor.
 
     `Prober` sleeps until `next_due_at`, calls `process_due` to learn which checks to cancel and to
@@ -82,12 +83,12 @@ class Schedule:
         self.probes: dict[Monitor, Probe] = {}
         self.counts = ProberCounts()
         self.report = ReportDraft()
-        self.concurrency = ConcurrencyLimit(concurrency)
+        self.concurrency = ConcurrencyLimiter(concurrency)
         # The total time for which the event loop has been stalled.
         self.stalled_s = 0.0
         self._timers = ProbeTimers()
-        self._recheck_limit = RateLimit(RECHECK_RATE, RECHECK_BURST / RECHECK_RATE)
-        self._retry_limit = RateLimit(RETRY_RATE)
+        self._recheck_limit = RateLimiter(RECHECKS_PER_S, RECHECK_BURST / RECHECKS_PER_S)
+        self._retry_limit = RateLimiter(RETRIES_PER_S)
         self._rechecked_at_by_port: dict[tuple[str, int], float] = {}
         self._prepared_by_monitor: dict[Monitor, Probe] = {}
         self._count_by_interval: Counter[float] = Counter()
@@ -133,7 +134,7 @@ class Schedule:
         self._schedule_round(new_probes, now)
         return checks_to_cancel
 
-    def stagger(self, interval_fraction: float, ahead_s: float, now: float) -> None:
+    def stagger_checks(self, interval_fraction: float, ahead_s: float, now: float) -> None:
         """Shift all checks by a fraction (0 to 1) of their interval, so that the agents take turns.
 
         If each agent uses a different share, some agent checks soon after any failure, which is
@@ -153,7 +154,7 @@ class Schedule:
 
     def _schedule_round(self, probes: Collection[Probe], now: float) -> None:
         """Request a check of each probe that is not due within a round, spread out by phase."""
-        round_s = max(ROUND_DURATION_S, len(probes) / ROUND_RATE)
+        round_s = max(ROUND_DURATION_S, len(probes) / ROUND_CHECKS_PER_S_MAX)
         by_server = Counter((probe.monitor.host, probe.monitor.port) for probe in probes)
         for probe in probes:
             monitor, due_at = probe.monitor, probe.due_at
@@ -181,7 +182,7 @@ class Schedule:
         """
         checks_to_cancel, self._abandoned_checks = self._abandoned_checks, []
         new_checks: list[Check] = []
-        timers, concurrency, cutoff_at = self._timers, self.concurrency, now + EARLY_MARGIN_S
+        timers, concurrency, cutoff_at = self._timers, self.concurrency, now + EARLY_TIMER_MARGIN_S
         concurrency.handshake_count = 0
         if concurrency.can_dequeue():
             # Alternate which queue goes first, so that neither can take all of the limit.
@@ -267,10 +268,10 @@ class Schedule:
             return False
         local_s = self.stalled_s - check.stalled_s + check.delayed_s
         if probe.vote.value == DOWN:
-            retry_at_max = now + RETRY_S + RETRY_BURST / RETRY_RATE
-            return not local_s and self._retry_limit.next_at <= retry_at_max
+            retry_at_max = now + RETRY_S + RETRY_BURST / RETRIES_PER_S
+            return not local_s and self._retry_limit.allowed_at <= retry_at_max
         is_server_slow = not local_s or now - check.started_at - local_s >= HUNG_AFTER_S
-        return is_server_slow and self._recheck_limit.next_at <= now
+        return is_server_slow and self._recheck_limit.allowed_at <= now
 
     # ----------------------------------------------------------------------- ending checks
 
@@ -311,7 +312,7 @@ class Schedule:
             if is_bad_response and probe.vote.value == DOWN:
                 self.report.request_diagnosis(probe, result.reason)
                 if probe.vote.has_passed and is_page_check(probe.monitor):
-                    self._retry_if_down(probe, probe.page_retry_s(now), now)
+                    self._retry_if_down(probe, probe.page_retry_delay_s(now), now)
                     self._timers.set(probe, probe.due_at)
 
     def _accept_second_check(self, check: Check) -> bool:
@@ -330,7 +331,7 @@ class Schedule:
         check, monitor = probe.check, probe.monitor
         self.counts.timeout_count += 1
         probe.has_timed_out, probe.round_trip_s = True, None
-        uses_network = probe.check_type.runner != "command"
+        uses_network = probe.check_type.runner_kind != "command"
         probe.is_unreachable = probe.vote.has_passed and uses_network and not check.is_connected
         check_result = timed_out(monitor.time_limit_s if check.is_connected else monitor.timeout_s)
         result = (check.handle and check.handle.failure_so_far) or check_result
@@ -398,7 +399,7 @@ class Schedule:
         elif vote.state in RISING_STATES and probe.monitor.rise == Monitor.rise:
             probe.request_check(now + FOLLOW_UP_DELAY_S)
         # An auto-detected page that has never passed waits for its port check to recover. Otherwise
-        # the https checks of servers without https would use up `RETRY_RATE`.
+        # the https checks of servers without https would use up `RETRIES_PER_S`.
         elif is_refused and (vote.has_passed or not is_page_check(probe.monitor)):
             self._retry_if_down(probe, probe.retry_s(now), now)
         if (next_check_at := probe.due_at) != probe.timer_at:
@@ -409,7 +410,7 @@ class Schedule:
 
         Each retry is booked at `RETRY_S` from now, so the next one cannot be earlier than that.
         """
-        retry_at = max(now + delay_s, self._retry_limit.next_at)
+        retry_at = max(now + delay_s, self._retry_limit.allowed_at)
         if probe.vote.value == DOWN and retry_at < probe.due_at:
             self._retry_limit.consume(now + RETRY_S)
             probe.request_check(retry_at)
@@ -418,7 +419,7 @@ class Schedule:
 
     def recheck(self, monitor: Monitor, now: float) -> None:
         """Check a monitor as soon as the limit on rechecks allows, after any check in flight."""
-        probe, recheck_at = self.probes.get(monitor), max(now, self._recheck_limit.next_at)
+        probe, recheck_at = self.probes.get(monitor), max(now, self._recheck_limit.allowed_at)
         if probe is None or probe.state in ("constant", "queued") or probe.due_at <= recheck_at:
             return
         self._recheck_limit.consume(now)

@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from dnslb import __version__
-from dnslb.cli.framework.help_lookup import PAGES as HELP_PAGES, SUMMARY
+from dnslb.cli.framework.help_lookup import PAGES as HELP_PAGES, PROGRAM_SUMMARY
 from dnslb.config.help_page_format import HelpPage, format_option
-from dnslb.config.reference import default_text, flag_sections, option_default
+from dnslb.config.reference import default_text, flag_sections, format_key_default
 from dnslb.config.tables.table_keys import LB_KEYS
 from dnslbctl import cli, help_text
 from dnslbctl.usage import raft_usage
@@ -110,12 +110,12 @@ def dnslb_toml_page() -> Iterator[str]:
                 yield from item(flag.key, f"{flag.help} (default: {default_text(flag)})")
     yield from (".SH LOAD BALANCERS", 'Each [lb."NAME"] table accepts these keys:')
     for key, option in LB_KEYS.items():
-        yield from item(key, f"{option.help} (default: {option_default(option)})")
+        yield from item(key, f"{option.help} (default: {format_key_default(option)})")
     yield from (".SH SEE ALSO", ".BR dnslb (1)")
 
 
 PAGES = (
-    page("dnslb", 1, SUMMARY, dnslb_page()),
+    page("dnslb", 1, PROGRAM_SUMMARY, dnslb_page()),
     page("dnslbctl", 1, "inspect and control a running dnslb", dnslbctl_page()),
     page("dnslb.toml", 5, "dnslb configuration file", dnslb_toml_page()),
 )

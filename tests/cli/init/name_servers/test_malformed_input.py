@@ -49,7 +49,7 @@ CONFIGS_BY_SERVER = {
     f"api-key={SECRET}\nbind-config=HERE/zones\n",
 }
 TARGETS = "- targets: ['10.0.0.1:80']\n  labels:\n    address: 192.0.2.1\n    site: fra\n"
-TOKENS = st.sampled_from(
+TOKEN_STRATEGY = st.sampled_from(
     [
         *"{};\"'#@:,[]-=\\%\n \0",
         "",
@@ -64,7 +64,7 @@ TOKENS = st.sampled_from(
         "9" * 5000,
     ]
 ) | st.text(max_size=3)
-EDITS = st.lists(st.tuples(st.integers(0, 200), TOKENS), min_size=1, max_size=4)
+EDITS_STRATEGY = st.lists(st.tuples(st.integers(0, 200), TOKEN_STRATEGY), min_size=1, max_size=4)
 FUZZ_SETTINGS = settings(
     max_examples=2 * settings().max_examples,
     suppress_health_check=[HealthCheck.function_scoped_fixture],
@@ -81,7 +81,7 @@ def apply_edits(text: str, edits: list[tuple[int, str]]) -> str:
 
 @pytest.mark.parametrize("server", ZONE_READERS_BY_SERVER)
 @FUZZ_SETTINGS
-@given(edits=EDITS)
+@given(edits=EDITS_STRATEGY)
 def test_damaged_configuration_gives_usable_zones_or_one_error(
     write_file: WriteFile, server: str, edits: list[tuple[int, str]]
 ) -> None:
@@ -100,7 +100,7 @@ def test_damaged_configuration_gives_usable_zones_or_one_error(
 
 
 @FUZZ_SETTINGS
-@given(edits=EDITS)
+@given(edits=EDITS_STRATEGY)
 def test_damaged_targets_file_is_read_or_rejected_with_a_line(edits: list[tuple[int, str]]) -> None:
     texts: list[str] = []
     try:

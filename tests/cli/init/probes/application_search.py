@@ -64,7 +64,7 @@ def simulate_search(send: RequestSender, *servers: str) -> ApplicationCheck:
 ADDRESS = "192.0.2.1"
 
 
-def make_site(check: ApplicationCheck, name: str = "www.example.org") -> SurveyedName:
+def make_surveyed_name(check: ApplicationCheck, name: str = "www.example.org") -> SurveyedName:
     detections = (DetectionResult("http", ADDRESS, 200),)
     location = ZoneLocation("example.org", "", (), {"provider": "file"})
     probe_result = WebProbeResult(detections, AutoCheck("http", 80), app_check=check)
@@ -72,7 +72,7 @@ def make_site(check: ApplicationCheck, name: str = "www.example.org") -> Surveye
 
 
 def describe_application_check(check: ApplicationCheck) -> str:
-    return describe_findings(make_site(check))
+    return describe_findings(make_surveyed_name(check))
 
 
 def warnings_of(surveyed_name: SurveyedName) -> list[str]:

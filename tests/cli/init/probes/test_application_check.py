@@ -34,7 +34,7 @@ from tests.cli.init.probes.application_search import (
     describe_application_check,
     find_check,
     is_healthy,
-    make_site,
+    make_surveyed_name,
     paths_of,
     simulate_search,
     warnings_of,
@@ -184,7 +184,7 @@ def test_chosen_check_passes_until_the_application_stops(
     check = find_check(auto_check, layout)
     assert paths_of(check) == paths
     # In that layout, the only forwarded page ignores the method, as a fixed response does.
-    assert bool(warnings_of(make_site(check))) == (layout == "file-without-etag")
+    assert bool(warnings_of(make_surveyed_name(check))) == (layout == "file-without-etag")
     assert is_healthy(auto_check, layout, paths)
     monkeypatch.setattr(ApplicationHandler, "stopped_hosts", {layout})
     assert not is_healthy(auto_check, layout, paths)
@@ -203,11 +203,11 @@ def test_without_such_a_check_init_reports_that_only_the_web_server_is_checked(
     assert paths_of(check) == CheckPaths()
     text = describe_application_check(check)
     assert ("Only the web server is checked" in text) == (layout not in ("fixed-response", "login"))
-    assert len(warnings_of(make_site(check))) == 1
+    assert len(warnings_of(make_surveyed_name(check))) == 1
     assert ("set user and password" in text) == (layout == "login")
 
 
-EXPECT_400 = [200, 299, 400, 400, 401, 401, 429, 429]
+STATUS_RANGES_WITH_400 = [200, 299, 400, 400, 401, 401, 429, 429]
 
 
 @pytest.mark.parametrize(
@@ -215,8 +215,8 @@ EXPECT_400 = [200, 299, 400, 400, 401, 401, 429, 429]
     [
         ("bad-request", "", {"path": "/healthcheck", "options-path": "/healthcheck"}),
         ("default-page", "", {"path": "/api/health", "options-path": "/api/health"}),
-        ("rpc", "", {"path": "/api/?dnslb-unique", "expect": EXPECT_400}),
-        ("rpc", "/api/", {"path": "/api/", "expect": EXPECT_400}),
+        ("rpc", "", {"path": "/api/?dnslb-unique", "expect": STATUS_RANGES_WITH_400}),
+        ("rpc", "/api/", {"path": "/api/", "expect": STATUS_RANGES_WITH_400}),
         ("unknown-host", "", {}),
     ],
 )
@@ -404,7 +404,7 @@ def test_search_ends_in_time_when_every_response_is_slow() -> None:
         await trio.sleep(4.9)
         return make_response(404)
 
-    assert simulate_search(send, A) == ApplicationCheck(obstacle="unfinished", front_status=404)
+    assert simulate_search(send, A) == ApplicationCheck(failure="unfinished", front_status=404)
 
 
 def test_cache_that_serves_options_is_bypassed_with_a_unique_query() -> None:

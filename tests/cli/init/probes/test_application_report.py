@@ -14,7 +14,7 @@ from dnslb.model.checks.http_options import Method
 from dnslb.net.http.client import ClientResponse
 from tests.cli.init.probes.application_search import (
     describe_application_check,
-    make_site,
+    make_surveyed_name,
     warnings_of,
 )
 
@@ -36,7 +36,9 @@ def test_report_notes_that_a_missing_front_page_counts_as_healthy():
 
 @pytest.mark.parametrize("headers", [PHP_HEADERS, {}])
 def test_check_without_a_known_weakness_is_only_described(capsys, headers):
-    print_findings([make_site(ApplicationCheck(options=make_exchange("OPTIONS", headers)))])
+    print_findings(
+        [make_surveyed_name(ApplicationCheck(options=make_exchange("OPTIONS", headers)))]
+    )
     assert capsys.readouterr().err == (
         "http://www.example.org/: 1 of 1 server healthy. The check sends OPTIONS / (returns 200)\n"
     )
@@ -57,7 +59,7 @@ def test_unchecked_upstream_is_named():
 
 
 def test_paragraph_for_several_names_appears_once(capsys):
-    surveys = [make_site(ApplicationCheck(), f"{label}.example.org") for label in "ab"]
+    surveys = [make_surveyed_name(ApplicationCheck(), f"{label}.example.org") for label in "ab"]
     (warning,) = warnings_of(surveys[0])
     print_findings(surveys)
     comments = " ".join(line.removeprefix("# ") for line in render_config(surveys).splitlines())
@@ -71,7 +73,7 @@ def test_warning_is_coloured_on_a_terminal(capsys, monkeypatch, no_color):
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setenv("NO_COLOR", no_color)
-    print_findings([make_site(ApplicationCheck())])
+    print_findings([make_surveyed_name(ApplicationCheck())])
     summary, _, remaining_output = capsys.readouterr().err.partition("\n")
     assert summary.startswith("http://www.example.org/: 1 of 1")
     assert remaining_output.startswith("warning:" if no_color else "\x1b[1;33mwarning:")

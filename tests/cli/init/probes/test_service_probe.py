@@ -21,20 +21,20 @@ from tests.cli.init.probes.application_search import warnings_of
 from tests.doubles.threaded_server import serve_in_thread
 from tests.sources.prober import endpoints
 from tests.sources.prober.checks.services.scripted_servers import (
-    MYSQL_DENIED,
+    MYSQL_ACCESS_DENIED_PACKET,
     MYSQL_LOGIN,
     RECORDED_EXCHANGES,
     ScriptedServer,
-    postgres_server,
+    make_postgres_handler,
 )
 
-LOCATION = ZoneLocation("example.org", "", (), {"provider": "file"})
-INFREQUENT_CHECK = {"interval": 10, "timeout": 3}
+ZONE_LOCATION = ZoneLocation("example.org", "", (), {"provider": "file"})
+INFREQUENT_CHECK_SETTINGS = {"interval": 10, "timeout": 3}
 
 
 async def survey_port(port: int, path: str = "") -> SurveyedName:
     surveyed_name = SurveyedName(
-        "a.example.org", LOCATION, ExistingRecords(("127.0.0.1",)), port, path=path
+        "a.example.org", ZONE_LOCATION, ExistingRecords(("127.0.0.1",)), port, path=path
     )
     return (await choose_service_checks([surveyed_name]))[0]
 
@@ -68,15 +68,22 @@ def generated_check(surveyed_name: SurveyedName) -> tuple[str, dict[str, object]
 @pytest.mark.parametrize(
     ("greeting", "scheme", "keys"),
     [
-        pytest.param(RECORDED_EXCHANGES["ssh"][1], "ssh", INFREQUENT_CHECK, id="ssh"),
+        pytest.param(RECORDED_EXCHANGES["ssh"][1], "ssh", INFREQUENT_CHECK_SETTINGS, id="ssh"),
         pytest.param(RECORDED_EXCHANGES["smtp"][1], "smtp", {"interval": 10}, id="smtp"),
-        pytest.param(RECORDED_EXCHANGES["imap"][1], "imap", INFREQUENT_CHECK, id="imap"),
+        pytest.param(RECORDED_EXCHANGES["imap"][1], "imap", INFREQUENT_CHECK_SETTINGS, id="imap"),
         pytest.param(RECORDED_EXCHANGES["mysql"][1], "mysql", {}, id="mysql"),
-        pytest.param(b"220 FTP\r\n", "tcp", {**INFREQUENT_CHECK, "expect-text": "220"}, id="ftp"),
         pytest.param(
-            b"RFB 003.008\n", "tcp", {**INFREQUENT_CHECK, "expect-text": "RFB"}, id="other-text"
+            b"220 FTP\r\n", "tcp", {**INFREQUENT_CHECK_SETTINGS, "expect-text": "220"}, id="ftp"
         ),
-        pytest.param(b"\xff\xfd\x18", "tcp", {**INFREQUENT_CHECK, "send": "\x04"}, id="binary"),
+        pytest.param(
+            b"RFB 003.008\n",
+            "tcp",
+            {**INFREQUENT_CHECK_SETTINGS, "expect-text": "RFB"},
+            id="other-text",
+        ),
+        pytest.param(
+            b"\xff\xfd\x18", "tcp", {**INFREQUENT_CHECK_SETTINGS, "send": "\x04"}, id="binary"
+        ),
     ],
 )
 async def test_greeting_selects_the_check_on_any_port(
@@ -103,11 +110,17 @@ async def test_greeting_of_a_mail_proxy_gets_a_warning(greeting: bytes) -> None:
     ("asked", "response", "scheme", "keys"),
     [
         pytest.param(b"PING", b"-NOAUTH\r\n", "redis", {}, id="redis"),
-        pytest.param(*RECORDED_EXCHANGES["mqtt"][:2], "mqtt", INFREQUENT_CHECK, id="mqtt"),
+        pytest.param(*RECORDED_EXCHANGES["mqtt"][:2], "mqtt", INFREQUENT_CHECK_SETTINGS, id="mqtt"),
         pytest.param(
-            b"version", b"?\n", "tcp", {**INFREQUENT_CHECK, "send": "version\r\n"}, id="other-text"
+            b"version",
+            b"?\n",
+            "tcp",
+            {**INFREQUENT_CHECK_SETTINGS, "send": "version\r\n"},
+            id="other-text",
         ),
-        pytest.param(b"never", b"", "tcp", {**INFREQUENT_CHECK, "send": "\x04"}, id="only-closes"),
+        pytest.param(
+            b"never", b"", "tcp", {**INFREQUENT_CHECK_SETTINGS, "send": "\x04"}, id="only-closes"
+        ),
     ],
 )
 @pytest.mark.usefixtures("no_greeting_wait")
@@ -126,7 +139,7 @@ async def test_python_http_server_gets_an_http_check(tmp_path: Path) -> None:
     """It responds to a malformed request with an HTML page that has no status line."""
     handler = partial(SimpleHTTPRequestHandler, directory=str(tmp_path))
     with serve_in_thread(ThreadingHTTPServer(("127.0.0.1", 0), handler)) as port:
-        settings = {**INFREQUENT_CHECK, "host-header": f"a.example.org:{port}"}
+        settings = {**INFREQUENT_CHECK_SETTINGS, "host-header": f"a.example.org:{port}"}
         assert generated_check(await survey_port(port)) == ("http", settings)
 
 
@@ -153,7 +166,7 @@ async def test_html_without_any_http_response_gets_no_http_check() -> None:
 async def test_web_server_on_another_port_gets_an_http_check() -> None:
     async with endpoints.run_endpoint(make_responder(b"", b"HTTP/1.1 401 No\r\n\r\n", [])) as port:
         settings = {
-            **INFREQUENT_CHECK,
+            **INFREQUENT_CHECK_SETTINGS,
             "host-header": f"a.example.org:{port}",
             "expect": [200, 299, 401, 401],
         }
@@ -170,13 +183,13 @@ async def test_service_inside_tls_is_checked_or_reported_as_unseen(
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
     serve = make_responder(b"PING" if is_ping else b"never", b"+PONG\r\n", [])
     async with endpoints.run_endpoint(
-        serve, endpoints.tls_context(ca.issue_cert("a.example.org"))
+        serve, endpoints.make_server_tls_context(ca.issue_cert("a.example.org"))
     ) as port:
         surveyed_name = await survey_port(port)
     ping_settings = {"send": "PING\r\n", "expect-text": "+PONG"} if is_ping else {}
     assert generated_check(surveyed_name) == (
         "tls",
-        {**INFREQUENT_CHECK, **ping_settings, "server-name": "a.example.org"},
+        {**INFREQUENT_CHECK_SETTINGS, **ping_settings, "server-name": "a.example.org"},
     )
     assert ("behind it would stay in DNS" in describe_findings(surveyed_name)) != is_ping
 
@@ -184,9 +197,12 @@ async def test_service_inside_tls_is_checked_or_reported_as_unseen(
 @pytest.mark.parametrize("is_pooler", [True, False])
 @pytest.mark.usefixtures("no_greeting_wait")
 async def test_postgres_pooler_is_reported_and_checked_less_often(is_pooler: bool) -> None:
-    async with endpoints.run_endpoint(postgres_server(is_pooler=is_pooler)) as port:
+    async with endpoints.run_endpoint(make_postgres_handler(is_pooler=is_pooler)) as port:
         surveyed_name = await survey_port(port)
-    assert generated_check(surveyed_name) == ("postgres", INFREQUENT_CHECK if is_pooler else {})
+    assert generated_check(surveyed_name) == (
+        "postgres",
+        INFREQUENT_CHECK_SETTINGS if is_pooler else {},
+    )
     assert ("Patroni" in describe_findings(surveyed_name)) == is_pooler
 
 
@@ -196,7 +212,7 @@ async def test_postgres_pooler_is_reported_and_checked_less_often(is_pooler: boo
         pytest.param(
             RECORDED_EXCHANGES["mysql"][3], "with a MySQL login. The check does not", id="account"
         ),
-        pytest.param(MYSQL_DENIED, "for up to 5 minutes", id="refused"),
+        pytest.param(MYSQL_ACCESS_DENIED_PACKET, "for up to 5 minutes", id="refused"),
         pytest.param(b"\x17\0\0\x02\xff\x15\x04#28000ProxySQL Error", "pooler", id="proxysql"),
     ],
 )

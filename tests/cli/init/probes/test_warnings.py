@@ -20,7 +20,7 @@ from tests.cli.init.probes.application_search import (
     B,
     find_check,
     is_healthy,
-    make_site,
+    make_surveyed_name,
     paths_of,
     simulate_search,
     warnings_of,
@@ -81,11 +81,11 @@ def proxy_route(name: str, path: str = "/", directives: str = "") -> str:
     return f"location {path} {{ {proxy_pass} {directives} }}"
 
 
-class Layout(NamedTuple):
+class NginxLayout(NamedTuple):
     locations: str
     warning: str = ""
     path: str = ""
-    needs_configuration: bool = False
+    needs_nginx_config: bool = False
     """Whether only nginx's configuration shows the problem."""
 
 
@@ -96,42 +96,46 @@ GATEWAY_CONFIG = (
     + proxy_route("plain", "/", "auth_request /auth/verify; error_page 401 = @login;")
     + "location @login { return 302 /auth/; }"
 )
-LAYOUTS = {
+NGINX_LAYOUTS = {
     **{
-        name: Layout(proxy_route(name))
+        name: NginxLayout(proxy_route(name))
         for name in PAGES_BY_APPLICATION
         if not name.startswith("other")
     },
-    "redirect-to-own-login": Layout("location = / { return 302 /login; }" + proxy_route("login")),
-    "given-constant": Layout(proxy_route("any-method"), path="/live"),
-    "constant-api": Layout(proxy_route("any-method", "/api/")),
-    "cached-api": Layout(proxy_route("plain", "/api/", CACHE_CONFIG)),
-    "pages-and-api": Layout(proxy_route("other-pages") + proxy_route("any-method", "/api/")),
-    "given-pages": Layout(
+    "redirect-to-own-login": NginxLayout(
+        "location = / { return 302 /login; }" + proxy_route("login")
+    ),
+    "given-constant": NginxLayout(proxy_route("any-method"), path="/live"),
+    "constant-api": NginxLayout(proxy_route("any-method", "/api/")),
+    "cached-api": NginxLayout(proxy_route("plain", "/api/", CACHE_CONFIG)),
+    "pages-and-api": NginxLayout(proxy_route("other-pages") + proxy_route("any-method", "/api/")),
+    "given-pages": NginxLayout(
         proxy_route("other-pages") + proxy_route("plain", "/api/"), "/api/", "/health"
     ),
-    "gateway": Layout(GATEWAY_CONFIG, "a gateway asks for a login"),
-    "given-gateway": Layout(GATEWAY_CONFIG, "a gateway asks for a login", "/api/health"),
-    "proxying-gateway": Layout(proxy_route("other-gateway-any-method"), "asks for a login"),
-    "given-gateway-ping": Layout(proxy_route("other-gateway-any-method"), "web server", "/ping"),
-    "sso": Layout(proxy_route("other-sso"), "asks for a login"),
-    "form-everywhere": Layout(proxy_route("other-form"), "asks for a login"),
-    "fixed": Layout("add_header Content-Type text/html; return 200 ok;", "may be a fixed one"),
-    "fixed-error-page": Layout(
+    "gateway": NginxLayout(GATEWAY_CONFIG, "a gateway asks for a login"),
+    "given-gateway": NginxLayout(GATEWAY_CONFIG, "a gateway asks for a login", "/api/health"),
+    "proxying-gateway": NginxLayout(proxy_route("other-gateway-any-method"), "asks for a login"),
+    "given-gateway-ping": NginxLayout(
+        proxy_route("other-gateway-any-method"), "web server", "/ping"
+    ),
+    "sso": NginxLayout(proxy_route("other-sso"), "asks for a login"),
+    "form-everywhere": NginxLayout(proxy_route("other-form"), "asks for a login"),
+    "fixed": NginxLayout("add_header Content-Type text/html; return 200 ok;", "may be a fixed one"),
+    "fixed-error-page": NginxLayout(
         "error_page 404 405 /missing; location = /missing { return 404 no; }", "may be a fixed one"
     ),
-    "cached-api-with-cors": Layout(
-        proxy_route("plain", "/api/", CACHE_CONFIG + CORS_CONFIG), "cache", needs_configuration=True
+    "cached-api-with-cors": NginxLayout(
+        proxy_route("plain", "/api/", CACHE_CONFIG + CORS_CONFIG), "cache", needs_nginx_config=True
     ),
-    "hidden-error": Layout(
+    "hidden-error": NginxLayout(
         "error_page 502 504 =200 /index.html; location = /index.html {}" + proxy_route("plain"),
         "replaces status 502",
-        needs_configuration=True,
+        needs_nginx_config=True,
     ),
-    "other-upstream": Layout(
+    "other-upstream": NginxLayout(
         proxy_route("other-pages") + proxy_route("plain", "/shop/"),
         "forwards /shop/",
-        needs_configuration=True,
+        needs_nginx_config=True,
     ),
 }
 
@@ -151,7 +155,7 @@ def nginx_check_and_proc_dir(
         for name in ("app", "other"):
             config += f"upstream {name} {{ server {A}:{upstream_port} max_fails=0; }}"
         listen_directives = f"listen {A}:{port}; listen {B}:{port};"
-        for name, layout in LAYOUTS.items():
+        for name, layout in NGINX_LAYOUTS.items():
             config += f"server {{ {listen_directives} server_name {name}; {layout.locations} }}"
         with running_nginx(directory, config):
             yield AutoCheck("http", port), directory
@@ -159,8 +163,8 @@ def nginx_check_and_proc_dir(
 
 @pytest.mark.parametrize(
     ("name", "proxy_location"),
-    [(name, "local") for name in LAYOUTS]
-    + [(name, "remote") for name, layout in LAYOUTS.items() if not layout.needs_configuration],
+    [(name, "local") for name in NGINX_LAYOUTS]
+    + [(name, "remote") for name, layout in NGINX_LAYOUTS.items() if not layout.needs_nginx_config],
 )
 def test_init_warns_exactly_if_the_check_misses_a_stopped_application(
     nginx_check_and_proc_dir: tuple[AutoCheck, Path],
@@ -168,11 +172,11 @@ def test_init_warns_exactly_if_the_check_misses_a_stopped_application(
     name: str,
     proxy_location: str,
 ) -> None:
-    (auto_check, directory), layout = nginx_check_and_proc_dir, LAYOUTS[name]
+    (auto_check, directory), layout = nginx_check_and_proc_dir, NGINX_LAYOUTS[name]
     proc_dir = directory if proxy_location == "local" else directory / "none"
     monkeypatch.setattr(web_probe, "read_local_proxy", partial(read_local_proxy, proc_dir=proc_dir))
     check = find_check(auto_check, name, layout.path)
-    warnings = " ".join(warnings_of(make_site(check)))
+    warnings = " ".join(warnings_of(make_surveyed_name(check)))
     assert layout.warning in warnings
     check_paths = paths_of(check)
     check_paths = check_paths._replace(path=check_paths.path or layout.path)
@@ -200,7 +204,7 @@ def test_constant_response_gets_a_warning_only_with_the_headers_of_a_proxy(
 
     app_check = simulate_search(send, A)
     for check in (app_check, app_check.as_single_request()):
-        assert bool(warnings_of(make_site(check))) == may_be_fixed
+        assert bool(warnings_of(make_surveyed_name(check))) == may_be_fixed
 
 
 def test_files_and_error_pages_of_lighttpd_are_recognized() -> None:

@@ -20,22 +20,22 @@ from dnslb.model.state.decision_settings import Settings
 from dnslb.net.backoff import Backoff
 from dnslb.net.kubernetes import connection
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
-from tests.doubles.name_leader import NameLeader
+from tests.doubles.name_leader import NameDiscoveryHarness
 from tests.doubles.name_tables import (
     DOMAIN,
     FRA_SOURCE,
-    declaration,
-    name_table,
+    make_declaration,
+    make_name_table,
     stored_declarations,
 )
-from tests.system.kubernetes.kube_namespace import Namespace
+from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.kubernetes.kube_objects import (
     GATEWAY_GROUP,
     accept_route,
     create_ingress,
     create_object,
     create_route,
-    define_routes,
+    define_httproute_crd,
     delete_object,
     grant_cluster_role,
     patch_object,
@@ -43,7 +43,7 @@ from tests.system.kubernetes.kube_objects import (
 )
 
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
-WEB, API = f"web.{DOMAIN}", f"api.{DOMAIN}"
+WEB_NAME, API = f"web.{DOMAIN}", f"api.{DOMAIN}"
 READ_ALL_RULE = {"apiGroups": ["*"], "resources": ["*"], "verbs": ["list", "watch"]}
 
 
@@ -54,18 +54,18 @@ def fast_retries(monkeypatch):
 
 
 def make_leader(kube_namespace, source):
-    return NameLeader(
-        [name_table(f"k8s://{kube_namespace.name}/{source}")],
+    return NameDiscoveryHarness(
+        [make_name_table(f"k8s://{kube_namespace.name}/{source}")],
         kube_namespace.kubeconfig([READ_ALL_RULE]),
     )
 
 
-def set_path(kube_namespace, name, path):
+def set_path_annotation(kube_namespace, name, path):
     patch_object(kube_namespace, "ingresses", name, metadata={"annotations": {"dnslb/path": path}})
 
 
 async def test_ingress_declares_its_hosts_until_it_is_deleted(kube_namespace):
-    create_ingress(kube_namespace, "web", [WEB, API, "other.example.net"], IP_A, "10.0.0.1")
+    create_ingress(kube_namespace, "web", [WEB_NAME, API, "other.example.net"], IP_A, "10.0.0.1")
     async with make_leader(
         kube_namespace, "ingresses?site=fra&publish=external"
     ).run_as_leader() as leader:
@@ -77,7 +77,7 @@ async def test_ingress_declares_its_hosts_until_it_is_deleted(kube_namespace):
             (Target(IP_A, site="fra"),),
         )
         set_addresses(kube_namespace, "ingresses", "web")
-        set_path(kube_namespace, "web", "/ready")
+        set_path_annotation(kube_namespace, "web", "/ready")
         await leader.wait_until(lambda: leader.declarations("web")[0].path == "/ready")
         assert leader.addresses_by_label == {"web": [IP_A], "api": [IP_A]}
         delete_object(kube_namespace, "ingresses", "web")
@@ -87,13 +87,13 @@ async def test_ingress_declares_its_hosts_until_it_is_deleted(kube_namespace):
 
 async def test_equally_named_objects_of_two_namespaces_are_kept_apart(kube_namespace):
     other_namespace, labels = (
-        Namespace(kube_namespace.server, kube_namespace.admin, kube_namespace.directory),
+        KubeNamespace(kube_namespace.server, kube_namespace.admin, kube_namespace.directory),
         {"test": kube_namespace.name},
     )
-    create_ingress(kube_namespace, "web", [WEB], IP_A, labels=labels)
+    create_ingress(kube_namespace, "web", [WEB_NAME], IP_A, labels=labels)
     create_ingress(kube_namespace, "unselected", [f"no.{DOMAIN}"], IP_A)
-    table = name_table(f"k8s://*/ingresses?selector=test%3D{kube_namespace.name}")
-    leader = NameLeader([table], kube_namespace.kubeconfig([]))
+    table = make_name_table(f"k8s://*/ingresses?selector=test%3D{kube_namespace.name}")
+    leader = NameDiscoveryHarness([table], kube_namespace.kubeconfig([]))
     async with leader.run_as_leader():
         await leader.wait_until(leader.alert_texts)
         assert (
@@ -102,28 +102,28 @@ async def test_equally_named_objects_of_two_namespaces_are_kept_apart(kube_names
         )
         grant_cluster_role(kube_namespace, "networking.k8s.io", ["ingresses"])
         await leader.wait_until(lambda: leader.addresses_by_label)
-        create_ingress(other_namespace, "web", [WEB, API], IP_B, labels=labels)
+        create_ingress(other_namespace, "web", [WEB_NAME, API], IP_B, labels=labels)
         await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_A], "api": [IP_B]})
         (alert,) = leader.alert_texts()
         assert alert.startswith(f"Ingress {other_namespace.name}/web ")
         assert (
-            f"cannot declare {WEB}: that name belongs to the namespace {kube_namespace.name}"
+            f"cannot declare {WEB_NAME}: that name belongs to the namespace {kube_namespace.name}"
             in alert
         )
 
 
 async def test_invalid_annotation_keeps_the_last_declaration_and_warns_until_fixed(kube_namespace):
-    create_ingress(kube_namespace, "web", [WEB], IP_A, annotations={"dnslb/path": "/ready"})
+    create_ingress(kube_namespace, "web", [WEB_NAME], IP_A, annotations={"dnslb/path": "/ready"})
     async with make_leader(kube_namespace, "ingresses?site=fra").run_as_leader() as leader:
         await leader.wait_until(lambda: leader.addresses_by_label)
-        set_path(kube_namespace, "web", "/ HTTP/1.1\r\nHost: other\x1b[2J")
+        set_path_annotation(kube_namespace, "web", "/ HTTP/1.1\r\nHost: other\x1b[2J")
         await leader.wait_until(leader.alert_texts)
         (alert,) = leader.alert_texts("declaration-refused")
         assert alert.isprintable()
         assert "dnslb/path has an invalid path" in alert
         assert "its previous declaration stays in effect" in alert
         assert leader.declarations("web")[0].path == "/ready"
-        set_path(kube_namespace, "web", None)
+        set_path_annotation(kube_namespace, "web", None)
         await leader.wait_until(
             lambda: not leader.alert_texts() and not leader.declarations("web")[0].path
         )
@@ -135,7 +135,7 @@ async def test_huge_objects_do_not_fail_the_list(kube_namespace, monkeypatch):
         create_ingress(
             kube_namespace, f"big{index}", [API], IP_B, annotations={"dnslb/path": "/" * 60_000}
         )
-    create_ingress(kube_namespace, "web", [WEB], IP_A)
+    create_ingress(kube_namespace, "web", [WEB_NAME], IP_A)
     async with make_leader(kube_namespace, "ingresses?site=fra").run_as_leader() as leader:
         await leader.discovery.wait_for_sources()
         assert leader.addresses_by_label == {"web": [IP_A]}
@@ -149,15 +149,15 @@ async def test_object_that_json_inflates_sixfold_does_not_fail_the_watch(kube_na
         await leader.wait_until(lambda: leader.addresses_by_label)
         backend = {"service": {"name": "web", "port": {"number": 80}}}
         path_rule = {"path": "/" + "<" * 1_500_000, "pathType": "Prefix", "backend": backend}
-        rules = [{"host": WEB, "http": {"paths": [path_rule]}}]
+        rules = [{"host": WEB_NAME, "http": {"paths": [path_rule]}}]
         patch_object(kube_namespace, "ingresses", "big", spec={"rules": rules})
         await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_B]})
         assert not leader.alert_texts()
 
 
 async def test_route_has_the_addresses_of_the_gateways_that_accepted_it(kube_namespace):
-    define_routes(kube_namespace)
-    infra_namespace = Namespace(
+    define_httproute_crd(kube_namespace)
+    infra_namespace = KubeNamespace(
         kube_namespace.server, kube_namespace.admin, kube_namespace.directory
     )
     for namespace, name, address in (
@@ -173,7 +173,7 @@ async def test_route_has_the_addresses_of_the_gateways_that_accepted_it(kube_nam
     create_route(
         kube_namespace,
         "web",
-        [WEB],
+        [WEB_NAME],
         own_ref,
         shared_ref,
         refusing_ref,
@@ -188,7 +188,8 @@ async def test_route_has_the_addresses_of_the_gateways_that_accepted_it(kube_nam
     leader = make_leader(kube_namespace, "httproutes?selector=dnslb%3Dyes")
     leader.store(
         stored_declarations(
-            API, declaration(f"k8s://{kube_namespace.name}/httproutes?selector=dnslb%3Dyes", IP_C)
+            API,
+            make_declaration(f"k8s://{kube_namespace.name}/httproutes?selector=dnslb%3Dyes", IP_C),
         )
     )
     async with leader.run_as_leader():
@@ -209,23 +210,24 @@ async def test_route_has_the_addresses_of_the_gateways_that_accepted_it(kube_nam
 
 
 async def test_single_reading_resolves_host_names_except_those_in_the_domain(kube_namespace):
-    create_ingress(kube_namespace, "web", [WEB], "lb.cloud.example")
+    create_ingress(kube_namespace, "web", [WEB_NAME], "lb.cloud.example")
     create_ingress(kube_namespace, "api", [API], API)
     create_ingress(kube_namespace, "private", [f"private.{DOMAIN}"], "inside.cloud.example")
-    resolver = NameLeader([])
+    resolver = NameDiscoveryHarness([])
     resolver.lookup_results_by_host = {
         "lb.cloud.example.": (IP_A, "10.0.0.1"),
         "inside.cloud.example.": ("10.0.0.2",),
     }
     settings = Settings(
-        (), name_tables=(name_table(f"k8s://{kube_namespace.name}/ingresses?publish=external"),)
+        (),
+        name_tables=(make_name_table(f"k8s://{kube_namespace.name}/ingresses?publish=external"),),
     )
     kubeconfig_selector = KubeconfigSelector(kube_namespace.kubeconfig([READ_ALL_RULE]))
     targets_by_source, problems = await read_names_once(
         settings, lambda: resolver, kubeconfig_selector
     )
     assert {key: targets[1:] for key, targets in targets_by_source.items()} == {
-        DECLARED + WEB: (Target(IP_A, name="lb.cloud.example"),)
+        DECLARED + WEB_NAME: (Target(IP_A, name="lb.cloud.example"),)
     }
     assert f"its address {API} is itself within {DOMAIN}" in problems[0].sentence
     assert "inside.cloud.example has no address for publish=external" in problems[1].sentence
@@ -236,14 +238,20 @@ async def test_single_reading_resolves_host_names_except_those_in_the_domain(kub
     [
         {"spec": {"rules": 5}},
         {"spec": {"rules": [{"host": f"n{i}.{DOMAIN}"} for i in range(1001)]}},
-        {"spec": {"rules": [{"host": WEB}]}, "status": {"loadBalancer": {"ingress": [{"ip": 1}]}}},
+        {
+            "spec": {"rules": [{"host": WEB_NAME}]},
+            "status": {"loadBalancer": {"ingress": [{"ip": 1}]}},
+        },
     ],
 )
 def test_malformed_object_keeps_its_last_declaration(fields):
     raw_json = json.dumps({"metadata": {"namespace": "shop", "name": "web"}, **fields}).encode()
     request = SourceRequest("list", KubernetesSource("ingresses", "*"))
     _, parsed_object = parse_object(request, msgspec.Raw(raw_json))
-    table, stored_by_name = name_table(FRA_SOURCE), {WEB: (declaration(FRA_SOURCE, IP_A),)}
+    table, stored_by_name = (
+        make_name_table(FRA_SOURCE),
+        {WEB_NAME: (make_declaration(FRA_SOURCE, IP_A),)},
+    )
     admitted_by_name, (refusal,) = admit(
         table, [table], stored_by_name, {FRA_SOURCE: [parsed_object.declaration]}, (), lambda *_: ""
     )

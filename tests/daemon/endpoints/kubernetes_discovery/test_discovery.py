@@ -18,7 +18,7 @@ import yaml
 from dnslb.config.tables.endpoint_sources import read_sources
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.endpoints import discovery as discovery_module
-from dnslb.daemon.endpoints.discovery import Discovery
+from dnslb.daemon.endpoints.discovery import EndpointDiscovery
 from dnslb.daemon.endpoints.kubernetes_discovery import requests, watch
 from dnslb.daemon.endpoints.kubernetes_discovery.requests import SourceRequest
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
@@ -34,33 +34,38 @@ from dnslb.net.kubernetes.request_response_types import ApiResponse
 from tests.decide.controller_sim import ControllerSim, settings
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.tcp_relay import TcpRelay
-from tests.system.kubernetes.kube_namespace import Namespace
-from tests.system.kubernetes.kube_objects import Nodes, create_object, object_path, set_addresses
+from tests.system.kubernetes.kube_namespace import KubeNamespace
+from tests.system.kubernetes.kube_objects import (
+    NodeManager,
+    create_object,
+    object_path,
+    set_addresses,
+)
 from tests.system.ports import HOST
 
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
-CLOUD_NAME = "lb.cloud.example"
+CLOUD_LB_HOSTNAME = "lb.cloud.example"
 READ_ALL_RULE = {"apiGroups": ["*"], "resources": ["*"], "verbs": ["list", "watch"]}
 
 
 class FakeResolver:
     async def find_addresses(self, name: str) -> LookupResult[str]:
         addresses_by_name = {
-            f"{CLOUD_NAME}.": (IP_C,),
+            f"{CLOUD_LB_HOSTNAME}.": (IP_C,),
             "both.cloud.example.": (IP_C, "10.0.0.3"),
             "www.example.": (IP_B,),
         }
         return LookupResult(addresses_by_name.get(name, ()), 60.0)
 
 
-class Leader:
+class LeaderDiscoveryHarness:
     """A leader's discovery of one source, whose results are stored at once."""
 
     def __init__(self, url: str, kubeconfig: Path | None, policy: Policy) -> None:
         self._alerts = ActiveAlerts(lambda: 0.0, lambda: None)
         self._status = ControllerSim(settings()).start().status
-        self.discovery = Discovery(
-            Clock(), self._alerts, self._store, FakeResolver, kubeconfig=kubeconfig
+        self.discovery = EndpointDiscovery(
+            Clock(), self._alerts, self._store_targets, FakeResolver, kubeconfig=kubeconfig
         )
         urls = [
             f"{base_url}{'&' if '?' in base_url else '?'}check=tcp:80" for base_url in url.split()
@@ -69,7 +74,7 @@ class Leader:
         self.discovery.configure(Settings((lb,)))
         self.results: list[DiscoveredTargets] = []
 
-    def _store(self, targets_by_source: DiscoveredTargets) -> None:
+    def _store_targets(self, targets_by_source: DiscoveredTargets) -> None:
         self.results.append(targets_by_source)
         self.discovery.set_stored_targets(targets_by_source)
 
@@ -82,7 +87,7 @@ class Leader:
         return [target.address or target.host for target in self.targets]
 
     @property
-    def alert(self) -> str:
+    def alert_text(self) -> str:
         alerts = self._alerts.merge_into(self._status).attention
         return "".join(
             f"{a.severity}: {a.sentence} | {a.next}" for a in alerts if a.kind == "endpoints-from"
@@ -92,15 +97,15 @@ class Leader:
         with trio.move_on_after(WAIT_TIMEOUT_S):
             while not condition():  # noqa: ASYNC110 - the conditions have no event
                 await trio.sleep(0.01)
-        assert condition(), (self.targets, self.alert)
+        assert condition(), (self.targets, self.alert_text)
 
 
 @asynccontextmanager
 async def running_leader(
     url: str, kubeconfig: Path | None, policy: Policy | None = None
-) -> AsyncIterator[Leader]:
+) -> AsyncIterator[LeaderDiscoveryHarness]:
     """Run the discovery of ``url``, which may be several URLs separated by spaces."""
-    leader = Leader(url, kubeconfig, policy or Policy())
+    leader = LeaderDiscoveryHarness(url, kubeconfig, policy or Policy())
     leader.discovery.set_leading(True)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(leader.discovery.run)
@@ -127,16 +132,16 @@ def requested_verbs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return sent_verbs
 
 
-def create_readable_nodes(kube_namespace: Namespace, count: int) -> tuple[Nodes, Path]:
-    nodes, kubeconfig = Nodes(kube_namespace), kube_namespace.kubeconfig([])
-    nodes.allow("list", "watch")
+def create_readable_nodes(kube_namespace: KubeNamespace, count: int) -> tuple[NodeManager, Path]:
+    nodes, kubeconfig = NodeManager(kube_namespace), kube_namespace.kubeconfig([])
+    nodes.grant_verbs("list", "watch")
     for number in range(1, count + 1):
         nodes.add(number)
     return nodes, kubeconfig
 
 
 async def test_nodes_are_checked_internally_and_published_externally(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 0)
     internal_addresses = [
@@ -156,17 +161,17 @@ async def test_nodes_are_checked_internally_and_published_externally(
             Target("fd00::1", address="2001:db8::1", site="fra-1a"),
             Target(IP_B),
         ]
-        assert f"node {nodes.name(3)} is skipped, because it has no ExternalIP" in leader.alert
-        assert leader.alert.startswith("info: ")
+        assert f"node {nodes.name(3)} is skipped, because it has no ExternalIP" in leader.alert_text
+        assert leader.alert_text.startswith("info: ")
         nodes.delete(3)
-        await leader.wait_until(lambda: not leader.alert)
+        await leader.wait_until(lambda: not leader.alert_text)
     async with running_leader(f"{nodes.url}&publish=internal&site=ams", kubeconfig) as leader:
         await leader.wait_until(lambda: leader.targets)
         assert leader.targets == [Target("10.0.0.1", site="ams"), Target("fd00::1", site="ams")]
 
 
 async def test_one_paged_list_and_one_watch_report_changes_but_no_heartbeats(
-    kube_namespace: Namespace, requested_verbs: list[str], monkeypatch: pytest.MonkeyPatch
+    kube_namespace: KubeNamespace, requested_verbs: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(requests, "PAGE_SIZE", 2)
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 3)
@@ -174,7 +179,7 @@ async def test_one_paged_list_and_one_watch_report_changes_but_no_heartbeats(
         await leader.wait_until(lambda: "watch" in requested_verbs and leader.targets)
         initial_verbs = requested_verbs.copy()
         for number in (1, 2, 3):
-            nodes.heartbeat(number)
+            nodes.send_heartbeat(number)
         nodes.cordon(2)
         await leader.wait_until(lambda: leader.targets[1].cordoned_node == nodes.name(2))
         assert leader.addresses == [IP_A, IP_B, IP_C]
@@ -186,7 +191,7 @@ async def test_one_paged_list_and_one_watch_report_changes_but_no_heartbeats(
 
 
 async def test_address_that_moved_from_a_cordoned_node_is_not_drained(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 1)
     nodes.cordon(1)
@@ -197,7 +202,7 @@ async def test_address_that_moved_from_a_cordoned_node_is_not_drained(
 
 @pytest.mark.parametrize("resource", ["services", "ingresses", "gateways"])
 async def test_status_addresses_are_followed_and_outlive_their_object(
-    kube_namespace: Namespace, resource: str
+    kube_namespace: KubeNamespace, resource: str
 ) -> None:
     create_object(kube_namespace, resource, "front")
     create_object(kube_namespace, resource, "other")
@@ -205,66 +210,68 @@ async def test_status_addresses_are_followed_and_outlive_their_object(
     url = f"k8s://{kube_namespace.name}/{resource}/front?kubeconfig={kube_namespace.kubeconfig([READ_ALL_RULE])}"
     async with running_leader(url, None) as leader:
         await leader.wait_until(
-            lambda: "has no load balancer address in its status" in leader.alert
+            lambda: "has no load balancer address in its status" in leader.alert_text
         )
-        set_addresses(kube_namespace, resource, "front", IP_A, CLOUD_NAME)
+        set_addresses(kube_namespace, resource, "front", IP_A, CLOUD_LB_HOSTNAME)
         await leader.wait_until(
-            lambda: leader.targets == [Target(IP_A), Target(IP_C, name=CLOUD_NAME)]
+            lambda: leader.targets == [Target(IP_A), Target(IP_C, name=CLOUD_LB_HOSTNAME)]
         )
-        assert not leader.alert
+        assert not leader.alert_text
         kube_namespace.admin.delete(object_path(kube_namespace, resource, "front"))
         await leader.wait_until(
-            lambda: f"{kube_namespace.name}/front does not exist" in leader.alert
+            lambda: f"{kube_namespace.name}/front does not exist" in leader.alert_text
         )
         assert leader.addresses == [IP_A, IP_C]
 
 
-async def test_empty_result_keeps_the_last_nodes(kube_namespace: Namespace) -> None:
+async def test_empty_result_keeps_the_last_nodes(kube_namespace: KubeNamespace) -> None:
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 1)
     async with running_leader(nodes.url, kubeconfig) as leader:
         await leader.wait_until(lambda: leader.targets)
         nodes.delete(1)
-        await leader.wait_until(lambda: "no node matches the selector" in leader.alert)
-        assert "keeps using and health-checking 1 previously discovered endpoint" in leader.alert
+        await leader.wait_until(lambda: "no node matches the selector" in leader.alert_text)
+        assert (
+            "keeps using and health-checking 1 previously discovered endpoint" in leader.alert_text
+        )
         assert leader.addresses == [IP_A]
 
 
 async def test_cordons_of_known_nodes_apply_while_the_list_is_too_long(
-    kube_namespace: Namespace, monkeypatch: pytest.MonkeyPatch
+    kube_namespace: KubeNamespace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(loadbalancer, "KUBERNETES_ADDRESSES_MAX", 2)
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 2)
     async with running_leader(nodes.url, kubeconfig) as leader:
         await leader.wait_until(lambda: leader.targets)
         nodes.add(3)
-        await leader.wait_until(lambda: "above the limit of 2" in leader.alert)
+        await leader.wait_until(lambda: "above the limit of 2" in leader.alert_text)
         nodes.cordon(1)
         await leader.wait_until(lambda: leader.targets[0].cordoned_node)
         assert leader.addresses == [IP_A, IP_B]
-        assert "select fewer nodes" in leader.alert
+        assert "select fewer nodes" in leader.alert_text
 
 
 async def test_reload_that_adds_a_source_keeps_the_watch_and_the_alert_of_another(
-    kube_namespace: Namespace, requested_verbs: list[str]
+    kube_namespace: KubeNamespace, requested_verbs: list[str]
 ) -> None:
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 0)
     async with running_leader(nodes.url, kubeconfig) as leader:
         await leader.wait_until(
-            lambda: "no node matches" in leader.alert and "watch" in requested_verbs
+            lambda: "no node matches" in leader.alert_text and "watch" in requested_verbs
         )
         old_verbs = requested_verbs.copy()
         sources = read_sources(f"{nodes.url}&check=tcp:80", {}, {})
-        sources += (EndpointSource(f"{CLOUD_NAME}.", sources[0].patterns),)
+        sources += (EndpointSource(f"{CLOUD_LB_HOSTNAME}.", sources[0].patterns),)
         leader.discovery.configure(Settings((LoadBalancer("www.example", (), sources=sources),)))
         await leader.wait_until(lambda: leader.addresses == [IP_C])
-        assert "no node matches" in leader.alert
+        assert "no node matches" in leader.alert_text
         nodes.add(1)
         await leader.wait_until(lambda: leader.addresses == [IP_A])
     assert requested_verbs == old_verbs
 
 
 async def test_missing_permission_is_named_and_the_advised_role_fixes_it(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     create_object(kube_namespace, "ingresses", "front")
     set_addresses(kube_namespace, "ingresses", "front", IP_A)
@@ -274,32 +281,34 @@ async def test_missing_permission_is_named_and_the_advised_role_fixes_it(
         leader.discovery.set_stored_targets(
             {f"k8s://{kube_namespace.name}/ingresses/front": (Target(IP_B),)}
         )
-        await leader.wait_until(lambda: 'cannot list resource "ingresses"' in leader.alert)
-        assert f"system:serviceaccount:{kube_namespace.name}:dnslb" in leader.alert
+        await leader.wait_until(lambda: 'cannot list resource "ingresses"' in leader.alert_text)
+        assert f"system:serviceaccount:{kube_namespace.name}:dnslb" in leader.alert_text
         assert leader.addresses == [IP_B]
-        (command,) = re.findall("`(.*)`", leader.alert)
+        (command,) = re.findall("`(.*)`", leader.alert_text)
         role_result = kube_namespace.run(*shlex.split(command), "-o", "json")
         kube_namespace.grant(json.loads(role_result.stdout)["rules"])
-        await leader.wait_until(lambda: leader.addresses == [IP_A] and not leader.alert)
+        await leader.wait_until(lambda: leader.addresses == [IP_A] and not leader.alert_text)
 
 
 async def test_missing_watch_permission_is_reported_while_lists_keep_working(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
-    nodes, kubeconfig = Nodes(kube_namespace), kube_namespace.kubeconfig([])
-    nodes.allow("list")
+    nodes, kubeconfig = NodeManager(kube_namespace), kube_namespace.kubeconfig([])
+    nodes.grant_verbs("list")
     async with running_leader(nodes.url, kubeconfig) as leader:
-        await leader.wait_until(lambda: 'cannot watch resource "nodes"' in leader.alert)
-        assert "kubectl create clusterrole dnslb-nodes" in leader.alert
-        assert "Helm" not in leader.alert, "the chart's values do not affect a kubeconfig's user"
+        await leader.wait_until(lambda: 'cannot watch resource "nodes"' in leader.alert_text)
+        assert "kubectl create clusterrole dnslb-nodes" in leader.alert_text
+        assert "Helm" not in leader.alert_text, (
+            "the chart's values do not affect a kubeconfig's user"
+        )
         nodes.add(1)
         await leader.wait_until(lambda: leader.addresses == [IP_A])
-        nodes.allow("list", "watch")
-        await leader.wait_until(lambda: not leader.alert)
+        nodes.grant_verbs("list", "watch")
+        await leader.wait_until(lambda: not leader.alert_text)
 
 
 async def test_expired_version_causes_a_new_list_and_no_alert(
-    kube_namespace: Namespace, monkeypatch: pytest.MonkeyPatch
+    kube_namespace: KubeNamespace, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The server's history of Gateways begins with their CRD, so version 1 is always too old."""
     create_object(kube_namespace, "gateways", "front")
@@ -331,7 +340,7 @@ async def test_expired_version_causes_a_new_list_and_no_alert(
 
 
 async def test_outage_keeps_the_nodes_and_missed_changes_arrive_afterwards(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 2)
     token = kube_namespace.token()
@@ -344,35 +353,37 @@ async def test_outage_keeps_the_nodes_and_missed_changes_arrive_afterwards(
             relay.pause()
             nodes.delete(1)
             relay.drop_all()
-            await leader.wait_until(lambda: "cannot connect to the API server at" in leader.alert)
+            await leader.wait_until(
+                lambda: "cannot connect to the API server at" in leader.alert_text
+            )
             assert leader.addresses == [IP_A, IP_B]
             kube_namespace.server.write_kubeconfig(kubeconfig, token, kube_namespace.name)
-            await leader.wait_until(lambda: leader.addresses == [IP_B] and not leader.alert)
+            await leader.wait_until(lambda: leader.addresses == [IP_B] and not leader.alert_text)
 
 
 async def test_rejected_token_is_never_shown_and_a_new_one_is_used_without_a_restart(
-    kube_namespace: Namespace, caplog: pytest.LogCaptureFixture
+    kube_namespace: KubeNamespace, caplog: pytest.LogCaptureFixture
 ) -> None:
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 1)
     token_file, revoked_token = kubeconfig.with_suffix(".token"), kube_namespace.token()[:-8]
     token_file.write_text(revoked_token)
     with caplog.at_level("DEBUG"):
         async with running_leader(nodes.url, kubeconfig) as leader:
-            await leader.wait_until(lambda: "returned 401" in leader.alert)
-            assert revoked_token[-40:] not in leader.alert + caplog.text
+            await leader.wait_until(lambda: "returned 401" in leader.alert_text)
+            assert revoked_token[-40:] not in leader.alert_text + caplog.text
             token_file.write_text(kube_namespace.token())
-            await leader.wait_until(lambda: leader.addresses == [IP_A] and not leader.alert)
+            await leader.wait_until(lambda: leader.addresses == [IP_A] and not leader.alert_text)
 
 
 @pytest.mark.long
 async def test_watch_resumes_with_a_rotated_token_and_without_a_new_list(
-    kube_namespace: Namespace, requested_verbs: list[str], monkeypatch: pytest.MonkeyPatch
+    kube_namespace: KubeNamespace, requested_verbs: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The API server caches a successful authentication for 10 s, so the test takes that long."""
     monkeypatch.setattr(connection, "WATCH_TIMEOUT_S", 6)
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 1)
     kube_namespace.grant([], "next")
-    nodes.allow("list", "watch", account="next")
+    nodes.grant_verbs("list", "watch", account="next")
     async with running_leader(nodes.url, kubeconfig) as leader:
         await leader.wait_until(lambda: "watch" in requested_verbs)
         list_count = requested_verbs.count("list")
@@ -381,26 +392,28 @@ async def test_watch_resumes_with_a_rotated_token_and_without_a_new_list(
         await leader.wait_until(lambda: requested_verbs.count("watch") >= 4)
         nodes.add(2)
         await leader.wait_until(lambda: leader.addresses == [IP_A, IP_B])
-        assert (requested_verbs.count("list"), leader.alert) == (list_count, "")
+        assert (requested_verbs.count("list"), leader.alert_text) == (list_count, "")
 
 
 async def test_source_in_a_pod_uses_the_service_account_once_it_is_mounted(
-    kube_namespace: Namespace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    kube_namespace: KubeNamespace, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    nodes, _ = Nodes(kube_namespace), kube_namespace.kubeconfig([])
+    nodes, _ = NodeManager(kube_namespace), kube_namespace.kubeconfig([])
     nodes.add(1)
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", HOST)
     monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(kube_namespace.server.port))
     connect_in_pod = partial(connection.ApiServerConnection, service_account_dir=tmp_path)
     monkeypatch.setattr(connection, "ApiServerConnection", connect_in_pod)
     async with running_leader(nodes.url, None) as leader:
-        await leader.wait_until(lambda: "in a pod, mount the service account token" in leader.alert)
+        await leader.wait_until(
+            lambda: "in a pod, mount the service account token" in leader.alert_text
+        )
         (tmp_path / "ca.crt").write_bytes(kube_namespace.server.ca_file.read_bytes())
-        nodes.allow("list")
+        nodes.grant_verbs("list")
         (tmp_path / "token").write_text(kube_namespace.token())
-        await leader.wait_until(lambda: "discovery.nodes=true" in leader.alert)
-        nodes.allow("list", "watch")
-        await leader.wait_until(lambda: leader.addresses == [IP_A] and not leader.alert)
+        await leader.wait_until(lambda: "discovery.nodes=true" in leader.alert_text)
+        nodes.grant_verbs("list", "watch")
+        await leader.wait_until(lambda: leader.addresses == [IP_A] and not leader.alert_text)
         nodes.cordon(1)
         await leader.wait_until(lambda: leader.targets[0].cordoned_node)
 
@@ -411,11 +424,11 @@ async def test_source_without_a_cluster_advises_a_kubeconfig(
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     monkeypatch.delenv("KUBECONFIG", raising=False)
     async with running_leader("k8s://nodes", None) as leader:
-        await leader.wait_until(lambda: "outside a pod, add kubeconfig=/PATH" in leader.alert)
+        await leader.wait_until(lambda: "outside a pod, add kubeconfig=/PATH" in leader.alert_text)
 
 
 async def test_variable_is_used_outside_a_pod_and_its_first_context_is_kept(
-    kube_namespace: Namespace, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    kube_namespace: KubeNamespace, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 1)
     document = yaml.safe_load(kubeconfig.read_text())
@@ -438,10 +451,10 @@ async def test_variable_is_used_outside_a_pod_and_its_first_context_is_kept(
     async with running_leader(f"{nodes.url}&context={first_context}", None) as leader:
         await leader.wait_until(lambda: leader.addresses == [IP_A, IP_B])
     async with running_leader(f"{nodes.url}&context=typo", None) as leader:
-        await leader.wait_until(lambda: "has no context 'typo'" in leader.alert)
+        await leader.wait_until(lambda: "has no context 'typo'" in leader.alert_text)
 
 
-async def test_node_that_is_being_removed_counts_as_cordoned(kube_namespace: Namespace) -> None:
+async def test_node_that_is_being_removed_counts_as_cordoned(kube_namespace: KubeNamespace) -> None:
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 4)
     taint_keys = (
         "ToBeDeletedByClusterAutoscaler",
@@ -463,7 +476,7 @@ async def test_node_that_is_being_removed_counts_as_cordoned(kube_namespace: Nam
 
 
 async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_externally(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     nodes, kubeconfig = create_readable_nodes(kube_namespace, 0)
     for number, address in enumerate((IP_A, IP_B), 1):
@@ -471,13 +484,13 @@ async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_e
     first_url, second_url = f"{nodes.url},n=1", f"{nodes.url},n=2"
     async with running_leader(f"{first_url} {second_url}", kubeconfig) as leader:
         await leader.wait_until(
-            lambda: "is checked at 10.0.0.1, but so is another node" in leader.alert
+            lambda: "is checked at 10.0.0.1, but so is another node" in leader.alert_text
         )
     urls = f"{first_url} {first_url}&publish=internal {second_url}&check-address=external"
     async with running_leader(urls, kubeconfig) as leader:
         await leader.wait_until(lambda: len(leader.results) >= 3)
         assert (Target(IP_B),) in [v for result in leader.results for v in result.values()]
-        assert not leader.alert
+        assert not leader.alert_text
 
 
 @pytest.mark.parametrize(
@@ -493,7 +506,12 @@ async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_e
         ("?publish=external", (IP_A, "10.0.0.1"), [IP_A], "info: .* 10.0.0.1 is skipped"),
         ("?publish=internal", (IP_A,), [], f"warning: .* {IP_A} is skipped"),
         ("?publish=internal", ("both.cloud.example",), ["10.0.0.3"], "$"),
-        ("?publish=internal", (CLOUD_NAME,), [], "warning: .* no address for publish=internal"),
+        (
+            "?publish=internal",
+            (CLOUD_LB_HOSTNAME,),
+            [],
+            "warning: .* no address for publish=internal",
+        ),
         ("", (IP_A, "fe80::1", "169.254.0.1"), [IP_A], "info: .* 'fe80::1' is skipped"),
         ("", ("224.0.0.1", "ff02::1", "::", "127.0.0.1"), ["127.0.0.1"], "info: .* is skipped"),
         ("", (IP_A, "www.example"), [IP_A], "info: .* dnslb publishes that name"),
@@ -501,28 +519,32 @@ async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_e
     ],
 )
 async def test_status_entries_that_are_ignored_or_doubtful_are_reported(
-    kube_namespace: Namespace, query: str, status: tuple[str, ...], addresses: list[str], alert: str
+    kube_namespace: KubeNamespace,
+    query: str,
+    status: tuple[str, ...],
+    addresses: list[str],
+    alert: str,
 ) -> None:
     create_object(kube_namespace, "services", "front")
     set_addresses(kube_namespace, "services", "front", *status)
     url = f"k8s://{kube_namespace.name}/services/front{query}"
     async with running_leader(url, kube_namespace.kubeconfig([READ_ALL_RULE])) as leader:
         await leader.wait_until(
-            lambda: leader.addresses == addresses and re.match(alert, leader.alert)
+            lambda: leader.addresses == addresses and re.match(alert, leader.alert_text)
         )
 
 
 async def test_address_without_a_host_name_is_reported_for_a_cname(
-    kube_namespace: Namespace,
+    kube_namespace: KubeNamespace,
 ) -> None:
     create_object(kube_namespace, "services", "front")
     set_addresses(kube_namespace, "services", "front", IP_A)
     url, policy = f"k8s://{kube_namespace.name}/services/front", Policy(record="CNAME")
     async with running_leader(url, kube_namespace.kubeconfig([READ_ALL_RULE]), policy) as leader:
         await leader.wait_until(
-            lambda: re.match("warning: .* a CNAME needs a host name", leader.alert)
+            lambda: re.match("warning: .* a CNAME needs a host name", leader.alert_text)
         )
-        set_addresses(kube_namespace, "services", "front", IP_A, CLOUD_NAME)
+        set_addresses(kube_namespace, "services", "front", IP_A, CLOUD_LB_HOSTNAME)
         await leader.wait_until(
-            lambda: re.match("info: .* a CNAME needs a host name", leader.alert)
+            lambda: re.match("info: .* a CNAME needs a host name", leader.alert_text)
         )

@@ -70,7 +70,7 @@ def source_watch(api_session: FakeApiSession, monkeypatch: pytest.MonkeyPatch) -
     return watch.SourceWatch(KubernetesSource("nodes"), KubeconfigSelector())
 
 
-async def run_for(source: watch.SourceWatch | KubernetesNameSource, seconds: float) -> None:
+async def run_source_for(source: watch.SourceWatch | KubernetesNameSource, seconds: float) -> None:
     with trio.move_on_after(seconds):
         await source.run()
 
@@ -90,7 +90,7 @@ async def test_throttled_page_is_repeated_after_the_requested_delay(
 
 async def test_lasting_throttling_is_reported(api_session, source_watch, autojump_clock) -> None:
     api_session.throttle_every_nth = 1
-    await run_for(source_watch, 5)
+    await run_source_for(source_watch, 5)
     assert "returned 429" in source_watch.problem.sentence
 
 
@@ -98,7 +98,7 @@ async def test_broken_watch_is_resumed_without_a_new_list(
     api_session, source_watch, autojump_clock
 ) -> None:
     api_session.should_break_watch = True
-    await run_for(source_watch, 130)
+    await run_source_for(source_watch, 130)
     assert api_session.requests[3:] == ["watch 5", "watch 6", "watch 6"]
     assert source_watch.problem is None
 
@@ -107,11 +107,11 @@ async def test_watches_that_end_at_once_are_spaced_out_and_reported(
     api_session, source_watch, autojump_clock
 ) -> None:
     api_session.watch_duration_s = 0.0
-    await run_for(source_watch, 75)
+    await run_source_for(source_watch, 75)
     assert sum(request.startswith("watch") for request in api_session.requests) <= 16
     assert "keeps being closed" in source_watch.problem.sentence
     api_session.watch_duration_s = 60.0
-    await run_for(source_watch, 6)
+    await run_source_for(source_watch, 6)
     assert source_watch.problem is None
 
 
@@ -121,9 +121,9 @@ async def test_names_follow_the_lists_while_watches_end_at_once(
 ) -> None:
     name_source = KubernetesNameSource("k8s://*/ingresses", KubeconfigSelector(), lambda: None)
     api_session.watch_duration_s = 0.0
-    await run_for(name_source, 75)
+    await run_source_for(name_source, 75)
     assert "detected late" in name_source.problem.sentence
     assert name_source.objects is not None
     api_session.throttle_every_nth = 1
-    await run_for(name_source, 5)
+    await run_source_for(name_source, 5)
     assert name_source.objects is None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.views.status import StatusAlert
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 WWW, API = "www.example.org", "api.example.org"
 
@@ -20,7 +20,9 @@ def sim_with_many_lbs(name_count: int = 10, endpoints_per_name: int = 4) -> Cont
     """Build names whose addresses are ``192.0.NAME.ENDPOINT``."""
     return healthy_sim(
         *(
-            balancer(f"lb{i}.example.org", *[f"192.0.{i}.{j}" for j in range(endpoints_per_name)])
+            make_balancer(
+                f"lb{i}.example.org", *[f"192.0.{i}.{j}" for j in range(endpoints_per_name)]
+            )
             for i in range(name_count)
         )
     )

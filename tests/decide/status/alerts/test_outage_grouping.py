@@ -11,7 +11,7 @@ from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.status.alerts.outage import OUTAGE_GAP_S, OUTAGE_SPAN_S_MAX
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import Failure
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.status.alerts.outage_setup import (
     API,
     WWW,
@@ -63,7 +63,7 @@ LISTED_NAMES = "lb0.example.org, lb1.example.org, lb2.example.org"
 def test_outage_alert_states_what_failed_and_the_effect_on_dns(
     policy: dict[str, object], down_count: int, message: str
 ) -> None:
-    sim = healthy_sim(balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)], **policy))
+    sim = healthy_sim(make_balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)], **policy))
     fail_endpoints(sim, *[f"192.0.2.{i}" for i in range(1, down_count + 1)])
     assert outage_texts(sim) == [message]
     assert outage_alerts(sim)[0].next == f"dnslbctl why {WWW}"
@@ -85,7 +85,7 @@ def test_outage_alert_states_what_failed_and_the_effect_on_dns(
 def test_warn_below_sets_when_an_outage_becomes_a_warning(
     warn_below: float, severities: list[str]
 ) -> None:
-    sim = healthy_sim(balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)]))
+    sim = healthy_sim(make_balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)]))
     sim.command("drain", "192.0.2.4")  # is not down
     fail_endpoints(sim, "192.0.2.1")
     sim.feed(SettingsChanged(replace(sim.settings, warn_below=warn_below)))
@@ -95,7 +95,7 @@ def test_warn_below_sets_when_an_outage_becomes_a_warning(
 
 
 def test_outage_alert_names_an_address_family_with_no_healthy_address() -> None:
-    sim = healthy_sim(balancer(WWW, "192.0.2.1", "2001:db8::1", "2001:db8::2"))
+    sim = healthy_sim(make_balancer(WWW, "192.0.2.1", "2001:db8::1", "2001:db8::2"))
     fail_endpoints(sim, "2001:db8::1", "2001:db8::2")
     (message,) = outage_texts(sim)
     assert message == (
@@ -107,7 +107,7 @@ def test_outage_alert_names_an_address_family_with_no_healthy_address() -> None:
 
 def test_outage_alert_names_the_published_fallback_address() -> None:
     options = {"when_all_down": "fallback", "fallback": ("203.0.113.9",)}
-    sim = healthy_sim(balancer(WWW, "192.0.2.1", "192.0.2.2", **options))
+    sim = healthy_sim(make_balancer(WWW, "192.0.2.1", "192.0.2.2", **options))
     fail_endpoints(sim, "192.0.2.1", "192.0.2.2")
     (message,) = outage_texts(sim)
     assert message == (
@@ -199,8 +199,8 @@ def test_outage_of_a_few_names_has_one_sentence_for_each() -> None:
 
 
 def test_outage_of_a_few_names_starts_with_the_one_that_needs_approval() -> None:
-    www_lb = balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)], max_withdraw=0.5)
-    sim = healthy_sim(balancer(API, "192.0.3.1", "192.0.3.2"), www_lb)
+    www_lb = make_balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)], max_withdraw=0.5)
+    sim = healthy_sim(make_balancer(API, "192.0.3.1", "192.0.3.2"), www_lb)
     fail_endpoints(sim, "192.0.3.1", "192.0.2.1", "192.0.2.2", "192.0.2.3")
     (message,) = outage_texts(sim)
     assert message.startswith(f"in {WWW}, 3 of 4 endpoints failed; 1 withdrawal is held")
@@ -208,7 +208,7 @@ def test_outage_of_a_few_names_starts_with_the_one_that_needs_approval() -> None
 
 def test_outage_of_one_address_in_many_names_lists_only_three() -> None:
     sim = healthy_sim(
-        *(balancer(f"lb{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(10))
+        *(make_balancer(f"lb{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(10))
     )
     fail_endpoints(sim, "192.0.2.1")
     assert outage_texts(sim) == [
@@ -220,7 +220,7 @@ def test_outage_of_one_address_in_many_names_lists_only_three() -> None:
 
 
 def test_outage_alert_names_a_pause_only_while_it_delays_the_withdrawal() -> None:
-    sim = healthy_sim(balancer(WWW, "192.0.2.1", "192.0.2.2"))
+    sim = healthy_sim(make_balancer(WWW, "192.0.2.1", "192.0.2.2"))
     assert sim.command("pause").ok
     fail_endpoints(sim, "192.0.2.1")
     failure_text, health_suffix = (
@@ -234,7 +234,7 @@ def test_outage_alert_names_a_pause_only_while_it_delays_the_withdrawal() -> Non
 
 
 def test_pause_is_not_blamed_for_an_address_that_would_stay_anyway() -> None:
-    sim = healthy_sim(balancer(WWW, "192.0.2.1", "192.0.2.2"))
+    sim = healthy_sim(make_balancer(WWW, "192.0.2.1", "192.0.2.2"))
     assert sim.command("pause").ok
     sim.vote_all({"192.0.2.1": "down", "192.0.2.2": "unknown"})
     (message,) = outage_texts(sim)
@@ -242,7 +242,7 @@ def test_pause_is_not_blamed_for_an_address_that_would_stay_anyway() -> None:
 
 
 def test_outage_alert_names_a_failing_zone_that_delays_the_withdrawal() -> None:
-    sim = healthy_sim(balancer(WWW, "192.0.2.1", "192.0.2.2"))
+    sim = healthy_sim(make_balancer(WWW, "192.0.2.1", "192.0.2.2"))
     sim.refuse_writes(Failure("temporary", "connection refused"))
     fail_endpoints(sim, "192.0.2.1")
     (message,) = outage_texts(sim)
@@ -250,7 +250,7 @@ def test_outage_alert_names_a_failing_zone_that_delays_the_withdrawal() -> None:
 
 
 def test_outage_of_one_address_lists_the_names_for_each_dns_status() -> None:
-    sim = healthy_sim(balancer(WWW, "192.0.2.1"), balancer(API, "192.0.2.1", "192.0.2.2"))
+    sim = healthy_sim(make_balancer(WWW, "192.0.2.1"), make_balancer(API, "192.0.2.1", "192.0.2.2"))
     fail_endpoints(sim, "192.0.2.1")
     (alert,) = outage_alerts(sim)
     assert alert.sentence == (
@@ -264,7 +264,7 @@ def test_outage_of_one_address_lists_the_names_for_each_dns_status() -> None:
 
 def test_outage_that_takes_a_name_down_includes_its_earlier_failures() -> None:
     sim = healthy_sim(
-        balancer(WWW, "192.0.2.1", "192.0.2.2"), balancer(API, "192.0.2.1", "192.0.2.3")
+        make_balancer(WWW, "192.0.2.1", "192.0.2.2"), make_balancer(API, "192.0.2.1", "192.0.2.3")
     )
     fail_endpoints(sim, "192.0.2.2")
     sim.wait(OUTAGE_GAP_S + 5)
@@ -284,7 +284,7 @@ def test_outage_that_takes_a_name_down_includes_its_earlier_failures() -> None:
 
 def test_earlier_outage_stays_separate_if_it_affects_another_name() -> None:
     sim = healthy_sim(
-        balancer(WWW, "192.0.2.1", "192.0.2.2"), balancer(API, "192.0.2.2", "192.0.2.3")
+        make_balancer(WWW, "192.0.2.1", "192.0.2.2"), make_balancer(API, "192.0.2.2", "192.0.2.3")
     )
     fail_endpoints(sim, "192.0.2.2")
     sim.wait(OUTAGE_GAP_S + 5)
@@ -361,7 +361,7 @@ def test_outages_are_unchanged_after_agents_briefly_stop_reporting() -> None:
 
 
 def test_endpoints_down_at_startup_are_not_reported_as_failing_together() -> None:
-    sim = ControllerSim(settings(balancer(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3"))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3"))).start()
     sim.vote_all({"192.0.2.1": "up", "192.0.2.2": "down", "192.0.2.3": "down"})
     sim.wait(10)
     (message,) = outage_texts(sim)
@@ -373,7 +373,7 @@ def test_endpoints_down_at_startup_are_not_reported_as_failing_together() -> Non
 
 def test_outage_alert_names_the_shared_server_or_site() -> None:
     def lb_with_sites(name: str) -> LoadBalancer:
-        lb = balancer(name, "192.0.2.1", "192.0.2.2", "192.0.2.3")
+        lb = make_balancer(name, "192.0.2.1", "192.0.2.2", "192.0.2.3")
         sites = ("fra", "fra", "ber")
         return replace(
             lb,
@@ -401,7 +401,8 @@ def test_outage_alert_names_the_shared_server_or_site() -> None:
 def test_two_outages_started_by_one_address_have_distinct_subjects() -> None:
     """The address recovers in one name, but not in the other."""
     sim = healthy_sim(
-        balancer(WWW, "http://192.0.2.1:80/", "192.0.2.2"), balancer(API, "192.0.2.1", "192.0.2.2")
+        make_balancer(WWW, "http://192.0.2.1:80/", "192.0.2.2"),
+        make_balancer(API, "192.0.2.1", "192.0.2.2"),
     )
     fail_endpoints(sim, "192.0.2.1")
     assert sim.command("force-up", "192.0.2.1", lb=WWW).ok

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.status.alerts.balancers import published_suffix
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.status.alerts.outage_setup import (
     WWW,
     fail_endpoints,
@@ -15,7 +15,7 @@ from tests.decide.status.alerts.outage_setup import (
 
 
 def test_unread_records_are_not_reported_as_missing() -> None:
-    lb_view = healthy_sim(balancer(WWW, "192.0.2.1")).status.loadbalancers[WWW]
+    lb_view = healthy_sim(make_balancer(WWW, "192.0.2.1")).status.loadbalancers[WWW]
     assert published_suffix(replace(lb_view, published=None)) == ""
     assert "no record of its own" in published_suffix(replace(lb_view, published=()))
 
@@ -41,7 +41,7 @@ def test_outage_alert_reports_rejected_withdrawals() -> None:
 
 
 def test_outage_alert_reports_a_flapping_address() -> None:
-    sim = healthy_sim(balancer(WWW, "192.0.2.1", "192.0.2.2"))
+    sim = healthy_sim(make_balancer(WWW, "192.0.2.1", "192.0.2.2"))
     for vote in ("down", "up", "down"):
         sim.vote_all({"192.0.2.1": vote})
         sim.wait(4)
@@ -50,14 +50,14 @@ def test_outage_alert_reports_a_flapping_address() -> None:
 
 
 def test_unknown_health_raises_no_alert_during_a_normal_start() -> None:
-    sim = ControllerSim(settings(balancer(WWW, "192.0.2.1"))).start()
+    sim = ControllerSim(settings(make_balancer(WWW, "192.0.2.1"))).start()
     assert "unknown" not in sim.alert_kinds()
     sim.wait(20)
     assert "unknown" in sim.alert_kinds()
 
 
 def test_address_that_several_names_never_published_is_reported_with_the_names() -> None:
-    lbs = [balancer(f"lb{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(2)]
+    lbs = [make_balancer(f"lb{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(2)]
     sim = ControllerSim(settings(*lbs)).start()
     sim.vote_all({"192.0.2.1": "down", "192.0.2.2": "up"})
     sim.wait(5)
@@ -70,7 +70,7 @@ def test_address_that_several_names_never_published_is_reported_with_the_names()
 
 
 def test_name_added_by_a_reload_raises_a_warning_only_if_its_checks_are_overdue() -> None:
-    www_lb, api_lb = balancer(WWW, "192.0.2.1"), balancer("api.example.org", "192.0.2.2")
+    www_lb, api_lb = make_balancer(WWW, "192.0.2.1"), make_balancer("api.example.org", "192.0.2.2")
 
     def unknown_alert_severities() -> list[str]:
         return [alert.severity for alert in sim.status.attention if alert.kind == "unknown"]
@@ -88,7 +88,7 @@ def test_name_added_by_a_reload_raises_a_warning_only_if_its_checks_are_overdue(
 
 
 def test_wait_for_a_new_address_is_a_warning_while_a_published_address_is_down() -> None:
-    sim = ControllerSim(settings(balancer(WWW, "192.0.2.1", "192.0.2.2", up_after_s=600.0)))
+    sim = ControllerSim(settings(make_balancer(WWW, "192.0.2.1", "192.0.2.2", up_after_s=600.0)))
     sim.publish(WWW, "192.0.2.1")
     sim.start()
     sim.vote_all({"192.0.2.1": "down", "192.0.2.2": "up"})

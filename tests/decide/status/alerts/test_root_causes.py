@@ -8,7 +8,7 @@ from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.model.dns.records import Failure
 from dnslb.model.views.status import AlertFacts, ZoneView
-from tests.decide.controller_sim import ControllerSim, balancer, settings
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.doubles.operations import make_alert
 
 FAILING_ZONE_VIEWS = {
@@ -109,7 +109,7 @@ def test_unreachable_name_server_alert_groups_only_its_own_zones() -> None:
 
 
 def test_several_failing_zones_of_one_provider_raise_one_alert() -> None:
-    lbs = [balancer(f"www.{zone}", "192.0.2.1") for zone in ("a.org", "b.org", "c.org")]
+    lbs = [make_balancer(f"www.{zone}", "192.0.2.1") for zone in ("a.org", "b.org", "c.org")]
     sim = ControllerSim(settings(*lbs), zones=("a.org", "b.org", "c.org")).start()
     sim.vote_all("up")
     sim.wait(5)
@@ -128,7 +128,7 @@ def test_several_failing_zones_of_one_provider_raise_one_alert() -> None:
 
 
 def test_zone_alert_carries_the_server_that_does_not_respond() -> None:
-    sim = ControllerSim(settings(balancer("www.example.org", "192.0.2.1")))
+    sim = ControllerSim(settings(make_balancer("www.example.org", "192.0.2.1")))
     sim.read_failures.append(Failure("temporary", "any text", silent_server="192.0.2.53:53"))
     sim.start()
     (alert,) = (candidate for candidate in sim.status.attention if candidate.kind == "zone-error")

@@ -13,9 +13,9 @@ from dnslb.model.operator_commands import Command
 from dnslbctl.client import Client, Reply
 from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.forms.base import parse_duration
-from dnslbctl.console.forms.membership import PREVIOUS_INDEX, add_member_form
+from dnslbctl.console.forms.membership import PREVIOUS_INDEX, build_add_member_form
 from dnslbctl.state.viewmodel import ViewModel
-from tests.dnslbctl.console.actions import submit, to_endpoint
+from tests.dnslbctl.console.actions import select_endpoint, submit
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_console_async
 from tests.dnslbctl.console.fault_proxy import fault_proxy
 from tests.dnslbctl.console.sample_data import RAFT_VIEW
@@ -41,7 +41,7 @@ def test_form_keeps_its_state_after_failover_to_another_member(
                 assert driver.form.query_one("#do", Button).disabled
                 await second_proxy.start()
                 await driver.wait_until(lambda: not driver.form.query_one("#do", Button).disabled)
-                assert driver.form_value() == "yes"
+                assert driver.focused_field_value() == "yes"
 
             clients = [Client(str(path), 10.0) for path in (first_proxy.path, second_proxy.path)]
             await run_console_async(DaemonConnection(clients), scenario)
@@ -54,7 +54,7 @@ def test_a_drain_is_prolonged_or_ended(daemon: Daemon) -> None:
     endpoint, lb = "http://203.0.113.13:80", "img.example.org"
 
     async def scenario(driver: ConsoleDriver) -> None:
-        await to_endpoint(driver, "drained")
+        await select_endpoint(driver, "drained")
         await driver.press("d")
         # At once: the field for the duration is there as soon as it is called for.
         await driver.press_at_once("j", "tab", "4", "h")
@@ -140,7 +140,7 @@ def test_invalid_duration_is_flagged(text: str) -> None:
 )
 def test_invalid_member_field_is_flagged(field: str, text: str) -> None:
     form_values = {"id": "fra-4", "address": "fra-4:3648", PREVIOUS_INDEX: "0"}
-    form = add_member_form(ViewModel(), "add_nonvoter")
+    form = build_add_member_form(ViewModel(), "add_nonvoter")
     assert not form.evaluate(form_values, ViewModel()).input_error
     assert form.evaluate({**form_values, field: text}, ViewModel()).input_error
 
@@ -159,7 +159,7 @@ def test_commands_work_with_older_daemon_without_preview(
     monkeypatch.setattr(DaemonConnection, "post", post)
 
     async def scenario(driver: ConsoleDriver) -> None:
-        await to_endpoint(driver, "www", "192.0.2.11")
+        await select_endpoint(driver, "www", "192.0.2.11")
         await driver.press("d")
         await driver.write("disk swap")
         await driver.wait_text("no preview", "type y to confirm")

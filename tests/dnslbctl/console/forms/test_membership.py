@@ -60,7 +60,7 @@ CONFIG_INDEX = "183911"
 INITIAL_ROLES = [(m.id, m.role) for m in RAFT_VIEW.members]
 
 
-async def wait_for_index(driver: ConsoleDriver) -> None:
+async def wait_for_config_index(driver: ConsoleDriver) -> None:
     """Wait until the form has fetched the index from the daemon."""
     await driver.wait_until(
         lambda: driver.form.query_one("#previous_index", Input).value == CONFIG_INDEX
@@ -100,7 +100,7 @@ COMMAND_CASES = [
     ),
     (open_snapshot_form, "snapshot", (), "snapshot written and log compacted"),
 ]
-EACH_CASE_SET = pytest.mark.parametrize(
+PARAMETRIZE_COMMAND_CASES = pytest.mark.parametrize(
     "orders",
     [COMMAND_CASES[::3], pytest.param(COMMAND_CASES, marks=pytest.mark.long)],
     ids=("some", "all"),
@@ -114,7 +114,7 @@ def test_membership_command_is_sent_and_result_is_shown(daemon: Daemon) -> None:
         for fill_form, name, arguments, expected_text in COMMAND_CASES:
             await fill_form(driver)
             if CONFIG_INDEX in arguments:
-                await wait_for_index(driver)
+                await wait_for_config_index(driver)
             await driver.wait_text(f"dnslbctl raft {name.replace('_', '-')}")
             await submit(driver)
             await driver.wait_text(expected_text, "Close")
@@ -132,7 +132,7 @@ def test_membership_command_is_sent_and_result_is_shown(daemon: Daemon) -> None:
     assert sent_commands == [(name, arguments) for _, name, arguments, _ in COMMAND_CASES]
 
 
-@EACH_CASE_SET
+@PARAMETRIZE_COMMAND_CASES
 def test_a_form_cancelled_sends_nothing(daemon: Daemon, orders: list[Any]) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         for fill_form, *_ in orders:
@@ -146,7 +146,7 @@ def test_a_form_cancelled_sends_nothing(daemon: Daemon, orders: list[Any]) -> No
     assert {c.name for c in daemon.fake_ops.cluster_commands} == {"get_configuration"}
 
 
-@EACH_CASE_SET
+@PARAMETRIZE_COMMAND_CASES
 def test_refused_command_keeps_form_open_for_correction(daemon: Daemon, orders: list[Any]) -> None:
     real_execute = daemon.fake_ops.execute
 
@@ -168,7 +168,7 @@ def test_refused_command_keeps_form_open_for_correction(daemon: Daemon, orders: 
     run_console(daemon.path, scenario)
 
 
-@EACH_CASE_SET
+@PARAMETRIZE_COMMAND_CASES
 def test_lost_response_is_not_reported_as_success(
     tmp_path: Path, daemon: Daemon, orders: list[Any]
 ) -> None:
@@ -178,7 +178,7 @@ def test_lost_response_is_not_reported_as_success(
         async with fault_proxy(tmp_path / "w", daemon.path) as proxy:
 
             async def scenario(driver: ConsoleDriver) -> None:
-                proxy.disconnect_on = "POST"  # the index is not reported either, and 0 stays
+                proxy.disconnect_trigger = "POST"  # the index is not reported either, and 0 stays
                 for fill_form, *_ in orders:
                     await fill_form(driver)
                     await submit(driver)
@@ -198,7 +198,7 @@ def test_lost_response_is_not_reported_as_success(
 def test_concurrent_configuration_change_causes_refusal(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         await fill_add_voter_form(driver)
-        await wait_for_index(driver)
+        await wait_for_config_index(driver)
         await driver.press("tab", "tab")
         await driver.press(*["backspace"] * 6)
         await driver.write("183000")

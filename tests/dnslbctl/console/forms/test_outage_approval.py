@@ -6,15 +6,15 @@ from dataclasses import replace
 
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command, CommandReply
-from dnslbctl.console.forms.approvals import bulk_approval_form
+from dnslbctl.console.forms.approvals import build_bulk_approval_form
 from dnslbctl.state.viewmodel import ViewModel
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.watch_events import populate_previews, snapshot_event
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import ep, lb, make_alert, make_change, make_status
+from tests.doubles.operations import ep, make_alert, make_change, make_lb_view, make_status
 
-NAMES = ("api", "img", "www")
-CHANGE_IDS = tuple(f"0000000{i}" for i in range(len(NAMES)))
+LB_NAMES = ("api", "img", "www")
+CHANGE_IDS = tuple(f"0000000{i}" for i in range(len(LB_NAMES)))
 HELD_CHANGES = tuple(
     make_change(
         change_id,
@@ -23,7 +23,7 @@ HELD_CHANGES = tuple(
         before=(f"192.0.{i}.1", f"192.0.{i}.2", f"192.0.{i}.3"),
         after=(f"192.0.{i}.3",),
     )
-    for i, (change_id, name) in enumerate(zip(CHANGE_IDS, NAMES, strict=True))
+    for i, (change_id, name) in enumerate(zip(CHANGE_IDS, LB_NAMES, strict=True))
 )
 OUTAGE_TEXT = "26 of 40 endpoints died at once: 20 withdrawn, 6 held"
 OUTAGE_ALERT = make_alert(kind="outage", subject="192.0.0.1")._replace(
@@ -33,7 +33,7 @@ HELD_ALERTS = tuple(
     make_alert(kind="held-withdrawal", subject=i)._replace(part_of="192.0.0.1") for i in CHANGE_IDS
 )
 STATUS = make_status(
-    *(lb(name, ep(f"tcp://192.0.{i}.1:80")) for i, name in enumerate(NAMES)),
+    *(make_lb_view(name, ep(f"tcp://192.0.{i}.1:80")) for i, name in enumerate(LB_NAMES)),
     changes=HELD_CHANGES,
     attention=(OUTAGE_ALERT, *HELD_ALERTS),
 )
@@ -43,14 +43,14 @@ def test_every_address_is_listed_and_only_these_are_approved() -> None:
     model = ViewModel()
     model.apply_event(snapshot_event(STATUS))
     alert = model.status["attention"][0]
-    form = bulk_approval_form(alert["sentence"], model.held_changes_of_alert(alert))
+    form = build_bulk_approval_form(alert["sentence"], model.held_changes_of_alert(alert))
     populate_previews(form, model, STATUS)
     evaluation = form.evaluate({"act": "approve"}, model)
     assert evaluation.request.body["subjects"] == [*CHANGE_IDS]
     assert evaluation.needs_confirmation
     effect_lines = ["".join(text for text, _ in line) for line in evaluation.effects]
     assert effect_lines[-3:] == [
-        f"{name} A  -192.0.{i}.1 -192.0.{i}.2" for i, name in enumerate(NAMES)
+        f"{name} A  -192.0.{i}.1 -192.0.{i}.2" for i, name in enumerate(LB_NAMES)
     ]
     # One recovers meanwhile, and another change is held instead, which was not shown.
     other_change = replace(HELD_CHANGES[0], id="ffffffff")

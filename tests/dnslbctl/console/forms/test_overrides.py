@@ -12,27 +12,27 @@ from textual.widgets import Button
 
 from dnslb.errors import CommandRefused
 from dnslb.model.operator_commands import Command, CommandReply
-from tests.dnslbctl.console.actions import fill_drain_form, reset_view, submit, to_endpoint
+from tests.dnslbctl.console.actions import fill_drain_form, reset_view, select_endpoint, submit
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_console_async
 from tests.dnslbctl.console.fault_proxy import FaultProxy, fault_proxy
 from tests.dnslbctl.console.sample_data import BUSY_STATUS, PAUSED_STATUS, RAFT_VIEW
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import NOW_WALL, ep, lb, make_status
+from tests.doubles.operations import NOW_WALL, ep, make_lb_view, make_status
 
 
 async def fill_force_form(driver: ConsoleDriver) -> None:
-    await to_endpoint(driver, "www", "192.0.2.11")
+    await select_endpoint(driver, "www", "192.0.2.11")
     await driver.press("f", "tab")
     await driver.write("it lies")
 
 
 async def fill_clear_form(driver: ConsoleDriver) -> None:
-    await to_endpoint(driver, "drained")
+    await select_endpoint(driver, "drained")
     await driver.press("c")
 
 
 async def fill_pause_form(driver: ConsoleDriver) -> None:
-    await to_endpoint(driver, "www", "192.0.2.11")
+    await select_endpoint(driver, "www", "192.0.2.11")
     await driver.press("p", "right", "tab")
     await driver.write("move")
 
@@ -79,14 +79,14 @@ COMMAND_CASES = [
 ]
 
 # The form handles a command's outcome in the same way for all commands.
-EACH_CASE_SET = pytest.mark.parametrize(
+PARAMETRIZE_COMMAND_CASES = pytest.mark.parametrize(
     "orders",
     [COMMAND_CASES[::4], pytest.param(COMMAND_CASES, marks=pytest.mark.long)],
     ids=("some", "all"),
 )
 
 
-@EACH_CASE_SET
+@PARAMETRIZE_COMMAND_CASES
 def test_escape_closes_form_without_sending_command(daemon: Daemon, orders: list[Any]) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         for fill_form, command in orders:
@@ -128,7 +128,7 @@ def test_command_is_sent_as_entered_and_can_be_corrected_if_refused(daemon: Daem
     ]
 
 
-@EACH_CASE_SET
+@PARAMETRIZE_COMMAND_CASES
 def test_form_without_leader_names_members_to_start(daemon: Daemon, orders: list[Any]) -> None:
     members = tuple(replace(m, reached=m.id == "fra-1", role="follower") for m in RAFT_VIEW.members)
 
@@ -148,7 +148,7 @@ def test_form_without_leader_names_members_to_start(daemon: Daemon, orders: list
     assert daemon.fake_ops.commands == []
 
 
-@EACH_CASE_SET
+@PARAMETRIZE_COMMAND_CASES
 def test_lost_response_is_not_reported_as_success(
     tmp_path: Path, daemon: Daemon, orders: list[Any]
 ) -> None:
@@ -156,7 +156,7 @@ def test_lost_response_is_not_reported_as_success(
         async with fault_proxy(tmp_path / "w", daemon.path) as proxy:
 
             async def scenario(driver: ConsoleDriver) -> None:
-                proxy.disconnect_on = "/commands"
+                proxy.disconnect_trigger = "/commands"
                 for fill_form, _ in orders:
                     await fill_form(driver)
                     await submit(driver)
@@ -180,16 +180,22 @@ def test_burst_of_keys_has_same_effect_as_slow_typing(daemon: Daemon) -> None:
 
     async def scenario(driver: ConsoleDriver) -> None:
         await driver.press_at_once("2", "G", "k", "d", *"disk", "tab", "home", "delete", "1")
-        await driver.wait_until(lambda: driver.form_count == 1 and driver.form_value() == "1h")
+        await driver.wait_until(
+            lambda: driver.form_count == 1 and driver.focused_field_value() == "1h"
+        )
         assert driver.form.values()["reason"] == "disk"
         await driver.wait_text("192.0.2.11 of www.example.org")
         await driver.press_at_once("escape", "3", "G", "n", *"ber-5", "down", *"b:1")
-        await driver.wait_until(lambda: driver.form_count == 1 and driver.form_value() == "b:1")
+        await driver.wait_until(
+            lambda: driver.form_count == 1 and driver.focused_field_value() == "b:1"
+        )
         assert driver.form.values()["id"] == "ber-5"
         await driver.press_at_once("escape", "3", "G", "j", "g", "m")
         await driver.wait_text("Demote a voter", "ams-3  voter, follower")
         await driver.press_at_once("escape", "2", "G", "k", "f", "j", "tab", "x", "y", "backspace")
-        await driver.wait_until(lambda: driver.form_count == 1 and driver.form_value() == "x")
+        await driver.wait_until(
+            lambda: driver.form_count == 1 and driver.focused_field_value() == "x"
+        )
         assert driver.form.values()["kind"] == "force-up"
         keys = (*"203.0.113.1x", "backspace", "2")
         await driver.press_at_once("escape", "2", "slash", *keys, "enter", "g", "d")
@@ -220,7 +226,7 @@ def test_resume_shows_what_will_be_written(daemon: Daemon) -> None:
 
 def test_risky_command_requires_typed_confirmation(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
-        await to_endpoint(driver, "api", "192.0.2.10")
+        await select_endpoint(driver, "api", "192.0.2.10")
         api_lb = BUSY_STATUS.loadbalancers["api.example.org"]
         strict_lb = replace(api_lb, min_published=3)
         daemon.fake_ops.set_status(
@@ -252,7 +258,7 @@ def test_risky_command_requires_typed_confirmation(daemon: Daemon) -> None:
 
 def test_last_healthy_endpoint_cannot_be_drained(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
-        await to_endpoint(driver, "shop", "198.51.100.12")
+        await select_endpoint(driver, "shop", "198.51.100.12")
         await driver.press("d")
         await driver.write("because")
         await driver.wait_text("cannot drain the last healthy endpoint")
@@ -285,7 +291,7 @@ def test_form_keeps_its_subject_when_rows_change(daemon: Daemon) -> None:
             for name, lb_view in BUSY_STATUS.loadbalancers.items()
             if name != "www.example.org"
         }
-        down_lb = lb("www.example.org", ep(WWW_URL, "down"))
+        down_lb = make_lb_view("www.example.org", ep(WWW_URL, "down"))
         daemon.fake_ops.set_status(
             replace(BUSY_STATUS, loadbalancers={**other_lbs_by_name, down_lb.name: down_lb})
         )
@@ -362,10 +368,10 @@ def test_form_shows_the_published_address_before_the_check(daemon: Daemon) -> No
     endpoint_view = endpoint_view._replace(
         endpoint=replace(endpoint_view.endpoint, address="192.0.2.7")
     )
-    daemon.fake_ops.set_status(make_status(lb("www.example.org", endpoint_view)))
+    daemon.fake_ops.set_status(make_status(make_lb_view("www.example.org", endpoint_view)))
 
     async def scenario(driver: ConsoleDriver) -> None:
-        await to_endpoint(driver, "192.0.2.7")
+        await select_endpoint(driver, "192.0.2.7")
         await driver.press("d")
         await driver.wait_text("192.0.2.7 of www.example.org, now up")
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from dnslbctl.console.panes.pane_heights import HeightDemand, allocate_heights
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
-from tests.dnslbctl.console.sample_data import BUSY_STATUS, RAFT_VIEW, log_entry
+from tests.dnslbctl.console.sample_data import BUSY_STATUS, RAFT_VIEW, make_log_entry
 from tests.dnslbctl.daemon import Daemon
 
 TERMINAL_SIZE = (160, 48)
@@ -26,7 +26,7 @@ def test_alerts_events_and_members_are_shown_in_full(daemon: Daemon) -> None:
         # Without a quorum, the summary below the members takes two lines.
         members = tuple(replace(m, reached=m.is_self or None) for m in RAFT_VIEW.members)
         daemon.fake_ops.members = replace(RAFT_VIEW, role="candidate", leader=None, members=members)
-        daemon.emit_event_soon(log_entry("verdict", message, 0))
+        daemon.emit_event_soon(make_log_entry("verdict", message, 0))
         await driver.wait_text("word39", "NO LEADER")
         assert message in widget_text(driver, "#events")
         assert BUSY_STATUS.attention[0].sentence in widget_text(driver, "#now").replace(
@@ -42,7 +42,9 @@ def test_alerts_events_and_members_are_shown_in_full(daemon: Daemon) -> None:
 def test_wrapped_rows_scroll_and_are_clicked_as_a_whole(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         for i in range(12):
-            daemon.emit_event_soon(log_entry("verdict", f"first{i}. {'filler ' * 14}last{i}.", 0))
+            daemon.emit_event_soon(
+                make_log_entry("verdict", f"first{i}. {'filler ' * 14}last{i}.", 0)
+            )
         await driver.press("5")
         await driver.wait_text("last11.")
         await driver.pilot.click("#events", offset=(30, 5))

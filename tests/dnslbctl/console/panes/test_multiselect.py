@@ -13,7 +13,7 @@ from tests.dnslbctl.console.actions import submit
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.sample_data import BUSY_STATUS
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import NOW_WALL, ep, lb, make_alert, make_change
+from tests.doubles.operations import NOW_WALL, ep, make_alert, make_change, make_lb_view
 
 WWW_URL, MAIL_URL = "http://192.0.2.11:80", "tcp://203.0.113.11:25"
 
@@ -28,7 +28,7 @@ async def mark_endpoint(driver: ConsoleDriver, *search_terms: str) -> None:
 def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daemon) -> None:
     """The failed row also stays marked."""
 
-    async def perform(command: Command, timeout_s: float) -> CommandReply:
+    async def perform_command(command: Command, timeout_s: float) -> CommandReply:
         daemon.fake_ops.commands.append((command, timeout_s))
         if command.subjects == (MAIL_URL,):
             raise CommandRefused("no, not this one")
@@ -55,7 +55,7 @@ def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daem
         await driver.press("escape")
         assert " marked" not in driver.text
 
-    with patch.object(daemon.fake_ops, "perform", perform):
+    with patch.object(daemon.fake_ops, "perform", perform_command):
         run_console(daemon.path, scenario)
     commands = sorted((replace(cmd, by="", id="") for cmd, _ in daemon.fake_ops.commands), key=str)
     assert commands == [
@@ -125,7 +125,7 @@ def test_a_site_is_drained_from_its_row(daemon: Daemon) -> None:
     endpoints[0] = endpoints[0]._replace(endpoint=replace(endpoints[0].endpoint, site="fra"))
     alert = make_alert("info", "site-degraded", "fra")
     daemon.fake_ops.set_status(
-        replace(BUSY_STATUS, attention=(alert,), loadbalancers={"a": lb("a", *endpoints)})
+        replace(BUSY_STATUS, attention=(alert,), loadbalancers={"a": make_lb_view("a", *endpoints)})
     )
 
     async def scenario(driver: ConsoleDriver) -> None:

@@ -12,7 +12,7 @@ from tests.dnslbctl.console.tmux import Tmux
 from tests.programs import require_program
 
 WIDTH, HEIGHT = 80, 24
-STYLES = ("", "1", "38;5;188;48;5;16", "1;38;5;188;48;5;16", "7")
+SGR_STYLES = ("", "1", "38;5;188;48;5;16", "1;38;5;188;48;5;16", "7")
 TEXT_FRAGMENTS = ("up", "down ", "     ", "─" * 12, "‖ drained", "中文", "e\u0301", "12s", " " * 30)
 
 
@@ -23,7 +23,7 @@ def random_frame(rng: random.Random) -> str:
         is_positioned = not chunks or rng.random() < 0.7
         chunks.append(f"\x1b[{row};{rng.randint(1, 20)}H" if is_positioned else "\n")
         for _ in range(rng.randint(1, 5)):
-            style = rng.choice(STYLES)
+            style = rng.choice(SGR_STYLES)
             text = rng.choice(TEXT_FRAGMENTS)[: WIDTH - 70 if is_positioned else None]
             chunks.append(f"\x1b[{style}m{text}\x1b[0m" if style else text)
         row += 1

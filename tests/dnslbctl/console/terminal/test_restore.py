@@ -47,14 +47,14 @@ class PtyConsole:
         os.close(slave_fd)
         self.output = b""
 
-    def wait_for(self, text: bytes) -> None:
+    def wait_for_output(self, text: bytes) -> None:
         deadline = time.monotonic() + WAIT_TIMEOUT_S
         while text not in self.output:
             assert time.monotonic() < deadline, self.output[-2000:]
             if select.select([self.master_fd], [], [], 0.1)[0]:
-                self._read()
+                self._read_output()
 
-    def _read(self) -> bool:
+    def _read_output(self) -> bool:
         try:
             data = os.read(self.master_fd, 65536)
         except OSError:  # the other end is closed
@@ -64,7 +64,7 @@ class PtyConsole:
 
     def wait_exit(self) -> int:
         deadline = time.monotonic() + WAIT_TIMEOUT_S
-        while not select.select([self.master_fd], [], [], 0.1)[0] or self._read():
+        while not select.select([self.master_fd], [], [], 0.1)[0] or self._read_output():
             if time.monotonic() > deadline:
                 self.process.kill()
                 raise AssertionError(f"it did not end: {self.output[-500:]!r}")
@@ -76,7 +76,7 @@ ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN = b"\x1b[?1049h", b"\x1b[?1049l"
 HIDE_CURSOR, SHOW_CURSOR = b"\x1b[?25l", b"\x1b[?25h"
 
 
-def is_restored(output: bytes) -> bool:
+def is_terminal_restored(output: bytes) -> bool:
     """Return whether the last sequences leave the alternate screen and show the cursor."""
     return output.rfind(LEAVE_ALT_SCREEN) > output.rfind(ENTER_ALT_SCREEN) and output.rfind(
         SHOW_CURSOR
@@ -92,7 +92,7 @@ def fail(self, key):
 rows.RowFormatter.alert_cells = fail"""
     terminal = PtyConsole(daemon, setup_code)
     assert terminal.wait_exit() == 1
-    assert is_restored(terminal.output)
+    assert is_terminal_restored(terminal.output)
     final_output = terminal.output[terminal.output.rfind(LEAVE_ALT_SCREEN) :]
     assert b"the console crashed (ValueError)" in final_output
     assert b"dnslbctl status" in final_output
@@ -103,18 +103,18 @@ rows.RowFormatter.alert_cells = fail"""
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGHUP])
 def test_signal_exits_with_0_and_restores_terminal(daemon: Daemon, signum: int) -> None:
     terminal = PtyConsole(daemon)
-    terminal.wait_for(b"ACTION REQUIRED")
+    terminal.wait_for_output(b"ACTION REQUIRED")
     terminal.process.send_signal(signum)
     assert terminal.wait_exit() == 0
-    assert is_restored(terminal.output)
+    assert is_terminal_restored(terminal.output)
 
 
 def test_q_exits_with_0_and_restores_terminal(daemon: Daemon) -> None:
     terminal = PtyConsole(daemon)
-    terminal.wait_for(b"ACTION REQUIRED")
+    terminal.wait_for_output(b"ACTION REQUIRED")
     os.write(terminal.master_fd, b"q")
     assert terminal.wait_exit() == 0
-    assert is_restored(terminal.output)
+    assert is_terminal_restored(terminal.output)
     assert b"Traceback" not in terminal.output
 
 
@@ -122,15 +122,15 @@ def test_screen_is_fully_redrawn_after_ctrl_z(daemon: Daemon) -> None:
     terminal = PtyConsole(daemon, "import dnslbctl.client; dnslbctl.client.QUIET_S = 60.0")
     expected_texts = (b"Endpoints", b"ACTION REQUIRED", b"Quit")
     for text in expected_texts:
-        terminal.wait_for(text)
+        terminal.wait_for_output(text)
     stat_path = Path(f"/proc/{terminal.process.pid}/stat")
     os.write(terminal.master_fd, b"\x1a")
     assert any(stat_path.read_text().rpartition(") ")[2].startswith("T") for _ in poll_attempts())
-    terminal.wait_for(LEAVE_ALT_SCREEN)
+    terminal.wait_for_output(LEAVE_ALT_SCREEN)
     terminal.output = b""
     terminal.process.send_signal(signal.SIGCONT)
     for text in expected_texts:
-        terminal.wait_for(text)
+        terminal.wait_for_output(text)
     os.write(terminal.master_fd, b"q")
     assert terminal.wait_exit() == 0
 
@@ -138,7 +138,7 @@ def test_screen_is_fully_redrawn_after_ctrl_z(daemon: Daemon) -> None:
 def test_console_exits_when_terminal_is_closed(daemon: Daemon) -> None:
     """It would otherwise keep running unseen, noticeable only by its load."""
     terminal = PtyConsole(daemon)
-    terminal.wait_for(b"ACTION REQUIRED")
+    terminal.wait_for_output(b"ACTION REQUIRED")
     os.close(terminal.master_fd)
     try:
         assert terminal.process.wait(WAIT_TIMEOUT_S) == 128 + signal.SIGHUP
@@ -163,8 +163,8 @@ def test_console_exits_with_3_if_socket_is_missing(daemon: Daemon) -> None:
 
 def test_dnslb_ascii_variable_forces_ascii_output(daemon: Daemon) -> None:
     terminal = PtyConsole(daemon, DNSLB_ASCII="1")
-    terminal.wait_for(b"ACTION REQUIRED")
-    terminal.wait_for(b"x CRITICAL")
+    terminal.wait_for_output(b"ACTION REQUIRED")
+    terminal.wait_for_output(b"x CRITICAL")
     os.write(terminal.master_fd, b"q")
     assert terminal.wait_exit() == 0
     assert terminal.output.isascii()

@@ -8,10 +8,10 @@ from textual.events import MouseScrollDown, MouseScrollUp
 from textual.widgets import Input
 
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
-from tests.dnslbctl.console.sample_data import BUSY_STATUS, endpoint_views, log_entry
+from tests.dnslbctl.console.sample_data import BUSY_STATUS, endpoint_views, make_log_entry
 from tests.dnslbctl.console.widgets.row_lists import cursor_line, row_list, with_balancer_down
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import lb, make_alert, make_status
+from tests.doubles.operations import make_alert, make_lb_view, make_status
 
 
 def test_the_cursor_follows_its_row(daemon: Daemon) -> None:
@@ -90,11 +90,11 @@ def test_cursor_stays_on_same_line_when_its_row_is_removed(daemon: Daemon) -> No
 def test_events_follow_while_the_cursor_is_on_the_first(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("5")
-        daemon.emit_event_soon(log_entry("verdict", "something new", 0))
+        daemon.emit_event_soon(make_log_entry("verdict", "something new", 0))
         await driver.wait_until(lambda: "something new" in cursor_line(driver))
         await driver.press("down")
         line_before = cursor_line(driver)
-        daemon.emit_event_soon(log_entry("verdict", "newer still", 0))
+        daemon.emit_event_soon(make_log_entry("verdict", "newer still", 0))
         await driver.wait_text("newer still")
         assert cursor_line(driver) == line_before
 
@@ -103,7 +103,7 @@ def test_events_follow_while_the_cursor_is_on_the_first(daemon: Daemon) -> None:
 
 def test_long_lists_are_scrolled(daemon: Daemon) -> None:
     large_status = make_status(
-        *(lb(f"n{i:03}", *endpoint_views(f"10.0.{i}", 4)) for i in range(200))
+        *(make_lb_view(f"n{i:03}", *endpoint_views(f"10.0.{i}", 4)) for i in range(200))
     )
     daemon.fake_ops.set_status(large_status)
 
@@ -161,7 +161,7 @@ def test_filter_fold_sort_and_zoom(daemon: Daemon) -> None:
         await driver.press("enter")
         assert row_list(driver).has_focus
         await driver.press("slash")
-        assert driver.form_value() == "SHOP down"
+        assert driver.focused_field_value() == "SHOP down"
         await driver.press("escape")
         assert len(row_list(driver).keys) == 21
         await driver.press("g", "left")

@@ -28,7 +28,7 @@ class LeaseModel:
 
     def __init__(self, seed: int, node_count: int = 3) -> None:
         self.rng = rng = random.Random(seed)
-        self.true_s = 0.0
+        self.true_time_s = 0.0
         self.messages: list[Message] = []
         self.trace: list[str] = []
         self.lease_count = 0
@@ -74,12 +74,12 @@ class LeaseModel:
                     self.deliver(message)
                 else:
                     self.messages.append(message)
-        self.true_s += self.rng.random() * 0.5
+        self.true_time_s += self.rng.random() * 0.5
 
     # --------------------------------------------------------- what an ablation may leave out
 
     def startup_lease_state(self, member: Member, lease_s: float) -> LeaseState:
-        now = member.clock(self.true_s)
+        now = member.clock(self.true_time_s)
         member.largest_lease_s = max(member.largest_lease_s, lease_s)
         return LeaseState.at_startup(
             member.id, now=now, lease_s=lease_s, longest_s=member.largest_lease_s
@@ -87,24 +87,28 @@ class LeaseModel:
 
     def promise(self, one: Member, lease_s: float, *, entries_only: bool) -> None:
         one.largest_lease_s = max(one.largest_lease_s, lease_s)
-        one.lease_state = one.lease_state.promise(now_boot=one.clock(self.true_s), lease_s=lease_s)
+        one.lease_state = one.lease_state.promise(
+            now_boot=one.clock(self.true_time_s), lease_s=lease_s
+        )
 
     def candidate_lease_state(self, one: Member, release: LeaseRelease | None) -> LeaseState:
         return one.lease_state.become_candidate(
-            one.term, now=one.clock(self.true_s), release=release
+            one.term, now=one.clock(self.true_time_s), release=release
         )
 
-    def read_vote(self, one: Member, message: Message) -> None:
-        now = one.clock(self.true_s)
+    def record_vote(self, one: Member, message: Message) -> None:
+        now = one.clock(self.true_time_s)
         one.lease_state = one.lease_state.record_vote(
             message.term, wait_s=message.value_s, now_boot=now
         )
 
     def begin_round(self, one: Member) -> None:
-        one.lease_state = one.lease_state.begin_heartbeat_round(now_boot=one.clock(self.true_s))
+        one.lease_state = one.lease_state.begin_heartbeat_round(
+            now_boot=one.clock(self.true_time_s)
+        )
 
-    def read_acknowledgement(self, one: Member, message: Message) -> None:
-        one.lease_state = one.lease_state.acknowledge(
+    def record_acknowledgement(self, one: Member, message: Message) -> None:
+        one.lease_state = one.lease_state.record_ack(
             message.source, term=message.term, round_number=message.round_number
         )
 
@@ -115,7 +119,7 @@ class LeaseModel:
         one.lease_state = one.lease_state.become_follower()
 
     def release(self, one: Member) -> LeaseRelease:
-        one.lease_state, release = one.lease_state.release(now_boot=one.clock(self.true_s))
+        one.lease_state, release = one.lease_state.release(now_boot=one.clock(self.true_time_s))
         return release
 
     def may_change_membership(self, member: Member) -> bool:
@@ -138,7 +142,9 @@ class LeaseModel:
         interval = one.lease_state.lease_interval(self.lease_voters(one))
         if interval is None:
             return None
-        return max(one.to_true_s(interval.begins_at), self.true_s), one.to_true_s(interval.ends_at)
+        return max(one.to_true_s(interval.begins_at), self.true_time_s), one.to_true_s(
+            interval.ends_at
+        )
 
     def check_no_overlap(self) -> None:
         intervals = [
@@ -152,13 +158,13 @@ class LeaseModel:
                 if min(end, other_end) - max(start, other_start) > 1e-7:
                     raise LeaseOverlapError(
                         f"{a} may write {start:.3f} to {end:.3f} and {b} {other_start:.3f} to "
-                        f"{other_end:.3f}, at {self.true_s:.3f}"
+                        f"{other_end:.3f}, at {self.true_time_s:.3f}"
                     )
 
     # ------------------------------------------------------------------------------- actions
 
     def log(self, text: str) -> None:
-        self.trace.append(f"{self.true_s:.3f} {text}")
+        self.trace.append(f"{self.true_time_s:.3f} {text}")
 
     def send(self, message: Message) -> None:
         self.messages.append(message)
@@ -174,7 +180,7 @@ class LeaseModel:
             return
         self.step_down(member, member.term + 1)
         member.voted_for, member.votes = member.id, {member.id}
-        member.campaigned_at = member.clock(self.true_s)
+        member.campaigned_at = member.clock(self.true_time_s)
         member.lease_state = self.candidate_lease_state(member, release)
         self.log(f"{member.id} stands in {member.term}{' by release' if release else ''}")
         log_length, last_term = len(member.log), member.log[-1][0]
@@ -184,7 +190,7 @@ class LeaseModel:
                     "ask",
                     member.id,
                     voter,
-                    self.true_s,
+                    self.true_time_s,
                     member.term,
                     log_length=log_length,
                     last_term=last_term,
@@ -216,16 +222,16 @@ class LeaseModel:
                         "append",
                         member.id,
                         peer_id,
-                        self.true_s,
+                        self.true_time_s,
                         member.term,
                         round_number,
                         value_s=member.lease_state.lease_s,
                         log=member.log,
                     )
                 )
-        self.commit(member)
+        self.advance_commit_index(member)
 
-    def commit(self, member: Member) -> None:
+    def advance_commit_index(self, member: Member) -> None:
         config = member.config()
         match_lengths = sorted(
             (member.match_length_by_member.get(voter, 0) for voter in config), reverse=True
@@ -251,10 +257,10 @@ class LeaseModel:
         if target != member.id:
             release = self.release(member)
             self.log(f"{member.id} releases {release.term} to {target}, owes {release.wait_s:.3f}")
-            message = Message("release", member.id, target, self.true_s, member.term)
+            message = Message("release", member.id, target, self.true_time_s, member.term)
             self.send(message._replace(value_s=release.wait_s))
 
-    def crash(self, member: Member) -> None:
+    def crash_and_restart(self, member: Member) -> None:
         self.log(f"{member.id} restarts")
         self.step_down(member, member.term)
         member.commit_index = 0
@@ -278,19 +284,19 @@ class LeaseModel:
             case "vote":
                 if member.lease_state.campaigning and message.term == member.term:
                     member.votes.add(message.source)
-                    self.read_vote(member, message)
+                    self.record_vote(member, message)
                     self.count_votes(member)
             case "append":
                 self.handle_append(member, message)
             case "answer":
                 if message.accepted:
-                    self.read_acknowledgement(member, message)
+                    self.record_acknowledgement(member, message)
                     if member.lease_state.leading and message.term == member.term:
                         match_length = max(
                             member.match_length_by_member.get(message.source, 0), message.log_length
                         )
                         member.match_length_by_member[message.source] = match_length
-                        self.commit(member)
+                        self.advance_commit_index(member)
 
     def vote(self, member: Member, message: Message) -> None:
         is_log_current = (message.last_term, message.log_length) >= (
@@ -302,12 +308,14 @@ class LeaseModel:
             if member.lease_state.campaigning:
                 return
             member.voted_for = message.source
-            remaining_s = member.lease_state.promised_lease_remaining_s(member.clock(self.true_s))
-            response = Message("vote", member.id, message.source, self.true_s, member.term)
+            remaining_s = member.lease_state.promised_lease_remaining_s(
+                member.clock(self.true_time_s)
+            )
+            response = Message("vote", member.id, message.source, self.true_time_s, member.term)
             self.send(response._replace(value_s=remaining_s))
 
     def handle_append(self, member: Member, message: Message) -> None:
-        response = Message("answer", member.id, message.source, self.true_s, member.term)
+        response = Message("answer", member.id, message.source, self.true_time_s, member.term)
         if message.term < member.term:
             self.send(response._replace(accepted=False))
             return
@@ -325,20 +333,20 @@ class LeaseModel:
         if roll < 0.82:
             return
         if roll < 0.92:
-            self.true_s += rng.random() * 0.2
+            self.true_time_s += rng.random() * 0.2
         elif roll < 0.94:
-            self.true_s += rng.random() * 1.2
+            self.true_time_s += rng.random() * 1.2
         else:
             boundaries: list[float] = []
             for member in self.members_by_id.values():
                 boundaries += self.interval(member) or ()
                 boundaries.append(member.to_true_s(member.lease_state.promised_until))
             future_boundaries = [
-                boundary for boundary in boundaries if self.true_s < boundary < math.inf
+                boundary for boundary in boundaries if self.true_time_s < boundary < math.inf
             ]
             if future_boundaries:
                 target_s = rng.choice(future_boundaries) + rng.choice([-0.05, -0.01, 0.0001])
-                self.true_s = max(self.true_s, target_s)
+                self.true_time_s = max(self.true_time_s, target_s)
 
     def deliver_new_messages(self, start_index: int, delivery_probability: float) -> None:
         """Deliver some of the messages that were just sent, and some of their replies, at once."""
@@ -349,7 +357,7 @@ class LeaseModel:
             for message in new_messages:
                 if self.rng.random() < delivery_probability:
                     if self.rng.random() < 0.1:
-                        self.true_s += self.rng.random() * 0.1
+                        self.true_time_s += self.rng.random() * 0.1
                     self.deliver(message)
                 else:
                     delayed_messages.append(message)
@@ -384,7 +392,7 @@ class LeaseModel:
         elif roll < 0.9 and leaders:
             self.transfer_leadership(rng.choice(leaders))
         elif roll < 0.95:
-            self.crash(chosen_member)
+            self.crash_and_restart(chosen_member)
         elif roll < 0.98:
             self.lose_contact(chosen_member)
         if roll >= 0.36:

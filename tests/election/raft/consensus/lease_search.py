@@ -65,7 +65,7 @@ class LeaseRules:
         lease_state.record_vote(message.term, wait_s=message.value_s, now_boot=at)
     )
     acknowledge: Callable[[LeaseState, Message, int], LeaseState] = (
-        lambda lease_state, message, at: lease_state.acknowledge(
+        lambda lease_state, message, at: lease_state.record_ack(
             message.source, term=message.term, round_number=message.round_number
         )
     )
@@ -110,7 +110,7 @@ def initial_state(crashes_max: int) -> ClusterState:
     return ClusterState(nodes, frozenset({Message("answer", "b", "a", 1, 1)}), 0, crashes_max)
 
 
-def search(
+def search_for_violation(
     rules: LeaseRules,
     *,
     states_max: int,

@@ -16,21 +16,21 @@ from dnslb.election.raft.consensus.log import (
     RaftServer,
     change_refusal_reason,
     decode_change,
+    encode_change,
     majority,
-    to_bytes,
 )
 from dnslb.errors import InvalidValue
 
 SERVER_A = RaftServer("a", "localhost:1", "voter", "aa")
 SERVER_B = RaftServer("b", "localhost:2", "voter", "bb")
 SERVER_C = RaftServer("c", "[::1]:3", "nonvoter", "cc")
-THREE_MEMBERS = RaftConfiguration("cd", 7, (SERVER_A, SERVER_B, SERVER_C))
+THREE_MEMBER_CONFIG = RaftConfiguration("cd", 7, (SERVER_A, SERVER_B, SERVER_C))
 
 
 def test_configuration_lists_voters_finds_members_and_computes_majorities() -> None:
-    assert THREE_MEMBERS.voters == {"a", "b"}
-    assert THREE_MEMBERS.member("c") == SERVER_C
-    assert THREE_MEMBERS.member("d") is None
+    assert THREE_MEMBER_CONFIG.voters == {"a", "b"}
+    assert THREE_MEMBER_CONFIG.member("c") == SERVER_C
+    assert THREE_MEMBER_CONFIG.member("d") is None
     assert [majority(voter_count) for voter_count in (1, 2, 3, 4, 5)] == [1, 2, 2, 3, 3]
 
 
@@ -39,8 +39,12 @@ def test_members_stay_sorted_and_ids_unique() -> None:
         SERVER_A,
         SERVER_B,
     )
-    assert THREE_MEMBERS.with_member(replace(SERVER_C, suffrage="voter")).voters == {"a", "b", "c"}
-    assert THREE_MEMBERS.without_member("b").members == (SERVER_A, SERVER_C)
+    assert THREE_MEMBER_CONFIG.with_member(replace(SERVER_C, suffrage="voter")).voters == {
+        "a",
+        "b",
+        "c",
+    }
+    assert THREE_MEMBER_CONFIG.without_member("b").members == (SERVER_A, SERVER_C)
 
 
 @pytest.mark.parametrize(
@@ -92,22 +96,29 @@ def test_invalid_cluster_configuration_is_rejected(
 @pytest.mark.parametrize(
     ("new_config", "reason"),
     [
-        (THREE_MEMBERS, "already has this membership"),
-        (replace(THREE_MEMBERS, cluster_id="ef"), "cluster id cannot be changed"),
-        (replace(THREE_MEMBERS, epoch=6), "cannot be lowered from 7"),
+        (THREE_MEMBER_CONFIG, "already has this membership"),
+        (replace(THREE_MEMBER_CONFIG, cluster_id="ef"), "cluster id cannot be changed"),
+        (replace(THREE_MEMBER_CONFIG, epoch=6), "cannot be lowered from 7"),
         (
-            THREE_MEMBERS.with_member(replace(SERVER_C, suffrage="voter")).without_member("b"),
+            THREE_MEMBER_CONFIG.with_member(replace(SERVER_C, suffrage="voter")).without_member(
+                "b"
+            ),
             "Only one voter can be added or removed at a time",
         ),
-        (THREE_MEMBERS.without_member("a"), "must remain a voter"),
-        (THREE_MEMBERS.with_member(replace(SERVER_A, suffrage="nonvoter")), "must remain a voter"),
-        (THREE_MEMBERS.with_member(replace(SERVER_C, incarnation="dd")), "Remove it first"),
+        (THREE_MEMBER_CONFIG.without_member("a"), "must remain a voter"),
+        (
+            THREE_MEMBER_CONFIG.with_member(replace(SERVER_A, suffrage="nonvoter")),
+            "must remain a voter",
+        ),
+        (THREE_MEMBER_CONFIG.with_member(replace(SERVER_C, incarnation="dd")), "Remove it first"),
     ],
 )
 def test_disallowed_membership_change_is_refused_with_a_reason(
     new_config: RaftConfiguration, reason: str
 ) -> None:
-    refusal = change_refusal_reason(ConfigurationChange(THREE_MEMBERS, new_config), leader="a")
+    refusal = change_refusal_reason(
+        ConfigurationChange(THREE_MEMBER_CONFIG, new_config), leader="a"
+    )
     assert refusal is not None
     assert reason in refusal
 
@@ -115,26 +126,36 @@ def test_disallowed_membership_change_is_refused_with_a_reason(
 @pytest.mark.parametrize(
     "new_config",
     [
-        THREE_MEMBERS.with_member(replace(SERVER_C, suffrage="voter")),
-        THREE_MEMBERS.without_member("c"),
-        THREE_MEMBERS.without_member("b"),
-        THREE_MEMBERS.with_member(replace(SERVER_B, address="other:9")),
-        THREE_MEMBERS.with_member(RaftServer("d", "h:4", "nonvoter", "dd")).without_member("c"),
-        replace(THREE_MEMBERS, epoch=8),
+        THREE_MEMBER_CONFIG.with_member(replace(SERVER_C, suffrage="voter")),
+        THREE_MEMBER_CONFIG.without_member("c"),
+        THREE_MEMBER_CONFIG.without_member("b"),
+        THREE_MEMBER_CONFIG.with_member(replace(SERVER_B, address="other:9")),
+        THREE_MEMBER_CONFIG.with_member(RaftServer("d", "h:4", "nonvoter", "dd")).without_member(
+            "c"
+        ),
+        replace(THREE_MEMBER_CONFIG, epoch=8),
     ],
 )
 def test_change_of_at_most_one_voter_is_allowed(new_config: RaftConfiguration) -> None:
-    assert change_refusal_reason(ConfigurationChange(THREE_MEMBERS, new_config), leader="a") is None
+    assert (
+        change_refusal_reason(ConfigurationChange(THREE_MEMBER_CONFIG, new_config), leader="a")
+        is None
+    )
 
 
 def test_membership_change_encoding_round_trips() -> None:
-    change = ConfigurationChange(RaftConfiguration(), THREE_MEMBERS)
-    assert decode_change(to_bytes(change)) == change
+    change = ConfigurationChange(RaftConfiguration(), THREE_MEMBER_CONFIG)
+    assert decode_change(encode_change(change)) == change
 
 
 @pytest.mark.parametrize(
     "malformed_bytes",
-    [b"", b"\x80", to_bytes(ConfigurationChange(THREE_MEMBERS, THREE_MEMBERS))[:-1], b"\xc1" * 9],
+    [
+        b"",
+        b"\x80",
+        encode_change(ConfigurationChange(THREE_MEMBER_CONFIG, THREE_MEMBER_CONFIG))[:-1],
+        b"\xc1" * 9,
+    ],
 )
 def test_malformed_membership_change_bytes_are_rejected(malformed_bytes: bytes) -> None:
     with pytest.raises(InvalidValue):
@@ -142,13 +163,13 @@ def test_malformed_membership_change_bytes_are_rejected(malformed_bytes: bytes) 
 
 
 def test_decoded_membership_change_is_validated() -> None:
-    corrupt_bytes = to_bytes(ConfigurationChange(RaftConfiguration(), THREE_MEMBERS)).replace(
-        b"nonvoter", b"gonvoter"
-    )
+    corrupt_bytes = encode_change(
+        ConfigurationChange(RaftConfiguration(), THREE_MEMBER_CONFIG)
+    ).replace(b"nonvoter", b"gonvoter")
     with pytest.raises(InvalidValue):
         decode_change(corrupt_bytes)
-    duplicate_address_data = to_bytes(
-        ConfigurationChange(RaftConfiguration(), THREE_MEMBERS)
+    duplicate_address_data = encode_change(
+        ConfigurationChange(RaftConfiguration(), THREE_MEMBER_CONFIG)
     ).replace(b"localhost:2", b"localhost:1")
     with pytest.raises(InvalidValue, match="the same address"):
         decode_change(duplicate_address_data)

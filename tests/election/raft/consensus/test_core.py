@@ -9,8 +9,8 @@ from dnslb.election.raft.consensus.lease import LAN_TIMINGS, promise_duration_s
 from dnslb.election.raft.consensus.log import (
     COMMAND_BYTES_MAX,
     RaftEntry,
-    opaque_command,
-    regular_command,
+    encode_opaque_command,
+    encode_regular_command,
 )
 from dnslb.election.raft.consensus.messages import (
     AppendEntries,
@@ -20,9 +20,14 @@ from dnslb.election.raft.consensus.messages import (
     RequestVoteReply,
     TimeoutNow,
 )
-from dnslb.election.raft.consensus.proposals import PENDING_MAX
+from dnslb.election.raft.consensus.proposals import PROPOSALS_MAX
 from dnslb.errors import CommandRefused, StoreError
-from tests.election.raft.member_harness import MemberHarness, configuration, fill_log, raft_server
+from tests.election.raft.member_harness import (
+    MemberHarness,
+    fill_log,
+    make_raft_config,
+    raft_server,
+)
 
 PROMISE_S = promise_duration_s(LAN_TIMINGS.lease_s)
 
@@ -113,11 +118,11 @@ def test_voters_are_those_of_the_newest_configuration_in_the_log() -> None:
     harness.acknowledge("b")
     harness.connect("c", "d")
     harness.record_effects(
-        harness.member.propose_configuration(configuration("abc"), harness.now)[1]
+        harness.member.propose_configuration(make_raft_config("abc"), harness.now)[1]
     )
     harness.acknowledge("b")
     harness.record_effects(
-        harness.member.propose_configuration(configuration("abcd"), harness.now)[1]
+        harness.member.propose_configuration(make_raft_config("abcd"), harness.now)[1]
     )  # not committed yet
     harness.wait(0.2)
     lease_before = harness.member.lease()
@@ -322,11 +327,11 @@ def test_heartbeat_round_confirms_leadership_without_a_disk_write() -> None:
 
 def test_member_reports_the_leader_and_the_last_contact_time() -> None:
     harness = MemberHarness("abc")
-    assert (harness.member.leader, harness.member.elections.last_contact_at) == (None, None)
+    assert (harness.member.leader, harness.member.elections.leader_contact_mono) == (None, None)
     harness.connect("b")
     harness.now_mono += 1
     harness.deliver_append("b", 1, 2, 0)
-    assert (harness.member.leader, harness.member.elections.last_contact_at) == (
+    assert (harness.member.leader, harness.member.elections.leader_contact_mono) == (
         "b",
         harness.now_mono,
     )
@@ -345,7 +350,9 @@ def test_member_reports_the_leader_and_the_last_contact_time() -> None:
 def test_opaque_command_is_logged_but_not_applied_to_the_state_machine() -> None:
     harness = MemberHarness("a")
     harness.wait(1)
-    [ticket], effects = harness.member.propose_all((opaque_command(b"anything"),), harness.now)
+    [ticket], effects = harness.member.propose_all(
+        (encode_opaque_command(b"anything"),), harness.now
+    )
     harness.record_effects(effects)
     assert (harness.proposal_results[-1].ticket, harness.proposal_results[-1].result) == (
         ticket,
@@ -359,7 +366,7 @@ def test_batched_proposals_share_one_write_and_have_separate_outcomes() -> None:
     harness = elected_leader()
     harness.acknowledge("b")
     batch_count = len(harness.store.batches)
-    commands = [regular_command(b"%d" % i, 1) for i in range(3)]
+    commands = [encode_regular_command(b"%d" % i, 1) for i in range(3)]
     tickets, effects = harness.member.propose_all(commands, harness.now)
     assert len(harness.store.batches) == batch_count + 1
     sent_appends = [
@@ -381,10 +388,11 @@ def test_batched_proposals_are_refused_all_or_nothing() -> None:
     last_index_before = harness.member.log.last
     with pytest.raises(CommandRefused, match="exceeds the limit of 1048576 bytes"):
         harness.member.propose_all(
-            (opaque_command(b"x"), opaque_command(bytes(COMMAND_BYTES_MAX))), harness.now
+            (encode_opaque_command(b"x"), encode_opaque_command(bytes(COMMAND_BYTES_MAX))),
+            harness.now,
         )
     with pytest.raises(CommandRefused, match="1024 commands are already pending"):
-        harness.member.propose_all([opaque_command(b"x")] * (PENDING_MAX + 1), harness.now)
+        harness.member.propose_all([encode_opaque_command(b"x")] * (PROPOSALS_MAX + 1), harness.now)
     assert (harness.member.log.last, len(harness.member.proposals.open_by_index)) == (
         last_index_before,
         0,
@@ -408,7 +416,9 @@ def test_removing_the_other_of_two_leaves_a_leader_that_decides_alone() -> None:
     harness = MemberHarness("ab")
     harness.become_leader("b")
     harness.acknowledge("b")
-    harness.record_effects(harness.member.propose_configuration(configuration("a"), harness.now)[1])
+    harness.record_effects(
+        harness.member.propose_configuration(make_raft_config("a"), harness.now)[1]
+    )
     assert harness.member.commit == harness.member.log.last
     harness.propose(b"alone")
     assert harness.state_machine.applied_commands == [b"alone"]
@@ -449,8 +459,8 @@ def test_downgraded_member_stops_at_an_unsupported_command_version() -> None:
     """It may not go on without a decision that all others have."""
     harness = MemberHarness(settings=RaftSettings(LAN_TIMINGS, command_version=2))
     harness.connect("b")
-    supported_entry = RaftEntry(regular_command(b"known", 2), 3, 1)
-    unsupported_entry = RaftEntry(regular_command(b"newer", 3), 4, 1)
+    supported_entry = RaftEntry(encode_regular_command(b"known", 2), 3, 1)
+    unsupported_entry = RaftEntry(encode_regular_command(b"newer", 3), 4, 1)
     harness.deliver_append("b", 1, 2, 0, supported_entry, unsupported_entry, commit_index=3)
     with pytest.raises(StoreError, match="version 3; this dnslb supports only up to 2"):
         harness.deliver_append("b", 1, 4, 1, commit_index=4)

@@ -8,10 +8,10 @@ import pytest
 
 from dnslb.election.raft.consensus.lease import (
     CLOCK_DRIFT_MAX,
+    HEARTBEAT_ROUNDS_MAX,
     LAN_TIMINGS,
     LEASE_S_MAX,
     PROMISE_S_MAX,
-    ROUNDS_MAX,
     TIMING_PROFILES,
     WAN_TIMINGS,
     LeaseRelease,
@@ -42,7 +42,7 @@ def leader_state(
 
 def acknowledged_by(state: LeaseState, *voters: str, round_number: int | None = None) -> LeaseState:
     for voter in voters:
-        state = state.acknowledge(
+        state = state.record_ack(
             voter, term=state.term, round_number=round_number or state.newest_round
         )
     return state
@@ -114,7 +114,7 @@ def test_an_acknowledgement_counts_only_for_its_term_and_round(
 ) -> None:
     """Rule 1.2 of `safety.md`."""
     state = leader_state(term=2).begin_heartbeat_round(now_boot=0.0)
-    assert state.acknowledge("b", term=term, round_number=round_number) == state
+    assert state.record_ack("b", term=term, round_number=round_number) == state
 
 
 def test_heartbeat_round_carries_the_lease_duration() -> None:
@@ -338,9 +338,9 @@ def test_lower_term_and_invalid_role_transitions_are_rejected() -> None:
 
 def test_round_history_is_bounded_and_dropped_rounds_grant_no_lease() -> None:
     state = leader_state()
-    for _ in range(ROUNDS_MAX + 10):
+    for _ in range(HEARTBEAT_ROUNDS_MAX + 10):
         state = state.begin_heartbeat_round(now_boot=1.0)
-    assert len(state.rounds) == ROUNDS_MAX
+    assert len(state.rounds) == HEARTBEAT_ROUNDS_MAX
     assert acknowledged_by(state, "b", round_number=3).lease_interval(VOTERS) is None
     assert (
         state.begin_heartbeat_round(now_boot=2.0).rounds

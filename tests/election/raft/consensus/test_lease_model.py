@@ -14,9 +14,9 @@ from tests.election.raft.consensus.lease_model import LeaseModel
 STEPS_BY_NODE_COUNT = {3: 70, 5: 140, 6: 160}
 MODEL_CLASSES = (
     LeaseModel,
-    ablations.MixedLeases,
-    ablations.StaticMembership,
-    ablations.StaticMixedLeases,
+    ablations.MixedLeaseModel,
+    ablations.StaticMembershipModel,
+    ablations.StaticMixedLeaseModel,
 )
 
 # The seed stands beside each rule because the search for it is long: the first history, of
@@ -24,9 +24,9 @@ MODEL_CLASSES = (
 FAILING_RUNS: dict[type[LeaseModel], tuple[int, int]] = {
     ablations.CountsFromResponse: (5, 2923),
     ablations.IgnoresClockDrift: (5, 2760),
-    ablations.OwnLeaseForOthers: (3, 11170),
+    ablations.PromisesOwnLeaseDuration: (3, 11170),
     ablations.IgnoresPromises: (5, 158),
-    ablations.WaitsForItselfOnly: (5, 982),
+    ablations.WaitsForOwnPromiseOnly: (5, 982),
     ablations.KeepsLeaseAfterRelease: (3, 7982),
     ablations.KeepsLeaseWithoutOwnPromise: (3, 101),
 }

@@ -8,11 +8,17 @@ import pytest
 from msgspec.structs import replace
 
 from dnslb.election.raft.consensus.lease import LeaseRelease, LeaseState
-from tests.election.raft.consensus.lease_search import LEASE_S, VOTERS, LeaseRules, Message, search
+from tests.election.raft.consensus.lease_search import (
+    LEASE_S,
+    VOTERS,
+    LeaseRules,
+    Message,
+    search_for_violation,
+)
 
 
 def counts_from_the_response(lease_state: LeaseState, message: Message, now: int) -> LeaseState:
-    acknowledged_state = lease_state.acknowledge(
+    acknowledged_state = lease_state.record_ack(
         message.source, term=message.term, round_number=message.round_number
     )
     confirmed_round = acknowledged_state.confirmed_round(VOTERS)
@@ -46,7 +52,7 @@ def promises_nothing_at_startup(member: str, now: int) -> LeaseState:
     return replace(initial_state, promised_until=-math.inf)
 
 
-def clears_its_promise(lease_state: LeaseState) -> LeaseState:
+def clear_promise(lease_state: LeaseState) -> LeaseState:
     return replace(lease_state, promised_until=-math.inf)
 
 
@@ -60,15 +66,13 @@ ABLATIONS = {
     "1.5 writes on after a release": LeaseRules(
         release=lambda state, now: (state, state.release(now_boot=now)[1])
     ),
-    "1.6 a closed stream clears": LeaseRules(
-        on_disconnect=clears_its_promise, allows_release=False
-    ),
+    "1.6 a closed stream clears": LeaseRules(on_disconnect=clear_promise, allows_release=False),
 }
 
 
 @pytest.mark.parametrize("rule", ABLATIONS)
 def test_omitting_any_lease_rule_allows_two_writers(rule: str) -> None:
-    result = search(
+    result = search_for_violation(
         ABLATIONS[rule], states_max=30_000, term_max=2, crashes_max=int("start" in rule)
     )
     assert result.violation_steps is not None, (
@@ -78,7 +82,7 @@ def test_omitting_any_lease_rule_allows_two_writers(rule: str) -> None:
 
 @pytest.mark.parametrize(("allows_release", "crashes_max"), [(True, 0), (False, 1)])
 def test_no_short_history_has_two_writers(allows_release: bool, crashes_max: int) -> None:
-    result = search(
+    result = search_for_violation(
         LeaseRules(allows_release=allows_release), states_max=10_000, crashes_max=crashes_max
     )
     assert result.violation_steps is None
@@ -89,7 +93,7 @@ def test_no_short_history_has_two_writers(allows_release: bool, crashes_max: int
 @pytest.mark.parametrize("allows_release", [True, False])
 @pytest.mark.parametrize("crashes_max", [0, 1])
 def test_no_longer_history_has_two_writers(allows_release: bool, crashes_max: int) -> None:
-    result = search(
+    result = search_for_violation(
         LeaseRules(allows_release=allows_release),
         states_max=300_000,
         ticks_max=4,
@@ -103,7 +107,7 @@ def test_no_longer_history_has_two_writers(allows_release: bool, crashes_max: in
 def test_exhaustive_search_of_two_terms_and_two_ticks_never_finds_two_writers(
     allows_release: bool,
 ) -> None:
-    result = search(
+    result = search_for_violation(
         LeaseRules(allows_release=allows_release), states_max=200_000, ticks_max=2, term_max=2
     )
     assert result.is_exhausted

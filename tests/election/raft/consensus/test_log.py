@@ -18,8 +18,8 @@ from dnslb.election.raft.consensus.log import (
     RaftServer,
     RaftSnapshot,
     bootstrap_entry,
-    configuration_command,
-    regular_command,
+    encode_config_command,
+    encode_regular_command,
 )
 from dnslb.election.raft.storage.sqlite_store import _find_inconsistency
 from dnslb.errors import InvalidValue, StoreError
@@ -32,7 +32,7 @@ TWO_MEMBER_CONFIG = ONE_MEMBER_CONFIG.with_member(SERVER_B)
 
 
 def make_entry(index: int, term: int = 1) -> RaftEntry:
-    return RaftEntry(regular_command(b"%d" % index, 1), index, term)
+    return RaftEntry(encode_regular_command(b"%d" % index, 1), index, term)
 
 
 def make_log(last_index: int = 5, commit_index: int = 3) -> tuple[RaftLog, MemoryStore]:
@@ -43,7 +43,7 @@ def make_log(last_index: int = 5, commit_index: int = 3) -> tuple[RaftLog, Memor
         bootstrap_entry(ONE_MEMBER_CONFIG),
         *(make_entry(index) for index in range(3, last_index + 1)),
     )
-    log.set_commit(commit_index)
+    log.set_commit_index(commit_index)
     log.sync()
     return log, store
 
@@ -68,7 +68,7 @@ def test_only_what_changed_is_written() -> None:
 
 def test_a_commit_index_waits_for_the_next_batch() -> None:
     log, store = make_log()
-    log.set_commit(5)
+    log.set_commit_index(5)
     log.sync()
     assert len(store.batches) == 1
     log.record_lease_duration(0.4)
@@ -94,7 +94,7 @@ def test_any_sequence_is_read_back_as_it_was() -> None:
             elif roll < 0.65 and log.last > log.hard_state.commit:
                 log.truncate_from(rng.randrange(log.hard_state.commit + 1, log.last + 1))
             elif roll < 0.75:
-                log.set_commit(rng.randrange(log.hard_state.commit, log.last + 1))
+                log.set_commit_index(rng.randrange(log.hard_state.commit, log.last + 1))
             elif roll < 0.8:
                 commit_index = log.hard_state.commit
                 term = log.term_at(commit_index)
@@ -152,7 +152,7 @@ def test_a_commit_index_neither_falls_nor_passes_the_log() -> None:
     log, _ = make_log()
     for index in (2, 6):
         with pytest.raises(RaftInvariantError, match="commit index"):
-            log.set_commit(index)
+            log.set_commit_index(index)
 
 
 def test_a_longer_lease_is_remembered_a_shorter_one_is_not() -> None:
@@ -170,7 +170,7 @@ def test_the_newest_configuration_counts_committed_or_not() -> None:
     log, store = make_log()
     log.append(
         RaftEntry(
-            configuration_command(ConfigurationChange(ONE_MEMBER_CONFIG, TWO_MEMBER_CONFIG)), 6, 1
+            encode_config_command(ConfigurationChange(ONE_MEMBER_CONFIG, TWO_MEMBER_CONFIG)), 6, 1
         )
     )
     assert (log.configuration, log.configuration_index) == (TWO_MEMBER_CONFIG, 6)
@@ -188,7 +188,7 @@ def test_configuration_of_another_cluster_is_refused() -> None:
     with pytest.raises(RaftInvariantError, match="belongs to cluster cc"):
         log.append(
             RaftEntry(
-                configuration_command(ConfigurationChange(ONE_MEMBER_CONFIG, foreign_config)), 6, 1
+                encode_config_command(ConfigurationChange(ONE_MEMBER_CONFIG, foreign_config)), 6, 1
             )
         )
     log, _ = make_log()

@@ -32,24 +32,24 @@ from dnslb.election.raft.consensus.messages import (
     RequestVoteReply,
     StaleTermMessage,
     TimeoutNow,
-    from_bytes,
-    to_bytes,
+    decode_message,
+    encode_message,
 )
 from dnslb.election.raft.network.handshake import (
     HELLO_BYTES_MAX,
-    MAGIC,
+    PROTOCOL_MAGIC,
     FrameReader,
     HandshakeRefusal,
     Hello,
     LocalIdentity,
     encode_frame,
-    encode_greeting_frame,
+    encode_handshake_frame,
     greeting_from_bytes,
-    is_removed,
+    is_peer_removed,
     refusal_reason,
 )
 from dnslb.errors import InvalidValue
-from tests.election.raft.member_harness import configuration, raft_entry
+from tests.election.raft.member_harness import make_raft_config, raft_entry
 
 # ------------------------------------------------------------------------------------- frames
 
@@ -86,7 +86,7 @@ def test_invalid_frame_length_is_rejected_before_the_body_arrives(length: int) -
 
 
 def test_first_magic_byte_differs_from_tls_and_text_protocols() -> None:
-    assert MAGIC[:1] not in {b"\x16", *(bytes((byte,)) for byte in range(0x20, 0x7F))}
+    assert PROTOCOL_MAGIC[:1] not in {b"\x16", *(bytes((byte,)) for byte in range(0x20, 0x7F))}
 
 
 # ----------------------------------------------------------------------------------- messages
@@ -94,7 +94,7 @@ def test_first_magic_byte_differs_from_tls_and_text_protocols() -> None:
 MESSAGES: list[Message] = [
     AppendEntries(3, 4, 0.4, 5, 6, 7, 2, (raft_entry(8, 3), raft_entry(9, 3))),
     AppendEntries(3, 4, 0.4, 5, 6, 7, 2),
-    InstallSnapshot(3, 4, 0.4, 5, 6, 2, configuration("abc"), 2, 9, 8, 0, b"state"),
+    InstallSnapshot(3, 4, 0.4, 5, 6, 2, make_raft_config("abc"), 2, 9, 8, 0, b"state"),
     AppendEntriesReply(3, 4, 5, 6, matches=True, snapshot=7, offset=8),
     RequestVote(3, 4, 5),
     RequestVoteReply(3, 0.25),
@@ -107,26 +107,26 @@ MESSAGES: list[Message] = [
 
 @pytest.mark.parametrize("message", MESSAGES, ids=str)
 def test_message_encoding_round_trips(message: Message) -> None:
-    assert from_bytes(to_bytes(message)) == message
+    assert decode_message(encode_message(message)) == message
 
 
 @given(st.binary(max_size=200))
 def test_arbitrary_bytes_decode_to_a_message_or_raise_invalid_value(data: bytes) -> None:
     with contextlib.suppress(InvalidValue):
-        assert to_bytes(from_bytes(data))
+        assert encode_message(decode_message(data))
 
 
 @given(st.sampled_from(MESSAGES), st.data())
 def test_corrupted_message_decodes_or_raises_invalid_value(
     message: Message, data: st.DataObject
 ) -> None:
-    corrupt_bytes = bytearray(to_bytes(message))
+    corrupt_bytes = bytearray(encode_message(message))
     for _ in range(data.draw(st.integers(1, 3))):
         corrupt_bytes[data.draw(st.integers(0, len(corrupt_bytes) - 1))] = data.draw(
             st.integers(0, 255)
         )
     with contextlib.suppress(InvalidValue):
-        assert to_bytes(from_bytes(bytes(corrupt_bytes)))
+        assert encode_message(decode_message(bytes(corrupt_bytes)))
 
 
 def nested_arrays(depth: int) -> bytes:
@@ -145,9 +145,11 @@ def nested_arrays(depth: int) -> bytes:
         AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (raft_entry(2, 1),) * (ENTRIES_MAX + 1)),
         AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (RaftEntry(b"", 2, 1),)),
         AppendEntries(1, 1, 0.4, 1, 1, 1, 1, (RaftEntry(bytes(COMMAND_BYTES_MAX + 1), 2, 1),)),
-        InstallSnapshot(1, 1, 0.4, 1, 1, 1, configuration("a"), 1, STATE_BYTES_MAX + 1, 0, 0, b""),
         InstallSnapshot(
-            1, 1, 0.4, 1, 1, 1, configuration("a"), 1, 9, 0, 0, bytes(CHUNK_BYTES_MAX + 1)
+            1, 1, 0.4, 1, 1, 1, make_raft_config("a"), 1, STATE_BYTES_MAX + 1, 0, 0, b""
+        ),
+        InstallSnapshot(
+            1, 1, 0.4, 1, 1, 1, make_raft_config("a"), 1, 9, 0, 0, bytes(CHUNK_BYTES_MAX + 1)
         ),
         RequestVoteReply(1, -0.1),
         RequestVoteReply(1, PROMISE_S_MAX * 1.01),
@@ -157,7 +159,7 @@ def nested_arrays(depth: int) -> bytes:
 )
 def test_a_message_beyond_a_bound_is_refused(message: Message) -> None:
     with pytest.raises(InvalidValue):
-        from_bytes(to_bytes(message))
+        decode_message(encode_message(message))
 
 
 @pytest.mark.parametrize(
@@ -166,19 +168,19 @@ def test_a_message_beyond_a_bound_is_refused(message: Message) -> None:
 )
 def test_malformed_message_bytes_are_rejected(malformed_bytes: bytes) -> None:
     with pytest.raises(InvalidValue):
-        from_bytes(malformed_bytes)
+        decode_message(malformed_bytes)
 
 
 def test_the_largest_message_fits_its_frame() -> None:
     largest_entry = RaftEntry(bytes(COMMAND_BYTES_MAX), 2**61, 2**61)
     filler_entry = RaftEntry(bytes(BATCH_BYTES_MAX // (ENTRIES_MAX - 1)), 2**61, 2**61)
     entries = (*([filler_entry] * (ENTRIES_MAX - 1)), largest_entry)
-    assert len(to_bytes(AppendEntries(1, 1, 0.4, 1, 1, 1, 1, entries))) <= MESSAGE_BYTES_MAX
+    assert len(encode_message(AppendEntries(1, 1, 0.4, 1, 1, 1, 1, entries))) <= MESSAGE_BYTES_MAX
 
 
 # ---------------------------------------------------------------------------------- greetings
 
-LOCAL_IDENTITY = LocalIdentity("a", "ab", "c1", 1, configuration("abc"))
+LOCAL_IDENTITY = LocalIdentity("a", "ab", "c1", 1, make_raft_config("abc"))
 WAITING_IDENTITY = LocalIdentity("d", "dd", "", 1, RaftConfiguration())
 
 
@@ -193,10 +195,10 @@ def test_greetings_round_trip_within_their_size_limit() -> None:
         make_hello(),
         longest_hello,
         HandshakeRefusal("x" * 500),
-        LOCAL_IDENTITY.hello("b"),
+        LOCAL_IDENTITY.build_hello("b"),
     ):
         reader = FrameReader(HELLO_BYTES_MAX)
-        reader.feed(encode_greeting_frame(greeting))
+        reader.feed(encode_handshake_frame(greeting))
         [payload] = reader.frames()
         assert greeting_from_bytes(payload) == greeting
 
@@ -222,10 +224,10 @@ def test_arbitrary_bytes_decode_to_a_greeting_or_raise_invalid_value(data: bytes
 )
 def test_greeting_with_an_invalid_field_is_rejected(hello_fields: dict[str, Any]) -> None:
     with pytest.raises(InvalidValue):
-        greeting_from_bytes(encode_greeting_frame(make_hello(**hello_fields))[4:])
+        greeting_from_bytes(encode_handshake_frame(make_hello(**hello_fields))[4:])
 
 
-LEADER_AFTER_REMOVAL = replace(
+LEADER_IDENTITY_AFTER_REMOVAL = replace(
     LOCAL_IDENTITY, is_leader=True, removal_text_by_id={"z": "by eve (index 9)"}
 )
 
@@ -233,18 +235,18 @@ LEADER_AFTER_REMOVAL = replace(
 @pytest.mark.parametrize(
     ("identity", "hello_fields", "is_reported_removed"),
     [
-        (LEADER_AFTER_REMOVAL, {"id": "z"}, True),
-        (LEADER_AFTER_REMOVAL, {"id": "z", "cluster_id": ""}, False),
-        (LEADER_AFTER_REMOVAL, {"id": "z", "cluster_id": "c2"}, False),
-        (LEADER_AFTER_REMOVAL, {"id": "b"}, False),
-        (replace(LEADER_AFTER_REMOVAL, is_leader=False), {"id": "z"}, False),
+        (LEADER_IDENTITY_AFTER_REMOVAL, {"id": "z"}, True),
+        (LEADER_IDENTITY_AFTER_REMOVAL, {"id": "z", "cluster_id": ""}, False),
+        (LEADER_IDENTITY_AFTER_REMOVAL, {"id": "z", "cluster_id": "c2"}, False),
+        (LEADER_IDENTITY_AFTER_REMOVAL, {"id": "b"}, False),
+        (replace(LEADER_IDENTITY_AFTER_REMOVAL, is_leader=False), {"id": "z"}, False),
         (replace(WAITING_IDENTITY, is_leader=True), {"id": "z", "cluster_id": ""}, False),
     ],
 )
 def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
     identity: LocalIdentity, hello_fields: dict[str, Any], is_reported_removed: bool
 ) -> None:
-    assert is_removed(identity, make_hello(**hello_fields)) is is_reported_removed
+    assert is_peer_removed(identity, make_hello(**hello_fields)) is is_reported_removed
 
 
 @pytest.mark.parametrize(
@@ -275,12 +277,12 @@ def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
             "z is not a member of this",
         ),
         (
-            LEADER_AFTER_REMOVAL,
+            LEADER_IDENTITY_AFTER_REMOVAL,
             {"id": "z"},
             "z was removed from this cluster by eve (index 9): stop z",
         ),
         (
-            LEADER_AFTER_REMOVAL,
+            LEADER_IDENTITY_AFTER_REMOVAL,
             {"id": "z", "cluster_id": ""},
             "z is not a member of this cluster: stop z, or add it with dnslbctl raft add_voter z",
         ),

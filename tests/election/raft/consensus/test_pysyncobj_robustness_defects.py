@@ -20,7 +20,7 @@ from dnslb.election.raft.consensus.log import (
     ConfigurationChange,
     RaftEntry,
     RaftInvariantError,
-    configuration_command,
+    encode_config_command,
 )
 from dnslb.election.raft.consensus.messages import (
     AppendEntries,
@@ -34,22 +34,22 @@ from dnslb.election.raft.consensus.replication import INFLIGHT_MAX
 from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.member_harness import (
     MemberHarness,
-    configuration,
     fill_log,
+    make_raft_config,
     snapshot_chunks,
 )
 
 # ------------------------------------------------------------------------------------------ 10
 
 
-@pytest.mark.parametrize("new_config", [configuration("bc"), configuration("bc", "a")])
+@pytest.mark.parametrize("new_config", [make_raft_config("bc"), make_raft_config("bc", "a")])
 def test_nonvoter_never_starts_an_election(new_config: object) -> None:
     """Defect 10 of pysyncobj."""
     harness = MemberHarness("abc")
     harness.connect("b", "c")
-    change = ConfigurationChange(configuration("abc"), new_config)  # type: ignore[arg-type]
+    change = ConfigurationChange(make_raft_config("abc"), new_config)  # type: ignore[arg-type]
     harness.deliver_append(
-        "b", 1, 2, 0, RaftEntry(configuration_command(change), 3, 1), commit_index=3
+        "b", 1, 2, 0, RaftEntry(encode_config_command(change), 3, 1), commit_index=3
     )
     for _ in range(10):
         harness.wait(2)
@@ -163,7 +163,7 @@ def test_entries_after_an_installed_snapshot_are_kept() -> None:
 def test_a_member_far_behind_is_not_flooded() -> None:
     """Defect 12 of pysyncobj."""
     harness = MemberHarness(
-        "abc", settings=RaftSettings(LAN_TIMINGS, compact_every=10, keep_entries=2)
+        "abc", settings=RaftSettings(LAN_TIMINGS, compact_after=10, keep_entries=2)
     )
     harness.become_leader("b")
     for i in range(30):
@@ -189,13 +189,13 @@ def test_a_member_far_behind_is_not_flooded() -> None:
 def test_readded_member_is_probed_before_it_is_sent_a_snapshot() -> None:
     """Defect 12 of pysyncobj."""
     harness = MemberHarness(
-        "abc", settings=RaftSettings(LAN_TIMINGS, compact_every=10, keep_entries=2)
+        "abc", settings=RaftSettings(LAN_TIMINGS, compact_after=10, keep_entries=2)
     )
     harness.become_leader("b", "c")
     harness.acknowledge("b")
     harness.acknowledge("c")
     harness.record_effects(
-        harness.member.propose_configuration(configuration("ab"), harness.now)[1]
+        harness.member.propose_configuration(make_raft_config("ab"), harness.now)[1]
     )
     for i in range(30):
         harness.acknowledge("b")
@@ -204,7 +204,7 @@ def test_readded_member_is_probed_before_it_is_sent_a_snapshot() -> None:
     assert harness.member.log.first > 10
     harness.sent_messages.clear()
     harness.record_effects(
-        harness.member.propose_configuration(configuration("abc"), harness.now)[1]
+        harness.member.propose_configuration(make_raft_config("abc"), harness.now)[1]
     )
     assert harness.sent_of_type(InstallSnapshot, "c") == []
     assert [message.prev_index for message in harness.sent_of_type(AppendEntries, "c")] == [
@@ -374,14 +374,14 @@ def test_pickle_is_never_called(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("load", "loads", "dump", "dumps"):
         monkeypatch.setattr(upstream, name, fail_on_pickle)
     harness = MemberHarness(
-        "abc", settings=RaftSettings(LAN_TIMINGS, compact_every=5, keep_entries=2)
+        "abc", settings=RaftSettings(LAN_TIMINGS, compact_after=5, keep_entries=2)
     )
     harness.become_leader("b")
     for i in range(20):
         harness.propose(b"%d" % i)
         harness.acknowledge("b")
     harness.record_effects(
-        harness.member.propose_configuration(configuration("abc", "d"), harness.now)[1]
+        harness.member.propose_configuration(make_raft_config("abc", "d"), harness.now)[1]
     )
     harness.restart()
     chunks = snapshot_chunks(b"s", 400, harness.member.term + 1)
@@ -398,7 +398,7 @@ def test_reply_from_a_removed_member_is_ignored() -> None:
     term = harness.become_leader("b", "c")
     harness.acknowledge("b")
     harness.record_effects(
-        harness.member.propose_configuration(configuration("ab"), harness.now)[1]
+        harness.member.propose_configuration(make_raft_config("ab"), harness.now)[1]
     )
     harness.acknowledge("c")
     harness.receive("z", AppendEntriesReply(term, 1, 1, 5, matches=True))

@@ -12,7 +12,7 @@ import pytest
 
 from dnslb.election.raft.consensus.context import RaftSettings
 from dnslb.election.raft.consensus.lease import LAN_TIMINGS, WAN_TIMINGS, promise_duration_s
-from dnslb.election.raft.consensus.log import ConfigurationChange, RaftEntry, configuration_command
+from dnslb.election.raft.consensus.log import ConfigurationChange, RaftEntry, encode_config_command
 from dnslb.election.raft.consensus.messages import (
     InstallSnapshot,
     PreVote,
@@ -24,8 +24,8 @@ from dnslb.election.raft.consensus.messages import (
 from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.member_harness import (
     MemberHarness,
-    configuration,
     fill_log,
+    make_raft_config,
     raft_entry,
     raft_server,
 )
@@ -39,13 +39,13 @@ def test_only_one_membership_change_can_be_in_progress() -> None:
     harness.become_leader("b")
     propose_configuration = harness.member.propose_configuration
     with pytest.raises(CommandRefused, match="cannot change the membership yet"):
-        propose_configuration(configuration("abc", "d"), harness.now)
+        propose_configuration(make_raft_config("abc", "d"), harness.now)
     harness.acknowledge("b")
-    harness.record_effects(propose_configuration(configuration("abc", "d"), harness.now)[1])
+    harness.record_effects(propose_configuration(make_raft_config("abc", "d"), harness.now)[1])
     with pytest.raises(CommandRefused, match="not committed yet"):
-        propose_configuration(configuration("abc", "de"), harness.now)
+        propose_configuration(make_raft_config("abc", "de"), harness.now)
     harness.acknowledge("b")
-    harness.record_effects(propose_configuration(configuration("abcd"), harness.now)[1])
+    harness.record_effects(propose_configuration(make_raft_config("abcd"), harness.now)[1])
 
 
 def test_membership_change_may_differ_by_only_one_voter() -> None:
@@ -55,9 +55,9 @@ def test_membership_change_may_differ_by_only_one_voter() -> None:
     harness.acknowledge("b")
     with pytest.raises(CommandRefused, match="Only one voter can be added or removed at a time"):
         harness.member.propose_configuration(
-            configuration("ab", "").with_member(raft_server("d")), harness.now
+            make_raft_config("ab", "").with_member(raft_server("d")), harness.now
         )
-    assert harness.member.configuration == configuration("abc")
+    assert harness.member.configuration == make_raft_config("abc")
 
 
 # ------------------------------------------------------------------------------------------- 2
@@ -125,7 +125,7 @@ def test_leader_steps_down_on_a_reply_from_a_newer_term() -> None:
 def test_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
     """Defect 4 of pysyncobj."""
     harness = MemberHarness(
-        "a", settings=RaftSettings(LAN_TIMINGS, compact_every=10**6, keep_entries=2)
+        "a", settings=RaftSettings(LAN_TIMINGS, compact_after=10**6, keep_entries=2)
     )
     harness.wait(1)
     for i in range(9):
@@ -217,7 +217,7 @@ def test_entries_not_matched_against_the_leader_are_not_committed() -> None:
     harness.connect("c")
     harness.deliver_append("c", 3, 2, 0, commit_index=120)
     assert harness.member.commit == 2
-    chunk = InstallSnapshot(3, 2, 0.4, 2, 50, 2, configuration("abcde"), 2, 99, 0, 0, b"begin")
+    chunk = InstallSnapshot(3, 2, 0.4, 2, 50, 2, make_raft_config("abcde"), 2, 99, 0, 0, b"begin")
     harness.receive("c", chunk)
     assert harness.member.commit == 2
     assert harness.state_machine.applied_commands == []
@@ -233,7 +233,7 @@ def test_restart_uses_the_latest_membership_even_if_uncommitted() -> None:
     ticket = 0
     for nonvoters, voters in (("b", "a"), ("", "ab"), ("c", "ab")):
         ticket, effects = harness.member.propose_configuration(
-            configuration(voters, nonvoters), harness.now
+            make_raft_config(voters, nonvoters), harness.now
         )
         harness.record_effects(effects)
         if voters == "ab" and not nonvoters:
@@ -242,7 +242,7 @@ def test_restart_uses_the_latest_membership_even_if_uncommitted() -> None:
             harness.acknowledge("b")
     assert ticket
     harness.restart()
-    assert harness.member.configuration == configuration("ab", "c")
+    assert harness.member.configuration == make_raft_config("ab", "c")
     harness.wait(30)
     assert harness.member.role == "follower"
     assert harness.member.term == 1
@@ -252,11 +252,11 @@ def test_truncated_membership_change_is_reverted() -> None:
     """Defect 7 of pysyncobj."""
     harness = MemberHarness("abc")
     harness.connect("b", "c")
-    change = ConfigurationChange(configuration("abc"), configuration("abcd"))
-    harness.deliver_append("b", 1, 2, 0, RaftEntry(configuration_command(change), 3, 1))
-    assert harness.member.configuration == configuration("abcd")
+    change = ConfigurationChange(make_raft_config("abc"), make_raft_config("abcd"))
+    harness.deliver_append("b", 1, 2, 0, RaftEntry(encode_config_command(change), 3, 1))
+    assert harness.member.configuration == make_raft_config("abcd")
     harness.deliver_append("c", 2, 2, 0, raft_entry(3, 2))
-    assert harness.member.configuration == configuration("abc")
+    assert harness.member.configuration == make_raft_config("abc")
 
 
 # ------------------------------------------------------------------------------------------- 8

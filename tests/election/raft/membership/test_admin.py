@@ -7,25 +7,25 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from dnslb.election.raft.membership.admin import MembershipChanges, why_not_electable
+from dnslb.election.raft.membership.admin import MembershipManager, why_not_electable
 from dnslb.errors import CommandRefused
 from tests.election.raft.memory_store import MemoryStore
-from tests.election.raft.nodes import NodeCluster, RunningNode, node_cluster
+from tests.election.raft.nodes import NodeCluster, SimulatedHost, node_cluster
 
 Clock = trio.testing.MockClock
 
 
-def membership_changes(leader: RunningNode) -> MembershipChanges:
+def make_membership_manager(leader: SimulatedHost) -> MembershipManager:
     assert leader.node is not None
-    return MembershipChanges(leader.node)
+    return MembershipManager(leader.node)
 
 
 async def add_voter(
-    cluster: NodeCluster, leader: RunningNode, member_id: str, **kwargs: float
+    cluster: NodeCluster, leader: SimulatedHost, member_id: str, **kwargs: float
 ) -> int:
     if member_id not in cluster.nodes_by_id:
         await cluster.start(member_id)
-    admin = membership_changes(leader)
+    admin = make_membership_manager(leader)
     return await admin.add(member_id, f"{member_id}:1", "voter", **kwargs)  # type: ignore[arg-type]
 
 
@@ -45,7 +45,7 @@ async def test_adding_an_existing_voter_changes_nothing(autojump_clock: Clock) -
         config_index = await add_voter(cluster, leader, "b")
         last_index = leader.member.log.last
         assert await add_voter(cluster, leader, "b") == config_index
-        assert await membership_changes(leader).add("a", "a:1", "voter") == config_index
+        assert await make_membership_manager(leader).add("a", "a:1", "voter") == config_index
         assert leader.member.log.last == last_index
 
 
@@ -53,7 +53,7 @@ async def test_unreachable_node_is_not_added(autojump_clock: Clock) -> None:
     async with node_cluster() as (_, leader):
         last_index = leader.member.log.last
         with pytest.raises(CommandRefused, match="cannot be reached"):
-            await membership_changes(leader).add("b", "b:1", "voter")
+            await make_membership_manager(leader).add("b", "b:1", "voter")
         assert leader.member.log.last == last_index
 
 
@@ -63,7 +63,7 @@ async def test_node_that_does_not_catch_up_is_removed_again(
     async with node_cluster("b") as (cluster, leader):
         await cluster.start("c")
 
-        admin = membership_changes(leader)
+        admin = make_membership_manager(leader)
         monkeypatch.setattr(admin, "_is_caught_up", lambda _: False)
         with pytest.raises(
             CommandRefused,
@@ -88,7 +88,7 @@ async def test_add_with_a_mismatched_id_or_address_is_refused(
     async with node_cluster("b") as (cluster, leader):
         await cluster.start("c")
         with pytest.raises(CommandRefused, match=message):
-            await membership_changes(leader).add(member_id, address, "voter")
+            await make_membership_manager(leader).add(member_id, address, "voter")
 
 
 async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refused(
@@ -96,11 +96,11 @@ async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refuse
 ) -> None:
     async with node_cluster("b", "c") as (cluster, leader):
         await cluster.stop("c")
-        cluster.nodes_by_id["c"] = RunningNode("c", MemoryStore("ee"))
+        cluster.nodes_by_id["c"] = SimulatedHost("c", MemoryStore("ee"))
         await cluster.start("c")
         with pytest.raises(CommandRefused, match="remove-server c` first"):
             await add_voter(cluster, leader, "c")
-        await membership_changes(leader).remove("c")
+        await make_membership_manager(leader).remove("c")
         await add_voter(cluster, leader, "c")
         assert leader.member.configuration.voters == {"a", "b", "c"}
 
@@ -114,7 +114,7 @@ async def test_a_member_of_another_cluster_is_refused(autojump_clock: Clock) -> 
         with pytest.raises(
             CommandRefused, match=r"z belongs to cluster c2, not to this cluster \(c1"
         ):
-            await membership_changes(leader).add("z", "z:1", "voter")
+            await make_membership_manager(leader).add("z", "z:1", "voter")
 
 
 async def test_older_member_that_reads_all_commands_may_join_and_is_listed(
@@ -141,7 +141,7 @@ async def test_a_member_of_an_older_version_is_refused(autojump_clock: Clock) ->
         leader = await cluster.wait_leader()
         await cluster.start("z")
         with pytest.raises(CommandRefused, match="z runs an older dnslb release than the leader"):
-            await membership_changes(leader).add("z", "z:1", "voter")
+            await make_membership_manager(leader).add("z", "z:1", "voter")
 
 
 async def test_membership_change_with_a_stale_previous_index_is_refused(
@@ -149,7 +149,7 @@ async def test_membership_change_with_a_stale_previous_index_is_refused(
 ) -> None:
     async with node_cluster("b", "c") as (_, leader):
         await trio.sleep(1)
-        admin, now = membership_changes(leader), leader.member.log.configuration_index
+        admin, now = make_membership_manager(leader), leader.member.log.configuration_index
         with pytest.raises(CommandRefused, match=rf"INDEX is 2, but .* at log index {now}"):
             await admin.demote("b", previous_index=2)
         new_index = await admin.demote("b", previous_index=now)
@@ -161,7 +161,7 @@ async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
     autojump_clock: Clock,
 ) -> None:
     async with node_cluster("b", "c", "d") as (cluster, leader):
-        admin = membership_changes(leader)
+        admin = make_membership_manager(leader)
         await cluster.stop("d")
         await trio.sleep(0.45)
         with pytest.raises(CommandRefused, match="is not a member"):
@@ -182,7 +182,7 @@ async def test_follower_refuses_a_membership_change_immediately(autojump_clock: 
         await trio.sleep(1)
         started_at = trio.current_time()
         with pytest.raises(CommandRefused, match="b is not the leader; the leader is a"):
-            await membership_changes(cluster.nodes_by_id["b"]).demote("c")
+            await make_membership_manager(cluster.nodes_by_id["b"]).demote("c")
         assert trio.current_time() == started_at
 
 

@@ -19,7 +19,7 @@ from dnslb.election.raft.consensus.log import RaftServer
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock
-WAITING_KIND = "raft-waiting"
+WAITING_ALERT_KIND = "raft-waiting"
 
 
 @asynccontextmanager
@@ -33,7 +33,7 @@ async def unstarted_cluster(directory: Path, member_ids: str = "abc") -> AsyncIt
         nursery.cancel_scope.cancel()
 
 
-async def lose_disk(cluster: RaftCluster, name: str) -> None:
+async def kill_and_wipe_member(cluster: RaftCluster, name: str) -> None:
     """Its disk is lost, and it starts again with the same configuration."""
     await cluster.kill(cluster.daemons_by_name[name])
     shutil.rmtree(cluster.directory / name)
@@ -54,7 +54,9 @@ async def test_bootstrap_waits_until_all_members_are_reachable(
             await trio.sleep(10)
             assert not lease_holders(cluster)
         first_name, last_name = start_order[0], start_order[2]
-        alert_text = cluster.daemons_by_name[first_name].alerts_by_key[WAITING_KIND, first_name]
+        alert_text = cluster.daemons_by_name[first_name].alerts_by_key[
+            WAITING_ALERT_KIND, first_name
+        ]
         assert alert_text.startswith(f"bootstrap is waiting for {last_name},")
         assert "connection refused" in alert_text
         await cluster.open(last_name)
@@ -67,7 +69,7 @@ async def test_bootstrap_waits_until_all_members_are_reachable(
         await trio.sleep(3)
         for daemon in cluster.daemons_by_name.values():
             assert daemon.member.node.member.configuration.voters == set("abc")
-            assert (WAITING_KIND, daemon.name) not in daemon.alerts_by_key
+            assert (WAITING_ALERT_KIND, daemon.name) not in daemon.alerts_by_key
         # From now on two are enough, also after a start.
         for name in start_order:
             await cluster.kill(cluster.daemons_by_name[name])
@@ -102,18 +104,18 @@ async def test_member_that_lost_its_disk_waits_to_be_added(
         await harness.wait_for_lease_holder()
         await trio.sleep(2)
         cluster = harness.daemons_by_name["b"].member.view().cluster_id
-        await lose_disk(harness, "a")
+        await kill_and_wipe_member(harness, "a")
         await harness.open("a")
         await trio.sleep(30)
         daemon_a = harness.daemons_by_name["a"]
         assert daemon_a.member.view().leader is None
         assert (
             f"the cluster {cluster}, to which b already belongs"
-            in daemon_a.alerts_by_key[WAITING_KIND, "a"]
+            in daemon_a.alerts_by_key[WAITING_ALERT_KIND, "a"]
         )
         assert (
             "remove-server a; then dnslbctl raft add-voter a a:1"
-            in daemon_a.advice[WAITING_KIND, "a"]
+            in daemon_a.advice[WAITING_ALERT_KIND, "a"]
         )
         leader = await harness.wait_for_lease_holder(excluded_name="a")
         # One of three, and a knows nothing any more.
@@ -128,7 +130,7 @@ async def test_member_that_lost_its_disk_waits_to_be_added(
         await leader.run_raft_command("add_voter", "a", "a:1", "0")
         await trio.sleep(2)
         assert daemon_a.member.view().cluster_id == cluster
-        assert (WAITING_KIND, "a") not in daemon_a.alerts_by_key
+        assert (WAITING_ALERT_KIND, "a") not in daemon_a.alerts_by_key
 
 
 @pytest.mark.parametrize("waits_for_bootstrap", [True, False])
@@ -170,7 +172,7 @@ async def test_host_that_fails_during_bootstrap_can_be_left_out(
         cluster.isolate(cluster.daemons_by_name["c"])
         await trio.sleep(10)
         assert not lease_holders(cluster)
-        assert daemon_a.alerts_by_key[WAITING_KIND, "a"].startswith(
+        assert daemon_a.alerts_by_key[WAITING_ALERT_KIND, "a"].startswith(
             "bootstrap is waiting for c to catch up with the leader"
         )
         leader = next(
@@ -196,7 +198,7 @@ async def test_bootstrap_after_losing_all_disks_creates_a_new_epoch(
             epochs.add(lease.token.epoch)
             await trio.sleep(5)
             for name in "abc":
-                await lose_disk(cluster, name)
+                await kill_and_wipe_member(cluster, name)
         assert len(epochs) == 2
 
 
@@ -211,7 +213,7 @@ class FaultInjector:
         self.rng = random.Random(seed)
         self.names = sorted(cluster.initial_members)
         self.wiped_hosts: set[str] = set()
-        self.wiped_max = self.rng.randrange(len(self.names))
+        self.wiped_hosts_max = self.rng.randrange(len(self.names))
         self.writer_cluster_ids: set[str] = set()
 
     async def run(self) -> None:
@@ -235,7 +237,9 @@ class FaultInjector:
                 cluster.isolated_names.discard(daemon.name)
             await cluster.kill(daemon)
             daemon.leases.clear()
-            may_lose_disk = name in self.names and len(self.wiped_hosts | {name}) <= self.wiped_max
+            may_lose_disk = (
+                name in self.names and len(self.wiped_hosts | {name}) <= self.wiped_hosts_max
+            )
             if fault == "lose" and may_lose_disk:
                 self.wiped_hosts.add(name)
                 shutil.rmtree(daemon.directory)
@@ -313,7 +317,8 @@ async def test_bootstrap_alert_gives_the_step_for_the_actual_failure(
         daemon_a = await cluster.open("a")
         await trio.sleep(5)
         assert (
-            "a expected member b, but reached member c" in daemon_a.alerts_by_key[WAITING_KIND, "a"]
+            "a expected member b, but reached member c"
+            in daemon_a.alerts_by_key[WAITING_ALERT_KIND, "a"]
         )
-        assert daemon_a.advice[WAITING_KIND, "a"] == "check the id and address given for b"
+        assert daemon_a.advice[WAITING_ALERT_KIND, "a"] == "check the id and address given for b"
         nursery.cancel_scope.cancel()

@@ -13,7 +13,7 @@ from dnslb.election.raft.membership import admin
 from dnslb.election.raft.membership.admin import ARG_COUNTS, LEADER_COMMANDS, MUTATING_COMMANDS
 from dnslb.errors import CommandRefused
 from dnslb.model.views.status import StatusAlert
-from tests.election.raft.commands import log_index_of, refusal_message, suffrage_by_member
+from tests.election.raft.commands import expect_command_refused, log_index_of, suffrage_by_member
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock
@@ -56,7 +56,7 @@ async def test_a_nonvoter_is_added_promoted_and_demoted(
         assert suffrage_by_member(daemon_a)["c"] == "nonvoter"
         log_index_of(await daemon_a.run_raft_command("add_voter", "c", "c:1", "0"))
         assert suffrage_by_member(daemon_a)["c"] == "voter"
-        assert "dnslbctl raft demote-voter" in await refusal_message(
+        assert "dnslbctl raft demote-voter" in await expect_command_refused(
             daemon_a, "add_nonvoter", "c", "c:1", "0"
         )
         first_index = log_index_of(await daemon_a.run_raft_command("demote_voter", "c", "0"))
@@ -71,24 +71,28 @@ async def test_unreachable_or_misidentified_node_is_not_added(
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
         last_index = daemon_a.member.node.member.log.last
-        assert "c:1 cannot be reached" in await refusal_message(
+        assert "c:1 cannot be reached" in await expect_command_refused(
             daemon_a, "add_voter", "c", "c:1", "0"
         )
         await cluster.open("d")
-        assert "expected member c, but reached member d" in await refusal_message(
+        assert "expected member c, but reached member d" in await expect_command_refused(
             daemon_a, "add_voter", "c", "d:1", "0"
         )
-        assert "b:1 is already the address of the member b" in await refusal_message(
+        assert "b:1 is already the address of the member b" in await expect_command_refused(
             daemon_a, "add_voter", "c", "b:1", "0"
         )
-        assert "host:port" in await refusal_message(daemon_a, "add_voter", "c", "nowhere", "0")
-        assert "a whole number" in await refusal_message(daemon_a, "add_voter", "d", "d:1", "-1")
-        assert "PREVIOUS_INDEX is 99" in await refusal_message(
+        assert "host:port" in await expect_command_refused(
+            daemon_a, "add_voter", "c", "nowhere", "0"
+        )
+        assert "a whole number" in await expect_command_refused(
+            daemon_a, "add_voter", "d", "d:1", "-1"
+        )
+        assert "PREVIOUS_INDEX is 99" in await expect_command_refused(
             daemon_a, "add_voter", "d", "d:1", "99"
         )
         foreign_daemon = await cluster.open("e", should_bootstrap=True)
         assert foreign_daemon.member.view().role == "follower"
-        assert "e belongs to cluster" in await refusal_message(
+        assert "e belongs to cluster" in await expect_command_refused(
             daemon_a, "add_voter", "e", "e:1", "0"
         )
         assert daemon_a.member.node.member.log.last == last_index
@@ -105,7 +109,7 @@ async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refuse
         log_index_of(await daemon_a.run_raft_command("add_voter", "c", "c:1", "0"))
         daemon_c.directory.rename(tmp_path / "lost")
         await cluster.open("c")
-        assert "remove-server c` first" in await refusal_message(
+        assert "remove-server c` first" in await expect_command_refused(
             daemon_a, "add_voter", "c", "c:1", "0"
         )
         log_index_of(await daemon_a.run_raft_command("remove_server", "c", "0"))
@@ -119,7 +123,7 @@ async def test_duplicate_id_error_advises_a_new_id_if_the_member_is_running(
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         cluster.daemons_by_name["d"] = RaftDaemon("c", tmp_path / "other", place="d")
         await cluster.open("d")
-        assert await refusal_message(daemon_a, "add_voter", "c", "d:1", "0") == (
+        assert await expect_command_refused(daemon_a, "add_voter", "c", "d:1", "0") == (
             "Two instances have the id c: the member running at c:1, and the instance at d:1. "
             "Give the instance at d:1 a different instance-identifier."
         )
@@ -132,7 +136,7 @@ async def test_node_that_does_not_catch_up_is_removed_again(
         daemon_c = await cluster.open("c")
         monkeypatch.setattr(daemon_a.member.node.member, "match_of", lambda peer: 0)
         started_at = trio.current_time()
-        message = await refusal_message(daemon_a, "add_voter", "c", "c:1", "0")
+        message = await expect_command_refused(daemon_a, "add_voter", "c", "c:1", "0")
         assert trio.current_time() - started_at >= admin.CATCH_UP_TIMEOUT_S
         assert "c did not catch up with the leader's log within 20 s." in message
         assert message.endswith("The membership is unchanged.")
@@ -165,13 +169,15 @@ async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await cluster.kill(cluster.daemons_by_name["c"])
         await trio.sleep(2)
-        assert await refusal_message(daemon_a, "remove_server", "b", "0") == (
+        assert await expect_command_refused(daemon_a, "remove_server", "b", "0") == (
             "after this change, the cluster would have 2 voters with a quorum of 2, but only 1 can "
             "be reached (a), so no leader could be elected. "
             "First start the other voters, or remove those that are permanently lost."
         )
-        assert "a quorum of 2" in await refusal_message(daemon_a, "demote_voter", "b", "0")
-        assert "d is not a member" in await refusal_message(daemon_a, "remove_server", "d", "0")
+        assert "a quorum of 2" in await expect_command_refused(daemon_a, "demote_voter", "b", "0")
+        assert "d is not a member" in await expect_command_refused(
+            daemon_a, "remove_server", "d", "0"
+        )
         assert "check that c is running" in daemon_a.advice["raft-refused", "c"]
         await trio.sleep(11)
         assert daemon_a.alerts_by_key["raft-silent", "c"] == (
@@ -185,10 +191,12 @@ async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
         assert ("raft-silent", "c") not in daemon_a.alerts_by_key
         log_index_of(await daemon_a.run_raft_command("remove_server", "b", "0"))
         assert suffrage_by_member(daemon_a) == {"a": "voter"}
-        assert "only voter; without it" in await refusal_message(
+        assert "only voter; without it" in await expect_command_refused(
             daemon_a, "remove_server", "a", "0"
         )
-        assert "only voter; without it" in await refusal_message(daemon_a, "demote_voter", "a", "0")
+        assert "only voter; without it" in await expect_command_refused(
+            daemon_a, "demote_voter", "a", "0"
+        )
 
 
 async def test_removing_the_leader_is_completed_by_its_successor(
@@ -231,10 +239,10 @@ async def test_leadership_transfer_reports_and_logs_the_new_leader(
             "leadership_transfer_to_server", "a", "a:1"
         )
         assert self_transfer_reply.lines == ('id: "a"', 'address: "a:1"', "term: 1")
-        assert "address of b is b:1" in await refusal_message(
+        assert "address of b is b:1" in await expect_command_refused(
             daemon_a, "leadership_transfer_to_server", "b", "c:1"
         )
-        assert "not a member" in await refusal_message(
+        assert "not a member" in await expect_command_refused(
             daemon_a, "leadership_transfer_to_server", "d", "d:1"
         )
         reply = await cluster.daemons_by_name["c"].run_raft_command(
@@ -259,11 +267,11 @@ async def test_async_gives_a_token_that_can_be_awaited_and_forgotten(
         reply = await daemon_b.run_raft_command("add_voter", "c", "c:1", "0", in_background=True)
         token = str(reply.values["operation_token"])
         assert reply.lines == (f'operation_token: "{token}"',)
-        assert "still running" in await refusal_message(daemon_b, "forget", token)
+        assert "still running" in await expect_command_refused(daemon_b, "forget", token)
         assert log_index_of(await daemon_b.run_raft_command("await", token)) > 0
         assert suffrage_by_member(daemon_a)["c"] == "voter"
         assert (await daemon_b.run_raft_command("forget", token)).lines == ("ok",)
-        assert "unknown operation token" in await refusal_message(daemon_b, "await", token)
+        assert "unknown operation token" in await expect_command_refused(daemon_b, "await", token)
         with pytest.raises(CommandRefused, match="does not support --async"):
             await daemon_b.run_raft_command("stats", in_background=True)
 
@@ -283,7 +291,9 @@ async def test_each_member_reports_its_own_indexes_and_stats(
         await trio.sleep(0.2)
         assert log_index_of(await daemon_b.run_raft_command("last_index")) == last_index
         assert log_index_of(await daemon_b.run_raft_command("applied_index")) == last_index
-        assert "65536 bytes" in await refusal_message(daemon_a, "apply_log", "x" * 70_000, "")
+        assert "65536 bytes" in await expect_command_refused(
+            daemon_a, "apply_log", "x" * 70_000, ""
+        )
         assert (await daemon_a.run_raft_command("state")).lines == ("state: LEADER",)
         assert (await daemon_b.run_raft_command("state")).lines == ("state: FOLLOWER",)
         now_nano = daemon_a.clock.now().wall * 1e9
@@ -315,8 +325,8 @@ async def test_unknown_command_or_wrong_argument_count_is_refused(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (_, daemon_a):
-        assert "unknown raft command 'elect'" in await refusal_message(daemon_a, "elect")
-        assert "add_voter takes 3 arguments, not 1" in await refusal_message(
+        assert "unknown raft command 'elect'" in await expect_command_refused(daemon_a, "elect")
+        assert "add_voter takes 3 arguments, not 1" in await expect_command_refused(
             daemon_a, "add_voter", "b"
         )
         assert len(ARG_COUNTS) == 20
@@ -334,7 +344,7 @@ async def test_a_member_that_is_alone_records_its_new_address(
         await daemon_a.run_raft_command("add_voter", "a", "a:1", "0")
         await cluster.open("b")
         await daemon_a.run_raft_command("add_voter", "b", "b:1", "0")
-        assert "raft leadership-transfer" in await refusal_message(
+        assert "raft leadership-transfer" in await expect_command_refused(
             daemon_a, "add_voter", "a", "elsewhere:1", "0"
         )
 

@@ -10,7 +10,7 @@ import trio.testing
 
 from dnslb.api.codec import to_time
 from dnslb.election.raft.network.peer_messages import MemberRemovedMessage
-from tests.election.raft.commands import log_index_of, refusal_message
+from tests.election.raft.commands import expect_command_refused, log_index_of
 from tests.election.raft.daemons import raft_cluster
 
 Clock = trio.testing.MockClock
@@ -46,7 +46,7 @@ async def test_removed_member_reports_its_removal_and_who_requested_it(
         assert [event for event in daemon_c.events if event[0] == "membership"].count(
             ("membership", alert_text)
         ) == 1
-        assert "c was removed from its cluster" in await refusal_message(daemon_c, "barrier")
+        assert "c was removed from its cluster" in await expect_command_refused(daemon_c, "barrier")
         assert (
             "from c, which was removed from this cluster by eve"
             in daemon_a.alerts_by_key["raft-refused", "c"]
@@ -84,7 +84,7 @@ async def test_member_removed_while_down_learns_of_it_at_its_next_start(
                 await cluster.kill(daemon)
         await trio.sleep(10)
         assert ("raft-no-leader", "c") in daemon_c.alerts_by_key
-        assert "c cannot find a leader" in await refusal_message(daemon_c, "barrier")
+        assert "c cannot find a leader" in await expect_command_refused(daemon_c, "barrier")
 
 
 async def test_refused_member_is_not_reported_as_unreachable(
@@ -116,9 +116,9 @@ async def test_refused_member_is_not_reported_as_unreachable(
 async def test_list_of_removed_members_is_bounded(autojump_clock: Clock, tmp_path: Path) -> None:
     async with raft_cluster(tmp_path) as (_, daemon_a):
         for i in range(200):
-            daemon_a.member._removals.receive(MemberRemovedMessage(f"m{i}", "eve", i, 0.0))
+            daemon_a.member._removal_notifier.receive(MemberRemovedMessage(f"m{i}", "eve", i, 0.0))
         assert len(daemon_a.member.node.removal_text_by_id) == 64
         assert "m199" in daemon_a.member.node.removal_text_by_id
         # A leader has not been removed, whatever a peer claims.
-        daemon_a.member._removals.receive(MemberRemovedMessage("a", "eve", 1, 0.0))
+        daemon_a.member._removal_notifier.receive(MemberRemovedMessage("a", "eve", 1, 0.0))
         assert daemon_a.member.view().role == "leader"

@@ -13,7 +13,7 @@ from dnslb.election.raft.membership import admin
 from dnslb.errors import CommandRefused
 from dnslb.model.operator_commands import Pause, SetPause
 from dnslb.model.state.stored_state import StoredState
-from tests.election.raft.commands import refusal_message, suffrage_by_member
+from tests.election.raft.commands import expect_command_refused, suffrage_by_member
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock
@@ -33,7 +33,7 @@ async def test_node_catching_up_to_become_a_voter_is_shown_as_staging(
     async with raft_cluster(tmp_path, "b") as (cluster, daemon_a), trio.open_nursery() as nursery:
         await cluster.open("c")
         prevent_catch_up(daemon_a, monkeypatch)
-        nursery.start_soon(refusal_message, daemon_a, "add_voter", "c", "c:1", "0")
+        nursery.start_soon(expect_command_refused, daemon_a, "add_voter", "c", "c:1", "0")
         await trio.sleep(2)
         assert suffrage_by_member(daemon_a)["c"] == "staging"
         await trio.sleep(admin.CATCH_UP_TIMEOUT_S)
@@ -48,7 +48,7 @@ async def test_failed_promotion_leaves_a_nonvoter_at_its_old_address(
         cluster.daemons_by_name["c2"] = await cluster.open("c")
         await daemon_a.run_raft_command("add_nonvoter", "c", "c:1", "0")
         prevent_catch_up(daemon_a, monkeypatch)
-        message = await refusal_message(daemon_a, "add_voter", "c", address, "0")
+        message = await expect_command_refused(daemon_a, "add_voter", "c", address, "0")
         assert message == (
             "c did not catch up with the leader's log within 20 s. The membership is unchanged."
         )
@@ -69,7 +69,7 @@ async def test_failed_promotion_reports_its_cause(
             return await real_commit(new_config)
 
         monkeypatch.setattr(daemon_a.member._membership, "_commit_configuration", refuse_promotion)
-        assert await refusal_message(daemon_a, "add_voter", "c", "c:1", "0") == (
+        assert await expect_command_refused(daemon_a, "add_voter", "c", "c:1", "0") == (
             "Nothing is voted on today. The membership is unchanged."
         )
         assert suffrage_by_member(daemon_a) == {"a": "voter", "b": "voter"}
@@ -90,7 +90,7 @@ async def test_unconfirmed_rollback_is_not_reported_as_done(
 
         monkeypatch.setattr(daemon_a.member._membership, "_commit_configuration", fail_rollback)
         with trio.fail_after(admin.CATCH_UP_TIMEOUT_S + 6):
-            message = await refusal_message(daemon_a, "add_voter", "c", "c:1", "0")
+            message = await expect_command_refused(daemon_a, "add_voter", "c", "c:1", "0")
         assert message == (
             "c did not catch up with the leader's log within 20 s. dnslb tried to undo the "
             "membership change for c, but a quorum has not confirmed that "
@@ -137,7 +137,9 @@ async def test_caught_up_but_unresponsive_node_is_not_promoted(
         monkeypatch.setattr(
             daemon_a.member._membership, "_members_up", lambda: frozenset({"a", "b"})
         )
-        assert "c did not catch up" in await refusal_message(daemon_a, "add_voter", "c", "c:1", "0")
+        assert "c did not catch up" in await expect_command_refused(
+            daemon_a, "add_voter", "c", "c:1", "0"
+        )
         assert suffrage_by_member(daemon_a) == {"a": "voter", "b": "voter"}
 
 
@@ -145,6 +147,6 @@ async def test_transfer_by_the_only_voter_is_refused_without_pausing_writes(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (_, daemon_a):
-        message = await refusal_message(daemon_a, "leadership_transfer")
+        message = await expect_command_refused(daemon_a, "leadership_transfer")
         assert message == "a is the only voter, so no member can take over."
         assert daemon_a.quiesce_log == []

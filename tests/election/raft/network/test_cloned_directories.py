@@ -12,7 +12,7 @@ import trio.testing
 from dnslb.election.raft.network.handshake import (
     ADMISSION_TIMEOUT_S,
     CHALLENGE_TIMEOUT_S,
-    RUN_ID_RENEWAL_S,
+    RUN_ID_RENEWAL_INTERVAL_S,
 )
 from dnslb.errors import CommandRefused
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
@@ -137,7 +137,7 @@ async def test_backup_of_a_running_member_is_rejected_after_an_hour_of_activity(
         await trio.sleep(2)
         clone = clone_member(cluster)
         await daemon_a.member.record_marker("example.org")
-        autojump_clock.jump(RUN_ID_RENEWAL_S)
+        autojump_clock.jump(RUN_ID_RENEWAL_INTERVAL_S)
         await trio.sleep(2)
         await cluster.kill(cluster.daemons_by_name["b"])
         await cluster.open("copy")

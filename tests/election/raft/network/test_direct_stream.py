@@ -10,16 +10,16 @@ from trio.testing import assert_no_checkpoints, memory_stream_pair, wait_all_tas
 
 from dnslb.election.raft.network.direct_stream import DirectStream, with_direct_io
 from dnslb.election.raft.network.handshake import BROKEN_STREAM_ERRORS
-from dnslb.election.raft.network.transport import _PeerStream
+from dnslb.election.raft.network.transport import _PeerConn
 
 
-def socket_streams() -> tuple[trio.SocketStream, trio.SocketStream]:
+def make_socket_stream_pair() -> tuple[trio.SocketStream, trio.SocketStream]:
     local_end, remote_end = trio.socket.socketpair()
     return trio.SocketStream(local_end), trio.SocketStream(remote_end)
 
 
 async def test_small_message_is_sent_without_yielding() -> None:
-    local_end, remote_end = map(with_direct_io, socket_streams())
+    local_end, remote_end = map(with_direct_io, make_socket_stream_pair())
     async with local_end, remote_end:
         with assert_no_checkpoints():
             await local_end.send_all(b"heartbeat")
@@ -28,7 +28,7 @@ async def test_small_message_is_sent_without_yielding() -> None:
 
 
 async def test_data_larger_than_the_socket_buffer_arrives_completely_and_in_order() -> None:
-    local_end, remote_end = map(with_direct_io, socket_streams())
+    local_end, remote_end = map(with_direct_io, make_socket_stream_pair())
     data = b"".join(i.to_bytes(4) * 256 for i in range(2000))
 
     async def send() -> None:
@@ -42,7 +42,7 @@ async def test_data_larger_than_the_socket_buffer_arrives_completely_and_in_orde
 
 
 async def test_closed_stream_raises_errors_that_the_transport_handles() -> None:
-    local_end, remote_end = map(with_direct_io, socket_streams())
+    local_end, remote_end = map(with_direct_io, make_socket_stream_pair())
     await remote_end.aclose()
     assert await local_end.receive_some() == b""
     for stream in (local_end, remote_end):
@@ -56,7 +56,7 @@ async def test_closed_stream_raises_errors_that_the_transport_handles() -> None:
 async def test_only_real_sockets_are_wrapped_also_below_tls() -> None:
     memory_stream, _ = memory_stream_pair()
     assert with_direct_io(memory_stream) is memory_stream
-    local_end, remote_end = socket_streams()
+    local_end, remote_end = make_socket_stream_pair()
     async with local_end, remote_end:
         tls_stream = trio.SSLStream(local_end, ssl.create_default_context(), server_hostname="m1")
         assert with_direct_io(tls_stream) is tls_stream
@@ -64,8 +64,8 @@ async def test_only_real_sockets_are_wrapped_also_below_tls() -> None:
 
 
 async def test_frames_keep_their_order_when_some_bypass_the_send_queue() -> None:
-    local_end, remote_end = map(with_direct_io, socket_streams())
-    peer, sent_bytes, received_bytes = _PeerStream(local_end, run_id=""), b"", b""
+    local_end, remote_end = map(with_direct_io, make_socket_stream_pair())
+    peer, sent_bytes, received_bytes = _PeerConn(local_end, run_id=""), b"", b""
     async with local_end, remote_end, trio.open_nursery() as nursery:
         nursery.start_soon(peer.write_loop)
         for index in range(60):

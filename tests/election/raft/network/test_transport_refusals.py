@@ -10,11 +10,11 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft.network.handshake import Hello, LocalIdentity, encode_greeting_frame
+from dnslb.election.raft.network.handshake import Hello, LocalIdentity, encode_handshake_frame
 from dnslb.election.raft.network.transport import GREETING_TIMEOUT_S
 from dnslb.errors import CommandRefused
-from tests.election.raft.member_harness import configuration
-from tests.election.raft.memory_network import SETTLE_S, identity, network
+from tests.election.raft.member_harness import make_raft_config
+from tests.election.raft.memory_network import SETTLE_S, make_identity, open_memory_network
 
 # ----------------------------------------------------------------------------------- refusals
 
@@ -22,35 +22,42 @@ from tests.election.raft.memory_network import SETTLE_S, identity, network
 async def test_refusal_reason_is_reported_on_both_ends(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    async with network() as net:
+    async with open_memory_network() as net:
         await net.add_transport("a")
         transport_b = await net.add_transport("b")
-        net.drivers["b"].local_identity = replace(identity("b"), incarnation="ff")
+        net.handlers_by_id["b"].local_identity = replace(make_identity("b"), incarnation="ff")
         transport_b.set_peers({"a": "a"})
         await trio.sleep(SETTLE_S)
-        [message] = net.drivers["a"].refusal_messages()
+        [message] = net.handlers_by_id["a"].refusal_messages()
         assert "raft remove-server b; then dnslbctl raft add-voter b" in message
         reason = message.removeprefix("rejected a connection from b ")
-        assert net.drivers["b"].refusal_messages()[0] == f"the connection to a at a failed {reason}"
-        assert ("connected", "b") not in net.drivers["a"].events
+        assert (
+            net.handlers_by_id["b"].refusal_messages()[0]
+            == f"the connection to a at a failed {reason}"
+        )
+        assert ("connected", "b") not in net.handlers_by_id["a"].events
 
 
 async def test_dialling_side_also_validates_its_peer(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    async with network() as net:
+    async with open_memory_network() as net:
         await net.add_transport("a")
-        net.drivers["a"].local_identity = replace(identity("a"), configuration=configuration("ab"))
+        net.handlers_by_id["a"].local_identity = replace(
+            make_identity("a"), configuration=make_raft_config("ab")
+        )
         transport_b = await net.add_transport("b")
         other_config = (
-            configuration("ab")
+            make_raft_config("ab")
             .without_member("a")
-            .with_member(replace(configuration("a").members[0], incarnation="ee"))
+            .with_member(replace(make_raft_config("a").members[0], incarnation="ee"))
         )
-        net.drivers["b"].local_identity = replace(identity("b"), configuration=other_config)
+        net.handlers_by_id["b"].local_identity = replace(
+            make_identity("b"), configuration=other_config
+        )
         transport_b.set_peers({"a": "a"})
         await trio.sleep(SETTLE_S)
-        assert "remove-server a" in net.drivers["b"].refusal_messages()[0]
+        assert "remove-server a" in net.handlers_by_id["b"].refusal_messages()[0]
         assert transport_b.peers == frozenset()
 
 
@@ -58,28 +65,30 @@ async def test_dialling_side_also_validates_its_peer(
 async def test_only_an_authenticated_peer_is_informed_of_its_removal(
     autojump_clock: trio.testing.MockClock, is_authenticated: bool
 ) -> None:
-    async with network() as net:
+    async with open_memory_network() as net:
         await net.add_transport(
             "a", verify_peer=lambda _, __: None if is_authenticated else "no certificate"
         )
-        leader_identity = replace(identity("a"), configuration=configuration("ac"), is_leader=True)
-        net.drivers["a"].local_identity = leader_identity
+        leader_identity = replace(
+            make_identity("a"), configuration=make_raft_config("ac"), is_leader=True
+        )
+        net.handlers_by_id["a"].local_identity = leader_identity
         transport_b = await net.add_transport("b")
         transport_b.set_peers({"a": "a"})
         await trio.sleep(SETTLE_S)
-        failure = net.drivers["b"].rejections[0]
+        failure = net.handlers_by_id["b"].rejections[0]
         assert (failure.responded, failure.is_removed) == (True, is_authenticated)
 
 
 async def test_wrong_member_id_at_an_address_is_reported(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    async with network() as net:
+    async with open_memory_network() as net:
         await net.add_transport("a")
         transport_b = await net.add_transport("b")
         transport_b.set_peers({"c": "a"})
         await trio.sleep(1)
-        assert net.drivers["b"].refusal_messages()[0] == (
+        assert net.handlers_by_id["b"].refusal_messages()[0] == (
             "the connection to c at a failed because b expected member c, but reached member "
             "a; check the id and address given for c."
         )
@@ -91,44 +100,49 @@ async def test_peer_certificate_must_match_the_member_id(
     def accept_only_c(_: trio.abc.Stream, member_id: str) -> str | None:
         return None if member_id == "c" else f"the certificate is for 'c', not for {member_id!r}"
 
-    async with network() as net:
+    async with open_memory_network() as net:
         await net.add_transport("a", verify_peer=accept_only_c)
         transport_b = await net.add_transport("b")
         transport_b.set_peers({"a": "a"})
         await trio.sleep(SETTLE_S)
-        [message] = net.drivers["a"].refusal_messages()
+        [message] = net.handlers_by_id["a"].refusal_messages()
         assert "the certificate is for 'c', not for 'b'; issue a certificate" in message
         assert "dnslb pki issue b " in message
-    async with network() as net:
+    async with open_memory_network() as net:
         await net.add_transport("a")
         transport_b = await net.add_transport("b", verify_peer=accept_only_c)
         transport_b.set_peers({"a": "a"})
         await trio.sleep(SETTLE_S)
-        assert "the identity of a at a cannot be verified" in net.drivers["b"].refusal_messages()[0]
+        assert (
+            "the identity of a at a cannot be verified"
+            in net.handlers_by_id["b"].refusal_messages()[0]
+        )
 
 
 async def test_peer_that_responds_with_another_id_is_disconnected(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    async with network() as net:
+    async with open_memory_network() as net:
         transport_b = await net.add_transport("b")
 
         async def dial(_: str) -> trio.abc.Stream:
             local_end, remote_end = trio.testing.memory_stream_pair()
-            await remote_end.send_all(encode_greeting_frame(Hello("z", "b", "c1", "ab", 1)))
+            await remote_end.send_all(encode_handshake_frame(Hello("z", "b", "c1", "ab", 1)))
             return local_end
 
         transport_b._dial = dial
         transport_b.set_peers({"a": "somewhere"})
         await trio.sleep(SETTLE_S)
-        assert net.drivers["b"].refusal_messages() == ["the member at somewhere is z, not a."]
+        assert net.handlers_by_id["b"].refusal_messages() == [
+            "the member at somewhere is z, not a."
+        ]
         assert transport_b.peers == frozenset()
 
 
 async def test_dial_to_an_unresponsive_address_times_out(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    async with network() as net:
+    async with open_memory_network() as net:
         transport_b = await net.add_transport("b")
         streams = []
 
@@ -141,7 +155,7 @@ async def test_dial_to_an_unresponsive_address_times_out(
         transport_b._dial = dial
         transport_b.set_peers({"a": "a"})
         await trio.sleep(GREETING_TIMEOUT_S + 0.01)
-        assert net.drivers["b"].refusal_messages() == ["a at a is not responding."]
+        assert net.handlers_by_id["b"].refusal_messages() == ["a at a is not responding."]
 
 
 # -------------------------------------------------------------------------------------- probes
@@ -150,14 +164,16 @@ async def test_dial_to_an_unresponsive_address_times_out(
 async def test_probe_returns_the_peer_identity_and_leaves_no_stream_open(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    async with network() as net:
+    async with open_memory_network() as net:
         await net.add_transport("a")
         transport_b = await net.add_transport("b")
-        net.drivers["a"].local_identity = LocalIdentity("a", "77", "", 3, configuration("bc"))
+        net.handlers_by_id["a"].local_identity = LocalIdentity(
+            "a", "77", "", 3, make_raft_config("bc")
+        )
         hello = await transport_b.probe("a", "a")
         assert (hello.id, hello.incarnation, hello.cluster_id) == ("a", "77", "")
         assert hello.command_version == 3
-        assert net.drivers["a"].events == net.drivers["b"].events == []
+        assert net.handlers_by_id["a"].events == net.handlers_by_id["b"].events == []
 
 
 @pytest.mark.parametrize(
@@ -167,7 +183,7 @@ async def test_probe_returns_the_peer_identity_and_leaves_no_stream_open(
 async def test_failed_probe_reports_the_reason(
     peer: str, address: str, message: str, autojump_clock: trio.testing.MockClock
 ) -> None:
-    async with network() as net:
+    async with open_memory_network() as net:
         await net.add_transport("a")
         transport_b = await net.add_transport("b")
         with pytest.raises(CommandRefused, match=message):

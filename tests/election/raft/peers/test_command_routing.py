@@ -9,7 +9,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.election.raft.peers.command_routing import STAMP_PATH
-from dnslb.election.raft.peers.peer_clocks import PeerClocks
+from dnslb.election.raft.peers.peer_clocks import ClockSkewDetector
 from dnslb.errors import CommandInDoubt, CommandRefused, NoLeader, StoreError
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.operator_commands import Command, CommandRecord
@@ -26,14 +26,16 @@ async def stamped_drain(daemon: RaftDaemon) -> Command:
 def emulate_older_release(daemon: RaftDaemon) -> None:
     """Make the member reject the query for a stamp, as older releases do."""
 
-    def refuse(parameters: object) -> bytes:
+    def refuse_stamp_query(parameters: object) -> bytes:
         raise CommandRefused(f"unknown load balancer {STAMP_PATH}")
 
     async def no_stamp(age_s: float) -> None:
         await trio.lowlevel.checkpoint()
 
     vars(daemon.member.router).update(
-        handle_stamp_query=refuse, handle_revision_query=refuse, _local_stamp=no_stamp
+        handle_stamp_query=refuse_stamp_query,
+        handle_revision_query=refuse_stamp_query,
+        _local_stamp=no_stamp,
     )
 
 
@@ -201,7 +203,7 @@ async def test_command_validated_before_another_was_stored_is_not_proposed(tmp_p
 
 async def test_every_member_names_the_one_whose_clock_is_off(tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        clocks = cluster.daemons_by_name["b"].member.status.clocks
+        clocks = cluster.daemons_by_name["b"].member.status.peer_clocks
         clocks._clock = FakeClock(wall_at=daemon_a.clock.now().wall - trio.current_time() - 3585)
         await trio.sleep(8)
         for daemon in cluster.daemons_by_name.values():
@@ -228,6 +230,6 @@ async def test_slow_or_invalid_response_is_not_a_clock_difference(
         await trio.sleep(60)
         return response or clock_reading
 
-    clocks = PeerClocks("a", FakeClock(), query_peer)
+    clocks = ClockSkewDetector("a", FakeClock(), query_peer)
     await clocks.poll(["b"])
     assert not [*clocks.alerts()]

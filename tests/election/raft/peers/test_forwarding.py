@@ -180,10 +180,10 @@ async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
         new_daemon, old_daemon = cluster.daemons_by_name["b"], cluster.daemons_by_name["c"]
         await trio.sleep(0.5)
 
-        async def refuse(path: str, alerts: object) -> bytes:
+        async def refuse_query(path: str, alerts: object) -> bytes:
             raise CommandRefused(f"unknown question {path}")
 
-        monkeypatch.setattr(old_daemon.member.status.poller, "handle_query", refuse)
+        monkeypatch.setattr(old_daemon.member.status.poller, "handle_query", refuse_query)
         daemon_a.member.status.poller.on_disconnected("c")
         facts = AlertFacts(("h1", "h2"), "a.example", ("b.example",), "192.0.2.53:53", "a command")
         daemon_a.member.set_alerts(

@@ -9,9 +9,9 @@ import trio
 import trio.testing
 
 from dnslb.config.digests import digest_parts
-from dnslb.election.raft.peers.peer_queries import OwnAlerts, PeerPoller
+from dnslb.election.raft.peers.peer_queries import LocalAlertRecorder, PeerPoller
 from dnslb.errors import CommandRefused
-from tests.config.loading import MINIMAL_ARGV, Loader
+from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 from tests.election.raft.daemons import raft_cluster
 from tests.providers.alert_recorder import AlertRecorder
 
@@ -26,11 +26,11 @@ endpoints = ["tcp://192.0.2.1:443"]
 
 async def config_difference(tmp_path: Path, peer_text: str) -> str:
     """Return the differences that ``a`` finds at ``b``, which is configured by ``peer_text``."""
-    loader = Loader(tmp_path)
+    loader = ConfigLoader(tmp_path)
     peer_config, local_config = (
         loader.load(text, MINIMAL_ARGV) for text in (peer_text, LOCAL_CONFIG_TOML)
     )
-    alerts, poller_b = OwnAlerts(AlertRecorder()), PeerPoller("b", refuse_query)
+    alerts, poller_b = LocalAlertRecorder(AlertRecorder()), PeerPoller("b", refuse_query)
     poller_b.get_item_digests = lambda: digest_parts(peer_config)
     poller_a = PeerPoller("a", lambda peer, path: poller_b.handle_query(path, alerts))
     poller_a.get_item_digests = lambda: digest_parts(local_config)

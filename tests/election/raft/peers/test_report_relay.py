@@ -68,7 +68,9 @@ async def relay_report(
         nursery.start_soon(receiver.run, deliver, Watchable(receiver_monitors))
         await trio.testing.wait_all_tasks_blocked()
         for message in sent_messages:
-            decoded_message = peer_messages.from_bytes(peer_messages.to_bytes(message))
+            decoded_message = peer_messages.decode_peer_message(
+                peer_messages.encode_peer_message(message)
+            )
             assert isinstance(decoded_message, MonitorIdsMessage | RelayedReport)
             receiver.receive("a", decoded_message)
         await trio.testing.wait_all_tasks_blocked()
@@ -136,9 +138,9 @@ async def test_votes_that_arrived_before_a_reload_count_for_the_checks_that_it_a
         await trio.testing.wait_all_tasks_blocked()
         if not is_disconnected:
             second_report = receive_channel.receive_nowait()
-            assert (second_report.votes, second_report.seen_mono) == (
+            assert (second_report.votes, second_report.produced_mono) == (
                 bytes((UP, DOWN)),
-                first_report.seen_mono,
+                first_report.produced_mono,
             )
         assert receive_channel.statistics().current_buffer_used == 0
         nursery.cancel_scope.cancel()
@@ -194,20 +196,25 @@ async def test_votes_without_a_monitor_list_or_with_the_wrong_length_are_ignored
 
 @pytest.mark.parametrize("age_s", [-1.0, math.nan, math.inf])
 def test_relayed_report_with_an_invalid_age_is_rejected(age_s: float) -> None:
-    data = peer_messages.to_bytes(RelayedReport("a", b"", age_s, None, True, {}))
+    data = peer_messages.encode_peer_message(RelayedReport("a", b"", age_s, None, True, {}))
     with pytest.raises(InvalidValue):
-        peer_messages.from_bytes(data)
+        peer_messages.decode_peer_message(data)
 
 
 @pytest.mark.parametrize(
     "data",
-    [b"", b"\xc0", peer_messages.to_bytes(["farewell"]), peer_messages.to_bytes(["facts", "x"])],
+    [
+        b"",
+        b"\xc0",
+        peer_messages.encode_peer_message(["farewell"]),
+        peer_messages.encode_peer_message(["facts", "x"]),
+    ],
 )
 def test_malformed_peer_message_is_rejected(data: bytes) -> None:
     with pytest.raises(InvalidValue, match="invalid peer message"):
-        peer_messages.from_bytes(data)
-    assert peer_messages.from_bytes(
-        peer_messages.to_bytes(SoftwareInfoMessage("0.1.0", "ab"))
+        peer_messages.decode_peer_message(data)
+    assert peer_messages.decode_peer_message(
+        peer_messages.encode_peer_message(SoftwareInfoMessage("0.1.0", "ab"))
     ) == SoftwareInfoMessage("0.1.0", "ab")
 
 
@@ -340,8 +347,8 @@ def test_the_largest_report_of_the_largest_configuration_fits() -> None:
         "a" * 300, bytes(ENDPOINTS_MAX), 1.5, 1.5, True, reasons_by_index
     )
     for message in (ids_message, largest_report):
-        data = peer_messages.to_bytes(message)
-        assert peer_messages.from_bytes(data) == message
+        data = peer_messages.encode_peer_message(message)
+        assert peer_messages.decode_peer_message(data) == message
         assert len(data) < PEER_PAYLOAD_BYTES_MAX / 2
 
 

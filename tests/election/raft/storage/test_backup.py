@@ -9,7 +9,7 @@ from trio.testing import MockClock
 
 from dnslb.election.state_codec import from_bytes
 from dnslb.errors import CommandRefused
-from tests.election.raft.commands import pause
+from tests.election.raft.commands import propose_pause
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 
@@ -22,7 +22,7 @@ async def test_backup_on_a_follower_includes_the_latest_acknowledged_command(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        await pause(daemon_a, "newest")
+        await propose_pause(daemon_a, "newest")
         assert await take_backup(cluster.daemons_by_name["c"]) == ({"newest"}, None)
         assert await take_backup(daemon_a) == ({"newest"}, None)
 
@@ -32,7 +32,7 @@ async def test_isolated_member_reports_that_it_may_be_stale(
     autojump_clock: MockClock, tmp_path: Path, name: str
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
-        await pause(daemon_a, "old")
+        await propose_pause(daemon_a, "old")
         await take_backup(cluster.daemons_by_name[name])
         cluster.isolate(cluster.daemons_by_name[name])
         paused_scopes, stale_reason = await take_backup(cluster.daemons_by_name[name])
@@ -44,7 +44,7 @@ async def test_empty_state_is_refused(autojump_clock: MockClock, tmp_path: Path)
     async with raft_cluster(tmp_path) as (cluster, daemon_a):
         with pytest.raises(CommandRefused, match="the cluster has stored nothing yet"):
             await take_backup(daemon_a)
-        await pause(daemon_a, "old")
+        await propose_pause(daemon_a, "old")
         with pytest.raises(
             CommandRefused, match=r"not part of a cluster yet.*take the snapshot on another member"
         ):

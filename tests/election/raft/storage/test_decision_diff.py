@@ -10,14 +10,14 @@ from dnslb.decide.guard.withdrawal_guard import Withdrawal, WithdrawalGuard
 from dnslb.election.raft.consensus.log import COMMAND_BYTES_MAX
 from dnslb.election.raft.storage import decision_diff
 from dnslb.election.raft.storage.decision_diff import AGE_TOLERANCE_S, DecisionStep
-from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine, to_bytes
+from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine, encode_cmd
 from dnslb.errors import InvalidValue
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import GuardSettings
 from dnslb.model.state.stored_state import (
     Flaps,
-    GuardMemory,
+    GuardState,
     HeldWithdrawals,
     LbAddress,
     OwnedRRset,
@@ -28,27 +28,27 @@ from tests.decide.guard.limits import apply_limits
 from tests.election.large_decision import mass_withdrawal
 
 NAMES = [f"www{n}.example.org" for n in range(200)]
-KEY, OTHER_KEY = RRsetKey(NAMES[0], "A"), RRsetKey(NAMES[1], "A")
+RRSET_KEY, OTHER_RRSET_KEY = RRsetKey(NAMES[0], "A"), RRsetKey(NAMES[1], "A")
 LB_ADDRESS_A: LbAddress = (NAMES[0], "192.0.2.1")
 LB_ADDRESS_B: LbAddress = (NAMES[1], "192.0.2.1")
 
 
-def guard_memory(elapsed_s: float = 0.0) -> GuardMemory:
+def guard_memory(elapsed_s: float = 0.0) -> GuardState:
     """The same one, so much later."""
-    return GuardMemory(
+    return GuardState(
         WithdrawalWindow(1.0 + elapsed_s, {NAMES[0]: 3, "": 500}, frozenset({LB_ADDRESS_A})),
-        {KEY: HeldWithdrawals(4, 2.0 + elapsed_s, frozenset({"192.0.2.1"}))},
+        {RRSET_KEY: HeldWithdrawals(4, 2.0 + elapsed_s, frozenset({"192.0.2.1"}))},
         {(name, "192.0.2.1"): Flaps(2, 4.0 + elapsed_s, 3.0 + elapsed_s) for name in NAMES},
         4,
         {LB_ADDRESS_A: 5.0 + elapsed_s},
     )
 
 
-def now(machine: ReplicatedStateMachine) -> GuardMemory:
+def now(machine: ReplicatedStateMachine) -> GuardState:
     """Return the state that a new leader takes over, with all ages as of the newest record."""
-    guard, elapsed_s = machine.state.checkpoint.guard, machine.anchor_age_s
+    guard, elapsed_s = machine.state.checkpoint.guard, machine.guard_reference_age_s
     window = guard.window
-    return GuardMemory(
+    return GuardState(
         window and replace(window, age_s=window.age_s + elapsed_s),
         {key: replace(hold, age_s=hold.age_s + elapsed_s) for key, hold in guard.held.items()},
         {
@@ -70,7 +70,7 @@ def record_in_steps(
 ) -> list[int]:
     """Returns the bytes of each step."""
     steps = [
-        to_bytes((step,), proposer="a", now_wall=now_wall)
+        encode_cmd((step,), proposer="a", now_wall=now_wall)
         for step in machine.as_diff(decisions).split(now_wall)
     ]
     for step in steps:
@@ -78,7 +78,7 @@ def record_in_steps(
     return [len(step) for step in steps]
 
 
-def machine_with_guard(guard: GuardMemory) -> ReplicatedStateMachine:
+def machine_with_guard(guard: GuardState) -> ReplicatedStateMachine:
     machine = ReplicatedStateMachine()
     record_in_steps(machine, RecordDecisions({}, guard), 50.0)
     assert now(machine) == guard
@@ -96,7 +96,7 @@ def test_delta_for_elapsed_time_alone_is_under_100_bytes() -> None:
 @pytest.mark.parametrize(
     "new_memory",
     [
-        GuardMemory(),
+        GuardState(),
         replace(guard_memory(7), window=None, episodes=9),
         replace(
             guard_memory(7),
@@ -110,11 +110,12 @@ def test_delta_for_elapsed_time_alone_is_under_100_bytes() -> None:
             ),
         ),
         replace(
-            guard_memory(7), held={OTHER_KEY: HeldWithdrawals(5, 0.0, frozenset({"192.0.2.9"}))}
+            guard_memory(7),
+            held={OTHER_RRSET_KEY: HeldWithdrawals(5, 0.0, frozenset({"192.0.2.9"}))},
         ),
         replace(
             guard_memory(7),
-            held={KEY: HeldWithdrawals(4, 9.0, frozenset({"192.0.2.1", "192.0.2.2"}))},
+            held={RRSET_KEY: HeldWithdrawals(4, 9.0, frozenset({"192.0.2.1", "192.0.2.2"}))},
         ),
         replace(
             guard_memory(7),
@@ -127,7 +128,7 @@ def test_delta_for_elapsed_time_alone_is_under_100_bytes() -> None:
 )
 @pytest.mark.parametrize("step_items_max", [1, 7, 2000])
 def test_applying_the_delta_yields_the_new_guard_state(
-    monkeypatch: pytest.MonkeyPatch, new_memory: GuardMemory, step_items_max: int
+    monkeypatch: pytest.MonkeyPatch, new_memory: GuardState, step_items_max: int
 ) -> None:
     monkeypatch.setattr(decision_diff, "STEP_ITEMS_MAX", step_items_max)
     machine = machine_with_guard(guard_memory())
@@ -140,10 +141,12 @@ def test_applying_the_delta_yields_the_new_guard_state(
 def test_delta_size_depends_on_the_change_not_on_the_stored_state() -> None:
     machine = machine_with_guard(guard_memory())
     new_memory = replace(guard_memory(7), lost={LB_ADDRESS_A: 12.0, LB_ADDRESS_B: 0.0})
-    owned_rrsets = {KEY: OwnedRRset("example.org", 60, ("192.0.2.1", "192.0.2.2"), ("192.0.2.2",))}
+    owned_rrsets = {
+        RRSET_KEY: OwnedRRset("example.org", 60, ("192.0.2.1", "192.0.2.2"), ("192.0.2.2",))
+    }
     assert sum(record_in_steps(machine, RecordDecisions(owned_rrsets, new_memory), 57.0)) < 250
     assert (
-        len(to_bytes((RecordDecisions(owned_rrsets, new_memory),), proposer="a", now_wall=57.0))
+        len(encode_cmd((RecordDecisions(owned_rrsets, new_memory),), proposer="a", now_wall=57.0))
         > 10_000
     )
 
@@ -174,7 +177,7 @@ def test_delta_based_on_an_outdated_decision_is_refused() -> None:
     stale_diff = machine.as_diff(RecordDecisions({}, guard_memory(9)))
     record_in_steps(machine, RecordDecisions({}, guard_memory(8)), 58.0)
     with pytest.raises(InvalidValue, match="computed from an outdated version"):
-        machine.apply(5, to_bytes((stale_diff,), proposer="a", now_wall=59.0))
+        machine.apply(5, encode_cmd((stale_diff,), proposer="a", now_wall=59.0))
     assert now(machine) == guard_memory(8)
 
 
@@ -187,7 +190,7 @@ def test_no_intermediate_step_assigns_an_unverified_zone_to_the_new_location(
     owned_rrsets = {
         RRsetKey(f"www.{zone}", "A"): OwnedRRset(zone, 60, ("192.0.2.1",)) for zone in "xyz"
     }
-    record_in_steps(machine, RecordDecisions(dict(owned_rrsets), GuardMemory(), {"": "old"}), 50.0)
+    record_in_steps(machine, RecordDecisions(dict(owned_rrsets), GuardState(), {"": "old"}), 50.0)
 
     def zones_at(location: str) -> set[str]:
         checkpoint = machine.state.checkpoint
@@ -197,12 +200,12 @@ def test_no_intermediate_step_assigns_an_unverified_zone_to_the_new_location(
 
     for decisions, allowed_zones in (
         # Moved: nothing is known to be ours there yet. Then x is, and y is not.
-        (RecordDecisions({}, GuardMemory(), {"": "new", "x": "old", "y": "old", "z": "old"}), ""),
-        (RecordDecisions({}, GuardMemory(), {"x": ""}), "x"),
-        (RecordDecisions({RRsetKey("www.y", "A"): None}, GuardMemory(), {"y": ""}), "x"),
+        (RecordDecisions({}, GuardState(), {"": "new", "x": "old", "y": "old", "z": "old"}), ""),
+        (RecordDecisions({}, GuardState(), {"x": ""}), "x"),
+        (RecordDecisions({RRsetKey("www.y", "A"): None}, GuardState(), {"y": ""}), "x"),
     ):
         for step in machine.as_diff(decisions).split(60.0):
-            machine.apply(3, to_bytes((step,), proposer="a", now_wall=60.0))
+            machine.apply(3, encode_cmd((step,), proposer="a", now_wall=60.0))
             assert zones_at("new") <= set(allowed_zones)
     assert zones_at("new") == {"x"}
 
@@ -233,10 +236,10 @@ def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
     steps = list(machine.as_diff(decisions).split(60.0))
     assert len(steps) > 20
     for step in steps:
-        machine.apply(3, to_bytes((step,), proposer="a", now_wall=60.0))
+        machine.apply(3, encode_cmd((step,), proposer="a", now_wall=60.0))
         successor_guard, takeover_time = WithdrawalGuard(), start_time.advanced_by(3)
         successor_guard.restore(
-            machine.state.checkpoint.guard, machine.anchor_age_s + 3, takeover_time
+            machine.state.checkpoint.guard, machine.guard_reference_age_s + 3, takeover_time
         )
         assert not apply_limits(
             successor_guard, withdrawals, published_counts, settings, takeover_time

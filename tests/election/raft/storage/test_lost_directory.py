@@ -14,7 +14,7 @@ from trio.testing import MockClock
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import CommandRefused
 from dnslb.model.operator_commands import Command
-from tests.election.raft.commands import pause
+from tests.election.raft.commands import propose_pause
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 DRAIN = Command("drain", ("192.0.2.1",), "kim", "why")
@@ -60,16 +60,16 @@ async def test_restart_finds_all_that_was_acknowledged(
     autojump_clock: MockClock, tmp_path: Path, loss_case: str
 ) -> None:
     async with raft_cluster(tmp_path / "raft") as (cluster, daemon_a):
-        await pause(daemon_a, "in the snapshot")
+        await propose_pause(daemon_a, "in the snapshot")
         await daemon_a.run_raft_command("snapshot")
         shutil.copytree(daemon_a.directory, tmp_path / "backup")
-        await pause(daemon_a, "in the log")
+        await propose_pause(daemon_a, "in the log")
         DATA_LOSS_CASES[loss_case](daemon_a.directory, tmp_path / "backup")
         if loss_case != "overwritten":
-            await pause(daemon_a, "in the log")
+            await propose_pause(daemon_a, "in the log")
         await trio.sleep(3)
         assert [kind for kind, _ in daemon_a.events].count("state-store") == 1
-        await pause(daemon_a, "afterwards")
+        await propose_pause(daemon_a, "afterwards")
         await cluster.kill(daemon_a)
         await cluster.open("a")
         await trio.sleep(3)
@@ -82,7 +82,7 @@ async def test_cluster_restarts_after_all_directories_were_removed(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path / "raft", "b", "c") as (cluster, daemon_a):
-        await pause(daemon_a, "kept")
+        await propose_pause(daemon_a, "kept")
         shutil.rmtree(tmp_path / "raft")
         await trio.sleep(2)
         for daemon in cluster.daemons_by_name.values():
@@ -90,7 +90,7 @@ async def test_cluster_restarts_after_all_directories_were_removed(
         for name in "abc":
             await cluster.open(name)
         await trio.sleep(5)
-        await pause(await cluster.wait_for_lease_holder(), "new")
+        await propose_pause(await cluster.wait_for_lease_holder(), "new")
         await trio.sleep(1)
         assert [paused_scopes(daemon) for daemon in cluster.daemons_by_name.values()] == [
             {"kept", "new"}

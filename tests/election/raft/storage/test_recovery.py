@@ -22,42 +22,42 @@ from dnslb.election.raft.consensus.log import (
     RaftSnapshot,
     RaftStorage,
     bootstrap_entry,
-    configuration_command,
+    encode_config_command,
 )
-from dnslb.election.raft.membership.admin import MembershipChanges
+from dnslb.election.raft.membership.admin import MembershipManager
 from dnslb.election.raft.network.handshake import refusal_reason
-from dnslb.election.raft.storage.recovery import inspect_lost_cluster, recover_cluster
+from dnslb.election.raft.storage.recovery import inspect_lost_cluster, recovery_batch
 from dnslb.election.raft.storage.sqlite_store import SqliteStore, missing_store_reason
 from dnslb.errors import CommandRefused
 from dnslb.model.current_time import Now
 from dnslb.model.election.lease import next_epoch
-from tests.election.raft.member_harness import RecordingStateMachine, configuration, raft_entry
+from tests.election.raft.member_harness import RecordingStateMachine, make_raft_config, raft_entry
 from tests.election.raft.memory_store import MemoryStore
-from tests.election.raft.nodes import RunningNode, node_cluster
+from tests.election.raft.nodes import SimulatedHost, node_cluster
 
 Clock = trio.testing.MockClock
 
 
-def recover(store: RaftStorage, member_id: str, log: RaftLog | None = None) -> None:
+def recover_from_survivor(store: RaftStorage, member_id: str, log: RaftLog | None = None) -> None:
     log = log or RaftLog(store)
     lost_cluster = inspect_lost_cluster(log, member_id)
     epoch = next_epoch(0.0, lost_cluster.epoch)
     member = replace(lost_cluster.me, address=f"{member_id}:1")
-    store.commit(recover_cluster(log, member, cluster_id="c2", incarnation="ff", epoch=epoch))
+    store.commit(recovery_batch(log, member, cluster_id="c2", incarnation="ff", epoch=epoch))
 
 
 def survivor_log(store: RaftStorage, *, is_compacted: bool = False) -> RaftLog:
     """``a`` of a, b, c: entries 3 to 6 are known to be committed, 7 and 8 only logged."""
     log = RaftLog(store)
     log.append(
-        bootstrap_entry(configuration("abc")), *(raft_entry(index, 4) for index in range(3, 9))
+        bootstrap_entry(make_raft_config("abc")), *(raft_entry(index, 4) for index in range(3, 9))
     )
     log.set_term(4, "b")
-    log.set_commit(6)
+    log.set_commit_index(6)
     log.record_lease_duration(0.4)
     if is_compacted:
         snapshot_bytes = b"\n".join(b"%d" % index for index in range(3, 6))
-        log.compact(RaftSnapshot(5, 4, configuration("abc"), 2, snapshot_bytes), keep_entries=2)
+        log.compact(RaftSnapshot(5, 4, make_raft_config("abc"), 2, snapshot_bytes), keep_entries=2)
     log.sync()
     return log
 
@@ -69,8 +69,8 @@ async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with node_cluster("b") as (cluster, leader):
-        cluster.nodes_by_id["c"] = RunningNode("c", SqliteStore(tmp_path))
-        await cluster.join(leader, "c")
+        cluster.nodes_by_id["c"] = SimulatedHost("c", SqliteStore(tmp_path))
+        await cluster.add_member(leader, "c")
         assert leader.node is not None
         await leader.node.propose(b"both know it")
         await trio.sleep(1)
@@ -78,7 +78,7 @@ async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
         cluster.nodes_by_id["c"].store.close()
         await leader.node.propose(b"the old ones alone know it")
         store = SqliteStore(tmp_path)
-        recover(store, "c")
+        recover_from_survivor(store, "c")
         store.close()
         cluster.nodes_by_id["c"].store = SqliteStore(tmp_path)
         leader.refusals.clear()
@@ -113,7 +113,7 @@ async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
         refusals = " ".join((*recovered_node.refusals, *leader.refusals))
         assert "c belongs to cluster c2, but a belongs to cluster c1; stop" in refusals
         assert recovered_node.node.transport.peers == frozenset()
-        old_admin = MembershipChanges(leader.node)
+        old_admin = MembershipManager(leader.node)
         await old_admin.remove("c")
         with pytest.raises(
             CommandRefused, match=r"c belongs to cluster c2, not to this cluster \(c1"
@@ -122,7 +122,7 @@ async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
         with pytest.raises(
             CommandRefused, match=r"a belongs to cluster c1, not to this cluster \(c2"
         ):
-            await MembershipChanges(recovered_node.node).add("a", "a:1", "voter")
+            await MembershipManager(recovered_node.node).add("a", "a:1", "voter")
         store = recovered_node.store  # type: ignore[assignment]
         await cluster.stop("c")
         store.close()
@@ -132,14 +132,14 @@ async def test_recovered_node_is_never_accepted_as_the_old_member() -> None:
     """Not even by its incarnation, where an old member forgot its cluster."""
     store = MemoryStore("aa")
     old_incarnation = survivor_log(store).incarnation
-    recover(store, "a")
+    recover_from_survivor(store, "a")
     assert (old_incarnation, RaftLog(store).incarnation) == ("aa", "ff")
     async with node_cluster("b") as (cluster, leader):
         assert leader.node is not None
         local_identity = leader.node.identity()
         peer_node = cluster.nodes_by_id["b"].node
         assert peer_node is not None
-        hello = replace(peer_node.identity(), incarnation="ff", cluster_id="").hello("a")
+        hello = replace(peer_node.identity(), incarnation="ff", cluster_id="").build_hello("a")
         assert "lost its state directory, or another instance" in (
             refusal_reason(local_identity, hello) or ""
         )
@@ -154,12 +154,12 @@ async def test_other_members_rejoin_a_recovered_cluster_with_new_directories(
         await trio.sleep(1)
         for member_id in "abc":
             await cluster.stop(member_id)
-        recover(cluster.nodes_by_id["c"].store, "c")
+        recover_from_survivor(cluster.nodes_by_id["c"].store, "c")
         recovered_node = await cluster.start("c")
         await cluster.wait_leader()
         for member_id in "ab":
-            cluster.nodes_by_id[member_id] = RunningNode(member_id, MemoryStore(f"e{member_id}"))
-            await cluster.join(recovered_node, member_id)
+            cluster.nodes_by_id[member_id] = SimulatedHost(member_id, MemoryStore(f"e{member_id}"))
+            await cluster.add_member(recovered_node, member_id)
         assert recovered_node.node is not None
         await recovered_node.node.propose(b"new")
         await trio.sleep(1)
@@ -178,7 +178,7 @@ def test_recovery_keeps_all_log_entries_at_their_indexes(
 ) -> None:
     store = SqliteStore(tmp_path)
     old_log = survivor_log(store, is_compacted=is_compacted)
-    recover(store, "a", old_log)
+    recover_from_survivor(store, "a", old_log)
     store.close()
     store = SqliteStore(tmp_path)
     log = RaftLog(store)
@@ -215,25 +215,25 @@ def test_recovery_lists_members_whose_removal_is_not_committed() -> None:
     """The last change is not known to be committed: without it c can elect together with b."""
     store = MemoryStore()
     log = survivor_log(store)
-    smaller_config = configuration("ab")
-    change = ConfigurationChange(configuration("abc"), smaller_config)
-    log.append(RaftEntry(configuration_command(change), 9, 4))
+    smaller_config = make_raft_config("ab")
+    change = ConfigurationChange(make_raft_config("abc"), smaller_config)
+    log.append(RaftEntry(encode_config_command(change), 9, 4))
     assert log.configuration == smaller_config
     lost_cluster = inspect_lost_cluster(log, "a")
     assert [server.id for server in lost_cluster.other_members] == ["b", "c"]
     assert (lost_cluster.commit_index, lost_cluster.last_index, lost_cluster.term) == (6, 9, 4)
-    log.set_commit(9)
+    log.set_commit_index(9)
     assert [server.id for server in inspect_lost_cluster(log, "a").other_members] == ["b"]
 
 
 def test_cluster_can_be_recovered_from_a_nonvoter() -> None:
     store = MemoryStore()
     log = RaftLog(store)
-    log.append(bootstrap_entry(configuration("b", "a")))
-    log.set_commit(2)
+    log.append(bootstrap_entry(make_raft_config("b", "a")))
+    log.set_commit_index(2)
     log.sync()
     assert inspect_lost_cluster(log, "a").me.suffrage == "nonvoter"
-    recover(store, "a")
+    recover_from_survivor(store, "a")
     assert RaftLog(store).configuration.voters == {"a"}
 
 
@@ -254,7 +254,7 @@ def test_recovery_is_refused_for_a_non_member_or_the_only_voter() -> None:
     with pytest.raises(CommandRefused, match=r"d is not a member .* \(members: a, b, c\)"):
         inspect_lost_cluster(survivor_log(MemoryStore()), "d")
     sole_voter_log = RaftLog(MemoryStore())
-    sole_voter_log.append(bootstrap_entry(configuration("a", "b")))
+    sole_voter_log.append(bootstrap_entry(make_raft_config("a", "b")))
     with pytest.raises(CommandRefused, match="a is the only voter of cluster c1"):
         inspect_lost_cluster(sole_voter_log, "a")
 
@@ -262,10 +262,10 @@ def test_recovery_is_refused_for_a_non_member_or_the_only_voter() -> None:
 def test_second_recovery_is_refused_and_changes_nothing() -> None:
     store = MemoryStore()
     survivor_log(store)
-    recover(store, "a")
+    recover_from_survivor(store, "a")
     recovered_state = store.load()
     with pytest.raises(CommandRefused, match="the only voter of cluster c2"):
-        recover(store, "a")
+        recover_from_survivor(store, "a")
     assert store.load() == recovered_state
 
 

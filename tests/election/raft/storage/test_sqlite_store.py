@@ -24,12 +24,12 @@ from dnslb.election.raft.consensus.log import (
     RaftServer,
     RaftSnapshot,
     StoredMember,
-    configuration_command,
-    regular_command,
+    encode_config_command,
+    encode_regular_command,
 )
 from dnslb.election.raft.storage.sqlite_store import (
     DATABASE_NAME,
-    DELETE_ENTRIES_MAX,
+    DELETE_BATCH_ENTRIES_MAX,
     SqliteStore,
     copy_store,
 )
@@ -58,7 +58,7 @@ def write_store(directory: Path, end_index: int = 12) -> StoredMember:
     log.set_term(3, "b")
     for index in range(2, end_index):
         log.append(RaftEntry(make_command(index), index, 3))
-    log.set_commit(end_index - 3)
+    log.set_commit_index(end_index - 3)
     log.record_lease_duration(0.4)
     log.compact(
         RaftSnapshot(end_index - 4, 3, RaftConfiguration(), 0, b"the state"), keep_entries=2
@@ -118,7 +118,7 @@ def test_what_was_committed_is_read_back(tmp_path: Path) -> None:
 def _set_sole_member(log: RaftLog, member: RaftServer) -> None:
     old_config = log.configuration
     change = ConfigurationChange(old_config, RaftConfiguration("c1", 1, (member,)))
-    log.append(RaftEntry(configuration_command(change), log.last + 1, 3))
+    log.append(RaftEntry(encode_config_command(change), log.last + 1, 3))
 
 
 def test_run_ids_of_this_directory_and_of_members_are_persisted(tmp_path: Path) -> None:
@@ -132,23 +132,25 @@ def test_run_ids_of_this_directory_and_of_members_are_persisted(tmp_path: Path) 
     log.sync()
     log.close()
     log = RaftLog(SqliteStore(tmp_path))
-    assert [log.has_run(run_id) for run_id in ("0a", "0b", "0c")] == [True, True, False]
+    assert [log.has_run_id(run_id) for run_id in ("0a", "0b", "0c")] == [True, True, False]
     assert [log.accepted_run_id(member_id) for member_id in "bc"] == ["02", ""]
     _set_sole_member(log, RaftServer("b", "b:1", "voter", "b2"))
     assert log.accepted_run_id("b") == "", "it lost its state directory, and what ran there"
     log.close()
 
 
-@pytest.mark.parametrize(("commit_count", "remaining_count"), [(1, 2 * DELETE_ENTRIES_MAX), (3, 6)])
+@pytest.mark.parametrize(
+    ("commit_count", "remaining_count"), [(1, 2 * DELETE_BATCH_ENTRIES_MAX), (3, 6)]
+)
 def test_long_log_is_deleted_in_batches(
     tmp_path: Path, commit_count: int, remaining_count: int
 ) -> None:
     """A commit that deleted all of it at once would hold up heartbeats."""
     log = RaftLog(SqliteStore(tmp_path))
     log.set_term(3, "b")
-    for index in range(2, 3 * DELETE_ENTRIES_MAX):
+    for index in range(2, 3 * DELETE_BATCH_ENTRIES_MAX):
         log.append(RaftEntry(make_command(index), index, 3))
-    log.set_commit(log.last)
+    log.set_commit_index(log.last)
     log.sync()
     log.compact(RaftSnapshot(log.last, 3, RaftConfiguration(), 0, b"the state"), keep_entries=2)
     for _ in range(commit_count):
@@ -201,7 +203,9 @@ def start_writer(directory: Path, *arguments: str) -> subprocess.Popen[str]:
     return subprocess.Popen(argv, cwd=REPO_ROOT, stdout=subprocess.PIPE, text=True)
 
 
-def check_written(stored_member: StoredMember, durable_index: int, durable_term: int) -> None:
+def assert_durable_entries_intact(
+    stored_member: StoredMember, durable_index: int, durable_term: int
+) -> None:
     """Check that everything reported as durable is present and intact."""
     assert stored_member.hard_state.term >= durable_term
     assert stored_member.entries[-1].position >= durable_index
@@ -223,7 +227,7 @@ def kill_and_verify(directory: Path, line_count: int) -> None:
         process.send_signal(signal.SIGKILL)
         output_lines += process.stdout.readlines()
     index, term = map(int, [line for line in output_lines if line.endswith("\n")][-1].split())
-    check_written(read_store(directory), index, term)
+    assert_durable_entries_intact(read_store(directory), index, term)
 
 
 def test_kill_9_loses_nothing_that_was_durable(tmp_path: Path) -> None:
@@ -248,7 +252,7 @@ def test_write_to_a_full_disk_fails_and_is_not_applied(tmp_path: Path) -> None:
     assert "no longer accepts writes" in refusal_line
     index, term = map(int, progress_lines[-1].split())
     stored_member = read_store(tmp_path)
-    check_written(stored_member, index, term)
+    assert_durable_entries_intact(stored_member, index, term)
     assert stored_member.entries[-1].position == index
     assert stored_member.hard_state.term == term
 
@@ -261,7 +265,7 @@ def test_wal_truncated_at_any_point_recovers_to_an_earlier_commit(tmp_path: Path
     log = RaftLog(store)
     log_versions: list[tuple[RaftEntry, ...]] = [()]
     for index in range(2, 9):
-        log.append(RaftEntry(regular_command(b"x" * 700, index), index, 0))
+        log.append(RaftEntry(encode_regular_command(b"x" * 700, index), index, 0))
         log.sync()
         log_versions.append(tuple(log.entries))
     wal_path = tmp_path / f"{DATABASE_NAME}-wal"

@@ -15,9 +15,9 @@ from dnslb.election.raft.storage.state_machine import (
     DELTA_VERSION,
     RecordMarkers,
     ReplicatedStateMachine,
-    from_bytes,
+    decode_cmd,
+    encode_cmd,
     split_command,
-    to_bytes,
     version_needed,
     without_new_fields,
 )
@@ -41,7 +41,7 @@ from dnslb.model.state.stored_state import (
     ActivateConfig,
     ConfigDigests,
     Flaps,
-    GuardMemory,
+    GuardState,
     HeldWithdrawals,
     OwnedRRset,
     RecordAutoChecks,
@@ -59,7 +59,7 @@ DECISIONS_CHANGE = RecordDecisions(
         RRSET_KEY: OwnedRRset("example.org", 60, ("192.0.2.1",), ()),
         RRsetKey("old.example.org", "AAAA"): None,
     },
-    GuardMemory(
+    GuardState(
         WithdrawalWindow(
             1.5, {"www.example.org": 2}, frozenset({("www.example.org", "192.0.2.2")})
         ),
@@ -82,39 +82,41 @@ CHANGES: tuple[StateChange, ...] = (
 
 
 def test_every_change_type_round_trips_and_is_applied() -> None:
-    command_bytes = to_bytes(
+    command_bytes = encode_cmd(
         (*CHANGES, RecordMarkers(("example.org",))), proposer="n1", now_wall=77.0
     )
-    assert from_bytes(command_bytes) == ("n1", 77.0, (*CHANGES, RecordMarkers(("example.org",))))
+    assert decode_cmd(command_bytes) == ("n1", 77.0, (*CHANGES, RecordMarkers(("example.org",))))
     machine = ReplicatedStateMachine()
     state = StoredState()
     for change in CHANGES:
         state = state.apply(change)
     assert machine.apply(3, command_bytes) == state == machine.state
     assert machine.marked_zones == {"example.org"}
-    assert (machine.proposer, machine.version) == ("n1", 1)
-    assert (machine.decision_count, machine.guard_wall) == (1, 77.0)
+    assert (machine.proposer_nonce, machine.version) == ("n1", 1)
+    assert (machine.guard_revision, machine.guard_wall) == (1, 77.0)
 
 
 def test_guard_state_timestamp_is_that_of_the_latest_decision_record() -> None:
     machine = ReplicatedStateMachine()
-    machine.apply(3, to_bytes((DECISIONS_CHANGE,), proposer="n1", now_wall=77.0))
+    machine.apply(3, encode_cmd((DECISIONS_CHANGE,), proposer="n1", now_wall=77.0))
     machine.apply(
-        4, to_bytes((SetPause(Pause("", "r", "eve", 2.0)),), proposer="n2", now_wall=99.0)
+        4, encode_cmd((SetPause(Pause("", "r", "eve", 2.0)),), proposer="n2", now_wall=99.0)
     )
-    assert (machine.proposer, machine.version) == ("n2", 2)
-    assert (machine.decision_count, machine.guard_wall) == (1, 77.0)
+    assert (machine.proposer_nonce, machine.version) == ("n2", 2)
+    assert (machine.guard_revision, machine.guard_wall) == (1, 77.0)
 
 
 def test_snapshot_restores_the_complete_state() -> None:
     machine, restored_machine = ReplicatedStateMachine(), ReplicatedStateMachine()
-    machine.apply(3, to_bytes((*CHANGES, RecordMarkers(("b", "a"))), proposer="n1", now_wall=77.0))
+    machine.apply(
+        3, encode_cmd((*CHANGES, RecordMarkers(("b", "a"))), proposer="n1", now_wall=77.0)
+    )
     restored_machine.load(machine.save()())
     assert (restored_machine.state, restored_machine.marked_zones) == (
         machine.state,
         machine.marked_zones,
     )
-    assert (restored_machine.guard_wall, restored_machine.proposer) == (77.0, "")
+    assert (restored_machine.guard_wall, restored_machine.proposer_nonce) == (77.0, "")
     assert restored_machine.save()() == machine.save()()
     with pytest.raises(StoreError, match="snapshot of the replicated state"):
         restored_machine.load(b"nothing of the kind")
@@ -123,12 +125,12 @@ def test_snapshot_restores_the_complete_state() -> None:
 def test_highest_applied_command_version_is_kept_in_snapshots() -> None:
     """A snapshot from before command versions existed counts as the first version."""
     machine, restored_machine = ReplicatedStateMachine(), ReplicatedStateMachine()
-    machine.apply(3, to_bytes(CHANGES, proposer="n1", now_wall=1.0))
+    machine.apply(3, encode_cmd(CHANGES, proposer="n1", now_wall=1.0))
     assert (version_needed(CHANGES), machine.version_in_use) == (1, 1)
     newer_changes = (ActivateConfig(ConfigDigests("d", {})),)
     assert version_needed((*CHANGES, *newer_changes)) == 2
-    machine.apply(4, to_bytes(newer_changes, proposer="n1", now_wall=1.0))
-    machine.apply(5, to_bytes(CHANGES, proposer="n1", now_wall=1.0))
+    machine.apply(4, encode_cmd(newer_changes, proposer="n1", now_wall=1.0))
+    machine.apply(5, encode_cmd(CHANGES, proposer="n1", now_wall=1.0))
     restored_machine.load(machine.save()())
     assert restored_machine.version_in_use == 2
     saved_state, marked_zones, _ = msgspec.msgpack.decode(machine.save()())
@@ -148,7 +150,7 @@ def test_decisions_can_be_encoded_for_members_with_command_version_1() -> None:
     legacy_changes = without_new_fields((extended_change, *CHANGES))
     assert (legacy_changes, version_needed(legacy_changes)) == ((DECISIONS_CHANGE, *CHANGES), 1)
     machine, other_machine = ReplicatedStateMachine(), ReplicatedStateMachine()
-    machine.apply(3, to_bytes((extended_change,), proposer="n1", now_wall=1.0))
+    machine.apply(3, encode_cmd((extended_change,), proposer="n1", now_wall=1.0))
     other_machine.load(machine.save()())
     assert other_machine.state == machine.state
     assert other_machine.state.checkpoint.places == {"example.org": "p1"}
@@ -156,7 +158,7 @@ def test_decisions_can_be_encoded_for_members_with_command_version_1() -> None:
 
 def test_malformed_command_changes_nothing() -> None:
     machine = ReplicatedStateMachine()
-    valid_command = to_bytes(CHANGES, proposer="n1", now_wall=1.0)
+    valid_command = encode_cmd(CHANGES, proposer="n1", now_wall=1.0)
     for malformed_command in (
         b"",
         b"\x00",
@@ -174,7 +176,7 @@ def long_command() -> tuple[ActivateConfig, tuple[bytes, ...]]:
         ConfigDigests("d", {f"www{n}.example.org": bytes(100) for n in range(10_000)})
     )
     return activation, split_command(
-        to_bytes((activation,), proposer="n1", now_wall=1.0), nonce="n1", wall=1.0
+        encode_cmd((activation,), proposer="n1", now_wall=1.0), nonce="n1", wall=1.0
     )
 
 
@@ -198,7 +200,7 @@ def test_incomplete_split_command_has_no_effect() -> None:
     machine = ReplicatedStateMachine()
     for part in parts[:-1]:
         machine.apply(3, part)
-    machine.apply(4, to_bytes(CHANGES, proposer="n2", now_wall=2.0))
+    machine.apply(4, encode_cmd(CHANGES, proposer="n2", now_wall=2.0))
     state = machine.state
     for part in parts[1:]:
         with pytest.raises(InvalidValue, match="its earlier parts are missing"):
@@ -228,5 +230,5 @@ async def test_auto_detected_checks_are_stored_only_once_all_members_support_the
         await daemon_a.member.store.propose((auto_checks,))
         await trio.sleep(1)
         for daemon in cluster.daemons_by_name.values():
-            assert daemon.member.machine.state.checkpoint.ways == auto_checks.ways
+            assert daemon.member.machine.state.checkpoint.checks == auto_checks.ways
             assert daemon.member.machine.version_in_use == DELTA_VERSION

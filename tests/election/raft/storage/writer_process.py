@@ -15,7 +15,7 @@ from dnslb.election.raft.consensus.log import (
     RaftEntry,
     RaftLog,
     RaftSnapshot,
-    regular_command,
+    encode_regular_command,
 )
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.errors import StoreError
@@ -25,7 +25,7 @@ ENTRIES_KEPT = 7
 
 
 def make_command(index: int) -> bytes:
-    return regular_command(b"%d " % index * 30, 1)
+    return encode_regular_command(b"%d " % index * 30, 1)
 
 
 def main(directory: Path, bytes_max: int) -> None:
@@ -43,7 +43,7 @@ def main(directory: Path, bytes_max: int) -> None:
             for entry_index in (index - 1, index):
                 log.append(RaftEntry(make_command(entry_index), entry_index, log.hard_state.term))
         if index > 3:
-            log.set_commit(index - 3)
+            log.set_commit_index(index - 3)
         if index % ENTRIES_PER_COMPACTION == 0:
             commit_index = log.hard_state.commit
             term = log.term_at(commit_index)

@@ -18,14 +18,14 @@ from dnslb.net.dns.resolver import SystemResolver
 from dnslb.sources.prober.check_runner import CheckRunner
 from dnslb.sources.prober.checks.cname import HostAddresses, TargetResolver, check_any_address
 from dnslb.sources.prober.checks.web.http import TrustStore
-from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed, inconclusive
 from dnslb.sources.receiver.codec import WireMonitors, parse_monitors
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.servers.named import NamedZone, StartNamed, start_named
 
 __all__ = ["start_named"]
 WWW = "www.example.org"
-RECORDS = """
+ZONE_RECORDS_TEXT = """
 up A 127.0.0.1
 up A 127.0.0.2
 closed A 127.0.0.2
@@ -39,15 +39,15 @@ alias.any CNAME up
 via CNAME typo.any
 """
 IPV4, OTHER_IPV4, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
-DOWN_RESULT, UNCHECKED_RESULT = failed("refused"), not_checked("no route")
+DOWN_RESULT, UNCHECKED_RESULT = failed("refused"), inconclusive("no route")
 
 
-def monitor_of(target: str, port: int = 80, host: str = "", name: str = WWW) -> Monitor:
+def make_cname_monitor(target: str, port: int = 80, host: str = "", name: str = WWW) -> Monitor:
     monitor = Monitor("http", host or target, port)
     return cname_endpoint(name, Endpoint(monitor, target), target).monitor
 
 
-async def respond(requests: list[bytes], stream: trio.SocketStream) -> None:
+async def record_request_and_respond_ok(requests: list[bytes], stream: trio.SocketStream) -> None:
     requests.append(bytes(await stream.receive_some()))
     await stream.send_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
 
@@ -56,11 +56,13 @@ async def test_target_is_checked_at_its_addresses_and_must_resolve(
     start_named: StartNamed, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr(resolver_module, "_is_unusable", lambda ip: False)
-    server, requests = start_named(NamedZone("example.org", RECORDS)), list[bytes]()
+    server, requests = start_named(NamedZone("example.org", ZONE_RECORDS_TEXT)), list[bytes]()
     resolver = SystemResolver(
         ResolvConf((server.address[0],), timeout_s=WAIT_TIMEOUT_S), server.port
     )
-    serve = partial(trio.serve_tcp, partial(respond, requests), 0, host="127.0.0.1")
+    serve = partial(
+        trio.serve_tcp, partial(record_request_and_respond_ok, requests), 0, host="127.0.0.1"
+    )
     port = (await nursery.start(serve))[0].socket.getsockname()[1]
     monkeypatch.setattr("dnslb.sources.prober.checks.cname.LOOKUP_WAIT_S", WAIT_TIMEOUT_S)
     wake_sender, wake_receiver = trio.open_memory_channel[None](1)
@@ -70,7 +72,7 @@ async def test_target_is_checked_at_its_addresses_and_must_resolve(
     ) as runner:
 
         async def check(target: str, **options: str) -> tuple[bool | None, str]:
-            runner.start(0, monitor_of(target, port, **options))
+            runner.start(0, make_cname_monitor(target, port, **options))
             await wake_receiver.receive()
             ((_, result),) = runner.collect()
             assert result is not None
@@ -110,13 +112,17 @@ async def test_target_is_up_if_any_address_is(autojump_clock, results_by_ip, exp
 
     host = HostAddresses(tuple(results_by_ip))
     assert (
-        await check_any_address(monitor_of("a.example."), host, check)
+        await check_any_address(make_cname_monitor("a.example."), host, check)
     ).healthy is expected_health
 
 
 async def test_address_that_passed_is_checked_alone_until_it_hangs(autojump_clock):
     checked_hosts: list[str] = []
-    healthy_ip, host, monitor = IPV4, HostAddresses((IPV4, OTHER_IPV4)), monitor_of("a.example.")
+    healthy_ip, host, monitor = (
+        IPV4,
+        HostAddresses((IPV4, OTHER_IPV4)),
+        make_cname_monitor("a.example."),
+    )
 
     async def check(ip_monitor: Monitor) -> CheckResult:
         checked_hosts.append(ip_monitor.host)
@@ -141,7 +147,10 @@ async def test_slow_lookup_is_inconclusive_at_first_and_later_leaves_the_last_re
             await trio.sleep(4)
             return LookupResult((IPV4,))
 
-    target_resolver, monitor = TargetResolver(nursery, SlowResolver()), monitor_of("a.example.")
+    target_resolver, monitor = (
+        TargetResolver(nursery, SlowResolver()),
+        make_cname_monitor("a.example."),
+    )
     first_result = await target_resolver.lookup(monitor)
     assert isinstance(first_result, CheckResult)
     assert first_result.healthy is None
@@ -155,7 +164,7 @@ async def test_monitor_list_may_change_while_a_lookup_is_in_flight(
 ):
     resolver = FailingResolver(failure_delay_s=4)
     resolver.failing_names = {"a.example."}
-    target_resolver, monitor = TargetResolver(nursery, resolver), monitor_of("a.example.")
+    target_resolver, monitor = TargetResolver(nursery, resolver), make_cname_monitor("a.example.")
     await target_resolver.lookup(monitor)
     assert target_resolver.retain({(monitor.host, monitor.port)}) == set()
     await trio.sleep(4)
@@ -186,9 +195,9 @@ async def votes_on_first_target(
     """Look up two targets of one name every second, and return the results for the first."""
     votes: list[bool | None] = []
     for _ in range(duration_s):
-        lookup_result = await target_resolver.lookup(monitor_of("a.example."))
+        lookup_result = await target_resolver.lookup(make_cname_monitor("a.example."))
         votes.append(lookup_result.healthy if isinstance(lookup_result, CheckResult) else True)
-        await target_resolver.lookup(monitor_of("b.example."))
+        await target_resolver.lookup(make_cname_monitor("b.example."))
         await trio.sleep(1)
     return votes
 
@@ -231,7 +240,7 @@ async def test_resolver_outage_is_inconclusive_although_another_target_is_still_
 
 
 def test_older_agents_get_no_url_for_the_check_of_a_target():
-    monitor = monitor_of("a.example.", host=IPV4)
+    monitor = make_cname_monitor("a.example.", host=IPV4)
     wire_monitors = WireMonitors(MonitorList((monitor,), (0,)))
     (monitor_json,) = json.loads(wire_monitors.rich_body)
     assert monitor_json.keys().isdisjoint(("url", "check"))

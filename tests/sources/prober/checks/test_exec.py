@@ -19,7 +19,7 @@ from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.receiver.codec import parse_monitors
 from tests.reasons import health_and_message
 from tests.sources.prober import http_check_paths
-from tests.sources.statuses import HTTP_MONITOR, to_wire
+from tests.sources.statuses import HTTP_MONITOR, make_wire_monitors
 
 
 @pytest.fixture
@@ -124,6 +124,6 @@ def test_exec_checks_are_never_sent_or_accepted_over_network() -> None:
     assert not received_monitors.monitors.monitors
     assert "exec checks are allowed only in the local" in received_monitors.problems[0]
     assert not parse_monitors(b'["%s"]' % url.encode(), is_rich=False).monitors.monitors
-    wire_monitors = to_wire(monitor(url), HTTP_MONITOR)
+    wire_monitors = make_wire_monitors(monitor(url), HTTP_MONITOR)
     assert b"exec" not in wire_monitors.rich_body + wire_monitors.legacy_body
     assert wire_monitors.omitted_urls == (url,)

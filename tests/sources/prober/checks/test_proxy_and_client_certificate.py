@@ -129,7 +129,9 @@ async def test_tcp_and_service_checks_send_the_header_first(service):
 
 @pytest.mark.parametrize("protocol", ["tcp", "http"])
 def test_checks_with_a_header_avoid_the_fast_paths_which_send_none(protocol):
-    assert check_type_of(Monitor(protocol, "192.0.2.1", 80, proxy_protocol="v2")).runner == "task"
+    assert (
+        check_type_of(Monitor(protocol, "192.0.2.1", 80, proxy_protocol="v2")).runner_kind == "task"
+    )
 
 
 def test_every_auto_detected_check_keeps_the_header():

@@ -30,7 +30,7 @@ def checked_monitors(monkeypatch: pytest.MonkeyPatch) -> list[Monitor]:
         return FAILED_RESULT
 
     monkeypatch.setitem(
-        CHECK_TYPES, "tcp", replace(CHECK_TYPES["tcp"], run=record_and_fail, runner="task")
+        CHECK_TYPES, "tcp", replace(CHECK_TYPES["tcp"], run=record_and_fail, runner_kind="task")
     )
     return monitors
 

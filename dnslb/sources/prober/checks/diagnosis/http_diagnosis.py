@@ -23,7 +23,7 @@ from dnslb.model.checks.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.sanitize_text import safe_excerpt
 from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch
 from dnslb.sources.prober.checks.web import http
-from dnslb.sources.prober.checks.web.codec import HUNG_UP, NOT_HTTP
+from dnslb.sources.prober.checks.web.codec import CLOSED, NOT_HTTP_RESULT
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.request_pacer import REQUEST_GAP_S
 from dnslb.sources.prober.result import CheckFailed, CheckResult
@@ -35,12 +35,12 @@ _MARKUP_RE = re.compile(
     rb"|<!--.*?(?:-->|\Z)|<[^<>]*>",
     re.DOTALL | re.IGNORECASE,
 )
-_UNAUTHORIZED = Reason("status", status=401)
-_SET_SERVER_NAME = "set server-name to a name in the certificate"
+_UNAUTHORIZED_REASON = Reason("status", status=401)
+_SERVER_NAME_ADVICE = "set server-name to a name in the certificate"
 _CERTIFICATE_FIXES = {
-    http.SELF_SIGNED: "set ca to trust it",
-    http.WRONG_ADDRESS: _SET_SERVER_NAME,
-    Reason("certificate-name"): _SET_SERVER_NAME,
+    http.SELF_SIGNED_REASON: "set ca to trust it",
+    http.CERT_IP_MISMATCH_REASON: _SERVER_NAME_ADVICE,
+    Reason("certificate-name"): _SERVER_NAME_ADVICE,
 }
 
 
@@ -52,7 +52,7 @@ def is_worth_diagnosing(monitor: Monitor, reason: Reason, *, has_passed: bool) -
     """
     if not is_page_check(monitor) or http.is_body_mismatch(monitor, reason):
         return True
-    return reason in (HUNG_UP.reason, NOT_HTTP.reason) and not has_passed
+    return reason in (CLOSED.reason, NOT_HTTP_RESULT.reason) and not has_passed
 
 
 async def diagnose(
@@ -95,13 +95,13 @@ async def explain(
                     return f"{path_note}; the check passes with {' and '.join(settings)}"
     if not has_passed and (fix := _CERTIFICATE_FIXES.get(reason)):
         return f"; {fix}"
-    if reason == NOT_HTTP.reason:
+    if reason == NOT_HTTP_RESULT.reason:
         return f"; to check only the port, use tcp://{monitor.host_port}"
-    if reason == _UNAUTHORIZED and _has_login(monitor):
+    if reason == _UNAUTHORIZED_REASON and _has_auth_header(monitor):
         return f"{path_note}; the server rejects the configured user and password"
-    if reason == _UNAUTHORIZED and not has_passed:
+    if reason == _UNAUTHORIZED_REASON and not has_passed:
         return f"{path_note}; set user and password, or add 401 to expect"
-    is_redirect = reason.leads_to or reason == http.TOO_MANY_REDIRECTS.reason
+    is_redirect = reason.leads_to or reason == http.TOO_MANY_REDIRECTS_RESULT.reason
     body_text = "" if is_redirect else await _body_excerpt(monitor, trust, names)
     if not body_text:
         return path_note
@@ -111,7 +111,7 @@ async def explain(
     return f'; received "{body_text}"{source_note}'
 
 
-def _has_login(monitor: Monitor) -> bool:
+def _has_auth_header(monitor: Monitor) -> bool:
     headers = monitor.http.headers if monitor.http is not None else ()
     return any(name.lower() == "authorization" for name, _ in headers)
 
@@ -120,7 +120,7 @@ def _variants(monitor: Monitor, names: Collection[str]) -> Iterator[tuple[Monito
     """Yield variants of the monitor to try, each with the settings that would configure it."""
     if monitor.http is not None and monitor.http.method == "POST":
         return
-    hosts = [monitor.host_header, *[name for name in names if _is_host(name)][:1]]
+    hosts = [monitor.host_header, *[name for name in names if _is_hostname(name)][:1]]
     paths = [monitor.path, *(["/"] if monitor.path in ("", DEFAULT_PATH) else [])]
     protocols = [monitor.protocol]
     if monitor.protocol == "http":
@@ -139,7 +139,7 @@ def _variants(monitor: Monitor, names: Collection[str]) -> Iterator[tuple[Monito
                     yield variant, settings
 
 
-def _is_host(name: str) -> bool:
+def _is_hostname(name: str) -> bool:
     try:
         to_address(name)
     except InvalidValue:

@@ -17,7 +17,7 @@ from dnslb.sources.prober.checks.diagnosis.proxy_protocol_detection import (
     expects_proxy_protocol,
 )
 from dnslb.sources.prober.checks.web import http
-from dnslb.sources.prober.checks.web.codec import HUNG_UP
+from dnslb.sources.prober.checks.web.codec import CLOSED
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckFailed
 
@@ -36,7 +36,7 @@ async def find_mismatch(monitor: Monitor, trust_store: TrustStore, reason: Reaso
         if await _is_http2_only(monitor, trust_store, reason):
             # Keep the kind "not-http", by which auto-detection falls back to a TCP check.
             return Reason(reason.kind, cause="http2")
-    has_hung_up = reason == HUNG_UP.reason
+    has_hung_up = reason == CLOSED.reason
     return EXPECTS_PROXY_REASON if has_hung_up and await expects_proxy_protocol(monitor) else None
 
 
@@ -45,7 +45,7 @@ async def _is_http2_only(monitor: Monitor, trust_store: TrustStore, reason: Reas
         return reason.kind == "not-http" and await _responds_to_preface(monitor)
     if await _negotiate_alpn(monitor, trust_store.context_for(monitor)) == "http/1.1":
         return False
-    return await _negotiate_alpn(monitor, await trust_store.http2_context(monitor)) == "h2"
+    return await _negotiate_alpn(monitor, await trust_store.build_http2_context(monitor)) == "h2"
 
 
 async def _responds_to_preface(monitor: Monitor) -> bool:

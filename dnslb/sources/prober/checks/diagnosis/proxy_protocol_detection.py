@@ -11,7 +11,7 @@ import trio
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import tcp
-from dnslb.sources.prober.checks.proxy_header import LOCAL_HEADER
+from dnslb.sources.prober.checks.proxy_header import V2_LOCAL_HEADER
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import CheckExchange
 from dnslb.sources.prober.result import CheckFailed
@@ -31,7 +31,7 @@ async def expects_proxy_protocol(monitor: Monitor) -> bool:
         return False  # The check sends a header already, so a missing one is not the cause.
     target = http.first_target(monitor)
     if target.is_https:
-        request = _client_hello(target.host)
+        request = _build_client_hello(target.host)
     else:
         request = CheckExchange(
             target.target, target.authority, monitor, False, omits_headers=True, method="GET"
@@ -40,14 +40,14 @@ async def expects_proxy_protocol(monitor: Monitor) -> bool:
         try:
             with await tcp.connect(monitor.host, monitor.port) as sock:
                 stream = trio.SocketStream(trio.socket.from_stdlib_socket(sock))
-                await stream.send_all(LOCAL_HEADER + request)
+                await stream.send_all(V2_LOCAL_HEADER + request)
                 return _VALID_REPLY.match(await stream.receive_some(http.CHUNK_BYTES)) is not None
         except (CheckFailed, OSError, trio.BrokenResourceError):
             return False
     return False
 
 
-def _client_hello(server_name: str) -> bytes:
+def _build_client_hello(server_name: str) -> bytes:
     output_bio = ssl.MemoryBIO()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     with contextlib.suppress(ssl.SSLWantReadError):

@@ -17,7 +17,7 @@ from dnslb.sources.prober.checks.tcp_script import quit_message_for
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckFailed, CheckResult
 
-CONNECT_S_MAX = 3.0
+CONNECT_TIMEOUT_S = 3.0
 LOGIN_TIMEOUT_S = 2.0
 
 T = TypeVar("T")
@@ -57,7 +57,7 @@ async def sample_response(
                 sample = ResponseSample(sample.data, *await mysql.log_in_once(connection))
         return quit_message_for(request, sample.data)
 
-    with contextlib.suppress(CheckFailed), trio.move_on_after(CONNECT_S_MAX) as connect_scope:
+    with contextlib.suppress(CheckFailed), trio.move_on_after(CONNECT_TIMEOUT_S) as connect_scope:
         if trust_store is not None:
             await tls.run(monitor, trust_store, None, exchange)
         else:

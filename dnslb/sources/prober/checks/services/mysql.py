@@ -46,7 +46,7 @@ LOGIN_REFUSED_RESULT = CheckResult(True, Reason("login-refused"))
 _CAPABILITIES = 0x1 | 0x200 | 0x8000 | 0x80000
 _LOGIN = struct.pack("<IIB23x", _CAPABILITIES, 1 << 24, 33) + b"dnslb\0\0mysql_native_password\0"
 _QUIT_COMMAND = b"\x01"
-_GREETING, _OK, _AUTH_SWITCH, _ERROR = b"\x0a", b"\x00", b"\xfe", b"\xff"
+_GREETING_PACKET_TYPE, _OK_PACKET_TYPE, _AUTH_SWITCH, _ERROR = b"\x0a", b"\x00", b"\xfe", b"\xff"
 _PACKET_BYTES_MAX = 1024
 _OFFLINE_MODE_CODE = 3032
 _UNAVAILABLE_CODES = {
@@ -67,7 +67,7 @@ _HOST_REJECTED_CODES = (1129, 1130)
 
 def is_greeting(data: bytes) -> bool:
     """Return whether the first bytes from a server are those of MySQL or MariaDB."""
-    return data[2:4] == b"\0\0" and data[4:5] in (_GREETING, _ERROR)
+    return data[2:4] == b"\0\0" and data[4:5] in (_GREETING_PACKET_TYPE, _ERROR)
 
 
 async def check(
@@ -94,7 +94,7 @@ async def check(
             session = state.unfinished_session = Session(sock, monitor)
         if services is not None:
             services.connected()
-        exchange = partial(_do_login, state)
+        exchange = partial(_log_in_and_close, state)
         return (await service_base.run_exchange(exchange, session, states, deadline)).result
 
 
@@ -121,7 +121,7 @@ def _enable_keepalive(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 5000)
 
 
-async def _do_login(state: ServerState, session: Session) -> Reply:
+async def _log_in_and_close(state: ServerState, session: Session) -> Reply:
     """Finish the handshake and close the connection; if cancelled, leave it for the next check."""
     try:
         reply = Reply(await _log_in(session, state))
@@ -145,20 +145,20 @@ async def _log_in(connection: Connection, state: ServerState) -> CheckResult:
         packet_type = payload[:1]
         if packet_type == _ERROR:
             state.last_error_packet = payload
-            return _result_of_error(payload, state)
-        if packet_type == _GREETING and not state.has_sent_login:
+            return _handle_error_packet(payload, state)
+        if packet_type == _GREETING_PACKET_TYPE and not state.has_sent_login:
             state.has_sent_login = True
             await connection.send(_encode_packet(sequence_id + 1, _LOGIN))
         elif packet_type == _AUTH_SWITCH and state.has_sent_login:
             await connection.send(_encode_packet(sequence_id + 1, b""))  # send an empty password
-        elif packet_type == _OK and state.has_sent_login:
+        elif packet_type == _OK_PACKET_TYPE and state.has_sent_login:
             await connection.send(_encode_packet(0, _QUIT_COMMAND))
             return PASS_RESULT
         else:
             raise unexpected("MySQL")
 
 
-def _result_of_error(packet: bytes, state: ServerState) -> CheckResult:
+def _handle_error_packet(packet: bytes, state: ServerState) -> CheckResult:
     code = int.from_bytes(packet[1:3], "little")
     message = packet[9:] if packet[3:4] == b"#" else packet[3:]  # "#" precedes an SQLSTATE
     if b"in offline mode" in message:  # newer versions have several codes for it

@@ -9,11 +9,11 @@ from dnslb.sources.prober.checks.buffered_connection import Connection, unexpect
 from dnslb.sources.prober.checks.service_base import Reply, quote_error, tolerated_error
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed
 
-_HEADER = struct.Struct("!cI")
+_HEADER_STRUCT = struct.Struct("!cI")
 _STARTUP_PARAMETERS = b"user\0dnslb\0database\0postgres\0\0"
 STARTUP_MESSAGE = struct.pack("!IHH", 8 + len(_STARTUP_PARAMETERS), 3, 0) + _STARTUP_PARAMETERS
 _STARTUP_WITHOUT_USER = struct.pack("!IHH", 9, 3, 0) + b"\0"
-_TERMINATE_MESSAGE = _HEADER.pack(b"X", 4)
+_TERMINATE_MESSAGE = _HEADER_STRUCT.pack(b"X", 4)
 _AUTHENTICATION_OK = bytes(4)
 _MESSAGE_BYTES_MAX = 30_000
 # These patterns match an error as "SQLSTATE message". PgBouncer gives all of its own errors the
@@ -74,7 +74,7 @@ async def requires_password(connection: Connection) -> bool | None:
 async def _startup(connection: Connection, message: bytes = STARTUP_MESSAGE) -> tuple[bytes, bytes]:
     """Send a startup message, and return the type and body of the response."""
     await connection.send(message)
-    message_type, length = _HEADER.unpack(await connection.read(_HEADER.size))
+    message_type, length = _HEADER_STRUCT.unpack(await connection.read(_HEADER_STRUCT.size))
     if message_type not in (b"R", b"E") or not 8 <= length <= _MESSAGE_BYTES_MAX:
         raise unexpected("PostgreSQL")
     return message_type, await connection.read(length - 4)

@@ -7,7 +7,7 @@ import re
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.checks.buffered_connection import unexpected
 from dnslb.sources.prober.checks.service_base import Reply, Session, quote_error, tolerated_error
-from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed, not_checked
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed, inconclusive
 
 _ERROR = re.compile(rb"-([A-Z]{1,20})\b")
 _UNAVAILABLE_RE = re.compile(
@@ -33,21 +33,21 @@ async def _ping(session: Session) -> CheckResult:
     if monitor.password is not None:
         credentials = filter(None, (monitor.user, monitor.password.value))
         # Never quote this reply, which may echo the password. PING shows whether the login worked.
-        line = await _request(session, b"AUTH", *(argument.encode() for argument in credentials))
-        if failure_result := _failure_to_serve(line):
+        line = await _send_cmd(session, b"AUTH", *(argument.encode() for argument in credentials))
+        if failure_result := _unavailable_result(line):
             return failure_result
-    line = await _request(session, b"PING")
+    line = await _send_cmd(session, b"PING")
     if line.startswith(b"+PONG"):
         return PASS_RESULT
     if not line.startswith(_LOGIN_ERRORS):
-        return _failure_to_serve(line) or tolerated_error(_quoted_error(line))
+        return _unavailable_result(line) or tolerated_error(_format_error_reply(line))
     if monitor.password is None:
         return PASS_RESULT
-    return tolerated_error(f"{_quoted_error(line)}; check the user and password settings")
+    return tolerated_error(f"{_format_error_reply(line)}; check the user and password settings")
 
 
 async def _verify_role(session: Session) -> CheckResult:
-    if not (line := await _request(session, b"ROLE")).startswith(b"*"):
+    if not (line := await _send_cmd(session, b"ROLE")).startswith(b"*"):
         return _unknown_role_result("ROLE", line)
     if (role := _ROLE_BY_REDIS_NAME.get(await _read_string(session))) is None:
         raise unexpected("Redis")
@@ -64,7 +64,7 @@ async def _verify_synchronized(session: Session) -> CheckResult:
     await session.read_line()  # the replication offset
     if replication_state == b"connected":
         return PASS_RESULT
-    line = await _request(session, b"INFO", b"replication")
+    line = await _send_cmd(session, b"INFO", b"replication")
     if (length_match := _BULK_LENGTH_RE.fullmatch(line)) is None:
         return _unknown_role_result("INFO", line)
     if _NEVER_SYNCHRONIZED_RE.search(await session.read(int(length_match[1]))):
@@ -72,7 +72,7 @@ async def _verify_synchronized(session: Session) -> CheckResult:
     return PASS_RESULT
 
 
-def _failure_to_serve(line: bytes) -> CheckResult | None:
+def _unavailable_result(line: bytes) -> CheckResult | None:
     error = _UNAVAILABLE_RE.match(line)
     return failed(f"Redis responded with the error {error[1].decode()}") if error else None
 
@@ -80,12 +80,12 @@ def _failure_to_serve(line: bytes) -> CheckResult | None:
 def _unknown_role_result(command: str, line: bytes) -> CheckResult:
     """Return the result for an error in reply to ``command``: the role is unknown, not wrong."""
     advice = "; check the user and password settings" if line.startswith(_LOGIN_ERRORS) else ""
-    return _failure_to_serve(line) or not_checked(
-        f"Redis responded to {command} with {_quoted_error(line)}{advice}"
+    return _unavailable_result(line) or inconclusive(
+        f"Redis responded to {command} with {_format_error_reply(line)}{advice}"
     )
 
 
-def _quoted_error(line: bytes) -> str:
+def _format_error_reply(line: bytes) -> str:
     if not _ERROR.match(line):
         raise unexpected("Redis")
     return quote_error(line[1:])
@@ -96,7 +96,7 @@ async def _read_string(session: Session) -> bytes:
     return await session.read_line()
 
 
-async def _request(session: Session, *args: bytes) -> bytes:
+async def _send_cmd(session: Session, *args: bytes) -> bytes:
     """Send a command, and return the first line of the reply."""
     bulk_strings = b"".join(b"$%d\r\n%b\r\n" % (len(arg), arg) for arg in args)
     await session.send(b"*%d\r\n" % len(args) + bulk_strings)

@@ -15,16 +15,16 @@ from pathlib import Path
 
 from dnslb.net.clock import wall_s
 from dnslb.net.tls import TlsError
-from dnslb.sources.prober.result import CheckFailed, CheckResult, not_checked
+from dnslb.sources.prober.result import CheckFailed, CheckResult, inconclusive
 
 _PEM_CERT_RE = re.compile(rb"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END")
 # The DER form of a certificate's validity (RFC 5280, 4.1.2.5): a sequence of two times. The
 # standard library reveals it only for a peer's certificate.
 _VALIDITY_RE = re.compile(rb"\x30[\x1e\x20\x22]" + rb"(?:\x17\x0d|\x18\x0f)(\d{12}|\d{14})Z" * 2)
 _REJECTION_PREFIX = "the server rejects the check's client certificate, which "
-_EXPIRED_RESULT = not_checked(f"{_REJECTION_PREFIX}has expired; renew client-crt")
-_NOT_YET_VALID_RESULT = not_checked(f"{_REJECTION_PREFIX}is not valid yet; check the clocks")
-_POSSIBLY_REJECTED_RESULT = not_checked(
+_EXPIRED_RESULT = inconclusive(f"{_REJECTION_PREFIX}has expired; renew client-crt")
+_NOT_YET_VALID_RESULT = inconclusive(f"{_REJECTION_PREFIX}is not valid yet; check the clocks")
+_POSSIBLY_REJECTED_RESULT = inconclusive(
     "the server closes the connection, and may be rejecting the check's client certificate, which "
     "no server has accepted yet"
 )
@@ -51,8 +51,8 @@ class ClientIdentity:
         try:
             chain = (base64.b64decode(block) for block in _PEM_CERT_RE.findall(path.read_bytes()))
             matches = list(filter(None, map(_VALIDITY_RE.search, chain)))
-            start = max((_to_wall(match[1]) for match in matches), default=-math.inf)
-            return cls(path, start, min((_to_wall(m[2]) for m in matches), default=math.inf))
+            start = max((_parse_time(match[1]) for match in matches), default=-math.inf)
+            return cls(path, start, min((_parse_time(m[2]) for m in matches), default=math.inf))
         except OSError as error:
             raise TlsError(f"{path} cannot be read: {error.strerror}") from error
         except ValueError as error:
@@ -71,7 +71,7 @@ class ClientIdentity:
         return self.validity_error or (result if self.is_accepted else _POSSIBLY_REJECTED_RESULT)
 
 
-def _to_wall(digits: bytes) -> float:
+def _parse_time(digits: bytes) -> float:
     century = "" if len(digits) == len("YYYYMMDDHHMMSS") else "19" if digits >= b"50" else "20"
     time = datetime.strptime(century + digits.decode(), "%Y%m%d%H%M%S").replace(tzinfo=UTC)
     return time.timestamp()

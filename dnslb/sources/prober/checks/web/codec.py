@@ -29,11 +29,11 @@ HEAD_BYTES_MAX = 300 * 1024
 """The size limit of the status line and headers, including 1xx responses; the same as in curl."""
 BODY_BYTES_MAX = 32 * 1024
 """The largest response body that is read and discarded to keep a connection open."""
-SEARCHED_BYTES_MAX = 64 * 1024
+SEARCHED_BODY_BYTES_MAX = 64 * 1024
 """How many bytes of the body are searched for the expected text or regular expression."""
 SWITCHING_PROTOCOLS = 101
-HUNG_UP = failed("connection closed without a response")
-NOT_HTTP = CheckResult(False, Reason("not-http"))
+CLOSED = failed("connection closed without a response")
+NOT_HTTP_RESULT = CheckResult(False, Reason("not-http"))
 
 _REDIRECT_STATUSES = frozenset({301, 302, 303, 307, 308})
 _BODYLESS_STATUSES = frozenset({204, 304})
@@ -44,18 +44,18 @@ _USED_HEADER_RE = re.compile(
     re.IGNORECASE,
 )
 _ANY_HEADER_RE = re.compile(r"^([^\s:]+)[ \t]*:(.*)", re.MULTILINE)
-_ORIGIN_HEADER = re.compile(rb"\n(?:%b):[^\n]{0,200}" % ORIGIN_HEADERS.encode(), re.IGNORECASE)
+_ORIGIN_HEADER_RE = re.compile(rb"\n(?:%b):[^\n]{0,200}" % ORIGIN_HEADERS.encode(), re.IGNORECASE)
 _LINE_END_RE = re.compile(rb"\r?\n")
 _BLANK_LINE_RE = re.compile(rb"\n\r?\n")
 # As lenient as curl: any letter case, an optional reason phrase, and any non-digit after the code.
-_STATUS_LINE = re.compile(
+_STATUS_LINE_RE = re.compile(
     rb"HTTP/(?:1\.[01]|[23](?:\.0)?) +([1-9][0-9]{2})(?![0-9])", re.IGNORECASE
 )
 _ORIGIN_HEADER_BYTES_MAX = 2048
 _LINE_FEED = ord("\n")
 _STATUS_PREFIX = b"HTTP/"
 _CHUNK_SIZE_RE = re.compile(rb"[0-9A-Fa-f]{1,8}")
-_HEADERS_TOO_LONG = failed(f"the response headers exceed {HEAD_BYTES_MAX} bytes")
+_HEADERS_TOO_LONG_RESULT = failed(f"the response headers exceed {HEAD_BYTES_MAX} bytes")
 
 
 class CheckResponse(NamedTuple):
@@ -76,7 +76,7 @@ class CheckResponse(NamedTuple):
     """
 
     @property
-    def header_lines(self) -> list[tuple[str, str]]:
+    def header_pairs(self) -> list[tuple[str, str]]:
         """The headers that have arrived, with lower-case names and decoded as Latin-1."""
         blank_line = _find_blank_line(self.raw_data)
         head_end = blank_line.end() if blank_line else self.raw_data.rfind(b"\n") + 1
@@ -85,10 +85,10 @@ class CheckResponse(NamedTuple):
     @property
     def headers(self) -> dict[str, str]:
         """The headers that have arrived, by lower-case name. Repeated ones are joined."""
-        return _join_headers(self.header_lines)
+        return _join_headers(self.header_pairs)
 
     @property
-    def body_start(self) -> bytes:
+    def body_prefix(self) -> bytes:
         """`body` if it was read, otherwise the raw data that arrived together with the headers."""
         blank_line = _find_blank_line(self.raw_data)
         return self.body or (self.raw_data[blank_line.end() :] if blank_line else b"")
@@ -102,9 +102,9 @@ class CheckResponse(NamedTuple):
         if (blank_line := _find_blank_line(raw_data)) is None:
             return None
         body = self.body or raw_data[blank_line.end() :]
-        origin_headers = b"".join(_ORIGIN_HEADER.findall(b"\n" + raw_data[: blank_line.start()]))
+        origin_headers = b"".join(_ORIGIN_HEADER_RE.findall(b"\n" + raw_data[: blank_line.start()]))
         page = body if len(body) <= STOCK_PAGE_BYTES_MAX else b""
-        return _origin_sign(self.status, origin_headers[:_ORIGIN_HEADER_BYTES_MAX], page)
+        return _classify_origin(self.status, origin_headers[:_ORIGIN_HEADER_BYTES_MAX], page)
 
 
 def _find_blank_line(data: bytes) -> re.Match[bytes] | None:
@@ -126,7 +126,7 @@ def _join_headers(header_pairs: list[tuple[str, str]]) -> dict[str, str]:
 # Cached, because this runs for every successful check and a server's responses rarely differ in
 # these arguments.
 @lru_cache(4096)
-def _origin_sign(status: int, header_bytes: bytes, page: bytes) -> OriginSign:
+def _classify_origin(status: int, header_bytes: bytes, page: bytes) -> OriginSign:
     headers = _join_headers(_parse_headers(header_bytes))
     return "stale" if is_stale(headers) else origin_of(status, headers, page) or "none"
 
@@ -134,7 +134,7 @@ def _origin_sign(status: int, header_bytes: bytes, page: bytes) -> OriginSign:
 _DEFAULT_OPTIONS = HttpOptions()
 
 
-def _header_lines(options: HttpOptions, keep_alive: bool, cookies: str = "") -> str:
+def _format_header_lines(options: HttpOptions, keep_alive: bool, cookies: str = "") -> str:
     """Return all request header lines except Host."""
     headers = {
         "User-Agent": f"dnslb/{__version__}",
@@ -154,19 +154,19 @@ def _header_lines(options: HttpOptions, keep_alive: bool, cookies: str = "") -> 
 
 
 _DEFAULT_HEADER_LINES = (
-    _header_lines(_DEFAULT_OPTIONS, False),
-    _header_lines(_DEFAULT_OPTIONS, True),
+    _format_header_lines(_DEFAULT_OPTIONS, False),
+    _format_header_lines(_DEFAULT_OPTIONS, True),
 )
 
 
-def _request(
+def _encode_request(
     target: str, authority: str, options: HttpOptions, keep_alive: bool, cookies: str
 ) -> bytes:
     if options is _DEFAULT_OPTIONS and not cookies:
         lines = _DEFAULT_HEADER_LINES[keep_alive]
     else:
         raw_cookies = cookies.encode("latin-1").decode(errors="surrogateescape")
-        lines = _header_lines(options, keep_alive, raw_cookies)
+        lines = _format_header_lines(options, keep_alive, raw_cookies)
     request = f"{options.method} {target} HTTP/1.1\r\nHost: {authority}\r\n{lines}\r\n"
     return request.encode(errors="surrogateescape")
 
@@ -174,7 +174,7 @@ def _request(
 def _decode_body(body: bytes, headers: dict[bytes, bytes]) -> bytes:
     encoding = headers.get(b"content-encoding", b"").decode("latin-1")
     content_type = headers.get(b"content-type", b"").decode("latin-1")
-    return to_utf8(decompress(body, encoding, SEARCHED_BYTES_MAX), content_type)
+    return to_utf8(decompress(body, encoding, SEARCHED_BODY_BYTES_MAX), content_type)
 
 
 class CheckExchange:
@@ -190,12 +190,12 @@ class CheckExchange:
     __slots__ = (
         "_buffer",
         "_bytes_left",
-        "_expected_statuses",
-        "_has_body_match",
+        "_expected_status_ranges",
         "_headers",
         "_is_at_eof",
         "_is_head",
         "_is_truncated",
+        "_needs_body_match",
         "_parser",
         "_server_closes",
         "request",
@@ -215,12 +215,12 @@ class CheckExchange:
         options = monitor.http or _DEFAULT_OPTIONS
         if method is not None:
             options = replace(options, method=method)
-        self._has_body_match = bool(options.body)
+        self._needs_body_match = bool(options.body)
         self._is_head = options.method == "HEAD"
         if omits_headers and options.headers:
             options = replace(options, headers=())
-        self.request = _request(target, authority, options, keep_alive, cookies)
-        self._expected_statuses = monitor.expect
+        self.request = _encode_request(target, authority, options, keep_alive, cookies)
+        self._expected_status_ranges = monitor.expect
         self._headers: dict[bytes, bytes] | None = None
         self._server_closes: bool | None = None
         self._buffer = bytearray()
@@ -241,7 +241,7 @@ class CheckExchange:
         """
         self._bytes_left -= len(data)
         if self._bytes_left < 0:
-            raise CheckFailed(_HEADERS_TOO_LONG)
+            raise CheckFailed(_HEADERS_TOO_LONG_RESULT)
         self._is_at_eof = not data
         self._buffer += data
         try:
@@ -269,7 +269,7 @@ class CheckExchange:
                 raise AssertionError("nothing is waited for")
         return self._headers
 
-    def stays_open(self, response: CheckResponse) -> bool:
+    def keep_alive(self, response: CheckResponse) -> bool:
         """Return whether the connection can be kept open after this response.
 
         The server must support keep-alive (RFC 9112 9.3), and the body must be delimited (6.3) and
@@ -296,14 +296,14 @@ class CheckExchange:
         Headers are read only to skip an interim response, to find Location, or to reach the body.
         """
         while (line := (yield from self._read_line(_STATUS_PREFIX))) is not None:
-            if (match := _STATUS_LINE.match(line)) is None:
-                raise CheckFailed(NOT_HTTP)
+            if (match := _STATUS_LINE_RE.match(line)) is None:
+                raise CheckFailed(NOT_HTTP_RESULT)
             status = int(match[1])
             headers: dict[bytes, bytes] = {}
             if status >= 200 or status == SWITCHING_PROTOCOLS:
                 is_expected = self._is_expected_status(status)
                 if is_expected or status not in _REDIRECT_STATUSES:
-                    if is_expected and self._has_body_match:
+                    if is_expected and self._needs_body_match:
                         head = yield from self._read_headers(headers)
                         self._headers = headers
                         body = _decode_body((yield from self._read_body(status, headers)), headers)
@@ -313,28 +313,28 @@ class CheckExchange:
                 head = yield from self._read_headers(headers)
                 return CheckResponse(status, False, headers.get(b"location", b""), raw_data=head)
             yield from self._read_headers(headers)
-        raise CheckFailed(HUNG_UP)
+        raise CheckFailed(CLOSED)
 
     def _is_expected_status(self, status: int) -> bool:
-        ranges = self._expected_statuses
+        ranges = self._expected_status_ranges
         return ranges[0] <= status <= ranges[1] or any(
             ranges[i] <= status <= ranges[i + 1] for i in range(2, len(ranges), 2)
         )
 
     def _read_body(self, status: int, headers: dict[bytes, bytes]) -> Generator[None, None, bytes]:
-        """Read up to `SEARCHED_BYTES_MAX` bytes of the response body (RFC 9112 6.3)."""
+        """Read up to `SEARCHED_BODY_BYTES_MAX` bytes of the response body (RFC 9112 6.3)."""
         if status in _BODYLESS_STATUSES:
             return b""
         if b"transfer-encoding" not in headers:
             length = headers.get(b"content-length", b"")
-            size = int(length) if length.isdigit() and len(length) < 10 else SEARCHED_BYTES_MAX
-            return (yield from self._read_bytes(min(size, SEARCHED_BYTES_MAX)))
+            size = int(length) if length.isdigit() and len(length) < 10 else SEARCHED_BODY_BYTES_MAX
+            return (yield from self._read_bytes(min(size, SEARCHED_BODY_BYTES_MAX)))
         body = bytearray()
-        while len(body) < SEARCHED_BYTES_MAX and (line := (yield from self._read_line())):
+        while len(body) < SEARCHED_BODY_BYTES_MAX and (line := (yield from self._read_line())):
             size_hex = line.partition(b";")[0].strip()
             if not _CHUNK_SIZE_RE.fullmatch(size_hex) or (size := int(size_hex, 16)) == 0:
                 break
-            body += yield from self._read_bytes(min(size, SEARCHED_BYTES_MAX - len(body)))
+            body += yield from self._read_bytes(min(size, SEARCHED_BODY_BYTES_MAX - len(body)))
             yield from self._read_line()  # the CRLF after the chunk
         return bytes(body)
 
@@ -378,7 +378,7 @@ class CheckExchange:
         buffer, search_start = self._buffer, 0
         while (end := buffer.find(b"\n", search_start)) < 0:
             if buffer[: len(prefix)].upper() != prefix[: len(buffer)]:
-                raise CheckFailed(NOT_HTTP)
+                raise CheckFailed(NOT_HTTP_RESULT)
             if self._is_at_eof:
                 buffer.clear()
                 self._is_truncated = True

@@ -21,7 +21,7 @@ Additional or larger cookies are ignored.
 """
 
 _CONTROL_CHARS = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
-_EXPIRED_MAX_AGE = re.compile(r"-[0-9]+|0+")
+_EXPIRED_MAX_AGE_PATTERN = re.compile(r"-[0-9]+|0+")
 
 
 class Cookie(NamedTuple):
@@ -79,6 +79,6 @@ def _is_within(host: str, domain: str) -> bool:
 
 def _has_expired(attributes: dict[str, str]) -> bool:
     if "max-age" in attributes:
-        return _EXPIRED_MAX_AGE.fullmatch(attributes["max-age"]) is not None
+        return _EXPIRED_MAX_AGE_PATTERN.fullmatch(attributes["max-age"]) is not None
     expiry = parse_http_date(attributes.get("expires", ""))
     return expiry is not None and expiry <= wall_s()

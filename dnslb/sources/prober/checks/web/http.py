@@ -24,13 +24,13 @@ from weakref import WeakKeyDictionary
 import trio
 
 from dnslb.errors import ConfigError, InvalidValue
-from dnslb.model.balancers.auto_checks import HAS_SITE, NO_SITE
+from dnslb.model.balancers.auto_checks import NO_SITE, NOT_DEFAULT_PAGE_PATTERN
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import AGENT_CERTIFICATE, ClientCertificate, Method
 from dnslb.model.checks.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.checks.response_origin import OriginSign
 from dnslb.model.names import to_name
-from dnslb.model.sanitize_text import bounded_message
+from dnslb.model.sanitize_text import sanitize_message
 from dnslb.net.clock import PLAUSIBLE_WALL_MIN, wall_s
 from dnslb.net.http.cache_busting import has_unique_query
 from dnslb.net.tls import (
@@ -40,14 +40,14 @@ from dnslb.net.tls import (
     describe_handshake_error,
     describe_verify_error,
     is_certificate_rejection,
-    is_hang_up,
+    is_unexpected_eof,
     trusts_any_ca,
 )
 from dnslb.sources.prober.checks import proxy_header
 from dnslb.sources.prober.checks.web.client_identity import ClientIdentity, FailedBeforeCertificate
 from dnslb.sources.prober.checks.web.codec import (
-    HUNG_UP,
-    NOT_HTTP,
+    CLOSED,
+    NOT_HTTP_RESULT,
     SWITCHING_PROTOCOLS,
     CheckExchange,
     CheckResponse,
@@ -59,12 +59,12 @@ from dnslb.sources.prober.result import (
     CheckResult,
     delayed_error_result,
     failed,
-    not_checked,
+    inconclusive,
 )
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
-_HAS_SITE = re.compile(HAS_SITE)
-_SHOWN_LENGTH_MAX = 100
+_NOT_DEFAULT_PAGE_RE = re.compile(NOT_DEFAULT_PAGE_PATTERN)
+_URL_LENGTH_MAX = 100
 # The characters allowed in a request target besides letters and digits (RFC 3986 2.2), plus "%" so
 # that existing escapes are preserved.
 _TARGET_SAFE_CHARS = "!$%&'()*+,/:;=?@[]~"
@@ -98,17 +98,17 @@ class RequestTarget(NamedTuple):
     def __str__(self) -> str:
         """Return the URL for display, without the query, which may differ on each request."""
         url = f"{_scheme(self.is_https)}://{self.authority}{re.split('[?;]', self.target)[0]}"
-        return url if len(url) <= _SHOWN_LENGTH_MAX else url[: _SHOWN_LENGTH_MAX - 1] + "…"
+        return url if len(url) <= _URL_LENGTH_MAX else url[: _URL_LENGTH_MAX - 1] + "…"
 
 
-def request_target(path: str) -> str:
+def fill_unique_query(path: str) -> str:
     """Return the target of one request for ``path``, with a random value for ``dnslb-unique``."""
     return f"{path}={secrets.token_hex(8)}" if has_unique_query(path) else path
 
 
 def first_target(monitor: Monitor) -> RequestTarget:
     """Return the target of a check's first request, as configured in the monitor."""
-    is_https, target = monitor.protocol == "https", request_target(monitor.path or DEFAULT_PATH)
+    is_https, target = monitor.protocol == "https", fill_unique_query(monitor.path or DEFAULT_PATH)
     authority = monitor.host_header or _authority(monitor.protocol, monitor.host, monitor.port)
     return RequestTarget(is_https, server_name(monitor), monitor.port, authority, target)
 
@@ -139,7 +139,7 @@ def redirect_target(
         if not url_parts.scheme and not url_parts.netloc:
             return hop._replace(target=_target(urljoin(hop.target, text)), is_redirect=True)
         scheme = url_parts.scheme or _scheme(hop.is_https)
-        host, port = _host(url_parts), url_parts.port
+        host, port = _canonical_url_host(url_parts), url_parts.port
     except ValueError as error:
         raise RedirectRefused(Reason("status", ": invalid Location header")) from error
     port = port or _DEFAULT_PORTS.get(scheme, 0)
@@ -148,7 +148,7 @@ def redirect_target(
         advice = (
             ", which is not this endpoint; to accept redirects as healthy, set expect = [200, 399]"
         )
-        destination = bounded_message(f"{scheme}://{authority}")
+        destination = sanitize_message(f"{scheme}://{authority}")
         raise RedirectRefused(Reason("external-redirect", advice, leads_to=destination))
     if (scheme, host, port) == _origin(monitor):
         port = monitor.port
@@ -193,7 +193,7 @@ def _split_authority(authority: str) -> tuple[str, int | None]:
     return host, int(port) if port.isdecimal() else None
 
 
-def _host(url_parts: SplitResult) -> str:
+def _canonical_url_host(url_parts: SplitResult) -> str:
     """Return the canonical host of a URL; raise ValueError if it has none."""
     if not url_parts.hostname:
         raise ValueError("a URL without a host")
@@ -226,7 +226,7 @@ def _target(text: str) -> str:
 
 
 DAY_S = 86_400.0
-EXPIRING_S = 14 * DAY_S
+CERT_WARN_S = 14 * DAY_S
 WARN_SHARE = 1 / 6
 """A certificate counts as expiring soon only within this final fraction of its lifetime, so that
 short-lived certificates do not always count as expiring.
@@ -234,7 +234,7 @@ short-lived certificates do not always count as expiring.
 
 
 def _expires_soon(valid_from_wall: float, expires_wall: float) -> bool:
-    return expires_wall - wall_s() < min(EXPIRING_S, WARN_SHARE * (expires_wall - valid_from_wall))
+    return expires_wall - wall_s() < min(CERT_WARN_S, WARN_SHARE * (expires_wall - valid_from_wall))
 
 
 def _ca_pem_of(monitor: Monitor) -> str | None:
@@ -308,13 +308,13 @@ class TrustStore:
         if (certificate := monitor.client_certificate) is None:
             return context
         if certificate == AGENT_CERTIFICATE and (certificate := self._agent_certificate) is None:
-            raise CheckFailed(_NO_AGENT_CERTIFICATE)
+            raise CheckFailed(_NO_AGENT_CERT_RESULT)
         if (mtls_context := self._mtls_contexts.get((ca_pem, certificate))) is None:
             files = TlsFiles(self._files.ca, *map(Path, certificate))
             try:
                 mtls_context = ReloadingContext(files, partial(self._build_mtls_context, ca_pem))
             except ConfigError as error:
-                raise CheckFailed(not_checked(str(error))) from error
+                raise CheckFailed(inconclusive(str(error))) from error
             self._mtls_contexts[ca_pem, certificate] = mtls_context
         identity = self._identities[context := mtls_context.context()]
         if _expires_soon(identity.valid_from_wall, identity.expires_wall):
@@ -327,7 +327,7 @@ class TrustStore:
         """Return the client certificate of a context from `context_for`, if it has one."""
         return self._identities.get(context)
 
-    async def http2_context(self, monitor: Monitor) -> ssl.SSLContext:
+    async def build_http2_context(self, monitor: Monitor) -> ssl.SSLContext:
         """Return a context with a monitor's CA that offers only HTTP/2. Raises `CheckFailed`."""
         context = await trio.to_thread.run_sync(self._build_context, _ca_pem_of(monitor))
         if isinstance(context, CheckResult):
@@ -361,9 +361,9 @@ class TrustStore:
         try:
             context = client_context(self._files, ca_pem)
         except ConfigError as error:
-            return not_checked(str(error))
+            return inconclusive(str(error))
         if ca_pem is None and self._files.ca is None and not trusts_any_ca(context):
-            return not_checked("this machine has no CA certificates")
+            return inconclusive("this machine has no CA certificates")
         return context
 
 
@@ -371,42 +371,42 @@ REQUESTS_MAX = 10
 """The maximum number of requests per check, as in Go's net/http (defaultCheckRedirect)."""
 CHUNK_BYTES = 4096
 _DISCONNECT_ERRNOS = frozenset({errno.ECONNRESET, errno.EPIPE})
-TOO_MANY_REDIRECTS = failed(f"stopped after {REQUESTS_MAX} redirects")
+TOO_MANY_REDIRECTS_RESULT = failed(f"stopped after {REQUESTS_MAX} redirects")
 _BAD_REQUEST = 400
-_NGINX_WANTS_CERTIFICATE = b"No required SSL certificate was sent"
+_NGINX_CERT_REQUIRED_TEXT = b"No required SSL certificate was sent"
 """The text in nginx's error page for a missing client certificate. nginx completes the TLS
 handshake without one, so only this page shows the cause.
 """
 _CERT_REQUIRED_RESULT = CheckResult(False, Reason("other", cause="client-certificate"))
-_NGINX_REJECTS_CERTIFICATE = b"The SSL certificate error"
+_NGINX_CERT_REJECTED_TEXT = b"The SSL certificate error"
 # A rejected client certificate makes the check inconclusive, because it says nothing about the
 # server's health.
-_CERT_REJECTED_RESULT = not_checked(
+_CERT_REJECTED_RESULT = inconclusive(
     "the server rejects the check's client certificate; renew or replace client-crt"
 )
-_HANDSHAKE_REFUSED = failed("the peer accepted none of our TLS settings")
-DISCONNECT_RESULTS = (HUNG_UP, _HANDSHAKE_REFUSED)
+_HANDSHAKE_REFUSED_RESULT = failed("the peer accepted none of our TLS settings")
+DISCONNECT_RESULTS = (CLOSED, _HANDSHAKE_REFUSED_RESULT)
 """The failures by which a server may reject a client certificate without saying so."""
-_ALERT_RESULTS: Mapping[str | None, CheckResult] = {
+_RESULTS_BY_TLS_ALERT: Mapping[str | None, CheckResult] = {
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": _CERT_REQUIRED_RESULT,
-    "SSLV3_ALERT_HANDSHAKE_FAILURE": _HANDSHAKE_REFUSED,
+    "SSLV3_ALERT_HANDSHAKE_FAILURE": _HANDSHAKE_REFUSED_RESULT,
 }
-_REJECTION_STATUSES = (400, 401, 403, 495, 496)
+_CERT_REJECTION_STATUSES = (400, 401, 403, 495, 496)
 """The status codes with which web servers reject a client certificate after the handshake."""
-_NO_AGENT_CERTIFICATE = not_checked(
+_NO_AGENT_CERT_RESULT = inconclusive(
     "the check needs a client certificate; start this agent with --client-crt and --client-key"
 )
-_NO_INTERMEDIATE = CheckResult(False, Reason("certificate", cause="intermediate-certificate"))
+_MISSING_INTERMEDIATE = CheckResult(False, Reason("certificate", cause="intermediate-certificate"))
 # OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY, from
 # x509_vfy.h.
-_NOT_YET_VALID, _NO_LOCAL_ISSUER = 9, 20
-SELF_SIGNED = Reason("certificate", "it is self-signed and not trusted")
-WRONG_ADDRESS = Reason("certificate", "it is not valid for the server's IP address")
-_CERTIFICATE_REASONS = {
+_VERIFY_CODE_NOT_YET_VALID, _NO_LOCAL_ISSUER = 9, 20
+SELF_SIGNED_REASON = Reason("certificate", "it is self-signed and not trusted")
+CERT_IP_MISMATCH_REASON = Reason("certificate", "it is not valid for the server's IP address")
+_REASONS_BY_VERIFY_CODE = {
     10: Reason("certificate-expired"),
-    18: SELF_SIGNED,
+    18: SELF_SIGNED_REASON,
     62: Reason("certificate-name"),
-    64: WRONG_ADDRESS,
+    64: CERT_IP_MISMATCH_REASON,
 }
 """Failure reasons by OpenSSL's X509_V_ERR_* code."""
 
@@ -469,15 +469,15 @@ async def check(
                 hop = result
             elif result.healthy and (expression := body_regex_of(monitor)) is not None:
                 # This built-in expression is known to be fast, so it needs no worker process.
-                if expression == HAS_SITE:
-                    has_site = _HAS_SITE.search(response.body.decode(errors="replace"))
+                if expression == NOT_DEFAULT_PAGE_PATTERN:
+                    has_site = _NOT_DEFAULT_PAGE_RE.search(response.body.decode(errors="replace"))
                     return result if has_site else _with_redirect(hop, CheckResult(False, NO_SITE))
                 assert services is not None, "a regular expression needs a process"
                 has_match = await services.search(expression, response.body)
                 return _regex_search_result(result, has_match)
             else:
                 return result
-        return TOO_MANY_REDIRECTS
+        return TOO_MANY_REDIRECTS_RESULT
     except CheckFailed as failure:
         return _with_redirect(hop, failure.result)
 
@@ -519,11 +519,11 @@ def evaluate_response(
         return _with_redirect(hop, _missing_text_result(text))
     if response.status == SWITCHING_PROTOCOLS:
         # Checks never request a protocol upgrade, so status 101 is not a valid response.
-        return NOT_HTTP
-    if response.status == _BAD_REQUEST and _NGINX_WANTS_CERTIFICATE in response.body_start:
+        return NOT_HTTP_RESULT
+    if response.status == _BAD_REQUEST and _NGINX_CERT_REQUIRED_TEXT in response.body_prefix:
         reason = Reason("status", status=response.status, cause="client-certificate")
         return _with_redirect(hop, CheckResult(False, reason))
-    if response.status == _BAD_REQUEST and _NGINX_REJECTS_CERTIFICATE in response.body_start:
+    if response.status == _BAD_REQUEST and _NGINX_CERT_REJECTED_TEXT in response.body_prefix:
         if monitor.client_certificate:
             return _CERT_REJECTED_RESULT
         return _status_failure(response.status)
@@ -531,7 +531,7 @@ def evaluate_response(
         return _with_redirect(hop, _status_failure(response.status))
     try:
         target = redirect_target(monitor, hop, response.location, own_names)
-        set_cookie_values = (value for name, value in response.header_lines if name == "set-cookie")
+        set_cookie_values = (value for name, value in response.header_pairs if name == "set-cookie")
         return target._replace(
             method=_redirect_method(monitor, hop, response.status),
             cookies=store_cookies(hop.cookies, set_cookie_values, _cookie_host(hop), hop.target),
@@ -578,7 +578,7 @@ def body_regex_of(monitor: Monitor) -> str | None:
 
 def _regex_search_result(success: CheckResult, has_match: bool | None) -> CheckResult:
     if has_match is None:
-        return not_checked("the regular expression takes too long to evaluate; simplify it")
+        return inconclusive("the regular expression takes too long to evaluate; simplify it")
     return success if has_match else CheckResult(False, Reason("no-match"))
 
 
@@ -607,7 +607,7 @@ async def send_request(
         if failure.result not in DISCONNECT_RESULTS or isinstance(failure, FailedBeforeCertificate):
             raise
         raise CheckFailed(identity.classify_hang_up(failure.result)) from failure
-    if response.is_expected or response.status not in _REJECTION_STATUSES:
+    if response.is_expected or response.status not in _CERT_REJECTION_STATUSES:
         identity.is_accepted = True
     elif (failure_result := identity.validity_error) is not None:
         raise CheckFailed(failure_result)
@@ -644,7 +644,7 @@ async def _send_request(
         await stream.send_all(exchange.request)
         while (response := exchange.receive(await _receive(stream, exchange))) is None:
             pass
-        if services and keep_alive and response.is_expected and exchange.stays_open(response):
+        if services and keep_alive and response.is_expected and exchange.keep_alive(response):
             # The TLS state can be discarded, because an idle connection sends nothing and ignores
             # what it receives.
             services.keep(sock)
@@ -726,7 +726,7 @@ async def handshake(
         tls_conn = trio.SSLStream(stream, context, server_hostname=hop.host, https_compatible=True)
     except (ValueError, UnicodeError) as error:
         text = f"{hop.host!r} is not a valid TLS server name"
-        raise CheckFailed(not_checked(text)) from error
+        raise CheckFailed(inconclusive(text)) from error
     try:
         await tls_conn.do_handshake()
     except trio.BrokenResourceError as error:
@@ -734,7 +734,7 @@ async def handshake(
         has_ca = monitor.http is not None and monitor.http.ca is not None
         chain = _unverified_chain(tls_conn)
         if has_no_issuer and _lacks_intermediate(chain, has_ca=has_ca):
-            raise CheckFailed(_NO_INTERMEDIATE) from error
+            raise CheckFailed(_MISSING_INTERMEDIATE) from error
         if not chain:  # A server sends its own certificate before it asks for the client's.
             raise FailedBeforeCertificate(result_of_broken_stream(error, monitor)) from error
         raise
@@ -766,27 +766,27 @@ def result_of_broken_stream(error: trio.BrokenResourceError, monitor: Monitor) -
     """Return the check result for a broken stream, derived from the underlying exception."""
     cause: BaseException | None = error
     while cause is not None:
-        if isinstance(cause, ssl.SSLError) and is_hang_up(cause):
-            return HUNG_UP
+        if isinstance(cause, ssl.SSLError) and is_unexpected_eof(cause):
+            return CLOSED
         if isinstance(cause, ssl.SSLCertVerificationError):
-            if cause.verify_code == _NOT_YET_VALID and wall_s() < PLAUSIBLE_WALL_MIN:
-                return not_checked(
+            if cause.verify_code == _VERIFY_CODE_NOT_YET_VALID and wall_s() < PLAUSIBLE_WALL_MIN:
+                return inconclusive(
                     "this machine's clock is years behind, so certificates cannot be verified"
                 )
-            reason = _CERTIFICATE_REASONS.get(cause.verify_code)
+            reason = _REASONS_BY_VERIFY_CODE.get(cause.verify_code)
             return CheckResult(False, reason or Reason("certificate", describe_verify_error(cause)))
         if isinstance(cause, ssl.SSLError):
             if monitor.client_certificate is not None and is_certificate_rejection(cause):
                 return _CERT_REJECTED_RESULT
-            alert_result = _ALERT_RESULTS.get(getattr(cause, "reason", None))
+            alert_result = _RESULTS_BY_TLS_ALERT.get(getattr(cause, "reason", None))
             return alert_result or failed(describe_handshake_error(cause))
         if isinstance(cause, OSError):
             return result_of_connection_error(cause)
         cause = cause.__cause__ or cause.__context__
-    return HUNG_UP
+    return CLOSED
 
 
 def result_of_connection_error(error: OSError) -> CheckResult:
     """Return the check result for an error on an established connection."""
     # Treat a reset like EOF: which one we get depends only on whether the server had unread data.
-    return HUNG_UP if error.errno in _DISCONNECT_ERRNOS else delayed_error_result(error.errno or 0)
+    return CLOSED if error.errno in _DISCONNECT_ERRNOS else delayed_error_result(error.errno or 0)

@@ -11,7 +11,7 @@ import sys
 import trio
 
 from dnslb.sources.prober.checks.web.regex_worker import HEADER
-from dnslb.sources.prober.result import CheckFailed, not_checked
+from dnslb.sources.prober.result import CheckFailed, inconclusive
 
 _COMMAND = (sys.executable, "-P", "-m", "dnslb.sources.prober.checks.web.regex_worker")
 """The worker's command line. -P prevents imports from the daemon's working directory."""
@@ -66,7 +66,7 @@ class RegexSearcher:
             )
         except OSError as error:
             reason = f"cannot start the regular expression helper process: {error.strerror}"
-            raise CheckFailed(not_checked(reason)) from error
+            raise CheckFailed(inconclusive(reason)) from error
         try:
             task_status.started(process)
             await process.wait()

@@ -20,7 +20,7 @@ from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.checks.diagnosis import http_diagnosis
 from dnslb.sources.prober.checks.diagnosis.http_diagnosis import excerpt_of
 from dnslb.sources.prober.checks.web import http
-from dnslb.sources.prober.checks.web.codec import NOT_HTTP
+from dnslb.sources.prober.checks.web.codec import NOT_HTTP_RESULT
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.prober import Prober
 from tests.patience import WAIT_TIMEOUT_S
@@ -54,7 +54,7 @@ def make_handler(respond: Callable[[str, str], bytes]) -> endpoints.Serve:
     return serve
 
 
-async def diagnosis_of(
+async def check_and_diagnose(
     monitor: Monitor, trust_store: TrustStore | None = None, **options: bool
 ) -> str:
     diagnose_options = {"has_passed": False, **options}
@@ -86,7 +86,7 @@ async def test_advice_names_setting_that_makes_check_pass(
     )
     async with endpoints.run_endpoint(handler) as port:
         monitor = Monitor("http", "127.0.0.1", port)
-        assert await diagnosis_of(monitor) == (
+        assert await check_and_diagnose(monitor) == (
             "HTTP 404 for the default path /healthz; "
             f"the check passes with {advice.format(port=port)}"
         )
@@ -98,10 +98,10 @@ async def test_advice_suggests_https_and_host_header_from_certificate(
 ) -> None:
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
-    context = endpoints.tls_context(authority.issue_cert("www.example.org"))
+    context = endpoints.make_server_tls_context(authority.issue_cert("www.example.org"))
     trust_store = TrustStore(TlsFiles(ca=tmp_path / "ca.pem"))
     async with endpoints.run_endpoint(make_handler(lambda *_: OK_RESPONSE), context) as port:
-        diagnosis = await diagnosis_of(Monitor(protocol, "127.0.0.1", port, "/"), trust_store)
+        diagnosis = await check_and_diagnose(Monitor(protocol, "127.0.0.1", port, "/"), trust_store)
     url_hint = "" if protocol == "https" else f"https://127.0.0.1:{port}/ and "
     assert diagnosis.endswith(f'; the check passes with {url_hint}host-header = "www.example.org"')
 
@@ -111,8 +111,8 @@ async def test_advice_suggests_plain_http_unless_headers_are_configured() -> Non
     options = HttpOptions(headers=(("Authorization", SourcedValue("env:TOKEN", "1234")),))
     async with endpoints.run_endpoint(make_handler(lambda *_: OK_RESPONSE)) as port:
         monitor = Monitor("https", "127.0.0.1", port)
-        assert (await diagnosis_of(monitor)).endswith(f"with http://127.0.0.1:{port}")
-        assert "check passes" not in await diagnosis_of(replace(monitor, http=options))
+        assert (await check_and_diagnose(monitor)).endswith(f"with http://127.0.0.1:{port}")
+        assert "check passes" not in await check_and_diagnose(replace(monitor, http=options))
 
 
 async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
@@ -121,8 +121,8 @@ async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
         await stream.receive_some(4096)
 
     async with endpoints.run_endpoint(serve) as port:
-        diagnosis = await diagnosis_of(Monitor("http", "127.0.0.1", port))
-    assert diagnosis.startswith(NOT_HTTP.message)
+        diagnosis = await check_and_diagnose(Monitor("http", "127.0.0.1", port))
+    assert diagnosis.startswith(NOT_HTTP_RESULT.message)
     assert diagnosis.endswith(f"; to check only the port, use tcp://127.0.0.1:{port}")
 
 
@@ -141,7 +141,7 @@ async def test_failure_message_quotes_start_of_response_body(body: str, excerpt:
     async with endpoints.run_endpoint(
         make_handler(lambda *_: http_response("400 Bad Request", body))
     ) as port:
-        diagnosis = await diagnosis_of(Monitor("http", "127.0.0.1", port))
+        diagnosis = await check_and_diagnose(Monitor("http", "127.0.0.1", port))
         expected_prefix = "HTTP 400 for the default path /healthz"
         assert diagnosis == expected_prefix + (f', body "{excerpt}"' if excerpt else "")
 
@@ -150,7 +150,7 @@ async def test_failure_message_omits_a_path_that_the_url_shows() -> None:
     async with endpoints.run_endpoint(
         make_handler(lambda *_: http_response("500 Oops", "no database"))
     ) as port:
-        diagnosis = await diagnosis_of(Monitor("http", "127.0.0.1", port, path="/ready"))
+        diagnosis = await check_and_diagnose(Monitor("http", "127.0.0.1", port, path="/ready"))
     assert diagnosis == 'HTTP 500, body "no database"'
 
 
@@ -158,11 +158,11 @@ async def test_advice_for_401_suggests_credentials_or_expected_status() -> None:
     handler = make_handler(lambda *_: http_response("401 Unauthorized"))
     async with endpoints.run_endpoint(handler) as port:
         monitor = Monitor("http", "127.0.0.1", port)
-        diagnosis = await diagnosis_of(monitor)
+        diagnosis = await check_and_diagnose(monitor)
         assert diagnosis.endswith("; set user and password, or add 401 to expect")
         assert (await http.check(replace(monitor, expect=(200, 299, 401, 401)))).healthy
         options = HttpOptions(headers=(("Authorization", SourcedValue("env:TOKEN", "1234")),))
-        diagnosis = await diagnosis_of(replace(monitor, http=options))
+        diagnosis = await check_and_diagnose(replace(monitor, http=options))
         assert diagnosis.endswith("; the server rejects the configured user and password")
 
 
@@ -174,7 +174,7 @@ async def test_previously_healthy_server_gets_only_one_diagnostic_request() -> N
         return http_response("503 Service Unavailable", "the database is away")
 
     async with endpoints.run_endpoint(make_handler(respond)) as port:
-        diagnosis = await diagnosis_of(Monitor("http", "127.0.0.1", port), has_passed=True)
+        diagnosis = await check_and_diagnose(Monitor("http", "127.0.0.1", port), has_passed=True)
     assert diagnosis.endswith('/healthz, body "the database is away"')
     assert len(requests) == 2
 
@@ -251,7 +251,7 @@ async def test_http2_server_is_named_as_the_cause() -> None:
     async with endpoints.run_endpoint(endpoints.make_responder(SETTINGS)) as port:
         monitor = Monitor("http", "127.0.0.1", port, timeout_s=30)
         diagnosis = await http_diagnosis.diagnose(
-            monitor, LB_NAMES, TrustStore(), NOT_HTTP.reason, has_passed=False
+            monitor, LB_NAMES, TrustStore(), NOT_HTTP_RESULT.reason, has_passed=False
         )
     assert "speaks only HTTP/2" in str(diagnosis)
     assert str(diagnosis).endswith("or an exec check")

@@ -46,7 +46,7 @@ async def test_clear_text_http2_is_recognized(
 )
 async def test_http2_over_tls_is_recognized(alpn_protocols: list[str], cause: str | None) -> None:
     ca = trustme.CA()
-    context = endpoints.tls_context(ca.issue_cert(HOST))
+    context = endpoints.make_server_tls_context(ca.issue_cert(HOST))
     if alpn_protocols:
         context.set_alpn_protocols(alpn_protocols)
     options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()))

@@ -17,7 +17,7 @@ MYSQL_GREETING = (
 MYSQL_LOGIN = (
     b"=\0\0\x01\x01\x82\x08\0\0\0\0\x01!" + bytes(23) + b"dnslb\0\0mysql_native_password\0"
 )
-MYSQL_DENIED = (
+MYSQL_ACCESS_DENIED_PACKET = (
     b"H\0\0\x02\xff\x15\x04#28000Access denied for user 'dnslb'@'localhost' (using password: NO)"
 )
 RECORDED_EXCHANGES: dict[Service, tuple[bytes, ...]] = {
@@ -62,7 +62,7 @@ class ScriptedServer:
         self.fin_received.set()
 
 
-def postgres_server(*, is_pooler: bool) -> endpoints.Serve:
+def make_postgres_handler(*, is_pooler: bool) -> endpoints.Serve:
     """Return a server that responds to startup messages as PgBouncer or PostgreSQL does."""
     error_fields = (
         b"C08P01\0Mno username supplied\0" if is_pooler else b"C28000\0RProcessStartupPacket\0"

@@ -21,7 +21,7 @@ from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import END_OF_INPUT, Monitor
 from dnslb.model.checks.service_protocols import SERVICES, Role, Service
-from dnslb.sources.prober.checks.dns import SERVER_FAILURE
+from dnslb.sources.prober.checks.dns import SERVFAIL_RESULT
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.service_base import ServerStates, server_key
 from dnslb.sources.prober.checks.services import mysql
@@ -31,7 +31,7 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints, http_check_paths
 from tests.sources.prober.checks.services.scripted_servers import (
     HOST,
-    MYSQL_DENIED,
+    MYSQL_ACCESS_DENIED_PACKET,
     MYSQL_GREETING,
     MYSQL_LOGIN,
     RECORDED_EXCHANGES,
@@ -68,7 +68,7 @@ async def test_prober_repeats_the_recorded_exchange_and_closes_with_fin(service:
     assert server.received_bytes == b"".join(RECORDED_EXCHANGES[service][::2])
 
 
-def postgres_error(code: str, message: str) -> bytes:
+def postgres_error_packet(code: str, message: str) -> bytes:
     body = f"SFATAL\0C{code}\0M{message}\0\0".encode()
     return b"E" + (len(body) + 4).to_bytes(4) + body
 
@@ -77,7 +77,7 @@ CACHED_ERROR_PREFIX = "server login has been failing, cached error:"
 """How recent versions of PgBouncer repeat the error of their own last login."""
 
 
-def mysql_error(code: int, message: str, sequence_id: int = 0) -> bytes:
+def mysql_error_packet(code: int, message: str, sequence_id: int = 0) -> bytes:
     body = b"\xff" + code.to_bytes(2, "little") + message.encode()
     return len(body).to_bytes(3, "little") + bytes([sequence_id]) + body
 
@@ -90,30 +90,38 @@ def mysql_error(code: int, message: str, sequence_id: int = 0) -> bytes:
         ("redis", b"-MASTERDOWN Link with MASTER is down\r\n", "with the error MASTERDOWN"),
         ("redis", b"-ERR max number of clients reached\r\n", "max number of clients"),
         ("redis", b"-ERR unknown\x1b command\r\n", 'despite the error "ERR unknown command"'),
-        ("postgres", postgres_error("28000", "no pg_hba.conf entry"), "success"),
-        ("postgres", postgres_error("57P03", "the database system is starting up"), "starting up"),
-        ("postgres", postgres_error("53300", "sorry, too many clients already"), "too many"),
-        ("postgres", postgres_error("08P01", "no such user"), "success"),
-        ("postgres", postgres_error("08P01", "server login has been failing, try"), "failing"),
+        ("postgres", postgres_error_packet("28000", "no pg_hba.conf entry"), "success"),
         (
             "postgres",
-            postgres_error("08P01", f"{CACHED_ERROR_PREFIX} connect failed"),
+            postgres_error_packet("57P03", "the database system is starting up"),
+            "starting up",
+        ),
+        ("postgres", postgres_error_packet("53300", "sorry, too many clients already"), "too many"),
+        ("postgres", postgres_error_packet("08P01", "no such user"), "success"),
+        (
+            "postgres",
+            postgres_error_packet("08P01", "server login has been failing, try"),
+            "failing",
+        ),
+        (
+            "postgres",
+            postgres_error_packet("08P01", f"{CACHED_ERROR_PREFIX} connect failed"),
             "connect failed",
         ),
         (
             "postgres",
-            postgres_error("08P01", f"{CACHED_ERROR_PREFIX} no pg_hba.conf entry"),
+            postgres_error_packet("08P01", f"{CACHED_ERROR_PREFIX} no pg_hba.conf entry"),
             "despite the",
         ),
         (
             "postgres",
-            postgres_error("08P01", f'{CACHED_ERROR_PREFIX} database "postgres" does'),
+            postgres_error_packet("08P01", f'{CACHED_ERROR_PREFIX} database "postgres" does'),
             "despite the",
         ),
-        ("postgres", postgres_error("08P01", "odd"), 'despite the error "08P01 odd"'),
-        ("mysql", mysql_error(1130, "Host is not allowed"), "success"),
-        ("mysql", mysql_error(1040, "Too many"), "1040, too many connections"),
-        ("mysql", mysql_error(1234, "odd"), 'despite the error 1234 "odd"'),
+        ("postgres", postgres_error_packet("08P01", "odd"), 'despite the error "08P01 odd"'),
+        ("mysql", mysql_error_packet(1130, "Host is not allowed"), "success"),
+        ("mysql", mysql_error_packet(1040, "Too many"), "1040, too many connections"),
+        ("mysql", mysql_error_packet(1234, "odd"), 'despite the error 1234 "odd"'),
         ("smtp", b"220-mail.example.org\r\n220 ready\r\n", "success"),
         ("smtp", b"421 4.3.2 not now\r\n", "code 421"),
         ("smtp", b"220-mail.example.org\r\n421 4.3.2 busy\r\n", "code 421"),
@@ -158,7 +166,7 @@ async def test_mysql_error_after_the_login_is_not_taken_for_a_missing_account(
     server_states: ServerStates, code: int, message: str, is_healthy: bool, reason_kind: str
 ) -> None:
     server = ScriptedServer(
-        b"", MYSQL_GREETING, MYSQL_LOGIN, mysql_error(code, f"#HY000{message}", 2)
+        b"", MYSQL_GREETING, MYSQL_LOGIN, mysql_error_packet(code, f"#HY000{message}", 2)
     )
     async with endpoints.run_endpoint(server) as port:
         result = await check_service("mysql", port, server_states)
@@ -215,17 +223,17 @@ async def test_silence_fails_only_after_a_completed_exchange(server_states: Serv
         assert (await check_service("redis", port, server_states, 0.05)).reason.kind == "timeout"
 
 
-REDIS_AUTH = b"*3\r\n$4\r\nAUTH\r\n$2\r\nme\r\n$7\r\nhunter2\r\n"
-REDIS_PING, REDIS_ROLE = RECORDED_EXCHANGES["redis"][0], b"*1\r\n$4\r\nROLE\r\n"
-REDIS_INFO = b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n"
-LOGIN_EXCHANGE = (REDIS_AUTH, b"+OK\r\n", REDIS_PING, b"+PONG\r\n")
+REDIS_AUTH_COMMAND = b"*3\r\n$4\r\nAUTH\r\n$2\r\nme\r\n$7\r\nhunter2\r\n"
+REDIS_PING_COMMAND, REDIS_ROLE_COMMAND = RECORDED_EXCHANGES["redis"][0], b"*1\r\n$4\r\nROLE\r\n"
+REDIS_INFO_COMMAND = b"*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n"
+LOGIN_EXCHANGE = (REDIS_AUTH_COMMAND, b"+OK\r\n", REDIS_PING_COMMAND, b"+PONG\r\n")
 REJECTED_LOGIN_EXCHANGE = (
-    REDIS_AUTH,
+    REDIS_AUTH_COMMAND,
     b"-ERR unknown command, args: 'hunter2'\r\n",
-    REDIS_PING,
+    REDIS_PING_COMMAND,
     b"-NOAUTH no\r\n",
 )
-PRIMARY_EXCHANGE = (REDIS_ROLE, b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n")
+PRIMARY_EXCHANGE = (REDIS_ROLE_COMMAND, b"*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n")
 
 
 def replica_exchange(link_state: bytes, link_down_s: int | None = None) -> tuple[bytes, ...]:
@@ -237,9 +245,9 @@ def replica_exchange(link_state: bytes, link_down_s: int | None = None) -> tuple
     info_exchange = (
         ()
         if link_down_s is None
-        else (REDIS_INFO, b"$%d\r\n%b\r\n" % (len(info_reply), info_reply))
+        else (REDIS_INFO_COMMAND, b"$%d\r\n%b\r\n" % (len(info_reply), info_reply))
     )
-    return (*LOGIN_EXCHANGE, REDIS_ROLE, role_reply, *info_exchange)
+    return (*LOGIN_EXCHANGE, REDIS_ROLE_COMMAND, role_reply, *info_exchange)
 
 
 @pytest.mark.parametrize(
@@ -250,12 +258,15 @@ def replica_exchange(link_state: bytes, link_down_s: int | None = None) -> tuple
         pytest.param("primary", (*LOGIN_EXCHANGE[:3], b"-LOADING\r\n"), False, id="loading"),
         pytest.param(
             "primary",
-            (*REJECTED_LOGIN_EXCHANGE, REDIS_ROLE, b"-NOAUTH no\r\n"),
+            (*REJECTED_LOGIN_EXCHANGE, REDIS_ROLE_COMMAND, b"-NOAUTH no\r\n"),
             None,
             id="wrong-password",
         ),
         pytest.param(
-            "primary", (REDIS_AUTH, b"hi\r\n", REDIS_PING, b"hi\r\n"), None, id="not-redis"
+            "primary",
+            (REDIS_AUTH_COMMAND, b"hi\r\n", REDIS_PING_COMMAND, b"hi\r\n"),
+            None,
+            id="not-redis",
         ),
         pytest.param("replica", replica_exchange(b"connected"), True, id="replica"),
         pytest.param("replica", replica_exchange(b"connect", 7), True, id="link-lost"),
@@ -287,7 +298,7 @@ async def test_redis_login_and_role_add_to_the_check(
 async def test_refused_mysql_login_is_not_repeated_until_its_time(
     server_states: ServerStates,
 ) -> None:
-    server = ScriptedServer(b"", MYSQL_GREETING, MYSQL_LOGIN, MYSQL_DENIED)
+    server = ScriptedServer(b"", MYSQL_GREETING, MYSQL_LOGIN, MYSQL_ACCESS_DENIED_PACKET)
     async with endpoints.run_endpoint(server) as port:
         assert [await check_service("mysql", port, server_states) for _ in range(5)] == [
             mysql.LOGIN_REFUSED_RESULT
@@ -354,7 +365,7 @@ async def test_tls_check_verifies_the_certificate(name: str, reason_kind: str) -
     ca = trustme.CA()
     options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()), server_name=name)
     async with endpoints.run_endpoint(
-        endpoints.hang, endpoints.tls_context(ca.issue_cert("a.example"))
+        endpoints.hang, endpoints.make_server_tls_context(ca.issue_cert("a.example"))
     ) as port:
         result = await http_check_paths.check_without_task(Monitor("tls", HOST, port, http=options))
     assert (result.healthy, result.reason.kind) == (name == "a.example", reason_kind)
@@ -364,7 +375,7 @@ async def test_tls_check_verifies_the_certificate(name: str, reason_kind: str) -
     ("path", "rcode", "flags", "message"),
     [
         ("", dns.rcode.REFUSED, 0, "success"),
-        ("", dns.rcode.SERVFAIL, 0, SERVER_FAILURE.message),
+        ("", dns.rcode.SERVFAIL, 0, SERVFAIL_RESULT.message),
         ("/a.example", dns.rcode.NOERROR, dns.flags.AA, "success"),
         (
             "/a.example",
@@ -411,7 +422,7 @@ async def test_tls_check_reaches_the_service_behind_a_proxy_and_says_goodbye(
 ) -> None:
     ca, server = trustme.CA(), ScriptedServer(*messages)
     options = HttpOptions(ca=SourcedValue("", ca.cert_pem.bytes().decode()))
-    tls_context = endpoints.tls_context(ca.issue_cert(HOST))
+    tls_context = endpoints.make_server_tls_context(ca.issue_cert(HOST))
 
     async def serve(stream: trio.abc.Stream) -> None:
         # Send each response in one piece, as the real servers do.

@@ -12,7 +12,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.watchable import Watchable
 from dnslb.sources.prober.checks import spoken_protocols
-from dnslb.sources.prober.checks.spoken_protocols import FILE_NAME, SeenProtocols
+from dnslb.sources.prober.checks.spoken_protocols import FILE_NAME, SeenProtocolStore
 from dnslb.sources.prober.prober import Prober
 from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints
@@ -26,7 +26,7 @@ from tests.sources.prober.checks.services.scripted_servers import (
 SERVER_KEY = ("192.0.2.1", 6379, "redis")
 
 
-async def first_vote(port: int, state_dir: Path | None) -> int:
+async def run_until_first_vote(port: int, state_dir: Path | None) -> int:
     """Run a new prober until it has voted, and has stored what it learned."""
     monitor = Monitor("tcp", HOST, port, service="redis", timeout_s=TIMEOUT_S, fall=1)
     reports: list[Report] = []
@@ -51,10 +51,10 @@ async def first_vote(port: int, state_dir: Path | None) -> int:
 async def test_server_that_spoke_before_a_restart_is_not_connect_only(tmp_path: Path) -> None:
     server = ScriptedServer(*RECORDED_EXCHANGES["redis"])
     async with endpoints.run_endpoint(server) as port:
-        assert await first_vote(port, tmp_path) == UP
+        assert await run_until_first_vote(port, tmp_path) == UP
         server.messages = RECORDED_EXCHANGES["redis"][0], b"garbage\r\n"
-        assert await first_vote(port, tmp_path) == DOWN
-        assert await first_vote(port, None) == UP
+        assert await run_until_first_vote(port, tmp_path) == DOWN
+        assert await run_until_first_vote(port, None) == UP
 
 
 @pytest.mark.parametrize("content", [b"", b"{}", b'[["a"]]', b'[["\xff", 1, "redis"]]'])
@@ -62,7 +62,7 @@ def test_corrupt_file_is_reported_and_ignored(
     tmp_path: Path, content: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / FILE_NAME).write_bytes(content)
-    assert SERVER_KEY not in SeenProtocols(tmp_path)
+    assert SERVER_KEY not in SeenProtocolStore(tmp_path)
     assert "is corrupt" in caplog.text
 
 
@@ -71,12 +71,12 @@ async def test_failed_write_is_logged_once_and_retried(
 ) -> None:
     monkeypatch.setattr(spoken_protocols, "RETRY_S", 0.001)
     directory = tmp_path / "later"
-    seen_protocols = SeenProtocols(directory)
+    seen_protocols = SeenProtocolStore(directory)
     seen_protocols.add(SERVER_KEY)
     with trio.fail_after(WAIT_TIMEOUT_S):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(seen_protocols.run)
-            while SERVER_KEY not in SeenProtocols(directory):
+            while SERVER_KEY not in SeenProtocolStore(directory):
                 await trio.sleep(0.02)
                 if caplog.records:
                     directory.mkdir(exist_ok=True)
@@ -86,7 +86,7 @@ async def test_failed_write_is_logged_once_and_retried(
 
 def test_oldest_server_is_forgotten_at_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(spoken_protocols, "SERVERS_MAX", 2)
-    protocols, servers = SeenProtocols(), [("192.0.2.1", port, "redis") for port in (1, 2, 3)]
+    protocols, servers = SeenProtocolStore(), [("192.0.2.1", port, "redis") for port in (1, 2, 3)]
     for server in servers:
         protocols.add(server)
     assert [server in protocols for server in servers] == [False, True, True]

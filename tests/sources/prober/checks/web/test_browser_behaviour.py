@@ -13,10 +13,10 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web.body_decoding import decompress, to_utf8
-from dnslb.sources.prober.checks.web.codec import SEARCHED_BYTES_MAX, CheckExchange
+from dnslb.sources.prober.checks.web.codec import SEARCHED_BODY_BYTES_MAX, CheckExchange
 from dnslb.sources.prober.checks.web.cookies import COOKIES_MAX, cookie_header, store_cookies
 from tests.doubles.nginx import free_ports, running_nginx
-from tests.sources.prober.http_check_paths import check_both_ways
+from tests.sources.prober.http_check_paths import check_with_and_without_task
 
 NGINX_CONFIG_TEMPLATE = """
 server {
@@ -45,13 +45,17 @@ def nginx_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
 
 
 async def test_cookies_are_returned_within_the_redirects_of_a_check(nginx_port: int) -> None:
-    assert (await check_both_ways(Monitor("http", "127.0.0.1", nginx_port, "/login"))).healthy
+    assert (
+        await check_with_and_without_task(Monitor("http", "127.0.0.1", nginx_port, "/login"))
+    ).healthy
 
 
 async def test_cookies_are_added_to_a_configured_cookie_header(nginx_port: int) -> None:
     options = HttpOptions(headers=(("cookie", SourcedValue("", "a=1")),), body="a=1; seen=ü")
     assert (
-        await check_both_ways(Monitor("http", "127.0.0.1", nginx_port, "/login", http=options))
+        await check_with_and_without_task(
+            Monitor("http", "127.0.0.1", nginx_port, "/login", http=options)
+        )
     ).healthy
 
 
@@ -60,7 +64,7 @@ async def test_body_is_decompressed_and_decoded(
     nginx_port: int, text: str, is_healthy: bool
 ) -> None:
     monitor = Monitor("http", "127.0.0.1", nginx_port, "/latin.html", http=HttpOptions(body=text))
-    assert (await check_both_ways(monitor)).healthy is is_healthy
+    assert (await check_with_and_without_task(monitor)).healthy is is_healthy
 
 
 @pytest.mark.parametrize(("address", "is_followed"), [("192.0.2.1", True), ("192.0.2.2", False)])
@@ -76,7 +80,7 @@ async def test_redirect_is_followed_to_a_name_with_the_same_address(
         ]
     )
     assert (
-        await check_both_ways(apex_monitor, published_names=monitors.names_of(0))
+        await check_with_and_without_task(apex_monitor, published_names=monitors.names_of(0))
     ).healthy is is_followed
 
 
@@ -149,4 +153,4 @@ def test_decompressed_size_is_limited() -> None:
     )
     response = CheckExchange("/", "example.org", monitor, False).receive(head + gzip_body)
     assert response is not None
-    assert response.body == b"x" * SEARCHED_BYTES_MAX
+    assert response.body == b"x" * SEARCHED_BODY_BYTES_MAX

@@ -22,7 +22,7 @@ OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 async def check_response(*chunks: bytes, **options: object) -> CheckResult:
     async with endpoints.run_endpoint(endpoints.make_responder(*chunks)) as port:
         monitor = Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
-        return await http_check_paths.check_both_ways(monitor)
+        return await http_check_paths.check_with_and_without_task(monitor)
 
 
 @pytest.mark.parametrize("status", [200, 204, 299])
@@ -60,7 +60,7 @@ async def test_request_line_and_headers_follow_monitor_settings(
         endpoints.make_responder(OK_RESPONSE, requests=requests)
     ) as port:
         monitor = Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
-        assert (await http_check_paths.check_both_ways(monitor)).healthy
+        assert (await http_check_paths.check_with_and_without_task(monitor)).healthy
         host = host or b"127.0.0.1:%d" % port
     request, *headers = requests[0].rstrip(b"\r\n").split(b"\r\n")
     assert request == request_line
@@ -125,7 +125,9 @@ async def test_status_line_decides_despite_malformed_headers(head: bytes) -> Non
 async def test_response_headers_may_end_at_connection_close() -> None:
     serve = endpoints.make_responder(b"HTTP/1.0 200 OK\r\n", should_close=True)
     async with endpoints.run_endpoint(serve) as port:
-        assert (await http_check_paths.check_both_ways(Monitor("http", "127.0.0.1", port))).healthy
+        assert (
+            await http_check_paths.check_with_and_without_task(Monitor("http", "127.0.0.1", port))
+        ).healthy
 
 
 @pytest.mark.parametrize(
@@ -183,7 +185,9 @@ async def check_truncated_response(partial_response: bytes) -> CheckResult:
     async with endpoints.run_endpoint(
         endpoints.make_responder(partial_response, should_close=True)
     ) as port:
-        return await http_check_paths.check_both_ways(Monitor("http", "127.0.0.1", port))
+        return await http_check_paths.check_with_and_without_task(
+            Monitor("http", "127.0.0.1", port)
+        )
 
 
 @pytest.mark.parametrize("suffix", [b"", b"Content-", b"Content-Length: 9\r\n", b"\r\nbo"])
@@ -209,13 +213,17 @@ async def test_connection_reset_fails_check() -> None:
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
     async with endpoints.run_endpoint(serve) as port:
-        result = await http_check_paths.check_both_ways(Monitor("http", "127.0.0.1", port))
+        result = await http_check_paths.check_with_and_without_task(
+            Monitor("http", "127.0.0.1", port)
+        )
     assert health_and_message(result) == (False, "connection closed without a response")
 
 
 async def test_closed_port_fails_with_connection_refused() -> None:
     with endpoints.refusing_port() as port:
-        result = await http_check_paths.check_both_ways(Monitor("http", "127.0.0.1", port))
+        result = await http_check_paths.check_with_and_without_task(
+            Monitor("http", "127.0.0.1", port)
+        )
     assert health_and_message(result) == (False, "connection refused")
 
 
@@ -233,7 +241,11 @@ def test_arbitrary_response_yields_up_or_down(answer: bytes) -> None:
             endpoints.make_responder(answer, should_close=True)
         ) as port:
             outcomes.append(
-                (await http_check_paths.check_both_ways(Monitor("http", "127.0.0.1", port))).healthy
+                (
+                    await http_check_paths.check_with_and_without_task(
+                        Monitor("http", "127.0.0.1", port)
+                    )
+                ).healthy
             )
 
     outcomes: list[bool | None] = []

@@ -18,10 +18,10 @@ from tests.reasons import health_and_message
 from tests.sources.prober import endpoints
 
 OK_RESPONSE = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
-REJECTED_PREFIX = "the certificate was rejected: "
+CERT_REJECTED_PREFIX = "the certificate was rejected: "
 TRUSTED_CA = trustme.CA()
 UNTRUSTED_CA = trustme.CA()
-SERVE_OK = endpoints.make_responder(OK_RESPONSE)
+OK_HANDLER = endpoints.make_responder(OK_RESPONSE)
 
 
 @pytest.fixture(scope="module")
@@ -35,9 +35,11 @@ async def run_check(
     trust_store: TrustStore,
     certificate: trustme.LeafCert,
     host_header: str | None = None,
-    serve: endpoints.Serve = SERVE_OK,
+    serve: endpoints.Serve = OK_HANDLER,
 ) -> CheckResult:
-    async with endpoints.run_endpoint(serve, endpoints.tls_context(certificate)) as port:
+    async with endpoints.run_endpoint(
+        serve, endpoints.make_server_tls_context(certificate)
+    ) as port:
         monitor = Monitor("https", "127.0.0.1", port, host_header=host_header)
         return await http.check(monitor, trust_store)
 
@@ -54,7 +56,9 @@ async def test_certificate_for_host_header_is_accepted(trust_store: TrustStore) 
 
 
 async def test_the_host_header_is_the_server_name_sent(trust_store: TrustStore) -> None:
-    ssl_context = endpoints.tls_context(TRUSTED_CA.issue_cert("www.example.org", "127.0.0.1"))
+    ssl_context = endpoints.make_server_tls_context(
+        TRUSTED_CA.issue_cert("www.example.org", "127.0.0.1")
+    )
     server_names: list[str | None] = []
     ssl_context.sni_callback = lambda _, name, __: server_names.append(name)
     async with endpoints.run_endpoint(endpoints.make_responder(OK_RESPONSE), ssl_context) as port:
@@ -70,12 +74,12 @@ async def test_the_host_header_is_the_server_name_sent(trust_store: TrustStore) 
         (
             TRUSTED_CA.issue_cert("127.0.0.2"),
             None,
-            REJECTED_PREFIX + "it is not valid for the server's IP address",
+            CERT_REJECTED_PREFIX + "it is not valid for the server's IP address",
         ),
         (
             TRUSTED_CA.issue_cert("www.example.org"),
             None,
-            REJECTED_PREFIX + "it is not valid for the server's IP address",
+            CERT_REJECTED_PREFIX + "it is not valid for the server's IP address",
         ),
         (
             TRUSTED_CA.issue_cert("127.0.0.1"),
@@ -85,7 +89,7 @@ async def test_the_host_header_is_the_server_name_sent(trust_store: TrustStore) 
         (
             UNTRUSTED_CA.issue_cert("127.0.0.1"),
             None,
-            REJECTED_PREFIX + "it comes from an unknown CA",
+            CERT_REJECTED_PREFIX + "it comes from an unknown CA",
         ),
         (
             TRUSTED_CA.issue_cert(

@@ -14,8 +14,8 @@ from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.http import TrustStore
 from tests.sources.prober import endpoints, http_check_paths
 
-OK_LINE = b"HTTP/1.1 200 OK\r\n"
-CHUNKED_HEAD = OK_LINE + b"Transfer-Encoding: chunked\r\n\r\n"
+OK_STATUS_LINE = b"HTTP/1.1 200 OK\r\n"
+CHUNKED_HEAD = OK_STATUS_LINE + b"Transfer-Encoding: chunked\r\n\r\n"
 TOKEN = SourcedValue("env:TOKEN", "Bearer 1234")
 
 
@@ -25,10 +25,10 @@ async def test_configured_method_and_headers_are_sent() -> None:
     )
     requests: list[bytes] = []
     async with endpoints.run_endpoint(
-        endpoints.make_responder(OK_LINE + b"\r\n", requests=requests)
+        endpoints.make_responder(OK_STATUS_LINE + b"\r\n", requests=requests)
     ) as port:
         monitor = Monitor("http", "127.0.0.1", port, host_header="h", hold=False, http=options)
-        assert (await http_check_paths.check_both_ways(monitor)).healthy
+        assert (await http_check_paths.check_with_and_without_task(monitor)).healthy
     assert requests[0].split(b"\r\n") == [
         b"POST /healthz HTTP/1.1",
         b"Host: h",
@@ -47,18 +47,20 @@ async def test_status_may_match_any_of_several_ranges() -> None:
         serve = endpoints.make_responder(b"HTTP/1.1 %d X\r\n\r\n" % status)
         async with endpoints.run_endpoint(serve) as port:
             monitor = Monitor("http", "127.0.0.1", port, expect=(200, 299, 401, 401))
-            assert (await http_check_paths.check_both_ways(monitor)).healthy is is_healthy
+            assert (
+                await http_check_paths.check_with_and_without_task(monitor)
+            ).healthy is is_healthy
 
 
 @pytest.mark.parametrize(
     ("chunks", "is_healthy"),
     [
-        ((OK_LINE + b"Content-Length: 5\r\n\r\n", b"a", b"llok"), False),
-        ((OK_LINE + b"Content-Length: 6\r\n\r\n", b"al", b"l ok"), True),
+        ((OK_STATUS_LINE + b"Content-Length: 5\r\n\r\n", b"a", b"llok"), False),
+        ((OK_STATUS_LINE + b"Content-Length: 6\r\n\r\n", b"al", b"l ok"), True),
         ((CHUNKED_HEAD, b"4\r\nall \r\n", b"2;x=y\r\nok\r\n0\r\n\r\n"), True),
         ((CHUNKED_HEAD, b"4\r\nall \r\n2\r\nno\r\n0\r\n\r\nall ok"), False),
-        ((OK_LINE + b"\r\n" + b"x" * 70_000 + b"all ok",), False),
-        ((OK_LINE + b"\r\n" + b"x" * 65_530 + b"all ok",), True),
+        ((OK_STATUS_LINE + b"\r\n" + b"x" * 70_000 + b"all ok",), False),
+        ((OK_STATUS_LINE + b"\r\n" + b"x" * 65_530 + b"all ok",), True),
         ((CHUNKED_HEAD + b"zz\r\nall ok",), False),
         ((b"HTTP/1.1 204 No Content\r\n\r\n",), False),
     ],
@@ -68,7 +70,7 @@ async def test_expected_text_must_appear_in_first_64_kib(
 ) -> None:
     async with endpoints.run_endpoint(endpoints.make_responder(*chunks)) as port:
         monitor = Monitor("http", "127.0.0.1", port, http=HttpOptions(body="all ok"))
-        result = await http_check_paths.check_both_ways(monitor)
+        result = await http_check_paths.check_with_and_without_task(monitor)
     assert result.healthy is is_healthy
     assert result.message == (
         "success" if is_healthy else "the response body does not contain 'all ok'"
@@ -76,10 +78,10 @@ async def test_expected_text_must_appear_in_first_64_kib(
 
 
 async def test_body_delimited_by_connection_close_is_matched() -> None:
-    serve = endpoints.make_responder(OK_LINE + b"\r\nall", b" ok", should_close=True)
+    serve = endpoints.make_responder(OK_STATUS_LINE + b"\r\nall", b" ok", should_close=True)
     async with endpoints.run_endpoint(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port, http=HttpOptions(body="all ok"))
-        assert (await http_check_paths.check_both_ways(monitor)).healthy
+        assert (await http_check_paths.check_with_and_without_task(monitor)).healthy
 
 
 @pytest.mark.parametrize(
@@ -93,7 +95,7 @@ async def test_body_delimited_by_connection_close_is_matched() -> None:
 async def test_body_regex_decides_health_and_timeout_yields_unknown(
     expression: str, body: bytes, is_healthy: bool | None
 ) -> None:
-    head = OK_LINE + b"Content-Length: %d\r\n\r\n" % len(body)
+    head = OK_STATUS_LINE + b"Content-Length: %d\r\n\r\n" % len(body)
     async with endpoints.run_endpoint(endpoints.make_responder(head + body)) as port:
         options = HttpOptions(body=f"regex:{expression}")
         monitor = Monitor("http", "127.0.0.1", port, http=options)
@@ -105,7 +107,7 @@ async def test_body_regex_decides_health_and_timeout_yields_unknown(
 @pytest.mark.parametrize("title", ["Welcome to nginx!", "Our shop"])
 async def test_web_server_default_page_fails_check(title: str) -> None:
     body = f"<!DOCTYPE html>\n<html><head>\n<title>{title}</title>".encode()
-    head = OK_LINE + b"Content-Length: %d\r\n\r\n" % len(body)
+    head = OK_STATUS_LINE + b"Content-Length: %d\r\n\r\n" % len(body)
     async with endpoints.run_endpoint(endpoints.make_responder(head + body)) as port:
         _, page_endpoint = detection_checks([template_endpoint("www.example.org", "127.0.0.1")])
         monitor = replace(page_endpoint.monitor, port=port)
@@ -116,10 +118,10 @@ async def test_web_server_default_page_fails_check(title: str) -> None:
 
 async def test_private_ca_and_custom_server_name_are_used_for_verification() -> None:
     authority = trustme.CA()
-    ssl_context = endpoints.tls_context(authority.issue_cert("inside.example.org"))
+    ssl_context = endpoints.make_server_tls_context(authority.issue_cert("inside.example.org"))
     ca_pem = SourcedValue("ca.pem", authority.cert_pem.bytes().decode())
     async with endpoints.run_endpoint(
-        endpoints.make_responder(OK_LINE + b"\r\n"), ssl_context
+        endpoints.make_responder(OK_STATUS_LINE + b"\r\n"), ssl_context
     ) as port:
         for options, reason in (
             (HttpOptions(ca=ca_pem, server_name="inside.example.org"), "success"),
@@ -137,10 +139,10 @@ async def test_headers_are_not_sent_after_redirect_to_plain_http() -> None:
     authority = trustme.CA()
     requests: list[bytes] = []
     async with endpoints.run_endpoint(
-        endpoints.make_responder(OK_LINE + b"\r\n", requests=requests)
+        endpoints.make_responder(OK_STATUS_LINE + b"\r\n", requests=requests)
     ) as http_port:
         redirect_response = b"HTTP/1.1 302 X\r\nLocation: http://127.0.0.1:%d/\r\n\r\n" % http_port
-        ssl_context = endpoints.tls_context(authority.issue_cert("127.0.0.1"))
+        ssl_context = endpoints.make_server_tls_context(authority.issue_cert("127.0.0.1"))
         async with endpoints.run_endpoint(
             endpoints.make_responder(redirect_response, requests=requests), ssl_context
         ) as port:

@@ -25,7 +25,7 @@ TRUSTED_CA = trustme.CA()
 PUBLISHED_NAMES = ("www.example.org", "*.apps.example.org", "xn--strae-oqa.example", "192.0.2.1")
 
 
-class Site:
+class RedirectingSite:
     """A server that responds to each path with a status, or with a redirect."""
 
     def __init__(
@@ -57,11 +57,11 @@ class Site:
 @contextlib.asynccontextmanager
 async def open_site(
     responses_by_path: Mapping[str, int | str], *cert_names: str, redirect_status: int = 301
-) -> AsyncIterator[Site]:
-    site = Site(responses_by_path, redirect_status)
+) -> AsyncIterator[RedirectingSite]:
+    site = RedirectingSite(responses_by_path, redirect_status)
     ssl_context = None
     if cert_names:
-        ssl_context = endpoints.tls_context(TRUSTED_CA.issue_cert(*cert_names))
+        ssl_context = endpoints.make_server_tls_context(TRUSTED_CA.issue_cert(*cert_names))
     async with endpoints.run_endpoint(site.serve, ssl_context) as site.port:
         yield site
 
@@ -74,7 +74,7 @@ def trust_store(tmp_path_factory: pytest.TempPathFactory) -> TrustStore:
 
 
 async def run_check(
-    site: Site, trust_store: TrustStore | None = None, **options: object
+    site: RedirectingSite, trust_store: TrustStore | None = None, **options: object
 ) -> CheckResult:
     monitor = Monitor("http", "127.0.0.1", site.port, **options)  # type: ignore[arg-type]
     earlier_requests, site.requests = site.requests, []
