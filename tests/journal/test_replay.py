@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.history import replay_journal as command
+from dnslb.cli.history import replay as command
 from dnslb.errors import DnslbError
 from dnslb.journal.files import list_journal_files
 from dnslb.journal.replay import SkippedFile, replay_journal

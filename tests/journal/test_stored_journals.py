@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from dnslb.cli.history import replay_journal
+from dnslb.cli.history import replay
 from dnslb.journal.codec.line_format import SettingsLine, from_bytes
 from dnslb.model.state.decision_settings import Settings
 from tests.system.upgrades.releases import COMMIT_BY_RELEASE
@@ -21,7 +21,7 @@ JOURNAL_DIRS = sorted(path.parent for path in Path(__file__).parent.glob("stored
 
 @pytest.mark.parametrize("directory", JOURNAL_DIRS, ids=lambda path: path.name)
 def test_the_same_reports_lead_to_the_expected_changes(directory, capsys) -> None:
-    replay_journal.run(["--journal", str(directory), "--json"])
+    replay.run(["--journal", str(directory), "--json"])
     rows = json.loads(capsys.readouterr().out)
     expected_rows = json.loads((directory / "expected.json").read_text())
     for row in (*rows, *expected_rows):

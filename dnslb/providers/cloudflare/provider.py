@@ -219,7 +219,7 @@ class CloudflareService:
                     f"{error}"
                 ) from error
 
-    async def _apply(self, zone: Zone, operations: batches.Operations) -> None:
+    async def _apply(self, zone: Zone, operations: batches.BatchOps) -> None:
         """Send one batch, and again without tags if the zone's plan no longer allows them."""
         try:
             await self.api.apply_batch(zone, operations.body())
@@ -232,7 +232,7 @@ class CloudflareService:
 
     async def _build_operations(
         self, zone: Zone, batch: Batch
-    ) -> tuple[batches.Operations, batches.Operations]:
+    ) -> tuple[batches.BatchOps, batches.Operations]:
         """Split ``batch`` into the operations to send in an earlier request, and all the others."""
         early_ops, main_ops = batches.BatchOps(), batches.BatchOps()
         edits: dict[str, list[RRsetEdit]] = {}

@@ -7,7 +7,7 @@ import logging
 
 import pytest
 
-from dnslb.cli.history import replay_journal, simulate
+from dnslb.cli.history import replay, simulate
 from dnslb.cli.zones import plan
 from dnslb.decide.controller import Controller
 from dnslb.errors import DnslbError
@@ -73,7 +73,7 @@ def test_replay_with_same_configuration_yields_same_changes(tmp_path, sim, run_c
     )
     sim.now = last_sim.now
     exit_code, text = run_command(
-        replay_journal, "--since", f"{last_sim.now.wall - began_wall:.0f}s", "--json"
+        replay, "--since", f"{last_sim.now.wall - began_wall:.0f}s", "--json"
     )
     rows = json.loads(text)
     assert len(rows) > 15
@@ -86,7 +86,7 @@ def test_replay_with_longer_down_after_skips_short_outage(sim, run_command) -> N
     sim.wait(5)
     sim.vote_all("up")
     sim.wait(60)
-    exit_code, text = run_command(replay_journal, "--since=2m", "--json", options="down-after = 10")
+    exit_code, text = run_command(replay, "--since=2m", "--json", options="down-after = 10")
     assert exit_code == 2
     withdrawal = next(
         row for row in json.loads(text) if row["after"] == ["192.0.2.12", "192.0.2.13"]
@@ -97,7 +97,7 @@ def test_replay_with_longer_down_after_skips_short_outage(sim, run_command) -> N
 
 def test_missing_journal_is_reported_with_its_directory(run_command, tmp_path) -> None:
     state_dir_option = f"--state-dir={tmp_path / 'unused'}"
-    for command_module, *argv in ((simulate, "--down", "site:fra"), (replay_journal,)):
+    for command_module, *argv in ((simulate, "--down", "site:fra"), (replay,)):
         with pytest.raises(DnslbError, match=r"no journal in .*unused/journal; start the daemon"):
             run_command(command_module, state_dir_option, *argv)
 
@@ -156,12 +156,12 @@ def test_invalid_simulate_arguments_give_one_error(run_command, args, message) -
 def test_replay_start_is_clamped_to_journal_start(sim, run_command) -> None:
     sim.vote_all({"192.0.2.11": "down"})
     sim.wait(5)
-    exit_code, text = run_command(replay_journal, "--since", "30d")
+    exit_code, text = run_command(replay, "--since", "30d")
     assert exit_code == 0
     assert ": 5 identical, " in text
 
 
-@pytest.mark.parametrize("command", [replay_journal, simulate, plan])
+@pytest.mark.parametrize("command", [replay, simulate, plan])
 def test_missing_configuration_error_names_the_flag(command, monkeypatch) -> None:
     for name in ("CFG", "ELECTION"):
         monkeypatch.delenv(name, raising=False)
@@ -171,4 +171,4 @@ def test_missing_configuration_error_names_the_flag(command, monkeypatch) -> Non
 
 def test_invalid_since_time_is_rejected(run_command) -> None:
     with pytest.raises(DnslbError, match="--since: invalid time 'soon'"):
-        run_command(replay_journal, "--since", "soon")
+        run_command(replay, "--since", "soon")
