@@ -9,6 +9,7 @@ from typing import assert_never
 from dnslb.api.text import and_more
 from dnslb.model.balancers.auto_checks import BAD_HOST_CODES, DetectionResult
 from dnslb.model.checks.check_failure_reason import FailureCause
+from dnslb.model.grouping import group_pairs
 
 _FAILURES_SHOWN_MAX = 3
 
@@ -42,9 +43,7 @@ def cause_advice(cause: FailureCause) -> str:
 
 def describe_detection_failure(name: str, results: Iterable[DetectionResult]) -> str:
     """Return a message that explains, server by server, why auto-detection failed for ``name``."""
-    by_host: dict[str, list[str]] = {}
-    for result in results:
-        by_host.setdefault(result.host, []).append(str(result))
+    by_host = group_pairs((result.host, str(result)) for result in results)
     lines = [f"{host}: {', '.join(result_texts)}" for host, result_texts in by_host.items()]
     text = "; ".join(lines[:_FAILURES_SHOWN_MAX]) + and_more(len(lines) - _FAILURES_SHOWN_MAX, "; ")
     return (

@@ -28,7 +28,7 @@ from dnslb.config.providers import (
     with_providers,
 )
 from dnslb.config.syntax.errors import Problem, ProblemCollector
-from dnslb.config.syntax.flag_types import Address, is_host_name
+from dnslb.config.syntax.flag_types import Address
 from dnslb.config.syntax.raw_and_parsed_values import SettingValues
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.tables.guard_table import read_guard_table
@@ -41,6 +41,7 @@ from dnslb.config.tables.table_keys import DEFAULT_KEYS, read_keys
 from dnslb.config.validation import validate_settings
 from dnslb.model.balancers.discovered_names import NameTable
 from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.names import is_ip_address
 from dnslb.model.state.decision_settings import GuardSettings
 from dnslb.net.local_address import is_loopback
 from dnslb.net.system.file_io_timeouts import call_with_timeout
@@ -258,7 +259,7 @@ def _build_healthd_config(values: SettingValues, raft: RaftConfig | None) -> Hea
 
 def _build_raft_config(values: SettingValues) -> RaftConfig:
     address: Address = values[RaftConfig.address]
-    if is_host_name(address.host) and not is_loopback(address.host):
+    if not is_ip_address(address.host) and not is_loopback(address.host):
         # Listen on all interfaces instead of the member's host name. On its own host, that name may
         # resolve to loopback (as in Debian's /etc/hosts) or to an address that is not local.
         address = Address("", address.port)

@@ -54,6 +54,7 @@ from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.balancers.provider_suffix_rules import HolderMap
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import ExpectedRRset, RRsetKey
+from dnslb.model.grouping import group_by
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import Status
 from dnslb.model.votes.health import Report
@@ -121,9 +122,7 @@ class ZoneDispatcher:
                 worker.cancel_plan_nowait()
 
     def find_zones_nowait(self, names: Iterable[str]) -> None:
-        by_provider: dict[str, list[str]] = {}
-        for name in names:
-            by_provider.setdefault(self.settings.provider_of(name).name, []).append(name)
+        by_provider = group_by(names, lambda name: self.settings.provider_of(name).name)
         for provider, provider_names in by_provider.items():
             self._finders_by_provider[provider].find_zones_nowait(provider_names)
 

@@ -34,6 +34,7 @@ from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import DEFAULT_PATH, HTTP_PORTS, Monitor, Protocol
 from dnslb.model.checks.response_origin import OriginNote
+from dnslb.model.grouping import group_by
 from dnslb.model.names import plain_name
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.registry import CheckContext, check_once, check_type_of
@@ -236,9 +237,7 @@ def _origin_findings(
     """Yield a note for each load balancer whose checks pass without reaching the application, such
     as when a cache responds.
     """
-    by_name: dict[str, list[_CheckJob]] = {}
-    for job in finished_jobs:
-        by_name.setdefault(job.name, []).append(job)
+    by_name = group_by(finished_jobs, lambda job: job.name)
     for name, jobs in by_name.items():
         endpoints = _checks_in_effect(jobs, results_by_monitor)
         passing_checks: list[PassingCheck] = [

@@ -16,7 +16,7 @@ from dnslb.decide.status.explanations import missing_zone_next_step
 from dnslb.errors import DnslbError
 from dnslb.model.cname import CNAME
 from dnslb.model.dns.records import RRsetKey, ZoneReading
-from dnslb.model.names import ancestors
+from dnslb.model.dns.wildcards import wildcards_above
 from dnslb.net.clock import Clock
 
 PLACEHOLDER_FLAGS = ("-election=singleton", "-owner-id=init")
@@ -51,7 +51,7 @@ async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, Provi
 async def _read_zone(
     bundle: ProviderBundle, zone: str, names: list[str]
 ) -> dict[str, ProviderNameLookup]:
-    wildcards = {name: _wildcard_candidates(name, zone) for name in names}
+    wildcards = {name: wildcards_above(name.removeprefix("*."), zone) for name in names}
     query_names = frozenset(names).union(*wildcards.values())
     reading = await bundle.provider.read(zone, query_names)
     marker = None if bundle.fence is None else await bundle.fence.read(zone)
@@ -60,11 +60,6 @@ async def _read_zone(
         name: ProviderNameLookup(zone, _existing_records(reading, name, wildcards[name]), owner_id)
         for name in names
     }
-
-
-def _wildcard_candidates(name: str, zone: str) -> list[str]:
-    """Return the wildcard names that could match ``name``, the closest first."""
-    return [f"*.{suffix.partition('.')[2]}" for suffix in ancestors(name.removeprefix("*."), zone)]
 
 
 def _existing_records(reading: ZoneReading, name: str, wildcards: Iterable[str]) -> ExistingRecords:

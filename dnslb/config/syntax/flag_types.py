@@ -6,7 +6,6 @@ flag, an environment variable and the file.
 
 from __future__ import annotations
 
-import ipaddress
 import re
 import shlex
 from collections.abc import Callable, Mapping
@@ -269,15 +268,6 @@ def _parse_listen_host(text: str) -> str:
 HOST_HEADER: ValueKind[str] = ValueKind("HOST", "a host name, or host name:port", _host_header)
 HOST: ValueKind[str] = ValueKind("HOST", "an IP address or a host name", _parse_host)
 LISTEN_HOST: ValueKind[str] = replace(HOST, read=_parse_listen_host)
-
-
-def is_host_name(host: str) -> bool:
-    """Return whether ``host`` is a host name rather than an IP address."""
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return True
-    return False
 
 
 def host_port(default_port: int | None = None) -> ValueKind[Address]:

@@ -11,6 +11,7 @@ from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.decide.guard.startup_gate import GateState, StartupGate
 from dnslb.decide.status.explanations import describe_external_edit, describe_pending_failback
 from dnslb.decide.status.selection_text import describe_causing_override, describe_selection
+from dnslb.model.grouping import group_pairs
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import Pause
 from dnslb.model.state.decision_settings import Settings
@@ -134,9 +135,7 @@ def prefix_with_overrides(
     ``text_by_ip`` maps addresses to descriptions of their overrides. The text says which addresses
     an override applies to, unless it applies to all that change.
     """
-    addrs_by_override: dict[str, list[str]] = {}
-    for address, text in text_by_ip.items():
-        addrs_by_override.setdefault(text, []).append(address)
+    addrs_by_override = group_pairs((text, address) for address, text in text_by_ip.items())
     is_shared = len(addrs_by_override) == 1 and len(text_by_ip) == len(added_ips) + len(removed_ips)
     clauses = [
         text if is_shared else f"{_clause_subject(addrs, added_ips, removed_ips)} {text}"

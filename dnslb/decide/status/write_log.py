@@ -20,11 +20,11 @@ from dnslb.model.dns.records import (
     ExpectedRRset,
     Failure,
     Plan,
-    RRsetKey,
     VerificationReport,
     WriteOutcome,
 )
 from dnslb.model.election.lease import Lease
+from dnslb.model.grouping import group_pairs
 
 _IDS_LOGGED_MAX = 20
 TEST_WRITE_DONE = (
@@ -116,9 +116,7 @@ class WriteLogger:
                 self._log.log_failure("write-failed", text, result, now, plan=plan.id, id=ids)
             return
         self._log.increment("writes", zone)
-        ids_by_key: dict[RRsetKey, list[str]] = {}
-        for approval_id, (key, _) in approvals.items():
-            ids_by_key.setdefault(key, []).append(approval_id)
+        ids_by_key = group_pairs((key, approval_id) for approval_id, (key, _) in approvals.items())
         for change in plan.changes:
             text = self._describe_applied(zone, change, healthy_counts.get(change.key.name))
             fields = {"held": ",".join(ids_by_key[change.key])} if change.key in ids_by_key else {}

@@ -76,6 +76,7 @@ from dnslb.model.dns.records import (
 )
 from dnslb.model.dns.wildcards import Wildcard
 from dnslb.model.election.lease import FencingToken, Lease
+from dnslb.model.grouping import group_by
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import ConfigDigests, StoredState
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
@@ -193,9 +194,7 @@ def _group_by_blocker(blockers: Mapping[RRsetKey, Blocker]) -> list[tuple[Blocke
     """Group RRsets by the problem that blocks their failover, since thousands may have the same
     problem.
     """
-    keys_by_blocker: dict[Blocker, list[RRsetKey]] = {}
-    for key in sorted(blockers):
-        keys_by_blocker.setdefault(blockers[key], []).append(key)
+    keys_by_blocker = group_by(sorted(blockers), lambda key: blockers[key])
     return list(keys_by_blocker.items())
 
 

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from dnslb.journal.what_if.simulated_controller import SimulatedChange
 from dnslb.model.dns.records import RRsetKey
+from dnslb.model.grouping import group_pairs
 from dnslb.model.views.status import ChangeView
 
 MATCH_WINDOW_S = 30.0
@@ -78,9 +79,7 @@ def _pair_changes(
     Returns the real changes, updated with their matches, and the unmatched simulated changes.
     """
     rows = real_rows.copy()
-    groups: dict[_GroupKey, list[int]] = {}
-    for index, row in enumerate(rows):
-        groups.setdefault(group_key(row), []).append(index)
+    groups = group_pairs((group_key(row), index) for index, row in enumerate(rows))
     pairs = sorted(
         (abs(sim_row.wall - rows[index].wall), sim_index, index)
         for sim_index, sim_row in enumerate(sim_rows)

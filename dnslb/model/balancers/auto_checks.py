@@ -19,6 +19,7 @@ from dnslb.model.balancers.loadbalancer import AutoCheckSet, Endpoint, LoadBalan
 from dnslb.model.checks.check_failure_reason import CAUSE_TEXTS, FailureCause, Reason, ReasonKind
 from dnslb.model.checks.http_options import REGEX_PREFIX, HttpOptions
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, Protocol, ProxyVersion
+from dnslb.model.grouping import group_by
 
 HTTP_NOT_FOUND = 404
 PAGE_S = 10.0
@@ -412,9 +413,7 @@ def _expand_auto_checks(
             check_set.unseen.difference(result.lived),
             options_path,
         )
-    by_address: dict[str, list[Endpoint]] = {}
-    for check in check_set.checks:
-        by_address.setdefault(check.address, []).append(check)
+    by_address = group_by(check_set.checks, lambda check: check.address)
     endpoints_by_key: dict[tuple[Monitor, str], Endpoint] = {}
     for endpoint in lb.endpoints:
         for check in by_address[endpoint.address] if endpoint in lb.visits.checks else (endpoint,):

@@ -16,6 +16,7 @@ from dnslb.model.dns.rate_limit import RateLimit
 from dnslb.model.dns.readiness import Blocker, WriteBlocked
 from dnslb.model.dns.records import PartlyWritten, Plan, RRsetKey, ZoneReading
 from dnslb.model.election.lease import FencingToken
+from dnslb.model.grouping import group_by
 from dnslb.model.names import is_within, marker_name
 from dnslb.net.clock import Clock
 from dnslb.net.system.file_io_timeouts import SecretFile
@@ -106,9 +107,7 @@ class CloudflareService:
     async def _list_zones(self) -> Mapping[str, Sequence[Zone]]:
         if self._zone_ids_by_name:
             return dict.fromkeys(self._zone_ids_by_name, ())
-        by_name: dict[str, list[Zone]] = {}
-        for zone in await self.api.zones():
-            by_name.setdefault(zone.name, []).append(zone)
+        by_name = group_by(await self.api.zones(), lambda zone: zone.name)
         if not by_name:
             raise ProviderRefusal(
                 "Cloudflare lists no zone for this token, so dnslb cannot update DNS; give the "

@@ -11,6 +11,7 @@ from urllib.parse import quote, urlencode
 
 from dnslb.errors import ProviderRefusal
 from dnslb.model.dns.readiness import Blocker
+from dnslb.model.grouping import group_by
 from dnslb.model.names import ancestors, is_within, marker_name
 from dnslb.providers.common import http_api
 from dnslb.providers.common.generic_provider import ZONE_MISS_AGE_S_MAX, AsyncCache
@@ -110,10 +111,7 @@ class HostedZoneReader:
         resource = "on all resources (not needed if route53-zones is set)"
         advice = iam_advice("ListHostedZones", resource)
         all_zones, _, _ = await self._read_pages("", "listing the zones", advice, codec.parse_zones)
-        zones_by_name: dict[str, list[HostedZone]] = {}
-        for zone in all_zones:
-            zones_by_name.setdefault(zone.name, []).append(zone)
-        return zones_by_name
+        return group_by(all_zones, lambda zone: zone.name)
 
     async def zones_named(self, zone: str, age_s_max: float = inf) -> Sequence[HostedZone]:
         """Return the hosted zones named ``zone``. Each configured id is looked up by itself."""

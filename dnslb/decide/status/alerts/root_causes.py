@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping
 
 from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.model.grouping import group_by
 from dnslb.model.views.status import DNS_SUBJECT, NO_FACTS, StatusAlert, ZoneView
 
 _CAUSES = frozenset(
@@ -17,10 +18,7 @@ _CAUSES = frozenset(
 
 def group_by_kind(alerts: Iterable[StatusAlert]) -> dict[str, list[StatusAlert]]:
     """Return the alerts of each kind, in their original order."""
-    alerts_by_kind: dict[str, list[StatusAlert]] = {}
-    for alert in alerts:
-        alerts_by_kind.setdefault(alert.kind, []).append(alert)
-    return alerts_by_kind
+    return group_by(alerts, lambda alert: alert.kind)
 
 
 def root_causes_by_subject(alerts: Iterable[StatusAlert]) -> dict[str, StatusAlert]:
