@@ -231,7 +231,7 @@ class CloudflareService:
 
     async def _build_operations(
         self, zone: Zone, batch: Batch
-    ) -> tuple[batches.BatchOps, batches.Operations]:
+    ) -> tuple[batches.BatchOps, batches.BatchOps]:
         """Split ``batch`` into the operations to send in an earlier request, and all the others."""
         early_ops, main_ops = batches.BatchOps(), batches.BatchOps()
         edits: dict[str, list[RRsetEdit]] = {}
