@@ -5,6 +5,7 @@ from __future__ import annotations
 from dnslb.config.config import Config
 from dnslb.config.syntax.errors import format_key_path
 from dnslb.model.fingerprint import digest_of
+from dnslb.model.grouping import group_pairs
 
 
 def digest_parts(config: Config) -> dict[str, dict[str, str]]:
@@ -15,9 +16,7 @@ def digest_parts(config: Config) -> dict[str, dict[str, str]]:
     """
     digests: dict[str, dict[str, str]] = {}
     for lb in config.loadbalancers:
-        fingerprints: dict[str, list[str]] = {}
-        for endpoint in lb.endpoints:
-            fingerprints.setdefault(endpoint.address, []).append(endpoint.fingerprint())
+        fingerprints = group_pairs((e.address, e.fingerprint()) for e in lb.endpoints)
         for server in lb.visits.servers:
             fingerprints[server.address].append(server.fingerprint())
             if lb.visits.options_path:

@@ -17,27 +17,8 @@ from dnslb.decide.events_and_actions import (
     ZoneResultBatch,
 )
 from dnslb.decide.status.peer_changes import changes_between
+from dnslb.journal.codec import line_format
 from dnslb.journal.codec.input_codec import EventDecoder
-from dnslb.journal.codec.line_format import (
-    AgentsLine,
-    AgentStatusEntry,
-    AlertListLine,
-    AnyLine,
-    DnsChangeLine,
-    EndpointLine,
-    EventBatchLine,
-    GenericEventLine,
-    HeaderLine,
-    InputLine,
-    LoadBalancerLine,
-    LoadBalancerRemovedLine,
-    LogEntryLine,
-    MonitorListLine,
-    ReportLine,
-    SettingsLine,
-    SnapshotEndLine,
-    StoredStateLine,
-)
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.cname import MANAGED_RTYPES
@@ -79,44 +60,46 @@ class ReconstructedState:
         self._lease: Lease | None = None
         self._verifications_by_zone: dict[str, VerificationReport] = {}
         self.reports_by_agent: dict[str, Report] = {}
-        self._lines_by_lb: dict[str, LoadBalancerLine] = {}
-        self._endpoint_lines: dict[str, dict[str, EndpointLine]] = {}
+        self._lines_by_lb: dict[str, line_format.LoadBalancerLine] = {}
+        self._endpoint_lines: dict[str, dict[str, line_format.EndpointLine]] = {}
         self._decisions_by_lb: dict[str, deque[Decision]] = {}
         self._changes_by_id: dict[str, ChangeView] = {}
-        self._agents: list[AgentStatusEntry] = []
+        self._agents: list[line_format.AgentStatusEntry] = []
         self._alerts: tuple[StatusAlert, ...] = ()
         self._gate: str | None = None
         self._leader = ""
 
-    def apply_line(self, line: AnyLine) -> None:
-        if isinstance(line, InputLine):
+    def apply_line(self, line: line_format.AnyLine) -> None:
+        if isinstance(line, line_format.InputLine):
             self.now = line.at
         match line:
-            case HeaderLine():
+            case line_format.HeaderLine():
                 self.run, self.is_in_snapshot = line.run, not line.first
-            case SnapshotEndLine():
+            case line_format.SnapshotEndLine():
                 self.is_in_snapshot = False
             case (
-                SettingsLine()
-                | StoredStateLine()
-                | ReportLine()
-                | MonitorListLine()
-                | GenericEventLine(name="lease" | "sighted")
+                line_format.SettingsLine()
+                | line_format.StoredStateLine()
+                | line_format.ReportLine()
+                | line_format.MonitorListLine()
+                | line_format.GenericEventLine(name="lease" | "sighted")
             ):
                 self._add_event(line)
-            case EventBatchLine(events=events) if any(name == "sighted" for name, _ in events):
+            case line_format.EventBatchLine(events=events) if any(
+                name == "sighted" for name, _ in events
+            ):
                 self._add_event(line)
-            case LoadBalancerLine():
+            case line_format.LoadBalancerLine():
                 self._add_loadbalancer(line)
-            case LoadBalancerRemovedLine(name=name):
+            case line_format.LoadBalancerRemovedLine(name=name):
                 self._remove_loadbalancer(name)
-            case DnsChangeLine(change=change):
+            case line_format.DnsChangeLine(change=change):
                 self._add_change(change)
-            case LogEntryLine(kind="election", fields={"leader": str(leader)}):
+            case line_format.LogEntryLine(kind="election", fields={"leader": str(leader)}):
                 self._leader = leader
-            case AgentsLine(agents=agents):
+            case line_format.AgentsLine(agents=agents):
                 self._agents = agents
-            case AlertListLine(rows=alert_lines, gate=gate):
+            case line_format.AlertListLine(rows=alert_lines, gate=gate):
                 self._alerts, self._gate = tuple(alert.to_alert() for alert in alert_lines), gate
             case _:
                 pass
@@ -127,7 +110,7 @@ class ReconstructedState:
         if len(self._changes_by_id) > CHANGES_MAX:
             del self._changes_by_id[next(iter(self._changes_by_id))]
 
-    def _add_event(self, line: AnyLine) -> None:
+    def _add_event(self, line: line_format.AnyLine) -> None:
         old_checkpoint = self.stored_state.checkpoint
         match self._event_reader.try_decode(line):
             case SettingsChanged(settings):
@@ -153,7 +136,7 @@ class ReconstructedState:
             case Committed(_, state) if state.checkpoint.guard != old_checkpoint.guard:
                 self.guard_updated_wall = self.now.wall
 
-    def _add_loadbalancer(self, line: LoadBalancerLine) -> None:
+    def _add_loadbalancer(self, line: line_format.LoadBalancerLine) -> None:
         self._lines_by_lb[line.name] = line
         lines_by_endpoint = self._endpoint_lines.setdefault(line.name, {})
         lines_by_endpoint.update((endpoint.id, endpoint) for endpoint in line.endpoints)
@@ -226,14 +209,14 @@ class ReconstructedState:
         )
         return status, now
 
-    def _agent_view(self, agent: AgentStatusEntry) -> AgentView:
+    def _agent_view(self, agent: line_format.AgentStatusEntry) -> AgentView:
         name, is_fresh, is_suspect, up_count, message = agent
         report = self.reports_by_agent.get(name)
         seen_mono = None if report is None else report.produced_mono
         return AgentView(name, is_fresh, is_suspect, seen_mono, report, up_count, None, message)
 
     def _lb_view(
-        self, line: LoadBalancerLine, lb: LoadBalancer, monitors: MonitorList
+        self, line: line_format.LoadBalancerLine, lb: LoadBalancer, monitors: MonitorList
     ) -> LoadBalancerView:
         lines_by_endpoint, index_by_monitor = self._endpoint_lines[line.name], monitors.index_of
 
@@ -273,7 +256,7 @@ class ReconstructedState:
             declared_by=lb.declared_by,
         )
 
-    def published_ips(self, line: LoadBalancerLine) -> tuple[str, ...] | None:
+    def published_ips(self, line: line_format.LoadBalancerLine) -> tuple[str, ...] | None:
         """Return the load balancer's addresses in DNS, or None if they are unknown.
 
         A follower does not read zones, so its result comes from the state that the leader stored.

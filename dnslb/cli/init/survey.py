@@ -24,6 +24,7 @@ from dnslb.cli.init.zone_location import ChosenProvider, ZoneLocation, find_loca
 from dnslb.errors import DnslbError
 from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import CNAME
+from dnslb.model.grouping import group_by
 from dnslb.model.names import is_within
 from dnslb.net.concurrency import gather
 
@@ -111,9 +112,7 @@ async def look_up_names(
         _check_single_provider([locations[request.name] for request in requests])
         if chosen_provider is None:
             locations |= await connect_native_provider(locations, overrides)
-        names_by_zone: dict[object, list[str]] = {}
-        for name, location in locations.items():
-            names_by_zone.setdefault((location.zone, location.file), []).append(name)
+        names_by_zone = group_by(locations, lambda n: (locations[n].zone, locations[n].file))
         sites_by_name: dict[str, SurveyedName] = {}
         for names in names_by_zone.values():
             sites_by_name |= await _read_zone_records(locations[names[0]], names)

@@ -53,6 +53,7 @@ from dnslb.model.dns.records import (
     ZoneReading,
 )
 from dnslb.model.election.lease import FencingToken, Lease, Takeover
+from dnslb.model.grouping import group_by
 from dnslb.model.names import plain_name, qualify_if_known
 from dnslb.model.operator_commands import Pause, covering_scopes
 from dnslb.model.views.status import DNS_SUBJECT, AlertFacts, Status
@@ -627,9 +628,7 @@ def _build_write_outcome(
     # A deletion waits for its name's other changes, so they fail, and back off, as one.
     names = {change.key.name for change in plan.changes if change.after is None}
     errors_by_name = {k.name: f for k, f in errors.items() if k.name in names and f.kind != "gated"}
-    groups: dict[Failure, list[RRsetKey]] = {}
-    for key, failure in errors.items():
-        groups.setdefault(errors_by_name.get(key.name, failure), []).append(key)
+    groups = group_by(errors, lambda key: errors_by_name.get(key.name, errors[key]))
     result = _merge_receipts(receipts) if receipts else min(groups, key=lambda f: f.kind == "gated")
     failures = tuple((cause, tuple(keys)) for cause, keys in groups.items() if cause is not result)
     return WriteOutcome(plan, result, duration_s, failures)

@@ -28,6 +28,7 @@ from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.balancers.site_names import site_in, site_selector
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
+from dnslb.model.grouping import group_pairs
 from dnslb.model.names import name_spellings, parse_qualified_name, plain_name
 from dnslb.model.operator_commands import (
     ANY_SCOPE,
@@ -246,9 +247,7 @@ def _former_endpoints(context: CommandContext) -> list[Target]:
 
 def _label_endpoints(keys: Iterable[tuple[str, str]], context: CommandContext) -> list[str]:
     """Return ``ENDPOINT in NAME and NAME`` for each endpoint in these override keys."""
-    lbs_by_label: dict[str, list[str]] = {}
-    for lb, subject in keys:
-        lbs_by_label.setdefault(context.settings.display_name(lb, subject), []).append(lb)
+    lbs_by_label = group_pairs((context.settings.display_name(lb, s), lb) for lb, s in keys)
     return [
         f"{label} in {' and '.join(lbs) if len(lbs) == 2 else join_limited(lbs)}"
         for label, lbs in lbs_by_label.items()

@@ -10,6 +10,7 @@ from dnslb.decide.health.damping import FlapDamper
 from dnslb.decide.health.votes import VoteTally
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.current_time import Now
+from dnslb.model.grouping import group_pairs
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VOTE_STATES, VerdictState
 
 NO_ADDRESSES: frozenset[str] = frozenset()
@@ -225,9 +226,7 @@ def _target_resolves(votes: VoteTally, monitor_indexes: Sequence[int]) -> bool |
 def _group_by_address(
     lb: LoadBalancer, dampers: Mapping[str, FlapDamper]
 ) -> list[MonitoredAddress]:
-    by_address: dict[str, list[int]] = {}
-    for position, endpoint in enumerate(lb.endpoints):
-        by_address.setdefault(endpoint.address, []).append(position)
+    by_address = group_pairs((endpoint.address, i) for i, endpoint in enumerate(lb.endpoints))
     auto_checks, addresses = frozenset(lb.visits.checks), []
     for address, positions in by_address.items():
         shown = {None if auto_checks and lb.endpoints[p] in auto_checks else p for p in positions}

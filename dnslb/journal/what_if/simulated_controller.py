@@ -11,30 +11,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
+from dnslb.decide import events_and_actions
 from dnslb.decide.controller import Controller
-from dnslb.decide.events_and_actions import (
-    Action,
-    ApplyPlan,
-    ClaimMarker,
-    CommandReceived,
-    Commit,
-    Committed,
-    DeadlineReached,
-    Event,
-    FindZones,
-    LeaseChanged,
-    MarkerClaimEnded,
-    MarkerRead,
-    ReadMarker,
-    ReadZone,
-    SettingsChanged,
-    StateLoaded,
-    WriteEnded,
-    ZoneLookupEnded,
-    ZoneRead,
-    ZoneResult,
-    ZoneResultBatch,
-)
 from dnslb.journal.failed_writes import WriteFailureSimulator
 from dnslb.journal.reconstruct import ReconstructedState
 from dnslb.model.balancers.loadbalancer import rtype_of
@@ -146,10 +124,14 @@ class Simulation:
 
     def _apply_settings(self) -> None:
         self._settings = self._merge_with_real_settings()
-        self.deliver(SettingsChanged(self._settings))
+        self.deliver(events_and_actions.SettingsChanged(self._settings))
 
     def _load_state(self) -> None:
-        self.deliver(StateLoaded(self._stored, max(0.0, self.now.wall - self._guard_snapshot_wall)))
+        self.deliver(
+            events_and_actions.StateLoaded(
+                self._stored, max(0.0, self.now.wall - self._guard_snapshot_wall)
+            )
+        )
 
     def adopt_real_state(
         self, real_state: StoredState, changes: Mapping[RRsetKey, OwnedRRset | None]
@@ -188,11 +170,11 @@ class Simulation:
             if self.now.mono + wait_s > now.mono:
                 break
             self.now = self.now.advanced_by(wait_s)
-            self.deliver(DeadlineReached())
+            self.deliver(events_and_actions.DeadlineReached())
         if now.mono > self.now.mono:
             self.now = now
 
-    def deliver(self, event: Event) -> None:
+    def deliver(self, event: events_and_actions.Event) -> None:
         """Deliver an event to the controller, and then all events that result from it."""
         self._run_until_idle(event)
         if not self.is_leader and self.status.gate is None:
@@ -203,43 +185,49 @@ class Simulation:
         self.is_leader = True
         self._term += 1
         token = FencingToken(self._real_settings.owner_id, 1, self._term, "simulated")
-        self._run_until_idle(LeaseChanged(None))
-        self._run_until_idle(LeaseChanged(Lease("simulated", token, clean_start=True)))
+        self._run_until_idle(events_and_actions.LeaseChanged(None))
+        self._run_until_idle(
+            events_and_actions.LeaseChanged(Lease("simulated", token, clean_start=True))
+        )
 
-    def _run_until_idle(self, event: Event) -> None:
+    def _run_until_idle(self, event: events_and_actions.Event) -> None:
         queue = deque([event])
         for _ in range(_STEPS_MAX):
             if not queue:
                 due_mono = self._controller.deadline()
                 if due_mono is None or due_mono > self.now.mono:
                     return
-                queue.append(DeadlineReached())
+                queue.append(events_and_actions.DeadlineReached())
             for action in self._controller.step(_pop_event(queue), self.now):
                 queue.extend(self._execute_action(action))
         raise RuntimeError(
             "the simulation did not finish because of an internal error; please report this bug"
         )
 
-    def _execute_action(self, action: Action) -> Iterator[Event]:
+    def _execute_action(
+        self, action: events_and_actions.Action
+    ) -> Iterator[events_and_actions.Event]:
         match action:
-            case FindZones(names):
-                yield from (ZoneLookupEnded(name, self._zone_of(name)) for name in names)
-            case ClaimMarker(zone, token):
-                yield MarkerClaimEnded(zone, token)
-            case ReadMarker(zone):
-                yield MarkerRead(zone, None)
-            case ReadZone(zone, names):
+            case events_and_actions.FindZones(names):
+                yield from (
+                    events_and_actions.ZoneLookupEnded(name, self._zone_of(name)) for name in names
+                )
+            case events_and_actions.ClaimMarker(zone, token):
+                yield events_and_actions.MarkerClaimEnded(zone, token)
+            case events_and_actions.ReadMarker(zone):
+                yield events_and_actions.MarkerRead(zone, None)
+            case events_and_actions.ReadZone(zone, names):
                 keys = [RRsetKey(name, rtype) for name in sorted(names) for rtype in MANAGED_RTYPES]
                 rrsets = {key: self._rrsets[key] for key in keys if key in self._rrsets}
                 reading = ZoneReading(zone, names, rrsets, serial_fell=zone in self._stale_zones)
-                yield ZoneRead(ReadOutcome(zone, reading))
-            case Commit(ticket, changes):
+                yield events_and_actions.ZoneRead(ReadOutcome(zone, reading))
+            case events_and_actions.Commit(ticket, changes):
                 for change in changes:
                     self._stored = self._stored.apply(change)
                     if isinstance(change, RecordDecisions):
                         self._guard_snapshot_wall = self.now.wall
-                yield Committed(ticket, self._stored)
-            case ApplyPlan(plan):
+                yield events_and_actions.Committed(ticket, self._stored)
+            case events_and_actions.ApplyPlan(plan):
                 yield self._apply_plan(plan)
             case _:
                 pass
@@ -270,16 +258,16 @@ class Simulation:
 
     def sync_zone(self, zone: str) -> None:
         """Make the controller reread a zone and retry its failed writes immediately."""
-        self.deliver(CommandReceived(0, Command("sync", (zone,), "simulated")))
+        self.deliver(events_and_actions.CommandReceived(0, Command("sync", (zone,), "simulated")))
 
-    def _apply_plan(self, plan: Plan) -> WriteEnded:
+    def _apply_plan(self, plan: Plan) -> events_and_actions.WriteEnded:
         failure, applied_wall = self._failed_writes.simulate_write(plan, self.now.wall)
         if applied_wall is not None:
             self._stale_zones.discard(plan.zone)
             for change in plan.changes:
                 self.changes.append(SimulatedChange(applied_wall, change))
                 self._set_rrset(change.key, change.after)
-        return WriteEnded(WriteOutcome(plan, failure or WriteReceipt()))
+        return events_and_actions.WriteEnded(WriteOutcome(plan, failure or WriteReceipt()))
 
     def _set_rrset(self, key: RRsetKey, rrset: RRset | None) -> None:
         if rrset is None or not rrset.values:
@@ -288,13 +276,13 @@ class Simulation:
             self._rrsets[key] = rrset
 
 
-def _pop_event(queue: deque[Event]) -> Event:
+def _pop_event(queue: deque[events_and_actions.Event]) -> events_and_actions.Event:
     """Pop the next event, batching consecutive zone results as the daemon does."""
-    results: list[ZoneResult] = []
-    while queue and isinstance(event := queue[0], ZoneResult):
+    results: list[events_and_actions.ZoneResult] = []
+    while queue and isinstance(event := queue[0], events_and_actions.ZoneResult):
         results.append(event)
         queue.popleft()
-    return ZoneResultBatch(tuple(results)) if results else queue.popleft()
+    return events_and_actions.ZoneResultBatch(tuple(results)) if results else queue.popleft()
 
 
 def _sim_provider(provider: ProviderSettings) -> ProviderSettings:

@@ -10,6 +10,7 @@ from functools import cached_property
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.fingerprint import digest_of
+from dnslb.model.grouping import group_by
 from dnslb.model.names import plain_name
 
 NEIGHBOURS_MAX = 20
@@ -138,9 +139,7 @@ class MonitorList:
     @cached_property
     def by_host_port(self) -> dict[tuple[str, int], list[Monitor]]:
         """The monitors grouped by (address, port)."""
-        monitors_by_key: dict[tuple[str, int], list[Monitor]] = {}
-        for monitor in self.monitors:
-            monitors_by_key.setdefault((monitor.host, monitor.port), []).append(monitor)
+        monitors_by_key = group_by(self.monitors, lambda monitor: (monitor.host, monitor.port))
         return monitors_by_key
 
     def __len__(self) -> int:

@@ -18,28 +18,7 @@ import trio
 
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.names import is_within
-from dnslb.net.dns.wire import (
-    AAAA,
-    ANSWER_SECTION,
-    AUTHORITATIVE,
-    CNAME,
-    DNAME,
-    NAME_BYTES_MAX,
-    NS,
-    RTYPES,
-    SOA,
-    A,
-    BadMessage,
-    DnsMessageReader,
-    DnsRequest,
-    DnsResponse,
-    ParsedRRset,
-    TsigVerifier,
-    decode_name,
-    encode_name,
-    encode_query,
-    to_rcode,
-)
+from dnslb.net.dns import wire
 from dnslb.providers.bind.connections import (
     PARALLEL_QUERIES_MAX,
     PIPELINE_MAX,
@@ -106,7 +85,7 @@ class AliasedName:
 
 
 def interpret_response(
-    server: PrimaryServer, zone: str, name: str, rtype: str, response: DnsResponse
+    server: PrimaryServer, zone: str, name: str, rtype: str, response: wire.DnsResponse
 ) -> QueryResult:
     """Interpret the response to a query for ``name``; raise `ProviderError` if it is unusable.
 
@@ -116,8 +95,8 @@ def interpret_response(
     """
     if response.rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
         raise query_error(server, zone, response.rcode)
-    owner, rtype_code = encode_name(name), RTYPES[rtype]
-    if not response.flags & AUTHORITATIVE:
+    owner, rtype_code = wire.encode_name(name), wire.RTYPES[rtype]
+    if not response.flags & wire.AUTHORITATIVE:
         zone_cut = _delegation_point(response, owner)
         if zone_cut is not None and is_within(zone_cut, zone) and zone_cut != zone:
             return QueryResult(zone_error=str(delegation_error(server, name, zone_cut, zone)))
@@ -129,7 +108,7 @@ def interpret_response(
     for rrset in response.answer:
         if rrset.owner == owner and rrset.rtype == rtype_code:
             return QueryResult(records=WireRRset(rrset.ttl, rrset.rdatas))
-        if rrset.owner == owner and rrset.rtype == CNAME:
+        if rrset.owner == owner and rrset.rtype == wire.CNAME:
             alias = WireRRset(rrset.ttl, rrset.rdatas)
             return QueryResult(alias=alias, target=_target(rrset.rdatas[0]), is_from_dname=is_dname)
     soa_owner = _soa_owner(response.authority)
@@ -138,13 +117,13 @@ def interpret_response(
             f"the server {server} returned an invalid response for {name} {rtype}: it has "
             "neither records nor an SOA"
         )
-    if soa_owner != encode_name(zone):
-        return QueryResult(zone_error=moved_name_message(name, zone, decode_name(soa_owner)))
+    if soa_owner != wire.encode_name(zone):
+        return QueryResult(zone_error=moved_name_message(name, zone, wire.decode_name(soa_owner)))
     return QueryResult()
 
 
 def zone_from_soa_response(
-    server: PrimaryServer, name: str, response: DnsResponse
+    server: PrimaryServer, name: str, response: wire.DnsResponse
 ) -> AuthoritativeZone | NotAuthoritative | AliasedName:
     """Determine the zone of ``name`` from the response to an SOA query.
 
@@ -152,17 +131,19 @@ def zone_from_soa_response(
     """
     if response.rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
         raise query_error(server, name, response.rcode)
-    owner = encode_name(name)
-    if not response.flags & AUTHORITATIVE:
+    owner = wire.encode_name(name)
+    if not response.flags & wire.AUTHORITATIVE:
         return NotAuthoritative(_delegation_point(response, owner))
-    if _is_below_dname(response, owner) or response.find_by_owner(owner, CNAME) is not None:
+    if _is_below_dname(response, owner) or response.find_by_owner(owner, wire.CNAME) is not None:
         return AliasedName()
     apex = _soa_owner(response.answer) or _soa_owner(response.authority)
     if apex is None or not _is_subdomain(owner, apex):
         raise ProviderTemporary(
             f"the server {server} returned no SOA record in its response for {name} SOA"
         )
-    return NotAuthoritative(None) if apex == _ROOT_NAME else AuthoritativeZone(decode_name(apex))
+    return (
+        NotAuthoritative(None) if apex == _ROOT_NAME else AuthoritativeZone(wire.decode_name(apex))
+    )
 
 
 def moved_name_message(name: str, zone: str, actual_zone: str | None) -> str:
@@ -180,27 +161,27 @@ def moved_name_message(name: str, zone: str, actual_zone: str | None) -> str:
     return message
 
 
-def _delegation_point(response: DnsResponse, owner: bytes) -> str | None:
+def _delegation_point(response: wire.DnsResponse, owner: bytes) -> str | None:
     """Return the delegation point at or above ``owner`` in a referral, or None."""
     for rrset in response.authority:
-        if rrset.rtype == NS and _is_subdomain(owner, rrset.owner):
-            return None if rrset.owner == _ROOT_NAME else decode_name(rrset.owner)
+        if rrset.rtype == wire.NS and _is_subdomain(owner, rrset.owner):
+            return None if rrset.owner == _ROOT_NAME else wire.decode_name(rrset.owner)
     return None
 
 
-def _is_below_dname(response: DnsResponse, owner: bytes) -> bool:
+def _is_below_dname(response: wire.DnsResponse, owner: bytes) -> bool:
     return any(
-        rrset.rtype == DNAME and rrset.owner != owner and _is_subdomain(owner, rrset.owner)
+        rrset.rtype == wire.DNAME and rrset.owner != owner and _is_subdomain(owner, rrset.owner)
         for rrset in response.answer
     )
 
 
-def _soa_owner(section: tuple[ParsedRRset, ...]) -> bytes | None:
-    return next((r.owner for r in section if r.rtype == SOA), None)
+def _soa_owner(section: tuple[wire.ParsedRRset, ...]) -> bytes | None:
+    return next((r.owner for r in section if r.rtype == wire.SOA), None)
 
 
 def _target(rdata: bytes) -> str:
-    return decode_name(rdata).lower()
+    return wire.decode_name(rdata).lower()
 
 
 def _is_subdomain(name: bytes, ancestor: bytes) -> bool:
@@ -299,7 +280,7 @@ class PrimaryZoneReader:
         """Return the zone that contains ``name`` by querying its SOA; None if it is not served."""
         server, candidate = self._client.server, name
         while candidate:
-            response = await self._client.query(partial(encode_query, candidate, "SOA"))
+            response = await self._client.query(partial(wire.encode_query, candidate, "SOA"))
             if response.rcode == dns.rcode.REFUSED:
                 await self._raise_if_queries_denied(candidate)
                 return None
@@ -376,7 +357,7 @@ class PrimaryZoneReader:
         wildcards = await self.find_resolvable_names(zone, set(wildcard_of.values()))
         probes = {_PROBE_PREFIX + name: name for name, w in wildcard_of.items() if w in wildcards}
         for name in probes.values():
-            if len(encode_name(name)) + len(_PROBE_PREFIX) > NAME_BYTES_MAX:
+            if len(wire.encode_name(name)) + len(_PROBE_PREFIX) > wire.NAME_BYTES_MAX:
                 raise ProviderTemporary(
                     f"cannot tell whether {name} exists or a wildcard answers for it, because the "
                     f"server {self._client.server} refuses updates of {zone}; if the zone is "
@@ -389,11 +370,11 @@ class PrimaryZoneReader:
         remaining_names, answered_names = iter(names), set[str]()
         while batch := list(islice(remaining_names, PIPELINE_MAX)):
             # The server does not follow an alias for a CNAME query, so NXDOMAIN is about the name.
-            queries = [partial(encode_query, name, "CNAME") for name in batch]
+            queries = [partial(wire.encode_query, name, "CNAME") for name in batch]
             replies = await self._client.query_all(queries)
             for name, response in zip(batch, replies, strict=True):
                 result = interpret_response(self._client.server, zone, name, "CNAME", response)
-                is_outside = result.zone_error or _is_below_dname(response, encode_name(name))
+                is_outside = result.zone_error or _is_below_dname(response, wire.encode_name(name))
                 if response.rcode == dns.rcode.NOERROR and not is_outside:
                     answered_names.add(name)
         return answered_names
@@ -438,7 +419,9 @@ class PrimaryZoneReader:
         self, zone: str, observed_records: ObservedRecords, keys: list[tuple[str, str]]
     ) -> None:
         if keys:
-            responses = await self._client.query_all([partial(encode_query, *key) for key in keys])
+            responses = await self._client.query_all(
+                [partial(wire.encode_query, *key) for key in keys]
+            )
             for (name, rtype), response in zip(keys, responses, strict=True):
                 result = interpret_response(self._client.server, zone, name, rtype, response)
                 observed_records.found[name, rtype] = result
@@ -529,7 +512,7 @@ It is shorter than the timeout for reading a zone, which leaves time to fall bac
 """
 RECORDS_PER_CHECKPOINT = 500
 """The number of records to parse before yielding to the event loop (one or two milliseconds)."""
-_ADDRESSES = {A: "A", AAAA: "AAAA"}
+_ADDRESSES = {wire.A: "A", wire.AAAA: "AAAA"}
 
 
 @dataclass(slots=True)
@@ -553,12 +536,14 @@ class TransferReader:
     AXFR query.
     """
 
-    def __init__(self, zone: str, names_by_wire: Mapping[bytes, str], request: DnsRequest) -> None:
+    def __init__(
+        self, zone: str, names_by_wire: Mapping[bytes, str], request: wire.DnsRequest
+    ) -> None:
         self.zone = zone
-        self._apex = encode_name(zone)
+        self._apex = wire.encode_name(zone)
         self._names_by_wire = names_by_wire
         self._request = request
-        self._verifier = TsigVerifier(request)
+        self._verifier = wire.TsigVerifier(request)
         self._first_soa: bytes | None = None
         self.records = _TransferredRecords()
         self.rcode = dns.rcode.NOERROR
@@ -571,28 +556,34 @@ class TransferReader:
         invalid.
         """
         if self.is_done:
-            raise BadMessage("the server sent more data after the final SOA")
-        message = DnsMessageReader(wire_message)
+            raise wire.BadMessage("the server sent more data after the final SOA")
+        message = wire.DnsMessageReader(wire_message)
         message.check_is_response_to(self._request, is_transfer=True)
         for record_no, (section, owner, rtype, ttl, start, end) in enumerate(message.records(), 1):
             if record_no % RECORDS_PER_CHECKPOINT == 0:
                 yield
-            if section == ANSWER_SECTION:
+            if section == wire.ANSWER_SECTION:
                 self._add_record(message, owner, rtype, ttl, start, end)
-        self.rcode = to_rcode(message.rcode)
+        self.rcode = wire.to_rcode(message.rcode)
         self._verifier.verify_message(message, is_last=self.is_done)
 
     def _add_record(
-        self, message: DnsMessageReader, owner: bytes, rtype: int, ttl: int, start: int, end: int
+        self,
+        message: wire.DnsMessageReader,
+        owner: bytes,
+        rtype: int,
+        ttl: int,
+        start: int,
+        end: int,
     ) -> None:
         if self.is_done:
-            raise BadMessage("the server sent more data after the final SOA")
-        if rtype == SOA and owner == self._apex:
+            raise wire.BadMessage("the server sent more data after the final SOA")
+        if rtype == wire.SOA and owner == self._apex:
             self._add_soa(message.read_rdata(rtype, start, end))
             return
         if self._first_soa is None:
-            raise BadMessage("it did not begin with the SOA")
-        if rtype in (NS, DNAME) and owner != self._apex:
+            raise wire.BadMessage("it did not begin with the SOA")
+        if rtype in (wire.NS, wire.DNAME) and owner != self._apex:
             self.records.zone_cuts[owner] = min(rtype, self.records.zone_cuts.get(owner, rtype))
         name = self._names_by_wire.get(owner)
         if name is None:
@@ -600,7 +591,7 @@ class TransferReader:
         if rtype in _ADDRESSES:
             ttl_and_rdatas = self.records.addresses.setdefault((name, _ADDRESSES[rtype]), (ttl, []))
             ttl_and_rdatas[1].append(message.read_rdata(rtype, start, end))
-        elif rtype == CNAME:
+        elif rtype == wire.CNAME:
             rdata = message.read_rdata(rtype, start, end)
             alias_result = QueryResult(alias=WireRRset(ttl, (rdata,)), target=_target(rdata))
             self.records.alias_results_by_name[name] = alias_result
@@ -611,16 +602,16 @@ class TransferReader:
         elif soa == self._first_soa:
             self.is_done = True
         else:
-            raise BadMessage("the zone changed during the transfer")
+            raise wire.BadMessage("the zone changed during the transfer")
 
     def delegation_above(self, name: str) -> str | None:
         """Return the name of the NS or DNAME record that hides ``name``, or None."""
-        ancestor = wire_name = encode_name(name)
+        ancestor = wire_name = wire.encode_name(name)
         while len(ancestor) > len(self._apex):
             rtype = self.records.zone_cuts.get(ancestor)
             # A DNAME redirects the names below it, not its own name (RFC 6672 2.3).
-            if rtype == NS or (rtype == DNAME and ancestor != wire_name):
-                return decode_name(ancestor)
+            if rtype == wire.NS or (rtype == wire.DNAME and ancestor != wire_name):
+                return wire.decode_name(ancestor)
             ancestor = ancestor[ancestor[0] + 1 :]
         return None
 
@@ -638,15 +629,15 @@ async def read_by_axfr(
     `TransferTooLarge` as soon as more than ``bytes_max`` have arrived, and `ProviderError` on other
     failures.
     """
-    names_by_wire = {encode_name(name): name async for name in with_checkpoints(rtypes)}
-    request = client.sign(partial(encode_query, zone, "AXFR"))
+    names_by_wire = {wire.encode_name(name): name async for name in with_checkpoints(rtypes)}
+    request = client.sign(partial(wire.encode_query, zone, "AXFR"))
     reader = TransferReader(zone, names_by_wire, request)
     connection = await client.connect()
     try:
         with trio.fail_after(TRANSFER_TIMEOUT_S):
             await connection.send(request.wire, limit_s=RESPONSE_S_MAX)
             await _receive_transfer(client, connection, reader, bytes_max)
-    except (ConnectionLost, BadMessage, trio.TooSlowError) as e:
+    except (ConnectionLost, wire.BadMessage, trio.TooSlowError) as e:
         if (refusal := tsig_error(client.server, e)) is not None:
             raise refusal from e
         reason = str(e) or type(e).__name__

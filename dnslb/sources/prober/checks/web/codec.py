@@ -22,6 +22,7 @@ from dnslb.model.checks.response_origin import (
     is_stale,
     origin_of,
 )
+from dnslb.model.grouping import group_pairs
 from dnslb.sources.prober.checks.web.body_decoding import decompress, to_utf8
 from dnslb.sources.prober.result import CheckFailed, CheckResult, failed
 
@@ -117,9 +118,7 @@ def _parse_headers(head: bytes) -> list[tuple[str, str]]:
 
 
 def _join_headers(header_pairs: list[tuple[str, str]]) -> dict[str, str]:
-    values_by_name: dict[str, list[str]] = {}
-    for name, value in header_pairs:
-        values_by_name.setdefault(name, []).append(value)
+    values_by_name = group_pairs(header_pairs)
     return {name: ", ".join(parts) for name, parts in values_by_name.items()}
 
 
