@@ -91,6 +91,8 @@ class EtcdSourceHarness:
 @pytest.fixture
 def fast_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shorten the retry delays, for tests that do not concern timing."""
+    # A value that is written before the watch begins is found by a read, which load can delay.
+    monkeypatch.setattr(source, "FRESH_VALUE_AGE_S_MAX", WAIT_TIMEOUT_S)
     monkeypatch.setattr(source, "STABLE_CONNECTION_S", 0.3)
     monkeypatch.setattr(source, "_RECONNECT_BACKOFF", Backoff(initial_s=0.05, max_s=0.2))
 
