@@ -1,4 +1,4 @@
-"""A `Source` that delivers recorded reports at their recorded times, and the recordings' format.
+"""A `ReportSource` that delivers reports at their recorded times, and the recordings' format.
 
 When the monitor list changes, each agent's newest report is delivered again against the new list,
 with its age: no old report may look new.
@@ -166,7 +166,7 @@ def _parse_values_by_monitor(value: object, key: str) -> dict[str, str]:
 
 
 class ReplaySource:
-    """A `Source` that delivers each of ``reports`` once, in time order."""
+    """A `ReportSource` that delivers each of ``reports`` once, in time order."""
 
     def __init__(self, reports: Iterable[RecordedReport], *, clock: Clock | None = None) -> None:
         self._reports = tuple(sorted(reports, key=lambda report: report.at_s))

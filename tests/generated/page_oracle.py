@@ -370,6 +370,9 @@ class PageOracle:
                 recurred_at,
                 lasted_until,
             )
+        self._check_page_deadlines(present_keys, now)
+
+    def _check_page_deadlines(self, present_keys: set, now: float) -> None:
         for key, tracked_alert in list(self._unpaged_alerts_by_key.items()):
             if covering_pages := [
                 page

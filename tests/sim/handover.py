@@ -77,7 +77,7 @@ class SimulatedProvider:
 
 
 class SimulatedMember:
-    """Implements `SuccessorCandidates` for its own `Handover`, and stands in for the controller."""
+    """Implements `SuccessorCandidates` for its `HandoverManager`, and replaces the controller."""
 
     def __init__(self, sim, name):
         self.sim, self.name, self.changes_by_provider = sim, name, {}

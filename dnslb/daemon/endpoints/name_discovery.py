@@ -36,7 +36,7 @@ _Watcher = NameSource | HostLookup
 
 
 class NameDiscovery:
-    """The task that follows the sources of names while this instance leads; see `Discovery`."""
+    """Follows the sources of names while this instance leads; see `EndpointDiscovery`."""
 
     def __init__(
         self,

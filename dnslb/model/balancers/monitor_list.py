@@ -139,8 +139,7 @@ class MonitorList:
     @cached_property
     def by_host_port(self) -> dict[tuple[str, int], list[Monitor]]:
         """The monitors grouped by (address, port)."""
-        monitors_by_key = group_by(self.monitors, lambda monitor: (monitor.host, monitor.port))
-        return monitors_by_key
+        return group_by(self.monitors, lambda monitor: (monitor.host, monitor.port))
 
     def __len__(self) -> int:
         return len(self.monitors)

@@ -273,7 +273,7 @@ WWW = NAMES[0]
 
 
 class AddressRejectingSim(RejectingSim):
-    """Refuses every plan that adds one of the ``bad`` addresses, and never sees an empty RRset."""
+    """Refuses every plan that adds one of the refused addresses, and never sees an empty RRset."""
 
     def _write(self, plan: Plan) -> WriteEnded:
         assert all(change.after for change in plan.changes)

@@ -97,7 +97,7 @@ def test_every_text_colour_has_enough_contrast_on_every_background(palette: Pale
     colour_names = ("foreground", "muted", "blue", "orange", "vermilion", "purple")
     text_colours_by_name = {name: getattr(palette, name) for name in colour_names}
     backgrounds_by_name = {
-        name: getattr(palette, name) for name in ("surface", "panel", "cursor", "field")
+        name: getattr(palette, name) for name in ("surface", "panel", "cursor_background", "field")
     }
     low_contrast_by_pair = {
         (text, background_name): round(contrast_ratio(colour, background), 1)

@@ -397,7 +397,7 @@ async def test_lease_loss_cancels_the_bulk_call_for_all_zones(
         scopes = [trio.CancelScope() for _ in multi_zone_harness.zones]
         for zone, scope in zip(multi_zone_harness.zones, scopes, strict=True):
             nursery.start_soon(write_zone, zone, scope)
-        while "PATCH" not in multi_zone_harness.api.methods:  # noqa: ASYNC110 - the double has no event
+        while "PATCH" not in multi_zone_harness.api.methods:  # noqa: ASYNC110 - it has no event
             await trio.sleep(0.1)
         for scope in scopes:
             scope.cancel()

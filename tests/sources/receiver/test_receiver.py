@@ -327,7 +327,7 @@ async def test_a_burst_of_posts_ends_with_the_newest(tmp_path: Path) -> None:
 
             for _ in range(100):
                 nursery.start_soon(post, True)
-            while server.receiver.counters["posts"] < 100:  # noqa: ASYNC110  # a counter has no event
+            while server.receiver.counters["posts"] < 100:  # noqa: ASYNC110  # it has no event
                 await trio.sleep(0.001)
             # A post is counted when it comes, and joins the others a little later.
             await trio.testing.wait_all_tasks_blocked(0.1)

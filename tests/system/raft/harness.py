@@ -1,6 +1,6 @@
 """Real cluster members: daemons on loopback, each in its own directory.
 
-Each has its built-in agent. ``publisher`` and ``lbs`` are added to every configuration, with
+Each has its built-in agent. ``provider_toml`` and ``lbs`` are added to every configuration, with
 {member} replaced by the member's name.
 """
 

@@ -128,6 +128,23 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
     daemon_harness.wait_octets(*"23456")
 
 
+def restart_member(cluster: Cluster, name: str, target_release: Release | None) -> None:
+    """Restart a member with another release; all members must then have the same overrides."""
+    old_overrides = stable_override_fields(cluster.ctl_json(cluster.leader(), "overrides"))
+    assert old_overrides
+    assert cluster.stop(name) == 0
+    cluster[name].release = target_release
+    cluster.start(name)
+    cluster.wait_ready(name)
+    cluster.wait(lambda: cluster.status(name)["leader"] is not None)
+    for member in cluster.hosts_by_name:
+        cluster.wait(
+            lambda member=member: (
+                stable_override_fields(cluster.ctl_json(member, "overrides")) == old_overrides
+            )
+        )
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("release", COMMIT_BY_RELEASE, indirect=True)
 def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
@@ -136,6 +153,7 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
     dns_setup = BindSetup(tmp_path, start_named)
     cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=6)
     ctl_for = partial(ctl_runner_for, cluster)
+    restart = partial(restart_member, cluster)
 
     def wait_dns(*last_octets: int) -> None:
         cluster.wait(lambda: dns_setup.values(WWW) == ips_from_octets(*last_octets))
@@ -152,22 +170,6 @@ def test_cluster_keeps_its_state_through_rolling_upgrade_and_rollback(
         wait_dns(*last_octets)
         cluster.endpoints[5].up()
         wait_dns(*last_octets, 6)
-
-    def restart(name: str, target_release: Release | None) -> None:
-        """Restart a member with another release; all members must then have the same overrides."""
-        old_overrides = stable_override_fields(cluster.ctl_json(cluster.leader(), "overrides"))
-        assert old_overrides
-        assert cluster.stop(name) == 0
-        cluster[name].release = target_release
-        cluster.start(name)
-        cluster.wait_ready(name)
-        cluster.wait(lambda: cluster.status(name)["leader"] is not None)
-        for member in cluster.hosts_by_name:
-            cluster.wait(
-                lambda member=member: (
-                    stable_override_fields(cluster.ctl_json(member, "overrides")) == old_overrides
-                )
-            )
 
     for member_host in cluster.hosts_by_name.values():
         member_host.release = release

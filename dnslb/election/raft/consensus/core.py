@@ -77,8 +77,8 @@ class RaftMember:
     The parts share a `MemberContext`. Callers may query the public ones, but only events change
     the log or send messages.
 
-    - `Elections`: pre-votes, votes and the election timer.
-    - `Replication` (on the leader) and `Follower`: entries, snapshot chunks and heartbeats.
+    - `ElectionManager`: pre-votes, votes and the election timer.
+    - `LogReplicator` (on the leader) and `Follower`: entries, snapshot chunks and heartbeats.
     - `ProposalTracker`: pending commands, and applying the committed ones.
     - `LogCompactor`: snapshots of this member's own state.
     - `LeadershipTransfer`: the handover to a successor.

@@ -1,6 +1,6 @@
 """The timing of one monitor's checks: when the next one is due, and when a running one times out.
 
-A `Probe` is in one of these states, and `Schedule` moves it along `TRANSITIONS`:
+A `Probe` is in one of these states, and `CheckScheduler` moves it along `TRANSITIONS`:
 
     idle      The next check starts at `Probe.due_at`.
     queued    A check is due, but waits for the `ConcurrencyLimiter`.

@@ -207,7 +207,8 @@ async def test_status_addresses_are_followed_and_outlive_their_object(
     create_object(kube_namespace, resource, "front")
     create_object(kube_namespace, resource, "other")
     set_addresses(kube_namespace, resource, "other", IP_B)
-    url = f"k8s://{kube_namespace.name}/{resource}/front?kubeconfig={kube_namespace.kubeconfig([READ_ALL_RULE])}"
+    kubeconfig = kube_namespace.kubeconfig([READ_ALL_RULE])
+    url = f"k8s://{kube_namespace.name}/{resource}/front?kubeconfig={kubeconfig}"
     async with running_leader(url, None) as leader:
         await leader.wait_until(
             lambda: "has no load balancer address in its status" in leader.alert_text

@@ -1,6 +1,6 @@
 """The service, ``dns``, ``tls`` and scripted ``tcp`` checks, against scripted servers.
 
-`RECORDED` holds what Debian 12's servers sent and accepted; test_service_checks.py
+`RECORDED_EXCHANGES` holds what Debian 12's servers sent and accepted; test_service_checks.py
 runs the servers themselves. The error responses follow each protocol's specification.
 """
 
