@@ -183,12 +183,12 @@ def _parse_name_argument(argument: str) -> RequestedName:
     try:
         return _split_name_port_path(argument)
     except DnslbError:
-        if "@" not in argument:
+        if "@" not in argument and "?" not in argument:
             raise
-        # A password can contain any delimiter, so hide everything before the last "@".
-        redacted = "***@" + argument.rpartition("@")[2][:80]
+        # Passwords and query strings can contain any delimiter, so no part is safe to quote.
         raise DnslbError(
-            f"{redacted!r}: expected NAME[:PORT][/PATH], without a URL scheme or credentials"
+            "an argument with '@' or '?' is invalid (not shown, as it may contain a secret): "
+            "expected NAME[:PORT][/PATH], with a port from 1 to 65535 and no URL scheme or login"
         ) from None
 
 
