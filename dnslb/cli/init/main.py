@@ -187,7 +187,7 @@ def _parse_name_argument(argument: str) -> RequestedName:
             raise
         # Passwords and query strings can contain any delimiter, so no part is safe to quote.
         raise DnslbError(
-            "an argument with '@' or '?' is invalid (not shown, as it may contain a secret): "
+            "an argument with '@' or '?' is invalid (not shown, as it may contain credentials): "
             "expected NAME[:PORT][/PATH], with a port from 1 to 65535 and no URL scheme or login"
         ) from None
 
