@@ -71,7 +71,7 @@ class _LbHealth:
 
 @dataclass(slots=True)
 class _ConditionTimers:
-    """The start times of the conditions of one name, on the monotonic clock."""
+    """The conditions of one name, and their start times on the monotonic clock."""
 
     down_at: dict[str, float] = field(default_factory=dict)
     healthy_since: float | None = None
@@ -88,6 +88,9 @@ class _ConditionTimers:
     """The majorities on which the firing alert about failed addresses is based, if there is one."""
     majority_lost_since: dict[Monitor, float] = field(default_factory=dict)
     """Since when each of those checks has been unknown."""
+    health: _LbHealth = field(default_factory=_LbHealth)
+    health_inputs: tuple[LoadBalancer, list[int], OperatorState] | None = None
+    """What ``health`` was computed from. Most scans are caused by a change to another name."""
 
 
 class FailoverWatchdog:
@@ -159,7 +162,9 @@ class FailoverWatchdog:
             is_suspect = DOWN in votes or UNKNOWN in votes or not (votes or lb.fault)
             if is_suspect and not self._is_paused(lb, context):
                 timers = self._timers[lb.name] = old_timers.get(lb.name) or _ConditionTimers()
-                health = _classify_ips(lb, votes, self._store.operator)
+                if (inputs := (lb, votes, self._store.operator)) != timers.health_inputs:
+                    timers.health, timers.health_inputs = _classify_ips(*inputs), inputs
+                health = timers.health
                 failovers += self._check_balancer(lb, votes, health, timers, start, context)
                 suspect_addrs = _minority_down_addresses(lb, indexes, tally, health.unknown_ips)
                 start_by_ip = {a: timers.possibly_down_since.get(a, start) for a in suspect_addrs}
@@ -202,6 +207,8 @@ class FailoverWatchdog:
         self, monitors: list[Monitor], votes: list[int], timers: _ConditionTimers, mono: float
     ) -> list[int]:
         """Return ``votes``, with the majorities that a firing alert has only just lost."""
+        if not (timers.alert_votes or timers.majority_lost_since):
+            return votes
         pairs = list(zip(monitors, votes, strict=True))
         checks = (m for m, vote in pairs if vote == UNKNOWN != timers.alert_votes.get(m, UNKNOWN))
         timers.majority_lost_since = {m: timers.majority_lost_since.get(m, mono) for m in checks}
