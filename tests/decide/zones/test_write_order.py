@@ -137,6 +137,23 @@ def test_failovers_are_sent_in_the_order_in_which_they_became_due() -> None:
     ]
 
 
+@pytest.mark.parametrize("failure", [SERVFAIL, REFUSAL], ids=["server error", "refusal"])
+def test_retry_of_a_failover_is_sent_ahead_of_a_new_name(failure: Failure) -> None:
+    www_key = RRsetKey(WWW, "A")
+    api_key = RRsetKey("api.example.org", "A")
+    failover = Change(
+        www_key, RRset(www_key, 60, (IP_A, IP_B)), RRset(www_key, 60, (IP_A,)), "", "health"
+    )
+    creation = Change(api_key, None, RRset(api_key, 60, (IP_A,)), "", "health")
+    quarantine = RefusalQuarantine()
+    quarantine.set_pending([failover], {WWW}, Now(0, 0, 0))
+    quarantine.record_failure([failover], failure, Now(0, 0, 0))
+    after_backoff = Now(3600, 3600, 3600)
+    quarantine.set_pending([failover, creation], {WWW}, after_backoff)
+    selected = quarantine.select_changes(after_backoff, lambda changes: True, batch_max=10)
+    assert selected == [failover]
+
+
 def test_moving_names_to_another_healthy_server_is_not_a_failover() -> None:
     sim = running_sim(*app_lbs(3, IP_A))
     sim.configure(*app_lbs(3, IP_B))
