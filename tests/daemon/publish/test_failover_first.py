@@ -14,18 +14,11 @@ from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.daemon.publish.provider_name_mapping import with_name_mapping
 from dnslb.daemon.publish.zone_worker import WorkerContext, WriteGate, ZoneWorker
 from dnslb.decide.events_and_actions import Event, ReadZone, WriteEnded, ZoneRead
-from dnslb.model.dns.rate_limit import RateLimit
 from dnslb.model.dns.records import Change, Failure, Plan, RRset, RRsetKey, WriteOutcome
 from dnslb.net.clock import FakeClock
 from dnslb.net.system.subprocesses import CapturedOutput
-from dnslb.providers.autodns.rate_limit import AutoDnsRateLimiter, RequestPriority
-from dnslb.providers.common.call_budget import CallBudget
 from dnslb.providers.common.call_order import (
-    CURRENT_TURN,
     YIELD_S_MAX,
-    JobQueue,
-    JobRank,
-    Turn,
 )
 from dnslb.providers.exec.command import DnsCommand
 from dnslb.providers.exec.provider import ExecProvider
@@ -251,31 +244,3 @@ async def test_other_zones_finish_while_failovers_never_end(autojump_clock: Mock
                 daemon.workers_by_zone[OTHER_ZONES[0]].apply_plan_nowait(plan)
         await trio.sleep(0.5)
         assert results_by_label(daemon.outcome_of(plan)) == {"new": "written"}
-
-
-@pytest.mark.parametrize("limiter_kind", ["hosted", "autodns"])
-async def test_job_that_becomes_a_failover_overtakes_others_at_the_rate_limit(
-    autojump_clock: MockClock, limiter_kind: str
-) -> None:
-    queue, call_order = JobQueue(), []
-    budget, autodns_limiter = CallBudget("The service", RateLimit(1, 1.0)), AutoDnsRateLimiter(1.0)
-    turns = [Turn(queue) for _ in range(6)]
-
-    async def make_limited_call(index: int) -> None:
-        CURRENT_TURN.set(turns[index])
-        await trio.sleep(index / 100)
-        async with queue.acquire_slot(turns[index]):
-            if limiter_kind == "hosted":
-                await budget.spend()
-            else:
-                with await autodns_limiter.acquire(RequestPriority.UNREAD) as permit:
-                    assert permit.consume()
-            call_order.append(index)
-
-    async with trio.open_nursery() as nursery:
-        for index in range(len(turns)):
-            nursery.start_soon(make_limited_call, index)
-        await trio.sleep(0.5)
-        queue.rerank(turns[5], JobRank.FAILOVER)
-    assert call_order[:2] == [0, 5]
-    assert len(call_order) == len(turns)

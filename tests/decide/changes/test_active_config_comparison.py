@@ -7,7 +7,7 @@ from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
 from dnslb.election import state_codec
 from dnslb.election.raft.storage import state_machine
 from dnslb.model.state.stored_state import ActivateConfig, RecordDecisions
-from tests.decide.state.active_config_setup import (
+from tests.decide.changes.active_config_setup import (
     FOREIGN_IP,
     IP_A,
     IP_B,

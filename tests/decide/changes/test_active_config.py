@@ -13,8 +13,7 @@ from dnslb.decide.events_and_actions import (
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.stored_state import ActivateConfig, ConfigDigests
-from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
-from tests.decide.state.active_config_setup import (
+from tests.decide.changes.active_config_setup import (
     FOREIGN_IP,
     IP_A,
     IP_B,
@@ -25,6 +24,7 @@ from tests.decide.state.active_config_setup import (
     start_next_leader,
     www_lb,
 )
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 IPV6_A, IPV6_B = "2001:db8::1", "2001:db8::2"
 
