@@ -14,6 +14,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from dnslb.net.system import processes
+
 _DAC_BYPASS_CAPS = 1 << 1 | 1 << 2
 """The capabilities that bypass file permissions: CAP_DAC_OVERRIDE and CAP_DAC_READ_SEARCH."""
 _ACL_XATTR = "system.posix_acl_access"
@@ -33,12 +35,12 @@ class NamedProcess(NamedTuple):
             return f"uid {self.uid}"
 
 
-def running_named_processes(proc_dir: Path = Path("/proc")) -> Iterator[NamedProcess]:
+def running_named_processes(proc_dir: Path = processes.PROC_DIR) -> Iterator[NamedProcess]:
     """Yield the local `named` processes that are subject to file permissions.
 
     Processes in other containers are not considered.
     """
-    for process_dir in proc_dir.glob("[0-9]*"):
+    for process_dir in processes.process_directories(proc_dir):
         # The process may exit while we read its /proc entry.
         with contextlib.suppress(OSError, KeyError, ValueError):
             if (process_dir / "comm").read_text() != "named\n":
@@ -52,15 +54,15 @@ def running_named_processes(proc_dir: Path = Path("/proc")) -> Iterator[NamedPro
                 yield NamedProcess(int(fields["Uid"][3]), gids)
 
 
-def find_denied_process(processes: Iterable[NamedProcess], file: Path) -> NamedProcess | None:
+def find_denied_process(servers: Iterable[NamedProcess], file: Path) -> NamedProcess | None:
     """Return a `named` process that can enter the directory of ``file`` but cannot read the file.
 
-    Returns None if there is no such process, or if another of ``processes`` can read the file.
+    Returns None if there is no such process, or if another of ``servers`` can read the file.
     """
     denied_process = None
     try:
         target = Path(os.path.realpath(file, strict=True))
-        for process in processes:
+        for process in servers:
             if not all(_has_permission(process, parent, stat.S_IXOTH) for parent in target.parents):
                 continue  # A `named` that cannot reach the directory does not serve this file.
             if _has_permission(process, target, stat.S_IROTH):

@@ -19,6 +19,7 @@ from dnslb.cli.init.name_servers.powerdns_conf import (
 )
 from dnslb.errors import DnslbError
 from dnslb.model.names import most_specific_zone
+from dnslb.net.system import processes
 
 
 class NameServerProgram(NamedTuple):
@@ -80,7 +81,9 @@ class LocalNameServers:
         return [local_zone for local_zone in matches if not local_zone.primaries] or matches
 
 
-def discover_local_servers(proc: Path = Path("/proc"), root: Path = Path("/")) -> LocalNameServers:
+def discover_local_servers(
+    proc: Path = processes.PROC_DIR, root: Path = Path("/")
+) -> LocalNameServers:
     """Discover the zones of the running name servers or, if none runs, of the installed ones."""
     running_installs = list(_running_installations(proc))
     servers = _read_installations(running_installs)
@@ -115,7 +118,7 @@ def _read_installations(installations: list[_Installation]) -> LocalNameServers:
 def _running_installations(proc_dir: Path) -> Iterator[_Installation]:
     """Yield the configuration of each name server that runs in our network namespace."""
     own_namespace = _network_namespace(proc_dir / "self")
-    for process_dir in sorted(proc_dir.glob("[0-9]*"), key=lambda path: int(path.name)):
+    for process_dir in processes.process_directories(proc_dir):
         try:
             argv = os.fsdecode((process_dir / "cmdline").read_bytes()).split("\0")
         except OSError:

@@ -15,6 +15,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from dnslb.net.system import processes
+
 CONFIG_FILES_MAX = 500
 FILE_BYTES_MAX = 1024 * 1024
 _COMMENT_PATTERN = re.compile(r"(?:^|(?<=\s))#.*", re.MULTILINE)
@@ -169,11 +171,11 @@ _WEB_SERVERS = (
 )
 
 
-def read_local_proxy(host: str, proc_dir: Path = Path("/proc")) -> ProxyConfig:
+def read_local_proxy(host: str, proc_dir: Path = processes.PROC_DIR) -> ProxyConfig:
     """Return what local web servers do for ``host``, or for any name if none mentions ``host``."""
     sites: list[_Site] = []
     seen_configs: set[str] = set()
-    for process_dir in sorted(proc_dir.glob("[0-9]*")):
+    for process_dir in processes.process_directories(proc_dir):
         try:
             command = os.fsdecode((process_dir / "cmdline").read_bytes()).replace("\0", " ")
         except OSError:
