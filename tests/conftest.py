@@ -1,4 +1,4 @@
-"""Settings for every test: hypothesis profiles, signal handling and a blocked DNS resolver.
+"""Settings for every test: hypothesis profiles, signal handling and the suite's plugins.
 
 Fixtures of one package belong in the conftest.py beside its tests. The Kubernetes API server is
 here because several directories share it.
@@ -9,25 +9,22 @@ from __future__ import annotations
 import gc
 import logging
 import signal
-import socket
 from collections.abc import Iterator
-from typing import Any
 
-import dns.resolver
 import hypothesis
 import pytest
 import trio
 
 from dnslb.net import tls
-from dnslb.net.dns import resolver as resolver_module
-from tests import scheduling, skip_ledger
+from tests import default_run, isolation, program_users, scheduling, skip_ledger
 from tests.alert_texts import _flawed_alerts, _readable_alerts
 from tests.system.kubernetes.kube_namespace import kube_namespace
 from tests.system.servers.kube_apiserver import SharedKubeServerPlugin, kube_apiserver
 
 __all__ = ["_flawed_alerts", "_readable_alerts", "kube_apiserver", "kube_namespace"]
 
-# Called before pytest_configure registers the other hooks of that module.
+# Called before pytest_configure registers the other hooks of these modules.
+pytest_addoption = program_users.pytest_addoption
 pytest_xdist_auto_num_workers = scheduling.pytest_xdist_auto_num_workers
 
 # Each run repeats the one before; only the long and soak runs try new examples.
@@ -69,54 +66,6 @@ def _patient_event_loops() -> None:
     tls.RELOAD_WAIT_S_MAX = 10.0
 
 
-@pytest.fixture(autouse=True, scope="session")
-def _with_all_marks() -> Iterator[None]:
-    """Use a UTF-8 locale, because the programs print only ASCII in the C locale."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("LC_ALL", "C.UTF-8")
-        yield
-
-
-@pytest.fixture(autouse=True, scope="session")
-def _no_curl_ca_bundle() -> Iterator[None]:
-    """Unset the machine's CURL_CA_BUNDLE, which would override a test's SSL_CERT_FILE."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.delenv("CURL_CA_BUNDLE", raising=False)
-        yield
-
-
-@pytest.fixture(autouse=True, scope="session")
-def _no_resolver() -> Iterator[None]:
-    """Fail any test that uses the machine's resolver.
-
-    Its queries leave the machine, and its responses depend on the network. A daemon that a test
-    starts must be configured with a resolver.
-    """
-    real_getaddrinfo = socket.getaddrinfo
-
-    def getaddrinfo(host: Any, port: Any, *args: Any, flags: int = 0, **kwargs: Any) -> Any:
-        *args, flags = args if len(args) == 4 else (*args, flags)
-        if host in (None, "", b"", "localhost", b"localhost"):
-            return real_getaddrinfo(host, port, *args, flags=flags, **kwargs)
-        try:
-            return real_getaddrinfo(
-                host, port, *args, flags=flags | socket.AI_NUMERICHOST, **kwargs
-            )
-        except socket.gaierror:
-            if flags & socket.AI_NUMERICHOST:
-                raise
-        raise AssertionError(f"a test asks the machine's resolver for {host!r}")
-
-    def read_resolv_conf(*_: object) -> None:
-        raise AssertionError("a test asks the machine's resolver")
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(socket, "getaddrinfo", getaddrinfo)
-        patch.setattr(dns.resolver.BaseResolver, "read_resolv_conf", read_resolv_conf)
-        patch.setattr(resolver_module, "read_resolv_conf", read_resolv_conf)
-        yield
-
-
 @pytest.hookimpl
 def pytest_collection_finish() -> None:
     """Freeze the collected objects, so that the garbage collector does not scan them repeatedly."""
@@ -134,5 +83,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # starts would inherit that: they could not be interrupted.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     skip_ledger.pytest_configure(config)
-    config.pluginmanager.register(scheduling)
+    program_users.pytest_configure(config)
+    for plugin in (default_run, isolation, scheduling):
+        config.pluginmanager.register(plugin)
     config.pluginmanager.register(SharedKubeServerPlugin(config))

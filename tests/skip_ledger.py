@@ -1,4 +1,4 @@
-"""Fails the run if a test is skipped without a reason.
+"""Sums up the skipped tests, and fails the run if one is skipped without a reason.
 
 Under DNSLB_REQUIRE_REAL=1 every skip is a failure, unless tests/allowed-skips names the test.
 """
@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import os
 import re
+from collections import Counter
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -17,6 +19,10 @@ DEFAULT_SKIP_REASON_RE = re.compile(
     r"(Skipped:?)?\s*(unconditional skip|got empty parameter set.*)?"
 )
 """What pytest reports for a skip whose author gave no reason."""
+SUMMARY_VARIABLE = "DNSLB_SKIP_SUMMARY"
+"""Names the file that receives the summary, which `tests/run` prints in its last line."""
+MISSING_THING_RE = re.compile(r"(?:Skipped: )?(.+?) not found")
+NEEDS_NAMED_MAX = 8
 
 
 class MalformedAllowance(ValueError):
@@ -57,20 +63,33 @@ class SkipLedger:
 
     allowances: tuple[AllowedSkip, ...]
     requires_allowance: bool
+    summary_file: str = ""
     unexplained_skips: list[str] = field(default_factory=list)
     disallowed_skips: list[str] = field(default_factory=list)
     used_allowances: set[AllowedSkip] = field(default_factory=set)
     nodeids: list[str] = field(default_factory=list)
+    skips_by_need: Counter[str] = field(default_factory=Counter)
 
     def record_skip(self, nodeid: str, reason: str) -> None:
         matching_allowances = [
             allowance for allowance in self.allowances if allowance.covers(nodeid)
         ]
         self.used_allowances.update(matching_allowances)
+        self.skips_by_need[_need_of(reason)] += 1
         if DEFAULT_SKIP_REASON_RE.fullmatch(reason):
             self.unexplained_skips.append(nodeid)
         elif self.requires_allowance and not matching_allowances:
             self.disallowed_skips.append(f"{nodeid}: {reason}")
+
+    def summarize(self) -> str:
+        """Return the number of skipped tests and what they need, or "" if there are none."""
+        if not (count := self.skips_by_need.total()):
+            return ""
+        needs = [need for need, _ in self.skips_by_need.most_common()]
+        if len(needs) > NEEDS_NAMED_MAX:
+            needs[NEEDS_NAMED_MAX - 1 :] = [f"and {len(needs) - NEEDS_NAMED_MAX + 1} more"]
+        subject = "1 test that needs" if count == 1 else f"{count} tests that need"
+        return f"{subject} {', '.join(needs)}"
 
     def describe_unused_allowances(self) -> list[str]:
         """Return the allowances that this run did not need, each with the reason."""
@@ -106,6 +125,8 @@ class SkipLedger:
         has_passed = exitstatus in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
         if has_passed and (self.disallowed_skips or self.unexplained_skips):
             session.exitstatus = pytest.ExitCode.TESTS_FAILED
+        if self.summary_file:
+            Path(self.summary_file).write_text(self.summarize())
 
     @pytest.hookimpl
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
@@ -129,12 +150,39 @@ class SkipLedger:
                     terminalreporter.write_line(line)
 
 
+class TrioSkipReasons:
+    """A pytest plugin that restores the reason of a skip in a trio test or fixture.
+
+    pytest-trio replaces such a skip with a new one that has no reason.
+    """
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_call(self) -> Iterator[None]:
+        try:
+            return (yield)
+        except pytest.skip.Exception as skip:
+            original = skip.__context__
+            if skip.msg or not isinstance(original, BaseExceptionGroup):
+                raise
+            while isinstance(original, BaseExceptionGroup):
+                original = original.exceptions[0]
+            raise original from None
+
+
+def _need_of(reason: str) -> str:
+    """Return what a skipped test lacks, in a word or two."""
+    if match := MISSING_THING_RE.match(reason):
+        return match[1]
+    return "root" if "as root" in reason else "another kind of host"
+
+
 def _skip_reason(report: pytest.TestReport | pytest.CollectReport) -> str:
     longrepr = report.longrepr
     return longrepr[2] if isinstance(longrepr, tuple) else str(longrepr)
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(TrioSkipReasons())
     if hasattr(config, "workerinput"):
         return  # The xdist controller receives all reports.
     requires_real = os.environ.get("DNSLB_REQUIRE_REAL") == "1"
@@ -142,4 +190,5 @@ def pytest_configure(config: pytest.Config) -> None:
         allowances = parse_allowances(ALLOWED_SKIPS_FILE.read_text()) if requires_real else ()
     except MalformedAllowance as error:
         raise pytest.UsageError(f"{ALLOWED_SKIPS_FILE}: {error}") from error
-    config.pluginmanager.register(SkipLedger(allowances, requires_real), "skip-ledger")
+    ledger = SkipLedger(allowances, requires_real, os.environ.pop(SUMMARY_VARIABLE, ""))
+    config.pluginmanager.register(ledger, "skip-ledger")

@@ -58,6 +58,7 @@ class FakeMachine:
             "DNSLB_TEST_VENV": str(self.venv_dir),
             "DNSLB_TEST_PYTHON": "without-venv",
             "DNSLB_REQUIRE_REAL": "",
+            "DNSLB_TEST_POLICY_FILE": str(self._bin_dir / "policy-rc.d"),
         }
         return subprocess.run(
             [root / "tests" / "run", *arguments],
@@ -142,30 +143,102 @@ def test_installed_packages_are_not_upgraded(machine: FakeMachine) -> None:
     assert [call.split()[-1] for call in machine.install_calls] == ["python3-venv"] * 2
 
 
-@pytest.mark.parametrize(("options", "extra_packages"), [([], []), (["--long"], ["slow"])])
-def test_declared_packages_are_installed_if_a_program_is_missing(
-    machine: FakeMachine, tmp_path: Path, options: list[str], extra_packages: list[str]
-) -> None:
+@pytest.fixture
+def checkout(machine: FakeMachine, tmp_path: Path) -> Path:
+    """A checkout whose checks only print their arguments."""
     (tests := tmp_path / "tests").mkdir()
     shutil.copy(ROOT / "tests/run", tests)
-    (tests / "programs.txt").write_text(
+    (tests / "programs.txt").touch()
+    for program in ("python", "ruff", "mypy", "lint-imports", "systemctl", "micromamba"):
+        machine.add_program(program, 'echo "$*"')
+    (machine.venv_dir / "bin").mkdir(parents=True)
+    (machine.venv_dir / "bin/python").symlink_to(tmp_path / "bin/python")
+    return tmp_path
+
+
+@pytest.mark.parametrize(
+    ("options", "extra_packages"),
+    [
+        ([], []),
+        (["--slow"], ["slow", "mail"]),
+        (["tests"], ["slow", "mail"]),
+        (["--long"], ["slow", "long", "mail"]),
+    ],
+)
+def test_declared_packages_are_installed_if_a_program_is_missing(
+    machine: FakeMachine, checkout: Path, options: list[str], extra_packages: list[str]
+) -> None:
+    (checkout / "tests/programs.txt").write_text(
         "# apt comment absent\n"
         "apt complete sh /b*/sh\n"
         "apt partial sh absent absent-too\n"
         "apt library /absent/*.so\n"
-        "apt-long slow absent\n"
+        "apt-slow slow absent\n"
+        "apt-long long absent\n"
+        "service mail absent\n"
     )
-    for program in ("python", "ruff", "mypy", "lint-imports"):
-        machine.add_program(program, 'echo "$*"')
-    (machine.venv_dir / "bin").mkdir(parents=True)
-    shutil.copy(tmp_path / "bin/python", machine.venv_dir / "bin")
-    result = machine.run(*options, root=tmp_path, DNSLB_TEST_PYTHON="python")
+    result = machine.run(*options, root=checkout, DNSLB_TEST_PYTHON="python")
     assert [call.split()[-1] for call in machine.install_calls] == [
         "partial",
         "library",
         *extra_packages,
     ]
     assert "--durations=15" in result.stdout
+
+
+def test_service_that_needs_an_upgrade_does_not_block_the_others(
+    machine: FakeMachine, checkout: Path
+) -> None:
+    (checkout / "tests/programs.txt").write_text("service ldap absent\nservice mail absent\n")
+    simulate_script = 'case " $* " in *" -s "*" ldap ") echo "Inst perl [1] (2)";; esac'
+    machine.add_program("apt-get", f'echo "$*" >> {machine.calls}\n{simulate_script}')
+    result = machine.run("--slow", root=checkout, DNSLB_TEST_PYTHON="python")
+    assert [call.split()[-1] for call in machine.install_calls] == ["mail"]
+    assert "not installed: ldap. " in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("options", "uid", "skipped", "ending"),
+    [
+        ([], 0, "", " s; skipped the slow tests; to run them: tests/run --slow"),
+        (["--slow"], 0, "", " s"),
+        (
+            [],
+            1000,
+            "2 tests that need named",
+            (
+                " s; skipped the slow tests, and 2 tests that need named; "
+                "to run them: DNSLB_REQUIRE_REAL=1 tests/run --slow as root"
+            ),
+        ),
+    ],
+)
+def test_last_line_says_what_was_skipped_and_how_to_run_it(
+    machine: FakeMachine, checkout: Path, options: list[str], uid: int, skipped: str, ending: str
+) -> None:
+    machine.add_program("id", f"echo {uid}")
+    machine.add_program("python", f'printf "{skipped}" > "${{DNSLB_SKIP_SUMMARY:-/dev/null}}"')
+    result = machine.run(*options, root=checkout, DNSLB_TEST_PYTHON="python")
+    assert result.returncode == 0
+    assert result.stdout.endswith(f"{ending}\n")
+
+
+def test_failure_without_the_optional_programs_fails_the_run(
+    machine: FakeMachine, checkout: Path
+) -> None:
+    machine.add_program(
+        "python",
+        """for argument; do case $argument in
+            --list-program-users=*) echo test > "${argument#*=}" ;;
+            --without-programs=*) echo "required: ${DNSLB_REQUIRE_REAL-no}"; exit 1 ;;
+        esac; done""",
+    )
+    result = machine.run(
+        "--without-programs", root=checkout, DNSLB_TEST_PYTHON="python", DNSLB_REQUIRE_REAL="1"
+    )
+    assert result.returncode == 1
+    assert "required: no\n" in result.stdout
+    assert "FAILED: pytest without the optional programs\n" in result.stdout
 
 
 def test_quick_run_installs_no_system_package_even_as_root(machine: FakeMachine) -> None:

@@ -45,6 +45,24 @@ def test_condition():
 def test_no_cases(case):
     pass
 """
+TRIO_SKIP_SOURCE = """
+import pytest
+import trio
+
+@pytest.fixture
+async def server():
+    pytest.skip("slapd not found: install it")
+
+async def test_in_a_fixture(server):
+    pass
+
+async def test_in_the_test():
+    pytest.skip("cannot mount: run as root")
+
+async def test_in_a_nursery():
+    async with trio.open_nursery():
+        pytest.skip("slapd not found: install it")
+"""
 SKIPPED_MODULE_SOURCE = "import pytest\npytest.importorskip('no_such_module')"
 
 
@@ -105,6 +123,17 @@ def test_skip_without_a_reason_fails_the_run(tests_dir: Path, require_real: bool
     exit_code, output = run_pytest(tests_dir, "*  # all are allowed", requires_real=require_real)
     assert exit_code == pytest.ExitCode.TESTS_FAILED
     assert output.partition("skipped without a reason")[2].count("test_some.py::") == 4
+
+
+def test_skip_in_a_trio_test_keeps_its_reason_and_is_summed_up(
+    tests_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tests_dir / "test_some.py").write_text(TRIO_SKIP_SOURCE)
+    monkeypatch.setenv("DNSLB_SKIP_SUMMARY", str(tests_dir / "summary"))
+    options = ("-p", "pytest_trio.plugin", "-o", "trio_mode=true")
+    exit_code, output = run_pytest(tests_dir, "", *options, requires_real=False)
+    assert exit_code == pytest.ExitCode.OK, output
+    assert (tests_dir / "summary").read_text() == "3 tests that need slapd, root"
 
 
 def test_missing_program_skips_and_names_its_package(

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.isolation import MACHINE_ENVIRON
 from tests.programs import require_program
 from tests.tidy import ROOT
 
@@ -36,7 +37,7 @@ def build_package(directory: Path) -> Path:
         [PYTHON, "-c", version_script], capture_output=True, text=True, check=True
     )
     environ = {
-        **os.environ,
+        **MACHINE_ENVIRON,  # pip may need a proxy or an index
         "PATH": f"/usr/bin:/bin:{os.environ['PATH']}",  # with Debian's Python first
         "PYTHONS": version_result.stdout.strip(),
         "DPKG_DEB_COMPRESSOR_TYPE": "none",

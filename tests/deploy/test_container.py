@@ -21,6 +21,7 @@ from tests.deploy.guides import ProgramResult, StubbedShell, are_voters, section
 from tests.deploy.hosts import wait_for
 from tests.deploy.sandbox import Account, ReadOnlyFile, Sandbox, WritableDirectory, wait_until
 from tests.deploy.virtual_network import VirtualSwitch
+from tests.isolation import MACHINE_ENVIRON
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
 from tests.tidy import ROOT
@@ -288,7 +289,7 @@ class Buildah:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._environ = {**os.environ, "STORAGE_DRIVER": "vfs", "BUILDAH_ISOLATION": "chroot"}
+        self._environ = {**MACHINE_ENVIRON, "STORAGE_DRIVER": "vfs", "BUILDAH_ISOLATION": "chroot"}
 
     def __call__(self, *args: str) -> str:
         store = ("--root", f"{self._directory}/store", "--runroot", f"{self._directory}/run")
@@ -315,6 +316,7 @@ class Buildah:
                 "--include=python3,python3-venv,ca-certificates",
                 *(os_release["VERSION_CODENAME"].strip('"'), str(tarball)),
             ],
+            env=MACHINE_ENVIRON,
             check=True,
             capture_output=True,
         )
@@ -328,7 +330,9 @@ class Buildah:
         volume_flags = [
             f"--volume={p}:{p}:ro" for p in ("/etc/ssl/certs", "/etc/pip.conf") if Path(p).exists()
         ]
-        env_flags = [f"--env={name}" for name in os.environ if PIP_VARIABLE_PATTERN.match(name)]
+        env_flags = [
+            f"--env={name}" for name in MACHINE_ENVIRON if PIP_VARIABLE_PATTERN.match(name)
+        ]
         file_flags = (f"--file={CONTAINERFILE}", f"--ignorefile={IGNORE_FILE}")
         self(
             "bud",

@@ -10,6 +10,7 @@ import pytest
 
 from dnslb.cli.framework import help_lookup
 from tests.deploy.manual import assert_manual_is_installed
+from tests.isolation import MACHINE_ENVIRON
 from tests.tidy import ROOT
 
 
@@ -36,7 +37,8 @@ def test_help_shows_the_manual_of_its_own_installation(
 @pytest.mark.long  # pip downloads the build backend
 def test_wheel_includes_the_manual_and_examples(tmp_path: Path) -> None:
     options = ("--quiet", "--no-deps", "--no-compile", "--ignore-installed", "--prefix", tmp_path)
-    subprocess.run([sys.executable, "-m", "pip", "install", *options, ROOT], check=True)
+    command = [sys.executable, "-m", "pip", "install", *options, ROOT]
+    subprocess.run(command, env=MACHINE_ENVIRON, check=True)
     [site_packages] = tmp_path.glob("lib/*/site-packages")
     assert_manual_is_installed(
         tmp_path, "env", f"PYTHONPATH={site_packages}", tmp_path / "bin/dnslb"

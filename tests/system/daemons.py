@@ -24,6 +24,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import IO, Any
 
+from tests import host_files
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.network import HOST_NETNS, NetNamespace, enter_namespace
 
@@ -267,6 +268,8 @@ def main() -> int:
 
     for module_name in sys.argv[2:]:
         importlib.import_module(module_name)
+    if sys.argv[2:] == list(PRELOADED_MODULES):
+        host_files.hide(os.getppid())
     gc.freeze()
     run_fork_server(socket.socket(fileno=int(sys.argv[1])))
     module_name, function_name = ENTRY_POINT_BY_PROGRAM[sys.argv[0]]

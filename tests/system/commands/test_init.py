@@ -15,11 +15,11 @@ from typing import Any
 
 import pytest
 
+from tests import host_files
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
 from tests.system.faults.network import MakeNetwork, NetNamespace
-from tests.system.harness import DAEMON_COMMAND
 from tests.system.servers.named import DNSLB_TSIG_KEY, key_statement
 from tests.system.servers.web_servers import WebServers
 
@@ -124,7 +124,7 @@ class InitTestHost:
                 "-c",
                 script,
                 "-",
-                *DAEMON_COMMAND,
+                *host_files.dnslb_command(),
                 *args,
             ],
             capture_output=True,
