@@ -254,6 +254,88 @@ async def test_permission_denied_alert_names_the_missing_permission(start_etcd: 
         await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
 
 
+@parametrize_api_version
+@pytest.mark.parametrize(
+    ("refused_key", "effect"),
+    [("ams", "the reports of ams, which"), ("monitors", "cannot update the list of checks")],
+)
+async def test_refused_key_does_not_affect_other_keys_and_is_read_once_granted(
+    start_etcd: StartEtcd, api: str, refused_key: str, effect: str
+) -> None:
+    server = start_etcd(v2=api == "v2")
+    _enable_auth(server, api)
+    _add_limited_user(server, api)
+    for key in {"monitors", *AGENTS} - {refused_key}:
+        _set_access(server, api, key, is_granted=True)
+    store = EtcdStore(server, api)
+    async with running_source(server.url, user="dnslb", password="geheim-2") as harness:
+        await harness.wait_connected()
+        store.put_report("fra", {ADDR_A: False, ADDR_B: True})
+        await harness.wait_votes("fra", "down up")
+        (alert,) = harness.alerts._alerts.values()
+        assert (alert.severity, alert.kind) == ("warning", "etcd")
+        assert effect in alert.sentence
+        assert alert.next.startswith("grant the etcd user dnslb read")
+        _set_access(server, api, refused_key, is_granted=True)
+        await harness.wait_until(lambda: harness.alert_texts_by_kind == {})
+        store.put_report("ams", {ADDR_A: True, ADDR_B: True})
+        await harness.wait_votes("ams", "up up")
+        await harness.put_monitor_list()
+        assert store.get("monitors") == OWN_LIST_JSON
+        assert harness.source.counters["failures"] == 0
+
+
+@parametrize_api_version
+async def test_revoked_key_is_not_reported_as_a_failed_connection(
+    start_etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch, api: str
+) -> None:
+    monkeypatch.setattr("dnslb.sources.etcd.source.KEY_IDLE_S_MAX", 0.5)
+    server = start_etcd(v2=api == "v2")
+    _enable_auth(server, api)
+    _add_limited_user(server, api)
+    for key in ("monitors", *AGENTS):
+        _set_access(server, api, key, is_granted=True)
+    async with running_source(server.url, user="dnslb", password="geheim-2") as harness:
+        await harness.wait_connected()
+        _set_access(server, api, "ams", is_granted=False)
+        await harness.wait_alert("etcd")
+        assert "denies access to the reports of ams" in harness.alert_texts_by_kind["etcd"]
+        EtcdStore(server, api).put_report("fra", {ADDR_A: False, ADDR_B: True})
+        await harness.wait_votes("fra", "down up")
+        assert harness.source.counters["failures"] == 0
+
+
+def _add_limited_user(server: Etcd, api_version: str) -> None:
+    """Add the user dnslb with the role "few", which has no permissions yet."""
+    if api_version == "v2":
+        user = {"user": "dnslb", "password": "geheim-2", "roles": ["few"]}
+        _put_v2_auth(server, "roles/few", {"role": "few"})
+        _put_v2_auth(server, "users/dnslb", user)
+        return
+    server.call_v3("auth/role/add", name="few")
+    server.call_v3("auth/user/add", name="dnslb", password="geheim-2")
+    server.call_v3("auth/user/grant", user="dnslb", role="few")
+
+
+def _set_access(server: Etcd, api_version: str, key: str, *, is_granted: bool) -> None:
+    """Grant or revoke the read-write access of the role "few" to a key."""
+    encoded_key = b64encode(key.encode()).decode()
+    if api_version == "v2":
+        access = {"kv": {"read": [f"/{key}"], "write": [f"/{key}"]}}
+        action = "grant" if is_granted else "revoke"
+        _put_v2_auth(server, "roles/few", {"role": "few", action: access})
+    elif is_granted:
+        permission = {"permType": "READWRITE", "key": encoded_key}
+        server.call_v3("auth/role/grant", name="few", perm=permission)
+    else:
+        server.call_v3("auth/role/revoke", role="few", key=encoded_key)
+
+
+def _put_v2_auth(server: Etcd, path: str, body: object) -> None:
+    response = server._http.put(f"/v2/auth/{path}", json=body, headers=server.auth_headers)
+    assert response.is_success, response.text
+
+
 async def test_source_logs_in_when_authentication_is_enabled_later(start_etcd: StartEtcd) -> None:
     server = start_etcd(v2=False)
     store = EtcdStore(server, "v3")
