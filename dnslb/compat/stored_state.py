@@ -11,11 +11,13 @@ from dataclasses import dataclass, field
 
 from msgspec import UNSET, UnsetType
 
+from dnslb.compat.replicated_facts import FactsUpdate
 from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.balancers.provider_suffix_rules import ZoneHolder
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import CommandRecord
+from dnslb.model.state.facts import Facts
 from dnslb.model.state.stored_state import (
     Flaps,
     GuardState,
@@ -130,19 +132,20 @@ def decode_decisions(decisions: StoredDecisions) -> RecordDecisions:
 
 @dataclass(frozen=True, slots=True)
 class StoredSettlement:
-    """The form of `RemoveSettledEntries` and of `CommandRecord` in a Raft command.
+    """The form of `RemoveSettledEntries`, `CommandRecord` and `FactsUpdate` in a Raft command.
 
-    Older releases ignore ``command``, and so read a `CommandRecord` as a removal of nothing.
+    Older releases ignore ``command`` and ``facts``, and so read those as a removal of nothing.
     """
 
     held_ids: tuple[str, ...] = ()
     names: tuple[str, ...] = ()
     command: CommandRecord | UnsetType = UNSET
+    facts: FactsUpdate | UnsetType = UNSET
 
 
 @dataclass(frozen=True, slots=True)
 class StoredConfigDigests:
-    """The form of `ConfigDigests` in a state file, together with `OperatorState.history`.
+    """The form of `ConfigDigests` in a state file, with `OperatorState.history` and `Facts`.
 
     Older releases ignore an unknown field here, but reject one at the top level of the file.
     """
@@ -150,6 +153,7 @@ class StoredConfigDigests:
     digest: str = ""
     prints: Mapping[str, bytes] = field(default_factory=dict)
     commands: tuple[CommandRecord, ...] | UnsetType = UNSET
+    facts: Facts | UnsetType = UNSET
 
 
 _AUTO_CHECK_PREFIX = "visit://"

@@ -30,6 +30,7 @@ from dnslb.errors import StoreError
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
+from dnslb.model.state.facts import Facts
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.state.stored_state import (
     Checkpoint,
@@ -231,7 +232,8 @@ def join_formats(base_state: SavedState, extra_state: SavedState) -> SavedState:
         checks=extras.checks,
         naming=extras.naming,
     )
-    state = StoredState(base_state.state.operator, merged_checkpoint, extra_state.state.incidents)
+    incidents = extra_state.state.incidents
+    state = replace(base_state.state, checkpoint=merged_checkpoint, incidents=incidents)
     return replace(base_state, state=state, runs=extra_state.runs)
 
 
@@ -247,6 +249,7 @@ def _to_document(saved_state: SavedState) -> _StateDocument:
         stored_window = _StoredWindow(window.age_s, dict(window.base), sorted(window.withdrawn))
     checks_by_source = {p: t for p, t in encode_auto_checks(checkpoint.checks).items() if t}
     commands = operator.history or msgspec.UNSET
+    facts = saved_state.state.facts if saved_state.state.facts.tables_in_use else msgspec.UNSET
     additions = _Additions(
         lost=[(*member, age_s) for member, age_s in guard.lost.items()],
         places=encode_destinations_and_holders(checkpoint.places, checkpoint.naming),
@@ -270,7 +273,7 @@ def _to_document(saved_state: SavedState) -> _StateDocument:
         held=[(*key, hold) for key, hold in guard.held.items()],
         flaps=[(*member, encode_flaps(flaps)) for member, flaps in guard.flaps.items()],
         episodes=guard.episodes,
-        precedent=StoredConfigDigests(active_config.digest, active_config.prints, commands),
+        precedent=StoredConfigDigests(active_config.digest, active_config.prints, commands, facts),
         additions=msgspec.UNSET if additions == _Additions() else additions,
     )
 
@@ -317,8 +320,9 @@ def _from_content(document: _StateDocument, rrsets: Mapping[RRsetKey, OwnedRRset
     checkpoint = Checkpoint(
         rrsets, guard, active_config, locations, targets_by_source, checks, known_holders
     )
+    facts = document.precedent.facts or Facts()
     return SavedState(
-        state=StoredState(operator, checkpoint, tuple(additions.incidents)),
+        state=StoredState(operator, checkpoint, tuple(additions.incidents), facts),
         epoch=document.epoch,
         clean_stop=document.clean_stop,
         saved_wall=document.saved_wall,

@@ -40,6 +40,7 @@ from dnslb.model.operator_commands import (
     SetOverrides,
 )
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.facts import Facts
 from dnslb.model.state.stored_state import (
     ActivateConfig,
     Checkpoint,
@@ -513,6 +514,11 @@ class StoreClient:
     def checkpoint(self) -> Checkpoint:
         """The checkpoint as last stored."""
         return self._state.checkpoint
+
+    @property
+    def facts(self) -> Facts:
+        """The facts as last stored."""
+        return self._state.facts
 
     @property
     def active_configuration(self) -> ConfigDigests:

@@ -78,6 +78,7 @@ from dnslb.model.dns.wildcards import Wildcard
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.grouping import group_by
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.facts import Facts, diff_facts
 from dnslb.model.state.stored_state import ConfigDigests, StoredState
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 
@@ -482,6 +483,7 @@ class EventEncoder:
     ) -> StoredStateLine:
         old_checkpoint, checkpoint = self._state.checkpoint, state.checkpoint
         old_history = self._state.operator.history
+        facts_change = diff_facts(self._state.facts, state.facts)
         self._state = state
         # Write only the commands that are new; `EventDecoder` adds them to the history that it has.
         commands = state.operator.history
@@ -495,9 +497,9 @@ class EventEncoder:
         if is_same := self._has_active_config and checkpoint.precedent is old_checkpoint.precedent:
             delta = replace(delta, precedent=ConfigDigests())
         self._has_active_config = True
-        saved_state = SavedState(replace(state, checkpoint=delta))
+        saved_state = SavedState(replace(state, checkpoint=delta, facts=Facts()))
         raw_state = msgspec.Raw(to_bytes(saved_state, was_stored=True).strip())
-        return StoredStateLine(now, raw_state, keys, not is_same, ticket, guard_age_s)
+        return StoredStateLine(now, raw_state, keys, not is_same, ticket, guard_age_s, facts_change)
 
 
 class EventDecoder:
@@ -612,7 +614,8 @@ class EventDecoder:
         operator = replace(state.operator, history=self.state.operator.history)
         for command_record in state.operator.history:
             operator = command_record.apply(operator)
-        self.state = replace(state, operator=operator, checkpoint=checkpoint)
+        facts = line.facts.apply(self.state.facts) if line.facts else self.state.facts
+        self.state = replace(state, operator=operator, checkpoint=checkpoint, facts=facts)
 
 
 def _changed_vote_indexes(old_report: Report, new_report: Report) -> Iterator[int]:

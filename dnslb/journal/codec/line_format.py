@@ -15,6 +15,7 @@ from dnslb.errors import LocalError
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Override
+from dnslb.model.state.facts import RecordFacts
 from dnslb.model.views.status import ChangeView, LoadBalancerState, Severity, StatusAlert
 
 FORMAT_VERSION = 1
@@ -126,6 +127,8 @@ class StoredStateLine(InputLine, tag="state"):
     store.
     """
     guard_age_s: float = 0.0
+    facts: RecordFacts | None = None
+    """How the facts changed since the previous state line; ``state`` does not include them."""
 
 
 class GenericEventLine(InputLine, tag="event"):

@@ -17,6 +17,7 @@ from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, 
 from dnslb.model.balancers.provider_suffix_rules import HolderMap, ZoneHolder
 from dnslb.model.dns.records import OldTtl, RecordAttributes, RRsetKey
 from dnslb.model.operator_commands import OperatorChange, OperatorState
+from dnslb.model.state.facts import Facts, RecordFacts
 from dnslb.model.state.notified_incidents import Incident
 
 UNCONFIRMED_MAX = 4
@@ -274,6 +275,7 @@ StateChange = (
     | RecordDiscovered
     | RecordAutoChecks
     | RecordIncidents
+    | RecordFacts
 )
 
 
@@ -285,6 +287,7 @@ class StoredState:
     checkpoint: Checkpoint = field(default_factory=Checkpoint)
     incidents: tuple[Incident, ...] = ()
     """The open incidents for which notifications were sent."""
+    facts: Facts = field(default_factory=Facts)
 
     def apply(self, change: StateChange) -> StoredState:
         if isinstance(
@@ -293,4 +296,6 @@ class StoredState:
             return replace(self, checkpoint=change.apply(self.checkpoint))
         if isinstance(change, RecordIncidents):
             return replace(self, incidents=change.incidents)
+        if isinstance(change, RecordFacts):
+            return replace(self, facts=change.apply(self.facts))
         return replace(self, operator=change.apply(self.operator))

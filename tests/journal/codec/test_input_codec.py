@@ -32,6 +32,7 @@ from dnslb.model.dns.records import (
 from dnslb.model.dns.wildcards import Wildcard
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import Command
+from dnslb.model.state.facts import Facts
 from dnslb.model.state.stored_state import GuardState, OwnedRRset, RecordDecisions, StoredState
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import make_balancer, settings
@@ -201,6 +202,17 @@ def test_examples_cover_every_event_type() -> None:
 def test_codec_covers_every_field_of_manually_encoded_classes(encoded_class, field_names) -> None:
     """`journal/codec/input_codec.py` writes these field by field."""
     assert [field.name for field in fields(encoded_class)] == field_names.split()
+
+
+def test_facts_are_written_as_delta_and_read_back_complete() -> None:
+    writer = EventEncoder()
+    reader = EventDecoder(lambda zone, plan_id: PLAN)
+    for names in (["first", "second"], ["second", "third"], ["second", "third"], []):
+        state = StoredState(facts=Facts(active_names=dict.fromkeys(names, True)))
+        event = events_and_actions.StateLoaded(state, 0.0)
+        (line,) = writer.encode_event(event, NOW)
+        assert reader.decode(from_bytes(to_bytes(line))) == event
+        assert "third" not in names or b"second" not in to_bytes(line)
 
 
 def test_changed_state_is_written_as_delta_and_read_back_complete() -> None:

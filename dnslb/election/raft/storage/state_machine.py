@@ -7,6 +7,7 @@ member computes ages.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from itertools import islice
@@ -20,6 +21,7 @@ from dnslb.compat.address_override_encoding import (
     encode_override,
     encode_stored_subject,
 )
+from dnslb.compat.replicated_facts import FactsUpdate, full_update, update_for, update_keeping
 from dnslb.compat.stored_state import (
     StoredDecisions,
     StoredSettlement,
@@ -48,6 +50,7 @@ from dnslb.model.operator_commands import (
     SetOverrides,
     SetPause,
 )
+from dnslb.model.state.facts import RecordFacts
 from dnslb.model.state.stored_state import (
     ActivateConfig,
     GuardState,
@@ -60,7 +63,9 @@ from dnslb.model.state.stored_state import (
 )
 from dnslb.ports import PublishState
 
-COMMAND_VERSION = 6
+log = logging.getLogger(__name__)
+
+COMMAND_VERSION = 7
 """The newest command version.
 
 Increment it for every new kind of command or field, and update `_required_version`. A leader
@@ -78,6 +83,13 @@ CNAME_VERSION = 6
 No command requires this version: older members store a CNAME like any other RRset, and never write
 it.
 """
+FACTS_VERSION = 7
+"""The first Raft command version whose members keep `Facts`.
+
+No command requires this version, so members can still be rolled back (`replicated_facts`).
+"""
+FACTS_RESEND_INTERVAL_S = 5.0
+"""How often the leader checks whether a member may lack the facts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +113,7 @@ class CommandPart(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     data: bytes
 
 
-ReplicatedChange = StateChange | RecordMarkers | DecisionStep | CommandPart
+ReplicatedChange = StateChange | RecordMarkers | DecisionStep | CommandPart | FactsUpdate
 
 _WireChange = ReplicatedChange | StoredDecisions | StoredSettlement
 _TYPES: dict[str, type[_WireChange]] = {
@@ -179,6 +191,8 @@ def _encode_change(change: ReplicatedChange) -> _WireChange:
             return StoredSettlement(change.held_ids, change.names)
         case CommandRecord():
             return StoredSettlement(command=change)
+        case FactsUpdate():
+            return StoredSettlement(facts=change)
         case SetOverrides():
             return SetOverrides(tuple(map(encode_override, change.overrides)))
         case ClearOverrides():
@@ -204,7 +218,8 @@ def _decode_change(change: _WireChange) -> tuple[ReplicatedChange, ...]:
         case StoredDecisions():
             return (decode_decisions(change),)
         case StoredSettlement():
-            return (change.command or RemoveSettledEntries(change.held_ids, change.names),)
+            settlement = RemoveSettledEntries(change.held_ids, change.names)
+            return (change.command or change.facts or settlement,)
         case SetOverrides():
             return (SetOverrides(tuple(map(decode_override, change.overrides))),)
         case ClearOverrides():
@@ -250,8 +265,8 @@ def commands_for_older_members(
     address counts per load balancer are replaced by their total.
     """
     legacy_changes = without_new_fields(changes)
-    record = legacy_changes[0]
-    if len(legacy_changes) > 1 or not isinstance(record, RecordDecisions) or _fits_in_entry(record):
+    record = legacy_changes[0] if len(legacy_changes) == 1 else None
+    if not isinstance(record, RecordDecisions) or _fits_in_entry(record):
         yield legacy_changes
         return
     guard = record.guard
@@ -271,13 +286,17 @@ def commands_for_older_members(
             pending_chunks += [dict(islice(owned_items, len(chunk) // 2)), dict(owned_items)]
 
 
+_ENVELOPE_BYTES_MAX = 1024
+"""The bytes to leave free in a Raft command for its proposer, time and list of tables."""
 _OWNED_RECORDS_RESERVE_BYTES = COMMAND_BYTES_MAX // 4
 """The bytes to leave free for owned records in a Raft command that also contains the withdrawal
 guard's state.
 """
 
 
-def _fits_in_entry(value: RecordDecisions | GuardState, reserved_bytes: int = 1024) -> bool:
+def _fits_in_entry(
+    value: RecordDecisions | GuardState, reserved_bytes: int = _ENVELOPE_BYTES_MAX
+) -> bool:
     wire_value = encode_guard(value) if isinstance(value, GuardState) else encode_decisions(value)
     return len(_encode(wire_value)) <= COMMAND_BYTES_MAX - reserved_bytes
 
@@ -368,8 +387,11 @@ class ReplicatedStateMachine:
             proposer, proposed_wall, changes = decode_cmd(b"".join(piece.data for piece in parts))
         state, marked_zones, has_decisions = self.state, self.marked_zones, False
         anchor_age_s = self.guard_reference_age_s
+        facts_update = FactsUpdate()
         for change in changes:
-            if isinstance(change, RecordMarkers):
+            if isinstance(change, FactsUpdate):
+                facts_update = change
+            elif isinstance(change, RecordMarkers):
                 marked_zones |= frozenset(change.zones)
             elif isinstance(change, CommandPart):
                 raise InvalidValue(
@@ -387,6 +409,7 @@ class ReplicatedStateMachine:
                 state = state.apply(change)
                 if isinstance(change, RecordDecisions):
                     has_decisions, anchor_age_s = True, 0.0
+        state = replace(state, facts=facts_update.apply(state.facts))
         self.state, self.marked_zones = state, marked_zones
         self.version_in_use = max(self.version_in_use, version_needed(changes))
         self.version += 1
@@ -441,6 +464,9 @@ class RaftStateStore:
         self._has_unknown_outcome = False
         self._seen_count = 0
         self._guard_boot = 0.0
+        # Held while a change of facts is replicated, because each is encoded against the last.
+        self._facts_lock = trio.Lock()
+        self._tables_in_flight: tuple[str, ...] = ()
         self._start_wall = node.clock.now().wall
         self._update_guard_age()
 
@@ -484,7 +510,29 @@ class RaftStateStore:
         self._publish_state = publish_state
         self._seen_revision = self._machine.version
         publish_state(self._machine.state, self._guard_age_s)
-        await trio.sleep_forever()
+        await self._resend_facts()
+
+    async def _resend_facts(self) -> None:
+        """As the leader, send all facts once per term, and whenever a member has been upgraded."""
+        sent_term = None
+        members_without_facts: set[str] = set()
+        while True:
+            await trio.sleep(FACTS_RESEND_INTERVAL_S)
+            term = self._node.member.term
+            older_members = set(self._node.members_lacking_version(FACTS_VERSION))
+            members_without_facts |= older_members
+            is_due = term != sent_term or members_without_facts != older_members
+            if not (is_due and self._node.member.is_ready):
+                continue
+            try:
+                async with self._facts_lock:
+                    if self._machine.state.facts.tables_in_use:
+                        await self._replicate((), full_update(self._machine.state.facts))
+            except StoreError as error:
+                log.debug("the stored facts were not sent again; will retry: %s", error)
+            else:
+                sent_term = term
+                members_without_facts = older_members
 
     # --------------------------------------------------------------------------------- proposing
 
@@ -514,10 +562,41 @@ class RaftStateStore:
                 "Auto-detected checks cannot be saved, because the dnslb version on "
                 f"{', '.join(older_members)} is too old to support them: upgrade dnslb there."
             )
+        facts_changes = [change for change in changes if isinstance(change, RecordFacts)]
+        if not facts_changes:
+            return await self._replicate(changes, None)
+        other_changes = tuple(change for change in changes if not isinstance(change, RecordFacts))
+        async with self._facts_lock:
+            update = update_for(self._machine.state.facts, facts_changes)
+            self._tables_in_flight = update.replaced
+            try:
+                return await self._replicate(other_changes, update)
+            finally:
+                self._tables_in_flight = ()
+
+    async def _replicate(
+        self, changes: tuple[ReplicatedChange, ...], facts_update: FactsUpdate | None
+    ) -> ProposalResult:
+        """Commit the commands for ``changes`` in order; the last one carries ``facts_update``."""
         now_wall = self._node.clock.now().wall
-        for command_changes in self._to_commands(changes, now_wall):
-            result = await self._commit_command(command_changes, now_wall)
-        return result
+        *first_commands, last_command = self._to_commands(changes, now_wall)
+        for command in first_commands:
+            await self._commit_command(self._with_facts(command, None), now_wall)
+        return await self._commit_command(self._with_facts(last_command, facts_update), now_wall)
+
+    def _with_facts(
+        self, changes: tuple[ReplicatedChange, ...], update: FactsUpdate | None
+    ) -> tuple[ReplicatedChange, ...]:
+        """Add ``update`` to a command or, if it is None, the tables that members must keep."""
+        if update is None:
+            facts = self._machine.state.facts
+            update = update_keeping({*facts.tables_in_use, *self._tables_in_flight})
+        elif self._node.members_lacking_version(DELTA_VERSION, self._machine.version_in_use):
+            # These members cannot read a split command. Losing the facts must not block a failover.
+            size_bytes = sum(len(_encode(_encode_change(change))) for change in (*changes, update))
+            if size_bytes > COMMAND_BYTES_MAX - _ENVELOPE_BYTES_MAX:
+                return changes
+        return changes if update == FactsUpdate() else (*changes, update)
 
     def _to_commands(
         self, changes: tuple[ReplicatedChange, ...], now_wall: float

@@ -1,0 +1,79 @@
+"""The tables of stored facts that releases up to 0.5.0 do not know (`safety.md` 5.5).
+
+A table is either current or empty, never outdated or partial: every store drops a table as soon as
+a release that does not know it has written. Its reader must therefore treat a missing row as
+unknown, and rebuild what it can from the rest of the state.
+
+To store a new kind of fact, add a field to `Facts`; no codec needs to change. A row is an immutable
+value that JSON can represent, and has wall-clock times instead of ages. A field that is added to a
+released row needs a default, which it gets again whenever an older release rewrites the row.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from msgspec import Struct, structs
+
+
+class Facts(Struct, frozen=True, omit_defaults=True):
+    """One table per kind of fact. The field names are stored, and must not change."""
+
+    active_names: Mapping[str, bool] = {}
+    """With a Lease, the names and ``[discover]`` tables that a leader has had in its file."""
+
+    def table(self, name: str) -> Mapping[str, Any]:
+        """Return the table with this field name."""
+        rows: Mapping[str, Any] = getattr(self, name)
+        return rows
+
+    @property
+    def tables_in_use(self) -> tuple[str, ...]:
+        """The names of the tables that have rows."""
+        return tuple(name for name in TABLE_NAMES if self.table(name))
+
+
+TABLE_NAMES: tuple[str, ...] = Facts.__struct_fields__
+
+
+@dataclass(frozen=True, slots=True)
+class RecordFacts:
+    """A state change that sets and removes rows of `Facts`."""
+
+    updated: Facts = field(default_factory=Facts)
+    """The rows that are new or have changed."""
+    removed: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """By table name, the keys of the rows to remove."""
+
+    @property
+    def table_names(self) -> tuple[str, ...]:
+        """The tables that this change affects."""
+        return tuple(n for n in TABLE_NAMES if self.updated.table(n) or self.removed.get(n))
+
+    def apply(self, facts: Facts) -> Facts:
+        """Return ``facts`` with this change. Unaffected tables keep their identity."""
+        tables = {}
+        for name in self.table_names:
+            rows = {**facts.table(name), **self.updated.table(name)}
+            for key in self.removed.get(name, ()):
+                rows.pop(key, None)
+            tables[name] = rows
+        return structs.replace(facts, **tables) if tables else facts
+
+
+def diff_facts(old: Facts, new: Facts) -> RecordFacts | None:
+    """Return the change that turns ``old`` into ``new``, or None if they are equal."""
+    updated = {}
+    removed = {}
+    for name in TABLE_NAMES:
+        old_rows = old.table(name)
+        new_rows = new.table(name)
+        if old_rows is new_rows:
+            continue
+        if rows := {key: row for key, row in new_rows.items() if old_rows.get(key) != row}:
+            updated[name] = rows
+        if keys := old_rows.keys() - new_rows.keys():
+            removed[name] = tuple(sorted(keys))
+    return RecordFacts(Facts(**updated), removed) if updated or removed else None

@@ -1,0 +1,127 @@
+"""Each member's facts are current or absent, whichever releases lead and follow."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from pathlib import Path
+
+import msgspec
+import pytest
+import trio
+import trio.testing
+
+from dnslb.compat.replicated_facts import FactsUpdate, full_update, update_for, update_keeping
+from dnslb.election.raft.storage.state_machine import (
+    DELTA_VERSION,
+    FACTS_RESEND_INTERVAL_S,
+    FACTS_VERSION,
+    ReplicatedChange,
+    ReplicatedStateMachine,
+    decode_cmd,
+    encode_cmd,
+    version_needed,
+)
+from dnslb.election.state_codec import SavedState, to_bytes
+from dnslb.model.operator_commands import Pause, SetPause
+from dnslb.model.state.facts import Facts, RecordFacts, diff_facts
+from dnslb.model.state.stored_state import GuardState, RecordDecisions, StoredState
+from tests.election.raft.daemons import raft_cluster
+
+PAUSE = SetPause(Pause("", "maintenance", "kim", 1.0, 9.0))
+
+
+def facts_with(*names: str) -> Facts:
+    return Facts(active_names=dict.fromkeys(names, True))
+
+
+def adding(*names: str) -> RecordFacts:
+    return RecordFacts(facts_with(*names))
+
+
+def apply(machine: ReplicatedStateMachine, *changes: ReplicatedChange) -> Facts:
+    return machine.apply(1, encode_cmd(changes, proposer="n1", now_wall=1.0)).facts
+
+
+def machine_with(*names: str) -> ReplicatedStateMachine:
+    machine = ReplicatedStateMachine()
+    apply(machine, full_update(facts_with(*names)))
+    return machine
+
+
+def test_diff_turns_the_old_facts_into_the_new_ones() -> None:
+    change = diff_facts(facts_with("a", "b"), facts_with("b", "c"))
+    assert change == RecordFacts(facts_with("c"), {"active_names": ("a",)})
+    assert change.apply(facts_with("a", "b")) == facts_with("b", "c")
+    assert diff_facts(facts_with("a"), facts_with("a")) is None
+
+
+def test_command_of_an_older_leader_drops_the_facts() -> None:
+    machine = machine_with("a")
+    assert apply(machine, PAUSE, update_keeping(["active_names"])) == facts_with("a")
+    assert apply(machine, PAUSE) == Facts()
+
+
+def test_member_that_missed_rows_never_has_a_partial_table() -> None:
+    machine = ReplicatedStateMachine()
+    assert apply(machine, update_for(facts_with("a"), [adding("b")])) == Facts()
+
+
+def test_leader_without_a_table_replaces_what_a_member_still_has() -> None:
+    assert apply(machine_with("a"), update_for(Facts(), [adding("b")])) == facts_with("b")
+
+
+def test_facts_survive_a_snapshot() -> None:
+    machine = ReplicatedStateMachine()
+    machine.load(machine_with("a").save()())
+    assert apply(machine, update_for(facts_with("a"), [adding("b")])) == facts_with("a", "b")
+
+
+def test_facts_need_no_newer_command_version_or_file_format() -> None:
+    assert version_needed((full_update(facts_with("a")),)) == 1
+    document = json.loads(to_bytes(SavedState(StoredState(facts=facts_with("a")))))
+    assert document["format"] == 1
+    assert document["content"].keys() == json.loads(to_bytes(SavedState()))["content"].keys()
+
+
+def test_tables_of_a_later_release_are_ignored() -> None:
+    change = {"updated": {"later": {"k": [1]}, "active_names": {"a": True}}, "removed": {"x": []}}
+    update = {"replaced": ["later", "active_names"], "change": change}
+    command = msgspec.msgpack.encode(["n1", 1.0, [["settle", {"facts": update}]]])
+    assert isinstance(decode_cmd(command)[2][0], FactsUpdate)
+    assert ReplicatedStateMachine().apply(1, command).facts == facts_with("a")
+
+
+@pytest.mark.parametrize("member_version", [2, DELTA_VERSION, FACTS_VERSION])
+async def test_facts_outlast_other_commands_with_members_of_any_release(
+    autojump_clock: trio.testing.MockClock,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    member_version: int,
+) -> None:
+    decisions = RecordDecisions({}, GuardState())
+    async with raft_cluster(tmp_path, "b") as (cluster, leader):
+        monkeypatch.setitem(leader.member.node._versions, "b", member_version)
+        store = leader.member.store
+        async with trio.open_nursery() as nursery:
+            for changes in ((adding("a"),), (PAUSE,), (decisions, adding("b"))):
+                nursery.start_soon(store.propose, changes)
+        await store.propose((decisions,))
+        await trio.sleep(1)
+        for daemon in cluster.daemons_by_name.values():
+            assert daemon.member.machine.state.facts == facts_with("a", "b")
+            assert daemon.member.machine.version_in_use <= min(member_version, DELTA_VERSION)
+
+
+async def test_upgraded_member_receives_the_facts_that_it_had_ignored(
+    autojump_clock: trio.testing.MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with raft_cluster(tmp_path, "b") as (cluster, leader):
+        monkeypatch.setitem(leader.member.node._versions, "b", FACTS_VERSION - 1)
+        await leader.member.store.propose((adding("a"),))
+        await trio.sleep(FACTS_RESEND_INTERVAL_S + 1)
+        machine = cluster.daemons_by_name["b"].member.machine
+        machine.state = replace(machine.state, facts=Facts())
+        monkeypatch.undo()
+        await trio.sleep(FACTS_RESEND_INTERVAL_S + 1)
+        assert machine.state.facts == facts_with("a")
