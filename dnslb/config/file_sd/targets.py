@@ -10,7 +10,11 @@ group declares. Other labels are ignored.
 from __future__ import annotations
 
 import json
+import os
+import stat
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
 
 from dnslb.config.file_sd.labels import TargetGroupReader, WarnCallback
 from dnslb.config.syntax.errors import Problem, lookalike_hint
@@ -22,27 +26,67 @@ from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, ANY_ADDRESS
 from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget, Target
 from dnslb.model.balancers.name_admission import DeclaringObject, with_name_to_resolve
 from dnslb.model.checks.monitor import Monitor
-from dnslb.net.system.file_io_timeouts import decode_text, read_file
+from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall, decode_text
 
 _TARGET_LENGTH_MAX = 2048
 _FORMAT_HINT = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'
 _PROTOCOLS = ("tcp", "http", "https")
 
 
+class FileContent(NamedTuple):
+    """The text of a targets file at one moment."""
+
+    text: str
+    modified_ns: int
+
+
+def read_content(path: str) -> FileContent:
+    """Read a targets file, without a timeout. Raises `InvalidValue`, naming the file."""
+    try:
+        # Opening a named pipe would block until something writes to it.
+        with open(path, "rb", opener=lambda p, flags: os.open(p, flags | os.O_NONBLOCK)) as file:
+            if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+                raise InvalidValue(f"{path} is not a regular file")
+            content = file.read(FILE_BYTES_MAX + 1)
+            modified_ns = os.fstat(file.fileno()).st_mtime_ns
+        if len(content) > FILE_BYTES_MAX:
+            raise InvalidValue(f"{path} is larger than {FILE_BYTES_MAX} bytes")
+        return FileContent(decode_text(content), modified_ns)
+    except OSError as error:
+        raise InvalidValue(f"{path} cannot be read: {error.strerror}") from error
+    except UnicodeDecodeError as error:
+        lineno = error.object.count(b"\n", 0, error.start) + 1
+        raise InvalidValue(f"{path}:{lineno}: invalid UTF-8; save the file as UTF-8") from error
+
+
+def wait_for_content(path: str, read_call: BackgroundCall[FileContent]) -> FileContent:
+    """Return the result of a `read_content` call. Raises `InvalidValue`, also if the call hangs."""
+    try:
+        return read_call.result(FILE_S_MAX)
+    except TimeoutError as error:
+        raise InvalidValue(f"{path} cannot be read: {error.strerror}") from error
+
+
 def read_targets(path: str, warn: WarnCallback = lambda warning: None) -> tuple[ListedTarget, ...]:
     """Read a file with at least one target. Raises `InvalidValue`, naming the file."""
-    if not (targets := parse_targets(path, _read_text(path), warn)):
+    content = wait_for_content(path, BackgroundCall(partial(read_content, path)))
+    return parse_endpoints(path, content.text, warn)
+
+
+def parse_endpoints(path: str, text: str, warn: WarnCallback) -> tuple[ListedTarget, ...]:
+    """Parse a file that must have at least one target. Raises `InvalidValue`, naming the file."""
+    if not (targets := parse_targets(path, text, warn)):
         raise InvalidValue(f"{path} lists no targets")
     return targets
 
 
-def read_declarations(path: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
-    """Read what a file declares about each name. Raises `InvalidValue`, naming the file.
+def parse_declarations(path: str, content: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
+    """Parse what a file declares about each name. Raises `InvalidValue`, naming the file.
 
     An error in a group makes only that group's name invalid. A .json file must be strict JSON,
     because truncated YAML may be valid.
     """
-    if problem := _find_json_syntax_error(path, content := _read_text(path)):
+    if problem := _find_json_syntax_error(path, content):
         raise InvalidValue(str(problem))
     file = _parse_document(path, content)
     reader, declarations = TargetGroupReader(file, warn), dict[str, DeclaringObject]()
@@ -63,19 +107,6 @@ def read_declarations(path: str, warn: WarnCallback) -> tuple[DeclaringObject, .
         except InvalidValue as error:
             declarations[name] = declaration._replace(error=declaration.error or str(error))
     return tuple(declarations.values())
-
-
-def _read_text(path: str) -> str:
-    try:
-        content = read_file(path, FILE_BYTES_MAX)
-        if len(content) > FILE_BYTES_MAX:
-            raise InvalidValue(f"{path} is larger than {FILE_BYTES_MAX} bytes")
-        return decode_text(content)
-    except OSError as error:
-        raise InvalidValue(f"{path} cannot be read: {error.strerror}") from error
-    except UnicodeDecodeError as error:
-        lineno = error.object.count(b"\n", 0, error.start) + 1
-        raise InvalidValue(f"{path}:{lineno}: invalid UTF-8; save the file as UTF-8") from error
 
 
 def parse_targets(

@@ -24,7 +24,7 @@ from dnslb.daemon.endpoints.kubernetes_discovery.objects import is_publishable
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
 from dnslb.daemon.endpoints.name_capacity import ReleasedRRsets
 from dnslb.daemon.endpoints.name_discovery import NameDiscovery
-from dnslb.daemon.endpoints.target_file import FIX_FILE_ADVICE, TargetFile, read_endpoints
+from dnslb.daemon.endpoints.target_file import UNUSED_S_MAX, TargetFile, parse_endpoints
 from dnslb.errors import DnslbError
 from dnslb.model.balancers.loadbalancer import PRIORITY_MAX, LoadBalancer, address_limit
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, ListedTarget, Target
@@ -39,7 +39,6 @@ ALERT = Kind.ENDPOINTS_FROM
 POLL_INTERVAL_S = 1.0
 BATCH_INTERVAL_S = 0.2
 """The shortest interval between two polls of a Kubernetes source, which batches its changes."""
-STORE_TIMEOUT_S = 15.0
 CONCURRENT_LOOKUPS_MAX = 20
 """The maximum number of concurrent DNS lookups."""
 
@@ -202,7 +201,7 @@ class EndpointDiscovery:
             if targets and set(targets) != set(known_targets):
                 now_mono = self._clock.now().mono
                 pending_since_mono = pending_since_mono or now_mono
-                is_save_overdue = now_mono >= pending_since_mono + STORE_TIMEOUT_S
+                is_save_overdue = now_mono >= pending_since_mono + UNUSED_S_MAX
                 self._report_targets({source: targets})
             else:
                 pending_since_mono = None
@@ -210,7 +209,7 @@ class EndpointDiscovery:
             if is_save_overdue:
                 text = (
                     f"the new endpoint list from {source} is not in effect yet, because dnslb "
-                    f"could not save it within {STORE_TIMEOUT_S:g} s"
+                    f"could not save it within {UNUSED_S_MAX:g} s"
                 )
                 next_step = "run dnslbctl events to see why saving fails; dnslb keeps retrying"
                 self._raise_alert(source, text, len(known_targets), next_step)
@@ -321,7 +320,7 @@ class EndpointDiscovery:
         Raises `DnslbError`.
         """
         if source.startswith("/"):
-            file = self._files.setdefault(source, TargetFile(source, read_endpoints))
+            file = self._files.setdefault(source, TargetFile(source, parse_endpoints))
             return await file.poll_entries() or (), []
         if (watch := self._watches.get(source)) is not None:
             if (problem := watch.problem) is None:
@@ -398,8 +397,8 @@ class EndpointDiscovery:
         elif source.startswith(SRV):
             srv_name = source.removeprefix(SRV)
             step = f"run `dig +search {srv_name} SRV` on this machine to check the lookup"
-        elif source.startswith("/"):
-            step = FIX_FILE_ADVICE
+        elif source in self._files:
+            step = self._files[source].advice
         elif (watch := self._watches.get(source)) is not None:
             step = watch.problem.step if watch.problem else address_advice(watch.effective_source)
         self._raise_alert(source, message, known_count, step)

@@ -20,6 +20,7 @@ from dnslb.daemon.endpoints.name_alerts import Problems
 from dnslb.daemon.endpoints.name_capacity import ReleasedRRsets
 from dnslb.daemon.endpoints.name_reader import NameReader
 from dnslb.daemon.endpoints.name_sources import POLL_INTERVAL_S, HostLookup, NameSource
+from dnslb.daemon.endpoints.target_file import UNUSED_S_MAX
 from dnslb.model.balancers.discovered_names import DECLARED, table_of
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.state.decision_settings import Settings
@@ -31,7 +32,6 @@ from dnslb.ports import Alerts
 
 BATCH_INTERVAL_S = 0.2
 """The shortest interval between two admissions, which batches changes."""
-STORE_DELAY_S_MAX = 15.0
 _Watcher = NameSource | HostLookup
 
 
@@ -103,7 +103,7 @@ class NameDiscovery:
                 and table_of(key.removeprefix(DECLARED), self._settings.name_tables)
             }
             if len(backlog) < len(changes) or not backlog:
-                overdue_mono = now_mono + STORE_DELAY_S_MAX
+                overdue_mono = now_mono + UNUSED_S_MAX
             snapshot = {key: items for key, items in {**self._targets, **backlog}.items() if items}
             changes = backlog | reader.read_changes(self._settings, snapshot, self._get_released())
             if changes:
@@ -147,7 +147,7 @@ async def _run_watcher(watcher: _Watcher, scope: trio.CancelScope) -> None:
 def _unsaved_problems(count: int) -> Problems:
     text = (
         f"changes to {plural(count, 'discovered name')} are not in effect yet, because dnslb could "
-        f"not save them within {STORE_DELAY_S_MAX:g} s"
+        f"not save them within {UNUSED_S_MAX:g} s"
     )
     next_step = "run dnslbctl events to see why saving fails; dnslb keeps retrying"
     return {(Kind.ENDPOINTS_FROM, "discovered names"): SourceProblem(text, next_step)}

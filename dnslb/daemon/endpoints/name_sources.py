@@ -11,7 +11,7 @@ from dnslb.config.tables.kubernetes_source import ALL_NAMESPACES, K8S, parse_url
 from dnslb.daemon.endpoints.kubernetes_discovery.advice import SourceProblem
 from dnslb.daemon.endpoints.kubernetes_discovery.declaring_objects import declarations, parse_object
 from dnslb.daemon.endpoints.kubernetes_discovery.watch import ObjectWatch
-from dnslb.daemon.endpoints.target_file import FIX_FILE_ADVICE, TargetFile, read_names
+from dnslb.daemon.endpoints.target_file import TargetFile, parse_names
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.name_admission import DeclaringObject
 from dnslb.net.clock import Clock
@@ -68,7 +68,7 @@ class FileNameSource:
 
     def __init__(self, path: str, on_change: Callable[[], None]) -> None:
         is_json = path.endswith(".json")
-        self._file = TargetFile(path, read_names, detects_truncation=is_json)
+        self._file = TargetFile(path, parse_names, detects_truncation=is_json)
         self._poll_interval_s = _JSON_POLL_INTERVAL_S if is_json else POLL_INTERVAL_S
         self._on_change = on_change
         self.objects: Sequence[DeclaringObject] | None = None
@@ -89,7 +89,7 @@ class FileNameSource:
             objects = await self._file.poll_entries()
             problem = self._file.warning
         except InvalidValue as error:
-            objects, problem = None, SourceProblem(str(error), FIX_FILE_ADVICE)
+            objects, problem = None, SourceProblem(str(error), self._file.advice)
         if (objects, problem) != (self.objects, self.problem):
             self.objects, self.problem = objects, problem
             self._on_change()

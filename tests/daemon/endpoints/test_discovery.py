@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from trio.testing import MockClock
 
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.endpoints.discovery import EndpointDiscovery
-from dnslb.daemon.endpoints.target_file import TargetFile, read_endpoints
+from dnslb.daemon.endpoints.target_file import TargetFile, parse_endpoints
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
@@ -250,7 +251,7 @@ async def poll_hosts(target_file: TargetFile, poll_count: int) -> list[str]:
 
 async def test_target_file_is_applied_once_it_stops_changing(tmp_path: Path) -> None:
     path = tmp_path / "web.json"
-    target_file = TargetFile(str(path), read_endpoints)
+    target_file = TargetFile(str(path), parse_endpoints)
     path.write_text('[{"targets": ["192.0.2.1:80"]}]')
     assert not await poll_hosts(target_file, 1)
     assert await poll_hosts(target_file, 1) == [IP_A]
@@ -260,6 +261,67 @@ async def test_target_file_is_applied_once_it_stops_changing(tmp_path: Path) -> 
     path.write_text("[{")
     with pytest.raises(InvalidValue, match="invalid JSON"):
         await poll_hosts(target_file, 2)
+
+
+async def test_rewritten_yaml_file_needs_more_polls_because_it_may_be_truncated(
+    tmp_path: Path,
+) -> None:
+    path = tmp_path / "web.yml"
+    target_file = TargetFile(str(path), parse_endpoints)
+    first_group = f"- targets: ['{IP_A}:80']\n"
+    path.write_text(f"{first_group}- targets: ['{IP_B}:80']\n")
+    assert await poll_hosts(target_file, 2) == [IP_A, IP_B]
+    hosts_by_poll = []
+    for modified_s in range(4):
+        path.write_text(first_group)
+        os.utime(path, (0, modified_s))
+        hosts_by_poll.append(await poll_hosts(target_file, 1))
+    assert hosts_by_poll == [[IP_A, IP_B]] * 3 + [[IP_A]]
+
+
+async def test_change_that_keeps_size_and_modification_time_is_applied(tmp_path: Path) -> None:
+    path = tmp_path / "web.json"
+    target_file = TargetFile(str(path), parse_endpoints)
+    for host in (IP_A, IP_B):
+        path.write_text(f'[{{"targets": ["{host}:80"]}}]')
+        os.utime(path, (0, 0))
+        assert await poll_hosts(target_file, 2) == [host]
+
+
+async def test_named_pipe_is_rejected_and_the_file_that_replaces_it_is_read(tmp_path: Path) -> None:
+    path = tmp_path / "web.json"
+    os.mkfifo(path)
+    target_file = TargetFile(str(path), parse_endpoints)
+    with pytest.raises(InvalidValue, match="is not a regular file"):
+        await poll_hosts(target_file, 2)
+    path.unlink()
+    path.write_text(f'[{{"targets": ["{IP_A}:80"]}}]')
+    with pytest.raises(InvalidValue):
+        await poll_hosts(target_file, 1)
+    assert await poll_hosts(target_file, 1) == [IP_A]
+
+
+async def test_endpoints_file_that_never_stops_changing_raises_a_warning(
+    tmp_path: Path,
+    nursery: trio.Nursery,
+    autojump_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    path = tmp_path / "web.yml"
+
+    async def rewrite_and_run(_file: object, function: Callable[[], object]) -> object:
+        path.write_text(f"- targets: ['{IP_A}:80']  # {trio.current_time()}")
+        await trio.lowlevel.checkpoint()
+        return function()
+
+    monkeypatch.setattr(TargetFile, "_run_in_thread", rewrite_and_run)
+    harness = DiscoveryHarness(str(path))
+    harness.discovery.set_leading(True)
+    nursery.start_soon(harness.discovery.run)
+    await trio.sleep(9)
+    assert not harness.alert_text
+    await trio.sleep(2)
+    assert f"the latest version of {path} is not in use" in harness.alert_text
 
 
 @pytest.mark.parametrize(
@@ -277,7 +339,7 @@ async def test_invalid_target_file_is_rejected_with_reason(
     if content is not None:
         path.write_bytes(content)
     with pytest.raises(InvalidValue, match=reason):
-        await poll_hosts(TargetFile(str(path), read_endpoints), 2)
+        await poll_hosts(TargetFile(str(path), parse_endpoints), 2)
 
 
 async def wait_until(condition: Callable[[], bool]) -> None:

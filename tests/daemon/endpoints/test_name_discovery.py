@@ -10,7 +10,7 @@ from itertools import count
 import pytest
 import trio
 
-from dnslb.config.file_sd.targets import read_declarations, read_targets
+from dnslb.config.file_sd.targets import parse_declarations, read_targets
 from dnslb.daemon.endpoints import name_capacity, name_reader
 from dnslb.daemon.endpoints.name_alerts import REFUSAL_ALERTS_MAX, refusal_problems
 from dnslb.daemon.endpoints.target_file import TargetFile
@@ -70,6 +70,33 @@ async def test_only_changed_names_are_reported_and_an_empty_list_undeclares_all(
         assert [list(report) for report in leader.reports[1:]] == [[f"{DECLARED}api.{DOMAIN}"]]
         await names_file.change()
         assert (leader.addresses_by_label, leader.alert_texts()) == ({}, [])
+
+
+async def test_file_that_is_rewritten_with_the_same_content_is_used(autojump_clock, names_file):
+    names_file.write(target_group("web", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
+        await leader.discovery.wait_for_sources()
+        for _ in range(20):
+            names_file.write(target_group("web", IP_B))
+            await trio.sleep(0.1)
+        assert (leader.addresses_by_label, leader.alert_texts()) == ({"web": [IP_B]}, [])
+
+
+async def test_file_whose_content_keeps_changing_raises_a_warning_until_it_is_used(
+    autojump_clock, names_file
+):
+    names_file.write(target_group("web", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
+        await leader.discovery.wait_for_sources()
+        for tick in range(110):
+            names_file.write(target_group("web", IP_B, generated=str(tick)))
+            await trio.sleep(0.1)
+            assert tick >= 99 or not leader.alert_texts()
+        (alert,) = leader.alert_texts("endpoints-from")
+        assert alert.startswith(f"the latest version of {names_file.path} is not in use")
+        assert leader.addresses_by_label == {"web": [IP_A]}
+        await trio.sleep(2)
+        assert (leader.addresses_by_label, leader.alert_texts()) == ({"web": [IP_B]}, [])
 
 
 async def test_nothing_is_admitted_while_nothing_changes(autojump_clock, names_file, monkeypatch):
@@ -137,7 +164,7 @@ def test_file_may_declare_a_thousand_names_with_two_targets_each(tmp_path):
     names_file.write(
         *(target_group(f"n{i}", f"10.0.{i // 250}.{i % 250}", IP_A) for i in range(1000))
     )
-    declarations = read_declarations(str(names_file.path), pytest.fail)
+    declarations = parse_declarations("names.json", names_file.path.read_text(), pytest.fail)
     assert [len(declaration.targets) for declaration in declarations] == [2] * 1000
 
 
@@ -154,7 +181,7 @@ async def test_unstored_name_counts_towards_the_limits_and_is_reported_until_sto
         assert all(report == leader.reports[0] for report in leader.reports)
         assert "reached max-names (1)" in leader.alert_texts()[0]
         await leader.discovery.wait_for_sources()
-        assert "could not save them within 15 s" in leader.alert_texts("endpoints-from")[0]
+        assert "could not save them within 10 s" in leader.alert_texts("endpoints-from")[0]
         await names_file.change(target_group("api", IP_B))
         # An early report is stored late, and must not stay.
         leader.stores_reports = True
@@ -256,12 +283,12 @@ async def test_truncated_yaml_declares_no_name(autojump_clock, names_file, monke
 async def test_file_is_read_again_when_its_permissions_are_fixed(
     autojump_clock, names_file, monkeypatch
 ):
-    def read_without_privileges(path, _limit):
+    def open_without_privileges(*args, **kwargs):
         if not names_file.path.stat().st_mode & 0o400:
             raise PermissionError(errno.EACCES, "Permission denied")
-        return names_file.path.read_bytes()
+        return open(*args, **kwargs)
 
-    monkeypatch.setattr("dnslb.config.file_sd.targets.read_file", read_without_privileges)
+    monkeypatch.setattr("dnslb.config.file_sd.targets.open", open_without_privileges, raising=False)
     names_file.write(target_group("web", IP_A))
     names_file.path.chmod(0)
     async with make_leader(names_file).run_as_leader() as leader:
