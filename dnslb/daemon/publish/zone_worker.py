@@ -251,6 +251,7 @@ WRITE_TIME_SLICE_S = 10.0
 """After this time a write starts no further batch, because its zone is not read until it ends."""
 CLOSE_TIMEOUT_S = 1.0
 _CANCELLED_MESSAGE = "not sent: the change is no longer needed"
+_OUTDATED_MESSAGE = "not sent: it was planned before the previous update ended; planning it again"
 _POSTPONED_FAILURE = Failure("gated", "not sent: the rest of this update will be planned again")
 
 Job = ReadZone | ReadMarker | FencingToken | Plan
@@ -342,6 +343,8 @@ class ZoneWorker:
         self._is_cancelled = False
         self._marker_names: tuple[str, ...] = ()
         self._current_job: Job | None = None
+        # The writes that have ended, but had not when the latest plan was made.
+        self._unseen_outcomes: list[WriteOutcome] = []
         self._is_expedited = False
         self._turn = Turn(context.queue)
 
@@ -374,6 +377,10 @@ class ZoneWorker:
             self._jobs.appendleft(plan)
         else:
             self._jobs.append(plan)
+        self._unseen_outcomes = [
+            outcome for outcome in self._unseen_outcomes if outcome.plan.id in plan.unseen_plan_ids
+        ]
+        self._drop_outdated_plan()
         self._on_jobs_changed()
 
     def cancel_plan_nowait(self) -> None:
@@ -403,25 +410,15 @@ class ZoneWorker:
         )
         self._wakeup.set()
 
-    def _drop_outdated_plan(self, outcome: WriteOutcome) -> None:
-        """Drop the queued plan if it has a change that was just overwritten or refused.
+    def _drop_outdated_plan(self) -> None:
+        """Drop the queued plan if a write that its planner had not seen may have outdated it.
 
-        Sending it would only waste provider calls. The controller makes a new plan.
+        The provider would report a conflict, as if there were another writer. The controller makes
+        a new plan.
         """
-        if (queued_plan := self._queued_plan) is None:
-            return
-        new_rrs, result = {c.key: c.after for c in outcome.plan.changes}, outcome.result
-        if isinstance(result, WriteReceipt):
-            if any(c.before != new_rrs.get(c.key, c.before) for c in queued_plan.changes):
-                self._drop_queued_plan(
-                    "not sent: another write changed the records first, so this update will be "
-                    "planned again"
-                )
-        elif (result.kind == "refused" or result.is_isolated) and queued_plan.keys & new_rrs.keys():
-            self._drop_queued_plan(
-                "not sent: the provider refused the previous update, so this update will be "
-                "planned again"
-            )
+        plan = self._queued_plan
+        if plan is not None and any(_outdates(outcome, plan) for outcome in self._unseen_outcomes):
+            self._drop_queued_plan(_OUTDATED_MESSAGE)
 
     async def run(self) -> None:
         """Run the zone's queued jobs until cancelled."""
@@ -442,8 +439,8 @@ class ZoneWorker:
         if isinstance(job, Plan):
             outcome = await self._write(job)
             self._context.post_event(WriteEnded(outcome))
-            for partial_outcome in outcome.split_by_result():
-                self._drop_outdated_plan(partial_outcome)
+            self._unseen_outcomes.append(outcome)
+            self._drop_outdated_plan()
         elif isinstance(job, ReadZone):
             self._context.post_event(ZoneRead(ReadOutcome(self._zone, await self._read(job))))
         elif isinstance(job, ReadMarker):
@@ -599,6 +596,20 @@ class ZoneWorker:
         finally:
             with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
                 await prepared_write.aclose()
+
+
+def _outdates(outcome: WriteOutcome, plan: Plan) -> bool:
+    """Return whether ``plan`` must be made again in the light of an earlier write's ``outcome``.
+
+    That is so if the write was attempted at one of its names, or may still be applied.
+    """
+    names = {key.name for key in plan.keys}
+    for part in outcome.split_by_result():
+        failure_kind = part.result.kind if isinstance(part.result, Failure) else None
+        has_common_name = any(key.name in names for key in part.plan.keys)
+        if failure_kind == "unknown" or (has_common_name and failure_kind != "gated"):
+            return True
+    return False
 
 
 def _preempts(queued_plan: Plan, active_plan: Plan) -> bool:

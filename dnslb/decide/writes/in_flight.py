@@ -51,7 +51,10 @@ class InFlightWriteTracker:
         zone, plan, changes, _, ts = intent
         self._zones.changed.add(zone.name)
         is_failover = any(change.key.name in zone.quarantine.failover_names for change in changes)
-        write_plan = Plan(zone.name, tuple(changes), lease.term, zone.version, ts.boot, is_failover)
+        unseen_ids = frozenset(zone.plans_in_flight)
+        write_plan = Plan(
+            zone.name, tuple(changes), lease.term, zone.version, ts.boot, is_failover, unseen_ids
+        )
         if write_plan.id in zone.plans_in_flight:
             return []
         owned_names = {name for name in self._zones.names_in(zone.name) if name in settings.by_name}

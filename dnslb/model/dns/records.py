@@ -181,6 +181,8 @@ class Plan:
     """When the plan was made, on the boot clock; infinite if unknown."""
     is_failover: bool = field(default=False, compare=False, repr=False)
     """Whether the plan withdraws a failed or drained address, and so goes before other work."""
+    unseen_plan_ids: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
+    """The zone's earlier plans whose outcome the controller did not know when it made this one."""
 
     @cached_property
     def id(self) -> str:

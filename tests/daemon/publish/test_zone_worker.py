@@ -45,6 +45,9 @@ from tests.daemon.sample_data import ZONE, lease, make_change, plan
 from tests.doubles.zone_provider import ScriptedProvider
 
 ONE_ZONE_AT_A_TIME = Capabilities(zones_at_once=1)
+OUTDATED = Failure(
+    "gated", "not sent: it was planned before the previous update ended; planning it again"
+)
 
 
 async def test_read_request_yields_zone_read_event(autojump_clock: MockClock) -> None:
@@ -275,30 +278,57 @@ async def test_plan_outdated_by_previous_write_is_not_sent(
         await trio.sleep(20)
         assert harness.provider.calls == ["prepare example.org", "send example.org"]
         assert isinstance(harness.write_results[0], WriteReceipt)
-        assert harness.write_results[1] == Failure(
-            "gated",
-            "not sent: another write changed the records first, "
-            "so this update will be planned again",
-        )
+        assert harness.write_results[1] == OUTDATED
 
 
 async def test_plan_unaffected_by_previous_write_is_sent(
     autojump_clock: MockClock,
 ) -> None:
     async with running_zone_worker(ScriptedProvider(send_delay_s=3.0)) as harness:
-        outdated_plan = plan(make_change("a.example.org", "192.0.2.2"))
         harness.worker.apply_plan_nowait(plan(make_change("a.example.org", "192.0.2.1")))
         await trio.sleep(1)
         harness.worker.apply_plan_nowait(plan(make_change("b.example.org")))
         await trio.sleep(20)
         assert len(harness.provider.sent_plans) == 2
-        # Nor is one dropped after a write that did not take place.
-        harness.provider.send_errors.append(ProviderTemporary("later"))
+
+
+@pytest.mark.parametrize(
+    ("error", "name"),
+    [
+        (OutcomeUnknown("no answer"), "a.example.org"),
+        (OutcomeUnknown("no answer"), "b.example.org"),
+        (ProviderTemporary("later"), "a.example.org"),
+        (ProviderConflict("changed"), "a.example.org"),
+    ],
+)
+async def test_plan_queued_behind_a_failed_write_is_planned_again(
+    autojump_clock: MockClock, error: ProviderError, name: str
+) -> None:
+    async with running_zone_worker(ScriptedProvider(send_delay_s=3.0)) as harness:
+        harness.provider.send_errors.append(error)
         harness.worker.apply_plan_nowait(plan(make_change("a.example.org", "192.0.2.1")))
         await trio.sleep(1)
-        harness.worker.apply_plan_nowait(outdated_plan)
+        harness.worker.apply_plan_nowait(plan(make_change(name, "192.0.2.2")))
         await trio.sleep(20)
-        assert harness.provider.sent_plans[-1] == outdated_plan
+        assert harness.provider.calls == ["prepare example.org", "send example.org"]
+        assert harness.write_results[1] == OUTDATED
+
+
+async def test_plan_is_outdated_by_a_write_that_ended_before_the_controller_saw_it(
+    autojump_clock: MockClock,
+) -> None:
+    first_plan = plan(make_change("a.example.org", "192.0.2.1"))
+    second_plan = plan(make_change("a.example.org", "192.0.2.2"))
+    async with running_zone_worker() as harness:
+        harness.worker.apply_plan_nowait(first_plan)
+        await trio.sleep(1)
+        unseen_ids = frozenset({first_plan.id})
+        harness.worker.apply_plan_nowait(replace(second_plan, unseen_plan_ids=unseen_ids))
+        await trio.sleep(1)
+        assert harness.write_results[1] == OUTDATED
+        harness.worker.apply_plan_nowait(second_plan)
+        await trio.sleep(1)
+        assert harness.provider.sent_plans == [first_plan, second_plan]
 
 
 async def test_reads_and_writes_happen_in_sequence(autojump_clock: MockClock) -> None:
