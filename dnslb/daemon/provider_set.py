@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -12,10 +14,13 @@ from dnslb.config.config import Config
 from dnslb.daemon import factory
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.daemon.publish.provider_name_mapping import DuplicateZoneFence
-from dnslb.daemon.publish.verification import make_verifier
+from dnslb.daemon.publish.verification import make_verifier, make_zone_copy
 from dnslb.model.state.decision_settings import ProviderSettings
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence, Verifier
+
+if TYPE_CHECKING:
+    from dnslb.verify.zone_copies import ZoneCopy
 
 CLOSE_TIMEOUT_S = 30.0
 
@@ -30,6 +35,8 @@ class ProviderSet:
         self._clock = clock
         self._may_share = may_share_with_daemon
         self._configs: dict[str, Config] = {}
+        self._get_zone_hosts: Callable[[str], list[Config]] = lambda zone: []
+        self._zone_copies: dict[str, ZoneCopy] = {}
         self._locks_by_zone = defaultdict[str, trio.Lock](trio.Lock)
         self._separate_zone_cache = defaultdict[str, dict[str, bool]](dict)
         self._unclosed_bundles: list[ProviderBundle] = []
@@ -53,9 +60,18 @@ class ProviderSet:
             name = provider_cfg.provider_name
             self._configs[name], self.bundles[name] = provider_cfg, bundle
             self.removal_events[name] = trio.Event()
-            if (verifier := make_verifier(provider_cfg, bundle, self._clock)) is not None:
+            if name:
+                self._zone_copies[name] = make_zone_copy(provider_cfg, bundle)
+            get_other_copies = partial(self._other_copies, name)
+            verifier = make_verifier(provider_cfg, bundle, self._clock, get_other_copies)
+            if verifier is not None:
                 self.verifiers_by_provider[name] = verifier
+        self._get_zone_hosts = config.providers_for
         return [cfg.provider_name for cfg in cfgs]
+
+    def _other_copies(self, provider: str, zone: str) -> list[ZoneCopy]:
+        hosts = (cfg.provider_name for cfg in self._get_zone_hosts(zone))
+        return [self._zone_copies[name] for name in hosts if name != provider]
 
     def wrap_fence(
         self, name: str, add_checks: Callable[[Fence], Fence], is_shared: Callable[[str], bool]
@@ -95,6 +111,7 @@ class ProviderSet:
         for name in self._configs.keys() - {cfg.provider_name for cfg in config.provider_configs}:
             del self._configs[name]
             self.verifiers_by_provider.pop(name, None)
+            self._zone_copies.pop(name, None)
             self._unclosed_bundles.append(self.bundles.pop(name))
             self.removal_events.pop(name).set()
         for provider_config in config.provider_configs:

@@ -10,8 +10,8 @@ import errno
 import ipaddress
 import os
 import secrets
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
@@ -71,7 +71,8 @@ class QueryFailure:
     sentence: str
     """The reason, worded to follow the server's name in a message."""
     is_unreachable: bool = False
-    """Whether this machine has no route to the server's address."""
+    """Whether this machine has no route to the server's address, and is not expected to have one.
+    """
     rcode: str = field(default="", compare=False)
     """The response code of an unusable response; "" if there was no response."""
     not_serving: bool = field(default=False, compare=False)
@@ -236,9 +237,20 @@ class DnsQueryClient:
 
     ``key`` is called for every query, and returns the TSIG key to sign with where the server
     accepts it (see `TsigKeyPolicy`).
+
+    A missing route is no fault in itself: a host without IPv6 has none to any IPv6 address. But an
+    address that has responded before, or is one of the ``required_addresses``, then counts as not
+    responding.
     """
 
-    def __init__(self, key: Callable[[], TsigSigner | None] = lambda: None) -> None:
+    def __init__(
+        self,
+        key: Callable[[], TsigSigner | None] = lambda: None,
+        required_addresses: Collection[SocketAddress] = (),
+    ) -> None:
+        self._required_addresses = required_addresses
+        # The addresses that have responded, the most recent last.
+        self._responders: dict[SocketAddress, None] = {}
         self._socket_limiter = trio.CapacityLimiter(SOCKETS_MAX)
         # Weak references, so that a server's limiter only exists while it is in use.
         self._limiters = WeakValueDictionary[tuple[str, int], trio.CapacityLimiter]()
@@ -265,6 +277,23 @@ class DnsQueryClient:
 
         ``signed=False`` omits the TSIG key.
         """
+        reply = await self._send(server, question, limit_s, signed=signed)
+        socket_address = server.address, server.port
+        if isinstance(reply, DnsResponse) or reply.rcode:
+            self._record_response(socket_address)
+        elif socket_address in self._responders or socket_address in self._required_addresses:
+            return replace(reply, is_unreachable=False)
+        return reply
+
+    def _record_response(self, socket_address: SocketAddress) -> None:
+        self._responders.pop(socket_address, None)
+        self._responders[socket_address] = None
+        if len(self._responders) > _SERVERS_MAX:
+            del self._responders[next(iter(self._responders))]
+
+    async def _send(
+        self, server: NameServer, question: Question, limit_s: float, *, signed: bool
+    ) -> DnsResponse | QueryFailure:
         socket_address = server.address, server.port
         key = self._key_policy.key_for(socket_address, owns_key=server.owns_key) if signed else None
         limiter = self._limiters.get(socket_address)

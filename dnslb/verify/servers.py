@@ -55,6 +55,9 @@ class ZoneServers:
     """A description of each server that should be queried but cannot be, with the reason."""
 
 
+SelectServers = Callable[[str, ZoneServers], Awaitable[ZoneServers]]
+
+
 class ServerFinder:
     """Determines which name servers to query for a zone.
 
@@ -69,6 +72,8 @@ class ServerFinder:
     - ``port``: the port of the servers in the NS records.
     - ``auto_detects``: it is unknown which servers load the zone, as with zone files, so a server
       on this machine is tried as well.
+    - ``select_own``: removes the servers of other providers from those that were found; see
+      `dnslb.verify.zone_copies`.
     """
 
     def __init__(
@@ -82,6 +87,7 @@ class ServerFinder:
         look_up_addresses: NameResolver | None = None,
         port: int = 53,
         auto_detects: bool = False,
+        select_own: SelectServers | None = None,
     ) -> None:
         self._client = client
         self._configured_servers = configured_servers
@@ -91,6 +97,7 @@ class ServerFinder:
         self._look_up_addresses = look_up_addresses or resolve_addresses
         self._port = port
         self._auto_detects = auto_detects
+        self._select_own = select_own
 
     async def find(self, zone: str) -> ZoneServers:
         """Return the zone's name servers.
@@ -98,26 +105,63 @@ class ServerFinder:
         Raises `NameServersUnknown` if they cannot be determined.
         """
         if self._configured_servers:
-            try:
-                primary = await self.find_primary()
-            except NameServersUnknown:
-                # The primary server could not be looked up. Continue with the configured name
-                # servers, and treat none of them as the primary.
-                primary = ()
-            return await self._resolve(self._configured_servers, primary, queried_server=None)
+            return _require_servers(await self._resolve_configured())
+        zone_servers = await self._find_listed(zone)
+        if self._select_own is None:
+            return zone_servers
+        return await self._select_own(zone, zone_servers)
+
+    async def find_configured(self) -> tuple[NameServer, ...]:
+        """Return the configured servers, if any. Raises `NameServersUnknown`."""
+        return (await self._resolve_configured()).servers
+
+    async def find_in_own_records(self, zone: str) -> tuple[NameServer, ...]:
+        """Return the servers in the NS records at this provider. Raises `NameServersUnknown`.
+
+        The system resolver may see another provider's copy of the zone, so unlike in `find`, it
+        does not stand in for a provider that fails.
+        """
+        if self._auto_detects:
+            return (await self._auto_detect_servers(zone)).servers
+        primary = await self.find_primary()
+        try:
+            hosts, source = await self._fetch_own_hosts(zone, primary)
+        except NameServersUnknown:
+            return ()  # The provider has no servers for this zone, such as a private hosted zone.
+        if not primary and self._get_provider_servers is None:
+            hosts = await self._name_servers(zone)
+        elif not hosts:
+            raise NameServersUnknown(f"the provider returns no name servers for {zone}")
+        return (await self._resolve([(h, self._port) for h in hosts], primary, source)).servers
+
+    async def _resolve_configured(self) -> ZoneServers:
+        try:
+            primary = await self.find_primary()
+        except NameServersUnknown:
+            # The primary server could not be looked up. Continue with the configured name servers,
+            # and treat none of them as the primary.
+            primary = ()
+        return await self._resolve(self._configured_servers, primary, queried_server=None)
+
+    async def _find_listed(self, zone: str) -> ZoneServers:
         if self._auto_detects:
             return await self._auto_detect_servers(zone)
         primary = await self.find_primary()
-        hosts: tuple[str, ...] = ()
-        source = None
-        for server in primary:
-            if hosts := await self._query_ns_hosts(server, zone):
-                source = server
-                break
-        hosts = hosts or await self._fetch_provider_servers(zone) or await self._name_servers(zone)
+        hosts, source = await self._fetch_own_hosts(zone, primary)
+        hosts = hosts or await self._name_servers(zone)
         if not hosts:
             raise NameServersUnknown(f"no name servers are known for {zone}")
-        return await self._resolve([(host, self._port) for host in sorted(hosts)], primary, source)
+        addresses = [(host, self._port) for host in sorted(hosts)]
+        return _require_servers(await self._resolve(addresses, primary, source))
+
+    async def _fetch_own_hosts(
+        self, zone: str, primary: Iterable[NameServer]
+    ) -> tuple[tuple[str, ...], NameServer | None]:
+        """Return the NS hosts at the primary or the provider, and the primary that responded."""
+        for server in primary:
+            if hosts := await self._query_ns_hosts(server, zone):
+                return hosts, server
+        return await self._fetch_provider_servers(zone), None
 
     async def _auto_detect_servers(self, zone: str) -> ZoneServers:
         """Auto-detect the servers of a zone file: its NS hosts and this machine.
@@ -203,8 +247,6 @@ class ServerFinder:
             f"{server} is skipped because at most {SERVERS_MAX} servers are queried"
             for server in list(servers.values())[SERVERS_MAX:]
         ]
-        if not selected_servers:
-            raise NameServersUnknown("; ".join(skip_reasons))
         return ZoneServers(selected_servers, tuple(skip_reasons))
 
     async def _resolve_host(self, host: str, primary: NameServer | None) -> tuple[str, ...]:
@@ -234,6 +276,12 @@ class ServerFinder:
 
     async def _query(self, server: NameServer, name: str, rtype: str) -> Records | QueryFailure:
         return await self._client.query(server, Question(name, rtype), QUERY_S_MAX)
+
+
+def _require_servers(zone_servers: ZoneServers) -> ZoneServers:
+    if not zone_servers.servers:
+        raise NameServersUnknown("; ".join(zone_servers.skip_reasons))
+    return zone_servers
 
 
 def _is_documentation_address(address: str) -> bool:

@@ -182,6 +182,27 @@ async def test_unreachable_network_is_not_blamed_on_server(
     assert result == QueryFailure("cannot be reached from here (network is unreachable)", True)
 
 
+@pytest.mark.parametrize("is_required", [False, True])
+async def test_lost_route_to_a_responding_or_required_address_counts_as_no_response(
+    nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch, is_required: bool
+) -> None:
+    async def raise_no_route(*_: object) -> None:
+        raise OSError(errno.ENETUNREACH, "Network is unreachable")
+
+    server = await ScriptedServer(lambda query: [valid_reply(query)]).start(nursery)
+    question = Question("www.example.org", "A")
+    client = DnsQueryClient(required_addresses=[(server.address, server.port)] * is_required)
+    if not is_required:
+        assert await client.query(server, question, 60) == EXPECTED_ANSWER
+    monkeypatch.setattr(dns_query, "_exchange", raise_no_route)
+    reason = "cannot be reached from here (network is unreachable)"
+    assert await client.query(server, question, 60) == QueryFailure(reason, is_unreachable=False)
+    ipv6_address = server._replace(address="2001:db8::53")
+    assert await client.query(ipv6_address, question, 60) == QueryFailure(
+        reason, is_unreachable=True
+    )
+
+
 async def test_concurrent_queries_per_server_are_limited(nursery: trio.Nursery) -> None:
     open_count, peak_count = 0, 0
     release_event = trio.Event()

@@ -4,7 +4,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -20,8 +20,11 @@ from dnslb.providers import features
 if TYPE_CHECKING:
     from dnslb.providers.zonefile.reload_verification import QuerySerials
     from dnslb.verify.dns_query import DnsQueryClient
-    from dnslb.verify.servers import ServerFinder
+    from dnslb.verify.servers import ServerFinder, ZoneServers
+    from dnslb.verify.zone_copies import ZoneCopy
 
+OtherCopies = Callable[[str], Sequence["ZoneCopy"]]
+"""Returns the copies that other providers have of a zone."""
 
 EXTERNAL_RELOAD_GRACE_S = 600.0
 """The time allowed for cron or a deployment tool to reload the name server when no reload command
@@ -29,14 +32,16 @@ is configured.
 """
 
 
-def make_verifier(config: Config, bundle: ProviderBundle, clock: Clock) -> Verifier | None:
+def make_verifier(
+    config: Config, bundle: ProviderBundle, clock: Clock, get_other_copies: OtherCopies
+) -> Verifier | None:
     """Create the verifier for the provider's name servers, or None if verification is off."""
     if config.unverified_reason(bundle.provider.capabilities) is not None:
         return None
     from dnslb.verify.periodic import DnsVerifier
     from dnslb.verify.propagation import PropagationWatcher
 
-    client, finder = make_dns_clients(config, bundle)
+    client, finder = make_dns_clients(config, bundle, get_other_copies)
     provider = bundle.raw_provider
     reloads_server = config.file is None or config.file.reload_command is not None
     reload_s = 0.0 if reloads_server else EXTERNAL_RELOAD_GRACE_S
@@ -49,7 +54,18 @@ def make_verifier(config: Config, bundle: ProviderBundle, clock: Clock) -> Verif
     return NameMappingVerifier(verifier, config.provider_name) if config.provider_name else verifier
 
 
-def make_dns_clients(config: Config, bundle: ProviderBundle) -> tuple[DnsQueryClient, ServerFinder]:
+def make_zone_copy(config: Config, bundle: ProviderBundle) -> ZoneCopy:
+    """Create the object that tells a provider's name servers from those of other providers."""
+    from dnslb.verify.zone_copies import ZoneCopy
+
+    _, finder = make_dns_clients(config, bundle)
+    own_host_pattern = config.section.own_host_pattern if config.section else ""
+    return ZoneCopy(config.provider_name, finder, own_host_pattern)
+
+
+def make_dns_clients(
+    config: Config, bundle: ProviderBundle, get_other_copies: OtherCopies = lambda zone: ()
+) -> tuple[DnsQueryClient, ServerFinder]:
     """Create the DNS query client and the name server finder for a provider."""
     from dnslb.verify.dns_query import DnsQueryClient
     from dnslb.verify.servers import ServerFinder, resolve_addresses
@@ -66,7 +82,14 @@ def make_dns_clients(config: Config, bundle: ProviderBundle) -> tuple[DnsQueryCl
                 provider_addresses = await provider.addresses(host)
         return await resolve_addresses(host) if provider_addresses is None else provider_addresses
 
-    client = DnsQueryClient(lambda: primary.signer if primary else None)
+    async def select_own(zone: str, listed: ZoneServers) -> ZoneServers:
+        if not (other_copies := get_other_copies(zone)):
+            return listed
+        return await make_zone_copy(config, bundle).select_own(zone, listed, other_copies)
+
+    # A host name in `verify-servers` matches no address, so only those written as one are required.
+    required_addresses = {(host, port) for host, port in config.verify.servers}
+    client = DnsQueryClient(lambda: primary.signer if primary else None, required_addresses)
     finder = ServerFinder(
         client,
         configured_servers=config.verify.servers,
@@ -74,6 +97,7 @@ def make_dns_clients(config: Config, bundle: ProviderBundle) -> tuple[DnsQueryCl
         provider=provider.name_servers if isinstance(provider, features.NameServers) else None,
         look_up_addresses=resolve_name_server,
         auto_detects=config.guesses_name_servers,
+        select_own=select_own,
     )
     return client, finder
 
