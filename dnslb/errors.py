@@ -79,6 +79,10 @@ class CommandRefused(DnslbError):
     """An operator command was rejected; nothing was changed."""
 
 
+class ConfirmationRequired(CommandRefused):
+    """An operator command was rejected, but would be accepted with ``--yes``."""
+
+
 class NotLeader(CommandRefused):
     """The command requires the leader, which is another member; nothing was changed."""
 

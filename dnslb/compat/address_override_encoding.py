@@ -10,7 +10,9 @@ refuse every ``clear`` command while they hold an id with a host name.
 from __future__ import annotations
 
 import re
-from dataclasses import replace
+from dataclasses import dataclass, fields, replace
+from functools import lru_cache
+from operator import attrgetter
 
 from dnslb.model.operator_commands import Override
 
@@ -44,13 +46,51 @@ def decode_subject(endpoint_id: str) -> str:
     return endpoint_id if match is None else match[1] or match[2]
 
 
-def encode_override(override: Override) -> Override:
-    return _with_endpoint(override, encode_stored_subject(override.endpoint))
+@dataclass(frozen=True, slots=True)
+class OverrideCopy(Override):
+    """The stored form of an `Override`, with the fields by which older leaders extend it."""
+
+    decided_for: tuple[str, ...] = ()
+    """The providers of its DNS name that do not inherit it; "" is an unnamed provider.
+
+    It is empty if a release before 0.4.0 stored the override.
+    """
+    address: str = ""
+    """The address, if the command named one and had no ``--lb``."""
+    covered: tuple[str, ...] = ()
+    """The load balancers that the command for ``address`` has reached so far.
+
+    Only one of the command's copies has this list, and none once later names do not inherit it.
+    """
+    first_checks: tuple[str, ...] = ()
+    """See `Coverage.first_checks`."""
+    is_stale: bool = False
+    """See `Coverage.is_doubted`."""
+
+    @classmethod
+    def of(cls, override: Override) -> OverrideCopy:
+        return override if isinstance(override, cls) else cls(*_get_common_fields(override))
+
+    def simplified(self) -> Override:
+        """Return a plain `Override` if the additional fields are unused, or else this copy."""
+        override = Override(*_get_common_fields(self))
+        return override if OverrideCopy.of(override) == self else self
 
 
-def decode_override(override: Override) -> Override:
-    return _with_endpoint(override, decode_subject(override.endpoint))
+_get_common_fields = attrgetter(*(field.name for field in fields(Override)))
 
 
-def _with_endpoint(override: Override, endpoint: str) -> Override:
-    return override if endpoint == override.endpoint else replace(override, endpoint=endpoint)
+@dataclass(frozen=True, slots=True)
+class StoredOverrides:
+    """The form of `SetOverrides` in a Raft command."""
+
+    overrides: tuple[OverrideCopy, ...]
+
+
+@lru_cache(maxsize=32_768)
+def encode_override(override: Override) -> OverrideCopy:
+    return replace(OverrideCopy.of(override), endpoint=encode_stored_subject(override.endpoint))
+
+
+def decode_override(copy: OverrideCopy) -> Override:
+    return replace(copy, endpoint=decode_subject(copy.endpoint)).simplified()

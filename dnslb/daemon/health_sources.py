@@ -163,7 +163,7 @@ class HealthSourceManager:
         """
         monitors: list[Monitor] = []
         for lb in self._settings.loadbalancers:
-            monitors += [e.monitor for e in lb.endpoints if e.matches_selector(selector)]
+            monitors += [endpoint.monitor for endpoint in lb.select(selector)]
             # Let other tasks run, since there may be thousands of load balancers.
             await trio.lowlevel.checkpoint()
         del monitors[RECHECKS_MAX:]

@@ -16,7 +16,8 @@ from typing import TypeVar
 from dnslb.decide.changes.plan import Planner
 from dnslb.decide.check_detection import CheckDetector
 from dnslb.decide.commands.command_order import accept_in_order
-from dnslb.decide.commands.operator_commands import CommandContext, build_response
+from dnslb.decide.commands.context import CommandContext
+from dnslb.decide.commands.operator_commands import build_response
 from dnslb.decide.event_loop_stalls import StallTracker
 from dnslb.decide.events_and_actions import (
     Action,
@@ -367,7 +368,7 @@ class Controller:
             self._log.on_command_refused(command, refusal, now)
             self._actions.append(RespondToCommand(event.ticket, False, str(refusal)))
             return
-        if acceptance.changes or acceptance.names_to_forget or acceptance.record:
+        if acceptance.changes_state:
             flaps = flap_history(self._balancers, now)
             commit = self._store.propose_command(event.ticket, command, acceptance, flaps, now)
             self._actions.append(commit)
@@ -404,6 +405,7 @@ class Controller:
             missing_names=self._writer.active_configuration.missing_names,
             released_names=self._released_names,
             settings=self._settings,
+            override_records=self._store.overrides.records,
         )
 
     def _on_commit_ended(self, result: CommandResult | None, now: Now) -> None:

@@ -14,7 +14,7 @@ from itertools import starmap
 
 import msgspec
 
-from dnslb.compat.address_override_encoding import decode_override, encode_override
+from dnslb.compat.address_override_encoding import OverrideCopy, decode_override, encode_override
 from dnslb.compat.stored_state import (
     StoredConfigDigests,
     StoredFlaps,
@@ -29,7 +29,7 @@ from dnslb.compat.stored_state import (
 from dnslb.errors import StoreError
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
+from dnslb.model.operator_commands import Approval, OperatorState, Pause
 from dnslb.model.state.facts import Facts
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.state.stored_state import (
@@ -122,7 +122,7 @@ class _StateDocument(msgspec.Struct, forbid_unknown_fields=True):
     clean_stop: bool
     saved_wall: float
     guard_wall: float
-    overrides: list[Override]
+    overrides: list[OverrideCopy]
     pauses: dict[str, Pause]
     approvals: dict[str, Approval]
     dropped: dict[str, Approval]

@@ -31,6 +31,9 @@ class Override:
 
     If ``endpoint`` is a site such as ``site:fra``, the override covers all endpoints there,
     including those added later. ``lb`` may then be `ANY_SCOPE`, which means all load balancers.
+    For an address or a host name, `ANY_SCOPE` means only those that get it later.
+
+    Overrides are derived from the commands' records (`dnslb.model.override_records`).
     """
 
     lb: str
@@ -43,42 +46,24 @@ class Override:
     created_wall: float
     expires_wall: float | None = None
     """When the override expires; None means never."""
-    decided_for: tuple[str, ...] = ()
-    """The providers for which it is already decided whether this override applies to them.
-
-    Any other provider of the same DNS name, such as one that is added later, inherits the override.
-    An unnamed provider is listed as "". The tuple is empty if a release before 0.4.0 stored the
-    override.
-    """
-    address: str = ""
-    """The address, if the command named one and had no ``--lb``; later names then inherit it."""
-    covered: tuple[str, ...] = ()
-    """The load balancers that the command for ``address`` has covered so far.
-
-    Only one of the command's overrides has this list, and none once it has stopped spreading.
-    """
     is_for_later_name: bool = False
     """Whether ``lb`` got the address after the command, so that no safety check included it."""
     check: str = ""
     """The id of the endpoint that a URL or port selected, if ``endpoint`` is only its address."""
     match: OverrideMatch = ""
-    """What the override matches in the current configuration (`decide.state.override_tracking`).
+    """What the override matches in the current configuration (`decide.overrides.reach`).
 
-    - "check": what ``endpoint`` names; for an address, one of ``first_checks``.
+    - "check": what ``endpoint`` names; for an address, one of the checks that it first had.
     - "address": its address, whose check has changed.
-    - "returned": its address, which may be another server after an absence, or see ``is_stale``.
+    - "returned": its address, which may be another server after an absence.
     - "nothing": no endpoint.
     - "": not determined yet; releases up to 0.4.0 do not store this field.
     """
-    first_checks: tuple[str, ...] = ()
-    """If ``endpoint`` is an address, its `LoadBalancer.checks_by_address` when it first matched."""
-    is_stale: bool = False
-    """Whether this drain or force-down matched nothing under an earlier release."""
 
     @property
     def target(self) -> str:
         """The published address or CNAME target that ``endpoint`` stands for, or else the site."""
-        return _subject_address(self.endpoint)
+        return subject_address(self.endpoint)
 
     @property
     def has_lost_check(self) -> bool:
@@ -101,7 +86,8 @@ class Override:
 
 
 @lru_cache(maxsize=32_768)
-def _subject_address(subject: str) -> str:
+def subject_address(subject: str) -> str:
+    """Return the address or CNAME target in an endpoint id, and any other subject unchanged."""
     try:
         return Endpoint.from_id(subject).address if "://" in subject else subject
     except InvalidValue:
@@ -178,7 +164,8 @@ class OperatorState:
         """The drains and force-downs, by load balancer and `Override.target`."""
         overrides_by_address: dict[tuple[str, str], list[Override]] = {}
         for key in sorted(self.overrides):
-            if (override := self.overrides[key]).kind != "force-up":
+            override = self.overrides[key]
+            if override.kind != "force-up" and override.lb != ANY_SCOPE:
                 overrides_by_address.setdefault((override.lb, override.target), []).append(override)
         return overrides_by_address
 
@@ -202,24 +189,12 @@ class CommandRecord(NamedTuple):
         return replace(state, history=(*history, self))
 
 
-def _with_overrides(state: OperatorState, table: dict[tuple[str, str], Override]) -> OperatorState:
-    """Replace the overrides, keeping `Override.covered` while any override of its command stays."""
-    for old_override in state.overrides.values():
-        if old_override.covered and table.get(old_override.key) is not old_override:
-            command = (old_override.address, old_override.created_wall, old_override.kind)
-            siblings = [o for o in table.values() if (o.address, o.created_wall, o.kind) == command]
-            if siblings and not any(o.key == old_override.key or o.covered for o in siblings):
-                successor = min(siblings, key=lambda override: override.key)
-                table[successor.key] = replace(successor, covered=old_override.covered)
-    return replace(state, overrides=table)
-
-
 @dataclass(frozen=True, slots=True)
 class SetOverrides:
     overrides: tuple[Override, ...]
 
     def apply(self, state: OperatorState) -> OperatorState:
-        return _with_overrides(state, {**state.overrides, **{o.key: o for o in self.overrides}})
+        return replace(state, overrides={**state.overrides, **{o.key: o for o in self.overrides}})
 
 
 @dataclass(frozen=True, slots=True)
@@ -227,8 +202,8 @@ class ClearOverrides:
     keys: tuple[tuple[str, str], ...]
 
     def apply(self, state: OperatorState) -> OperatorState:
-        remaining_overrides = {k: o for k, o in state.overrides.items() if k not in self.keys}
-        return _with_overrides(state, remaining_overrides)
+        keys = frozenset(self.keys)
+        return replace(state, overrides={k: o for k, o in state.overrides.items() if k not in keys})
 
 
 @dataclass(frozen=True, slots=True)

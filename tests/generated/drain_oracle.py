@@ -162,7 +162,6 @@ class DrainOracle:
             if any(
                 override.covers(balancer, entry) for entry in balancer.entries_by_server.values()
             )
-            and (balancer.name.min_published > 1 or not override.is_site)
         )
 
     def must_refuse(self, override: Override) -> bool:

@@ -24,6 +24,6 @@ def unavailable_servers(status: Status) -> dict[tuple[str, str], int]:
     tally.update(
         (override.target.removesuffix("."), override.kind)
         for override in status.operator.overrides.values()
-        if override.kind != "force-up"
+        if override.kind != "force-up" and (override.lb or override.site)
     )
     return dict.fromkeys(heapq.nsmallest(SERVERS_MAX, tally, key=lambda key: (-tally[key], key)), 1)

@@ -16,12 +16,14 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
-from dnslb.decide.commands.operator_commands import (
-    CommandContext,
+from dnslb.decide.commands.context import CommandContext
+from dnslb.decide.commands.operator_commands import validate_command
+from dnslb.decide.commands.override_commands import (
+    OVERRIDE_COMMANDS,
     affected_lbs_and_addresses,
     selects_override,
-    validate_command,
 )
+from dnslb.decide.overrides.edits import OverrideEdit
 from dnslb.decide.state.store_client import AcceptedCommand
 from dnslb.errors import CommandRefused
 from dnslb.model.command_stamp import Stamp, lease_id
@@ -30,18 +32,15 @@ from dnslb.model.election.lease import FencingToken
 from dnslb.model.names import parse_qualified_name, plain_name
 from dnslb.model.operator_commands import (
     ANY_SCOPE,
-    ClearOverrides,
     ClearPauses,
     Command,
     CommandRecord,
     OperatorState,
     RemoveSettledEntries,
     RequestDeletion,
-    SetOverrides,
     SetPause,
 )
 
-_OVERRIDE_KINDS = ("drain", "force-up", "force-down", "clear")
 _RESTORING_KINDS = ("clear", "force-up", "resume", "approve")
 """The commands that can put an address back into DNS."""
 
@@ -76,10 +75,10 @@ def accept_in_order(
     noop_effects = _effects_of_later_commands(command, stamp, effects, context, lease_id(token))
     if noop_effects and len(noop_effects) == len(effects):
         message = f"{_format(command)} is already in effect; its reason and expiry are unchanged"
-        return replace(result, changes=(), sentence=message)
-    if noop_effects and command.kind in _OVERRIDE_KINDS:
-        undo_change = SetOverrides(tuple(operator.overrides[e.lb, e.subject] for e in noop_effects))
-        result = replace(result, changes=(*result.changes, undo_change))
+        return replace(result, changes=(), override_edit=None, sentence=message)
+    if noop_effects and result.override_edit is not None:
+        edit = result.override_edit.without([(e.lb, e.subject) for e in noop_effects])
+        result = replace(result, override_edit=edit)
     record = CommandRecord(operator.revision + 1, stamp, *identity, command.by, result.held_ids)
     return replace(result, record=record)
 
@@ -150,15 +149,10 @@ def _command_effects(
 ) -> Iterator[_Effect]:
     decisions = state.approvals if command.kind == "approve" else state.dropped
     yield from (_Effect(held_id, held_id not in decisions) for held_id in accepted_command.held_ids)
+    if accepted_command.override_edit is not None:
+        yield from _override_effects(accepted_command.override_edit, state)
     for change in accepted_command.changes:
         match change:
-            case SetOverrides(overrides):
-                for override in overrides:
-                    prev = state.overrides.get(override.key)
-                    is_change = prev is None or prev.kind != override.kind
-                    yield _Effect(override.endpoint, is_change, override.lb)
-            case ClearOverrides(keys):
-                yield from (_Effect(subject, True, lb) for lb, subject in keys)
             case SetPause(pause):
                 yield _Effect(pause.scope, pause.scope not in state.pauses)
             case ClearPauses(subjects) | RemoveSettledEntries(names=subjects):
@@ -169,14 +163,26 @@ def _command_effects(
                 pass
 
 
+def _override_effects(edit: OverrideEdit, state: OperatorState) -> Iterator[_Effect]:
+    for override in edit.record.overrides() if edit.record else ():
+        previous = state.overrides.get(override.key)
+        is_change = previous is None or previous.kind != override.kind
+        yield _Effect(override.endpoint, is_change, override.lb)
+    for lb, subject in edit.ended_keys:
+        # A drain of an address takes over the later names, and so ends nothing there.
+        is_taken_over = lb == ANY_SCOPE and edit.record and edit.record.reaches_later_names
+        if (lb, subject) in state.overrides and not is_taken_over:
+            yield _Effect(subject, True, lb)
+
+
 def _covers(
     record: CommandRecord, command: Command, effect: _Effect, context: CommandContext
 ) -> bool:
     """Return whether ``record`` decided the entry that ``command`` would set or remove."""
     if command.kind in ("approve", "drop"):
         return effect.subject in record.held_ids
-    if command.kind in _OVERRIDE_KINDS:
-        return record.kind in _OVERRIDE_KINDS and selects_override(
+    if command.kind in OVERRIDE_COMMANDS:
+        return record.kind in OVERRIDE_COMMANDS and selects_override(
             record.subjects[0], record.lb, (effect.lb, effect.subject), context
         )
     if record.kind not in (("release",) if command.kind == "release" else ("pause", "resume")):

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 
 from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import OperatorState, Override, Pause
+from dnslb.model.override_records import OverrideRecord
 
 CLOCK_TRUST_DELAY_S = 60.0
 """The wall clock is trusted this many seconds after startup or after its last step."""
@@ -23,10 +24,7 @@ _TOLERANCE_S = 1.0
 
 OverrideOrPause = Override | Pause
 _ValidityPeriod = tuple[float, float]
-"""The creation and expiry time of an override.
-
-Copies of the override that other providers inherited have the same pair.
-"""
+"""The creation and expiry time, which all overrides of one command share."""
 
 
 class OverrideExpiryTracker:
@@ -71,7 +69,7 @@ class OverrideExpiryTracker:
             duration_s = remaining_s if 0 < remaining_s < lifetime_s else lifetime_s
             self._expires_boot[created_wall, expires_wall] = now.boot + duration_s - _TOLERANCE_S
 
-    def remaining_s(self, entry: OverrideOrPause, now: Now) -> float | None:
+    def remaining_s(self, entry: OverrideOrPause | OverrideRecord, now: Now) -> float | None:
         """Return the seconds until an override or pause expires, or None if it never does."""
         if entry.expires_wall is None:
             return None

@@ -14,10 +14,9 @@ from msgspec import UNSET
 
 from dnslb.decide.events_and_actions import Action, Commit
 from dnslb.decide.guard.withdrawal_guard import APPROVAL_TTL_S, WithdrawalGuard
-from dnslb.decide.state.later_name_overrides import overrides_for_later_names
-from dnslb.decide.state.new_provider_overrides import inherited_overrides
+from dnslb.decide.overrides.edits import OverrideEdit
+from dnslb.decide.overrides.ledger import OverrideLedger
 from dnslb.decide.state.override_expiry import OverrideExpiryTracker
-from dnslb.decide.state.override_tracking import rematched_overrides
 from dnslb.decide.state.record_attributes import RecordMetadata
 from dnslb.decide.state.undeclared_names import UndeclaredNames
 from dnslb.decide.zones.failure_backoff import RetryBackoff
@@ -29,15 +28,12 @@ from dnslb.model.dns.records import RecordAttributes, RRset, RRsetKey
 from dnslb.model.names import lookup_by_zone, plain_name
 from dnslb.model.operator_commands import (
     Approve,
-    ClearOverrides,
     ClearPauses,
     Command,
     CommandRecord,
     OperatorState,
-    Override,
     RemoveSettledEntries,
     RequestDeletion,
-    SetOverrides,
 )
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.facts import Facts
@@ -419,6 +415,13 @@ class AcceptedCommand:
     """The held changes that the command approves or rejects."""
     record: CommandRecord | None = None
     """The entry for the command history, which is committed with ``changes``."""
+    override_edit: OverrideEdit | None = None
+    """What a drain, force or clear does to the override records; committed with ``changes``."""
+
+    @property
+    def changes_state(self) -> bool:
+        """Whether the command must be committed before it takes effect."""
+        return bool(self.changes or self.names_to_forget or self.record or self.override_edit)
 
 
 class CommandResult(NamedTuple):
@@ -464,9 +467,7 @@ class StoreClient:
         self.expiry = OverrideExpiryTracker()
         self.undeclared = UndeclaredNames(self.expiry)
         self._settings = Settings()
-        # The overrides that new providers and names inherit, and those whose `Override.match` has
-        # changed, until they are stored.
-        self._inherited: tuple[Override, ...] = ()
+        self.overrides = OverrideLedger()
         self.is_loaded = False
         # Why the last commit failed, or None; only relevant on the lease holder.
         self.error: str | None = None
@@ -501,7 +502,7 @@ class StoreClient:
         """The overrides, pauses and approvals that are currently in effect.
 
         This can be ahead of the stored state in two ways: it omits approvals that a write has
-        already used, and it includes the overrides that a newly added provider or name inherits.
+        already used, and its overrides are those that the records cover in the current settings.
         """
         return self._operator
 
@@ -535,26 +536,14 @@ class StoreClient:
         return (not local_digest or active_digest in ("", local_digest)) and self._settings.is_valid
 
     def _set_state(self, state: StoredState) -> None:
-        old_state, self._state = self._state, state
-        old_overrides, new_overrides = old_state.operator.overrides, state.operator.overrides
-        if new_overrides is not old_overrides and new_overrides != old_overrides:
-            self._update_inherited_overrides()
+        self._state = state
+        if not self.overrides.is_based_on(state):
+            self.overrides.update(state, self._settings, self.decisions.owned_names())
         operator = state.operator
-        if self._inherited:
-            operator = SetOverrides(self._inherited).apply(operator)
+        if self.overrides.in_effect or operator.overrides:
+            operator = replace(operator, overrides=self.overrides.in_effect)
         cleanup = RemoveSettledEntries(tuple(self._consumed_ids), tuple(self._finished_deletions))
         self._operator = cleanup.apply(operator) if cleanup != RemoveSettledEntries() else operator
-
-    def _update_inherited_overrides(self) -> None:
-        overrides = self._state.operator.overrides
-        self._inherited = ()
-        if overrides:
-            copies = inherited_overrides(overrides, self._settings, self.decisions.owned_names())
-            by_key = {override.key: override for override in copies}
-            later_name_copies = overrides_for_later_names({**overrides, **by_key}, self._settings)
-            by_key |= {override.key: override for override in later_name_copies}
-            updates = rematched_overrides({**overrides, **by_key}, self._settings)
-            self._inherited = tuple((by_key | {update.key: update for update in updates}).values())
 
     def load(self, state: StoredState, guard_age_s: float, now: Now, force: bool) -> None:
         """Use a state that was loaded from the state store.
@@ -573,15 +562,16 @@ class StoreClient:
         self.is_loaded = True
 
     def use_settings(self, settings: Settings) -> set[str]:
-        """Determine which overrides newly configured providers inherit, and return the affected
-        load balancers.
+        """Match the overrides with the settings, and return the affected load balancers.
 
         Call this after the settings have changed, and after a state was loaded.
         """
-        old_copies, self._settings = self._inherited, settings
-        self._update_inherited_overrides()
+        self._settings = settings
+        old_overrides = set(self.overrides.in_effect.values())
+        self.overrides.update(self._state, settings, self.decisions.owned_names())
         self._set_state(self._state)
-        return {override.lb for override in set(old_copies).symmetric_difference(self._inherited)}
+        changed_overrides = old_overrides.symmetric_difference(self.overrides.in_effect.values())
+        return {override.lb for override in changed_overrides}
 
     def guard_age_s(self, now: Now) -> float:
         """Return the seconds since the stored copy of the withdrawal guard's state was taken."""
@@ -661,10 +651,8 @@ class StoreClient:
         ``flaps`` is read only if the command releases a name.
         """
         changes = (*accepted.changes, accepted.record) if accepted.record else accepted.changes
-        if self._inherited and self._pending_cleanup is None and not self._pending_commands:
-            # Store the inherited overrides first. Otherwise an override that this command clears
-            # would be inherited again.
-            changes = (SetOverrides(self._inherited), *changes)
+        if accepted.override_edit is not None:
+            changes = (*self.overrides.changes_for_command(accepted.override_edit), *changes)
         if accepted.names_to_forget:
             keys = [key for key in self.decisions.owned if key.name in accepted.names_to_forget]
             guard_state = self.decisions.guard.to_stored(dict(flaps), now)
@@ -813,19 +801,15 @@ class StoreClient:
     def propose_cleanup(self, lapsed_ids: Iterable[str], now: Now) -> list[Action]:
         """Return a housekeeping commit for the state store, or [] if none is needed now.
 
-        The commit stores the inherited overrides, and removes the overrides,
+        The commit stores what the overrides newly cover, and removes the overrides,
         pauses, approvals and deletion requests that have expired or been carried out. It also
         removes the rejections in ``lapsed_ids``, whose changes are no longer held.
         """
         if not self._can_clean_up(now):
             return []
         decisions, operator = self.decisions, self._state.operator
-        changes: list[StateChange] = []
-        if self._inherited:
-            changes.append(SetOverrides(self._inherited))
         get_left_s = self.expiry.remaining_s
-        if keys := tuple(k for k, o in self._operator.overrides.items() if get_left_s(o, now) == 0):
-            changes.append(ClearOverrides(keys))
+        changes = list(self.overrides.housekeeping(lambda record: get_left_s(record, now) == 0))
         if scopes := tuple(s for s, p in operator.pauses.items() if get_left_s(p, now) == 0):
             changes.append(ClearPauses(scopes))
         self._consumed_ids &= operator.approvals.keys() | operator.dropped.keys()

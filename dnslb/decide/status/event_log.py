@@ -149,6 +149,6 @@ class EventLog:
         text = f"{command.by} ran {command.kind}: {acceptance.sentence}"
         # A short outcome already names the command, unless there was nothing to do.
         is_short = command.kind not in ("release", "learn") and "; " not in acceptance.sentence
-        if is_short and (acceptance.changes or acceptance.reread_zones):
+        if is_short and (acceptance.changes or acceptance.override_edit or acceptance.reread_zones):
             text = f"{acceptance.sentence} (by {command.by})"
         self.log("command", text, now, reason=command.reason, by=command.by)

@@ -11,10 +11,10 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
+from dnslb.compat.address_override_encoding import OverrideCopy
 from dnslb.errors import LocalError
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.operator_commands import Override
 from dnslb.model.state.facts import RecordFacts
 from dnslb.model.views.status import ChangeView, LoadBalancerState, Severity, StatusAlert
 
@@ -182,7 +182,7 @@ class EndpointLine(NamedTuple):
     published: bool
     flaps: int
     reason: str
-    override: Override | None = None
+    override: OverrideCopy | None = None
 
 
 class LoadBalancerLine(JournalLine, tag="lb"):

@@ -102,7 +102,7 @@ class OutputWriter:
                 endpoint_view.published,
                 endpoint_view.flap_count,
                 endpoint_view.reason,
-                endpoint_view.override and encode_override(endpoint_view.override),
+                encode_override(endpoint_view.override) if endpoint_view.override else None,
             )
             for endpoint_view in view.endpoints
         }

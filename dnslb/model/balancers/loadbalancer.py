@@ -22,6 +22,7 @@ from dnslb.model.checks.monitor import HTTP_PORTS, Monitor, to_address, to_host
 from dnslb.model.checks.service_protocols import Role
 from dnslb.model.cname import ADDRESS_RTYPES, CNAME, CnameCheck, is_cname_target, to_target
 from dnslb.model.fingerprint import fingerprint_fields
+from dnslb.model.grouping import group_pairs
 from dnslb.model.names import parse_qualified_name, plain_name
 
 AllDownPolicy = Literal["keep", "all", "fallback", "none"]
@@ -330,6 +331,8 @@ class LoadBalancer:
     """For a discovered name or its template, the `table_key` of its ``[discover]`` table."""
     declared_by: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     """For a discovered name, each declaring object ("" for a file) with its source."""
+    host_names: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    """Each host name that was resolved, with its final dot, and an address that it yielded."""
 
     def __post_init__(self) -> None:
         if parse_qualified_name(self.name) != self.name:
@@ -372,6 +375,22 @@ class LoadBalancer:
     def addresses(self) -> tuple[str, ...]:
         """The distinct addresses of the endpoints, in configuration order."""
         return tuple(dict.fromkeys(endpoint.address for endpoint in self.endpoints))
+
+    @cached_property
+    def addresses_by_host(self) -> dict[str, list[str]]:
+        """The addresses of each host name in ``host_names``."""
+        return group_pairs(self.host_names)
+
+    def endpoints_of_server(self, server: str) -> list[Endpoint]:
+        """Return the endpoints that publish this address, or an address of this host name."""
+        addresses = {server, *self.addresses_by_host.get(server, ())}
+        return [endpoint for endpoint in self.endpoints if endpoint.address in addresses]
+
+    def select(self, selector: str) -> list[Endpoint]:
+        """Return the endpoints that the normalized argument of an operator command selects."""
+        if selector in self.addresses_by_host:
+            return self.endpoints_of_server(selector)
+        return [endpoint for endpoint in self.endpoints if endpoint.matches_selector(selector)]
 
     @property
     def written_endpoints(self) -> tuple[Endpoint, ...]:

@@ -119,6 +119,7 @@ def _add_discovered(
         first_by_address.setdefault(static_endpoint.address, static_endpoint)
     check_keys = {(endpoint.monitor, endpoint.address) for endpoint in lb.endpoints}
     cordoned_node_by_ip: dict[str, str] = {}
+    host_names: dict[tuple[str, str], None] = {}
     missing_sources: list[EndpointSource] = []
     limit = address_limit(lb.places)
     for index, source in enumerate(lb.sources):
@@ -131,6 +132,8 @@ def _add_discovered(
         for target, endpoint in by_target.items():
             if node := target.cordoned_node:
                 cordoned_node_by_ip[target.dns_value] = node
+            if endpoint and target.name and (host := address_of(target.name, CNAME)):
+                host_names[host, endpoint.address] = None
             if endpoint is None or (endpoint.monitor, endpoint.address) in check_keys:
                 continue
             if endpoint.address not in first_by_address and len(first_by_address) >= limit:
@@ -149,6 +152,7 @@ def _add_discovered(
         found=all_endpoints[len(lb.endpoints) :],
         missing=tuple(missing_sources),
         cordoned=tuple(pair for pair in cordoned_node_by_ip.items() if pair[0] in first_by_address),
+        host_names=tuple(pair for pair in host_names if pair[1] in first_by_address),
     )
 
 

@@ -24,6 +24,7 @@ from dnslb.model.balancers.provider_suffix_rules import HolderMap, zone_holders
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.dns.records import Capabilities
 from dnslb.model.fingerprint import fingerprint_fields
+from dnslb.model.grouping import group_by
 from dnslb.model.names import lookup_by_zone, plain_name, provider_of, qualify_name
 
 # Import these only for type checking, so that `dnslb check` does not load msgspec.
@@ -210,6 +211,11 @@ class Settings:
     @cached_property
     def by_name(self) -> dict[str, LoadBalancer]:
         return {lb.name: lb for lb in self.loadbalancers}
+
+    @cached_property
+    def lbs_by_dns_name(self) -> Mapping[str, list[LoadBalancer]]:
+        """The load balancers of each name in DNS: one for each of its providers."""
+        return group_by(self.loadbalancers, lambda lb: plain_name(lb.name))
 
     @cached_property
     def loadbalancers_by_monitor(self) -> Mapping[Monitor, list[LoadBalancer]]:

@@ -17,12 +17,16 @@ from typing import Any
 
 from msgspec import Struct, structs
 
+from dnslb.model.override_records import OverrideRecord
+
 
 class Facts(Struct, frozen=True, omit_defaults=True):
     """One table per kind of fact. The field names are stored, and must not change."""
 
     active_names: Mapping[str, bool] = {}
     """With a Lease, the names and ``[discover]`` tables that a leader has had in its file."""
+    overrides: Mapping[str, OverrideRecord] = {}
+    """The drains and forces, one row per command. Older releases read `OperatorState.overrides`."""
 
     def table(self, name: str) -> Mapping[str, Any]:
         """Return the table with this field name."""

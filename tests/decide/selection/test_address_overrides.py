@@ -131,7 +131,7 @@ def test_later_force_up_replaces_the_drain_of_an_earlier_check(subject: str) -> 
     response = reload(sim, www_lb(NEW_URL)).command("force-up", subject)
     assert "this replaces the drain by kim" in response.sentence
     assert vote_and_settle(sim, IP_2).dns(WWW) == (IP_1, IP_2)
-    assert list(sim.state.operator.overrides) == [(WWW, NEW_URL)]
+    assert [key for key in sim.state.operator.overrides if key[0] == WWW] == [(WWW, NEW_URL)]
 
 
 def test_drain_of_a_removed_check_beats_the_force_up_of_another_check() -> None:

@@ -54,9 +54,8 @@ def test_second_drain_extends_the_expiry_of_the_first() -> None:
     start_wall = sim.now.wall
     assert sim.command("drain", A, expires_wall=start_wall + 60).ok
     assert sim.command("drain", f"tcp://{A}:80", lb=WWW, expires_wall=start_wall + 600).ok
-    assert [override.expires_wall for override in sim.state.operator.overrides.values()] == [
-        start_wall + 600
-    ]
+    expiries = {o.lb: o.expires_wall for o in sim.state.operator.overrides.values()}
+    assert expiries == {WWW: start_wall + 600, "": start_wall + 60}, "later names keep the first"
     for wait_s, addresses in ((100, (B,)), (600, (A, B))):
         sim.wait(wait_s)
         assert sim.dns(WWW) == addresses

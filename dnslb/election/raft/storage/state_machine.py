@@ -16,6 +16,7 @@ import msgspec
 import trio
 
 from dnslb.compat.address_override_encoding import (
+    StoredOverrides,
     decode_override,
     decode_subject,
     encode_override,
@@ -115,7 +116,7 @@ class CommandPart(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 
 ReplicatedChange = StateChange | RecordMarkers | DecisionStep | CommandPart | FactsUpdate
 
-_WireChange = ReplicatedChange | StoredDecisions | StoredSettlement
+_WireChange = ReplicatedChange | StoredDecisions | StoredOverrides | StoredSettlement
 _TYPES: dict[str, type[_WireChange]] = {
     "approve": Approve,
     "clear-overrides": ClearOverrides,
@@ -127,7 +128,7 @@ _TYPES: dict[str, type[_WireChange]] = {
     "incidents": RecordIncidents,
     "found": RecordDiscovered,
     "markers": RecordMarkers,
-    "overrides": SetOverrides,
+    "overrides": StoredOverrides,
     "part": CommandPart,
     "pause": SetPause,
     "put-in-force": ActivateConfig,
@@ -194,7 +195,7 @@ def _encode_change(change: ReplicatedChange) -> _WireChange:
         case FactsUpdate():
             return StoredSettlement(facts=change)
         case SetOverrides():
-            return SetOverrides(tuple(map(encode_override, change.overrides)))
+            return StoredOverrides(tuple(map(encode_override, change.overrides)))
         case ClearOverrides():
             keys = tuple((lb, encode_stored_subject(subject)) for lb, subject in change.keys)
             return ClearOverrides(keys)
@@ -220,7 +221,7 @@ def _decode_change(change: _WireChange) -> tuple[ReplicatedChange, ...]:
         case StoredSettlement():
             settlement = RemoveSettledEntries(change.held_ids, change.names)
             return (change.command or change.facts or settlement,)
-        case SetOverrides():
+        case StoredOverrides():
             return (SetOverrides(tuple(map(decode_override, change.overrides))),)
         case ClearOverrides():
             return (ClearOverrides(tuple((lb, decode_subject(key)) for lb, key in change.keys)),)

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from dnslb.control.serializers import active_command_messages
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.balancers.loadbalancer import LoadBalancer
@@ -137,3 +138,34 @@ def test_inherited_drain_expires_with_the_original() -> None:
     sim.wait(100)
     assert sim.dns(LB_B.name) == (IP_1, IP_2)
     assert not sim.state.operator.overrides
+
+
+@pytest.mark.parametrize("narrow_kind", ["clear", "force-up", "force-down"])
+def test_command_for_the_only_name_leaves_later_names_covered(narrow_kind: CommandKind) -> None:
+    sim = start_sim(LB_A)
+    assert sim.command("drain", IP_2).ok
+    assert sim.command(narrow_kind, IP_2, lb=LB_A.name).ok
+    assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1,)
+    assert (IP_2 in sim.dns(LB_A.name)) == (narrow_kind != "force-down")
+
+
+def test_drain_that_covers_only_later_names_is_reported_listed_and_cleared() -> None:
+    sim = start_sim(LB_A)
+    sim.command("drain", IP_2)
+    assert sim.command("clear", IP_2, lb=LB_A.name).sentence.endswith(
+        f"still applies to names that get it later. To end that, run dnslbctl clear {IP_2}"
+    )
+    (row,) = active_command_messages(vote_and_wait(sim).status)
+    assert (row["subject"], row["lb"]) == (IP_2, None)
+    assert sim.command("clear", IP_2).ok
+    assert not sim.state.operator.overrides
+    assert not sim.state.facts.overrides
+    assert reload(sim, LB_A, LB_B).dns(LB_B.name) == (IP_1, IP_2)
+
+
+def test_command_is_stored_once_however_many_names_it_covers() -> None:
+    sim = start_sim(LB_A, LB_B)
+    sim.command("drain", IP_2)
+    (record,) = reload(sim, LB_A, LB_B, LB_C).state.facts.overrides.values()
+    assert (record.kind, record.selector, record.lb) == ("drain", IP_2, "")
+    assert [coverage.is_inherited for coverage in record.covered] == [False, False, True]

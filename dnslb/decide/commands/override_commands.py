@@ -1,0 +1,386 @@
+"""Validates ``drain``, ``force-up``, ``force-down`` and ``clear``, and words their responses."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from dnslb.advice.cordons import uncordon_advice
+from dnslb.api.text import is_or_are, join_limited, plural
+from dnslb.compat.address_override_encoding import encode_subject
+from dnslb.decide.commands.context import (
+    CommandContext,
+    expiry_suffix,
+    require_one_argument,
+    require_reason,
+    resolve_load_balancers,
+)
+from dnslb.decide.commands.drain_safety import (
+    DrainedAddresses,
+    check_endpoint_drain,
+    check_site_drain,
+)
+from dnslb.decide.overrides.edits import OverrideEdit
+from dnslb.decide.overrides.reach import override_key, with_coverage
+from dnslb.decide.selection.balancer import Balancer
+from dnslb.decide.selection.overrides import find_override
+from dnslb.decide.state.store_client import AcceptedCommand
+from dnslb.decide.status import explanations
+from dnslb.errors import CommandRefused
+from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
+from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.balancers.site_names import site_in
+from dnslb.model.current_time import Now
+from dnslb.model.grouping import group_pairs
+from dnslb.model.names import parse_qualified_name
+from dnslb.model.operator_commands import (
+    ANY_SCOPE,
+    Command,
+    Cordon,
+    Override,
+    OverrideKind,
+    subject_address,
+)
+from dnslb.model.override_records import Coverage, OverrideKey, OverrideRecord
+
+OVERRIDE_COMMANDS = ("drain", "force-up", "force-down", "clear")
+_OVERRIDES_MAX = 20_000
+Target = tuple[Balancer, Endpoint]
+
+
+# ------------------------------------------------------------------------- what a command selects
+
+
+def _selector_of(command: Command) -> str:
+    return normalize_selector(require_one_argument(command, "exactly one endpoint"))
+
+
+def _resolve_endpoints(
+    command: Command, context: CommandContext, *, with_former: bool = False
+) -> list[Target]:
+    """Return the endpoints that the command names, in all load balancers or in that of ``--lb``.
+
+    The configured endpoints come first; ``with_former`` adds the `_former_endpoints`.
+    """
+    selector = _selector_of(command)
+    lbs = context.balancers
+    if command.lb is not None:
+        lbs = {name: lbs[name] for name in resolve_load_balancers(command.lb, context)}
+    targets = [(b, endpoint) for _, b in sorted(lbs.items()) for endpoint in b.lb.select(selector)]
+    if with_former:
+        targets += [(b, e) for b, e in _former_endpoints(selector, context) if b.lb.name in lbs]
+    if targets:
+        return targets
+    scope_note = f" in {command.lb}" if command.lb else ""
+    hint = "see dnslbctl endpoints"
+    names = (key.name for key, rrset in context.own_rrsets.items() if selector in rrset.newest)
+    if former_lb := min((name for name in names if name not in context.balancers), default=""):
+        hint = f"it is still in DNS for {explanations.describe_released_name(former_lb)}"
+    raise CommandRefused(f"no endpoint{scope_note} matches {command.subjects[0]}; {hint}")
+
+
+def _former_endpoints(selector: str, context: CommandContext) -> Iterator[Target]:
+    """Yield the endpoints that ``selector`` no longer matches in the configuration, but selects.
+
+    They have a drain or force-down, which a repeated command renews, or their address is in DNS.
+    """
+    if site_in(selector) is None:
+        removed = ((b, endpoint) for b in context.balancers.values() for endpoint in b.lb.removed)
+        yield from ((b, endpoint) for b, endpoint in removed if endpoint.matches_selector(selector))
+    for record in context.override_records:
+        for coverage in record.covered if record.kind != "force-up" else ():
+            balancer = context.balancers.get(coverage.lb)
+            if balancer is None or site_in(coverage.subject) is not None:
+                continue
+            is_repeated = record.selector == selector
+            if is_repeated:
+                yield from ((balancer, e) for e in _configured_endpoints(context, coverage.key))
+            if coverage.check and balancer.lb.policy.is_cname:
+                endpoint = Endpoint.from_id(coverage.check)
+            elif coverage.match != "check":
+                endpoint = Endpoint.from_id(encode_subject(coverage.subject))
+            else:
+                continue
+            if is_repeated or endpoint.matches_selector(selector):
+                yield balancer, endpoint
+
+
+def _configured_endpoints(context: CommandContext, key: OverrideKey) -> list[Endpoint]:
+    name, subject = key
+    endpoints = context.balancers[name].lb.endpoints if name in context.balancers else ()
+    return [endpoint for endpoint in endpoints if subject in (endpoint.id, endpoint.address)]
+
+
+def _selects_key(selector: str, key: OverrideKey, context: CommandContext) -> bool:
+    """Return whether ``selector`` names the endpoint, address or site of an override."""
+    name, subject = key
+    if site_in(selector) is not None or site_in(subject) is not None:
+        return selector == subject
+    lb = context.settings.by_name.get(name)
+    if lb and subject_address(subject) in lb.addresses_by_host.get(selector, ()):
+        return True
+    endpoints = _configured_endpoints(context, key) or [Endpoint.from_id(encode_subject(subject))]
+    if (override := context.operator.overrides.get(key)) and override.check:
+        endpoints.append(Endpoint.from_id(override.check))
+    return any(endpoint.matches_selector(selector) for endpoint in endpoints)
+
+
+def _is_in_scope(name: str, lb: str | None, context: CommandContext) -> bool:
+    """Return whether a command's ``--lb`` includes the load balancer ``name``."""
+    return lb is None or bool(context.resolve_names(parse_qualified_name(lb), [name]))
+
+
+def selects_override(
+    selector: str, lb: str | None, key: OverrideKey, context: CommandContext
+) -> bool:
+    """Return whether a command's endpoint or site and its ``--lb`` select the override ``key``."""
+    selector = normalize_selector(selector)
+    return _is_in_scope(key[0], lb, context) and _selects_key(selector, key, context)
+
+
+def affected_lbs_and_addresses(
+    command: Command, context: CommandContext
+) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the load balancers and addresses that an endpoint command names."""
+    if command.kind in OVERRIDE_COMMANDS:
+        with contextlib.suppress(CommandRefused):
+            return _names_and_addresses(_resolve_endpoints(command, context, with_former=True))
+    return (), ()
+
+
+def _names_and_addresses(targets: list[Target]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    lbs = tuple(dict.fromkeys(balancer.lb.name for balancer, _ in targets))
+    return lbs, tuple(dict.fromkeys(endpoint.address for _, endpoint in targets))
+
+
+def _addresses_by_balancer(targets: list[Target]) -> DrainedAddresses:
+    groups = group_pairs((balancer, endpoint.address) for balancer, endpoint in targets)
+    return [(balancer, frozenset(addresses)) for balancer, addresses in groups.items()]
+
+
+# ---------------------------------------------------------------------------------- drain and force
+
+
+def set_overrides(
+    command: Command, kind: OverrideKind, context: CommandContext, now: Now
+) -> AcceptedCommand:
+    """Accept a drain or force, or raise `CommandRefused`."""
+    reason = require_reason(command)
+    targets = _resolve_endpoints(command, context, with_former=kind != "force-up")
+    scope = ANY_SCOPE if command.lb is None else parse_qualified_name(command.lb)
+    record = OverrideRecord(
+        kind, _selector_of(command), scope, reason, command.by, now.wall, command.expires_wall
+    )
+    if record.site is None:
+        edit, message = _override_endpoints(record, command, targets, context)
+    else:
+        edit, message = _override_site(record, command, targets, context)
+    return AcceptedCommand((), message, *_names_and_addresses(targets), override_edit=edit)
+
+
+def _override_endpoints(
+    record: OverrideRecord, command: Command, targets: list[Target], context: CommandContext
+) -> tuple[OverrideEdit, str]:
+    if len(context.operator.overrides) + len(targets) > _OVERRIDES_MAX:
+        raise CommandRefused(f"too many overrides (limit {_OVERRIDES_MAX}); clear some first")
+    if record.kind == "drain":
+        drains = _addresses_by_balancer(targets)
+        check_endpoint_drain(drains, context.settings, is_confirmed=command.insist)
+    selector = record.selector
+    # Where the key lacks the selected check, keep it for a `clear` after that check is gone.
+    checks = {(b.lb.name, e.address): e.id for b, e in targets if e.address != selector}
+    keys = dict.fromkeys(override_key(balancer.lb, endpoint) for balancer, endpoint in targets)
+    covered = [Coverage(*key, check=checks.get(key, "")) for key in keys]
+    record = with_coverage(record, covered, context.settings)
+    replaced = _drains_of_lost_checks(targets, context) if record.kind == "force-up" else []
+    replaced = [override for override in replaced if override.key not in keys]
+    ended_keys = [override.key for override in replaced]
+    is_for_server = any(
+        e.address == selector or selector in b.lb.addresses_by_host for b, e in targets
+    )
+    if is_for_server and command.lb is None:
+        ended_keys.append((ANY_SCOPE, selector))
+        record = replace(record, reaches_later_names=record.kind != "force-up")
+    labels = _label_endpoints(keys, context)
+    message = f"{join_limited(labels)} {is_or_are(labels)} {_describe_outcome(record, command)}"
+    message += _replacement_suffix(record, context, replaced)
+    return OverrideEdit(record, tuple(ended_keys)), message
+
+
+def _drains_of_lost_checks(targets: list[Target], context: CommandContext) -> list[Override]:
+    """Return the drains and force-downs that these endpoints have through their address."""
+    return [
+        override
+        for balancer, endpoint in targets
+        for override in context.operator.by_address.get((balancer.lb.name, endpoint.address), ())
+        if override.has_lost_check or override.endpoint == override.target
+    ]
+
+
+def _override_site(
+    record: OverrideRecord, command: Command, targets: list[Target], context: CommandContext
+) -> tuple[OverrideEdit, str]:
+    """Create one override for all endpoints of a site, including those configured later."""
+    drains = _addresses_by_balancer(targets)
+    if record.kind == "drain" and not command.insist:
+        check_site_drain(drains)
+    lbs = [] if command.lb is None else [balancer.lb.name for balancer, _ in drains]
+    covered = [Coverage(lb, record.selector) for lb in lbs or [ANY_SCOPE]]
+    record = with_coverage(record, covered, context.settings)
+    size_text = f"{plural(len(targets), 'endpoint')} in {plural(len(drains), 'load balancer')}"
+    scope_note = f" in {join_limited(lbs)}" if lbs else ""
+    message = (
+        f"site {record.site}{scope_note} ({size_text}) is {_describe_outcome(record, command)}"
+    )
+    message += _replacement_suffix(record, context, [])
+    kept_lbs = [b.lb.name for b, addresses in drains if b.healthy and b.healthy <= addresses]
+    if record.kind == "drain" and kept_lbs:
+        message += f"; its addresses stay in DNS for {join_limited(kept_lbs)} as a last resort"
+    return OverrideEdit(record), message
+
+
+def _describe_outcome(record: OverrideRecord, command: Command) -> str:
+    return f"{explanations.OVERRIDE_PARTICIPLES[record.kind]}{expiry_suffix(command)}"
+
+
+def _label_endpoints(keys: Iterable[OverrideKey], context: CommandContext) -> list[str]:
+    """Return ``ENDPOINT in NAME and NAME`` for each endpoint in these override keys."""
+    lbs_by_label = group_pairs(
+        (context.settings.display_name(lb, subject), lb or "names that get it later")
+        for lb, subject in keys
+    )
+    return [
+        f"{label} in {' and '.join(lbs) if len(lbs) == 2 else join_limited(lbs)}"
+        for label, lbs in lbs_by_label.items()
+    ]
+
+
+def _replacement_suffix(
+    record: OverrideRecord, context: CommandContext, replaced: list[Override]
+) -> str:
+    """Return a note if a command replaces an override of another kind, or adds or ends an expiry.
+
+    ``replaced`` has the overrides that it replaces under other keys.
+    """
+    same_keys = (context.operator.overrides.get(coverage.key) for coverage in record.covered)
+    for previous in (*replaced, *filter(None, same_keys)):
+        is_expiry_toggled = (previous.expires_wall is None) != (record.expires_wall is None)
+        if previous.kind != record.kind or is_expiry_toggled:
+            expiry = "had no expiry"
+            if previous.expires_wall is not None:
+                expiry = f"would have expired at {explanations.format_time(previous.expires_wall)}"
+            return f"; this replaces the {previous.kind} by {previous.by}, which {expiry}"
+    return ""
+
+
+# -------------------------------------------------------------------------------------------- clear
+
+
+def clear_overrides(command: Command, context: CommandContext) -> AcceptedCommand:
+    """Accept a clear, also of an endpoint that is gone, or raise `CommandRefused`."""
+    selector = _selector_of(command)
+    keys = _keys_to_clear(selector, command, context)
+    if site_in(selector) is not None:
+        return _clear_site(keys, command, context) if keys else _accept_noop_clear(command, context)
+    if not (keys := keys or _keys_through_new_check(command, context)):
+        return _accept_noop_clear(command, context)
+    later_names_keys = [(ANY_SCOPE, selector)] if command.lb is None else []
+    edit = OverrideEdit(None, tuple(dict.fromkeys((*keys, *later_names_keys))))
+    labels_text = join_limited(_label_endpoints(keys, context))
+    message = f"{'override' if len(keys) == 1 else 'overrides'} cleared for {labels_text}"
+    message += _later_names_suffix(edit, context)
+    name_keys = [key for key in keys if key[0] != ANY_SCOPE]
+    lbs = tuple(dict.fromkeys(name for name, _ in name_keys))
+    addresses = tuple(dict.fromkeys(subject_address(subject) for _, subject in name_keys))
+    return AcceptedCommand((), message, lbs, addresses, override_edit=edit)
+
+
+def _keys_to_clear(selector: str, command: Command, context: CommandContext) -> list[OverrideKey]:
+    """Return the overrides that ``selector`` names, or that a command with the same words set."""
+    same_records = (record for record in context.override_records if record.selector == selector)
+    own_keys = {c.key for r in same_records for c in r.covered if not r.has_left_site(c)}
+    return [
+        key
+        for key in sorted(context.operator.overrides)
+        if _is_in_scope(key[0], command.lb, context)
+        if key in own_keys or _selects_key(selector, key, context)
+    ]
+
+
+def _keys_through_new_check(command: Command, context: CommandContext) -> list[OverrideKey]:
+    """Return the overrides of a whole address that the command selects through a newer check."""
+    selected = {(b.lb.name, e.address) for b, e in _resolve_endpoints(command, context)}
+    overrides = (
+        override
+        for record in context.override_records
+        for override in record.overrides()
+        if record.lb == ANY_SCOPE and record.selector == override.target
+    )
+    keys = (o.key for o in overrides if o.has_lost_check and (o.lb, o.target) in selected)
+    return list(dict.fromkeys(keys))
+
+
+def _later_names_suffix(edit: OverrideEdit, context: CommandContext) -> str:
+    """Return a note if a clear leaves a wider override that now covers only later names."""
+    for record in edit.apply(context.override_records):
+        if not record.covered and (ANY_SCOPE, record.selector) not in context.operator.overrides:
+            server = record.selector.removesuffix(".")
+            return (
+                f"; the {record.kind} of {server} still applies to names that get it later. To end "
+                f"that, run dnslbctl clear {shlex.quote(server)}"
+            )
+    return ""
+
+
+def _accept_noop_clear(command: Command, context: CommandContext) -> AcceptedCommand:
+    """Accept a ``clear`` that has nothing to do, so that deployment scripts can be rerun.
+
+    Raises `CommandRefused` if there is no such endpoint, or if a cordon, or the override of its
+    site or of an earlier check, still applies to it.
+    """
+    targets = _resolve_endpoints(command, context)
+    is_site = site_in(command.subjects[0]) is not None
+    names = dict.fromkeys(b.lb.display_names[endpoint.id] for b, endpoint in targets)
+    label = command.subjects[0] if is_site else join_limited([*names])
+    scope_note = f" in {parse_qualified_name(command.lb)}" if command.lb else ""
+    for balancer, endpoint in targets:
+        override = find_override(context.operator, balancer.lb.name, endpoint)
+        if override is not None and override.site is not None:
+            raise CommandRefused(
+                f"cannot clear {label}{scope_note} alone, because its override is site-wide: "
+                f"{override.endpoint} is {explanations.describe_override(override)}; to clear the "
+                f"whole site, run {explanations.format_clear_command(override, context.settings)}"
+            )
+        if override is not None and override.has_lost_check and not is_site:
+            clear_command = explanations.format_clear_command(override, context.settings)
+            raise CommandRefused(
+                f"{label}{scope_note} is {explanations.describe_override(override)}, but under an "
+                f"earlier check; to end that, run {clear_command}"
+            )
+        cordon = balancer.overrides.active.get(endpoint.address)
+        if not is_site and isinstance(cordon, Cordon):
+            raise CommandRefused(uncordon_advice(cordon))
+    message = f"no override to clear for {label}{scope_note}"
+    return AcceptedCommand((), message, *_names_and_addresses(targets))
+
+
+def _clear_site(
+    keys: list[OverrideKey], command: Command, context: CommandContext
+) -> AcceptedCommand:
+    """Clear a site, including the addresses that have left it; its endpoints' overrides stay."""
+    selector = _selector_of(command)
+    names = {name for name, _ in keys}
+    configured = (
+        (b, e) for _, b in sorted(context.balancers.items()) for e in b.lb.select(selector)
+    )
+    targets = [
+        (balancer, endpoint)
+        for balancer, endpoint in (*configured, *_former_endpoints(selector, context))
+        if not names.isdisjoint((ANY_SCOPE, balancer.lb.name))
+    ]
+    scope_note = "" if ANY_SCOPE in names else f" in {join_limited(sorted(names))}"
+    message = f"override cleared for site {site_in(selector)}{scope_note}"
+    edit = OverrideEdit(None, tuple(keys))
+    return AcceptedCommand((), message, *_names_and_addresses(targets), override_edit=edit)

@@ -1,0 +1,100 @@
+"""Applies an operator's command to the override records.
+
+A command changes only the keys that it names. An earlier record loses those keys, and keeps the
+rest of its reach, including the names that get its address later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Set as AbstractSet
+from dataclasses import dataclass, replace
+
+from dnslb.model.operator_commands import ANY_SCOPE
+from dnslb.model.override_records import Coverage, OverrideKey, OverrideRecord, OverrideRecords
+
+
+@dataclass(frozen=True, slots=True)
+class OverrideEdit:
+    """The effect of a drain, force or clear on the records."""
+
+    record: OverrideRecord | None
+    """The command's own record, which replaces earlier overrides of its keys; None for a clear."""
+    ended_keys: tuple[OverrideKey, ...] = ()
+    """The other overrides that end. With `ANY_SCOPE`, an address ends in later names too."""
+
+    def apply(self, records: OverrideRecords) -> OverrideRecords:
+        new_record = self.record
+        keys = set(self.ended_keys)
+        if new_record is not None:
+            keys.update(coverage.key for coverage in new_record.covered)
+        kept_records = []
+        for record in records:
+            if record.site is None:
+                kept_record = _without_endpoints(record, keys)
+            else:
+                kept_record = _without_sites(record, keys, is_clear=new_record is None)
+                new_record = new_record and _with_addresses_of(new_record, record)
+            if kept_record.covered or kept_record.reaches_later_names:
+                kept_records.append(kept_record)
+        if new_record is not None:
+            kept_records.append(new_record)
+        return tuple(kept_records)
+
+    def without(self, keys: Collection[OverrideKey]) -> OverrideEdit:
+        """Return this edit, leaving the overrides of ``keys`` as they are."""
+        record = self.record and _release(self.record, set(keys))
+        return OverrideEdit(record, tuple(key for key in self.ended_keys if key not in keys))
+
+
+def _release(record: OverrideRecord, keys: AbstractSet[OverrideKey]) -> OverrideRecord:
+    """Remove ``keys`` from a record, so that it never covers them again."""
+    released = {(c.lb, c.address) for c in record.covered if c.key in keys}
+    if not released:
+        return record
+    covered = tuple(coverage for coverage in record.covered if coverage.key not in keys)
+    return replace(record, covered=covered, exempt=tuple(sorted(released.union(record.exempt))))
+
+
+def _without_endpoints(record: OverrideRecord, keys: AbstractSet[OverrideKey]) -> OverrideRecord:
+    if (ANY_SCOPE, record.selector) in keys:
+        record = replace(record, reaches_later_names=False)
+    return _release(record, keys)
+
+
+def _without_sites(
+    record: OverrideRecord, keys: AbstractSet[OverrideKey], *, is_clear: bool
+) -> OverrideRecord:
+    """Remove ``keys`` from a site's record; its former addresses end together with the site.
+
+    Only a clear releases one former address. Another override merely takes precedence while it
+    lasts, as it does inside the site.
+    """
+    ended_scopes = {c.lb for c in record.covered if c.key in keys and not record.has_left_site(c)}
+    ended_keys = {c.key for c in record.covered if _is_within(c, ended_scopes)}
+    if not is_clear:
+        return _release(record, ended_keys)
+    addresses = tuple(a for a in record.site_addresses if (ANY_SCOPE, a) not in keys)
+    return _release(replace(record, site_addresses=addresses), ended_keys | keys)
+
+
+def _with_addresses_of(record: OverrideRecord, earlier: OverrideRecord) -> OverrideRecord:
+    """Let a site's repeated drain or force-down keep the addresses of the one that it replaces."""
+    if record.selector != earlier.selector or record.kind == "force-up":
+        return record
+    own_keys = {coverage.key for coverage in record.covered}
+    scopes = {c.lb for c in earlier.covered if c.key in own_keys and not earlier.has_left_site(c)}
+    if not scopes:
+        return record
+    former = [c for c in earlier.covered if earlier.has_left_site(c) and _is_within(c, scopes)]
+    addresses = set(earlier.site_addresses)
+    exempt = {pair for pair in earlier.exempt if pair[1] in addresses}
+    return replace(
+        record,
+        covered=(*record.covered, *former),
+        exempt=tuple(sorted(exempt.union(record.exempt))),
+        site_addresses=tuple(sorted(addresses.union(record.site_addresses))),
+    )
+
+
+def _is_within(coverage: Coverage, scopes: AbstractSet[str]) -> bool:
+    return ANY_SCOPE in scopes or coverage.lb in scopes

@@ -1,0 +1,126 @@
+"""The stored record of a drain, force-up or force-down: one per command (`safety.md` 4.3).
+
+`dnslb.decide.overrides` decides what a record covers. `overrides_in_effect` turns the records into
+the `Override` of each endpoint, which selection, the status and the control API read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+
+from dnslb.model.balancers.site_names import site_in
+from dnslb.model.operator_commands import (
+    ANY_SCOPE,
+    Override,
+    OverrideKind,
+    OverrideMatch,
+    subject_address,
+)
+
+OverrideKey = tuple[str, str]
+"""A load balancer or `ANY_SCOPE`, and an endpoint id, an address or a site."""
+
+
+@dataclass(frozen=True, slots=True)
+class Coverage:
+    """An endpoint, address or site that a command has covered in one load balancer."""
+
+    lb: str
+    subject: str
+    """See `Override.endpoint`."""
+    match: OverrideMatch = "check"
+    """See `Override.match`."""
+    first_checks: tuple[str, ...] = ()
+    """If ``subject`` is an address, its `LoadBalancer.checks_by_address` when it first matched."""
+    check: str = ""
+    """See `Override.check`."""
+    is_inherited: bool = False
+    """Whether it was covered only after the command, so that no safety check included it."""
+    is_doubted: bool = False
+    """Whether it had no effect under an earlier release, so that it may be another server."""
+
+    @property
+    def key(self) -> OverrideKey:
+        return (self.lb, self.subject)
+
+    @property
+    def address(self) -> str:
+        """The published address or CNAME target that ``subject`` stands for, or else the site."""
+        return subject_address(self.subject)
+
+
+@dataclass(frozen=True, slots=True)
+class OverrideRecord:
+    """What the operator said, and what it has covered so far."""
+
+    kind: OverrideKind
+    selector: str
+    """The command's normalized argument: an address, host name, URL, port or site."""
+    lb: str
+    """The command's ``--lb``, or `ANY_SCOPE`."""
+    reason: str
+    by: str
+    created_wall: float
+    expires_wall: float | None = None
+    covered: tuple[Coverage, ...] = ()
+    """For a site: the site itself, and the addresses that have left it since."""
+    exempt: tuple[tuple[str, str], ...] = ()
+    """The load balancers and addresses that the command must not cover (again)."""
+    providers: tuple[tuple[str, str], ...] = ()
+    """Each covered DNS name with a provider that was considered for it; others inherit."""
+    reaches_later_names: bool = False
+    """Whether a name that gets this address or host name later inherits the override."""
+    site_addresses: tuple[str, ...] = ()
+    """For a site's drain or force-down, every address that the site has had since."""
+
+    @property
+    def site(self) -> str | None:
+        """The name of the site, if the command is for a whole site; otherwise None."""
+        return site_in(self.selector)
+
+    def has_left_site(self, coverage: Coverage) -> bool:
+        """Return whether ``coverage`` is an address that this command covered through its site."""
+        return coverage.subject != self.selector and self.site is not None
+
+    def overrides(self) -> Iterator[Override]:
+        """Yield one override for each entry of ``covered``.
+
+        A record that only waits for later names yields one for `ANY_SCOPE`, so that it is listed,
+        expires and can be cleared.
+        """
+        for coverage in self.covered or (Coverage(ANY_SCOPE, self.selector, "nothing"),):
+            yield Override(
+                coverage.lb,
+                coverage.subject,
+                self.kind,
+                self.reason,
+                self.by,
+                self.created_wall,
+                self.expires_wall,
+                is_for_later_name=coverage.is_inherited,
+                check=coverage.check,
+                match=coverage.match,
+            )
+
+
+OverrideRecords = tuple[OverrideRecord, ...]
+"""Records in the order of their commands, oldest first."""
+
+
+def overrides_in_effect(records: Iterable[OverrideRecord]) -> dict[OverrideKey, Override]:
+    """Return the override for each key that a record covers.
+
+    If several cover one key, an endpoint's override takes precedence over its former site's, unless
+    it is a force-up whose check is gone. Otherwise the newest one does.
+    """
+    overrides: dict[OverrideKey, Override] = {}
+    rank_by_key: dict[OverrideKey, tuple[bool, bool]] = {}
+    for record in records:
+        for override in record.overrides():
+            has_effect = override.kind != "force-up" or override.match != "nothing"
+            rank = (has_effect, record.site is None)
+            if rank >= rank_by_key.get(override.key, rank):
+                overrides[override.key] = override
+                rank_by_key[override.key] = rank
+    return overrides

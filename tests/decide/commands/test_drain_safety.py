@@ -1,0 +1,86 @@
+"""Only addresses that are known to be healthy count as remaining in a drain (`safety.md` 4.3)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from tests.decide.controller_sim import ControllerSim
+from tests.decide.overrides.harness import IP_1, IP_2, IP_3, WWW, start, with_sites
+
+SITES = {IP_1: "ams", IP_2: "fra", IP_3: "ber"}
+
+
+def sim_with_votes(votes: str, min_published: int = 1) -> ControllerSim:
+    """Publish three healthy addresses, and then give them these ``votes``."""
+    lb = with_sites(WWW, SITES)
+    sim = start(replace(lb, policy=replace(lb.policy, min_published=min_published)))
+    sim.vote_all(dict(zip(SITES, votes.split(), strict=True)))
+    sim.wait(5)
+    return sim
+
+
+@pytest.mark.parametrize("subject", [IP_1, "site:ams"])
+@pytest.mark.parametrize(
+    ("votes", "min_published"),
+    [
+        ("unknown unknown unknown", 1),
+        ("unknown unknown unknown", 0),
+        ("unknown down down", 1),
+        ("down unknown unknown", 1),
+        ("unknown up unknown", 2),
+        ("up up unknown", 2),
+    ],
+)
+def test_drain_that_relies_on_unknown_health_needs_confirmation(
+    subject: str, votes: str, min_published: int
+) -> None:
+    sim = sim_with_votes(votes, min_published)
+    response = sim.command("drain", subject)
+    assert not response.ok
+    assert "use --yes to drain" in response.sentence
+    assert IP_1 in sim.dns(WWW)
+    assert sim.command("drain", subject, insist=True).ok
+    assert IP_1 not in sim.dns(WWW)
+
+
+@pytest.mark.parametrize(
+    ("votes", "min_published"),
+    [("up up unknown", 1), ("unknown up unknown", 1), ("down up up", 3), ("down down down", 1)],
+)
+def test_drain_that_leaves_enough_or_costs_nothing_is_accepted(
+    votes: str, min_published: int
+) -> None:
+    assert sim_with_votes(votes, min_published).command("drain", IP_1).ok
+
+
+def test_drain_that_removes_nothing_from_dns_needs_no_confirmation() -> None:
+    sim = sim_with_votes("down up up")
+    sim.vote_all("unknown")
+    assert sim.dns(WWW) == (IP_2, IP_3)
+    assert sim.command("drain", IP_1).ok
+
+
+def test_repeated_drain_needs_no_confirmation() -> None:
+    sim = sim_with_votes("unknown unknown unknown")
+    sim.command("pause")
+    assert sim.command("drain", IP_1, insist=True).ok
+    assert sim.command("drain", IP_1).ok
+
+
+@pytest.mark.parametrize("min_published", [0, 1])
+def test_last_healthy_address_cannot_be_drained_even_with_yes(min_published: int) -> None:
+    response = sim_with_votes("up unknown unknown", min_published).command(
+        "drain", IP_1, insist=True
+    )
+    assert not response.ok
+    assert response.sentence.endswith("no healthy endpoint; --yes cannot override this")
+
+
+def test_last_published_address_cannot_be_drained_even_with_yes() -> None:
+    sim = sim_with_votes("up down down")
+    sim.vote_all("unknown")
+    response = sim.command("drain", IP_1, insist=True)
+    assert not response.ok
+    assert response.sentence.endswith("no published address; --yes cannot override this")
