@@ -223,9 +223,8 @@ def test_override_survives_a_change_of_the_auto_detected_check() -> None:
     assert sim.dns(WWW) == (IP_B,)
     keep_reporting_responses(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")})
     assert sim.dns(WWW) == (IP_B,)
-    assert (
-        sim.command("clear", f"https://{IP_A}").sentence == f"override cleared for {IP_A} in {WWW}"
-    )
+    response = sim.command("clear", f"https://{IP_A}")
+    assert response.sentence.startswith(f"override cleared for {IP_A} in {WWW}; the drain of")
     keep_reporting_responses(sim, {IP_A: ("200", "200"), IP_B: ("200", "200")})
     assert sim.dns(WWW) == (IP_A, IP_B)
 
