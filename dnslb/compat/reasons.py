@@ -35,6 +35,7 @@ _REASON_PHRASES: Mapping[ReasonKind, str] = {
     "unresolved": "does not resolve: ",  # since 0.4.0
     "wrong-role": "the Redis server is a ",  # ordinary text to 0.4.0
     "not-checked": "not checked: ",
+    "unsupported": "the Go healthagent cannot run this check",  # ordinary text to 0.5.0 and earlier
     "other": "",  # The empty phrase must come last, because it matches any text.
 }
 _KINDS = {phrase: kind for kind, phrase in _REASON_PHRASES.items()}

@@ -39,6 +39,7 @@ REASONS_BY_MESSAGE = {
     "does not resolve: a. has no address": Reason("unresolved", "a. has no address"),
     "the Redis server is a replica, not a primary": Reason("wrong-role", "replica, not a primary"),
     "not checked: no route": Reason("not-checked", "no route"),
+    "the Go healthagent cannot run this check": Reason("unsupported"),
 }
 KINDS_BY_0_3_0_PATTERN = {
     r"status code is `\d{3}`": {"status", "external-redirect"},

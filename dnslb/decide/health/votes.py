@@ -170,6 +170,11 @@ class VoteDetails(NamedTuple):
                 return reason
         return None
 
+    def unable_agents(self, index: int) -> list[str]:
+        """Return the agents that do not support this monitor's check."""
+        reasons = ((r.agent, _reason(r, self.monitors, index)) for _, r in self.ballots)
+        return [agent for agent, reason in reasons if reason and reason.kind == "unsupported"]
+
 
 class AgentTracker:
     """Keeps the latest report of each configured agent, and decides whose votes count.
@@ -247,8 +252,8 @@ class AgentTracker:
     def _note_changed_reasons(self, old_report: Report | None, report: Report) -> None:
         """Record the monitors that are still down or unknown, but for a different reason."""
         if old_report is None or old_report.monitors is not report.monitors:
-            # The vote counts reveal every change here, except that a check is inconclusive.
-            indexes = (i for i, reason in report.reasons.items() if reason.kind == "not-checked")
+            # The vote counts reveal every change here, except why an agent has no vote.
+            indexes = (index for index in report.reasons if report.votes[index] == UNKNOWN)
             self._reason_change_monitors.update(report.monitors.monitors[i] for i in indexes)
             return
         if old_report.reasons == report.reasons:

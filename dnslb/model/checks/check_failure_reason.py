@@ -32,6 +32,7 @@ ReasonKind = Literal[
     "unresolved",  # a CNAME target has no address, or leads back to the published name
     "wrong-role",  # a Redis server works, but has another replication role than the required one
     "not-checked",  # a problem on the agent's machine; the check is inconclusive
+    "unsupported",  # the agent is a Go healthagent, whose list of checks cannot express this one
 ]
 
 _REASON_TEXTS: Mapping[ReasonKind, str] = {
@@ -54,6 +55,7 @@ _REASON_TEXTS: Mapping[ReasonKind, str] = {
     "unresolved": "does not resolve: ",
     "wrong-role": "the Redis server is a ",
     "not-checked": "not checked: ",
+    "unsupported": "the Go healthagent cannot run this check",
 }
 
 FailureCause = Literal["client-certificate", "http2", "intermediate-certificate", "proxy-protocol"]

@@ -69,6 +69,7 @@ EXPIRY_TS_MAX = 253_402_300_800
 CONTRADICTION_REASON = Reason(
     "other", "this agent reported the endpoint as both up and down, so its vote is ignored"
 )
+UNSUPPORTED_REASON = Reason("unsupported")
 UNPRINTABLE_REASON = Reason("other", "(message omitted)")
 # The most check messages that are kept per report, because sanitizing them is slow.
 SANITIZED_MESSAGES_MAX = 200
@@ -245,8 +246,14 @@ class WireMonitors:
             wire_http = _to_wire_http(monitor.http, entry_index, entry_index_by_ca)
             rich_monitors.append(_to_rich_monitor(monitor, self._ids[i], lb_names, wire_http))
         self.rich_body = _encode(rich_monitors)
-        self.omitted_urls = tuple(m.url for m in monitors.monitors if not m.is_go_compatible)
+        omitted_indexes = [i for i, m in enumerate(monitors.monitors) if not m.is_go_compatible]
+        self._omission_reasons = dict.fromkeys(omitted_indexes, UNSUPPORTED_REASON)
+        self.omitted_urls = tuple(monitors.monitors[i].url for i in omitted_indexes)
         """The URLs of the monitors that the legacy list omits."""
+
+    @property
+    def is_legacy_list_empty(self) -> bool:
+        return not self._slots
 
     def match(self, body: bytes, *, is_rich: bool, trust_position: bool = True) -> MatchedVotes:
         """Parse the body of a POST into votes; raise `SourceError` if it is malformed.
@@ -269,6 +276,13 @@ class WireMonitors:
             }
             return replace(matched_votes, cert_expiries=cert_expiries, origins_by_index=origins)
         statuses = _decode_or_raise(_decode_statuses, body, "status")
+        matched_votes = self._match_legacy(statuses, trust_position=trust_position)
+        if not self._omission_reasons:
+            return matched_votes
+        # The agent's own reasons come first, because only the first ones are relayed to members.
+        return replace(matched_votes, reasons={**matched_votes.reasons, **self._omission_reasons})
+
+    def _match_legacy(self, statuses: list[LegacyStatus], *, trust_position: bool) -> MatchedVotes:
         if len(statuses) == len(self._slots) and (trust_position or self._has_unique_addresses):
             matched_by: MatchedBy = "position" if trust_position else "address"
             if self._is_identity_order and self._are_in_order(statuses):

@@ -414,7 +414,7 @@ class HealthdReceiver:
         if request.method == "GET":
             if _accepts_type(request, RECHECK_MEDIA_TYPE):
                 return await self._handle_recheck_poll(request, handler)
-            return self._serve_monitor_list(request, handler)
+            return await self._serve_monitor_list(request, handler)
         if not 1 <= len(request.body) <= BODY_BYTES_MAX:
             message = f"Expected a body of 1 to {BODY_BYTES_MAX} bytes."
             raise self._refusal("length", 400, message)
@@ -475,7 +475,9 @@ class HealthdReceiver:
         recheck_ids = await handler.recheck_queue.wait(request.stop_event, self._clock)
         return Response(body=encode_recheck_ids(recheck_ids), content_type=RECHECK_MEDIA_TYPE)
 
-    def _serve_monitor_list(self, request: ServerRequest, handler: AgentPostHandler) -> Response:
+    async def _serve_monitor_list(
+        self, request: ServerRequest, handler: AgentPostHandler
+    ) -> Response:
         if not handler.list_fetch_limiter.take(self._clock.now().mono):
             raise self._refusal("too_fast", 429, "Monitor list requests are too frequent.")
         self._counts["lists"] += 1
@@ -493,6 +495,11 @@ class HealthdReceiver:
                 len(wire.omitted_urls),
                 join_limited(wire.omitted_urls, 5, keep_dots=True),
             )
+            if wire.is_legacy_list_empty:
+                # An agent without checks may never post. It is running, though, and the status
+                # must give the real reason for its missing votes.
+                no_statuses = Post(b"[]", is_rich=False, arrival_time=self._clock.now())
+                await self._handle_post(handler, no_statuses)
         return Response(body=wire.legacy_body)
 
     async def _handle_post(self, handler: AgentPostHandler, post: Post) -> None:

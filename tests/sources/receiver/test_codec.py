@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import SourceError
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
@@ -182,7 +183,8 @@ def test_monitors_that_the_agents_list_lacked_are_unknown_but_leave_the_report_c
         make_wire_monitors(HTTP_MONITOR, OTHER_TCP_MONITOR, IPV6_MONITOR),
         status(HTTP_MONITOR, True),
     )
-    assert matched_votes == MatchedVotes(bytes([UP, UNKNOWN, UNKNOWN]), {}, True, "address")
+    reasons = {2: Reason("unsupported")}
+    assert matched_votes == MatchedVotes(bytes([UP, UNKNOWN, UNKNOWN]), reasons, True, "address")
 
 
 def test_statuses_of_what_we_do_not_monitor_are_counted_and_dropped() -> None:

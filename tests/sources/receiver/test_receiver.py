@@ -143,6 +143,17 @@ async def test_monitors_omitted_for_legacy_agent_are_logged_once(
     )
 
 
+async def test_legacy_agent_with_an_empty_list_is_reported_as_unable_to_run_the_checks(
+    tmp_path: Path,
+) -> None:
+    harness = ReceiverHarness(tmp_path, IPV6_MONITOR)
+    async with running_receiver(harness), harness.client() as client:
+        assert (await client.get("")).json() == []
+    (report,) = harness.reports
+    assert report.votes == bytes([UNKNOWN])
+    assert report.reasons[0].kind == "unsupported"
+
+
 async def test_a_post_becomes_a_report_stamped_when_it_arrived(
     receiver_harness: ReceiverHarness,
 ) -> None:
@@ -160,7 +171,10 @@ async def test_a_post_becomes_a_report_stamped_when_it_arrived(
     assert report.agent == "fra-1"
     assert report.monitors is receiver_harness.monitors.value
     assert report.votes == bytes([DOWN, UP, UNKNOWN])
-    assert reason_texts(report.reasons) == {0: "HTTP 503"}
+    assert reason_texts(report.reasons) == {
+        0: "HTTP 503",
+        2: "the Go healthagent cannot run this check",
+    }
     assert report.complete
     assert report.via == "receiver"
     assert start_time.mono <= report.arrived_mono <= end_time.mono

@@ -149,6 +149,11 @@ def _describe_no_vote(agent: AgentView) -> tuple[str, str]:
     reasons = report.reasons.items() if report is not None else ()
     reason_counts = Counter(cause for i, cause in reasons if report and report.votes[i] == UNKNOWN)
     for top_reason, _ in reason_counts.most_common(1):
+        if top_reason.kind == "unsupported":
+            text = (
+                f"agent {agent.name} has no vote, because the Go healthagent cannot run its checks"
+            )
+            return text, "replace it with dnslb agent, which takes the same flags"
         if reason := top_reason.detail if top_reason.kind == "not-checked" else str(top_reason):
             next_step = f"fix the reported problem on the host of agent {agent.name}"
             return f"{text}: {reason}", next_step
