@@ -45,7 +45,10 @@ def exempt_addresses(draft: ZoneDraft, diff: RRsetDifference) -> frozenset[str]:
 
 
 def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
-    """Return the request to the guard for the addresses that would leave an RRset."""
+    """Return the request to the guard for the addresses that would leave an RRset.
+
+    Holds end here for the addresses that no limit applies to any longer.
+    """
     lb = d.balancer.lb
     # Both address families count, because one may replace the other.
     rrsets = (draft.zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
@@ -60,13 +63,17 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
         max_share = min(max_share, 0.5)
     # A failback only restores what DNS had. A CNAME only switches to a healthy target, whereas
     # holding the switch would leave all clients on the failed one. A limit of 0% still requires
-    # approval for both, and what is already held stays held.
+    # approval for both.
     is_automatic = max_share > 0 and draft.inputs.settings.guard.max_withdraw_total > 0
     exemptions = draft.exempt[d.key]
     path_failures, tolerated_failures = _failures_after_path_change(draft, d, max_share)
-    if (uncounted_addresses := d.balancer.replaced | tolerated_failures) and is_automatic:
-        episode = draft.inputs.decisions.guard.episode(d.key)
-        exemptions |= uncounted_addresses.difference(episode.addresses if episode else ())
+    unlimited_addresses = _always_exempt_addresses(d) if is_automatic else frozenset()
+    if is_automatic:
+        uncounted_addresses = d.balancer.replaced | tolerated_failures
+        exemptions |= uncounted_addresses
+        # Any of these that is held was held for another reason, which has ended.
+        guard = draft.inputs.decisions.guard
+        guard.release_held_addresses(d.key, uncounted_addresses | unlimited_addresses)
     return Withdrawal(
         lb=lb.name,
         key=d.key,
@@ -75,10 +82,11 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
         unhealthy_ips=d.balancer.unhealthy_addresses,
         keeps_healthy_endpoint=bool(d.balancer.healthy),
         share=max_share,
-        failed_site_addresses=_always_exempt_addresses(d) if is_automatic else frozenset(),
+        failed_site_addresses=unlimited_addresses,
         needs_failback=lb.policy.failback == "manual",
         published_count=published_count,
         after_new_path=d.removals & path_failures if is_automatic else frozenset(),
+        healthy_ips=d.balancer.healthy,
     )
 
 

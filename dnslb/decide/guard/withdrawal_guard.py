@@ -65,6 +65,14 @@ class Withdrawal(NamedTuple):
 
     They never count. Those that are not ``exempt`` exceed the name's own limit, and are held.
     """
+    healthy_ips: frozenset[str] = frozenset()
+    """The addresses that are healthy. Those that leave do so for a better priority."""
+
+    @property
+    def health_by_address(self) -> dict[str, bool]:
+        """Whether each address that leaves is healthy, as far as that is known."""
+        known_addresses = self.addresses & (self.healthy_ips | self.unhealthy_ips)
+        return {address: address in self.healthy_ips for address in known_addresses}
 
 
 def _merge_across_providers(counts_by_lb: Mapping[str, int]) -> Counter[str]:
@@ -185,6 +193,16 @@ class HoldEpisode:
     addresses: set[str]
     limit: WithdrawalLimit | None = None
     """The limit that began the hold. It is only for messages, and is not stored."""
+    health_by_address: dict[str, bool] = field(default_factory=dict)
+    """Whether each address was healthy when it was last judged. This is not stored."""
+
+    def still_held(self, request: Withdrawal) -> set[str]:
+        """Return the held addresses, except those that have failed or recovered since."""
+        return self.addresses - {
+            address
+            for address, is_healthy in request.health_by_address.items()
+            if self.health_by_address.get(address, is_healthy) != is_healthy
+        }
 
 
 class WithdrawalGuard:
@@ -201,7 +219,8 @@ class WithdrawalGuard:
     order of the addresses. A withdrawn address stops counting when it is published again.
 
     A withdrawal beyond the limit is *held* in a `HoldEpisode`. It stays held until an operator
-    approves it, or the address recovers or leaves DNS; a new window does not release it.
+    approves it or the address leaves DNS; a new window does not release it. It is judged again when
+    its reason changes, because the address has recovered or failed.
 
     The state must be durable before a withdrawal is sent, so that a restart or a new leader cannot
     reset the limit. Times are monotonic in memory, and are stored as ages.
@@ -266,7 +285,9 @@ class WithdrawalGuard:
     def _limited_addrs(self, request: Withdrawal) -> frozenset[str]:
         """Return the addresses of ``request`` that are neither exempt nor already held."""
         episode = self._episodes_by_key.get(request.key)
-        return request.addresses.difference(request.exempt, episode.addresses if episode else ())
+        return request.addresses.difference(
+            request.exempt, episode.still_held(request) if episode else ()
+        )
 
     def note_published(self, lb: str, addresses: Iterable[str]) -> None:
         """Record that addresses are back in DNS, so that their earlier withdrawal can stop counting
@@ -312,12 +333,13 @@ class WithdrawalGuard:
     ) -> frozenset[str]:
         """Apply the limits to one RRset's withdrawal, and return the addresses that are held."""
         episode = self._episodes_by_key.get(w.key)
+        limited_addresses = self._limited_addrs(w)
         held_addresses = set(w.after_new_path - w.exempt)
         for address in sorted(w.after_new_path - held_addresses):
             self.outages.record_withdrawal((w.lb, address), now.mono)
         for address in sorted(w.addresses - w.exempt - held_addresses):
             lb_address = (w.lb, address)
-            is_held = episode is not None and address in episode.addresses
+            is_held = address not in limited_addresses
             is_limited = address not in w.failed_site_addresses
             if is_held or not self._try_count_withdrawal(
                 lb_address, w.share, published_counts, settings, now, is_limited=is_limited
@@ -336,6 +358,8 @@ class WithdrawalGuard:
             if not episode.addresses.issuperset(held_addresses):
                 episode.addresses |= held_addresses
                 self._version += 1
+            episode.health_by_address |= w.health_by_address
+        self.release_held_addresses(w.key, limited_addresses - held_addresses)
         return frozenset(held_addresses)
 
     def _reached_limit(

@@ -104,7 +104,8 @@ class Failback:
         recovered_addrs = self._bad_ips.intersection(c.address for c in healthy).difference(forced)
         failback_ips = recovered_addrs & selected
         priority = min((c.priority for c in healthy if c.address in failback_ips), default=math.inf)
-        standbys = {c.address for c in healthy if c.is_in_dns and c.priority > priority} - selected
+        standbys = {c.address for c in candidates if c.is_in_dns and c.priority > priority}
+        standbys -= selected
         # A new process assumes that its predecessor selected what is in DNS.
         previously_selected = set(self._selected_addrs or standbys)
         self._selected_addrs = selected | (previously_selected & {c.address for c in candidates})
@@ -113,7 +114,7 @@ class Failback:
         self._unwritten_failbacks = (self._unwritten_failbacks | selected).intersection(absent_ips)
         has_standbys = standbys or self._unwritten_failbacks - selected
         self._bad_ips -= recovered_addrs - failback_ips if has_standbys else recovered_addrs
-        return frozenset(standbys) or NO_ADDRESSES
+        return frozenset(standbys.intersection(c.address for c in healthy)) or NO_ADDRESSES
 
 
 class Replacements:

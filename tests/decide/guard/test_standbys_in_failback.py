@@ -118,6 +118,51 @@ def test_standby_of_unknown_health_counts() -> None:
     assert len(sim.held_ids()) == 5
 
 
+@pytest.mark.parametrize("standby_vote", ["down", "unknown"])
+def test_held_withdrawal_of_a_standby_becomes_a_failback_when_it_recovers(
+    standby_vote: str,
+) -> None:
+    sim = failed_over_sim(tiered_settings(IP_A, IP_B))
+    sim.wait(70)
+    sim.vote_all({IP_A: "up", IP_B: standby_vote})
+    assert len(sim.held_ids()) == 5
+    sim.vote_all({IP_B: "up"})
+    sim.wait(20)
+    assert (published_addresses(sim), sim.held_ids()) == ({(IP_A,)}, [])
+
+
+def test_standby_leaves_after_a_brief_total_outage_with_min_published() -> None:
+    endpoints = [
+        make_endpoint(f"tcp://{ip}:80", priority=int(ip == IP_C)) for ip in (IP_A, IP_B, IP_C)
+    ]
+    lbs = (make_balancer(name, *endpoints, min_published=2) for name in NAMES)
+    sim = start_sim(settings(*lbs, guard=GuardSettings(0.5)))
+    for votes in ({IP_A: "down", IP_B: "down"}, {IP_C: "down"}, {IP_A: "up", IP_B: "up"}):
+        sim.vote_all(votes)
+        sim.wait(15)
+    sim.vote_all({IP_C: "up"})
+    sim.wait(20)
+    assert (published_addresses(sim), sim.held_ids()) == ({(IP_A, IP_B)}, [])
+
+
+def test_held_withdrawal_of_a_healthy_standby_is_judged_again_when_it_fails() -> None:
+    sim = start_sim(tiered_settings(IP_A, IP_B), **{IP_A: "down"})
+    sim.vote_all({IP_A: "up"})
+    sim.wait(70)
+    assert len(sim.held_ids()) == 5
+    sim.vote_all({IP_B: "down"})
+    assert (published_addresses(sim), sim.held_ids()) == ({(IP_A,)}, [])
+
+
+def test_withdrawal_that_is_still_over_the_limit_stays_the_same_held_change() -> None:
+    sim = start_sim(tiered_settings(IP_A, IP_B, total=0.0), **{IP_A: "down"})
+    sim.vote_all({IP_A: "up"})
+    sim.wait(5)
+    held_ids = sim.held_ids()
+    sim.vote_all({IP_B: "down"})
+    assert sim.held_ids() == held_ids != []
+
+
 @pytest.mark.parametrize("new_address_order", [(IP_B, IP_A), (IP_C, IP_A, IP_B)])
 def test_change_of_priorities_counts_although_an_address_failed_earlier(
     new_address_order: tuple[str, ...],
