@@ -88,3 +88,5 @@ class DaemonServices:
     """Returns the highest epoch among our readable ownership markers, or 0 if there is none."""
     probe_providers: ProbeProviders = _empty_probe_reply
     """Probes the DNS providers on behalf of the leader."""
+    get_failover_bytes: Callable[[], int] = int
+    """Returns by how much the largest failover enlarges the state; 0 allocates nothing for it."""

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import math
 import os
 import re
 import secrets
@@ -27,6 +28,7 @@ from typing import NamedTuple
 
 import trio
 
+from dnslb.election.failover_space import SPARE_FACTOR, require_free_space
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.election.state_directory import (
     REPLACED_SUFFIX,
@@ -169,6 +171,29 @@ class SlotFile:
         finally:
             os.close(descriptor)
 
+    def has_space_for(self, growth_bytes: int) -> bool:
+        """Return whether a value that is ``growth_bytes`` longer would be written in place."""
+        if (descriptor := self._open_if_unchanged()) is None:
+            return False
+        os.close(descriptor)
+        return self._needed_bytes(growth_bytes) <= self._slot_capacity_bytes
+
+    def _needed_bytes(self, growth_bytes: int) -> int:
+        return _HEADER_BYTES + min(len(self._current_slot.value) + growth_bytes, VALUE_BYTES_MAX)
+
+    def reserve(self, growth_bytes: int) -> None:
+        """Replace the file with one that has space for a value that is ``growth_bytes`` longer.
+
+        Raises OSError, which leaves the value intact. A file that someone else has put at the path
+        is left to `rewrite`.
+        """
+        if not (self._file_exists and self.is_in_place()):
+            return
+        capacity = _whole_blocks(self._needed_bytes(growth_bytes) * SPARE_FACTOR)
+        require_free_space(self._path.parent, 2 * capacity)
+        slot = self._current_slot._replace(sequence=self._current_slot.sequence + 1)
+        self._replace(slot, capacity)
+
     def is_in_place(self) -> bool:
         """Return whether the file at the path still has the value last read or written."""
         if not self._file_exists or (self._own_stamp and read_stamp(self._path) == self._own_stamp):
@@ -222,11 +247,11 @@ class SlotFile:
 
     # ------------------------------------------------------------------------------- as a whole
 
-    def _replace(self, slot: Slot) -> None:
+    def _replace(self, slot: Slot, capacity: int = 0) -> None:
         needed_bytes = _HEADER_BYTES + len(slot.value)
-        capacity = self._slot_capacity_bytes
+        capacity = capacity or self._slot_capacity_bytes
         if needed_bytes > capacity:
-            capacity = -(-int(needed_bytes * _CAPACITY_FACTOR) // _BLOCK_BYTES) * _BLOCK_BYTES
+            capacity = _whole_blocks(needed_bytes * _CAPACITY_FACTOR)
         slot_bytes = encode_slot(capacity, slot.sequence, slot.value).ljust(capacity, b"\0")
         file_stat = self._replace_file(slot_bytes + slot_bytes)
         self._current_slot, self._is_mirrored, self._file_exists = slot, True, True
@@ -256,6 +281,11 @@ class SlotFile:
             return
         _write_synced(temp_path, self._current_slot.value)
         os.rename(temp_path, self._path)
+
+
+def _whole_blocks(size_bytes: float) -> int:
+    """Round a size up to whole blocks."""
+    return math.ceil(size_bytes / _BLOCK_BYTES) * _BLOCK_BYTES
 
 
 def _write_at(descriptor: int, data: bytes, offset: int) -> None:
@@ -308,7 +338,7 @@ class StateFileStore:
     A change takes effect once it is durable. A corrupt file prevents startup; a missing file means
     a first start. The clean shutdown flag is cleared before anything else is written. ``directory``
     is the locked parent of ``path``; nothing is written once its lock is lost. Also implements
-    `dnslb.election.state_directory_monitor.StateFiles`.
+    `state_directory_monitor.StateFiles` and `failover_space.GrowingStore`.
     """
 
     def __init__(self, path: Path, clock: Clock, directory: StateDirectory | None = None) -> None:
@@ -384,6 +414,19 @@ class StateFileStore:
                 )
             except OSError as e:
                 raise StoreError(f"{self._path} cannot be written: {e.strerror or e}.") from e
+
+    async def reserve(self, growth_bytes: int) -> None:
+        def reserve_if_locked() -> None:
+            if self._is_dir_locked():
+                self._file.reserve(growth_bytes)
+
+        async with self._lock:
+            # A hung mount must not keep the process from shutting down.
+            is_reserved = await trio.to_thread.run_sync(
+                self._file.has_space_for, growth_bytes, abandon_on_cancel=True
+            )
+            if not is_reserved:
+                await trio.to_thread.run_sync(reserve_if_locked)
 
     def _is_dir_locked(self) -> bool:
         return self._directory is None or self._directory.is_locked()

@@ -77,6 +77,11 @@ class StateDirectoryMonitor:
         self.on_lock_change: Callable[[], None] = lambda: None
         """Called when `is_locked_by_other` has changed."""
 
+    @property
+    def has_problem(self) -> bool:
+        """Whether the directory is lost, and could not be repaired yet."""
+        return self._problem is not None
+
     async def run(self) -> None:
         """Check the directory until cancelled."""
         while True:
@@ -110,7 +115,7 @@ class StateDirectoryMonitor:
         await trio.to_thread.run_sync(self._directory.relock_if_lost)
         backup_path = await self._files.rewrite()
         self._problem = None
-        self._alerts.clear(STATE_DIRECTORY_KIND)
+        self._alerts.clear(STATE_DIRECTORY_KIND, str(path))
         self._set_locked_by_other(False)
         text = (
             f"files in the state directory {path} were removed or replaced while dnslb was "

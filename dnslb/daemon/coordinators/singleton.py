@@ -9,6 +9,7 @@ import trio
 from dnslb import __version__
 from dnslb.config.config import Config
 from dnslb.daemon.coordinators.base import Coordinator
+from dnslb.election.failover_space import FailoverSpaceKeeper
 from dnslb.election.interfaces import DaemonServices
 from dnslb.election.singleton import STATE_FILE_NAME, SingletonElector, StateFileStore
 from dnslb.election.state_directory import StateDirectory
@@ -35,9 +36,13 @@ class SingletonCoordinator(Coordinator):
 
     def __init__(self, config: Config, clock: Clock, daemon: DaemonServices) -> None:
         self._directory = StateDirectory(config.state_dir)
-        self._store = StateFileStore(self._directory.path / STATE_FILE_NAME, clock, self._directory)
+        path = self._directory.path / STATE_FILE_NAME
+        self._store = StateFileStore(path, clock, self._directory)
         self._directory_monitor = StateDirectoryMonitor(
             self._directory, self._store, daemon.alerts, daemon.record_event, _RESTART_ADVICE
+        )
+        self._space_keeper = FailoverSpaceKeeper(
+            path, self._store, self._directory_monitor, daemon.get_failover_bytes, daemon.alerts
         )
         elector = SingletonElector(
             self._store, instance_id=config.instance_id, owner_id=config.owner_id or ""
@@ -48,7 +53,9 @@ class SingletonCoordinator(Coordinator):
         self.local_alert_kinds = frozenset((STATE_DIRECTORY_KIND,))
 
     async def _run(self) -> None:
-        await self._directory_monitor.run()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._directory_monitor.run)
+            nursery.start_soon(self._space_keeper.run)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         await self._directory_monitor.require_durable()

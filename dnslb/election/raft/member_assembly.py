@@ -15,6 +15,7 @@ from pathlib import Path
 
 import trio
 
+from dnslb.election.failover_space import FailoverSpaceKeeper
 from dnslb.election.interfaces import DaemonServices, EventRecorder
 from dnslb.election.raft.consensus.context import RaftSettings
 from dnslb.election.raft.consensus.core import RaftMember, bootstrap_cluster
@@ -163,6 +164,9 @@ class RaftElection:
                 storage.directory, files, self.own_alerts, record_event, RESTART_ADVICE
             )
             self.guarded_elector = DirectoryGuardedElector(elector, self.watch)
+            self._space_keeper = FailoverSpaceKeeper(
+                storage.database.path, files, self.watch, daemon.get_failover_bytes, self.own_alerts
+            )
 
             # Requests and reports between members.
             self.forwarder = forwarder = RequestForwarder(node, self, record_event)
@@ -251,6 +255,7 @@ class RaftElection:
             await nursery.start(self.node.run)
             nursery.start_soon(self._cluster_bootstrap.run)
             nursery.start_soon(self.watch.run)
+            nursery.start_soon(self._space_keeper.run)
             nursery.start_soon(hand_over_on_directory_conflict, self.watch, self.node, self.elector)
             self._after_event()
             task_status.started()

@@ -54,6 +54,13 @@ class MemberFiles:
         self._node.renew_run_id()
         return backup_path
 
+    async def reserve(self, growth_bytes: int) -> None:
+        """Implement `dnslb.election.failover_space.GrowingStore`."""
+        snapshot = self._node.member.log.snapshot
+        snapshot_bytes = 0 if snapshot is None else len(snapshot.state)
+        for _ in self._store.reserve(growth_bytes, snapshot_bytes):
+            await trio.lowlevel.checkpoint()
+
 
 async def hand_over_on_directory_conflict(
     monitor: StateDirectoryMonitor, node: RaftNode, elector: RaftElector

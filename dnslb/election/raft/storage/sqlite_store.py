@@ -29,6 +29,7 @@ from dnslb.election.raft.consensus.log import (
     StoredMember,
     WriteBatch,
 )
+from dnslb.election.raft.storage.sqlite_space import reserve_space
 from dnslb.election.state_directory import REPLACED_SUFFIX, FileStamp, open_and_chown, read_stamp
 from dnslb.errors import StoreError
 from dnslb.net.system.file_io_timeouts import sync_directory
@@ -332,6 +333,24 @@ class SqliteStore:
                 f"The Raft store {self.path} cannot be written: {error}; the change was not "
                 "applied. Free up space or fix the disk, then restart dnslb."
             ) from error
+
+    def reserve(self, growth_bytes: int, snapshot_bytes: int) -> Iterator[None]:
+        """Allocate the space for a state that grows by ``growth_bytes``. Raises OSError.
+
+        Other calls may run between the steps. Files that someone else has changed are left alone.
+        """
+        database = self._database
+        steps = reserve_space(database, self.path, growth_bytes, snapshot_bytes)
+        while self._fatal_error is None and database is self._database and self.is_in_place():
+            try:
+                next(steps)
+            except StopIteration:
+                return
+            except sqlite3.Error as error:
+                raise OSError(str(error)) from error
+            finally:
+                self._note_own_write()
+            yield
 
     def _note_own_write(self) -> None:
         """Remember the database files' metadata after our own write, so that external changes can

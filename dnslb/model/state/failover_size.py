@@ -1,0 +1,23 @@
+"""Estimates by how much the largest failover enlarges the stored state (`safety.md` 3.12)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+
+_COMMON_BYTES = 64 * 1024
+"""Room for what does not depend on the names, such as the operator's commands."""
+
+
+def failover_bytes_max(lbs: Iterable[LoadBalancer]) -> int:
+    """Return an upper bound of what is stored, as JSON, when all addresses fail and flap."""
+    total_bytes = _COMMON_BYTES
+    for lb in lbs:
+        # An incident, a held change, and the RRset of another address family.
+        total_bytes += 5 * len(lb.name) + 600
+        for address in (*lb.addresses, *lb.policy.fallback):
+            # Rows in the guard's window, withdrawals, flaps and failbacks, its failure time, and
+            # the RRset's lists of intended, earlier and withdrawn addresses.
+            total_bytes += 5 * len(lb.name) + 10 * len(address) + 300
+    return total_bytes
