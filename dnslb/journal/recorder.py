@@ -166,8 +166,9 @@ class JournalRecorder:
             log.error("writing the journal failed because of a bug in dnslb", exc_info=error)
         message = f"the journal cannot be written, so its history will have a gap: {reason}"
         next_step = (
-            "check the free space and permissions of the journal directory. Failover is not "
-            "affected; dnslb retries every minute, and recreates the directory if it is missing"
+            "check the free space and permissions of the journal directory. Failover does not "
+            "need the journal; dnslb retries every minute, and recreates the directory if it is "
+            "missing"
         )
         self._alerts.put("warning", Kind.JOURNAL, str(self._directory), message, next_step)
 
