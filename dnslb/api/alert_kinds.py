@@ -123,8 +123,9 @@ class Kind(StrEnum):
         "dnslb cannot store its decisions, so it does not update DNS.",
         "Free disk space, or repair the disk.", stops_failover=True)
     STATE_DIRECTORY = Entry("state-directory", "state directory problem", CRITICAL, "all",
-        "The state directory was removed or replaced, and cannot be rewritten.",
-        "**Do not restart dnslb.** [Restore the "
+        "The state directory was removed or replaced and cannot be rewritten, or it has no space "
+        "for a failover.",
+        "**Do not restart dnslb.** Free disk space, or [restore the "
         "directory](../operations/disaster-recovery.md#the-state-directory-is-lost).",
         stops_failover=True)
     JOURNAL = Entry("journal", "journal not writable", WARNING, "other",

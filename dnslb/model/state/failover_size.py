@@ -21,3 +21,21 @@ def failover_bytes_max(lbs: Iterable[LoadBalancer]) -> int:
             # the RRset's lists of intended, earlier and withdrawn addresses.
             total_bytes += 5 * len(lb.name) + 10 * len(address) + 300
     return total_bytes
+
+
+class FailoverSize:
+    """`failover_bytes_max` of the current load balancers, computed only when it is needed."""
+
+    def __init__(self) -> None:
+        self._lbs: tuple[LoadBalancer, ...] = ()
+        self._size_bytes: int | None = 0
+
+    def configure(self, lbs: tuple[LoadBalancer, ...]) -> None:
+        self._lbs = lbs
+        self._size_bytes = None
+
+    def bytes_max(self) -> int:
+        """Return the estimate; 0 until `configure` was called."""
+        if self._size_bytes is None:
+            self._size_bytes = failover_bytes_max(self._lbs)
+        return self._size_bytes
