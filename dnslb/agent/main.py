@@ -39,7 +39,7 @@ from dnslb.net.system.fd_limit_and_malloc import raise_descriptor_limit
 from dnslb.net.system.journald import JournaldFormatter, is_journald_stream, print_error
 from dnslb.net.system.log_queue import queued_stderr
 from dnslb.net.system.sdnotify import SystemdNotifier
-from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, client_context
+from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, client_context, read_validity
 from dnslb.sources.prober.checks.web.http import DAY_S, TrustStore
 from dnslb.sources.prober.prober import Prober
 
@@ -125,6 +125,8 @@ async def _run(options: Options, tls_context: ReloadingContext, trust: TrustStor
                 await nursery.start(_serve_metrics, options.metrics_address, prober)
             nursery.start_soon(agent.run)
             nursery.start_soon(warn_of_cert_expiry, prober)
+            if options.crt is not None:
+                nursery.start_soon(warn_of_own_cert_expiry, options.crt)
             log.info("agent %s started", options.name)
             # Readiness does not depend on reaching an upstream; the agent keeps retrying by itself.
             await notifier.notify_ready_with_retry(agent.status_line())
@@ -142,6 +144,20 @@ async def warn_of_cert_expiry(prober: Prober) -> None:
         for path, expires_wall in (expiry_by_path := prober.expiring_client_certificates).items():
             log.warning("%s", client_cert_expiry_warning(path, expires_wall))
         await trio.sleep(DAY_S if expiry_by_path else CERT_EXPIRY_CHECK_INTERVAL_S)
+
+
+async def warn_of_own_cert_expiry(path: Path) -> None:
+    """Log a daily warning while the agent's own certificate expires soon or is not valid."""
+    while True:
+        interval_s = CERT_EXPIRY_CHECK_INTERVAL_S
+        # The next connection reports a file that cannot be loaded.
+        with contextlib.suppress(TlsError):
+            validity = await trio.to_thread.run_sync(read_validity, path, abandon_on_cancel=True)
+            if validity.needs_attention(wall_s()):
+                text = "--crt: %s %s; without a valid certificate, this agent loses its vote"
+                log.warning(text, path, validity.describe(wall_s()))
+                interval_s = DAY_S
+        await trio.sleep(interval_s)
 
 
 async def _serve_metrics(

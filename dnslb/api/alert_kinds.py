@@ -314,8 +314,9 @@ class Kind(StrEnum):
         "Check the application, and drain the server if it is down.", stops_failover=True,
         may_affect_clients=True)
     CERTIFICATE_EXPIRES = Entry("certificate-expires",
-        "endpoint certificate expiry", WARNING, "other",
-        "An endpoint's certificate, or a check's client certificate, expires soon.", "Renew it.")
+        "certificate expires soon", WARNING, "other",
+        "The certificate of an endpoint or agent expires soon, or one that dnslb presents: "
+        "`client-crt`, `etcd-crt`, `healthd-crt`, or that of a kubeconfig.", "Renew it.")
 
     # ------------------------------------------------------------------- held changes and overrides
     HELD_WITHDRAWAL = Entry("held-withdrawal", "withdrawal held", CRITICAL, "change",

@@ -12,13 +12,14 @@ import logging
 import os
 import ssl
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar, cast
 
 import trio
 
 from dnslb.errors import ConfigError
+from dnslb.net.certificate_validity import Validity
 from dnslb.net.clock import boot_s
 from dnslb.net.pem_diagnosis import describe_broken_block
 from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall, call_with_timeout
@@ -60,6 +61,7 @@ class CertificateNames:
     common_name: str | None = None
     dns_names: tuple[str, ...] = ()
     uris: tuple[str, ...] = ()
+    validity: Validity = field(default=Validity(), compare=False)
 
     @property
     def names(self) -> frozenset[str]:
@@ -130,7 +132,25 @@ class CertificateNames:
             common_name=common_names[-1] if common_names else None,
             dns_names=tuple(value for kind, value in alt_names if kind == "DNS"),
             uris=tuple(value for kind, value in alt_names if kind == "URI"),
+            validity=_peer_validity(certificate or {}),
         )
+
+
+def _peer_validity(certificate: Mapping[str, Any]) -> Validity:
+    if "notAfter" not in certificate:
+        return Validity()
+    start_wall = ssl.cert_time_to_seconds(certificate["notBefore"])
+    return Validity(start_wall, ssl.cert_time_to_seconds(certificate["notAfter"]))
+
+
+def read_validity(path: Path) -> Validity:
+    """Return the validity of the certificate chain in a PEM file. Blocks; raises `TlsError`."""
+    try:
+        return Validity.of_chain(path.read_bytes())
+    except OSError as error:
+        raise TlsError(f"{path} cannot be read: {error.strerror}") from error
+    except ValueError as error:
+        raise TlsError(f"{path}: the certificate is corrupt") from error
 
 
 def server_context(files: TlsFiles) -> ssl.SSLContext:
@@ -633,12 +653,8 @@ def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
         ) from error
     except ssl.SSLError as error:
         raise TlsError(f"{files.cert} is unusable: {describe_handshake_error(error)}") from error
-    certificate = client.getpeercert() or {}
-    return OwnCertificate(
-        CertificateNames.from_peercert(certificate),
-        ssl.cert_time_to_seconds(str(certificate["notBefore"])),
-        ssl.cert_time_to_seconds(str(certificate["notAfter"])),
-    )
+    names = CertificateNames.from_peercert(client.getpeercert())
+    return OwnCertificate(names, *names.validity)
 
 
 def _advance_handshake(ssl_object: ssl.SSLObject) -> bool:

@@ -16,7 +16,7 @@ import pytest
 import trio
 
 from dnslb import __version__
-from dnslb.agent.main import run, warn_of_cert_expiry
+from dnslb.agent.main import run, warn_of_cert_expiry, warn_of_own_cert_expiry
 from dnslb.net.tls import TlsFiles
 from tests.doubles.healthd import FakeGoHealthd
 from tests.doubles.pki import Authority
@@ -185,3 +185,14 @@ async def test_expiring_client_certificate_is_logged_daily(
     with trio.move_on_after(1.5 * 86_400):
         await warn_of_cert_expiry(Mock(expiring_client_certificates={"/a.pem": 0.0}))
     assert caplog.text.count("/a.pem has the expiry date 1970-01-01") == 2
+
+
+async def test_expired_agent_certificate_is_logged(
+    caplog: pytest.LogCaptureFixture, tmp_path: Path, nursery: trio.Nursery
+) -> None:
+    path = Authority(tmp_path).issue("fra-1", expired=True).cert
+    nursery.start_soon(warn_of_own_cert_expiry, path)
+    with trio.fail_after(WAIT_TIMEOUT_S):
+        while not caplog.records:  # noqa: ASYNC110 - there is no event to wait for
+            await trio.sleep(0.01)
+    assert f"--crt: {path} expired at 2020-01-01" in caplog.text

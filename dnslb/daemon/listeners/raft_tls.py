@@ -12,6 +12,7 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import to_time
 from dnslb.config.config import RaftConfig
+from dnslb.daemon.alerting.own_certificates import alert_not_in_use
 from dnslb.model.views.status import Severity
 from dnslb.net.clock import wall_s
 from dnslb.net.listeners import split_address
@@ -34,11 +35,6 @@ DialFn = Callable[[str], Awaitable[trio.abc.Stream]]
 """Opens a stream to ``host:port``; raises OSError or trio.BrokenResourceError."""
 
 CERT_CHECK_INTERVAL_S, RECHECK_INTERVAL_S = 60.0, 1.0
-EXPIRY_WARNING_S = 30 * 86_400.0
-EXPIRY_WARNING_RATIO = 0.2
-"""The expiry warning is raised only when less than this fraction of a certificate's lifetime is
-left. Short-lived certificates that are renewed daily therefore cause no warnings.
-"""
 EXPIRY_ALERT_KIND, NOT_LOADED_ALERT_KIND = Kind.CERTIFICATE_ENDS, Kind.CERTIFICATE_NOT_IN_FORCE
 
 
@@ -113,12 +109,7 @@ class RaftTls:
         if tls_error is None:
             alerts.clear(NOT_LOADED_ALERT_KIND, subject)
         else:
-            message = (
-                f"{tls_error}; dnslb keeps using the old certificate for now, but a restart will "
-                "fail until the files are fixed"
-            )
-            next_step = "replace the certificate files with valid ones"
-            alerts.put("warning", NOT_LOADED_ALERT_KIND, subject, message, next_step)
+            alert_not_in_use(alerts, subject, tls_error)
         if (alert := _validity_alert(cert, now_wall)) is None:
             alerts.clear(EXPIRY_ALERT_KIND, subject)
         else:
@@ -165,13 +156,12 @@ def _validity_alert(cert: OwnCertificate, now_wall: float) -> tuple[Severity, st
     expiring soon.
     """
     end, start = to_time(cert.expires_wall), to_time(cert.start_wall)
-    warning_s = min(EXPIRY_WARNING_S, EXPIRY_WARNING_RATIO * (cert.expires_wall - cert.start_wall))
     if cert.expires_wall <= now_wall:
         return "critical", f"this member's certificate expired at {end}: other members reject it"
     if cert.start_wall > now_wall:
         text = f"this member's certificate is not valid before {start}, so other members reject it"
         return "critical", text
-    if cert.expires_wall <= now_wall + warning_s:
+    if cert.names.validity.expires_soon(now_wall):
         text = f"this member's certificate expires at {end}"
         return "warning", f"{text}; after that, other members will reject it"
     return None

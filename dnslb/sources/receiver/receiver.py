@@ -33,6 +33,7 @@ from dnslb.net.tls import ReloadingContext, TlsFiles, TlsListener, server_contex
 from dnslb.net.watchable import wait_any_event
 from dnslb.ports import Alerts, DeliverReport, Observable
 from dnslb.sources.log_throttle import RepeatedWarningFilter
+from dnslb.sources.receiver.agent_certificates import AgentCertificateAlerter
 from dnslb.sources.receiver.codec import (
     BODY_BYTES_MAX,
     MONITORS_MEDIA_TYPE,
@@ -292,6 +293,7 @@ class HealthdReceiver:
         self._clock = clock
         self._repeat_filter = RepeatedWarningFilter()
         self._refused_agents = RefusedAgentTracker(alerts, clock)
+        self._certificate_alerts = AgentCertificateAlerter(alerts)
         self._listeners: Sequence[trio.SocketListener] = ()
         self._reloading_context: ReloadingContext | None = None
         self._counts: Counter[str] = Counter()
@@ -448,6 +450,7 @@ class HealthdReceiver:
             advice = f"issue an agent certificate (dnslb pki issue {display_name} --role agent)"
             self._alert_refused(name, request.peer, problem, advice)
             raise self._refusal("wrong_role", 403, "The certificate does not have the agent role.")
+        self._certificate_alerts.retain(self._get_agent_names())
         if name not in self._get_agent_names():
             self._handlers_by_agent.pop(name, None)
             problem = f"identifies as agent {display_name}, a name that is not listed in `agents`"
@@ -459,6 +462,8 @@ class HealthdReceiver:
                 f"Agent {_ascii(display_name)} is not listed in `agents` in dnslb's configuration.",
             )
         self._refused_agents.record_accepted(name, request.peer.limit_key)
+        if certificate is not None:
+            self._certificate_alerts.record(name, certificate.validity, self._clock.now().wall)
         return name
 
     async def _handle_recheck_poll(

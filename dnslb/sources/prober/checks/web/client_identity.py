@@ -6,21 +6,13 @@ TLS proxy without a backend. A fault of our own certificate must not withdraw a 
 
 from __future__ import annotations
 
-import base64
-import math
-import re
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from pathlib import Path
 
 from dnslb.net.clock import wall_s
-from dnslb.net.tls import TlsError
+from dnslb.net.tls import read_validity
 from dnslb.sources.prober.result import CheckFailed, CheckResult, inconclusive
 
-_PEM_CERT_RE = re.compile(rb"-----BEGIN CERTIFICATE-----([A-Za-z0-9+/=\s]+)-----END")
-# The DER form of a certificate's validity (RFC 5280, 4.1.2.5): a sequence of two times. The
-# standard library reveals it only for a peer's certificate.
-_VALIDITY_RE = re.compile(rb"\x30[\x1e\x20\x22]" + rb"(?:\x17\x0d|\x18\x0f)(\d{12}|\d{14})Z" * 2)
 _REJECTION_PREFIX = "the server rejects the check's client certificate, which "
 _EXPIRED_RESULT = inconclusive(f"{_REJECTION_PREFIX}has expired; renew client-crt")
 _NOT_YET_VALID_RESULT = inconclusive(f"{_REJECTION_PREFIX}is not valid yet; check the clocks")
@@ -48,15 +40,7 @@ class ClientIdentity:
     @classmethod
     def read(cls, path: Path) -> ClientIdentity:
         """Read the validity of the certificates in a PEM file. Blocks; raises `TlsError`."""
-        try:
-            chain = (base64.b64decode(block) for block in _PEM_CERT_RE.findall(path.read_bytes()))
-            matches = list(filter(None, map(_VALIDITY_RE.search, chain)))
-            start = max((_parse_time(match[1]) for match in matches), default=-math.inf)
-            return cls(path, start, min((_parse_time(m[2]) for m in matches), default=math.inf))
-        except OSError as error:
-            raise TlsError(f"{path} cannot be read: {error.strerror}") from error
-        except ValueError as error:
-            raise TlsError(f"{path}: the certificate is corrupt") from error
+        return cls(path, *read_validity(path))
 
     @property
     def validity_error(self) -> CheckResult | None:
@@ -69,9 +53,3 @@ class ClientIdentity:
     def classify_hang_up(self, result: CheckResult) -> CheckResult:
         """Return ``result`` if the certificate is known to be good, or an inconclusive one."""
         return self.validity_error or (result if self.is_accepted else _POSSIBLY_REJECTED_RESULT)
-
-
-def _parse_time(digits: bytes) -> float:
-    century = "" if len(digits) == len("YYYYMMDDHHMMSS") else "19" if digits >= b"50" else "20"
-    time = datetime.strptime(century + digits.decode(), "%Y%m%d%H%M%S").replace(tzinfo=UTC)
-    return time.timestamp()
