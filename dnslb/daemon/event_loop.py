@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterable, Mapping
 from itertools import count
 from types import UnionType
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import trio
 
@@ -145,6 +145,8 @@ EVENTS_MAX = 100_000
 BATCH_SIZE_MAX = 50
 """The maximum number of zone results in one batch, so that no step blocks the event loop for long.
 """
+REPORT_WAIT_S_MAX = 1.0
+"""For how long newer reports can move an agent's queued report to the end of the queue."""
 _NonUrgentEvent = ReportArrived | StateLoaded
 """Events that are not urgent for an instance that does not hold the lease."""
 
@@ -153,13 +155,22 @@ class MailboxFull(RuntimeError):
     """The controller's event queue overflowed. This indicates a bug, so the process must exit."""
 
 
+class _ReportPlace(NamedTuple):
+    """A report's place in the `Mailbox`."""
+
+    event_id: int
+    since_mono: float
+    """When the report arrived, or the first of those that it replaced."""
+
+
 class Mailbox:
     """The controller's event queue.
 
     A newer report from an agent replaces that agent's queued report and moves to the end of the
-    queue. No other event is merged, dropped or reordered (`safety.md` 5.8). The number of agents is
-    limited, and every other event is the response to a request, so a full queue is a bug and raises
-    `MailboxFull`.
+    queue. After `REPORT_WAIT_S_MAX` of that, one report keeps its place, and newer ones queue
+    behind it: a controller that lags would otherwise never get to any. No other event is merged,
+    dropped or reordered (`safety.md` 5.8). The number of agents is limited, and every other event
+    is the response to a request, so a full queue is a bug and raises `MailboxFull`.
 
     ``on_event`` is called with every event that is queued.
     """
@@ -174,9 +185,11 @@ class Mailbox:
         self._reporters_max = reporters_max
         self._events_max = events_max
         self._on_event = on_event
-        self._queue: dict[str | int, Event] = {}
+        self._queue: dict[int, Event] = {}
         self._event_ids = count()
-        self._queued_report_count = 0
+        # The places of each agent's queued reports, oldest first; at most two.
+        self._places_by_agent: dict[str, list[_ReportPlace]] = {}
+        self._other_event_count = 0
         self._not_empty = trio.Event()
         self._is_last_event_handled = True
         self._idle_event = trio.Event()
@@ -196,29 +209,34 @@ class Mailbox:
         self._on_event(event)
         if isinstance(event, ReportArrived):
             self._put_report(event)
-        elif len(self._queue) - self._queued_report_count >= self._events_max:
+        elif self._other_event_count >= self._events_max:
             raise MailboxFull(f"the controller's event queue is full ({self._events_max} events)")
         else:
             self._queue[next(self._event_ids)] = event
+            self._other_event_count += 1
         self._not_empty.set()
         if not isinstance(event, self._batchable_types):
             self._urgent_event_arrived.set()
 
     def _put_report(self, event: ReportArrived) -> None:
         agent = event.report.agent
-        old_event = self._queue.pop(agent, None)
-        if isinstance(old_event, ReportArrived):
+        if agent not in self._places_by_agent and len(self._places_by_agent) >= self._reporters_max:
+            self.refused_report_count += 1
+            return
+        places = self._places_by_agent.setdefault(agent, [])
+        since_mono = event.report.arrived_mono
+        if len(places) > 1 or (places and since_mono - places[0].since_mono <= REPORT_WAIT_S_MAX):
+            old_id, since_mono = places.pop()
+            old_event = self._queue.pop(old_id)
+            assert isinstance(old_event, ReportArrived)
             self.coalesced_report_count += 1
             if old_event.report.produced_mono > event.report.produced_mono:
                 # The report that just arrived was delayed in transit, and the one already queued is
                 # more recent. Keep the queued one (`safety.md` 4.2).
                 event = old_event
-        elif self._queued_report_count >= self._reporters_max:
-            self.refused_report_count += 1
-            return
-        else:
-            self._queued_report_count += 1
-        self._queue[agent] = event
+        event_id = next(self._event_ids)
+        places.append(_ReportPlace(event_id, since_mono))
+        self._queue[event_id] = event
 
     async def deliver_report(self, report: Report) -> None:
         """Queue a health report without blocking. Implements `dnslb.ports.DeliverReport`."""
@@ -229,11 +247,19 @@ class Mailbox:
         """Remove and return the oldest event, or None if the queue is empty."""
         for key in self._queue:
             event = self._queue.pop(key)
-            if isinstance(key, str):
-                self._queued_report_count -= 1
+            if isinstance(event, ReportArrived):
+                self._forget_oldest_place(event.report.agent)
+            else:
+                self._other_event_count -= 1
             self._is_last_event_handled = False
             return event
         return None
+
+    def _forget_oldest_place(self, agent: str) -> None:
+        places = self._places_by_agent[agent]
+        del places[0]
+        if not places:
+            del self._places_by_agent[agent]
 
     def get_batch_nowait(self) -> Event | None:
         """Remove and return the oldest event, combining consecutive zone results into one event."""
@@ -336,6 +362,12 @@ class CommitQueue:
 
 TIME_SLICE_S = 0.005
 """How long the controller may run before it yields to other tasks."""
+_YIELDS_AFTER_OVERRUN = 8
+"""The number of event loop iterations to yield after a time slice that took twice as long.
+
+The process was probably waiting for a CPU. A heartbeat of the election takes several iterations,
+and the lease would lapse if each of them had to wait for such a slice.
+"""
 _YIELDS_AFTER_IO_START = 8
 """The number of event loop iterations to yield after starting a commit or write.
 
@@ -459,8 +491,9 @@ class Reconciler:
             except StopIteration as stop:
                 actions: list[Action] = stop.value
                 return actions
-            if mono_s() >= yield_at_mono:
-                await trio.lowlevel.checkpoint()
+            if (overrun_s := mono_s() - yield_at_mono) >= 0:
+                for _ in range(_YIELDS_AFTER_OVERRUN if overrun_s > TIME_SLICE_S else 1):
+                    await trio.lowlevel.checkpoint()
                 yield_at_mono = mono_s() + TIME_SLICE_S
 
     def _batching_delay_s(self, elapsed_s: float) -> float:

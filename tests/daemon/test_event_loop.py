@@ -134,18 +134,19 @@ async def test_reports_are_batched_while_lease_is_not_held(autojump_clock: MockC
 
 
 class SlowController:
-    """Needs a second for each event, and yields every 10 ms."""
+    """Needs a second for each event, and yields every ``step_s``."""
 
-    def __init__(self, clock: MockClock) -> None:
+    def __init__(self, clock: MockClock, step_s: float = 0.01) -> None:
         self.clock = clock
+        self.step_s = step_s
         self.is_done = False
 
     def deadline(self) -> None:
         return None
 
     def handle_event(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
-        for _ in range(100):
-            self.clock.jump(0.01)
+        for _ in range(round(1 / self.step_s)):
+            self.clock.jump(self.step_s)
             yield
         self.is_done = True
         return []
@@ -162,6 +163,22 @@ async def test_other_tasks_run_while_the_controller_works(mock_clock: MockClock)
             await trio.lowlevel.checkpoint()
         nursery.cancel_scope.cancel()
     assert turn_count >= 100
+
+
+async def test_heartbeat_does_not_wait_for_the_controller_at_each_step_when_cpu_is_short(
+    mock_clock: MockClock,
+) -> None:
+    mailbox = Mailbox()
+    mailbox.put_nowait(DeadlineReached())
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(make_reconciler(SlowController(mock_clock, step_s=0.1), mailbox).run)
+        while trio.current_time() == 0:
+            await trio.lowlevel.checkpoint()
+        received_at = trio.current_time()
+        for _ in range(5):
+            await trio.lowlevel.checkpoint()
+        assert trio.current_time() == received_at
+        nursery.cancel_scope.cancel()
 
 
 async def test_the_mailbox_is_quiet_only_when_its_last_event_has_been_handled(

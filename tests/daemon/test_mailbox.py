@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.event_loop import Mailbox, MailboxFull
+from dnslb.daemon.event_loop import REPORT_WAIT_S_MAX, Mailbox, MailboxFull
 from dnslb.decide.events_and_actions import (
     CommandReceived,
     DeadlineReached,
@@ -54,6 +54,28 @@ def test_the_newest_report_of_an_agent_replaces_its_older_one_and_goes_last() ->
         ReportArrived(newer_report),
     ]
     assert mailbox.coalesced_report_count == 1
+
+
+def test_report_reaches_a_controller_that_lags_behind_the_reports() -> None:
+    """Rule 5.8 of `safety.md`."""
+    mailbox = Mailbox()
+    handled_events = []
+    for tick in range(20):
+        mailbox.put_nowait(LoopStalled(0.2))
+        mailbox.put_nowait(LoopStalled(0.2))
+        mailbox.put_nowait(ReportArrived(report("a", tick / 2)))
+        handled_events.append(mailbox.get_nowait())
+    assert any(isinstance(event, ReportArrived) for event in handled_events)
+
+
+def test_an_agent_has_at_most_two_queued_reports_in_their_order() -> None:
+    mailbox = Mailbox()
+    for tick in range(20):
+        mailbox.put_nowait(ReportArrived(report("a", tick / 2)))
+    assert take_events(mailbox) == [
+        ReportArrived(report("a", REPORT_WAIT_S_MAX)),
+        ReportArrived(report("a", 9.5)),
+    ]
 
 
 def test_delayed_report_does_not_replace_newer_one() -> None:
