@@ -126,6 +126,12 @@ def test_units_have_the_expected_type_timeouts_and_restart_policy() -> None:
         assert unit.single_service_value("Restart") == "on-failure"
 
 
+def test_units_get_more_cpu_than_other_services() -> None:
+    for name in UNITS:
+        unit = SystemdUnit.read(name)
+        assert int(unit.single_service_value("CPUWeight")) > 100  # systemd's default
+
+
 def test_every_drop_in_names_flags_and_credentials_that_exist() -> None:
     from dnslb.config.config import FLAGS
 
