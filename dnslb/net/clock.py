@@ -1,4 +1,4 @@
-"""Clock access and event loop stall detection.
+"""Clock access, and the detection of event loop stalls and waits for the CPU.
 
 No other module reads the system clocks. A `Now` holds a reading of all three:
 
@@ -26,6 +26,10 @@ class Clock:
         """Return the current time on all three clocks, in seconds."""
         return Now(mono_s(), boot_s(), wall_s())
 
+    def cpu_s(self) -> float:
+        """Return the CPU time that this process has used."""
+        return time.process_time()
+
 
 class FakeClock(Clock):
     """A clock for tests and simulations that follows trio's time and can simulate jumps and
@@ -42,6 +46,10 @@ class FakeClock(Clock):
     def now(self) -> Now:
         mono = mono_s()
         return Now(mono=mono, boot=mono + self._boot_offset, wall=mono + self._wall_offset)
+
+    def cpu_s(self) -> float:
+        """Return 0, so that the speed of the real machine does not affect a simulation."""
+        return 0.0
 
     def jump_wall(self, seconds: float) -> None:
         """Simulate setting the wall clock; ``seconds`` may be negative."""
@@ -182,6 +190,52 @@ class StallDetector(trio.abc.Instrument):
             self._stall_duration_s = 0.0
             # The iterations that follow one wakeup need not each move the deadline.
             move_deadline(self._sleep_scope, mono_s() + self.period_s, self.period_s / 8)
+
+
+CPU_WAIT_S_MIN = 0.002
+"""`CpuWaitMeter` ignores shorter waits."""
+
+
+class CpuWaitMeter(trio.abc.Instrument):
+    """Measures for how long the event loop runs its tasks without getting a CPU.
+
+    That is the duration of an iteration minus the CPU time that the process used in it. Between
+    `open` and `close`, ``on_wait`` is called with each such wait, outside any task. A late wake-up
+    from an idle wait does not count, because doing less work would not shorten it.
+    """
+
+    def __init__(self, clock: Clock, on_wait: Callable[[float], None]) -> None:
+        self._clock = clock
+        self._on_wait = on_wait
+        self._is_open = False
+        self._began_at = math.inf
+        self._cpu_s_at_start = 0.0
+
+    def open(self) -> None:
+        """Start measuring, unless that has been done."""
+        if not self._is_open:
+            self._is_open = True
+            self._began_at = math.inf
+            trio.lowlevel.add_instrument(self)
+
+    def close(self) -> None:
+        if self._is_open:
+            self._is_open = False
+            trio.lowlevel.remove_instrument(self)
+
+    def before_task_step(self, task: trio.lowlevel.Task) -> None:
+        # `after_io_wait` would be too early, because a mock clock skips idle time after it.
+        if self._began_at == math.inf:
+            self._began_at = mono_s()
+            self._cpu_s_at_start = self._clock.cpu_s()
+
+    def before_io_wait(self, timeout: float) -> None:
+        elapsed_s = mono_s() - self._began_at
+        self._began_at = math.inf
+        if elapsed_s >= CPU_WAIT_S_MIN:
+            wait_s = elapsed_s - (self._clock.cpu_s() - self._cpu_s_at_start)
+            if wait_s >= CPU_WAIT_S_MIN:
+                self._on_wait(wait_s)
 
 
 class ChangeThrottle:

@@ -11,7 +11,16 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from dnslb.model.current_time import Now
-from dnslb.net.clock import Clock, FakeClock, StallDetector, boot_s, mono_s, next_tick, wall_jump_s
+from dnslb.net.clock import (
+    Clock,
+    CpuWaitMeter,
+    FakeClock,
+    StallDetector,
+    boot_s,
+    mono_s,
+    next_tick,
+    wall_jump_s,
+)
 from tests.patience import WAIT_TIMEOUT_S
 
 
@@ -153,6 +162,35 @@ async def test_blocked_event_loop_is_reported_as_stall() -> None:
 def test_stall_watch_rejects_zero_limit() -> None:
     with pytest.raises(ValueError, match="above 0"):
         StallDetector(print, stall_threshold_s=0)
+
+
+class CpuClock(Clock):
+    used_s = 0.0
+
+    def cpu_s(self) -> float:
+        return self.used_s
+
+
+async def test_only_time_in_tasks_without_a_cpu_is_a_cpu_wait(autojump_clock: MockClock) -> None:
+    clock = CpuClock()
+    waits: list[float] = []
+
+    async def work(duration_s: float, cpu_s: float) -> None:
+        await trio.sleep(3)
+        autojump_clock.jump(duration_s)
+        clock.used_s += cpu_s
+        await trio.lowlevel.checkpoint()
+
+    meter = CpuWaitMeter(clock, waits.append)
+    meter.open()
+    await work(0.1, cpu_s=0.005)
+    await work(0.5, cpu_s=0.5)
+    meter.close()
+    await work(0.2, cpu_s=0.0)
+    meter.open()
+    await work(0.3, cpu_s=0.1)
+    meter.close()
+    assert waits == pytest.approx([0.095, 0.2])
 
 
 class LoopRecorder(trio.abc.Instrument):

@@ -3,7 +3,7 @@
 A `Probe` is in one of these states, and `CheckScheduler` moves it along `TRANSITIONS`:
 
     idle      The next check starts at `Probe.due_at`.
-    queued    A check is due, but waits for the `ConcurrencyLimiter`.
+    queued    A check is due, but waits for the `CheckThrottle` or the `ConcurrencyLimiter`.
     running   A check is in flight.
     overrun   A check is in flight, and a regular slot has come due meanwhile. The next check starts
               as soon as this one ends, so an endpoint that hangs is checked once per timeout.

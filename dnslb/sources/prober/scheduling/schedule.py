@@ -21,6 +21,7 @@ checks never move the slots, and starting a check clears the request for one. Th
 
 Every result and timeout goes to the probe's `Vote`, except those that `record_result` ignores. Time
 during which the event loop was stalled extends the deadlines, and never counts against an endpoint.
+While the process is short of CPU, `CheckThrottle` decides when the checks that are due start.
 """
 
 from __future__ import annotations
@@ -47,6 +48,7 @@ from dnslb.sources.prober.scheduling.probe import (
     Probe,
 )
 from dnslb.sources.prober.scheduling.report import ReportDraft
+from dnslb.sources.prober.scheduling.throttle import CheckThrottle
 from dnslb.sources.prober.scheduling.timers import ProbeTimers
 from dnslb.sources.prober.scheduling.vote import FAILING_STATES, NO_RESPONSE_YET, RISING_STATES
 
@@ -84,12 +86,14 @@ class CheckScheduler:
         self.counts = ProberCounts()
         self.report = ReportDraft()
         self.concurrency = ConcurrencyLimiter(concurrency)
+        self.throttle = CheckThrottle()
         # The total time for which the event loop has been stalled.
         self.stalled_s = 0.0
         self._timers = ProbeTimers()
         self._recheck_limit = RateLimiter(RECHECKS_PER_S, RECHECK_BURST / RECHECKS_PER_S)
         self._retry_limit = RateLimiter(RETRIES_PER_S)
         self._rechecked_at_by_port: dict[tuple[str, int], float] = {}
+        self._suspected_at_by_port: dict[tuple[str, int], float] = {}
         self._prepared_by_monitor: dict[Monitor, Probe] = {}
         self._count_by_interval: Counter[float] = Counter()
         self._stagger_params: tuple[float, float] | None = None
@@ -129,7 +133,9 @@ class CheckScheduler:
         for probe in old_probes_by_monitor.values():
             checks_to_cancel += self._end_check(probe, now)
             probe.transition("remove")
+            self.throttle.remove(probe)
         self._prepared_by_monitor, self._rechecked_at_by_port = {}, {}
+        self._suspected_at_by_port = {}
         self.report.set_probes(self.probes.values(), new_probes)
         self._schedule_round(new_probes, now)
         return checks_to_cancel
@@ -171,7 +177,16 @@ class CheckScheduler:
 
     def next_due_at(self) -> float:
         """Return when `process_due` must next be called; a time in the past means immediately."""
-        return -NEVER if self.concurrency.can_dequeue() else self._timers.next_due_at()
+        if self.concurrency.can_dequeue():
+            return -NEVER
+        if self.throttle.is_active:
+            return min(self._timers.next_due_at(), self.throttle.next_batch_at)
+        return self._timers.next_due_at()
+
+    @property
+    def is_overloaded(self) -> bool:
+        """Whether checks are waiting for this process, or may have to."""
+        return self.throttle.is_active or self.concurrency.is_overloaded
 
     def process_due(self, now: float) -> tuple[list[RunningCheck], list[Check]]:
         """Process everything that is due; return the checks to cancel and the checks to start.
@@ -184,6 +199,7 @@ class CheckScheduler:
         new_checks: list[Check] = []
         timers, concurrency, cutoff_at = self._timers, self.concurrency, now + EARLY_TIMER_MARGIN_S
         concurrency.handshake_count = 0
+        is_throttled = self.throttle.is_active
         if concurrency.can_dequeue():
             # Alternate which queue goes first, so that neither can take all of the limit.
             probes = concurrency.dequeue(prefers_tls=self.counts.started % 2 == 1)
@@ -195,10 +211,10 @@ class CheckScheduler:
                     new_checks += self._start_second_check(probe, now)
             timers.set(probe, probe.next_event_at(self.stalled_s))
         while len(new_checks) < STARTS_MAX and (probe := timers.pop_due(cutoff_at)):
-            if probe.state == "idle" and concurrency.can_start(probe):
+            if probe.state == "idle" and not is_throttled and concurrency.can_start(probe):
                 new_checks.append(self._start(probe, now))
             elif probe.state == "idle":
-                self._enqueue(probe)
+                self._enqueue(probe, now)
             elif probe.times_out_at(self.stalled_s) <= cutoff_at:
                 checks_to_cancel += self._handle_timeout(probe, now)
             else:
@@ -207,15 +223,32 @@ class CheckScheduler:
                 if probe.cadence.next_slot_at <= cutoff_at:
                     self.counts.skipped_count += probe.defer_slot(cutoff_at)
                 timers.set(probe, probe.next_event_at(self.stalled_s))
+        if is_throttled:
+            self._start_batch(new_checks, now)
         return checks_to_cancel, new_checks
 
-    def _enqueue(self, probe: Probe) -> None:
+    def _start_batch(self, new_checks: list[Check], now: float) -> None:
+        """Start the checks that the throttle releases, and add them to ``new_checks``."""
+        for probe in self.throttle.take_batch(now):
+            if len(new_checks) < STARTS_MAX and self.concurrency.can_start(probe):
+                new_checks.append(self._start(probe, now))
+            else:
+                self.concurrency.enqueue(probe, is_urgent=self._is_suspect(probe))
+
+    def _enqueue(self, probe: Probe, now: float) -> None:
         self.counts.waited_count += 1
         probe.transition("queue")
-        # A check is urgent if it may confirm a failure. A suspicion counts only after every monitor
-        # has been checked once, because until then all monitors may be suspect.
-        is_suspect = probe.suspected_at != NEVER and self.report.is_complete
-        self.concurrency.enqueue(probe, is_urgent=is_suspect or probe.vote.state in FAILING_STATES)
+        if self.throttle.is_active:
+            self.throttle.enqueue(probe, now, is_suspect=self._is_suspect(probe))
+        else:
+            self.concurrency.enqueue(probe, is_urgent=self._is_suspect(probe))
+
+    def _is_suspect(self, probe: Probe) -> bool:
+        """Return whether the probe's next check may confirm a failure."""
+        # A suspicion counts only after every monitor has been checked once, because until then all
+        # monitors may be suspect.
+        has_suspicion = probe.suspected_at != NEVER and self.report.is_complete
+        return has_suspicion or probe.vote.state in FAILING_STATES
 
     def _start(self, probe: Probe, now: float) -> Check:
         counts, concurrency = self.counts, self.concurrency
@@ -263,7 +296,8 @@ class CheckScheduler:
     def _may_start_second_check(self, probe: Probe, now: float) -> bool:
         """Return whether the limits allow it, and the delay is the server's and not our own."""
         check, concurrency = probe.check, self.concurrency
-        lacks_cpu = probe.check_type.is_costly and concurrency.is_overloaded
+        lacks_tls_capacity = probe.check_type.is_costly and concurrency.is_overloaded
+        lacks_cpu = self.throttle.is_active or lacks_tls_capacity
         if lacks_cpu or concurrency.in_flight_count >= concurrency.in_flight_max:
             return False
         local_s = self.stalled_s - check.stalled_s + check.delayed_s
@@ -381,6 +415,8 @@ class CheckScheduler:
 
         # The other monitors on the same address and port.
         is_refused = not result.healthy and result.reason == REFUSED
+        if self.throttle.is_active and result.healthy is False and not had_reason:
+            self._suspect_others_on_port(monitor, now)
         if was_down and vote.value == UP and monitor.protocol == "tcp":
             self._recheck_down_on_port(monitor, now)
         if probe.check.started_at >= probe.suspected_at:
@@ -420,7 +456,10 @@ class CheckScheduler:
     def recheck(self, monitor: Monitor, now: float) -> None:
         """Check a monitor as soon as the limit on rechecks allows, after any check in flight."""
         probe, recheck_at = self.probes.get(monitor), max(now, self._recheck_limit.allowed_at)
-        if probe is None or probe.state in ("constant", "queued") or probe.due_at <= recheck_at:
+        if probe is None or probe.state == "constant":
+            return
+        self.throttle.expedite(probe)
+        if probe.state == "queued" or probe.due_at <= recheck_at:
             return
         self._recheck_limit.consume(now)
         self.counts.recheck_count += 1
@@ -432,7 +471,7 @@ class CheckScheduler:
         """Recheck a monitor that another agent reports as failing, unless a check is imminent."""
         if (probe := self.probes.get(monitor)) and probe.vote.value == UP:
             probe.peer_saw_failure = True
-            if probe.state == "idle" and probe.vote.state == "up":
+            if probe.state in ("idle", "queued") and probe.vote.state == "up":
                 self.recheck(monitor, now)
 
     def recheck_suspect(self, probe: Probe, now: float) -> None:
@@ -466,6 +505,15 @@ class CheckScheduler:
             for monitor in self.monitors.by_host_port[host_port]:
                 if monitor is not trigger:
                     self.recheck(monitor, now)
+
+    def _suspect_others_on_port(self, trigger: Monitor, now: float) -> None:
+        """Move the queued checks of a port on which a monitor has begun to fail ahead."""
+        host_port = trigger.host, trigger.port
+        if self._suspected_at_by_port.get(host_port, -NEVER) <= now - PORT_RECHECK_GAP_S:
+            self._suspected_at_by_port[host_port] = now
+            for monitor in self.monitors.by_host_port[host_port]:
+                if (probe := self.probes[monitor]).vote.state == "up":
+                    self.throttle.suspect(probe)
 
     def _recheck_down_on_port(self, recovered_monitor: Monitor, now: float) -> None:
         """Recheck the monitors that are down on a port that accepts connections again."""

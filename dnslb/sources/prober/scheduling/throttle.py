@@ -1,0 +1,122 @@
+"""Slows the checks down while the process is short of CPU.
+
+Checks are most of dnslb's work, and the only work that can be left out. If they took all the CPU
+that there is, nothing would act on their results.
+
+The input is *CPU wait*: time in which the event loop was running its tasks, but had no CPU. Each
+second of it adds a second to a *charge*, and every other second takes one off. The throttle becomes
+active when the charge exceeds `ALLOWANCE_S`, which takes waiting for more than half of the time. It
+stays active for `ACTIVE_S` after the charge last did so. While it is active:
+
+- Checks that come due are queued, and start in small batches, so that an iteration of the event
+  loop stays short. A queued monitor skips its slots, which stretches its interval.
+- A batch starts only while the charge is within the allowance. The waits of all tasks count, so the
+  checks give way while dnslb is busy with a failover.
+- Suspects start first, but every batch has room for the routine check that has waited longest.
+- Whatever the charge, a batch starts every `BATCH_GAP_S_MAX`, and whenever a routine check has been
+  queued for so long that its vote might expire.
+
+A process that is busy but gets all the CPU that it asks for is never throttled.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+
+from dnslb.sources.prober.scheduling.probe import NEVER, Probe
+
+ALLOWANCE_S = 0.5
+CHARGE_S_MAX = ALLOWANCE_S + 1.0
+"""Limits how long the checks are held back after the waiting has ended."""
+WAIT_S_MAX = 0.25
+"""The most that a single wait counts for, so that one stall does not activate the throttle."""
+ACTIVE_S = 5.0
+BATCH_SIZE = 8
+"""The checks per batch. Together they take about 2 ms of CPU."""
+TLS_CHECK_WEIGHT = 4
+"""A TLS check takes the place of this many others in a batch."""
+BATCH_GAP_S_MAX = 1.0
+
+
+class CheckThrottle:
+    """Decides whether the process is short of CPU, and queues the checks that are due meanwhile."""
+
+    def __init__(self) -> None:
+        self.is_active = False
+        # The longest time for which a routine check is held back. The prober sets it.
+        self.queued_s_max = NEVER
+        self._active_until = -NEVER
+        # When the charge will have run down to zero.
+        self._paid_at = -NEVER
+        self._last_batch_at = -NEVER
+        # The two queues, with the time at which each probe came due.
+        self._suspects: OrderedDict[Probe, float] = OrderedDict()
+        self._routine: OrderedDict[Probe, float] = OrderedDict()
+        # The probes that were expedited before they came due.
+        self._expedited: set[Probe] = set()
+
+    def record_cpu_wait(self, wait_s: float, now: float) -> None:
+        """Charge a wait for the CPU that ended at ``now``."""
+        earlier_charge_s = max(self._paid_at - (now - wait_s), 0.0)
+        charge_s = min(earlier_charge_s + min(wait_s, WAIT_S_MAX), CHARGE_S_MAX)
+        self._paid_at = now + charge_s
+        if charge_s > ALLOWANCE_S:
+            self.is_active = True
+            self._active_until = now + ACTIVE_S
+
+    def enqueue(self, probe: Probe, now: float, *, is_suspect: bool) -> None:
+        """Queue a probe that has come due."""
+        (self._suspects if is_suspect else self._routine)[probe] = now
+        if probe in self._expedited:
+            self._expedited.remove(probe)
+            self.expedite(probe)
+
+    def suspect(self, probe: Probe) -> None:
+        """Move a queued probe ahead of the routine checks."""
+        if probe in self._routine:
+            self._suspects[probe] = self._routine.pop(probe)
+
+    def expedite(self, probe: Probe) -> None:
+        """Put a probe at the front of the queue, now or when it next comes due."""
+        self.suspect(probe)
+        if probe in self._suspects:
+            self._suspects.move_to_end(probe, last=False)
+        elif self.is_active:
+            self._expedited.add(probe)
+
+    def remove(self, probe: Probe) -> None:
+        self._suspects.pop(probe, None)
+        self._routine.pop(probe, None)
+        self._expedited.discard(probe)
+
+    @property
+    def next_batch_at(self) -> float:
+        """When `take_batch` will next return a probe."""
+        if not (self._suspects or self._routine):
+            return NEVER
+        overdue_at = next(iter(self._routine.values()), NEVER) + self.queued_s_max
+        return min(self._paid_at - ALLOWANCE_S, self._last_batch_at + BATCH_GAP_S_MAX, overdue_at)
+
+    def take_batch(self, now: float) -> list[Probe]:
+        """Remove and return the probes that may start now; once the shortage is over, all."""
+        if now >= self._active_until:
+            return self._deactivate()
+        if now < self.next_batch_at:
+            return []
+        batch = [self._routine.popitem(last=False)[0]] if self._routine else []
+        while (queue := self._suspects or self._routine) and _weight(batch) < BATCH_SIZE:
+            batch.append(queue.popitem(last=False)[0])
+        self._last_batch_at = now
+        return batch
+
+    def _deactivate(self) -> list[Probe]:
+        probes = [*self._suspects, *self._routine]
+        self.is_active = False
+        self._suspects.clear()
+        self._routine.clear()
+        self._expedited.clear()
+        return probes
+
+
+def _weight(probes: list[Probe]) -> int:
+    return sum(TLS_CHECK_WEIGHT if probe.check_type.is_costly else 1 for probe in probes)

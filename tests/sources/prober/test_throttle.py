@@ -1,0 +1,133 @@
+"""The order and the pace of checks while the process is short of CPU."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import pytest
+
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UP
+from dnslb.sources.prober.result import PASS_RESULT, failed
+from dnslb.sources.prober.scheduling.throttle import (
+    ACTIVE_S,
+    BATCH_GAP_S_MAX,
+    BATCH_SIZE,
+    CheckThrottle,
+)
+from tests.sources.prober.schedule_sim import ScheduleSim, TimedResult, monitor_list
+
+HOSTS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
+
+
+class StarvedSchedule(ScheduleSim):
+    """Three servers with 40 monitors each. All have passed, and all are queued."""
+
+    def __init__(self, protocol: str = "http") -> None:
+        self.monitors = [
+            Monitor(protocol, host, 80, f"/{number}")  # type: ignore[arg-type]
+            for number in range(40)
+            for host in HOSTS
+        ]
+        self.results_by_host: dict[str, TimedResult] = dict.fromkeys(HOSTS, (PASS_RESULT, 0.01))
+        super().__init__(
+            monitor_list(*self.monitors), lambda monitor, _: self.results_by_host[monitor.host]
+        )
+        self.run_until(2)
+        for _ in range(10):
+            self.schedule.throttle.record_cpu_wait(0.25, self.now)
+        self.starve(2.5)
+
+    def starve(self, duration_s: float) -> list[Monitor]:
+        """Let other tasks wait for the CPU all the time; return the checks that start meanwhile."""
+        began_at = self.now
+        for _ in range(round(duration_s * 10)):
+            self.run_until(self.now + 0.1)
+            self.schedule.throttle.record_cpu_wait(0.1, self.now)
+        return self.started_since(began_at)
+
+    def started_since(self, since_at: float) -> list[Monitor]:
+        starts = self.start_times_by_monitor.items()
+        return [monitor for monitor, times in starts for at in times if at > since_at]
+
+    def votes(self, monitors: Sequence[Monitor]) -> set[int]:
+        return {self.schedule.probes[monitor].vote.value for monitor in monitors}
+
+
+@pytest.mark.parametrize(
+    ("wait_s", "period_s", "is_active"),
+    [
+        (0.095, 0.1, True),
+        (0.03, 0.04, True),
+        (0.9, 0.95, True),
+        (0.04, 0.1, False),
+        (30.0, 31.0, False),
+    ],
+)
+def test_only_sustained_waiting_activates_the_throttle(
+    wait_s: float, period_s: float, is_active: bool
+) -> None:
+    throttle = CheckThrottle()
+    for number in range(100):
+        throttle.record_cpu_wait(wait_s, number * period_s)
+    assert throttle.is_active == is_active
+
+
+@pytest.mark.parametrize(("protocol", "batch_size"), [("http", BATCH_SIZE), ("https", 2)])
+def test_checks_give_way_to_other_work_but_never_stop(protocol: str, batch_size: int) -> None:
+    sim = StarvedSchedule(protocol)
+    assert len(sim.starve(5 * BATCH_GAP_S_MAX)) == 5 * batch_size
+
+
+def test_every_monitor_is_checked_before_its_vote_can_expire() -> None:
+    sim = StarvedSchedule()
+    sim.schedule.throttle.queued_s_max = 4
+    assert set(sim.starve(5.5)) == set(sim.monitors)
+
+
+def test_failure_moves_the_monitors_of_its_server_ahead_but_not_to_the_exclusion_of_others() -> (
+    None
+):
+    sim = StarvedSchedule()
+    sim.results_by_host[HOSTS[1]] = failed("HTTP 500"), 0.01
+    sim.starve(1)
+    for _ in range(11):
+        hosts = [monitor.host for monitor in sim.starve(1)]
+        assert hosts.count(HOSTS[1]) == BATCH_SIZE - 1 or set(hosts) == {HOSTS[1]}
+    sim.starve(1)
+    assert sim.votes(sim.monitors[1::3]) == {DOWN}
+    assert sim.votes([*sim.monitors[0::3], *sim.monitors[2::3]]) == {UP}
+    assert len({m for m in sim.started_since(4.5) if m.host != HOSTS[1]}) >= 12
+
+
+def test_requested_check_goes_ahead_of_the_suspects() -> None:
+    """An anchor is rechecked this way, and must not wait behind the failures that it explains."""
+    sim = StarvedSchedule()
+    sim.results_by_host[HOSTS[1]] = failed("HTTP 500"), 0.01
+    anchor = next(monitor for monitor in sim.starve(1) if monitor.host == HOSTS[0])
+    for _ in range(3):
+        sim.schedule.recheck_if_up(anchor, sim.now)
+        assert anchor in sim.starve(1)
+
+
+def test_slow_check_gets_no_second_one() -> None:
+    sim = StarvedSchedule()
+    sim.results_by_host = dict.fromkeys(HOSTS, (PASS_RESULT, 0.3))
+    assert len(sim.starve(3)) == 3 * BATCH_SIZE
+    assert not sim.schedule.report.reasons
+
+
+def test_removed_monitor_leaves_the_queue() -> None:
+    sim = StarvedSchedule()
+    kept_monitors = sim.monitors[:3]
+    sim.schedule.set_monitors(monitor_list(*kept_monitors), sim.now)
+    assert set(sim.starve(3)) == set(kept_monitors)
+
+
+def test_intervals_are_normal_again_after_the_shortage() -> None:
+    sim = StarvedSchedule()
+    sim.run_until(sim.now + ACTIVE_S + 1.05)
+    assert not sim.schedule.throttle.is_active
+    recovered_at = sim.now
+    sim.run_until(recovered_at + 3)
+    assert len(sim.started_since(recovered_at)) == 3 * len(sim.monitors)
