@@ -228,6 +228,11 @@ class HealthSourceManager:
             self._prober.stagger(agents.index(self._config.instance_id), len(agents))
 
     @property
+    def is_short_of_cpu(self) -> bool:
+        """Whether the built-in prober has found that this process is short of CPU."""
+        return self._prober is not None and self._prober.is_short_of_cpu
+
+    @property
     def check_counters(self) -> CheckCounters:
         if (prober := self._prober) is None:
             return CheckCounters()

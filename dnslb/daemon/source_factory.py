@@ -43,6 +43,9 @@ class LocalSource(ReportSource, Protocol):
         """The number of connections currently kept open between checks."""
 
     @property
+    def is_short_of_cpu(self) -> bool: ...
+
+    @property
     def counts(self) -> CheckCounts: ...
 
     @property

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
@@ -34,6 +34,8 @@ log = logging.getLogger(__name__)
 QUEUE_LENGTH_MAX = 20_000
 """Maximum number of queued steps. On overflow, the whole queue is dropped."""
 WRITE_INTERVAL_S = 0.2
+POSTPONED_S_MAX = 10.0
+"""The longest time for which a write gives way to more urgent work."""
 _IDLE_POLL_S = 1.0
 """While idle, the interval between checks for a clock jump or a due sync."""
 SYNC_INTERVAL_S = 5.0
@@ -84,6 +86,8 @@ class JournalRecorder:
     clock jumps. It then starts the next file with a snapshot of the current state, so that each
     file can be read on its own. After a write error it raises an alert, waits `RETRY_S`, drops the
     queue and starts a new file that is marked as following a gap.
+
+    Writes are postponed while ``should_give_way`` returns True, for at most `POSTPONED_S_MAX`.
     """
 
     def __init__(
@@ -96,6 +100,7 @@ class JournalRecorder:
         version: str,
         clock: Clock,
         alerts: Alerts,
+        should_give_way: Callable[[], bool] = lambda: False,
     ) -> None:
         self._directory = directory
         self.archive = JournalArchive(directory)
@@ -104,6 +109,7 @@ class JournalRecorder:
         self._version = version
         self._clock = clock
         self._alerts = alerts
+        self._should_give_way = should_give_way
         self._run_id = ""
         self._queue: deque[_ControllerStep | LogEntry] = deque()
         self._not_empty_event = trio.Event()
@@ -199,7 +205,7 @@ class JournalRecorder:
         try:
             while self._file_bytes < self._file_bytes_max and not (self._has_gap or self._jump_s()):
                 if self._queue:
-                    await trio.sleep(WRITE_INTERVAL_S)
+                    await self._wait_for_next_write()
                 now = self._clock.now()
                 data = await self._encode_lines(self._dequeue_lines())
                 if data:
@@ -216,6 +222,12 @@ class JournalRecorder:
             with trio.move_on_after(FINAL_FLUSH_S_MAX, shield=True):
                 await self._append(await self._encode_lines(self._dequeue_lines()))
             raise
+
+    async def _wait_for_next_write(self) -> None:
+        deadline_mono = mono_s() + POSTPONED_S_MAX
+        await trio.sleep(WRITE_INTERVAL_S)
+        while self._should_give_way() and mono_s() < deadline_mono and not self._jump_s():  # noqa: ASYNC110
+            await trio.sleep(WRITE_INTERVAL_S)
 
     def _jump_s(self) -> float:
         """Return how far the wall clock has jumped since the current file was started, or 0.

@@ -90,6 +90,36 @@ async def test_hung_disk_drops_records_to_bound_memory(tmp_path, nursery, monkey
     assert logged_messages(journal.archive) == [str(i) for i in range(200, 250)]
 
 
+async def test_write_gives_way_to_urgent_work_for_a_limited_time(
+    tmp_path, nursery, monkeypatch
+) -> None:
+    monkeypatch.setattr(recorder, "WRITE_INTERVAL_S", 0.001)
+    monkeypatch.setattr(recorder, "POSTPONED_S_MAX", 1e9)
+    written_counts = []
+
+    def should_give_way() -> bool:
+        written_counts.append(len(logged_messages(journal.archive)))
+        return len(written_counts) != 3
+
+    journal = JournalRecorder(
+        tmp_path,
+        1 << 20,
+        1e9,
+        instance_id="t1",
+        version="1",
+        clock=Clock(),
+        alerts=AlertRecorder(),
+        should_give_way=should_give_way,
+    )
+    journal.record_log_entry(LogEntry(1.0, "notice", "postponed", {}))
+    nursery.start_soon(journal.run)
+    await wait_for(lambda: logged_messages(journal.archive))
+    assert written_counts == [0, 0, 0]
+    monkeypatch.setattr(recorder, "POSTPONED_S_MAX", 0.01)
+    journal.record_log_entry(LogEntry(1.0, "notice", "overdue", {}))
+    await wait_for(lambda: "overdue" in logged_messages(journal.archive))
+
+
 class AdjustedClock(Clock):
     wall_offset_s = 0.0
 

@@ -111,7 +111,8 @@ class HistoryQueries:
         recent = [change for change in reversed(live_changes) if change.ended_wall >= since_wall]
         responses = await self._query_members(f"{PREFIX}/changes", {"since": to_time(since_wall)})
         remote_changes = [*responses.by_member.values(), *responses.received, [*received_changes]]
-        changes = _all_changes([*reversed(local_changes), *recent], remote_changes)
+        merge = partial(_all_changes, [*reversed(local_changes), *recent], remote_changes)
+        changes = await trio.to_thread.run_sync(merge, abandon_on_cancel=True)
         return HistoryResult(changes, responses.gap_warning("some reasons", since_wall, kept_since))
 
     async def query_availability(
