@@ -22,6 +22,7 @@ from dnslb.decide.commands.context import (
 from dnslb.decide.commands.override_commands import clear_overrides, set_overrides
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.selection.overrides import find_pause
+from dnslb.decide.state.abandoned_records import lacks_provider
 from dnslb.decide.state.store_client import AcceptedCommand, CommandResult
 from dnslb.errors import CommandRefused, InvalidValue
 from dnslb.model.balancers.discovered_names import describe_origin
@@ -297,13 +298,24 @@ def _release_name(command: Command, context: CommandContext, now: Now) -> Accept
     if name not in owned_names:
         return AcceptedCommand(changes, f"{name} released; dnslb manages no records there", (name,))
     if command.delete:
-        request = RequestDeletion(name, Approval(name, command.by, now.wall))
+        request = _deletion_request(name, command, context, now)
         return AcceptedCommand((*changes, request), f"requested the deletion of {name}", (name,))
     message = f"{name} released: dnslb no longer manages it, and its records stay in DNS"
     # Also cancel a pending deletion, such as one that is stuck because the zone is gone.
     if name in context.operator.deletions:
         changes += (RemoveSettledEntries(names=(name,)),)
     return AcceptedCommand(changes, message, names_to_forget=(name,))
+
+
+def _deletion_request(
+    name: str, command: Command, context: CommandContext, now: Now
+) -> RequestDeletion:
+    if lacks_provider(name, context.settings):
+        raise CommandRefused(
+            f"the provider of {name} is no longer configured, so dnslb cannot delete its records; "
+            "delete them there, and release the name without --delete"
+        )
+    return RequestDeletion(name, Approval(name, command.by, now.wall))
 
 
 def _release_table(table: str, command: Command, context: CommandContext) -> AcceptedCommand:

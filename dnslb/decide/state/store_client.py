@@ -16,6 +16,7 @@ from dnslb.decide.events_and_actions import Action, Commit
 from dnslb.decide.guard.withdrawal_guard import APPROVAL_TTL_S, WithdrawalGuard
 from dnslb.decide.overrides.edits import OverrideEdit
 from dnslb.decide.overrides.ledger import OverrideLedger
+from dnslb.decide.state.abandoned_records import is_abandoned, records_left_by_move
 from dnslb.decide.state.override_expiry import OverrideExpiryTracker
 from dnslb.decide.state.record_attributes import RecordMetadata
 from dnslb.decide.state.undeclared_names import UndeclaredNames
@@ -35,8 +36,8 @@ from dnslb.model.operator_commands import (
     RemoveSettledEntries,
     RequestDeletion,
 )
-from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.facts import Facts
+from dnslb.model.state.decision_settings import NO_PROVIDER, Settings
+from dnslb.model.state.facts import Facts, RecordFacts
 from dnslb.model.state.stored_state import (
     ActivateConfig,
     Checkpoint,
@@ -203,11 +204,16 @@ class WriteAheadState:
         previous_default = self._zone_locations.get(ALL_ZONES_KEY, "")
         locations_by_zone = {ALL_ZONES_KEY: default}
         old_holders = {} if naming else self._zone_holders
+        old_locations = self._zone_locations | self._keep_records_left_by_move()
         for key, rrset in list(self._owned.items()):
             current_location = self._location_of(rrset.zone)
             # Older releases did not store where a record was written, so assume the current server
             # and account.
-            location = self._zone_locations.get(rrset.zone, previous_default) or current_location
+            location = old_locations.get(rrset.zone, previous_default) or current_location
+            if is_abandoned(key.name, rrset.zone, location, self._settings):
+                if location not in ("", default):
+                    locations_by_zone[rrset.zone] = location
+                continue
             holder = lookup_by_zone(plain_name(rrset.zone), old_holders) if old_holders else None
             if location != current_location and holder is not None and holder.is_final:
                 # Stop owning this record. The zone had several named providers, and now has a
@@ -224,6 +230,21 @@ class WriteAheadState:
                 self.names_revision += 1
         self._record_locations(locations_by_zone, dict(naming))
 
+    def _keep_records_left_by_move(self) -> dict[str, str]:
+        """Own the records at a zone's previous provider under its name; return their locations."""
+        locations_by_zone = {}
+        for key, rrset, location in list(
+            records_left_by_move(
+                self._owned, self._zone_locations, self._zone_holders, self._settings
+            )
+        ):
+            self._owned[key] = rrset
+            self._owned_changes_by_key[key] = rrset
+            locations_by_zone[rrset.zone] = location
+            self.names_revision += 1
+            self.version += 1
+        return locations_by_zone
+
     def _record_locations(self, locations: dict[str, str], naming: dict[str, ZoneHolder]) -> None:
         changes = dict.fromkeys(self._zone_locations.keys() - locations.keys(), "")
         changes |= _changed_entries(self._zone_locations, locations)
@@ -237,6 +258,8 @@ class WriteAheadState:
             self.version += 1
 
     def _record_current_location(self, zone: str) -> None:
+        if self._settings.provider_of(zone) is NO_PROVIDER:
+            return  # Its records are still where they were written.
         current_location = self._location_of(zone)
         location = "" if current_location == self._default_location else current_location
         if self._zone_locations.get(zone, "") == location:
@@ -721,15 +744,15 @@ class StoreClient:
         """Return whether the back-off for storing the active configuration has ended."""
         return now.mono >= self._active_config_backoff.until_mono
 
-    def propose_configuration(self, digests: ConfigDigests, now: Now) -> list[Commit]:
-        """Return a commit that makes ``digests`` the active configuration, or [] if it has to wait.
+    def propose_configuration(self, change: ActivateConfig | RecordFacts, now: Now) -> list[Commit]:
+        """Return a commit of the active configuration or names, or [] if it has to wait.
 
         The configuration has its own commit because members on an older release cannot apply it. If
         the commit fails for that reason, failover decisions can still be stored.
         """
         if self._active_config_ticket is not None or not self.can_store_configuration(now):
             return []
-        commit = self.propose(ActivateConfig(digests))
+        commit = self.propose(change)
         self._active_config_ticket = commit.ticket
         return [commit]
 

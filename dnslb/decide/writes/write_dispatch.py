@@ -31,6 +31,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Change, RRsetKey
 from dnslb.model.election.lease import Lease
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import ActivateConfig
 
 _INTENT_AGE_S_MAX = 10.0
 """A plan that waited longer than this for its commit is discarded and made again."""
@@ -179,7 +180,7 @@ class WriteDispatcher:
         if (pending_digests := self.active_configuration.pending_digests) is not None:
             # Store the active configuration before writing, so that the next leader knows which
             # configuration led to the write.
-            return actions + self._store.propose_configuration(pending_digests, now)
+            return actions + self._store.propose_configuration(ActivateConfig(pending_digests), now)
         self._store.decisions.bump_version_if_guard_changed()
         for zone, plan, changes in zone_plans:
             self._intents.record(zone, plan, changes, now)

@@ -24,6 +24,8 @@ EXTERNAL_PROVIDER, INTERNAL_PROVIDER, NEW_PROVIDER = (
     ProviderSettings("bind", n, (), FENCING_CAPABILITIES, place=n * 2) for n in ("out", "in", "new")
 )
 
+UNNAMED_INTERNAL = replace(INTERNAL_PROVIDER, name="")
+
 
 def make_settings(*providers: ProviderSettings, only_provider: str = "") -> Settings:
     """Build the settings as they are read from a file, without consulting the state."""
@@ -181,7 +183,8 @@ def test_drains_and_held_changes_stay_with_their_provider(
     assert sorted(sim.held_ids()) == sorted(
         held_ids_by_name[name] for name in kept_names_by_provider.values()
     )
-    assert not sim.status.released_names
+    removed_names = set(name_by_provider.values()) - set(kept_names_by_provider.values())
+    assert set(sim.status.released_names) == removed_names
     vote_and_wait(sim)
     for provider, name in kept_names_by_provider.items():
         assert set(ALL_IPS) - set(sim.dns(name)) == {ALL_IPS[0 if provider == "out" else 1]}
@@ -236,6 +239,55 @@ def test_a_zone_that_moves_from_one_provider_to_another_keeps_its_names(change: 
     assert lb_names_by_provider(
         vote_and_wait(change(start_sim(EXTERNAL_PROVIDER), INTERNAL_PROVIDER))
     ) == {"in": WWW}
+
+
+def released_alert_subjects(sim: ControllerSim) -> list[str]:
+    alerts = [alert for alert in sim.status.attention if alert.kind == "released"]
+    assert all(a.severity == "warning" and "left records" in a.sentence for a in alerts)
+    return [alert.subject for alert in alerts]
+
+
+@pytest.mark.parametrize("change", [reload, restart])
+@pytest.mark.parametrize(
+    ("stages", "abandoned_name"),
+    [
+        ([(EXTERNAL_PROVIDER, INTERNAL_PROVIDER), (EXTERNAL_PROVIDER,)], f"{WWW}@in"),
+        ([(EXTERNAL_PROVIDER,), (EXTERNAL_PROVIDER, INTERNAL_PROVIDER), (INTERNAL_PROVIDER,)], WWW),
+        ([(EXTERNAL_PROVIDER,), (INTERNAL_PROVIDER,)], f"{WWW}@out"),
+        ([(EXTERNAL_PROVIDER, INTERNAL_PROVIDER), (UNNAMED_INTERNAL,)], f"{WWW}@out"),
+        (
+            [(EXTERNAL_PROVIDER,), (EXTERNAL_PROVIDER, INTERNAL_PROVIDER), (UNNAMED_INTERNAL,)],
+            f"{WWW}@out",
+        ),
+    ],
+    ids=["second", "first", "moved", "to one provider", "first to one provider"],
+)
+def test_records_at_a_removed_provider_are_reported_until_they_are_released(
+    change: Transition, stages: list[tuple[ProviderSettings, ...]], abandoned_name: str
+) -> None:
+    sim = start_sim(*stages[0])
+    for providers in stages[1:]:
+        sim = vote_and_wait(change(sim, *providers))
+    assert released_alert_subjects(sim) == [abandoned_name]
+    sim = vote_and_wait(restart(sim, *stages[-1]))
+    assert released_alert_subjects(sim) == [abandoned_name]
+    assert [key.name for key in sim.status.released_rrsets] == [abandoned_name]
+    assert "cannot delete" in sim.command("release", abandoned_name, delete=True).sentence
+    assert sim.command("release", abandoned_name).ok
+    assert released_alert_subjects(vote_and_wait(sim)) == []
+    assert released_alert_subjects(vote_and_wait(restart(sim, *stages[-1]))) == []
+
+
+@each_transition
+def test_restored_provider_ends_the_warning_about_its_records(change: Transition) -> None:
+    sim = vote_and_wait(reload(start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER), EXTERNAL_PROVIDER))
+    sim = vote_and_wait(change(sim, EXTERNAL_PROVIDER, INTERNAL_PROVIDER), ALL_IPS[0])
+    assert (released_alert_subjects(sim), sim.dns(f"{WWW}@in")) == ([], ALL_IPS[1:])
+
+
+def test_renamed_provider_abandons_nothing() -> None:
+    sim = reload(start_sim(EXTERNAL_PROVIDER), replace(EXTERNAL_PROVIDER, name="new"))
+    assert released_alert_subjects(vote_and_wait(sim)) == []
 
 
 @each_transition
@@ -467,7 +519,8 @@ def test_renaming_a_provider_does_not_republish_a_drained_server(name: str) -> N
     sim.markers_by_zone[ZONE + now] = sim.markers_by_zone[f"{ZONE}@in"]
     sim = vote_and_wait(restart(sim, replace(INTERNAL_PROVIDER, name=name)))
     assert (sim.dns(WWW + now), sim.held_ids()) == (ALL_IPS[1:], [])
-    assert not sim.status.released_names
+    # Only the records at the removed provider are left behind.
+    assert sim.status.released_names == (WWW if name else f"{WWW}@out",)
 
 
 @pytest.mark.parametrize("only_provider", ["", "in"])

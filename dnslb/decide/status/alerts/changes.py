@@ -9,6 +9,7 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import is_or_are, join_limited
 from dnslb.decide.changes import reasons
 from dnslb.decide.changes.held_changes import HeldChange
+from dnslb.decide.state.abandoned_records import lacks_provider
 from dnslb.decide.state.undeclared_names import DeletionState
 from dnslb.decide.status.alerts.undeclared import undeclared_name_alert
 from dnslb.decide.status.explanations import (
@@ -22,6 +23,7 @@ from dnslb.model.balancers.discovered_names import template_name
 from dnslb.model.balancers.site_names import site_selector
 from dnslb.model.cname import APEX_ADVICE
 from dnslb.model.current_time import Now
+from dnslb.model.names import plain_name, provider_of
 from dnslb.model.operator_commands import OperatorState
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import DRIFT_RESTORED, AlertFacts, ChangeView, Severity, StatusAlert
@@ -116,8 +118,8 @@ def leader_lacks_names_alert(names: Sequence[str]) -> StatusAlert:
         f"{scope_text if len(tables) == len(names) else ''}"
     )
     next_step = (
-        "give all Raft voters the same configuration and reload them; if the removal is intended "
-        f"and a voter is down, run dnslbctl release {tables[0] if tables else 'NAME'}"
+        "give all members the same configuration and reload them; if the removal is intended "
+        f"and this alert stays, run dnslbctl release {tables[0] if tables else 'NAME'}"
     )
     return StatusAlert.new("critical", Kind.LEADER_LACKS_NAME, "configuration", text, next_step)
 
@@ -131,6 +133,9 @@ def released_name_alerts(
     """Return an alert for each name that has records of ours but is no longer configured."""
     alerts = []
     for name in names:
+        if lacks_provider(name, zones.settings):
+            alerts.append(_abandoned_records_alert(name))
+            continue
         deletion_state = None if name in operator_state.deletions else deletion_states.get(name)
         if deletion_state and (deletion_state.tombstone or zones.published_addresses(name) != ()):
             alerts.append(undeclared_name_alert(name, deletion_state))
@@ -164,6 +169,20 @@ def released_name_alerts(
             )
         alerts.append(StatusAlert.new("warning", Kind.RELEASED, name, text, next_step))
     return alerts
+
+
+def _abandoned_records_alert(name: str) -> StatusAlert:
+    """Return the alert for records at a provider that was removed, or that has lost their zone."""
+    provider = f"provider {provider_of(name)}" if provider_of(name) else "a provider"
+    text = (
+        f"dnslb left records of {plain_name(name)} at {provider}, which is no longer configured "
+        "for that zone; if its name servers still return them, they have no failover"
+    )
+    next_step = (
+        "if that is unintended, restore the provider and run dnslbctl reload; otherwise delete the "
+        f"records or the delegation there, and run dnslbctl release {name}"
+    )
+    return StatusAlert.new("warning", Kind.RELEASED, name, text, next_step)
 
 
 def reverted_drift_alerts(
