@@ -10,11 +10,12 @@ from pathlib import Path
 import pytest
 
 from dnslb.cli.check.certificates import certificate_warnings
+from dnslb.cli.check.main import run as run_check
 from dnslb.config.config import Config
 from dnslb.daemon.alerting.own_certificates import OwnCertificateAlerter
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.net.clock import Clock
-from tests.config.loading import ConfigLoader
+from tests.config.loading import MINIMAL_ARGV, ConfigLoader
 from tests.net.certificates import CertificateAuthority
 
 ETCD = """
@@ -136,13 +137,14 @@ async def test_renewal_that_cannot_be_loaded_does_not_end_the_expiry_warning(cer
 
 
 async def test_fresh_short_lived_certificate_raises_no_alert_but_a_warning_in_check(
-    certs: Setup,
+    certs: Setup, capsys: pytest.CaptureFixture[str]
 ) -> None:
     certs.issue(days_left=2, age_days=0)
     config = certs.load(ETCD)
     assert await certs.sentences(OwnCertificateAlerter(config, Clock(), certs.alerts)) == {}
-    (warning,) = certificate_warnings(config)
-    assert warning.startswith("etcd-crt: the client certificate ")
+    path_flags = [f"-state-dir={certs.directory}", f"-control-socket={certs.directory}/s"]
+    run_check([str(certs.directory / "dnslb.toml"), *MINIMAL_ARGV, *path_flags, "--offline"], {})
+    assert "warning: etcd-crt: the client certificate " in capsys.readouterr().err
 
 
 async def test_reload_adds_and_removes_the_certificates_of_discovery_sources(certs: Setup) -> None:
