@@ -11,6 +11,8 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
+import trio
+
 from dnslb.api.text import plural
 from dnslb.cli.check.declared_names import with_declared_names
 from dnslb.cli.check.provider_canary import CanaryTest
@@ -18,6 +20,7 @@ from dnslb.cli.check.provider_readonly import ProviderFinding, ReadOnlyProviderC
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.options import CANARY_FLAG, JSON_FLAG
 from dnslb.cli.framework.provider_access import (
+    CLOSE_TIMEOUT_S,
     call_provider,
     load_command_config,
     provider_configs_for,
@@ -25,10 +28,13 @@ from dnslb.cli.framework.provider_access import (
 )
 from dnslb.config.config import Config
 from dnslb.config.syntax.arguments import requests_help
+from dnslb.daemon.factory import make_provider_bundle
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.daemon.publish.verification import make_zone_copy
 from dnslb.errors import DnslbError, InvalidValue, ProviderError
 from dnslb.model.names import to_name
 from dnslb.net.clock import Clock
+from dnslb.verify.zone_copies import ZoneCopy
 
 USAGE = "dnslb check provider --config FILE [--canary NAME] [--json] [daemon flags]"
 CHECK_S_MAX = 1800.0
@@ -69,7 +75,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     configs = require_providers(config) if name is None else provider_configs_for(config, name)
     for cfg in configs:
         try:
-            check = partial(_check_provider, cfg, name, report_finding)
+            check = partial(_check_provider, config, cfg, name, report_finding)
             provider_measurements = call_provider(cfg, check, limit_s=CHECK_S_MAX)
             measurements = measurements or provider_measurements
         except DnslbError as error:
@@ -92,16 +98,36 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
 
 
 async def _check_provider(
-    config: Config, name: str | None, report: ReportFinding, bundle: ProviderBundle, clock: Clock
+    root_config: Config,
+    config: Config,
+    name: str | None,
+    report: ReportFinding,
+    bundle: ProviderBundle,
+    clock: Clock,
 ) -> dict[str, Any] | None:
     await ReadOnlyProviderCheck(config, bundle, report).run(has_canary=name is not None)
     if name is None:
         return None
-    canary_test = CanaryTest(config, bundle, clock, name, report)
+    other_bundles: list[ProviderBundle] = []
+
+    def open_other_copies(zone: str) -> list[ZoneCopy]:
+        """Open the zone's other providers, whose name servers will not get the test record."""
+        copies = []
+        for other in root_config.providers_for(zone):
+            if other.provider_name != config.provider_name:
+                other_bundles.append(make_provider_bundle(other, clock, may_share_state=True))
+                copies.append(make_zone_copy(other, other_bundles[-1]))
+        return copies
+
+    canary_test = CanaryTest(config, bundle, clock, name, report, open_other_copies)
     try:
         await canary_test.run()
     except ProviderError as error:
         report(ProviderFinding("error", name, str(error)))
+    finally:
+        with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
+            for other_bundle in other_bundles:
+                await other_bundle.aclose()
     return canary_test.measurements
 
 

@@ -20,7 +20,7 @@ from dnslb.cli.check.canary_servers import POLL_BACKOFF, CanaryVerifier, format_
 from dnslb.cli.check.provider_readonly import Level, ProviderFinding, ReportFinding
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
-from dnslb.daemon.publish.verification import make_dns_clients
+from dnslb.daemon.publish.verification import OtherCopies, make_dns_clients
 from dnslb.errors import (
     DnslbError,
     FenceLost,
@@ -70,8 +70,10 @@ class CanaryTest:
         clock: Clock,
         name: str,
         report_finding: ReportFinding,
+        get_other_copies: OtherCopies,
     ) -> None:
         self._config = config
+        self._get_other_copies = get_other_copies
         self._provider_bundle = provider_bundle
         self._provider = provider_bundle.provider
         self._condition_probe = None
@@ -195,7 +197,9 @@ class CanaryTest:
 
     async def _find_name_servers(self) -> CanaryVerifier:
         """Return the name servers that dnslb verifies, which may be none."""
-        client, server_finder = make_dns_clients(self._config, self._provider_bundle)
+        client, server_finder = make_dns_clients(
+            self._config, self._provider_bundle, self._get_other_copies
+        )
         zone_servers = ZoneServers(())
         if not self._config.verify.enabled:
             self._report("ok", "name servers were not queried, since verify-servers is off")

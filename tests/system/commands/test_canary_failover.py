@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -63,3 +64,22 @@ def test_serial_must_increase_where_secondaries_depend_on_it(
         True
     ] * should_fail
     assert (CANARY_NAME, "A") not in pdns.records(ZONE)
+
+
+def test_canary_is_not_expected_on_servers_that_may_belong_to_another_provider(
+    tmp_path: Path, capsys, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dnslb.verify.dns_query._exchange", AsyncMock(side_effect=OSError))
+    tables = ""
+    for name in ("a", "b"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / f"{ZONE}.zone").write_text(
+            "$TTL 300\n@ SOA ns hostmaster 1 3600 600 86400 300\n@ NS ns\nns A 127.0.53.1\n"
+        )
+        tables += f'[provider.{name}]\ntype = "file"\nfile-dir = "{tmp_path / name}"\n'
+    config = tmp_path / "dnslb.toml"
+    config.write_text(f'election = "singleton"\nverify-timeout = 1\n{tables}')
+    assert run(["check", "provider", "-cfg", str(config), "--canary", CANARY_NAME]) == 0
+    output = capsys.readouterr().out
+    assert "is skipped because it may serve provider b's copy" in output
+    assert "did not return the test record" not in output
