@@ -348,7 +348,10 @@ class AsyncOperationRunner:
         """Run the operations until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
-            await trio.sleep_forever()
+            try:
+                await trio.sleep_forever()
+            finally:
+                self._nursery = None  # A request may still arrive on an open connection.
 
     def begin(self, description: str, work: Callable[[], Awaitable[ClusterReply]]) -> str:
         """Start an operation and return its token.
@@ -356,7 +359,9 @@ class AsyncOperationRunner:
         Raises `CommandRefused` if there are too many.
         """
         self._prune()
-        if self._nursery is None or len(self._operations_by_token) >= RETAINED_MAX:
+        if self._nursery is None:
+            raise CommandRefused("This member is starting or stopping. Try again later.")
+        if len(self._operations_by_token) >= RETAINED_MAX:
             raise CommandRefused(
                 f"Too many raft commands ({RETAINED_MAX}) are running or have stored results. Try "
                 "again later, or discard finished ones with `dnslbctl raft forget TOKEN`."

@@ -102,7 +102,10 @@ class RequestForwarder:
         """Serve requests from other members until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
-            await trio.sleep_forever()
+            try:
+                await trio.sleep_forever()
+            finally:
+                self._nursery = None  # A request may still arrive on an open connection.
 
     # ------------------------------------------------------------------------------- who leads
 
@@ -261,7 +264,11 @@ class RequestForwarder:
             case ReadRequest() if message.path == CANCEL_PATH:
                 self._cancel_commands(peer, message.parameters.get("ticket", ""))
             case RaftCommandRequest() | OperatorCommandRequest() | ReadRequest():
-                if self._nursery is None or len(self._inbound_requests_by_scope) >= IN_FLIGHT_MAX:
+                if self._nursery is None:
+                    refusal = f"{self._node.member.id} is starting or stopping; try again"
+                    self.send(peer, LeaderReply(message.ticket, refusal=refusal))
+                    return
+                if len(self._inbound_requests_by_scope) >= IN_FLIGHT_MAX:
                     busy_message = f"{IN_FLIGHT_MAX} commands are already in progress; try again"
                     self.send(peer, LeaderReply(message.ticket, refusal=busy_message))
                     return

@@ -9,6 +9,7 @@ import trio
 import trio.lowlevel
 import trio.testing
 
+from dnslb.election.raft.membership.admin import AsyncOperationRunner
 from dnslb.election.raft.network.peer_messages import LeaderReply
 from dnslb.election.raft.peers import forwarding
 from dnslb.election.raft.peers.peer_queries import POLL_INTERVAL_S
@@ -326,3 +327,25 @@ async def test_error_names_the_leader_if_there_is_no_connection_to_it(
             await daemon_b.member.router.perform(Command("sync", (), "eve"), 0)
         assert (exc_info.value.leader_id, exc_info.value.leader_address) == ("a", "a:1")
         assert daemon_a.performed_commands == []
+
+
+async def test_command_that_reaches_a_stopping_leader_is_refused(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    """The connections of a member may outlive its other tasks for a moment."""
+    async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
+        await trio.sleep(0.5)
+        with trio.move_on_after(0.1):
+            await daemon_a.member.forwarder.run()
+        router = cluster.daemons_by_name["b"].member.router
+        with pytest.raises(CommandRefused, match="a is starting or stopping"):
+            await router.perform(Command("sync", (), "eve"), 5)
+        assert not daemon_a.performed_commands
+
+
+async def test_stopping_member_refuses_background_operations(autojump_clock: Clock) -> None:
+    runner = AsyncOperationRunner()
+    with trio.move_on_after(1):
+        await runner.run()
+    with pytest.raises(CommandRefused, match="starting or stopping"):
+        runner.begin("barrier", trio.sleep_forever)
