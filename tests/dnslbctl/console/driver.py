@@ -7,6 +7,7 @@ unless a test advances it.
 from __future__ import annotations
 
 import asyncio
+import re
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -156,6 +157,11 @@ class ConsoleDriver:
             return all(text in screen for text in texts)
 
         await self.wait_until(is_shown)
+
+    async def wait_wrapped(self, sentence: str) -> None:
+        """Wait for a sentence whose line breaks vary, for example because it follows a path."""
+        pattern = re.compile(r"\W+".join(map(re.escape, sentence.split())))
+        await self.wait_until(lambda: pattern.search(self.text) is not None)
 
     @property
     def form(self) -> FormScreen:

@@ -182,7 +182,8 @@ def test_lost_response_is_not_reported_as_success(
                 for fill_form, *_ in orders:
                     await fill_form(driver)
                     await submit(driver)
-                    await driver.wait_text("the command may or may", "been executed", "Close")
+                    await driver.wait_wrapped("may or may not have been executed")
+                    await driver.wait_text("Close")
                     fake_ops.members = RAFT_VIEW
                     fake_ops.execute = Cluster(fake_ops).execute  # type: ignore[method-assign]
                     await driver.wait_until(lambda: member_roles(driver) == INITIAL_ROLES)

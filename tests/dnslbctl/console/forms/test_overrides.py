@@ -160,7 +160,8 @@ def test_lost_response_is_not_reported_as_success(
                 for fill_form, _ in orders:
                     await fill_form(driver)
                     await submit(driver)
-                    await driver.wait_text("the command may or may", "been executed", "Close")
+                    await driver.wait_wrapped("may or may not have been executed")
+                    await driver.wait_text("Close")
                     await reset_view(driver)
                 sent_requests = [
                     line.partition("?")[0] for line in proxy.request_lines if "/commands" in line
