@@ -41,7 +41,10 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     """Use no workers for a few named tests, and otherwise more than cores, as many tests wait."""
     if all("::" in argument for argument in config.args):
         return 0
-    return len(os.sched_getaffinity(0)) + 6
+    # Each worker collects all tests, which the few waiting tests of the default run do not repay.
+    is_default_run = config.option.markexpr.startswith("smoke or ")
+    has_paths = config.args_source is pytest.Config.ArgsSource.ARGS
+    return len(os.sched_getaffinity(0)) + (2 if is_default_run and not has_paths else 6)
 
 
 @pytest.hookimpl(trylast=True)

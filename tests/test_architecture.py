@@ -143,6 +143,7 @@ ALLOWED_IMPORTS = {
 }
 
 
+@pytest.mark.slow
 def test_forbidden_imports_break_their_contract_and_allowed_ones_do_not(tmp_path: Path) -> None:
     """Each tree violates each contract once, so that a few trees cover all cases."""
     files_by_tree: dict[str, dict[str, str]] = {"liberties": ALLOWED_IMPORTS}
@@ -194,6 +195,7 @@ def _is_within(module: str, package: str) -> bool:
     return module == package or module.startswith(f"{package}.")
 
 
+@pytest.mark.slow
 def test_the_api_needs_the_standard_library_only() -> None:
     graph = grimp.build_graph("dnslb", include_external_packages=True)
     offenders = [
@@ -207,6 +209,7 @@ def test_the_api_needs_the_standard_library_only() -> None:
     assert_no_offenders(offenders)
 
 
+@pytest.mark.slow
 def test_the_command_line_needs_the_standard_library_and_the_api_only(
     third_party_imports: dict[str, set[str]],
 ) -> None:
@@ -344,15 +347,18 @@ def test_daemon_loads_only_the_configured_election_and_provider() -> None:
     assert_no_offenders(module for module in modules if _top_package(module) in heavy_packages)
 
 
+@pytest.mark.slow
 def test_daemon_loads_yaml_only_for_a_targets_file() -> None:
     assert "yaml" not in modules_loaded_by("-c", "import dnslb.config.load, dnslb.daemon.process")
 
 
+@pytest.mark.slow
 def test_raft_member_does_not_load_statistics() -> None:
     script = "import dnslb.daemon.process, dnslb.daemon.coordinators.raft"
     assert "statistics" not in modules_loaded_by("-c", script)
 
 
+@pytest.mark.slow
 def test_kubernetes_package_is_not_imported_until_connecting() -> None:
     """It takes a fifth of a second, so even a daemon of this mode imports it in a thread."""
     electors = ("singleton", "raft.elector", "kubernetes.client")
@@ -368,6 +374,7 @@ def test_kubernetes_package_is_not_imported_until_connecting() -> None:
     assert_no_offenders(module for module in modules if _top_package(module) in heavy_packages)
 
 
+@pytest.mark.slow
 def test_kubernetes_election_imports_no_raft_modules() -> None:
     modules = modules_loaded_by(
         "-c", "import dnslb.daemon.coordinators.kubernetes, dnslb.daemon.instance"

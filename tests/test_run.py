@@ -100,6 +100,7 @@ def test_a_path_that_does_not_exist_is_refused_first(machine: FakeMachine, path:
     assert not machine.venv_dir.exists()
 
 
+@pytest.mark.slow
 def test_an_option_that_pytest_does_not_know_is_refused_before_anything_is_installed(
     machine: FakeMachine,
 ) -> None:
@@ -111,6 +112,7 @@ def test_an_option_that_pytest_does_not_know_is_refused_before_anything_is_insta
     assert machine.calls.read_text() == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "expected_options"),
     [
@@ -130,6 +132,7 @@ def test_slow_tests_are_selected_by_their_option_or_a_path(
     assert f"--markers {expected_options}" in result.stderr
 
 
+@pytest.mark.slow
 def test_installed_packages_are_not_upgraded(machine: FakeMachine) -> None:
     machine.upgrades_file.write_text(SIMULATED_APT_OUTPUT)
     result = machine.run("tests/test_run.py")
@@ -156,6 +159,7 @@ def checkout(machine: FakeMachine, tmp_path: Path) -> Path:
     return tmp_path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "extra_packages"),
     [

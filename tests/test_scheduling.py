@@ -9,6 +9,8 @@ import sys
 from collections import Counter
 from pathlib import Path
 
+import pytest
+
 from tests import scheduling
 
 TESTS = """
@@ -20,6 +22,7 @@ def test_it(case):
 """
 
 
+@pytest.mark.slow
 def test_each_test_runs_once_and_one_of_four_workers_starts_by_computing(tmp_path: Path) -> None:
     for name in ("api", "sim", "system"):
         (tmp_path / "tests" / name).mkdir(parents=True)

@@ -96,6 +96,7 @@ def run_pytest(
     return result.returncode, result.stdout + result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("worker_count", ["0", "2"])
 def test_skip_fails_the_run_when_require_real_is_set(tests_dir: Path, worker_count: str) -> None:
     """Unused allowances are also reported."""
@@ -111,12 +112,14 @@ def test_skip_fails_the_run_when_require_real_is_set(tests_dir: Path, worker_cou
     assert "*::test_gone: no test of this run has that name" in output
 
 
+@pytest.mark.slow
 def test_skip_passes_when_require_real_is_unset(tests_dir: Path) -> None:
     (tests_dir / "test_some.py").write_text(SKIPPING_TESTS_SOURCE)
     exit_code, output = run_pytest(tests_dir, "", requires_real=False)
     assert exit_code == pytest.ExitCode.OK, output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("require_real", [False, True])
 def test_skip_without_a_reason_fails_the_run(tests_dir: Path, require_real: bool) -> None:
     (tests_dir / "test_some.py").write_text(REASONLESS_SKIP_SOURCE)
@@ -155,6 +158,7 @@ def test_undeclared_program_is_an_error_even_if_installed() -> None:
         require_program("sh")
 
 
+@pytest.mark.slow
 def test_allowed_skip_and_unused_allowance_do_not_fail_the_run(tests_dir: Path) -> None:
     (tests_dir / "test_some.py").write_text(SKIPPING_TESTS_SOURCE)
     allowlist = "tests/test_some.py::test_skips[*]  # needs a name server\n*::test_gone  # gone\n"
@@ -164,6 +168,7 @@ def test_allowed_skip_and_unused_allowance_do_not_fail_the_run(tests_dir: Path) 
     assert "test_skips[*]:" not in output
 
 
+@pytest.mark.slow
 def test_an_allowance_without_a_reason_stops_the_run(tests_dir: Path) -> None:
     (tests_dir / "test_some.py").write_text(SKIPPING_TESTS_SOURCE)
     exit_code, output = run_pytest(tests_dir, "tests/test_some.py::test_skips*\n")

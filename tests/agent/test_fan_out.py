@@ -236,6 +236,7 @@ async def test_each_address_has_a_back_off_of_its_own(
     assert f"https://lb/ at {IP_A}: connection refused" not in agent_run.agent.status_line()
 
 
+@pytest.mark.slow
 async def test_the_number_of_addresses_is_bounded(
     start_agent: StartAgent, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:

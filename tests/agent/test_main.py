@@ -73,6 +73,7 @@ def test_help_goes_to_standard_output(capsys: pytest.CaptureFixture[str]) -> Non
     assert output.err == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT])
 async def test_signal_stops_agent_with_exit_code_0(
     tmp_path: Path, nursery: trio.Nursery, signum: signal.Signals
@@ -126,6 +127,7 @@ async def test_signal_stops_agent_with_exit_code_0(
     nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_unreachable_upstream_is_logged_once_and_agent_keeps_running(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     tls_files = authority.issue(common_name="fra-1")

@@ -266,6 +266,7 @@ async def test_non_http_response_counts_as_unreachable(
     await upstream_factory.aclose()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("response", "message"),
     [

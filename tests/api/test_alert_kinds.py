@@ -108,6 +108,7 @@ def test_member_names_follow_the_identifiers():
     assert len(Kind.__members__) == len(Kind)
 
 
+@pytest.mark.slow
 def test_every_kind_is_used_by_the_daemon():
     paths = (path for path in (ROOT / "dnslb").rglob("*.py") if path.parent.name != "api")
     source = "".join(path.read_text() for path in paths)

@@ -13,6 +13,7 @@ from dnslb.api.codec import Malformed, decode, encode, from_time, to_second_of_d
 TIMESTAMPS_MS = st.integers(-62_135_596_800_000, 253_402_300_799_999)  # years 1 to 9999
 
 
+@pytest.mark.slow
 @given(TIMESTAMPS_MS)
 def test_time_formatting_matches_datetime(milliseconds: int) -> None:
     instant = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=milliseconds)
@@ -81,6 +82,7 @@ JSON_VALUES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(JSON_VALUES)
 def test_json_values_round_trip(value: object) -> None:
     assert decode(encode(value)) == json.loads(json.dumps(value))

@@ -157,6 +157,7 @@ def test_daemon_receives_its_configuration_and_a_reload_function(
     assert "warning no load balancer is configured" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_closed_stdout_pipe_prints_no_traceback() -> None:
     code = "import sys; from dnslb.cli.main import run; sys.exit(run(['help']))"
     process = subprocess.Popen(
@@ -174,6 +175,7 @@ def test_closed_stdout_pipe_prints_no_traceback() -> None:
     assert process.wait() == 1
 
 
+@pytest.mark.slow
 def test_unencodable_output_is_escaped_without_traceback(tmp_path: Path) -> None:
     argv = ["check", "-election=singleton", f"-control-socket={tmp_path}/\u00e9.sock"]
     code = f"import sys; from dnslb.cli.main import run; sys.exit(run({argv!r}))"
@@ -189,6 +191,7 @@ def test_unencodable_output_is_escaped_without_traceback(tmp_path: Path) -> None
     assert "\\xe9.sock" in result.stdout
 
 
+@pytest.mark.slow
 def test_check_imports_no_heavy_dependencies() -> None:
     code = (
         "import sys; from dnslb.cli.main import run;"

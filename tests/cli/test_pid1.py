@@ -52,6 +52,7 @@ def test_pid_1_forwards_signals_and_reaps_orphans() -> None:
     assert (result.returncode, result.stderr) == (7, "")
 
 
+@pytest.mark.slow
 def test_exit_code_of_dnslb_is_preserved_as_pid_1() -> None:
     code = "from dnslb.cli.main import cli; cli()"
     assert run_as_pid_1(code, "--version").stdout.startswith("dnslb ")

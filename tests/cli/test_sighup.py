@@ -56,6 +56,7 @@ def expect_log_then_stop(process: subprocess.Popen[str], *messages: str) -> None
     assert process.wait(WAIT_TIMEOUT_S) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "command"), [(FIRST_IMPORT, []), ("dnslb.daemon.process", ["run"])]
 )

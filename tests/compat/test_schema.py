@@ -47,6 +47,7 @@ def test_new_fields_are_recorded(name: str) -> None:
     assert new_facts == [], "record them with: python -m tests.compat.schema"
 
 
+@pytest.mark.slow
 def test_every_struct_belongs_to_a_frozen_format() -> None:
     seen_types: set[type] = set()
     for name in FORMAT_NAMES:

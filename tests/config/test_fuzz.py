@@ -6,6 +6,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.config.config import FLAGS, FLAGS_BY_NAME, FLAGS_BY_TOML_KEY, TABLES, Config
@@ -92,11 +93,13 @@ TOML_DOCUMENTS = st.dictionaries(TOML_KEYS, TOML_VALUES, max_size=8).map(
 )
 
 
+@pytest.mark.slow
 @given(TOML_DOCUMENTS)
 def test_any_toml_document_loads_or_gives_clean_errors(document: str) -> None:
     load_and_check_file(document.encode())
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.sampled_from(ALL_LB_KEYS).map(toml_string), TOML_VALUES, max_size=6))
 def test_any_load_balancer_table_loads_or_gives_clean_errors(table: dict[str, str]) -> None:
     table_body = "\n".join(f"{key} = {value}" for key, value in table.items())
@@ -153,6 +156,7 @@ SECRET_FLAG_VALUES = st.sampled_from(
 )
 
 
+@pytest.mark.slow
 @given(SECRET_FLAG_VALUES, TOML_VALUES)
 def test_errors_never_show_secrets(hiding: tuple[Flag[object], str], value: str) -> None:
     flag, text = hiding

@@ -12,6 +12,7 @@ from tests.tidy import ROOT
 GUIDE_PATH = "docs/guides/weights-and-geo.md"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steering_key", ["weight", "geo", "region"])
 def test_steering_key_is_an_error_that_names_the_guide(tmp_path: Path, steering_key: str) -> None:
     (config := tmp_path / "dnslb.toml").write_text(f"""\

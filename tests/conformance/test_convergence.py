@@ -23,6 +23,8 @@ from tests.decide.controller_sim import make_balancer
 from tests.system.servers.named import UPDATE_POLICY
 from tests.system.servers.pdns import Pdns, pdns, pdns_server
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["pdns", "pdns_server"]
 
 

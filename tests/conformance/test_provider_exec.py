@@ -155,6 +155,7 @@ class TestHostsExample(ExampleScriptSuite):
         return HostsFileHarness(tmp_path / "hosts")
 
 
+@pytest.mark.slow
 class TestNsupdateExample(ExampleScriptSuite):
     """The real ``dig`` and ``nsupdate`` get the server's port, and TSIG instead of Kerberos."""
 
@@ -189,6 +190,7 @@ def lexicon_harness(pdns: Pdns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     return harness
 
 
+@pytest.mark.slow
 async def test_lexicon_example_replaces_an_address_at_powerdns(
     lexicon_harness: PowerDnsHarness,
 ) -> None:

@@ -21,7 +21,7 @@ from tests.conformance.provider import (
 )
 from tests.system.servers.named import StartNamed
 
-pytestmark = pytest.mark.usefixtures("fast_worker_startup")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("fast_worker_startup")]
 
 
 class TestOctodnsProviderWithYaml(ProviderSuite, FenceSuite):

@@ -27,6 +27,7 @@ __all__ = ["start_knot"]
 SIGNED_ZONE_OPTIONS = UPDATE_POLICY + " dnssec-policy default;"
 
 
+@pytest.mark.slow
 class TestRfc2136Provider(BindFixtures, ProviderSuite, FenceSuite):
     """The provider with an ownership marker, which is the default."""
 
@@ -69,9 +70,11 @@ class TestRfc2136ProviderWithoutOwnership(BindFixtures, ProviderSuite):
     uses_marker = False
 
 
+@pytest.mark.slow
 class TestRfc2136ProviderOfSignedZone(BindFixtures, ProviderSuite):
     options = SIGNED_ZONE_OPTIONS
 
 
+@pytest.mark.slow
 class TestRfc2136ProviderOfInlineSignedZone(BindFixtures, ProviderSuite, FenceSuite):
     options = INLINE_SIGNING_OPTIONS

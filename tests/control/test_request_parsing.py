@@ -125,12 +125,14 @@ def test_body_that_is_not_an_object_is_malformed(body: bytes) -> None:
             parse()
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=200) | st.text(max_size=200).map(lambda text: json.dumps(text).encode()))
 def test_arbitrary_bytes_parse_or_raise_malformed(body: bytes) -> None:
     with contextlib.suppress(Malformed):
         assert parse_command(body, "kim", 0.0)[0].by == "kim"
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(
         st.sampled_from(("kind", "subjects", "reason", "lb", "expires_at", "timeout", "insist")),

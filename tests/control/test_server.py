@@ -8,6 +8,7 @@ import pwd
 import socket
 from pathlib import Path
 
+import pytest
 import trio
 
 from dnslb.net.http.server_connection import RejectionReason
@@ -100,6 +101,7 @@ async def test_shutdown_ends_streams_and_unlinks_socket(tmp_path: Path) -> None:
         assert not control.path.exists()
 
 
+@pytest.mark.slow
 async def test_a_client_that_leaves_frees_its_stream(tmp_path: Path) -> None:
     async with running_server(tmp_path / "s") as control:
         for _ in range(100):  # more than may watch at once

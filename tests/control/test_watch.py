@@ -103,6 +103,7 @@ def delta_message(old_state: WatchState, new_state: WatchState, index: EndpointI
     return json.loads(b"".join(delta.chunks(1)).partition(b"data: ")[2])
 
 
+@pytest.mark.slow
 @given(st.lists(status_strategy(), max_size=4))
 def test_applying_deltas_gives_the_newest_status(statuses: list[Status]) -> None:
     index, client_state = EndpointIndex(), ClientState()

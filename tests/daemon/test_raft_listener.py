@@ -87,6 +87,7 @@ async def test_certificate_without_member_role_is_not_accepted_as_member(pki_dir
     )
 
 
+@pytest.mark.slow
 async def test_api_access_follows_certificate_role(pki_dir: Path) -> None:
     async with running_listener(config(ensure_tls_files(pki_dir, "fra-1"))) as raft_port:
         cases: list[tuple[Role, bytes, bytes]] = [
@@ -205,6 +206,7 @@ async def test_missing_certificate_or_port_in_use_fails_startup(
 # --------------------------------------------------------------------------- our own certificate
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "role", "hosts", "instance_id", "message"),
     [

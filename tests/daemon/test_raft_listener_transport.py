@@ -75,6 +75,7 @@ def pki_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("uses_tls", [True, False])
 async def test_raft_traffic_and_control_api_share_one_port(pki_dir: Path, uses_tls: bool) -> None:
     member_1 = MemberHarness("fra-1", ensure_tls_files(pki_dir, "fra-1") if uses_tls else None)
@@ -110,6 +111,7 @@ async def test_member_cannot_impersonate_another(pki_dir: Path) -> None:
     assert "the certificate is for member 'fra-2', not for 'fra-3'" in message
 
 
+@pytest.mark.slow
 async def test_flood_with_another_certificate_does_not_evict_member(
     pki_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -14,6 +14,7 @@ from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("correction_time", ["never", "during startup", "after startup"])
 async def test_ready_once_config_is_corrected(tmp_path: Path, correction_time: str) -> None:
     path = tmp_path / "dnslb.toml"

@@ -175,6 +175,7 @@ class RandomWalk:
             assert set(addresses) <= set(ADDRESSES)
 
 
+@pytest.mark.slow
 @WALK_SETTINGS
 @given(step_sequences())
 def test_no_event_sequence_changes_foreign_records_or_empties_the_name(
@@ -185,6 +186,7 @@ def test_no_event_sequence_changes_foreign_records_or_empties_the_name(
         walk.take(step)
 
 
+@pytest.mark.slow
 @WALK_SETTINGS
 @given(step_sequences())
 def test_healthy_addresses_are_republished_after_any_event_sequence(
@@ -209,6 +211,7 @@ def test_healthy_addresses_are_republished_after_any_event_sequence(
     assert set(sim.dns(NAME) + sim.dns(NAME, "AAAA")) == set(ADDRESSES), "it stays so"
 
 
+@pytest.mark.slow
 @WALK_SETTINGS
 @given(st.permutations(range(3)), st.permutations(range(4)))
 def test_result_is_independent_of_the_order_of_agents_and_addresses(

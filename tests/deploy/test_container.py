@@ -26,6 +26,8 @@ from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.programs import require_program
 from tests.tidy import ROOT
 
+pytestmark = pytest.mark.slow
+
 CONTAINERFILE = ROOT / "docs/deploy/container/Containerfile"
 IGNORE_FILE = CONTAINERFILE.with_name("Containerfile.dockerignore")
 PIP_VARIABLE_PATTERN = re.compile(r"(?i)pip_|https?_proxy$|no_proxy$")
@@ -195,7 +197,6 @@ class FakePodman:
         wait_until(lambda: "ready: " in self.log.read_text(), self.process, self.log)
 
 
-@pytest.mark.slow
 def test_container_guide_runs_a_single_instance(
     make_sandbox: SandboxFactory, tmp_path: Path
 ) -> None:
@@ -219,7 +220,6 @@ def test_container_guide_runs_a_single_instance(
     shell.close()
 
 
-@pytest.mark.slow
 def test_container_guide_runs_a_three_member_cluster(
     make_sandbox: SandboxFactory, switch: VirtualSwitch, tmp_path: Path
 ) -> None:

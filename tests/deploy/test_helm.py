@@ -28,6 +28,8 @@ from tests.deploy.manifests import (
 from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.tidy import ROOT
 
+pytestmark = pytest.mark.slow
+
 HELM_LABELS = {"app.kubernetes.io/version", "app.kubernetes.io/managed-by", "helm.sh/chart"}
 ELECTIONS = ("raft", "k8s")
 VALUES_BY_MODE = {

@@ -21,6 +21,8 @@ from tests.system.kubernetes.kube_objects import (
     set_addresses,
 )
 
+pytestmark = pytest.mark.slow
+
 RESOURCE_TYPES = ("services", "ingresses", "gateways")
 API_GROUP_BY_RESOURCE = {
     "ingresses": "networking.k8s.io",

@@ -9,6 +9,8 @@ import pytest
 
 from tests.deploy.manifests import CHART_DIR, find_manifest, find_workload, render_chart
 
+pytestmark = pytest.mark.slow
+
 GUIDE_TEXT = (CHART_DIR.parent / "README.md").read_text().partition("## Cloudflare and Route 53")[2]
 
 

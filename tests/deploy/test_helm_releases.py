@@ -12,6 +12,8 @@ import pytest
 from tests.deploy.manifests import CHART_DIR, Pod
 from tests.system.kubernetes.kube_namespace import KubeNamespace
 
+pytestmark = pytest.mark.slow
+
 RELEASED_CHARTS_DIR = Path(__file__).with_name("charts")
 """The charts of earlier releases, made by `helm package`."""
 WORKLOAD_KIND_BY_ELECTION = {"raft": "StatefulSet", "k8s": "Deployment"}
@@ -177,7 +179,6 @@ def test_aliases_with_components_select_only_their_own_pods(
             assert [n for n in names if selector.items() <= pod_labels[n].items()] == [name]
 
 
-@pytest.mark.slow
 def test_scaling_up_from_zero_bootstraps_only_without_volumes(
     kube_namespace: KubeNamespace,
 ) -> None:

@@ -30,6 +30,7 @@ def manifests(request: pytest.FixtureRequest) -> list[Manifest]:
     return render_kustomize(request.param)
 
 
+@pytest.mark.slow
 def test_api_server_accepts_the_manifests(
     kube_namespace: KubeNamespace, manifests: list[Manifest]
 ) -> None:
@@ -107,6 +108,7 @@ def test_referenced_port_names_match_the_container_ports(manifests: list[Manifes
     assert used_ports == port_names
 
 
+@pytest.mark.slow
 def test_liveness_probe_matches_that_of_the_go_chart(manifests: list[Manifest]) -> None:
     """It is that chart's only probe. `test_guides.py` sends it to running pods."""
     assert Pod(find_workload(manifests), "dnslb-0").probe_target("livenessProbe") == (
@@ -115,6 +117,7 @@ def test_liveness_probe_matches_that_of_the_go_chart(manifests: list[Manifest]) 
     )
 
 
+@pytest.mark.slow
 def test_pods_are_confined_beyond_the_restricted_standard(manifests: list[Manifest]) -> None:
     """The API server checks the standard itself."""
     pod = Pod(find_workload(manifests), "dnslb-0")
@@ -211,6 +214,7 @@ def test_pod_bootstraps_only_when_the_founder_configmap_allows_it(
     assert flags == ["-raft-bootstrap"] * should_bootstrap
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", [*DEPLOYMENT_MODES, "autodns"])
 def test_example_configurations_load_in_their_pods(mode: str, tmp_path: Path) -> None:
     """They use their pods' variables, with files at the paths that those name."""

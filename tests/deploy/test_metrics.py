@@ -22,6 +22,8 @@ from tests.programs import require_program
 from tests.system.harness import DaemonHarness
 from tests.tidy import ROOT
 
+pytestmark = pytest.mark.slow
+
 PROMETHEUS_DIR = ROOT / "docs/deploy/prometheus"
 RULES_FILE = PROMETHEUS_DIR / "dnslb.rules.yml"
 UNIT_TESTS_FILE = PROMETHEUS_DIR / "dnslb.rules.test.yml"

@@ -20,6 +20,8 @@ from tests.system.kubernetes.kube_objects import set_addresses
 from tests.system.servers.kube_apiserver import KubeApiServer
 from tests.tidy import ROOT
 
+pytestmark = pytest.mark.slow
+
 GUIDE_TEXT = (ROOT / "docs/guides/discovered-names.md").read_text()
 
 

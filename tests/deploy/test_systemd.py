@@ -16,6 +16,8 @@ from tests.deploy.systemd_host import GUIDE_PATH, write_certificates
 from tests.deploy.unitfile import DIRECTORY, SystemdUnit
 from tests.programs import require_program
 
+pytestmark = pytest.mark.slow
+
 UNITS = ("dnslb.service", "dnslb-agent.service")
 DROP_INS = sorted(path.name for path in (DIRECTORY / "dnslb.service.d").iterdir())
 SYSTEMD_TARGETS = ("sysinit", "basic", "shutdown", "network-online", "time-sync", "multi-user")

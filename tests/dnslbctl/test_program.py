@@ -324,6 +324,7 @@ def test_help_and_version_work_without_a_daemon() -> None:
     assert run_ctl(None, "--version").stdout.startswith("dnslbctl ")
 
 
+@pytest.mark.slow
 def test_offline_commands_are_delegated_to_dnslb(tmp_path: Path) -> None:
     program = tmp_path / "dnslb"
     program.write_text('#!/bin/sh\necho "$@"\nexit 7\n')
@@ -371,6 +372,7 @@ def run_in_shell(daemon: Daemon | None, line: str) -> tuple[int, str]:
     return result.returncode, result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("redirection", [">&-", ">/dev/full", "<&- >&-", ">&- 2>&-"])
 def test_status_check_exit_code_does_not_depend_on_writable_output(
     tmp_path: Path, redirection: str
@@ -382,6 +384,7 @@ def test_status_check_exit_code_does_not_depend_on_writable_output(
         assert run_in_shell(daemon, line) == (4, "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "arguments", "exit_code"),
     [
@@ -408,6 +411,7 @@ def test_an_output_without_unicode_gets_ascii(daemon: Daemon) -> None:
     assert "x down" in result.stdout
 
 
+@pytest.mark.slow
 def test_draining_several_endpoints_prompts_at_a_terminal(daemon: Daemon) -> None:
     for answer, exit_code, command_count in (("n\n", 1, 0), ("\n", 1, 0), ("y\n", 0, 1)):
         session = TerminalSession(daemon, "drain", "192.0.2.1", "--reason", "r")

@@ -70,6 +70,7 @@ def test_every_command_and_every_field_of_a_row_is_explained() -> None:
     assert ", ".join(messages.WATCH_ROW) in " ".join(API_PAGE.split())
 
 
+@pytest.mark.slow
 def test_every_command_suggested_in_a_message_exists() -> None:
     root = REFERENCE_DIR.parents[1]
     texts = [

@@ -95,6 +95,7 @@ def test_mirror_write_torn_at_any_byte_keeps_the_value(tmp_path: Path) -> None:
     } == {NEW_VALUE}
 
 
+@pytest.mark.slow
 def test_two_consecutive_torn_writes_leave_a_valid_value(tmp_path: Path) -> None:
     slot_file, third_value = make_slot_file(tmp_path, b"-", OLD_VALUE), b"third" * 99
     old_bytes, new_bytes, span = capture_write(tmp_path, lambda: slot_file.write(NEW_VALUE))

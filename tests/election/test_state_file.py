@@ -49,6 +49,7 @@ async def test_state_survives_a_restart_and_the_guard_state_ages(tmp_path: Path)
     assert (await trio.Path(path).stat()).st_mode & 0o777 == 0o600
 
 
+@pytest.mark.slow
 async def test_state_of_20000_flapping_endpoints_fits_in_the_file(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
     state = await StateFileStore(path, clock).propose((mass_withdrawal(20_000),))

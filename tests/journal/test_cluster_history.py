@@ -97,6 +97,7 @@ def cluster(tmp_path_factory) -> RecordedCluster:
     return new_cluster
 
 
+@pytest.mark.slow
 def test_availability_covers_the_time_in_which_a_member_did_not_run(cluster) -> None:
     now_wall = cluster.leader.now.wall
 

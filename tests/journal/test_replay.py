@@ -49,6 +49,7 @@ def test_replay_of_ten_minutes_of_chaos_is_byte_identical(tmp_path) -> None:
     assert recorded_count == replayed_count > 300
 
 
+@pytest.mark.slow
 def test_journal_without_startup_is_reported_and_compared_by_changes(tmp_path, capsys) -> None:
     """In production, old files are pruned and processes run for months."""
     recorded_sim = attach_recorder(sim(), tmp_path, "1").start()

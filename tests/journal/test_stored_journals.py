@@ -19,6 +19,7 @@ from tests.system.upgrades.releases import COMMIT_BY_RELEASE
 JOURNAL_DIRS = sorted(path.parent for path in Path(__file__).parent.glob("stored/*/expected.json"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("directory", JOURNAL_DIRS, ids=lambda path: path.name)
 def test_the_same_reports_lead_to_the_expected_changes(directory, capsys) -> None:
     replay.run(["--journal", str(directory), "--json"])

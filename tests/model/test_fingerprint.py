@@ -27,6 +27,7 @@ def test_digests_equal_those_of_the_release(release: str) -> None:
     assert compute_digests(release) == golden_digests(release)
 
 
+@pytest.mark.slow
 def test_renaming_classes_and_fields_changes_no_digest() -> None:
     command = [sys.executable, "-m", "tests.model.release_digests.renamed", "0.4.0"]
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)

@@ -27,6 +27,7 @@ def test_other_errors_are_raised(tmp_path, check):
         check(tmp_path / ("a" * 300))
 
 
+@pytest.mark.slow
 def test_source_does_not_use_the_pathlib_methods():
     # An `entry` is an `os.DirEntry`, whose methods do raise.
     method_call_pattern = re.compile(r"(?<!\bentry)\.(exists|is_file|is_dir)\(\)")

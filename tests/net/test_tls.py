@@ -185,6 +185,7 @@ def test_default_trust_store_honours_curl_environment_variables(
     assert trusted_ca_count() == 1
 
 
+@pytest.mark.slow
 def test_empty_default_trust_store_falls_back_to_system_bundle(
     server_tls_files: TlsFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -44,6 +44,7 @@ async def test_missing_cname_grant_is_reported_with_the_rule_to_add(
         assert rule in str(exc_info.value)
 
 
+@pytest.mark.slow
 async def test_bind_distinguishes_conflicts_from_wildcards_and_names_below(
     start_named: StartNamed,
 ) -> None:

@@ -125,6 +125,7 @@ async def check_provider(config: Config, clock: Clock) -> list[ProviderFinding]:
     return [finding for finding in findings if finding.level != "ok"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reload_command", ["", "true", "rndc"])
 async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
     start_named: StartNamed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reload_command: str
@@ -191,6 +192,7 @@ async def test_check_provider_warns_of_a_name_covered_by_a_wildcard(
     assert f"answered by the wildcard *.{ZONE}. " in finding.sentence
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("extra_records", "is_held"), [("", False), ("* MX 10 ns1\n", True)])
 async def test_check_provider_predicts_whether_adopt_existing_covers_a_wildcard(
     start_named: StartNamed, tmp_path: Path, extra_records: str, is_held: bool
@@ -204,6 +206,7 @@ async def test_check_provider_predicts_whether_adopt_existing_covers_a_wildcard(
     assert ("needs approval" in finding.sentence) == is_held
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("flags", "error"),
     [

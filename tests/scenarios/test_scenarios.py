@@ -257,6 +257,7 @@ def run_scenario(text: str) -> str:
     return "\n\n".join(output_blocks) + "\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", SCENARIO_PATHS, ids=lambda path: path.stem)
 def test_scenario_output_matches_the_recording(path: Path) -> None:
     text = path.read_text()

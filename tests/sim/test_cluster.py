@@ -18,6 +18,8 @@ from tests.sim import ablations
 from tests.sim.chaos import ChaosPlan, FaultInjector
 from tests.sim.oracle import InvariantViolated
 
+pytestmark = pytest.mark.slow
+
 
 def make_plans(first_seed: int, plan_count: int, fault_period_s: float) -> Iterator[ChaosPlan]:
     """Return plans with three to seven nodes.
@@ -50,7 +52,6 @@ def run(plan: ChaosPlan) -> FaultInjector:
 
 # With one of the rules of CAUGHT left out, the first plan to fail is among the first 52 for nearly
 # all of them; the long run has more.
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "shard", [*range(2), *(pytest.param(shard, marks=pytest.mark.long) for shard in range(2, 26))]
 )
@@ -102,7 +103,6 @@ def test_five_member_cluster_survives_the_loss_of_two_disks() -> None:
         assert len(injector.wiped_nodes) == 2
 
 
-@pytest.mark.slow
 def test_cloned_state_directories_are_rejected() -> None:
     refusal_count = 0
     for seed in range(12):

@@ -24,6 +24,8 @@ from tests.sim.handover import (
     SimulatedMember,
 )
 
+pytestmark = pytest.mark.slow
+
 FAULT_AT = 20.0
 AUTODNS_LIMITS = CallLimits((RateLimit(3, 1.0),))
 
@@ -146,7 +148,6 @@ def test_successor_reaches_all_that_the_leader_reaches_and_more(unreachable_pair
     assert successors(simulate(sim, 200, failures_every_s=50)) == expected
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "fault_counts", [(3,), pytest.param((1, 2, 4, 5, 6), marks=pytest.mark.long)]
 )

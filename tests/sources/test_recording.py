@@ -134,6 +134,7 @@ def test_messages_are_sanitized_and_truncated() -> None:
     assert len(message) == MESSAGE_LENGTH_MAX
 
 
+@pytest.mark.slow
 @given(
     st.text(max_size=100)
     | st.recursive(

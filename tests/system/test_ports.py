@@ -5,7 +5,11 @@ from __future__ import annotations
 import tomllib
 from pathlib import Path
 
+import pytest
+
 from tests.system.raft.harness import Cluster
+
+pytestmark = pytest.mark.slow
 
 
 def test_restarted_member_never_gets_the_raft_port_of_a_stopped_one(tmp_path: Path) -> None:

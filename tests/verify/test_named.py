@@ -59,6 +59,7 @@ def start_secondary(start_named: StartNamed, primary: Named) -> Named:
     return server
 
 
+@pytest.mark.slow
 async def test_a_secondary_lags_until_it_transfers(
     nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
@@ -79,6 +80,7 @@ async def test_a_secondary_lags_until_it_transfers(
     assert verifier.lag_message_by_server == {}
 
 
+@pytest.mark.slow
 async def test_server_that_is_down_or_refuses_yields_no_records(
     nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
@@ -162,6 +164,7 @@ async def test_response_too_long_for_udp_is_fetched_by_tcp(
     await verifier.wait_until(lambda: verifier.verified_keys == [WWW_KEY])
 
 
+@pytest.mark.slow
 async def test_removed_name_counts_as_absent_despite_wildcard(
     nursery: trio.Nursery, start_named: StartNamed
 ) -> None:

@@ -81,6 +81,7 @@ async def test_unresponsive_primary_is_reported(
     assert harness.reports[-1].silent
 
 
+@pytest.mark.slow
 async def test_external_change_is_detected_within_seconds(
     nursery: trio.Nursery, fake_records: FakePublishedRecords, autojump_clock: MockClock
 ) -> None:
@@ -168,6 +169,7 @@ async def test_query_rate_is_limited_for_many_names(
     assert verifier_harness.reports == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rtype", ["A", "AAAA"])
 async def test_restored_address_is_noticed_within_20_s_among_many_names(
     verifier_harness: VerifierHarness,

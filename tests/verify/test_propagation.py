@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 import trio
 from trio.testing import MockClock
 
@@ -298,6 +299,7 @@ async def test_records_that_predate_the_lease_are_not_queried_at_primary(
         assert harness.servers.query_counts[primary] == query_counts.get(primary, 0) + 1
 
 
+@pytest.mark.slow
 async def test_large_batch_is_confirmed_incrementally(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
@@ -391,6 +393,7 @@ async def test_responding_secondary_determines_served_addresses(
     assert not harness.reports[-1].silent
 
 
+@pytest.mark.slow
 async def test_server_that_never_catches_up_is_overdue_despite_new_changes(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:

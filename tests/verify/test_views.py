@@ -184,6 +184,7 @@ async def test_response_with_forged_signature_is_ignored(nursery: trio.Nursery) 
 # -------------------------------------------------------------------- what the verifier reports
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("secondary_ip", "is_other_view"), [(INNER_IP, True), (STATIC_IP, False)])
 async def test_different_view_is_distinguished_from_lagging_server(
     nursery: trio.Nursery,

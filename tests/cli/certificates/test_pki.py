@@ -152,6 +152,7 @@ def issue_certificate_at(directory: Path, name: str, now_wall: float) -> TlsFile
     return tls_files(directory, name)
 
 
+@pytest.mark.slow
 async def test_a_wrong_ca_and_a_wrong_time_are_refused(tmp_path: Path) -> None:
     now = wall_s()
     own_dir, foreign_dir = tmp_path / "ours", tmp_path / "foreign"

@@ -42,6 +42,7 @@ def run_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RunCheck:
     return get_failures
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cert_name", "extra_toml", "advice"),
     [

@@ -115,6 +115,7 @@ def test_mismatched_key_or_wrong_certificate_role_is_an_error(
     assert "has no role, but the role member is required" in error
 
 
+@pytest.mark.slow
 def test_kubeconfig_without_a_context_is_an_error(get_errors: GetErrors, tmp_path: Path) -> None:
     (tmp_path / "kubeconfig").write_text(KUBECONFIG)
     argv = ["-election=k8s", "-k8s-lock-namespace=dns", f"-k8s-kubeconfig={tmp_path}/kubeconfig"]

@@ -52,6 +52,7 @@ def read_embedded_config(path: Path) -> str:
 # -------------------------------------------------------------------------------------- renewal
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_state", [True, False])
 def test_renewal_keeps_a_rotated_key_a_ca_bundle_and_an_edited_configuration(
     workdir: Path, member_dir: Path, has_state: bool, capsys: Capture
@@ -167,6 +168,7 @@ def test_files_in_the_format_of_release_0_3_0_still_work(workdir: Path, member_d
 # ------------------------------------------------------------------------------ move and remove
 
 
+@pytest.mark.slow
 def test_move_changes_only_the_address_and_outdates_the_old_file(
     workdir: Path, member_dir: Path, capsys: Capture
 ) -> None:

@@ -44,6 +44,7 @@ def test_candidates_match_the_command_line(line: str, completions: str) -> None:
     ] == completions.split()
 
 
+@pytest.mark.slow
 def test_bash_completes_commands_values_and_files(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

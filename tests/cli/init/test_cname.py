@@ -40,6 +40,7 @@ async def generate_lb_table(
     return "[lb]" + render_config(surveyed_names).partition("[lb]")[2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("port", "results_by_protocol", "url", "expected_statuses"),
     [
@@ -99,6 +100,7 @@ async def test_alias_in_the_zone_or_of_another_type_gets_no_load_balancer(monkey
     assert "record =" not in await generate_lb_table(monkeypatch, records)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("age_s", [0, 60])
 async def test_target_gets_a_warning_only_if_a_cache_responds(monkeypatch, age_s):
     async def serve(stream):

@@ -277,6 +277,7 @@ def test_a_log_of_two_clusters_is_refused(raft_cli: RaftCli) -> None:
     )
 
 
+@pytest.mark.slow
 def test_full_disk_leaves_the_old_state_intact(raft_dir: Path) -> None:
     """The system refuses to let a file grow, as a full disk does."""
     program = "import sys; from dnslb.cli.main import run; sys.exit(run(sys.argv[1:]))"

@@ -344,6 +344,7 @@ YAML_DOCUMENTS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(YAML_DOCUMENTS, st.booleans(), st.sampled_from(["", "# c\n", "\u2028"]))
 def test_any_yaml_is_converted_or_rejected_with_a_printable_error(
     tree: object, flow: bool, before: str

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import tomllib
 
+import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.config.syntax.errors import KeyPath
@@ -128,6 +129,7 @@ TOML_STATEMENTS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(TOML_STATEMENTS, max_size=8))
 def test_every_key_has_the_line_of_its_statement(statements: list[str]) -> None:
     valid_statements: list[str] = []
@@ -156,6 +158,7 @@ def test_any_text_yields_line_numbers_within_range(text: str) -> None:
     assert all(1 <= line <= text.count("\n") + 1 for line in locate_keys(text).values())
 
 
+@pytest.mark.slow
 def test_pathological_quoting_is_scanned_without_hanging() -> None:
     for text in ('"' * 100_000, "a = " + '"""' + '"x' * 100_000, "'''" + "''x" * 100_000):
         assert set(locate_keys(text).values()) <= {1}

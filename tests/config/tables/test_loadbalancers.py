@@ -437,6 +437,7 @@ def test_unquoted_dotted_name_gets_quoting_advice(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("depth", [990, 3000])
 def test_deeply_nested_tables_are_reported(loader: ConfigLoader, depth: int) -> None:
     toml, expected_message = "[lb]\n" + "x." * depth + "y = []", "unknown load balancer key"

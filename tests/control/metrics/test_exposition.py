@@ -13,6 +13,7 @@ from dnslb.control.metrics.exposition import Family, Histogram, format_number
 TEXT = st.text()
 
 
+@pytest.mark.slow
 @given(st.dictionaries(TEXT, st.floats(allow_nan=False)), TEXT)
 def test_output_is_parsed_by_prometheus_client(samples: dict[str, float], help_: str) -> None:
     family = Family("some_name", "gauge", help_, ("label",), {(k,): v for k, v in samples.items()})

@@ -1,5 +1,7 @@
 """`dnslb_alerts` has one series for each kind of root cause, `dnslb_incident` for each incident."""
 
+import pytest
+
 from dnslb.control.metrics.alerts import INCIDENTS_PER_SCOPE_MAX, incident_series, root_cause_counts
 from dnslb.model.state.notified_incidents import Incident
 from tests.dnslbctl.pages.alert_setup import (
@@ -18,6 +20,7 @@ def test_outage_hides_its_effects_and_names_the_load_balancer():
     }
 
 
+@pytest.mark.slow
 def test_many_alerts_of_a_kind_are_one_series_with_their_number():
     ((labels, count),) = root_cause_counts(
         status_with_linked_alerts(start_unmanaged_sim(120)).attention

@@ -21,6 +21,8 @@ from dnslb.model.dns.records import ConfirmedRRset, VerificationReport
 from dnslb.model.operator_commands import Command
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
+pytestmark = pytest.mark.slow
+
 WWW, API, IP_1, IP_2 = "www.example.org", "api.example.org", "192.0.2.1", "192.0.2.2"
 TWO_ADDRESS_LB, ONE_ADDRESS_LB = (
     make_balancer(WWW, IP_1, IP_2, ttl=300),

@@ -98,6 +98,7 @@ def test_replica_that_is_the_only_agent_raises_alert(
     assert ("decides-alone" in alerts.active_alerts_by_kind) is is_only_agent
 
 
+@pytest.mark.slow
 async def test_invalid_kubeconfig_fails_startup(loader: ConfigLoader, tmp_path: Path) -> None:
     (tmp_path / "kubeconfig").write_text("clusters: 7")
     coordinator = make_coordinator(

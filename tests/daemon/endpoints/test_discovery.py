@@ -87,6 +87,7 @@ async def discovery_harness(nursery: trio.Nursery) -> DiscoveryHarness:
     return harness
 
 
+@pytest.mark.slow
 async def test_only_leader_resolves_name_and_tracks_its_changes(
     discovery_harness: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:
@@ -106,6 +107,7 @@ async def test_only_leader_resolves_name_and_tracks_its_changes(
     assert discovery_harness.discovered_hosts() == {IP_B, IP_C}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("subdomain_response", "hosts", "alert"),
     [
@@ -171,6 +173,7 @@ async def test_address_missing_from_dns_is_dropped_sooner_if_unhealthy(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("response", ["cannot be looked up", ()])
 async def test_failed_or_empty_lookup_keeps_discovered_endpoints(
     discovery_harness: DiscoveryHarness, autojump_clock: MockClock, response: str | tuple[str, ...]
@@ -194,6 +197,7 @@ async def test_failed_or_empty_lookup_keeps_discovered_endpoints(
     assert len(discovery_harness.results) == 2
 
 
+@pytest.mark.slow
 async def test_failed_lookup_of_one_address_family_keeps_its_endpoints(
     discovery_harness: DiscoveryHarness, autojump_clock: MockClock
 ) -> None:

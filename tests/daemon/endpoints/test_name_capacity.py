@@ -134,6 +134,7 @@ def compressed_state_size(discovered_targets):
     return len(configmap_codec._compress(saved_state))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("make_name", "count"),
     [
@@ -219,6 +220,7 @@ def test_addresses_of_one_name_are_limited(source, address_limit):
     assert capacity.reserve(WEB_NAME, (), (make_declaration(source, *hosts[1:]),)) == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("has_etcd", "endpoint_limit"), [(False, ENDPOINTS_MAX), (True, ETCD_ENDPOINTS_MAX)]
 )
@@ -239,6 +241,7 @@ def test_endpoints_are_limited_together_with_all_others(has_etcd, endpoint_limit
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("released_rrsets", "address_count", "limit_text"),
     [({}, 3, "half of the ConfigMap"), (None, 900, "8 MiB")],

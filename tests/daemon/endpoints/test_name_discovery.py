@@ -159,6 +159,7 @@ async def test_group_without_a_name_is_reported_and_still_serves_endpoints_from(
         assert "names.json:1: this group declares no name" in leader.alert_texts()[0]
 
 
+@pytest.mark.slow
 def test_file_may_declare_a_thousand_names_with_two_targets_each(tmp_path):
     names_file = NamesFile(tmp_path / "names.json")
     names_file.write(

@@ -122,6 +122,7 @@ def test_signatures_are_those_of_standard_webhooks() -> None:
     assert headers["webhook-signature"] == "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
 
 
+@pytest.mark.slow
 async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -> None:
     url_file, key_file, token_file = (tmp_path / name for name in ("url", "key", "token"))
     key_file.write_text(SIGNING_KEY)
@@ -155,6 +156,7 @@ async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("url", ["", "https://[half", "https://a:b/", "https://", "x://a"])
 async def test_invalid_url_is_reported_as_unreachable(url: str) -> None:
     """The heartbeat's URL file may have been changed to anything since startup."""
@@ -220,6 +222,7 @@ async def test_a_webhook_gets_a_signed_message() -> None:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("response", "reason"),
     [
@@ -236,6 +239,7 @@ async def test_rejected_delivery_reports_reason_without_secrets(
     assert error == f"the webhook at {url.split('/')[2]} {reason}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("response", "reason"),
     [
@@ -265,6 +269,7 @@ async def test_malformed_webhook_response_is_reported(response: bytes, reason: s
     assert error.startswith(f"the webhook at 127.0.0.1:{port} {reason}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("retry_after", "expected_delay_s"),
     [
@@ -498,6 +503,7 @@ def pagerduty_response(body: dict[str, object]) -> tuple[int, str]:
     return (202, '{"status": "success"}') if is_valid else (400, '{"status": "invalid event"}')
 
 
+@pytest.mark.slow
 async def test_documented_pagerduty_example_triggers_and_resolves(tmp_path: Path) -> None:
     request_log = FakeWebhookReceiver(pagerduty_response)
     with running_http_server(request_log) as url:
@@ -546,6 +552,7 @@ async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None
     assert alert_text == "  www is down: a & b"
 
 
+@pytest.mark.slow
 async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path) -> None:
     """Alertmanager identifies an alert by its labels, and resolves it at its end time."""
     request_log = FakeWebhookReceiver(lambda body: (200, ""))

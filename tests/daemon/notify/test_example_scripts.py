@@ -107,6 +107,7 @@ def test_slack_text_is_shortened_to_4000_characters(text: str) -> None:
     assert re.fullmatch(r"(\w|&\w+;)+\n\(shortened; see dnslbctl status\)", body["text"])
 
 
+@pytest.mark.slow
 def test_pagerduty_event_is_shortened_to_512_kb() -> None:
     (body,) = capture_posted_bodies("pagerduty", text=HUGE_TEXT, summary=HUGE_TEXT)
     assert len(body) <= 512_000

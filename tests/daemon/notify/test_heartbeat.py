@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+import pytest
 import trio
 from trio.testing import MockClock
 
@@ -86,6 +87,7 @@ async def running_heartbeat() -> AsyncIterator[HeartbeatHarness]:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_heartbeat_is_sent_every_minute_only_by_working_leader(
     autojump_clock: MockClock,
 ) -> None:
@@ -119,6 +121,7 @@ async def test_failed_heartbeat_is_retried_and_raises_alert(autojump_clock: Mock
         assert harness.alert_texts == []
 
 
+@pytest.mark.slow
 async def test_a_reload_calls_the_new_url_at_once(autojump_clock: MockClock) -> None:
     async with running_heartbeat() as harness:
         await trio.sleep(10)

@@ -126,6 +126,7 @@ def test_flapping_alert_is_notified_once(poller: IncidentPoller) -> None:
     assert poller.wait(RESOLVE_S) == ["firing www: all-down"]
 
 
+@pytest.mark.slow
 def test_alerts_covered_by_overflow_entry_are_not_renotified(poller: IncidentPoller) -> None:
     poller.fire(("all-down", "more"), *(("all-down", f"www{n}") for n in range(100)))
     poller.wait(RESOLVE_S)
@@ -507,6 +508,7 @@ def test_incident_of_an_older_release_continues_and_resolves() -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int) -> None:
     rng = random.Random(seed)

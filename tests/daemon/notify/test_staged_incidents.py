@@ -100,6 +100,7 @@ def test_failed_address_still_belongs_to_its_site_once_it_is_drained():
     assert notifier.collect_incidents(30) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("site", ["", "fra"])
 def test_wider_failure_after_a_brief_recovery_pages_for_the_further_names(site):
     notifier = NotifyingController(
@@ -210,6 +211,7 @@ def test_title_omits_a_name_whose_withdrawal_is_not_held():
     assert notifier.collect_incidents(70) == [f"firing withdrawal held ({WWW})"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure_kind", ["temporary", "refused"])
 def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(failure_kind):
     notifier = NotifyingController(make_balancer(WWW, A, B), make_balancer(API, IP_C, IP_D))
@@ -223,6 +225,7 @@ def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(failur
     assert notifier.collect_incidents(RESOLVE_S + 10) == ["resolved zone error (example.org)"]
 
 
+@pytest.mark.slow
 def test_broken_staging_zone_does_not_hide_a_later_failure_of_another_zone(monkeypatch):
     zones = ("example.org", "staging.test")
     notifier = NotifyingController(
@@ -270,6 +273,7 @@ def test_failover_and_recovery_are_reported_but_not_drains_or_new_endpoints():
     assert notifier.sim.dns(WWW) == (B, IP_C, IP_D)
 
 
+@pytest.mark.slow
 def test_many_failovers_share_one_message():
     notifier = NotifyingController(
         *(make_balancer(f"n{i:02}.example.org", A, B, IP_C) for i in range(30))

@@ -51,6 +51,7 @@ def restart_sim(sim: ControllerSim, new_settings: Settings) -> ControllerSim:
     return start_healthy(MinimumTtlSim(new_settings, records=sim.records, state=state))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keeps_ttl", [False, True])
 @pytest.mark.parametrize("drift_policy", ["restore", "hold", "report"])
 def test_raised_ttl_is_not_drift_even_after_a_restart(drift_policy: str, keeps_ttl: bool) -> None:
@@ -126,6 +127,7 @@ def revert_repeatedly(sim: ControllerSim, *values: str, duration_s: int) -> None
         sim.wait(5)
 
 
+@pytest.mark.slow
 def test_repeated_external_edit_backs_off_repairs_and_alerts_until_it_stops() -> None:
     sim = start_healthy(ControllerSim(make_settings()))
     revert_repeatedly(sim, IP_A, IP_B, IP_C, duration_s=600)
@@ -137,6 +139,7 @@ def test_repeated_external_edit_backs_off_repairs_and_alerts_until_it_stops() ->
     assert "rival-writer" not in sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_failure_and_recovery_do_not_wait_for_the_back_off() -> None:
     sim = start_healthy(ControllerSim(make_settings()))
     revert_repeatedly(sim, IP_A, IP_B, IP_C, duration_s=400)

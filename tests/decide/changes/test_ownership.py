@@ -348,6 +348,7 @@ def test_record_that_matches_no_in_flight_write_is_still_drift() -> None:
     assert "drift" in start_successor(sim).alert_kinds()
 
 
+@pytest.mark.slow
 def test_write_intents_that_were_never_applied_are_forgotten() -> None:
     """A hundred health changes while writes fail do not leave a hundred stored intents.
 

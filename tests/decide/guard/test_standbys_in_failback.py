@@ -40,6 +40,7 @@ def failed_over_sim(config: Settings) -> ControllerSim:
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outage_s", [5, 1200])
 @pytest.mark.parametrize("standby", [IP_B, IPV6])
 def test_names_return_to_their_recovered_primary(outage_s: float, standby: str) -> None:
@@ -216,6 +217,7 @@ def test_restarted_instance_knows_the_recent_failovers() -> None:
     assert published_addresses(sim) == {(IP_A,)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outage_s", [5, 1200])
 @pytest.mark.parametrize("fallback_ips", [(IP_B,), (IP_B, IP_C), (IPV6,)])
 def test_fallback_leaves_without_approval_when_an_endpoint_recovers(

@@ -202,6 +202,7 @@ def test_cordoned_primaries_do_not_prevent_a_failover_to_the_standby() -> None:
     assert published_ips(sim) == (IP_B,)
 
 
+@pytest.mark.slow
 def test_nodes_beyond_the_size_of_an_rrset_replace_cordoned_ones() -> None:
     """A rolling replacement of 1,000 dual-stack nodes briefly has more than 2,000 addresses."""
     old_addresses = [f"198.18.{i // 250}.{i % 250 + 1}" for i in range(1000)]

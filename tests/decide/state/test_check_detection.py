@@ -258,6 +258,7 @@ def test_failure_to_store_an_auto_detected_check_is_reported_and_retried() -> No
     assert sim.status.loadbalancers[WWW].state == "healthy"
 
 
+@pytest.mark.slow
 def test_five_hundred_names_on_a_server_share_its_checks() -> None:
     names = [f"n{i}.example.org" for i in range(500)]
     sim = ControllerSim(

@@ -114,6 +114,7 @@ def test_temporary_forward_clock_jump_expires_no_override() -> None:
     assert [kind for kind, _ in sim.log].count("clock") == 2
 
 
+@pytest.mark.slow
 def test_override_from_another_member_expires_on_time_despite_delay_or_skew() -> None:
     """It reaches a member that was down late, and one whose clock is wrong at a wrong time."""
     for skew_s, remaining_s in ((0.0, HOUR_S - 600), (-8 * HOUR_S, HOUR_S)):
@@ -134,6 +135,7 @@ def test_override_from_another_member_expires_on_time_despite_delay_or_skew() ->
         assert sim.dns(WWW) == (A, B)
 
 
+@pytest.mark.slow
 def test_an_approval_given_while_the_clock_was_ahead_does_not_count_hours_later() -> None:
     sim = start_sim(A, B, IP_C, IP_D)
     sim.vote_all({A: "down", B: "down", IP_C: "down"})

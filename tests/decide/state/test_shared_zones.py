@@ -132,6 +132,7 @@ def test_added_provider_leaves_the_state_of_the_existing_one_unchanged(
     assert [c.key.name for c in sim.status.changes if c.state == "held"] == [f"{WWW}@in"]
 
 
+@pytest.mark.slow
 @each_transition
 @pytest.mark.parametrize(
     "make_sim",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dnslb.decide.events_and_actions import LeaseChanged
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.model.current_time import Now
@@ -58,6 +60,7 @@ def test_a_new_lease_does_not_reset_flaps() -> None:
     assert sim.status.loadbalancers[WWW].endpoints[0].flap_count == flap_count + 1
 
 
+@pytest.mark.slow
 def test_full_disk_blocks_writes_without_a_crash_until_space_is_available() -> None:
     """No write to DNS meanwhile, no crash after a thousand failures; then it goes on by itself."""
     sim = ControllerSim(settings(make_balancer(WWW, A, B))).start()

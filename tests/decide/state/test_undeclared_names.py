@@ -70,6 +70,7 @@ def released_name_alert(sim, name=WEB):
     return alert.severity, alert.sentence
 
 
+@pytest.mark.slow
 def test_records_are_deleted_after_the_time_and_nothing_is_left():
     sim = start_sim()
     undeclare(sim, WEB)
@@ -88,6 +89,7 @@ def test_records_are_deleted_after_the_time_and_nothing_is_left():
     assert not [key for key in sim.state.checkpoint.owned if key.name == WEB]
 
 
+@pytest.mark.slow
 def test_name_stays_without_delete_after_and_if_that_is_set_later():
     sim = start_sim(make_name_table(FRA_SOURCE, AMS_SOURCE))
     undeclare(sim, WEB)
@@ -97,6 +99,7 @@ def test_name_stays_without_delete_after_and_if_that_is_set_later():
     assert (published_names(sim), released_name_alert(sim)[0]) == (NAMES, "warning")
 
 
+@pytest.mark.slow
 def test_name_with_an_adopted_rrset_is_kept_even_after_dnslb_restored_it():
     sim = start_sim(adopted_names=[WEB])
     sim.publish(WEB)
@@ -109,6 +112,7 @@ def test_name_with_an_adopted_rrset_is_kept_even_after_dnslb_restored_it():
     assert "known to have created" in released_name_alert(sim)[1]
 
 
+@pytest.mark.slow
 def test_origin_outlasts_a_failover_and_a_restart():
     sim = start_sim()
     report_discovery(sim, stored_declarations(WEB, make_declaration(FRA_SOURCE, IP_B)))
@@ -126,6 +130,7 @@ def test_externally_edited_rrset_is_not_deleted():
     assert (sim.dns(WEB), "drift" in sim.alert_kinds()) == ((IP_B,), True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scope", [(), ("example.org",)])
 def test_deletion_waits_for_a_pause(scope):
     sim = start_sim()
@@ -253,6 +258,7 @@ def test_half_of_the_names_need_no_approval_nor_do_later_ones():
     assert published_names(sim) == [BLOG]
 
 
+@pytest.mark.slow
 def test_deletion_of_more_than_half_stays_held_until_it_is_approved():
     sim = start_sim()
     for name in (WEB, API, SHOP):

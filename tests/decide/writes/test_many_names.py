@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import replace
 
+import pytest
+
 from dnslb.decide.events_and_actions import (
     CommandReceived,
     DeadlineReached,
@@ -20,6 +22,8 @@ from dnslb.model.state.decision_settings import GuardSettings
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.zones.rejecting_sim import RejectingSim
+
+pytestmark = pytest.mark.slow
 
 OLD_NAME, IP_A, IP_B = "www.old.example", "192.0.2.1", "192.0.2.2"
 NAME_COUNT = 300

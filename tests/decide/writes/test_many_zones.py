@@ -66,6 +66,7 @@ def test_withdrawals_complete_despite_repeated_stalls() -> None:
     assert published_count(sim) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("withdrawal_limit", [0.1, 0.5])
 def test_withdrawal_limit_covers_a_mass_failure_that_spans_many_steps(
     withdrawal_limit: float,

@@ -45,6 +45,7 @@ def drain_and_get_wait_s(sim: ControllerSim) -> float:
     return done_wall - sim.now.wall
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("elapsed_s", "remaining_s"), [(600, 3000), (3700, 2)])
 def test_lowered_ttl_survives_other_changes_and_a_restart(
     elapsed_s: float, remaining_s: float

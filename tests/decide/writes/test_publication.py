@@ -387,6 +387,7 @@ def finish_writes(sim: ControllerSim, count: int) -> None:
     sim.queued_plans += remaining_plans
 
 
+@pytest.mark.slow
 def test_verification_is_deferred_while_many_writes_are_pending() -> None:
     sim = many_zones_sim()
     finish_writes(sim, 10)
@@ -397,6 +398,7 @@ def test_verification_is_deferred_while_many_writes_are_pending() -> None:
     assert len(sim.expected_rrsets_by_zone) == 40
 
 
+@pytest.mark.slow
 def test_stuck_writes_defer_verification_for_only_five_seconds() -> None:
     sim = many_zones_sim()
     finish_writes(sim, 10)
@@ -420,6 +422,7 @@ def test_verification_of_many_zones_starts_in_batches() -> None:
     assert len(sim.expected_rrsets_by_zone) == 120
 
 
+@pytest.mark.slow
 def test_running_verification_is_updated_immediately_on_reload() -> None:
     sim = many_zones_sim()
     finish_writes(sim, 10)

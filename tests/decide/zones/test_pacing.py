@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import replace
 
+import pytest
+
 from dnslb.decide.events_and_actions import WriteEnded, ZonesPossiblyChanged
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.records import Capabilities, Failure, Plan, ZoneReading
@@ -53,6 +55,7 @@ def saturated_sim(names: list[str]) -> MeteredSim:
     return sim
 
 
+@pytest.mark.slow
 def test_every_zone_is_compared_and_repaired_within_half_of_the_limit() -> None:
     names = [f"www.{zone}" for zone in ZONES]
     sim = saturated_sim(names)
@@ -63,6 +66,7 @@ def test_every_zone_is_compared_and_repaired_within_half_of_the_limit() -> None:
     assert all(ttl != 9 for ttl, _ in sim.records.values())
 
 
+@pytest.mark.slow
 def test_large_repair_is_spread_over_several_writes() -> None:
     names = [f"host{n}.{ZONES[0]}" for n in range(80)]
     sim = saturated_sim(names)
@@ -81,6 +85,7 @@ def test_withdrawal_does_not_wait_for_the_budget_even_after_a_conflict() -> None
     assert sim.dns(LAST_NAME) == (IP_D,)
 
 
+@pytest.mark.slow
 def test_failed_comparisons_are_paced_until_a_withdrawal_needs_the_zone() -> None:
     sim = saturated_sim([f"www.{zone}" for zone in ZONES])
     sim.refuse_reads("HTTP 429")

@@ -80,6 +80,7 @@ def test_one_refused_name_among_many_is_isolated_by_bisection() -> None:
     assert sim.refusal_count <= 21
 
 
+@pytest.mark.slow
 def test_other_names_change_immediately_while_one_is_quarantined() -> None:
     sim = rejecting_sim(NAMES[0])
     vote_first_endpoints(sim, "down")
@@ -92,6 +93,7 @@ def test_other_names_change_immediately_while_one_is_quarantined() -> None:
         assert len(sim.dns(NAMES[i])) == 1
 
 
+@pytest.mark.slow
 def test_retries_back_off_when_all_names_are_refused() -> None:
     """Wrong credentials are not the fault of a name: no storm of single tries."""
     sim = rejecting_sim(*NAMES)
@@ -119,6 +121,7 @@ def test_sync_retries_a_refused_name_immediately() -> None:
     assert "zone-error" not in sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_two_refused_names_stay_quarantined_until_they_are_accepted() -> None:
     sim = rejecting_sim(NAMES[1], NAMES[3])
     vote_first_endpoints(sim, "down")
@@ -149,6 +152,7 @@ def failed_change_ids(sim: ControllerSim) -> list[str]:
     return [change.id for change in sim.status.changes if change.state == "failed"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refused_count", [1, 2, 5])
 def test_refused_names_are_retried_within_seconds_if_provider_calls_are_cheap(
     refused_count: int,
@@ -169,6 +173,7 @@ def test_refused_names_are_retried_within_seconds_if_provider_calls_are_cheap(
     assert "zone-error" not in sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_every_refused_name_is_eventually_retried() -> None:
     sim = rejecting_sim(*NAMES, sim_class=CheapCallsSim)
     vote_first_endpoints(sim, "down")
@@ -191,6 +196,7 @@ class FamilyRejectingSim(RejectingSim):
         return super()._write(plan)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("other_count", [0, 3])
 def test_a_family_that_is_refused_does_not_hold_up_the_other(other_count: int) -> None:
     """IPv6 is added to a name, and the server accepts only A records from us."""
@@ -216,6 +222,7 @@ def test_a_family_that_is_refused_does_not_hold_up_the_other(other_count: int) -
     assert sim.refusal_count <= 200
 
 
+@pytest.mark.slow
 def test_a_name_keeps_its_only_family_while_the_other_is_refused() -> None:
     name, (first_ip, _) = NAMES[0], ip_pair(0)
     sim = FamilyRejectingSim(settings(make_balancer(name, first_ip))).start()
@@ -230,6 +237,7 @@ def test_a_name_keeps_its_only_family_while_the_other_is_refused() -> None:
     assert sim.dns(name) == (first_ip,)
 
 
+@pytest.mark.slow
 def test_refusal_of_both_address_families_causes_no_retry_storm() -> None:
     """A frozen zone: each try costs, and none helps."""
     dual_stack_lbs = [

@@ -95,6 +95,7 @@ def test_one_read_covers_a_zones_names_until_no_address_is_down(resolution: str)
     assert sim.zones_read == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("down_s", [5, 3600])
 def test_failed_address_is_watched_for_ten_minutes_after_its_removal(down_s: int) -> None:
     sim = ReadRecordingSim(settings(make_balancer(WWW, IP_A, IP_B))).start_and_withdraw(IP_B)

@@ -202,6 +202,7 @@ def test_overdue_changes_join_the_failovers_if_those_never_end() -> None:
     assert overdue_counts == [0] * int(OVERDUE_S) + [1, 1, 1, 0]
 
 
+@pytest.mark.slow
 def test_overdue_changes_that_are_refused_fail_a_failover_only_once() -> None:
     www_lb, refused_lbs = make_balancer(WWW, IP_A, IP_B), app_lbs(60, IP_C)
     sim = running_sim(www_lb)
@@ -254,6 +255,7 @@ def test_only_the_unread_zone_with_a_failed_address_is_expedited(has_state: bool
 # ---------------------------------------------------------------------------------- the back-off
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "failure", [REFUSAL, SERVFAIL, SET_COMMAND_FAILURE], ids=lambda failure: failure.kind
 )
@@ -274,6 +276,7 @@ def test_failing_names_delay_no_change_of_another_name(failure: Failure, elapsed
     assert "zone-error" in sim.alert_kinds() or failure is SERVFAIL
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("failure", "limit_s"), [(SET_COMMAND_FAILURE, 1), (REFUSAL, 240)], ids=["exec", "atomic batch"]
 )
@@ -342,6 +345,7 @@ def test_server_returns_at_once_to_a_name_with_a_refused_address(failure: Failur
     assert sim.status.zones["example.org"].refused_ips_by_name == {WWW: {IP_C}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "failure", [REFUSAL, SERVFAIL, SET_COMMAND_FAILURE], ids=lambda failure: failure.kind
 )

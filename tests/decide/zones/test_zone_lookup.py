@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+import pytest
+
 from dnslb.decide.events_and_actions import (
     Action,
     Event,
@@ -51,6 +53,7 @@ def zone_reads(actions: list[Action]) -> list[ReadZone]:
     return [action for action in actions if isinstance(action, ReadZone)]
 
 
+@pytest.mark.slow
 def test_fast_zone_lookups_cause_one_zone_read() -> None:
     sim = slow_lookup_sim()
     (read,) = zone_reads(sim.finish_lookups(0.001))
@@ -66,6 +69,7 @@ def test_slow_zone_lookups_cause_at_most_one_zone_read_per_second() -> None:
     assert len(reads[-1].names) == NAME_COUNT
 
 
+@pytest.mark.slow
 def test_stuck_zone_lookup_does_not_block_other_names() -> None:
     sim = slow_lookup_sim()
     stuck_name, sim.pending_names = sim.pending_names[-1], sim.pending_names[:-1]
@@ -76,6 +80,7 @@ def test_stuck_zone_lookup_does_not_block_other_names() -> None:
     assert sim.dns(stuck_name) == ()
 
 
+@pytest.mark.slow
 def test_reread_after_a_conflict_does_not_wait_for_a_pending_zone_lookup() -> None:
     sim = slow_lookup_sim()
     pending_name, sim.pending_names = sim.pending_names[-1], sim.pending_names[:-1]

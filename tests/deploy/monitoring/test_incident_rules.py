@@ -18,6 +18,8 @@ from dnslb.api.alert_kinds import Kind
 from tests.deploy.monitoring.servers import OLD_RULES_FILE, RULES_FILE
 from tests.programs import require_program
 
+pytestmark = pytest.mark.slow
+
 STEP_S = 10
 FIRING_QUERY = 'ALERTS{alertstate="firing"}'
 NO_LEADER_KINDS = (Kind.RAFT_NO_LEADER, Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
@@ -155,7 +157,6 @@ def test_alert_keeps_firing_through_a_restart(tmp_path: Path, scope: str) -> Non
     assert_alerts(tmp_path, timeline_by_series, {OUTAGE_ALERT: "1111111-"})
 
 
-@pytest.mark.slow
 def test_alerts_of_a_removed_installation_end_after_an_hour(tmp_path: Path) -> None:
     timeline_by_series = {series_name("dnslb_lease_held"): "1-", incident_series_name(): "1-"}
     checks = [

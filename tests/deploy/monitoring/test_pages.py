@@ -23,6 +23,8 @@ from tests.system.harness import ZONE, DaemonHarness, Endpoint
 from tests.system.ports import free_port
 from tests.system.raft.harness import Cluster
 
+pytestmark = pytest.mark.slow
+
 RESOLUTION_DELAY_S = 120
 """An incident does not resolve for this long after a start or a leader change."""
 

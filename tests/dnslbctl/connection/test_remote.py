@@ -74,6 +74,7 @@ def test_operator_role_can_read_and_send_commands(
     assert member.refusals == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("role", "may_read"), [("viewer", True), ("member", True), ("agent", False)]
 )

@@ -13,6 +13,8 @@ from tests.dnslbctl.console.sample_data import BUSY_STATUS, DRAIN_OVERRIDE, endp
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import NOW_WALL, ep, make_change, make_lb_view, make_status
 
+pytestmark = pytest.mark.slow
+
 CONTRAST_MIN = 4.5
 """The contrast that the Web Content Accessibility Guidelines require for text."""
 

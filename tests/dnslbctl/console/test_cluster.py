@@ -247,6 +247,7 @@ async def stop_members(driver: ConsoleDriver, cluster: Cluster) -> None:
     await driver.wait_text("leader m", "voters 2/3")
 
 
+@pytest.mark.slow
 def test_console_on_follower_runs_commands_and_survives_leader_loss(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

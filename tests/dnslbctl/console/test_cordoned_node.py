@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from dnslb.advice.cordons import uncordon_advice
 from dnslb.model.operator_commands import Cordon
 from tests.control.previews import build_preview
@@ -21,6 +23,7 @@ STATUS = replace(
 )
 
 
+@pytest.mark.slow
 def test_console_names_the_cordon_and_points_to_kubectl(daemon: Daemon) -> None:
     daemon.fake_ops.set_status(STATUS)
 

@@ -22,6 +22,8 @@ from tests.system.daemons import Process
 from tests.system.raft.harness import RETRYABLE_ERROR_PATTERN
 from tests.system.waiting import wait_for
 
+pytestmark = pytest.mark.slow
+
 WWW, SHOP_NAME = "www.example.org", "shop.example.org"
 
 
@@ -130,7 +132,6 @@ def test_lost_quorum_is_shown_with_repair_steps(
     viewer.press_and_wait_for_text("3", "✗ unreachable", "m1", "m3")
 
 
-@pytest.mark.slow
 def test_dns_server_outage_is_shown_with_repair_steps(
     live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:
@@ -247,6 +248,7 @@ def test_monochrome_ascii_terminal_shows_failed_endpoint(live_cluster: LiveClust
         ascii_console.close()
 
 
+@pytest.mark.smoke
 def test_the_demo_is_watched_in_the_console(tmp_path: Path) -> None:
     output_path = tmp_path / "told"
     with output_path.open("wb") as output_file:

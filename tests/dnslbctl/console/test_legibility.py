@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
+import pytest
 from textual.binding import Binding
 from textual.widgets import Button
 
@@ -21,6 +22,7 @@ from tests.doubles.operations import NOW_WALL
 from tests.tidy import ROOT
 
 
+@pytest.mark.slow
 def test_only_the_focused_button_is_highlighted(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("x")
@@ -57,6 +59,7 @@ def test_review_of_grouped_failback_alerts_covers_all_their_names() -> None:
     assert commands == [{"kind": "approve", "subjects": [name]} for name in names]
 
 
+@pytest.mark.slow
 def test_text_that_a_small_terminal_cuts_is_marked(daemon: Daemon) -> None:
     async def interact(driver: ConsoleDriver) -> None:
         await driver.press("4")
@@ -69,6 +72,7 @@ def test_text_that_a_small_terminal_cuts_is_marked(daemon: Daemon) -> None:
     run_console(daemon.path, interact, size=(50, 16))
 
 
+@pytest.mark.slow
 def test_every_alert_row_says_what_is_wrong_at_80_columns(daemon: Daemon) -> None:
     name = f"{'a' * 60}.example.org"
     alerts = [
@@ -84,6 +88,7 @@ def test_every_alert_row_says_what_is_wrong_at_80_columns(daemon: Daemon) -> Non
     run_console(daemon.path, interact, size=(80, 3 * len(alerts)))
 
 
+@pytest.mark.slow
 def test_filter_finds_an_alert_by_its_title(daemon: Daemon) -> None:
     alert = StatusAlert("critical", Kind.RESIGNED, "dnslb", NOW_WALL, "another writer", "")
     daemon.fake_ops.set_status(replace(BUSY_STATUS, attention=(alert, *BUSY_STATUS.attention)))

@@ -14,6 +14,8 @@ from tests.dnslbctl.console.driver import ConsoleDriver, run_console, run_consol
 from tests.dnslbctl.console.fault_proxy import fault_proxy
 from tests.dnslbctl.daemon import Daemon
 
+pytestmark = pytest.mark.slow
+
 
 def test_no_key_of_a_read_only_console_changes_anything(
     tmp_path: Path, daemon: Daemon, monkeypatch: pytest.MonkeyPatch

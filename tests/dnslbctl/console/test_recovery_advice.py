@@ -200,6 +200,7 @@ def test_repair_step_in_kubernetes_restarts_pod() -> None:
     assert first_step.command == "kubectl -n dns delete pod ams-3"
 
 
+@pytest.mark.slow
 def test_one_key_shows_repair_commands_and_another_copies_them(daemon: Daemon) -> None:
     daemon.fake_ops.set_status(replace(BUSY_STATUS, attention=(UNREACHABLE_SERVER_ALERT,)))
 
@@ -238,6 +239,7 @@ def test_repair_steps_for_lagging_name_server_include_dig(
     assert ("systemctl start named" in commands) == is_unreachable
 
 
+@pytest.mark.slow
 def test_unknown_alert_kind_gets_generic_repair_steps(daemon: Daemon) -> None:
     """This includes a kind that the console does not know."""
     alert = make_alert("warning", "another-kind", "192.0.2.12")._replace(next="look at the cable")
@@ -252,6 +254,7 @@ def test_unknown_alert_kind_gets_generic_repair_steps(daemon: Daemon) -> None:
     run_console(daemon.path, interact)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("was_connected", [True, False])
 def test_unreachable_daemon_shows_how_to_start_it(
     tmp_path: Path, daemon: Daemon, was_connected: bool
@@ -275,6 +278,7 @@ def test_unreachable_daemon_shows_how_to_start_it(
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_the_drain_of_a_site_is_prolonged_from_its_row(daemon: Daemon) -> None:
     override = Override("", "site:fra", "drain", "power", "kim", NOW_WALL, NOW_WALL + 60)
     endpoint = ep("tcp://192.0.2.1:80", override=override)

@@ -46,6 +46,7 @@ def alice_credentials(pki: Pki) -> Credentials:
     return Credentials(*(str(pki.directory / f) for f in ("ca.crt", "alice.crt", "alice.key")))
 
 
+@pytest.mark.slow
 def test_console_watches_and_sends_commands_over_tls(member: FakeMember, pki: Pki) -> None:
     connection = DaemonConnection([RemoteClient(member.address, 10.0, alice_credentials(pki))])
 
@@ -61,6 +62,7 @@ def test_console_watches_and_sends_commands_over_tls(member: FakeMember, pki: Pk
     assert (command.kind, command.by) == ("drain", "alice")
 
 
+@pytest.mark.slow
 def test_without_tls_command_is_sent_through_control_socket(tmp_path: Path) -> None:
     member = FakeMember(
         tmp_path / "s", fake_ops=FakeOperations(BUSY_STATUS, LOG_ENTRIES, RAFT_VIEW)
@@ -100,6 +102,7 @@ def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: FakeMember, pk
         asyncio.run(connection.get("/why/nobody"))
 
 
+@pytest.mark.slow
 def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Path) -> None:
     """Commands go to that member too."""
     (tmp_path / "b").mkdir()
@@ -132,6 +135,7 @@ def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Pa
     assert (len(first_member.fake_ops.commands), len(second_member.fake_ops.commands)) == (0, 1)
 
 
+@pytest.mark.slow
 def test_console_connects_to_any_reachable_member_without_leader(tmp_path: Path) -> None:
     """Without a leader, the operator needs the cluster's status most."""
     leaderless_cluster = replace(RAFT_VIEW, role="candidate", leader=None)

@@ -35,6 +35,8 @@ from tests.dnslbctl.console.sample_data import (
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import NOW_WALL
 
+pytestmark = pytest.mark.slow
+
 GOLDEN_DIR = Path(__file__).with_name("golden")
 SMALL_SIZE, LARGE_SIZE = (80, 24), (200, 60)
 

@@ -83,6 +83,7 @@ def test_console_extrapolates_history_like_the_daemon() -> None:
     assert lb_model.health_history(CURRENT_MINUTE, 12) == [None, *(1,) * 7, *(0.5,) * 4]
 
 
+@pytest.mark.slow
 def test_sparkline_column_is_hidden_for_older_daemon() -> None:
     status = make_status(make_lb_view(NAME, ep("tcp://192.0.2.1:80")))
     for has_history in (True, False):

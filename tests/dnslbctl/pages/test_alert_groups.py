@@ -54,6 +54,7 @@ def open_incident(sim):
     return log, notification
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("alert_count", [60, 1000])
 def test_alike_alerts_fit_on_one_screen_with_their_count(alert_count):
     sim = start_unmanaged_sim(alert_count)
@@ -68,6 +69,7 @@ def test_alike_alerts_fit_on_one_screen_with_their_count(alert_count):
     assert f"{alert_count:,} alerts" in text
 
 
+@pytest.mark.slow
 def test_one_command_approves_the_whole_group():
     sim = start_unmanaged_sim(60)
     change_ids = displayed_alerts(sim)[0]["next"].partition("dnslbctl approve ")[2].split()

@@ -22,6 +22,7 @@ def api_server() -> InMemoryApiServer:
     return InMemoryApiServer()
 
 
+@pytest.mark.slow
 async def test_resigned_instance_yields_the_lease_and_competes_again_later(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
@@ -135,6 +136,7 @@ async def test_state_is_claimed_once_despite_concurrent_lease_updates(
         assert len(member.term_store.claims) == 1
 
 
+@pytest.mark.slow
 async def test_resignation_back_off_resets_after_a_stable_period(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:

@@ -50,6 +50,7 @@ async def test_first_start_creates_the_lease_and_waits_one_lease_duration(
         assert member.api_client.requested_verbs.count("read") == 1
 
 
+@pytest.mark.slow
 async def test_follower_takes_over_when_the_lease_of_a_killed_leader_expires(
     api_server: InMemoryApiServer,
     autojump_clock: MockClock,
@@ -104,6 +105,7 @@ async def test_a_lease_is_not_released_while_a_write_may_be_under_way(
         assert lease_spec(api_server)["holderIdentity"] == "a_n0"
 
 
+@pytest.mark.slow
 async def test_shutdown_cancels_a_hanging_call_and_still_releases_the_lease(
     api_server: InMemoryApiServer,
     autojump_clock: MockClock,
@@ -205,6 +207,7 @@ async def test_manual_metadata_edit_does_not_interrupt_the_lease(
         assert None not in holder.published_leases
 
 
+@pytest.mark.slow
 async def test_acquire_with_a_lost_response_is_confirmed_by_a_read(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
@@ -253,6 +256,7 @@ async def test_lease_loss_is_published_at_expiry_not_at_the_next_retry(
         assert holder.clock.now().boot - last_lease.good_until_boot < 0.01
 
 
+@pytest.mark.slow
 async def test_deleted_lease_ends_leadership_immediately_and_is_recreated(
     api_server: InMemoryApiServer,
     autojump_clock: MockClock,
@@ -271,6 +275,7 @@ async def test_deleted_lease_ends_leadership_immediately_and_is_recreated(
         assert second_holder.lease.token.epoch > EPOCH + 1
 
 
+@pytest.mark.slow
 async def test_instance_without_watch_permission_alerts_and_still_takes_over(
     api_server: InMemoryApiServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -293,6 +298,7 @@ async def test_instance_without_watch_permission_alerts_and_still_takes_over(
             assert not member_b.alerts.active_alerts_by_kind
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 async def test_random_faults_never_produce_two_lease_holders(
     api_server: InMemoryApiServer, autojump_clock: MockClock, seed: int

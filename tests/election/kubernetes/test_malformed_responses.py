@@ -104,6 +104,7 @@ async def test_calls_succeed_with_every_http_framing(tmp_path: Path, framing: Fr
         assert await client.read(ObjectKind.LEASE, NAME) == updated_lease
 
 
+@pytest.mark.slow
 async def test_malformed_response_raises_a_kubernetes_error(
     tmp_path: Path, subtests: pytest.Subtests
 ) -> None:
@@ -123,6 +124,7 @@ async def test_malformed_response_raises_a_kubernetes_error(
         assert await client.read(ObjectKind.LEASE, NAME) == new_lease
 
 
+@pytest.mark.slow
 async def test_watch_survives_malformed_responses(
     tmp_path: Path, subtests: pytest.Subtests, monkeypatch: pytest.MonkeyPatch
 ) -> None:

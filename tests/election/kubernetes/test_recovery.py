@@ -122,6 +122,7 @@ def set_configmap_quota(kube_namespace: KubeNamespace, configmap_limit: int) -> 
     pytest.fail("the quota has no effect")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "loss_kind", ["deleted", "emptied", "damaged", "newer format", "earlier term", "same term"]
 )
@@ -174,6 +175,7 @@ async def test_successor_writes_back_what_a_restored_backup_lacks(
     assert await state_after_restart(kube_namespace) == state_after(DRAIN)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("saw_state", [False, True])
 async def test_takeover_without_the_deleted_state_warns_that_overrides_are_lost(
     kube_namespace: KubeNamespace, saw_state: bool

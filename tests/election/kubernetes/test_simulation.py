@@ -50,6 +50,7 @@ SEEDS = sorted(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seeds", [SEEDS, pytest.param(range(5000), marks=pytest.mark.long)], ids=("some", "many")
 )

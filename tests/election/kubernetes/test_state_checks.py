@@ -109,6 +109,7 @@ async def test_claim_that_gets_no_response_raises_a_critical_alert(
         assert "timed out after 10 s" in message
 
 
+@pytest.mark.slow
 async def test_writing_resumes_soon_after_a_long_outage_of_the_configmap(
     autojump_clock: MockClock,
 ) -> None:

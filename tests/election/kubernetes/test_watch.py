@@ -207,6 +207,7 @@ async def test_malformed_list_response_raises_an_invalid_response_error(tmp_path
                     await anext(changes)
 
 
+@pytest.mark.slow
 async def test_watches_that_are_given_up_leave_no_thread_behind(tmp_path: Path) -> None:
     """The test abandons more watches, one after the other, than may be open at once."""
     async with running_api(tmp_path) as kube_api:

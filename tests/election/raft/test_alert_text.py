@@ -23,6 +23,7 @@ async def follow_advice(daemon: RaftDaemon, advice: str) -> None:
         await daemon.run_raft_command(name.replace("-", "_"), *arguments.split()[:2], "0")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("suffrage", ["voter", "nonvoter"])
 async def test_advice_for_a_new_node_at_the_address_of_a_failed_member_works(
     autojump_clock: Clock, tmp_path: Path, suffrage: str
@@ -48,6 +49,7 @@ async def test_advice_for_a_new_node_at_the_address_of_a_failed_member_works(
         assert not daemon_a.alerts_by_key
 
 
+@pytest.mark.slow
 async def test_advice_for_a_member_restarted_with_an_empty_directory_works(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -105,6 +107,7 @@ def test_advice_starts_with_the_problem_detected_at_the_peer_address() -> None:
     assert alert.step.startswith(f"{tls_step}; otherwise start b, or fix")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("latency_s", [0.15, 0.25])
 async def test_leader_with_slow_acknowledgements_alerts_that_it_cannot_keep_its_lease(
     autojump_clock: Clock, tmp_path: Path, latency_s: float
@@ -137,6 +140,7 @@ async def test_leader_with_slow_acknowledgements_alerts_that_it_cannot_keep_its_
         assert not any(kind == "raft-slow" for kind, _ in leader().alerts_by_key)
 
 
+@pytest.mark.slow
 async def test_frequent_elections_raise_an_alert_that_recommends_the_wan_profile(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -157,6 +161,7 @@ async def test_frequent_elections_raise_an_alert_that_recommends_the_wan_profile
         assert not daemon_a.alerts_by_key
 
 
+@pytest.mark.slow
 async def test_advice_does_not_suggest_starting_a_member_that_others_can_reach(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -176,6 +181,7 @@ async def test_advice_does_not_suggest_starting_a_member_that_others_can_reach(
         )
 
 
+@pytest.mark.slow
 async def test_leader_without_a_quorum_does_not_claim_that_the_others_have_one(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -195,6 +201,7 @@ def test_advice_omits_the_wan_profile_if_it_is_already_set() -> None:
     assert "raft-profile" not in alert_text.unstable_lease_alert("a", 1.0, is_wan=True).step
 
 
+@pytest.mark.slow
 async def test_no_leader_advice_warns_if_a_peer_belongs_to_another_cluster(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -224,6 +231,7 @@ async def test_no_leader_alert_states_a_shared_cause_once(
         )
 
 
+@pytest.mark.slow
 async def test_stalled_leader_does_not_report_healthy_members_as_unresponsive(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:

@@ -93,6 +93,7 @@ async def test_bootstrap_that_was_left_in_a_unit_file_changes_nothing(
         assert "-raft-bootstrap is ignored" in daemon_a.events[-1][1]
 
 
+@pytest.mark.slow
 async def test_node_waiting_to_be_added_starts_no_election(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -111,6 +112,7 @@ async def test_node_waiting_to_be_added_starts_no_election(
             await daemon_b.run_raft_command("leader")
 
 
+@pytest.mark.slow
 async def test_isolated_leader_loses_its_lease_before_a_successor_gets_one(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -257,6 +259,7 @@ async def test_stopping_leader_transfers_leadership_unless_it_is_alone(
         assert successor.lease is None
 
 
+@pytest.mark.slow
 async def test_given_up_lease_is_not_reacquired_in_its_term_but_is_retried_later(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -310,6 +313,7 @@ async def test_a_follower_proposes_nothing(autojump_clock: Clock, tmp_path: Path
             await cluster.daemons_by_name["b"].member.store.propose((decisions_change("1"),))
 
 
+@pytest.mark.slow
 async def test_proposal_of_an_isolated_leader_has_an_uncertain_outcome(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -329,6 +333,7 @@ async def test_proposal_of_an_isolated_leader_has_an_uncertain_outcome(
         assert published_state(daemon_a).checkpoint.owned[RRSET_KEY].values == ("2",)
 
 
+@pytest.mark.slow
 async def test_uncertain_proposal_that_commits_later_is_published(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -389,6 +394,7 @@ async def test_member_of_an_older_release_does_not_block_commits(
         assert state.checkpoint.places == {"example.org": "p1"}
 
 
+@pytest.mark.slow
 async def test_state_survives_a_snapshot_and_a_full_cluster_restart(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -428,6 +434,7 @@ async def test_single_member_tracks_the_term_since_which_it_has_been_alone(
         assert daemon_a.member.sole_voter_term() is None
 
 
+@pytest.mark.slow
 async def test_guard_state_ages_by_the_local_clock_and_by_wall_time_during_downtime(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -450,6 +457,7 @@ async def test_guard_state_ages_by_the_local_clock_and_by_wall_time_during_downt
         assert daemon_c.states[-1][1] == pytest.approx(23.2, abs=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("via_successor", [True, False])
 async def test_a_command_waits_until_a_new_leader_may_write(
     autojump_clock: Clock, tmp_path: Path, via_successor: bool
@@ -471,6 +479,7 @@ async def test_a_command_waits_until_a_new_leader_may_write(
         assert successor.lease is not None
 
 
+@pytest.mark.slow
 async def test_large_decisions_neither_bloat_the_log_nor_cause_an_election(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:

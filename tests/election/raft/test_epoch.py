@@ -15,6 +15,7 @@ from tests.election.raft.daemons import raft_cluster
 Clock = trio.testing.MockClock
 
 
+@pytest.mark.slow
 async def test_raised_epoch_takes_effect_in_the_next_term(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:

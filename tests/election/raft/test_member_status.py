@@ -75,6 +75,7 @@ async def test_peer_with_an_open_but_silent_connection_is_not_shown_as_reachable
         assert is_reachable_by_id == {"a": None, "b": True, "c": False}
 
 
+@pytest.mark.slow
 async def test_without_a_leader_responding_peers_are_shown_as_reachable(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -118,6 +119,7 @@ def test_progress_message_with_an_invalid_age_is_rejected(age_s: float) -> None:
         peer_messages.decode_peer_message(wire_bytes)
 
 
+@pytest.mark.slow
 async def test_disconnected_followers_raise_a_zero_failure_tolerance_alert(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -180,6 +182,7 @@ def test_pair_is_disconnected_if_either_side_reports_it_but_not_without_reports(
     assert disconnected_pairs("abc", {"b": {"a"}, "c": {"a", "b"}}) == {frozenset("bc")}
 
 
+@pytest.mark.slow
 async def test_new_member_has_time_to_respond_before_it_is_reported(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:

@@ -179,6 +179,7 @@ async def test_a_wall_clock_that_is_set_drops_the_lease(autojump_clock: Clock) -
         assert leader.lost_lease_count == old_loss_count + 1
 
 
+@pytest.mark.slow
 async def test_removed_member_is_disconnected(autojump_clock: Clock) -> None:
     async with node_cluster("b", "c") as (cluster, leader):
         assert leader.node is not None
@@ -197,6 +198,7 @@ async def test_removed_member_is_disconnected(autojump_clock: Clock) -> None:
         assert removed_node.member.term == leader.member.term
 
 
+@pytest.mark.slow
 async def test_member_that_lost_its_directory_is_refused_until_it_is_readded(
     autojump_clock: Clock,
 ) -> None:

@@ -37,6 +37,7 @@ def compare_replay(directory, settings) -> list[ChangeComparison]:
     )
 
 
+@pytest.mark.slow
 def test_each_member_replays_the_changes_of_all_leaders(tmp_path) -> None:
     rng = random.Random(6)
     pair = MemberPair(
@@ -67,6 +68,7 @@ def secret_header_options(name):
     return {"http": HttpOptions(headers=(("X-Key", SourcedValue(f"env:{name}", "secret")),))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failing_name", NAMES[:2])
 @pytest.mark.parametrize(
     ("options_for", "changed_options"),
@@ -131,6 +133,7 @@ def test_gaps_in_journal_are_not_compared(tmp_path) -> None:
         JournalArchive(tmp_path).status_at(sim.now.wall - 70)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("drift_policy", ["restore", "report"])
 def test_manual_dns_edit_is_reproduced_in_replay(tmp_path, drift_policy) -> None:
     """The same configuration repairs it again; another one does so only if its policy

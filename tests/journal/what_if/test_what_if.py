@@ -62,6 +62,7 @@ def run_command(tmp_path, sim, monkeypatch, capsys):
     logger.setLevel(original_level)  # commands silence it, and this process runs other tests, too
 
 
+@pytest.mark.slow
 def test_replay_with_same_configuration_yields_same_changes(tmp_path, sim, run_command) -> None:
     """This holds despite restarts, lease changes and DNS server errors."""
     began_wall = sim.now.wall
@@ -102,6 +103,7 @@ def test_missing_journal_is_reported_with_its_directory(run_command, tmp_path) -
             run_command(command_module, state_dir_option, *argv)
 
 
+@pytest.mark.slow
 def test_simulated_outage_shows_withdrawals_and_held_changes(run_command) -> None:
     exit_code, text = run_command(simulate, "--down", "192.0.2.11")
     assert exit_code == 2
@@ -121,6 +123,7 @@ class RapidWakeController(Controller):
         return self.status.at.mono + 1e-9
 
 
+@pytest.mark.slow
 def test_simulated_time_advances_even_if_deadline_is_always_due(
     sim, run_command, monkeypatch
 ) -> None:
@@ -131,6 +134,7 @@ def test_simulated_time_advances_even_if_deadline_is_always_due(
     assert exit_code == 0
 
 
+@pytest.mark.slow
 def test_simulated_agent_outage_does_not_change_dns(run_command) -> None:
     exit_code, text = run_command(simulate, "--down", "agent:a1", "--down=agent:a2")
     assert exit_code == 0
@@ -153,6 +157,7 @@ def test_invalid_simulate_arguments_give_one_error(run_command, args, message) -
         run_command(simulate, *args)
 
 
+@pytest.mark.slow
 def test_replay_start_is_clamped_to_journal_start(sim, run_command) -> None:
     sim.vote_all({"192.0.2.11": "down"})
     sim.wait(5)

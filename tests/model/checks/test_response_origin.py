@@ -77,6 +77,7 @@ def test_error_page_of_an_application_has_no_known_origin() -> None:
     assert origin_of(404, {"server": "nginx"}, b"<h1>Not Found</h1>") is None
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(
         st.sampled_from(["age", "etag", "last-modified", "x-cache", "x-varnish"]),

@@ -48,6 +48,7 @@ class Name:
         return set(self.tracker.known_records)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("subset_size", "record_count"), [(3, 10), (1, 2), (8, 9), (8, 20), (8, 100)]
 )
@@ -130,6 +131,7 @@ async def test_hosts_file_entries_are_used_only_until_dns_responds(
     assert name.tracker.problem
 
 
+@pytest.mark.slow
 async def test_retained_records_are_capped_at_per_name_limit(mock_clock: MockClock) -> None:
     rng, name = random.Random(7), Name(mock_clock)
     address_pool = [f"198.51.100.{i}" for i in range(3 * RECORDS_MAX)]

@@ -102,6 +102,7 @@ def parse_with_dnspython(
     return DnsResponse(int(message.flags), message.rcode(), *sections, signed_at)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "key", [None, DNSLB_TSIG_KEY, ADMIN_KEY], ids=["plain", "sha256", "sha512"]
 )
@@ -263,6 +264,7 @@ PARSED_RTYPES = {1, 2, 5, 6, 15, 16, 28, 33, 39}
 """Types whose data is looked at. dnspython also judges that of the others."""
 
 
+@pytest.mark.slow
 def test_fuzzed_response_is_rejected_or_parsed_the_same_as_with_dnspython() -> None:
     rng = random.Random(1)
     raw_response, match_count = (

@@ -50,6 +50,7 @@ async def call_webhook(url: str) -> None:
     await WebhookClient(url).send("POST", 0.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call_service", [call_etcd, call_autodns, call_upstream, call_webhook])
 async def test_a_connection_is_closed_when_its_tls_handshake_is_cancelled(
     nursery: trio.Nursery, call_service: Callable[[str], Awaitable[None]]
@@ -69,6 +70,7 @@ async def test_a_connection_is_closed_when_its_tls_handshake_is_cancelled(
             assert await server_stream.receive_some() == b""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call_service", [call_autodns, call_webhook])
 @pytest.mark.parametrize("response", [b"", b"HTTP/1.1 200 OK\r\n\r\n"])
 async def test_stalled_proxy_connection_is_closed_on_cancellation(
@@ -104,6 +106,7 @@ async def test_invalid_proxy_url_is_a_temporary_autodns_error(
         await call_autodns("https://api.example.org")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call_service", [call_etcd, call_autodns, call_upstream])
 async def test_unencodable_host_name_raises_source_or_provider_error(
     call_service: Callable[[str], Awaitable[None]],

@@ -275,6 +275,7 @@ ATTACKS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("attack", ATTACKS, ids=lambda attack: attack.name)
 async def test_malicious_request_is_rejected_without_affecting_other_clients(
     attack: Attack, autojump_clock: MockClock
@@ -365,6 +366,7 @@ async def test_a_stalled_reader_does_not_hold_up_the_shutdown(
     assert httpd.rejection_reasons == [RejectionReason.GRACE_ENDED]
 
 
+@pytest.mark.slow
 async def test_a_buffer_full_of_tiny_chunks_does_not_hold_up_the_loop(
     autojump_clock: MockClock,
 ) -> None:

@@ -290,6 +290,7 @@ async def _send_and_interrupt(
             server_harness.server.shutdown()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "interruption", ["closes", "half-closes", "resets", "shutdown", "cancelled"]
 )

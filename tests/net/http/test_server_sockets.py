@@ -152,6 +152,7 @@ async def test_tls_connection_ends_with_close_notify(
         await stream.aclose()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "first_bytes", [b"junkjunkjunkjunk", b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01"]
 )
@@ -203,6 +204,7 @@ async def test_client_without_valid_certificate_is_disconnected(
     assert len(httpd.requests) == 1
 
 
+@pytest.mark.slow
 async def test_many_idle_connections_do_not_block_valid_client(
     server_tls_files: TlsFiles, agent_context: ssl.SSLContext
 ) -> None:

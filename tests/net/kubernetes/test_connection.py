@@ -116,6 +116,7 @@ async def test_client_certificate_authenticates_requests(tmp_path: Path) -> None
         assert [request.user for request in kube_api.api.requests] == ["robot", "robot"]
 
 
+@pytest.mark.slow
 async def test_token_from_a_credential_plugin_authenticates_requests(tmp_path: Path) -> None:
     async with running_api(tmp_path) as kube_api:
         kube_api.api.allow_token("of-the-plug-in", "robot")
@@ -231,6 +232,7 @@ async def test_slow_call_is_cancelled_with_the_cancel_scope_of_its_caller(tmp_pa
         await wait_until_idle(client)
 
 
+@pytest.mark.slow
 async def test_threads_of_abandoned_calls_exit_at_the_deadline(tmp_path: Path) -> None:
     """Many more calls than there is room for: each ends in time, and so do the threads."""
     async with running_api(tmp_path) as kube_api:

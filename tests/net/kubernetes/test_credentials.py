@@ -164,6 +164,7 @@ async def client_with_expired_token(
     return client, credential_file
 
 
+@pytest.mark.slow
 async def test_plugin_failure_during_refresh_is_reported_without_secrets(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

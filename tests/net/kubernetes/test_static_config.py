@@ -39,6 +39,7 @@ def service_account_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path
     return tmp_path
 
 
+@pytest.mark.slow
 def test_connections_with_static_credentials_do_not_import_the_package(
     service_account_dir: Path,
 ) -> None:

@@ -132,6 +132,7 @@ async def test_notification_is_retried_until_systemd_accepts_it(
         assert not await notify_with_retry(SystemdNotifier(str(tmp_path / "nobody")))
 
 
+@pytest.mark.slow
 def test_blocked_event_loop_stops_watchdog_pings(notify_socket: socket.socket) -> None:
     environ = {"NOTIFY_SOCKET": notify_socket.getsockname(), "WATCHDOG_USEC": "30000"}
     process = subprocess.Popen(

@@ -70,6 +70,7 @@ def login_times(autodns_harness: AutoDnsHarness) -> list[float]:
     ]
 
 
+@pytest.mark.slow
 async def test_password_expiry_is_checked_daily_after_an_initial_delay(
     autodns_harness: AutoDnsHarness, alerts: FakeAlerts
 ) -> None:

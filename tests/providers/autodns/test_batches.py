@@ -227,6 +227,7 @@ async def test_rate_limited_bulk_call_is_a_temporary_error_for_every_zone(
         assert result.retry_after_s == 7.0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status", [400, 403, 404, 405])
 async def test_rejected_bulk_call_falls_back_to_per_zone_writes(
     multi_zone_harness: MultiZoneHarness, status: int
@@ -454,6 +455,7 @@ async def test_bulk_call_is_sent_as_soon_as_all_zones_are_ready(
     assert {patch_request.received_at} == set(ready_times)
 
 
+@pytest.mark.slow
 async def test_batch_size_grows_while_calls_are_fast(
     autodns_harness: AutoDnsHarness, nursery: trio.Nursery
 ) -> None:
@@ -609,6 +611,7 @@ async def test_a_listing_shows_which_zones_were_changed(
     assert (await scan_zones(multi_zone_harness))[changed_zone] == {DOWN_IP, UP_IP, "192.0.2.66"}
 
 
+@pytest.mark.slow
 async def test_change_missing_from_listing_is_detected_within_an_hour(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:
@@ -635,6 +638,7 @@ async def test_a_zone_that_changed_as_it_was_read_is_read_once_more(
     ]
 
 
+@pytest.mark.slow
 async def test_cached_zones_stay_valid_for_a_limited_time_while_listing_fails(
     multi_zone_harness: MultiZoneHarness,
 ) -> None:

@@ -85,6 +85,7 @@ DESIRED_RECORDS_STRATEGY = st.dictionaries(
 )
 
 
+@pytest.mark.slow
 @given(zone_records(), DESIRED_RECORDS_STRATEGY)
 def test_patch_yields_desired_records_and_changes_nothing_else(
     records: list[dict[str, Any]], wanted: dict[str, tuple[tuple[str, ...], int] | None]
@@ -111,6 +112,7 @@ def test_patch_yields_desired_records_and_changes_nothing_else(
     assert zones.records(ZONE)[: len(untouched_records)] == untouched_records
 
 
+@pytest.mark.slow
 @given(zone_records())
 def test_no_op_change_produces_an_empty_patch(records: list[dict[str, Any]]) -> None:
     zones = ZoneStore()

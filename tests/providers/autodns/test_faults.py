@@ -24,6 +24,7 @@ NAMES = frozenset({WWW})
 WWW_RRSET = address_rrset(WWW, "192.0.2.1")
 
 
+@pytest.mark.slow
 async def test_single_process_never_hits_the_rate_limit(autodns_harness: AutoDnsHarness) -> None:
     """The double enforces the documented limit, across all concurrent calls."""
     zones = [f"zone{n}.example" for n in range(8)]
@@ -333,6 +334,7 @@ async def test_cancelled_write_leaves_zone_consistent_and_releases_its_permit(
     assert trio.current_time() - start_time < 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 async def test_zone_converges_despite_random_faults(
     autodns_harness: AutoDnsHarness, seed: int

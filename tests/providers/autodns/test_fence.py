@@ -124,6 +124,7 @@ async def test_token_too_long_for_a_txt_record_is_refused(autodns_harness: AutoD
         await fence_of(autodns_harness).take(ZONE, NEXT_TOKEN._replace(nonce="f" * 300))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_marker", [True, False])
 async def test_at_most_one_of_two_concurrent_takes_succeeds(
     autodns_harness: AutoDnsHarness, has_marker: bool

@@ -136,6 +136,7 @@ async def test_zero_or_missing_ttl_is_read_as_the_zone_default(
     assert {key.name: r.ttl for key, r in reading.rrsets.items()} == {WWW: 86400, API: 86400}
 
 
+@pytest.mark.slow
 async def test_foreign_records_survive_repeated_failovers(autodns_harness: AutoDnsHarness) -> None:
     def unmanaged_records() -> list[Any]:
         managed_names = ("www", "new")

@@ -74,6 +74,7 @@ def test_codes_of_nested_messages_are_collected() -> None:
     assert response.details == {"EF02022", "EF1"}
 
 
+@pytest.mark.slow
 @given(HTTP_STATUS_STRATEGY, st.binary() | ENVELOPE_STRATEGY.map(lambda e: json.dumps(e).encode()))
 def test_any_response_parses_and_only_success_yields_no_error(status: int, body: bytes) -> None:
     response = parse_response(status, {}, body)

@@ -39,6 +39,7 @@ def zone_entry(origin: str, name_server: str = "a.ns14.net") -> dict[str, Any]:
     return {"origin": origin, "virtualNameServer": name_server}
 
 
+@pytest.mark.slow
 async def test_all_pages_are_read(autodns_harness: AutoDnsHarness) -> None:
     for n in range(2500):
         autodns_harness.api.zones.add(f"zone{n:04}.example")
@@ -157,6 +158,7 @@ async def test_empty_zone_listing_is_refused_with_context_hint(
         await autodns_harness.provider.find_zone(WWW)
 
 
+@pytest.mark.slow
 async def test_listing_is_aborted_at_the_zone_limit(autodns_harness: AutoDnsHarness) -> None:
     for n in range(100):
         autodns_harness.api.fail_next(**listing_response(zone_entry(f"zone{n}.example")))

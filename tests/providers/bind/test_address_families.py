@@ -14,6 +14,7 @@ from tests.providers.bind.harness import WWW, ZONE
 from tests.system.servers.named import DNSLB_TSIG_KEY, NamedZone, StartNamed, key_statement
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dual_stack_labels", [(), ("api", "db")])
 async def test_check_provider_requires_only_the_address_families_in_use(
     start_named: StartNamed, tmp_path: Path, dual_stack_labels: tuple[str, ...]

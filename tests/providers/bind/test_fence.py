@@ -139,6 +139,7 @@ async def test_foreign_owner_is_refused_unless_named_in_takeover(start_named: St
         await write_rrsets(provider, address_rrset(WWW, "192.0.2.2"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stored_token", [None, TOKEN])
 async def test_exactly_one_of_many_concurrent_takes_succeeds(
     start_named: StartNamed, stored_token: FencingToken | None
@@ -205,6 +206,7 @@ async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(
     assert await read_marker_records(server) == marker_records_for(newest_token)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rival_token", [NEXT_TOKEN, NEXT_TOKEN._replace(term=5), FOREIGN_TOKEN])
 async def test_marker_changed_between_query_and_update_is_reevaluated(
     nursery: trio.Nursery, start_named: StartNamed, rival_token: FencingToken
@@ -266,6 +268,7 @@ TAKEOVER = Takeover(names=(API, WWW))
 BOTH_NAMES = frozenset(TAKEOVER.names)
 
 
+@pytest.mark.slow
 async def test_records_are_read_along_with_the_marker(
     nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
@@ -322,6 +325,7 @@ INVALID_MARKERS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("marker_texts", INVALID_MARKERS, ids=["foreign", "empty", "cut", "two"])
 async def test_invalid_marker_is_not_treated_as_absent(
     start_named: StartNamed, marker_texts: list[str]
@@ -378,6 +382,7 @@ async def test_policy_without_the_marker_reports_the_missing_grant(start_named: 
             await fence_of(provider).take(ZONE, TOKEN)
 
 
+@pytest.mark.slow
 async def test_marker_in_inline_signed_zone_is_never_read_stale(start_named: StartNamed) -> None:
     options = UPDATE_POLICY + " dnssec-policy default; inline-signing yes;"
     server = start_named(NamedZone(ZONE, "", options))

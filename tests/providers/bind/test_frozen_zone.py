@@ -11,6 +11,7 @@ from tests.providers.bind.harness import WWW, ZONE, open_provider
 from tests.system.servers.named import NamedZone, StartNamed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "wildcard_record", [f"* 60 A {A}", "* A 192.0.2.98", "* MX 10 mail.example.net."]
 )

@@ -98,6 +98,7 @@ async def test_permission_check_is_a_no_op_even_if_server_ignores_prerequisites(
     await provider.aclose()
 
 
+@pytest.mark.slow
 async def test_reading_reports_what_the_policy_denies(start_named: StartNamed) -> None:
     """The key may write the marker in each zone, so taking it would reveal nothing."""
     marker_policy = 'update-policy { grant "dnslb-key." name _dnslb.%(zone)s. TXT; };'

@@ -180,6 +180,7 @@ def make_rrset_edit(
     return edit
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("skips_dry_run", [False, True], ids=["rehearsed", "hurried"])
 @pytest.mark.parametrize(
     "run_count",

@@ -83,6 +83,7 @@ DELEGATION_RECORDS = "cut NS ns1.elsewhere.test.\na.cut A 192.0.2.5\n"
 SUBZONE_RECORDS = "www.sub A 192.0.2.5\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("should_scan", [False, True], ids=["asked", "transferred"])
 @pytest.mark.parametrize(
     "records",
@@ -210,6 +211,7 @@ WILDCARD_NAMES = frozenset(
 ) | {ZONE}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refusal_cause", ["frozen", "static", "other key"])
 @pytest.mark.parametrize("uses_transfer", [False, True])
 async def test_zone_that_refuses_updates_reads_like_one_that_accepts_them(
@@ -283,6 +285,7 @@ async def test_name_too_long_to_probe_in_a_frozen_zone_is_an_error(start_named: 
             await provider.read(ZONE, frozenset({".".join(["a" * 59] * 4 + [ZONE])}))
 
 
+@pytest.mark.slow
 async def test_inline_signed_zone_is_never_read_stale(start_named: StartNamed) -> None:
     options = UPDATE_POLICY + " dnssec-policy default; inline-signing yes;"
     server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n", options))
@@ -299,6 +302,7 @@ async def test_inline_signed_zone_is_never_read_stale(start_named: StartNamed) -
     await provider.aclose()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("key", "error", "message"),
     [
@@ -321,6 +325,7 @@ async def test_error_for_wrong_key_names_the_cause(
     await provider.aclose()
 
 
+@pytest.mark.slow
 async def test_many_names_share_few_connections(start_named: StartNamed) -> None:
     names = [f"n{i}.{ZONE}" for i in range(300)]
     server = start_named(NamedZone(ZONE, "".join(f"{n}. A 192.0.2.1\n" for n in names)))

@@ -112,6 +112,7 @@ async def test_update_allowed_by_source_address_needs_no_key(start_named: StartN
         assert (await provider.read(ZONE, frozenset({WWW}))).rrsets == {NEW_RRSET.key: NEW_RRSET}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("with_and_without_dry_run")
 async def test_refusal_by_static_zone_suggests_an_update_policy(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, WWW_RECORD, ""))
@@ -121,6 +122,7 @@ async def test_refusal_by_static_zone_suggests_an_update_policy(start_named: Sta
             await assert_refused(server, operation, ProviderRefusal, policy_hint, "'dnslb-key'")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("with_and_without_dry_run")
 async def test_refusal_for_ungranted_name_suggests_the_missing_grant(
     start_named: StartNamed,
@@ -140,6 +142,7 @@ async def test_refusal_for_ungranted_name_suggests_the_missing_grant(
         await write_rrsets(provider, address_rrset(f"api.{ZONE}", "192.0.2.1"))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("with_and_without_dry_run")
 @pytest.mark.parametrize("ignores", [False, True])
 async def test_invalid_hostname_is_refused_unless_check_names_is_ignored(
@@ -175,6 +178,7 @@ async def test_missing_grant_is_not_misattributed_to_an_invalid_hostname(
         await assert_refused(server, operation, ProviderRefusal, f"name {WWW}. A AAAA;")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("with_and_without_dry_run")
 async def test_refusal_by_frozen_zone_suggests_rndc_thaw(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE, WWW_RECORD))
@@ -198,6 +202,7 @@ async def test_zone_frozen_after_prepare_suggests_rndc_thaw(start_named: StartNa
         await prepared_write.aclose()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("with_and_without_dry_run")
 async def test_oversized_rrset_is_refused_with_max_records_per_type_hint(
     start_named: StartNamed,
@@ -245,6 +250,7 @@ async def wait_zone_served(provider: Rfc2136Provider) -> None:
     pytest.fail("the secondary never got its zone")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("with_and_without_dry_run")
 async def test_update_to_a_secondary_is_refused(start_named: StartNamed) -> None:
     primary = start_named(NamedZone(ZONE, WWW_RECORD))

@@ -84,6 +84,7 @@ def fast_polling(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watch_module, "_RETRY_BACKOFF", backoff)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("fast_polling")
 async def test_external_changes_are_reported_and_own_changes_are_not(
     start_named: StartNamed,
@@ -118,6 +119,7 @@ async def test_external_changes_are_reported_and_own_changes_are_not(
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("fast_polling")
 async def test_zone_removed_from_the_server_is_reported(start_named: StartNamed) -> None:
     server, listener = start_named(NamedZone(ZONE)), FakeZoneListener()

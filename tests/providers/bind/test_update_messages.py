@@ -50,6 +50,7 @@ def test_query_does_not_request_recursion() -> None:
     assert str(message.question[0]) == "www.example.org. IN AAAA"
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(NAME_STRATEGY, ADDRESS_SET_STRATEGY, ADDRESS_SET_STRATEGY), min_size=1, max_size=4

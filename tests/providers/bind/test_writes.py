@@ -51,6 +51,7 @@ def make_names(count: int) -> list[str]:
     return [f"n{i}.{ZONE}" for i in range(count)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "zone_options",
     [UPDATE_POLICY, SIGNED_OPTIONS, INLINE_SIGNED_OPTIONS],
@@ -92,6 +93,7 @@ def large_rrset(name: str, count: int = 100) -> RRset:
     return address_rrset(name, *(f"2001:db8::{i:x}" for i in range(1, count + 1)))
 
 
+@pytest.mark.slow
 async def test_plan_too_large_for_one_message_is_split(start_named: StartNamed) -> None:
     server = start_named(NamedZone(ZONE))
     rrsets = [large_rrset(name) for name in make_names(40)]
@@ -104,6 +106,7 @@ async def test_plan_too_large_for_one_message_is_split(start_named: StartNamed) 
     assert server.serial(ZONE) == serial + 2
 
 
+@pytest.mark.slow
 async def test_failure_partway_through_a_split_update_has_unknown_outcome(
     start_named: StartNamed,
 ) -> None:
@@ -251,6 +254,7 @@ def query_with_dnssec(server: Named, name: str) -> dns.message.Message:
     return dns.query.tcp(request, HOST, port=server.port, timeout=5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "zone_options", [SIGNED_OPTIONS, INLINE_SIGNED_OPTIONS], ids=["dnssec-policy", "inline-signing"]
 )
@@ -319,6 +323,7 @@ async def test_number_of_concurrent_updates_is_limited(
     await assert_no_leaks(provider)
 
 
+@pytest.mark.slow
 async def test_most_writes_in_a_burst_skip_the_preflight_update(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
@@ -394,6 +399,7 @@ async def test_refused_write_releases_its_concurrency_slot(start_named: StartNam
         assert provider._client.idle_count >= 1
 
 
+@pytest.mark.slow
 async def test_many_writers_of_one_rrset_never_lose_a_change(start_named: StartNamed) -> None:
     """Each adds its own address to what it read, and retries after a conflict or a failed read."""
     server = start_named(NamedZone(ZONE, "www A 192.0.2.100\n"))

@@ -133,6 +133,7 @@ async def record_transfer(server: Named, key: TsigKey | None = DNSLB_TSIG_KEY) -
     return RecordedTransfer(request, messages)
 
 
+@pytest.mark.slow
 async def test_partial_transfer_is_never_accepted_as_complete(start_named: StartNamed) -> None:
     transfer = await record_transfer(start_named(NamedZone(ZONE, MEDIUM_ZONE)))
     messages = transfer.messages
@@ -152,6 +153,7 @@ async def test_partial_transfer_is_never_accepted_as_complete(start_named: Start
             transfer.replay(bad_messages)
 
 
+@pytest.mark.slow
 async def test_no_changed_byte_goes_unnoticed(start_named: StartNamed) -> None:
     transfer = await record_transfer(start_named(NamedZone(ZONE, SMALL_ZONE)))
     rng = random.Random(1)
@@ -164,6 +166,7 @@ async def test_no_changed_byte_goes_unnoticed(start_named: StartNamed) -> None:
             transfer.replay(bad_messages)
 
 
+@pytest.mark.slow
 async def test_unsigned_transfer_is_rejected_when_a_key_is_configured(
     start_named: StartNamed,
 ) -> None:
@@ -355,6 +358,7 @@ def transfer_count(server: Named) -> int:
     return log.count("AXFR started") + log.count("AXFR/IN' denied")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("should_scan", [False, True])
 async def test_reading_many_names_uses_one_transfer(
     start_named: StartNamed, should_scan: bool
@@ -396,6 +400,7 @@ async def test_stale_transfer_is_corrected(
     assert len(reading.rrsets) == 2 * 50 - 1
 
 
+@pytest.mark.slow
 async def test_refused_transfer_is_logged_once_and_falls_back_to_queries(
     start_named: StartNamed, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -416,6 +421,7 @@ async def test_refused_transfer_is_logged_once_and_falls_back_to_queries(
     assert "queries the zone's names individually" in log_message
 
 
+@pytest.mark.slow
 async def test_few_names_in_a_large_zone_are_queried_instead_of_transferred(
     start_named: StartNamed,
 ) -> None:

@@ -53,6 +53,7 @@ async def restart_controller(
     return new_harness
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("is_proxied", "failed_addresses"),
     [(True, (A, IPV6)), (False, (A, IPV6)), (False, (A, IP_B, IPV6))],
@@ -80,6 +81,7 @@ async def test_attributes_survive_a_withdrawal_and_a_restart(
     assert cloudflare_api.fields_at(WWW, *PRESERVED_FIELDS) == old_fields_by_content
 
 
+@pytest.mark.slow
 async def test_standby_and_primary_each_get_their_own_attributes_back(
     provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
@@ -95,6 +97,7 @@ async def test_standby_and_primary_each_get_their_own_attributes_back(
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replacement_ips", [(), (FOREIGN_IP,)], ids=["deleted", "replaced"])
 async def test_proxied_name_is_restored_proxied_after_an_external_edit(
     provider_harness: CloudflareHarness,
@@ -110,6 +113,7 @@ async def test_proxied_name_is_restored_proxied_after_an_external_edit(
     assert "origin" not in cloudflare_api.served_outcomes(WWW)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("is_record_proxied", "is_config_proxied", "expected_proxied"),
     [(None, True, True), (None, False, False), (False, True, False), (True, False, True)],
@@ -158,6 +162,7 @@ async def test_failover_does_not_undo_turning_the_proxy_off_since_the_last_read(
     assert cloudflare_api.fields_at(WWW, "proxied") == {IP_B: (False,)}
 
 
+@pytest.mark.slow
 async def test_proxied_name_ignores_the_configured_ttl_and_is_verified_through_the_api(
     provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:
@@ -187,6 +192,7 @@ async def test_proxy_turned_on_since_the_last_read_is_noticed_by_the_write(
     assert [record.proxied for record in harness.sim.state.checkpoint.owned.values()] == [True]
 
 
+@pytest.mark.slow
 async def test_ttl_applies_to_a_proxied_name_in_a_paused_zone(
     provider_harness: CloudflareHarness, cloudflare_api: Cloudflare
 ) -> None:

@@ -51,6 +51,7 @@ async def apply_change(harness: CloudflareHarness, new_rrset: RRset, **fields: A
 # --------------------------------------------------------------------------------------- calls
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("filler_count", "name_count"), [(0, 1), (2000, 1), (2000, 50)])
 async def test_failover_takes_three_calls(
     provider_harness: CloudflareHarness,
@@ -111,6 +112,7 @@ async def test_name_missing_from_a_combined_query_is_queried_alone(
 # --------------------------------------------------------------------------------------- proxy
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_partly_proxied", [False, True], ids=["all proxied", "one proxied"])
 @pytest.mark.parametrize(
     "old_addresses", [(IP_1,), (IP_1, IP_2), (IP_1, IPV6), (IPV6, IP_1, IP_2)], ids="+".join
@@ -207,6 +209,7 @@ async def test_new_name_gets_the_proxy_setting_of_the_plan(
     assert cloudflare_api.fields_at(WWW, "proxied") == {IP_1: (is_proxied,)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("evidence", ["another name", "the marker's comment"])
 async def test_name_with_unknown_proxy_setting_is_not_created_in_a_zone_that_uses_the_proxy(
     provider_harness: CloudflareHarness, cloudflare_api: Cloudflare, evidence: str

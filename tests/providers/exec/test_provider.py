@@ -227,6 +227,7 @@ async def test_value_of_another_writer_in_the_read_back_is_a_conflict(tmp_path: 
         await write_rrsets(provider, {new_rrset.key: new_rrset}, MANAGED_NAMES)
 
 
+@pytest.mark.slow
 def test_server_that_a_set_starts_keeps_its_output_after_dnslb_has_exited(tmp_path: Path) -> None:
     """``dnslb check provider --canary`` exits right after its last ``set``."""
     os.mkfifo(start_fifo := tmp_path / "go")

@@ -42,6 +42,7 @@ def add_subzone(harness: Route53Harness, subzone_kind: str, *record_zones: str) 
     return id_by_zone
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("subzone_kind", "record_zones", "expected_zone", "is_blocked"),
     [
@@ -69,6 +70,7 @@ async def test_zone_with_the_records_wins_and_then_the_longest_that_is_served(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("public_ip", "private_ip", "expected_zone"),
     [
@@ -139,6 +141,7 @@ async def test_managed_name_stays_in_an_undelegated_zone_and_is_reported(
     assert await provider_harness.provider.find_zone(NAME) == EU_ZONE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner_id", "expected_zone"), [(TOKEN.owner_id, EU_ZONE), ("other", ZONE)]
 )

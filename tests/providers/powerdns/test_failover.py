@@ -89,6 +89,7 @@ def pdns_without_rectify_or_notify(tmp_path_factory: pytest.TempPathFactory) -> 
 # ------------------------------------------------------------------------------------ secondaries
 
 
+@pytest.mark.slow
 async def test_write_to_primary_zone_sends_notify(pdns: Pdns) -> None:
     with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as secondary_socket:
         await secondary_socket.bind(("127.0.0.1", 0))
@@ -220,6 +221,7 @@ async def test_disabled_standby_is_enabled_when_published(
     assert pdns.records(ZONE)[key] == (60, [standby_ip])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("corrupt_name", [f"other.{ZONE}", ZONE])
 async def test_malformed_record_at_another_name_blocks_nothing_and_disabled_records_stay(
     pdns: Pdns, corrupt_name: str
@@ -235,6 +237,7 @@ async def test_malformed_record_at_another_name_blocks_nothing_and_disabled_reco
     assert pdns.records(ZONE)[WWW, "A"] == (60, ["#192.0.2.9", "192.0.2.1"])
 
 
+@pytest.mark.slow
 async def test_malformed_address_blocks_only_its_name_and_is_not_read_as_absent(pdns: Pdns) -> None:
     pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET)
     store_invalid_record(pdns, API_NAME, "A")
@@ -246,6 +249,7 @@ async def test_malformed_address_blocks_only_its_name_and_is_not_read_as_absent(
     await write_rrset(dns_provider, OLD_RRSET, NEW_RRSET)
 
 
+@pytest.mark.slow
 async def test_reading_by_name_finds_wildcards_and_delegations(pdns: Pdns) -> None:
     wildcard = make_api_rrset(f"*.{ZONE}", "MX", "10 mail.example.net.")
     pdns.add_zone(

@@ -39,6 +39,7 @@ __all__ = ["pdns", "pdns_server"]
 # ------------------------------------------------------------------------------ a real server
 
 
+@pytest.mark.slow
 async def test_disabled_records_and_comments_are_preserved(pdns: Pdns) -> None:
     www_rrset = make_api_rrset(WWW, "A", *OLD_RRSET.values, "192.0.2.9")
     www_rrset["records"][2]["disabled"] = True
@@ -114,6 +115,7 @@ async def test_secondary_zone_is_refused(pdns: Pdns) -> None:
         await provider(pdns.url).read(ZONE, frozenset({WWW}))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("soa_edit_api", "soa_edit", "is_ready"),
     [

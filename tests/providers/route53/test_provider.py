@@ -76,6 +76,7 @@ def stored_addresses(harness: Route53Harness, name: str = WWW) -> list[str]:
     return harness.aws.rrsets()[name, "A"][1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("filler_count", "expected_calls"),
     [(0, ["GET", "POST", "GET"]), (2000, [f"GET {MARKER_NAME}.", "POST", f"GET {WWW}."])],
@@ -133,6 +134,7 @@ async def test_zone_is_updated_without_the_condition_if_route53_rejects_it(
     assert await fail_over(provider_harness, FAILOVER_RRSET) == ["GET", "POST", "GET"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("behaviour", "expected_result"),
     [("checked", "holds"), ("rejected", "unsupported"), ("ignored", "ignored")],
@@ -162,6 +164,7 @@ async def test_condition_probe_leaves_a_foreign_txt_record_alone(
 # ---------------------------------------------------------------------------- zones and records
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("filler_count", [0, 700])
 async def test_wildcard_is_created_and_withdrawn(
     provider_harness: Route53Harness, filler_count: int
@@ -172,6 +175,7 @@ async def test_wildcard_is_created_and_withdrawn(
     assert stored_addresses(provider_harness, rf"\052.{ZONE}") == ["192.0.2.2"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("values", "fields", "feature"),
     [
@@ -193,6 +197,7 @@ async def test_special_record_set_blocks_only_its_name(
     await fail_over(provider_harness, FAILOVER_RRSET)
 
 
+@pytest.mark.slow
 async def test_ambiguous_zone_is_refused_until_its_id_is_configured(
     provider_harness: Route53Harness,
 ) -> None:
@@ -215,6 +220,7 @@ async def test_id_of_another_zone_is_refused(provider_harness: Route53Harness) -
         await provider_harness.provider.find_zone(WWW)
 
 
+@pytest.mark.slow
 async def test_second_zone_of_the_same_name_does_not_stop_a_running_provider(
     provider_harness: Route53Harness, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -263,6 +269,7 @@ async def test_next_page_starts_at_the_set_identifier(provider_harness: Route53H
 # --------------------------------------------------------------------------------------- errors
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "reply",
     [
@@ -287,6 +294,7 @@ async def test_unusable_listing_is_an_error_and_not_an_empty_zone(
         await provider_harness.provider.read(ZONE, MANAGED_NAMES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reply", "error_type"),
     [
@@ -309,6 +317,7 @@ async def test_failed_batch_is_classified(
         await fail_over(provider_harness, FAILOVER_RRSET)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error_code", ["Throttling", "PriorRequestNotComplete"])
 async def test_throttled_batch_is_repeated(
     provider_harness: Route53Harness, monkeypatch: pytest.MonkeyPatch, error_code: str
@@ -337,6 +346,7 @@ async def test_no_call_is_made_before_retry_after(provider_harness: Route53Harne
     assert len(provider_harness.aws.calls) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "action",
     ["ListHostedZones", "GetHostedZone", "ListResourceRecordSets", "ChangeResourceRecordSets"],

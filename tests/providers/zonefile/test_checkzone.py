@@ -274,6 +274,7 @@ def make_serial_querier(serial: int | None) -> QuerySerials:
     return query_serials
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("require_checkconf")
 @pytest.mark.parametrize(
     ("text", "ask", "severity"),
@@ -301,6 +302,7 @@ async def test_alert_severity_depends_on_whether_the_server_loaded_the_file(
     assert zone_dir.alerts().get(ZONE, (None,))[0] == severity
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("require_checkconf")
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_file_is_accepted_once_the_server_has_loaded_our_write(

@@ -10,6 +10,7 @@ from contextlib import suppress
 import dns.name
 import dns.rdatatype
 import dns.zone
+import pytest
 from hypothesis import event, given, settings, strategies as st
 
 from dnslb.errors import ProviderRefusal
@@ -24,6 +25,8 @@ from tests.providers.zonefile.zone_strategies import (
     ZONE,
     zone_texts,
 )
+
+pytestmark = pytest.mark.slow
 
 MANAGED_NAMES = tuple(
     f"{label}{ZONE}" for label in ("www.", "api.", "new.", "deep.sub.", "www.sub.", "")

@@ -554,6 +554,7 @@ async def test_more_records_than_servers_load_are_not_written(zone_path: Path) -
     assert zone_path.read_text().count("lots") == 120
 
 
+@pytest.mark.slow
 async def test_previously_loaded_records_can_be_restored_despite_server_limits(
     zone_path: Path,
 ) -> None:
@@ -721,6 +722,7 @@ async def test_failed_reload_alert_clears_when_the_zone_file_is_removed(zone_pat
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_zones_that_are_written_together_share_a_reload(tmp_path: Path) -> None:
     run_log, gate_file = tmp_path / "runs", tmp_path / "door"
     script = (

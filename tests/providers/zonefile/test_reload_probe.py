@@ -127,6 +127,7 @@ class ReloadHarness:
         return message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("timeout_s", "delay_s"), [(60, 80), (600, 590)])
 async def test_server_that_reloads_by_itself_raises_no_alarm(
     autojump_clock: MockClock, timeout_s: float, delay_s: float

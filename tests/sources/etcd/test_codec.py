@@ -251,6 +251,7 @@ JSON_VALUE_STRATEGY = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(JSON_VALUE_STRATEGY, st.sampled_from([200, 201, 204, 301, 401, 404, 500, 503]))
 def test_only_genuine_etcd_response_decodes_as_missing_key(body: Any, status: int) -> None:
     for decode, headers in (

@@ -8,6 +8,8 @@ from trio.testing import MockClock
 
 from dnslb.sources.prober.https_limiter import CONCURRENCY_MIN, HandshakeLimiter, HostPort
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 1.0
 CLIENT_COUNT = 2000
 ADDRESS = ("192.0.2.1", 443)

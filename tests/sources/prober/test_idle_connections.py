@@ -211,6 +211,7 @@ async def test_graceful_restart_triggers_recheck_but_no_down_vote() -> None:
         assert set(run.vote_history) <= {b"\0", bytes([UP])}
 
 
+@pytest.mark.slow
 async def test_a_gateway_that_drops_all_connections_costs_one_check_each() -> None:
     """Safety rule 4.11. How many checks are made at once is limited by the schedule."""
     server = KeepAliveServer(OK_RESPONSE)

@@ -119,6 +119,7 @@ async def running_prober(monitor: Monitor) -> AsyncIterator[tuple[Prober, Report
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "expected_notes"), [("/app", []), ("/index.html", ["file"]), ("/missing", ["proxy"])]
 )
@@ -162,6 +163,7 @@ async def test_page_that_turns_into_a_file_is_reported(nginx_site: NginxSite) ->
     assert (report.origins, report.reasons) == ({0: "became-file"}, {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("port", "protocol", "cause", "advice"),
     [

@@ -29,6 +29,7 @@ MONITOR_COUNT = 60
 HANDSHAKE_S = 0.05
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("server_count", "keep_connections"), [(MONITOR_COUNT, True), (MONITOR_COUNT, False), (1, True)]
 )

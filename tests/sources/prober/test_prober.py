@@ -119,6 +119,7 @@ async def test_changed_vote_or_first_failure_triggers_report(autojump_clock: Moc
     assert [report.votes for report in harness.reports[1:]] == [bytes([UP]), bytes([DOWN])]
 
 
+@pytest.mark.slow
 async def test_lost_packets_cost_few_reports(autojump_clock: MockClock) -> None:
     monitors = [tcp_monitor(n) for n in range(1, 1001)]
     harness = ProberHarness(*monitors)
@@ -136,6 +137,7 @@ async def test_lost_packets_cost_few_reports(autojump_clock: MockClock) -> None:
     assert len(early_reports) <= EARLY_REPORT_BURST + 41 * EARLY_REPORT_VOTES_PER_S / len(monitors)
 
 
+@pytest.mark.slow
 async def test_failure_seen_by_other_agent_triggers_immediate_recheck(
     autojump_clock: MockClock,
 ) -> None:
@@ -332,6 +334,7 @@ async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_votes_become_unknown_without_recent_check(autojump_clock: MockClock) -> None:
     harness = ProberHarness(*(tcp_monitor(n, timeout_s=60) for n in range(1, 4)))
     prober = Prober(

@@ -629,6 +629,7 @@ def test_stale_votes_become_unknown() -> None:
     assert sim.schedule.report.reasons
 
 
+@pytest.mark.slow
 def test_rescheduled_timers_use_bounded_memory() -> None:
     schedule = CheckScheduler(10)
     schedule.set_monitors(monitor_list(tcp_monitor(1, interval_s=3600.0, fall=100)), 0.0)
@@ -669,6 +670,7 @@ def test_recheck_runs_immediately_or_after_running_check() -> None:
     assert sim.schedule.counts.recheck_count == 2
 
 
+@pytest.mark.slow
 def test_rechecks_are_limited_in_number() -> None:
     monitors = [tcp_monitor(n, interval_s=10.0) for n in range(1, 3001)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
@@ -811,6 +813,7 @@ def test_failure_suspected_by_other_agent_is_not_reported_early_again(responder:
     assert [votes for time_s, votes, _ in sim.reports if time_s > 10.5] == [bytes([DOWN])]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("monitor_count", "reports_min", "reports_max"), [(100, 40, 40), (5000, 10, 20)]
 )
@@ -947,6 +950,7 @@ def test_high_rise_and_exec_checks_get_no_fast_recovery_polling() -> None:
     assert measure_recovery(30.0, "exec")[1] <= 31
 
 
+@pytest.mark.slow
 def test_recovery_polling_of_refusing_hosts_is_capped_at_100_per_second() -> None:
     monitors = [tcp_monitor(n, interval_s=20.0) for n in range(1, 1001)]
     sim = ScheduleSim(monitor_list(*monitors), lambda m, now: (REFUSED_RESULT, 0.001))
@@ -988,6 +992,7 @@ def test_recovery_of_many_unresponsive_hosts_is_detected_quickly(recovers_at: fl
     assert sim.schedule.report.votes == bytes([UP]) * 20
 
 
+@pytest.mark.slow
 def test_recovery_polling_of_unresponsive_hosts_is_capped_at_100_per_second() -> None:
     monitors = [tcp_monitor(n, interval_s=10.0) for n in range(1, 1001)]
     sim = ScheduleSim(

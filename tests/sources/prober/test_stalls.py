@@ -210,6 +210,7 @@ class StallingInstance:
         self.sim.feed(event)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 10))]
 )

@@ -241,6 +241,7 @@ def test_malformed_monitor_list_is_rejected_entirely(
     assert str(exc_info.value).lower().startswith(message.lower())
 
 
+@pytest.mark.slow
 @given(BODY_STRATEGY, st.booleans())
 def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: bool) -> None:
     message = ""
@@ -252,6 +253,7 @@ def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: boo
     assert message.isprintable()
 
 
+@pytest.mark.slow
 def test_mass_failure_report_fits_size_limit() -> None:
     monitors = make_wire_monitors(
         *(Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(9000))

@@ -400,6 +400,7 @@ def test_rich_statuses_without_ids_are_refused() -> None:
         match_rich(make_wire_monitors(HTTP_MONITOR), status(HTTP_MONITOR, True))
 
 
+@pytest.mark.slow
 @given(BODY_STRATEGY, st.booleans())
 def test_arbitrary_bytes_yield_votes_or_printable_error(body: bytes, is_rich: bool) -> None:
     message = ""

@@ -65,6 +65,7 @@ HOSTILE_REQUESTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case_name", HOSTILE_REQUESTS)
 async def test_malicious_agent_does_not_affect_other_agents(
     tmp_path: Path, case_name: str, mock_clock: MockClock

@@ -137,6 +137,7 @@ async def test_post_beyond_queue_limit_is_throttled_but_latest_is_kept(
     assert len(intake_harness.reports) == BURST_SIZE + 1
 
 
+@pytest.mark.slow
 async def test_sustained_flood_is_delivered_at_allowed_rate(
     intake_harness: IntakeHarness, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:

@@ -270,6 +270,7 @@ async def test_empty_or_oversized_body_returns_400(
     assert response.text == f"Expected a body of 1 to {BODY_BYTES_MAX} bytes.\n"
 
 
+@pytest.mark.slow
 async def test_mass_failure_report_with_long_messages_is_accepted(
     receiver_harness: ReceiverHarness,
 ) -> None:
@@ -309,6 +310,7 @@ async def test_a_malformed_post_changes_nothing(
     assert record.levelno == logging.WARNING
 
 
+@pytest.mark.slow
 async def test_agent_that_fetches_too_often_gets_429(receiver_harness: ReceiverHarness) -> None:
     async with receiver_harness.client() as client:
         status_codes = [(await client.get("")).status_code for _ in range(20)]
@@ -325,6 +327,7 @@ async def test_agent_that_fetches_too_often_gets_429(receiver_harness: ReceiverH
         assert (await client.post("", json=[])).status_code == 200
 
 
+@pytest.mark.slow
 async def test_a_burst_of_posts_ends_with_the_newest(tmp_path: Path) -> None:
     """In a mass failure, a Go agent sends one POST per endpoint, all at once."""
     # Both sides of all 100 handshakes share this event loop, which a busy machine slows down.

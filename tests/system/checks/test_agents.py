@@ -13,6 +13,8 @@ from tests.system.daemons import Process
 from tests.system.harness import DaemonHarness
 from tests.system.ports import free_port
 
+pytestmark = pytest.mark.slow
+
 
 class Fleet:
     """A daemon that receives agents' reports, and the agents' processes by name."""
@@ -67,6 +69,7 @@ def fleet(tmp_path: Path) -> Iterator[Fleet]:
     new_fleet.close()
 
 
+@pytest.mark.smoke
 def test_agents_vote_and_the_majority_moves_dns(fleet: Fleet) -> None:
     instance = fleet.instance
     instance.start()

@@ -15,6 +15,8 @@ from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, timed_out
 from tests.system.faults.network import MakeNetwork, Network, make_network
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["make_network"]
 ROUTE = ("agent", "server")
 

@@ -21,6 +21,8 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.servers.service_servers import ServiceServer, running_server
 
+pytestmark = pytest.mark.slow
+
 CHECK_COUNT = 20
 LOG_LINES_PER_CHECK = {
     "redis": 0,

@@ -12,6 +12,8 @@ from dnslb.cli.main import run
 from tests.system.ports import HOST
 from tests.system.servers.pdns import API_KEY, Pdns, pdns, pdns_server
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["pdns", "pdns_server"]
 ZONE, CANARY_NAME = "example.org", "canary.example.org"
 ADD_ONLY_SCRIPT = """#!/bin/sh

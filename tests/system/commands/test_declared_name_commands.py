@@ -17,6 +17,8 @@ from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import BindSetup
 from tests.system.servers.named import StartNamed
 
+pytestmark = pytest.mark.slow
+
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 
 

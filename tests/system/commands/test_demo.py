@@ -23,6 +23,8 @@ from tests.system import daemons
 from tests.system.daemons import Process
 from tests.system.ports import free_port
 
+pytestmark = pytest.mark.slow
+
 
 @contextmanager
 def running_demo(
@@ -69,6 +71,7 @@ def run_demo_until(*arguments: str, tmp_path: Path, is_done: Callable[[str], boo
     assert stderr_path.read_text() == ""
 
 
+@pytest.mark.smoke
 def test_endpoint_failure_and_recovery_show_in_the_zone(tmp_path: Path) -> None:
     all_ips = {f"192.0.2.{i}" for i in range(1, 5)}
 
@@ -87,6 +90,7 @@ def test_endpoint_failure_and_recovery_show_in_the_zone(tmp_path: Path) -> None:
     run_demo_until(tmp_path=tmp_path, is_done=is_done)
 
 
+@pytest.mark.smoke
 def test_failover_continues_after_the_leader_is_killed(tmp_path: Path) -> None:
     # In whichever round of the demo it comes in time.
     failover_pattern = re.compile(

@@ -14,7 +14,7 @@ from dnslb.providers.common import marker
 from tests.system.provider_setups import ZONE, BindSetup, ProviderSetup
 from tests.system.servers.named import UPDATE_POLICY, NamedZone, StartNamed
 
-pytestmark = pytest.mark.usefixtures("no_rate_limit")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_rate_limit")]
 OutputCapture = pytest.CaptureFixture[str]
 FOREIGN_MARKER = marker.format_marker(FencingToken("them", 1_700_000_000, 3, "n0"))
 OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
@@ -59,6 +59,7 @@ def marker_token(dns_setup: ProviderSetup) -> FencingToken:
     return marker.parse_marker(text)
 
 
+@pytest.mark.smoke
 def test_adopt_requires_the_current_owner_in_from(cli: CliRunner) -> None:
     dns_setup = cli.dns_setup
     dns_setup.set_marker(FOREIGN_MARKER)
@@ -98,6 +99,7 @@ def test_zone_without_a_marker_needs_no_adoption(cli: CliRunner) -> None:
     assert cli.dns_setup.markers() == []
 
 
+@pytest.mark.smoke
 def test_fence_reset_removes_the_marker_only_after_confirmation(
     cli: CliRunner, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,6 +23,8 @@ from tests.system.faults.network import MakeNetwork, NetNamespace
 from tests.system.servers.named import DNSLB_TSIG_KEY, key_statement
 from tests.system.servers.web_servers import WebServers
 
+pytestmark = pytest.mark.slow
+
 ZONE = """$TTL 60
 @ SOA ns hostmaster 1 3600 600 86400 300
 @ NS {ns}
@@ -191,7 +193,7 @@ def test_init_generates_configuration_for_a_dynamic_zone(
     assert result.returncode == 0
 
 
-@pytest.mark.slow
+@pytest.mark.smoke
 def test_init_generates_configuration_for_a_static_zone_file(
     sites: tuple[InitTestHost, InitTestHost],
 ) -> None:
@@ -243,7 +245,6 @@ def test_init_generates_octodns_configuration_for_a_hosted_zone(
     assert result.returncode == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("uses_resolver", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_init_recognizes_cloudflare_and_reads_the_origins_from_its_api(
     sites: tuple[InitTestHost, InitTestHost], uses_resolver: bool
@@ -270,7 +271,6 @@ def test_init_recognizes_cloudflare_and_reads_the_origins_from_its_api(
     assert result.returncode == 0
 
 
-@pytest.mark.slow
 def test_init_needs_provider_settings_for_unrecognized_name_servers(
     sites: tuple[InitTestHost, InitTestHost],
 ) -> None:

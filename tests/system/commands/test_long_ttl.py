@@ -9,6 +9,8 @@ import pytest
 
 from dnslb.cli.main import run
 
+pytestmark = pytest.mark.slow
+
 ZONE = """\
 $TTL 86400
 @ SOA ns1 hostmaster 7 3600 900 1w 300

@@ -19,6 +19,8 @@ from tests.system.provider_setups import ZONE, AutoDnsSetup, BindSetup, Provider
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 
+pytestmark = pytest.mark.slow
+
 WWW = f"www.{ZONE}"
 OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))
 STALL_TEXT = "(event loop stall)"
@@ -121,6 +123,7 @@ def test_plan_reports_problems_that_would_block_the_write(tmp_path: Path) -> Non
         instance.close()
 
 
+@pytest.mark.smoke
 def test_a_plan_is_applied_as_it_was_shown(tmp_path: Path) -> None:
     instance = DaemonHarness(tmp_path)
     with instance.zone.open("a") as zone_file:

@@ -11,6 +11,8 @@ from dnslb.cli.main import run
 from dnslb.cli.zones import plan
 from dnslb.errors import DnslbError
 
+pytestmark = pytest.mark.slow
+
 ZONE = "$TTL 60\n@ SOA ns h 1 3600 600 86400 300\n@ NS ns.example.net.\napi A 192.0.2.3\n"
 
 

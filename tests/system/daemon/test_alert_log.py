@@ -7,8 +7,12 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from dnslb import __version__
 from tests.system.harness import DaemonHarness
+
+pytestmark = pytest.mark.slow
 
 
 def test_total_outage_is_logged_as_an_error_until_it_resolves(tmp_path: Path) -> None:

@@ -19,6 +19,8 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.system import daemons
 from tests.system.harness import ZONE, DaemonHarness
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def daemon_harness(tmp_path: Path) -> Iterator[DaemonHarness]:
@@ -67,6 +69,7 @@ def test_addresses_stay_published_when_all_endpoints_fail(daemon_harness: Daemon
     assert "www.example.org is down" in check_result.stdout
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("signum", [signal.SIGKILL, signal.SIGTERM])
 def test_overrides_survive_a_restart(daemon_harness: DaemonHarness, signum: int) -> None:
     daemon_harness.start()
@@ -106,6 +109,7 @@ def test_clear_from_before_a_restart_does_not_end_a_later_drain(
     daemon_harness.wait_octets("1", "2")
 
 
+@pytest.mark.smoke
 def test_drain_wait_returns_only_after_withdrawal_and_ttl_expiry(
     daemon_harness: DaemonHarness,
 ) -> None:
@@ -141,6 +145,7 @@ def test_healthy_endpoints_never_vanish_over_restarts(daemon_harness: DaemonHarn
             time.sleep(0.01)
 
 
+@pytest.mark.smoke
 def test_reload_applies_a_valid_file_and_keeps_old_config_for_an_invalid_one(
     daemon_harness: DaemonHarness,
 ) -> None:
@@ -270,6 +275,7 @@ def test_a_cname_and_a_broken_file_are_left_alone(daemon_harness: DaemonHarness)
     assert daemon_harness.zone.read_text() == broken_zone
 
 
+@pytest.mark.smoke
 def test_a_dry_run_writes_nothing_and_shows_what_it_would(daemon_harness: DaemonHarness) -> None:
     zone_before = daemon_harness.zone.read_bytes()
     daemon_harness.start("-dry-run")

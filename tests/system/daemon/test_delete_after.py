@@ -14,6 +14,8 @@ from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import BindSetup
 from tests.system.servers.named import StartNamed
 
+pytestmark = pytest.mark.slow
+
 API_NAME, BOTH_IPS = f"api.{DOMAIN}", {"192.0.2.1", "192.0.2.2"}
 
 

@@ -17,6 +17,8 @@ from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.servers.named import StartNamed
 
+pytestmark = pytest.mark.slow
+
 WWW = f"www.{ZONE}"
 BOTH_IPS = {"192.0.2.1", "192.0.2.2"}
 FOREIGN_MARKER = marker.format_marker(FencingToken("them", 9_000_000_000, 3, "n0"))

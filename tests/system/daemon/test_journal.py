@@ -12,6 +12,8 @@ from dnslb.journal.files import DIRECTORY
 from tests.journal.recorded import recorded_and_replayed_lines
 from tests.system.harness import DaemonHarness
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def daemon_harness(tmp_path):

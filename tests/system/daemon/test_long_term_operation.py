@@ -32,6 +32,8 @@ from tests.system.servers.named import (
     key_statement,
 )
 
+pytestmark = pytest.mark.slow
+
 ZONES = [f"z{i:02}.example" for i in range(15)]
 NAMES = [f"{host}.{zone}" for zone in ZONES for host in ("www", "shop")]
 FOREIGN_RECORD = "old A 192.0.2.200\n"
@@ -155,7 +157,6 @@ def foreign_records(server: Named) -> list[list[str]]:
     ]
 
 
-@pytest.mark.slow
 def test_names_always_resolve_through_a_year_of_operational_events(
     installation: Installation,
 ) -> None:

@@ -12,6 +12,8 @@ import pytest
 
 from tests.system.harness import DaemonHarness
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def heartbeat_server() -> Iterator[tuple[str, list[str]]]:
@@ -33,6 +35,7 @@ def heartbeat_server() -> Iterator[tuple[str, list[str]]]:
         server.shutdown()
 
 
+@pytest.mark.smoke
 def test_outage_runs_the_notify_command(
     tmp_path: Path, heartbeat_server: tuple[str, list[str]]
 ) -> None:

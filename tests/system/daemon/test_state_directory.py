@@ -13,6 +13,8 @@ import pytest
 from dnslb.election.state_directory import StateDirectory
 from tests.system.harness import DaemonHarness
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def daemon_harness(tmp_path: Path) -> Iterator[DaemonHarness]:

@@ -18,6 +18,8 @@ from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import BindSetup
 from tests.system.servers.named import Named, NamedZone, StartNamed
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def daemon_harness(tmp_path: Path) -> Iterator[DaemonHarness]:

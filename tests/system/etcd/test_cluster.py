@@ -11,7 +11,7 @@ from tests.system.ports import free_port
 from tests.system.servers.etcd import EtcdStore, StartEtcd
 
 __all__ = ["fast_retries"]
-pytestmark = pytest.mark.usefixtures("fast_retries")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("fast_retries")]
 
 
 @pytest.mark.parametrize("api", ["v2", "v3"])

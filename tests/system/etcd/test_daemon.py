@@ -15,6 +15,8 @@ import pytest
 from tests.system.harness import DaemonHarness
 from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd, report_json
 
+pytestmark = pytest.mark.slow
+
 AGENTS = ("ams", "fra", "waw")
 # Which API is spoken makes no difference to a daemon; that both are alike is tried at the source.
 parametrize_api_version = pytest.mark.parametrize("installation", ["v2", "v3"], indirect=True)
@@ -107,6 +109,7 @@ def test_monitor_list_is_written_and_restored_after_an_edit(installation: EtcdIn
     removed_endpoint.down()
 
 
+@pytest.mark.smoke
 @parametrize_api_version
 def test_two_of_three_agents_decide(installation: EtcdInstallation) -> None:
     instance = installation.instance

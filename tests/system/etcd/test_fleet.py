@@ -25,6 +25,8 @@ from tests.system.harness import DaemonHarness
 from tests.system.ports import free_port
 from tests.system.servers.etcd import Etcd, StartEtcd
 
+pytestmark = pytest.mark.slow
+
 
 class StoringHealthd(FakeGoHealthd):
     """A healthd double that stores reports in etcd by the v2 API, as Go's does."""

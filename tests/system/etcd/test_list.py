@@ -25,7 +25,7 @@ from tests.system.etcd.harness import (
 from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd
 
 __all__ = ["fast_retries"]
-pytestmark = pytest.mark.usefixtures("fast_retries")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("fast_retries")]
 parametrize_api_version = pytest.mark.parametrize("api", ["v2", "v3"])
 OWN_LIST_JSON = f'["http://{ADDR_A}","http://{ADDR_B}"]'
 

@@ -16,7 +16,7 @@ from tests.system.servers.etcd import Etcd, EtcdStore, StartEtcd
 
 __all__ = ["fast_retries"]
 
-pytestmark = pytest.mark.usefixtures("fast_retries")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("fast_retries")]
 parametrize_api_version = pytest.mark.parametrize("api", ["v2", "v3"])
 StartProxy = Callable[[Etcd], Awaitable[FaultProxy]]
 

@@ -23,7 +23,7 @@ from tests.system.servers.etcd import EtcdStore, StartEtcd, report_json_from_lis
 
 __all__ = ["fast_retries"]
 
-pytestmark = pytest.mark.usefixtures("fast_retries")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("fast_retries")]
 parametrize_api_version = pytest.mark.parametrize("api", ["v2", "v3"])
 
 

@@ -33,6 +33,8 @@ from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.servers.named import StartNamed
 from tests.tidy import ROOT
 
+pytestmark = pytest.mark.slow
+
 BIND_GUIDE = "docs/providers/bind.md"
 
 
@@ -109,7 +111,6 @@ class TutorialUser:
         self._shell.wait()
 
 
-@pytest.mark.slow
 def test_tutorial_and_discovery_guide_publish_the_documented_addresses(tmp_path: Path) -> None:
     script, steps = FIRST_ZONE_SCRIPT, code_blocks("docs/guides/discovery.md", "sh")
     for port in ("8001", "8002", "8003", "8004"):
@@ -127,7 +128,6 @@ def test_tutorial_and_discovery_guide_publish_the_documented_addresses(tmp_path:
     assert "0 errors" in read_if_exists(user.log)
 
 
-@pytest.mark.slow
 def test_tutorial_shows_the_output_of_its_commands(
     make_network: MakeNetwork, tmp_path: Path
 ) -> None:
@@ -158,7 +158,6 @@ def output_pattern(sample: str) -> str:
     )
 
 
-@pytest.mark.slow
 def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
     start_named: StartNamed, make_network: MakeNetwork, tmp_path: Path
 ) -> None:
@@ -358,6 +357,7 @@ def test_bind_guide_publishes_to_a_real_named(start_named: StartNamed, tmp_path:
         instance.close()
 
 
+@pytest.mark.smoke
 def test_readme_configuration_fails_over_with_a_real_named(
     start_named: StartNamed, make_network: MakeNetwork, tmp_path: Path
 ) -> None:

@@ -28,6 +28,8 @@ from tests.system.daemons import Process
 from tests.system.provider_setups import ZONE, AutoDnsSetup
 from tests.system.servers.etcd import Etcd, StartEtcd, report_json
 
+pytestmark = pytest.mark.slow
+
 GUIDE_PATH = Path(__file__).resolve().parents[3] / "docs" / "migrating-from-go.md"
 AGENTS = ("ams-1", "fra-1", "waw-1")
 IP_A, IP_B, STALE_IP = "192.0.2.1", "192.0.2.2", "192.0.2.9"
@@ -138,7 +140,6 @@ def migration_harness(tmp_path: Path, start_etcd: StartEtcd) -> Iterator[Migrati
     harness.close()
 
 
-@pytest.mark.slow
 def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration_harness: MigrationHarness) -> None:
     harness = migration_harness
     # The Go program published both, and one more that has failed since.

@@ -37,6 +37,8 @@ from tests.system.servers.named import (
 )
 from tests.system.servers.pdns import API_KEY, Pdns, make_api_rrset, start_pdns, start_pdns_49
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["start_named"]
 
 GUIDE_PATH = "docs/guides/weights-and-geo.md"

@@ -10,6 +10,8 @@ import signal
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from tests.system.harness import read_metric
@@ -17,6 +19,8 @@ from tests.system.kubernetes.harness import RENEW_DEADLINE_S, Fleet
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.observer import DnsObserver
 from tests.system.servers.named import StartNamed
+
+pytestmark = pytest.mark.slow
 
 WWW = f"www.{ZONE}"
 LEFTOVER_EPOCH = 4_102_444_800

@@ -25,6 +25,8 @@ from tests.system.provider_setups import BindSetup
 from tests.system.servers.kube_apiserver import KubeApiServer
 from tests.system.servers.web_servers import WebServers
 
+pytestmark = pytest.mark.slow
+
 DOMAIN = "apps.example.org"
 WEB_NAME, API = f"web.{DOMAIN}", f"api.{DOMAIN}"
 FRA_IP, AMS_IP, HIJACK_IP = "127.0.0.11", "127.0.0.12", "127.0.0.13"

@@ -17,6 +17,8 @@ from tests.system.kubernetes.kube_namespace import KubeNamespace, shipped_rbac_r
 from tests.system.kubernetes.kube_objects import NodeManager
 from tests.system.servers.kube_apiserver import KubeApiServer
 
+pytestmark = pytest.mark.slow
+
 WWW = "www.example.org"
 
 

@@ -22,6 +22,8 @@ from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.servers.named import StartNamed
 
+pytestmark = pytest.mark.slow
+
 WWW = f"www.{ZONE}"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 LEASE_KIND, CONFIG_MAP_KIND = "Lease", "ConfigMap"
@@ -180,6 +182,7 @@ def test_start_without_api_server_raises_an_alert_and_stops_cleanly(
     assert "forcing exit" not in fleet["r1"].log
 
 
+@pytest.mark.smoke
 def test_daemon_works_through_a_proxy_that_closes_each_connection(
     tmp_path: Path, make_fleet: Callable[..., Fleet]
 ) -> None:

@@ -9,6 +9,8 @@ import pytest
 from dnslb.cli.main import run as main_run
 from tests.system.kubernetes.kube_namespace import KubeNamespace
 
+pytestmark = pytest.mark.slow
+
 
 def test_plan_reports_a_configmap_that_it_may_not_read(
     kube_namespace: KubeNamespace,

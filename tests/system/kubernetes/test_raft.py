@@ -13,6 +13,8 @@ from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.kubernetes.kube_objects import NodeManager
 from tests.system.raft.harness import Cluster
 
+pytestmark = pytest.mark.slow
+
 WWW = "www.example.org"
 ZONE = "$ORIGIN example.org.\n$TTL 60\n@ SOA ns hostmaster 1 3600 600 86400 60\n@ NS ns.example.\n"
 

@@ -30,6 +30,8 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import AutoDnsSetup
 
+pytestmark = pytest.mark.slow
+
 WWW = "www.example.org"
 NEW_PASSWORD = "ein neues / geheimes"
 CALLS_PER_S = 2.5
@@ -94,6 +96,7 @@ def deployment(tmp_path: Path) -> Iterator[AutoDnsDeployment]:
     harness.close()
 
 
+@pytest.mark.smoke
 def test_failover_takes_one_patch_and_three_calls(deployment: AutoDnsDeployment) -> None:
     foreign_records = deployment.autodns.foreign()
     deployment.start_and_stop_cleanly()

@@ -21,6 +21,8 @@ from tests.system.harness import DaemonHarness
 from tests.system.providers.bind_deployment import WWW, BindDeployment, bind_toml
 from tests.system.servers.named import DNSLB_TSIG_KEY, NamedZone, StartNamed
 
+pytestmark = pytest.mark.slow
+
 RIVAL_MARKER = marker.format_marker(FencingToken("tests", 10**12, 1, "rival"))
 
 
@@ -31,6 +33,7 @@ def deployment(tmp_path: Path, start_named: StartNamed) -> Iterator[BindDeployme
     harness.close()
 
 
+@pytest.mark.smoke
 def test_new_instance_publishes_and_withdraws_a_failed_endpoint(deployment: BindDeployment) -> None:
     foreign_records = deployment.dns_setup.foreign()
     deployment.instance.start()
@@ -116,6 +119,7 @@ def test_a_daemon_that_sleeps_between_plan_and_write_changes_nothing(
     assert deployment.alert_kinds()
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("is_stopped", [False, True])
 def test_an_update_that_arrives_after_another_took_over_changes_nothing(
     deployment: BindDeployment, is_stopped: bool
@@ -164,7 +168,6 @@ def override_only_config(harness: DaemonHarness) -> str:
     return f"{config_prefix}[lb]\n{lb_lines}\n".replace("= 0.05", "= 0.001")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "flip_count",
     [150, pytest.param(1000, marks=pytest.mark.long), pytest.param(3000, marks=pytest.mark.soak)],

@@ -20,6 +20,8 @@ from tests.system.servers.named import (
     key_statement,
 )
 
+pytestmark = pytest.mark.slow
+
 ROTATED_KEY = replace(DNSLB_TSIG_KEY, secret=b"the secret that comes after it, as long")
 
 

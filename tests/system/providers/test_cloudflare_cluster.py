@@ -12,6 +12,8 @@ from tests.doubles.hosted.api import API_TOKEN, ZONE
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.system.raft.harness import Cluster
 
+pytestmark = pytest.mark.slow
+
 WWW, IP_A, IP_B = f"www.{ZONE}", "192.0.2.1", "192.0.2.2"
 PRESERVED_FIELDS = ("ttl", "proxied", "comment", "tags", "settings")
 

@@ -12,6 +12,8 @@ from tests.doubles.hosted.cloudflare import ZONE_ID, Cloudflare
 from tests.system import daemons
 from tests.system.harness import DaemonHarness
 
+pytestmark = pytest.mark.slow
+
 WWW, IP_A, IP_B = f"www.{ZONE}", "192.0.2.1", "192.0.2.2"
 PRESERVED_FIELDS = ("ttl", "proxied", "comment", "tags")
 
@@ -81,6 +83,7 @@ def test_canary_reports_whether_a_stale_batch_is_rejected(
     assert cloudflare_api.records_by_id == old_records_by_id
 
 
+@pytest.mark.smoke
 def test_provider_table_with_zone_ids_survives_a_restart_and_a_rotated_token(
     daemon_harness: DaemonHarness, cloudflare_api: Cloudflare
 ) -> None:

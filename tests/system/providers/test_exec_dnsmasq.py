@@ -18,6 +18,8 @@ from tests.system import daemons
 from tests.system.harness import DaemonHarness
 from tests.system.ports import HOST, free_port
 
+pytestmark = pytest.mark.slow
+
 SCRIPT = Path(__file__).parents[3] / "docs/deploy/exec/hosts"
 
 
@@ -58,6 +60,7 @@ def served_addresses(port: int) -> set[str]:
     return {str(rdata) for rrset in response.answer for rdata in rrset}
 
 
+@pytest.mark.smoke
 def test_failover_and_recovery_reach_dnsmasq(
     daemon_harness: DaemonHarness, dnsmasq_port: int
 ) -> None:

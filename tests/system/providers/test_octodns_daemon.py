@@ -14,6 +14,8 @@ import yaml
 from tests.system.harness import DaemonHarness
 from tests.system.servers.named import DNSLB_TSIG_KEY, NamedZone, StartNamed
 
+pytestmark = pytest.mark.slow
+
 FOREIGN_RECORDS = {
     "": [{"type": "NS", "values": ["ns1.example.net.", "ns2.example.net."]}],
     "mail": {"type": "A", "value": "198.51.100.25"},
@@ -59,7 +61,7 @@ def deployment(tmp_path: Path) -> Iterator[OctodnsDeployment]:
     harness.instance.close()
 
 
-@pytest.mark.slow
+@pytest.mark.smoke
 def test_failover_and_recovery_leave_foreign_records_unchanged(
     deployment: OctodnsDeployment,
 ) -> None:

@@ -11,6 +11,8 @@ from tests.system import daemons
 from tests.system.harness import DaemonHarness
 from tests.system.servers.pdns import API_KEY, Pdns, make_api_rrset, pdns, pdns_server
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["pdns", "pdns_server"]
 ZONE, WWW_A_KEY = "example.org", ("www.example.org", "A")
 
@@ -28,6 +30,7 @@ def daemon_harness(tmp_path: Path, pdns: Pdns) -> Iterator[DaemonHarness]:
     harness.close()
 
 
+@pytest.mark.smoke
 def test_failover_and_recovery_leave_foreign_records_unchanged(
     daemon_harness: DaemonHarness, pdns: Pdns
 ) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.system.daemons import run
 from tests.system.harness import DaemonHarness
 from tests.system.servers.named import (
@@ -13,6 +15,8 @@ from tests.system.servers.named import (
     key_statement,
     start_named,
 )
+
+pytestmark = pytest.mark.slow
 
 __all__ = ["start_named"]
 DB_FQDN = "db.corp.example"

@@ -21,6 +21,8 @@ from tests.providers.route53.harness import MARKER_NAME, use_fake_aws_credential
 from tests.system.daemon.names_file import DOMAIN, WEB, declare_names
 from tests.system.harness import DaemonHarness, Endpoint
 
+pytestmark = pytest.mark.slow
+
 WWW, CANARY_NAME = f"www.{ZONE}", f"canary.{ZONE}"
 TOP_LEVEL_TOML = 'election = "singleton"\nowner-id = "tests"\n'
 LB = f'[lb]\n"{WWW}" = ["tcp://192.0.2.1:80"]\n'
@@ -53,6 +55,7 @@ def check_provider(
     return exit_code, json.loads(capsys.readouterr().out)
 
 
+@pytest.mark.smoke
 def test_canary_tests_the_condition_and_leaves_nothing_behind(
     moto_route53: MotoRoute53, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import dns.message
 import dns.query
+import pytest
 
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.daemons import run
@@ -22,6 +23,8 @@ from tests.system.servers.named import (
     start_named,
     to_dnspython_key,
 )
+
+pytestmark = pytest.mark.slow
 
 __all__ = ["start_named"]
 INTRANET_NAME = "intranet.example.org"

@@ -16,6 +16,8 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.system.harness import DaemonHarness
 from tests.system.servers.named import Named, NamedZone, StartNamed
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def daemon_harness(tmp_path: Path) -> Iterator[DaemonHarness]:
@@ -46,6 +48,7 @@ def served_octets(server: Named, name: str = "www.example.org") -> set[str]:
     return {r.to_text().rpartition(".")[2] for rrset in response.answer for r in rrset}
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize(
     "options", ["ixfr-from-differences yes;", "dnssec-policy default; inline-signing yes;"]
 )

@@ -22,6 +22,8 @@ from tests.system.raft.harness import Cluster
 from tests.system.raft.observer import DnsObserver
 from tests.system.servers.named import StartNamed
 
+pytestmark = pytest.mark.slow
+
 WWW = f"www.{ZONE}"
 ENDPOINT_COUNT = 4
 # No cooldown, or after a few failures no address would return during the test. Only a refused
@@ -202,7 +204,6 @@ def print_stats(deployment: ObservedDeployment, injector: FaultInjector) -> None
             )
 
 
-@pytest.mark.slow
 def test_dns_responses_stay_correct_under_random_failures(deployment: ObservedDeployment) -> None:
     """Finally, a leader is paused with a write in flight, which arrives under another leader."""
     injector = FaultInjector(deployment, 3)

@@ -18,6 +18,8 @@ from tests.system.raft.deployment import WWW, RaftDeployment
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 
+pytestmark = pytest.mark.slow
+
 
 def held_changes(cluster: Cluster, name: str) -> list[Any]:
     return [change for change in cluster.ctl_json(name, "changes") if change["state"] == "held"]
@@ -107,7 +109,6 @@ def test_membership_change_keeps_the_reloaded_agent_list(
     cluster.wait(lambda: agent_names(cluster, "m1") == {"m1", "m2"})
 
 
-@pytest.mark.slow
 def test_leadership_returns_to_the_only_member_with_the_active_configuration(
     start_named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:

@@ -6,7 +6,11 @@ import shutil
 import signal
 from pathlib import Path
 
+import pytest
+
 from tests.system.raft.harness import Cluster
+
+pytestmark = pytest.mark.slow
 
 
 def test_pause_survives_removed_directories_and_snapshots_are_checked(tmp_path: Path) -> None:

@@ -13,8 +13,9 @@ from tests.system.raft.deployment import RaftDeployment
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 
+pytestmark = pytest.mark.slow
 
-@pytest.mark.slow
+
 def test_dry_run_member_does_not_participate_and_reports_that(
     start_named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:

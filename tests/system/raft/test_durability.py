@@ -19,6 +19,8 @@ import pytest
 from dnslbctl.client import Failed
 from tests.system.raft.harness import Cluster
 
+pytestmark = pytest.mark.slow
+
 MakeCluster = Callable[..., Cluster]
 LB = "www.example.org"
 # A client gets a response within this time, or the outcome is unknown.
@@ -135,7 +137,6 @@ def _have_reached_ack_counts(operators: list[Operator], target_counts: list[int]
     )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "round_count",
     [5, pytest.param(30, marks=pytest.mark.long), pytest.param(300, marks=pytest.mark.soak)],

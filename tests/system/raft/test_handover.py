@@ -3,9 +3,13 @@ the one member that still has it. `tests/sim/test_handover.py` covers the timing
 
 from contextlib import closing
 
+import pytest
+
 from tests.system.faults.holding_proxy import HOST, HoldingProxy
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.harness import Cluster
+
+pytestmark = pytest.mark.slow
 
 WWW = f"www.{ZONE}"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
@@ -34,6 +38,7 @@ def fail_over_without_the_leader(members, dns_setup, proxy, leader, successor):
     assert f"{leader} handed the leadership over to {successor}" in members[leader].log
 
 
+@pytest.mark.smoke
 def test_raft_leader_hands_over_to_the_member_that_reaches_bind(
     start_named, tmp_path, make_cluster
 ):

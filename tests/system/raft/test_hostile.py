@@ -26,6 +26,8 @@ from dnslbctl.client import Failed
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.raft.harness import Cluster
 
+pytestmark = pytest.mark.slow
+
 MakeCluster = Callable[..., Cluster]
 FLOOD_BYTES = 4 * 1024 * 1024
 RSS_GROWTH_KB_MAX = 16 * 1024
@@ -180,7 +182,6 @@ def run_attacks(cluster: Cluster, name: str) -> None:
     assert rss_samples_kb[1] - rss_samples_kb[0] < RSS_GROWTH_KB_MAX
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="/proc not found: run on Linux")
 def test_leader_flooded_with_garbage_keeps_working_with_bounded_resources(
     make_cluster: MakeCluster,

@@ -15,6 +15,8 @@ from tests.system.provider_setups import BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 
+pytestmark = pytest.mark.slow
+
 RUN_DURATION_S = 3600.0
 CHANGES_PER_S = 4
 SAMPLE_COUNT = 60

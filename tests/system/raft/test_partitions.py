@@ -22,6 +22,8 @@ from tests.system.raft.harness import Cluster
 from tests.system.raft.observer import DnsObserver
 from tests.system.servers.named import StartNamed
 
+pytestmark = pytest.mark.slow
+
 WWW = f"www.{ZONE}"
 MEMBERS = ("m1", "m2", "m3")
 DNS_HOST, WEB_HOST = "dns", "web"

@@ -15,6 +15,8 @@ from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 
+pytestmark = pytest.mark.slow
+
 WWW = f"www.{ZONE}"
 BOTH_IPS = {"192.0.2.1", "192.0.2.2"}
 

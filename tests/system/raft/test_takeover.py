@@ -12,11 +12,15 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from dnslb.api.codec import from_time, to_time
 from tests.system.provider_setups import BindSetup
 from tests.system.raft.deployment import WWW, RaftDeployment
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
+
+pytestmark = pytest.mark.slow
 
 
 def test_dns_stays_correct_across_leader_changes(

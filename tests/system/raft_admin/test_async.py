@@ -11,6 +11,8 @@ import pytest
 from tests.patience import poll_attempts
 from tests.system.raft.harness import Cluster
 
+pytestmark = pytest.mark.slow
+
 UNKNOWN_TOKEN_HINT = "A token is valid only on the member that issued it"
 
 
@@ -35,7 +37,6 @@ class RaftCli:
         return match[1]
 
 
-@pytest.mark.slow
 def test_async_command_result_can_be_awaited_later(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster()
     cli, (m1, m2, m3) = RaftCli(cluster), cluster.hosts_by_name.values()

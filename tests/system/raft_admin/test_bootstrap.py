@@ -11,6 +11,8 @@ from dnslbctl.client import Failed
 from tests.system import daemons
 from tests.system.raft.harness import Cluster
 
+pytestmark = pytest.mark.slow
+
 MakeCluster = Callable[..., Cluster]
 
 

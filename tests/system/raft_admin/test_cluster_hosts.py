@@ -13,6 +13,8 @@ from tests.system import daemons
 from tests.system.ports import free_port
 from tests.system.waiting import wait_for
 
+pytestmark = pytest.mark.slow
+
 
 @dataclass
 class Host:
@@ -73,7 +75,6 @@ def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Host
             host.process.wait()
 
 
-@pytest.mark.slow
 def test_renewal_works_after_a_move_and_a_replacement(hosts: list[Host]) -> None:
     host_a, host_b, host_c, host_d = hosts
     address_by_member = {name: f"127.0.0.1:{free_port()}" for name in "abc"}

@@ -6,6 +6,8 @@ import pytest
 
 from tests.system.raft_admin.command_history import CommandRecord, Outcome, find_violations
 
+pytestmark = pytest.mark.slow
+
 DRAIN_RECORD = CommandRecord("a", "drain", 2, 3, "acknowledged")
 
 

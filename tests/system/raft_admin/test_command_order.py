@@ -20,6 +20,8 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.system.raft.harness import Cluster
 from tests.system.raft_admin.command_history import CommandRecord, Outcome, find_violations
 
+pytestmark = pytest.mark.slow
+
 MakeCluster = Callable[..., Cluster]
 WWW, SPARE_NAME = "www.example.org", "spare.example.org"
 ADDRESSES = [f"192.0.2.{i}" for i in range(1, 4)]
@@ -140,7 +142,6 @@ def settle_and_read_reasons(cluster: Cluster, barrier_reason: str) -> dict[str, 
 LONG_ROUND_COUNT_PARAM = pytest.param(300, marks=[pytest.mark.long, pytest.mark.timeout(2400)])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("round_count", [len(FAULTS), LONG_ROUND_COUNT_PARAM])
 def test_some_order_of_the_commands_explains_the_final_state(
     make_cluster: MakeCluster, round_count: int

@@ -6,9 +6,13 @@ import json
 import re
 from collections.abc import Callable
 
+import pytest
+
 from dnslb.election.raft.consensus.lease import LEASE_S_MAX
 from tests.system.harness import read_metric
 from tests.system.raft.harness import Cluster
+
+pytestmark = pytest.mark.slow
 
 MakeCluster = Callable[..., Cluster]
 

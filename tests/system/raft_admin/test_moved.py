@@ -11,6 +11,8 @@ import pytest
 from tests.system.ports import free_port
 from tests.system.raft.harness import Cluster
 
+pytestmark = pytest.mark.slow
+
 ALERT_KIND = "raft-address"
 
 
@@ -35,7 +37,6 @@ def try_record_address(cluster: Cluster, name: str) -> bool:
     return f'id: "{name}" address: "{cluster[name].address}"' in configuration
 
 
-@pytest.mark.slow
 def test_members_that_all_moved_find_each_other(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster()
     cluster.bootstrap()

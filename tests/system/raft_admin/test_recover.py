@@ -21,6 +21,8 @@ from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 
+pytestmark = pytest.mark.slow
+
 WWW = f"www.{ZONE}"
 FUTURE_EPOCH = 4_102_444_800
 """An epoch that no wall clock has reached."""
@@ -46,7 +48,6 @@ def events_json(cluster: Cluster, name: str) -> str:
     return cluster.ctl(name, "--json", "events").stdout
 
 
-@pytest.mark.slow
 def test_recovered_member_fences_out_the_surviving_old_cluster(
     start_named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:

@@ -27,6 +27,8 @@ from tests.system.faults.idle_raft_clients import CONNECTION_COUNT, running_idle
 from tests.system.raft.certificates import make_pki, run_pki
 from tests.system.raft.harness import Cluster
 
+pytestmark = pytest.mark.slow
+
 MakeCluster = Callable[..., Cluster]
 DAY_S = 86_400.0
 
@@ -49,7 +51,6 @@ def send_hello(address: str, cert_path: Path, hello: Hello) -> HandshakeRefusal 
     return greeting_from_bytes(frame)
 
 
-@pytest.mark.slow
 def test_tls_cluster_works_and_rejects_invalid_certificates(
     tmp_path: Path, make_cluster: MakeCluster
 ) -> None:

@@ -26,6 +26,8 @@ from tests.system.upgrades.releases import (
     extract_release,
 )
 
+pytestmark = pytest.mark.slow
+
 WWW = "www.example.org"
 USAGE_EXIT_CODE = 2
 CtlRunner = Callable[..., subprocess.CompletedProcess[str]]
@@ -69,7 +71,9 @@ def ips_from_octets(*last_octets: int) -> set[str]:
 @pytest.mark.parametrize(
     "release",
     [
-        pytest.param(name, marks=() if name == PREVIOUS_RELEASE else pytest.mark.long)
+        pytest.param(
+            name, marks=pytest.mark.smoke if name == PREVIOUS_RELEASE else pytest.mark.long
+        )
         for name in COMMIT_BY_RELEASE
     ],
     indirect=True,

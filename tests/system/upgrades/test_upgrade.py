@@ -14,6 +14,8 @@ import pytest
 
 from tests.system.harness import ZONE, DaemonHarness, Endpoint
 
+pytestmark = pytest.mark.slow
+
 STORED_STATES_DIR = Path(__file__).parents[2] / "election" / "stored"
 
 

@@ -79,6 +79,7 @@ def apply_edits(text: str, edits: list[tuple[int, str]]) -> str:
     return "".join(tokens)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("server", ZONE_READERS_BY_SERVER)
 @FUZZ_SETTINGS
 @given(edits=EDITS_STRATEGY)
@@ -99,6 +100,7 @@ def test_damaged_configuration_gives_usable_zones_or_one_error(
     assert SECRET not in output
 
 
+@pytest.mark.slow
 @FUZZ_SETTINGS
 @given(edits=EDITS_STRATEGY)
 def test_damaged_targets_file_is_read_or_rejected_with_a_line(edits: list[tuple[int, str]]) -> None:

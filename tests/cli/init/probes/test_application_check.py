@@ -159,6 +159,7 @@ def auto_check(tmp_path_factory: pytest.TempPathFactory) -> Iterator[AutoCheck]:
             app_server.shutdown()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("layout", "paths"),
     [
@@ -193,6 +194,7 @@ def test_chosen_check_passes_until_the_application_stops(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "layout", ["static", "static-with-error-page", "fixed-response", "fixed-404", "login"]
 )
@@ -210,6 +212,7 @@ def test_without_such_a_check_init_reports_that_only_the_web_server_is_checked(
 STATUS_RANGES_WITH_400 = [200, 299, 400, 400, 401, 401, 429, 429]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("layout", "path", "expected_settings"),
     [
@@ -248,6 +251,7 @@ def test_login_is_reported_with_advice_that_ends_it(auto_check: AutoCheck, path:
     assert "health endpoint" not in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("layout", "given_path", "path", "method"),
     [
@@ -442,6 +446,7 @@ def test_given_path_is_never_followed_by_advice_to_set_it() -> None:
     assert "set the check's path" not in text
 
 
+@pytest.mark.slow
 def test_search_sends_the_proxy_header_if_the_server_expects_it(
     tmp_path: Path, auto_check: AutoCheck, monkeypatch: pytest.MonkeyPatch
 ) -> None:

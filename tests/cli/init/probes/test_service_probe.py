@@ -28,6 +28,8 @@ from tests.sources.prober.checks.services.scripted_servers import (
     make_postgres_handler,
 )
 
+pytestmark = pytest.mark.slow
+
 ZONE_LOCATION = ZoneLocation("example.org", "", (), {"provider": "file"})
 INFREQUENT_CHECK_SETTINGS = {"interval": 10, "timeout": 3}
 

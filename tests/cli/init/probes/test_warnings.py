@@ -161,6 +161,7 @@ def nginx_check_and_proc_dir(
             yield AutoCheck("http", port), directory
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "proxy_location"),
     [(name, "local") for name in NGINX_LAYOUTS]

@@ -271,6 +271,7 @@ async def test_reload_that_adds_a_source_keeps_the_watch_and_the_alert_of_anothe
     assert requested_verbs == old_verbs
 
 
+@pytest.mark.slow
 async def test_missing_permission_is_named_and_the_advised_role_fixes_it(
     kube_namespace: KubeNamespace,
 ) -> None:

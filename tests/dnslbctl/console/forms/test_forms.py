@@ -22,6 +22,8 @@ from tests.dnslbctl.console.sample_data import RAFT_VIEW
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import NOW_WALL
 
+pytestmark = pytest.mark.slow
+
 
 def test_form_keeps_its_state_after_failover_to_another_member(
     tmp_path: Path, daemon: Daemon

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslbctl.console.forms.approvals import build_bulk_approval_form
@@ -74,6 +76,7 @@ def test_held_changes_of_outage_are_found_with_older_daemon() -> None:
     ] == [*CHANGE_IDS]
 
 
+@pytest.mark.slow
 def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None:
     daemon.fake_ops.set_status(STATUS)
     daemon.fake_ops.command_reply = CommandReply(True, ("6 addresses withdrawn from DNS",))
@@ -92,6 +95,7 @@ def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None
     ]
 
 
+@pytest.mark.slow
 def test_enter_on_outage_navigates_to_failed_endpoint(daemon: Daemon) -> None:
     daemon.fake_ops.set_status(STATUS)
 

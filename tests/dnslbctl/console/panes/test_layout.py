@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
+
 from dnslbctl.console.panes.pane_heights import HeightDemand, allocate_heights
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.sample_data import BUSY_STATUS, RAFT_VIEW, make_log_entry
 from tests.dnslbctl.daemon import Daemon
+
+pytestmark = pytest.mark.slow
 
 TERMINAL_SIZE = (160, 48)
 

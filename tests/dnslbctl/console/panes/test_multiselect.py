@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from unittest.mock import patch
 
+import pytest
 from textual.widgets import Button
 
 from dnslb.errors import CommandRefused
@@ -14,6 +15,8 @@ from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.console.sample_data import BUSY_STATUS
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import NOW_WALL, ep, make_alert, make_change, make_lb_view
+
+pytestmark = pytest.mark.slow
 
 WWW_URL, MAIL_URL = "http://192.0.2.11:80", "tcp://203.0.113.11:25"
 

@@ -17,6 +17,8 @@ import pytest
 from tests.dnslbctl.daemon import Daemon
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).resolve().parents[4]
 
 
@@ -109,6 +111,7 @@ def test_signal_exits_with_0_and_restores_terminal(daemon: Daemon, signum: int) 
     assert is_terminal_restored(terminal.output)
 
 
+@pytest.mark.smoke
 def test_q_exits_with_0_and_restores_terminal(daemon: Daemon) -> None:
     terminal = PtyConsole(daemon)
     terminal.wait_for_output(b"ACTION REQUIRED")

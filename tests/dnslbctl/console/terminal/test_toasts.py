@@ -4,10 +4,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.dnslbctl.daemon import Daemon
 
 
+@pytest.mark.slow
 def test_expired_toast_never_gets_a_timer_that_would_freeze_the_console(daemon: Daemon) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         driver.console.notify("saved", timeout=600)

@@ -5,10 +5,14 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 
+import pytest
+
 from tests.dnslbctl.console.driver import ConsoleDriver, run_console_async
 from tests.dnslbctl.console.sample_data import BUSY_STATUS
 from tests.dnslbctl.console.widgets.row_lists import cursor_line, row_list, with_balancer_down
 from tests.dnslbctl.daemon import Daemon
+
+pytestmark = pytest.mark.slow
 
 REORDERED_STATUS = replace(BUSY_STATUS, loadbalancers=with_balancer_down("www.example.org"))
 

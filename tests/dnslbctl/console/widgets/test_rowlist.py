@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from textual.events import MouseScrollDown, MouseScrollUp
 from textual.widgets import Input
 
@@ -12,6 +13,8 @@ from tests.dnslbctl.console.sample_data import BUSY_STATUS, endpoint_views, make
 from tests.dnslbctl.console.widgets.row_lists import cursor_line, row_list, with_balancer_down
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import make_alert, make_lb_view, make_status
+
+pytestmark = pytest.mark.slow
 
 
 def test_the_cursor_follows_its_row(daemon: Daemon) -> None:

@@ -43,6 +43,7 @@ def run_simulation(model_class: type[LeaseModel], seed: int, node_count: int) ->
     return simulation
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model_class", MODEL_CLASSES)
 def test_random_histories_never_have_two_writers(model_class: type[LeaseModel]) -> None:
     lease_count = sum(

@@ -16,6 +16,8 @@ from tests.election.raft.consensus.lease_search import (
     search_for_violation,
 )
 
+pytestmark = pytest.mark.slow
+
 
 def counts_from_the_response(lease_state: LeaseState, message: Message, now: int) -> LeaseState:
     acknowledged_state = lease_state.record_ack(

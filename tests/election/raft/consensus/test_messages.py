@@ -54,6 +54,7 @@ from tests.election.raft.member_harness import make_raft_config, raft_entry
 # ------------------------------------------------------------------------------------- frames
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(min_size=1, max_size=60), max_size=8), st.data())
 def test_frames_are_reassembled_from_arbitrary_chunks(
     frames: list[bytes], data: st.DataObject
@@ -203,6 +204,7 @@ def test_greetings_round_trip_within_their_size_limit() -> None:
         assert greeting_from_bytes(payload) == greeting
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=100))
 def test_arbitrary_bytes_decode_to_a_greeting_or_raise_invalid_value(data: bytes) -> None:
     with contextlib.suppress(InvalidValue):

@@ -18,6 +18,8 @@ from dnslb.election.raft.consensus.lease import WAN_TIMINGS
 from dnslb.election.raft.consensus.log import RaftServer
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
+pytestmark = pytest.mark.slow
+
 Clock = trio.testing.MockClock
 WAITING_ALERT_KIND = "raft-waiting"
 

@@ -129,6 +129,7 @@ async def test_duplicate_id_error_advises_a_new_id_if_the_member_is_running(
         )
 
 
+@pytest.mark.slow
 async def test_node_that_does_not_catch_up_is_removed_again(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -163,6 +164,7 @@ async def test_add_voter_changes_the_address_of_an_existing_member(
 # ------------------------------------------------------------------------------------------- going
 
 
+@pytest.mark.slow
 async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -199,6 +201,7 @@ async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
         )
 
 
+@pytest.mark.slow
 async def test_removing_the_leader_is_completed_by_its_successor(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -349,6 +352,7 @@ async def test_a_member_that_is_alone_records_its_new_address(
         )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failed_name", ["a", "b"])
 async def test_alert_about_a_down_member_lasts_through_quorum_loss_until_it_recovers(
     autojump_clock: Clock, tmp_path: Path, failed_name: str

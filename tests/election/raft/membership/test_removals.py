@@ -13,6 +13,8 @@ from dnslb.election.raft.network.peer_messages import MemberRemovedMessage
 from tests.election.raft.commands import expect_command_refused, log_index_of
 from tests.election.raft.daemons import raft_cluster
 
+pytestmark = pytest.mark.slow
+
 Clock = trio.testing.MockClock
 
 

@@ -27,6 +27,7 @@ def member_addresses(daemon: RaftDaemon) -> dict[str, str]:
     return {member.id: member.address for member in daemon.member.view().members}
 
 
+@pytest.mark.slow
 async def test_node_catching_up_to_become_a_voter_is_shown_as_staging(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -40,6 +41,7 @@ async def test_node_catching_up_to_become_a_voter_is_shown_as_staging(
         assert "c" not in suffrage_by_member(daemon_a)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("address", ["c:1", "c2:1"])
 async def test_failed_promotion_leaves_a_nonvoter_at_its_old_address(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, address: str
@@ -75,6 +77,7 @@ async def test_failed_promotion_reports_its_cause(
         assert suffrage_by_member(daemon_a) == {"a": "voter", "b": "voter"}
 
 
+@pytest.mark.slow
 async def test_unconfirmed_rollback_is_not_reported_as_done(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -129,6 +132,7 @@ async def test_cancelled_handover_keeps_the_lease_and_resumes_the_writers(
         assert isinstance(state, StoredState)
 
 
+@pytest.mark.slow
 async def test_caught_up_but_unresponsive_node_is_not_promoted(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

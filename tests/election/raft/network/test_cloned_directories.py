@@ -17,6 +17,8 @@ from dnslb.election.raft.network.handshake import (
 from dnslb.errors import CommandRefused
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
+pytestmark = pytest.mark.slow
+
 Clock = trio.testing.MockClock
 CLONE_ALERT_KEY = "raft-copy", "b"
 

@@ -46,6 +46,7 @@ async def store_drain(leader: RaftDaemon) -> None:
     await leader.member.store.propose((record,))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("peer_release", ["current", "older"])
 async def test_new_leader_stamps_with_the_revision_at_the_time_of_issue(
     tmp_path: Path, peer_release: str
@@ -70,6 +71,7 @@ async def test_new_leader_stamps_with_the_revision_at_the_time_of_issue(
         )
 
 
+@pytest.mark.slow
 async def test_command_issued_after_an_acknowledgement_is_ordered_by_a_lagging_successor(
     tmp_path: Path,
 ) -> None:
@@ -88,6 +90,7 @@ async def test_command_issued_after_an_acknowledgement_is_ordered_by_a_lagging_s
         assert stamp.revision == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("disconnected_party", ["client", "follower"])
 async def test_leader_drops_a_forwarded_command_whose_client_has_gone(
     tmp_path: Path, disconnected_party: str
@@ -115,6 +118,7 @@ async def test_leader_drops_a_forwarded_command_whose_client_has_gone(
         assert set(daemon_a.performed_commands) == {command for _, command in kept_commands}
 
 
+@pytest.mark.slow
 async def test_stamp_from_a_slow_link_is_within_one_trip_of_the_true_time(tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
@@ -134,6 +138,7 @@ async def test_stamp_from_a_slow_link_is_within_one_trip_of_the_true_time(tmp_pa
         assert -1e-5 <= error_s <= round_trips_s  # The stall of 3 s does not count.
 
 
+@pytest.mark.slow
 async def test_command_waits_out_a_transfer_and_runs_once(tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         await trio.sleep(0.5)
@@ -159,6 +164,7 @@ async def test_refusal_is_not_retried_under_a_stable_leader(tmp_path: Path) -> N
             )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("successor_release", ["current", "older", "none"])
 async def test_unanswered_command_goes_only_to_a_leader_that_recognizes_retries(
     tmp_path: Path, successor_release: str
@@ -201,6 +207,7 @@ async def test_command_validated_before_another_was_stored_is_not_proposed(tmp_p
             await daemon_a.member.store.propose((record._replace(id="2"),))
 
 
+@pytest.mark.slow
 async def test_every_member_names_the_one_whose_clock_is_off(tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, daemon_a):
         clocks = cluster.daemons_by_name["b"].member.status.peer_clocks

@@ -28,6 +28,7 @@ def checked_reply_index(reply: ClusterReply) -> int:
     return int(str(reply.values["index"]))
 
 
+@pytest.mark.slow
 async def test_commands_reach_the_leader_from_any_member(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -66,6 +67,7 @@ async def test_read_requests_reach_the_leader_from_any_member(
             await election_b.read("/v1/changes", {})
 
 
+@pytest.mark.slow
 async def test_alerts_of_the_leader_are_shown_by_all_members(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -96,6 +98,7 @@ async def test_alerts_of_the_leader_are_shown_by_all_members(
         assert ("held", "h1") not in follower.alerts_by_key
 
 
+@pytest.mark.slow
 async def test_follower_distinguishes_a_resolved_alert_from_one_that_ends_with_the_leader(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -119,6 +122,7 @@ async def test_follower_distinguishes_a_resolved_alert_from_one_that_ends_with_t
             )
 
 
+@pytest.mark.slow
 async def test_alerts_from_an_earlier_term_of_the_same_leader_are_not_shown_again(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -136,6 +140,7 @@ async def test_alerts_from_an_earlier_term_of_the_same_leader_are_not_shown_agai
         assert alert_key not in daemon_b.alerts_by_key
 
 
+@pytest.mark.slow
 async def test_alerts_return_if_a_reelected_leader_does_not_send_them_again(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -158,6 +163,7 @@ async def test_alerts_return_if_a_reelected_leader_does_not_send_them_again(
         assert alert_key in daemon_c.alerts_by_key
 
 
+@pytest.mark.slow
 async def test_alerts_of_a_new_leader_about_agents_are_shown_only_if_they_last(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -174,6 +180,7 @@ async def test_alerts_of_a_new_leader_about_agents_are_shown_only_if_they_last(
         assert alert_key in daemon_a.alerts_by_key
 
 
+@pytest.mark.slow
 async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -198,6 +205,7 @@ async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
         )
 
 
+@pytest.mark.slow
 async def test_follower_drops_a_name_from_an_outage_as_soon_as_the_leader_does(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:

@@ -88,6 +88,7 @@ async def test_refused_or_malformed_peer_response_raises_no_alert() -> None:
         )
 
 
+@pytest.mark.slow
 async def test_certificate_alert_of_one_member_is_shown_by_all_members(
     autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:

@@ -218,6 +218,7 @@ def test_malformed_peer_message_is_rejected(data: bytes) -> None:
     ) == SoftwareInfoMessage("0.1.0", "ab")
 
 
+@pytest.mark.slow
 async def test_members_relay_reports_and_alert_on_differing_configs(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -274,6 +275,7 @@ async def test_members_relay_reports_and_alert_on_differing_configs(
         )
 
 
+@pytest.mark.slow
 async def test_config_is_agreed_only_while_all_voters_announce_the_same_digest(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -311,6 +313,7 @@ async def test_config_is_agreed_only_while_all_voters_announce_the_same_digest(
         assert daemon_b.agreed_digests[-1] == ""
 
 
+@pytest.mark.slow
 async def test_leader_with_a_config_error_transfers_to_a_member_with_another_config(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
@@ -362,6 +365,7 @@ async def test_oversized_peer_message_is_dropped_and_logged_once(
         assert notice.startswith("dropped a message of type answered to another member: 2097")
 
 
+@pytest.mark.slow
 async def test_own_report_of_a_disconnected_member_is_marked_as_cut_off(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:

@@ -15,6 +15,7 @@ from tests.election.raft.daemons import raft_cluster
 Clock = trio.testing.MockClock
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trigger", ["shutdown", "command", "removal"])
 @pytest.mark.parametrize(("impaired_id", "healthy_id"), ["bc", "cb"])
 @pytest.mark.parametrize(
@@ -43,6 +44,7 @@ async def test_transfer_avoids_a_member_that_has_just_reported_a_fault(
         assert (await cluster.wait_for_lease_holder(excluded_name="a")).name == healthy_id
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("current_id", "outdated_id"), ["bc", "cb"])
 @pytest.mark.parametrize("is_impaired", [False, True])
 async def test_transfer_prefers_a_working_member_with_the_active_configuration(
@@ -89,6 +91,7 @@ async def test_impaired_member_takes_over_if_no_other_is_connected(
         assert await daemon_a.member.elector.hand_over(None) == ("b", 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pause_s", [0.05, 1.0])
 async def test_many_planned_transfers_raise_no_alert(
     autojump_clock: Clock, tmp_path: Path, pause_s: float

@@ -27,6 +27,7 @@ async def test_backup_on_a_follower_includes_the_latest_acknowledged_command(
         assert await take_backup(daemon_a) == ({"newest"}, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a", "c"], ids=["leader", "follower"])
 async def test_isolated_member_reports_that_it_may_be_stale(
     autojump_clock: MockClock, tmp_path: Path, name: str

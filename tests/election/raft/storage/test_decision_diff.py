@@ -151,6 +151,7 @@ def test_delta_size_depends_on_the_change_not_on_the_stored_state() -> None:
     )
 
 
+@pytest.mark.slow
 def test_largest_decision_is_split_into_steps_below_the_command_size_limit() -> None:
     machine, decisions = ReplicatedStateMachine(), mass_withdrawal(20_000)
     step_sizes = record_in_steps(machine, decisions, 50.0)

@@ -14,6 +14,8 @@ from dnslb.election.raft.storage.state_machine import DELTA_VERSION
 from tests.election.large_decision import mass_withdrawal
 from tests.election.raft.daemons import raft_cluster
 
+pytestmark = pytest.mark.slow
+
 Clock = trio.testing.MockClock
 
 

@@ -78,6 +78,7 @@ async def test_restart_finds_all_that_was_acknowledged(
         assert is_replaced_db_kept == (loss_case not in ("removed", "moved"))
 
 
+@pytest.mark.slow
 async def test_cluster_restarts_after_all_directories_were_removed(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
@@ -113,6 +114,7 @@ async def test_leader_refuses_commands_until_it_can_recreate_its_state_directory
         assert ("state-directory", str(daemon_a.directory)) not in daemon_a.alerts_by_key
 
 
+@pytest.mark.slow
 async def test_leader_hands_over_if_another_process_has_its_directory(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:

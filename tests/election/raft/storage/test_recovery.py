@@ -65,6 +65,7 @@ def survivor_log(store: RaftStorage, *, is_compacted: bool = False) -> RaftLog:
 # ----------------------------------------------------------------------- with the others alive
 
 
+@pytest.mark.slow
 async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:

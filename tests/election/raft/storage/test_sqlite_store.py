@@ -230,6 +230,7 @@ def kill_and_verify(directory: Path, line_count: int) -> None:
     assert_durable_entries_intact(read_store(directory), index, term)
 
 
+@pytest.mark.slow
 def test_kill_9_loses_nothing_that_was_durable(tmp_path: Path) -> None:
     for line_count in (1, 13, 39, 64):
         kill_and_verify(tmp_path, line_count)
@@ -242,6 +243,7 @@ def test_repeated_kill_9_loses_nothing_that_was_durable(tmp_path: Path) -> None:
         kill_and_verify(tmp_path, rng.randrange(1, 150))
 
 
+@pytest.mark.slow
 def test_write_to_a_full_disk_fails_and_is_not_applied(tmp_path: Path) -> None:
     with start_writer(tmp_path, "150000") as process:
         output, _ = process.communicate()

@@ -212,6 +212,7 @@ def test_incomplete_split_command_has_no_effect() -> None:
     assert machine.state.checkpoint.precedent == activation.precedent
 
 
+@pytest.mark.slow
 async def test_auto_detected_checks_are_stored_only_once_all_members_support_them(
     autojump_clock: trio.testing.MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

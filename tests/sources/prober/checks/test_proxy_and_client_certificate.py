@@ -92,6 +92,7 @@ def as_received_by_agent(monitor):
     return json.loads(body)[0], parse_monitors(body, is_rich=True).monitors.monitors[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("proxy_version", "address"), [("v1", "127.0.0.1"), ("v2", "")])
 @pytest.mark.parametrize(
     ("protocol", "path"), [("http", "/page"), ("https", "/page"), ("http", "/moved")]
@@ -153,6 +154,7 @@ async def test_renewed_client_certificate_is_used_without_a_restart(nginx_site, 
             pass  # The files are reloaded in the background.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cert_problem", ["expired", "other CA"])
 async def test_rejected_client_certificate_gives_no_vote(nginx_site, tmp_path, cert_problem):
     if cert_problem == "expired":
@@ -195,6 +197,7 @@ async def test_rejected_client_certificate_gives_no_vote(nginx_site, tmp_path, c
             assert "rejects the check's client certificate" in result.message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["https", "tls"])
 async def test_hang_up_fails_only_if_the_client_certificate_is_known_to_be_good(
     nginx_site, tmp_path, protocol, monkeypatch
@@ -260,6 +263,7 @@ async def test_alert_is_read_although_the_server_has_reset_the_connection(nginx_
     assert "the server rejects the check's client certificate" in result.message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("days_to_expiry", "warning_count"), [(3, 1), (30, 0), (30 * 365, 0)])
 async def test_dnslb_check_warns_before_the_client_certificate_expires(
     nginx_site, tmp_path, days_to_expiry, warning_count
@@ -273,6 +277,7 @@ async def test_dnslb_check_warns_before_the_client_certificate_expires(
     assert [text in notice.sentence for notice in notices] == [True] * warning_count
 
 
+@pytest.mark.slow
 async def test_agent_gets_no_paths_and_presents_its_own_certificate(nginx_site, tmp_path):
     monitor = nginx_site.monitor(
         "https", "mutual", "/", body="CN=agent", certificate=("/secret/a.crt", "/secret/a.key")

@@ -106,6 +106,7 @@ async def test_advice_suggests_https_and_host_header_from_certificate(
     assert diagnosis.endswith(f'; the check passes with {url_hint}host-header = "www.example.org"')
 
 
+@pytest.mark.slow
 async def test_advice_suggests_plain_http_unless_headers_are_configured() -> None:
     """Plain HTTP is not tried if there are headers, because they would be sent unencrypted."""
     options = HttpOptions(headers=(("Authorization", SourcedValue("env:TOKEN", "1234")),))
@@ -126,6 +127,7 @@ async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
     assert diagnosis.endswith(f"; to check only the port, use tcp://127.0.0.1:{port}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "excerpt"),
     [
@@ -154,6 +156,7 @@ async def test_failure_message_omits_a_path_that_the_url_shows() -> None:
     assert diagnosis == 'HTTP 500, body "no database"'
 
 
+@pytest.mark.slow
 async def test_advice_for_401_suggests_credentials_or_expected_status() -> None:
     handler = make_handler(lambda *_: http_response("401 Unauthorized"))
     async with endpoints.run_endpoint(handler) as port:
@@ -217,6 +220,7 @@ def test_excerpt_has_only_the_visible_text(page: bytes, excerpt: str) -> None:
     assert excerpt_of(page) == excerpt
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unclosed_markup", [b"<!--", b"<script ", b"<style>", b"<head>", b"<"])
 def test_excerpt_of_unclosed_markup_takes_linear_time(unclosed_markup: bytes) -> None:
     """With quadratic work, a page of this size would run into the test's timeout."""

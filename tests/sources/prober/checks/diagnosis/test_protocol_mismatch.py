@@ -41,6 +41,7 @@ async def test_clear_text_http2_is_recognized(
         assert await diagnose_mismatch(Monitor("http", HOST, port, timeout_s=30)) == expected_reason
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("alpn_protocols", "cause"), [(["h2"], "http2"), (["h2", "http/1.1"], None), ([], None)]
 )

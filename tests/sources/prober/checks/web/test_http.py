@@ -227,6 +227,7 @@ async def test_closed_port_fails_with_connection_refused() -> None:
     assert health_and_message(result) == (False, "connection refused")
 
 
+@pytest.mark.slow
 @given(
     answer=st.binary(max_size=200)
     | st.lists(

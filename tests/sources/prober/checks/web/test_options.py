@@ -116,6 +116,7 @@ async def test_web_server_default_page_fails_check(title: str) -> None:
     assert result.message == ("success" if title == "Our shop" else str(NO_SITE))
 
 
+@pytest.mark.slow
 async def test_private_ca_and_custom_server_name_are_used_for_verification() -> None:
     authority = trustme.CA()
     ssl_context = endpoints.make_server_tls_context(authority.issue_cert("inside.example.org"))

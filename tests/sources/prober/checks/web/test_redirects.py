@@ -88,6 +88,7 @@ async def run_check(
     return result
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("redirect_status", [301, 302, 303, 307, 308])
 async def test_redirect_target_determines_result(redirect_status: int) -> None:
     async with open_site(
@@ -138,6 +139,7 @@ async def test_redirect_with_expected_status_is_not_followed() -> None:
         assert (await run_check(site, expect=(503, 503))).healthy
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("location", "expected_path"),
     [
@@ -213,6 +215,7 @@ async def test_unparsable_location_fails_check(location: str) -> None:
     assert health_and_message(result) == (False, "HTTP 301: invalid Location header")
 
 
+@pytest.mark.slow
 async def test_redirect_limit_matches_go_http_client() -> None:
     """net/http stops when the tenth response is another redirect."""
     responses_by_path: dict[str, int | str] = {f"/{i}": f"/{i + 1}" for i in range(12)}
