@@ -26,6 +26,7 @@ from dnslb.election.state_codec import (
     to_bytes,
 )
 from dnslb.errors import StoreError
+from dnslb.model.state.facts import Facts
 from dnslb.model.state.stored_state import Flaps
 
 JSON_KEY, ADDITIONS_KEY, CLAIM_KEY = "state.json", "additions.json", "claim"
@@ -113,6 +114,12 @@ def encode_configmap(claimed_state: ClaimedState, location: str) -> Payload:
         # The state is still too large, so drop the flap history. The only cost is that flapping
         # endpoints are republished sooner after a leader change.
         data = {XZ_KEY: _compress(_with_rounded_ages(claimed_state.saved_state, with_flaps=False))}
+    has_facts = bool(claimed_state.saved_state.state.facts.tables_in_use)
+    if has_facts and _size_bytes(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
+        # The next leader rebuilds the facts, as after an older release. They must not block writes.
+        saved_state = _with_rounded_ages(claimed_state.saved_state, with_flaps=False)
+        state = replace(saved_state.state, facts=Facts())
+        data = {XZ_KEY: _compress(replace(saved_state, state=state))}
     if claim is not None:
         data[CLAIM_KEY] = f"{claim.lease_uid} {claim.term} {claim.nonce}"
     if (size := _size_bytes(data)) > STATE_BYTES_MAX:

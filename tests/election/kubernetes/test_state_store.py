@@ -32,6 +32,7 @@ from dnslb.errors import (
     StoreUncertain,
 )
 from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.facts import Facts
 from dnslb.model.state.stored_state import (
     Flaps,
     GuardState,
@@ -43,6 +44,7 @@ from tests.conformance.state_store import (
     APPROVAL,
     DECISIONS,
     DRAIN,
+    FACTS,
     PAUSE,
     PublishedStates,
     running_store,
@@ -469,6 +471,17 @@ def test_state_of_20000_flapping_endpoints_fits_in_the_configmap() -> None:
         abs(decoded_checkpoint.guard.lost[member] - age_s) <= 0.5
         for member, age_s in withdrawal_ages.items()
     )
+
+
+def test_facts_that_do_not_fit_are_left_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("dnslb.election.kubernetes.configmap_codec.STATE_BYTES_MAX", 4096)
+    rng = random.Random(2)
+    (row,) = FACTS.updated.active_names.values()
+    facts = Facts(active_names={rng.randbytes(20).hex(): row for _ in range(300)})
+    saved_state = SavedState(replace(state_after(DRAIN), facts=facts))
+    data = encode_configmap(ClaimedState(saved_state, None), "It")
+    configmap = KubernetesObject(ObjectKind.CONFIG_MAP, NAME, "u", "1", data)
+    assert decode_configmap(configmap, "It", NAMESPACE).saved_state.state == state_after(DRAIN)
 
 
 async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(

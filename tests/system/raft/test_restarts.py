@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.model.state.failover_size import failover_bytes_max
 from dnslbctl.client import Failed, Refused
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.faults.small_disk import MakeDisk, SmallDisk
@@ -133,6 +134,24 @@ def test_full_disk_affects_only_one_member(
     cluster.bootstrap()
     cluster.wait(lambda: all_endpoints_up(cluster))
     check_full_disk_recovery(cluster, disk)
+
+
+@pytest.mark.slow
+def test_leader_fails_over_on_a_full_disk(
+    tmp_path: Path, start_named: StartNamed, make_cluster: MakeCluster, make_small_disk: MakeDisk
+) -> None:
+    dns_setup = BindSetup(tmp_path, start_named)
+    cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=2, size=1)
+    disk = make_small_disk(cluster.directory / "m1", "16m")
+    cluster["m1"].place = disk
+    cluster.bootstrap()
+    cluster.wait(lambda: len(dns_setup.values(WWW)) == 2)
+    database_path = disk.external_path / "raft.sqlite"
+    cluster.wait(lambda: database_path.stat().st_size > 3 * failover_bytes_max([]))
+    disk.fill()
+    cluster.endpoints[0].down()
+    cluster.wait(lambda: len(dns_setup.values(WWW)) == 1)
+    assert "severity=critical" not in cluster["m1"].log
 
 
 def all_endpoints_up(cluster: Cluster) -> bool:
