@@ -20,6 +20,7 @@ from dnslb.model.dns.records import (
     WriteReceipt,
     ZoneReading,
 )
+from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.election.cluster import ClusterCommand, ClusterReply, ClusterView
 from dnslb.model.election.lease import FencingToken, Lease, Takeover
 from dnslb.model.operator_commands import Command, CommandReply
@@ -360,6 +361,9 @@ class Verifier(Protocol):
 
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, ExpectedRRset]) -> None:
         """Set the records that the zone's name servers should return; if empty, stop querying."""
+
+    async def query_now(self, zone: str, key: RRsetKey) -> ServedAnswers:
+        """Query all name servers of the zone for an RRset, and add what they returned earlier."""
 
     async def run(self, on_report: OnReport, published: PublishedRecords, alerts: Alerts) -> None:
         """Query the name servers until cancelled, and pass each new result to ``on_report`` once.

@@ -231,6 +231,10 @@ class NameServer(NamedTuple):
         return f"{self.name} ({location})" if self.name else location
 
 
+AnswerListener = Callable[[NameServer, Question, Answer], None]
+"""Receives the result of each ordinary `DnsQueryClient.query`."""
+
+
 class DnsQueryClient:
     """The DNS client shared by all verification tasks. It limits open sockets, in total and per
     server.
@@ -247,7 +251,9 @@ class DnsQueryClient:
         self,
         key: Callable[[], TsigSigner | None] = lambda: None,
         required_addresses: Collection[SocketAddress] = (),
+        on_answer: AnswerListener = lambda server, question, answer: None,
     ) -> None:
+        self._on_answer = on_answer
         self._required_addresses = required_addresses
         # The addresses that have responded, the most recent last.
         self._responders: dict[SocketAddress, None] = {}
@@ -268,7 +274,10 @@ class DnsQueryClient:
         Any failure is returned as `QueryFailure`.
         """
         reply = await self.exchange(server, question, limit_s, signed=signed)
-        return reply if isinstance(reply, QueryFailure) else to_answer(question, reply)
+        answer = reply if isinstance(reply, QueryFailure) else to_answer(question, reply)
+        if signed:
+            self._on_answer(server, question, answer)
+        return answer
 
     async def exchange(
         self, server: NameServer, question: Question, limit_s: float, *, signed: bool = True

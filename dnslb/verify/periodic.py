@@ -14,11 +14,14 @@ import trio
 
 from dnslb.errors import NameServersUnknown
 from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey
+from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.state.decision_settings import WITHDRAWN_CHECK_INTERVAL_S
 from dnslb.net.clock import ChangeThrottle, Clock, next_tick
+from dnslb.net.concurrency import gather
 from dnslb.ports import Alerts, OnReport, PublishedRecords
+from dnslb.verify.answer_history import AnswerHistory
 from dnslb.verify.delegation import DelegationChecker
-from dnslb.verify.dns_query import DnsQueryClient, NameServer, QueryFailure, Question
+from dnslb.verify.dns_query import DnsQueryClient, NameServer, QueryFailure, Question, Records
 from dnslb.verify.https_hints import HttpsHintChecker
 from dnslb.verify.propagation import PropagationWatcher
 from dnslb.verify.servers import QUERY_S_MAX
@@ -180,22 +183,46 @@ class DnsVerifier:
 
     `PropagationWatcher` verifies recent writes, `PeriodicChecker` rechecks the published records,
     `DelegationChecker` checks delegation and DNSSEC, and `HttpsHintChecker` checks the address
-    hints in HTTPS records.
+    hints in HTTPS records. ``history`` must receive the answers that ``client`` gets.
     """
 
     def __init__(
         self,
         watcher: PropagationWatcher,
         client: DnsQueryClient,
+        history: AnswerHistory,
         clock: Clock,
         *,
         is_quick: bool = False,
     ) -> None:
+        self._history = history
         self._is_quick = is_quick
         self._watcher = watcher
         self._client = client
         self._clock = clock
         self.expect_nowait = watcher.expect_nowait
+
+    async def query_now(self, zone: str, key: RRsetKey) -> ServedAnswers:
+        question = Question(*key)
+        try:
+            servers = (await self._watcher.find_servers(zone)).servers
+        except NameServersUnknown as error:
+            return ServedAnswers(errors_by_server={f"the name servers of {zone}": str(error)})
+        answers = await gather(servers, lambda s: self._client.query(s, question, QUERY_S_MAX))
+        records: dict[NameServer, Records] = {}
+        errors: dict[NameServer, str] = {}
+        for server, answer in zip(servers, answers, strict=True):
+            if isinstance(answer, Records):
+                records[server] = answer
+            elif not answer.is_unreachable and self._watcher.must_serve_zone(zone, server):
+                errors[server] = str(answer)
+        self._history.retain_servers(question, {*records, *errors})
+        return ServedAnswers(
+            {str(server): answer.values for server, answer in records.items()},
+            {str(server): error for server, error in errors.items()},
+            max((answer.ttl for answer in records.values() if answer.values), default=None),
+            self._history.former_answers(question),
+        )
 
     async def run(self, on_report: OnReport, published: PublishedRecords, alerts: Alerts) -> None:
         async def find_servers(zone: str) -> tuple[NameServer, ...]:

@@ -7,8 +7,9 @@ its address and resolver caches have expired. No I/O.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import takewhile
+from typing import NamedTuple
 
 from dnslb.advice.proxied_names import PROXY_SETTLE_S
 from dnslb.api.text import join_limited
@@ -23,10 +24,32 @@ from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.balancers.site_names import site_in
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.dns.records import RRsetKey
+from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.operator_commands import Command, Cordon, Override
 from dnslb.model.views.status import ChangeView, LoadBalancerView, Status
 
 _LONGER_DRAIN_ADVICE = "drain it again with a longer --for"
+UNKNOWN_TTL_S = 86400
+"""The TTL that is assumed if a provider reports 0, which may stand for the zone's default."""
+_EXPIRY_AHEAD_S_MAX = 2 * 86400.0
+"""An upper bound for how far a stored cache expiry lies ahead when it is recorded."""
+
+
+class CacheEvidence(NamedTuple):
+    """What this process knows about resolver caches, beyond the status."""
+
+    answers: Mapping[RRsetKey, ServedAnswers] = {}
+    correct_time: Callable[[float, float], float] = lambda wall, ahead_s_max: wall
+    """See `WallClockSteps.corrected`."""
+
+    def event_wall(self, wall: float) -> float:
+        return self.correct_time(wall, 0.0)
+
+    def expiry_wall(self, wall: float) -> float:
+        return self.correct_time(wall, _EXPIRY_AHEAD_S_MAX)
+
+
+NO_EVIDENCE = CacheEvidence()
 
 
 def blocking_reason(status: Status, command: Command, reply: RespondToCommand) -> str | None:
@@ -57,6 +80,11 @@ def _record_block_reason(status: Status, command: Command, record: Record) -> st
         cause = "was cleared by another command, or never covered that name"
         return f"{drain_text} {cause}; see dnslbctl overrides"
     if lb is None:
+        if is_published and record.zone not in status.zones:
+            return (
+                f"{label} is still in DNS for {name}, whose zone dnslb no longer manages; delete "
+                f"its records at the provider, then run dnslbctl release {name}"
+            )
         if is_published and name not in status.operator.deletions:
             return f"{label} is still in DNS for {explanations.describe_released_name(name)}"
         msg = deletion_blocker(status, name) if is_published else None
@@ -89,6 +117,16 @@ def _awaited_records(status: Status, command: Command, reply: RespondToCommand) 
     return (record for record in records if record.endpoints or command.kind == "drain")
 
 
+def observable_records(status: Status, command: Command, reply: RespondToCommand) -> list[Record]:
+    """Return the records to wait for whose state a query of the name servers can show."""
+    return [
+        record
+        for record in _awaited_records(status, command, reply)
+        if (zone := status.zones.get(record.zone)) is not None
+        if zone.unverified is None and record.name not in zone.proxied_lbs
+    ]
+
+
 def is_override_active(status: Status, reply: RespondToCommand) -> bool:
     """Return whether every configured address that the command named still has an override."""
     return all(_override_on(status, r) for r in affected_records(status, reply) if r.endpoints)
@@ -119,7 +157,11 @@ def _hold_reason(status: Status, lb_view: LoadBalancerView, address: str) -> str
 
 
 def effective_at_wall(
-    status: Status, command: Command, reply: RespondToCommand, since_wall: float
+    status: Status,
+    command: Command,
+    reply: RespondToCommand,
+    since_wall: float,
+    evidence: CacheEvidence = NO_EVIDENCE,
 ) -> float | None:
     """Return the time from which all clients see the command's effect, or None if it is not known
     yet.
@@ -127,8 +169,9 @@ def effective_at_wall(
     That time lies in the future if resolvers may still have the old records cached. ``since_wall``
     is the time from which the history of DNS changes is known.
     """
-    times_wall, is_drain = [since_wall], command.kind == "drain"
-    done = [c for c in status.changes if c.state in ("applied", "published")]
+    times_wall = [min(since_wall, status.at.wall)]
+    is_drain = command.kind == "drain"
+    done = _finished_changes(status)
     if len(done) >= FINISHED_CHANGES_MAX:
         since_wall = max(since_wall, done[-1].ended_wall)
     if is_drain and not reply.addresses:
@@ -143,13 +186,20 @@ def effective_at_wall(
         served_wall = _served_since_wall(status, record, record_changes, since_wall)
         if served_wall is None:
             return None
+        served_wall = evidence.event_wall(served_wall)
         times_wall.append(served_wall)
         if (zone := status.zones.get(record.zone)) is not None and record.name in zone.proxied_lbs:
             times_wall.append(served_wall + (0 if is_wanted else PROXY_SETTLE_S))
         elif not is_wanted:
-            times_wall += _cache_expiries(record, record_changes, served_wall)
-            times_wall += _unlogged_cache_expiries(status, record, served_wall)
-    return max([*times_wall, *_released_expiries(status, reply, done)] if is_drain else times_wall)
+            times_wall += _cache_expiries(record, record_changes, served_wall, evidence)
+            times_wall += _unlogged_cache_expiries(status, record, served_wall, evidence)
+    if is_drain:
+        times_wall += map(evidence.expiry_wall, _released_expiries(status, reply, done))
+    return max(times_wall)
+
+
+def _finished_changes(status: Status) -> list[ChangeView]:
+    return [change for change in status.changes if change.state in ("applied", "published")]
 
 
 def _released_expiries(
@@ -163,14 +213,17 @@ def _released_expiries(
                 yield until_wall
 
 
-def _unlogged_cache_expiries(status: Status, record: Record, served_wall: float) -> Iterator[float]:
+def _unlogged_cache_expiries(
+    status: Status, record: Record, served_wall: float, evidence: CacheEvidence
+) -> Iterator[float]:
     """Yield the cache expiries that the history of DNS changes does not show."""
     if (zone := status.zones.get(record.zone)) is not None:
-        yield zone.vanished_until.get((record.name, record.address), 0.0)
+        yield evidence.expiry_wall(zone.vanished_until.get((record.name, record.address), 0.0))
     # A deleted RRset stores no TTL, so those of the name's other RRsets count too.
     for rtype in MANAGED_RTYPES:
         if (old_ttl := status.old_ttls.get(RRsetKey(record.name, rtype))) is not None:
-            yield from (old_ttl.until_wall, served_wall + old_ttl.served_ttl)
+            yield evidence.expiry_wall(old_ttl.until_wall)
+            yield served_wall + old_ttl.served_ttl
 
 
 def _served_since_wall(
@@ -198,15 +251,57 @@ def _served_since_wall(
 
 
 def _cache_expiries(
-    record: Record, changes: list[ChangeView], withdrawn_wall: float
+    record: Record, changes: list[ChangeView], withdrawn_wall: float, evidence: CacheEvidence
 ) -> Iterator[float]:
     """Yield the times at which cached responses that contain the address expire.
 
     Some of those responses may date from before the TTL was lowered.
     """
-    address_changes = [change for change in changes if record.address in change.before]
-    yield withdrawn_wall + (address_changes[0].ttl_before if address_changes else record.ttl)
-    yield from (change.ended_wall + change.ttl_before for change in address_changes)
+    answers = evidence.answers.get(record.key, ServedAnswers())
+
+    def cached_s(reported_ttl: int) -> int:
+        ttl = _served_ttl(reported_ttl, record, answers)
+        return UNKNOWN_TTL_S if ttl is None else ttl
+
+    yield withdrawn_wall + cached_s(_last_reported_ttl(record, changes))
+    for change in changes:
+        if record.address in change.before:
+            yield evidence.event_wall(change.ended_wall) + cached_s(change.ttl_before)
+
+
+def _last_reported_ttl(record: Record, changes: list[ChangeView]) -> int:
+    """Return the provider's TTL of the last RRset that had the address, as far as it is known."""
+    writes = (c for c in changes if c.key == record.key and record.address in c.before)
+    return next((write.ttl_before for write in writes), record.ttl)
+
+
+def _served_ttl(reported_ttl: int, record: Record, answers: ServedAnswers) -> int | None:
+    """Return the TTL that clients got when the provider reported this one; None if unknown."""
+    if reported_ttl == record.ttl and answers.ttl is not None:
+        return max(reported_ttl, answers.ttl)
+    if reported_ttl:
+        return reported_ttl
+    former_answer = answers.former_by_address.get(record.address)
+    return None if former_answer is None else former_answer.ttl
+
+
+def unknown_ttl_notes(
+    status: Status,
+    command: Command,
+    reply: RespondToCommand,
+    answers_by_key: Mapping[RRsetKey, ServedAnswers],
+) -> list[str]:
+    """Return a sentence for each record whose TTL had to be assumed."""
+    changes = _finished_changes(status)
+    notes = []
+    for record in _awaited_records(status, command, reply):
+        answers = answers_by_key.get(record.key, ServedAnswers())
+        if _served_ttl(_last_reported_ttl(record, changes), record, answers) is None:
+            notes.append(
+                f"The provider reported no TTL for {record.name}, so dnslb assumes "
+                f"{format_duration(UNKNOWN_TTL_S)}; wait out the zone's default TTL yourself"
+            )
+    return notes
 
 
 def describe_cache_outlasting_wait(

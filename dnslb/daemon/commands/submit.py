@@ -6,7 +6,6 @@ the reply states that the result is unknown.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from itertools import count
@@ -23,14 +22,20 @@ from dnslb.daemon.commands.outcome import (
     is_sync_clean,
     published_addresses,
 )
+from dnslb.daemon.commands.propagation_waiter import (
+    PropagationWaiter,
+    QueryNameServers,
+    WaitSources,
+)
+from dnslb.daemon.commands.wall_clock_steps import WallClockSteps
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
-from dnslb.errors import CommandInDoubt, CommandRefused, InstanceStopping, WaitInterrupted
+from dnslb.errors import CommandInDoubt, CommandRefused, InstanceStopping
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.balancers.loadbalancer import Endpoint
+from dnslb.model.cname import is_cname_target
 from dnslb.model.command_stamp import Stamp, earliest_stamp
-from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.views.status import Status
 from dnslb.net.clock import Clock
@@ -40,6 +45,10 @@ from dnslb.ports import Operations
 PENDING_COMMANDS_MAX = 100
 """The maximum number of commands awaiting the controller's reply at one time."""
 CHECK_S_MAX = 5.0
+FIRST_RESULTS_S_MAX = 30.0
+"""The longest time for which a drain without ``--yes`` waits for the first check results."""
+_FIRST_RESULTS_SHARE = 0.8
+"""The share of a drain's timeout that it may spend on that wait."""
 REPORT_DELAY_S_MAX = 0.5
 """The time allowed for a health check result to appear in the status."""
 
@@ -54,6 +63,7 @@ class DaemonOperations:
         clock: Clock,
         post_event: Callable[[Event], None],
         check_endpoints: Callable[[str], Awaitable[None]],
+        query_name_servers: QueryNameServers,
     ) -> None:
         """Create the command runner.
 
@@ -65,6 +75,8 @@ class DaemonOperations:
         self._clock = clock
         self._post_event = post_event
         self._check_endpoints = check_endpoints
+        clock_steps = WallClockSteps(clock.now())
+        self._wait_sources = WaitSources(status, clock, clock_steps, query_name_servers)
         self._ticket_counter = count(1)
         self._waiters_by_ticket: dict[int, tuple[trio.Event, list[RespondToCommand]]] = {}
         self._lease_acquired_wall = clock.now().wall
@@ -76,6 +88,10 @@ class DaemonOperations:
 
     def record_lease_acquired(self) -> None:
         self._lease_acquired_wall = self._clock.now().wall
+
+    def observe_status(self, status: Status) -> None:
+        """Note the time of a new status, to notice steps of the wall clock."""
+        self._wait_sources.clock_steps.observe(status.at)
 
     def stop(self) -> None:
         """Reject further commands."""
@@ -106,6 +122,7 @@ class DaemonOperations:
         if command.for_s is not None:
             command = replace(command, expires_wall=received_at.wall + command.for_s)
         reply: RespondToCommand | None = None
+        waiter: PropagationWaiter | None = None
         limit = f"{round(timeout_s, 1):g} s"
         timeout_notes: tuple[str, ...] = (f"the change is not fully visible in DNS after {limit}",)
         with trio.move_on_after(timeout_s) as timeout_scope:
@@ -114,10 +131,7 @@ class DaemonOperations:
                 # during maintenance, so earlier results are out of date.
                 await self._check_endpoints(self._resolve_selector(command.subjects[0]))
             if command.kind == "drain":
-                # Whether a drain is allowed depends on endpoint health, which is unknown just after
-                # startup.
-                with trio.move_on_after(CHECK_S_MAX):
-                    await self.status.wait_value(lambda status: status.gate is None)
+                await self._wait_for_first_results(command, timeout_s)
             # A command that a member of an older release forwarded has no stamp yet.
             stamp = earliest_stamp(command.stamp, self._make_stamp(received_at.boot))
             reply = await self._submit(replace(command, stamp=stamp))
@@ -125,8 +139,11 @@ class DaemonOperations:
                 raise (CommandInDoubt if reply.uncertain else CommandRefused)(reply.sentence)
             ok_reply = reply
             if command.wait:
+                waiter = PropagationWaiter(
+                    self._wait_sources, command, reply, self._lease_acquired_wall
+                )
                 return await self._wait_for_propagation(
-                    command, reply, old_ips_by_lb, received_at, timeout_scope.deadline
+                    waiter, command, old_ips_by_lb, timeout_scope.deadline
                 )
             if command.kind == "clear":
                 await self._wait_for_recheck(reply)
@@ -144,8 +161,8 @@ class DaemonOperations:
         if command.wait:
             reply = with_wait_names(status, command, reply)
         detail_lines = describe_result(old_ips_by_lb, status, command, reply, received_at.wall)
-        if command.wait:
-            lag_notes = waiting.describe_lagging_servers(status, reply)
+        if waiter is not None:
+            lag_notes = waiter.obstacles or waiting.describe_lagging_servers(status, reply)
             return CommandReply(False, (*timeout_notes, *detail_lines, *lag_notes), waited=True)
         is_clean = None
         if command.kind == "sync":
@@ -162,51 +179,27 @@ class DaemonOperations:
                 return override.target
         return selector
 
+    async def _wait_for_first_results(self, command: Command, timeout_s: float) -> None:
+        """Wait for the first check results that decide whether a drain is safe.
+
+        The wait leaves time for the command itself, which then treats missing results as unknown.
+        """
+        limit_s = CHECK_S_MAX if command.insist else FIRST_RESULTS_S_MAX
+        selector = normalize_selector(command.subjects[0])
+        with trio.move_on_after(min(limit_s, _FIRST_RESULTS_SHARE * timeout_s)):
+            await self.status.wait_value(lambda status: _has_first_results(status, selector))
+
     async def _wait_for_propagation(
         self,
+        waiter: PropagationWaiter,
         command: Command,
-        reply: RespondToCommand,
         old_ips_by_lb: AddressesByLb,
-        arrival: Now,
         deadline: float,
     ) -> CommandReply:
-        """Wait until clients see the command's effect in DNS, or until that is impossible by
-        ``deadline``.
-
-        Raises `WaitInterrupted` if this instance loses the lease, so that the new leader can
-        continue.
-        """
-        done_wall: float | None = None
-        blocker: str | None = None
-        # After a retry, the drain in effect began before this request.
-        command = replace(command, expires_wall=waiting.expiry(self.status.value, command, reply))
-        while blocker is None:
-            status, revision = self.status.value, self.status.revision
-            if status.lease is None:
-                raise WaitInterrupted(
-                    "the override was saved, but this instance is no longer the leader; "
-                    "repeat the command to keep waiting for DNS"
-                )
-            reply = with_wait_names(status, command, reply)
-            effective_wall = waiting.effective_at_wall(
-                status, command, reply, self._lease_acquired_wall
-            )
-            done_wall = effective_wall and min(effective_wall, done_wall or effective_wall)
-            # Convert to monotonic time, because the wall clock may be stepped while we wait.
-            done_mono = math.inf if done_wall is None else arrival.mono + done_wall - arrival.wall
-            if done_mono <= self._clock.now().mono:
-                break
-            blocker = waiting.blocking_reason(status, command, reply)
-            if blocker is None and done_wall is not None:
-                expires_first = done_wall > (command.expires_wall or math.inf)
-                if expires_first or done_mono > deadline:
-                    wait_s = max(done_mono - self._clock.now().mono, 0.0)
-                    blocker = waiting.describe_cache_outlasting_wait(
-                        status, reply, wait_s, expires_first=expires_first
-                    )
-            if blocker is None:
-                with trio.move_on_at(done_mono):
-                    await self.status.wait_changed(revision)
+        """Wait until clients see the command's effect, and describe the result."""
+        blocker = await waiter.wait(deadline)
+        status = self.status.value
+        reply = waiter.reply
         if blocker is not None:
             is_in_effect = command.kind == "clear" or waiting.is_override_active(status, reply)
             sentences = (reply.sentence, blocker) if is_in_effect else (blocker,)
@@ -243,6 +236,18 @@ class DaemonOperations:
         finally:
             del self._waiters_by_ticket[ticket]
         return replies[0]
+
+
+def _has_first_results(status: Status, selector: str) -> bool:
+    """Return whether no name that ``selector`` may select still awaits its first check results."""
+    new_views = (view for view in status.loadbalancers.values() if view.awaits_new_addresses)
+    # The status does not show which endpoints a host name selects.
+    is_selected = any(
+        is_cname_target(selector) or endpoint_view.endpoint.matches_selector(selector)
+        for view in new_views
+        for endpoint_view in view.endpoints
+    )
+    return status.gate is None and not is_selected
 
 
 class LeaderRoutedOperations:

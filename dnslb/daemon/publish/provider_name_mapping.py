@@ -29,6 +29,7 @@ from dnslb.model.dns.records import (
     WriteReceipt,
     ZoneReading,
 )
+from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.model.names import plain_name, provider_of, qualify_if_known, qualify_name
 from dnslb.ports import Alerts, Fence, OnReport, PreparedWrite, PublishedRecords, Verifier
@@ -295,6 +296,9 @@ class NameMappingVerifier:
             plain_key = _key(key, plain_name)
             by_plain_key[plain_key] = expectation._replace(key=plain_key, rrset=rrset)
         self._verifier.expect_nowait(plain_name(zone), by_plain_key)
+
+    async def query_now(self, zone: str, key: RRsetKey) -> ServedAnswers:
+        return await self._verifier.query_now(plain_name(zone), _key(key, plain_name))
 
     async def run(self, on_report: OnReport, published: PublishedRecords, alerts: Alerts) -> None:
         def report_qualified(report: VerificationReport) -> None:

@@ -19,7 +19,7 @@ from dnslb.providers import features
 
 if TYPE_CHECKING:
     from dnslb.providers.zonefile.reload_verification import QuerySerials
-    from dnslb.verify.dns_query import DnsQueryClient
+    from dnslb.verify.dns_query import AnswerListener, DnsQueryClient
     from dnslb.verify.servers import ServerFinder, ZoneServers
     from dnslb.verify.zone_copies import ZoneCopy
 
@@ -38,10 +38,12 @@ def make_verifier(
     """Create the verifier for the provider's name servers, or None if verification is off."""
     if config.unverified_reason(bundle.provider.capabilities) is not None:
         return None
+    from dnslb.verify.answer_history import AnswerHistory
     from dnslb.verify.periodic import DnsVerifier
     from dnslb.verify.propagation import PropagationWatcher
 
-    client, finder = make_dns_clients(config, bundle, get_other_copies)
+    history = AnswerHistory(clock)
+    client, finder = make_dns_clients(config, bundle, get_other_copies, history.record)
     provider = bundle.raw_provider
     reloads_server = config.file is None or config.file.reload_command is not None
     reload_s = 0.0 if reloads_server else EXTERNAL_RELOAD_GRACE_S
@@ -50,7 +52,7 @@ def make_verifier(
     watcher = PropagationWatcher(
         finder, client, clock, timeout_s, get_file_serials=get_serials, reload_s=reload_s
     )
-    verifier = DnsVerifier(watcher, client, clock, is_quick=not bundle.is_watched)
+    verifier = DnsVerifier(watcher, client, history, clock, is_quick=not bundle.is_watched)
     return NameMappingVerifier(verifier, config.provider_name) if config.provider_name else verifier
 
 
@@ -64,7 +66,10 @@ def make_zone_copy(config: Config, bundle: ProviderBundle) -> ZoneCopy:
 
 
 def make_dns_clients(
-    config: Config, bundle: ProviderBundle, get_other_copies: OtherCopies = lambda zone: ()
+    config: Config,
+    bundle: ProviderBundle,
+    get_other_copies: OtherCopies = lambda zone: (),
+    on_answer: AnswerListener = lambda server, question, answer: None,
 ) -> tuple[DnsQueryClient, ServerFinder]:
     """Create the DNS query client and the name server finder for a provider."""
     from dnslb.verify.dns_query import DnsQueryClient
@@ -89,7 +94,9 @@ def make_dns_clients(
 
     # A host name in `verify-servers` matches no address, so only those written as one are required.
     required_addresses = {(host, port) for host, port in config.verify.servers}
-    client = DnsQueryClient(lambda: primary.signer if primary else None, required_addresses)
+    client = DnsQueryClient(
+        lambda: primary.signer if primary else None, required_addresses, on_answer
+    )
     finder = ServerFinder(
         client,
         configured_servers=config.verify.servers,

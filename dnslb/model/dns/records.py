@@ -408,11 +408,13 @@ class ExpectedRRset(NamedTuple):
     def is_met_by(self, values: Collection[str], ttl: int) -> bool:
         """Return whether a response with these canonical addresses and TTL matches the expectation.
 
-        Order is ignored. A lower TTL also matches, because some servers count it down.
+        Order is ignored. A lower TTL also matches, because some servers count it down. A
+        provider's TTL of 0 may stand for the zone's default, and matches any.
         """
         if self.rrset is None:
             return not values
-        return ttl <= self.rrset.ttl and frozenset(values) == frozenset(self.rrset.values)
+        has_ttl = ttl <= self.rrset.ttl or not self.rrset.ttl
+        return has_ttl and frozenset(values) == frozenset(self.rrset.values)
 
 
 @dataclass(frozen=True, slots=True)

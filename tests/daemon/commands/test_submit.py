@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+import pytest
 import trio
-from trio.testing import MockClock, wait_all_tasks_blocked
+from trio.testing import MockClock
 
 from dnslb.daemon.commands.submit import CHECK_S_MAX, DaemonOperations
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.operator_commands import Command, OperatorState, Override
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
@@ -15,13 +20,25 @@ from tests.doubles.operations import ep, make_lb_view, make_status
 
 DRAIN_COMMAND = Command("drain", ("192.0.2.1",), "kim", "new disk")
 STARTUP_MESSAGE = "the first checks are under way"
+NEW_LB = make_lb_view(
+    "www.example.org", ep("tcp://192.0.2.1:80", "unknown"), awaits_new_addresses=True
+)
 
 
+async def no_name_servers(zone: str, key: RRsetKey) -> ServedAnswers:
+    raise AssertionError("only --wait queries the name servers")
+
+
+@pytest.mark.parametrize(
+    "starting_fields",
+    [{"gate": STARTUP_MESSAGE}, {"loadbalancers": {NEW_LB.name: NEW_LB}}],
+    ids=["startup", "new name"],
+)
 async def test_drain_waits_for_first_health_checks(
-    autojump_clock: MockClock,
+    autojump_clock: MockClock, starting_fields: dict[str, object]
 ) -> None:
     www_lb = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))
-    status = Watchable(make_status(www_lb, gate=STARTUP_MESSAGE))
+    status = Watchable(replace(make_status(www_lb), **starting_fields))
     events: list[Event] = []
 
     def put_event(event: Event) -> None:
@@ -32,17 +49,18 @@ async def test_drain_waits_for_first_health_checks(
     async def recheck(_: str) -> None:
         raise AssertionError("only clear checks anew")
 
-    operations = DaemonOperations(status, EventLog(), Clock(), put_event, recheck)
+    operations = DaemonOperations(status, EventLog(), Clock(), put_event, recheck, no_name_servers)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(operations.perform, DRAIN_COMMAND, 30.0)
-        await wait_all_tasks_blocked()
+        await trio.sleep(20)
         assert not events
         status.set(make_status(www_lb))
     assert len(events) == 1
-    status.set(make_status(www_lb, gate=STARTUP_MESSAGE))
+    status.set(replace(make_status(www_lb), **starting_fields))
     start_time = trio.current_time()
-    assert (await operations.perform(DRAIN_COMMAND, 30.0)).ok
+    assert (await operations.perform(replace(DRAIN_COMMAND, insist=True), 30.0)).ok
     assert trio.current_time() - start_time == CHECK_S_MAX, "agents may be silent for long"
+    assert (await operations.perform(DRAIN_COMMAND, 30.0)).ok, "it is judged before its timeout"
 
 
 async def test_clear_of_an_earlier_check_first_checks_the_address(
@@ -60,6 +78,6 @@ async def test_clear_of_an_earlier_check_first_checks_the_address(
     async def recheck(selector: str) -> None:
         rechecked_selectors.append(selector)
 
-    operations = DaemonOperations(status, EventLog(), Clock(), put_event, recheck)
+    operations = DaemonOperations(status, EventLog(), Clock(), put_event, recheck, no_name_servers)
     assert (await operations.perform(Command("clear", ("192.0.2.1:80",), "kim"), 30.0)).ok
     assert rechecked_selectors == ["192.0.2.1"]

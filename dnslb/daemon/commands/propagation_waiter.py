@@ -1,0 +1,179 @@
+"""Runs the ``--wait`` of one command: follows the status, and queries the name servers itself.
+
+`propagation_wait` computes from the status when the wait can end. An earlier confirmation does not
+show what the name servers return now, so they are queried when the TTL starts and when it ends.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Iterator
+from dataclasses import dataclass, replace
+
+import trio
+
+from dnslb.daemon.commands import propagation_wait as waiting
+from dnslb.daemon.commands.affected_records import Record, with_wait_names
+from dnslb.daemon.commands.wall_clock_steps import WallClockSteps
+from dnslb.decide.events_and_actions import RespondToCommand
+from dnslb.errors import WaitInterrupted
+from dnslb.model.dns.records import RRsetKey
+from dnslb.model.dns.served_answers import ServedAnswers
+from dnslb.model.operator_commands import Command
+from dnslb.model.views.status import Status
+from dnslb.net.clock import Clock
+from dnslb.net.concurrency import gather
+from dnslb.net.watchable import Watchable
+
+QueryNameServers = Callable[[str, RRsetKey], Awaitable[ServedAnswers]]
+"""Queries all name servers of a zone for an RRset."""
+REQUERY_INTERVAL_S = 1.0
+"""How often the name servers are queried while one of them contradicts the status."""
+_PARALLEL_RRSETS_MAX = 16
+_OBSTACLES_SHOWN_MAX = 10
+_SLEEP_S_MIN = 0.001
+
+
+@dataclass(frozen=True)
+class WaitSources:
+    """Where a wait gets its facts."""
+
+    status: Watchable[Status]
+    clock: Clock
+    clock_steps: WallClockSteps
+    query_name_servers: QueryNameServers
+
+
+class PropagationWaiter:
+    """Waits until clients see a command's effect in DNS, or until that is impossible.
+
+    The status lists the DNS changes since ``since_wall``.
+    """
+
+    def __init__(
+        self, sources: WaitSources, command: Command, reply: RespondToCommand, since_wall: float
+    ) -> None:
+        self._sources = sources
+        # After a retry, the drain in effect began before this request.
+        expires_wall = waiting.expiry(sources.status.value, command, reply)
+        self._command = replace(command, expires_wall=expires_wall)
+        self.reply = reply
+        """The controller's reply, with all names that the wait has covered so far."""
+        self.obstacles: tuple[str, ...] = ()
+        """A line for each name server that contradicted the status when it was last queried."""
+        self._since_wall = since_wall
+        self._answers: dict[RRsetKey, ServedAnswers] = {}
+        self._queried_boot = -math.inf
+        # When the status first showed that the wait can end.
+        self._status_done_boot = math.inf
+
+    async def wait(self, deadline_mono: float) -> str | None:
+        """Return None on success, or else why the wait cannot succeed by ``deadline_mono``.
+
+        Raises `WaitInterrupted` if this instance loses the lease, so that the new leader can
+        continue.
+        """
+        sources = self._sources
+        while True:
+            status = sources.status.value
+            revision = sources.status.revision
+            if status.lease is None:
+                raise WaitInterrupted(
+                    "the override was saved, but this instance is no longer the leader; "
+                    "repeat the command to keep waiting for DNS"
+                )
+            self.reply = with_wait_names(status, self._command, self.reply)
+            records = waiting.observable_records(status, self._command, self.reply)
+            done_boot = self._done_boot(status, records)
+            now = sources.clock.now()
+            query_boot = self._next_query_boot(done_boot, records)
+            if query_boot <= now.boot:
+                await self._query(records)
+                continue
+            if done_boot <= now.boot and not self.obstacles:
+                return None
+            if blocker := self._find_blocker(status, done_boot, deadline_mono):
+                return blocker
+            wake_boot = query_boot if self.obstacles else done_boot
+            with trio.move_on_after(max(wake_boot - now.boot, _SLEEP_S_MIN)):
+                await sources.status.wait_changed(revision)
+
+    def _done_boot(self, status: Status, records: list[Record]) -> float:
+        """Return when all cached responses have expired; infinite if the records are not served."""
+        now = self._sources.clock.now()
+        self._sources.clock_steps.observe(now)
+        evidence = waiting.CacheEvidence(self._answers, self._sources.clock_steps.corrected)
+        done_wall = waiting.effective_at_wall(
+            status, self._command, self.reply, self._since_wall, evidence
+        )
+        if done_wall is None:
+            self._answers = {}
+            self.obstacles = ()
+            self._status_done_boot = math.inf
+            return math.inf
+        done_boot = now.boot + done_wall - now.wall
+        if all(record.key in self._answers for record in records):
+            done_boot = min(done_boot, self._status_done_boot)
+            self._status_done_boot = done_boot
+        else:
+            self._status_done_boot = math.inf
+        return max([done_boot, *self._returned_until_boot(records)])
+
+    def _returned_until_boot(self, records: list[Record]) -> Iterator[float]:
+        """Yield when the name servers' last answers with a withdrawn address expire."""
+        for record in records:
+            answers = self._answers.get(record.key, ServedAnswers())
+            if not record.is_wanted and (former := answers.former_by_address.get(record.address)):
+                yield former.cached_until_boot
+
+    def _next_query_boot(self, done_boot: float, records: list[Record]) -> float:
+        if done_boot == math.inf or not (records or self.obstacles):
+            return math.inf
+        if any(record.key not in self._answers for record in records):
+            return -math.inf
+        if self.obstacles:
+            return self._queried_boot + REQUERY_INTERVAL_S
+        return done_boot if self._queried_boot < done_boot else math.inf
+
+    async def _query(self, records: list[Record]) -> None:
+        zone_by_key = {record.key: record.zone for record in records}
+
+        async def query(key: RRsetKey) -> ServedAnswers:
+            return await self._sources.query_name_servers(zone_by_key[key], key)
+
+        started_boot = self._sources.clock.now().boot
+        keys = list(zone_by_key)
+        answers: list[ServedAnswers] = []
+        for start in range(0, len(keys), _PARALLEL_RRSETS_MAX):
+            answers += await gather(keys[start : start + _PARALLEL_RRSETS_MAX], query)
+        self._answers = dict(zip(keys, answers, strict=True))
+        lines = (line for r in records for line in _describe_obstacles(r, self._answers[r.key]))
+        self.obstacles = tuple(dict.fromkeys(lines))[:_OBSTACLES_SHOWN_MAX]
+        self._queried_boot = self._sources.clock.now().boot if self.obstacles else started_boot
+
+    def _find_blocker(self, status: Status, done_boot: float, deadline_mono: float) -> str | None:
+        command = self._command
+        if (
+            reason := waiting.blocking_reason(status, command, self.reply)
+        ) or done_boot == math.inf:
+            return reason
+        now = self._sources.clock.now()
+        wait_s = max(done_boot - now.boot, 0.0)
+        expires_first = now.wall + wait_s > (command.expires_wall or math.inf)
+        if not (expires_first or now.mono + wait_s > deadline_mono):
+            return None
+        text = waiting.describe_cache_outlasting_wait(
+            status, self.reply, wait_s, expires_first=expires_first
+        )
+        notes = waiting.unknown_ttl_notes(status, command, self.reply, self._answers)
+        return ". ".join((text, *notes[:1]))
+
+
+def _describe_obstacles(record: Record, answers: ServedAnswers) -> Iterator[str]:
+    """Yield a line for each name server that does not confirm the record's state."""
+    yield from (f"{server}: {error}" for server, error in answers.errors_by_server.items())
+    label = record.address.removesuffix(".")
+    for server, addresses in answers.addresses_by_server.items():
+        if (record.address in addresses) != record.is_wanted:
+            verb = "does not return" if record.is_wanted else "still returns"
+            yield f"{server}: {verb} {label} for {record.name}"

@@ -1,0 +1,180 @@
+"""``drain --wait`` judges what the name servers return now, on clocks that may be stepped."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+import trio
+import trio.lowlevel
+from trio.testing import MockClock
+
+from dnslb.daemon.commands.submit import DaemonOperations
+from dnslb.daemon.observe.event_log import EventLog
+from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
+from dnslb.model.operator_commands import Command, CommandReply, OperatorState, Override
+from dnslb.net.clock import FakeClock
+from dnslb.net.watchable import Watchable
+from dnslb.verify.answer_history import AnswerHistory
+from dnslb.verify.dns_query import Answer, NameServer, Question, Records
+from dnslb.verify.periodic import DnsVerifier
+from dnslb.verify.propagation import PropagationWatcher
+from tests.doubles.operations import VERIFIED_ZONE, ep, make_change, make_lb_view, make_status
+from tests.verify.harness import (
+    NO_RESPONSE,
+    NO_ROUTE,
+    NS1,
+    NS2,
+    ZONE,
+    FakeNameServers,
+    FakeServerFinder,
+    key,
+)
+
+WWW = "www.example.org"
+DRAINED_IP = "192.0.2.1"
+OTHER_IP = "192.0.2.2"
+DRAIN = Override(WWW, f"tcp://{DRAINED_IP}:80", "drain", "new disk", "kim", 0.0, match="check")
+
+
+class RecordedNameServers(FakeNameServers):
+    def __init__(self, history: AnswerHistory) -> None:
+        super().__init__(NS1, NS2)
+        self._history = history
+
+    async def query(self, server: NameServer, asked: Question, limit_s: float) -> Answer:
+        answer = await super().query(server, asked, limit_s)
+        self._history.record(server, asked, answer)
+        return answer
+
+
+class WaitRig:
+    """A leader whose name servers have just confirmed the withdrawal of a drained address."""
+
+    def __init__(self, *, reported_ttl: int = 60, unverified: str | None = None) -> None:
+        self.clock = FakeClock()
+        history = AnswerHistory(self.clock)
+        self.servers = RecordedNameServers(history)
+        self.servers.set_records((OTHER_IP,))
+        watcher = PropagationWatcher(FakeServerFinder(NS1, NS2), self.servers, self.clock, 60.0)
+        self.verifier = DnsVerifier(watcher, self.servers, history, self.clock)
+        now = self.clock.now()
+        withdrawal = make_change(
+            state="published",
+            before=(DRAINED_IP, OTHER_IP),
+            after=(OTHER_IP,),
+            ttl_before=reported_ttl,
+            applied_wall=now.wall,
+            published_wall=now.wall,
+        )
+        drained = ep(DRAIN.endpoint, override=DRAIN, counts_as="drained", published=False)
+        status = make_status(
+            make_lb_view(WWW, drained, ep(f"tcp://{OTHER_IP}:80")),
+            at=now,
+            changes=(withdrawal,),
+            operator=OperatorState({DRAIN.key: DRAIN}),
+            zones={ZONE: replace(VERIFIED_ZONE, unverified=unverified)},
+        )
+        self._operations = DaemonOperations(
+            Watchable(status),
+            EventLog(),
+            self.clock,
+            self._accept,
+            self._check_endpoints,
+            self.verifier.query_now,
+        )
+
+    async def _check_endpoints(self, selector: str) -> None:
+        raise AssertionError("only clear checks endpoints again")
+
+    def _accept(self, event: Event) -> None:
+        assert isinstance(event, CommandReceived)
+        reply = RespondToCommand(event.ticket, True, "drained", (WWW,), (DRAINED_IP,))
+        self._operations.deliver_reply(reply)
+
+    async def wait(self, timeout_s: float = 1000.0) -> CommandReply:
+        command = Command("drain", (DRAINED_IP,), "kim", "new disk", wait=True)
+        return await self._operations.perform(command, timeout_s)
+
+    async def serve_once(self, ttl: int) -> None:
+        """Let a name server return the address to one of the verifier's queries."""
+        self.servers.fixed_response_by_server[NS2] = Records((DRAINED_IP, OTHER_IP), ttl)
+        await self.verifier.query_now(ZONE, key())
+        self.servers.fixed_response_by_server.clear()
+
+
+def is_at(seconds: float) -> bool:
+    return seconds <= trio.current_time() <= seconds + 1.5
+
+
+@pytest.mark.parametrize("unverified", [None, "verification is off"])
+@pytest.mark.parametrize(
+    ("steps_s", "expected_s"), [((), 60), ((150,), 60), ((-30,), 90), ((-100, 300), 60)]
+)
+async def test_ttl_passes_in_both_boot_time_and_wall_time(
+    autojump_clock: MockClock, unverified: str | None, steps_s: tuple[int, ...], expected_s: int
+) -> None:
+    rig = WaitRig(unverified=unverified)
+    for step_s in steps_s:
+        await trio.sleep(3)
+        rig.clock.jump_wall(step_s)
+        assert not (await rig.wait(1.0)).ok
+    assert (await rig.wait()).ok
+    assert is_at(expected_s)
+
+
+async def test_ttl_counts_from_when_a_name_server_last_returned_the_address(
+    autojump_clock: MockClock,
+) -> None:
+    rig = WaitRig()
+
+    async def restore_old_zone() -> None:
+        await trio.sleep(30)
+        rig.servers.set_records((DRAINED_IP, OTHER_IP), servers=(NS2,))
+        await trio.sleep(70)
+        rig.servers.set_records((OTHER_IP,))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(restore_old_zone)
+        assert (await rig.wait()).ok
+    assert is_at(160)
+
+
+@pytest.mark.parametrize(
+    ("response", "expected_line"),
+    [
+        (Records((DRAINED_IP,), 60), f"{NS2}: still returns {DRAINED_IP} for {WWW}"),
+        (NO_RESPONSE, f"{NS2}: {NO_RESPONSE}"),
+    ],
+)
+async def test_earlier_confirmation_does_not_count_against_the_current_response(
+    autojump_clock: MockClock, response: Answer, expected_line: str
+) -> None:
+    rig = WaitRig()
+    await trio.sleep(500)
+    rig.servers.fixed_response_by_server[NS2] = response
+    reply = await rig.wait(10.0)
+    assert (reply.ok, reply.sentences[-1]) == (False, expected_line)
+
+
+async def test_name_server_without_a_route_is_skipped(autojump_clock: MockClock) -> None:
+    rig = WaitRig()
+    rig.servers.fixed_response_by_server[NS2] = NO_ROUTE
+    assert (await rig.wait()).ok
+    assert is_at(60)
+
+
+@pytest.mark.parametrize("reported_ttl", [0, 60])
+async def test_longer_ttl_that_a_name_server_returned_counts(
+    autojump_clock: MockClock, reported_ttl: int
+) -> None:
+    rig = WaitRig(reported_ttl=reported_ttl)
+    await rig.serve_once(ttl=300)
+    assert (await rig.wait()).ok
+    assert is_at(300)
+
+
+async def test_placeholder_for_the_default_ttl_is_unknown(autojump_clock: MockClock) -> None:
+    reply = await WaitRig(reported_ttl=0).wait()
+    assert not reply.ok
+    assert f"The provider reported no TTL for {WWW}" in reply.sentences[-1]
