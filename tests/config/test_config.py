@@ -451,6 +451,17 @@ def test_verification_needs_a_verifiable_provider_or_explicit_servers(loader: Co
     assert explicit_config.unverified_reason(Capabilities()) is None
 
 
+def test_authoritative_verifies_any_provider_at_the_servers_of_the_zone(
+    loader: ConfigLoader,
+) -> None:
+    config = loader.load('verify-servers = "authoritative"')
+    assert config.unverified_reason(Capabilities()) is None
+    assert (config.verify.servers, config.guesses_name_servers) == ((), False)
+    assert loader.problems('verify-servers = ["authoritative", "192.0.2.53"]') == [
+        "dnslb.toml:1: verify-servers: authoritative cannot be combined with a list of servers"
+    ]
+
+
 class TestFile:
     def test_missing_file_is_reported(self, loader: ConfigLoader) -> None:
         assert loader.problems(argv=["-cfg", str(loader.file)]) == [

@@ -413,6 +413,7 @@ ROUTE53_ZONES: ValueKind[Any] = table_of(
     _parse_route53_zone,
 )
 VERIFY_OFF = Address("off", 53)
+VERIFY_AUTHORITATIVE = Address("authoritative", 53)
 VERIFY_SERVER: ValueKind[Address] = ValueKind("HOST,...|off", HOST.expected, host_port(53).read)
 
 
