@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from dnslb.model.election.lease import FencingToken
@@ -9,6 +11,8 @@ from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceHarness, FenceSuite
 from tests.conformance.provider import ProviderSuite
+from tests.conformance.real_zones import RealZoneSuite, RoutedRecordSuite
+from tests.doubles.hosted.api import FakeHostedApi
 from tests.providers.route53.harness import Route53Harness, provider_harness
 
 __all__ = ["provider_harness"]
@@ -29,3 +33,13 @@ class TestRoute53ReadByName(TestRoute53, ConvergenceSuite):
         """Make the zone look so large that reading names one by one is always cheaper."""
         monkeypatch.setattr("dnslb.providers.route53.zones.ZONE_PAGE_SIZE", 0.01)
         monkeypatch.setattr("dnslb.providers.route53.zones.NAME_PAGE", 1)
+
+
+@pytest.mark.slow
+class TestRoute53RealZones(RealZoneSuite, RoutedRecordSuite):
+    @pytest.fixture
+    def service_double(self, provider_harness: Route53Harness) -> FakeHostedApi:
+        return provider_harness.aws
+
+    async def fill_first_page(self, harness: Any, double: FakeHostedApi) -> None:
+        harness.add_filler_names(300)

@@ -6,6 +6,7 @@ runs it as a program, against PowerDNS.
 
 from __future__ import annotations
 
+import importlib
 import io
 import json
 import runpy
@@ -13,6 +14,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import patch
 from urllib.parse import parse_qsl, urlsplit
@@ -38,15 +40,11 @@ from tests.conformance.provider import (
     address_rrset,
     write_rrsets,
 )
+from tests.conformance.real_zones import DisabledRecordSuite, RealZoneSuite
 from tests.doubles.hosted.api import API_TOKEN, Call, Fault, Reply
-from tests.doubles.hosted.record_services import (
-    DigitalOcean,
-    Hover,
-    Linode,
-    Record,
-    RecordService,
-    Vultr,
-)
+from tests.doubles.hosted.digitalocean import DigitalOcean
+from tests.doubles.hosted.lexicon_services import Hover, Ionos, Linode, Vultr
+from tests.doubles.hosted.record_services import Record, RecordService
 
 SCRIPT_PATH = Path(__file__).parents[2] / "docs/deploy/exec/lexicon"
 TWO_ADDRESS_RRSET = address_rrset(WWW, "192.0.2.1", "192.0.2.2")
@@ -98,6 +96,7 @@ class LexiconHarness:
         self.api, self.settings = api, directory / "lexicon.yml"
         credentials = {
             "auth_token": API_TOKEN,
+            "api_key": API_TOKEN,
             "auth_password": API_TOKEN,
             "auth_totp_secret": "A" * 32,
         }
@@ -154,6 +153,17 @@ class TestServices:
         await provider_harness.write(address_rrset(WWW, "192.0.2.7"))
         assert all(TWO_ADDRESS_RRSET.key in zone for zone in provider_harness.api.history)
         assert provider_harness.api.rrsets()[TWO_ADDRESS_RRSET.key][1] == ["192.0.2.7"]
+
+
+@pytest.mark.slow
+class TestRealZones(RealZoneSuite, DisabledRecordSuite):
+    @pytest.fixture
+    def service_double(self) -> RecordService:
+        return Ionos()
+
+    @pytest.fixture
+    def provider_harness(self, service_double: RecordService, tmp_path: Path) -> LexiconHarness:
+        return LexiconHarness(service_double, tmp_path)
 
 
 async def test_failed_listing_is_an_error_and_not_an_empty_zone(
@@ -227,3 +237,71 @@ async def test_label_is_not_taken_for_the_apex_if_that_is_listed_by_its_name(
         Record(99, "@", "A", "192.0.2.1", 60),
     ]
     assert (await linode_harness.provider.read(ZONE, frozenset({ZONE}))).rrsets == {}
+
+
+def flat_records(flag: str, on: object, off: object, *fields: str) -> list[dict[str, object]]:
+    """Return an enabled and a disabled record; ``fields`` name id, name, type, value and TTL."""
+    rows = ((1, WWW, "A", "192.0.2.1", 60, on), (2, WWW, "A", "192.0.2.2", 60, off))
+    keys = (*(fields or ("id", "name", "type", "content", "ttl")), flag)
+    return [dict(zip(keys, row, strict=True)) for row in rows]
+
+
+RRSETS = [
+    {
+        "name": f"{WWW}.",
+        "type": "A",
+        "ttl": 60,
+        "records": [
+            {"content": "192.0.2.1", "disabled": False},
+            {"content": "192.0.2.2", "disabled": True},
+        ],
+    }
+]
+POWERDNS_RESPONSE = SimpleNamespace(json=lambda: {"rrsets": RRSETS})
+CLOUDNS_FIELDS = ("id", "host", "type", "record", "ttl")
+CLOUDXNS_FIELDS = ("record_id", "host", "type", "value", "ttl")
+DNSPARK_FIELDS = ("record_id", "rname", "rtype", "rdata", "ttl")
+DYNU_FIELDS = ("id", "hostname", "recordType", "ipv4Address", "ttl")
+ZILORE_FIELDS = ("record_id", "record_name", "record_type", "record_value", "record_ttl")
+LISTING_BY_SERVICE = {
+    "aurora": flat_records("disabled", False, True),
+    "cloudns": dict(enumerate(flat_records("status", "1", 0, *CLOUDNS_FIELDS))),
+    "cloudxns": {"data": flat_records("status", "ok", "userstop", *CLOUDXNS_FIELDS)},
+    "devnomads": POWERDNS_RESPONSE,
+    "dnspark": {"records": flat_records("active", "Y", "N", *DNSPARK_FIELDS)},
+    "dynu": {
+        "dnsRecords": [
+            record
+            | {"updatedOn": "", "group": "", "content": f"{WWW}. 60 IN A {record['ipv4Address']}"}
+            for record in flat_records("state", True, False, *DYNU_FIELDS)
+        ]
+    },
+    "powerdns": POWERDNS_RESPONSE,
+    "rage4": flat_records("is_active", True, False),
+    "rcodezero": {"data": RRSETS},
+    "regfish": {
+        "response": flat_records("active", True, False, "id", "name", "type", "data", "ttl")
+    },
+    "zilore": {"response": flat_records("record_status", "enabled", "disabled", *ZILORE_FIELDS)},
+}
+"""What each provider's ``_request`` returns for a zone, with the field names of the service."""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("service", LISTING_BY_SERVICE)
+async def test_disabled_record_is_seen_at_every_service_that_has_the_flag(
+    linode_harness: LexiconHarness, monkeypatch: pytest.MonkeyPatch, service: str
+) -> None:
+    provider_class = importlib.import_module(f"lexicon._private.providers.{service}").Provider
+    monkeypatch.setattr(
+        provider_class, "authenticate", lambda self: setattr(self, "domain_id", "1")
+    )
+    monkeypatch.setattr(provider_class, "_request", lambda *_, **__: LISTING_BY_SERVICE[service])
+    options = {"auth_token": API_TOKEN, "pdns_server": "http://127.0.0.1:1"}
+    linode_harness.settings.write_text(json.dumps({"provider_name": service, service: options}))
+    command = InProcessLexiconCommand(linode_harness.settings, linode_harness.api)
+    output = await command.run(["get", ZONE, WWW])
+    assert output.stdout.decode() == f"{WWW} 60 A 192.0.2.1\n"
+    output = await command.run(["set", ZONE, WWW, "A", "60", "192.0.2.2"])
+    assert output.exit_code == 1
+    assert b"has a disabled record (192.0.2.2)" in output.stderr

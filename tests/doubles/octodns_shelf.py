@@ -36,7 +36,6 @@ class Shelf(BaseProvider):  # type: ignore[misc]
         self.faults = fault.split("+")
         self.kept: Zone | None = None
         self.token = token
-        self.readings = 0
         if "no root NS" in self.faults:
             self.SUPPORTS_ROOT_NS = False
         super().__init__(name, **kwargs)
@@ -55,11 +54,6 @@ class Shelf(BaseProvider):  # type: ignore[misc]
 
     def populate(self, zone: Any, target: bool = False, lenient: bool = False) -> bool | None:
         self.note("populate")
-        self.readings += 1
-        if "injects" in self.faults and self.readings == 2:
-            change_zone(self.path, "foreign", "A", [60, ["198.51.100.77"]])
-        if "injects ours" in self.faults and self.readings == 2:
-            change_zone(self.path, "www", "A", [60, ["198.51.100.77"]])
         self._go_wrong("populate")
         cached_zone = self.kept if "keeps records" in self.faults else None
         self.kept = cached_zone or read_zone(self.path)

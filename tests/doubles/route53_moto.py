@@ -98,6 +98,7 @@ class MotoRoute53(FakeHostedApi):
     calls_per_s_max: int | None = None
     _account_id: str = field(default_factory=lambda: str(next(_account_ids)))
     _call_times: deque[float] = field(default_factory=deque)
+    refusal = error(400, "InvalidInput", "no")
 
     @property
     def backend(self) -> Any:
@@ -118,6 +119,9 @@ class MotoRoute53(FakeHostedApi):
         self._zone().add_rrset(
             {"Name": _stored_name(name), "Type": rtype, **simple_fields, **fields}
         )
+
+    def add_routed(self, name: str) -> None:
+        self.add(name, "A", 60, ["198.51.100.7"], SetIdentifier="a", Weight=1)
 
     def put_rrset(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         self._zone().delete_rrset({"Name": _stored_name(name), "Type": rtype})

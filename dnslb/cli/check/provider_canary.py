@@ -30,7 +30,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
+from dnslb.model.dns.records import Change, PartlyWritten, Plan, RRset, RRsetKey
 from dnslb.model.election.lease import UNOWNED_EPOCH, FencingToken
 from dnslb.model.names import MARKER_LABEL, plain_name
 from dnslb.net.backoff import Backoff
@@ -45,8 +45,8 @@ The test publishes `ADDRESS` and `REMOVED_IP`. `FENCING_IP` is only written with
 token, and so should never appear in DNS.
 """
 _CANARY_ADDRESSES = frozenset({ADDRESS, FENCING_IP, REMOVED_IP})
-PREFERRED_TTL_S, TTL_S_DEFAULT = 1, 60
-"""The TTL to try first, and the fallback if the provider rejects it."""
+TRIAL_TTLS_S = (1, 60, 300)
+"""The TTLs to try in turn, because a provider may have a minimum that dnslb does not know."""
 READ_BACK_TIMEOUT_S = 60.0
 CLEANUP_S_MAX = 90.0
 CLOSE_TIMEOUT_S = 1.0
@@ -83,6 +83,7 @@ class CanaryTest:
         self._name = name
         self._key = RRsetKey(name, "A")
         self._zone = ""
+        self._ttl_min = self._provider.capabilities.ttl_min
         self._report_finding = report_finding
         self._token = FencingToken(config.owner_id or "", UNOWNED_EPOCH, 0, secrets.token_hex(8))
         # The ownership marker that this test created and must remove, if any.
@@ -170,6 +171,7 @@ class CanaryTest:
                 hint = " (it may be left over from a killed canary test; remove it manually)"
             raise DnslbError(f"--canary: {name} already exists; choose an unused name{hint}")
         self.measurements["zone"] = zone
+        self._ttl_min = max(self._ttl_min, reading.ttl_min)
         return zone
 
     async def _acquire_fencing_token(self) -> None:
@@ -265,20 +267,20 @@ class CanaryTest:
         self.measurements["withdrawn"] = await servers.verify_removed(REMOVED_IP, rrset, start_mono)
 
     async def _create_canary(self) -> float:
-        ttl = max(PREFERRED_TTL_S, self._provider.capabilities.ttl_min)
-        try:
-            return await self._write(self._canary_rrset(ttl, ADDRESS, REMOVED_IP))
-        except ProviderRefusal as error:
-            if ttl >= TTL_S_DEFAULT:
-                raise
-            refusal = error
-        # Retry with the usual TTL, to find out whether the short TTL caused the refusal.
-        elapsed_s = await self._write(self._canary_rrset(TTL_S_DEFAULT, ADDRESS, REMOVED_IP))
-        self._report(
-            "warning",
-            f"the provider accepted the test record only with a TTL of {TTL_S_DEFAULT} s; a TTL of "
-            f"{ttl} s was refused: {refusal}",
-        )
+        ttls = sorted({max(ttl, self._ttl_min) for ttl in TRIAL_TTLS_S})
+        failure_text = ""
+        for ttl in ttls:
+            try:
+                elapsed_s = await self._write(self._canary_rrset(ttl, ADDRESS, REMOVED_IP))
+                break
+            except (ProviderRefusal, PartlyWritten) as error:  # A failed script raises the latter.
+                if ttl == ttls[-1] or await self._read_canary() is not None:
+                    raise
+                outcome = "was refused" if isinstance(error, ProviderRefusal) else "failed"
+                failure_text = f"a TTL of {ttl} s {outcome}: {error}"
+        if failure_text:
+            message = f"the provider accepted the test record only with a TTL of {ttl} s"
+            self._report("warning", f"{message}; {failure_text}")
         return elapsed_s
 
     async def _wait_read_back(self, *addresses: str) -> RRset | None:

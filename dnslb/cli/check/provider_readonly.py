@@ -232,7 +232,8 @@ class ReadOnlyProviderCheck:
         rtypes = (CNAME,) if self._is_cname(name) else ADDRESS_RTYPES
         rrsets = (reading.rrsets.get(RRsetKey(name, rtype)) for rtype in rtypes)
         ttl = max((rrset.ttl for rrset in rrsets if rrset), default=0)
-        if notice := long_ttl(name, self._policies[name], ttl, self._provider.capabilities.ttl_min):
+        ttl_min = max(self._provider.capabilities.ttl_min, reading.ttl_min)
+        if notice := long_ttl(name, self._policies[name], ttl, ttl_min):
             message = f"{notice.sentence.removeprefix(f'{name} ')}; {notice.next_step}"
             self._report("info", name, message)
 

@@ -100,6 +100,8 @@ class ZoneReading:
     """The number of API calls that this read charged to `Capabilities.call_limits`."""
     needs_test_write: bool = False
     """Whether the provider requests a no-op write (`Change.is_renewal`) to test its servers."""
+    ttl_min: int = 0
+    """The lowest TTL that the service accepts in this zone, if it has a minimum per zone."""
 
 
 _SERIAL_HALF_RANGE = 1 << 31

@@ -542,6 +542,7 @@ class ServiceProvider(features.SupportsOwnershipMarkers):
             wildcards={name: w for name, w in snapshot.contents.wildcards.items() if name in names},
             proxied=snapshot.contents.proxied & names,
             attributes=snapshot.attributes(key for key in snapshot.rrsets if key.name in names),
+            ttl_min=snapshot.contents.ttl_min,
             includes_marker=self.fence is not None,
             marker=marker.newest_token_or_none(snapshot.zone, snapshot.marker_texts),
             blockers=with_cname_blockers(blockers, alias_names, snapshot.cname_conflict),

@@ -73,6 +73,8 @@ class ZoneContents:
     """Names at which no CNAME may be written, for a reason that ``records`` do not show."""
     allows_proxied_apex: bool = False
     """Whether the apex may have a proxied CNAME, for which the service returns addresses."""
+    ttl_min: int = 0
+    """See `ZoneReading.ttl_min`."""
 
 
 @dataclass(frozen=True, slots=True)

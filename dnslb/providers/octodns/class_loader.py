@@ -169,6 +169,12 @@ def class_label(cls: type) -> str:
     return f"{cls.__module__.partition('.')[0]}.{cls.__qualname__}"
 
 
+def package_version(class_name: str) -> str:
+    """Return the version of the imported package that has this class; empty if it states none."""
+    package = sys.modules.get(class_name.partition(".")[0])
+    return str(getattr(package, "__version__", None) or getattr(package, "__VERSION__", ""))
+
+
 def create_provider(cls: Any, name: str, instance_id: str, settings: Mapping[str, Any]) -> Any:
     """Instantiate the provider class with ``settings``.
 

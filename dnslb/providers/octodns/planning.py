@@ -62,32 +62,43 @@ class ZonePlanner:
             )
         return None
 
-    def plan(self, edits: Sequence[RRsetEdit]) -> Any | None:
+    def plan(self, edits: Sequence[RRsetEdit], minimum_ttl: int) -> Any | None:
         """Return the octoDNS plan for ``edits``, or None if there is nothing to do.
 
-        The provider class reads the zone again while planning. Raises `ProviderRefusal` or
-        `ProviderConflict` if its plan does not match the edits.
+        Raises `ProviderRefusal` or `ProviderConflict` if the class's plan does not match the edits.
         """
         if self.blocker is not None:
             raise WriteBlocked(self.blocker)
-        minimum_ttl = self._adapter.minimum_ttl(self._zone)
-        full_plan = self._provider.plan(self._build_desired_zone(edits, minimum_ttl))
-        changes_by_key = self._select_our_changes(full_plan, edits)
+        changes_by_key = self._plan_changes(edits, minimum_ttl)
         for edit in edits:
             _check_change(changes_by_key.get(edit.key), edit)
         if not changes_by_key:
             return None
-        # Start from the zone as the provider class has just read it, so that external changes since
-        # our own read are preserved.
-        desired_zone = full_plan.existing.copy()
+        # Some classes write all of the desired zone, so it must have the other records too.
+        existing_zone = self._populated_zone.copy()
+        if existing_zone.root_ns and not getattr(self._provider, "SUPPORTS_ROOT_NS", False):
+            existing_zone.remove_record(existing_zone.root_ns)
+        desired_zone = existing_zone.copy()
         desired_zone.apply(list(changes_by_key.values()))
-        plan = self._checked_plan(full_plan.existing, desired_zone, changes_by_key.values())
+        plan = self._checked_plan(existing_zone, desired_zone, changes_by_key.values())
         # Delete last: deleting first would briefly empty a name that moves between IPv4 and IPv6.
         plan.changes.sort(key=lambda change: change.new is None)
         return plan
 
     def dry_run(self, edits: Sequence[RRsetEdit]) -> dict[RRsetKey, Blocker]:
-        """Dry-run `plan` without reading the zone again; return the edits it would refuse."""
+        """Return the edits that `plan` would refuse."""
+        changes_by_key = self._plan_changes(edits, 0)
+        blockers_by_key = {}
+        for edit in edits:
+            try:
+                _check_change(changes_by_key.get(edit.key), edit)
+            except ProviderRefusal as refusal:
+                blockers_by_key[edit.key] = blocker_of(refusal)
+        self._check_mass_failures(changes_by_key)
+        return blockers_by_key
+
+    def _plan_changes(self, edits: Sequence[RRsetEdit], minimum_ttl: int) -> dict[RRsetKey, Any]:
+        """Let the class plan ``edits``, from the records already read instead of a new listing."""
         edited_records = self._records_at({edit.key for edit in edits})
 
         def populate(zone: Any, *_: object, **__: object) -> bool:
@@ -97,18 +108,10 @@ class ZonePlanner:
 
         original_populate = self._adapter.patch_method(self._provider, "populate", populate)
         try:
-            full_plan = self._provider.plan(self._build_desired_zone(edits, 0))
-            changes_by_key = self._select_our_changes(full_plan, edits)
+            full_plan = self._provider.plan(self._build_desired_zone(edits, minimum_ttl))
         finally:
             self._provider.populate = original_populate
-        blockers_by_key = {}
-        for edit in edits:
-            try:
-                _check_change(changes_by_key.get(edit.key), edit)
-            except ProviderRefusal as refusal:
-                blockers_by_key[edit.key] = blocker_of(refusal)
-        self._check_mass_failures(changes_by_key)
-        return blockers_by_key
+        return self._select_our_changes(full_plan, edits)
 
     def _check_mass_failures(self, changes_by_key: Mapping[RRsetKey, Any]) -> None:
         """Raise if octoDNS's safety thresholds would block the failover after a mass failure.
@@ -186,8 +189,7 @@ class ZonePlanner:
     ) -> dict[RRsetKey, Any]:
         """Pick the changes that correspond to ``edits`` out of the provider class's plan.
 
-        The rest of that plan must be dropped: the class was given only the edited RRsets, so it
-        also plans to delete all other records.
+        The rest of that plan must be dropped, because the class was shown only the edited RRsets.
         """
         edited_keys = {edit.key for edit in edits}
         our_changes_by_key: dict[RRsetKey, Any] = {}

@@ -5,10 +5,8 @@ from __future__ import annotations
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 
 _MINUTE_S, _HOUR_S, _DAY_S = 60.0, 3600.0, 86_400.0
-_READS_PER_WRITE = 4
-"""Zone reads per write: to prepare it, after the lease check, for octoDNS's plan, and to confirm
-it.
-"""
+READS_PER_WRITE = 2
+"""Zone reads per write: after the lease check, and to confirm it."""
 
 _DEFAULT_LIMITS = (RateLimit(1200, 5 * _MINUTE_S),)
 """The rate limit assumed for a service whose limit is not known."""
@@ -29,14 +27,23 @@ _LIMITS_BY_PACKAGE: dict[str, tuple[RateLimit, ...]] = {
         RateLimit(300, _DAY_S, writes_only=True),
     ),
     "octodns_digitalocean": (RateLimit(250, _MINUTE_S), RateLimit(5000, _HOUR_S)),
+    "octodns_dnsimple": (RateLimit(2400, _HOUR_S),),
     "octodns_hetzner": (RateLimit(3600, _HOUR_S),),
     "octodns_route53": (RateLimit(50, 10.0),),
 }
 """The known rate limits, by the Python package of the provider class."""
+_ZONE_LIMITS_BY_PACKAGE = {"octodns_azure": (RateLimit(60, _MINUTE_S),)}
+"""The known limits on the calls that list one zone. They do not slow down other zones."""
+
+
+def known_limits(class_name: str) -> tuple[RateLimit, ...]:
+    """Return the documented limits that apply to one zone of the class with this dotted name."""
+    package = class_name.partition(".")[0]
+    return _LIMITS_BY_PACKAGE.get(package, ()) + _ZONE_LIMITS_BY_PACKAGE.get(package, ())
 
 
 def call_limits(class_name: str) -> CallLimits | None:
     """Return the limits for the class with this dotted name; None if its service has none."""
     limits = _LIMITS_BY_PACKAGE.get(class_name.partition(".")[0], _DEFAULT_LIMITS)
     # Some provider classes need two calls per record: one to delete it and one to recreate it.
-    return CallLimits(limits, _READS_PER_WRITE, calls_per_record=2) if limits else None
+    return CallLimits(limits, READS_PER_WRITE, calls_per_record=2) if limits else None

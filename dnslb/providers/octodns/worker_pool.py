@@ -30,6 +30,7 @@ from dnslb.providers.octodns.class_loader import SecretScrubber, to_single_line
 from dnslb.providers.octodns.worker_protocol import (
     LINE_BYTES_MAX,
     FailureKind,
+    LoadClassTask,
     ProviderSpec,
     Task,
     TaskFailure,
@@ -249,6 +250,9 @@ class WorkerPool:
         self.process_limiter = trio.CapacityLimiter(PROCESSES_MAX)
         self._reload = renew
 
+    def new_job(self) -> WorkerJob:
+        return WorkerJob(self)
+
     async def reload_settings(self) -> bool:
         """Reload the settings from their files, and return whether they changed."""
         if self._reload is None or (renewal := await trio.to_thread.run_sync(self._reload)) is None:
@@ -266,6 +270,7 @@ class WorkerJob:
         self._pool = pool
         self._worker: Worker | None = None
         self._has_slot = False
+        self._has_used_settings = False
 
     async def __aenter__(self) -> Self:
         await trio.lowlevel.checkpoint()
@@ -274,23 +279,34 @@ class WorkerJob:
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
+    async def start(self) -> Worker:
+        """Return the job's worker; if it has none, wait for a slot in the pool and start one."""
+        if self._worker is None:
+            await self._pool.process_limiter.acquire_on_behalf_of(self)
+            self._has_slot = True
+            self._worker = await Worker.start(self._pool.scrubber)
+            await self._worker.send_provider_class(self._pool.provider)
+        return self._worker
+
     async def run_task(
         self, task: Task, expected: type[A], limit_s: float, action: str, *, writes: bool = False
     ) -> A:
         """Run ``task`` like `Worker.run_task`, starting the worker if necessary.
 
-        If the worker's first task fails and a secret file used by the provider's settings has
+        If the first task that uses the provider's settings fails, and one of their secret files has
         changed, the task is retried in a new worker.
         """
-        if self._worker is not None:
-            return await self._worker.run_task(task, expected, limit_s, action, writes=writes)
+        if self._has_used_settings:
+            worker = await self.start()
+            return await worker.run_task(task, expected, limit_s, action, writes=writes)
+        self._has_used_settings = not isinstance(task, LoadClassTask)
         try:
-            return await (await self._start_worker()).run_task(task, expected, limit_s, action)
+            return await (await self.start()).run_task(task, expected, limit_s, action)
         except (ProviderRefusal, ProviderTemporary):
             if not await self._pool.reload_settings():
                 raise
         await self.aclose()
-        return await (await self._start_worker()).run_task(task, expected, limit_s, action)
+        return await (await self.start()).run_task(task, expected, limit_s, action)
 
     async def aclose(self) -> None:
         """Stop the worker and free its slot in the pool. Safe to call more than once."""
@@ -302,10 +318,3 @@ class WorkerJob:
             if self._has_slot:
                 self._has_slot = False
                 self._pool.process_limiter.release_on_behalf_of(self)
-
-    async def _start_worker(self) -> Worker:
-        await self._pool.process_limiter.acquire_on_behalf_of(self)
-        self._has_slot = True
-        self._worker = worker = await Worker.start(self._pool.scrubber)
-        await worker.send_provider_class(self._pool.provider)
-        return worker

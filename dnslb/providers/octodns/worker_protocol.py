@@ -53,6 +53,20 @@ class RecordMetadata(msgspec.Struct, frozen=True):
     proxied: bool = False
 
 
+class ZoneHints(msgspec.Struct, frozen=True):
+    """What helps a worker to choose among several zones of one name."""
+
+    zone_id: str = ""
+    """The zone that an earlier read has chosen."""
+    owner_id: str = ""
+    addresses: Mapping[str, frozenset[str]] = {}
+    """The configured addresses or CNAME targets, by managed name."""
+
+
+class LoadClassTask(msgspec.Struct, frozen=True, tag="LoadClass"):
+    """The task to import the class ahead of time. The worker responds with `LoadClassResult`."""
+
+
 class ListZonesTask(msgspec.Struct, frozen=True, tag="ListZones"):
     """The task to list all zones. The worker responds with `ListZonesResult`."""
 
@@ -64,6 +78,9 @@ class ReadZoneTask(msgspec.Struct, frozen=True, tag="ReadZone"):
     names: frozenset[str]
     metadata: Mapping[str, RecordMetadata] = {}
     """The record metadata from earlier reads, by name."""
+    hints: ZoneHints = ZoneHints()
+    wants_ttl_min: bool = False
+    """Whether to look up the zone's own minimum TTL, which may take another API call."""
 
 
 class PlanEditsTask(msgspec.Struct, frozen=True, tag="PlanChange"):
@@ -88,7 +105,7 @@ class ApplyPlanTask(msgspec.Struct, frozen=True, tag="Change"):
     """The task to apply the most recent plan. The worker responds with `ApplyPlanResult`."""
 
 
-Task = ListZonesTask | ReadZoneTask | PlanEditsTask | TryEditsTask | ApplyPlanTask
+Task = LoadClassTask | ListZonesTask | ReadZoneTask | PlanEditsTask | TryEditsTask | ApplyPlanTask
 
 
 class TaskRequest(msgspec.Struct, frozen=True):
@@ -97,6 +114,10 @@ class TaskRequest(msgspec.Struct, frozen=True):
     task: Task
     limit_s: int
     """The seconds after which the kernel kills the worker, whatever it is doing."""
+
+
+class LoadClassResult(msgspec.Struct, frozen=True, tag="Loaded"):
+    """The result of `LoadClassTask`."""
 
 
 class ListZonesResult(msgspec.Struct, frozen=True, tag="Zones"):
@@ -115,6 +136,8 @@ class ReadZoneResult(msgspec.Struct, frozen=True, tag="Stands"):
     """The metadata sent with `ReadZoneTask`, updated from this read."""
     calls: int = 0
     """The number of HTTP requests that the provider class made for this task."""
+    zone_id: str = ""
+    """See `ZoneHints.zone_id`."""
 
 
 class TryEditsResult(msgspec.Struct, frozen=True, tag="Tried"):
@@ -147,7 +170,8 @@ class TaskFailure(msgspec.Struct, frozen=True, tag="Failed"):
 
 
 TaskResult = (
-    ListZonesResult
+    LoadClassResult
+    | ListZonesResult
     | ReadZoneResult
     | TryEditsResult
     | PlanEditsResult

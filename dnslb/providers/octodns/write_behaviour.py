@@ -34,6 +34,12 @@ class WriteBehaviourEntry(NamedTuple):
     """The package version whose source was examined."""
     remedy: tuple[str, str] | None = None
     """A setting (key, value) that makes the class write safely, one RRset at a time."""
+    has_in_place_adapter: bool = False
+    """Whether an adapter makes exactly this version write safely."""
+
+
+def _safe_with_adapter(version: str) -> WriteBehaviourEntry:
+    return WriteBehaviourEntry("gap", version, has_in_place_adapter=True)
 
 
 KNOWN_WRITE_BEHAVIOURS: dict[str, WriteBehaviourEntry] = {
@@ -42,16 +48,16 @@ KNOWN_WRITE_BEHAVIOURS: dict[str, WriteBehaviourEntry] = {
     "octodns_azure.AzureBaseProvider": WriteBehaviourEntry("rrset", "1.2.0"),
     "octodns_bind.Rfc2136Provider": WriteBehaviourEntry("rrset", "1.1.0"),
     "octodns_bind.ZoneFileProvider": WriteBehaviourEntry(None, "1.1.0"),
-    "octodns_bunny.BunnyProvider": WriteBehaviourEntry("gap", "1.0.0"),
+    "octodns_bunny.BunnyProvider": _safe_with_adapter("1.0.0"),
     "octodns_cloudflare.CloudflareProvider": WriteBehaviourEntry("rrset", "1.2.0"),
     "octodns_constellix.ConstellixProvider": WriteBehaviourEntry("gap", "1.0.1"),
     "octodns_desec.DesecProvider": WriteBehaviourEntry("rrset", "1.3.0"),
-    "octodns_digitalocean.DigitalOceanProvider": WriteBehaviourEntry("gap", "1.0.1"),
-    "octodns_dnsimple.DnsimpleProvider": WriteBehaviourEntry("gap", "1.0.1"),
+    "octodns_digitalocean.DigitalOceanProvider": _safe_with_adapter("1.0.1"),
+    "octodns_dnsimple.DnsimpleProvider": _safe_with_adapter("1.0.1"),
     "octodns_dnsmadeeasy.DnsMadeEasyProvider": WriteBehaviourEntry("gap", "1.0.1"),
     "octodns_easydns.EasyDnsProvider": WriteBehaviourEntry("gap", "1.0.1"),
     "octodns_edgedns.AkamaiProvider": WriteBehaviourEntry("rrset", "1.1.0"),
-    "octodns_gandi.GandiProvider": WriteBehaviourEntry("gap", "1.2.0"),
+    "octodns_gandi.GandiProvider": _safe_with_adapter("1.2.0"),
     "octodns_gcore._BaseProvider": WriteBehaviourEntry("rrset", "1.0.0"),
     "octodns_googlecloud.GoogleCloudProvider": WriteBehaviourEntry("rrset", "1.1.0"),
     "octodns_hetzner.HetznerProvider": WriteBehaviourEntry("gap", "2.0.0", ("backend", "hcloud")),
@@ -77,12 +83,30 @@ RISK_TEXTS: dict[WriteBehaviour, str] = {
 }
 
 
+def reviewed_version(class_name: str) -> str:
+    """Return the reviewed version of the package that has this class; empty if there is none."""
+    prefix = f"{class_name.partition('.')[0]}."
+    entries = KNOWN_WRITE_BEHAVIOURS.items()
+    return next((entry.version for name, entry in entries if name.startswith(prefix)), "")
+
+
+def may_rewrite_zone(writer_class: str) -> bool:
+    """Return whether the class that implements ``_apply`` may write records outside its plan."""
+    entry = KNOWN_WRITE_BEHAVIOURS.get(writer_class)
+    return entry is None or entry.behaviour not in ("rrset", "gap")
+
+
 def check_write_behaviour(
-    name: str, writer_class: str, settings: Mapping[str, object], accepted_behaviour: WriteBehaviour
+    name: str,
+    writer_class: str,
+    settings: Mapping[str, object],
+    accepted_behaviour: WriteBehaviour,
+    version: str = "",
 ) -> None:
     """Raise `ProviderRefusal` if class ``name``'s writes are riskier than ``accepted_behaviour``.
 
-    ``writer_class`` is the package and class that implements its ``_apply`` method.
+    ``writer_class`` is the package and class that implements its ``_apply`` method, and ``version``
+    is the installed version of that package.
     """
     entry = KNOWN_WRITE_BEHAVIOURS.get(writer_class)
     if entry is None:
@@ -102,6 +126,11 @@ def check_write_behaviour(
     if WRITE_BEHAVIOURS.index(entry.behaviour) <= WRITE_BEHAVIOURS.index(accepted_behaviour):
         return
     hint = ""
+    if entry.has_in_place_adapter:
+        if version == entry.version:
+            return
+        package = writer_class.partition(".")[0].replace("_", "-")
+        hint = f" Installing {package}=={entry.version} avoids this."
     if entry.remedy is not None:
         key, value = entry.remedy
         if settings.get(key) == value:

@@ -10,13 +10,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple, TypeVar
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 API_TOKEN = "not-a-real-token"
 ZONE, INNER_ZONE = "example.org", "sub.example.org"
 RRsets = dict[tuple[str, str], tuple[int, list[str]]]
 """TTL and values by absolute name and type."""
+T = TypeVar("T")
 
 
 class Call(NamedTuple):
@@ -45,9 +46,12 @@ class Fault:
     """The next ``remaining_count`` calls with this method and end of the path get ``reply``."""
 
     method: str
+    """Empty for any method."""
     path_suffix: str
     reply: Reply
     remaining_count: float = 1
+    skip_count: int = 0
+    """The number of such calls that are served first."""
 
 
 @dataclass
@@ -60,6 +64,11 @@ class FakeHostedApi(ABC):
     is_read_only: bool = False
     history: list[RRsets] = field(default_factory=list)
     """The zone after each call that was not a GET."""
+    page_size_max: int = 5000
+    """A test lowers it to get listings of several pages."""
+    ttl_min: ClassVar[int] = 0
+    refusal: ClassVar[Reply] = Reply(400, {"error": {"code": "invalid_input", "message": "no"}})
+    """A response with which the service rejects a request for good."""
 
     @abstractmethod
     def handle(self, call: Call) -> Reply:
@@ -77,14 +86,39 @@ class FakeHostedApi(ABC):
     def writes(self) -> list[Call]:
         return [call for call in self.calls if call.method != "GET"]
 
+    def use_default_ttl(self, name: str) -> int:
+        """Give the A records at ``name`` the TTL of a record that was created without one.
+
+        Returns the TTL that clients get. Most services store such a default like any other TTL.
+        """
+        self.put_rrset(name, "A", 3600, self.rrsets()[name, "A"][1])
+        return 3600
+
+    def page_at(self, items: Sequence[T], offset: object, size: object) -> tuple[list[T], int]:
+        """Return a page of ``items``, and the offset of the next one; 0 after the last page."""
+        start = int(str(offset or 0))
+        end = start + min(int(str(size)), self.page_size_max)
+        return list(items[start:end]), end if end < len(items) else 0
+
+    def numbered_page(
+        self, items: Sequence[T], number: object, size: object
+    ) -> tuple[list[T], int]:
+        """Return the page ``number``, counted from 1, and the number of pages."""
+        page_size = min(int(str(size)), self.page_size_max)
+        page, _ = self.page_at(items, (int(str(number or 1)) - 1) * page_size, page_size)
+        return page, max(1, -(-len(items) // page_size))
+
     def reply_to(self, call: Call) -> Reply:
         self.calls.append(call)
         for fault in self.faults:
             if (
                 fault.remaining_count
-                and call.method == fault.method
+                and fault.method in ("", call.method)
                 and call.path.endswith(fault.path_suffix)
             ):
+                if fault.skip_count:
+                    fault.skip_count -= 1
+                    continue
                 fault.remaining_count -= 1
                 return fault.reply
         try:
@@ -112,7 +146,10 @@ class FakeHostedApi(ABC):
                     reply = api.reply_to(call)
                 text = reply.body if isinstance(reply.body, str) else json.dumps(reply.body)
                 self.send_response(reply.status)
-                for name, value in {**reply.headers, "Content-Length": str(len(text))}.items():
+                reply_headers = {**reply.headers, "Content-Length": str(len(text))}
+                if not isinstance(reply.body, str):
+                    reply_headers.setdefault("Content-Type", "application/json")
+                for name, value in reply_headers.items():
                     self.send_header(name, value)
                 self.end_headers()
                 self.wfile.write(text.encode("ascii"))

@@ -89,7 +89,6 @@ class Cloudflare(FakeHostedApi):
         ]
     )
     """The zones, with the fields that differ from those of an active zone on the Free plan."""
-    page_size_max: int = 5000
     tags_max: int = 20
     """The number of tags that a record may have; 0 on the Free plan."""
     accepts_noop_patch: bool = True
@@ -101,6 +100,7 @@ class Cloudflare(FakeHostedApi):
     snapshots: list[dict[str, Record]] = field(default_factory=list)
     """The records after each single operation, as the name servers may briefly see them."""
     id_counter: Iterator[int] = field(default_factory=lambda: itertools.count(1))
+    refusal = error(400, 1004, "DNS Validation Error")
 
     # ------------------------------------------------------------------------------ for tests
 
@@ -137,6 +137,10 @@ class Cloudflare(FakeHostedApi):
         self.records_by_id = {record["id"]: record for record in other_records}
         for value in values:
             self.add(name, value.removesuffix("."), type=rtype, ttl=ttl)
+
+    def use_default_ttl(self, name: str) -> int:
+        self.put_rrset(name, "A", 1, self.rrsets()[name, "A"][1])
+        return 300
 
     def rrsets(self) -> RRsets:
         rrsets_by_key: RRsets = {}

@@ -49,7 +49,9 @@ class Desec(FakeHostedApi):
                 {"subname": to_relative_name(name), "type": rtype, "ttl": ttl, "records": values}
                 for (name, rtype), (ttl, values) in self.rrsets_by_key.items()
             ]
-            return Reply(200, listing)
+            page, next_offset = self.page_at(listing, call.query.get("cursor"), 500)
+            link = f'<{self.url}{call.path}?cursor={next_offset}>; rel="next"'
+            return Reply(200, page, {"Link": link} if next_offset else {})
         if (call.method, call.path) != ("PATCH", f"/{ZONE}/rrsets/"):
             return Reply(404, {"detail": "Not found."})
         changes = json.loads(call.body)

@@ -43,6 +43,10 @@ class Hetzner(FakeHostedApi):
         if values:
             self._store_rrset(key, {"ttl": ttl, "records": [{"value": value} for value in values]})
 
+    def use_default_ttl(self, name: str) -> int:
+        self.rrsets_by_key[to_relative_name(name), "A"]["ttl"] = None
+        return 3600
+
     def rrsets(self) -> RRsets:
         return {
             (full_name(name), rtype): (rrset["ttl"], sorted(r["value"] for r in rrset["records"]))
@@ -63,7 +67,7 @@ class Hetzner(FakeHostedApi):
             case "GET", ["zones", "1"]:
                 return Reply(200, {"zone": zone})
             case "GET", ["zones", "1", "rrsets"]:
-                return Reply(200, {"rrsets": list(self.rrsets_by_key.values())})
+                return self._list_rrsets(call)
             case "POST", ["zones", "1", "rrsets"]:
                 body = json.loads(call.body)
                 if (key := (body["name"], body["type"])) in self.rrsets_by_key:
@@ -75,6 +79,14 @@ class Hetzner(FakeHostedApi):
             ) in self.rrsets_by_key:
                 return self._change_rrset(call, (name, rtype), action_path)
         return error(404, "not_found")
+
+    def _list_rrsets(self, call: Call) -> Reply:
+        number = int(call.query.get("page", 1))
+        size = min(int(call.query.get("per_page", 25)), 100)
+        page, page_count = self.numbered_page(list(self.rrsets_by_key.values()), number, size)
+        next_number = number + 1 if number < page_count else None
+        paging = {"page": number, "per_page": size, "next_page": next_number}
+        return Reply(200, {"rrsets": page, "meta": {"pagination": paging}})
 
     def _change_rrset(self, call: Call, key: tuple[str, str], action: list[str]) -> Reply:
         if self.rrsets_by_key[key]["protection"]["change"]:
@@ -98,7 +110,7 @@ class Hetzner(FakeHostedApi):
         name, rtype = key
         values = [record["value"] for record in fields["records"]]
         is_unquoted = rtype == "TXT" and not all(value.startswith('"') for value in values)
-        if fields["ttl"] < 60 or not values or is_unquoted:
+        if (fields["ttl"] is not None and fields["ttl"] < 60) or not values or is_unquoted:
             raise CallRejected(error(422, "invalid_input"))
         base_fields = {"id": f"{name}/{rtype}", "zone": 1, "protection": {"change": False}}
         self.rrsets_by_key[key] = base_fields | fields | {"name": name, "type": rtype}

@@ -1,19 +1,14 @@
-"""Strict doubles of four DNS services that address single records by identifier, for lexicon.
-
-lexicon's classes for them filter differently. Linode's matches every name at the apex, and Hover's
-matches substrings. DigitalOcean's and Vultr's match exactly, but never find the apex. Hover has no
-documented API, so its double follows the requests that lexicon sends.
-"""
+"""The record store that most doubles of hosted DNS services share, with the rules of DNS."""
 
 from __future__ import annotations
 
 import ipaddress
-import json
 import re
 from abc import abstractmethod
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from tests.doubles.hosted.api import (
     API_TOKEN,
@@ -25,14 +20,14 @@ from tests.doubles.hosted.api import (
     RRsets,
 )
 
-PAGE_SIZE = 5
-"""The number of records per page; small, so that every listing has several."""
-_NOT_FOUND_REPLY = Reply(404, {"error": "not found"})
+NOT_FOUND_REPLY = Reply(404, {"error": {"code": "NotFound"}, "message": "not found"})
+ROUTED_ADDRESS = "198.51.100.7"
 
 
-def _require(is_valid: object, problem: str) -> None:
+def require(is_valid: object, problem: str, status: int = 400) -> None:
     if not is_valid:
-        raise CallRejected(Reply(400, {"error": problem}))
+        error = {"code": status, "message": problem}
+        raise CallRejected(Reply(status, {"error": error, "message": problem}))
 
 
 @dataclass
@@ -43,14 +38,28 @@ class Record:
     type: str
     value: str
     ttl: int
+    is_routed: bool = False
+    """Whether the record uses the service's kind of alias or routing policy."""
+    is_disabled: bool = False
+
+    @property
+    def bare_value(self) -> str:
+        """The value without the final dot of a name, or the quotes of a text."""
+        return self.value.strip('"') if self.type == "TXT" else self.value.removesuffix(".")
 
 
 @dataclass
 class RecordService(FakeHostedApi):
     provider_name: ClassVar[str]
+    """The name of lexicon's provider, if tests use that."""
     host: ClassVar[str]
-    apex_label: ClassVar[str]
+    login_host: ClassVar[str] = ""
+    apex_label: ClassVar[str] = ""
     """The only name under which the service lists and accepts records at the apex."""
+    credential: ClassVar[tuple[str, str]] = ("Authorization", f"Bearer {API_TOKEN}")
+    """The header that authenticates a call, and its value."""
+    invalid_status: ClassVar[int] = 400
+    """The HTTP status for an invalid record."""
     records: list[Record] = field(default_factory=list)
     last_id: int = 0
 
@@ -59,183 +68,104 @@ class RecordService(FakeHostedApi):
         """Serve an authorized call."""
 
     def handle(self, call: Call) -> Reply:
-        if call.headers.get("Authorization") != f"Bearer {API_TOKEN}":
-            return Reply(401, {"error": "invalid token"})
+        header, value = self.credential
+        headers = {name.lower(): text for name, text in call.headers.items()}
+        require(headers.get(header.lower()) == value, "invalid token", 401)
+        require(call.method == "GET" or not self.is_read_only, "the token is read-only", 403)
         return self.route(call)
+
+    # ------------------------------------------------------------------------------ for tests
 
     def put_rrset(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
-        label = self.apex_label if name == ZONE else name.removesuffix(f".{ZONE}")
-        self.records = [
-            record for record in self.records if (record.name, record.type) != (label, rtype)
-        ]
-        for value in values:
-            self.add_record(label, rtype, value, ttl)
+        self.replace_rrset(self.label_of(name), rtype, ttl, values)
+
+    def add_routed(self, name: str) -> None:
+        self.add_record(self.label_of(name), "A", ROUTED_ADDRESS, 300).is_routed = True
+
+    def add_disabled(self, name: str, address: str) -> None:
+        self.add_record(self.label_of(name), "A", address, 300).is_disabled = True
 
     def rrsets(self) -> RRsets:
+        """Return the records that the name servers serve."""
         rrsets_by_key: RRsets = {}
         for record in self.records:
-            name = ZONE if record.name == self.apex_label else f"{record.name}.{ZONE}"
-            rrsets_by_key.setdefault((name, record.type), (record.ttl, []))[1].append(record.value)
+            if not record.is_disabled:
+                key = (self.name_of(record), record.type)
+                value = f'"{record.bare_value}"' if record.type == "TXT" else record.value
+                rrsets_by_key.setdefault(key, (record.ttl, []))[1].append(value)
         return rrsets_by_key
 
+    # ---------------------------------------------------------------------------- for the APIs
+
+    def label_of(self, name: str) -> str:
+        name = name.removesuffix(".")
+        require(f".{name}".endswith(f".{ZONE}"), "the name is outside the zone")
+        return self.apex_label if name == ZONE else name.removesuffix(f".{ZONE}")
+
+    def name_of(self, record: Record) -> str:
+        return ZONE if record.name == self.apex_label else f"{record.name}.{ZONE}"
+
+    def records_at(self, label: str, rtype: str) -> list[Record]:
+        return [record for record in self.records if (record.name, record.type) == (label, rtype)]
+
+    def grouped_records(self) -> list[list[Record]]:
+        """Return the records of each RRset."""
+        groups: dict[tuple[str, str], list[Record]] = {}
+        for record in self.records:
+            groups.setdefault((record.name, record.type), []).append(record)
+        return list(groups.values())
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Undo all additions and removals if one is rejected."""
+        old_records = list(self.records)
+        try:
+            yield
+        except CallRejected:
+            self.records = old_records
+            raise
+
+    def replace_rrset(self, label: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+        with self.transaction():
+            self.records = [r for r in self.records if (r.name, r.type) != (label, rtype)]
+            for value in values:
+                self.add_record(label, rtype, value, ttl)
+
     def add_record(self, name: str, rtype: str, value: str, ttl: int) -> Record:
-        _require(
-            name == self.apex_label or re.fullmatch(r"(\*|[\w-]+)(\.[\w-]+)*", name), "invalid name"
-        )
-        _require(not name.endswith(ZONE), "the name must be relative")
-        if rtype in ("A", "AAAA"):
-            _require((ipaddress.ip_address(value).version == 4) == (rtype == "A"), "wrong family")
-        siblings = [record for record in self.records if record.name == name]
-        _require(
-            all((record.type, record.value) != (rtype, value) for record in siblings), "duplicate"
-        )
-        _require(
-            all("CNAME" not in (record.type, rtype) for record in siblings),
-            "conflicts with a CNAME",
-        )
+        record = Record(self.last_id + 1, name, rtype, value, ttl)
+        self._validate(record)
         self.last_id += 1
-        self.records.append(Record(self.last_id, name, rtype, value, ttl))
-        return self.records[-1]
+        self.records.append(record)
+        return record
+
+    def edit_record(self, record_id: str, value: str, ttl: int) -> Record:
+        record = self.record_by_id(record_id)
+        self._validate(Record(record.id, record.name, record.type, value, ttl))
+        record.value = value
+        record.ttl = ttl
+        return record
 
     def remove_record(self, record_id: str) -> None:
-        remaining_records = [record for record in self.records if str(record.id) != record_id]
-        if remaining_records == self.records:
-            raise CallRejected(_NOT_FOUND_REPLY)
-        self.records = remaining_records
+        self.records.remove(self.record_by_id(record_id))
 
-    def records_page(self, page_number: int) -> tuple[list[Record], bool]:
-        """Return the records on a page, counted from 1, and whether another page follows."""
-        return self.records[(page_number - 1) * PAGE_SIZE : page_number * PAGE_SIZE], len(
-            self.records
-        ) > page_number * PAGE_SIZE
+    def record_by_id(self, record_id: str) -> Record:
+        for record in self.records:
+            if str(record.id) == record_id:
+                return record
+        raise CallRejected(NOT_FOUND_REPLY)
 
-
-class Linode(RecordService):
-    provider_name, host, apex_label = "linode", "api.linode.com", ""
-
-    def route(self, call: Call) -> Reply:
-        match call.method, call.path.split("/")[1:]:
-            case "GET", ["v4", "domains"]:
-                matches_zone = json.loads(call.headers["X-Filter"]) == {"domain": ZONE}
-                return Reply(200, {"data": [{"id": 7, "domain": ZONE}] * matches_zone, "pages": 1})
-            case "GET", ["v4", "domains", "7", "records"]:
-                records, _ = self.records_page(int(call.query.get("page", 1)))
-                page_count = max(1, -(-len(self.records) // PAGE_SIZE))
-                return Reply(200, {"data": [*map(self._record_json, records)], "pages": page_count})
-            case "POST", ["v4", "domains", "7", "records"]:
-                body = json.loads(call.body)
-                new_record = self.add_record(
-                    body["name"], body["type"], body["target"], body["ttl_sec"]
-                )
-                return Reply(200, self._record_json(new_record))
-            case "DELETE", ["v4", "domains", "7", "records", record_id]:
-                self.remove_record(record_id)
-                return Reply(200, {})
-        return _NOT_FOUND_REPLY
-
-    def _record_json(self, record: Record) -> dict[str, Any]:
-        """A ``ttl_sec`` of 0 stands for the zone's default."""
-        common_fields = {"id": record.id, "name": record.name, "type": record.type}
-        return common_fields | {"target": record.value, "ttl_sec": record.ttl}
-
-
-def _record_json_with_data(record: Record) -> dict[str, Any]:
-    return {
-        "id": record.id,
-        "name": record.name,
-        "type": record.type,
-        "data": record.value,
-        "ttl": record.ttl,
-    }
-
-
-class DigitalOcean(RecordService):
-    provider_name, host, apex_label = "digitalocean", "api.digitalocean.com", "@"
-
-    def route(self, call: Call) -> Reply:
-        match call.method, call.path.replace(ZONE, "ZONE").split("/")[1:]:
-            case "GET", ["v2", "domains", "ZONE"]:
-                return Reply(200, {"domain": {"name": ZONE, "ttl": 1800}})
-            case "GET", ["v2", "domains", "ZONE", "records"]:
-                records, has_more = self.records_page(page_number := int(call.query.get("page", 1)))
-                next_link = {"next": f"https://{self.host}{call.path}?page={page_number + 1}"}
-                links = {"pages": next_link} if has_more else {}
-                return Reply(
-                    200, {"domain_records": [*map(_record_json_with_data, records)], "links": links}
-                )
-            case "POST", ["v2", "domains", "ZONE", "records"]:
-                body = json.loads(call.body)
-                _require(body["ttl"] >= 30, "the TTL is too short")
-                new_record = self.add_record(body["name"], body["type"], body["data"], body["ttl"])
-                return Reply(201, {"domain_record": _record_json_with_data(new_record)})
-            case "DELETE", ["v2", "domains", "ZONE", "records", record_id]:
-                self.remove_record(record_id)
-                return Reply(204, "")
-        return _NOT_FOUND_REPLY
-
-
-class Vultr(RecordService):
-    provider_name, host, apex_label = "vultr", "api.vultr.com", ""
-
-    def route(self, call: Call) -> Reply:
-        match call.method, call.path.replace(ZONE, "ZONE").split("/")[1:]:
-            case "GET", ["v2", "domains"]:
-                return Reply(200, {"domains": [{"domain": ZONE}], "meta": {"links": {"next": ""}}})
-            case "GET", ["v2", "domains", "ZONE", "records"]:
-                records, has_more = self.records_page(
-                    page_number := int(call.query.get("cursor", 1))
-                )
-                meta = {"links": {"next": str(page_number + 1) if has_more else ""}}
-                return Reply(
-                    200, {"records": [*map(_record_json_with_data, records)], "meta": meta}
-                )
-            case "POST", ["v2", "domains", "ZONE", "records"]:
-                body = json.loads(call.body)
-                _require(body["type"] != "TXT" or body["data"][0] == '"', "TXT needs quotes")
-                new_record = self.add_record(body["name"], body["type"], body["data"], body["ttl"])
-                return Reply(201, {"record": _record_json_with_data(new_record)})
-            case "DELETE", ["v2", "domains", "ZONE", "records", record_id]:
-                self.remove_record(record_id)
-                return Reply(204, "")
-        return _NOT_FOUND_REPLY
-
-
-class Hover(RecordService):
-    provider_name, host, apex_label = "hover", "www.hover.com", "@"
-
-    def handle(self, call: Call) -> Reply:
-        match call.method, call.path:
-            case "GET", "/signin":
-                return Reply(200, "", {"Set-Cookie": "hover_session=session"})
-            case "POST", "/signin/auth.json":
-                _require(json.loads(call.body)["password"] == API_TOKEN, "wrong password")
-                return Reply(200, {"succeeded": True})
-            case "POST", "/signin/auth2.json":
-                return Reply(200, {"succeeded": True}, {"Set-Cookie": "hoverauth=granted"})
-        _require("hoverauth=granted" in call.headers.get("Cookie", ""), "not signed in")
-        return self.route(call)
-
-    def route(self, call: Call) -> Reply:
-        match call.method, call.path.replace(ZONE, "ZONE"):
-            case "GET", "/api/domains":
-                return Reply(200, {"domains": [{"domain_name": ZONE, "id": 7, "status": "active"}]})
-            case "GET", "/api/control_panel/dns/ZONE":
-                records = [
-                    _record_json_with_data(record) | {"content": record.value}
-                    for record in self.records
-                ]
-                return Reply(200, {"domain": {"dns": records}})
-            case "POST", "/api/control_panel/dns":
-                new_record = json.loads(call.body)["dns_record"]
-                self.add_record(
-                    new_record["name"],
-                    new_record["type"],
-                    new_record["content"],
-                    int(new_record["ttl"]),
-                )
-                return Reply(200, {"succeeded": True})
-            case "DELETE", "/api/control_panel/dns":
-                for record_id in json.loads(call.body)["domains"][0]["dns_records"]:
-                    self.remove_record(str(record_id))
-                return Reply(200, {"succeeded": True})
-        return _NOT_FOUND_REPLY
+    def _validate(self, record: Record) -> None:
+        name = record.name
+        status = self.invalid_status
+        is_label = re.fullmatch(r"(\*|[\w-]+)(\.[\w-]+)*", name)
+        require(name == self.apex_label or is_label, "invalid name", status)
+        require(not name.endswith(ZONE), "the name must be relative", status)
+        require(record.ttl >= self.ttl_min, f"the TTL must be at least {self.ttl_min}", status)
+        if record.type in ("A", "AAAA"):
+            is_ipv4 = ipaddress.ip_address(record.value).version == 4
+            require(is_ipv4 == (record.type == "A"), "wrong family", status)
+        for other in self.records:
+            if other.name == name and other.id != record.id:
+                is_equal = (other.type, other.bare_value) == (record.type, record.bare_value)
+                require(not is_equal, "duplicate", status)
+                require("CNAME" not in (other.type, record.type), "conflicts with a CNAME", status)

@@ -39,6 +39,11 @@ DENIED_REPLY = error(403, "AccessDenied", "not authorized to perform this action
 @dataclass
 class Route53(FakeHostedApi):
     record_sets: list[dict[str, Any]] = field(default_factory=list)
+    has_private_twin: bool = False
+    refusal = error(400, "InvalidInput", "no")
+
+    def add_routed(self, name: str) -> None:
+        self.add(name, "A", 60, ["198.51.100.7"], SetIdentifier="a", Weight="1")
 
     def add(self, name: str, rtype: str, ttl: int, values: Sequence[str], **fields: str) -> None:
         escaped_name = name.replace("*", r"\052") + "."
@@ -70,9 +75,14 @@ class Route53(FakeHostedApi):
                 zone_listing = [
                     {"Id": f"/hostedzone/{zone_id}", "Name": f"{name}."} for zone_id, name in zones
                 ]
-                return _listing_reply("HostedZone", zone_listing)
+                twin = {
+                    "Id": "/hostedzone/P",
+                    "Name": f"{ZONE}.",
+                    "Config": {"PrivateZone": "true"},
+                }
+                return _listing_reply("HostedZone", zone_listing + [twin] * self.has_private_twin)
             case "GET", ["hostedzone", "Z", "rrset"]:
-                return _listing_reply("ResourceRecordSet", [*map(_rrset_fields, self.record_sets)])
+                return self._list_record_sets(call)
             case "POST", ["hostedzone", "Z", "rrset"] if not self.is_read_only:
                 record_sets = list(self.record_sets)
                 for change_element in ElementTree.fromstring(call.body).iterfind(".//{*}Change"):
@@ -81,6 +91,16 @@ class Route53(FakeHostedApi):
                 change_info = {"Id": "/change/C", "Status": "PENDING"}
                 return Reply(200, _to_xml({"Response": {"ChangeInfo": change_info}}))
         return DENIED_REPLY
+
+    def _list_record_sets(self, call: Call) -> Reply:
+        keys = [(rrset["Name"], rrset["Type"]) for rrset in self.record_sets]
+        offset = keys.index((call.query["name"], call.query["type"])) if "name" in call.query else 0
+        page, next_offset = self.page_at(self.record_sets, offset, 300)
+        more = {}
+        if next_offset:
+            name, rtype = keys[next_offset]
+            more = {"IsTruncated": "true", "NextRecordName": name, "NextRecordType": rtype}
+        return _listing_reply("ResourceRecordSet", [*map(_rrset_fields, page)], **more)
 
 
 def _apply_change(record_sets: list[dict[str, Any]], change: ElementTree.Element) -> None:
@@ -111,6 +131,6 @@ def _rrset_fields(rrset: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _listing_reply(tag: str, items: Sequence[object]) -> Reply:
+def _listing_reply(tag: str, items: Sequence[object], **fields: str) -> Reply:
     content = {f"{tag}s": [{tag: item} for item in items], "IsTruncated": "false", "MaxItems": 300}
-    return Reply(200, _to_xml({"Response": content}))
+    return Reply(200, _to_xml({"Response": content | fields}))

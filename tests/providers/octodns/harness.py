@@ -6,12 +6,12 @@ import contextlib
 import json
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 import trio
 
 from dnslb.errors import DnslbError
-from dnslb.model.dns.records import Capabilities, Change, Plan, RRset, RRsetKey, WriteReceipt
+from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey, WriteReceipt
 from dnslb.model.election.lease import FencingToken
 from dnslb.ports import PreparedWrite
 from dnslb.providers.common.generic_provider import ServiceFence, ServiceProvider
@@ -22,9 +22,9 @@ from dnslb.providers.octodns.class_loader import (
     SecretScrubber,
     failure_from_error,
 )
-from dnslb.providers.octodns.provider import OctodnsProvider, OctodnsService, OctodnsSession
+from dnslb.providers.octodns.provider import OctodnsProvider
 from dnslb.providers.octodns.worker import TaskExecutor
-from dnslb.providers.octodns.worker_pool import Worker, WorkerPool, to_provider_error
+from dnslb.providers.octodns.worker_pool import Worker, to_provider_error
 from dnslb.providers.octodns.worker_protocol import ProviderSpec, Task, TaskResult
 from dnslb.providers.octodns.write_behaviour import WriteBehaviour
 from tests.doubles.octodns_shelf import NAME, Zone, change_zone, read_zone
@@ -75,12 +75,7 @@ class OctodnsHarness:
         self, *, uses_marker: bool = True, **hooks_by_name: Callable[[], object]
     ) -> ServiceProvider:
         """A provider whose class runs in this process. ``hooks_by_name``: see `InProcessJob`."""
-        return ServiceProvider(
-            InProcessService(ProviderSpec(NAME, self.settings, "zone", uses_marker), hooks_by_name),
-            TOKEN.owner_id,
-            Capabilities(),
-            uses_marker=uses_marker,
-        )
+        return run_in_process(self.provider(uses_marker=uses_marker), **hooks_by_name)
 
     def read_snapshot(self, *names: str, zone: str = ZONE) -> ZoneSnapshot:
         return trio.run(self.make_in_process_provider().read_snapshot, zone, names)
@@ -133,16 +128,19 @@ class InProcessJob:
     def __init__(
         self, provider: ProviderSpec, *, before_write: Callable[[], object] = lambda: None
     ) -> None:
-        self._executor = TaskExecutor(provider)
+        self._provider = provider
+        self._executor: TaskExecutor | None = None
         self._before_write = before_write
 
     async def run_task(
         self, task: Task, expected: type[TaskResult], *_: object, **__: object
     ) -> TaskResult:
+        await trio.lowlevel.checkpoint()
         if isinstance(task, worker_protocol.ApplyPlanTask):
             self._before_write()
         scrubber = SecretScrubber((), {})
         try:
+            self._executor = self._executor or TaskExecutor(self._provider)
             result = self._executor.run(task)
         except ProviderClassError as error:
             raise to_provider_error(error.failure, scrubber) from error
@@ -151,26 +149,24 @@ class InProcessJob:
         assert isinstance(result, expected)
         return result
 
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    async def start(self) -> None:
+        """Do nothing, because there is no process."""
+
     async def aclose(self) -> None:
         """Do nothing, because there is no process."""
 
 
-class InProcessService(OctodnsService):
-    def __init__(self, provider: ProviderSpec, hooks_by_name: Any) -> None:
-        super().__init__(WorkerPool(provider, SecretScrubber((), {})))
-        self._provider = provider
-        self._hooks_by_name = hooks_by_name
-
-    async def _list_zones_in_worker(self) -> frozenset[str]:
-        result = await InProcessJob(self._provider).run_task(
-            worker_protocol.ListZonesTask(), worker_protocol.ListZonesResult
-        )
-        assert isinstance(result, worker_protocol.ListZonesResult)
-        return result.zones
-
-    def session(self, purpose: str = "") -> OctodnsSession:
-        job: Any = InProcessJob(self._provider, **self._hooks_by_name)
-        return OctodnsSession(job, self._metadata_by_name)
+def run_in_process(provider: OctodnsProvider, **hooks_by_name: Any) -> OctodnsProvider:
+    """Have ``provider`` run its class in this process. ``hooks_by_name``: see `InProcessJob`."""
+    pool: Any = provider.service.worker_pool
+    pool.new_job = lambda: InProcessJob(pool.provider, **hooks_by_name)
+    return provider
 
 
 def make_change(old_rrset: RRset | None, new_rrset: RRset | None) -> Change:

@@ -8,15 +8,16 @@ import os
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from pathlib import Path
 from typing import Any, Generic, TypeVar
 
 import pytest
 
-from dnslb.model.dns.records import Capabilities, RRset, RRsetKey, ZoneReading
+from dnslb.model.dns.records import RRset, RRsetKey, ZoneReading
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from dnslb.providers.common.generic_provider import ServiceProvider
-from dnslb.providers.octodns.worker_protocol import ProviderSpec
+from dnslb.providers.octodns.provider import OctodnsProvider
 from tests.conformance.provider import (
     ALIAS_NAME,
     ALIAS_TARGET,
@@ -27,12 +28,14 @@ from tests.conformance.provider import (
     address_rrset,
     write_rrsets,
 )
-from tests.doubles.hosted.api import API_TOKEN, FakeHostedApi, Fault, Reply
+from tests.doubles.hosted.api import API_TOKEN, INNER_ZONE, FakeHostedApi, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.hosted.desec import Desec
 from tests.doubles.hosted.hetzner import Hetzner
+from tests.doubles.hosted.record_services import RecordService
 from tests.doubles.hosted.route53 import Route53
-from tests.providers.octodns.harness import InProcessService
+from tests.providers.octodns.extra_classes import EXTRA_CLASS_BY_API, redirect_extra_class
+from tests.providers.octodns.harness import run_in_process
 
 A = TypeVar("A", bound=FakeHostedApi)
 MARKER_NAME = f"_dnslb.{ZONE}"
@@ -42,6 +45,7 @@ PROVIDER_CLASS_BY_API: dict[type[FakeHostedApi], str] = {
     Hetzner: "octodns_hetzner.HetznerProvider",
     Route53: "octodns_route53.Route53Provider",
 }
+"""The classes that every test run has; see also `EXTRA_CLASS_BY_API`."""
 
 
 class HostedHarness(Generic[A]):
@@ -53,18 +57,25 @@ class HostedHarness(Generic[A]):
         self.sleep_durations_s = sleep_durations_s
         self.restart()
         for record_set in INITIAL_RRSETS:
-            api.put_rrset(*record_set.key, record_set.ttl, record_set.values)
+            api.put_rrset(*record_set.key, max(record_set.ttl, api.ttl_min), record_set.values)
         api.put_rrset(ALIAS_NAME, "CNAME", 300, [f"{ALIAS_TARGET}."])
         api.put_rrset(f"other.{ZONE}", "A", 300, ["198.51.100.2"])
         self.write_marker(TOKEN)
 
-    def restart(self, **settings: object) -> None:
-        """Start with a provider that remembers nothing, and has these settings in addition."""
-        provider = ProviderSpec(PROVIDER_CLASS_BY_API[type(self.api)], self.settings | settings)
-        capabilities = Capabilities(write_s_max=1.0)
-        self.provider = ServiceProvider(
-            InProcessService(provider, {}), TOKEN.owner_id, capabilities
-        )
+    def restart(self, **settings: Any) -> None:
+        """Start with a provider that remembers nothing, and has these settings in addition.
+
+        ``accepted_behaviour`` goes to the provider, and the others to its class.
+        """
+        api_class = type(self.api)
+        options = {"accepted_behaviour": settings.pop("accepted_behaviour", "rrset")}
+        if extra_class := EXTRA_CLASS_BY_API.get(api_class):
+            class_name = extra_class.name
+            options["zones"] = () if extra_class.lists_zones else (ZONE, INNER_ZONE)
+        else:
+            class_name = PROVIDER_CLASS_BY_API[api_class]
+        provider = OctodnsProvider(class_name, self.settings | settings, TOKEN.owner_id, **options)
+        self.provider: ServiceProvider = run_in_process(provider)
         assert self.provider.fence is not None
         self.fence = self.provider.fence
 
@@ -109,7 +120,7 @@ Host = Callable[[A], HostedHarness[A]]
 
 
 @pytest.fixture
-def service_host(monkeypatch: pytest.MonkeyPatch) -> Iterator[Host[Any]]:
+def service_host(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Host[Any]]:
     """Serve a double, and point its class at it."""
     sleeps_s: list[float] = []
     for name in [name for name in os.environ if "proxy" in name.lower() or "AWS_" in name]:
@@ -119,13 +130,14 @@ def service_host(monkeypatch: pytest.MonkeyPatch) -> Iterator[Host[Any]]:
 
         def start_harness(api: A) -> HostedHarness[A]:
             stack.enter_context(api.serving())
-            return HostedHarness(api, _redirect_provider_to(api, monkeypatch, sleeps_s), sleeps_s)
+            settings = _redirect_provider_to(api, monkeypatch, sleeps_s, tmp_path)
+            return HostedHarness(api, settings, sleeps_s)
 
         yield start_harness
 
 
 def _redirect_provider_to(
-    api: FakeHostedApi, monkeypatch: pytest.MonkeyPatch, sleeps_s: list[float]
+    api: FakeHostedApi, monkeypatch: pytest.MonkeyPatch, sleeps_s: list[float], directory: Path
 ) -> dict[str, Any]:
     """Return the settings of the class. Only Cloudflare's has one for the URL."""
     match api:
@@ -143,6 +155,8 @@ def _redirect_provider_to(
                 "hcloud.Client", functools.partial(client_class, api_endpoint=api.url)
             )
             return {"token": API_TOKEN, "backend": "hcloud"}
+        case RecordService():
+            return redirect_extra_class(api, monkeypatch, directory)
     monkeypatch.setenv("AWS_ENDPOINT_URL", api.url)
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     monkeypatch.setenv("AWS_DEFAULT_REGION", "us-east-1")

@@ -12,7 +12,7 @@ import trio
 
 from dnslb.errors import (
     OutcomeUnknown,
-    ProviderConflict,
+    ProviderRefusal,
     ProviderTemporary,
 )
 from dnslb.net.clock import FakeClock
@@ -23,6 +23,8 @@ from dnslb.providers.octodns.worker_protocol import (
     ApplyPlanTask,
     PlanEditsResult,
     PlanEditsTask,
+    ReadZoneResult,
+    ReadZoneTask,
     Task,
 )
 from tests.patience import WAIT_TIMEOUT_S
@@ -187,6 +189,9 @@ async def test_nothing_is_written_when_lease_is_lost_before_commit(tmp_path: Pat
         worker = worker_of(write)
         with trio.CancelScope() as scope:
             await worker.run_task(
+                ReadZoneTask(ZONE, NAMES), ReadZoneResult, WAIT_TIMEOUT_S, "Trying"
+            )
+            await worker.run_task(
                 PlanEditsTask((FAILOVER_EDIT,)), PlanEditsResult, WAIT_TIMEOUT_S, "Trying"
             )
             scope.cancel()
@@ -224,14 +229,13 @@ async def test_closing_an_unsent_write_stops_its_worker(tmp_path: Path) -> None:
         worker = worker_of(write)
         await write.aclose()
         assert has_exited(worker._process)
-    assert harness.calls == ["populate"]
+    assert harness.calls == []
 
 
-async def test_conflict_during_prepare_stops_the_worker(
+async def test_refusal_during_prepare_stops_the_worker(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     harness = OctodnsHarness(tmp_path)
-    harness.change_rrset_externally("www", "A", [60, ["192.0.2.2"]])
     closed_workers: list[Worker] = []
     real_aclose = Worker.aclose
 
@@ -240,6 +244,6 @@ async def test_conflict_during_prepare_stops_the_worker(
         await real_aclose(self)
 
     monkeypatch.setattr(Worker, "aclose", recording_aclose)
-    with pytest.raises(ProviderConflict):
-        await harness.provider().prepare(FAILOVER_PLAN, TOKEN)
+    with pytest.raises(ProviderRefusal, match="does not know how"):
+        await harness.provider(accepted_behaviour="rrset").prepare(FAILOVER_PLAN, TOKEN)
     assert [has_exited(worker._process) for worker in closed_workers] == [True]

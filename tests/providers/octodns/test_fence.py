@@ -9,6 +9,7 @@ import pytest
 from dnslb.errors import FenceLost, InvalidValue, OutcomeUnknown, ProviderRefusal
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.octodns.provider import OctodnsProvider
+from tests.conformance.provider import apply_plan
 from tests.providers.octodns.harness import (
     NEW_RRSET,
     OLD_RRSET,
@@ -39,7 +40,7 @@ async def test_a_new_leader_takes_the_marker_and_the_old_one_writes_no_more(
     await write.aclose()
     assert harness.zone["www"]["A"] == [60, list(OLD_RRSET.values)]
     with pytest.raises(FenceLost):
-        await provider.prepare(plan(make_change(OLD_RRSET, NEW_RRSET)), TOKEN)
+        await apply_plan(provider, plan(make_change(OLD_RRSET, NEW_RRSET)))
     await fence.reset(ZONE)
     assert await fence.read(ZONE) is None
     assert "TXT" not in harness.zone["_dnslb"]

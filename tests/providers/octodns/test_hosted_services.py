@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
+from dnslb.errors import OutcomeUnknown, ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import Change, Plan, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.octodns.adapters.selection import with_default_settings
@@ -94,6 +94,8 @@ async def test_readiness_check_makes_no_api_call(
     service_host: Host[Any], double: type[FakeHostedApi]
 ) -> None:
     harness = service_host(double())
+    await harness.fence.read(ZONE)  # The first read also looks up the zone's minimum TTL.
+    harness.api.calls.clear()
     await harness.fence.read(ZONE)
     calls_per_listing = len(harness.api.calls)
     await harness.read()
@@ -409,3 +411,15 @@ async def test_desec_minimum_ttl_applies_to_marker_and_addresses(service_host: H
     await harness.fence.take(ZONE, NEXT_TERM_TOKEN)
     assert harness.api.rrsets()[WWW, "A"] == (3600, [IP_2])
     assert harness.api.rrsets()[MARKER_NAME, "TXT"][0] == 3600
+
+
+async def test_route53_private_zone_of_the_same_name_needs_the_setting(
+    service_host: Host[Route53],
+) -> None:
+    harness = service_host(Route53(has_private_twin=True))
+    with pytest.raises(ProviderError, match="Multiple zones named"):
+        await harness.publish(WWW, IP_2)
+    assert harness.api.writes == []
+    harness.restart(private=False)
+    await harness.publish(WWW, IP_2)
+    assert harness.api.rrsets()[WWW, "A"] == (60, [IP_2])

@@ -124,32 +124,28 @@ def test_nothing_is_written_before_the_commit_step(tmp_path: Path) -> None:
     harness.write(
         (OLD_RRSET, NEW_RRSET), before_write=lambda: calls_before_write.append(harness.calls)
     )
-    assert calls_before_write == [["populate"] * 3]
+    assert calls_before_write == [["populate"]]
 
 
-def test_write_reads_the_zone_three_times_before_apply_and_once_after(tmp_path: Path) -> None:
+def test_write_reads_the_zone_once_before_apply_and_once_after(tmp_path: Path) -> None:
     harness = OctodnsHarness(tmp_path)
     harness.write((OLD_RRSET, NEW_RRSET))
-    # Prepared, looked at, planned (octoDNS reads by itself), written, read back.
-    assert harness.calls == [*["populate"] * 3, "apply www.example.org.", "populate"]
+    assert harness.calls == ["populate", "apply www.example.org.", "populate"]
 
 
-@pytest.mark.parametrize("fault", ["injects", "injects+writes the whole zone"])
-def test_a_foreign_record_that_appears_while_it_is_planned_stays(
+@pytest.mark.parametrize("fault", ["", "writes the whole zone"])
+def test_a_foreign_record_that_appears_after_the_preparation_stays(
     tmp_path: Path, fault: str
 ) -> None:
     harness = OctodnsHarness(tmp_path, fault=fault)
-    harness.write((OLD_RRSET, NEW_RRSET))
-    assert harness.zone["foreign"] == {"A": [60, ["198.51.100.77"]]}
-    assert harness.zone["www"]["A"] == [60, ["192.0.2.1"]]
-    assert "apply www.example.org." in harness.calls
-
-
-def test_our_own_record_that_changes_while_it_is_planned_is_a_conflict(tmp_path: Path) -> None:
-    harness = OctodnsHarness(tmp_path, fault="injects ours")
-    with pytest.raises(ProviderConflict, match="changed while"):
-        harness.write((OLD_RRSET, NEW_RRSET))
-    assert harness.zone["www"]["A"] == [60, ["198.51.100.77"]]
+    foreign_rrset = [60, ["198.51.100.77"]]
+    harness.write(
+        (OLD_RRSET, NEW_RRSET),
+        before_read=lambda: harness.change_rrset_externally("foreign", "A", foreign_rrset),
+    )
+    expected_zone = initial_zone() | {"foreign": {"A": foreign_rrset}}
+    expected_zone["www"]["A"] = [60, ["192.0.2.1"]]
+    assert harness.zone == expected_zone
 
 
 def test_write_succeeds_with_a_class_that_caches_records(tmp_path: Path) -> None:

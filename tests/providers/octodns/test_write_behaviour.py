@@ -102,3 +102,11 @@ def test_documentation_lists_the_reviewed_package_versions() -> None:
         assert re.search(pattern, text), (
             f"{package} {known_class.version} is not in {DOC_PATH.name}"
         )
+
+
+@pytest.mark.parametrize("version", ["1.1.0", "1.3.0", ""])
+def test_in_place_updates_make_only_the_reviewed_version_safe(version: str) -> None:
+    class_name = "octodns_gandi.GandiProvider"
+    check_write_behaviour(class_name, class_name, {}, "rrset", "1.2.0")
+    with pytest.raises(ProviderRefusal, match=r"Installing octodns-gandi==1\.2\.0 avoids this"):
+        check_write_behaviour(class_name, class_name, {}, "rrset", version)

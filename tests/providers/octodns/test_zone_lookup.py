@@ -27,7 +27,7 @@ class ScriptedListingService(OctodnsService):
     """A service whose listings return each of ``responses`` in turn, repeating the last."""
 
     def __init__(self, *responses: frozenset[str] | ProviderError) -> None:
-        super().__init__(WorkerPool(ProviderSpec("a.B", {}), SecretScrubber((), {})))
+        super().__init__(WorkerPool(ProviderSpec("a.B", {}), SecretScrubber((), {})), "tests")
         self._responses = list(responses)
         self.listing_count = 0
 

@@ -15,8 +15,8 @@ import trio
 from dnslb.cli.check import provider, provider_canary as canary
 from dnslb.cli.check.provider_canary import CanaryTest
 from dnslb.cli.main import run
-from dnslb.errors import ProviderRefusal, ProviderTemporary
-from dnslb.model.dns.records import RRset
+from dnslb.errors import OutcomeUnknown, ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.model.dns.records import PartlyWritten, RRset
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from tests.system import harness
@@ -303,22 +303,35 @@ def test_an_interrupted_canary_is_removed(
     assert check_runner.dns_setup.foreign() == foreign_records
 
 
+@pytest.mark.parametrize(
+    ("ttl_min", "error_class", "stored_ttl", "failure_text"),
+    [
+        (30, ProviderRefusal, 60, "; a TTL of 1 s was refused: at least 30 s"),
+        (120, OutcomeUnknown, 300, "; a TTL of 60 s failed: at least 120 s"),
+    ],
+    ids=["service", "script"],
+)
 def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
-    check_runner: ProviderCheckRunner, monkeypatch: pytest.MonkeyPatch
+    check_runner: ProviderCheckRunner,
+    monkeypatch: pytest.MonkeyPatch,
+    ttl_min: int,
+    error_class: type[ProviderError],
+    stored_ttl: int,
+    failure_text: str,
 ) -> None:
     real_write = CanaryTest._write
 
     async def refuse_low_ttl(canary: CanaryTest, wanted: RRset | None, token: Any = None) -> float:
-        if wanted is not None and wanted.ttl < 30:
-            raise ProviderRefusal("at least 30 s")
+        if wanted is not None and wanted.ttl < ttl_min:
+            error = error_class(f"at least {ttl_min} s")
+            raise error if error_class is ProviderRefusal else PartlyWritten({wanted.key: error})
         return await real_write(canary, wanted, token)
 
     monkeypatch.setattr(CanaryTest, "_write", refuse_low_ttl)
     exit_code, report = check_runner.run_json("--canary", CANARY_NAME)
     assert exit_code == 0
-    assert report["canary"]["ttl_stands"] == 60
-    refusal_text = "; a TTL of 1 s was refused: at least 30 s"
-    assert any(f["sentence"].endswith(refusal_text) for f in report["findings"])
+    assert report["canary"]["ttl_stands"] == stored_ttl
+    assert any(f["sentence"].endswith(failure_text) for f in report["findings"])
 
 
 def test_canary_that_the_policy_refuses_is_reported_once(

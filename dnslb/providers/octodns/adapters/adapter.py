@@ -8,16 +8,20 @@ patches individual methods of one instance. It relies on the internals of the ve
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
-from typing import Any, ClassVar
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import Any, ClassVar, TypeVar
 
 from dnslb.errors import ProviderRefusal
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
 from dnslb.providers.octodns.http_trace import DENIED_STATUSES
-from dnslb.providers.octodns.worker_protocol import RecordAttributes, RecordMetadata
+from dnslb.providers.octodns.worker_protocol import RecordAttributes, RecordMetadata, ZoneHints
+from dnslb.providers.octodns.zone_conversion import SpecialRecord
 
 WITHDRAWN_MAX = 100
 """The maximum number of withdrawn addresses per name whose record attributes are remembered."""
+_PERMANENT_STATUSES = DENIED_STATUSES | {400, 422}
+"""The HTTP statuses after which a retry cannot succeed."""
+T = TypeVar("T")
 
 
 class Adapter:
@@ -25,13 +29,34 @@ class Adapter:
 
     timeout_s: ClassVar[float | None] = None
     """The HTTP timeout to impose on provider classes that have no timeout setting."""
-    permanent_error_statuses: ClassVar[tuple[int, ...]] = ()
-    """The HTTP statuses, besides `DENIED_STATUSES`, after which a retry cannot succeed."""
 
     def __init__(self, octodns_provider: Any) -> None:
         self.provider = octodns_provider
         self.metadata: dict[str, RecordMetadata] = {}
         """The metadata of current and withdrawn records, by name."""
+        self.special_records: set[SpecialRecord] = set()
+        """The records that `plain_records` has kept from the class."""
+        self.accepts_gap = False
+        """Whether the operator accepts that a name has no address during an update."""
+
+    def select_zone(self, zone: str, hints: ZoneHints) -> str:
+        """Choose among the zones of this name before a read, and return the id of the chosen one.
+
+        The result is empty if the service has no such choice.
+        """
+        return ""
+
+    def plain_records(
+        self, records: Iterable[T], as_special: Callable[[T], SpecialRecord | None]
+    ) -> list[T]:
+        """Return the API objects that the class may see, and add the rest to `special_records`."""
+        plain_records = []
+        for record in records:
+            if (special := as_special(record)) is None:
+                plain_records.append(record)
+            else:
+                self.special_records.add(special)
+        return plain_records
 
     def add_hidden_details(
         self, zone: Any, names: Collection[str], contents: ZoneContents
@@ -43,15 +68,19 @@ class Adapter:
         return contents
 
     def minimum_ttl(self, zone: str) -> int:
-        """Return the lowest TTL that the service accepts in ``zone``. May call the API."""
+        """Return the minimum TTL of ``zone`` if the service has one per zone. May call the API."""
         return 0
 
     def adjust_record_data(self, edit: RRsetEdit, data: dict[str, Any]) -> None:
         """Amend the octoDNS record ``data`` that is planned for ``edit``."""
 
+    def apply(self, plan: Any) -> None:
+        """Write the changes of an octoDNS plan, in their order."""
+        self.provider.apply(plan)
+
     def is_permanent_error(self, status: int, error: BaseException) -> bool:
         """Return whether a failure with this HTTP status and exception is permanent."""
-        return status in self.permanent_error_statuses or status in DENIED_STATUSES
+        return status in _PERMANENT_STATUSES
 
     def patch_method(self, owner: Any, method_name: str, replacement: Callable[..., Any]) -> Any:
         """Replace a method of ``owner``, and return the original.
@@ -67,6 +96,13 @@ class Adapter:
             )
         setattr(owner, method_name, replacement)
         return original_method
+
+    def skip_zone_creation(self, owner: Any, lookup_method_name: str) -> None:
+        """Drop the call with which a class looks for a zone before a write, in order to create it.
+
+        The zone has just been read, and dnslb must never create one.
+        """
+        self.patch_method(owner, lookup_method_name, lambda *_, **__: None)
 
     def remember_attributes(
         self, name: str, by_address: Mapping[str, RecordAttributes], is_proxied: bool = False

@@ -26,8 +26,6 @@ ApiRecord = dict[str, Any]
 
 
 class CloudflareAdapter(Adapter):
-    permanent_error_statuses = (400,)
-
     def __init__(self, octodns_provider: Any) -> None:
         super().__init__(octodns_provider)
         self._records: dict[str, ApiRecord] = {}

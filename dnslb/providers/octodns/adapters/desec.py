@@ -6,8 +6,6 @@ from dnslb.providers.octodns.adapters.adapter import Adapter
 
 
 class DesecAdapter(Adapter):
-    permanent_error_statuses = (400,)
-
     def minimum_ttl(self, zone: str) -> int:
         domains = self.provider.desec_api.get_domains()
         return max((int(d["minimum_ttl"]) for d in domains if d["name"] == zone), default=0)

@@ -14,12 +14,9 @@ from dnslb.providers.common.service_zone import ZoneContents
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.zone_conversion import absolute_name
 
-TTL_MIN_S = 60
-
 
 class HetznerAdapter(Adapter):
     timeout_s = 5.0
-    permanent_error_statuses = (400, 422)
 
     def __init__(self, octodns_provider: Any) -> None:
         super().__init__(octodns_provider)
@@ -57,17 +54,18 @@ class HetznerAdapter(Adapter):
             self.remember_attributes(name, by_address)
         return replace(contents, refused=blockers_by_name)
 
-    def minimum_ttl(self, zone: str) -> int:
-        return TTL_MIN_S
-
     def _absolute_name(self, name: str) -> str:
         return absolute_name("" if name == "@" else name, self._zone.name)
 
     def _list_rrsets(self, zone: Any) -> list[Any]:
-        """List the zone's RRsets, raising on errors; the original method returns an empty list."""
-        rrsets: list[Any] = zone.get_rrset_all()
-        self._zone, self._rrsets = zone, rrsets
-        return rrsets
+        """List the zone's RRsets once, and raise on errors.
+
+        The original method lists them again for each change, and returns an empty list on errors.
+        """
+        if self._zone is None:
+            self._rrsets = zone.get_rrset_all()
+            self._zone = zone
+        return self._rrsets
 
     def _upsert_with_comments(
         self, zone_id: object, name: str, rtype: str, values: Sequence[str], ttl: int

@@ -7,15 +7,31 @@ from collections.abc import Mapping
 from typing import Any
 
 from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.adapters.azure import AzureAdapter
+from dnslb.providers.octodns.adapters.bunny import BunnyAdapter
 from dnslb.providers.octodns.adapters.cloudflare import CloudflareAdapter
 from dnslb.providers.octodns.adapters.desec import DesecAdapter
+from dnslb.providers.octodns.adapters.digitalocean import DigitalOceanAdapter
+from dnslb.providers.octodns.adapters.dnsimple import DnsimpleAdapter
+from dnslb.providers.octodns.adapters.gandi import GandiAdapter
+from dnslb.providers.octodns.adapters.gcore import GcoreAdapter
+from dnslb.providers.octodns.adapters.google import GoogleAdapter
 from dnslb.providers.octodns.adapters.hetzner import HetznerAdapter
+from dnslb.providers.octodns.adapters.ns1 import Ns1Adapter
 from dnslb.providers.octodns.adapters.rfc2136 import Rfc2136Adapter
 from dnslb.providers.octodns.adapters.route53 import Route53Adapter
-from dnslb.providers.octodns.class_loader import class_defining_method, class_label
+from dnslb.providers.octodns.adapters.scaleway import ScalewayAdapter
+from dnslb.providers.octodns.class_loader import (
+    class_defining_apply,
+    class_defining_method,
+    class_label,
+    package_version,
+)
+from dnslb.providers.octodns.minimum_ttls import CLOUDFLARE_TTL_MIN_S
+from dnslb.providers.octodns.write_behaviour import reviewed_version
 
 _CLOUDFLARE_DEFAULTS = {
-    "min_ttl": 60,
+    "min_ttl": CLOUDFLARE_TTL_MIN_S,
     "retry_period": 1,
     # Retry once, because Cloudflare sporadically returns 403 for a valid token.
     "auth_error_retry_count": 1,
@@ -42,6 +58,21 @@ _ADAPTERS: dict[str, type[Adapter]] = {
     "octodns_hetzner.HetznerProvider": HetznerAdapter,
     "octodns_route53.Route53Provider": Route53Adapter,
 }
+_VERSION_BOUND_ADAPTERS: dict[str, type[Adapter]] = {
+    "octodns_azure.AzureBaseProvider": AzureAdapter,
+    "octodns_bunny.BunnyProvider": BunnyAdapter,
+    "octodns_digitalocean.DigitalOceanProvider": DigitalOceanAdapter,
+    "octodns_dnsimple.DnsimpleProvider": DnsimpleAdapter,
+    "octodns_gandi.GandiProvider": GandiAdapter,
+    "octodns_gcore._BaseProvider": GcoreAdapter,
+    "octodns_googlecloud.GoogleCloudProvider": GoogleAdapter,
+    "octodns_ns1.Ns1Provider": Ns1Adapter,
+    "octodns_scaleway.ScalewayProvider": ScalewayAdapter,
+}
+"""The adapters that apply only to the reviewed version of the class that implements ``_apply``.
+
+Other versions run unchanged.
+"""
 
 
 def with_default_settings(cls: type, settings: Mapping[str, Any]) -> dict[str, Any]:
@@ -54,6 +85,10 @@ def with_default_settings(cls: type, settings: Mapping[str, Any]) -> dict[str, A
 
 def adapter_class_for(provider_class: type, settings: Mapping[str, Any]) -> type[Adapter]:
     """Return the adapter for ``provider_class`` or its nearest base class."""
+    writer_class = class_defining_apply(provider_class)
+    is_reviewed = package_version(writer_class) == reviewed_version(writer_class)
+    if writer_class in _VERSION_BOUND_ADAPTERS and is_reviewed:
+        return _VERSION_BOUND_ADAPTERS[writer_class]
     class_names = map(class_label, provider_class.__mro__)
     adapter_class = next((_ADAPTERS[name] for name in class_names if name in _ADAPTERS), Adapter)
     if adapter_class is HetznerAdapter and settings.get("backend") != "hcloud":

@@ -1,0 +1,27 @@
+"""The lowest TTLs that the DNS services behind octoDNS provider classes accept."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+_TTL_MIN_S_BY_PACKAGE = {
+    "octodns_digitalocean": 30,
+    "octodns_gandi": 300,
+    "octodns_hetzner": 60,
+    "octodns_ovh": 60,
+    "octodns_scaleway": 60,
+}
+CLOUDFLARE_TTL_MIN_S = 60
+
+
+def minimum_ttl(class_name: str, settings: Mapping[str, object]) -> int:
+    """Return the minimum TTL for the class with this dotted name, or 1 if none is known.
+
+    A minimum that differs between zones is reported by `Adapter.minimum_ttl` instead.
+    """
+    package = class_name.partition(".")[0]
+    if package == "octodns_cloudflare":
+        # The class enforces its own setting, which Enterprise accounts can lower.
+        configured_s = settings.get("min_ttl")
+        return configured_s if isinstance(configured_s, int) else CLOUDFLARE_TTL_MIN_S
+    return _TTL_MIN_S_BY_PACKAGE.get(package, 1)
