@@ -10,7 +10,8 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from dnslb.providers.octodns.write_behaviour import KNOWN_WRITE_BEHAVIOURS, WriteBehaviour
+from dnslb.providers.octodns.minimum_ttls import minimum_ttl
+from dnslb.providers.octodns.write_behaviour import reviewed_version
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,11 +22,15 @@ class HostedDnsService:
     ns_suffixes: tuple[str, ...]
     """The domain suffixes of its name servers, as regular expressions with literal dots."""
     octodns_class_name: str = ""
-    """The octoDNS provider class; "" if dnslb has a native provider."""
+    """The octoDNS provider class; "" if dnslb uses another provider."""
     class_args: Mapping[str, str] = field(default_factory=dict)
     """The arguments of the octoDNS provider class."""
     settings: Mapping[str, str] = field(default_factory=dict)
-    """The settings of dnslb's native provider."""
+    """The settings of the provider, if that is not octoDNS."""
+    lists_zones: bool = True
+    """Whether the provider finds the zones by itself; otherwise the configuration lists them."""
+    setup_note: str = ""
+    """What the operator must prepare, if the provider is a script."""
 
     @property
     def provider(self) -> str:
@@ -33,21 +38,15 @@ class HostedDnsService:
         return self.settings.get("provider", "octodns")
 
     @property
-    def package_name(self) -> str:
-        """The name of the PyPI package that contains the octoDNS provider."""
-        return self.octodns_class_name.partition(".")[0].replace("_", "-")
+    def requirement(self) -> str:
+        """The PyPI package of the octoDNS provider, pinned to the version that dnslb adapts."""
+        package = self.octodns_class_name.partition(".")[0].replace("_", "-")
+        return f"{package}=={reviewed_version(self.octodns_class_name)}"
 
     @property
-    def unsafe_write_behaviour(self) -> WriteBehaviour | None:
-        """The way in which this service's octoDNS class writes unsafely, which the operator must
-        accept in the configuration; None if it writes safely.
-        """
-        traits = KNOWN_WRITE_BEHAVIOURS.get(self.octodns_class_name)
-        if traits is None or traits.behaviour is None or traits.behaviour == "rrset":
-            return None
-        if traits.remedy is not None and self.class_args.get(traits.remedy[0]) == traits.remedy[1]:
-            return None
-        return traits.behaviour
+    def ttl_min(self) -> int:
+        """The lowest TTL that the service is known to accept."""
+        return minimum_ttl(self.octodns_class_name, self.class_args)
 
 
 _AUTODNS_SETTINGS = {
@@ -55,6 +54,16 @@ _AUTODNS_SETTINGS = {
     "autodns-username": "robot",
     "autodns-password": "env:AUTODNS_PASSWORD",
 }
+_LEXICON_SETTINGS = {
+    "provider": "exec",
+    "exec-command": "/opt/lexicon/bin/python /usr/local/bin/dnslb-lexicon /etc/dnslb/lexicon.yml",
+    "verify-servers": "authoritative",
+}
+_OVH_VARIABLES = (
+    "LEXICON_OVH_AUTH_APPLICATION_KEY",
+    "LEXICON_OVH_AUTH_APPLICATION_SECRET",
+    "LEXICON_OVH_AUTH_CONSUMER_KEY",
+)
 DNS_SERVICES = (
     HostedDnsService("AutoDNS", ("ns14.net",), settings=_AUTODNS_SETTINGS),
     HostedDnsService(
@@ -83,6 +92,7 @@ DNS_SERVICES = (
         ("googledomains.com",),
         "octodns_googlecloud.GoogleCloudProvider",
         {"project": "env:GOOGLE_CLOUD_PROJECT", "credentials_file": "/etc/dnslb/google.json"},
+        lists_zones=False,
     ),
     HostedDnsService(
         "Hetzner",
@@ -104,12 +114,14 @@ DNS_SERVICES = (
         ("dom.scw.cloud",),
         "octodns_scaleway.ScalewayProvider",
         {"token": "env:SCALEWAY_SECRET_KEY"},
+        lists_zones=False,
     ),
     HostedDnsService(
         "Gcore",
         ("gcorelabs.net", "gcdn.services"),
         "octodns_gcore.GCoreProvider",
         {"token": "env:GCORE_TOKEN", "token_type": "APIKey"},
+        lists_zones=False,
     ),
     HostedDnsService(
         "DigitalOcean",
@@ -120,16 +132,16 @@ DNS_SERVICES = (
     HostedDnsService(
         "Gandi", ("gandi.net",), "octodns_gandi.GandiProvider", {"token": "env:GANDI_TOKEN"}
     ),
+    # Its octoDNS class leaves a name without addresses during each update, and the script does not.
     HostedDnsService(
         "OVHcloud",
         ("ovh.net", "anycast.me"),
-        "octodns_ovh.OvhProvider",
-        {
-            "endpoint": "ovh-eu",
-            "application_key": "env:OVH_APPLICATION_KEY",
-            "application_secret": "env:OVH_APPLICATION_SECRET",
-            "consumer_key": "env:OVH_CONSUMER_KEY",
-        },
+        settings={**_LEXICON_SETTINGS, "exec-environment": ",".join(_OVH_VARIABLES)},
+        lists_zones=False,
+        setup_note=(
+            'install the script as "lexicon" in docs/providers/exec.md describes, with '
+            "provider_name: ovh, and auth_entrypoint: ovh-eu (or your region) in the section ovh"
+        ),
     ),
     HostedDnsService(
         "bunny.net", ("bunny.net",), "octodns_bunny.BunnyProvider", {"api_key": "env:BUNNY_API_KEY"}

@@ -12,7 +12,6 @@ import sys
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import redirect_stdout
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -36,7 +35,6 @@ from dnslb.cli.init.findings import describe_findings, print_findings
 from dnslb.cli.init.name_servers.local_servers import discover_local_servers
 from dnslb.cli.init.prompts import (
     confirm_probe_findings,
-    confirm_unsafe_writes,
     is_interactive,
     is_port,
     prompt_for_addresses,
@@ -89,7 +87,6 @@ def run(argv: Sequence[str]) -> int:
     surveys = run_async(partial(probe_names, surveys))
     if is_interactive():
         surveys = list(map(confirm_probe_findings, surveys))
-        surveys[0] = replace(surveys[0], location=confirm_unsafe_writes(surveys[0].location))
     if all(survey.records.cname and not survey.target for survey in surveys):
         raise DnslbError("; ".join(map(describe_findings, surveys)))
     surveys = run_async(partial(choose_service_checks, surveys))

@@ -11,12 +11,9 @@ from dataclasses import replace
 from dnslb.api.text import join_limited
 from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.findings import describe_findings
-from dnslb.cli.init.render import ACCEPT_KEY
 from dnslb.cli.init.survey import SurveyedName
-from dnslb.cli.init.zone_location import ZoneLocation
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.balancers.endpoint_input_parsing import parse_address
-from dnslb.providers.octodns.write_behaviour import RISK_TEXTS
 
 
 def _prompt(question: str) -> str:
@@ -71,18 +68,6 @@ def confirm_probe_findings(site: SurveyedName) -> SurveyedName:
             records = replace(site.records, addresses=kept_ips)
             return replace(site, records=records, web=site.web.without_servers(stale_ips))
     return site
-
-
-def confirm_unsafe_writes(location: ZoneLocation) -> ZoneLocation:
-    """Ask the operator to accept a DNS service's unsafe write behaviour, if it has one.
-
-    Some services briefly leave a name without addresses during each change.
-    """
-    if location.service is None or not (write_behaviour := location.service.unsafe_write_behaviour):
-        return location
-    if not _confirm(f"{location.service.title}: {RISK_TEXTS[write_behaviour]}. Accept that?"):
-        return location
-    return replace(location, octodns={**location.octodns, ACCEPT_KEY: write_behaviour})
 
 
 def is_port(text: str) -> bool:

@@ -15,8 +15,6 @@ from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.sanitize_text import to_printable
 from dnslb.providers.octodns.class_loader import PACKAGED_CLASS_DIR
 
-ACCEPT_KEY = "dnslb-accept-writes"
-WRITE_BEHAVIOUR_DOCS = '"How classes write" in docs/providers/octodns.md'
 LINE_WIDTH = 100
 DEFAULT_TTL = Policy().ttl
 
@@ -26,7 +24,8 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
 
     ``owner_id`` is the owner id that the operator chose, if any.
     """
-    location = sites[0].location
+    locations = [site.location for site in sites]
+    location = locations[0]
     zones = list(dict.fromkeys(site.location.zone for site in sites))
     lines = ['election = "singleton"  # for a cluster, see docs/guides/high-availability.md']
     if location.host_label:
@@ -40,23 +39,24 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
     if location.advice:
         lines += _comment(location.advice)
     else:
-        lines += provider_toml_lines([site.location for site in sites])
+        lines += provider_toml_lines(locations)
         lines += _owner_id_lines(sites, owner_id) if location.settings["provider"] != "file" else ()
     if location.service is not None and location.octodns:
         is_packaged = PACKAGED_CLASS_DIR in sys.path
         pip_args = f"--target {PACKAGED_CLASS_DIR} octodns" if is_packaged else "'.[octodns]'"
-        command = f"pip install {pip_args} {location.service.package_name}"
-        lines += ["", *_comment(f"{command}, and set these variables:"), *octodns_lines(location)]
-        if (risk := location.service.unsafe_write_behaviour) and ACCEPT_KEY not in location.octodns:
-            lines += _comment(
-                "this provider updates records in a way that may be unsafe for live traffic. "
-                f"Read {WRITE_BEHAVIOUR_DOCS}, then uncomment the next line to accept the risk:"
-            )
-            lines.append(f'# {ACCEPT_KEY} = "{risk}"')
+        command = f"pip install {pip_args} {location.service.requirement}"
+        lines += ["", *_comment(f"{command}, and set these variables:"), *octodns_lines(locations)]
     lines += ["", "[lb]"]
     if (ttl := max(site.records.ttl for site in sites)) > DEFAULT_TTL:
         ttl_note = f"resolvers may cache a failed address for up to {ttl} s (the TTL)"
-        lines += _comment(f"{ttl_note}; set ttl to lower it")
+        ttl_min = 0 if location.service is None else location.service.ttl_min
+        if ttl <= ttl_min:
+            ttl_note += "; the provider allows no lower TTL"
+        elif ttl_min > DEFAULT_TTL:
+            ttl_note += f"; set ttl to lower it, to {ttl_min} s at least"
+        else:
+            ttl_note += "; set ttl to lower it"
+        lines += _comment(ttl_note)
     names_by_finding = names_by_shared_finding(sites)
     for finding, names in names_by_finding.items():
         lines += [*_comment(finding.labelled_text(names)), ""]

@@ -270,13 +270,14 @@ def hosted_service_location(
     zone: str, servers: tuple[NameServer, ...], service: HostedDnsService
 ) -> ZoneLocation:
     location = ZoneLocation(zone, service.title, servers, service.settings, service=service)
+    location = replace(location, note=service.setup_note)
     if not service.octodns_class_name:
         return location
     settings = {"provider": "octodns", "octodns-class": service.octodns_class_name}
     location = replace(location, settings=settings, octodns=service.class_args)
     with suppress(DnslbError):  # Ignore invalid settings here; `dnslb plan` reports them later.
-        config = _load_toml("\n".join([*provider_toml_lines([location]), *octodns_lines(location)]))
-        return replace(location, config=config)
+        lines = [*provider_toml_lines([location]), *octodns_lines([location])]
+        return replace(location, config=_load_toml("\n".join(lines)))
     return location
 
 
@@ -323,6 +324,8 @@ def provider_toml_lines(locations: Sequence[ZoneLocation]) -> list[str]:
     """Return the TOML lines that configure the provider shared by all of these zones."""
     first_location = locations[0]
     lines = list(starmap(_toml_line, first_location.settings.items()))
+    if first_location.settings.get("provider") == "exec":
+        lines += _zone_list_lines("exec-zones", locations)
     if (file := first_location.file) is None or "file-dir" in first_location.settings:
         return lines
     files_by_zone = {location.zone: location.file for location in locations if location.file}
@@ -348,9 +351,18 @@ def _toml_line(key: str, value: str) -> str:
     return f"{key} = {{ {pairs} }}"
 
 
-def octodns_lines(location: ZoneLocation) -> list[str]:
-    settings = location.octodns.items()
-    return ["[octodns]", *(f"{key} = {json.dumps(value)}" for key, value in settings)]
+def octodns_lines(locations: Sequence[ZoneLocation]) -> list[str]:
+    """Return the ``[octodns]`` table that is shared by all of these zones."""
+    arguments = (f"{key} = {json.dumps(value)}" for key, value in locations[0].octodns.items())
+    return ["[octodns]", *arguments, *_zone_list_lines("dnslb-zones", locations)]
+
+
+def _zone_list_lines(key: str, locations: Sequence[ZoneLocation]) -> list[str]:
+    """Return the setting ``key`` with the zones, if the service's provider cannot list them."""
+    service = locations[0].service
+    if service is None or service.lists_zones:
+        return []
+    return [f"{key} = {json.dumps(sorted({location.zone for location in locations}))}"]
 
 
 def _has_default_file_name(zone: str, file: Path, directory: Path) -> bool:

@@ -24,10 +24,13 @@ from dnslb.cli.init.probes.web_probe import WebProbeResult
 from dnslb.cli.init.render import render_config
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import ZoneLocation, hosted_service_location
+from dnslb.config.load import load_config
+from dnslb.config.provider_sections import ExecConfig
 from dnslb.errors import DnslbError
 from dnslb.model.balancers.auto_checks import DetectionResult, detect_check
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.net.http.client import ClientResponse
+from dnslb.providers.octodns.write_behaviour import KNOWN_WRITE_BEHAVIOURS, check_write_behaviour
 from tests.cli.init.sample_data import BIND_SETTINGS, BIND_ZONE_LOCATION
 
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
@@ -237,21 +240,49 @@ def test_dns_service_is_identified_by_its_name_servers(
     assert (service and service.title) == title
 
 
-def test_risky_write_behaviour_is_left_for_the_operator_to_accept() -> None:
-    by_title = {service.title: service for service in DNS_SERVICES}
-    assert by_title["DigitalOcean"].unsafe_write_behaviour == "gap"
-    assert by_title["Hetzner"].unsafe_write_behaviour is None
-    location = replace(
-        BIND_ZONE_LOCATION,
-        octodns={"token": "env:T"},
-        service=by_title["DigitalOcean"],
-        settings={"provider": "octodns"},
+def render_for_service(title: str, *zones: str, ttl: int = 60) -> str:
+    (service,) = (service for service in DNS_SERVICES if service.title == title)
+    records = ExistingRecords((IP_A,), ttl=ttl)
+    return render_config(
+        [
+            SurveyedName(f"www.{zone}", hosted_service_location(zone, (), service), records, 443)
+            for zone in zones
+        ]
     )
-    name_survey = replace(
-        make_surveyed_name("www.example.org", DetectionResult("http", IP_A, 200)), location=location
-    )
-    assert 'dnslb-accept-writes = "gap"' in render_unwrapped_config(name_survey)
-    assert "dnslb-accept-writes" not in tomllib.loads(render_config([name_survey]))["octodns"]
+
+
+@pytest.mark.parametrize("title", [s.title for s in DNS_SERVICES if s.octodns_class_name])
+def test_suggested_octodns_class_needs_no_accepted_risk(title: str) -> None:
+    text = render_for_service(title, "example.org")
+    document = tomllib.loads(text)
+    package = document["octodns-class"].partition(".")[0]
+    (writer_class,) = (name for name in KNOWN_WRITE_BEHAVIOURS if name.startswith(f"{package}."))
+    version = text.partition(f"{package.replace('_', '-')}==")[2].partition(",")[0]
+    assert version == KNOWN_WRITE_BEHAVIOURS[writer_class].version
+    check_write_behaviour(package, writer_class, document["octodns"], "rrset", version)
+    assert "dnslb-accept-writes" not in text
+
+
+@pytest.mark.parametrize("title", ["Google Cloud", "Scaleway", "Gcore"])
+def test_zones_are_listed_for_a_class_that_cannot_find_them(title: str) -> None:
+    document = tomllib.loads(render_for_service(title, "b.example", "a.example"))
+    assert document["octodns"]["dnslb-zones"] == ["a.example", "b.example"]
+
+
+def test_ovh_gets_the_lexicon_script_instead_of_a_class_with_a_gap(tmp_path: Path) -> None:
+    path = tmp_path / "dnslb.toml"
+    path.write_text(render_for_service("OVHcloud", "a.example", "b.example"))
+    variables = tomllib.loads(path.read_text())["exec-environment"].split(",")
+    config = load_config(["-cfg", str(path)], dict.fromkeys(variables, "not-a-secret"))
+    assert isinstance(config.section, ExecConfig)
+    assert (config.section.zones, len(config.section.variables)) == (("a.example", "b.example"), 3)
+    assert config.verify.uses_ns_records
+    assert "docs/providers/exec.md" in path.read_text()
+
+
+@pytest.mark.parametrize(("ttl", "advice"), [(300, "allows no lower"), (10800, "to 300 s at")])
+def test_ttl_below_the_minimum_of_the_service_is_not_advised(ttl: int, advice: str) -> None:
+    assert advice in render_for_service("Gandi", "example.org", ttl=ttl).replace("\n# ", " ")
 
 
 # -------------------------------------------------------------------------------------- prompts
