@@ -495,7 +495,8 @@ class Kind(StrEnum):
         "Remove the obstacle that the alert names.",
         causes=(STATE_STORE, STATE_DIRECTORY, GATE_CLOSED, NO_QUORUM_OF_AGENTS, FROZEN, NO_ZONE,
         CNAME, UNKNOWN, POSSIBLY_DOWN, RELOAD_FAILED, BROKEN_ZONE_FILE, NOT_LOADED, OLD_ZONE_SERVED,
-        SERIAL_NOT_RAISED), stops_failover=True)
+        SERIAL_NOT_RAISED, RAFT_NO_LEADER, RAFT_SLOW, KUBERNETES, LEASE_STUCK, LEASE_STATE,
+        RESIGNED), stops_failover=True)
     # fmt: on
 
 

@@ -28,6 +28,7 @@ from dnslb.decide.events_and_actions import (
     EndpointsDiscovered,
     Event,
     GiveUpLease,
+    LeaderChanged,
     LeaseChanged,
     LoopStalled,
     MarkerClaimEnded,
@@ -58,6 +59,8 @@ from dnslb.decide.state.store_client import CommandResult, StoreClient
 from dnslb.decide.status.balancer_views import BalancerPresenter
 from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.status.event_log import EventLog
+from dnslb.decide.status.failure_recorder import FailureRecorder
+from dnslb.decide.status.leadership import LeadershipHistory
 from dnslb.decide.status.plan_text import describe_reason
 from dnslb.decide.status.status_builder import FencedOutLease, StatusBuilder
 from dnslb.decide.status.write_log import WriteLogger
@@ -72,7 +75,7 @@ from dnslb.model.balancers.auto_checks import AutoChecks
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
-from dnslb.model.election.lease import Lease
+from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import ANY_SCOPE
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import StoredState
@@ -141,6 +144,8 @@ class Controller:
         self._provider_result_handler = ProviderResultHandler(
             zones, store, self._writer, self._relocation, self._balancers, log, self._stop_if_fenced
         )
+        self._leadership = LeadershipHistory()
+        self._failure_recorder = FailureRecorder(store, self._balancers)
         self._status_builder = StatusBuilder(
             self._agents,
             zones,
@@ -149,8 +154,14 @@ class Controller:
             self._history,
             self._check_detector,
             self._writer.active_configuration,
+            self._balancers,
+            self._leadership,
         )
         self._lease: Lease | None = None
+        # The token under which the zones were last claimed and read.
+        self._zones_token: FencingToken | None = None
+        # Whether this instance holds the lease, or has lost it only just now and may regain it.
+        self._is_writer = False
         self._fenced_out_lease: FencedOutLease | None = None
         self._actions: list[Action] = []
         # The zones for which the verifier reported in this pass.
@@ -181,7 +192,7 @@ class Controller:
         if clock_jump_s := self._store.expiry.detect_clock_step(now):
             self._log.on_clock_step(clock_jump_s, now)
         if stalled_s := self._stall_tracker.check_deadline(self._last_deadline, now):
-            self._balancers.discount_stall(stalled_s, now)
+            self._balancers.failures.discount_stall(stalled_s, now)
         if isinstance(event, SettingsChanged):
             yield from self._configure(event.settings, now)
         else:
@@ -206,12 +217,13 @@ class Controller:
         # after planning, so that these zones are not planned again needlessly.
         self._zones.changed |= self._verifier_reported_zones
         self._verifier_reported_zones.clear()
-        is_leader = self._lease is not None
-        if not (is_leader or self._settings.dry_run or self._fenced_out_lease is not None):
-            self._zones.on_lease_lost()
-        self._actions += yield from self._writer.verify(is_leader, now)
+        self._update_writer_role(now)
+        self._actions += yield from self._writer.verify(self._is_writer, now)
         self._actions += self._log.take_entries()
         yield from self._publish_status(evaluated_names, now)
+        if self._lease is not None and self._store.is_ready and self._store.error is None:
+            deadlines = self._status_builder.watchdog.deadlines
+            self._actions += self._failure_recorder.propose(deadlines, now)
         self._scheduler.end_pass(now.mono)
         self._last_deadline = now.mono if has_pending_work else self._next_deadline(now)
         return self._actions
@@ -258,6 +270,9 @@ class Controller:
                 self._on_stall(event, now)
             case LeaseChanged(lease):
                 self._set_lease(lease, now)
+            case LeaderChanged(term, silent_s):
+                if self._lease is None:
+                    self._leadership.on_other_leader(term, silent_s, now.mono)
             case StateLoaded(state, guard_age_s):
                 self._on_state_loaded(state, guard_age_s, now)
             case EndpointsDiscovered():
@@ -279,12 +294,15 @@ class Controller:
         self._balancers.evaluate_soon(self._balancers.by_name if ANY_SCOPE in lbs else lbs)
         self._on_commit_ended(result, now)
         self._discovery.on_commit_ended(ticket)
+        self._failure_recorder.on_commit_ended(ticket)
         self._log.on_checks_detected(self._check_detector.on_committed(ticket), now)
         self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.checks, now)
 
     def _on_commit_failed(self, event: CommitFailed, now: Now) -> None:
         """Pass a failed commit to the component that proposed it."""
         ticket, error = event.ticket, event.sentence
+        if self._failure_recorder.on_commit_ended(ticket):
+            return
         self._log.on_commit_failed(error, now)
         was_discovery = self._discovery.on_commit_ended(ticket, now)
         if not (was_discovery or self._check_detector.on_commit_failed(ticket, error, now)):
@@ -318,7 +336,8 @@ class Controller:
         again.
         """
         self._log.on_stall(event.stalled_s, now)
-        self._balancers.discount_stall(self._stall_tracker.record_stall(event.stalled_s), now)
+        stalled_s = self._stall_tracker.record_stall(event.stalled_s)
+        self._balancers.failures.discount_stall(stalled_s, now)
         if event.stalled_s >= LONG_STALL_S and not self._gate.is_waiting:
             self._agents.reset_full_rounds()
             self._gate.on_stall(min(event.ended_mono, now.mono))
@@ -455,12 +474,14 @@ class Controller:
         self._actions.append(UseEndpoints(settings, self._discovery.targets))
         moved_zones = self._zones.configure(settings)
         self._gate.start(now)
+        self._leadership.start(now.mono)
         self._agents.configure(settings)
         self._check_detector.configure(settings)
         same_globals = _without_load_balancers(settings) == _without_load_balancers(old_settings)
         if not same_globals:
             self._zones.changed.update(self._zones.by_name)
         yield from self._balancers.rebuild(settings, are_globals_unchanged=same_globals)
+        yield from self._balancers.failures.configure(settings.by_name, now)
         self._writer.configure(settings, is_leader=self._lease is not None)
         self._balancers.evaluate_soon(self._store.use_settings(settings))
         self._balancers.restore_flaps(now)
@@ -473,6 +494,8 @@ class Controller:
             self._publish_monitor_list()
             if moved_zones:
                 self._zones.invalidate(moved_zones, self._lease.clean_start, now.mono)
+        elif moved_zones:
+            self._zones_token = None
 
     def _publish_monitor_list(self) -> None:
         """Ask the daemon to keep the monitor list published; call when it or the lease changes."""
@@ -519,6 +542,7 @@ class Controller:
         old_lease, self._lease = self._lease, lease
         if lease is None:
             if old_lease is not None:
+                self._leadership.on_lease_lost(now.mono)
                 self._writer.on_lease_lost()
                 self._discovery.on_lease_lost()
                 self._store.undeclared.on_lease_lost()
@@ -529,10 +553,40 @@ class Controller:
         if old_lease is not None and old_lease.token == lease.token:
             return
         self._publish_monitor_list()
-        self._zones.invalidate(self._zones.by_name, lease.clean_start, now.mono)
+        self._take_over_zones(lease, now)
         self._store.on_lease_acquired(now)
         self._on_state_replaced(now)
         self._log.on_lease_acquired(lease, self._settings, bool(self._store.operator.pauses), now)
+
+    def _take_over_zones(self, lease: Lease, now: Now) -> None:
+        """Prepare the zones for a lease that is new, or is regained (`safety.md` 2.4)."""
+        # A single instance loses its lease only to another process, which may have written.
+        is_regained = lease.token == self._zones_token and not lease.is_singleton
+        if not is_regained:
+            if self._is_writer:
+                # Another instance may have led without our noticing.
+                self._zones.changed.update(self._zones.by_name)
+                self._zones.on_lease_lost()
+                self._actions += run_to_completion(self._writer.verify(is_leader=False, now=now))
+            self._zones.invalidate(self._zones.by_name, lease.clean_start, now.mono)
+        elif self._is_writer:
+            self._zones.on_lease_regained()
+        else:
+            self._zones.claim_again(self._zones.by_name)
+        self._zones_token = lease.token
+        must_wait = not (is_regained or lease.clean_start)
+        self._leadership.on_lease_acquired(now.mono, must_wait=must_wait)
+
+    def _update_writer_role(self, now: Now) -> None:
+        """Forget the zones' failures once another instance is responsible for them."""
+        is_fenced_out = self._fenced_out_lease is not None
+        is_interrupted = self._leadership.is_interrupted(now.mono) and not is_fenced_out
+        was_writer = self._is_writer
+        self._is_writer = self._lease is not None or is_interrupted
+        if was_writer and not self._is_writer:
+            self._zones.changed.update(self._zones.by_name)
+        if not (self._is_writer or self._settings.dry_run or is_fenced_out):
+            self._zones.on_lease_lost()
 
     def _stop_if_fenced(self, failure: Failure, now: Now) -> None:
         """Stop writing if the failure shows that another writer holds a zone's ownership marker.
@@ -578,7 +632,6 @@ class Controller:
         status = yield from self._status_builder.build(
             self._pass_context(now),
             evaluated_names,
-            self._balancers.vote_tally,
             self._fenced_out_lease,
             self._log.counters,
             self._actions,
@@ -598,10 +651,11 @@ class Controller:
             self._scheduler.next_due_mono(now.mono),
             self._check_detector.next_due_mono(now),
             self._status_builder.next_due_mono(now),
+            self._leadership.next_due_mono(now.mono),
         ]
         if self._lease is not None:
             due += [self._writer.queue.replan_times.earliest_due, self._writer.propagation.due_mono]
-            due.append(self._store.next_due_mono(now))
+            due += [self._store.next_due_mono(now), self._failure_recorder.due_mono]
         # Ignore due times that are not in the future. This pass has already handled them, so waking
         # up again at once would achieve nothing.
         due_mono = min((ts for ts in due if ts is not None and ts > now.mono), default=float("inf"))

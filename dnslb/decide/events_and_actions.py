@@ -71,6 +71,16 @@ class LeaseChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class LeaderChanged:
+    """Event: another instance has begun or ceased to lead. It affects only alerts."""
+
+    term: int | None
+    """The term in which another instance leads; None if none is known to."""
+    silent_s: float = 0.0
+    """For how long the previous such leader had not been heard from."""
+
+
+@dataclass(frozen=True, slots=True)
 class StateLoaded:
     """Event: the stored state was loaded at startup, or changed by another member."""
 
@@ -204,6 +214,7 @@ Event = (
     | ReportArrived
     | LoopStalled
     | LeaseChanged
+    | LeaderChanged
     | StateLoaded
     | Committed
     | CommitFailed

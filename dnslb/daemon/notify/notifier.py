@@ -187,7 +187,13 @@ class AlertNotifier:
             old_incidents = [incident_log.incidents for incident_log in tracker.logs]
             can_send = self._config is not None
             now = self._clock.now()
-            tracker.update(self._problems[1], now, is_leader=self._is_leader(), can_send=can_send)
+            tracker.update(
+                self._problems[1],
+                now,
+                is_leader=self._is_leader(),
+                can_send=can_send,
+                has_lasting_leader=status.has_lasting_leader,
+            )
             new_incidents = [incident_log.incidents for incident_log in tracker.logs]
             if old_incidents != new_incidents or any(self._due_messages()):
                 self._wake()

@@ -6,6 +6,8 @@ only one instance knows of, opens an incident in that instance's own log.
 If such an alert is about the whole cluster, the instances cannot agree on who reports it. They all
 do, under the same id. The next leader that has the incident copies it to the cluster's log, and
 then it alone sends the resolution, even if the instances have been replaced by then.
+
+The same goes for failed addresses in DNS while no instance leads for long enough to report them.
 """
 
 from __future__ import annotations
@@ -27,6 +29,8 @@ _REPLICA_SHARED_KINDS = (Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
 """The kinds that the other replicas, and this one's replacement, report under the same id."""
 _LEASE_RISK_KINDS = frozenset((*_NO_LEADER, *_NO_TERM_KINDS, Kind.RAFT_WAITING, Kind.RAFT_COPY))
 """An instance that has one of these alerts cannot count on holding the lease."""
+_GUARANTEE_KINDS = (Kind.FAILOVER_BLOCKED, Kind.ALL_DOWN)
+"""The kinds that must reach a person even if there is no leader to send them."""
 
 
 class IncidentTracker:
@@ -53,6 +57,8 @@ class IncidentTracker:
         self._handoff_ids: set[str] = set()
         # The kinds of the problems in the last update.
         self._firing_kinds: set[str] = set()
+        # The kinds of the alerts that this instance is reporting in place of a leader.
+        self._stand_in_kinds: set[str] = set()
 
     def start(self, own_incidents: Iterable[Incident], now: Now) -> None:
         """Continue with this instance's stored incidents."""
@@ -63,10 +69,19 @@ class IncidentTracker:
         self.last_stored = incidents
 
     def update(
-        self, problems: Mapping[Key, Problem], now: Now, *, is_leader: bool, can_send: bool
+        self,
+        problems: Mapping[Key, Problem],
+        now: Now,
+        *,
+        is_leader: bool,
+        can_send: bool,
+        has_lasting_leader: bool = True,
     ) -> None:
         """Update both logs. ``can_send`` is whether notifications are configured."""
         local_by_key = {key: p for key, p in problems.items() if self._is_local(key[0], p.severity)}
+        unattended = {} if has_lasting_leader else self._unattended_problems(problems)
+        self._stand_in_kinds = {problem.alert.kind for problem in unattended.values()}
+        local_by_key |= unattended
         self._firing_kinds = {kind for kind, _ in problems}
         if not is_leader:
             self.shared_log = None
@@ -81,6 +96,21 @@ class IncidentTracker:
                 if not incident.problems and (not can_send or incident.kind == Kind.NOTIFY_FAILED):
                     log.forget_incident(incident.id)
         self._hand_over_to_cluster_log(now, can_send=can_send)
+
+    def _unattended_problems(self, problems: Mapping[Key, Problem]) -> dict[Key, Problem]:
+        """Return the problems with failed addresses in DNS that no other incident covers."""
+        critical = {key: p for key, p in problems.items() if p.severity == "critical"}
+        if any(kind in _LEASE_RISK_KINDS for kind, _ in critical):
+            return {}  # That alert names the obstacle, and is sent without a leader.
+        own_ids = {incident.id for incident in self.own.incidents}
+        others = (i for i in self._cluster_incidents if i.id not in own_ids)
+        covered_keys = {p[:2] for i in others for p in i.problems if p[2] == "critical"}
+        return {
+            key: problem
+            for key, problem in critical.items()
+            if key not in covered_keys and not self._is_local(key[0], problem.severity)
+            if any(kind in _GUARANTEE_KINDS for kind, _ in (key, *problem.effects))
+        }
 
     @property
     def logs(self) -> tuple[IncidentLog, ...]:
@@ -136,7 +166,8 @@ class IncidentTracker:
                 self.own.forget_incident(incident.id)
             elif self.shared_log is not None and incident.id not in cluster_ids:
                 is_notified = not (can_send and incident.unsent)
-                if is_notified and incident.kind in (*_NO_LEADER, *_NO_TERM_KINDS):
+                is_stand_in = incident.id == digest(self._owner_id, incident.kind)
+                if is_notified and (is_stand_in or incident.kind in (*_NO_LEADER, *_NO_TERM_KINDS)):
                     self.shared_log.adopt_incident(incident, now)
         self.last_stored = self._cluster_incidents
         self._handoff_ids = {i.id for i in self.last_stored} & {i.id for i in self.own.incidents}
@@ -148,4 +179,5 @@ class IncidentTracker:
     def _shared_incident_id(self, kind: str) -> str:
         if kind in _NO_LEADER:
             return digest(self._owner_id, kind, self._get_term())
-        return digest(self._owner_id, kind) if kind in _NO_TERM_KINDS else ""
+        is_shared = kind in _NO_TERM_KINDS or kind in self._stand_in_kinds
+        return digest(self._owner_id, kind) if is_shared else ""

@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from dnslb.decide.health.damping import FlapDamper
+from dnslb.decide.health.failure_clocks import FailureClock
 from dnslb.decide.health.votes import VoteTally
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.current_time import Now
@@ -171,18 +172,13 @@ class BalancerHealth:
             self._reported_states[position] = state
         return HealthChange(worst_index, all(self.states[p] == state for p in address.positions))
 
-    def down_since_by_address(self) -> dict[str, float]:
-        """Return the wall-clock time at which each down address first had a down endpoint.
+    def down_since_by_address(self, clocks: Mapping[str, FailureClock]) -> dict[str, float]:
+        """Return the wall-clock time at which each down address began to fail.
 
         Addresses that have never passed their auto-detected check count as unknown, not as down.
         """
-        addrs = {addr.address for addr in self.addresses if addr.best_role(self.states)[1] == DOWN}
-        addrs -= self.lb.visits.unseen
-        since_by_address: dict[str, float] = {}
-        for e, state, since in zip(self.lb.endpoints, self.states, self.since_wall, strict=True):
-            if state == DOWN and e.address in addrs:
-                since_by_address[e.address] = min(since, since_by_address.get(e.address, since))
-        return since_by_address
+        down = (a.address for a in self.addresses if a.best_role(self.states)[1] == DOWN)
+        return {a: clocks[a].since_wall for a in down if a not in self.lb.visits.unseen}
 
     def working_after(self, mono: float) -> set[str]:
         """Return the addresses that were seen to work after ``mono``, at their only priority."""

@@ -44,7 +44,8 @@ class FlapDamper:
 
     - To "unhealthy" after the address has been down for `down-after`.
     - To "healthy" after it has been up for `up_after_s`, or at once if it is still in DNS.
-    - Never while ``state`` is unknown: the address keeps its settled state (`safety.md` 4.7).
+    - Never while ``state`` is unknown: the address keeps its settled state, and both waits pause
+      (`safety.md` 4.7).
 
     A flap is a failure soon after a recovery; the first publication is not a recovery. Each flap
     doubles `up-after`, up to five minutes, and each ten minutes without one halve it. By default,
@@ -55,7 +56,7 @@ class FlapDamper:
     state: VerdictState = "unknown"
     """The agents' current majority on the address."""
     since_mono: float = 0.0
-    """When ``state`` began, moved forward by any stall of the event loop."""
+    """When ``state`` began. For "up", it is earlier by ``paused_up_s``."""
     since_wall: float = 0.0
     settled: Literal["healthy", "unhealthy"] | None = None
     """The state in effect; None until the first state has lasted long enough."""
@@ -72,6 +73,8 @@ class FlapDamper:
     """The times of the most recent failures, oldest first."""
     up_since_mono: float | None = None
     """When the current up period began; None after the address goes down."""
+    paused_up_s: float = 0.0
+    """How long the address had been up when its health became unknown; 0 after it goes down."""
     is_overridden: bool = False
     """Whether an operator's override is active on the address."""
     planned_failure: bool = False
@@ -81,6 +84,11 @@ class FlapDamper:
     def last_ok_mono(self) -> float:
         """The last time that the address worked, even if some checks had no result; else -inf."""
         return max(self.last_healthy_mono, self.early_failure_mono)
+
+    @property
+    def has_been_up(self) -> bool:
+        """Whether this process has ever seen a majority for the address."""
+        return self.up_since_mono is not None or self.last_healthy_mono > -math.inf
 
     def flap_count(self, now_mono: float) -> int:
         """Return the flap count, reduced by one for each `FLAP_WINDOW_S` since the last flap."""
@@ -117,7 +125,14 @@ class FlapDamper:
             if not self.planned_failure:
                 self._record_failure(self.up_since_mono, now.mono)
             self.up_since_mono = None
-        self.state, self.since_mono, self.since_wall = state, now.mono, now.wall
+        if state == "down" or self.settled == "healthy":
+            self.paused_up_s = 0.0
+        elif self.state == "up":
+            self.paused_up_s = now.mono - self.since_mono
+        earlier_s = self.paused_up_s if state == "up" else 0.0
+        self.state = state
+        self.since_mono = now.mono - earlier_s
+        self.since_wall = now.wall - earlier_s
 
     def _record_failure(self, up_since_mono: float, now_mono: float) -> None:
         # Do not count the failure twice: `restore` may already have loaded it from the stored flap
@@ -129,16 +144,14 @@ class FlapDamper:
             # it is stable, so restart the decay timer.
             self.flaps, self.flaps_changed_mono = flap_count, now_mono
 
-    def discount_stall(self, stalled_s: float, now: Now) -> None:
-        """Exclude an event loop stall from the time that the address has been down."""
-        if self.state == "down" and self.settled != "unhealthy":
-            self.since_mono = min(now.mono, self.since_mono + stalled_s)
-
-    def settle(self, policy: Policy, is_published: bool, now: Now) -> float | None:
+    def settle(
+        self, policy: Policy, is_published: bool, now: Now, down_due_mono: float = -math.inf
+    ) -> float | None:
         """Let the voted health state take effect once it has lasted for `up-after` or `down-after`.
 
         Returns the time at which to call again, or None if no transition is pending. An address
-        that is already in DNS does not have to wait for `up-after`.
+        that is already in DNS does not have to wait for `up-after`. ``down_due_mono`` is when
+        `down-after` ends, by the address's `FailureClock`.
         """
         if self.state == "up":
             if self.settled != "healthy":
@@ -150,9 +163,8 @@ class FlapDamper:
                 self.settled = "healthy"
             self.last_healthy_mono = now.mono
         elif self.state == "down" and self.settled != "unhealthy":
-            due_mono = self.since_mono + policy.down_after_s
-            if now.mono < due_mono:
-                return due_mono
+            if now.mono < down_due_mono:
+                return down_due_mono
             if self.settled == "healthy":
                 self._record_loss_of_health(policy, now.mono)
             self.settled = "unhealthy"

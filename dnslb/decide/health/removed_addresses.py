@@ -6,9 +6,10 @@ Such an address waits for its replacement, but must leave DNS if it fails (`safe
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 
+from dnslb.decide.health.failure_clocks import FailureClock, address_states
 from dnslb.decide.health.votes import VoteTally
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer, rtype_of
 from dnslb.model.state.decision_settings import Settings
@@ -83,7 +84,7 @@ def _copy_checks(templates: list[Endpoint], address: str) -> Iterator[Endpoint]:
 class RemovedAddressTracker:
     """The health of one load balancer's removed addresses."""
 
-    __slots__ = ("_bad_addrs", "_down_since_mono", "_last_sources", "due_mono", "failed", "up_ips")
+    __slots__ = ("_bad_addrs", "_last_sources", "due_mono", "failed", "up_ips")
 
     def __init__(self) -> None:
         # For each address whose removal this process saw, the discovery sources that were
@@ -92,7 +93,6 @@ class RemovedAddressTracker:
         # The addresses that were unhealthy, drained or forced down at their removal, or overridden
         # since.
         self._bad_addrs: set[str] = set()
-        self._down_since_mono: dict[str, float] = {}
         self.failed: Collection[str] = ()
         """The addresses that do not wait for a replacement."""
         self.up_ips: Collection[str] = ()
@@ -110,20 +110,24 @@ class RemovedAddressTracker:
         self._bad_addrs.update(addresses)
 
     def update(
-        self, lb: LoadBalancer, addrs: Collection[str], votes: VoteTally, now_mono: float
+        self,
+        lb: LoadBalancer,
+        addrs: Collection[str],
+        votes: VoteTally,
+        clocks: Mapping[str, FailureClock],
+        now_mono: float,
     ) -> None:
         """Update the health of ``addrs``, and forget all other addresses."""
         self._last_sources = {a: self._last_sources[a] for a in addrs if a in self._last_sources}
         self._bad_addrs.intersection_update(addrs)
-        state_by_addr = _states_by_address(lb, votes)
+        states = [votes.states[votes.details.monitors.index_of[e.monitor]] for e in lb.removed]
+        state_by_addr = address_states(lb.removed, states)
         self.up_ips = [a for a in addrs if state_by_addr.get(a) == UP and a not in self._bad_addrs]
-        self._down_since_mono = {
-            a: self._down_since_mono.get(a, now_mono) for a in addrs if state_by_addr.get(a) == DOWN
-        }
-        failed_addresses, self.due_mono = set(self._bad_addrs), math.inf
-        for address, since_mono in self._down_since_mono.items():
+        failed_addresses = set(self._bad_addrs)
+        self.due_mono = math.inf
+        for address in (a for a in addrs if state_by_addr.get(a) == DOWN):
             delay_s_min = 0.0 if address in self._last_sources else _COPIED_CHECK_DOWN_AFTER_S
-            due_mono = since_mono + max(lb.policy.down_after_s, delay_s_min)
+            due_mono = clocks[address].due_mono(max(lb.policy.down_after_s, delay_s_min))
             if now_mono >= due_mono:
                 failed_addresses.add(address)
             else:
@@ -142,16 +146,3 @@ class RemovedAddressTracker:
         missing_sources = {source.place for source in lb.missing}
         sources = dict.fromkeys(owned if empty_sources else (), empty_sources) | self._last_sources
         return frozenset(a for a, origins in sources.items() if missing_sources.issubset(origins))
-
-
-def _states_by_address(lb: LoadBalancer, votes: VoteTally) -> dict[str, int]:
-    """Return `UP` or `DOWN` for each removed address of known health.
-
-    An address is up if all checks of one priority pass, and down if a check of each one fails.
-    """
-    states: dict[str, dict[int, set[int]]] = {}
-    for endpoint in lb.removed:
-        state = votes.states[votes.details.monitors.index_of[endpoint.monitor]]
-        states.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set()).add(state)
-    ups = {a: UP for a, states_by_priority in states.items() if {UP} in states_by_priority.values()}
-    return ups | {a: DOWN for a, tiers in states.items() if all(DOWN in t for t in tiers.values())}

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Iterator
+from functools import partial
 from typing import Protocol
 
+from dnslb.decide.health.failure_clocks import FailureClocks
 from dnslb.decide.health.removed_addresses import removed_endpoints
 from dnslb.decide.health.votes import AgentState, AgentTracker, VoteTally
 from dnslb.decide.selection.balancer import Balancer, EvaluationResult
@@ -16,6 +18,7 @@ from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_failures import StoredFailure, failure_key
 from dnslb.model.views.status import ChangeView, LoadBalancerView
 
 _LB_OVERHEAD_IN_ENDPOINTS = 4
@@ -69,6 +72,9 @@ class BalancerSet:
         self.due_times = DueTimes()
         """When each load balancer must be evaluated again, even if none of its inputs change."""
         self.vote_tally = VoteTally()
+        self.cast_tally = self.vote_tally
+        """``vote_tally`` with the down votes that still wait for the anchors."""
+        self.failures = FailureClocks()
         self._started_mono = float("inf")
         # The agents' votes from which ``vote_tally`` was computed; None forces a new count.
         self._counted_votes: list[bytes] | None = None
@@ -133,26 +139,44 @@ class BalancerSet:
             if balancer is not None and address in balancer.dampers:
                 balancer.dampers[address].restore(flaps, self._store.guard_age_s(now), now.mono)
 
-    def discount_stall(self, stall_s: float, now: Now) -> None:
-        """Exclude an event loop stall of ``stall_s`` from all running `down-after` timers."""
-        for balancer in self.by_name.values():
-            if balancer.next_evaluation_mono is not None:
-                for damper in balancer.dampers.values():
-                    damper.discount_stall(stall_s, now)
-
     def count_votes(self, now: Now) -> None:
         """Count the votes of the fresh reports, and queue the load balancers that they affect.
 
         A changed failure reason also queues a load balancer, because the status shows the reason.
         """
         votes = self._agents.refresh(now, self._listener.on_agent_changed)
-        new_reason_indexes = self._agents.pop_changed_reason_indexes()
-        if votes == self._counted_votes and not new_reason_indexes:
-            return
-        self._counted_votes = votes
-        previous_tally, self.vote_tally = self.vote_tally, self._agents.tally_votes(votes)
-        dirty_indexes = {*self.vote_tally.changed_indexes(previous_tally), *new_reason_indexes}
+        dirty_indexes = set(self._agents.pop_changed_reason_indexes())
+        if votes != self._counted_votes or dirty_indexes:
+            self._counted_votes = votes
+            previous_tally = self.vote_tally
+            self.vote_tally = self._agents.tally_votes(votes)
+            dirty_indexes.update(self.vote_tally.changed_indexes(previous_tally))
+        previous_cast = self.cast_tally
+        self.cast_tally = self._agents.raw_vote_count(self.vote_tally)
+        if self.cast_tally.states != previous_cast.states:
+            dirty_indexes.update(self.cast_tally.changed_indexes(previous_cast))
         self.queue.add({name for index in dirty_indexes for name in self._names_by_monitor[index]})
+
+    def has_been_up(self, name: str, address: str) -> bool:
+        """Return whether this process has seen a majority for a configured address."""
+        balancer = self.by_name.get(name)
+        damper = None if balancer is None else balancer.dampers.get(address)
+        return damper is not None and damper.has_been_up
+
+    def _advance_failure_clocks(self, balancer: Balancer, now: Now) -> None:
+        lb = balancer.lb
+        index_of = self.vote_tally.details.monitors.index_of
+        indexes = (*balancer.health.indexes, *(index_of[e.monitor] for e in lb.removed))
+        cast = bytes(map(self.cast_tally.states.__getitem__, indexes))
+        confirmed = cast
+        if self.cast_tally is not self.vote_tally:
+            confirmed = bytes(map(self.vote_tally.states.__getitem__, indexes))
+        self.failures.observe(lb, cast, confirmed, partial(self._stored_failure, lb.name), now)
+
+    def _stored_failure(self, name: str, address: str) -> StoredFailure | None:
+        """Return the stored failure of an address, unless it may predate a recovery that we saw."""
+        row = self._store.facts.failures.get(failure_key(name, address))
+        return None if row is None or self.has_been_up(name, address) else row
 
     def run_pass(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:
         """Evaluate as many queued load balancers as fit into one pass, and return their names."""
@@ -183,8 +207,10 @@ class BalancerSet:
         balancer.dns_issue = self._zones.not_served_reason(name) if reads_zones else None
         if reads_zones and dns_addrs is not None and balancer.freeze_cause is None:
             decisions.remember_empty_sources(balancer.lb, (*dns_addrs, *(owned_addresses or ())))
+        self._advance_failure_clocks(balancer, now)
         context = EvaluationContext(
             votes=self.vote_tally,
+            failures=self.failures.of(name),
             operator=self._store.operator,
             outages=decisions.guard.outages,
             dns_addrs=dns_addrs,
@@ -252,6 +278,7 @@ class BalancerSet:
             return None
         monitors = (e.monitor for e in balancer.lb.endpoints if e.address in withdrawn_addresses)
         fail_times = (t for t in map(self._agents.first_failure_mono, monitors) if t is not None)
-        # If no agent reported when its check first failed, use the time of the down vote.
-        by_votes_s = now.wall - min(down_since_by_addr[address] for address in withdrawn_addresses)
-        return max(now.mono - min(fail_times, default=now.mono - by_votes_s), 0.0)
+        # The agents know only their current checks, and older ones report no such time.
+        clocks = self.failures.of(change.key.name)
+        vote_times = (clocks[a].since_mono for a in withdrawn_addresses if a in clocks)
+        return max(now.mono - min((*fail_times, *vote_times), default=now.mono), 0.0)

@@ -14,6 +14,7 @@ The rules in `desired.py` then select among the results.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
@@ -93,7 +94,10 @@ def _build_candidates(
         priority, vote = entry.vote(lb, votes, is_forced_up=kind == "force-up")
         # A failure during an override or a cordon is planned, and does not count as a flap.
         damper.set_state(vote, now, is_overridden=kind is not None or address in node_by_address)
-        if (due_mono := damper.settle(lb.policy, in_dns, now)) is not None:
+        down_due_mono = math.inf
+        if vote == "down":
+            down_due_mono = context.failures[address].due_mono(lb.policy.down_after_s)
+        if (due_mono := damper.settle(lb.policy, in_dns, now, down_due_mono)) is not None:
             context.schedule_evaluation(due_mono)
         state, last_resort = _state_for(damper.damped_state, kind, commands, address in held_addrs)
         awaits_up_after = state == "unknown" and vote == "up"

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
 from dnslb.decide.guard.total_outages import OutageTracker
+from dnslb.decide.health.failure_clocks import FailureClock
 from dnslb.decide.health.votes import VoteTally
 from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import OperatorState
@@ -17,6 +18,8 @@ class EvaluationContext:
     """The inputs of an evaluation, and the time at which its result may change without an event."""
 
     votes: VoteTally
+    failures: Mapping[str, FailureClock]
+    """The clocks of the name's failed addresses."""
     operator: OperatorState
     outages: OutageTracker
     dns_addrs: tuple[str, ...] | None

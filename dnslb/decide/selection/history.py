@@ -157,7 +157,7 @@ class Replacements:
         removals = self._removed_addresses = self._removed_addresses or RemovedAddressTracker()
         checked_addresses = {*removed_addrs, *(endpoint.address for endpoint in lb.removed)}
         removals.note_overridden(overridden_removed_addresses(health, context))
-        removals.update(lb, checked_addresses, context.votes, now_mono)
+        removals.update(lb, checked_addresses, context.votes, context.failures, now_mono)
         context.schedule_evaluation(removals.due_mono)
         owned_addresses = [a for a in removed_addrs if a in context.owned_ips]
         dropped_ips = removals.dropped_addresses(lb, owned_addresses, context.empty_sources)

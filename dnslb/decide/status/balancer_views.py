@@ -24,7 +24,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Override
 from dnslb.model.views.status import Decision, DownAddress, LoadBalancerView, SiteCounts
-from dnslb.model.votes.health import DOWN, UNKNOWN
+from dnslb.model.votes.health import UNKNOWN
 
 _DECISIONS_KEPT_MAX = 20
 """The number of past decisions that are kept for each load balancer."""
@@ -129,7 +129,7 @@ class BalancerPresenter:
             down_count=sum([failure.endpoints for failure in failures]),
             sites=_count_by_site(lb.site_by_ip, candidates) if lb.site_by_ip else {},
             down_addresses=tuple(failures),
-            down_since=health.down_since_by_address() if DOWN in health.states else {},
+            down_since=health.down_since_by_address(context.failures) if context.failures else {},
             failure=_describe_failure(health, failures[0].address, votes) if failures else "",
             overridden_up=_overrides_of_up_ips(balancer) if result.overall_state == "down" else (),
             recently_removed=context.recently_removed,

@@ -72,13 +72,16 @@ class EndpointSnapshot:
         for address, c in zip(health.addresses, states.candidates, strict=True):
             damper, omission = address.damper, omission_by_address.get(c.address)
             waiting_s = damper.required_duration_s(lb.policy, context.now.mono)
+            settles_wall = None if waiting_s is None else damper.since_wall + waiting_s
+            if waiting_s is not None and damper.state == "down":
+                settles_wall = context.failures[c.address].due_wall(waiting_s)
             awaits_failback = c.address in balancer.awaiting_failback
             self._status_by_address[c.address] = _intern_address_status(
                 "living" if awaits_failback else _EFFECTIVE_STATES[c.state],
                 c.is_in_dns,
                 damper.flap_count(context.now.mono) if damper.flaps else 0,
                 waiting_s,
-                None if waiting_s is None else damper.since_wall + waiting_s,
+                settles_wall,
                 awaits_failback,
                 bool(address.roles) and c.state == "healthy" and damper.state == "up",
                 OMISSION_TEXTS.get(omission, "").format(priority=c.priority) if omission else "",

@@ -40,6 +40,8 @@ class FailoverAlertBuilder:
     detection_problems: Mapping[str, DetectionProblem]
     awaits_anchors: bool
     """Whether some failures do not count yet, because the anchors must be checked again."""
+    is_attended: bool
+    """Whether some instance has led for long enough recently."""
 
     def build(
         self, failovers: Sequence[BlockedFailover], possibly_down_ips: Mapping[str, Sequence[str]]
@@ -119,6 +121,12 @@ class FailoverAlertBuilder:
         gate_text = describe_gate(self.context.gate, self.context.settings)
         if reason := gate_text or self._explain_kept_addresses(failover):
             return reason
+        if not self.is_attended:
+            return "no instance has kept the lease for long enough to update DNS"
+        if self.context.lease is None:
+            return "no instance is known to hold the lease"
+        if zone is not None and self.context.now.mono < zone.read_after_mono:
+            return "the new leader is waiting for the previous leader's last write to end"
         if zone is None or not zone.is_current:
             return "dnslb has not been able to read the zone yet"
         if zone.plans_in_flight:
@@ -133,6 +141,11 @@ class FailoverAlertBuilder:
             return "the update is planned, and will be sent once dnslb has stored its state"
         return "dnslb knows no reason for this; report it as a bug"
 
+    def _awaits_down_after(self, failover: BlockedFailover) -> bool:
+        dampers = self.context.balancers[failover.name].dampers
+        failed = (dampers[address] for address in failover.addresses if address in dampers)
+        return any(damper.state == "down" and damper.settled != "unhealthy" for damper in failed)
+
     def _explain_kept_addresses(self, failover: BlockedFailover) -> str | None:
         """Describe why dnslb does not want to replace the addresses, or return None if it does."""
         balancer, failed_addrs = self.context.balancers[failover.name], set(failover.addresses)
@@ -143,6 +156,13 @@ class FailoverAlertBuilder:
         if failover.stage == "unknown":
             endpoints = (endpoint for endpoint in view.endpoints if endpoint.counts_as == "unknown")
             return next((endpoint.reason for endpoint in endpoints), view.sentence)
+        if not failover.is_health_known:
+            endpoints = (e for e in view.endpoints if e.endpoint.address in failed_addrs)
+            return next(
+                (e.reason for e in endpoints if e.verdict.state == "unknown"), view.sentence
+            )
+        if self._awaits_down_after(failover):
+            return "down-after has not elapsed, because stalls and unknown health do not count"
         if failover.stage != "all-published":
             return None if failed_addrs.isdisjoint(view.desired) else view.sentence
         if not failed_addrs.issuperset(view.desired):
@@ -160,10 +180,13 @@ def _describe_unknown_alternative(view: LoadBalancerView, addresses: Collection[
 
 
 def _describe_problem(failover: BlockedFailover) -> str:
-    name, stage, addresses, is_confirmed, _ = failover
+    name, stage, addresses, is_confirmed, _, is_health_known = failover
     addrs, verb = join_limited(addresses, 3), is_or_are(addresses)
     if stage == "unknown":
         return f"{name} cannot fail over, and a failure of {addrs} would go unnoticed"
+    if not is_health_known:
+        place = f"{verb} still in" if is_confirmed and stage != "name-server" else "may still be in"
+        return f"{addrs} failed, {verb} not known to have recovered, and {place} {name}"
     if not is_confirmed:
         return f"{addrs} {verb} down but may still be in {name}, so some clients may get errors"
     if stage == "all-published":

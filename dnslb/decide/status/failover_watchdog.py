@@ -15,29 +15,37 @@ from typing import Literal, NamedTuple
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.record_diff import matches_our_write
 from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S
+from dnslb.decide.health.failure_clocks import FailureClocks
 from dnslb.decide.health.votes import VoteTally
 from dnslb.decide.selection.balancer import Balancer
-from dnslb.decide.selection.overrides import find_override, find_pause
+from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.status.cast_health import (
+    CastHealth,
+    beyond_min_published,
+    classify_addresses,
+    minority_down_addresses,
+)
 from dnslb.decide.status.change_history import ChangeHistory
+from dnslb.decide.status.leadership import LeadershipHistory
+from dnslb.decide.status.withdrawal_deadline import WithdrawalDeadline, allowed_delay_s
 from dnslb.decide.writes.write_dispatch import UNBATCHED_NAMES_MAX, PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
-from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of, share_of
-from dnslb.model.checks.monitor import Monitor
+from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
+from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import OperatorState
+from dnslb.model.state.stored_failures import StoredFailure, failure_key
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 
-WITHDRAWAL_DELAY_S_MAX = 30.0
-"""How long the provider may keep a failed address after `down-after`."""
 ALL_UNKNOWN_S_MAX, ALL_UNKNOWN_INTERVALS_MAX = 60.0, 3
 """How long all addresses of a name may be unknown, in seconds and in checks; the longer applies."""
 POSSIBLY_DOWN_ALERT_S = 60.0
 """How long an address may be unknown with a down vote before a warning fires."""
-MAJORITY_LOSS_GRACE_S = 15.0
-"""How long a firing alert outlasts a majority: enough for a restarted agent's check to time out."""
 _NAMES_PER_S = 5000
 """Limits the rate of scans in large installations."""
+_FOLLOWER_NAMES_PER_S = 1000
+"""The same without the lease, to leave the CPU to a leader on the same machine."""
 
 
 class BlockedFailover(NamedTuple):
@@ -54,47 +62,37 @@ class BlockedFailover(NamedTuple):
     """False if no read or confirmed write has shown that the provider has all of them."""
     stale_addresses: tuple[str, ...] = ()
     """Further failed addresses, which are withdrawn but which a name server still returns."""
-
-
-@dataclass(slots=True)
-class _LbHealth:
-    """The addresses of one name by their votes and overrides, without any damping."""
-
-    up_ips: dict[str, int] = field(default_factory=dict)
-    """The addresses that could replace a failed one, each with its priority."""
-    failing_ips: list[str] = field(default_factory=list)
-    unknown_ips: list[str] = field(default_factory=list)
-    """The addresses that lack a majority, or have never passed an auto-detected check."""
-    known: int = 0
-    """The number of addresses that are neither in ``unknown_ips`` nor taken out by an operator."""
+    is_health_known: bool = True
+    """False if any of ``addresses`` has lost the majority that voted it down."""
 
 
 @dataclass(slots=True)
 class _ConditionTimers:
     """The conditions of one name, and their start times on the monotonic clock."""
 
-    down_at: dict[str, float] = field(default_factory=dict)
+    deadlines: dict[str, WithdrawalDeadline] = field(default_factory=dict)
+    """By address, for the failed addresses that should not be in DNS."""
+    alternatives: Collection[str] = ()
+    """The addresses that were up at their last majority; empty without ``deadlines``."""
     healthy_since: float | None = None
     """When a healthy address appeared."""
     grace_until: float = -math.inf
     """The end of the waits that the safety rules prescribe."""
     unknown: float | None = None
-    all_down_since: float | None = None
-    """Since when every published address has been down."""
+    is_all_down_late: bool = False
+    """Whether every published address has been down for too long."""
     possibly_down_since: dict[str, float] = field(default_factory=dict)
-    late_ips: tuple[str, ...] = ()
-    """The addresses that were overdue in the last scan. A wait that starts later is no excuse."""
-    alert_votes: dict[Monitor, int] = field(default_factory=dict)
-    """The majorities on which the firing alert about failed addresses is based, if there is one."""
-    majority_lost_since: dict[Monitor, float] = field(default_factory=dict)
-    """Since when each of those checks has been unknown."""
-    health: _LbHealth = field(default_factory=_LbHealth)
+    health: CastHealth = field(default_factory=CastHealth)
     health_inputs: tuple[LoadBalancer, list[int], OperatorState] | None = None
     """What ``health`` was computed from. Most scans are caused by a change to another name."""
 
 
 class FailoverWatchdog:
-    """Scans all names when an input has changed, and when a time limit expires."""
+    """Scans all names when an input has changed, and when a time limit expires.
+
+    It runs with or without the lease, so that no leader change restarts a deadline. Its findings
+    are withheld only while another instance can be relied on to report them.
+    """
 
     def __init__(
         self,
@@ -102,14 +100,20 @@ class FailoverWatchdog:
         store: StoreClient,
         history: ChangeHistory,
         held_changes: Mapping[str, HeldChange],
+        failures: FailureClocks,
+        leadership: LeadershipHistory,
     ) -> None:
         self._zones = zones
         self._store = store
         self._history = history
         self._held_changes = held_changes
+        self._failures = failures
+        self._leadership = leadership
         self.blocked_failovers: list[BlockedFailover] = []
         self.possibly_down: dict[str, tuple[str, ...]] = {}
         """By name, the addresses that have had a down vote but no majority for too long."""
+        self.deadlines: dict[str, dict[str, WithdrawalDeadline]] = {}
+        """By name and address. Each scan replaces the mapping."""
         self.due_mono = math.inf
         """When to call `scan` again even if no input changes."""
         self._timers: dict[str, _ConditionTimers] = {}
@@ -133,13 +137,16 @@ class FailoverWatchdog:
     ) -> Iterator[None]:
         """Update ``blocked_failovers`` and ``possibly_down`` for the names in ``lb_names``."""
         settings, now_mono = context.settings, context.now.mono
-        can_fail_over = settings.providers and settings.agents and not settings.dry_run
-        if context.lease is None or not can_fail_over:
+        if not (settings.providers and settings.agents) or settings.dry_run:
             if self._inputs:  # The same list object means "no change".
-                self.blocked_failovers, self.possibly_down = [], {}
+                self.blocked_failovers = []
+                self.possibly_down = {}
+                self.deadlines = {}
             self._timers, self._inputs, self.due_mono = {}, (), math.inf
             return
-        inputs = (votes.states, votes.downs, settings, self._store.operator, self._history.revision)
+        leaders = (self._leadership.revision, self._leadership.is_attended(now_mono))
+        stored = (self._store.operator, self._history.revision)
+        inputs = (votes.states, votes.downs, settings, stored, leaders)
         if zones_changed or inputs != self._inputs or not self._timers.keys().isdisjoint(lb_names):
             self._inputs, self._changed_mono = inputs, min(self._changed_mono, now_mono)
             self.due_mono = min(self.due_mono, self._next_scan_mono)
@@ -151,11 +158,16 @@ class FailoverWatchdog:
         settings, mono = context.settings, context.now.mono
         start, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
         total = len(settings.loadbalancers)
-        self._next_scan_mono = mono + (total / _NAMES_PER_S if total > UNBATCHED_NAMES_MAX else 0.0)
+        names_per_s = _FOLLOWER_NAMES_PER_S if context.lease is None else _NAMES_PER_S
+        self._next_scan_mono = mono + (total / names_per_s if total > UNBATCHED_NAMES_MAX else 0.0)
         rejections = (hold for hold in self._held_changes.values() if hold.dropped_by is not None)
         self._rejections = {(hold.lb, address) for hold in rejections for address in hold.addresses}
         self._unconfirmed, self._served_ips, self.possibly_down, states = {}, {}, {}, tally.states
-        old_timers, self._timers, failovers = self._timers, {}, []
+        old_timers = self._timers
+        # A name that is removed and restored keeps its deadlines, for as long as its clocks last.
+        absent_names = (name for name in self.deadlines if name not in settings.by_name)
+        self._timers = {name: old_timers[name] for name in absent_names if self._failures.of(name)}
+        failovers = []
         for lb, indexes in zip(settings.loadbalancers, settings.monitor_indexes, strict=True):
             removed_idx = (settings.monitors.index_of[endpoint.monitor] for endpoint in lb.removed)
             votes = [states[index] for index in (*indexes, *removed_idx)]
@@ -163,16 +175,18 @@ class FailoverWatchdog:
             if is_suspect and not self._is_paused(lb, context):
                 timers = self._timers[lb.name] = old_timers.get(lb.name) or _ConditionTimers()
                 if (inputs := (lb, votes, self._store.operator)) != timers.health_inputs:
-                    timers.health, timers.health_inputs = _classify_ips(*inputs), inputs
+                    timers.health, timers.health_inputs = classify_addresses(*inputs), inputs
                 health = timers.health
-                failovers += self._check_balancer(lb, votes, health, timers, start, context)
-                suspect_addrs = _minority_down_addresses(lb, indexes, tally, health.unknown_ips)
+                failovers += self._check_balancer(lb, votes, timers, start, context)
+                suspect_addrs = minority_down_addresses(lb, indexes, tally, health.unknown_ips)
                 start_by_ip = {a: timers.possibly_down_since.get(a, start) for a in suspect_addrs}
                 timers.possibly_down_since = start_by_ip
-                if overdue_addresses := self._expired(start_by_ip, POSSIBLY_DOWN_ALERT_S, mono):
+                overdue_addresses = self._expired(start_by_ip, POSSIBLY_DOWN_ALERT_S, mono)
+                if overdue_addresses and context.lease is not None:
                     self.possibly_down[lb.name] = overdue_addresses
             yield
-        self.blocked_failovers = failovers
+        self.deadlines = {name: t.deadlines for name, t in self._timers.items() if t.deadlines}
+        self.blocked_failovers = [] if self._leadership.is_delegated(mono) else failovers
 
     def _is_paused(self, lb: LoadBalancer, context: PassContext) -> bool:
         zone, provider = self._zones.name_zones.get(lb.name), context.settings.provider_of(lb.name)
@@ -182,96 +196,188 @@ class FailoverWatchdog:
         self,
         lb: LoadBalancer,
         votes: list[int],
-        health: _LbHealth,
         timers: _ConditionTimers,
         start: float,
         context: PassContext,
     ) -> list[BlockedFailover]:
         """Advance a name's timers, starting new ones at ``start``, and return what is overdue."""
-        dns_addrs, now_mono = self._published_addresses(lb), context.now.mono
+        health = timers.health
+        dns_addrs = self._published_addresses(lb, context.now)
         # A name without any endpoint is unknown too, if it has addresses in DNS.
         is_unknown = health.unknown_ips or (not lb.endpoints and (lb.removed or dns_addrs))
         timers.unknown = _start(timers.unknown, start) if is_unknown and not health.known else None
-        monitors = [endpoint.monitor for endpoint in (*lb.endpoints, *lb.removed)]
-        states = self._votes_with_grace(monitors, votes, timers, now_mono)
-        last_health = health if states == votes else _classify_ips(lb, states, self._store.operator)
-        blocked_failovers = self._check_failures(lb, last_health, dns_addrs, timers, start, context)
-        timers.alert_votes = dict(zip(monitors, states, strict=True)) if blocked_failovers else {}
+        last_health = self._last_known_health(lb, votes, timers)
+        self._update_deadlines(lb, last_health, dns_addrs, timers, start, context)
+        if finding := self._check_failures(lb, last_health, dns_addrs, timers, start, context):
+            is_confirmed = finding.is_confirmed and context.lease is not None
+            is_known = set(finding.addresses).issubset(health.failing_ips)
+            return [finding._replace(is_confirmed=is_confirmed, is_health_known=is_known)]
         if timers.unknown is not None and self._has_passed(
-            timers.unknown + _unknown_limit_s(lb), now_mono
+            timers.unknown + _unknown_limit_s(lb), context.now.mono
         ):
             return [BlockedFailover(lb.name, "unknown", tuple(health.unknown_ips or dns_addrs))]
-        return blocked_failovers
+        return []
 
-    def _votes_with_grace(
-        self, monitors: list[Monitor], votes: list[int], timers: _ConditionTimers, mono: float
-    ) -> list[int]:
-        """Return ``votes``, with the majorities that a firing alert has only just lost."""
-        if not (timers.alert_votes or timers.majority_lost_since):
-            return votes
-        pairs = list(zip(monitors, votes, strict=True))
-        checks = (m for m, vote in pairs if vote == UNKNOWN != timers.alert_votes.get(m, UNKNOWN))
-        timers.majority_lost_since = {m: timers.majority_lost_since.get(m, mono) for m in checks}
-        kept_votes = {
-            monitor: timers.alert_votes[monitor]
-            for monitor, lost_mono in timers.majority_lost_since.items()
-            if not self._has_passed(lost_mono + MAJORITY_LOSS_GRACE_S, mono)
+    def _last_known_health(
+        self, lb: LoadBalancer, votes: list[int], timers: _ConditionTimers
+    ) -> CastHealth:
+        """Classify the addresses, giving those of a pending failover their last majority."""
+        clocks = self._failures.of(lb.name)
+        if UNKNOWN not in votes or not clocks:
+            return timers.health
+        last_votes = dict.fromkeys(timers.alternatives, UP)
+        last_votes |= {a: DOWN for a, clock in clocks.items() if clock.confirmed_mono is not None}
+        states = [
+            last_votes.get(endpoint.address, vote) if vote == UNKNOWN else vote
+            for endpoint, vote in zip((*lb.endpoints, *lb.removed), votes, strict=True)
+        ]
+        if states == votes:
+            return timers.health
+        return classify_addresses(lb, states, self._store.operator)
+
+    def _update_deadlines(
+        self,
+        lb: LoadBalancer,
+        health: CastHealth,
+        dns_addrs: Mapping[str, bool],
+        timers: _ConditionTimers,
+        start: float,
+        context: PassContext,
+    ) -> None:
+        """Give each failed address that should leave DNS a deadline, and drop all others."""
+        old_deadlines = timers.deadlines
+        clocks = self._failures.of(lb.name)
+        # An address that was unlisted for a while has no last majority, but has not recovered.
+        timers.deadlines = {
+            address: deadline
+            for address, deadline in old_deadlines.items()
+            if address in clocks and address not in health.failing_ips
+            if clocks[address].confirmed_mono is None
         }
-        return [kept_votes.get(monitor, vote) for monitor, vote in pairs] if kept_votes else votes
+        for address in self._unwanted_failed_addresses(lb, health, dns_addrs, context):
+            deadline = old_deadlines.get(address)
+            if self._may_judge(lb, address, context, is_new=deadline is None):
+                timers.deadlines[address] = deadline or self._new_deadline(
+                    lb, address, start, context
+                )
+        timers.alternatives = health.up_ips if timers.deadlines else ()
+
+    def _may_judge(
+        self, lb: LoadBalancer, address: str, context: PassContext, *, is_new: bool
+    ) -> bool:
+        """Return whether this instance can tell that a failed address should leave DNS.
+
+        Only the lease holder sees unmanaged records, edits and held changes. Where they could
+        matter, the others rely on what it has stored, unless there is no leader to rely on.
+        """
+        leadership = self._leadership
+        if context.lease is not None or self._stored_failure(lb, address, context.now):
+            return True
+        rejected_names = (rejection.lb for rejection in self._store.operator.dropped.values())
+        may_be_kept = context.settings.drift != "restore" or {lb.name, ""} & {*rejected_names}
+        if not may_be_kept and address in self._stored_addresses(lb):
+            return True
+        if is_new:
+            return not (leadership.is_led_by_other or leadership.is_attended(context.now.mono))
+        return not leadership.is_delegated(context.now.mono)
+
+    def _stored_failure(self, lb: LoadBalancer, address: str, now: Now) -> StoredFailure | None:
+        row = self._store.facts.failures.get(failure_key(lb.name, address))
+        return None if row is None or row.is_expired(now) else row
+
+    def _new_deadline(
+        self, lb: LoadBalancer, address: str, start: float, context: PassContext
+    ) -> WithdrawalDeadline:
+        """Start a deadline at ``start``, or continue the one that a leader has stored."""
+        row = self._stored_failure(lb, address, context.now)
+        clock = self._failures.of(lb.name).get(address)
+        if row is None or clock is None:
+            return WithdrawalDeadline(start)
+        deadline = WithdrawalDeadline(clock.since_mono)
+        if row.late_s is not None:
+            due_mono = context.now.mono - row.elapsed_s(context.now) - row.late_s
+            deadline.backdate(max(due_mono, self._end_of_down_after(lb, address, deadline)))
+        return deadline
+
+    def _end_of_down_after(
+        self, lb: LoadBalancer, address: str, deadline: WithdrawalDeadline
+    ) -> float:
+        """Return when `down-after` would end without stalls, anchors and unknown health."""
+        clock = self._failures.of(lb.name).get(address)
+        failed_mono = deadline.began_mono if clock is None else clock.since_mono
+        return max(deadline.began_mono, failed_mono + lb.policy.down_after_s)
 
     def _check_failures(
         self,
         lb: LoadBalancer,
-        health: _LbHealth,
+        health: CastHealth,
         dns_addrs: Mapping[str, bool],
         timers: _ConditionTimers,
-        since_mono: float,
+        start: float,
         context: PassContext,
-    ) -> list[BlockedFailover]:
-        """Advance the timers of a name's failed addresses, and return what is overdue."""
+    ) -> BlockedFailover | None:
+        """Advance the deadlines of a name's failed addresses, and return what is overdue."""
         balancer, now_mono = context.balancers[lb.name], context.now.mono
-        timers.healthy_since = _start(timers.healthy_since, since_mono) if health.up_ips else None
-        unwanted_addrs = self._unwanted_failed_addresses(lb, health, dns_addrs, context)
-        down_ips = self._addresses_to_withdraw(balancer, health, unwanted_addrs, now_mono)
-        timers.down_at = {address: timers.down_at.get(address, since_mono) for address in down_ips}
+        unwanted_addrs = [address for address in health.failing_ips if address in timers.deadlines]
+        late_addrs = self._overdue_addresses(
+            balancer, health, unwanted_addrs, timers, start, now_mono
+        )
         # A write that may have added a healthy address is no proof that clients get one.
         # If no address is confirmed, the failed ones may be all that the provider has.
         in_dns = tuple(filter(dns_addrs.get, dns_addrs)) or tuple(unwanted_addrs)
-        is_all_down = in_dns and set(unwanted_addrs).issuperset(in_dns)
-        timers.all_down_since = _start(timers.all_down_since, since_mono) if is_all_down else None
+        if not (in_dns and set(unwanted_addrs).issuperset(in_dns)):
+            timers.is_all_down_late = False
+        elif not (timers.is_all_down_late or _has_all_down_alert(balancer)):
+            due_mono = max(self._end_of_down_after(lb, a, timers.deadlines[a]) for a in in_dns)
+            alert_mono = due_mono + allowed_delay_s(self._waited_s(lb, due_mono))
+            timers.is_all_down_late = self._has_passed(alert_mono, now_mono)
 
         addrs = _stale_addresses(balancer, self._served_by_lagging_servers(lb), health, dns_addrs)
-        timers.late_ips = self._overdue_addresses(balancer, health, timers, now_mono)
-        if overdue_addresses := timers.late_ips:
-            is_confirmed = all(map(dns_addrs.get, overdue_addresses))
-            return [BlockedFailover(lb.name, "provider", overdue_addresses, is_confirmed, addrs)]
-        if self._is_down_too_long(balancer, timers.all_down_since, now_mono):
-            return [BlockedFailover(lb.name, "all-published", in_dns, dns_addrs[in_dns[0]], addrs)]
-        return [BlockedFailover(lb.name, "name-server", addrs)] if addrs else []
-
-    def _is_down_too_long(self, balancer: Balancer, since_mono: float | None, mono: float) -> bool:
-        """Return whether a name whose addresses in DNS failed at ``since_mono`` needs an alert."""
-        if since_mono is None or _has_all_down_alert(balancer):
-            return False
-        zone = self._zones.zone_of(balancer.lb.name)
-        read_mono = -math.inf if zone is None else zone.read_after_mono
-        start_mono = max(since_mono + balancer.lb.policy.down_after_s, read_mono)
-        return self._has_passed(start_mono + WITHDRAWAL_DELAY_S_MAX, mono)
+        if late_addrs:
+            is_confirmed = all(map(dns_addrs.get, late_addrs))
+            return BlockedFailover(lb.name, "provider", late_addrs, is_confirmed, addrs)
+        if timers.is_all_down_late and not _has_all_down_alert(balancer):
+            return BlockedFailover(lb.name, "all-published", in_dns, dns_addrs[in_dns[0]], addrs)
+        return BlockedFailover(lb.name, "name-server", addrs) if addrs else None
 
     def _overdue_addresses(
-        self, balancer: Balancer, health: _LbHealth, timers: _ConditionTimers, now_mono: float
+        self,
+        balancer: Balancer,
+        health: CastHealth,
+        unwanted_addrs: list[str],
+        timers: _ConditionTimers,
+        start: float,
+        now_mono: float,
     ) -> tuple[str, ...]:
         """Return the failed addresses that a healthy alternative should have replaced by now."""
-        if timers.healthy_since is None or not timers.down_at:
-            return ()
-        waits_end_mono = self._safety_wait_end(balancer, health, timers.healthy_since)
-        timers.grace_until = max(timers.grace_until, waits_end_mono)
-        down_after_s = balancer.lb.policy.down_after_s
-        start_by_ip = {
-            a: -math.inf if a in timers.late_ips else max(start + down_after_s, timers.grace_until)
-            for a, start in timers.down_at.items()
-        }
-        return self._expired(start_by_ip, WITHDRAWAL_DELAY_S_MAX, now_mono)
+        lb = balancer.lb
+        timers.healthy_since = _start(timers.healthy_since, start) if health.up_ips else None
+        due_addrs: Collection[str] = ()
+        if timers.healthy_since is not None and unwanted_addrs:
+            due_addrs = set(self._addresses_to_withdraw(balancer, health, unwanted_addrs, now_mono))
+        if timers.healthy_since is not None and due_addrs:
+            waits_end_mono = self._safety_wait_end(balancer, health, timers.healthy_since)
+            timers.grace_until = max(timers.grace_until, waits_end_mono)
+        for address, deadline in timers.deadlines.items():
+            if address not in due_addrs:
+                deadline.run_from(math.inf, start)
+                deadline.is_late = False
+            elif not deadline.is_late:
+                down_mono = self._end_of_down_after(lb, address, deadline)
+                deadline.run_from(max(down_mono, timers.grace_until), start)
+                alert_mono = deadline.alert_mono(self._waited_s(lb, deadline.first_due_mono))
+                deadline.is_late = self._has_passed(alert_mono, now_mono)
+        return tuple(address for address in unwanted_addrs if timers.deadlines[address].is_late)
+
+    def _waited_s(self, lb: LoadBalancer, since_mono: float) -> float:
+        """Return how long a name's update has waited for leaders and leases, or will wait."""
+        takeover_s = self._zones.takeover_wait_s(lb.name)
+        waited_s = self._leadership.waited_s(since_mono, takeover_s)
+        # A zone that moves to another server waits in the same way, under the same lease.
+        zone = self._zones.zone_of(lb.name)
+        if zone is None:
+            return waited_s
+        return max(waited_s, min(takeover_s, zone.read_after_mono - since_mono))
 
     def _expired(self, starts: Mapping[str, float], limit_s: float, mono: float) -> tuple[str, ...]:
         """Return the addresses whose timers have run for ``limit_s``."""
@@ -283,28 +389,31 @@ class FailoverWatchdog:
             self.due_mono = min(self.due_mono, max(deadline_mono, self._next_scan_mono))
         return now_mono >= deadline_mono
 
-    def _published_addresses(self, lb: LoadBalancer) -> Mapping[str, bool]:
+    def _published_addresses(self, lb: LoadBalancer, now: Now) -> Mapping[str, bool]:
         """Return the addresses that the provider may have; True marks the confirmed ones."""
-        addrs = self._zones.published_addresses(lb.name)
-        unconfirmed_addrs = dict.fromkeys(sorted(self._possibly_written_addresses(lb)), False)
-        if addrs is None:
-            # Ownership is per RRset, so a stored AAAA record says nothing about the A record.
-            addrs, rrsets = self._store.owned_addresses(lb.name) or (), self._store.decisions.owned
-            unowned_ips = (a for a in lb.addresses if RRsetKey(lb.name, rtype_of(a)) not in rrsets)
-            unconfirmed_addrs |= dict.fromkeys(unowned_ips, False)
-        return unconfirmed_addrs | dict.fromkeys(addrs, True)
-
-    def _possibly_written_addresses(self, lb: LoadBalancer) -> set[str]:
-        """Return the addresses of the writes whose outcome no response or read has shown."""
         zone = self._zones.zone_of(lb.name)
-        if zone is None or lb.name not in zone.names_read or not zone.is_read_under_lease:
-            # The stored state also covers a previous leader's writes. It is not used after a read,
-            # because it still lists the writes that the provider refused.
-            rrsets = (self._store.decisions.owned.get(RRsetKey(lb.name, t)) for t in lb.rtypes)
-            return {a for rr in rrsets if rr for values in rr.possible_values for a in values}
-        if zone.name not in self._unconfirmed:
-            self._unconfirmed[zone.name] = zone.unconfirmed_addresses()
-        return self._unconfirmed[zone.name].get(lb.name, set())
+        is_read = zone is not None and lb.name in zone.names_read and zone.is_read_under_lease
+        if zone is not None and is_read and self._leadership.is_last_holder:
+            # The stored state is not used, because it lists the writes that the provider refused.
+            if zone.name not in self._unconfirmed:
+                self._unconfirmed[zone.name] = zone.unconfirmed_addresses()
+            possible = self._unconfirmed[zone.name].get(lb.name, set())
+            confirmed = self._zones.published_addresses(lb.name) or ()
+        else:
+            possible = self._stored_addresses(lb)
+            # Ownership is per RRset, so a stored AAAA record says nothing about the A record.
+            rrsets = self._store.decisions.owned
+            possible.update(a for a in lb.addresses if (lb.name, rtype_of(a)) not in rrsets)
+            possible.update(
+                a for a in self._failures.of(lb.name) if self._stored_failure(lb, a, now)
+            )
+            confirmed = self._store.owned_addresses(lb.name) or ()
+        return dict.fromkeys(sorted(possible), False) | dict.fromkeys(confirmed, True)
+
+    def _stored_addresses(self, lb: LoadBalancer) -> set[str]:
+        """Return the addresses that the writes of any leader may have left in DNS."""
+        rrsets = (self._store.decisions.owned.get(RRsetKey(lb.name, t)) for t in lb.rtypes)
+        return {a for rr in rrsets if rr for values in rr.possible_values for a in values}
 
     def _served_by_lagging_servers(self, lb: LoadBalancer) -> set[str]:
         """Return what the name servers return for a name, if it lags beyond `verify-timeout`."""
@@ -319,7 +428,7 @@ class FailoverWatchdog:
         return {a for rtype in lb.rtypes for a in served_by_key.get(RRsetKey(lb.name, rtype), ())}
 
     def _unwanted_failed_addresses(
-        self, lb: LoadBalancer, health: _LbHealth, dns_addrs: Collection[str], context: PassContext
+        self, lb: LoadBalancer, health: CastHealth, dns_addrs: Collection[str], context: PassContext
     ) -> list[str]:
         """Return the failed addresses in DNS, except those that the operator chose to keep."""
         published_ips = (address for address in health.failing_ips if address in dns_addrs)
@@ -337,7 +446,7 @@ class FailoverWatchdog:
         return down_ips
 
     def _addresses_to_withdraw(
-        self, balancer: Balancer, health: _LbHealth, failing_addrs: list[str], now_mono: float
+        self, balancer: Balancer, health: CastHealth, failing_addrs: list[str], now_mono: float
     ) -> list[str]:
         """Return ``failing_addrs``, unless `min-published` keeps them."""
         if not (failing_addrs and health.up_ips):
@@ -348,18 +457,19 @@ class FailoverWatchdog:
             if address not in balancer.awaiting_failback
             and self._has_passed(_end_of_up_after(balancer, address, now_mono), now_mono)
         }
-        return _beyond_min_published(balancer.lb, ready_priorities or health.up_ips, failing_addrs)
+        return beyond_min_published(balancer.lb, ready_priorities or health.up_ips, failing_addrs)
 
-    def _safety_wait_end(self, balancer: Balancer, health: _LbHealth, healthy_mono: float) -> float:
-        """Return when the waits of safety rules 2.4, 4.7 and 4.9 end; each of them is bounded."""
+    def _safety_wait_end(
+        self, balancer: Balancer, health: CastHealth, healthy_mono: float
+    ) -> float:
+        """Return when the waits of safety rules 4.7 and 4.9 end; each of them is bounded."""
         lb = balancer.lb
         end_times = (_end_of_up_after(balancer, address, healthy_mono) for address in health.up_ips)
         ready_mono = max(healthy_mono, min(end_times))
         outage = self._store.decisions.guard.outages.failures_of(lb.name)
         if outage is not None and outage.outage_mono is not None:
             ready_mono += lb.policy.up_after_s + RECOVERY_GRACE_S
-        zone = self._zones.zone_of(lb.name)
-        return ready_mono if zone is None else max(ready_mono, zone.read_after_mono)
+        return ready_mono
 
 
 def _start(started_mono: float | None, now_mono: float) -> float:
@@ -369,65 +479,9 @@ def _start(started_mono: float | None, now_mono: float) -> float:
 
 def _end_of_up_after(balancer: Balancer, address: str, now_mono: float) -> float:
     damper = balancer.dampers[address]
+    if damper.state != "up":
+        return -math.inf
     return damper.since_mono + (damper.required_duration_s(balancer.lb.policy, now_mono) or 0.0)
-
-
-def _classify_ips(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> _LbHealth:
-    """Classify each address by the worst vote of its checks, at its best priority that is up.
-
-    ``votes`` covers the endpoints, and then the checks of removed addresses, which can only fail.
-    """
-    tiers: dict[str, dict[int, set[int]]] = {}
-    overrides_by_address: dict[str, set[str]] = {address: {"drain"} for address, _ in lb.cordoned}
-    for endpoint, vote in zip((*lb.endpoints, *lb.removed), votes, strict=True):
-        override = find_override(operator, lb.name, endpoint) if operator.overrides else None
-        if override is not None:
-            overrides_by_address.setdefault(endpoint.address, set()).add(override.kind)
-        is_forced_up = override is not None and override.kind == "force-up"
-        tier_votes = tiers.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set())
-        lacks_role = vote == UP and lb.lacks_role_check(endpoint.address, endpoint.priority)
-        tier_votes.add(UP if is_forced_up else UNKNOWN if lacks_role else vote)
-    health, removed_addrs = _LbHealth(), {endpoint.address for endpoint in lb.removed}
-    for address, by_priority in tiers.items():
-        priority = min((p for p, states in by_priority.items() if DOWN not in states), default=None)
-        if priority is None:
-            health.failing_ips.append(address)
-        if address in removed_addrs or overrides_by_address.get(address, set()) - {"force-up"}:
-            continue
-        if address in lb.visits.unseen if priority is None else UNKNOWN in by_priority[priority]:
-            health.unknown_ips.append(address)
-            continue
-        health.known += 1
-        if priority is not None:
-            health.up_ips[address] = priority
-    return health
-
-
-def _minority_down_addresses(
-    lb: LoadBalancer, indexes: Iterable[int], votes: VoteTally, unknown_addrs: Collection[str]
-) -> list[str]:
-    """Return those of ``unknown_addrs`` that have a down vote, but no majority for it."""
-    pairs = zip(lb.endpoints, indexes, strict=True) if unknown_addrs else ()
-    addrs = {e.address for e, i in pairs if votes.downs[i] and votes.states[i] == UNKNOWN}
-    return [address for address in unknown_addrs if address in addrs]
-
-
-def _beyond_min_published(
-    lb: LoadBalancer, priorities: Mapping[str, int], failing_addrs: list[str]
-) -> list[str]:
-    """Return the failing addresses, unless `min-published` accounts for all of them."""
-    active_priority = min(priorities.values())
-    up_addrs = [address for address, priority in priorities.items() if priority == active_priority]
-    if (share := lb.policy.min_share) is None:
-        return failing_addrs if len(failing_addrs) > lb.policy.min_published - len(up_addrs) else []
-    tier = {endpoint.address for endpoint in lb.endpoints if endpoint.priority == active_priority}
-    removals = []
-    for rtype in lb.rtypes:
-        tier_ips, up_ips, down_ips = (
-            [a for a in group if rtype_of(a) == rtype] for group in (tier, up_addrs, failing_addrs)
-        )
-        removals += down_ips if len(down_ips) > share_of(share, len(tier_ips)) - len(up_ips) else []
-    return removals
 
 
 def _unknown_limit_s(lb: LoadBalancer) -> float:
@@ -441,7 +495,7 @@ def _has_all_down_alert(balancer: Balancer) -> bool:
 
 
 def _stale_addresses(
-    balancer: Balancer, served_ips: set[str], health: _LbHealth, zone_ips: Collection[str]
+    balancer: Balancer, served_ips: set[str], health: CastHealth, zone_ips: Collection[str]
 ) -> tuple[str, ...]:
     """Return the withdrawn, failed addresses that a name server has beyond `verify-timeout`."""
     stale_addresses = tuple(a for a in health.failing_ips if a in served_ips and a not in zone_ips)

@@ -12,8 +12,9 @@ from typing import NamedTuple
 from dnslb.decide.changes.active_config import ActiveConfigTracker
 from dnslb.decide.check_detection import CheckDetector
 from dnslb.decide.events_and_actions import Action, ApplyPlan, RespondToCommand
-from dnslb.decide.health.votes import AgentTracker, VoteTally
+from dnslb.decide.health.votes import AgentTracker
 from dnslb.decide.selection.balancer import Balancer
+from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status.agent_views import agent_views
 from dnslb.decide.status.alert_list import AlertCollector
@@ -35,6 +36,7 @@ from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.status.detection_text import describe_detection_problem
 from dnslb.decide.status.failover_alerts import FailoverAlertBuilder
 from dnslb.decide.status.failover_watchdog import FailoverWatchdog
+from dnslb.decide.status.leadership import LeadershipHistory
 from dnslb.decide.status.plan_text import describe_gate
 from dnslb.decide.status.zone_view import build_zone_view
 from dnslb.decide.writes.plan_queue import PlanQueue
@@ -105,7 +107,11 @@ class StatusBuilder:
         history: ChangeHistory,
         check_detector: CheckDetector,
         active_config: ActiveConfigTracker,
+        balancers: BalancerSet,
+        leadership: LeadershipHistory,
     ) -> None:
+        self._balancers = balancers
+        self._leadership = leadership
         self._active_config = active_config
         self._check_detector = check_detector
         self._agent_tracker = agents
@@ -126,7 +132,9 @@ class StatusBuilder:
         self._zone_views: Mapping[str, ZoneView] = {}
         self._site_totals = _SiteCountAggregator()
         self._alert_list = AlertCollector()
-        self._watchdog = FailoverWatchdog(zones, store, history, plan_queue.held_changes)
+        self.watchdog = FailoverWatchdog(
+            zones, store, history, plan_queue.held_changes, balancers.failures, leadership
+        )
         self._failover_alerts: list[StatusAlert] = []
         self._changes: tuple[ChangeView, ...] = ()
         self._reverted_edits: list[ChangeView] = []
@@ -145,7 +153,6 @@ class StatusBuilder:
         self,
         context: PassContext,
         evaluated_names: Collection[str],
-        votes: VoteTally,
         fenced_lease: FencedOutLease | None,
         counters: Mapping[str, float],
         actions: Iterable[Action],
@@ -162,7 +169,7 @@ class StatusBuilder:
             return None
         evaluated_names = self._evaluated_names
         yield from self._update_balancers(context.balancers, settings)
-        yield from self._update_blocked_failovers(context, votes, evaluated_names)
+        yield from self._update_blocked_failovers(context, evaluated_names)
         yield from self._update_zones(settings, now)
         self._update_changes()
         self._update_released_names(context.balancers)
@@ -174,6 +181,7 @@ class StatusBuilder:
         alerts += self._failover_alerts
         alerts += self._general_alerts(context, sites, fenced_lease)
         digests = self._active_config.mismatched_config
+        states = self._balancers.vote_tally.states
         self._revision += 1
         self.latest_status = Status(
             revision=self._revision,
@@ -207,7 +215,8 @@ class StatusBuilder:
             withdrawn_by_rrset=dict(self._store.decisions.metadata.withdrawn),
             released_addresses=self._store.decisions.metadata.released,
             released_rrsets=self._released_rrsets(),
-            health_counts={w: votes.states.count(byte) for byte, w in enumerate(VOTE_STATES)},
+            health_counts={w: states.count(byte) for byte, w in enumerate(VOTE_STATES)},
+            has_lasting_leader=self._leadership.is_attended(now.mono),
         )
         return self.latest_status
 
@@ -219,10 +228,11 @@ class StatusBuilder:
         self._check_detector.changed_problem_names.clear()
 
     def _update_blocked_failovers(
-        self, context: PassContext, votes: VoteTally, lb_names: Collection[str]
+        self, context: PassContext, lb_names: Collection[str]
     ) -> Iterator[None]:
         """Run the watchdog, and rebuild its alerts if it scanned."""
-        watchdog, tally = self._watchdog, self._agent_tracker.raw_vote_count(votes)
+        watchdog = self.watchdog
+        tally = self._balancers.cast_tally
         old_blocked_failovers = watchdog.blocked_failovers
         yield from watchdog.scan(context, tally, lb_names, zones_changed=bool(self._changed_zones))
         if watchdog.blocked_failovers is old_blocked_failovers:
@@ -233,7 +243,8 @@ class StatusBuilder:
             self._plan_queue,
             self._store.error,
             self._check_detector.problems_by_name,
-            awaits_anchors=tally.states != votes.states,
+            awaits_anchors=tally.states != self._balancers.vote_tally.states,
+            is_attended=self._leadership.is_attended(context.now.mono),
         )
         self._failover_alerts = []
         for alert in builder.build(watchdog.blocked_failovers, watchdog.possibly_down):
@@ -288,7 +299,7 @@ class StatusBuilder:
     def next_due_mono(self, now: Now) -> float | None:
         """Return when a new status is due even if no event arrives."""
         due = [self._deferred_until_mono, self._gate_alert_mono, *self._restart_deadlines.values()]
-        due += (*self._first_report_due.values(), self._watchdog.due_mono)
+        due += (*self._first_report_due.values(), self.watchdog.due_mono)
         if self._started_mono is not None:
             due.append(self._started_mono + _AGENT_START_GRACE_S)
         if (wait_s := next_override_warning_s(self._store.operator, now)) is not None:

@@ -257,9 +257,13 @@ class ZoneRegistry:
 
         See `safety.md` 2.4.
         """
-        capabilities = self.settings.provider_of(zone).capabilities
-        is_settled = capabilities.fenced or self._is_clean_takeover
-        return self._writer_since_mono + (0.0 if is_settled else capabilities.write_s_max)
+        wait_s = 0.0 if self._is_clean_takeover else self.takeover_wait_s(zone)
+        return self._writer_since_mono + wait_s
+
+    def takeover_wait_s(self, name: str) -> float:
+        """Return how long a new leader waits before it reads a zone, or the zone of a name."""
+        capabilities = self.settings.provider_of(name).capabilities
+        return 0.0 if capabilities.fenced else capabilities.write_s_max
 
     def invalidate(self, zones: Collection[str], is_clean_takeover: bool, now_mono: float) -> None:
         """Schedule a new ownership marker claim and a new read for each of ``zones``.
@@ -267,12 +271,26 @@ class ZoneRegistry:
         Call this after the leader, or a zone's server, account or owner id, has changed.
         ``is_clean_takeover`` means that no other instance had a write in flight.
         """
-        self._writer_since_mono, self._is_clean_takeover = now_mono, is_clean_takeover
+        self._writer_since_mono = now_mono
+        self._is_clean_takeover = is_clean_takeover
+        self.claim_again(zones)
+
+    def claim_again(self, zones: Collection[str]) -> None:
+        """Schedule a new claim and read, without starting the wait for a previous writer again."""
         self.changed.update(zones)
         for name in zones:
             # The zone is missing if its provider was removed.
             if (zone := self.by_name.get(name)) is not None:
                 zone.on_lease_acquired(self._read_after_mono(name))
+        self.lookups.end_backoff()
+
+    def on_lease_regained(self) -> None:
+        """Continue after a brief loss of the lease, in which no other instance has written.
+
+        The known records stay valid. A write that the loss interrupted has made its zone stale.
+        """
+        for zone in self.by_name.values():
+            self._retry_now(zone)
         self.lookups.end_backoff()
 
     def on_lease_lost(self) -> None:

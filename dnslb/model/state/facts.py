@@ -18,6 +18,7 @@ from typing import Any
 from msgspec import Struct, structs
 
 from dnslb.model.override_records import OverrideRecord
+from dnslb.model.state.stored_failures import StoredFailure
 
 
 class Facts(Struct, frozen=True, omit_defaults=True):
@@ -27,6 +28,8 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """With a Lease, the names and ``[discover]`` tables that a leader has had in its file."""
     overrides: Mapping[str, OverrideRecord] = {}
     """The drains and forces, one row per command. Older releases read `OperatorState.overrides`."""
+    failures: Mapping[str, StoredFailure] = {}
+    """The failed addresses that have stayed in DNS, by `failure_key`."""
 
     def table(self, name: str) -> Mapping[str, Any]:
         """Return the table with this field name."""

@@ -533,6 +533,8 @@ class Status:
     """See `OwnedRRset.released`."""
     released_rrsets: Mapping[RRsetKey, ReleasedRRset] = field(default_factory=dict)
     name_tables: tuple[NameTable, ...] = field(default=(), repr=False)
+    has_lasting_leader: bool = True
+    """False if no instance has recently led for long enough to send a notification."""
 
     def provider_of(self, name: str) -> str:
         """Return the provider name of a zone or load balancer; "" if it is unnamed or unknown."""

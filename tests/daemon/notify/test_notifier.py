@@ -454,3 +454,61 @@ async def test_page_of_an_ended_incident_is_retried_for_a_limited_time(
         await trio.sleep(310)
         assert member.notifications == ["firing all-down", "resolved all-down"][:message_count]
         assert store.state.incidents == ()
+
+
+BLOCKED_KEY = ("failover-blocked", "www")
+
+
+def set_lasting_leader(member: NotifierHarness, *, exists: bool) -> None:
+    member.status.set(replace(member.status.value, has_lasting_leader=exists))
+
+
+@pytest.mark.parametrize("alert_key", [BLOCKED_KEY, ALL_DOWN_KEY])
+async def test_members_without_a_lasting_leader_report_failed_addresses_under_one_id(
+    autojump_clock: MockClock, alert_key: tuple[str, str]
+) -> None:
+    store = FakeStore()
+    async with (
+        running_notifier(store, FakeStore(), is_leader=False) as first,
+        running_notifier(store, FakeStore(), is_leader=False) as second,
+    ):
+        for member in (first, second):
+            set_lasting_leader(member, exists=False)
+            member.fire(alert_key, ("no-zone", "api"))
+            await trio.sleep(CRITICAL_DELAY_S + 2)
+            assert member.notifications == [f"firing {alert_key[0]}"]
+            member.alerts.clear("no-zone")
+        assert first.delivery_attempts[0].incident.id == second.delivery_attempts[0].incident.id
+        first.is_leader = True
+        for member in (first, second):
+            set_lasting_leader(member, exists=True)
+        await trio.sleep(5)
+        second.notifier.tracker.set_stored_incidents(store.state.incidents)
+        await trio.sleep(STARTUP_GRACE_S)
+        assert (len(first.notifications), len(second.notifications)) == (1, 1)
+        first.alerts.clear(*alert_key)
+        await trio.sleep(RESOLVE_S + 2)
+        assert first.notifications[1:] == [f"resolved {alert_key[0]}"]
+        assert second.notifications[1:] == []
+
+
+async def test_member_does_not_repeat_what_a_leader_has_reported(autojump_clock: MockClock) -> None:
+    store = FakeStore()
+    async with running_notifier(store, FakeStore()) as leader:
+        leader.fire(BLOCKED_KEY)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
+    async with running_notifier(store, FakeStore(), is_leader=False) as member:
+        set_lasting_leader(member, exists=False)
+        member.fire(BLOCKED_KEY)
+        await trio.sleep(STARTUP_GRACE_S)
+        assert member.notifications == []
+
+
+async def test_missing_leader_is_the_only_page_of_a_member_that_is_cut_off(
+    autojump_clock: MockClock,
+) -> None:
+    async with running_notifier(FakeStore(), FakeStore(), is_leader=False) as member:
+        set_lasting_leader(member, exists=False)
+        member.fire(NO_LEADER_KEY, ALL_DOWN_KEY)
+        await trio.sleep(STARTUP_GRACE_S)
+        assert member.notifications == ["firing raft-no-leader"]

@@ -546,7 +546,7 @@ def test_outvoted_or_missing_down_vote_raises_no_warning():
     assert "possibly-down" not in sim.alert_kinds()
 
 
-def test_watchdogs_alerts_end_with_the_lease():
+def test_only_the_lease_holder_warns_of_a_possible_failure():
     sim = disputed_standby_sim()
     sim.wait(61)
     assert "possibly-down" in sim.alert_kinds()
@@ -592,11 +592,12 @@ def test_alert_keeps_firing_through_a_brief_loss_of_the_majority(addresses):
             sim.wait(1)
 
 
-def test_lasting_loss_of_the_majority_ends_the_alert_and_counts_as_unknown_from_its_start():
+def test_lasting_loss_of_the_majority_does_not_end_the_alert():
     sim = blocked_withdrawal_sim()
     sim.vote_all("unknown")
-    sim.wait(14.9)
-    assert failover_blocked_alerts(sim)
-    sim.wait(0.2)
+    for _ in range(12):
+        sim.wait(10)
+        (alert,) = failover_blocked_alerts(sim)
+        assert alert.sentence.startswith(f"{A} failed, is not known to have recovered")
+    sim.vote_all("up")
     assert failover_blocked_alerts(sim) == []
-    assert "would go unnoticed" in assert_fires_after(sim, 44.9).sentence

@@ -8,6 +8,7 @@ import pytest
 
 from dnslb.decide.events_and_actions import (
     DeadlineReached,
+    LeaderChanged,
     LeaseChanged,
     PublicationChecked,
     SettingsChanged,
@@ -156,7 +157,7 @@ def test_names_removed_from_the_config_are_no_longer_verified() -> None:
     assert sim.expected_rrsets_by_zone[ZONE].keys() == {WWW_KEY}
 
 
-def test_verification_and_its_alerts_stop_when_the_lease_is_lost() -> None:
+def test_verification_and_its_alerts_stop_when_another_instance_leads() -> None:
     sim = applied_sim()
     sim.feed(
         PublicationChecked(
@@ -165,6 +166,7 @@ def test_verification_and_its_alerts_stop_when_the_lease_is_lost() -> None:
     )
     assert sim.alert_kinds() == ["not-published", "not-verified"]
     sim.feed(LeaseChanged(None))
+    sim.feed(LeaderChanged(2))
     assert sim.expected_rrsets_by_zone[ZONE] == {}
     assert sim.alert_kinds() == []
     sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(make_server_lag(),))))

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from dnslb.control.why import why_message
-from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, WriteEnded
+from dnslb.decide.events_and_actions import LeaderChanged, LeaseChanged, SettingsChanged, WriteEnded
 from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.readiness import Blocker
@@ -144,9 +144,10 @@ def test_alert_resolves_when_the_name_leaves_the_configuration() -> None:
     assert sim.readiness_alerts() == []
 
 
-def test_alert_ends_with_the_lease() -> None:
+def test_alert_ends_when_another_instance_leads() -> None:
     sim = start_sim({NAMES[0]: INCLUDE_BLOCKER})
     sim.feed(LeaseChanged(None))
+    sim.feed(LeaderChanged(2))
     assert sim.readiness_alerts() == []
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
+from dnslb.decide.events_and_actions import LeaderChanged, LeaseChanged, SettingsChanged
 from dnslb.decide.zones.failure_backoff import BACKOFF_S_MAX, REFUSED_S_MAX, backoff_s
 from dnslb.model.dns.records import Failure, FailureKind, ZoneReading
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -43,7 +43,7 @@ def test_failing_writes_back_off_even_if_reads_succeed(failure_kind: str) -> Non
 
 @pytest.mark.parametrize("failure_kind", ["conflict", "temporary", "unknown", "refused"])
 @pytest.mark.parametrize("fails_late", [False, True])
-def test_write_failure_alert_resolves_when_the_lease_is_lost(
+def test_write_failure_alert_resolves_when_another_instance_leads(
     failure_kind: str, fails_late: bool
 ) -> None:
     """This also holds for a write that fails after the lease is lost, as a cancelled one does."""
@@ -53,6 +53,7 @@ def test_write_failure_alert_resolves_when_the_lease_is_lost(
     sim.vote_all({IP_A: "down"})
     sim.wait(5)
     sim.feed(LeaseChanged(None))
+    sim.feed(LeaderChanged(2))
     sim.finish_writes()
     assert "zone-error" not in sim.alert_kinds()
     assert sim.status.zones["example.org"].error is None

@@ -73,6 +73,7 @@ EVENTS = (
     events_and_actions.LoopStalled(0.5, 1.25),
     events_and_actions.LeaseChanged(Lease("us", TOKEN, clean_start=True, runs=frozenset({"r1.x"}))),
     events_and_actions.LeaseChanged(None),
+    events_and_actions.LeaderChanged(7, 1.5),
     events_and_actions.StateLoaded(StoredState(), 7.5),
     events_and_actions.Committed(4, StoredState()),
     events_and_actions.CommitFailed(5, "the disk is full", uncertain=True),

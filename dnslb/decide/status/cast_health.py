@@ -1,0 +1,86 @@
+"""Classifies a name's addresses for the watchdog, by the votes as they were cast.
+
+This repeats a little of address selection on purpose, so that a bug there cannot hide a failure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+
+from dnslb.decide.health.votes import VoteTally
+from dnslb.decide.selection.overrides import find_override
+from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of, share_of
+from dnslb.model.operator_commands import OperatorState
+from dnslb.model.votes.health import DOWN, UNKNOWN, UP
+
+
+@dataclass(slots=True)
+class CastHealth:
+    """The addresses of one name by their votes and overrides, without any damping."""
+
+    up_ips: dict[str, int] = field(default_factory=dict)
+    """The addresses that could replace a failed one, each with its priority."""
+    failing_ips: list[str] = field(default_factory=list)
+    unknown_ips: list[str] = field(default_factory=list)
+    """The addresses that lack a majority, or have never passed an auto-detected check."""
+    known: int = 0
+    """The number of addresses that are neither in ``unknown_ips`` nor taken out by an operator."""
+
+
+def classify_addresses(lb: LoadBalancer, votes: list[int], operator: OperatorState) -> CastHealth:
+    """Classify each address by the worst vote of its checks, at its best priority that is up.
+
+    ``votes`` covers the endpoints, and then the checks of removed addresses, which can only fail.
+    """
+    tiers: dict[str, dict[int, set[int]]] = {}
+    overrides_by_address: dict[str, set[str]] = {address: {"drain"} for address, _ in lb.cordoned}
+    for endpoint, vote in zip((*lb.endpoints, *lb.removed), votes, strict=True):
+        override = find_override(operator, lb.name, endpoint) if operator.overrides else None
+        if override is not None:
+            overrides_by_address.setdefault(endpoint.address, set()).add(override.kind)
+        is_forced_up = override is not None and override.kind == "force-up"
+        tier_votes = tiers.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set())
+        lacks_role = vote == UP and lb.lacks_role_check(endpoint.address, endpoint.priority)
+        tier_votes.add(UP if is_forced_up else UNKNOWN if lacks_role else vote)
+    health, removed_addrs = CastHealth(), {endpoint.address for endpoint in lb.removed}
+    for address, by_priority in tiers.items():
+        priority = min((p for p, states in by_priority.items() if DOWN not in states), default=None)
+        if priority is None:
+            health.failing_ips.append(address)
+        if address in removed_addrs or overrides_by_address.get(address, set()) - {"force-up"}:
+            continue
+        if address in lb.visits.unseen if priority is None else UNKNOWN in by_priority[priority]:
+            health.unknown_ips.append(address)
+            continue
+        health.known += 1
+        if priority is not None:
+            health.up_ips[address] = priority
+    return health
+
+
+def minority_down_addresses(
+    lb: LoadBalancer, indexes: Iterable[int], votes: VoteTally, unknown_addrs: Collection[str]
+) -> list[str]:
+    """Return those of ``unknown_addrs`` that have a down vote, but no majority for it."""
+    pairs = zip(lb.endpoints, indexes, strict=True) if unknown_addrs else ()
+    addrs = {e.address for e, i in pairs if votes.downs[i] and votes.states[i] == UNKNOWN}
+    return [address for address in unknown_addrs if address in addrs]
+
+
+def beyond_min_published(
+    lb: LoadBalancer, priorities: Mapping[str, int], failing_addrs: list[str]
+) -> list[str]:
+    """Return the failing addresses, unless `min-published` accounts for all of them."""
+    active_priority = min(priorities.values())
+    up_addrs = [address for address, priority in priorities.items() if priority == active_priority]
+    if (share := lb.policy.min_share) is None:
+        return failing_addrs if len(failing_addrs) > lb.policy.min_published - len(up_addrs) else []
+    tier = {endpoint.address for endpoint in lb.endpoints if endpoint.priority == active_priority}
+    removals = []
+    for rtype in lb.rtypes:
+        tier_ips, up_ips, down_ips = (
+            [a for a in group if rtype_of(a) == rtype] for group in (tier, up_addrs, failing_addrs)
+        )
+        removals += down_ips if len(down_ips) > share_of(share, len(tier_ips)) - len(up_ips) else []
+    return removals

@@ -1,0 +1,144 @@
+"""Stores the clocks of the failed addresses that stay in DNS, so that a restart keeps them.
+
+A normal failover is over before its clock would be stored, and so costs no extra commit. No DNS
+write waits for these commits, and their failure is not an alert.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping
+from itertools import islice
+
+from dnslb.decide.events_and_actions import Commit
+from dnslb.decide.health.failure_clocks import FailureClock
+from dnslb.decide.selection.balancer_set import BalancerSet
+from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.status.withdrawal_deadline import WithdrawalDeadline
+from dnslb.model.current_time import Now
+from dnslb.model.state.facts import Facts, diff_facts
+from dnslb.model.state.stored_failures import (
+    FAILURE_EXPIRY_S,
+    StoredFailure,
+    failure_key,
+    split_failure_key,
+)
+
+STORE_INTERVAL_S = 2.0
+"""How long a failure lasts before it is stored, and the least time between two commits."""
+ROWS_MAX = 250
+"""Limits the table to about 30 kB. One stored address is enough for a page after a restart."""
+_REFRESH_S = FAILURE_EXPIRY_S / 2
+
+Deadlines = Mapping[str, Mapping[str, WithdrawalDeadline]]
+"""The watchdog's deadlines, by name and address."""
+
+
+class FailureRecorder:
+    """Keeps `Facts.failures` up to date while this instance holds the lease."""
+
+    def __init__(self, store: StoreClient, balancers: BalancerSet) -> None:
+        self._store = store
+        self._balancers = balancers
+        self.due_mono = math.inf
+        """When to call `propose` again even if nothing changes."""
+        self._commit_ticket: int | None = None
+        self._not_before_mono = -math.inf
+        self._inputs: tuple[Deadlines, Mapping[str, StoredFailure]] = ({}, {})
+
+    def propose(self, deadlines: Deadlines, now: Now) -> list[Commit]:
+        """Return a commit of the rows that have changed, or [] if none is needed now."""
+        old_rows = self._store.facts.failures
+        if deadlines is not self._inputs[0] or old_rows is not self._inputs[1]:
+            self._inputs = (deadlines, old_rows)
+            self.due_mono = self._not_before_mono if deadlines or old_rows else math.inf
+        if now.mono < self.due_mono or self._commit_ticket is not None:
+            return []
+        self.due_mono = math.inf
+        rows = dict(islice(self._current_rows(deadlines, now), ROWS_MAX))
+        self.due_mono = max(self.due_mono, now.mono + STORE_INTERVAL_S / 10)
+        change = diff_facts(Facts(failures=old_rows), Facts(failures=rows))
+        if change is None:
+            return []
+        commit = self._store.propose(change)
+        self._commit_ticket = commit.ticket
+        self._not_before_mono = now.mono + STORE_INTERVAL_S
+        self.due_mono = self._not_before_mono
+        return [commit]
+
+    def on_commit_ended(self, ticket: int) -> bool:
+        """Handle the end of a commit, and return whether it came from `propose`."""
+        if ticket != self._commit_ticket:
+            return False
+        self._commit_ticket = None
+        return True
+
+    def _current_rows(self, deadlines: Deadlines, now: Now) -> Iterator[tuple[str, StoredFailure]]:
+        """Yield the rows that should be stored, those that already are first."""
+        old_rows = self._store.facts.failures
+        for key, row in old_rows.items():
+            name, address = split_failure_key(key)
+            clock = self._balancers.failures.of(name).get(address)
+            deadline = deadlines.get(name, {}).get(address)
+            if clock is not None and clock.confirmed_mono is not None and deadline is not None:
+                is_current = self._is_current(row, name, clock, deadline, now)
+                yield key, row if is_current else _to_row(clock, deadline, now)
+            elif self._awaits_evidence(name, address, clock, now) and not row.is_expired(now):
+                self._is_reached(now.mono + FAILURE_EXPIRY_S - row.elapsed_s(now), now)
+                yield key, row
+        for name, by_address in deadlines.items():
+            clocks = self._balancers.failures.of(name)
+            for address, deadline in by_address.items():
+                key = failure_key(name, address)
+                is_checked = address in clocks and clocks[address].confirmed_mono is not None
+                is_new = is_checked and key not in old_rows
+                if is_new and self._is_reached(deadline.began_mono + STORE_INTERVAL_S, now):
+                    yield key, _to_row(clocks[address], deadline, now)
+
+    def _awaits_evidence(
+        self, name: str, address: str, clock: FailureClock | None, now: Now
+    ) -> bool:
+        """Return whether this process has yet to judge an address whose failure is stored."""
+        if clock is None:
+            return not self._balancers.has_been_up(name, address)
+        if clock.confirmed_mono is None:
+            return True
+        # With many names, the watchdog starts a deadline somewhat later than the clock.
+        return not self._is_reached(clock.confirmed_mono + STORE_INTERVAL_S, now)
+
+    def _is_current(
+        self,
+        row: StoredFailure,
+        name: str,
+        clock: FailureClock,
+        deadline: WithdrawalDeadline,
+        now: Now,
+    ) -> bool:
+        """Return whether a new process could still derive the present times from ``row``."""
+        is_outdated = self._is_reached(now.mono + _REFRESH_S - row.elapsed_s(now), now)
+        if is_outdated or row.is_expired(now):
+            return False
+        if (row.late_s is None) != (deadline.late_s(now.mono) is None):
+            return False
+        if deadline.first_due_mono > now.mono:
+            self._is_reached(deadline.first_due_mono + STORE_INTERVAL_S, now)
+        balancer = self._balancers.by_name.get(name)
+        if balancer is None or row.down_s >= balancer.lb.policy.down_after_s:
+            return True
+        return not self._is_reached(clock.due_mono(row.down_s + STORE_INTERVAL_S), now)
+
+    def _is_reached(self, due_mono: float, now: Now) -> bool:
+        """Return whether a time has come; if not, schedule another look for then."""
+        if now.mono < due_mono:
+            self.due_mono = min(self.due_mono, due_mono)
+        return now.mono >= due_mono
+
+
+def _to_row(clock: FailureClock, deadline: WithdrawalDeadline, now: Now) -> StoredFailure:
+    late_s = deadline.late_s(now.mono)
+    return StoredFailure(
+        stored_wall=round(now.wall, 3),
+        age_s=round(now.mono - clock.since_mono, 3),
+        down_s=round(clock.down_s(now.mono), 3),
+        late_s=None if late_s is None else round(late_s, 3),
+    )

@@ -1,0 +1,42 @@
+"""The stored form of a failed address that is still in DNS (`safety.md` 4.15)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from dnslb.model.current_time import Now
+
+FAILURE_EXPIRY_S = 600.0
+"""How long a failure is remembered while nothing checks its address."""
+
+
+def failure_key(name: str, address: str) -> str:
+    """Return the key of a row in `Facts.failures`."""
+    return f"{name} {address}"
+
+
+def split_failure_key(key: str) -> tuple[str, str]:
+    """Return the name and the address in a key of `Facts.failures`."""
+    name, _, address = key.rpartition(" ")
+    return name, address
+
+
+@dataclass(frozen=True, slots=True)
+class StoredFailure:
+    """How long an address has been failing, for a process that did not see the failure begin."""
+
+    stored_wall: float
+    age_s: float
+    """The seconds from the first majority against the address until ``stored_wall``."""
+    down_s: float
+    """The part of ``age_s`` that counts towards `down-after`."""
+    late_s: float | None = None
+    """For how long the withdrawal had been due; None if it was not due at ``stored_wall``."""
+
+    def elapsed_s(self, now: Now) -> float:
+        """Return the seconds since the row was stored."""
+        return max(0.0, now.wall - self.stored_wall)
+
+    def is_expired(self, now: Now) -> bool:
+        """Return whether the row is too old. So is one from far in the future."""
+        return abs(now.wall - self.stored_wall) >= FAILURE_EXPIRY_S

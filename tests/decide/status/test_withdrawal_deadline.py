@@ -1,0 +1,192 @@
+"""The guarantee of `safety.md`: no change of checks, leases or processes restarts its deadline."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from dnslb.decide.events_and_actions import LeaderChanged, LeaseChanged, SettingsChanged
+from dnslb.model.dns.records import Capabilities
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+
+WWW = "www.example.org"
+A, B, IP_C = (f"192.0.2.{n}" for n in range(1, 4))
+UNFENCED = Capabilities(write_s_max=10.0)
+
+
+def leader_sim(*lbs, **options) -> ControllerSim:
+    """Simulate a leader that has published A and B, and whose further writes hang."""
+    sim = ControllerSim(settings(*(lbs or [make_balancer(WWW, A, B)]), **options)).start()
+    sim.vote_all("up")
+    sim.wait(70)
+    sim.holds_writes = True
+    return sim
+
+
+def follower_of(leader: ControllerSim) -> ControllerSim:
+    sim = ControllerSim(leader.settings, records=leader.records, state=leader.state, now=leader.now)
+    sim.holds_writes = True
+    sim.start(with_lease=False).feed(LeaderChanged(1))
+    sim.vote_all("up")
+    sim.wait(70)
+    return sim
+
+
+def blocked(sim: ControllerSim) -> list[str]:
+    return [alert.sentence for alert in sim.status.attention if alert.kind == "failover-blocked"]
+
+
+def assert_fires_after(sim: ControllerSim, delay_s: float) -> str:
+    sim.wait(delay_s - 0.1)
+    assert blocked(sim) == []
+    sim.wait(0.2)
+    (sentence,) = blocked(sim)
+    return sentence
+
+
+def test_new_ports_for_both_addresses_do_not_move_the_deadline():
+    sim = leader_sim(make_balancer(WWW, A, B, down_after_s=15))
+    for port in range(81, 85):
+        sim.vote_all({A: "down", B: "up"})
+        sim.wait(2)
+        lb = make_balancer(WWW, f"tcp://{A}:{port}", f"tcp://{B}:{port}", down_after_s=15)
+        sim.feed(SettingsChanged(settings(lb)))
+        sim.wait(8)
+    sim.vote_all({A: "down", B: "up"})
+    assert assert_fires_after(sim, 5).endswith("stalls and unknown health do not count")
+
+
+def test_failure_that_loses_its_majority_is_reported_until_the_address_recovers():
+    sim = leader_sim(make_balancer(WWW, A, B, down_after_s=15))
+    sim.vote_all({A: "down"})
+    sim.vote_all({A: "unknown"})
+    assert assert_fires_after(sim, 45) == (
+        f"{A} failed, is not known to have recovered, and is still in {WWW}: health is unknown, "
+        "because no agent has a usable check result"
+    )
+    sim.vote_all({A: "up"})
+    assert blocked(sim) == []
+
+
+def test_failure_of_the_alternative_only_pauses_the_deadline():
+    sim = leader_sim(make_balancer(WWW, A, B, down_after_s=15))
+    sim.vote_all({A: "down"})
+    sim.wait(35)
+    sim.vote_all({B: "down"})
+    sim.wait(5)
+    sim.vote_all({B: "up"})
+    assert_fires_after(sim, 10)
+
+
+def test_name_that_is_removed_and_restored_keeps_its_deadline():
+    sim = leader_sim()
+    sim.vote_all({A: "down"})
+    sim.wait(20)
+    sim.feed(SettingsChanged(settings()))
+    sim.wait(2)
+    sim.feed(SettingsChanged(sim.settings))
+    sim.vote_all({A: "down", B: "up"})
+    sim.wait(10)
+    assert blocked(sim)
+
+
+@pytest.mark.parametrize(("gap_s", "extension_s"), [(1, 3), (4, 12), (9, 20)])
+def test_lost_leases_extend_the_deadline_by_their_duration_up_to_20_s(gap_s, extension_s):
+    sim = leader_sim(capabilities=UNFENCED)
+    sim.vote_all({A: "down"})
+    for _ in range(3):
+        sim.wait(5)
+        sim.feed(LeaseChanged(None))
+        sim.wait(gap_s)
+        sim.feed(LeaseChanged(sim.make_lease(is_clean_start=False)))
+    assert_fires_after(sim, 30 + extension_s - 3 * (5 + gap_s))
+
+
+def test_alert_keeps_firing_until_another_instance_leads():
+    sim = leader_sim()
+    sim.vote_all({A: "down"})
+    assert_fires_after(sim, 30)
+    sim.feed(LeaseChanged(None))
+    assert blocked(sim)[0].endswith("no instance is known to hold the lease")
+    sim.feed(LeaderChanged(2))
+    assert blocked(sim) == []
+
+
+def test_new_leader_continues_the_deadline_and_adds_the_real_waits():
+    sim = follower_of(leader_sim(capabilities=UNFENCED))
+    sim.vote_all({A: "down"})
+    sim.wait(20)
+    sim.feed(LeaderChanged(None, silent_s=3))
+    sim.feed(LeaseChanged(sim.make_lease(term=2, is_clean_start=False)))
+    assert_fires_after(sim, 10 + 3 + 10)
+
+
+def test_follower_raises_the_alert_while_no_leader_lasts():
+    sim = follower_of(leader_sim(capabilities=UNFENCED))
+    sim.vote_all({A: "down"})
+    for term in range(2, 11):
+        sim.feed(LeaderChanged(term))
+        sim.vote_all({})
+        sim.wait(5)
+    assert not sim.status.has_lasting_leader
+    sim.feed(LeaderChanged(11))
+    assert assert_fires_after(sim, 5) == (
+        f"{A} is down but may still be in {WWW}, so some clients may get errors: no instance has "
+        "kept the lease for long enough to update DNS"
+    )
+    sim.wait(10)
+    assert sim.status.has_lasting_leader
+    assert blocked(sim) == []
+
+
+@pytest.mark.parametrize("excuse", ["drift", "unmanaged"])
+def test_takeover_does_not_report_what_only_the_leader_could_judge(excuse):
+    if excuse == "drift":
+        leader = leader_sim(capabilities=UNFENCED, drift="hold")
+        leader.publish(WWW, A, B, IP_C)
+    else:
+        leader = ControllerSim(settings(make_balancer(WWW, A, B), capabilities=UNFENCED))
+        leader.publish(WWW, IP_C)
+    sim = follower_of(leader)
+    sim.vote_all({A: "down"})
+    sim.wait(120)
+    sim.feed(LeaderChanged(None))
+    assert blocked(sim) == []
+    sim.feed(LeaseChanged(sim.make_lease(term=2, is_clean_start=False)))
+    for _ in range(60):
+        assert blocked(sim) == []
+        sim.wait(1)
+
+
+@pytest.mark.parametrize("drift", ["restore", "hold"])
+def test_restarts_do_not_restart_the_deadline(drift):
+    sim = leader_sim(drift=drift)
+    for _ in range(4):
+        sim.vote_all({A: "down", B: "up"})
+        sim.wait(8)
+        assert blocked(sim) == []
+        now = sim.now.advanced_by(2)
+        sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=now)
+        sim.holds_writes = True
+        sim.start()
+    sim.vote_all({A: "down", B: "up"})
+    assert_fires_after(sim, 10)
+
+
+def test_stored_failure_raises_no_alert_without_a_fresh_majority():
+    sim = leader_sim()
+    sim.vote_all({A: "down"})
+    sim.wait(100)
+    sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
+    sim.vote_all({B: "up"})
+    sim.wait(40)
+    assert blocked(sim) == []
+
+
+def test_unknown_health_is_timed_without_the_lease():
+    sim = follower_of(leader_sim())
+    sim.vote_all("unknown")
+    sim.wait(50)
+    sim.feed(LeaseChanged(replace(sim.make_lease(term=2), clean_start=False)))
+    assert "would go unnoticed" in assert_fires_after(sim, 10)
