@@ -17,6 +17,7 @@ from dnslb.decide.status.agent_views import describe_agent
 from dnslb.decide.status.endpoint_views import EndpointSnapshot, describe_state_change
 from dnslb.decide.status.event_log import EventLog
 from dnslb.decide.status.selection_text import SelectionExplainer, describe_exempt_cordons
+from dnslb.decide.status.unsupported_checks import describe_unsupported_checks
 from dnslb.decide.status.zone_view import describe_unserved
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
@@ -95,7 +96,7 @@ class BalancerPresenter:
         if failures and (ips := self._unconfirmed_addresses(lb, context.reads_zones)):
             failures = [addr._replace(is_unconfirmed=addr.address in ips) for addr in failures]
         cordons = describe_exempt_cordons(lb, result.states.exempt_cordons) if lb.cordoned else ""
-        explanation = _explain_selection(balancer, result, cordons)
+        explanation = _explain_selection(balancer, result, cordons, votes)
         ttl, owned_ttl, ttl_is_minimum = self._ttl_info(lb.name, context.reads_zones)
         addresses_in_use = chain(selection.addresses, context.dns_addrs or ())
         view = LoadBalancerView(
@@ -181,8 +182,17 @@ def _describe_freeze(cause: str | type[Exception]) -> str:
     return f"its evaluation failed, which is a bug in dnslb ({cause.__name__})"
 
 
-def _explain_selection(balancer: Balancer, result: EvaluationResult, cordon_text: str) -> str:
-    text = SelectionExplainer(result.inputs, balancer.choice, result.states.unchecked).sentence()
+def _explain_selection(
+    balancer: Balancer, result: EvaluationResult, cordon_text: str, votes: VoteTally
+) -> str:
+    unsupported_text = ""
+    if UNKNOWN in balancer.health.states:
+        unsupported_text = describe_unsupported_checks(balancer.lb, balancer.health.indexes, votes)
+    # A check that too few agents can run is not waiting for its first result.
+    unchecked = () if unsupported_text else result.states.unchecked
+    text = SelectionExplainer(result.inputs, balancer.choice, unchecked).sentence()
+    if unsupported_text:
+        text += f"; {unsupported_text}"
     if cordon_text:
         text += f"; {cordon_text}"
     if balancer.awaiting_failback:

@@ -19,6 +19,7 @@ from dnslb.decide.selection.candidates import AddressStates
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.status.explanations import NO_MAJORITY_PREFIX, describe_override
 from dnslb.decide.status.selection_text import OMISSION_TEXTS
+from dnslb.decide.status.unsupported_checks import describe_unable_agents
 from dnslb.model.balancers.auto_checks import client_url, is_options_check
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import DEFAULT_PATH, HTTP_PROTOCOLS
@@ -133,6 +134,8 @@ class EndpointSnapshot:
         """
         lb, verdict = self._lb, self._votes.verdict(index)
         text = _describe_votes(verdict, index, self._votes.details)
+        if cause := describe_unable_agents(self._votes, index):
+            text = f"{NO_MAJORITY_PREFIX} {cause}"
         if override is not None:
             site_prefix = f"its site {override.site} is " if override.site else ""
             text = f"{site_prefix}{describe_override(override)}; {text}"

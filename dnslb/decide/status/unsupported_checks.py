@@ -1,0 +1,41 @@
+"""Names the agents that cannot run a check, where that leaves the check without a majority."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from dnslb.api.text import join_limited, plural
+from dnslb.decide.health.votes import VoteTally
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.votes.health import UNKNOWN
+
+_AGENTS_SHOWN_MAX = 3
+
+
+def describe_unable_agents(votes: VoteTally, index: int, check_text: str = "this check") -> str:
+    """Say which agents cannot run a monitor's check; "" if the others can form a majority."""
+    if votes.states[index] != UNKNOWN:
+        return ""
+    names = votes.details.unable_agents(index)
+    if not names or 2 * len(names) < votes.agent_count:
+        return ""
+    noun = "agent" if len(names) == 1 else "agents"
+    name_list = join_limited(sorted(names), _AGENTS_SHOWN_MAX, keep_dots=True)
+    return f"{noun} {name_list} (Go healthagent) cannot run {check_text}"
+
+
+def describe_unsupported_checks(lb: LoadBalancer, indexes: Sequence[int], votes: VoteTally) -> str:
+    """Name a load balancer's first such check, and the agents; "" if there is none.
+
+    ``indexes`` has the monitor index of each endpoint.
+    """
+    positions = [p for p, index in enumerate(indexes) if describe_unable_agents(votes, index)]
+    if not positions:
+        return ""
+    endpoint = lb.endpoints[positions[0]]
+    check_text = f"the check {endpoint.monitor.url}"
+    if endpoint in lb.visits.checks:
+        check_text = f"the auto-detected check of {endpoint.address}"
+    if other_count := len({lb.endpoints[position].address for position in positions}) - 1:
+        check_text += f", nor a check of {plural(other_count, 'other address', 'other addresses')}"
+    return describe_unable_agents(votes, indexes[positions[0]], check_text)
