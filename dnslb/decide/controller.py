@@ -316,6 +316,7 @@ class Controller:
         if self._store.is_loaded and self._lease is None and not self._gate.blocks_writes:
             self._log.on_peer_checkpoint(self._store.checkpoint, state.checkpoint, now)
         self._store.load(state, guard_age_s, now, force=self._lease is None)
+        self._writer.active_configuration.names.use_stored(state.facts, now)
         self._on_state_replaced(now)
         self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.checks, now)
 

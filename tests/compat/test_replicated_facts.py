@@ -24,7 +24,7 @@ from dnslb.election.raft.storage.state_machine import (
 )
 from dnslb.election.state_codec import SavedState, to_bytes
 from dnslb.model.operator_commands import Pause, SetPause
-from dnslb.model.state.facts import Facts, RecordFacts, diff_facts
+from dnslb.model.state.facts import ActiveName, Facts, RecordFacts, diff_facts
 from dnslb.model.state.stored_state import GuardState, RecordDecisions, StoredState
 from tests.election.raft.daemons import raft_cluster
 
@@ -32,7 +32,7 @@ PAUSE = SetPause(Pause("", "maintenance", "kim", 1.0, 9.0))
 
 
 def facts_with(*names: str) -> Facts:
-    return Facts(active_names=dict.fromkeys(names, True))
+    return Facts(active_names=dict.fromkeys(names, ActiveName()))
 
 
 def adding(*names: str) -> RecordFacts:
@@ -85,7 +85,10 @@ def test_facts_need_no_newer_command_version_or_file_format() -> None:
 
 
 def test_tables_of_a_later_release_are_ignored() -> None:
-    change = {"updated": {"later": {"k": [1]}, "active_names": {"a": True}}, "removed": {"x": []}}
+    change = {
+        "updated": {"later": {"k": [1]}, "active_names": {"a": {"later": 1}}},
+        "removed": {"x": []},
+    }
     update = {"replaced": ["later", "active_names"], "change": change}
     command = msgspec.msgpack.encode(["n1", 1.0, [["settle", {"facts": update}]]])
     assert isinstance(decode_cmd(command)[2][0], FactsUpdate)

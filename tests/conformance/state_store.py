@@ -17,7 +17,7 @@ from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Approval, Approve, Override, Pause, SetOverrides, SetPause
-from dnslb.model.state.facts import Facts, RecordFacts
+from dnslb.model.state.facts import ActiveName, Facts, RecordFacts
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.state.stored_state import (
     Flaps,
@@ -59,7 +59,7 @@ AUTO_CHECKS = RecordAutoChecks(
         "gone.example.org": None,
     }
 )
-FACTS = RecordFacts(Facts(active_names={"www.example.org": True}))
+FACTS = RecordFacts(Facts(active_names={"www.example.org": ActiveName(1.5, "ab")}))
 CHANGES: tuple[StateChange, ...] = (
     DRAIN,
     FACTS,

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from operator import is_
 
+from dnslb.decide.changes.active_names import ActiveNameTracker
 from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.model.balancers.discovered_names import table_key
 from dnslb.model.balancers.loadbalancer import Endpoint, EndpointSource, LoadBalancer
@@ -177,6 +178,8 @@ class ActiveConfigTracker:
         self.pending_digests: ConfigDigests | None = None
         # Incremented whenever ``active_digests`` or ``pending_digests`` may have changed.
         self.revision = 0
+        # Replicas with a Lease have no active configuration, only active names.
+        self.names = ActiveNameTracker()
 
     def configure(self, settings: Settings, *, is_leader: bool) -> None:
         """Use new settings, as after a reload.
@@ -184,6 +187,7 @@ class ActiveConfigTracker:
         If this is the leader and its previous configuration of a load balancer was the active one,
         the new configuration becomes active without approval.
         """
+        self.names.configure(settings)
         old_digests, stored_digests_by_name = self._local_digests, self._stored.prints
         lbs: dict[str, LoadBalancer] = {}
         if settings.digest:
@@ -267,7 +271,7 @@ class ActiveConfigTracker:
         without it.
         """
         if (digests := self.mismatched_config) is None:
-            return frozenset()
+            return self.names.missing_names if self._last_inputs else frozenset()
         missing_keys = digests.prints.keys() - self._local_digests.keys() - self._invalid_names
         return {name for name in missing_keys if name not in self._settings.by_name}
 

@@ -41,6 +41,7 @@ from dnslb.model.operator_commands import (
     RequestDeletion,
     SetPause,
 )
+from dnslb.model.state.facts import RecordFacts
 from dnslb.model.state.stored_state import (
     ActivateConfig,
     RecordAutoChecks,
@@ -294,7 +295,7 @@ def _release_name(command: Command, context: CommandContext, now: Now) -> Accept
         return AcceptedCommand((), f"{name} is already released; dnslb manages no records there")
     changes: tuple[StateChange, ...] = ()
     if name in context.missing_names:  # The operator confirms that the removal is intended.
-        changes = (ActivateConfig(context.get_digests_after_approval([name])),)
+        changes = (_deactivation(name, context),)
     if name not in owned_names:
         return AcceptedCommand(changes, f"{name} released; dnslb manages no records there", (name,))
     if command.delete:
@@ -305,6 +306,13 @@ def _release_name(command: Command, context: CommandContext, now: Now) -> Accept
     if name in context.operator.deletions:
         changes += (RemoveSettledEntries(names=(name,)),)
     return AcceptedCommand(changes, message, names_to_forget=(name,))
+
+
+def _deactivation(key: str, context: CommandContext) -> StateChange:
+    """Return the change that removes a name or table from the active ones."""
+    if context.settings.has_replicas:
+        return RecordFacts(removed={"active_names": (key,)})
+    return ActivateConfig(context.get_digests_after_approval([key]))
 
 
 def _deletion_request(
@@ -323,7 +331,7 @@ def _release_table(table: str, command: Command, context: CommandContext) -> Acc
     if command.delete:
         raise CommandRefused("--delete takes one name; release the table first, then its names")
     message = f"[{table}] was removed from the active configuration; its records stay in DNS"
-    return AcceptedCommand((ActivateConfig(context.get_digests_after_approval([table])),), message)
+    return AcceptedCommand((_deactivation(table, context),), message)
 
 
 def build_response(result: CommandResult) -> RespondToCommand:

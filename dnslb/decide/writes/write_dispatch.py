@@ -181,6 +181,8 @@ class WriteDispatcher:
             # Store the active configuration before writing, so that the next leader knows which
             # configuration led to the write.
             return actions + self._store.propose_configuration(ActivateConfig(pending_digests), now)
+        if (names_change := self.active_configuration.names.pending_change) is not None:
+            actions += self._store.propose_configuration(names_change, now)
         self._store.decisions.bump_version_if_guard_changed()
         for zone, plan, changes in zone_plans:
             self._intents.record(zone, plan, changes, now)
@@ -196,6 +198,7 @@ class WriteDispatcher:
         store, config = self._store, self.active_configuration
         digests = config.pending_digests
         config.refresh(store.active_configuration, can_store=store.can_store_configuration(now))
+        config.names.refresh(store.facts, now)
         if digests is not None and digests == store.active_configuration and lease is not None:
             self._write_listener.on_configuration_activated(lease.holder, digests.digest, now)
         decisions = store.decisions

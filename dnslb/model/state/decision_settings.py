@@ -136,6 +136,8 @@ class Settings:
     """
     name_tables: tuple[NameTable, ...] = ()
     """The domains below which teams declare names."""
+    has_replicas: bool = False
+    """Whether replicas, whose files may differ, share the state through a Kubernetes Lease."""
 
     def __post_init__(self) -> None:
         if len(self.by_name) != len(self.loadbalancers):

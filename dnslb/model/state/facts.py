@@ -21,10 +21,19 @@ from dnslb.model.override_records import OverrideRecord
 from dnslb.model.state.stored_failures import StoredFailure
 
 
+@dataclass(frozen=True, slots=True)
+class ActiveName:
+    """When and to which file a name was added (`dnslb.decide.changes.active_names`)."""
+
+    since_wall: float = 0.0
+    previous_names: str = ""
+    """A digest of the names that were active until then."""
+
+
 class Facts(Struct, frozen=True, omit_defaults=True):
     """One table per kind of fact. The field names are stored, and must not change."""
 
-    active_names: Mapping[str, bool] = {}
+    active_names: Mapping[str, ActiveName] = {}
     """With a Lease, the names and ``[discover]`` tables that a leader has had in its file."""
     overrides: Mapping[str, OverrideRecord] = {}
     """The drains and forces, one row per command. Older releases read `OperatorState.overrides`."""

@@ -32,7 +32,7 @@ from dnslb.model.dns.records import (
 from dnslb.model.dns.wildcards import Wildcard
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import Command
-from dnslb.model.state.facts import Facts
+from dnslb.model.state.facts import ActiveName, Facts
 from dnslb.model.state.stored_state import GuardState, OwnedRRset, RecordDecisions, StoredState
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.controller_sim import make_balancer, settings
@@ -209,7 +209,7 @@ def test_facts_are_written_as_delta_and_read_back_complete() -> None:
     writer = EventEncoder()
     reader = EventDecoder(lambda zone, plan_id: PLAN)
     for names in (["first", "second"], ["second", "third"], ["second", "third"], []):
-        state = StoredState(facts=Facts(active_names=dict.fromkeys(names, True)))
+        state = StoredState(facts=Facts(active_names=dict.fromkeys(names, ActiveName())))
         event = events_and_actions.StateLoaded(state, 0.0)
         (line,) = writer.encode_event(event, NOW)
         assert reader.decode(from_bytes(to_bytes(line))) == event
