@@ -18,6 +18,7 @@ from dnslb.decide.check_detection import CheckDetector
 from dnslb.decide.commands.command_order import accept_in_order
 from dnslb.decide.commands.context import CommandContext
 from dnslb.decide.commands.operator_commands import build_response
+from dnslb.decide.event_backlog import BacklogTracker
 from dnslb.decide.event_loop_stalls import StallTracker
 from dnslb.decide.events_and_actions import (
     Action,
@@ -114,7 +115,8 @@ class Controller:
 
     A pass evaluates and plans a bounded amount. If work is left, `deadline` is due at once, so that
     new events are handled in between. Followers run steps 1 to 3 and publish a status too, which
-    keeps them ready to take over.
+    keeps them ready to take over. A report that has waited long gets only step 1, and shares the
+    other steps with the events behind it (`BacklogTracker`).
 
     No write is requested without the lease, or before its intent is durable. A command that changes
     stored state takes effect only once it is durable. The same events at the same times give the
@@ -134,6 +136,7 @@ class Controller:
         self._gate = StartupGate()
         self._log = EventLog()
         self._stall_tracker = StallTracker()
+        self._backlog = BacklogTracker()
         presenter = BalancerPresenter(zones, store, self._log)
         self._balancers = BalancerSet(self._agents, zones, store, presenter)
         self._history = ChangeHistory(self._balancers.failure_duration_s)
@@ -197,6 +200,9 @@ class Controller:
             yield from self._configure(event.settings, now)
         else:
             self._dispatch_event(event, now)
+        if self._backlog.should_postpone_pass(event, now):
+            self._last_deadline = now.mono
+            return self._actions
         self._write_log.log_claimed_markers(self._lease, now)
         yield
         if self._are_checks_outdated:

@@ -1,0 +1,40 @@
+"""Lets a controller that lags catch up with its queued events in one pass."""
+
+from __future__ import annotations
+
+import math
+
+from dnslb.decide.events_and_actions import Event, LoopStalled, ReportArrived
+from dnslb.model.current_time import Now
+
+LAG_S_MIN = 0.5
+"""The controller lags if an event has waited for this long. A follower delays some by 0.2 s."""
+POSTPONED_S_MAX = 2.0
+"""The longest time for which late events can postpone a pass."""
+
+
+class BacklogTracker:
+    """Decides which events are only applied, and leave the rest of their pass to a later event.
+
+    Reports and stalls keep arriving at the same rate when the process is short of CPU. If each had
+    its own pass, the same names would be evaluated and presented again and again, while the results
+    of commits and writes wait behind them.
+    """
+
+    def __init__(self) -> None:
+        self._postponed_until_mono = math.inf
+
+    def should_postpone_pass(self, event: Event, now: Now) -> bool:
+        """Return whether the rest of the pass may wait; call this once for every event."""
+        if now.mono - _queued_mono(event) >= LAG_S_MIN and now.mono < self._postponed_until_mono:
+            self._postponed_until_mono = min(self._postponed_until_mono, now.mono + POSTPONED_S_MAX)
+            return True
+        self._postponed_until_mono = math.inf
+        return False
+
+
+def _queued_mono(event: Event) -> float:
+    """Return when a report or a stall was queued. Other events never count as late."""
+    if isinstance(event, ReportArrived):
+        return event.report.arrived_mono
+    return event.ended_mono if isinstance(event, LoopStalled) else math.inf
