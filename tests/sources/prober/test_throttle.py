@@ -13,6 +13,7 @@ from dnslb.sources.prober.scheduling.throttle import (
     ACTIVE_S,
     BATCH_GAP_S_MAX,
     BATCH_SIZE,
+    SUSPECT_BATCH_GAP_S_MAX,
     CheckThrottle,
 )
 from tests.sources.prober.schedule_sim import ScheduleSim, TimedResult, monitor_list
@@ -91,10 +92,10 @@ def test_failure_moves_the_monitors_of_its_server_ahead_but_not_to_the_exclusion
     sim = StarvedSchedule()
     sim.results_by_host[HOSTS[1]] = failed("HTTP 500"), 0.01
     sim.starve(1)
-    for _ in range(11):
-        hosts = [monitor.host for monitor in sim.starve(1)]
+    for _ in range(5):
+        hosts = [monitor.host for monitor in sim.starve(SUSPECT_BATCH_GAP_S_MAX)]
         assert hosts.count(HOSTS[1]) == BATCH_SIZE - 1 or set(hosts) == {HOSTS[1]}
-    sim.starve(1)
+    sim.starve(7 * SUSPECT_BATCH_GAP_S_MAX)
     assert sim.votes(sim.monitors[1::3]) == {DOWN}
     assert sim.votes([*sim.monitors[0::3], *sim.monitors[2::3]]) == {UP}
     assert len({m for m in sim.started_since(4.5) if m.host != HOSTS[1]}) >= 12
@@ -107,14 +108,8 @@ def test_requested_check_goes_ahead_of_the_suspects() -> None:
     anchor = next(monitor for monitor in sim.starve(1) if monitor.host == HOSTS[0])
     for _ in range(3):
         sim.schedule.recheck_if_up(anchor, sim.now)
-        assert anchor in sim.starve(1)
-
-
-def test_slow_check_gets_no_second_one() -> None:
-    sim = StarvedSchedule()
-    sim.results_by_host = dict.fromkeys(HOSTS, (PASS_RESULT, 0.3))
-    assert len(sim.starve(3)) == 3 * BATCH_SIZE
-    assert not sim.schedule.report.reasons
+        assert anchor in sim.starve(SUSPECT_BATCH_GAP_S_MAX)
+    assert sim.schedule.throttle.has_suspects
 
 
 def test_removed_monitor_leaves_the_queue() -> None:

@@ -296,8 +296,7 @@ class CheckScheduler:
     def _may_start_second_check(self, probe: Probe, now: float) -> bool:
         """Return whether the limits allow it, and the delay is the server's and not our own."""
         check, concurrency = probe.check, self.concurrency
-        lacks_tls_capacity = probe.check_type.is_costly and concurrency.is_overloaded
-        lacks_cpu = self.throttle.is_active or lacks_tls_capacity
+        lacks_cpu = probe.check_type.is_costly and concurrency.is_overloaded
         if lacks_cpu or concurrency.in_flight_count >= concurrency.in_flight_max:
             return False
         local_s = self.stalled_s - check.stalled_s + check.delayed_s

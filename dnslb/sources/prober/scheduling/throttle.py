@@ -36,6 +36,8 @@ BATCH_SIZE = 8
 TLS_CHECK_WEIGHT = 4
 """A TLS check takes the place of this many others in a batch."""
 BATCH_GAP_S_MAX = 1.0
+SUSPECT_BATCH_GAP_S_MAX = 0.2
+"""The same while suspects are queued, because a failover is waiting for their results."""
 
 
 class CheckThrottle:
@@ -90,12 +92,17 @@ class CheckThrottle:
         self._expedited.discard(probe)
 
     @property
+    def has_suspects(self) -> bool:
+        return bool(self._suspects)
+
+    @property
     def next_batch_at(self) -> float:
         """When `take_batch` will next return a probe."""
         if not (self._suspects or self._routine):
             return NEVER
         overdue_at = next(iter(self._routine.values()), NEVER) + self.queued_s_max
-        return min(self._paid_at - ALLOWANCE_S, self._last_batch_at + BATCH_GAP_S_MAX, overdue_at)
+        gap_s_max = SUSPECT_BATCH_GAP_S_MAX if self._suspects else BATCH_GAP_S_MAX
+        return min(self._paid_at - ALLOWANCE_S, self._last_batch_at + gap_s_max, overdue_at)
 
     def take_batch(self, now: float) -> list[Probe]:
         """Remove and return the probes that may start now; once the shortage is over, all."""

@@ -1,0 +1,50 @@
+"""Reports the down votes of one outage together while the process is short of CPU.
+
+Slow checks confirm the failures one by one. Each report of a few more would make every member
+evaluate and plan again, and would outdate the withdrawals that are waiting to be written.
+
+A vote that is held back stays up and has a failure reason, as after a first failed check. The other
+agents therefore recheck the monitor meanwhile, and this agent its anchors.
+"""
+
+from __future__ import annotations
+
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.votes.health import DOWN, UP
+from dnslb.sources.prober.scheduling.probe import NEVER
+from dnslb.sources.prober.scheduling.throttle import CheckThrottle
+
+HOLD_S_MIN = 1.0
+"""Leaves time for the check of the anchors, which the throttle may delay."""
+HOLD_S_MAX = 5.0
+
+
+class FailureBatcher:
+    """Holds back new down votes while the throttle has more suspects to check."""
+
+    def __init__(self, throttle: CheckThrottle) -> None:
+        self._throttle = throttle
+        self._monitors: MonitorList | None = None
+        self._reported_votes = b""
+        self._held_since = NEVER
+
+    @property
+    def is_holding(self) -> bool:
+        """Whether the last report left out a down vote, so that another must follow."""
+        return self._held_since != NEVER
+
+    def votes_to_report(self, monitors: MonitorList, votes: bytes, now: float) -> bytes:
+        """Return the current ``votes``, without the changes from up to down that should wait."""
+        reported_votes = votes
+        hold_s = HOLD_S_MAX if self._throttle.has_suspects else HOLD_S_MIN
+        if (
+            self._throttle.is_active
+            and monitors is self._monitors
+            and now < self._held_since + hold_s
+        ):
+            changes = zip(self._reported_votes, votes, strict=True)
+            reported_votes = bytes(UP if old == UP and new == DOWN else new for old, new in changes)
+        self._held_since = NEVER if reported_votes == votes else min(self._held_since, now)
+        self._monitors = monitors
+        self._reported_votes = reported_votes
+        return reported_votes
