@@ -168,6 +168,8 @@ class Dnslb(Program):
     title = "dnslb + BIND"
     script = DNSLB_SCRIPT
     """The Python code that runs one instance."""
+    transfer_acl = "none"
+    """Who may transfer the zones."""
 
     @classmethod
     def version(cls) -> str:
@@ -222,7 +224,7 @@ controls {{ }};
 options {{
     directory "{directory}"; pid-file none; session-keyfile "{directory}/session.key";
     listen-on port {self.port} {{ {HOST}; }}; listen-on-v6 {{ none; }};
-    recursion no; notify no; allow-transfer {{ none; }};
+    recursion no; notify no; allow-transfer {{ {self.transfer_acl}; }};
     dnssec-validation no; empty-zones-enable no;
 }};
 {"".join(zone_statements)}""")
