@@ -16,6 +16,8 @@ from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
 
+pytestmark = pytest.mark.slow
+
 MakeCluster = Callable[..., Cluster]
 WWW = f"www.{ZONE}"
 DRAINED_IP = "192.0.2.4"
@@ -56,7 +58,6 @@ def held_change_ids(cluster: Cluster) -> set[str]:
     return {change["id"] for change in changes if change["state"] == "held"}
 
 
-@pytest.mark.slow
 def test_start_transfers_and_rolling_restart_raise_no_critical_alert(
     tmp_path: Path, start_named: StartNamed, make_cluster: MakeCluster
 ) -> None:
@@ -82,7 +83,6 @@ def test_start_transfers_and_rolling_restart_raise_no_critical_alert(
     assert [line for line in lines if "severity=critical" in line] == []
 
 
-@pytest.mark.slow
 def test_a_rolling_restart_loses_no_decision(
     tmp_path: Path, start_named: StartNamed, make_cluster: MakeCluster
 ) -> None:

@@ -20,6 +20,8 @@ from tests.dnslbctl.console.sample_data import BUSY_STATUS, RAFT_VIEW
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import make_alert
 
+pytestmark = pytest.mark.slow
+
 
 def member_roles(driver: ConsoleDriver) -> list[tuple[str, str]]:
     return [(m["id"], m["role"]) for m in driver.console.model.members]

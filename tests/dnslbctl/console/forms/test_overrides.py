@@ -19,6 +19,8 @@ from tests.dnslbctl.console.sample_data import BUSY_STATUS, PAUSED_STATUS, RAFT_
 from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import NOW_WALL, ep, make_lb_view, make_status
 
+pytestmark = pytest.mark.slow
+
 
 async def fill_force_form(driver: ConsoleDriver) -> None:
     await select_endpoint(driver, "www", "192.0.2.11")
