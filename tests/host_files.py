@@ -13,6 +13,7 @@ from dnslb.net.system import processes
 from dnslbctl.connection import socket_discovery
 
 EMPTY_ROOT = Path("/nonexistent")
+REAL_SOCKET_DIR = load.SYSTEM_SOCKET_DIR
 REPO_ROOT = Path(__file__).resolve().parents[1]
 
 
@@ -28,7 +29,7 @@ def hide(test_pid: int) -> None:
         return [entry for entry in directories if _is_descendant(int(entry.name), test_pid)]
 
     def find_sockets(directories: list[str], uid: int) -> list[str]:
-        return find_all_sockets([entry for entry in directories if entry != "/run/dnslb"], uid)
+        return find_all_sockets([entry for entry in directories if entry != str(REAL_SOCKET_DIR)], uid)
 
     processes.process_directories = list_processes
     socket_discovery.find_sockets = find_sockets

@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from tests.host_files import REAL_SOCKET_DIR
 
 from dnslb.config.load import socket_directories
 from dnslb.model.election.cluster import ClusterView
@@ -38,7 +39,10 @@ OWN_UID = os.geteuid()
         {"TMPDIR": ""},
     ],
 )
-def test_search_directories_match_those_of_the_daemon(environ: dict[str, str]) -> None:
+def test_search_directories_match_those_of_the_daemon(
+    environ: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dnslb.config.load.SYSTEM_SOCKET_DIR", REAL_SOCKET_DIR)
     assert search_directories(environ, OWN_UID) == [str(p) for p in socket_directories(environ)]
 
 
