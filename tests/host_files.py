@@ -29,7 +29,9 @@ def hide(test_pid: int) -> None:
         return [entry for entry in directories if _is_descendant(int(entry.name), test_pid)]
 
     def find_sockets(directories: list[str], uid: int) -> list[str]:
-        return find_all_sockets([entry for entry in directories if entry != str(REAL_SOCKET_DIR)], uid)
+        return find_all_sockets(
+            [entry for entry in directories if entry != str(REAL_SOCKET_DIR)], uid
+        )
 
     processes.process_directories = list_processes
     socket_discovery.find_sockets = find_sockets

@@ -325,6 +325,7 @@ def test_over_the_network_ssl_is_loaded_for_certificates_only(tmp_path: Path) ->
     assert_no_offenders(unneeded_by_cli(modules))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("args", "exit_code"),
     [((), 1), (("--help",), 0), (("status",), 3), (("drain", "x", "--reason", "y"), 3)],

@@ -201,6 +201,7 @@ def test_service_that_needs_an_upgrade_does_not_block_the_others(
     assert "not installed: ldap. " in result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "uid", "skipped", "ending"),
     [

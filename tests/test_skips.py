@@ -128,6 +128,7 @@ def test_skip_without_a_reason_fails_the_run(tests_dir: Path, require_real: bool
     assert output.partition("skipped without a reason")[2].count("test_some.py::") == 4
 
 
+@pytest.mark.slow
 def test_skip_in_a_trio_test_keeps_its_reason_and_is_summed_up(
     tests_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -206,6 +206,7 @@ async def test_a_fresh_connection_that_is_closed_is_a_failure(
 # ------------------------------------------------------------------------------- response handling
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("response", "message"),
     [

@@ -125,6 +125,7 @@ ARGUMENTS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(ARGUMENTS, max_size=8))
 def test_any_arguments_load_or_give_clean_errors(argv: list[str]) -> None:
     load_and_check(argv)

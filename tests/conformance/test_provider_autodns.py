@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dnslb.model.election.lease import FencingToken
 from tests.conformance.autodns_harness import AutoDnsFixtures, AutoDnsProviderHarness
 from tests.conformance.cname import CNAME_KEY, CnameSuite, read_cnames
@@ -16,6 +18,7 @@ from tests.providers.autodns.harness import (
 )
 
 
+@pytest.mark.slow
 class TestAutoDnsProvider(AutoDnsFixtures, ProviderSuite, FenceSuite, CnameSuite):
     async def write_marker(self, provider_harness: FenceHarness, token: FencingToken) -> None:
         assert isinstance(provider_harness, AutoDnsProviderHarness)

@@ -16,6 +16,7 @@ from tests.providers.cloudflare.harness import CloudflareHarness, provider_harne
 __all__ = ["provider_harness"]
 
 
+@pytest.mark.slow
 class TestCloudflare(ProviderSuite, FenceSuite, CnameSuite, ConvergenceSuite):
     allows_proxied_apex = True
 

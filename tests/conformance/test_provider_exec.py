@@ -103,6 +103,7 @@ class ScriptHarness:
         return {line for line, key in self._keys_by_line().items() if key not in managed_keys}
 
 
+@pytest.mark.slow
 class TestExec(ProviderSuite, FenceSuite, CnameSuite):
     async def write_marker(self, provider_harness: FenceHarness, token: FencingToken) -> None:
         assert isinstance(provider_harness, ScriptHarness)
@@ -149,6 +150,7 @@ class HostsFileHarness:
         ]
 
 
+@pytest.mark.slow
 class TestHostsExample(ExampleScriptSuite):
     @pytest.fixture
     def provider_harness(self, tmp_path: Path) -> HostsFileHarness:

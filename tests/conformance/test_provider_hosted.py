@@ -29,6 +29,7 @@ def provider_harness(request: pytest.FixtureRequest, service_host: Host[Any]) ->
     return service_host(request.param())
 
 
+@pytest.mark.slow
 class TestHostedServices:
     test_broken_zone_is_an_error = ProviderSuite.test_broken_zone_is_an_error_and_not_empty
     test_unknown_zone_is_an_error = ProviderSuite.test_unknown_zone_is_an_error_and_not_empty

@@ -18,6 +18,7 @@ from tests.providers.route53.harness import Route53Harness, provider_harness
 __all__ = ["provider_harness"]
 
 
+@pytest.mark.slow
 class TestRoute53(ProviderSuite, FenceSuite, CnameSuite):
     allows_txt_with_cname = False
 

@@ -142,6 +142,7 @@ def linode_harness(tmp_path: Path) -> LexiconHarness:
     return LexiconHarness(Linode(), tmp_path)
 
 
+@pytest.mark.slow
 class TestServices:
     test_look_alikes_stay_unchanged = ProviderSuite.test_names_that_resemble_ours_stay_unchanged
     test_read_is_exact = ProviderSuite.test_read_returns_the_records_of_the_requested_names

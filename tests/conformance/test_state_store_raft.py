@@ -86,6 +86,7 @@ class RaftStoreHarness:
         await path.write_bytes(database_bytes[:100] + b"\xff" * (len(database_bytes) - 100))
 
 
+@pytest.mark.slow
 class TestRaftStateStore(StateStoreSuite):
     @pytest.fixture
     def store_harness(self, tmp_path: Path, autojump_clock: MockClock) -> RaftStoreHarness:

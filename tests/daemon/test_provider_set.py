@@ -86,6 +86,7 @@ async def verify_change(
     return reports[-1]
 
 
+@pytest.mark.slow
 async def test_change_is_published_although_the_other_providers_server_lacks_it(
     tmp_path: Path,
 ) -> None:
@@ -94,12 +95,14 @@ async def test_change_is_published_although_the_other_providers_server_lacks_it(
     assert len(report.seen) == 1
 
 
+@pytest.mark.slow
 async def test_only_the_providers_own_server_is_reported_as_outdated(tmp_path: Path) -> None:
     report = await verify_change(tmp_path, "b")
     assert report.queried_servers == (f"ns2.example.org ({SERVER_B})",)
     assert [lag.overdue for lag in report.lagging] == [True]
 
 
+@pytest.mark.slow
 async def test_configured_address_without_a_route_keeps_a_change_unpublished(
     tmp_path: Path,
 ) -> None:

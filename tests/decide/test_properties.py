@@ -74,6 +74,7 @@ def test_one_agent_of_three_or_more_never_decides_alone(agent_count: int) -> Non
             assert votes.count(UP if state == "up" else DOWN) >= 2, votes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("agent_count", [3, 4, 5, 7])
 def test_agents_that_stop_reporting_never_change_dns(agent_count: int) -> None:
     agent_names = tuple(f"a{i}" for i in range(agent_count))

@@ -62,6 +62,7 @@ def test_api_server_accepts_each_manifest_file_on_its_own(
         assert_accepted(kube_namespace, parse_manifests((directory / name).read_text()))
 
 
+@pytest.mark.slow
 def test_admission_check_fails_for_unknown_fields_and_unrestricted_pods(
     kube_namespace: KubeNamespace,
 ) -> None:
@@ -77,6 +78,7 @@ def test_admission_check_fails_for_unknown_fields_and_unrestricted_pods(
         assert_accepted(kube_namespace, [bad_workload])
 
 
+@pytest.mark.slow
 def test_objects_share_one_namespace_and_every_selector_matches_the_pods(
     manifests: list[Manifest],
 ) -> None:
@@ -195,6 +197,7 @@ def test_daemon_takes_no_arguments_that_kubectl_exec_would_miss(manifests: list[
         assert "args" not in Pod(manifest, "dnslb-0").container
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "bootstrap_data", "should_bootstrap"),
     [

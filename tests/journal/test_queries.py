@@ -265,6 +265,7 @@ def test_write_completed_during_crash_is_reported_as_applied(tmp_path) -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("was_applied", [True, False])
 @pytest.mark.parametrize("is_killed", [True, False])
 def test_unconfirmed_write_is_resolved_from_later_zone_contents(

@@ -9,6 +9,7 @@ from dnslb.model.state.failover_size import failover_bytes_max
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("label", ["w", "w" * 60])
 @pytest.mark.parametrize("prefix", ["192.0.2.", "2001:db8:1111:2222:3333:4444:5555:"])
 def test_estimate_covers_addresses_that_fail_and_flap(label: str, prefix: str) -> None:

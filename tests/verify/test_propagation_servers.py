@@ -185,6 +185,7 @@ async def test_guessed_server_is_skipped_if_it_refuses_but_not_if_it_fails(
         assert harness.reports[-1].unverified == f"{DETECTED_NS} returns SERVFAIL for all queries"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("served_values", "serial", "is_fault"),
     [

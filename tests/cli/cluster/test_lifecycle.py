@@ -114,6 +114,7 @@ def test_renewal_keeps_an_agent_port_certificate_of_another_ca(workdir: Path) ->
     assert renew_and_list_changes(workdir / "a") == {"raft.crt", "raft.key"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old_text", "text", "error"),
     [

@@ -121,6 +121,7 @@ def test_nothing_is_written_without_a_working_token(
     assert os.listdir() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("provider", ["cloudflare", "route53"])
 def test_entered_credentials_are_saved_in_a_private_file_and_never_shown(
     provider: str,

@@ -53,6 +53,7 @@ def test_plan_does_not_wait_for_a_down_endpoint() -> None:
     )
 
 
+@pytest.mark.slow
 def test_check_makes_a_critical_problem_an_error(tmp_path: Path) -> None:
     (tmp_path / "example.org.zone").write_text(
         "$TTL 60\n@ SOA ns admin 1 60 60 60 60\n@ NS ns\nns A 192.0.2.53\nwww A 192.0.2.1\n"

@@ -252,6 +252,7 @@ def test_desired_state_reverting_during_an_in_flight_write_is_not_drift(
     assert not [text for kind, text in sim.log if "outside dnslb" in text]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("drift_policy", ["restore", "report", "hold"])
 @pytest.mark.parametrize("is_applied", [True, False])
 @pytest.mark.parametrize("loses_lease", [True, False])
@@ -309,6 +310,7 @@ def start_successor(sim: ControllerSim) -> ControllerSim:
     return successor
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("applied_addresses", [(IP_A, IP_B, IP_C), (IP_B, IP_C), (IP_C,)])
 @pytest.mark.parametrize("drift_policy", ["restore", "report", "hold"])
 def test_new_leader_does_not_treat_in_flight_writes_of_the_old_leader_as_drift(

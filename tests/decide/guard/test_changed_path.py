@@ -42,6 +42,7 @@ def start_sim(path="", policy=None, **options):
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("old_path", "new_path"), [("", "/typo"), ("/ok", "/typo"), ("/ok", "")])
 def test_other_name_fails_over_after_a_bad_path(old_path, new_path):
     sim = start_sim(old_path)

@@ -164,6 +164,7 @@ def test_withdrawal_that_is_still_over_the_limit_stays_the_same_held_change() ->
     assert sim.held_ids() == held_ids != []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("new_address_order", [(IP_B, IP_A), (IP_C, IP_A, IP_B)])
 def test_change_of_priorities_counts_although_an_address_failed_earlier(
     new_address_order: tuple[str, ...],

@@ -26,6 +26,7 @@ def make_withdrawal(
     return Withdrawal(lb, key, addresses, frozenset(), has_healthy_endpoint, max_withdraw)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("published_count", [1, 3, 10, 100, 1000])
 def test_percentage_limit_is_rounded_up_without_floating_point_error(published_count: int) -> None:
     """7 % of 100 is 7, despite binary rounding."""

@@ -89,6 +89,7 @@ ApplyConfig = Callable[[ControllerSim, LoadBalancer], ControllerSim]
 for_reload_and_restart = pytest.mark.parametrize("change", [reload, restart_controller])
 
 
+@pytest.mark.slow
 @for_each_override_kind
 @for_reload_and_restart
 @pytest.mark.parametrize(
@@ -325,6 +326,7 @@ def is_flagged_as_reused(sim: ControllerSim, address: str) -> bool:
     return override.has_last_resort
 
 
+@pytest.mark.slow
 @for_reload_and_restart
 @pytest.mark.parametrize(
     ("address", "lb_versions", "expects_warning"),

@@ -35,6 +35,7 @@ def reboot(old_sim: ControllerSim, *, downtime_s: float, ahead_s: float = 0.0) -
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ahead_s", [2 * HOUR_S, 10 * YEAR_S])
 def test_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
     ahead_s: float,

@@ -248,6 +248,7 @@ def released_alert_subjects(sim: ControllerSim) -> list[str]:
     return [alert.subject for alert in alerts]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [reload, restart])
 @pytest.mark.parametrize(
     ("stages", "abandoned_name"),
@@ -358,6 +359,7 @@ def test_drain_of_one_view_address_is_inherited_for_that_address_only() -> None:
 each_removal_method = pytest.mark.parametrize("leave", [reload, restart, hand_over])
 
 
+@pytest.mark.slow
 @each_removal_method
 @each_transition
 def test_readded_provider_inherits_drains_created_while_it_was_removed(
@@ -373,6 +375,7 @@ def test_readded_provider_inherits_drains_created_while_it_was_removed(
     assert {lb for lb, _ in sim.state.operator.overrides} == {f"{WWW}@out", f"{WWW}@in"}
 
 
+@pytest.mark.slow
 @each_removal_method
 @each_transition
 def test_readded_provider_does_not_inherit_drains_that_excluded_it(

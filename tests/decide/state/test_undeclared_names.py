@@ -203,6 +203,7 @@ def test_readings_of_an_earlier_lease_do_not_count():
 FAULTY_TABLE = replace(NAME_TABLE, templates=(LoadBalancer(f"*.{DOMAIN}", (), fault="a typo"),))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changed_settings",
     [
@@ -296,6 +297,7 @@ def test_held_deletion_ends_when_the_names_return():
     assert (published_names(sim), sim.held_ids(), sim.alert_kinds()) == (NAMES, [], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("absent_s", [0, 700])
 @pytest.mark.parametrize("scope", [None, WEB])
 def test_drain_holds_when_the_name_is_declared_again(absent_s, scope):

@@ -582,6 +582,7 @@ def blocked_withdrawal_sim() -> ControllerSim:
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("addresses", [(A,), (B,), (A, B)])
 def test_alert_keeps_firing_through_a_brief_loss_of_the_majority(addresses):
     sim = blocked_withdrawal_sim()

@@ -163,6 +163,7 @@ def test_failed_readiness_check_is_retried_sooner_only_if_reads_are_cheap() -> N
     assert (len(costly_sim.readiness_alerts()), costly_sim.read_count) == (1, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "blocked_names", [NAMES[:1], NAMES[7:8], NAMES[:-1]], ids=["first", "one", "most"]
 )

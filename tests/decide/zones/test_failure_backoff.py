@@ -21,6 +21,7 @@ def published_sim(*addresses: str) -> ControllerSim:
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure_kind", ["conflict", "temporary", "unknown", "refused"])
 def test_failing_writes_back_off_even_if_reads_succeed(failure_kind: str) -> None:
     sim = published_sim(IP_A, IP_B)

@@ -40,6 +40,7 @@ def published_counts(sim: ControllerSim) -> list[int]:
     return [len(sim.dns(name)) for name in NAMES]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refused_name", NAMES)
 def test_one_refused_name_does_not_hold_up_the_others(refused_name: str) -> None:
     sim = rejecting_sim(refused_name)
@@ -310,6 +311,7 @@ def standby_endpoint(address: str) -> Endpoint:
     return make_endpoint(f"tcp://{address}:80", priority=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("elapsed_s", [0, 5, 900])
 def test_withdrawal_and_recovery_do_not_wait_for_a_refused_addition(elapsed_s: float) -> None:
     sim = address_rejecting_sim((IP_C,), make_balancer(WWW, IP_A, IP_B, IP_C), w0=(IP_A, IP_B))
@@ -373,6 +375,7 @@ def test_withdrawal_does_not_wait_for_refused_additions_at_other_names() -> None
     assert sim.dns(WWW) == (IP_B,)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("accepted_name", NAMES)
 def test_only_accepted_withdrawal_does_not_wait_for_the_refused_ones(accepted_name: str) -> None:
     sim = rejecting_sim(*(name for name in NAMES if name != accepted_name))

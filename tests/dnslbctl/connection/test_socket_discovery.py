@@ -10,7 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.host_files import REAL_SOCKET_DIR
 
 from dnslb.config.load import socket_directories
 from dnslb.model.election.cluster import ClusterView
@@ -25,6 +24,7 @@ from dnslbctl.connection.socket_discovery import (
 )
 from tests.dnslbctl.daemon import running_daemon
 from tests.doubles.operations import INSTANCE_INFO, SINGLETON_CLUSTER, make_status
+from tests.host_files import REAL_SOCKET_DIR
 
 OWN_UID = os.geteuid()
 

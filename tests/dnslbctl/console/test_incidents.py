@@ -250,6 +250,7 @@ def test_monochrome_ascii_terminal_shows_failed_endpoint(live_cluster: LiveClust
 
 @pytest.mark.smoke
 def test_the_demo_is_watched_in_the_console(tmp_path: Path) -> None:
+    require_program("tmux")
     output_path = tmp_path / "told"
     with output_path.open("wb") as output_file:
         demo_process = Process(

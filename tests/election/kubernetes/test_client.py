@@ -120,6 +120,7 @@ async def test_status_429_raises_throttled_with_the_retry_after_time(tmp_path: P
         assert kube_api.verbs_and_statuses() == [("get", 429)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fault",
     [
@@ -240,6 +241,7 @@ def lease_json(**fields: object) -> bytes:
     return json.dumps({**document, **fields}).encode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "body",
     [

@@ -93,6 +93,7 @@ async def test_idle_watch_stays_open_with_every_http_framing(
         await wait_until_idle(client)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("framing", FRAMINGS)
 async def test_calls_succeed_with_every_http_framing(tmp_path: Path, framing: Framing) -> None:
     async with running_api(tmp_path) as kube_api:

@@ -142,6 +142,7 @@ def test_simulated_agent_outage_does_not_change_dns(run_command) -> None:
     assert "1 of 3 agents reporting (quorum 2)" in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("args", "message"),
     [

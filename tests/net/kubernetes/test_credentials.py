@@ -41,6 +41,7 @@ def write_credential(path: Path, **status: str) -> None:
     path.write_text(json.dumps(document))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("user", "expected_error"),
     [

@@ -196,6 +196,7 @@ async def test_bulk_results_are_evaluated_per_zone(
         assert multi_zone_harness.stored_ips(zone) == {UP_IP}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fault_options",
     [

@@ -282,6 +282,7 @@ async def test_invalid_marker_blocks_write_and_suggests_fence_reset(
 # ------------------------------------------------------------------------ what it cannot write
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("zone_fields", "refused_names"),
     [
@@ -405,6 +406,7 @@ ZONE_CORRUPTIONS: dict[str, Callable[[dict[str, Any]], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("corrupt_zone", ZONE_CORRUPTIONS.values(), ids=ZONE_CORRUPTIONS)
 async def test_malformed_zone_is_an_error_not_an_empty_result(
     autodns_harness: AutoDnsHarness, corrupt_zone: Callable[[dict[str, Any]], object]

@@ -226,6 +226,7 @@ async def test_drain_notices_that_the_zone_was_paused_since_the_last_read(
     assert harness.sim.status.zones[ZONE].proxied_lbs == frozenset()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("is_record_proxied", "is_config_proxied", "is_managed"),
     [(True, None, True), (None, True, True), (None, False, False), (False, True, False)],

@@ -193,6 +193,7 @@ async def test_rejected_name_keeps_its_records_and_other_names_are_written(tmp_p
     assert hosts_file.read_text() == f"192.0.2.1 {WWW}\n192.0.2.30 {NEW_NAME} # 60\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "message"),
     [
@@ -431,6 +432,7 @@ async def test_hosts_example_changes_only_its_own_lines(tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == ["hosts"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line_suffix", ["#note", ".", "\r", "\t# 5 s"])
 async def test_hosts_example_withdraws_an_address_from_a_line_of_the_operator(
     tmp_path: Path, line_suffix: str

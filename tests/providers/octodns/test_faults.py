@@ -124,6 +124,7 @@ async def test_hanging_read_is_killed_after_timeout(
     assert "timed out after 0.5 s and was killed" in message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "message"),
     [

@@ -25,6 +25,7 @@ pytestmark = pytest.mark.usefixtures("fast_worker_startup")
 NEXT_TOKEN = TOKEN._replace(term=2, nonce="two")
 
 
+@pytest.mark.slow
 async def test_a_new_leader_takes_the_marker_and_the_old_one_writes_no_more(
     tmp_path: Path,
 ) -> None:

@@ -44,6 +44,7 @@ def remove_records(api: FakeHostedApi, *names: str) -> None:
 # -------------------------------------------------------------------------------- all services
 
 
+@pytest.mark.slow
 @for_each_service
 async def test_zone_without_records_works(
     service_host: Host[Any], double: type[FakeHostedApi]
@@ -68,6 +69,7 @@ async def test_read_only_credentials_are_refused_at_the_marker(
         await harness.fence.take(ZONE, NEXT_TERM_TOKEN)
 
 
+@pytest.mark.slow
 @for_each_service
 async def test_name_is_never_empty_while_it_moves_to_ipv6(
     service_host: Host[Any], double: type[FakeHostedApi]
@@ -78,6 +80,7 @@ async def test_name_is_never_empty_while_it_moves_to_ipv6(
     assert all((API, "A") in zone or (API, "AAAA") in zone for zone in harness.api.history)
 
 
+@pytest.mark.slow
 @for_each_service
 async def test_one_bad_gateway_delays_a_failover_by_a_second_at_most(
     service_host: Host[Any], double: type[FakeHostedApi]
@@ -102,6 +105,7 @@ async def test_readiness_check_makes_no_api_call(
     assert len(harness.api.calls) == 2 * calls_per_listing
 
 
+@pytest.mark.slow
 @for_each_service
 async def test_apply_disabled_blocks_all_names(
     service_host: Host[Any], double: type[FakeHostedApi]
@@ -187,6 +191,7 @@ async def test_cloudflare_standby_inherits_the_attributes(
     assert cloudflare_harness.api.fields_at(WWW, "comment") == {IP_2: ("web",)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("standby_ips", [(IP_2,), (IPV6,), (IP_2, IP_3, IPV6)])
 async def test_proxied_name_stays_proxied_across_restarts(
     cloudflare_harness: HostedHarness[Cloudflare], standby_ips: tuple[str, ...]
@@ -341,6 +346,7 @@ async def test_class_without_an_adapted_method_is_refused(
 # ------------------------------------------------------------------------------------ Route 53
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "routing_fields", "cause"),
     [
@@ -366,6 +372,7 @@ async def test_routing_policy_blocks_only_its_name(
     assert harness.api.rrsets()[API, "A"] == (60, [IP_2])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error_code", "error"),
     [("Throttling", ProviderTemporary), ("InvalidChangeBatch", ProviderRefusal)],

@@ -36,6 +36,7 @@ from tests.providers.octodns.harness import (
 )
 
 
+@pytest.mark.slow
 async def test_worker_exits_when_its_stdin_closes(tmp_path: Path) -> None:
     async with prepared_write(OctodnsHarness(tmp_path)) as write:
         process = worker_of(write)._process
@@ -45,6 +46,7 @@ async def test_worker_exits_when_its_stdin_closes(tmp_path: Path) -> None:
             assert await process.wait() == 1
 
 
+@pytest.mark.slow
 async def test_sigterm_and_sigint_do_not_interrupt_a_worker_write(tmp_path: Path) -> None:
     harness = OctodnsHarness(tmp_path)
     async with prepared_write(harness) as write:
@@ -53,6 +55,7 @@ async def test_sigterm_and_sigint_do_not_interrupt_a_worker_write(tmp_path: Path
         assert (await write.send()).rrsets == (NEW_RRSET,)
 
 
+@pytest.mark.slow
 async def test_secrets_are_absent_from_worker_command_line_and_environment(tmp_path: Path) -> None:
     async with prepared_write(OctodnsHarness(tmp_path, token=SECRET)) as write:
         proc_dir = Path(f"/proc/{worker_of(write)._process.pid}")
@@ -60,6 +63,7 @@ async def test_secrets_are_absent_from_worker_command_line_and_environment(tmp_p
             assert SECRET.encode() not in (proc_dir / name).read_bytes()
 
 
+@pytest.mark.slow
 async def test_settings_files_are_reread_after_a_failure(tmp_path: Path) -> None:
     harness = OctodnsHarness(tmp_path)
     valid_settings, harness.settings = harness.settings, {"path": str(tmp_path / "missing")}
@@ -94,6 +98,7 @@ async def run_failing_worker(
     return str(exc_info.value)
 
 
+@pytest.mark.slow
 async def test_hanging_worker_is_killed_by_its_own_timer(monkeypatch: pytest.MonkeyPatch) -> None:
     script = (
         "import signal\n"
@@ -165,6 +170,7 @@ def test_non_utf8_setting_is_a_config_error_that_hides_the_value() -> None:
     assert SECRET not in traceback_text
 
 
+@pytest.mark.slow
 def test_octodns_is_not_loaded_into_the_daemon() -> None:
     script = "import sys, dnslb.providers.octodns.provider; print('octodns' in sys.modules)"
     result = subprocess.run(

@@ -23,7 +23,7 @@ from tests.system import harness
 from tests.system.provider_setups import ZONE, AutoDnsSetup, BindSetup, ProviderSetup
 from tests.system.servers.named import UPDATE_POLICY, StartNamed
 
-pytestmark = pytest.mark.usefixtures("no_rate_limit")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_rate_limit")]
 Capture = pytest.CaptureFixture[str]
 WWW, CANARY_NAME = f"www.{ZONE}", f"canary.{ZONE}"
 OWN_MARKER = marker.format_marker(FencingToken("tests", 1_700_000_000, 0, "n1"))

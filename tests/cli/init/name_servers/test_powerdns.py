@@ -15,6 +15,7 @@ __all__ = ["pdns", "pdns_server"]
 POWERDNS_FLAGS = "--provider powerdns --powerdns-key file:FILE"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "advice_suffix"),
     [

@@ -188,6 +188,7 @@ async def test_unanswered_command_goes_only_to_a_leader_that_recognizes_retries(
         assert daemon_b.performed_commands + daemon_c.performed_commands == []
 
 
+@pytest.mark.slow
 async def test_command_without_a_leader_fails_at_its_timeout(tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b") as (cluster, daemon_a):
         await cluster.kill(daemon_a)

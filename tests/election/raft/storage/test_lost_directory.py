@@ -55,6 +55,7 @@ DATA_LOSS_CASES: dict[str, Callable[[Path, Path], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss_case", DATA_LOSS_CASES)
 async def test_restart_finds_all_that_was_acknowledged(
     autojump_clock: MockClock, tmp_path: Path, loss_case: str
