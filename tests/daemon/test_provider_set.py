@@ -8,6 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 import trio
+from trio.testing import MockClock
 
 from dnslb.config.load import load_config
 from dnslb.daemon.provider_set import ProviderSet
@@ -19,7 +20,7 @@ from dnslb.verify.dns_query import NameServer, Question
 from tests.system.servers.named import DNSLB_TSIG_KEY, key_statement
 from tests.verify.responses import make_response
 
-pytestmark = pytest.mark.usefixtures("autojump_clock", "name_servers")
+pytestmark = pytest.mark.usefixtures("name_servers")
 
 SERVER_A = "10.0.0.1"
 SERVER_B = "10.0.0.2"
@@ -88,7 +89,7 @@ async def verify_change(
 
 @pytest.mark.slow
 async def test_change_is_published_although_the_other_providers_server_lacks_it(
-    tmp_path: Path,
+    tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     report = await verify_change(tmp_path, "a")
     assert report.queried_servers == (f"ns1.example.org ({SERVER_A})",)
@@ -96,7 +97,9 @@ async def test_change_is_published_although_the_other_providers_server_lacks_it(
 
 
 @pytest.mark.slow
-async def test_only_the_providers_own_server_is_reported_as_outdated(tmp_path: Path) -> None:
+async def test_only_the_providers_own_server_is_reported_as_outdated(
+    tmp_path: Path, autojump_clock: MockClock
+) -> None:
     report = await verify_change(tmp_path, "b")
     assert report.queried_servers == (f"ns2.example.org ({SERVER_B})",)
     assert [lag.overdue for lag in report.lagging] == [True]
@@ -104,7 +107,7 @@ async def test_only_the_providers_own_server_is_reported_as_outdated(tmp_path: P
 
 @pytest.mark.slow
 async def test_configured_address_without_a_route_keeps_a_change_unpublished(
-    tmp_path: Path,
+    tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     setting = f'verify-servers = ["{SERVER_A}", "{SERVER_WITHOUT_ROUTE}"]'
     report = await verify_change(tmp_path, "a", setting)

@@ -6,13 +6,12 @@ from dataclasses import dataclass
 
 import pytest
 import trio
+from trio.testing import MockClock
 
 from dnslb.errors import NameServersUnknown, ProviderTemporary
 from dnslb.verify.servers import ServerFinder, ZoneServers
 from dnslb.verify.zone_copies import SURVEY_TIMEOUT_S, ZoneCopy
 from tests.verify.harness import ZONE, FakeNameServers
-
-pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 ADDRESS_BY_HOST = {
     "a1.example": "10.0.1.1",
@@ -135,7 +134,9 @@ async def test_failing_provider_keeps_its_last_known_servers() -> None:
     assert hosts_of(await inside.find_beside(outside)) == [A1, A2]
 
 
-async def test_provider_that_has_never_responded_may_own_any_server_but_the_primary() -> None:
+async def test_provider_that_has_never_responded_may_own_any_server_but_the_primary(
+    autojump_clock: MockClock,
+) -> None:
     hanging = FakeProvider("b", (B1, B2), delay_s=3600)
     began_at = trio.current_time()
     assert hosts_of(await FakeProvider("a", primary=A1).find_beside(hanging)) == [A1]

@@ -13,6 +13,7 @@ from dnslb.daemon.endpoints.kubernetes_discovery.advice import SourceProblem
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget
 from dnslb.model.balancers.name_admission import DeclaringObject
+from dnslb.net.clock import mono_s
 from dnslb.net.system.file_io_timeouts import BackgroundCall
 
 if TYPE_CHECKING:
@@ -151,8 +152,8 @@ class TargetFile(Generic[V]):
             self._unused_since_mono = None
             return 0.0
         if self._unused_since_mono is None:
-            self._unused_since_mono = trio.current_time()
-        return trio.current_time() - self._unused_since_mono
+            self._unused_since_mono = mono_s()
+        return mono_s() - self._unused_since_mono
 
     def _try_use(self, version: _Version, *, is_stable: bool) -> bool:
         """Parse a version, and return whether the result was used."""
