@@ -115,6 +115,7 @@ class _StoredZoneRead(msgspec.Struct, omit_defaults=True):
     needs_test_write: bool = False
     is_proxy_paused: bool = False
     attributes: list[tuple[RRsetKey, RecordAttributes]] = []
+    ttl_min: int = 0
 
 
 class _StoredWriteResult(msgspec.Struct, omit_defaults=True):
@@ -243,6 +244,7 @@ def _encode_event(event: Event) -> tuple[str, object]:
                 calls=reading.calls,
                 needs_test_write=reading.needs_test_write,
                 attributes=list(reading.attributes.items()),
+                ttl_min=reading.ttl_min,
             )
         case WriteEnded(outcome):
             return "written", _encode_write_outcome(outcome)
@@ -285,6 +287,7 @@ def _decode_event(name: str, raw_json: msgspec.Raw, find_plan: PlanLookup) -> Zo
             calls=stored_read.calls,
             needs_test_write=stored_read.needs_test_write,
             attributes=dict(stored_read.attributes),
+            ttl_min=stored_read.ttl_min,
         )
         return ZoneRead(ReadOutcome(stored_read.zone, reading))
     if name == "written":

@@ -187,7 +187,8 @@ def test_examples_cover_every_event_type() -> None:
             ZoneReading,
             (
                 "zone names rrsets cnames basis hidden includes_marker marker serial_fell "
-                "blockers wildcards proxied is_proxy_paused attributes calls needs_test_write"
+                "blockers wildcards proxied is_proxy_paused attributes calls needs_test_write "
+                "ttl_min"
             ),
         ),
         (RRset, "key ttl values basis"),
