@@ -27,6 +27,7 @@ COMMIT_BY_RELEASE = {
     # This later release also reports its version as 0.3.0.
     "0.3.0+099c6309": "099c6309929f1be13a6b08f4131d7258ff392fdb",
     "0.4.0": "93597721ead6d3ef96e612077fdf81fce0a64a6c",
+    "0.5.0": "db8180b9c8cf1c341ccd6694816f7148f482ba88",
 }
 """The commit of each earlier release, oldest first."""
 PREVIOUS_RELEASE = list(COMMIT_BY_RELEASE)[-1]
@@ -36,10 +37,12 @@ PREVIOUS_RELEASE = list(COMMIT_BY_RELEASE)[-1]
 _DAEMON = f"""
 import dataclasses, importlib, sys
 main, timings = map(importlib.import_module, (sys.argv.pop(1), sys.argv.pop(1)))
-timings.PROFILES["wan"] = dataclasses.replace(
-    timings.WAN, election_s_min=4.0, election_s_max=6.0, lease_s=4.0
+profiles = getattr(timings, "TIMING_PROFILES", None) or timings.PROFILES  # Renamed in 0.5.0.
+profiles["wan"] = dataclasses.replace(
+    profiles["wan"], election_s_min=4.0, election_s_max=6.0, lease_s=4.0
 )
-importlib.import_module("dnslb.daemon.process").EXIT_S_MAX = {EXIT_S_MAX}
+process = importlib.import_module("dnslb.daemon.process")
+process.EXIT_S_MAX = process.EXIT_TIMEOUT_S = {EXIT_S_MAX}  # Renamed in 0.5.0.
 main.cli()
 """
 

@@ -30,6 +30,7 @@ pytestmark = pytest.mark.slow
 
 WWW = "www.example.org"
 USAGE_EXIT_CODE = 2
+RELEASE_WITHOUT_DISCOVERED_NAMES = "0.4.0"
 CtlRunner = Callable[..., subprocess.CompletedProcess[str]]
 
 
@@ -303,7 +304,7 @@ def member_versions(cluster: Cluster, name: str) -> list[str]:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", [PREVIOUS_RELEASE], indirect=True)
+@pytest.mark.parametrize("release", [RELEASE_WITHOUT_DISCOVERED_NAMES], indirect=True)
 def test_single_instance_rollback_leaves_discovered_names_unchanged(
     daemon_harness: DaemonHarness, release: Release
 ) -> None:
@@ -335,7 +336,7 @@ def test_single_instance_rollback_leaves_discovered_names_unchanged(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", [PREVIOUS_RELEASE], indirect=True)
+@pytest.mark.parametrize("release", [RELEASE_WITHOUT_DISCOVERED_NAMES], indirect=True)
 def test_older_member_and_cluster_rollback_leave_discovered_names_unchanged(
     make_cluster: Callable[..., Cluster], start_named: StartNamed, tmp_path: Path, release: Release
 ) -> None:
@@ -388,7 +389,7 @@ def test_older_member_and_cluster_rollback_leave_discovered_names_unchanged(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", [PREVIOUS_RELEASE], indirect=True)
+@pytest.mark.parametrize("release", [RELEASE_WITHOUT_DISCOVERED_NAMES], indirect=True)
 def test_older_lease_holder_leaves_discovered_names_unchanged(
     make_fleet: Callable[..., Fleet], start_named: StartNamed, tmp_path: Path, release: Release
 ) -> None:
