@@ -325,10 +325,14 @@ class FailoverWatchdog:
         # A write that may have added a healthy address is no proof that clients get one.
         # If no address is confirmed, the failed ones may be all that the provider has.
         in_dns = tuple(filter(dns_addrs.get, dns_addrs)) or tuple(unwanted_addrs)
-        if not (in_dns and set(unwanted_addrs).issuperset(in_dns)):
+        # An address that this instance does not list, as with an old file, is no excuse either.
+        unlisted_addrs = set(in_dns).difference(lb.addresses, unwanted_addrs)
+        judged_addrs = tuple(address for address in in_dns if address not in unlisted_addrs)
+        if not (judged_addrs and set(unwanted_addrs).issuperset(judged_addrs)):
             timers.is_all_down_late = False
         elif not (timers.is_all_down_late or _has_all_down_alert(balancer)):
-            due_mono = max(self._end_of_down_after(lb, a, timers.deadlines[a]) for a in in_dns)
+            deadlines = timers.deadlines
+            due_mono = max(self._end_of_down_after(lb, a, deadlines[a]) for a in judged_addrs)
             alert_mono = due_mono + allowed_delay_s(self._waited_s(lb, due_mono))
             timers.is_all_down_late = self._has_passed(alert_mono, now_mono)
 
@@ -337,7 +341,10 @@ class FailoverWatchdog:
             is_confirmed = all(map(dns_addrs.get, late_addrs))
             return BlockedFailover(lb.name, "provider", late_addrs, is_confirmed, addrs)
         if timers.is_all_down_late and not _has_all_down_alert(balancer):
-            return BlockedFailover(lb.name, "all-published", in_dns, dns_addrs[in_dns[0]], addrs)
+            is_confirmed = dns_addrs[judged_addrs[0]]
+            if unlisted_addrs:
+                return BlockedFailover(lb.name, "provider", judged_addrs, is_confirmed, addrs)
+            return BlockedFailover(lb.name, "all-published", judged_addrs, is_confirmed, addrs)
         return BlockedFailover(lb.name, "name-server", addrs) if addrs else None
 
     def _overdue_addresses(

@@ -127,6 +127,17 @@ def test_failover_continues_while_a_config_change_is_held() -> None:
     assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
 
 
+def test_failure_is_critical_if_the_leader_does_not_list_the_other_published_address() -> None:
+    sim = start_next_leader(sim_with_active_config(www_lb(IP_A, IP_C)), www_lb(IP_A, IP_B))
+    sim.vote_all({IP_A: "down", IP_B: "unknown"})
+    sim.wait(29)
+    assert "failover-blocked" not in sim.alert_kinds()
+    sim.wait(5)
+    assert sim.dns(WWW) == (IP_A, IP_C)
+    (alert,) = (alert for alert in sim.status.attention if alert.kind == "failover-blocked")
+    assert alert.sentence.startswith(f"{IP_A} is down but not withdrawn from {WWW}")
+
+
 def test_the_id_of_what_is_held_does_not_change_with_health() -> None:
     sim = start_next_leader(
         sim_with_active_config(www_lb(IP_A, IP_B, IP_C)), www_lb(IP_A, IP_B, ttl=60)
