@@ -228,8 +228,7 @@ class Controller:
         self._actions += self._log.take_entries()
         yield from self._publish_status(evaluated_names, now)
         if self._lease is not None and self._store.is_ready and self._store.error is None:
-            deadlines = self._status_builder.watchdog.deadlines
-            self._actions += self._failure_recorder.propose(deadlines, now)
+            self._actions += self._failure_recorder.propose(self._status_builder.watchdog, now)
         self._scheduler.end_pass(now.mono)
         self._last_deadline = now.mono if has_pending_work else self._next_deadline(now)
         return self._actions
@@ -487,9 +486,10 @@ class Controller:
         same_globals = _without_load_balancers(settings) == _without_load_balancers(old_settings)
         if not same_globals:
             self._zones.changed.update(self._zones.by_name)
+        self._balancers.keep_unlisted_flaps(settings, now)
         yield from self._balancers.rebuild(settings, are_globals_unchanged=same_globals)
         yield from self._balancers.failures.configure(settings.by_name, now)
-        self._writer.configure(settings, is_leader=self._lease is not None)
+        self._writer.configure(settings, is_leader=self._is_writer or self._lease is not None)
         self._balancers.evaluate_soon(self._store.use_settings(settings))
         self._balancers.restore_flaps(now)
         yield
@@ -570,6 +570,7 @@ class Controller:
         # A single instance loses its lease only to another process, which may have written.
         is_regained = lease.token == self._zones_token and not lease.is_singleton
         if not is_regained:
+            self._writer.active_configuration.on_lease_lost()
             if self._is_writer:
                 # Another instance may have led without our noticing.
                 self._zones.changed.update(self._zones.by_name)
@@ -591,6 +592,7 @@ class Controller:
         was_writer = self._is_writer
         self._is_writer = self._lease is not None or is_interrupted
         if was_writer and not self._is_writer:
+            self._writer.active_configuration.on_lease_lost()
             self._zones.changed.update(self._zones.by_name)
         if not (self._is_writer or self._settings.dry_run or is_fenced_out):
             self._zones.on_lease_lost()

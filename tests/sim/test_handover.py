@@ -409,3 +409,17 @@ def test_failed_handover_for_the_active_configuration_is_not_repeated_in_the_ter
     )
     assert sim.handover_attempt_count == 1
     assert sim.log_entries[0].endswith("the handover failed: it did not catch up")
+
+
+def test_leader_that_is_cut_off_hands_over_although_its_lease_keeps_lapsing():
+    sim = HandoverSim(outage_behaviour(DOWN, "m1"))
+
+    async def lapse():
+        while not sim.handovers:
+            sim.leader = ""
+            await trio.sleep(3.0)
+            sim.leader = sim.leader or "m1"
+            await trio.sleep(3.0)
+
+    simulate(sim, 60, background_task=lapse)
+    assert len(successors(sim)) == 1

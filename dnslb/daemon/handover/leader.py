@@ -45,6 +45,8 @@ PROBE_INTERVAL_S = 2.0
 """The shortest time between a response of a provider and the next probe."""
 HANG_S = 2.0
 """A write counts as hung once it has taken this long and twice as long as the previous one."""
+OUTAGE_MEMORY_S = 20.0
+"""How long a provider's outage still counts towards a handover after the lease was lost."""
 FAST_ROUNDS, ROUND_PAUSE_S = 6, 5.0
 """After `FAST_ROUNDS` probe rounds in one outage, further rounds are `ROUND_PAUSE_S` apart."""
 
@@ -84,8 +86,11 @@ class HandoverManager:
             self._probes.nursery = nursery
             try:
                 while True:
+                    lost_mono = mono_s()
                     inherited_handover_count = await self.follower.run()
                     had_provider_outage = self.follower.clear_alert()
+                    if had_provider_outage or mono_s() - lost_mono > OUTAGE_MEMORY_S:
+                        self._policy.outages.clear()
                     if inherited_handover_count is not None:
                         self._policy.record_handover(inherited_handover_count, mono_s())
                     elif had_provider_outage:
@@ -154,7 +159,6 @@ class HandoverManager:
 
     async def _run_as_leader(self) -> None:
         self._replies = {}
-        self._policy.outages.clear()
         while self._context.is_leader():
             if not self._successors.others:
                 self._policy.outages.clear()

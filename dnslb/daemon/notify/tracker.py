@@ -31,6 +31,8 @@ _LEASE_RISK_KINDS = frozenset((*_NO_LEADER, *_NO_TERM_KINDS, Kind.RAFT_WAITING, 
 """An instance that has one of these alerts cannot count on holding the lease."""
 _GUARANTEE_KINDS = (Kind.FAILOVER_BLOCKED, Kind.ALL_DOWN)
 """The kinds that must reach a person even if there is no leader to send them."""
+_BRIEF_LOSS_S_MAX = 20.0
+"""After a longer time without the lease, the leader's alerts need time to be detected again."""
 
 
 class IncidentTracker:
@@ -48,6 +50,9 @@ class IncidentTracker:
         self.own = IncidentLog((), now)
         # The cluster's log, while this instance leads.
         self.shared_log: IncidentLog | None = None
+        # That log and the time, when this instance last led.
+        self._last_led: tuple[IncidentLog, float] | None = None
+        self._led_term: int | None = None
         self._local_alert_kinds = own_kinds
         self._owner_id = owner_id
         self._get_term = get_term
@@ -86,8 +91,9 @@ class IncidentTracker:
         if not is_leader:
             self.shared_log = None
         elif self.shared_log is None:
-            self.shared_log = IncidentLog(self.last_stored, now, self._shared_hold_down)
-            self.shared_log.snapshot = ()  # An earlier term may have ended before it stored them.
+            self.shared_log = self._take_over_cluster_log(now)
+        if self.shared_log is not None:
+            self._last_led = (self.shared_log, now.mono)
         self.own.update(local_by_key, now)
         if self.shared_log is not None:
             self.shared_log.update(problems, now, is_ignored=local_by_key.__contains__)
@@ -96,6 +102,19 @@ class IncidentTracker:
                 if not incident.problems and (not can_send or incident.kind == Kind.NOTIFY_FAILED):
                     log.forget_incident(incident.id)
         self._hand_over_to_cluster_log(now, can_send=can_send)
+
+    def _take_over_cluster_log(self, now: Now) -> IncidentLog:
+        """Return the cluster's log. After a brief loss of the lease, its timers continue."""
+        term = self._get_term()
+        is_same_term = term == self._led_term
+        self._led_term = term
+        if is_same_term and self._last_led is not None:
+            log, led_mono = self._last_led
+            if now.mono - led_mono <= _BRIEF_LOSS_S_MAX and log.incidents == self.last_stored:
+                return log
+        log = IncidentLog(self.last_stored, now, self._shared_hold_down)
+        log.snapshot = ()  # An earlier term may have ended before it stored them.
+        return log
 
     def _unattended_problems(self, problems: Mapping[Key, Problem]) -> dict[Key, Problem]:
         """Return the problems with failed addresses in DNS that no other incident covers."""

@@ -18,7 +18,8 @@ from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_failures import StoredFailure, failure_key
+from dnslb.model.state.stored_failures import FAILURE_EXPIRY_S, StoredFailure, failure_key
+from dnslb.model.state.stored_state import Flaps, LbAddress
 from dnslb.model.views.status import ChangeView, LoadBalancerView
 
 _LB_OVERHEAD_IN_ENDPOINTS = 4
@@ -75,6 +76,8 @@ class BalancerSet:
         self.cast_tally = self.vote_tally
         """``vote_tally`` with the down votes that still wait for the anchors."""
         self.failures = FailureClocks()
+        # The flap history of the addresses that are no longer listed, and when it was taken.
+        self._unlisted_flaps: dict[LbAddress, tuple[Flaps, float]] = {}
         self._started_mono = float("inf")
         # The agents' votes from which ``vote_tally`` was computed; None forces a new count.
         self._counted_votes: list[bytes] | None = None
@@ -130,8 +133,25 @@ class BalancerSet:
                 return True
         return False
 
+    def keep_unlisted_flaps(self, settings: Settings, now: Now) -> None:
+        """Remember the flaps of the addresses that ``settings`` drops, in case they return."""
+        for name in self.flapped_names:
+            lb = settings.by_name.get(name)
+            dampers = self.by_name[name].dampers
+            for address in dampers.keys() - (lb.addresses if lb else ()):
+                if (flaps := dampers[address].to_flap_history(now.mono)) is not None:
+                    self._unlisted_flaps[name, address] = (flaps, now.mono)
+
     def restore_flaps(self, now: Now) -> None:
-        """Restore the flap damping of each address from the stored state."""
+        """Restore each address's flap damping, from its earlier listing and the stored state."""
+        for (lb, address), (flaps, taken_mono) in list(self._unlisted_flaps.items()):
+            balancer = self.by_name.get(lb)
+            damper = None if balancer is None else balancer.dampers.get(address)
+            is_expired = now.mono - taken_mono >= FAILURE_EXPIRY_S
+            if damper is not None and not is_expired:
+                damper.restore(flaps, now.mono - taken_mono, now.mono)
+            if damper is not None or is_expired:
+                del self._unlisted_flaps[lb, address]
         if not self.by_name:
             return
         for (lb, address), flaps in self._store.pop_flaps().items():

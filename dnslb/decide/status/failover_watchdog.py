@@ -40,6 +40,8 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 
 ALL_UNKNOWN_S_MAX, ALL_UNKNOWN_INTERVALS_MAX = 60.0, 3
 """How long all addresses of a name may be unknown, in seconds and in checks; the longer applies."""
+FIRST_CHECKS_S = 5.0
+"""How long unknown health is normal in a new process, whatever its predecessor has stored."""
 POSSIBLY_DOWN_ALERT_S = 60.0
 """How long an address may be unknown with a down vote before a warning fires."""
 _NAMES_PER_S = 5000
@@ -79,6 +81,7 @@ class _ConditionTimers:
     grace_until: float = -math.inf
     """The end of the waits that the safety rules prescribe."""
     unknown: float | None = None
+    is_unknown_backdated: bool = False
     is_all_down_late: bool = False
     """Whether every published address has been down for too long."""
     possibly_down_since: dict[str, float] = field(default_factory=dict)
@@ -114,6 +117,8 @@ class FailoverWatchdog:
         """By name, the addresses that have had a down vote but no majority for too long."""
         self.deadlines: dict[str, dict[str, WithdrawalDeadline]] = {}
         """By name and address. Each scan replaces the mapping."""
+        self.unknown_since: dict[str, float] = {}
+        """Since when each name has had no address of known health. Each scan replaces it."""
         self.due_mono = math.inf
         """When to call `scan` again even if no input changes."""
         self._timers: dict[str, _ConditionTimers] = {}
@@ -142,10 +147,11 @@ class FailoverWatchdog:
                 self.blocked_failovers = []
                 self.possibly_down = {}
                 self.deadlines = {}
+                self.unknown_since = {}
             self._timers, self._inputs, self.due_mono = {}, (), math.inf
             return
         leaders = (self._leadership.revision, self._leadership.is_attended(now_mono))
-        stored = (self._store.operator, self._history.revision)
+        stored = (self._store.operator, self._store.facts, self._history.revision)
         inputs = (votes.states, votes.downs, settings, stored, leaders)
         if zones_changed or inputs != self._inputs or not self._timers.keys().isdisjoint(lb_names):
             self._inputs, self._changed_mono = inputs, min(self._changed_mono, now_mono)
@@ -186,6 +192,8 @@ class FailoverWatchdog:
                     self.possibly_down[lb.name] = overdue_addresses
             yield
         self.deadlines = {name: t.deadlines for name, t in self._timers.items() if t.deadlines}
+        timer_items = self._timers.items()
+        self.unknown_since = {name: t.unknown for name, t in timer_items if t.unknown is not None}
         self.blocked_failovers = [] if self._leadership.is_delegated(mono) else failovers
 
     def _is_paused(self, lb: LoadBalancer, context: PassContext) -> bool:
@@ -206,6 +214,8 @@ class FailoverWatchdog:
         # A name without any endpoint is unknown too, if it has addresses in DNS.
         is_unknown = health.unknown_ips or (not lb.endpoints and (lb.removed or dns_addrs))
         timers.unknown = _start(timers.unknown, start) if is_unknown and not health.known else None
+        if timers.unknown is not None:
+            self._continue_stored_unknown(context.balancers[lb.name], timers, context.now)
         last_health = self._last_known_health(lb, votes, timers)
         self._update_deadlines(lb, last_health, dns_addrs, timers, start, context)
         if finding := self._check_failures(lb, last_health, dns_addrs, timers, start, context):
@@ -217,6 +227,21 @@ class FailoverWatchdog:
         ):
             return [BlockedFailover(lb.name, "unknown", tuple(health.unknown_ips or dns_addrs))]
         return []
+
+    def _continue_stored_unknown(
+        self, balancer: Balancer, timers: _ConditionTimers, now: Now
+    ) -> None:
+        """Backdate a name's unknown health by what is stored, unless it has been known since."""
+        lb = balancer.lb
+        row = self._store.facts.unknown_names.get(lb.name)
+        if row is None or row.is_expired(now) or timers.is_unknown_backdated:
+            return
+        timers.is_unknown_backdated = True
+        was_known = any(d.has_been_up or d.settled for d in balancer.dampers.values())
+        if timers.unknown is not None and not was_known:
+            stored_mono = now.mono - row.elapsed_s(now) - row.age_s
+            earliest_mono = timers.unknown + FIRST_CHECKS_S - _unknown_limit_s(lb)
+            timers.unknown = min(timers.unknown, max(stored_mono, earliest_mono))
 
     def _last_known_health(
         self, lb: LoadBalancer, votes: list[int], timers: _ConditionTimers

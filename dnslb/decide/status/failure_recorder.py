@@ -1,4 +1,4 @@
-"""Stores the clocks of the failed addresses that stay in DNS, so that a restart keeps them.
+"""Stores the timers of failed addresses in DNS and of unknown names, so that a restart keeps them.
 
 A normal failover is over before its clock would be stored, and so costs no extra commit. No DNS
 write waits for these commits, and their failure is not an alert.
@@ -14,12 +14,14 @@ from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.health.failure_clocks import FailureClock
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.store_client import StoreClient
+from dnslb.decide.status.failover_watchdog import FIRST_CHECKS_S, FailoverWatchdog
 from dnslb.decide.status.withdrawal_deadline import WithdrawalDeadline
 from dnslb.model.current_time import Now
 from dnslb.model.state.facts import Facts, diff_facts
 from dnslb.model.state.stored_failures import (
     FAILURE_EXPIRY_S,
     StoredFailure,
+    StoredTimer,
     failure_key,
     split_failure_key,
 )
@@ -27,15 +29,17 @@ from dnslb.model.state.stored_failures import (
 STORE_INTERVAL_S = 2.0
 """How long a failure lasts before it is stored, and the least time between two commits."""
 ROWS_MAX = 250
-"""Limits the table to about 30 kB. One stored address is enough for a page after a restart."""
+"""Limits each table to 30 kB or so. One stored address is enough for a page after a restart."""
 _REFRESH_S = FAILURE_EXPIRY_S / 2
+_RETRY_DELAY_S = 8.0
+_COMPARE_INTERVAL_S = 0.2
 
 Deadlines = Mapping[str, Mapping[str, WithdrawalDeadline]]
 """The watchdog's deadlines, by name and address."""
 
 
 class FailureRecorder:
-    """Keeps `Facts.failures` up to date while this instance holds the lease."""
+    """Keeps `Facts.failures` and `Facts.unknown_names` up to date on the lease holder."""
 
     def __init__(self, store: StoreClient, balancers: BalancerSet) -> None:
         self._store = store
@@ -44,21 +48,27 @@ class FailureRecorder:
         """When to call `propose` again even if nothing changes."""
         self._commit_ticket: int | None = None
         self._not_before_mono = -math.inf
-        self._inputs: tuple[Deadlines, Mapping[str, StoredFailure]] = ({}, {})
+        self._inputs: tuple[object, object] = (None, None)
+        self._proposed = Facts()
 
-    def propose(self, deadlines: Deadlines, now: Now) -> list[Commit]:
+    def propose(self, watchdog: FailoverWatchdog, now: Now) -> list[Commit]:
         """Return a commit of the rows that have changed, or [] if none is needed now."""
-        old_rows = self._store.facts.failures
-        if deadlines is not self._inputs[0] or old_rows is not self._inputs[1]:
-            self._inputs = (deadlines, old_rows)
-            self.due_mono = self._not_before_mono if deadlines or old_rows else math.inf
-        if now.mono < self.due_mono or self._commit_ticket is not None:
+        deadlines = watchdog.deadlines
+        if deadlines is not self._inputs[0] or self._store.facts is not self._inputs[1]:
+            self._inputs = (deadlines, self._store.facts)
+            has_work = deadlines or watchdog.unknown_since or self._stored().tables_in_use
+            self.due_mono = self._not_before_mono if has_work else math.inf
+        if now.mono < max(self.due_mono, self._not_before_mono) or self._commit_ticket is not None:
             return []
         self.due_mono = math.inf
-        rows = dict(islice(self._current_rows(deadlines, now), ROWS_MAX))
-        self.due_mono = max(self.due_mono, now.mono + STORE_INTERVAL_S / 10)
-        change = diff_facts(Facts(failures=old_rows), Facts(failures=rows))
+        self._proposed = Facts(
+            failures=dict(islice(self._current_rows(deadlines, now), ROWS_MAX)),
+            unknown_names=dict(islice(self._unknown_rows(watchdog.unknown_since, now), ROWS_MAX)),
+        )
+        change = diff_facts(self._stored(), self._proposed)
         if change is None:
+            self._not_before_mono = now.mono + _COMPARE_INTERVAL_S
+            self.due_mono = max(self.due_mono, self._not_before_mono)
             return []
         commit = self._store.propose(change)
         self._commit_ticket = commit.ticket
@@ -71,7 +81,36 @@ class FailureRecorder:
         if ticket != self._commit_ticket:
             return False
         self._commit_ticket = None
+        if self._stored() != self._proposed:
+            # The disk may be full, or a member of an older release may not know these tables.
+            self._not_before_mono += _RETRY_DELAY_S
+            self.due_mono = self._not_before_mono
         return True
+
+    def _stored(self) -> Facts:
+        facts = self._store.facts
+        return Facts(failures=facts.failures, unknown_names=facts.unknown_names)
+
+    def _unknown_rows(
+        self, since_by_name: Mapping[str, float], now: Now
+    ) -> Iterator[tuple[str, StoredTimer]]:
+        """Yield the rows for the names of unknown health, those that are stored first."""
+        old_rows = self._store.facts.unknown_names
+        for name, row in old_rows.items():
+            if name in since_by_name:
+                is_outdated = self._is_outdated(row, now)
+                yield name, _to_timer(since_by_name[name], now) if is_outdated else row
+            elif name not in self._balancers.by_name and not row.is_expired(now):
+                self._is_reached(now.mono + FAILURE_EXPIRY_S - row.elapsed_s(now), now)
+                yield name, row
+        for name, since_mono in since_by_name.items():
+            if name not in old_rows and self._is_reached(since_mono + FIRST_CHECKS_S, now):
+                yield name, _to_timer(since_mono, now)
+
+    def _is_outdated(self, row: StoredTimer, now: Now) -> bool:
+        """Return whether a row must be renewed, so that it does not expire."""
+        refresh_mono = now.mono + _REFRESH_S - row.elapsed_s(now)
+        return self._is_reached(refresh_mono, now) or row.is_expired(now)
 
     def _current_rows(self, deadlines: Deadlines, now: Now) -> Iterator[tuple[str, StoredFailure]]:
         """Yield the rows that should be stored, those that already are first."""
@@ -115,8 +154,7 @@ class FailureRecorder:
         now: Now,
     ) -> bool:
         """Return whether a new process could still derive the present times from ``row``."""
-        is_outdated = self._is_reached(now.mono + _REFRESH_S - row.elapsed_s(now), now)
-        if is_outdated or row.is_expired(now):
+        if self._is_outdated(row, now):
             return False
         if (row.late_s is None) != (deadline.late_s(now.mono) is None):
             return False
@@ -132,6 +170,10 @@ class FailureRecorder:
         if now.mono < due_mono:
             self.due_mono = min(self.due_mono, due_mono)
         return now.mono >= due_mono
+
+
+def _to_timer(since_mono: float, now: Now) -> StoredTimer:
+    return StoredTimer(round(now.wall, 3), round(now.mono - since_mono, 3))
 
 
 def _to_row(clock: FailureClock, deadline: WithdrawalDeadline, now: Now) -> StoredFailure:

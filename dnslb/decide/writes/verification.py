@@ -12,7 +12,7 @@ from dnslb.decide.writes.listeners import WriteListener
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
-from dnslb.model.dns.records import ExpectedRRset, OldTtl, RRsetKey, VerificationReport
+from dnslb.model.dns.records import ExpectedRRset, OldTtl, RRset, RRsetKey, VerificationReport
 from dnslb.model.state.decision_settings import Settings
 
 _STALL_S_MAX, _VERIFY_DELAY_S_MAX = 5.0, 20.0
@@ -66,6 +66,10 @@ class PropagationTracker:
         # The zones whose existing records have been queued for verification since this instance
         # became the leader.
         self._initially_queued_zones: set[str] = set()
+        # For each RRset that has lost an address, its records and since when any leader has had
+        # them at the provider. A new leader counts `verify-timeout` from then.
+        self._written: dict[RRsetKey, tuple[tuple[str, ...], float]] = {}
+        self._load_count = 0
 
     def configure(self, settings: Settings) -> None:
         """Use new settings, and stop verifying names that are no longer configured."""
@@ -90,7 +94,32 @@ class PropagationTracker:
             if key.name not in zone.actively_proxied_names:
                 rrset = zone.rrsets.get(key)
                 expected_rrsets[key] = ExpectedRRset(key, rrset, plan_id, now.mono, now.wall)
+                if rrset is not None and key in self._store.decisions.metadata.withdrawn:
+                    self._written[key] = (rrset.values, now.mono)
         self._changed_zones.add(zone.name)
+
+    def _note_stored_writes(self, now: Now) -> None:
+        """Record when this instance first learned of each withdrawal that a leader has stored."""
+        decisions = self._store.decisions
+        if decisions.load_count == self._load_count:
+            return
+        self._load_count = decisions.load_count
+        old_writes = self._written
+        self._written = {}
+        for key in decisions.metadata.withdrawn:
+            if (owned_rrset := decisions.owned.get(key)) is None:
+                continue
+            write = old_writes.get(key)
+            if write is None or write[0] not in (owned_rrset.values, owned_rrset.intended):
+                # The stored time is rounded up, and matters only after a restart.
+                age_s = decisions.metadata.withdrawal_age_s(key, owned_rrset.ttl, now.wall)
+                write = (owned_rrset.values, now.mono - age_s)
+            self._written[key] = write
+
+    def _expect_existing(self, rrset: RRset, now: Now) -> ExpectedRRset:
+        values, written_mono = self._written.get(rrset.key, ((), now.mono))
+        age_s = now.mono - written_mono if values == rrset.values else 0.0
+        return ExpectedRRset(rrset.key, rrset, None, now.mono - age_s, now.wall - age_s)
 
     def drop_outdated(self, is_leader: bool, now: Now) -> Iterator[None]:
         """Stop verifying the RRsets that have changed again since they were written.
@@ -99,6 +128,7 @@ class PropagationTracker:
         """
         zones_by_name, changed_zones = self._zones.by_name, self._zones.changed
         self._is_leader = is_leader
+        self._note_stored_writes(now)
         if not is_leader:
             self._initially_queued_zones.clear()
         else:
@@ -210,7 +240,7 @@ class PropagationTracker:
                 if key.name in zone.actively_proxied_names:
                     continue
                 if (owned_rrset := owned.get(key)) is None or matches_our_write(rrset, owned_rrset):
-                    expected_rrsets[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)
+                    expected_rrsets[key] = self._expect_existing(rrset, now)
                     self._changed_zones.add(name)
             if expected_rrsets:
                 self._expected[name] = expected_rrsets

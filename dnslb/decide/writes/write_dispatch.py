@@ -131,19 +131,20 @@ class WriteDispatcher:
         """The cluster members that are not known to support CNAME targets."""
 
     def configure(self, settings: Settings, *, is_leader: bool) -> None:
-        """Use new settings, and drop the held withdrawals of removed names."""
+        """Use new settings, and drop the held withdrawals of names that have no records."""
         self.active_configuration.configure(settings, is_leader=is_leader)
         self.propagation.configure(settings)
         guard = self._store.decisions.guard
-        guard.outages.retain_only(settings.by_name)
+        # A released name may return, as when its object is deleted and created again.
+        names = settings.by_name.keys() | self._store.decisions.owned_names()
+        guard.outages.retain_only(names)
         for key, episode in list(guard.episodes.items()):
-            if key.name not in settings.by_name:
+            if key.name not in names:
                 guard.release_held_addresses(key, set(episode.addresses))
         self.queue.retain_names(settings.by_name)
 
     def on_lease_lost(self) -> None:
         """Drop all plans and queued work."""
-        self.active_configuration.on_lease_lost()
         self.queue.clear()
 
     @property

@@ -66,6 +66,7 @@ class FailureStreak:
     failures: int
     error: str
     since_wall: float
+    since_mono: float
     last_failure_wall: float
     is_refusal: bool = False
     """Whether the last failure was a refusal, which retrying alone will not fix."""
@@ -81,6 +82,7 @@ def extend_streak(streak: FailureStreak | None, failure: Failure, now: Now) -> F
         1 if streak is None else streak.failures + 1,
         failure.sentence,
         now.wall if streak is None else streak.since_wall,
+        now.mono if streak is None else streak.since_mono,
         now.wall,
         failure.kind == "refused",
         failure.silent_server,

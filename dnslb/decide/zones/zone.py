@@ -418,7 +418,8 @@ class ZoneState:
         failures = [s for s in (*streaks, self.quarantine.oldest_failure) if s is not None]
         if not failures:
             return None
-        return replace(failures[0], since_wall=min(streak.since_wall for streak in failures))
+        oldest = min(failures, key=lambda streak: streak.since_mono)
+        return replace(failures[0], since_wall=oldest.since_wall, since_mono=oldest.since_mono)
 
     @property
     def refused_names(self) -> tuple[str, ...]:

@@ -18,7 +18,7 @@ from typing import Any
 from msgspec import Struct, structs
 
 from dnslb.model.override_records import OverrideRecord
-from dnslb.model.state.stored_failures import StoredFailure
+from dnslb.model.state.stored_failures import StoredFailure, StoredTimer
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +39,8 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """The drains and forces, one row per command. Older releases read `OperatorState.overrides`."""
     failures: Mapping[str, StoredFailure] = {}
     """The failed addresses that have stayed in DNS, by `failure_key`."""
+    unknown_names: Mapping[str, StoredTimer] = {}
+    """The names that have had no address of known health for some time."""
 
     def table(self, name: str) -> Mapping[str, Any]:
         """Return the table with this field name."""

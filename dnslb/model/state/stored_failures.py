@@ -1,4 +1,4 @@
-"""The stored form of a failed address that is still in DNS (`safety.md` 4.15)."""
+"""The stored form of the watchdog's timers, which outlive a process (`safety.md` 4.15)."""
 
 from __future__ import annotations
 
@@ -22,16 +22,12 @@ def split_failure_key(key: str) -> tuple[str, str]:
 
 
 @dataclass(frozen=True, slots=True)
-class StoredFailure:
-    """How long an address has been failing, for a process that did not see the failure begin."""
+class StoredTimer:
+    """How long a condition has lasted, for a process that did not see it begin."""
 
     stored_wall: float
     age_s: float
-    """The seconds from the first majority against the address until ``stored_wall``."""
-    down_s: float
-    """The part of ``age_s`` that counts towards `down-after`."""
-    late_s: float | None = None
-    """For how long the withdrawal had been due; None if it was not due at ``stored_wall``."""
+    """The seconds from the start of the condition until ``stored_wall``."""
 
     def elapsed_s(self, now: Now) -> float:
         """Return the seconds since the row was stored."""
@@ -40,3 +36,13 @@ class StoredFailure:
     def is_expired(self, now: Now) -> bool:
         """Return whether the row is too old. So is one from far in the future."""
         return abs(now.wall - self.stored_wall) >= FAILURE_EXPIRY_S
+
+
+@dataclass(frozen=True, slots=True)
+class StoredFailure(StoredTimer):
+    """How long ago a majority first voted an address down that is still in DNS."""
+
+    down_s: float
+    """The part of ``age_s`` that counts towards `down-after`."""
+    late_s: float | None = None
+    """For how long the withdrawal had been due; None if it was not due at ``stored_wall``."""

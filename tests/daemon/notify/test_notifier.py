@@ -512,3 +512,18 @@ async def test_missing_leader_is_the_only_page_of_a_member_that_is_cut_off(
         member.fire(NO_LEADER_KEY, ALL_DOWN_KEY)
         await trio.sleep(STARTUP_GRACE_S)
         assert member.notifications == ["firing raft-no-leader"]
+
+
+async def test_incident_resolves_although_the_lease_keeps_lapsing(
+    autojump_clock: MockClock,
+) -> None:
+    async with running_notifier(FakeStore(), FakeStore()) as member:
+        member.fire(ALL_DOWN_KEY)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
+        member.alerts.clear(*ALL_DOWN_KEY)
+        for _ in range(9):
+            member.is_leader = False
+            await trio.sleep(2)
+            member.is_leader = True
+            await trio.sleep(6)
+        assert member.notifications == ["firing all-down", "resolved all-down"]

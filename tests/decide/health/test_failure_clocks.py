@@ -121,7 +121,7 @@ def test_down_after_adds_up_over_restarts():
 
 def test_stored_clock_ends_with_a_recovery():
     sim = restarted(failing_sim(10.5))
-    sim.commit_errors.extend(["disk full"] * 2)
+    sim.commit_errors.append("disk full")
     sim.vote_all("up")
     assert sim.state.facts.failures
     sim.vote_all({A: "down"})

@@ -100,7 +100,7 @@ def seconds_until_critical(zone: ZoneState, now: Now) -> float:
     The result is 0 or negative if the alert is already critical, or if the zone is not failing.
     """
     failure = zone.current_failure
-    return 0.0 if failure is None else failure.since_wall + _ZONE_CRITICAL_AFTER_S - now.wall
+    return 0.0 if failure is None else failure.since_mono + _ZONE_CRITICAL_AFTER_S - now.mono
 
 
 def propagation_alerts(
@@ -161,6 +161,6 @@ def zone_lookup_alerts(
 
 def _severity(failures: Iterable[FailureStreak], now: Now) -> Severity:
     """Return the severity of provider failures: critical if they persist or one is a refusal."""
-    if any(f.is_refusal or now.wall - f.since_wall >= _ZONE_CRITICAL_AFTER_S for f in failures):
+    if any(f.is_refusal or now.mono >= f.since_mono + _ZONE_CRITICAL_AFTER_S for f in failures):
         return "critical"
     return "warning"

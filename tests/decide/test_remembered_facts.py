@@ -1,0 +1,141 @@
+"""What dnslb knows ends only with evidence or at a stated expiry (`safety.md`, first section)."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.decide.events_and_actions import (
+    LeaderChanged,
+    LeaseChanged,
+    SettingsChanged,
+    StateLoaded,
+)
+from dnslb.model.dns.records import Failure, RRsetKey
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+
+ZONE, WWW = "example.org", "www.example.org"
+A, B, IP_C, IP_D = (f"192.0.2.{n}" for n in range(1, 5))
+
+
+def healthy_sim(*lbs, **options) -> ControllerSim:
+    sim = ControllerSim(settings(*(lbs or [make_balancer(WWW, A, B)]), **options)).start()
+    sim.vote_all("up")
+    sim.wait(70)
+    return sim
+
+
+def successor_of(sim: ControllerSim) -> ControllerSim:
+    return ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now)
+
+
+def remove_and_restore(sim: ControllerSim, *remaining_lbs, absent_s: float = 5.0) -> None:
+    sim.feed(SettingsChanged(settings(*remaining_lbs)))
+    sim.wait(absent_s)
+    sim.feed(SettingsChanged(sim.settings))
+
+
+def verified_for_s(sim: ControllerSim) -> float:
+    """Return how much of `verify-timeout` the name's record has used."""
+    return sim.now.mono - sim.expected_rrsets_by_zone[ZONE][RRsetKey(WWW, "A")].applied_mono
+
+
+def test_verify_timeout_continues_under_a_new_leader():
+    leader = healthy_sim(unverified=None)
+    follower = successor_of(leader).start(with_lease=False)
+    leader.vote_all({A: "down"})
+    follower.feed(StateLoaded(leader.state, 0.0))
+    follower.wait(40)
+    follower.feed(LeaseChanged(follower.make_lease(term=2)))
+    assert verified_for_s(follower) == 40
+
+
+def test_verify_timeout_continues_when_the_writer_leads_again():
+    sim = healthy_sim(unverified=None)
+    sim.vote_all({A: "down"})
+    sim.feed(LeaseChanged(None))
+    sim.feed(LeaderChanged(2))
+    sim.wait(40)
+    sim.feed(LeaseChanged(sim.make_lease(term=3)))
+    assert verified_for_s(sim) == 40
+
+
+def test_verify_timeout_loses_at_most_a_minute_to_restarts():
+    sim = healthy_sim(unverified=None)
+    sim.vote_all({A: "down"})
+    for _ in range(5):
+        sim.wait(20)
+        sim = successor_of(sim).start()
+    assert 40 <= verified_for_s(sim) <= 100
+
+
+def test_unknown_health_adds_up_over_restarts():
+    sim = healthy_sim()
+    for _ in range(5):
+        sim.vote_all("unknown")
+        sim.wait(10)
+        sim = successor_of(sim).start()
+    sim.vote_all("unknown")
+    sim.wait(9.9)
+    assert "failover-blocked" not in sim.alert_kinds()
+    sim.wait(0.2)
+    assert "failover-blocked" in sim.alert_kinds()
+
+
+def test_new_process_has_time_for_its_first_checks_whatever_is_stored():
+    sim = healthy_sim()
+    sim.vote_all("unknown")
+    sim.wait(90)
+    sim = successor_of(sim).start()
+    sim.wait(4.9)
+    assert "failover-blocked" not in sim.alert_kinds()
+    sim.vote_all("up")
+    sim.wait(1)
+    assert sim.state.facts.unknown_names == {}
+
+
+def test_zone_error_becomes_critical_on_time_after_a_clock_step():
+    sim = healthy_sim()
+    sim.refuse_writes(Failure("temporary", "HTTP 500"))
+    sim.vote_all({A: "down"})
+    sim.now = sim.now._replace(wall=sim.now.wall - 3600)
+    sim.wait(15.1)
+    assert [a.severity for a in sim.status.attention if a.kind == "zone-error"] == ["critical"]
+
+
+def test_manual_failback_outlives_a_removal_of_the_name():
+    sim = healthy_sim(make_balancer(WWW, A, B, failback="manual"))
+    sim.vote_all({A: "down"})
+    remove_and_restore(sim)
+    sim.vote_all("up")
+    sim.wait(30)
+    assert sim.dns(WWW) == (B,)
+
+
+def test_held_withdrawal_outlives_a_removal_of_the_name():
+    sim = healthy_sim(make_balancer(WWW, A, B, IP_C, IP_D, max_withdraw=0.25))
+    sim.vote_all({A: "down", B: "down"})
+    held_ids = sim.held_ids()
+    remove_and_restore(sim, absent_s=400)
+    sim.vote_all({A: "down", B: "down", IP_C: "up", IP_D: "up"})
+    assert (sim.dns(WWW), sim.held_ids()) == ((B, IP_C, IP_D), held_ids)
+
+
+@pytest.mark.parametrize("remaining_lbs", [(), (make_balancer(WWW, B),)])
+@pytest.mark.parametrize(("absent_s", "flap_count"), [(5, 2), (600, 0)])
+def test_flaps_outlive_a_removal_for_ten_minutes(remaining_lbs, absent_s, flap_count):
+    sim = healthy_sim()
+    for _ in range(3):
+        sim.vote_all({A: "down"})
+        sim.vote_all({A: "up"})
+        sim.wait(20)
+    remove_and_restore(sim, *remaining_lbs, absent_s=absent_s)
+    assert sim.status.loadbalancers[WWW].endpoints[0].flap_count == flap_count
+
+
+@pytest.mark.parametrize(("term", "active_digest"), [(0, "new"), (2, "old")])
+def test_reload_takes_effect_after_a_brief_loss_of_the_lease(term, active_digest):
+    sim = healthy_sim(digest="old")
+    sim.feed(LeaseChanged(None))
+    sim.feed(SettingsChanged(settings(make_balancer(WWW, A, B, IP_C), digest="new")))
+    sim.feed(LeaseChanged(sim.make_lease(term=term)))
+    assert sim.state.checkpoint.precedent.digest == active_digest
