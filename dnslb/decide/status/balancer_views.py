@@ -97,7 +97,7 @@ class BalancerPresenter:
             failures = [addr._replace(is_unconfirmed=addr.address in ips) for addr in failures]
         cordons = describe_exempt_cordons(lb, result.states.exempt_cordons) if lb.cordoned else ""
         explanation = _explain_selection(balancer, result, cordons, votes)
-        ttl, owned_ttl, ttl_is_minimum = self._ttl_info(lb.name, context.reads_zones)
+        ttl, owned_ttl, ttl_min = self._ttl_info(lb.name, context.reads_zones)
         addresses_in_use = chain(selection.addresses, context.dns_addrs or ())
         view = LoadBalancerView(
             name=lb.name,
@@ -122,7 +122,7 @@ class BalancerPresenter:
             stale_overrides=_returned_overrides(balancer),
             awaited=selection.awaited_addresses if result.is_replacement_overdue else (),
             is_unserved=bool(balancer.dns_issue),
-            ttl_is_minimum=ttl_is_minimum,
+            ttl_min=ttl_min,
             owned_ttl=owned_ttl,
             awaits_new_addresses=result.awaits_first_health,
             sources=tuple([source.place for source in lb.sources]),
@@ -169,11 +169,14 @@ class BalancerPresenter:
         rrsets = (self._store.decisions.owned.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
         return {a for rr in rrsets if rr for a in set(chain(*rr.possible_values)) - {*rr.values}}
 
-    def _ttl_info(self, name: str, reads_zones: bool) -> tuple[int | None, int | None, bool]:
-        """Return the TTL in DNS, the one that dnslb owns, and whether the provider raised it."""
+    def _ttl_info(self, name: str, reads_zones: bool) -> tuple[int | None, int | None, int]:
+        """Return the TTL in DNS, the one that dnslb owns, and the zone's known minimum."""
         owned_ttl, was_raised = self._store.owned_ttl(name)
         ttl = (self._zones.ttl(name) if reads_zones else None) or owned_ttl
-        return ttl, owned_ttl, was_raised and ttl == owned_ttl
+        if ttl and was_raised and ttl == owned_ttl:
+            return ttl, owned_ttl, ttl
+        zone = self._zones.zone_of(name)
+        return ttl, owned_ttl, zone.ttl_min if zone else 0
 
 
 def _describe_freeze(cause: str | type[Exception]) -> str:

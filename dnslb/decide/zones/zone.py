@@ -78,6 +78,8 @@ class ZoneState:
     """
     proxied: frozenset[str] = frozenset()
     is_proxy_paused: bool = False
+    ttl_min: int = 0
+    """See `ZoneReading.ttl_min`."""
     names_read: frozenset[str] = frozenset()
     version: object = None
     """The provider's opaque version of the zone, which is passed back with each write."""
@@ -276,8 +278,8 @@ class ZoneState:
         cache = (self.rrsets, self.cnames, self.shadowed)
         if self.wildcards_by_name != reading.wildcards or self.proxied != reading.proxied:
             return False
-        flags = (self.needs_test_write, self.is_proxy_paused)
-        if flags != (reading.needs_test_write, reading.is_proxy_paused):
+        flags = (self.needs_test_write, self.is_proxy_paused, self.ttl_min)
+        if flags != (reading.needs_test_write, reading.is_proxy_paused, reading.ttl_min):
             return False
         read_contents = (reading.rrsets, reading.cnames, reading.hidden)
         is_in_doubt = self.is_stale or self.is_missing or self.serial_fell or reading.serial_fell
@@ -296,6 +298,7 @@ class ZoneState:
         self.wildcards_by_name = dict(reading.wildcards)
         self.shadowed = reading.hidden
         self.proxied, self.is_proxy_paused = reading.proxied, reading.is_proxy_paused
+        self.ttl_min = reading.ttl_min
         self.names_read = reading.names
         self.version = reading.basis
         self.serial_fell = reading.serial_fell

@@ -273,8 +273,8 @@ class LoadBalancerView:
     """The wall-clock time at which each address that is voted down went down, regardless of
     overrides.
     """
-    ttl_is_minimum: bool = False
-    """Whether the provider stored ``ttl`` when dnslb asked for a lower one."""
+    ttl_min: int = 0
+    """The zone's minimum TTL, as reported by the provider or shown by a write; 0 if unknown."""
     owned_ttl: int | None = None
     """The TTL that dnslb last wrote or adopted; it differs from ``ttl`` after an external edit."""
     explanation: str = ""

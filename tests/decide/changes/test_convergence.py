@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 
 from dnslb.decide.events_and_actions import SettingsChanged, WriteEnded, ZonesPossiblyChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
-from dnslb.model.dns.records import Plan, RRset, RRsetKey, WriteOutcome, WriteReceipt
+from dnslb.model.dns.records import Plan, RRset, RRsetKey, WriteOutcome, WriteReceipt, ZoneReading
 from dnslb.model.state.decision_settings import Settings
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
@@ -74,6 +76,21 @@ def test_long_ttl_that_the_provider_imposes_is_reported_as_such(keeps_ttl: bool)
     assert (alert.severity, alert.kind) == ("info", "long-ttl")
     assert "3600 s" in alert.sentence
     assert "the provider allows no lower TTL" in alert.sentence
+
+
+@pytest.mark.parametrize(("ttl", "advice"), [(3600, "to accept this"), (7200, "to lower it")])
+def test_ttl_below_the_minimum_of_the_zone_is_not_advised(
+    monkeypatch: pytest.MonkeyPatch, ttl: int, advice: str
+) -> None:
+    monkeypatch.setattr(
+        "tests.decide.controller_sim.ZoneReading", partial(ZoneReading, ttl_min=3600)
+    )
+    records = {WWW_KEY: (ttl, (IP_A, IP_B, IP_C))}
+    sim = ControllerSim(make_settings(keeps_ttl=True), records=records)
+    sim.start().vote_all("up")
+    sim.wait(5)
+    (alert,) = sim.status.attention
+    assert alert.next.startswith(f"{advice}, set ttl = 3600 ")
 
 
 def test_raised_ttl_is_not_drift_if_the_write_response_was_lost() -> None:

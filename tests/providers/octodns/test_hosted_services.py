@@ -420,6 +420,7 @@ async def test_desec_minimum_ttl_applies_to_marker_and_addresses(service_host: H
     assert harness.api.rrsets()[MARKER_NAME, "TXT"][0] == 3600
 
 
+@pytest.mark.slow
 async def test_route53_private_zone_of_the_same_name_needs_the_setting(
     service_host: Host[Route53],
 ) -> None:

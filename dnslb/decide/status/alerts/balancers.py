@@ -57,8 +57,7 @@ def _configuration_alerts(
     """Yield the alerts about settings that weaken failover, including a long TTL."""
     for issue in find_config_warnings(lb, view.desired, settings.by_name):
         yield StatusAlert.new("warning", issue.kind, view.name, issue.sentence, issue.next_step)
-    ttl_min = settings.provider_of(view.name).capabilities.ttl_min
-    ttl_min = view.ttl if view.ttl_is_minimum else ttl_min
+    ttl_min = view.ttl_min or settings.provider_of(view.name).capabilities.ttl_min
     # An external edit that dnslb is about to revert neither raises nor resolves this alert.
     reverts_ttl_edits = lb.policy.keeps_ttl and settings.drift == "restore"
     ttl = (view.owned_ttl if reverts_ttl_edits else None) or view.ttl
