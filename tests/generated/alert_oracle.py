@@ -9,13 +9,21 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
 
 from tests.generated.expectations import REPORT_MAX_AGE_S, SLACK_S, SOURCE_LAG_S, PublicationBounds
 from tests.generated.ground_truth import LONG_AGO, NEVER, ProviderCopy
-from tests.generated.oracle import FAILOVER_DEADLINE_S, ZONE_READ_INTERVAL_S, Oracle, Violation
+from tests.generated.oracle import (
+    FAILOVER_DEADLINE_S,
+    LEADER_WAIT_S_MAX,
+    UNKNOWN_HEALTH_TIMEOUT_S,
+    ZONE_READ_INTERVAL_S,
+    Oracle,
+    Violation,
+)
 
-VERIFY_TIMEOUT_S, UNKNOWN_HEALTH_TIMEOUT_S = 60, 60
+VERIFY_TIMEOUT_S = 60
 
 Alert = Mapping[str, Any]
 """An element of ``attention`` in ``GET /v1/status``."""
@@ -41,58 +49,87 @@ class OverdueProblem(NamedTuple):
         return ("critical", "warning") if self.kind == "disputed" else ("critical",)
 
 
+@dataclass
+class _ProblemTimer:
+    """Runs from the fault in the simulated world. Nothing that happens to dnslb restarts it."""
+
+    started_at: float
+    waited_s: float = 0
+    """For how long since then no leader may have been able to write."""
+    reported_at: float = NEVER
+    """When a critical alert about it was first seen."""
+
+
 class AlertOracle:
     def __init__(self, oracle: Oracle) -> None:
         self._oracle, self._truth = oracle, oracle.ground_truth
         self.overdue_problems: list[OverdueProblem] = []
         self.is_settled = True
         """Whether no alert will become due unless something changes."""
-        self._start_time_by_problem: dict[OverdueProblem, float] = {}
+        self._timers_by_problem: dict[OverdueProblem, _ProblemTimer] = {}
+        self._updated_at = 0.0
 
     # ---------------------------------------------------------------------- which alerts are due
 
     def update(self) -> None:
         """Find the alerts that are due. Call this after each `Oracle.judge`."""
-        oracle, now = self._oracle, self._truth.now()
-        (
-            old_start_time_by_problem,
-            self._start_time_by_problem,
-            self.overdue_problems,
-            self.is_settled,
-        ) = (
-            self._start_time_by_problem,
-            {},
-            [],
-            True,
-        )
-        for copy in self._truth.copies_by_key.values() if oracle.is_running else ():
+        oracle = self._oracle
+        now = self._truth.now()
+        old_timers_by_problem = self._timers_by_problem
+        self._timers_by_problem = {}
+        self.overdue_problems = []
+        self.is_settled = True
+        for copy in self._truth.copies_by_key.values():
             if not copy.balancer.is_declared:  # dnslb is about to release it.
                 continue
             if copy.balancer.is_paused or self._truth.is_paused:  # Row: "`force-up`, a pause".
                 continue
-            for problem, certain_at, limit_s in self._find_problems(
-                copy, oracle.bounds_by_fqdn[copy.name.fqdn]
-            ):
+            bounds = oracle.bounds_by_fqdn[copy.name.fqdn]
+            for problem, certain_at, limit_s in self._find_problems(copy, bounds):
+                timer = old_timers_by_problem.get(problem)
                 # A problem that is not certain yet may have been interrupted.
-                self._start_time_by_problem[problem] = (
-                    now if certain_at > now else old_start_time_by_problem.get(problem, now)
-                )
-                due_at = (
-                    max(
-                        certain_at,
-                        self._start_time_by_problem[problem],
-                        self._monitoring_start_time(copy),
-                    )
-                    + limit_s
-                )
+                if timer is None or max(certain_at, self._monitored_from(copy)) > now:
+                    timer = _ProblemTimer(now)
+                self._timers_by_problem[problem] = timer
+                due_at = self._due_time(copy, timer, certain_at, limit_s)
                 if due_at + SLACK_S + oracle.extra_tolerance_s < now:
                     self.overdue_problems.append(problem)
                 elif due_at < NEVER:
                     self.is_settled = False
+        self._updated_at = now
 
-    def _monitoring_start_time(self, copy: ProviderCopy) -> float:
-        added_at = copy.balancer.added_at + SOURCE_LAG_S.get(copy.name.source, 0) + 3
-        return max(added_at, self._oracle.writable_from(copy, is_urgent=True))
+    @property
+    def first_reported_at(self) -> float:
+        """When the first critical alert was seen about any problem that has lasted since."""
+        return min((timer.reported_at for timer in self._timers_by_problem.values()), default=NEVER)
+
+    def _monitored_from(self, copy: ProviderCopy) -> float:
+        """Return when dnslb has certainly checked a name for the first time."""
+        expectations = self._oracle.expectations
+        known_at = max(copy.balancer.added_at, expectations.first_started_at)
+        return (
+            known_at + SOURCE_LAG_S.get(copy.name.source, 0) + 3 + expectations.first_check_round_s
+        )
+
+    def _due_time(
+        self, copy: ProviderCopy, timer: _ProblemTimer, certain_at: float, limit_s: float
+    ) -> float:
+        """Return when a problem must be reported, and add to its waits for leaders and leases."""
+        oracle = self._oracle
+        now = self._truth.now()
+        wait_end = max(
+            oracle.writable_from(copy, is_urgent=True),
+            oracle.lease_regained_at(copy, is_urgent=True),
+        )
+        timer.waited_s += max(0, min(now, wait_end) - max(self._updated_at, timer.started_at))
+        if not oracle.is_running:
+            return NEVER
+        start_time = max(certain_at, timer.started_at, self._monitored_from(copy))
+        wait_s = min(LEADER_WAIT_S_MAX, timer.waited_s + max(0, wait_end - max(now, start_time)))
+        if timer.reported_at < NEVER:  # The next leader raises it again; its page stays open.
+            wait_s = max(wait_s, wait_end - start_time - limit_s)
+        # A process cannot report a failure before it has votes. Row: "the first round of checks".
+        return max(start_time + limit_s + wait_s, copy.balancer.blind_spots.end)
 
     def _find_problems(
         self, copy: ProviderCopy, bounds: PublicationBounds
@@ -173,10 +210,7 @@ class AlertOracle:
         }
         if not unknown_entries_by_value:
             return
-        page_s = max(
-            expectations.page_interval_s(balancer, server) for server in balancer.entries_by_server
-        )
-        interval_s = page_s if balancer.uses_auto_check else copy.name.interval or 1
+        interval_s = expectations.check_interval_s(balancer)
         # The votes of an agent that has stopped count until its last report expires.
         # Row: "too few agents report".
         lag_s = 10 + interval_s + (REPORT_MAX_AGE_S if truth.stopped_agents else 0)
@@ -213,6 +247,11 @@ class AlertOracle:
             alert for alert in critical_alerts if not self.is_alert_justified(alert)
         ]:
             raise Violation("false-alarm", _describe_alerts(false_alerts))
+        for problem, timer in self._timers_by_problem.items():
+            if timer.reported_at == NEVER and any(
+                self.alert_covers_problem(alert, problem) for alert in critical_alerts
+            ):
+                timer.reported_at = self._truth.now()
         for problem in self.unreported_problems(alerts):
             description = _PROBLEM_DESCRIPTIONS[problem.kind].format(problem.value)
             severity = problem.accepted_severities[-1]
@@ -282,10 +321,28 @@ class AlertOracle:
 
     def is_alert_justified(self, alert: Alert) -> bool:
         """Return whether a critical alert is justified."""
+        copies = self.copies_of(alert)
+        if alert["kind"] in ("zone-error", "zone-errors") and self._has_zone_recovered(copies):
+            return False
         obstacles = self._oracle.obstacle_tracker
-        return obstacles.justifies_alert(
-            alert["kind"], self.copies_of(alert)
-        ) or self.awaits_zone_read(alert)
+        return obstacles.justifies_alert(alert["kind"], copies) or self.awaits_zone_read(alert)
+
+    def _has_zone_recovered(self, copies: Sequence[ProviderCopy]) -> bool:
+        """Return whether these names' zones have been written since their fault, and are right."""
+        oracle = self._oracle
+        now = self._truth.now()
+        for copy in copies:
+            faulty_at = oracle.obstacle_tracker.exemptions_by_copy[copy].faulty_at
+            zone_written_at = max(
+                oracle.history(peer).written_at
+                for peer in copies
+                if (peer.provider, peer.name.zone) == (copy.provider, copy.name.zone)
+            )
+            write_s = oracle.write_times_for(copy, is_urgent=False).write_s
+            quiet_from = max(zone_written_at, oracle.history(copy).ideal_since) + write_s
+            if zone_written_at <= faulty_at or now <= quiet_from + oracle.extra_tolerance_s:
+                return False
+        return True
 
     def awaits_zone_read(self, alert: Alert) -> bool:
         """Return whether a readiness alert may stay until the next zone read or `sync`.

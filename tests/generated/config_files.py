@@ -114,6 +114,15 @@ def _member_settings(scenario: Scenario, directory: Path, member: str) -> dict[s
     }
     if scenario.members == 1:
         return settings | {"election": "singleton", "state-dir": str(directory / "state" / member)}
+    if scenario.lease_s:
+        return settings | {
+            "election": "k8s",
+            "state-dir": str(directory / "state" / member),
+            "k8s-lock-namespace": "dns",
+            "k8s-lease-duration": scenario.lease_s,
+            "k8s-renew-deadline": scenario.renew_deadline_s,
+            "k8s-retry-period": scenario.retry_period_s,
+        }
     return settings | {
         "election": "raft",
         "raft-dir": str(directory / "state"),

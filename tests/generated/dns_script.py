@@ -24,11 +24,9 @@ class DnsScript:
     async def run(self, arguments: Sequence[str], limit_s: float) -> CapturedOutput:
         command, zone, *operands = arguments
         assert command in ("get", "set"), arguments
-        faults, half_call_s = (
-            self._truth.faults_by_provider[self._provider],
-            self._truth.scenario.call_s / 2,
-        )
-        fault_effect = faults.request_fault(MEMBER.get(), zone, is_write=command == "set")
+        half_call_s = self._truth.scenario.call_s / 2
+        is_write = command == "set"
+        fault_effect = self._truth.on_request(self._provider, MEMBER.get(), zone, is_write=is_write)
         if fault_effect == "hang":
             await trio.sleep(limit_s)
             return CapturedOutput(None, b"", b"")

@@ -49,7 +49,8 @@ class DrainSteps:
         if (lag_s := SOURCE_LAG_S.get(balancer.name.source)) is None:
             return entry.listing_changed_at
         ready_from = self._runner.oracle.expectations.ready_from
-        return max(entry.listing_changed_at, balancer.added_at, ready_from) + lag_s
+        changed_at = max(entry.listing_changed_at, entry.check_changed_at)
+        return max(changed_at, balancer.added_at, ready_from) + lag_s
 
     async def _wait_until_discovered(self, server: int) -> None:
         while self._runner.running_members and any(
@@ -214,25 +215,29 @@ class DrainSteps:
     async def edit_check(self, step: Step) -> None:
         """Change the path or the port of a check, in the configuration or in the source."""
         await self._runner.name_steps.repair_declarations()
-        if (
-            (lb_and_entry := self._find_lb_and_entry(step))
-            and lb_and_entry[1].is_listed
-            and self._try_edit_check(*lb_and_entry)
-        ):
-            await self._reload_if_configured(lb_and_entry[0])
+        if (lb_and_entry := self._find_lb_and_entry(step)) and lb_and_entry[1].is_listed:
+            await self.edit_checks(lb_and_entry[0], [lb_and_entry[1]])
 
-    def _try_edit_check(self, balancer: Balancer, entry: ServerEntry) -> bool:
+    async def edit_checks(self, balancer: Balancer, entries: list[ServerEntry]) -> None:
+        if entries and self._try_edit_checks(balancer, entries):
+            await self._runner.installation.apply_truth()
+            await self._reload_if_configured(balancer)
+
+    def _try_edit_checks(self, balancer: Balancer, entries: list[ServerEntry]) -> bool:
         if not _has_own_check(balancer, EDITABLE_SOURCES) or self._truth.outdated_member:
             return False
-        self.revise_checks(balancer, [entry])
+        self.revise_checks(balancer, entries)
         return True
 
     def revise_checks(self, balancer: Balancer, entries: list[ServerEntry]) -> int:
         """Give these entries a new check, and return its revision."""
         revision = next(self._revision_counter)
+        now = self._truth.now()
         for entry in entries:
-            entry.check_revision, entry.listing_changed_at = revision, self._truth.now()
-            entry.check_changed_at = self.discovery_deadline(balancer, entry)
+            entry.check_revision = revision
+            entry.check_changed_at = now
+        known_at = max(now, self.discovery_deadline(balancer, entries[0]))
+        self._runner.oracle.expectations.on_new_checks(balancer, now, known_at)
         self._truth.update_overrides()
         return revision
 
@@ -250,7 +255,7 @@ class DrainSteps:
         if override is None or step.target in override.revisions_by_fqdn:
             self._truth.set_listed(balancer, entry.server, entry.priority)
             if step.how == "edited":
-                self._try_edit_check(balancer, entry)
+                self._try_edit_checks(balancer, [entry])
             await self._reload_if_configured(balancer)
 
     async def fail_others(self, step: Step) -> None:

@@ -61,6 +61,7 @@ class ExpectationModel:
         self.truth = truth
         self.started_at, self.stopped_at = NEVER, LONG_AGO
         """When dnslb was last started after no instance was running, and when it last stopped."""
+        self.first_started_at = NEVER
         self.ready_from = NEVER
         """When a leader has certainly been elected."""
         self.agents_ready_from = LONG_AGO
@@ -72,18 +73,39 @@ class ExpectationModel:
         self._all_down_until: dict[str, float] = {}
 
     def on_start(self) -> None:
-        self.started_at = self.truth.now()
+        now = self.truth.now()
+        self.started_at = now
+        self.first_started_at = min(self.first_started_at, now)
         for server in self.truth.servers.values():
-            changed_recently = (
-                server.changed_at + 3 * flap_damping_s(server.failure_count) + 30 > self.stopped_at
-            )
-            if changed_recently and server.failure_count:
-                server.changed_at = self.started_at
+            damped_from = max(server.changed_at, server.damped_from)
+            damped_until = damped_from + 3 * flap_damping_s(server.failure_count) + 30
+            if server.failure_count and damped_until > self.stopped_at:
+                server.damped_from = now
+        if self.stopped_at > LONG_AGO:
+            for balancer in self.truth.balancers_by_name.values():
+                self.on_checks_restart(balancer, self.stopped_at, now)
 
     def on_agents_reconnect(self) -> None:
         """Row: "the first round of checks"."""
-        if self.truth.scenario.agents:
-            self.agents_ready_from = self.truth.now() + AGENT_SYNC_INTERVAL_S + SLACK_S
+        if not self.truth.scenario.agents:
+            return
+        now = self.truth.now()
+        self.agents_ready_from = now + AGENT_SYNC_INTERVAL_S + SLACK_S
+        for balancer in self.truth.balancers_by_name.values():
+            self.on_new_checks(balancer, now, self.agents_ready_from)
+
+    def on_new_checks(self, balancer: Balancer, start: float, known_at: float) -> None:
+        """Note a blind spot that lasts until all agents have results for a name's new checks."""
+        self.on_checks_restart(balancer, start, known_at + self._agent_sync_s(balancer))
+
+    def on_checks_restart(self, balancer: Balancer, start: float, resumed_at: float) -> None:
+        """Note a blind spot that lasts until the checks have results again.
+
+        Row: "the first round of checks".
+        """
+        detection_s = max(self.detection_s(balancer, s) for s in balancer.entries_by_server)
+        first_round_s = self.first_check_round_s if balancer.uses_auto_check else 0
+        balancer.blind_spots.add(start, resumed_at + first_round_s + detection_s)
 
     def update_bounds(self) -> dict[str, PublicationBounds]:
         """Return the bounds of every name, and note what they imply for later."""
@@ -142,11 +164,21 @@ class ExpectationModel:
         """Return when the standalone agents certainly check an entry."""
         if not self.truth.scenario.agents:
             return LONG_AGO
-        listed_at = max(balancer.added_at, entry.listing_changed_at, self.started_at)
-        listed_at += SOURCE_LAG_S.get(balancer.name.source, 0)
+        listed_at = max(balancer.added_at, entry.listing_changed_at, self.first_started_at)
+        return listed_at + SOURCE_LAG_S.get(balancer.name.source, 0) + self._agent_sync_s(balancer)
+
+    def _agent_sync_s(self, balancer: Balancer) -> float:
+        """Return how long the standalone agents may take to get a name's checks."""
+        if not self.truth.scenario.agents:
+            return 0
         # They get an auto-detected check only after they have voted on its detection.
         round_count = 3 if balancer.uses_auto_check else 1
-        return max(self.agents_ready_from, listed_at) + round_count * AGENT_SYNC_INTERVAL_S
+        return round_count * AGENT_SYNC_INTERVAL_S
+
+    def check_interval_s(self, balancer: Balancer) -> float:
+        if not balancer.uses_auto_check:
+            return balancer.name.interval or 1
+        return max(self.page_interval_s(balancer, server) for server in balancer.entries_by_server)
 
     def _record_passed_checks(self, balancer: Balancer) -> None:
         has_failed_server = any(
@@ -168,21 +200,22 @@ class ExpectationModel:
             return NEVER
         if entry.override_kind == "force-up":
             return NEVER
-        start_time = truth.servers[entry.server].changed_at
-        if start_time > self.stopped_at - 60:
-            start_time = max(start_time, min(self.started_at, truth.now()))
-        if balancer.name.down_after:
-            loaded_at = self.leader_load_times.get(balancer.name.fqdn, balancer.added_at)
-            start_time = max(start_time, self.started_at, loaded_at, entry.listing_changed_at)
-        start_time = max(start_time, entry.override_changed_at, entry.check_changed_at)
-        start_time = max(start_time, self.checked_from(balancer, entry))
+        name = balancer.name
+        start_time = max(
+            truth.servers[entry.server].changed_at,
+            self.first_started_at,
+            entry.override_changed_at,
+            self.checked_from(balancer, entry),
+        )
+        if name.down_after:
+            loaded_at = self.leader_load_times.get(name.fqdn, balancer.added_at)
+            start_time = max(start_time, loaded_at, entry.listing_changed_at)
+        wait_s = ANCHOR_WAIT_S * truth.scenario.anchors + name.down_after
+        wait_s += self.detection_s(balancer, entry.server)
         if balancer.uses_auto_check and not entry.has_passed:
-            start_time = max(
-                start_time, self.started_at, balancer.added_at, entry.listing_changed_at
-            )
-            start_time += self.first_check_round_s + AUTO_DETECTION_S
-        start_time += ANCHOR_WAIT_S * truth.scenario.anchors
-        return start_time + self.detection_s(balancer, entry.server) + balancer.name.down_after
+            start_time = max(start_time, balancer.added_at, entry.listing_changed_at)
+            wait_s += self.first_check_round_s + AUTO_DETECTION_S
+        return balancer.blind_spots.after_total(start_time, wait_s)
 
     def unusable_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         unusable_times = [NEVER]
@@ -245,9 +278,11 @@ class ExpectationModel:
         detection_s = self.detection_s(balancer, entry.server)
         first_check_at = max(listed_from, self.checked_from(balancer, entry))
         first_check_at += detection_s if balancer.uses_auto_check else 2
-        return flap_damping_s(server.failure_count) + max(
-            server.changed_at + detection_s, first_check_at, changed_at + 3
-        )
+        recovered_at = max(server.changed_at, server.damped_from)
+        detected_at = max(recovered_at + detection_s, first_check_at, changed_at + 3)
+        # Unknown is not recovered, so `up-after` needs its whole time without a blind spot.
+        damping_s = flap_damping_s(server.failure_count)
+        return balancer.blind_spots.after_uninterrupted(detected_at, damping_s)
 
     def _no_majority_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return from when a preferred address without a majority may not be withdrawn."""

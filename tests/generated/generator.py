@@ -10,7 +10,14 @@ import random
 from collections.abc import Iterator
 from dataclasses import replace
 
-from tests.generated.scenario import ANCHOR_SERVER, AUTO_CHECKS, Name, Scenario, Step
+from tests.generated.scenario import (
+    ANCHOR_SERVER,
+    AUTO_CHECKS,
+    SOURCES_WITH_SITES,
+    Name,
+    Scenario,
+    Step,
+)
 
 NAME_COUNT_WEIGHTS = {
     1: 22,
@@ -71,6 +78,11 @@ DISCOVERED_NAMES_SHARE = 0.25
 """The share of scenarios that try to use discovered names."""
 DISCOVER_TABLES_MAX = 4
 NAME_SOURCE_WEIGHTS = {"ingress": 3, "route": 2, "targets": 2, "mixed": 3}
+DISTURBED_SHARE = 0.5
+"""The share of scenarios with a recurring disturbance."""
+PERIOD_S_MIN, PERIOD_S_MAX = 2, 60
+LEASE_S_WEIGHTS = {0: 3, 5: 1, 15: 1}
+"""How a cluster elects its leader: with Raft (0), or with a Kubernetes Lease of this duration."""
 PROVIDER_ACTIONS = ("break", "glitch", "refuse", "freeze", "cut", "edit")
 LEFTOVER_WEIGHTS = {
     "": 3,
@@ -106,10 +118,15 @@ class _ScenarioGenerator:
         self.second_provider = self.weighted_choice(
             {"": 12, "bind": 1, "exec": 0.6, "route53": 0.4}
         )
-        self.member_count = self.weighted_choice({1: 6, 3: 1})
+        self.is_disturbed = self.chance(DISTURBED_SHARE)
+        self.member_count = self.weighted_choice({1: 2 if self.is_disturbed else 5, 3: 1})
+        self.lease_s = self.weighted_choice(LEASE_S_WEIGHTS) if self.member_count > 1 else 0
         self.agent_count = self.weighted_choice(
             {0: 12, 2: 2, 1: 0.2} if self.member_count == 1 else {0: 8, 2: 1}
         )
+        if self.lease_s:
+            self.member_count = 2
+            self.agent_count = 0
         self.has_anchors = self.chance(0.5 if self.agent_count else 0.15)
         self.servers = list(range(1, self.weighted_choice(SERVER_COUNT_WEIGHTS) + 1))
         self.site_count = self.weighted_choice({0: 4, 2: 2, 3: 1})
@@ -147,7 +164,7 @@ class _ScenarioGenerator:
             tuple(self.make_steps()),
             self.provider,
             self.member_count,
-            self.weighted_choice({"wan": 6, "lan": 1}) if self.member_count > 1 else "wan",
+            self.weighted_choice({"wan": 6, "lan": 1}) if self.member_count == 3 else "wan",
             ipv6=tuple(server for server in server_ids if self.chance(ipv6_share)),
             slow=tuple(server for server in server_ids if self.chance(slow_share)),
             guard=self.chance(0.6),
@@ -163,6 +180,8 @@ class _ScenarioGenerator:
             anchors=self.has_anchors,
             delete_after=self.delete_after,
             name_limit=self.name_limit,
+            lease_s=self.lease_s,
+            awaits_resolution=self.chance(0.5 if self.member_count == 1 else 0.25),
         )
 
     # ---------------------------------------------------------------------------------- names
@@ -176,6 +195,8 @@ class _ScenarioGenerator:
             name_count = min(name_count, 3)
         elif zone_count > 3:
             name_count = max(name_count, zone_count)
+        elif self.is_disturbed and self.member_count > 1:
+            name_count = min(name_count, 3)  # These run for longest.
         elif self.agent_count:
             name_count = min(name_count, 11)  # Each agent runs all checks.
         zones = ["example.org", *(f"z{i}.example" for i in range(1, zone_count))]
@@ -214,7 +235,7 @@ class _ScenarioGenerator:
             existing_ttl=self.weighted_choice({60: 3, 300: 1, 301: 1, 3600: 2}),
             ttl=self.weighted_choice({0: 4, 30: 1, 60: 2}),
             interval=self.weighted_choice({0: 6, 5: 1}),
-            down_after=self.weighted_choice({0: 10, 5: 1, 20: 0.5}),
+            down_after=self.weighted_choice({0: 1.5 if self.is_disturbed else 10, 5: 1, 20: 1}),
         )
         if source_kind != "cname":
             all_down_policy = self.weighted_choice(
@@ -276,8 +297,9 @@ class _ScenarioGenerator:
     def make_steps(self) -> Iterator[Step]:
         theme_weights = THEME_WEIGHTS | (CLUSTER_THEME_WEIGHTS if self.member_count > 1 else {})
         theme_weights |= {"site_failure": 3} if self.site_count else {}
-        theme_weights |= AGENT_THEME_WEIGHTS if self.member_count + self.agent_count > 1 else {}
-        theme_weights |= {"anchor_failure": 3, "offline_agents": 3} if self.has_anchors else {}
+        theme_weights |= AGENT_THEME_WEIGHTS if len(self.agent_ids) > 1 else {}
+        theme_weights |= {"anchor_failure": 3} if self.has_anchors else {}
+        theme_weights |= {"offline_agents": 3} if self.has_anchors and not self.lease_s else {}
         chosen_themes = [self.weighted_choice(theme_weights) for _ in range(3)]
         if self.discovered_names:
             chosen_themes[:2] = self.names_rng.choices(
@@ -295,12 +317,55 @@ class _ScenarioGenerator:
             yield self.make_fail_step(name)
         else:
             yield Step("start", wait=self.weighted_choice({None: 3, 25: 1}))
-        for _ in range(
-            2 if len(self.names) > 30 or self.member_count > 1 else self.random.randint(2, 3)
-        ):
+        is_costly = len(self.names) > 30 or self.member_count > 1
+        round_count = 2 if is_costly else self.random.randint(2, 3)
+        if self.is_disturbed:
+            yield from self.disturbed_failure()
+            round_count -= 1
+        for _ in range(round_count):
             provider = self.random.randrange(2) if self.second_provider else 0
             for step in getattr(self, self.random.choice(chosen_themes))(self.name()):
                 yield replace(step, provider=provider) if step.action in PROVIDER_ACTIONS else step
+
+    def disturbed_failure(self) -> Iterator[Step]:
+        """Begin a recurring disturbance, and let a server fail at any time in its period."""
+        name = self.name()
+        kind = self.weighted_choice(self.disturbance_weights(name))
+        period_s = round(PERIOD_S_MIN * (PERIOD_S_MAX / PERIOD_S_MIN) ** self.random.random(), 1)
+        failure_step = self.make_fail_step(name)
+        lead_s = round(self.random.uniform(0, min(period_s, 10)), 1)
+        yield Step("disturb", failure_step.server, name.fqdn, kind, lead_s, period=period_s)
+        # Without an obstacle or down-after, most failovers are over before the next strike.
+        obstacle = self.weighted_choice(
+            {"": 2 if name.down_after else 1, "break": 1, "freeze": 0.2}
+        )
+        if obstacle == "break":
+            fault = self.weighted_choice({"down": 2, "hang": 1, "deny": 2, "error": 1})
+            yield Step("break", how=fault, wait=0)
+        elif obstacle:
+            yield Step("freeze", target=name.zone, wait=0)
+        yield failure_step
+        if obstacle:
+            yield Step("repair", wait=self.pick_pause_s())
+        if self.chance(0.7):
+            yield Step("recover", failure_step.server, wait=self.pick_pause_s())
+
+    def disturbance_weights(self, name: Name) -> dict[str, float]:
+        weights = {"kill": 2, "pause": 0.7, "stall": 0.7, "clock": 0.5, "agents": 1}
+        if self.member_count > 1:
+            weights |= {"pause": 4, "transfer": 3, "clock": 1.5}
+        else:
+            weights["disk"] = 1.5
+        has_own_check = name.check not in (*AUTO_CHECKS, "exec", "none")
+        if has_own_check and name.source in ("static", "table", "cname", "file", "targets"):
+            weights |= {"check": 3, "port": 3}
+        if name.source in ("ingress", "route") and name.check != "tcp":
+            weights["check"] = 3
+        if name.source in ("ingress", "route", "targets"):
+            weights["recreate"] = 6
+        if self.site_count and has_own_check and name.source in SOURCES_WITH_SITES:
+            weights["site"] = 2.5
+        return weights
 
     def name(self) -> Name:
         return self.random.choice([name for name in self.names if not name.later])
@@ -517,9 +582,13 @@ class _ScenarioGenerator:
         yield self.make_fail_step(name, wait_s=self.weighted_choice({None: 1, 12: 2}))
         yield Step("agents_recover")
 
+    @property
+    def agent_ids(self) -> list[str]:
+        counts = {"members": self.member_count, "agents": self.agent_count}
+        return Scenario(0, (), lease_s=self.lease_s, **counts).agent_ids
+
     def shuffled_agents(self) -> list[str]:
-        agents = Scenario(0, (), members=self.member_count, agents=self.agent_count).agent_ids
-        return self.random.sample(agents, len(agents))
+        return self.random.sample(self.agent_ids, len(self.agent_ids))
 
     def anchor_failure(self, name: Name) -> Iterator[Step]:
         yield Step(

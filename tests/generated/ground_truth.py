@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Any
 
+from tests.generated.blind_spots import BlindSpots
 from tests.generated.overrides import Override
 from tests.generated.scenario import (
     ANCHOR_SERVER,
@@ -34,6 +35,8 @@ class ServerHealth:
     """The state that each agent sees, or "" if it has no vote; empty if all see ``state``."""
     changed_at: float = LONG_AGO
     """When the state or the majority's result last changed."""
+    damped_from: float = LONG_AGO
+    """When a restart may last have begun its `up-after` again."""
     failure_count: int = 0
     down_until: float = LONG_AGO
     """When a majority may last have voted it down."""
@@ -61,7 +64,7 @@ class ServerEntry:
     check_revision: int = 0
     """0 for the usual check; otherwise the number in its edited path or port."""
     check_changed_at: float = LONG_AGO
-    """When dnslb certainly has the latest edit of the check."""
+    """When the check was last edited."""
     has_passed: bool = False
     """Whether dnslb has certainly seen it pass; until then, a bare address is unknown, not down."""
 
@@ -77,6 +80,7 @@ class Balancer:
     """The annotation ``dnslb/path`` of a discovered name's objects."""
     declaration_error: str = ""
     """What is wrong with those objects: an empty status, or an invalid path, wildcard or marker."""
+    blind_spots: BlindSpots = field(default_factory=BlindSpots)
 
     @property
     def listed_entries(self) -> list[ServerEntry]:
@@ -150,6 +154,11 @@ class GroundTruth:
         """The agents that still report, but reach neither a server nor the anchor."""
         self.unreachable_pairs: set[tuple[str, int]] = set()
         """Each agent that cannot reach a server, with that server."""
+        self.are_agents_lost = False
+        """Whether every check is inconclusive, for too short a time to change the expectations."""
+        self.write_requested_at: defaultdict[Provider, float] = defaultdict(lambda: LONG_AGO)
+        """When each provider last got a write."""
+        self._site_revision = 0
         self.alert_logged_at = LONG_AGO
         """When a member last logged a new warning or critical alert."""
         self.outdated_member = ""
@@ -193,10 +202,24 @@ class GroundTruth:
         return [*self.copies_by_key.values(), *self.released_copies_by_key.values()]
 
     def _make_entry(self, name: Name, server: int, priority: int) -> ServerEntry:
-        scenario = self.scenario
-        return ServerEntry(
-            server, scenario.value(name, server), priority, scenario.site(name, server)
-        )
+        value = self.scenario.value(name, server)
+        return ServerEntry(server, value, priority, self._site_of(name, server))
+
+    def _site_of(self, name: Name, server: int) -> str:
+        site = self.scenario.site(name, server)
+        return f"{site}-{self._site_revision}" if site and self._site_revision else site
+
+    def rename_sites(self) -> None:
+        self._site_revision += 1
+        for balancer in {id(copy.balancer): copy.balancer for copy in self.all_copies}.values():
+            for entry in balancer.entries_by_server.values():
+                entry.site = self._site_of(balancer.name, entry.server)
+
+    def on_request(self, provider: Provider, member: str, zone: str, *, is_write: bool) -> str:
+        """Note a member's request to a provider, and return its fault, if it has one."""
+        if is_write:
+            self.write_requested_at[provider] = self.now()
+        return self.faults_by_provider[provider].request_fault(member, zone, is_write=is_write)
 
     def set_listed(self, balancer: Balancer, server: int, priority: int | None) -> None:
         """Add a server to a name, or remove it if ``priority`` is None."""
@@ -284,7 +307,8 @@ class GroundTruth:
     def _agent_view(self, agent: str, server_id: int) -> str:
         is_isolated = self.scenario.anchors and self.state_seen_by(agent, ANCHOR_SERVER) != "up"
         # A standalone agent may get its checks from the outdated member.
-        may_be_outdated = agent == self.outdated_member or agent not in self.scenario.member_ids
+        is_standalone = self.scenario.agents and agent not in self.scenario.member_ids
+        may_be_outdated = agent == self.outdated_member or is_standalone
         is_unlisted = may_be_outdated and self.is_in_outdated_name(server_id)
         has_vote = not (is_isolated or is_unlisted or agent in self.stopped_agents)
         return self.state_seen_by(agent, server_id) if has_vote else ""

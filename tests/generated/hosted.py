@@ -45,7 +45,8 @@ class HostedService:
         if (call := _take_request(buffer)) is None:
             return None
         faults, is_write = self.faults, call.method != "GET"
-        fault = faults.request_fault(sock.member, self.zone_of(call), is_write=is_write)
+        zone = self.zone_of(call)
+        fault = self.truth.on_request(self._provider, sock.member, zone, is_write=is_write)
         if faults.next_write_fault and not fault and _ADDRESS_CHANGE_PATTERN.search(call.body):
             fault, faults.next_write_fault = faults.next_write_fault, ""
         if fault == "down":

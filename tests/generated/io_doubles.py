@@ -19,6 +19,7 @@ from dnslb.sources.prober import result
 from dnslb.sources.prober.checks.cname import TargetResolver
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
+from tests.election.kubernetes.memory_api import InMemoryApiClient
 from tests.generated import declarations
 from tests.generated.ground_truth import GroundTruth, ServerEntry, check_result
 from tests.generated.network import MEMBER
@@ -134,6 +135,8 @@ class FakeCheckBackend:
         """Set the check's result, and return how long it takes."""
         server = server_at(address)
         server_state = self._truth.state_seen_by(self._agent, server)
+        if self._truth.are_agents_lost:
+            server_state = "unroutable"
         is_passing = check_result(monitor.protocol, server_state)
         check.result = result.PASS_RESULT if is_passing else _FAILURE_BY_STATE.get(server_state)
         delay_s = (
@@ -171,6 +174,17 @@ class FakeCheckBackend:
 
     def retain(self, places: Collection[tuple[str, int]], is_current: object) -> None:
         self._target_resolver.retain(places)
+
+
+class FakeLeaseClient(InMemoryApiClient):
+    """Replaces the election's `KubernetesClient`."""
+
+    async def load_config(self) -> str:
+        await trio.lowlevel.checkpoint()
+        return "https://kubernetes.test"
+
+    async def aclose(self) -> None:
+        await trio.lowlevel.checkpoint()
 
 
 class FakeKubernetesApi:

@@ -40,6 +40,12 @@ class ReleasedName:
     """Until when dnslb may act on the remaining ones of several sources, which it reads in turn."""
 
 
+def _may_drop_most_addresses(balancer: Balancer) -> bool:
+    """Return whether all but one of a name's sources have most of its addresses (rule 4.4)."""
+    sizes = sorted(map(len, entries_by_kind(balancer).values()))
+    return sum(sizes[1:]) > sizes[0]
+
+
 class NameOracle:
     def __init__(self, oracle: Oracle) -> None:
         self._oracle, self._truth = oracle, oracle.ground_truth
@@ -63,6 +69,8 @@ class NameOracle:
                     release.may_shrink_until = (
                         now + lag_s + oracle.write_times_for(copy, is_urgent=False).write_s
                     )
+                    if _may_drop_most_addresses(copy.balancer):
+                        oracle.obstacle_tracker.record_obstacle(Obstacle.GUARD, copy)
                     if not all(
                         self._truth.majority_result("http", server)
                         for server in copy.balancer.entries_by_server

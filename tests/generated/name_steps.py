@@ -109,16 +109,15 @@ class NameSteps:
 
     async def annotate(self, step: Step) -> None:
         """Change the path of a name's checks to another one that its servers have."""
-        if (
-            balancer := await self._wait_for_stored_lb(step)
-        ) and balancer.name.check in HTTP_CHECKS:
-            grouped_entries = entries_by_kind(balancer)
-            if entries := [
-                entry
-                for source_kind in grouped_entries.keys() - {"targets"}
-                for entry in grouped_entries[source_kind]
-            ]:
-                balancer.path = f"/v{self._runner.drain_steps.revise_checks(balancer, entries)}"
+        balancer = await self._wait_for_stored_lb(step)
+        if balancer and balancer.name.check in HTTP_CHECKS:
+            self.change_path(balancer)
+
+    def change_path(self, balancer: Balancer) -> None:
+        grouped_entries = entries_by_kind(balancer)
+        grouped_entries.pop("targets", None)
+        if entries := [entry for group in grouped_entries.values() for entry in group]:
+            balancer.path = f"/v{self._runner.drain_steps.revise_checks(balancer, entries)}"
 
     # -------------------------------------------------------------- what must not change anything
 

@@ -37,7 +37,9 @@ class Obstacle(Enum):
     OTHER_FILE = "the leader's configuration is not the active one", _BLOCKED_KIND
     LACKS_NAME = "the leader lacks a name of the active configuration", "leader-lacks-name"
     GUARD = "the withdrawal limit", f"held-withdrawal outage {_BLOCKED_KIND}"
-    NO_LEADER = "no instance holds the lease", "raft-no-leader raft-slow"
+    NO_LEADER = "no instance holds the lease", "raft-no-leader raft-slow kubernetes"
+    NEW_LEADER = "a new leader waits for the previous leader's write", _BLOCKED_KIND
+    NO_MAJORITY = "no majority, or inconclusive checks", _BLOCKED_KIND
     LEADER_CUT_OFF = "only the leader cannot reach the provider", _UNREACHABLE_KINDS
     SLOW_CALLS = "a provider call hangs, or waits for the rate limit", _BLOCKED_KIND
     PROVIDER_FAILS = "the provider fails", f"{_UNREACHABLE_KINDS} reload-failed old-zone-served"
@@ -66,6 +68,8 @@ class Exemptions:
     """When such an obstacle was last present."""
     refused_at: float = LONG_AGO
     """When the provider may last have refused a change of this name."""
+    faulty_at: float = LONG_AGO
+    """When its provider last had a fault that can fail a call."""
     refused_until_by_address: dict[str, float] = field(default_factory=dict)
     """The end of the back-off of each address that the provider refused."""
     in_dns_at_by_address: dict[str, float] = field(default_factory=dict)
@@ -82,6 +86,7 @@ class ObstacleTracker:
         self._ground_truth = ground_truth
         self.exemptions_by_copy: defaultdict[ProviderCopy, Exemptions] = defaultdict(Exemptions)
         self._fault_start_by_provider: dict[Provider, float] = {}
+        self._pending_write_fault_by_provider: dict[Provider, str] = {}
 
     def record_obstacle(self, obstacle: Obstacle, copy: ProviderCopy, for_s: float = 0) -> None:
         """Note that an obstacle justifies its alerts about a name, now and for this long."""
@@ -130,6 +135,10 @@ class ObstacleTracker:
             self._fault_start_by_provider[provider] = began_at
         for copy in self._ground_truth.all_copies:
             self._record_faults(copy, bounds_by_name.get(copy.name.fqdn) or PublicationBounds())
+        self._pending_write_fault_by_provider = {
+            provider: faults.next_write_fault
+            for provider, faults in self._ground_truth.faults_by_provider.items()
+        }
 
     def _record_faults(self, copy: ProviderCopy, bounds: PublicationBounds) -> None:
         now, name, exemptions = self._ground_truth.now(), copy.name, self.exemptions_by_copy[copy]
@@ -145,9 +154,16 @@ class ObstacleTracker:
             self.record_blocking_obstacle(
                 Obstacle.PROVIDER_FAILS, copy, min(RETRY_S_MAX, back_off_s)
             )
-        if faults.next_write_fault:
+        pending_fault = self._pending_write_fault_by_provider.get(copy.provider)
+        has_write_failed = pending_fault and not faults.next_write_fault
+        if has_write_failed:
             exemptions.refused_at = now
-            self.record_obstacle(Obstacle.ONE_REFUSAL, copy, RETRY_S_MAX)
+            # One error is retried before it becomes critical. A refusal is critical at once.
+            if pending_fault == "deny":
+                self.record_obstacle(Obstacle.ONE_REFUSAL, copy)
+        is_refusing = faults.refused_names or faults.refused_values
+        if has_write_failed or faults.outage or faults.link_fault or is_refusing:
+            exemptions.faulty_at = now
         if faults.link_fault:
             self.record_obstacle(Obstacle.LEADER_CUT_OFF, copy, RETRY_S_MAX)
         if faults.frozen_zone == name.zone:

@@ -16,9 +16,12 @@ from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, ExpectationModel
 from tests.generated.ground_truth import LONG_AGO, NEVER, GroundTruth, ProviderCopy
 from tests.generated.obstacles import Obstacle, ObstacleTracker
 from tests.generated.scenario import HOSTED_PROVIDERS, Provider, record_type
-from tests.generated.write_times import Backlog, WriteTimeLimits, write_time_limits
+from tests.generated.write_times import UNFENCED_WAIT_S, Backlog, WriteTimeLimits, write_time_limits
 
 FAILOVER_DEADLINE_S = 30
+LEADER_WAIT_S_MAX = 20
+"""By how much the waits for leaders and leases extend that deadline, in all."""
+UNKNOWN_HEALTH_TIMEOUT_S = 60
 STALE_WRITE_S = 12
 """How long a write may be under way after the facts that caused it have changed.
 
@@ -64,6 +67,10 @@ class RecordHistory:
     empty_at: float = LONG_AGO
     """When the name last had no records."""
     written_types: set[str] = field(default_factory=set)
+    interrupted_s: float = 0
+    """For how long dnslb could not act since a published address began to fail."""
+    ideal_since: float = NEVER
+    """Since when the name has had exactly the records that it should have."""
 
 
 class Oracle:
@@ -84,6 +91,10 @@ class Oracle:
         """The providers from which the leader may be cut off."""
         self.handed_over_at = LONG_AGO
         """When dnslb last changed its leader by itself."""
+        self.lease_lapsed_until = LONG_AGO
+        self._write_cut_off_at: dict[Provider, float] = {}
+        """The end of the last lapse that may have left a write with an unknown outcome."""
+        self._judged_at = 0.0
         self.is_leader_outdated = False
         """Whether the operator has made the member with the old file the leader."""
         self._histories_by_copy: dict[ProviderCopy, RecordHistory] = {}
@@ -117,11 +128,28 @@ class Oracle:
         self.is_running = False
         self.expectations.stopped_at, self.expectations.ready_from = self.ground_truth.now(), NEVER
 
-    def on_leader_change(self) -> None:
+    def on_leader_change(self, *, is_released: bool = False) -> None:
         """Row: "no instance holds the lease"."""
-        election_s = 8 if self.scenario.members > 1 else 2
-        self.expectations.ready_from = self.ground_truth.now() + election_s
+        scenario = self.scenario
+        election_s = 8 if scenario.members > 1 else 2
+        if scenario.lease_s:
+            election_s = 2 * scenario.retry_period_s + (0 if is_released else scenario.lease_s + 1)
+        now = self.ground_truth.now()
+        self.expectations.ready_from = now + election_s
         self.is_leader_outdated = False
+        self._reset_adoption_state()
+
+    def on_lease_lapse(self, duration_s: float) -> None:
+        """Note that the leader loses its lease. Unless `on_handover` follows, it gets it back.
+
+        It then waits only for a write of its own. Row: "no instance holds the lease".
+        """
+        truth = self.ground_truth
+        renewal_s = self.scenario.retry_period_s if self.scenario.lease_s else 0.5
+        self.lease_lapsed_until = truth.now() + duration_s + renewal_s
+        for provider, requested_at in truth.write_requested_at.items():
+            if requested_at > truth.now() - self.scenario.call_s - 1:
+                self._write_cut_off_at[provider] = self.lease_lapsed_until
         self._reset_adoption_state()
 
     def on_handover(self) -> None:
@@ -253,7 +281,8 @@ class Oracle:
     def writable_from(self, copy: ProviderCopy, *, is_urgent: bool) -> float:
         """Return when the leader may certainly write to a name's zone."""
         expectations = self.expectations
-        elected_at = max(expectations.ready_from, self.handed_over_at)
+        write_cut_off_at = self._write_cut_off_at.get(copy.provider, LONG_AGO)
+        elected_at = max(expectations.ready_from, self.handed_over_at, write_cut_off_at)
         checked_at = (
             max(expectations.started_at, expectations.agents_ready_from)
             + expectations.first_check_round_s
@@ -262,7 +291,36 @@ class Oracle:
             elected_at + self.write_times_for(copy, is_urgent=is_urgent).takeover_s, checked_at
         )
 
+    def lease_regained_at(self, copy: ProviderCopy, *, is_urgent: bool) -> float:
+        """Return when the leader has read a name's zone again after its lease last lapsed."""
+        takeover_s = self.write_times_for(copy, is_urgent=is_urgent).takeover_s
+        return self.lease_lapsed_until + max(0, takeover_s - UNFENCED_WAIT_S)
+
+    def _undisturbed_from(self, copy: ProviderCopy, *, is_urgent: bool) -> float:
+        """Return from when dnslb has both a lease and fresh votes, as a write needs them."""
+        return max(self.lease_regained_at(copy, is_urgent=is_urgent), copy.balancer.blind_spots.end)
+
     # ---------------------------------------------------------------------------------- obstacles
+
+    def _record_interruptions(
+        self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
+    ) -> None:
+        """Justify an alert once a failover has been kept from its write for long enough."""
+        now = self.ground_truth.now()
+        history = self.history(copy)
+        blind_from, blind_until = copy.balancer.blind_spots.latest
+        if blind_from + UNKNOWN_HEALTH_TIMEOUT_S - SLACK_S < now < blind_until:
+            self.obstacle_tracker.record_obstacle(Obstacle.NO_MAJORITY, copy)
+        if not any(bounds.down_from.get(value, NEVER) < NEVER for value in published_values):
+            history.interrupted_s = 0
+            return
+        able_from = max(
+            self.writable_from(copy, is_urgent=True), self._undisturbed_from(copy, is_urgent=True)
+        )
+        written_by = able_from + self.write_times_for(copy, is_urgent=True).write_s
+        history.interrupted_s += max(0, min(now, written_by) - self._judged_at)
+        if history.interrupted_s > LEADER_WAIT_S_MAX:
+            self.obstacle_tracker.record_obstacle(Obstacle.NEW_LEADER, copy)
 
     def _record_obstacles(
         self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
@@ -318,7 +376,10 @@ class Oracle:
         is_health_known = all(
             truth.majority_result("http", server) for server in copy.balancer.entries_by_server
         )
-        is_certain = max(bounds.certain_from, self.expectations.ready_from) < now
+        ready_from = max(
+            self.expectations.ready_from, self._undisturbed_from(copy, is_urgent=False)
+        )
+        is_certain = max(bounds.certain_from, ready_from) < now
         if not (is_health_known and is_certain and _is_ideal(copy, published_values, bounds)):
             history.matches_since = NEVER
             return
@@ -354,12 +415,15 @@ class Oracle:
         for copy, values in values_by_copy.items():
             bounds = self.bounds_by_fqdn[copy.name.fqdn]
             self._record_obstacles(copy, bounds, values)
-            if (
-                self.is_running
-                and copy.balancer.is_declared
-                and not _is_ideal(copy, values, bounds)
-            ):
+            self._record_interruptions(copy, bounds, values)
+            history = self.history(copy)
+            if _is_ideal(copy, values, bounds):
+                history.ideal_since = min(history.ideal_since, self.ground_truth.now())
+                continue
+            history.ideal_since = NEVER
+            if self.is_running and copy.balancer.is_declared:
                 self._check_records(copy, bounds, values)
+        self._judged_at = self.ground_truth.now()
 
     def _check_records(
         self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
@@ -445,6 +509,7 @@ class Oracle:
             due_from,
             max(self.writable_from(copy, is_urgent=is_urgent), copy.balancer.added_at)
             + first_check_s,
+            self._undisturbed_from(copy, is_urgent=is_urgent),
             exemptions.blocked_until,
             # An address leaves after its replacement has been accepted, perhaps in another write.
             history.excused_at_by_address.get(value, LONG_AGO),

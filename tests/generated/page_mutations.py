@@ -28,6 +28,7 @@ SCENARIO = Scenario(
         Step("stop", target="leader", how="term", wait=0),
         Step("start", wait=130),
     ),
+    awaits_resolution=True,
 )
 """Two outages that overlap, with a failed delivery and a restart."""
 

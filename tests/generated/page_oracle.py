@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from tests.generated.alert_oracle import Alert, AlertOracle
 from tests.generated.expectations import SLACK_S
 from tests.generated.ground_truth import LONG_AGO, NEVER
-from tests.generated.oracle import Oracle, Violation
+from tests.generated.oracle import LEADER_WAIT_S_MAX, Oracle, Violation
 
 HOLD_DOWN_S, PAGE_DEADLINE_S, RESOLVE_S, RESOLVE_AFTER_RESTART_S, RETRY_S_MAX = 10, 30, 60, 120, 300
 """The limits in the manual."""
@@ -103,6 +103,7 @@ class PageOracle:
         # and was last present.
         self._member_absent_at = self._fault_started_at = self._receiver_faulty_at = LONG_AGO
         self._was_receiver_faulty = False
+        self._page_open_at = LONG_AGO
         self.is_resolving = False
         """Whether a page is open whose alerts have ended."""
 
@@ -115,7 +116,14 @@ class PageOracle:
     @property
     def is_settled(self) -> bool:
         """Whether no page will become due unless something changes."""
-        return not self._unpaged_alerts_by_key or bool(self._ground_truth.receiver_fault)
+        awaits_page = self._unpaged_alerts_by_key or self._unpaged_since < NEVER
+        return not awaits_page or bool(self._ground_truth.receiver_fault)
+
+    @property
+    def _unpaged_since(self) -> float:
+        """Since when a lasting failure has been reported, if no page has been open since."""
+        reported_at = self._alert_oracle.first_reported_at
+        return NEVER if self._page_open_at >= reported_at else reported_at
 
     def update(self, running_count: int) -> None:
         """Note what is wrong, and how many members run. Call this each second and after a step."""
@@ -205,6 +213,16 @@ class PageOracle:
         self._processed_message_count = len(self._ground_truth.notifications)
         self._require_pages(_link_root_causes(leader_status["attention"]) if leader_status else ())
         self._require_resolutions(alerts)
+        self._require_any_page(started_at)
+
+    def _require_any_page(self, started_at: float) -> None:
+        """Require a page for a lasting failure, however often the leader changes."""
+        if self._open_pages_by_id:
+            self._page_open_at = self._ground_truth.now()
+        waiting_since = max(self._unpaged_since, started_at, self._receiver_faulty_at)
+        waited_s = self._ground_truth.now() - waiting_since
+        if waited_s > PAGE_DEADLINE_S + LEADER_WAIT_S_MAX + self._slack_s:
+            raise Violation("silent", f"no page was sent {waited_s:.0f} s after a critical alert")
 
     def _process_notification(self, sent_at: float, message: Mapping[str, Any]) -> None:
         if message["state"] == "resolved":
@@ -264,9 +282,10 @@ class PageOracle:
         )
         # An isolated member's status cannot be seen.
         last_seen_by_family = dict(self._seen_at_by_family)
-        last_seen_by_family["raft-no-leader"] = max(
-            self._member_absent_at, last_seen_by_family.get("raft-no-leader", LONG_AGO)
-        )
+        for family in ("raft-no-leader", "kubernetes"):
+            last_seen_by_family[family] = max(
+                self._member_absent_at, last_seen_by_family.get(family, LONG_AGO)
+            )
         # A delayed message from the next leader lists only the alerts that are still firing.
         families = page.families or (last_seen_by_family.keys() if is_delayed else ())
         if not any(

@@ -10,10 +10,15 @@ from tests.generated.scenario import Name, Scenario, Step
 WWW = "www.example.org"
 START_STEP = Step("start")
 DRAIN_STEP, AWAIT_DRAIN_STEP = Step("override", 2, WWW, "drain", 3), Step("await_drain")
+DENY_STEP = Step("break", how="deny", wait=0)
 
 
 def fail(server: int, wait_s: float | None = None) -> Step:
     return Step("fail", server, how="refused", wait=wait_s)
+
+
+def disturb(kind: str, period_s: float, server: int = 2) -> Step:
+    return Step("disturb", server, WWW, kind, 1, period=period_s)
 
 
 def www_names(*servers: int, **settings: object) -> tuple[Name]:
@@ -387,5 +392,53 @@ REGRESSION_SCENARIOS = {
         1,
         www_names(1),
         (START_STEP, Step("receiver", how="error"), fail(1, 30), Step("recover", 1, wait=90)),
+        awaits_resolution=True,
+    ),
+    "each new port restarts down-after": Scenario(
+        1, www_names(1, 2, source="file", down_after=15), (START_STEP, disturb("port", 12), fail(2))
+    ),
+    "each restart restarts down-after": Scenario(
+        1, www_names(1, 2, down_after=20), (START_STEP, disturb("kill", 15), fail(2))
+    ),
+    "unknown health restarts down-after": Scenario(
+        1, www_names(1, 2, down_after=20), (START_STEP, disturb("agents", 15), fail(2))
+    ),
+    "a changed check restarts the deadline of the guarantee": Scenario(
+        1, www_names(1, 2), (START_STEP, DENY_STEP, disturb("check", 20), fail(2, 38))
+    ),
+    "a leader that regains its lease waits for a previous leader": Scenario(
+        1, www_names(1, 2), (START_STEP, disturb("pause", 8), fail(2)), "exec", members=3
+    ),
+    "leader changes restart the deadline of the guarantee": Scenario(
+        1, www_names(1, 2), (START_STEP, disturb("transfer", 8), fail(2, 57)), "exec", members=3
+    ),
+    "a full disk blocks the first failover": Scenario(
+        1,
+        tuple(Name(f"n{i}", (1, 2, 3)) for i in range(20)),
+        (START_STEP, disturb("disk", 60), fail(3)),
+    ),
+    "the holder of a Lease does not report a name that its old file lacks": Scenario(
+        1,
+        (*www_names(1, 2), Name("new", (3, 4), later=True)),
+        (START_STEP, Step("hold_back"), Step("grow"), Step("transfer", wait=1), fail(3)),
+        members=2,
+        lease_s=5,
+    ),
+    "a leader with an old file is silent when the only address that it checks fails": Scenario(
+        7700108,
+        www_names(1, 4),
+        (
+            START_STEP,
+            Step("hold_back"),
+            Step("replace", 1, WWW, "7"),
+            Step("transfer", target="outdated"),
+            fail(4),
+        ),
+        members=3,
+    ),
+    "the guard holds a name whose sources drop it in turn, which is no false alarm": Scenario(
+        7700090,
+        (Name("www.apps", (3, 5, 6, 7), source="mixed"),),
+        (START_STEP, Step("undeclare", target="www.apps.example.org")),
     ),
 }

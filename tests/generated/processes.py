@@ -39,7 +39,8 @@ from tests.generated.scenario import AUTO_CHECKS, Provider, Scenario, internal_a
 
 _CLONE_NEWUSER, _CLONE_NEWNET = 0x10000000, 0x40000000
 _LOCAL_NETWORKS = ("192.0.2.0/24", "10.0.0.0/24")
-_SIMULATION_ONLY_STEPS = ("break", "glitch", "refuse", "freeze", "cut", "edit", "agent_fault")
+_PROVIDER_STEPS = ("break", "glitch", "refuse", "freeze", "cut", "edit")
+_SIMULATION_ONLY_STEPS = (*_PROVIDER_STEPS, "agent_fault", "disturb")
 _SOURCE_SUBSTITUTES = {"static": "static", "table": "table"}
 _FAULT_SUBSTITUTES = {
     "timeout": "refused",
@@ -89,7 +90,8 @@ def restrict_scenario(scenario: Scenario) -> Scenario:
         for step in scenario.steps
         if step.action not in _SIMULATION_ONLY_STEPS
     )
-    return Scenario(scenario.seed, names, steps, members=scenario.members, guard=scenario.guard)
+    member_count = 3 if scenario.lease_s else scenario.members
+    return Scenario(scenario.seed, names, steps, members=member_count, guard=scenario.guard)
 
 
 class ProcessInstallation:

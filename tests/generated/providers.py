@@ -133,7 +133,7 @@ class SimulatedProvider:
 
     async def reload(self, zone: str) -> SubprocessResult:
         await trio.sleep(0.02)
-        if self._truth.faults_by_provider[self._provider].request_fault("", zone, is_write=True):
+        if self._truth.on_request(self._provider, "", zone, is_write=True):
             return SubprocessResult(1, "rndc: connect failed")
         self._zones_by_name[zone].load(self._zone_file(zone).read_text())
         return SubprocessResult(0, "")

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
 import trio
 
 from tests.generated.alert_oracle import Alert, AlertOracle
-from tests.generated.drain_steps import DrainSteps
+from tests.generated.disturbances import Disturbances
+from tests.generated.drain_steps import CONFIG_SOURCES, DrainSteps
 from tests.generated.ground_truth import GroundTruth, ProviderCopy, ProviderFaults
+from tests.generated.member_steps import MemberSteps
 from tests.generated.name_steps import NameSteps
-from tests.generated.obstacles import Obstacle
 from tests.generated.oracle import Oracle, Violation, format_values
 from tests.generated.page_oracle import PageOracle
 from tests.generated.scenario import FOREIGN_ADDRESS, HOSTED_PROVIDERS, Provider, Step
@@ -55,6 +56,13 @@ class Installation(Protocol):
 
     async def stop(self, member: str, how: str) -> None: ...
 
+    async def pause(self, member: str, duration_s: float) -> None:
+        """Stop a member's process for a while. Only `Disturbances` needs this and the next two."""
+
+    def step_clock(self, member: str, seconds: float) -> None: ...
+
+    def set_disk(self, *, is_full: bool) -> None: ...
+
     async def request(self, member: str, path: str, body: object = None) -> tuple[int, Any]:
         """Send a request to a member's control API, and return the status and the JSON body."""
 
@@ -91,11 +99,10 @@ class ScenarioRunner:
             self.drain_steps.oracle,
         ]
         self.running_members: list[str] = []
+        """The last one gets the commands. With a Lease that is the leader, since none forwards."""
+        self.member_steps = MemberSteps(self)
+        self.disturbances = Disturbances(self)
         self._next_alert_check_at = 0.0
-        self._term = 0
-        self._may_hand_over = False
-        self._awaits_election = False
-        self._fast_poll_until = 0.0
         self._critical_alerts: list[Alert] = []
         self._violation: Violation | None = None
         installation.on_write = self._on_write
@@ -127,6 +134,7 @@ class ScenarioRunner:
         await self.installation.apply_truth()
         for step in self.truth.scenario.steps:
             await self._perform_step(step)
+        self.disturbances.end()
         await self._perform_step(Step("start", wait=0))
         for action in ("repair", "receiver", "agents_recover", "roll_out", "repair_declarations"):
             await self._perform_step(Step(action, wait=0))
@@ -139,7 +147,9 @@ class ScenarioRunner:
         while self.name_steps.oracle.awaits_deletion():
             await self._perform_step(Step("approve", wait=ALERT_CHECK_INTERVAL_S))
         self.name_steps.oracle.verify_checks()
-        while self.paging_oracle.is_resolving or not self.paging_oracle.is_settled:
+        awaits_resolution = self.truth.scenario.awaits_resolution
+        paging_oracle = self.paging_oracle
+        while (awaits_resolution and paging_oracle.is_resolving) or not paging_oracle.is_settled:
             await self._perform_step(Step("wait", wait=ALERT_CHECK_INTERVAL_S))
 
     async def _wait_for_recovery(self) -> None:
@@ -166,22 +176,28 @@ class ScenarioRunner:
                 return
 
     async def _perform_step(self, step: Step) -> None:
+        await self.disturbances.before_step(step)
         self.log(f"STEP {step}")
-        step_handlers = (
-            self.name_steps if hasattr(self.name_steps, step.action) else self.drain_steps
-        )
-        await (getattr(self, f"_{step.action}", None) or getattr(step_handlers, step.action))(step)
+        await self._handler_of(step.action)(step)
         self.truth.update_agent_views()
         await self.installation.apply_truth()
-        self._check_records()
+        self.check_records()
         deadline = self.truth.now() + (SETTLE_TIMEOUT_S if step.wait is None else step.wait)
-        while (remaining_s := deadline - self.truth.now()) > 0.001:
+        while deadline - self.truth.now() > 0.001:
             if step.wait is None and self._is_settled and step.action == "approve":
                 return
-            await trio.sleep(min(remaining_s, 1))
+            await self.disturbances.strike_if_due()
+            now = self.truth.now()
+            await trio.sleep_until(min(deadline, now + 1, self.disturbances.next_at))
             await self._check_oracles()
             if step.wait is None and self._is_settled:
                 return
+
+    def _handler_of(self, action: str) -> Callable[[Step], Awaitable[None]]:
+        for steps in (self.name_steps, self.drain_steps, self.member_steps, self.disturbances):
+            if hasattr(steps, action):
+                return getattr(steps, action)
+        return getattr(self, f"_{action}")
 
     @property
     def _is_settled(self) -> bool:
@@ -191,7 +207,7 @@ class ScenarioRunner:
             and self.paging_oracle.is_settled
         )
 
-    def _check_records(self) -> None:
+    def check_records(self) -> None:
         for oracle in self.record_oracles:
             oracle.judge()
         self.alert_oracle.update()
@@ -200,31 +216,24 @@ class ScenarioRunner:
     async def _check_oracles(self) -> None:
         if self._violation is not None:
             raise self._violation
-        self._check_records()
-        now, may_be_violated = (
-            self.truth.now(),
-            self.oracle.late_violations or self.alert_oracle.overdue_problems,
-        )
-        is_due = (
-            now >= self._next_alert_check_at or now < self._fast_poll_until or self._awaits_election
-        )
+        self.check_records()
+        now = self.truth.now()
+        may_be_violated = self.oracle.late_violations or self.alert_oracle.overdue_problems
+        is_due = now >= self._next_alert_check_at or self.member_steps.is_leader_changing
         if not (
             self.running_members
             and (is_due or may_be_violated or self.paging_oracle.has_unchecked_events)
         ):
             return
         self._next_alert_check_at = now + ALERT_CHECK_INTERVAL_S
-        statuses = await self._fetch_statuses()
-        term = max(status["term"] or 0 for status in statuses)
-        if term != self._term and self._may_hand_over:
-            self.oracle.on_handover()
-            self._check_records()
-        self._term = term
-        self._note_election(statuses)
+        leadership = self.oracle.handed_over_at, self.oracle.is_leader_outdated
+        statuses = await self.member_steps.fetch_statuses()
+        if leadership != (self.oracle.handed_over_at, self.oracle.is_leader_outdated):
+            self.check_records()
         if self.oracle.late_violations:
             for _, copy, withdrawn_values in await self._fetch_held_changes():
                 self.oracle.on_held(copy, withdrawn_values)
-            self._check_records()
+            self.check_records()
         if self.oracle.late_violations:
             raise self.oracle.late_violations[0]
         alerts = [alert for status in statuses for alert in status["attention"]]
@@ -233,32 +242,12 @@ class ScenarioRunner:
         self.paging_oracle.check_notifications(statuses, self.oracle.expectations.started_at)
         self.drain_steps.oracle.check_alerts(alerts)
 
-    def _note_election(self, statuses: list[Any]) -> None:
-        """Excuse the outdated member for lacking names if it has won the election after a crash."""
-        leaders = {status["instance_id"] for status in statuses if status["role"] == "leader"}
-        if self._awaits_election and self.truth.outdated_member in leaders:
-            for copy in self.truth.copies_by_key.values():
-                if copy.name.later and copy.name.fqdn in self.truth.outdated_names:
-                    self.oracle.obstacle_tracker.record_obstacle(Obstacle.LACKS_NAME, copy)
-        self._awaits_election &= not leaders
-
-    async def _fetch_statuses(self) -> list[Any]:
-        return [
-            (await self.installation.request(member, "status"))[1]
-            for member in self.running_members
-        ]
-
-    async def _find_leader(self) -> str | None:
-        if len(self.installation.members) == 1:
-            return next(iter(self.running_members), None)
-        return next(
-            (s["instance_id"] for s in await self._fetch_statuses() if s["role"] == "leader"), None
-        )
-
     async def wait_until_ready(self) -> bool:
         """Wait as an operator would before a command; return False if dnslb is not running."""
         while self.oracle.is_running and self.truth.now() < self.oracle.expectations.ready_from + 2:
             await self.tick()
+        if self.truth.scenario.lease_s:
+            await self.member_steps.find_leader()
         return self.oracle.is_running
 
     async def tick(self) -> None:
@@ -327,6 +316,9 @@ class ScenarioRunner:
         """Remove ``step.server`` (if not 0) from a name, and add ``step.how``, if given."""
         if (balancer := self.truth.balancers_by_name.get(step.target)) is None:
             return
+        is_configured = balancer.name.source in CONFIG_SOURCES
+        if is_configured and self.truth.scenario.lease_s and self.truth.outdated_member:
+            return  # With a Lease, each leader publishes the endpoints of its own file (rule 3.5).
         old_entry, new_server = balancer.entries_by_server.get(step.server), int(step.how or 0)
         await self.drain_steps.before_listing_changes(step.server, new_server)
         should_add = (
@@ -347,26 +339,8 @@ class ScenarioRunner:
             self.truth.set_listed(balancer, old_entry.server, None)
         if should_add:
             self.truth.set_listed(balancer, new_server, 0)
-        if balancer.name.source in ("static", "table", "cname"):
+        if is_configured:
             self._note_file_change(step.target)
-            await self.reload()
-
-    async def _hold_back(self, step: Step) -> None:
-        """Leave a follower's file unchanged until the step ``roll_out``."""
-        if len(self.running_members) > 2 and not self.truth.outdated_member:
-            await self.wait_until_ready()
-            leader = await self._find_leader()
-            followers = [member for member in self.running_members if member != leader]
-            self.truth.outdated_member = followers[step.server % 2] if leader else ""
-
-    async def _roll_out(self, step: Step) -> None:
-        if self.truth.outdated_member:
-            if self.oracle.is_leader_outdated:
-                for fqdn in self.truth.outdated_names:
-                    self.oracle.expectations.leader_load_times[fqdn] = self.truth.now()
-            self.truth.outdated_member, self.truth.outdated_names = "", set()
-            self.oracle.is_leader_outdated = False
-            self.oracle.expectations.on_agents_reconnect()
             await self.reload()
 
     # ----------------------------------------------------------------------------------- agents
@@ -394,6 +368,8 @@ class ScenarioRunner:
     async def _approve(self, step: Step) -> None:
         if not self.running_members:
             return
+        if self.truth.scenario.lease_s:
+            await self.wait_until_ready()
         held_changes = await self._fetch_held_changes()
         change_ids = list(dict.fromkeys(change_id for change_id, _, _ in held_changes))
         # A deletion follows its approval at once.
@@ -419,104 +395,32 @@ class ScenarioRunner:
             if change["state"] == "held"
         ]
 
-    # ---------------------------------------------------------------------------------- members
-
-    async def _start(self, step: Step) -> None:
-        was_running = bool(self.running_members)
-        for member in self.installation.members:
-            if member not in self.running_members:
-                await self.installation.start(member)
-                self.running_members.append(member)
-                self.truth.stopped_agents.discard(member)
-                self.oracle.expectations.on_agents_reconnect()
-        if not was_running:
-            self.oracle.on_start()
-        self._fast_poll_until = self.truth.now() + 8
-
-    async def _stop(self, step: Step) -> None:
-        """Stop one member, or isolate it from the others. A cluster keeps its quorum."""
-        is_cluster = len(self.installation.members) > 1
-        if is_cluster:
-            await self.wait_until_ready()
-        leader = await self._find_leader()
-        if leader is None or len(self.running_members) < len(self.installation.members):
-            return
-        followers = [member for member in self.running_members if member != leader]
-        member = step.target if step.target in self.running_members else leader
-        if followers and step.target == "follower":
-            member = followers[0]
-        self.running_members.remove(member)
-        self.oracle.expectations.on_agents_reconnect()
-        if not is_cluster:
-            self.oracle.on_stop()
-        else:
-            self.truth.stopped_agents.add(member)
-            if member == leader:
-                self.oracle.on_leader_change()
-            if step.how != "term":
-                if member == leader or step.how == "isolate":
-                    self.oracle.obstacle_tracker.record_obstacle_for_all(Obstacle.NO_LEADER)
-                self.oracle.providers_needing_handover = {
-                    provider
-                    for provider, faults in self.truth.faults_by_provider.items()
-                    if faults.link_fault
-                }
-                # An election may choose the outdated member, which then hands over.
-                self._may_hand_over |= bool(self.truth.outdated_member)
-                self._awaits_election = member == leader and bool(self.truth.outdated_member)
-        await self.installation.stop(member, step.how)
-        self._fast_poll_until = self.truth.now() + 8
-
-    async def _transfer(self, step: Step) -> None:
-        """Transfer leadership: to the outdated member if that is the target, or else to any."""
-        is_ready = step.how == "at-once" or await self.wait_until_ready()
-        if len(self.running_members) > 1 and is_ready:
-            self.oracle.on_leader_change()
-            outdated_member = self.truth.outdated_member
-            targets_outdated_member = (
-                step.target == "outdated" and outdated_member in self.running_members
-            )
-            body = {"command": "leadership_transfer", "arguments": []}
-            if targets_outdated_member:
-                arguments = [outdated_member, f"127.0.0.{outdated_member[1]}:7000"]
-                body = {"command": "leadership_transfer_to_server", "arguments": arguments}
-            status, reply = await self.installation.request(self.running_members[0], "raft", body)
-            self.log(f"transfer: {status} {reply}")
-            if (
-                targets_outdated_member
-                and status != 200
-                and await self._find_leader() != outdated_member
-            ):
-                raise Violation("command", f"the transfer returned {status}: {reply}")
-            self.oracle.is_leader_outdated = targets_outdated_member
-            self._fast_poll_until = self.truth.now() + 8
-
     # ---------------------------------------------------------------------------- the providers
 
-    def _provider_of(self, step: Step) -> Provider:
+    def provider_of(self, step: Step) -> Provider:
         providers = self.truth.scenario.providers
         return providers[step.provider % len(providers)]
 
     def _provider_faults_of(self, step: Step) -> ProviderFaults:
-        return self.truth.faults_by_provider[self._provider_of(step)]
+        return self.truth.faults_by_provider[self.provider_of(step)]
 
     async def _break(self, step: Step) -> None:
-        outage = "reload" if self._provider_of(step).kind == "file" else step.how
+        outage = "reload" if self.provider_of(step).kind == "file" else step.how
         # A server that is down or hangs does so for all of its zones.
         zone = "" if outage in ("down", "hang") else step.target
         self._provider_faults_of(step).outage, self._provider_faults_of(step).outage_zone = (
             outage,
             zone,
         )
-        self._may_hand_over = True
+        self.member_steps.may_hand_over = True
 
     async def _glitch(self, step: Step) -> None:
-        if self._provider_of(step).kind != "file":
+        if self.provider_of(step).kind != "file":
             self._provider_faults_of(step).next_write_fault = step.how
 
     async def _refuse(self, step: Step) -> None:
         """Have the provider refuse an address or a name. A script can do either."""
-        provider_kind = self._provider_of(step).kind
+        provider_kind = self.provider_of(step).kind
         if provider_kind == "bind" or (provider_kind == "exec" and step.how == "name"):
             self._provider_faults_of(step).refused_names.add(step.target)
         elif provider_kind in (*HOSTED_PROVIDERS, "exec"):
@@ -527,26 +431,13 @@ class ScenarioRunner:
     async def _freeze(self, step: Step) -> None:
         self._provider_faults_of(step).frozen_zone = step.target
 
-    async def _cut(self, step: Step) -> None:
-        """Cut the leader off from a provider."""
-        if self._provider_of(step).kind == "file" or len(self.running_members) < 3:
-            return
-        await self.wait_until_ready()
-        if (leader := await self._find_leader()) is not None:
-            (
-                self._provider_faults_of(step).link_fault,
-                self._provider_faults_of(step).link_fault_member,
-            ) = step.how, leader
-            self.oracle.providers_needing_handover.add(self._provider_of(step))
-            self._may_hand_over = True
-
     async def _repair(self, step: Step) -> None:
-        self._check_records()
+        self.check_records()
         self.truth.faults_by_provider.clear()
 
     async def _edit(self, step: Step) -> None:
         """Edit a managed record: add a server's address or a foreign one, or remove one or all."""
-        copy = self.truth.copies_by_key.get((step.target, self._provider_of(step)))
+        copy = self.truth.copies_by_key.get((step.target, self.provider_of(step)))
         entry = copy and copy.balancer.entries_by_server.get(step.server)
         if (
             entry is None

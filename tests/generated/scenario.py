@@ -87,7 +87,7 @@ class Name(_CompactRepr):
 
 @dataclass(frozen=True, repr=False)
 class Step(_CompactRepr):
-    """One event for `ScenarioRunner`, `DrainSteps` or `NameSteps`; skipped if inapplicable."""
+    """One event for `ScenarioRunner` or one of its step handlers; skipped if inapplicable."""
 
     action: str
     server: int = 0
@@ -100,6 +100,8 @@ class Step(_CompactRepr):
     """The index of the provider that a fault or an edit applies to."""
     select: str = ""
     """How a command names its endpoints: by address (""), lb, url, port, site or site-lb."""
+    period: float = 0
+    """The seconds between two strikes of a recurring disturbance."""
 
 
 @dataclass(frozen=True, repr=False)
@@ -145,6 +147,18 @@ class Scenario(_CompactRepr):
     """The ``delete-after`` of every [discover] table, in seconds; 0 for none."""
     name_limit: str = ""
     """The key that limits every table to the names of the scenario, if any."""
+    lease_s: int = 0
+    """The duration of the Kubernetes Lease for which the members compete; 0 if they use Raft."""
+    awaits_resolution: bool = False
+    """Whether the run goes on until all pages have resolved, which often doubles its cost."""
+
+    @property
+    def renew_deadline_s(self) -> int:
+        return round(self.lease_s * 0.7)
+
+    @property
+    def retry_period_s(self) -> int:
+        return self.lease_s // 10 + 1
 
     @cached_property
     def names_by_domain(self) -> dict[str, list[Name]]:
@@ -164,7 +178,9 @@ class Scenario(_CompactRepr):
 
     @cached_property
     def agent_ids(self) -> list[str]:
-        """The names of all agents, the members first."""
+        """The names of all agents, the members first. With a Lease, only the leader's counts."""
+        if self.lease_s:
+            return ["leader"]
         return [*self.member_ids, *(f"a{i + 1}" for i in range(self.agents))]
 
     @cached_property

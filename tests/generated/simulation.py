@@ -31,12 +31,15 @@ from dnslb.net.dns.resolv_conf import ResolvConf
 from dnslb.net.system.sdnotify import SystemdNotifier
 from dnslb.net.system.subprocesses import CapturedOutput, SubprocessResult
 from dnslb.sources.prober.prober import Prober
+from tests.election.kubernetes.memory_api import InMemoryApiServer
 from tests.generated import config_files, io_doubles, receiver
 from tests.generated.agents import StandaloneAgentRunner
+from tests.generated.full_disk import FillableDisk
 from tests.generated.ground_truth import GroundTruth
 from tests.generated.name_servers import FakeNameServer, RRsets, Zone, values_at
 from tests.generated.network import MEMBER, InMemoryNetwork, Service
 from tests.generated.oracle import Violation
+from tests.generated.process_pause import pause_tasks
 from tests.generated.providers import NAME_SERVER_IPS_BY_LABEL, SimulatedProvider
 from tests.generated.runner import OnWrite, ScenarioRunner, request_control_api
 from tests.generated.scenario import HOSTS_ZONE, Provider, Scenario, host_name, record_type
@@ -48,6 +51,7 @@ Log = Callable[[str], None]
 
 @dataclass
 class _SimulatedProcess:
+    lease_client: io_doubles.FakeLeaseClient
     instance: Instance | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     exit_event: trio.Event = field(default_factory=trio.Event)
@@ -65,6 +69,9 @@ class Simulation(trio.abc.HostnameResolver):
         self.nursery: trio.Nursery
         self.network = InMemoryNetwork()
         self.kubernetes = io_doubles.FakeKubernetesApi(truth)
+        self.disk = FillableDisk(directory / "state")
+        self._lease_server = InMemoryApiServer()
+        self._clocks_by_member = {member: FakeClock(wall_at=START_WALL) for member in self.members}
         self._hosts_zone = Zone(HOSTS_ZONE)
         self._processes_by_member: dict[str, _SimulatedProcess] = {}
         self._agents = StandaloneAgentRunner(truth, directory, START_WALL)
@@ -174,21 +181,28 @@ class Simulation(trio.abc.HostnameResolver):
     def instance(self, member: str) -> Instance:
         return self._processes_by_member[member].instance
 
+    def lease_client(self, *_: object) -> io_doubles.FakeLeaseClient:
+        return self._processes_by_member[MEMBER.get()].lease_client
+
     async def start(self, member: str) -> None:
         if member in self.network.isolated_members:
+            self._processes_by_member[member].lease_client.is_cut_off = False
             self.network.end_isolation(member)
             return
         self.network.killed_members.discard(member)
-        self._processes_by_member[member] = process = _SimulatedProcess()
+        process = _SimulatedProcess(io_doubles.FakeLeaseClient(self._lease_server))
+        self._processes_by_member[member] = process
         await self.nursery.start(self._run_member, member, process)
 
     async def _run_member(self, member: str, process: _SimulatedProcess, task_status: Any) -> None:
         """Do what `dnslb.daemon.process` does, apart from handling signals."""
         MEMBER.set(member)
+        if self.scenario.lease_s:
+            (self.directory / "state" / member).mkdir(parents=True)
         config_loader = partial(
             load_config, ["--config", str(self.directory / f"{member}.toml")], os.environ
         )
-        clock = FakeClock(wall_at=START_WALL)
+        clock = self._clocks_by_member[member]
         reloader = Reloader(config_loader, SystemdNotifier.from_environment())
         instance = Instance(
             config_loader(is_startup=True), clock=clock, reload=reloader.request_and_wait
@@ -210,9 +224,11 @@ class Simulation(trio.abc.HostnameResolver):
 
     async def stop(self, member: str, how: str) -> None:
         process, state_dir = self._processes_by_member[member], self.directory / "state" / member
+        process.lease_client.is_cut_off = how != "term"
         if how == "isolate":
             self.network.isolate_member(member)
-        elif how == "term":
+            return
+        if how == "term":
             process.instance.stop()
             await process.exit_event.wait()
         else:
@@ -223,6 +239,18 @@ class Simulation(trio.abc.HostnameResolver):
             await process.exit_event.wait()
             shutil.rmtree(state_dir)
             (self.directory / "killed").rename(state_dir)
+        if self.scenario.lease_s:  # The next pod has none of this one's files.
+            shutil.rmtree(state_dir)
+
+    async def pause(self, member: str, duration_s: float) -> None:
+        await pause_tasks(member, duration_s)
+        self.instance(member).stall_detector._on_stall(duration_s)
+
+    def step_clock(self, member: str, seconds: float) -> None:
+        self._clocks_by_member[member].jump_wall(seconds)
+
+    def set_disk(self, *, is_full: bool) -> None:
+        self.disk.set_full(is_full=is_full)
 
     async def request(self, member: str, path: str, body: object = None) -> tuple[int, Any]:
         with self.network.socket() as sock:
@@ -243,6 +271,11 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
     checks_factory = partial(io_doubles.FakeCheckBackend, simulation.truth)
     replacements = {
         "time.time": lambda: START_WALL + clock.current_time(),
+        "os.pwrite": simulation.disk.pwrite,
+        "os.posix_fallocate": simulation.disk.posix_fallocate,
+        "os.statvfs": simulation.disk.statvfs,
+        "dnslb.daemon.coordinators.kubernetes.KubernetesClient": simulation.lease_client,
+        "dnslb.daemon.coordinators.kubernetes.SystemRandom": lambda: random.Random(rng.random()),
         "random.SystemRandom": lambda: random.Random(rng.random()),
         "secrets.randbits": rng.getrandbits,
         "secrets.token_hex": lambda size: rng.randbytes(size).hex(),

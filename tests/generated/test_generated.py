@@ -10,17 +10,23 @@ import os
 import re
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
+from tests.generated.blind_spots import BlindSpots
+from tests.generated.disturbances import Disturbances
 from tests.generated.generator import generate_scenario
 from tests.generated.obstacles import Obstacle
 from tests.generated.scenario import parse_scenario
 from tests.programs import require_program
 
 TEST_DIR = Path(__file__).parent
-DEFAULT_SEEDS, SLOW_SEEDS, LONG_SEEDS = range(1, 11), range(11, 41), range(41, 121)
+DEFAULT_SEEDS = (1, 2, 4, 7, 8, 10, 18, 19, 23, 34)
+"""Cheap ones, which together have every provider and every election."""
+SLOW_SEEDS = [seed for seed in range(1, 41) if seed not in DEFAULT_SEEDS]
+LONG_SEEDS = range(41, 121)
 SEEDS_PER_TEST = 20
 ORACLE_MODULES = (
     "oracle",
@@ -29,14 +35,15 @@ ORACLE_MODULES = (
     "expectations",
     "obstacles",
     "write_times",
+    "blind_spots",
     "drain_oracle",
     "name_oracle",
 )
 
 
-def split_seed_range(seeds: range) -> list[str]:
+def split_seed_range(seeds: Sequence[int]) -> list[str]:
     chunks = (seeds[i : i + SEEDS_PER_TEST] for i in range(0, len(seeds), SEEDS_PER_TEST))
-    return [f"{chunk[0]}-{chunk[-1]}" for chunk in chunks]
+    return [",".join(map(str, chunk)) for chunk in chunks]
 
 
 def selected_seeds() -> list[object]:
@@ -67,7 +74,6 @@ def test_failed_address_leaves_dns_or_raises_a_critical_alert(seed_range: str):
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.slow
 def test_past_bugs_stay_fixed():
     assert_scenarios_pass("past-bugs", "--shrink=0")
 
@@ -97,6 +103,26 @@ def test_printed_scenario_parses_to_the_same_scenario():
         assert parse_scenario(repr(scenario)) == scenario
 
 
+def test_about_half_of_all_scenarios_have_a_recurring_disturbance():
+    steps = [step for seed in range(300) for step in generate_scenario(seed).steps]
+    disturbances = [step for step in steps if step.action == "disturb"]
+    kinds = {name.removeprefix("_strike_") for name in dir(Disturbances) if "_strike_" in name}
+    assert 120 < len(disturbances) < 180
+    assert {step.how for step in disturbances} == kinds
+    assert all(2 <= step.period <= 60 for step in disturbances)
+
+
+def test_blind_spots_pause_a_total_and_restart_an_uninterrupted_wait():
+    blind_spots = BlindSpots()
+    for start, end in ((10, 12), (11, 14), (20, 22)):
+        blind_spots.add(start, end)
+    assert blind_spots.after_total(0, 10) == 10
+    assert blind_spots.after_total(5, 12) == 23
+    assert blind_spots.after_total(13, 2) == 16
+    assert blind_spots.after_uninterrupted(5, 6) == 20
+    assert blind_spots.after_uninterrupted(5, 7) == 29
+
+
 def safety_table_first_column(heading: str) -> list[str]:
     """Return the first column of the table in safety.md that has this heading."""
     safety_doc = (TEST_DIR.parent.parent / "docs/internals/safety.md").read_text()
@@ -118,7 +144,8 @@ def test_every_exemption_of_a_drain_cites_an_exception_to_its_guarantee():
 
 def test_every_exemption_cites_a_row_of_the_table_of_obstacles():
     rows = safety_table_first_column("obstacle")
-    oracle_source = "".join((TEST_DIR / f"{module}.py").read_text() for module in ORACLE_MODULES)
+    modules = (*ORACLE_MODULES, "disturbances")
+    oracle_source = "".join((TEST_DIR / f"{module}.py").read_text() for module in modules)
     citations = [
         *re.findall(r'Row: "(.+?)"', oracle_source),
         *(obstacle.row for obstacle in Obstacle),
@@ -136,6 +163,8 @@ def test_every_exemption_cites_a_row_of_the_table_of_obstacles():
         "runner",
         "drain_steps",
         "name_steps",
+        "member_steps",
+        "disturbances",
         "overrides",
         *ORACLE_MODULES,
     ],

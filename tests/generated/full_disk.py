@@ -1,0 +1,60 @@
+"""A file system that fills up, for the files that dnslb writes through `os`. SQLite bypasses it."""
+
+from __future__ import annotations
+
+import errno
+import os
+from pathlib import Path
+
+_BLOCK_BYTES = 4096
+_real_pwrite = os.pwrite
+_real_posix_fallocate = os.posix_fallocate
+_real_statvfs = os.statvfs
+
+
+class FillableDisk:
+    """Once it is full, the files in ``directory`` get only the room that others there give up."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._quota_blocks: int | None = None
+
+    def set_full(self, *, is_full: bool) -> None:
+        self._quota_blocks = self._used_blocks() if is_full else None
+
+    def _used_blocks(self) -> int:
+        files = (path for path in self._directory.rglob("*") if path.is_file())
+        return sum(_blocks_for(path.stat().st_size) for path in files)
+
+    def _free_blocks(self, path: str | Path) -> int | None:
+        """Return the room that is left at ``path``; None if it is not limited."""
+        if self._quota_blocks is None or not Path(path).is_relative_to(self._directory):
+            return None
+        return max(0, self._quota_blocks - self._used_blocks())
+
+    def _require_room(self, descriptor: int, size: int) -> None:
+        if self._quota_blocks is None:
+            return
+        free_blocks = self._free_blocks(os.readlink(f"/proc/self/fd/{descriptor}"))
+        new_blocks = _blocks_for(size) - _blocks_for(os.fstat(descriptor).st_size)
+        if free_blocks is not None and new_blocks > free_blocks:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    def pwrite(self, descriptor: int, data: bytes, offset: int) -> int:
+        self._require_room(descriptor, offset + len(data))
+        return _real_pwrite(descriptor, data, offset)
+
+    def posix_fallocate(self, descriptor: int, offset: int, length: int) -> None:
+        self._require_room(descriptor, offset + length)
+        _real_posix_fallocate(descriptor, offset, length)
+
+    def statvfs(self, path: str | Path) -> os.statvfs_result:
+        result = _real_statvfs(path)
+        if (free_blocks := self._free_blocks(path)) is None:
+            return result
+        free_count = free_blocks * _BLOCK_BYTES // result.f_frsize
+        return os.statvfs_result((*result[:3], free_count, free_count, *result[5:]))
+
+
+def _blocks_for(size: int) -> int:
+    return -(-size // _BLOCK_BYTES)
