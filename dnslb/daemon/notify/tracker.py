@@ -62,8 +62,8 @@ class IncidentTracker:
         self._handoff_ids: set[str] = set()
         # The kinds of the problems in the last update.
         self._firing_kinds: set[str] = set()
-        # The kinds of the alerts that this instance is reporting in place of a leader.
-        self._stand_in_kinds: set[str] = set()
+        # The problems that this instance is reporting in place of a leader.
+        self._stand_in_problems: dict[Key, Problem] = {}
 
     def start(self, own_incidents: Iterable[Incident], now: Now) -> None:
         """Continue with this instance's stored incidents."""
@@ -84,9 +84,11 @@ class IncidentTracker:
     ) -> None:
         """Update both logs. ``can_send`` is whether notifications are configured."""
         local_by_key = {key: p for key, p in problems.items() if self._is_local(key[0], p.severity)}
-        unattended = {} if has_lasting_leader else self._unattended_problems(problems)
-        self._stand_in_kinds = {problem.alert.kind for problem in unattended.values()}
-        local_by_key |= unattended
+        if has_lasting_leader:
+            self._stand_in_problems = self._unfinished_stand_in_problems(problems)
+        else:
+            self._stand_in_problems = self._unattended_problems(problems)
+        local_by_key |= self._stand_in_problems
         self._firing_kinds = {kind for kind, _ in problems}
         if not is_leader:
             self.shared_log = None
@@ -130,6 +132,21 @@ class IncidentTracker:
             if key not in covered_keys and not self._is_local(key[0], problem.severity)
             if any(kind in _GUARANTEE_KINDS for kind, _ in (key, *problem.effects))
         }
+
+    def _unfinished_stand_in_problems(self, problems: Mapping[Key, Problem]) -> dict[Key, Problem]:
+        """Return the problems that began without a leader, until the cluster's log has them.
+
+        Other instances may have sent them already, so the leader must use the same incident id.
+        """
+        own_keys = {p[:2] for i in self.own.incidents if self._has_shared_id(i) for p in i.problems}
+        cluster_problems = (p for incident in self._cluster_incidents for p in incident.problems)
+        cluster_keys = {p[:2] for p in cluster_problems if p[2] == "critical"}
+        keys = own_keys.union(self._stand_in_problems) - cluster_keys
+        return {k: p for k, p in problems.items() if k in keys and p.severity == "critical"}
+
+    def _has_shared_id(self, incident: Incident) -> bool:
+        """Return whether every instance gives an incident its id, whatever the term."""
+        return incident.id == digest(self._owner_id, incident.kind)
 
     @property
     def logs(self) -> tuple[IncidentLog, ...]:
@@ -185,8 +202,8 @@ class IncidentTracker:
                 self.own.forget_incident(incident.id)
             elif self.shared_log is not None and incident.id not in cluster_ids:
                 is_notified = not (can_send and incident.unsent)
-                is_stand_in = incident.id == digest(self._owner_id, incident.kind)
-                if is_notified and (is_stand_in or incident.kind in (*_NO_LEADER, *_NO_TERM_KINDS)):
+                is_shared = incident.kind in (*_NO_LEADER, *_NO_TERM_KINDS)
+                if is_notified and (is_shared or self._has_shared_id(incident)):
                     self.shared_log.adopt_incident(incident, now)
         self.last_stored = self._cluster_incidents
         self._handoff_ids = {i.id for i in self.last_stored} & {i.id for i in self.own.incidents}
@@ -198,5 +215,6 @@ class IncidentTracker:
     def _shared_incident_id(self, kind: str) -> str:
         if kind in _NO_LEADER:
             return digest(self._owner_id, kind, self._get_term())
-        is_shared = kind in _NO_TERM_KINDS or kind in self._stand_in_kinds
+        stand_in_kinds = (problem.alert.kind for problem in self._stand_in_problems.values())
+        is_shared = kind in _NO_TERM_KINDS or kind in stand_in_kinds
         return digest(self._owner_id, kind) if is_shared else ""

@@ -527,3 +527,27 @@ async def test_incident_resolves_although_the_lease_keeps_lapsing(
             member.is_leader = True
             await trio.sleep(6)
         assert member.notifications == ["firing all-down", "resolved all-down"]
+
+
+@pytest.mark.parametrize("unattended_s", [CRITICAL_DELAY_S - 3, CRITICAL_DELAY_S + 3])
+async def test_leader_finishes_under_the_same_id_what_began_without_a_lasting_leader(
+    autojump_clock: MockClock, unattended_s: float
+) -> None:
+    store = FakeStore()
+    async with (
+        running_notifier(store, FakeStore()) as leader,
+        running_notifier(store, FakeStore(), is_leader=False) as follower,
+    ):
+        for member in (leader, follower):
+            set_lasting_leader(member, exists=False)
+            member.fire(ALL_DOWN_KEY)
+        leader.error = "returned HTTP 503"
+        await trio.sleep(unattended_s)
+        for member in (leader, follower):
+            set_lasting_leader(member, exists=True)
+        await trio.sleep(2 * CRITICAL_DELAY_S)
+        leader.error = None
+        await trio.sleep(2 * CRITICAL_DELAY_S)
+        assert leader.notifications == ["firing all-down"]
+        attempts = (*leader.delivery_attempts, *follower.delivery_attempts)
+        assert {message.incident.id for message in attempts} == {store.state.incidents[0].id}
