@@ -225,9 +225,10 @@ class JournalRecorder:
 
     async def _wait_for_next_write(self) -> None:
         deadline_mono = mono_s() + POSTPONED_S_MAX
-        await trio.sleep(WRITE_INTERVAL_S)
-        while self._should_give_way() and mono_s() < deadline_mono and not self._jump_s():  # noqa: ASYNC110
+        while True:
             await trio.sleep(WRITE_INTERVAL_S)
+            if not self._should_give_way() or mono_s() >= deadline_mono or self._jump_s():
+                return
 
     def _jump_s(self) -> float:
         """Return how far the wall clock has jumped since the current file was started, or 0.
