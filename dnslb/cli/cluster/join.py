@@ -32,7 +32,7 @@ from dnslb.cli.cluster.install_files import (
     replace_files,
 )
 from dnslb.cli.cluster.manage_hosts import REPORT_PORT
-from dnslb.cli.cluster.single_instance_zone_handover import release_zones
+from dnslb.cli.cluster.single_instance_zone_handover import hand_over
 from dnslb.cli.cluster.systemd_and_address_checks import FileOwnership, SystemdService
 from dnslb.cli.framework.control_client import call_control_api
 from dnslb.config.load import default_control_socket, load_config
@@ -232,7 +232,9 @@ def _join_member(file: HostFile, target: InstallTarget) -> None:
     if not is_set_up:
         _validate_config(file, etc)
     if not is_set_up and settings.get("election") == "singleton":
-        release_zones(etc / SETTINGS, Path(str(settings.get("state-dir", target.state))), service)
+        state_dir = Path(str(settings.get("state-dir", target.state)))
+        raft_dir = Path(str(tomllib.loads(text).get("raft-dir", target.state)))
+        hand_over(etc / SETTINGS, state_dir, raft_dir, service)
     if "raft-ca" in settings and (name := settings.get("instance-identifier", file.id)) != file.id:
         print(f"Warning: this host was set up as member {name}; it now becomes member {file.id}.")
     if not is_renewal:

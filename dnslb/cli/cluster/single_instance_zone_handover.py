@@ -1,4 +1,4 @@
-"""Hands the zones of a single instance over to the cluster that replaces it.
+"""Hands the zones and overrides of a single instance over to the cluster that replaces it.
 
 Otherwise its ownership markers would fence out the cluster like any unknown writer (`safety.md`
 5.3).
@@ -9,22 +9,31 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
+import trio
+
+from dnslb.api.text import join_limited
+from dnslb.cli.cluster.install_files import NewFile, replace_files
 from dnslb.cli.cluster.systemd_and_address_checks import SystemdService
 from dnslb.cli.framework.provider_access import call_provider, load_command_config
 from dnslb.cli.zones.markers import ZoneMarkers, apply_to_zones, collect_markers, remove_marker
 from dnslb.config.config import Config
+from dnslb.daemon.coordinators.carried_overrides import POINTER_FILE_NAME
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
-from dnslb.election.singleton import STATE_FILE_NAME
+from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
 from dnslb.election.state_directory import is_in_use
-from dnslb.errors import DnslbError
+from dnslb.errors import DnslbError, LocalError
 from dnslb.net.clock import Clock
 from dnslb.net.system.path_checks import exists
 
 TIMEOUT_S = 60.0
+_POINTER_MODE = 0o644
+"""The file has only a path, and the service's user must be able to read it."""
 
 
-def release_zones(settings: Path, state_dir: Path, service: SystemdService | None) -> None:
-    """Stop the single instance on this host, and remove its ownership markers.
+def hand_over(
+    settings: Path, state_dir: Path, raft_dir: Path, service: SystemdService | None
+) -> None:
+    """Stop the single instance, pass on its overrides, and remove its ownership markers.
 
     ``settings`` is its configuration file. If a marker cannot be removed, the instance is restarted
     and `DnslbError` is raised.
@@ -40,6 +49,7 @@ def release_zones(settings: Path, state_dir: Path, service: SystemdService | Non
             )
         service.stop()
     try:
+        subjects = _pass_on_overrides(state_dir / STATE_FILE_NAME, raft_dir)
         released_zones = _remove_markers(settings)
     except BaseException:
         if was_running and service is not None:
@@ -50,6 +60,25 @@ def release_zones(settings: Path, state_dir: Path, service: SystemdService | Non
         f"The single instance on this host is stopped{note}. There is no failover until the "
         "cluster has a leader."
     )
+    if subjects:
+        print(
+            f"Its overrides move to the cluster once that has a leader: {join_limited(subjects)}."
+        )
+
+
+def _pass_on_overrides(state_path: Path, raft_dir: Path) -> list[str]:
+    """Make the member carry the overrides over, and describe them. Raises `DnslbError`."""
+    operator = trio.run(StateFileStore(state_path, Clock()).read).operator
+    subjects = [f"{o.kind} {o.target.removesuffix('.')}" for o in operator.overrides.values()]
+    subjects += [f"pause {scope}".strip() for scope in operator.pauses]
+    if subjects:
+        try:
+            raft_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        except OSError as error:
+            raise LocalError(f"cannot create {raft_dir}: {error.strerror}") from error
+        content = f"{state_path.absolute()}\n".encode()
+        replace_files([NewFile(raft_dir / POINTER_FILE_NAME, content, _POINTER_MODE)])
+    return list(dict.fromkeys(subjects))
 
 
 def _remove_markers(settings: Path) -> list[str]:

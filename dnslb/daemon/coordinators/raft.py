@@ -17,6 +17,11 @@ from dnslb.control.handlers import ControlHandlers
 from dnslb.control.metrics.families import Counters
 from dnslb.daemon.alerting.registry import CONFIG_REFUSED
 from dnslb.daemon.coordinators.base import Coordinator
+from dnslb.daemon.coordinators.carried_overrides import (
+    CARRY_PATH,
+    carry_overrides,
+    changes_to_adopt,
+)
 from dnslb.daemon.listeners.raft import RaftListener
 from dnslb.daemon.publish.cloned_cluster_fence import EpochCheckingFence
 from dnslb.election.interfaces import DaemonServices
@@ -24,6 +29,7 @@ from dnslb.election.raft.member_assembly import MemberOptions, RaftElection
 from dnslb.election.raft.network.transport import dial_tcp
 from dnslb.election.raft.status.members import MemberInfo
 from dnslb.election.state_directory_monitor import STATE_DIRECTORY_KIND
+from dnslb.errors import CommandRefused, NoLeader, StoreError
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.dns.records import Plan
 from dnslb.model.election.cluster import Backup, MemberResponses
@@ -53,6 +59,9 @@ class RaftCoordinator(Coordinator):
         """
         self._has_config_errors = bool(config.lb_errors)
         self._new_epoch = raft.new_epoch
+        self._carry_overrides = partial(
+            carry_overrides, raft.directory.parent, self._send_overrides, clock
+        )
         self._listener = RaftListener(raft, config.instance_id, config.control_socket, counters)
         options = MemberOptions(
             me=MemberInfo(config.instance_id, str(raft.address), __version__),
@@ -66,7 +75,7 @@ class RaftCoordinator(Coordinator):
         )
         self._election = raft_election = RaftElection(
             options,
-            replace(daemon, on_voters_changed=self._change_voters),
+            replace(daemon, on_voters_changed=self._change_voters, handle_query=self._handle_query),
             clock,
             random.SystemRandom(),
             dial=self._listener.tls.with_tls(dial_tcp),
@@ -114,7 +123,30 @@ class RaftCoordinator(Coordinator):
                     if self._has_config_errors:
                         nursery.start_soon(self._yield_leadership)
                     await nursery.start(self._election.run)
+                    nursery.start_soon(self._carry_overrides)
                     task_status.started()
+
+    async def _send_overrides(self, parameters: Mapping[str, str]) -> None:
+        # An older leader refuses the first request, but would ignore the second; see `ReadRequest`.
+        for request in ({}, parameters):
+            if await self._election.read(CARRY_PATH, request) is None:
+                await self._handle_query(CARRY_PATH, request)
+
+    async def _handle_query(self, path: str, parameters: Mapping[str, str]) -> bytes:
+        """Serve another member's request as the leader. Raises `CommandRefused`."""
+        if path != CARRY_PATH:
+            return await self._daemon.handle_query(path, parameters)
+        election = self._election
+        if not election.node.member.is_ready:
+            raise NoLeader(f"{election.node.member.id} is not ready to lead")
+        if not parameters:
+            return b"supported"
+        try:
+            changes = changes_to_adopt(parameters, election.machine.state)
+            await election.store.propose_and_publish(changes)
+        except StoreError as error:
+            raise CommandRefused(str(error)) from error
+        return b"stored"
 
     async def _yield_leadership(self) -> None:
         with self._faulty_config_scope:

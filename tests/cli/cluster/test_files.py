@@ -8,14 +8,17 @@ from pathlib import Path
 
 import msgspec
 import pytest
+import trio
 import trustme
 
-from dnslb.cli.cluster import host_file, join, manage_hosts
+from dnslb.cli.cluster import host_file, join, manage_hosts, single_instance_zone_handover
 from dnslb.cli.cluster.host_config import override_settings
 from dnslb.config.load import load_config
-from dnslb.election.singleton import STATE_FILE_NAME
+from dnslb.daemon.coordinators.carried_overrides import POINTER_FILE_NAME
+from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
 from dnslb.election.state_directory import StateDirectory
-from dnslb.net.clock import wall_s
+from dnslb.model.operator_commands import Override, SetOverrides
+from dnslb.net.clock import Clock, wall_s
 from tests.cli.cluster.harness import (
     COMMON_CONFIG,
     TSIG_KEY,
@@ -358,6 +361,22 @@ def test_join_refuses_while_a_single_instance_is_running(workdir: Path, capsys: 
         workdir, "a.dnslb", capsys
     )
     directory.close()
+
+
+def test_join_names_a_single_instances_overrides_and_points_the_member_to_them(
+    workdir: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    new_cluster()
+    (workdir / "there").mkdir()
+    state_path = workdir / "alone" / STATE_FILE_NAME
+    state_path.parent.mkdir()
+    (workdir / "there/dnslb.toml").write_text(f'state-dir = "{state_path.parent}"\n{COMMON_CONFIG}')
+    drain = Override("www.example.org", "http://10.0.0.81:80/", "drain", "disk", "kim", 1.0)
+    trio.run(StateFileStore(state_path, Clock()).propose, (SetOverrides((drain,)),))
+    monkeypatch.setattr(single_instance_zone_handover, "_remove_markers", lambda settings: [])
+    run_cluster_command("join", "a.dnslb", "-dir", "there")
+    assert "move to the cluster once that has a leader: drain 10.0.0.81." in capsys.readouterr().out
+    assert (workdir / "there/state" / POINTER_FILE_NAME).read_text() == f"{state_path}\n"
 
 
 def test_join_backs_up_an_existing_configuration(workdir: Path) -> None:

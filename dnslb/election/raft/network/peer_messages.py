@@ -88,7 +88,11 @@ class ReadRequest(_PeerMessage, frozen=True, tag="ask-read"):
 
     ticket: int
     path: Name
-    parameters: Annotated[dict[Name, Name], Meta(max_length=16)]
+    parameters: Annotated[dict[Name, str], Meta(max_length=16)]
+    """Releases up to 0.5.0 drop a request with a value of over 300 characters, without a response.
+
+    So query a path that takes longer ones without parameters first, which those releases refuse.
+    """
 
 
 class Alert(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

@@ -549,6 +549,12 @@ class RaftStateStore:
                 state = replace(state, checkpoint=checkpoint)
         return state
 
+    async def propose_and_publish(self, changes: tuple[StateChange, ...]) -> None:
+        """Store changes that the controller did not propose, and pass it the new state."""
+        await self.replicate(changes)
+        if self._publish_state is not None:
+            self._publish_state(self._machine.state, self._guard_age_s)
+
     async def replicate(self, changes: tuple[ReplicatedChange, ...]) -> ProposalResult:
         """Replicate changes through the log, and return once this member has applied them.
 

@@ -1,0 +1,55 @@
+"""A member that replaces a single instance hands that instance's overrides to its leader."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import trio
+
+from dnslb.daemon.coordinators.carried_overrides import POINTER_FILE_NAME
+from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
+from dnslb.model.operator_commands import OperatorState, Override, Pause, SetOverrides, SetPause
+from dnslb.net.clock import Clock, wall_s
+from tests.system.provider_setups import ZONE, BindSetup
+from tests.system.raft.harness import Cluster
+from tests.system.servers.named import StartNamed
+
+pytestmark = pytest.mark.slow
+WWW = f"www.{ZONE}"
+
+
+@pytest.mark.parametrize("member", ["m1", "m2"], ids=["leader", "follower"])
+def test_overrides_move_from_the_state_file_to_the_cluster(
+    make_cluster: Callable[..., Cluster], start_named: StartNamed, tmp_path: Path, member: str
+) -> None:
+    dns_setup = BindSetup(tmp_path, start_named)
+    cluster = make_cluster(provider_toml=dns_setup.toml, endpoints=2, size=2)
+    state_path = tmp_path / STATE_FILE_NAME
+    drain = Override(WWW, "192.0.2.2", "drain", "disk", "kim", wall_s(), wall_s() + 3600)
+    pause = Pause(f"other.{ZONE}", "dns work", "kim", wall_s())
+    trio.run(StateFileStore(state_path, Clock()).propose, (SetOverrides((drain,)), SetPause(pause)))
+    pointer = cluster.directory / POINTER_FILE_NAME
+    # The members share their Raft directory, so the leader must be past its own look at it.
+    if member == "m2":
+        cluster.start("m1", "-raft-bootstrap")
+        cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"})
+    pointer.write_text(f"{state_path}\n")
+    cluster.start(member, *["-raft-bootstrap"] * (member == "m1"))
+    cluster.wait_ready(member)
+    if member == "m2":
+        cluster.raft("m1", "add_voter", "m2", cluster["m2"].address, "0")
+
+    cluster.wait(
+        lambda: trio.run(StateFileStore(state_path, Clock()).read).operator == OperatorState()
+    )
+    assert not pointer.exists()
+    cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1"})
+    rows = cluster.ctl_json("m1", "overrides")
+    assert [(row["kind"], row["reason"]) for row in rows] == [
+        ("drain", "disk"),
+        ("pause", "dns work"),
+    ]
+    assert cluster.ctl("m1", "clear", "192.0.2.2").returncode == 0
+    cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"})
