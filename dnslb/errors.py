@@ -82,6 +82,10 @@ class CommandRefused(DnslbError):
 class ConfirmationRequired(CommandRefused):
     """An operator command was rejected, but would be accepted with ``--yes``."""
 
+    def __init__(self, risk: str, advice: str) -> None:
+        super().__init__(f"{risk}; {advice}")
+        self.risk = risk
+
 
 class NotLeader(CommandRefused):
     """The command requires the leader, which is another member; nothing was changed."""

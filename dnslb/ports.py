@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from typing import Protocol, TypeVar
 
 from dnslb.api.alert_kinds import Kind, PeerKind
@@ -25,6 +25,7 @@ from dnslb.model.election.cluster import ClusterCommand, ClusterReply, ClusterVi
 from dnslb.model.election.lease import FencingToken, Lease, Takeover
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.views.command_forecast import CommandForecast
 from dnslb.model.views.status import NO_FACTS, AlertFacts, ChangeView, LogEntry, Severity, Status
 from dnslb.model.votes.availability import Timelines
 from dnslb.model.votes.health import Report
@@ -212,6 +213,9 @@ class Operations(Protocol):
         Returns earlier if the change is known to be blocked. Raises `CommandRefused` if the command
         is rejected.
         """
+
+    async def forecast(self, commands: Sequence[Command]) -> CommandForecast:
+        """Return what these commands would do in order, as far as this instance can tell."""
 
 
 class PreparedWrite(Protocol):

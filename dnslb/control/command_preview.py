@@ -1,508 +1,243 @@
-"""Previews the effect of operator commands without executing them. No I/O.
+"""Words the forecast of operator commands as the control API's preview. No I/O.
 
-A preview is only advisory: the controller validates each command again when it is submitted
-(`decide.commands.operator_commands`).
+The controller makes the forecast with the rules that it applies to the real commands
+(`decide.commands.forecast`). A preview is still advisory, because the state may change meanwhile.
 """
 
 from __future__ import annotations
 
-import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
-from typing import NamedTuple
 
-from dnslb.advice.cordons import uncordon_advice
 from dnslb.api import messages
-from dnslb.api.alert_kinds import Kind
-from dnslb.api.text import join_limited, plural
-from dnslb.compat.address_override_encoding import decode_subject
-from dnslb.control.serializers import VoteLookup
-from dnslb.errors import InvalidValue
-from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
-from dnslb.model.balancers.loadbalancer import Endpoint
-from dnslb.model.balancers.site_names import site_in, site_selector
-from dnslb.model.cname import is_cname_target
-from dnslb.model.current_time import Now
-from dnslb.model.names import name_spellings, parse_qualified_name, plain_name
-from dnslb.model.operator_commands import Command, Cordon
-from dnslb.model.views.drain_safety import DrainRemainder, classify_drain_remainder
-from dnslb.model.views.status import EndpointView, LoadBalancerView, Status
+from dnslb.api.text import is_or_are, join_limited, plural
+from dnslb.model.balancers.site_names import site_in
+from dnslb.model.grouping import group_pairs
+from dnslb.model.operator_commands import Command
+from dnslb.model.views.command_forecast import CommandForecast, NameOutcome
 
 ITEMS_SHOWN_MAX = 5
 _format_count = partial(plural, grouped=True)
-_join = partial(join_limited, most=ITEMS_SHOWN_MAX, keep_dots=True)
-_ADDRESSES_SHOWN_MAX = 6
-_HELD_CHANGE_ID_PATTERN = re.compile("[0-9a-f]{8}")
-_ENDPOINT_COMMANDS = ("drain", "force-up", "force-down", "clear")
-_STATE_PHRASES = {frozenset({"dead"}): "already down", frozenset({"drained"}): "already drained"}
+_OVERRIDE_COMMANDS = ("drain", "force-up", "force-down", "clear")
+_REMOVING_COMMANDS = ("drain", "force-down")
 
 
-class TargetedEndpoints(NamedTuple):
-    """A load balancer and those of its endpoints that the previewed commands target."""
-
-    view: LoadBalancerView
-    endpoints: tuple[EndpointView, ...]
-    indexes: tuple[int, ...]
-    """Positions, in the command list, of the commands that target this load balancer."""
-    healthy_ips: frozenset[str]
-    """Addresses whose endpoints all count as healthy."""
-    remaining_ips: frozenset[str]
-    """The healthy addresses that no command targets."""
-
-    @property
-    def name(self) -> str:
-        return self.view.name
-
-    @property
-    def targeted_addresses(self) -> frozenset[str]:
-        """The addresses of the targeted endpoints."""
-        return frozenset(endpoint_view.endpoint.address for endpoint_view in self.endpoints)
-
-    @property
-    def remaining_endpoints(self) -> list[Endpoint]:
-        """The endpoints of ``remaining_ips``."""
-        return [e.endpoint for e in self.view.endpoints if e.endpoint.address in self.remaining_ips]
-
-    @property
-    def remainder_after_drain(self) -> DrainRemainder:
-        """Whether draining the targeted endpoints would leave enough addresses, too few or none."""
-        lb_view = self.view
-        return classify_drain_remainder(
-            self.healthy_ips, self.targeted_addresses, lb_view.desired, lb_view.min_published
-        )
+def build_preview(commands: Sequence[Command], forecast: CommandForecast) -> messages.Preview:
+    """Return the preview of a list of commands that are all of one kind."""
+    if not forecast.is_leader and commands[0].kind not in _OVERRIDE_COMMANDS:
+        effect: messages.Effect = {"text": "no preview: only the leader can tell", "warns": True}
+        return {"effects": [effect], "forbids": None, "confirm": True, "left_out": [], "insist": []}
+    return _PreviewBuilder(commands, forecast).build()
 
 
-def find_targets(commands: Sequence[Command], status: Status) -> Iterator[TargetedEndpoints | None]:
-    """Yield, for each candidate load balancer, the endpoints that the commands target.
-
-    Yields None for a load balancer without a match, so that the caller can let other tasks run
-    after each one. Raises `InvalidValue` for a malformed name or endpoint.
-    """
-    if commands[0].kind not in _ENDPOINT_COMMANDS:
-        return
-    selectors = [
-        (index, cmd.lb and parse_qualified_name(cmd.lb), normalize_selector(cmd.subjects[0]))
-        for index, cmd in enumerate(commands)
-    ]
-    plain_names = {name and plain_name(name) for _, name, _ in selectors}
-    for name, lb_view in status.loadbalancers.items():
-        if None in plain_names or plain_name(name) in plain_names:
-            spellings = (None, *name_spellings(name, status.provider_of(name)))
-            lb_selectors = [(i, text) for i, lb, text in selectors if lb in spellings]
-            yield _match_targets(lb_view, lb_selectors)
-
-
-def _match_targets(
-    lb: LoadBalancerView, selectors: Sequence[tuple[int, str]]
-) -> TargetedEndpoints | None:
-    """Match commands against the endpoints of one load balancer; return None if none matches.
-
-    ``selectors`` holds each command's position in the list and its endpoint selector.
-    """
-    by_name: dict[str, list[EndpointView]] = {selector: [] for _, selector in selectors}
-    for endpoint_view in lb.endpoints:
-        for selector in by_name.keys() & {*endpoint_view.endpoint.selectors}:
-            by_name[selector].append(endpoint_view)
-    indexes = tuple(i for i, selector in selectors if by_name[selector])
-    if not indexes:
-        return None
-    targets = dict.fromkeys(endpoint for _, selector in selectors for endpoint in by_name[selector])
-    down_addrs = {e.endpoint.address for e in lb.endpoints if e.counts_as != "living"}
-    up_addresses = frozenset(endpoint.endpoint.address for endpoint in lb.endpoints) - down_addrs
-    target_ips = {endpoint_view.endpoint.address for endpoint_view in targets}
-    return TargetedEndpoints(lb, tuple(targets), indexes, up_addresses, up_addresses - target_ips)
-
-
-class PreviewBuilder:
-    """Builds the preview of a list of commands that are all of one kind.
-
-    ``matches`` holds the results of `find_targets`, and ``changes`` the leader's DNS changes.
-    """
-
-    def __init__(
-        self,
-        commands: Sequence[Command],
-        matches: Sequence[TargetedEndpoints],
-        status: Status,
-        changes: Collection[messages.Change],
-        now: Now,
-    ) -> None:
+class _PreviewBuilder:
+    def __init__(self, commands: Sequence[Command], forecast: CommandForecast) -> None:
         self._commands = commands
-        self._matches = sorted(matches, key=lambda match: match.indexes)
-        self._status = status
-        self._held_by_id = {change["id"]: change for change in changes if change["state"] == "held"}
-        self._now = now
-        self._preview: messages.Preview = {
-            "effects": [],
-            "forbids": None,
-            "confirm": False,
-            "left_out": [],
-            "insist": [],
-        }
+        self._forecast = forecast
+        self._kind = commands[0].kind
+        self._addresses = {a for outcome in forecast.commands for a in outcome.addresses}
+        self._effects: list[messages.Effect] = []
+        self._needs_confirmation = False
 
     def build(self) -> messages.Preview:
-        """Return the preview as an API message. Raises `InvalidValue` for a malformed subject."""
-        command = self._commands[0]
-        if command.kind in ("approve", "drop"):
-            self._preview_approve_or_drop(command.kind)
-        elif command.kind == "release":
-            self._preview_release(command)
-        elif command.kind == "drain" and site_in(command.subjects[0]):
-            self._preview_site_drain()
-        elif command.kind == "clear" and (site := site_in(command.subjects[0])):
-            self._preview_site_clear(site)
-        elif len(self._commands) == 1 and len(self._matches) <= 1:
-            self._preview_single(command)
+        outcomes = self._forecast.commands
+        left_out = [index for index, outcome in enumerate(outcomes) if outcome.is_refused]
+        forbids = None
+        if len(left_out) < len(outcomes):
+            self._describe_accepted()
+            # The rest of such a batch may leave a name with a single address.
+            self._needs_confirmation |= self._kind == "drain" and bool(left_out)
+        elif len(outcomes) == 1:
+            forbids = outcomes[0].sentence
         else:
-            self._preview_batch(command.kind)
-        return self._preview
+            forbids = "all of these commands would be refused"
+        for index in left_out if len(outcomes) > 1 else ():
+            self._warn(f"skipped: {outcomes[index].sentence}", self._commands[index].lb or "")
+        return {
+            "effects": self._effects,
+            "forbids": forbids,
+            "confirm": self._needs_confirmation,
+            "left_out": left_out,
+            "insist": [index for index, outcome in enumerate(outcomes) if outcome.risk],
+        }
 
-    def _add_effect(self, text: str, name: str = "", *, is_warning: bool = False) -> None:
+    def _add(self, text: str, name: str = "", *, is_warning: bool = False) -> None:
         effect: messages.Effect = {"text": text}
         if name:
             effect["name"] = name
         if is_warning:
             effect["warns"] = True
-        self._preview["effects"].append(effect)
+        self._effects.append(effect)
 
     def _warn(self, text: str, name: str = "") -> None:
-        self._add_effect(text, name, is_warning=True)
+        self._add(text, name, is_warning=True)
 
-    # ------------------------------------------------------------------------------ one endpoint
+    def _warn_and_confirm(self, text: str, name: str = "") -> None:
+        self._warn(text, name)
+        self._needs_confirmation = True
 
-    def _preview_single(self, command: Command) -> None:
-        if not self._matches:
-            if command.kind == "clear" and self._is_overridden(command):
-                self._add_effect("health checks apply again")
-            elif command.kind == "clear":
-                self._preview["forbids"] = "it no longer has an override"
-            else:
-                lb_suffix = f" of {command.lb}" if command.lb else ""
-                self._preview["forbids"] = f"{command.subjects[0]} is not an endpoint{lb_suffix}"
-            return
-        match = self._matches[0]
-        match command.kind:
-            case "drain":
-                self._preview_drain(match)
-            case "force-up":
-                self._preview_force_up(match)
-            case "force-down":
-                self._preview_force_down(match)
-            case "clear":
-                self._preview_clear(match, command)
-            case _:
-                pass
-
-    def _preview_drain(self, match: TargetedEndpoints) -> None:
-        if not match.healthy_ips & match.targeted_addresses:
-            states = frozenset(endpoint.counts_as for endpoint in match.endpoints)
-            state_text = _STATE_PHRASES.get(states, "not known to be up")
-            if all(e.override and e.override.kind == "force-down" for e in match.endpoints):
-                state_text = "already forced down"
-            self._add_effect(f"the endpoint is {state_text}, so no capacity is lost")
-            if match.remainder_after_drain == "nothing":
-                self._preview["forbids"] = "cannot drain the last address in DNS"
-        else:
-            minimum = match.view.min_published
-            self._add_effect(f"{_format_healthy_change(match)} (min-published {minimum})")
-            if match.remainder_after_drain == "nothing":
-                self._preview["forbids"] = "cannot drain the last healthy endpoint"
-            self._warn_below_minimum(match)
-        if self._preview["forbids"] is None and any(e.published for e in match.endpoints):
-            zone = self._status.zones.get(match.view.zone or "")
-            ttl_note = f"clients may use the cached address for {match.view.ttl} s (TTL)"
-            if zone is not None and match.view.name in zone.proxied_lbs:
-                ttl_note = "the name is proxied, so clients do not wait for a TTL"
-            if match.view.rule in ("keep", "all"):
-                self._add_effect("it is in DNS as a last resort, which the drain overrides")
-            self._add_effect(f"withdrawn from DNS immediately; {ttl_note}")
-            self._warn_priority_failover(match)
-            self._warn_unapproved_failback(match)
-
-    def _warn_below_minimum(self, match: TargetedEndpoints) -> None:
-        if match.remainder_after_drain == "few":
-            text = "the remaining healthy endpoints (fewer than min-published) take all the load"
-            self._warn(text)
-            self._preview["confirm"] = True
-            self._preview["insist"] += match.indexes
-
-    def _warn_priority_failover(self, match: TargetedEndpoints) -> None:
-        """Warn if the drain would cause a failover to standby endpoints.
-
-        dnslb publishes only the healthy endpoints with the lowest priority number.
-        """
-        priorities = [endpoint.priority for endpoint in match.remaining_endpoints]
-        if priorities and min(priorities) > min(e.endpoint.priority for e in match.endpoints):
-            standby_text = _format_count(priorities.count(min(priorities)), "endpoint")
-            self._warn(f"priority {min(priorities)} takes over with {standby_text}")
-
-    def _warn_unapproved_failback(self, match: TargetedEndpoints) -> None:
-        """Warn if the drain would publish addresses that await manual failback.
-
-        They are the only healthy addresses of the active priority that are not desired. dnslb
-        publishes them when no other address is healthy or unknown (`safety.md` 4.3).
-        """
-        lb = match.view
-        tiers = [e.endpoint.priority for e in match.endpoints if e.endpoint.address in lb.desired]
-        endpoints_left = match.remaining_endpoints
-        if not tiers or not endpoints_left or any(e.counts_as == "unknown" for e in lb.endpoints):
-            return
-        if any(
-            e.address in lb.desired or e.priority > min(tiers) or is_cname_target(e.address)
-            for e in endpoints_left
-        ):
-            return
-        best_priority = min(e.priority for e in endpoints_left)
-        added_addresses = sorted({e.address for e in endpoints_left if e.priority == best_priority})
-        verb = "is" if len(added_addresses) == 1 else "are"
-        self._warn(f"{_join(added_addresses)} {verb} published instead, without failback approval")
-
-    def _preview_force_up(self, match: TargetedEndpoints) -> None:
-        endpoint_view = match.endpoints[0]
-        if is_cname_target(endpoint_view.endpoint.address):
-            self._add_effect(
-                "it counts as healthy, provided that agents have resolved its host name "
-                "before; the CNAME still points to only one target"
+    def _describe_accepted(self) -> None:
+        forecast = self._forecast
+        accepted = [outcome for outcome in forecast.commands if not outcome.is_refused]
+        if not any(outcome.changes_state for outcome in accepted):
+            self._add("; ".join(outcome.sentence for outcome in accepted[:ITEMS_SHOWN_MAX]))
+        elif self._kind == "drop":
+            self._add(
+                f"DNS stays as it is for {'these records' if accepted[1:] else 'this record'}"
             )
+            self._add("dnslb asks for approval again if the proposed change differs")
+        elif self._kind == "release":
+            self._describe_release()
+        elif self._kind == "approve":
+            self._describe_approval()
+        elif site_in(self._commands[0].subjects[0]) is not None:
+            self._describe_site()
         else:
-            self._add_effect("it is published regardless of its health checks")
-        if endpoint_view.verdict.state != "up":
-            votes = self._vote_letters(endpoint_view)
-            votes_text = f"{votes.count('d')} of {len(votes)} agents report it down"
-            self._warn(f"{votes_text}; clients will be sent to it anyway")
-            self._preview["confirm"] = True
+            self._describe_endpoints()
+        for risk in dict.fromkeys(outcome.risk for outcome in accepted if outcome.risk):
+            self._warn_and_confirm(risk)
+        if count := forecast.skipped_name_count:
+            self._warn_and_confirm(f"this preview leaves out {_format_count(count, 'more name')}")
+        if not forecast.is_leader:
+            self._warn("this preview is not from the leader, which may hold the change back")
 
-    def _preview_force_down(self, match: TargetedEndpoints) -> None:
-        if not match.remaining_ips and match.healthy_ips & match.targeted_addresses:
-            self._warn(
-                "it is the last healthy endpoint; when-all-down will decide what is published"
-            )
-            self._preview["confirm"] = True
+    # ------------------------------------------------------------------------------------ endpoints
+
+    def _describe_endpoints(self) -> None:
+        names = self._forecast.names
+        is_batch = len(names) > 1 or len(self._commands) > 1
+        if self._kind == "clear":
+            self._add("health checks apply again")
+        for outcome in names:
+            label = outcome.name if is_batch else ""
+            if self._kind != "clear" or is_batch:
+                self._add(self._describe_capacity(outcome, is_batch=is_batch), label)
+            if is_batch:
+                self._list_subjects(outcome.name)
+            self._describe_records(outcome, is_brief=is_batch or self._kind != "drain")
+            self._warn_about_selection(outcome)
+
+    def _describe_capacity(self, outcome: NameOutcome, *, is_batch: bool) -> str:
+        before = outcome.healthy_before
+        after = outcome.healthy_after
+        change = f"{'drop' if after < before else 'rise'} from {before} to {after}"
+        text = f"healthy endpoints {f'stay at {after}' if before == after else change}"
+        if self._kind == "drain":
+            return f"{text} (min-published {outcome.min_published})"
+        if is_batch:
+            return text
+        if self._kind == "force-down":
+            return f"it is treated as down; {text}"
+        return f"its health checks are ignored; {text}"
+
+    def _list_subjects(self, name: str) -> None:
+        pairs = zip(self._commands, self._forecast.commands, strict=True)
+        subjects = [command.subjects[0] for command, outcome in pairs if name in outcome.lbs]
+        self._effects.append({"text": ", ".join(subjects), "lists": True})
+
+    def _describe_records(self, outcome: NameOutcome, *, is_brief: bool) -> None:
+        """Add what the name's next write changes, and what holds the rest back."""
+        timing = "" if outcome.delay else " immediately"
+        if outcome.withdrawn:
+            cache_note = f"clients may use the cached address for {outcome.ttl} s (TTL)"
+            if outcome.ttl is None:
+                cache_note = "the name is proxied, so clients do not wait for a TTL"
+            text = f"{_subject(outcome.withdrawn)} withdrawn from DNS{timing}"
+            self._add(text if is_brief else f"{text}; {cache_note}")
+        if outcome.added:
+            self._add(f"{_subject(outcome.added)} added to DNS{timing}")
+        if outcome.delay:
+            self._warn(f"the write is delayed: {outcome.delay}")
+        has_changes = bool(outcome.withdrawn or outcome.added)
+        if outcome.blocker:
+            self._warn(f"DNS is not {'fully ' if has_changes else ''}updated: {outcome.blocker}")
+        elif not has_changes:
+            self._add("no DNS change")
+
+    def _warn_about_selection(self, outcome: NameOutcome) -> None:
+        if outcome.is_failover:
+            self._warn("a standby priority takes over")
+        if self._kind in _REMOVING_COMMANDS and (kept := self._addresses & outcome.desired):
+            self._warn_and_confirm(f"{_subject(kept)} kept in DNS: {outcome.explanation}")
+        elif outcome.healthy_before and not outcome.healthy_after:
+            self._warn_and_confirm("no healthy endpoint remains")
+        if self._kind == "force-up":
+            failing = ((s, a) for a, s in outcome.failing.items() if a in self._addresses)
+            for state, addresses in sorted(group_pairs(failing).items()):
+                health = "down" if state == "down" else "not known to be healthy"
+                self._warn_and_confirm(f"{_subject(addresses)} {health}, but will get clients")
+
+    # ---------------------------------------------------------------------------------- whole sites
+
+    def _describe_site(self) -> None:
+        names = self._forecast.names
+        if self._kind == "clear":
+            self._add("health checks apply again to all of its endpoints")
+        else:
+            self._add("endpoints that are added to the site later are covered too")
+            self._needs_confirmation = True
+        self._add_totals()
+        kept = [outcome.name for outcome in names if self._addresses & outcome.desired]
+        if kept and self._kind in _REMOVING_COMMANDS:
+            self._warn(f"the site stays in DNS for {_join(kept)}: nothing healthy replaces it")
+        self._warn_about_holds()
+
+    def _warn_about_holds(self) -> None:
+        names = self._forecast.names
+        for blocker, lbs in group_pairs((o.blocker, o.name) for o in names if o.blocker).items():
+            self._warn(f"DNS is not updated for {_join(lbs)}: {blocker}")
+        for delay, lbs in group_pairs((o.delay, o.name) for o in names if o.delay).items():
+            self._warn(f"the write is delayed for {_join(lbs)}: {delay}")
+
+    def _add_totals(self) -> None:
+        changed = [o for o in self._forecast.names if o.withdrawn or o.added]
+        if not changed:
+            self._add("no DNS change")
             return
-        self._add_effect(f"it is treated as down; {_format_healthy_change(match)}")
-        if len(match.remaining_ips) < (minimum := match.view.min_published):
-            self._warn(f"min-published is {minimum}, so at least that many addresses stay in DNS")
+        withdrawn_count = sum(len(outcome.withdrawn) for outcome in changed)
+        added_count = sum(len(outcome.added) for outcome in changed)
+        withdrawn_text = _format_count(withdrawn_count, "address", "addresses")
+        names_text = _format_count(len(changed), "name")
+        self._add(f"{withdrawn_text} withdrawn and {added_count} added, in {names_text}")
 
-    def _preview_clear(self, match: TargetedEndpoints, command: Command) -> None:
-        endpoint_view = match.endpoints[0]
-        if isinstance(endpoint_view.override, Cordon):
-            self._preview["forbids"] = uncordon_advice(endpoint_view.override)
-            return
-        if endpoint_view.override is None and not self._is_overridden(command):
-            self._preview["forbids"] = "it no longer has an override"
-            return
-        self._add_effect("health checks apply again")
-        votes, state = self._vote_letters(endpoint_view), endpoint_view.verdict.state
-        effect = "no DNS change"
-        if state == "up" and not endpoint_view.published:
-            is_cname = is_cname_target(endpoint_view.endpoint.address)
-            effect = "it can be published again" if is_cname else "it returns to DNS"
-        elif state == "down" and endpoint_view.published:
-            effect = "it leaves DNS"
-        text = f"{votes.count('u')} of {len(votes)} agents report it up, so its state is {state}"
-        self._add_effect(f"{text}: {effect}")
+    # ---------------------------------------------------------------------- held changes, old names
 
-    def _is_overridden(self, command: Command) -> bool:
-        """Return whether the command's endpoint has an override, even if it is no longer
-        configured.
-        """
-        lb, subject = command.lb or "", command.subjects[0]
-        overrides_by_key = self._status.operator.overrides
-        if (lb, subject) in overrides_by_key:
-            return True
-        return (lb, decode_subject(normalize_selector(subject))) in overrides_by_key
-
-    def _vote_letters(self, endpoint_view: EndpointView) -> str:
-        return VoteLookup(self._status, self._now).vote_letters(endpoint_view)
-
-    # --------------------------------------------------------------------------- several of them
-
-    def _preview_batch(self, command_kind: str) -> None:
-        """Preview commands on several endpoints.
-
-        Those that would be refused are listed as skipped.
-        """
-        for match in self._matches:
-            match command_kind:
-                case "drain":
-                    self._preview_batch_drain(match)
-                case "clear":
-                    self._preview_batch_clear(match)
-                case _:
-                    self._preview_batch_force(match, command_kind)
-        matched_indexes = {i for match in self._matches for i in match.indexes}
-        stale_indexes = [i for i in range(len(self._commands)) if i not in matched_indexes]
-        if stale_indexes:
-            endpoints_text = _format_count(len(stale_indexes), "endpoint")
-            self._warn(f"skipping {endpoints_text} no longer in the configuration")
-        self._preview["left_out"] = sorted({*self._preview["left_out"], *stale_indexes})
-        if not matched_indexes:
-            self._preview["forbids"] = "none of them is still in the configuration"
-        elif len(self._preview["left_out"]) == len(self._commands):
-            self._preview["forbids"] = (
-                "none of them has an override that can be cleared individually"
-                if command_kind == "clear"
-                else "none of them can be drained"
-            )
-
-    def _preview_batch_drain(self, match: TargetedEndpoints) -> None:
-        if match.remainder_after_drain == "nothing":
-            self._warn("skipped: no healthy endpoint would remain", match.name)
-            self._preview["left_out"] += match.indexes
+    def _describe_approval(self) -> None:
+        names = self._forecast.names
+        self._needs_confirmation = True
+        if len(names) == 1:
+            self._describe_records(names[0], is_brief=True)
         else:
-            floor = match.view.min_published
-            self._add_effect(f"{_format_healthy_change(match)} (min-published {floor})", match.name)
-            self._warn_below_minimum(match)
-            self._warn_priority_failover(match)
-            self._warn_unapproved_failback(match)
-        self._add_subject_list(match.indexes)
-
-    def _preview_batch_force(self, match: TargetedEndpoints, command_kind: str) -> None:
-        if command_kind == "force-up":
-            n_down = sum(endpoint_view.verdict.state != "up" for endpoint_view in match.endpoints)
-            endpoints_text = _format_count(len(match.endpoints), "endpoint")
-            self._add_effect(f"{endpoints_text} forced into DNS", match.name)
-            if n_down:
-                down_text = _format_count(n_down, "endpoint")
-                self._warn(f"clients will be sent to {down_text} not known to be healthy")
-            self._preview["confirm"] |= n_down > 0
-        else:
-            self._add_effect(_format_healthy_change(match), match.name)
-            if match.healthy_ips and not match.remaining_ips:
-                self._warn(
-                    "no healthy endpoint remains; when-all-down will decide what is published"
-                )
-                self._preview["confirm"] = True
-        self._add_subject_list(match.indexes)
-
-    def _preview_batch_clear(self, match: TargetedEndpoints) -> None:
-        """Preview clearing the overrides of several endpoints of one load balancer.
-
-        Endpoints under a site-wide override are skipped, because clearing it would also affect
-        endpoints that the operator did not select.
-        """
-        if cordon_count := sum(isinstance(e.override, Cordon) for e in match.endpoints):
-            text = f"{cordon_count} skipped (cordoned in Kubernetes); use kubectl uncordon"
-            self._warn(text, match.name)
-        entries = [r for r in match.endpoints if r.override and not isinstance(r.override, Cordon)]
-        direct = [e for e in entries if e.override and not e.override.site]
-        if site_count := len(entries) - len(direct):
-            advice = "to clear the whole site, select just one of its endpoints and press c"
-            self._warn(f"{site_count} skipped (site-wide override); {advice}", match.name)
-        names = [normalize_selector(command.subjects[0]) for command in self._commands]
-        cleared_indexes = [
-            i for i in match.indexes if any(r.endpoint.matches_selector(names[i]) for r in direct)
-        ]
-        if direct:
-            n_added = sum(e.verdict.state == "up" and not e.published for e in direct)
-            text = f"health checks apply again: {n_added} of {len(direct)} endpoints return to DNS"
-            self._add_effect(text, match.name)
-            self._add_subject_list(cleared_indexes)
-        self._preview["left_out"] += [i for i in match.indexes if i not in cleared_indexes]
-
-    def _add_subject_list(self, command_indexes: Collection[int]) -> None:
-        """List the subjects of these commands, so the operator sees every affected endpoint."""
-        subjects = [self._commands[i].subjects[0] for i in command_indexes]
-        self._preview["effects"].append({"text": ", ".join(subjects), "lists": True})
-
-    # ------------------------------------------------------------------------------- whole sites
-
-    def _preview_site_drain(self) -> None:
-        endpoints = _format_count(sum(len(match.endpoints) for match in self._matches), "endpoint")
-        names = _format_count(len(self._matches), "name")
-        self._add_effect(
-            f"withdraws {endpoints} from {names}; endpoints added to the site later are drained too"
-        )
-        if lbs := [
-            match.name for match in self._matches if match.healthy_ips and not match.remaining_ips
-        ]:
-            reason = "there is no healthy endpoint outside this site"
-            self._warn(f"the site stays in DNS for {_join(lbs)}: {reason}")
-        short_lbs = [
-            m.name for m in self._matches if 0 < len(m.remaining_ips) < m.view.min_published
-        ]
-        if short_lbs:
-            self._warn(f"{_join(short_lbs)} would have fewer healthy addresses than min-published")
-            self._preview["insist"] = [0]
-        self._preview["confirm"] = True
-
-    def _preview_site_clear(self, site: str) -> None:
-        if any(o.endpoint == site_selector(site) for o in self._status.operator.overrides.values()):
-            self._add_effect("health checks apply again to all of its endpoints")
-        else:
-            self._preview["forbids"] = "the site no longer has an override"
-
-    # ------------------------------------------------------------------- held changes, old names
-
-    def _preview_approve_or_drop(self, kind: str) -> None:
-        """Preview an ``approve`` or ``drop`` command."""
-        subjects = [command.subjects[0] for command in self._commands]
-        if site_in(subjects[0]) or subjects[0] in self._status.loadbalancers:
-            self._preview_failback(kind, subjects[0])
-            return
-        if not all(map(_HELD_CHANGE_ID_PATTERN.fullmatch, subjects)):
-            raise InvalidValue(f"{kind}: expected the id of a held change, a name or a site")
-        held_changes = [self._held_by_id[id_] for id_ in subjects if id_ in self._held_by_id]
-        stale_indexes = [i for i, id_ in enumerate(subjects) if id_ not in self._held_by_id]
-        self._preview["left_out"] = stale_indexes
-        if not held_changes:
-            reason = "is no longer held, or was replaced by another change"
-            self._preview["forbids"] = f"{', '.join(subjects[:3])} {reason}"
-        elif kind == "drop":
-            records_text = "these records" if len(held_changes) > 1 else "this record"
-            self._add_effect(f"DNS stays as it is for {records_text}")
-            self._add_effect("dnslb asks for approval again if the proposed change differs")
-        else:
-            self._preview_approve(held_changes)
-            if stale_indexes:
-                reason = "no longer held, or replaced by another change"
-                self._add_effect(f"{_format_count(len(stale_indexes), 'change')} skipped: {reason}")
-
-    def _preview_failback(self, command_kind: str, subject: str) -> None:
-        """Preview approving or rejecting the held failback of a site or a load balancer."""
-        held_names = {a.subject for a in self._status.attention if a.kind == Kind.HELD_RETURN}
-        if subject not in held_names:
-            self._preview["forbids"] = "this site or name has no failback waiting for approval"
-        elif command_kind == "approve":
-            self._add_effect("the addresses return to DNS immediately")
-        else:
-            self._add_effect("the addresses stay out of DNS until you approve the failback")
-
-    def _preview_approve(self, held_changes: Sequence[messages.Change]) -> None:
-        self._preview["confirm"] = True
-        removed_count = sum(len({*c["before"]} - {*c["after"]}) for c in held_changes)
-        added_count = sum(len({*c["after"]} - {*c["before"]}) for c in held_changes)
-        withdrawn_text = _format_count(removed_count, "address", "addresses")
-        self._add_effect(f"applied immediately: {withdrawn_text} withdrawn, {added_count} added")
-        emptying_changes = [change for change in held_changes if not change["after"]]
-        for change in emptying_changes[:3]:
-            addresses_text = ", ".join(change["before"][:_ADDRESSES_SHOWN_MAX])
-            record = f"{change['name']} {change['type']}"
-            self._warn(f"deletes the record {record} with {addresses_text}")
-        if len(emptying_changes) > 3:
-            self._warn(f"and deletes {_format_count(len(emptying_changes) - 3, 'more record')}")
-        if removed_count:
+            self._add_totals()
+            self._warn_about_holds()
+        if emptied := [outcome.name for outcome in names if outcome.before and not outcome.after]:
+            self._warn(f"all records of {_join(emptied)} are deleted")
+        if any(outcome.withdrawn & self._addresses for outcome in names):
             self._warn("approving overrides the safety check that held this withdrawal")
-        self._add_effect("the approval covers exactly these addresses and expires in ten minutes")
-        for change in held_changes if len(held_changes) > 1 else ():
-            old_values, new_values = {*change["before"]}, {*change["after"]}
-            removals = [f"-{address}" for address in change["before"] if address not in new_values]
-            additions = [f"+{address}" for address in change["after"] if address not in old_values]
-            self._add_effect(" ".join(removals + additions), f"{change['name']} {change['type']}")
+        self._add("the approval covers exactly these addresses and expires in ten minutes")
+        for outcome in names if len(names) > 1 else ():
+            removals = [f"-{address}" for address in sorted(outcome.withdrawn)]
+            additions = [f"+{address}" for address in sorted(outcome.added)]
+            self._add(" ".join(removals + additions) or "no DNS change", outcome.name)
 
-    def _preview_release(self, command: Command) -> None:
-        name = command.subjects[0]
-        if name not in self._status.released_names:
-            reason = f"{name} was already released or is configured again"
-            self._preview["forbids"] = f"nothing to release: {reason}"
-        elif command.delete:
-            self._warn("its records are deleted from DNS: the name stops resolving")
-            self._preview["confirm"] = True
-        else:
-            self._add_effect("dnslb stops managing the name; its records stay in DNS")
+    def _describe_release(self) -> None:
+        deletions = [outcome for outcome in self._forecast.names if outcome.before]
+        if not (self._commands[0].delete and deletions):
+            self._add("dnslb stops managing the name; its records stay in DNS")
+            return
+        for outcome in deletions:
+            label = outcome.name if len(self._commands) > 1 else ""
+            if outcome.blocker:
+                self._warn_and_confirm(f"its records are not deleted yet: {outcome.blocker}", label)
+            else:
+                text = "its records are deleted from DNS: the name stops resolving"
+                self._warn_and_confirm(text, label)
 
 
-def _format_healthy_change(match: TargetedEndpoints) -> str:
-    old_count, n_new = len(match.healthy_ips), len(match.remaining_ips)
-    change_text = f"stay at {n_new}" if old_count == n_new else f"drop from {old_count} to {n_new}"
-    return f"healthy endpoints {change_text}"
+def _join(items: Collection[str]) -> str:
+    return join_limited(sorted(items), most=ITEMS_SHOWN_MAX)
+
+
+def _subject(addresses: Collection[str]) -> str:
+    """Return the addresses with "is" or "are"."""
+    return f"{_join(addresses)} {is_or_are(addresses)}"

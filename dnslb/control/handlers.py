@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import pwd
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from types import MappingProxyType
 from urllib.parse import unquote
@@ -29,7 +30,7 @@ from dnslb.api.version import (
 from dnslb.control import serializers
 from dnslb.control.access_policy import AccessDenied, AccessPolicy
 from dnslb.control.command_intake import run_command
-from dnslb.control.command_preview import PreviewBuilder, find_targets
+from dnslb.control.command_preview import build_preview
 from dnslb.control.history.load_recent_changes import append_older_changes, load_recent_changes
 from dnslb.control.history.queries import HistoryQueries, HistoryResult
 from dnslb.control.request_parsing import (
@@ -65,7 +66,7 @@ from dnslb.errors import (
 from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.election.cluster import Backup
 from dnslb.model.names import parse_qualified_name, plain_name
-from dnslb.model.operator_commands import CommandReply
+from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.views.status import LoadBalancerView, LogEntry, Status
 from dnslb.net.clock import Clock, mono_s
 from dnslb.net.http.messages import SSE_TYPE, HttpError, Response, Router, ServerRequest
@@ -311,6 +312,10 @@ class ControlHandlers:
                 )
             if path == f"{PREFIX}/answers":
                 return to_json(served_dns_message(self._operations.status.value))
+            if path == f"{PREFIX}/preview":
+                body = parameters.get("request", "").encode()
+                command_lists = parse_preview_request(body, self._clock.now().wall) if body else []
+                return await self._previews(command_lists)
             read_local = self._change_chunks if path == f"{PREFIX}/changes" else self._why_chunks
             chunks = []
             for chunk in await read_local(path, parameters):
@@ -386,21 +391,29 @@ class ControlHandlers:
     # -------------------------------------------------------------------------------- commands
 
     async def preview_commands(self, request: ServerRequest) -> Response:
-        """Return what the posted commands would do, without executing them."""
-        now, previews = self._clock.now(), []
-        changes, status = await self._leader_cache.poll_changes(), self._operations.status.value
-        if changes is None:
-            changes = [*map(serializers.change_message, status.changes)]
-        for commands in parse_preview_request(request.body, now.wall):
-            matches = []
-            try:
-                for match in find_targets(commands, status):
-                    await trio.lowlevel.checkpoint()
-                    matches += [] if match is None else [match]
-                previews.append(PreviewBuilder(commands, matches, status, changes, now).build())
-            except InvalidValue as error:
-                raise Malformed(str(error)) from error
-        return self._json(previews)
+        """Return what the posted commands would do, without executing them.
+
+        Only the leader knows every hold. If it cannot tell, this instance's preview says so.
+        """
+        command_lists = parse_preview_request(request.body, self._clock.now().wall)
+        body = await self._leader_previews(request.body) or await self._previews(command_lists)
+        return Response(200, body, headers=self._headers())
+
+    async def _leader_previews(self, request_body: bytes) -> bytes | None:
+        """Return the leader's response; None on the leader, or if it is unreachable or too old."""
+        path = f"{PREFIX}/preview"
+        with suppress(CommandRefused):
+            # An older leader refuses the first query, but would ignore the second for its size.
+            if self._forward is not None and await self._forward(path, {}) is not None:
+                return await self._forward(path, {"request": request_body.decode()})
+        return None
+
+    async def _previews(self, command_lists: Sequence[Sequence[Command]]) -> bytes:
+        previews = [
+            build_preview(commands, await self._operations.forecast(commands))
+            for commands in command_lists
+        ]
+        return to_json(previews) + b"\n"
 
     async def get_command_stamp(self, request: ServerRequest) -> Response:
         """Return the stamp for a command that the client is about to send, or null."""

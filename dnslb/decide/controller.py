@@ -9,14 +9,15 @@ balancer is evaluated freezes that load balancer; any other exception ends the p
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Generator, Iterator
+from collections.abc import Collection, Generator, Iterator, Sequence
 from dataclasses import replace
-from typing import TypeVar
+from functools import partial
 
 from dnslb.decide.changes.plan import Planner
 from dnslb.decide.check_detection import CheckDetector
 from dnslb.decide.commands.command_order import accept_in_order
 from dnslb.decide.commands.context import CommandContext
+from dnslb.decide.commands.forecast import ControllerParts, Forecaster
 from dnslb.decide.commands.operator_commands import build_response
 from dnslb.decide.event_backlog import BacklogTracker
 from dnslb.decide.event_loop_stalls import StallTracker
@@ -65,6 +66,7 @@ from dnslb.decide.status.leadership import LeadershipHistory
 from dnslb.decide.status.plan_text import describe_reason
 from dnslb.decide.status.status_builder import FencedOutLease, StatusBuilder
 from dnslb.decide.status.write_log import WriteLogger
+from dnslb.decide.steps import run_to_completion
 from dnslb.decide.writes.ownership_after_migration import RelocatedOwnershipResolver
 from dnslb.decide.writes.provider_results import ProviderResultHandler
 from dnslb.decide.writes.rejection_expiry import find_lapsed_rejections
@@ -77,27 +79,15 @@ from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.election.lease import FencingToken, Lease
-from dnslb.model.operator_commands import ANY_SCOPE
+from dnslb.model.operator_commands import ANY_SCOPE, Command
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import StoredState
+from dnslb.model.views.command_forecast import CommandForecast
 from dnslb.model.views.status import Status
 from dnslb.model.votes.health import LONG_STALL_S
 
 _RELEASED_NAMES_MAX = 1000
 """The number of released names that are remembered, so that a repeated release succeeds."""
-
-
-T = TypeVar("T")
-
-
-def run_to_completion(steps: Generator[None, None, T]) -> T:
-    """Run a generator to completion without yielding to other tasks, and return its result."""
-    while True:
-        try:
-            next(steps)
-        except StopIteration as stop:
-            result: T = stop.value
-            return result
 
 
 class Controller:
@@ -167,6 +157,8 @@ class Controller:
         self._is_writer = False
         self._fenced_out_lease: FencedOutLease | None = None
         self._actions: list[Action] = []
+        self.is_in_pass = False
+        """Whether `handle_event` has yielded, and not finished yet."""
         # The zones for which the verifier reported in this pass.
         self._verifier_reported_zones: set[str] = set()
         self._last_deadline: float | None = None
@@ -191,6 +183,12 @@ class Controller:
         The generator yields often, so that other tasks can run. It must finish before the next
         event is passed in.
         """
+        self.is_in_pass = True
+        actions = yield from self._run_pass(event, now)
+        self.is_in_pass = False
+        return actions
+
+    def _run_pass(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
         self._actions = []
         if clock_jump_s := self._store.expiry.detect_clock_step(now):
             self._log.on_clock_step(clock_jump_s, now)
@@ -232,6 +230,19 @@ class Controller:
         self._scheduler.end_pass(now.mono)
         self._last_deadline = now.mono if has_pending_work else self._next_deadline(now)
         return self._actions
+
+    def forecast(
+        self, commands: Sequence[Command], now: Now
+    ) -> Generator[None, None, CommandForecast]:
+        """Return what these commands would do, without changing anything.
+
+        Resume the generator only while no pass is under way.
+        """
+        get_pass_context = partial(self._pass_context, now)
+        parts = ControllerParts(
+            self._balancers, self._zones, self._store, self._writer, get_pass_context
+        )
+        return (yield from Forecaster(parts, self._command_context()).run(commands))
 
     def deadline(self) -> float | None:
         """Return the monotonic time at which to send `DeadlineReached` if no other event arrives,

@@ -13,7 +13,7 @@ from dnslb.control.watch import ForwardToLeader
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.net.http.messages import ServerRequest
 from tests.control.handler_harness import LOCAL_PEER, STATUS, FrozenClock, read_body
-from tests.doubles.operations import INSTANCE_INFO, FakeOperations
+from tests.doubles.operations import INSTANCE_INFO, FakeOperations, ep, make_lb_view, make_status
 
 FORWARDED_READS: list[tuple[str, dict[str, str]]] = []
 
@@ -79,3 +79,25 @@ async def test_read_forwarded_by_another_instance_is_served_locally() -> None:
         await handlers.serve_forwarded_read("/v1/why/nowhere.example", {})
     with pytest.raises(CommandRefused, match="0 or 1"):
         await handlers.serve_forwarded_read("/v1/changes", {"all": "x"})
+
+
+async def post_preview(forwarder: ForwardToLeader) -> object:
+    operations = FakeOperations(make_status())
+    handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FrozenClock(), forwarder)
+    body = json.dumps({"orders": [[{"kind": "drain", "subjects": ["192.0.2.1"]}]]}).encode()
+    response = await handlers(ServerRequest("POST", "/v1/preview", "", body=body, peer=LOCAL_PEER))
+    assert response.status == 200
+    return json.loads(await read_body(response))
+
+
+async def test_preview_comes_from_the_leader_unless_that_cannot_tell() -> None:
+    leader = FakeOperations(make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))))
+    leader_handlers = ControlHandlers(leader, leader, INSTANCE_INFO, FrozenClock())
+
+    async def forward_to_older_leader(path: str, parameters: Mapping[str, str]) -> bytes:
+        assert not parameters, "it would drop a large request without a response"
+        raise CommandRefused("unknown load balancer preview")
+
+    assert "no healthy endpoint" in str(await post_preview(leader_handlers.serve_forwarded_read))
+    for forwarder in (forward_as_leader, forward_without_leader, forward_to_older_leader):
+        assert "no endpoint matches" in str(await post_preview(forwarder))

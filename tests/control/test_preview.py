@@ -12,64 +12,70 @@ import pytest
 
 from dnslb.api.codec import Malformed, encode
 from dnslb.control.request_parsing import parse_preview_request
-from dnslb.errors import InvalidValue
-from dnslb.model.dns.records import RRsetKey
-from dnslb.model.operator_commands import OperatorState, Override
-from dnslb.model.views.status import Status, StatusAlert
-from tests.control.previews import build_preview
-from tests.doubles.operations import NOW, NOW_WALL, ep, make_change, make_lb_view, make_status
+from dnslb.decide.commands import forecast
+from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from tests.control.previews import preview_in
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
+from tests.doubles.operations import NOW
 
 GOLDEN_FILE = Path(__file__).with_name("golden") / "previews.txt"
 
 
-def endpoint_at_site(
-    site: str, octet: int, state: Any = "up", priority: int = 0, **kwargs: Any
-) -> Any:
-    endpoint_view = ep(f"tcp://192.0.2.{octet}:80", state, **kwargs)
-    return endpoint_view._replace(
-        endpoint=replace(endpoint_view.endpoint, site=site, priority=priority)
+ZONE = "example.org"
+SITE_BY_OCTET = {1: "fra", 2: "ham", 3: "fra", 4: "ham", 7: "ber", 8: "fra", 9: "ham"}
+
+
+def balancer(label: str, *octets: int, **policy: object) -> LoadBalancer:
+    """Return a load balancer in which 192.0.2.9 is a standby."""
+    endpoints = (
+        replace(
+            make_endpoint(f"tcp://192.0.2.{i}:80", priority=int(i == 9)),
+            site=SITE_BY_OCTET.get(i, ""),
+        )
+        for i in octets
     )
+    return make_balancer(f"{label}.{ZONE}", *endpoints, **policy)
 
 
-ENDPOINT_DRAIN = Override("web", "tcp://192.0.2.3:80", "drain", "disk", "kim", NOW_WALL, None)
-SITE_DRAIN = Override("", "site:ber", "drain", "power", "kim", NOW_WALL, None)
-STATUS: Status = make_status(
-    make_lb_view(
-        "web",
-        *(
-            endpoint_at_site("fra", 1),
-            endpoint_at_site("ham", 2),
-            endpoint_at_site("ham", 4, "down"),
-        ),
-        endpoint_at_site("fra", 3, override=ENDPOINT_DRAIN, counts_as="drained", published=False),
-        min_published=2,
-    ),
-    make_lb_view(
-        "api", endpoint_at_site("fra", 1), endpoint_at_site("ham", 9, priority=1, published=False)
-    ),
-    make_lb_view("one", endpoint_at_site("fra", 1)),
-    make_lb_view("old", endpoint_at_site("ham", 4, "down", published=True)),
-    make_lb_view(
-        "far", endpoint_at_site("ber", 7, override=SITE_DRAIN), endpoint_at_site("fra", 8)
-    ),
-    changes=(
-        make_change("0000000a", key=RRsetKey("web", "A"), state="held"),
-        make_change("0000000b", key=RRsetKey("api", "A"), state="held", after=()),
-        make_change("0000000c", key=RRsetKey("one", "A")),
-    ),
-    operator=OperatorState(
-        overrides={ENDPOINT_DRAIN.key: ENDPOINT_DRAIN, SITE_DRAIN.key: SITE_DRAIN}
-    ),
-    attention=(StatusAlert("warning", "held-return", "site:fra", NOW_WALL, "1 waits", ""),),
-    released_names=("gone.org",),
-)
+def make_sim() -> ControllerSim:
+    """Return a leader with drains, a pause, held changes, a manual failback and a released name."""
+    lbs = (
+        balancer("web", 1, 2, 3, 4, min_published=2),
+        balancer("api", 1, 9),
+        balancer("one", 1),
+        balancer("old", 4),
+        balancer("far", 7, 8),
+        balancer("paused", 11, 12),
+        balancer("held", 4, 12, max_withdraw=0.0),
+        balancer("theirs", 11, 12),
+        balancer("manual", 5, 12, failback="manual"),
+        balancer("dark", 13, 14),
+    )
+    sim = ControllerSim(settings(*lbs, balancer("gone", 11)))
+    sim.publish(f"theirs.{ZONE}", "192.0.2.11", "198.51.100.1")
+    sim.start()
+    for votes in ("up", {"192.0.2.4": "down", "192.0.2.5": "down"}, {"192.0.2.5": "up"}):
+        sim.vote_all(votes)
+        sim.wait(10)
+    sim.vote_all({"192.0.2.13": "unknown", "192.0.2.14": "unknown"})
+    sim.feed(SettingsChanged(settings(*lbs)))
+    for kind, subject in (
+        ("drain", "192.0.2.3"),
+        ("drain", "site:ber"),
+        ("pause", f"paused.{ZONE}"),
+    ):
+        assert sim.command(kind, subject).ok
+    sim.wait(1)
+    return sim
 
 
 def endpoint_commands(kind: str, *targets: str) -> list[dict[str, object]]:
     """Build commands for ``targets``, such as ``web 1``."""
     lb_octet_pairs = [target.split() for target in targets]
     return [
-        {"kind": kind, "lb": n, "subjects": [f"tcp://192.0.2.{i}:80"]} for n, i in lb_octet_pairs
+        {"kind": kind, "lb": f"{n}.{ZONE}", "subjects": [f"tcp://192.0.2.{i}:80"]}
+        for n, i in lb_octet_pairs
     ]
 
 
@@ -80,7 +86,17 @@ def subject_commands(kind: str, *subjects: str, **fields: object) -> list[dict[s
 COMMAND_BATCHES = (
     *(
         endpoint_commands("drain", target)
-        for target in ("web 1", "web 4", "api 1", "one 1", "old 4", "web 99")
+        for target in (
+            "web 1",
+            "web 4",
+            "api 1",
+            "one 1",
+            "old 4",
+            "web 99",
+            "paused 11",
+            "theirs 11",
+            "dark 13",
+        )
     ),
     *(endpoint_commands("force-up", target) for target in ("web 2", "web 4")),
     *(endpoint_commands("force-down", target) for target in ("web 1", "one 1", "far 8")),
@@ -96,18 +112,25 @@ COMMAND_BATCHES = (
         for subject in ("site:fra", "site:ham", "192.0.2.1", "192.0.2.99")
     ),
     *(subject_commands("clear", subject) for subject in ("site:ber", "site:fra")),
-    *(subject_commands(kind, "0000000a") for kind in ("approve", "drop")),
-    *(subject_commands(kind, "0000000a", "0000000b", "0000000c") for kind in ("approve", "drop")),
+    *(subject_commands(kind, "HELD-held") for kind in ("approve", "drop")),
+    *(
+        subject_commands(kind, "HELD-held", "HELD-theirs", "0000000c")
+        for kind in ("approve", "drop")
+    ),
     subject_commands("approve", "0000000c"),
-    *(subject_commands(kind, "site:fra") for kind in ("approve", "drop")),
-    subject_commands("approve", "web"),
-    *(subject_commands("release", name) for name in ("gone.org", "web")),
-    subject_commands("release", "gone.org", delete=True),
+    *(subject_commands(kind, f"manual.{ZONE}") for kind in ("approve", "drop")),
+    subject_commands("approve", f"web.{ZONE}"),
+    *(subject_commands("release", f"{label}.{ZONE}") for label in ("gone", "web")),
+    subject_commands("release", f"gone.{ZONE}", delete=True),
 )
 
 
-def preview_lines(commands: list[dict[str, Any]]) -> Iterator[str]:
-    preview = build_preview(STATUS, *commands)
+def preview_lines(sim: ControllerSim, commands: list[dict[str, Any]]) -> Iterator[str]:
+    """Yield the commands and their preview; ``HELD-web`` stands for that name's held change."""
+    held = (change for change in sim.status.changes if change.state == "held")
+    ids = {f"HELD-{change.key.name.partition('.')[0]}": change.id for change in held}
+    requests = [{**c, "subjects": [ids.get(s, s) for s in c["subjects"]]} for c in commands]
+    preview = preview_in(sim, *requests)
     yield " + ".join(
         " ".join(
             [
@@ -131,7 +154,10 @@ def preview_lines(commands: list[dict[str, Any]]) -> Iterator[str]:
 
 
 def test_command_previews_match_golden_file() -> None:
-    output = "\n\n".join("\n".join(preview_lines(commands)) for commands in COMMAND_BATCHES) + "\n"
+    sim = make_sim()
+    output = (
+        "\n\n".join("\n".join(preview_lines(sim, commands)) for commands in COMMAND_BATCHES) + "\n"
+    )
     if os.environ.get("DNSLB_GOLDEN") == "write":
         GOLDEN_FILE.write_text(output)
     assert output == GOLDEN_FILE.read_text()
@@ -139,45 +165,29 @@ def test_command_previews_match_golden_file() -> None:
 
 @pytest.mark.parametrize("kind", ["force-up", "force-down", "drain", "clear"])
 def test_batch_of_unconfigured_endpoints_is_forbidden_for_that_reason(kind: str) -> None:
-    preview = build_preview(STATUS, *endpoint_commands(kind, "web 98", "web 99"))
-    assert preview["forbids"] == "none of them is still in the configuration"
+    preview = preview_in(make_sim(), *endpoint_commands(kind, "web 98", "web 99"))
+    assert preview["forbids"]
+    assert ["no endpoint in" in effect["text"] for effect in preview["effects"]] == [True, True]
     assert preview["left_out"] == [0, 1]
 
 
-def test_address_is_healthy_only_if_all_its_monitors_are_up() -> None:
-    status = make_status(
-        make_lb_view(
-            "web",
-            endpoint_at_site("", 1),
-            ep("tcp://192.0.2.1:81", "down"),
-            endpoint_at_site("", 2),
-        )
-    )
-    preview = build_preview(status, *endpoint_commands("drain", "web 2"))
-    assert preview["effects"][0]["text"].startswith("healthy endpoints drop from 1 to 0")
-    assert preview["forbids"]
+def test_follower_says_that_it_cannot_check_the_holds() -> None:
+    sim = make_sim()
+    sim.feed(LeaseChanged(None))
+    effects = preview_in(sim, *endpoint_commands("drain", "paused 11"))["effects"]
+    assert ["paused" in effects[1]["text"], "not from the leader" in effects[2]["text"]] == [
+        True
+    ] * 2
+    approval = preview_in(sim, *subject_commands("approve", "0000000c"))
+    assert (approval["forbids"], approval["confirm"]) == (None, True)
 
 
-def test_drain_preview_mentions_that_the_address_is_a_last_resort() -> None:
-    down_lb = make_lb_view(
-        "web",
-        endpoint_at_site("", 1, "down", published=True),
-        endpoint_at_site("", 2, "down", published=True),
-    )
-    last_resort_lb = replace(down_lb, rule="keep", desired=("192.0.2.1", "192.0.2.2"))
-    effect_texts = [
-        effect["text"]
-        for effect in build_preview(
-            make_status(last_resort_lb), *endpoint_commands("drain", "web 1")
-        )["effects"]
-    ]
-    assert "it is in DNS as a last resort, which the drain overrides" in effect_texts
-
-
-def test_approve_preview_rejects_endpoint_as_subject() -> None:
-    """Only names and sites can wait for a failback approval."""
-    with pytest.raises(InvalidValue, match="the id of a held change, a name or a site"):
-        build_preview(STATUS, *subject_commands("approve", "192.0.2.1"))
+def test_preview_of_very_many_names_says_how_many_it_leaves_out(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(forecast, "NAMES_MAX", 1)
+    preview = preview_in(make_sim(), *subject_commands("force-down", "192.0.2.1"))
+    assert preview["effects"][-1] == {"text": "this preview leaves out 2 more names", "warns": True}
 
 
 @pytest.mark.parametrize(
@@ -199,29 +209,3 @@ def test_approve_preview_rejects_endpoint_as_subject() -> None:
 def test_invalid_preview_request_is_malformed(body: object, message: str) -> None:
     with pytest.raises(Malformed, match=message):
         parse_preview_request(encode(body), NOW.wall)
-
-
-@pytest.mark.parametrize(
-    ("other_endpoints", "should_name_replacement"),
-    [
-        ((), True),
-        ((endpoint_at_site("", 3),), False),
-        ((endpoint_at_site("", 3, "unknown"),), False),
-        ((endpoint_at_site("", 3, priority=1, published=False),), False),
-    ],
-)
-def test_drain_preview_names_the_address_that_skips_failback_approval(
-    other_endpoints: tuple[Any, ...], should_name_replacement: bool
-) -> None:
-    lb_view = make_lb_view(
-        "web", endpoint_at_site("", 1), endpoint_at_site("", 2, published=False), *other_endpoints
-    )
-    effect_texts = [
-        effect["text"]
-        for effect in build_preview(make_status(lb_view), *endpoint_commands("drain", "web 1"))[
-            "effects"
-        ]
-    ]
-    assert (
-        "192.0.2.2 is published instead, without failback approval" in effect_texts
-    ) == should_name_replacement

@@ -20,6 +20,7 @@ from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import Command, CommandReply, OperatorState
+from dnslb.model.views.command_forecast import CommandForecast
 from dnslb.model.views.status import (
     AgentView,
     ChangeView,
@@ -34,6 +35,7 @@ from dnslb.model.views.status import (
 )
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report, Verdict, VerdictState
 from dnslb.net.watchable import Watchable
+from tests.doubles.forecasts import forecast_from_status
 from tests.reasons import decode_reasons
 
 NOW_WALL = 1_767_225_600.0  # 2026-01-01T00:00:00Z
@@ -240,6 +242,9 @@ class FakeOperations:
         if isinstance(self.command_reply, Exception):
             raise self.command_reply
         return self.command_reply
+
+    async def forecast(self, commands: Sequence[Command]) -> CommandForecast:
+        return forecast_from_status(self.status.value, commands)
 
     async def execute(self, command: ClusterCommand) -> ClusterReply:
         self.cluster_commands.append(command)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -27,6 +28,10 @@ class Override:
     """The names from which the address has been absent since."""
     has_lapsed: bool = False
     """Whether no name had the address at some time, after which later names may not inherit it."""
+    site_values: set[str] = field(default_factory=set)
+    """For a site, every address that it has had since the command."""
+    unlabelled: set[tuple[str, str]] = field(default_factory=set)
+    """Each name that had one of those outside the site from the start, with that address."""
 
     @property
     def is_site(self) -> bool:
@@ -37,10 +42,35 @@ class Override:
         """Whether neither a URL, a port nor ``--lb`` limits the names."""
         return self.subject == self.target and not self.lb
 
+    def is_in_site(self, entry: ServerEntry) -> bool:
+        return entry.is_listed and self.target == f"site:{entry.site}"
+
+    def note_endpoints(self, balancers: Iterable[Balancer]) -> None:
+        """Remember the addresses that a site's command covers now."""
+        if not self.is_site:
+            return
+        entries = [
+            (balancer.name.fqdn, entry)
+            for balancer in balancers
+            if self.lb in ("", balancer.name.fqdn)
+            for entry in balancer.listed_entries
+        ]
+        inside = {(fqdn, entry.value) for fqdn, entry in entries if self.is_in_site(entry)}
+        new_values = {value for _, value in inside} - self.site_values
+        self.site_values |= new_values
+        self.unlabelled |= {(fqdn, e.value) for fqdn, e in entries if e.value in new_values}
+        self.unlabelled -= inside
+
     def covers(self, balancer: Balancer, entry: ServerEntry) -> bool:
+        """Return whether the guarantee applies: to an address, whatever its label or source."""
         fqdn = balancer.name.fqdn
+        if self.is_site and self.lb not in ("", fqdn):
+            return False
         if self.is_site:
-            return entry.is_listed and self.target == f"site:{entry.site}" and self.lb in ("", fqdn)
+            was_covered = (
+                entry.value in self.site_values and (fqdn, entry.value) not in self.unlabelled
+            )
+            return self.is_in_site(entry) or (was_covered and self.kind != "force-up")
         if entry.value != self.target:
             return False
         if self.kind == "force-up":

@@ -6,7 +6,7 @@ the reply states that the result is unknown.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from itertools import count
 
@@ -37,6 +37,7 @@ from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.cname import is_cname_target
 from dnslb.model.command_stamp import Stamp, earliest_stamp
 from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.views.command_forecast import CommandForecast
 from dnslb.model.views.status import Status
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
@@ -64,6 +65,7 @@ class DaemonOperations:
         post_event: Callable[[Event], None],
         check_endpoints: Callable[[str], Awaitable[None]],
         query_name_servers: QueryNameServers,
+        forecast: Callable[[Sequence[Command]], Awaitable[CommandForecast]],
     ) -> None:
         """Create the command runner.
 
@@ -77,6 +79,7 @@ class DaemonOperations:
         self._check_endpoints = check_endpoints
         clock_steps = WallClockSteps(clock.now())
         self._wait_sources = WaitSources(status, clock, clock_steps, query_name_servers)
+        self._forecast = forecast
         self._ticket_counter = count(1)
         self._waiters_by_ticket: dict[int, tuple[trio.Event, list[RespondToCommand]]] = {}
         self._lease_acquired_wall = clock.now().wall
@@ -106,6 +109,9 @@ class DaemonOperations:
 
     async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
         return self._make_stamp(self._clock.now().boot - age_s)
+
+    async def forecast(self, commands: Sequence[Command]) -> CommandForecast:
+        return await self._forecast(commands)
 
     def _make_stamp(self, issued_boot: float) -> Stamp | None:
         status = self.status.value
@@ -266,3 +272,6 @@ class LeaderRoutedOperations:
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         return await self._coordinator.perform(command, timeout_s)
+
+    async def forecast(self, commands: Sequence[Command]) -> CommandForecast:
+        return await self._local_operations.forecast(commands)

@@ -31,13 +31,14 @@ def check_endpoint_drain(
         if refusal := _last_address_refusal(balancer, addresses):
             refusals.append(refusal)
         elif not is_confirmed and (risk := _describe_risk(balancer, addresses)):
-            risks.append(f"{risk}; use --yes to drain anyway")
+            risks.append(risk)
         else:
             safe_names.append(balancer.lb.name)
     if refusals:
         raise CommandRefused(refusals[0] + _safe_names_advice(safe_names, settings))
     if risks:
-        raise ConfirmationRequired(risks[0] + _safe_names_advice(safe_names, settings))
+        advice = f"use --yes to drain anyway{_safe_names_advice(safe_names, settings)}"
+        raise ConfirmationRequired(risks[0], advice)
 
 
 def check_site_drain(drains: DrainedAddresses) -> None:
@@ -60,7 +61,7 @@ def check_site_drain(drains: DrainedAddresses) -> None:
             f"this drain would leave {join_limited(names)} with no known healthy address"
         )
     if problems:
-        raise ConfirmationRequired(f"{', and '.join(problems)}; use --yes to drain the site anyway")
+        raise ConfirmationRequired(", and ".join(problems), "use --yes to drain the site anyway")
 
 
 def _last_address_refusal(balancer: Balancer, addresses: AbstractSet[str]) -> str | None:
@@ -90,10 +91,7 @@ def _describe_risk(balancer: Balancer, addresses: AbstractSet[str]) -> str | Non
         may_be_working = balancer.unknown or not withdrawn.issubset(balancer.dampers)
         if not (withdrawn and may_be_working):
             return None
-        return (
-            f"this drain would leave {lb.name} with no address that is known to be healthy "
-            f"(see dnslbctl why {lb.name})"
-        )
+        return f"this drain would leave {lb.name} with no address that is known to be healthy"
     remaining_count = len(healthy - addresses)
     loses_capacity = healthy & addresses or withdrawn & balancer.unknown
     if not loses_capacity or remaining_count >= lb.min_published_count:

@@ -177,7 +177,11 @@ def set_overrides(
         edit, message = _override_endpoints(record, command, targets, context)
     else:
         edit, message = _override_site(record, command, targets, context)
-    return AcceptedCommand((), message, *_names_and_addresses(targets), override_edit=edit)
+    lbs, addresses = _names_and_addresses(targets)
+    # An address that has left a site's names may still be cached, so `--wait` must follow it too.
+    *_, new_record = edit.apply(context.override_records)
+    addresses = tuple(dict.fromkeys((*addresses, *new_record.site_addresses)))
+    return AcceptedCommand((), message, lbs, addresses, override_edit=edit)
 
 
 def _override_endpoints(

@@ -228,18 +228,7 @@ class BalancerSet:
         if reads_zones and dns_addrs is not None and balancer.freeze_cause is None:
             decisions.remember_empty_sources(balancer.lb, (*dns_addrs, *(owned_addresses or ())))
         self._advance_failure_clocks(balancer, now)
-        context = EvaluationContext(
-            votes=self.vote_tally,
-            failures=self.failures.of(name),
-            operator=self._store.operator,
-            outages=decisions.guard.outages,
-            dns_addrs=dns_addrs,
-            owned_ips=owned_addresses or (),
-            empty_sources=decisions.metadata.empty_sources(name),
-            reads_zones=reads_zones,
-            now=now,
-            started_mono=self._started_mono,
-        )
+        context = self.context_of(name, now, reads_zones=reads_zones)
         self._update_recently_removed(balancer, context)
         if balancer.freeze_cause is not None:
             balancer.freeze(balancer.freeze_cause, dns_addrs)
@@ -259,6 +248,23 @@ class BalancerSet:
         else:
             self.flapped_names.pop(name, None)
         return view
+
+    def context_of(self, name: str, now: Now, *, reads_zones: bool) -> EvaluationContext:
+        """Return the current inputs for an evaluation of the load balancer ``name``."""
+        decisions = self._store.decisions
+        owned_addresses = self._store.owned_addresses(name)
+        return EvaluationContext(
+            votes=self.vote_tally,
+            failures=self.failures.of(name),
+            operator=self._store.operator,
+            outages=decisions.guard.outages,
+            dns_addrs=self._published_addresses(name, owned_addresses, reads_zones),
+            owned_ips=owned_addresses or (),
+            empty_sources=decisions.metadata.empty_sources(name),
+            reads_zones=reads_zones,
+            now=now,
+            started_mono=self._started_mono,
+        )
 
     def _update_recently_removed(self, balancer: Balancer, context: EvaluationContext) -> None:
         """Find the unlisted addresses that another tool may put back (`safety.md` 3.15)."""

@@ -60,7 +60,7 @@ def flap_history(balancers: BalancerSet, now: Now) -> FlapHistory:
                 yield (name, address), flaps
 
 
-def _find_write_block(zone: ZoneState, context: PassContext) -> WriteBlockReason | None:
+def find_write_block(zone: ZoneState, context: PassContext) -> WriteBlockReason | None:
     """Return why the zone cannot be written now, or None if it can."""
     settings, lease, now = context.settings, context.lease, context.now
     if settings.dry_run:
@@ -205,16 +205,7 @@ class WriteDispatcher:
         decisions = store.decisions
         revision = (config.revision, decisions.load_count, decisions.names_revision)
         store.undeclared.refresh(context.settings, decisions.owned, config.differs, revision, now)
-        inputs = PlanningInputs(
-            store.decisions,
-            store.operator,
-            context.settings,
-            config,
-            gate.blocks_withdrawals,
-            now,
-            self.members_without_cname_support,
-            store.undeclared.due_by_name,
-        )
+        inputs = self.planning_inputs(context)
         cache_key = (
             context.settings,
             store.decisions.load_count,
@@ -227,6 +218,19 @@ class WriteDispatcher:
         )
         return inputs, self.queue.enqueue_changed_zones(evaluated_names, inputs, cache_key)
 
+    def planning_inputs(self, context: PassContext) -> PlanningInputs:
+        """Return the inputs that all zone plans of this pass share."""
+        return PlanningInputs(
+            self._store.decisions,
+            self._store.operator,
+            context.settings,
+            self.active_configuration,
+            context.gate.blocks_withdrawals,
+            context.now,
+            self.members_without_cname_support,
+            self._store.undeclared.due_by_name,
+        )
+
     def _adopt_plan(self, zone: ZoneState, plan: ZonePlan, context: PassContext) -> list[Change]:
         """Make ``plan`` the zone's current plan, and return the changes that may be sent now."""
         self.queue.record_plan(zone, plan)
@@ -237,7 +241,7 @@ class WriteDispatcher:
             and self.queue.is_any_out_of_service(change.key.name, change.withdrawals)
         }
         zone.quarantine.set_pending(plan.changes, failover_names, context.now)
-        zone.write_block = _find_write_block(zone, context) if plan.changes else None
+        zone.write_block = find_write_block(zone, context) if plan.changes else None
         changes = self._select_sendable(zone, plan, context) if zone.write_block is None else []
         self._change_listener.record_plan(zone, plan, context.settings, context.now)
         self._store.mark_consumed(names=plan.deleted_names)

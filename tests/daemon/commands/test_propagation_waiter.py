@@ -19,7 +19,14 @@ from dnslb.verify.answer_history import AnswerHistory
 from dnslb.verify.dns_query import Answer, NameServer, Question, Records
 from dnslb.verify.periodic import DnsVerifier
 from dnslb.verify.propagation import PropagationWatcher
-from tests.doubles.operations import VERIFIED_ZONE, ep, make_change, make_lb_view, make_status
+from tests.doubles.operations import (
+    VERIFIED_ZONE,
+    FakeOperations,
+    ep,
+    make_change,
+    make_lb_view,
+    make_status,
+)
 from tests.verify.harness import (
     NO_RESPONSE,
     NO_ROUTE,
@@ -82,6 +89,7 @@ class WaitRig:
             self._accept,
             self._check_endpoints,
             self.verifier.query_now,
+            FakeOperations(status).forecast,
         )
 
     async def _check_endpoints(self, selector: str) -> None:

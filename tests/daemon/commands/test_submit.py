@@ -16,7 +16,7 @@ from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.operator_commands import Command, OperatorState, Override
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
-from tests.doubles.operations import ep, make_lb_view, make_status
+from tests.doubles.operations import FakeOperations, ep, make_lb_view, make_status
 
 DRAIN_COMMAND = Command("drain", ("192.0.2.1",), "kim", "new disk")
 STARTUP_MESSAGE = "the first checks are under way"
@@ -49,7 +49,15 @@ async def test_drain_waits_for_first_health_checks(
     async def recheck(_: str) -> None:
         raise AssertionError("only clear checks anew")
 
-    operations = DaemonOperations(status, EventLog(), Clock(), put_event, recheck, no_name_servers)
+    operations = DaemonOperations(
+        status,
+        EventLog(),
+        Clock(),
+        put_event,
+        recheck,
+        no_name_servers,
+        FakeOperations(status.value).forecast,
+    )
     async with trio.open_nursery() as nursery:
         nursery.start_soon(operations.perform, DRAIN_COMMAND, 30.0)
         await trio.sleep(20)
@@ -78,6 +86,14 @@ async def test_clear_of_an_earlier_check_first_checks_the_address(
     async def recheck(selector: str) -> None:
         rechecked_selectors.append(selector)
 
-    operations = DaemonOperations(status, EventLog(), Clock(), put_event, recheck, no_name_servers)
+    operations = DaemonOperations(
+        status,
+        EventLog(),
+        Clock(),
+        put_event,
+        recheck,
+        no_name_servers,
+        FakeOperations(status.value).forecast,
+    )
     assert (await operations.perform(Command("clear", ("192.0.2.1:80",), "kim"), 30.0)).ok
     assert rechecked_selectors == ["192.0.2.1"]

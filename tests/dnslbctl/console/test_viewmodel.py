@@ -172,12 +172,12 @@ def test_site_is_none_with_older_daemon() -> None:
 
 
 def test_a_whole_site_can_be_drained() -> None:
-    first_url, shared_url = "tcp://192.0.2.1:80", "tcp://192.0.2.2:80"
+    first_url, up_url, down_url = (f"tcp://192.0.2.{octet}:80" for octet in (1, 2, 3))
     model = ViewModel()
     status = make_status(
-        make_lb_view("a", endpoint_at_site(first_url, "fra"), endpoint_at_site(shared_url, "ams")),
+        make_lb_view("a", endpoint_at_site(first_url, "fra"), endpoint_at_site(up_url, "ams")),
         make_lb_view(
-            "b", endpoint_at_site(first_url, "fra"), endpoint_at_site(shared_url, "ams", "down")
+            "b", endpoint_at_site(first_url, "fra"), endpoint_at_site(down_url, "ams", "down")
         ),
     )
     model.apply_event(snapshot_event(status))
@@ -191,7 +191,7 @@ def test_a_whole_site_can_be_drained() -> None:
     assert evaluation.needs_confirmation
     assert evaluation.cli_line == "dnslbctl drain site:fra --reason power --for 2h"
     effects_text = "\n".join(text for line in evaluation.effects for text, _ in line)
-    assert "2 endpoints from 2 names" in effects_text
+    assert "1 address withdrawn and 0 added, in 1 name" in effects_text
     assert "the site stays in DNS for b:" in effects_text
     endpoint_evaluation = form.evaluate({**form_values, "which": "endpoint"}, model)
     assert endpoint_evaluation.request.body["subjects"] == [row.id]

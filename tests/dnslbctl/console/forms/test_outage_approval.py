@@ -52,7 +52,7 @@ def test_every_address_is_listed_and_only_these_are_approved() -> None:
     assert evaluation.needs_confirmation
     effect_lines = ["".join(text for text, _ in line) for line in evaluation.effects]
     assert effect_lines[-3:] == [
-        f"{name} A  -192.0.{i}.1 -192.0.{i}.2" for i, name in enumerate(LB_NAMES)
+        f"{name}  -192.0.{i}.1 -192.0.{i}.2" for i, name in enumerate(LB_NAMES)
     ]
     # One recovers meanwhile, and another change is held instead, which was not shown.
     other_change = replace(HELD_CHANGES[0], id="ffffffff")
@@ -84,7 +84,7 @@ def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None
     async def scenario(driver: ConsoleDriver) -> None:
         await driver.wait_text("26 of 40")
         await driver.press("x", "right", "tab")
-        await driver.wait_text(OUTAGE_TEXT, "img A  -192.0.1.1 -192.0.1.2")
+        await driver.wait_text(OUTAGE_TEXT, "img  -192.0.1.1 -192.0.1.2")
         await driver.write("y")
         await driver.press("enter", "enter")
         await driver.wait_text("6 addresses withdrawn from DNS")

@@ -243,7 +243,7 @@ def test_risky_command_requires_typed_confirmation(daemon: Daemon) -> None:
         await driver.press("d")
         await driver.write("because")
         await driver.wait_text(
-            "healthy endpoints drop from 3 to 2 (min-published 3)", "fewer than min-published"
+            "healthy endpoints drop from 3 to 2 (min-published 3)", "below min-published"
         )
         submit_button = driver.form.query_one("#do", Button)
         assert submit_button.disabled
@@ -264,7 +264,7 @@ def test_last_healthy_endpoint_cannot_be_drained(daemon: Daemon) -> None:
         await select_endpoint(driver, "shop", "198.51.100.12")
         await driver.press("d")
         await driver.write("because")
-        await driver.wait_text("cannot drain the last healthy endpoint")
+        await driver.wait_text("✗ draining")
         assert driver.form.query_one("#do", Button).disabled
         await driver.press("enter", "enter", "enter")
 
@@ -300,7 +300,7 @@ def test_form_keeps_its_subject_when_rows_change(daemon: Daemon) -> None:
         )
         await driver.wait_text("www.example.org, now down, not in DNS")
         daemon.fake_ops.set_status(replace(BUSY_STATUS, loadbalancers=other_lbs_by_name))
-        await driver.wait_text(f"{WWW_URL} is not an endpoint of")
+        await driver.wait_text("unknown load balancer www.example.org")
         assert driver.form.query_one("#do", Button).disabled
 
     run_console(daemon.path, scenario)

@@ -6,7 +6,6 @@ from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
-from textual.widgets import Button
 
 from dnslb.errors import CommandRefused
 from dnslb.model.operator_commands import Command, CommandReply
@@ -86,14 +85,17 @@ def test_range_selection_excludes_rows_added_later(daemon: Daemon) -> None:
     run_console(daemon.path, scenario, size=(100, 40))
 
 
-def test_drain_of_all_endpoints_of_a_name_is_disabled(daemon: Daemon) -> None:
+def test_drain_of_all_endpoints_of_a_name_skips_the_last_and_needs_confirmation(
+    daemon: Daemon,
+) -> None:
     async def scenario(driver: ConsoleDriver) -> None:
         await driver.press("2", "slash")
         await driver.write("mail")
         await driver.press("enter", "g", "up", "d")
         await driver.write("move")
-        await driver.wait_text("3 endpoints of 1 name", "no healthy endpoint would remain")
-        assert driver.form.query_one("#do", Button).disabled
+        await driver.wait_text(
+            "3 endpoints of 1 name", "skipped: draining 203.0.113.12", "type y to confirm"
+        )
         await driver.press("escape", "f", "tab")
         await driver.write("move")
         await driver.wait_text(
@@ -137,7 +139,7 @@ def test_a_site_is_drained_from_its_row(daemon: Daemon) -> None:
         )
         await driver.press("d")
         await driver.write("power")
-        await driver.wait_text("site fra", "withdraws 1 endpoint from 1 name")
+        await driver.wait_text("site fra", "1 address withdrawn and 0 added, in 1 name")
         await driver.press("tab", "tab")
         await driver.write("y")
         await submit(driver)

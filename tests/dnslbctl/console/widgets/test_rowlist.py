@@ -148,7 +148,7 @@ def test_mouse_clicks_select_tabs_and_rows(daemon: Daemon) -> None:
         await driver.settle()
         await driver.wait_text("it is treated as down")
         await driver.pilot.click("#kind", offset=(30, 0))
-        await driver.wait_text("it is published regardless of its health checks")
+        await driver.wait_text("its health checks are ignored")
         await driver.pilot.click("#cancel")
         await driver.settle()
         assert driver.form_count == 0
@@ -226,7 +226,7 @@ def test_command_palette_opens_command_form(daemon: Daemon) -> None:
         await driver.write("force the")
         await driver.wait_text("dnslbctl force-up|force-down ENDPOINT")
         await driver.press("enter")
-        await driver.wait_until(lambda: "regardless of its health checks" in driver.text)
+        await driver.wait_until(lambda: "its health checks are ignored" in driver.text)
         await driver.press("escape")
 
     run_console(daemon.path, interact)

@@ -1,0 +1,309 @@
+"""Predicts what commands would do, by running the real validation, selection and planner on copies.
+
+This module has no rule of its own, and changes nothing that the controller uses. It yields after
+each command and each name. The controller may run passes in between, but not during a step.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import TypeVar
+
+from dnslb.decide.changes.plan import Planner
+from dnslb.decide.changes.withdrawals import apply_guard
+from dnslb.decide.changes.zone_plan import PlanningInputs, ZonePlan
+from dnslb.decide.commands.context import CommandContext
+from dnslb.decide.commands.operator_commands import validate_command
+from dnslb.decide.overrides.ledger import apply_edit
+from dnslb.decide.selection.balancer import Balancer
+from dnslb.decide.selection.balancer_set import BalancerSet
+from dnslb.decide.selection.context import EvaluationContext
+from dnslb.decide.selection.overrides import find_pause
+from dnslb.decide.state.store_client import AcceptedCommand, StoreClient
+from dnslb.decide.status.plan_text import describe_reason
+from dnslb.decide.status.selection_text import SelectionExplainer
+from dnslb.decide.status.zone_view import describe_write_block
+from dnslb.decide.steps import run_to_completion
+from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher, find_write_block
+from dnslb.decide.zones.registry import ZoneRegistry
+from dnslb.decide.zones.zone import ZoneState
+from dnslb.errors import CommandRefused, ConfirmationRequired
+from dnslb.model.cname import MANAGED_RTYPES
+from dnslb.model.dns.records import RRset, RRsetKey
+from dnslb.model.grouping import group_by
+from dnslb.model.operator_commands import Command
+from dnslb.model.override_records import overrides_in_effect
+from dnslb.model.state.stored_state import StoredState
+from dnslb.model.views.command_forecast import CommandForecast, CommandOutcome, NameOutcome
+from dnslb.model.votes.health import UP, VOTE_STATES
+
+NAMES_MAX = 250
+ENDPOINTS_MAX = 5000
+"""The most names and endpoints to evaluate, so that a preview leaves the CPU to failovers."""
+_PLACEHOLDER_REASON = "preview"
+_T = TypeVar("_T")
+
+
+@dataclass(frozen=True, slots=True)
+class ControllerParts:
+    """The parts of the controller that a forecast reads."""
+
+    balancers: BalancerSet
+    zones: ZoneRegistry
+    store: StoreClient
+    writer: WriteDispatcher
+    get_pass_context: Callable[[], PassContext]
+    """Returns the controller's current state, with the time of the forecast."""
+
+
+@dataclass(slots=True)
+class _CopiedBalancer:
+    balancer: Balancer
+    context: EvaluationContext
+    healthy_before: int
+    explanation: str = ""
+
+
+class Forecaster:
+    """Runs one list of commands in order, each on the result of the ones before."""
+
+    def __init__(self, parts: ControllerParts, context: CommandContext) -> None:
+        self._parts = parts
+        self._balancers_by_name = dict(context.balancers)
+        self._active_config = _with_own_containers(parts.writer.active_configuration)
+        self._context = replace(
+            context,
+            balancers=self._balancers_by_name,
+            get_digests_after_approval=self._active_config.digests_after_approving,
+        )
+        self._checkpoint = parts.store.checkpoint
+        self._decisions = _with_own_containers(parts.store.decisions)
+        self._decisions.metadata = _with_own_containers(self._decisions.metadata)
+        self._decisions.guard = copy.deepcopy(self._decisions.guard)
+        pass_context = parts.get_pass_context()
+        self._now = pass_context.now
+        self._is_leader = pass_context.lease is not None
+        self._copies_by_name: dict[str, _CopiedBalancer] = {}
+        self._endpoint_count = 0
+
+    def run(self, commands: Sequence[Command]) -> Generator[None, None, CommandForecast]:
+        outcomes = []
+        for command in commands:
+            outcome = self._run_command(command)
+            outcomes.append(outcome)
+            yield
+            for name in outcome.lbs:
+                yield from self._evaluate(name)
+        names = dict.fromkeys(name for outcome in outcomes for name in outcome.lbs)
+        known_names = [
+            n for n in names if n in self._copies_by_name or n not in self._balancers_by_name
+        ]
+        del known_names[NAMES_MAX:]
+        plans_by_zone = self._plan(known_names) if self._is_leader else {}
+        results = tuple(self._describe_name(name, plans_by_zone) for name in known_names)
+        return CommandForecast(tuple(outcomes), results, len(names) - len(results), self._is_leader)
+
+    # ----------------------------------------------------------------------------------- validation
+
+    def _run_command(self, command: Command) -> CommandOutcome:
+        command = replace(command, reason=command.reason.strip() or _PLACEHOLDER_REASON)
+        try:
+            accepted, risk = self._validate(command)
+        except CommandRefused as refusal:
+            return CommandOutcome(str(refusal), is_refused=True)
+        self._apply(accepted)
+        return CommandOutcome(
+            accepted.sentence,
+            risk=risk,
+            changes_state=accepted.changes_state,
+            lbs=accepted.lbs,
+            addresses=accepted.addresses,
+        )
+
+    def _validate(self, command: Command) -> tuple[AcceptedCommand, str]:
+        """Return the accepted command, and why it needs confirmation. Raises `CommandRefused`."""
+        if self._context.settings.dry_run:
+            raise CommandRefused("commands are disabled in a dry run")
+        try:
+            return validate_command(replace(command, insist=False), self._context, self._now), ""
+        except ConfirmationRequired as refusal:
+            confirmed_command = replace(command, insist=True)
+            return validate_command(confirmed_command, self._context, self._now), refusal.risk
+
+    def _apply(self, accepted: AcceptedCommand) -> None:
+        context = self._context
+        state = StoredState(context.operator, self._checkpoint)
+        for change in accepted.changes:
+            state = state.apply(change)
+        if state.checkpoint.precedent is not self._checkpoint.precedent:
+            self._active_config.refresh(state.checkpoint.precedent, can_store=True)
+        self._checkpoint = state.checkpoint
+        operator = state.operator
+        records = context.override_records
+        if accepted.override_edit is not None:
+            records = apply_edit(records, accepted.override_edit, context.settings)
+            operator = replace(operator, overrides=overrides_in_effect(records))
+        self._context = replace(context, operator=operator, override_records=records)
+
+    # ------------------------------------------------------------------------------------ selection
+
+    def _evaluate(self, name: str) -> Iterator[None]:
+        """Evaluate the copy of a load balancer, unless it is gone or there are too many."""
+        balancers = self._parts.balancers
+        if name not in self._copies_by_name:
+            if len(self._copies_by_name) >= NAMES_MAX or self._endpoint_count >= ENDPOINTS_MAX:
+                return
+            while name in balancers.queue:
+                yield  # Its state is complete only after the controller's next passes.
+            if name not in balancers.by_name:
+                return
+            self._copies_by_name[name] = self._copy_balancer(balancers.by_name[name])
+        entry = self._copies_by_name[name]
+        balancer = entry.balancer
+        self._balancers_by_name[name] = balancer
+        if balancer.freeze_cause is None:
+            result = balancer.evaluate(replace(entry.context, operator=self._context.operator))
+            explainer = SelectionExplainer(result.inputs, balancer.choice, result.states.unchecked)
+            entry.explanation = explainer.sentence()
+        yield
+
+    def _copy_balancer(self, balancer: Balancer) -> _CopiedBalancer:
+        lb = balancer.lb
+        self._endpoint_count += len(lb.endpoints)
+        context = self._parts.balancers.context_of(lb.name, self._now, reads_zones=self._is_leader)
+        # These values are immutable, and too large to copy.
+        shared = (lb, balancer.view, context.votes, context.operator, *lb.endpoints, *lb.removed)
+        memo: dict[int, object] = {id(value): value for value in shared}
+        memo[id(context.outages)] = self._decisions.guard.outages
+        return _CopiedBalancer(*copy.deepcopy((balancer, context), memo), len(balancer.healthy))
+
+    # ---------------------------------------------------------------------------------------- holds
+
+    def _plan(self, names: Iterable[str]) -> dict[str, ZonePlan]:
+        """Return the plan of each zone that has one of these names, as far as it has been read."""
+        inputs = self._planning_inputs()
+        planner = Planner(describe_reason)
+        planner.repair_backoff = _with_own_containers(self._parts.writer.planner.repair_backoff)
+        drafts = []
+        for zone_name, zone_names in group_by(
+            sorted(names), self._parts.zones.name_zones.get
+        ).items():
+            if (zone := self._parts.zones.by_name.get(zone_name or "")) is not None:
+                entries = (self._copies_by_name.get(n) for n in zone_names if n in zone.names_read)
+                balancers = [entry.balancer for entry in entries if entry is not None]
+                drafts.append(run_to_completion(planner.build_draft(zone, balancers, inputs)))
+        excess = run_to_completion(apply_guard(drafts, (), self._parts.zones.by_name, inputs))
+        return {d.zone.name: run_to_completion(planner.finish(d, excess)) for d in drafts}
+
+    def _planning_inputs(self) -> PlanningInputs:
+        parts = self._parts
+        inputs = parts.writer.planning_inputs(parts.get_pass_context())
+        return replace(
+            inputs,
+            decisions=self._decisions,
+            operator=self._context.operator,
+            active_configuration=self._active_config,
+        )
+
+    def _zone_of(self, name: str) -> ZoneState | None:
+        """Return the name's zone, if dnslb has read the name there."""
+        zones = self._parts.zones
+        zone = zones.by_name.get(zones.name_zones.get(name, ""))
+        return zone if zone is not None and name in zone.names_read else None
+
+    # -------------------------------------------------------------------------------------- results
+
+    def _describe_name(self, name: str, plans_by_zone: Mapping[str, ZonePlan]) -> NameOutcome:
+        outcome = self._describe_selection(name)
+        zone = self._zone_of(name)
+        if zone is None or zone.name not in plans_by_zone:
+            return self._without_plan(outcome)
+        plan = plans_by_zone[zone.name]
+        keys = [RRsetKey(name, rtype) for rtype in MANAGED_RTYPES]
+        rrsets = {key: zone.rrsets.get(key) for key in keys}
+        before = _addresses_in(rrsets.values())
+        rrsets |= {change.key: change.after for change in plan.changes if change.key.name == name}
+        after = _addresses_in(rrsets.values())
+        return outcome._replace(
+            before=before,
+            after=after,
+            blocker="" if after == outcome.desired else self._describe_blocker(name, plan),
+            delay="" if after == before else self._describe_delay(zone),
+            ttl=None if name in zone.actively_proxied_names else outcome.ttl,
+        )
+
+    def _describe_selection(self, name: str) -> NameOutcome:
+        if (entry := self._copies_by_name.get(name)) is None:
+            owned = frozenset(self._parts.store.owned_addresses(name) or ())
+            return NameOutcome(
+                name, owned, owned, frozenset(), ttl=self._parts.store.owned_ttl(name)[0]
+            )
+        balancer = entry.balancer
+        published = entry.context.dns_addrs
+        desired = frozenset(balancer.choice.addresses)
+        votes = zip(balancer.lb.endpoints, balancer.health.states, strict=True)
+        return NameOutcome(
+            name,
+            None if published is None else frozenset(published),
+            frozenset(published or ()),
+            desired,
+            explanation=entry.explanation,
+            healthy_before=entry.healthy_before,
+            healthy_after=len(balancer.healthy),
+            min_published=balancer.lb.min_published_count,
+            failing={
+                e.address: VOTE_STATES[v] for e, v in votes if v != UP and e.address in desired
+            },
+            is_failover=_best_priority(balancer, desired)
+            > _best_priority(balancer, published or desired),
+            ttl=balancer.view.ttl if balancer.view else balancer.lb.policy.ttl,
+        )
+
+    def _without_plan(self, outcome: NameOutcome) -> NameOutcome:
+        """Complete the outcome of a name for which this instance cannot run the planner."""
+        name = outcome.name
+        zone = self._parts.zones.name_zones.get(name)
+        provider = self._context.settings.provider_of(name).name
+        if pause := find_pause(self._context.operator.pauses, zone, name, provider):
+            return outcome._replace(blocker=describe_reason(pause))
+        if self._is_leader or outcome.before is None:
+            return outcome._replace(blocker="dnslb has not read the name's records")
+        return outcome._replace(after=outcome.desired)
+
+    def _describe_blocker(self, name: str, plan: ZonePlan) -> str:
+        queued = (reason for change, reason in plan.queued_changes if change.key.name == name)
+        if reason := next(queued, None):
+            return reason
+        holds = (hold for hold in plan.held_changes if hold.lb == name and hold.kind != "return")
+        if hold := next(holds, None):
+            return f"the change needs approval: {hold.change.reason}"
+        return f"dnslb leaves these records as they are; see dnslbctl why {name}"
+
+    def _describe_delay(self, zone: ZoneState) -> str:
+        if zone.current_failure is not None:
+            return "the provider's last request for this zone failed"
+        pass_context = self._parts.get_pass_context()
+        blocked_zone = copy.copy(zone)
+        blocked_zone.write_block = find_write_block(zone, pass_context)
+        text = describe_write_block(blocked_zone, pass_context.settings)
+        return text or ("" if zone.is_current else "the zone must be read again first")
+
+
+def _with_own_containers(original: _T) -> _T:
+    """Return a copy of an object that shares only the items of its dictionaries, sets and lists."""
+    clone = copy.copy(original)
+    for attribute, value in vars(original).items():
+        if isinstance(value, dict | set | list):
+            setattr(clone, attribute, copy.copy(value))
+    return clone
+
+
+def _addresses_in(rrsets: Iterable[RRset | None]) -> frozenset[str]:
+    return frozenset(value for rrset in rrsets if rrset is not None for value in rrset.values)
+
+
+def _best_priority(balancer: Balancer, addresses: Iterable[str]) -> int:
+    selected = frozenset(addresses)
+    return min((e.priority for e in balancer.lb.endpoints if e.address in selected), default=0)

@@ -1,0 +1,18 @@
+"""Runs the generators with which the controller lets other tasks run during long work."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from typing import TypeVar
+
+T = TypeVar("T")
+
+
+def run_to_completion(steps: Generator[None, None, T]) -> T:
+    """Run a generator to completion without yielding to other tasks, and return its result."""
+    while True:
+        try:
+            next(steps)
+        except StopIteration as stop:
+            result: T = stop.value
+            return result

@@ -1,0 +1,127 @@
+"""A forecast agrees with what the commands then do, and changes nothing itself."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from dnslb.decide.events_and_actions import SettingsChanged
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.operator_commands import Command
+from dnslb.model.state.decision_settings import GuardSettings
+from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
+from tests.doubles.forecasts import forecast_in
+
+NAMES = [f"{label}.example.org" for label in "abc"]
+ADDRESSES = [f"192.0.2.{octet}" for octet in range(1, 6)]
+SITES = ["ams", "fra"]
+STEPS_PER_SEED = 12
+
+
+def random_balancer(rng: random.Random, name: str) -> LoadBalancer:
+    endpoints = [
+        replace(
+            make_endpoint(f"tcp://{address}:80", priority=rng.choice([0, 0, 1])),
+            site=SITES[ADDRESSES.index(address) % 2],
+        )
+        for address in rng.sample(ADDRESSES, rng.randint(1, 4))
+    ]
+    return make_balancer(
+        name,
+        *endpoints,
+        min_published=rng.choice([0, 1, 1, 2, 0.5]),
+        when_all_down=rng.choice(["keep", "keep", "all", "none"]),
+        failback=rng.choice(["auto", "auto", "manual"]),
+        max_withdraw=rng.choice([1.0, 1.0, 0.5, 0.0]),
+    )
+
+
+class RandomRun:
+    """Two controllers that get the same random events; only the first makes forecasts."""
+
+    def __init__(self, seed: int) -> None:
+        self.rng = random.Random(seed)
+        lbs = [random_balancer(self.rng, name) for name in NAMES]
+        self._settings = settings(
+            *lbs,
+            drift=self.rng.choice(["restore", "hold", "report"]),
+            guard=GuardSettings(total_from=self.rng.choice([2, 10])),
+        )
+        self.sims = [ControllerSim(self._settings) for _ in range(2)]
+        has_foreign_record = self.rng.random() < 0.3
+        for sim in self.sims:
+            if has_foreign_record:
+                sim.publish(NAMES[0], ADDRESSES[0], "198.51.100.1")
+            sim.start().vote_all("up")
+            sim.wait(5)
+
+    def disturb(self) -> None:
+        rng = self.rng
+        addresses = rng.sample(ADDRESSES, rng.randint(0, 3))
+        votes = {address: rng.choice(["up", "up", "down", "unknown"]) for address in addresses}
+        action = rng.choice(["pause", "resume", "resume", "edit", "remove", *["none"] * 8])
+        name = rng.choice(NAMES)
+        wait_s = rng.choice([0.5, 5, 70])
+        for sim in self.sims:
+            sim.vote_all(votes)
+            if action in ("pause", "resume"):
+                sim.command(action, name)
+            elif action == "edit":
+                sim.publish(name, *sim.dns(name), "198.51.100.2")
+                sim.command("sync")
+            elif action == "remove":
+                lbs = self._settings.loadbalancers[:2]
+                sim.feed(SettingsChanged(replace(self._settings, loadbalancers=lbs)))
+            sim.wait(wait_s)
+
+    def random_commands(self) -> list[Command]:
+        rng = self.rng
+        kind = rng.choice(
+            ["drain"] * 3 + ["clear"] * 3 + ["force-up", "force-down", "approve", "drop"]
+        )
+        if rng.random() < 0.1:
+            return [Command("release", (NAMES[2],), "kim", delete=rng.random() < 0.7)]
+        if kind in ("approve", "drop"):
+            return [Command(kind, (rng.choice(self.sims[0].held_ids() or ["0000000a"]),), "kim")]
+        subjects = rng.sample([*ADDRESSES, "site:fra"], rng.choice([1, 1, 1, 3]))
+        return [Command(kind, (s,), "kim", lb=rng.choice([None, *NAMES])) for s in subjects]
+
+
+def run(sim: ControllerSim, command: Command, *, insist: bool) -> tuple[bool, str]:
+    fields = {"lb": command.lb, "delete": command.delete, "insist": insist}
+    response = sim.command(command.kind, *command.subjects, **fields)
+    return response.ok, response.sentence
+
+
+def check_one_forecast(state: RandomRun) -> None:
+    sim, twin = state.sims
+    commands = state.random_commands()
+    forecast = forecast_in(sim, commands)
+    before = {name: frozenset(sim.dns(name)) for name in NAMES}
+    for command, outcome in zip(commands, forecast.commands, strict=True):
+        for each_sim in state.sims:
+            if outcome.risk:
+                is_ok, sentence = run(each_sim, command, insist=False)
+                assert not is_ok
+                assert sentence.startswith(outcome.risk)
+            result = run(each_sim, command, insist=bool(outcome.risk))
+            assert result == (not outcome.is_refused, outcome.sentence)
+    expected = {**before, **{outcome.name: outcome.after for outcome in forecast.names}}
+    assert {name: frozenset(sim.dns(name)) for name in NAMES} == expected, commands
+    for outcome in forecast.names:
+        assert outcome.before == before[outcome.name]
+        assert bool(outcome.blocker) == (outcome.after != outcome.desired)
+    assert (sim.state, sim.records, sim.log) == (twin.state, twin.records, twin.log)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "seed", [*range(15), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(15, 300))]
+)
+def test_forecast_matches_the_result_of_then_running_the_commands(seed: int) -> None:
+    state = RandomRun(seed)
+    for _ in range(STEPS_PER_SEED):
+        state.disturb()
+        check_one_forecast(state)
