@@ -96,6 +96,7 @@ def test_tables_of_a_later_release_are_ignored() -> None:
 
 
 @pytest.mark.parametrize("member_version", [2, DELTA_VERSION, FACTS_VERSION])
+@pytest.mark.slow
 async def test_facts_outlast_other_commands_with_members_of_any_release(
     autojump_clock: trio.testing.MockClock,
     tmp_path: Path,
@@ -116,6 +117,7 @@ async def test_facts_outlast_other_commands_with_members_of_any_release(
             assert daemon.member.machine.version_in_use <= min(member_version, DELTA_VERSION)
 
 
+@pytest.mark.slow
 async def test_upgraded_member_receives_the_facts_that_it_had_ignored(
     autojump_clock: trio.testing.MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

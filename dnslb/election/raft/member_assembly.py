@@ -159,14 +159,11 @@ class RaftElection:
                 record_event=record_event,
                 rank_successors=self._rank_successors,
             )
-            files = MemberFiles(storage.directory, storage.database, node)
+            self._files = MemberFiles(storage.directory, storage.database, node)
             self.watch = StateDirectoryMonitor(
-                storage.directory, files, self.own_alerts, record_event, RESTART_ADVICE
+                storage.directory, self._files, self.own_alerts, record_event, RESTART_ADVICE
             )
             self.guarded_elector = DirectoryGuardedElector(elector, self.watch)
-            self._space_keeper = FailoverSpaceKeeper(
-                storage.database.path, files, self.watch, daemon.get_failover_bytes, self.own_alerts
-            )
 
             # Requests and reports between members.
             self.forwarder = forwarder = RequestForwarder(node, self, record_event)
@@ -255,10 +252,15 @@ class RaftElection:
             await nursery.start(self.node.run)
             nursery.start_soon(self._cluster_bootstrap.run)
             nursery.start_soon(self.watch.run)
-            nursery.start_soon(self._space_keeper.run)
+            nursery.start_soon(self._keep_failover_space)
             nursery.start_soon(hand_over_on_directory_conflict, self.watch, self.node, self.elector)
             self._after_event()
             task_status.started()
+
+    async def _keep_failover_space(self) -> None:
+        path = self._storage.database.path
+        get_bytes = self._daemon.get_failover_bytes
+        await FailoverSpaceKeeper(path, self._files, self.watch, get_bytes, self.own_alerts).run()
 
     def _after_event(self) -> None:
         """Notify all components after a Raft event, in the same turn of the event loop."""
