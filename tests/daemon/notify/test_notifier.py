@@ -464,6 +464,7 @@ def set_lasting_leader(member: NotifierHarness, *, exists: bool) -> None:
 
 
 @pytest.mark.parametrize("alert_key", [BLOCKED_KEY, ALL_DOWN_KEY])
+@pytest.mark.slow
 async def test_members_without_a_lasting_leader_report_failed_addresses_under_one_id(
     autojump_clock: MockClock, alert_key: tuple[str, str]
 ) -> None:
@@ -530,6 +531,7 @@ async def test_incident_resolves_although_the_lease_keeps_lapsing(
 
 
 @pytest.mark.parametrize("unattended_s", [CRITICAL_DELAY_S - 3, CRITICAL_DELAY_S + 3])
+@pytest.mark.slow
 async def test_leader_finishes_under_the_same_id_what_began_without_a_lasting_leader(
     autojump_clock: MockClock, unattended_s: float
 ) -> None:
