@@ -14,6 +14,8 @@ from dnslb.sources.prober.result import CheckResult, RunningCheck, failed
 from dnslb.sources.prober.scheduling.probe import Check
 from tests.sources.prober.prober_harness import NO_RESPONSE, FakeCheckRunner, ProberHarness
 
+pytestmark = pytest.mark.slow
+
 HOSTS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 MONITORS = [Monitor("http", host, 80, f"/{number}") for number in range(50) for host in HOSTS]
 CHECK_COST_S = 2 / len(MONITORS)
@@ -51,7 +53,6 @@ async def test_checks_leave_time_for_the_other_tasks(
 
 
 @pytest.mark.parametrize("failure", [failed("HTTP 500"), NO_RESPONSE], ids=["error", "silent"])
-@pytest.mark.slow
 async def test_failed_server_is_voted_down_and_slow_ones_stay_up(
     harness: ProberHarness, failure: CheckResult | None, autojump_clock: MockClock
 ) -> None:

@@ -9,11 +9,12 @@ import pytest
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.result import PASS_RESULT, failed
+from dnslb.sources.prober.scheduling.limits import HANDSHAKES_MAX
 from dnslb.sources.prober.scheduling.throttle import (
     ACTIVE_S,
     BATCH_GAP_S_MAX,
     BATCH_SIZE,
-    SUSPECT_BATCH_GAP_S_MAX,
+    URGENT_BATCH_GAP_S_MAX,
     CheckThrottle,
 )
 from tests.sources.prober.schedule_sim import ScheduleSim, TimedResult, monitor_list
@@ -74,16 +75,18 @@ def test_only_sustained_waiting_activates_the_throttle(
     assert throttle.is_active == is_active
 
 
-@pytest.mark.parametrize(("protocol", "batch_size"), [("http", BATCH_SIZE), ("https", 2)])
-def test_checks_give_way_to_other_work_but_never_stop(protocol: str, batch_size: int) -> None:
+@pytest.mark.parametrize(("protocol", "check_count"), [("http", 6 * BATCH_SIZE), ("https", 3)])
+def test_checks_give_way_to_other_work_but_never_stop(protocol: str, check_count: int) -> None:
     sim = StarvedSchedule(protocol)
-    assert len(sim.starve(5 * BATCH_GAP_S_MAX)) == 5 * batch_size
+    assert len(sim.starve(6 * BATCH_GAP_S_MAX)) == check_count
 
 
-def test_every_monitor_is_checked_before_its_vote_can_expire() -> None:
+def test_checks_speed_up_to_a_limit_before_their_votes_can_expire() -> None:
     sim = StarvedSchedule()
-    sim.schedule.throttle.queued_s_max = 4
-    assert set(sim.starve(5.5)) == set(sim.monitors)
+    sim.schedule.throttle.queued_s_max = 1
+    sim.starve(0.1)
+    monitors = sim.starve(15 * URGENT_BATCH_GAP_S_MAX)
+    assert sorted(monitors, key=sim.monitors.index) == sim.monitors
 
 
 def test_failure_moves_the_monitors_of_its_server_ahead_but_not_to_the_exclusion_of_others() -> (
@@ -93,9 +96,9 @@ def test_failure_moves_the_monitors_of_its_server_ahead_but_not_to_the_exclusion
     sim.results_by_host[HOSTS[1]] = failed("HTTP 500"), 0.01
     sim.starve(1)
     for _ in range(5):
-        hosts = [monitor.host for monitor in sim.starve(SUSPECT_BATCH_GAP_S_MAX)]
+        hosts = [monitor.host for monitor in sim.starve(URGENT_BATCH_GAP_S_MAX)]
         assert hosts.count(HOSTS[1]) == BATCH_SIZE - 1 or set(hosts) == {HOSTS[1]}
-    sim.starve(7 * SUSPECT_BATCH_GAP_S_MAX)
+    sim.starve(7 * URGENT_BATCH_GAP_S_MAX)
     assert sim.votes(sim.monitors[1::3]) == {DOWN}
     assert sim.votes([*sim.monitors[0::3], *sim.monitors[2::3]]) == {UP}
     assert len({m for m in sim.started_since(4.5) if m.host != HOSTS[1]}) >= 12
@@ -108,8 +111,18 @@ def test_requested_check_goes_ahead_of_the_suspects() -> None:
     anchor = next(monitor for monitor in sim.starve(1) if monitor.host == HOSTS[0])
     for _ in range(3):
         sim.schedule.recheck_if_up(anchor, sim.now)
-        assert anchor in sim.starve(SUSPECT_BATCH_GAP_S_MAX)
+        assert anchor in sim.starve(URGENT_BATCH_GAP_S_MAX)
     assert sim.schedule.throttle.has_suspects
+
+
+def test_suspects_stay_ahead_while_tls_handshakes_are_backed_up() -> None:
+    sim = StarvedSchedule("https")
+    sim.results_by_host[HOSTS[1]] = failed("HTTP 500"), 0.01
+    sim.schedule.concurrency.backlog = HANDSHAKES_MAX
+    assert not sim.starve(60)
+    sim.schedule.concurrency.backlog = 0
+    hosts = [monitor.host for monitor in sim.starve(20)]
+    assert hosts.count(HOSTS[1]) > 0.7 * len(hosts) > 20
 
 
 def test_removed_monitor_leaves_the_queue() -> None:

@@ -16,7 +16,7 @@ from dnslb.sources.prober.scheduling.throttle import CheckThrottle
 
 HOLD_S_MIN = 1.0
 """Leaves time for the check of the anchors, which the throttle may delay."""
-HOLD_S_MAX = 5.0
+HOLD_S_MAX = 10.0
 
 
 class FailureBatcher:

@@ -51,6 +51,10 @@ class ConcurrencyLimiter:
         """Whether TLS checks are queued for lack of capacity."""
         return bool(self._tls_queue or self.backlog)
 
+    @property
+    def has_queued(self) -> bool:
+        return bool(self._plain_queue or self._tls_queue)
+
     def can_dequeue(self) -> bool:
         """Return whether a queued probe can start in a new event loop iteration."""
         if self._plain_queue or (self._tls_queue and self.backlog < HANDSHAKES_MAX):

@@ -179,7 +179,7 @@ class CheckScheduler:
         """Return when `process_due` must next be called; a time in the past means immediately."""
         if self.concurrency.can_dequeue():
             return -NEVER
-        if self.throttle.is_active:
+        if self.throttle.is_active and not self.concurrency.has_queued:
             return min(self._timers.next_due_at(), self.throttle.next_batch_at)
         return self._timers.next_due_at()
 
@@ -223,7 +223,8 @@ class CheckScheduler:
                 if probe.cadence.next_slot_at <= cutoff_at:
                     self.counts.skipped_count += probe.defer_slot(cutoff_at)
                 timers.set(probe, probe.next_event_at(self.stalled_s))
-        if is_throttled:
+        # Only the throttle's queue puts suspects first, so the probes wait there.
+        if is_throttled and not concurrency.has_queued:
             self._start_batch(new_checks, now)
         return checks_to_cancel, new_checks
 

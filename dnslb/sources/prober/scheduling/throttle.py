@@ -12,9 +12,8 @@ stays active for `ACTIVE_S` after the charge last did so. While it is active:
   loop stays short. A queued monitor skips its slots, which stretches its interval.
 - A batch starts only while the charge is within the allowance. The waits of all tasks count, so the
   checks give way while dnslb is busy with a failover.
-- Suspects start first, but every batch has room for the routine check that has waited longest.
-- Whatever the charge, a batch starts every `BATCH_GAP_S_MAX`, and whenever a routine check has been
-  queued for so long that its vote might expire.
+- Suspects start first, but after `SUSPECTS_IN_A_ROW_MAX` of them, so does one routine check.
+- Whatever the charge, a batch starts every `BATCH_GAP_S_MAX`, or every `URGENT_BATCH_GAP_S_MAX`.
 
 A process that is busy but gets all the CPU that it asks for is never throttled.
 """
@@ -33,11 +32,15 @@ WAIT_S_MAX = 0.25
 ACTIVE_S = 5.0
 BATCH_SIZE = 8
 """The checks per batch. Together they take about 2 ms of CPU."""
-TLS_CHECK_WEIGHT = 4
-"""A TLS check takes the place of this many others in a batch."""
+TLS_CHECK_WEIGHT = 16
+"""A TLS check costs as much as this many others. A heavier batch lengthens the next gap."""
+SUSPECTS_IN_A_ROW_MAX = 7
 BATCH_GAP_S_MAX = 1.0
-SUSPECT_BATCH_GAP_S_MAX = 0.2
-"""The same while suspects are queued, because a failover is waiting for their results."""
+URGENT_BATCH_GAP_S_MAX = 0.2
+"""The longest gap while suspects are queued, or a routine check whose vote might expire.
+
+That takes about 1% of a core. More could leave too little for acting on the results.
+"""
 
 
 class CheckThrottle:
@@ -45,12 +48,14 @@ class CheckThrottle:
 
     def __init__(self) -> None:
         self.is_active = False
-        # The longest time for which a routine check is held back. The prober sets it.
+        # After this long in the queue, a routine check is urgent. The prober sets it.
         self.queued_s_max = NEVER
         self._active_until = -NEVER
         # When the charge will have run down to zero.
         self._paid_at = -NEVER
         self._last_batch_at = -NEVER
+        self._gap_factor = 1.0
+        self._suspects_in_a_row = 0
         # The two queues, with the time at which each probe came due.
         self._suspects: OrderedDict[Probe, float] = OrderedDict()
         self._routine: OrderedDict[Probe, float] = OrderedDict()
@@ -100,9 +105,11 @@ class CheckThrottle:
         """When `take_batch` will next return a probe."""
         if not (self._suspects or self._routine):
             return NEVER
-        overdue_at = next(iter(self._routine.values()), NEVER) + self.queued_s_max
-        gap_s_max = SUSPECT_BATCH_GAP_S_MAX if self._suspects else BATCH_GAP_S_MAX
-        return min(self._paid_at - ALLOWANCE_S, self._last_batch_at + gap_s_max, overdue_at)
+        routine_at = self._last_batch_at + self._gap_factor * BATCH_GAP_S_MAX
+        urgent_at = self._last_batch_at + self._gap_factor * URGENT_BATCH_GAP_S_MAX
+        if not self._suspects:
+            urgent_at = max(urgent_at, next(iter(self._routine.values())) + self.queued_s_max)
+        return min(self._paid_at - ALLOWANCE_S, routine_at, urgent_at)
 
     def take_batch(self, now: float) -> list[Probe]:
         """Remove and return the probes that may start now; once the shortage is over, all."""
@@ -110,11 +117,20 @@ class CheckThrottle:
             return self._deactivate()
         if now < self.next_batch_at:
             return []
-        batch = [self._routine.popitem(last=False)[0]] if self._routine else []
-        while (queue := self._suspects or self._routine) and _weight(batch) < BATCH_SIZE:
-            batch.append(queue.popitem(last=False)[0])
+        batch: list[Probe] = []
+        while (self._suspects or self._routine) and _weight(batch) < BATCH_SIZE:
+            batch.append(self._take_next())
         self._last_batch_at = now
+        self._gap_factor = max(1.0, _weight(batch) / BATCH_SIZE)
         return batch
+
+    def _take_next(self) -> Probe:
+        is_routine_turn = self._routine and self._suspects_in_a_row >= SUSPECTS_IN_A_ROW_MAX
+        if self._suspects and not is_routine_turn:
+            self._suspects_in_a_row += 1
+            return self._suspects.popitem(last=False)[0]
+        self._suspects_in_a_row = 0
+        return self._routine.popitem(last=False)[0]
 
     def _deactivate(self) -> list[Probe]:
         probes = [*self._suspects, *self._routine]
