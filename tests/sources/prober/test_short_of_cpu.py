@@ -52,6 +52,18 @@ async def test_checks_leave_time_for_the_other_tasks(
     assert {monitor for _, monitor in harness.check_starts} == set(MONITORS)
 
 
+async def test_checks_take_most_of_the_cpu_if_their_votes_would_expire(
+    harness: ProberHarness, autojump_clock: MockClock
+) -> None:
+    async with harness.run_prober(age_s_max=2.0):
+        await trio.sleep(10)
+        harness.check_starts.clear()
+        harness.reports.clear()
+        await trio.sleep(10)
+    assert len(harness.check_starts) * CHECK_COST_S == pytest.approx(8, abs=0.5)
+    assert {vote for report in harness.reports for vote in report.votes} == {UP}
+
+
 @pytest.mark.parametrize("failure", [failed("HTTP 500"), NO_RESPONSE], ids=["error", "silent"])
 async def test_failed_server_is_voted_down_and_slow_ones_stay_up(
     harness: ProberHarness, failure: CheckResult | None, autojump_clock: MockClock

@@ -29,6 +29,8 @@ CHARGE_S_MAX = ALLOWANCE_S + 1.0
 """Limits how long the checks are held back after the waiting has ended."""
 WAIT_S_MAX = 0.25
 """The most that a single wait counts for, so that one stall does not activate the throttle."""
+OVERDUE_WAIT_FACTOR = 0.25
+"""Scales the charge while a routine check is overdue, so that the checks can use 80% of the CPU."""
 ACTIVE_S = 5.0
 BATCH_SIZE = 8
 """The checks per batch. Together they take about 2 ms of CPU."""
@@ -37,7 +39,7 @@ TLS_CHECK_WEIGHT = 16
 SUSPECTS_IN_A_ROW_MAX = 7
 BATCH_GAP_S_MAX = 1.0
 URGENT_BATCH_GAP_S_MAX = 0.2
-"""The longest gap while suspects are queued, or a routine check whose vote might expire.
+"""The longest gap while suspects are queued, or a routine check is overdue.
 
 That takes about 1% of a core. More could leave too little for acting on the results.
 """
@@ -48,7 +50,7 @@ class CheckThrottle:
 
     def __init__(self) -> None:
         self.is_active = False
-        # After this long in the queue, a routine check is urgent. The prober sets it.
+        # After this long in the queue, a routine check is overdue. The prober sets it.
         self.queued_s_max = NEVER
         self._active_until = -NEVER
         # When the charge will have run down to zero.
@@ -65,7 +67,8 @@ class CheckThrottle:
     def record_cpu_wait(self, wait_s: float, now: float) -> None:
         """Charge a wait for the CPU that ended at ``now``."""
         earlier_charge_s = max(self._paid_at - (now - wait_s), 0.0)
-        charge_s = min(earlier_charge_s + min(wait_s, WAIT_S_MAX), CHARGE_S_MAX)
+        factor = OVERDUE_WAIT_FACTOR if now >= self._overdue_at else 1.0
+        charge_s = min(earlier_charge_s + factor * min(wait_s, WAIT_S_MAX), CHARGE_S_MAX)
         self._paid_at = now + charge_s
         if charge_s > ALLOWANCE_S:
             self.is_active = True
@@ -101,6 +104,10 @@ class CheckThrottle:
         return bool(self._suspects)
 
     @property
+    def _overdue_at(self) -> float:
+        return next(iter(self._routine.values()), NEVER) + self.queued_s_max
+
+    @property
     def next_batch_at(self) -> float:
         """When `take_batch` will next return a probe."""
         if not (self._suspects or self._routine):
@@ -108,7 +115,7 @@ class CheckThrottle:
         routine_at = self._last_batch_at + self._gap_factor * BATCH_GAP_S_MAX
         urgent_at = self._last_batch_at + self._gap_factor * URGENT_BATCH_GAP_S_MAX
         if not self._suspects:
-            urgent_at = max(urgent_at, next(iter(self._routine.values())) + self.queued_s_max)
+            urgent_at = max(urgent_at, self._overdue_at)
         return min(self._paid_at - ALLOWANCE_S, routine_at, urgent_at)
 
     def take_batch(self, now: float) -> list[Probe]:
