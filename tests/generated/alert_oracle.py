@@ -24,6 +24,8 @@ from tests.generated.oracle import (
 )
 
 VERIFY_TIMEOUT_S = 60
+FIRST_CHECKS_S = 5
+"""How long a new process waits for its checks before it reports unknown health."""
 
 Alert = Mapping[str, Any]
 """An element of ``attention`` in ``GET /v1/status``."""
@@ -92,6 +94,7 @@ class AlertOracle:
                     timer = _ProblemTimer(now)
                 self._timers_by_problem[problem] = timer
                 due_at = self._due_time(copy, timer, certain_at, limit_s)
+                due_at = max(due_at, self._observable_from(problem, timer, limit_s, due_at))
                 if due_at + SLACK_S + oracle.extra_tolerance_s < now:
                     self.overdue_problems.append(problem)
                 elif due_at < NEVER:
@@ -130,6 +133,24 @@ class AlertOracle:
             wait_s = max(wait_s, wait_end - start_time - limit_s)
         # A process cannot report a failure before it has votes. Row: "the first round of checks".
         return max(start_time + limit_s + wait_s, copy.balancer.blind_spots.end)
+
+    def _observable_from(
+        self, problem: OverdueProblem, timer: _ProblemTimer, limit_s: float, due_at: float
+    ) -> float:
+        """Return when dnslb can report a problem, by the limits that the guarantee states."""
+        oracle = self._oracle
+        copy = problem.copy
+        restarted_at = oracle.expectations.member_started_at
+        leading_from = max(oracle.writable_from(copy, is_urgent=False), oracle.lease_lapsed_until)
+        if problem.kind == "disputed":  # Row: "no majority, or inconclusive checks".
+            return max(restarted_at + FIRST_CHECKS_S + UNKNOWN_HEALTH_TIMEOUT_S, leading_from)
+        if problem.kind == "all-unknown":
+            return restarted_at + FIRST_CHECKS_S
+        if limit_s < VERIFY_TIMEOUT_S:
+            return LONG_AGO
+        # Only a leader queries the name servers. Row: "a name server does not apply the change".
+        restart_s = VERIFY_TIMEOUT_S if restarted_at > timer.started_at else 0
+        return max(due_at + restart_s, leading_from + FIRST_CHECKS_S)
 
     def _find_problems(
         self, copy: ProviderCopy, bounds: PublicationBounds

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from tests.generated.declarations import entries_by_kind
-from tests.generated.expectations import SOURCE_LAG_S
+from tests.generated.expectations import FAILURE_STORE_INTERVAL_S, SOURCE_LAG_S
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer
 from tests.generated.obstacles import Obstacle
 from tests.generated.scenario import HTTP_CHECKS, Step
@@ -145,7 +145,7 @@ class Disturbances:
         now = self._truth.now()
         # The member that was killed before may not have a vote again yet.
         for balancer in self._truth.balancers_by_name.values():
-            self._expectations.on_checks_restart(balancer, now, now)
+            self._expectations.on_checks_restart(balancer, now - FAILURE_STORE_INTERVAL_S, now)
 
     async def _strike_agents(self) -> None:
         """Take all agents' routes away, so that no check has a result."""

@@ -21,6 +21,8 @@ AUTO_DETECTION_S = 25
 
 Row: "the address has never passed its auto-detected check".
 """
+FAILURE_STORE_INTERVAL_S = 2
+"""How much of `down-after` a restart may lose (rule 4.15). Row: "`down-after`"."""
 ANCHOR_WAIT_S = 5
 """Row: "a failure waits for the anchors"."""
 AGENT_SYNC_INTERVAL_S = 10
@@ -62,6 +64,8 @@ class ExpectationModel:
         self.started_at, self.stopped_at = NEVER, LONG_AGO
         """When dnslb was last started after no instance was running, and when it last stopped."""
         self.first_started_at = NEVER
+        self.member_started_at = LONG_AGO
+        """When any member was last started."""
         self.ready_from = NEVER
         """When a leader has certainly been elected."""
         self.agents_ready_from = LONG_AGO
@@ -83,7 +87,7 @@ class ExpectationModel:
                 server.damped_from = now
         if self.stopped_at > LONG_AGO:
             for balancer in self.truth.balancers_by_name.values():
-                self.on_checks_restart(balancer, self.stopped_at, now)
+                self.on_checks_restart(balancer, self.stopped_at - FAILURE_STORE_INTERVAL_S, now)
 
     def on_agents_reconnect(self) -> None:
         """Row: "the first round of checks"."""

@@ -38,6 +38,8 @@ class ServerHealth:
     damped_from: float = LONG_AGO
     """When a restart may last have begun its `up-after` again."""
     failure_count: int = 0
+    has_failed: bool = False
+    """Whether a majority has voted it down, and none has voted it up since."""
     down_until: float = LONG_AGO
     """When a majority may last have voted it down."""
 
@@ -285,6 +287,7 @@ class GroundTruth:
         agent_views = tuple(self._agent_view(agent, server_id) for agent in self.scenario.agent_ids)
         server.states_seen_by_agents = () if {*agent_views} == {state} else agent_views
         results = self._majority_results(server_id)
+        server.has_failed = False in results or (server.has_failed and not all(results))
         # The vote of an agent that has just stopped still counts for a while.
         if False in old_results or (had_dissent and self.stopped_agents):
             server.down_until = self.now()

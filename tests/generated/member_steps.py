@@ -85,6 +85,7 @@ class MemberSteps:
                 await self._installation.start(member)
                 self._running_members.append(member)
                 self._truth.stopped_agents.discard(member)
+                self._oracle.expectations.member_started_at = self._truth.now()
                 self._oracle.expectations.on_agents_reconnect()
         if not was_running:
             self._oracle.on_start()

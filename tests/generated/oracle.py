@@ -302,6 +302,16 @@ class Oracle:
 
     # ---------------------------------------------------------------------------------- obstacles
 
+    def _has_unconfirmed_failure(self, copy: ProviderCopy, published_values: set[str]) -> bool:
+        """Return whether a published address has lost the majority that voted it down."""
+        truth = self.ground_truth
+        return any(
+            truth.servers[entry.server].has_failed
+            and entry.value in published_values
+            and truth.majority_result(copy.name.check, entry.server) is None
+            for entry in copy.balancer.entries_by_server.values()
+        )
+
     def _record_interruptions(
         self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
     ) -> None:
@@ -309,7 +319,8 @@ class Oracle:
         now = self.ground_truth.now()
         history = self.history(copy)
         blind_from, blind_until = copy.balancer.blind_spots.latest
-        if blind_from + UNKNOWN_HEALTH_TIMEOUT_S - SLACK_S < now < blind_until:
+        is_blind = blind_from + UNKNOWN_HEALTH_TIMEOUT_S - SLACK_S < now < blind_until
+        if is_blind or self._has_unconfirmed_failure(copy, published_values):
             self.obstacle_tracker.record_obstacle(Obstacle.NO_MAJORITY, copy)
         if not any(bounds.down_from.get(value, NEVER) < NEVER for value in published_values):
             history.interrupted_s = 0
