@@ -436,6 +436,22 @@ REGRESSION_SCENARIOS = {
         ),
         members=3,
     ),
+    "the end of a total outage resolves the alert about a name server with only failed addresses": (
+        Scenario(
+            71,
+            www_names(1, 2),
+            (
+                START_STEP,
+                fail(2),
+                Step("break", how="down", wait=0),
+                Step("recover", 2, wait=5),
+                fail(1, 75),
+                fail(2, 5),
+                Step("recover", 2, wait=5),
+            ),
+            "file",
+        )
+    ),
     "the guard holds a name whose sources drop it in turn, which is no false alarm": Scenario(
         7700090,
         (Name("www.apps", (3, 5, 6, 7), source="mixed"),),

@@ -361,7 +361,8 @@ class FailoverWatchdog:
             alert_mono = due_mono + allowed_delay_s(self._waited_s(lb, due_mono))
             timers.is_all_down_late = self._has_passed(alert_mono, now_mono)
 
-        addrs = _stale_addresses(balancer, self._served_by_lagging_servers(lb), health, dns_addrs)
+        served_ips = self._served_by_lagging_servers(lb)
+        addrs = _stale_addresses(balancer, served_ips, health, dns_addrs)
         if late_addrs:
             is_confirmed = all(map(dns_addrs.get, late_addrs))
             return BlockedFailover(lb.name, "provider", late_addrs, is_confirmed, addrs)
@@ -370,6 +371,9 @@ class FailoverWatchdog:
             if unlisted_addrs:
                 return BlockedFailover(lb.name, "provider", judged_addrs, is_confirmed, addrs)
             return BlockedFailover(lb.name, "all-published", judged_addrs, is_confirmed, addrs)
+        if health.up_ips and served_ips.issubset(health.failing_ips):
+            # The provider may have them again, after a total outage, but beside a healthy one.
+            addrs = tuple(sorted(served_ips))
         return BlockedFailover(lb.name, "name-server", addrs) if addrs else None
 
     def _overdue_addresses(
