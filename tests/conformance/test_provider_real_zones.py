@@ -120,6 +120,15 @@ class TestGcore(GeneralSuites, RealZoneSuite, RoutedRecordSuite, DisabledRecordS
     api_class = Gcore
 
 
+class TestGcoreOnTheFreePlan(WithDouble, MinimumTtlSuite):
+    ttl_min = 120
+
+    @pytest.fixture
+    def service_double(self, monkeypatch: pytest.MonkeyPatch) -> FakeHostedApi:
+        monkeypatch.setattr(Gcore, "ttl_min", self.ttl_min)
+        return Gcore()
+
+
 class TestGoogle(GeneralSuites, RealZoneSuite, RoutedRecordSuite, PrivateTwinSuite):
     api_class = Google
 

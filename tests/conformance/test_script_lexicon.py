@@ -306,3 +306,18 @@ async def test_disabled_record_is_seen_at_every_service_that_has_the_flag(
     output = await command.run(["set", ZONE, WWW, "A", "60", "192.0.2.2"])
     assert output.exit_code == 1
     assert b"has a disabled record (192.0.2.2)" in output.stderr
+
+
+@pytest.mark.slow
+async def test_state_of_the_domain_is_not_taken_for_that_of_a_record_with_the_same_id(
+    linode_harness: LexiconHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def request(_provider: object, _action: str, url: str, *_: object, **__: object) -> object:
+        domains = {"domainName": ZONE, "domains": [{"id": 1, "name": ZONE, "state": "Complete"}]}
+        return LISTING_BY_SERVICE["dynu"] if url.endswith("/record") else domains
+
+    monkeypatch.setattr("lexicon._private.providers.dynu.Provider._request", request)
+    linode_harness.settings.write_text("provider_name: dynu\n")
+    command = InProcessLexiconCommand(linode_harness.settings, linode_harness.api)
+    output = await command.run(["get", ZONE, WWW])
+    assert output.stdout.decode() == f"{WWW} 60 A 192.0.2.1\n"

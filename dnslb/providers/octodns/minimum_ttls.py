@@ -12,6 +12,8 @@ _TTL_MIN_S_BY_PACKAGE = {
     "octodns_scaleway": 60,
 }
 CLOUDFLARE_TTL_MIN_S = 60
+GCORE_TTL_MINS_S = (1, 30, 120)
+"""The minimum TTLs of Gcore's plans Enterprise, Pro and Free."""
 
 
 def minimum_ttl(class_name: str, settings: Mapping[str, object]) -> int:
@@ -25,3 +27,10 @@ def minimum_ttl(class_name: str, settings: Mapping[str, object]) -> int:
         configured_s = settings.get("min_ttl")
         return configured_s if isinstance(configured_s, int) else CLOUDFLARE_TTL_MIN_S
     return _TTL_MIN_S_BY_PACKAGE.get(package, 1)
+
+
+def minimum_ttl_of_any_plan(class_name: str, settings: Mapping[str, object]) -> int:
+    """Return the lowest TTL that is safe to advise before the zone has been read."""
+    if class_name.partition(".")[0] == "octodns_gcore":
+        return max(GCORE_TTL_MINS_S)
+    return minimum_ttl(class_name, settings)

@@ -85,6 +85,11 @@ class ZonePlanner:
         plan.changes.sort(key=lambda change: change.new is None)
         return plan
 
+    def forget(self, keys: Collection[RRsetKey]) -> None:
+        """Drop RRsets from the zone as read, so that the next plan creates their records."""
+        for record in self._records_at(keys).values():
+            self._populated_zone.remove_record(record)
+
     def dry_run(self, edits: Sequence[RRsetEdit]) -> dict[RRsetKey, Blocker]:
         """Return the edits that `plan` would refuse."""
         changes_by_key = self._plan_changes(edits, 0)

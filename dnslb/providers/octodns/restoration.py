@@ -10,31 +10,43 @@ from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord, ZoneCo
 
 
 def restoring_edits(
-    zone: str, failed_edits: Sequence[RRsetEdit], before: ZoneContents, after: ZoneContents
+    zone: str,
+    failed_edits: Sequence[RRsetEdit],
+    before: ZoneContents,
+    after: ZoneContents,
+    *,
+    can_add: bool,
 ) -> list[RRsetEdit]:
-    """Return the edits that put back the RRsets that ``failed_edits`` have emptied by accident.
+    """Return the records to create, because ``failed_edits`` have deleted them by accident.
 
-    An RRset that still has a record is left alone, because updating it could empty it. Nothing is
-    restored if another writer has taken the ownership marker.
+    An emptied RRset gets all of its old records back. Any other gets those that were to stay, if
+    the class ``can_add`` records to an RRset. Nothing is restored if another writer has taken the
+    ownership marker.
     """
     marker_key = RRsetKey(marker_name(zone), "TXT")
     if _values(after.records, marker_key) - _values(before.records, marker_key):
         return []
-    return [
-        RRsetEdit(
-            edit.key,
-            old_rrs=(),
-            ttl=min(record.ttl for record in edit.old_rrs),
-            values=tuple(sorted(_values(edit.old_rrs, edit.key))),
-        )
+    edits = []
+    for edit in failed_edits:
+        lost_values = _values(edit.old_rrs, edit.key)
+        if left_values := _values(after.records, edit.key):
+            lost_values = lost_values.intersection(edit.values) - left_values if can_add else set()
+        if edit.values and lost_values:
+            ttl = min(record.ttl for record in edit.old_rrs)
+            edits.append(RRsetEdit(edit.key, (), ttl, tuple(sorted(lost_values))))
+    return edits
+
+
+def undoes_everything(
+    failed_edits: Sequence[RRsetEdit], after: ZoneContents, restorations: Sequence[RRsetEdit]
+) -> bool:
+    """Return whether ``restorations`` give each RRset of ``failed_edits`` its old values."""
+    restored_by_key = {edit.key: set(edit.values) for edit in restorations}
+    return all(
+        _values(after.records, edit.key) | restored_by_key.get(edit.key, set())
+        == _values(edit.old_rrs, edit.key)
         for edit in failed_edits
-        if edit.values and edit.old_rrs and not _values(after.records, edit.key)
-    ]
-
-
-def changed_keys(edits: Sequence[RRsetEdit], after: ZoneContents) -> set[RRsetKey]:
-    """Return the RRsets among ``edits`` that no longer have their old values."""
-    return {e.key for e in edits if _values(after.records, e.key) != _values(e.old_rrs, e.key)}
+    )
 
 
 def _values(records: Iterable[ServiceRecord], key: RRsetKey) -> set[str]:

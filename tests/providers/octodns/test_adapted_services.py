@@ -188,6 +188,22 @@ async def test_records_are_restored_if_their_replacement_fails(
     assert ovh_harness.api.rrsets() == old_zone
 
 
+@pytest.mark.parametrize("method", ["DELETE", "POST"])
+async def test_address_that_was_to_stay_is_restored_beside_those_that_are_left(
+    ovh_harness: HostedHarness[Ovh], method: str
+) -> None:
+    await publish(ovh_harness, WWW, IP_1, IP_2, IP_3)
+    ovh_harness.api.history.clear()
+    ovh_harness.api.faults.append(Fault(method, "", Ovh.refusal, skip_count=1))
+    with pytest.raises(OutcomeUnknown if method == "POST" else ProviderRefusal, match="restored"):
+        await publish(ovh_harness, WWW, IP_1, IP_2)
+    if method == "DELETE":
+        assert served(ovh_harness.api, WWW) == [IP_1, IP_2, IP_3]
+        assert all(WWW_KEY in zone for zone in ovh_harness.api.history)
+    else:
+        assert served(ovh_harness.api, WWW) == [IP_1, IP_2]
+
+
 async def test_failed_restoration_is_reported(ovh_harness: HostedHarness[Ovh]) -> None:
     ovh_harness.api.faults.append(Fault("POST", "/record", Ovh.refusal, float("inf")))
     with pytest.raises(OutcomeUnknown, match="may have deleted the old records"):
@@ -262,6 +278,34 @@ async def test_vendor_type_that_answers_address_queries_blocks_its_name(
     with pytest.raises(ProviderRefusal, match="is served by a"):
         await publish(harness, NEW_NAME, IP_1)
     assert harness.api.writes == []
+
+
+async def test_disabled_vendor_record_does_not_block_its_name(service_host: Host[Bunny]) -> None:
+    harness = service_host(Bunny())
+    harness.api.add_record("www", "PULLZONE", "elsewhere", 300).is_disabled = True
+    reading = await harness.read()
+    assert reading.rrsets[WWW_KEY].values == (IP_1, IP_2)
+    assert reading.blockers == {}
+
+
+@pytest.mark.parametrize("plan_ttl_min", [1, 30])
+async def test_paid_gcore_plan_keeps_its_lower_minimum_ttl(
+    service_host: Host[Gcore], monkeypatch: pytest.MonkeyPatch, plan_ttl_min: int
+) -> None:
+    monkeypatch.setattr(Gcore, "ttl_min", 120)
+    harness = service_host(Gcore())
+    monkeypatch.setattr(Gcore, "ttl_min", plan_ttl_min)
+    await publish(harness, WWW, IP_2, ttl=1)
+    assert harness.api.rrsets()[WWW_KEY] == (plan_ttl_min, [IP_2])
+    assert (await harness.read()).ttl_min == plan_ttl_min
+
+
+async def test_other_refusal_at_gcore_does_not_raise_the_ttl(service_host: Host[Gcore]) -> None:
+    harness = service_host(Gcore())
+    harness.api.faults.append(Fault("PUT", "", Gcore.refusal))
+    with pytest.raises(ProviderRefusal):
+        await publish(harness, WWW, IP_2, ttl=60)
+    assert len(harness.api.writes) == 1
 
 
 async def test_zone_too_large_for_the_rate_limit_is_not_ready(service_host: Host[Azure]) -> None:

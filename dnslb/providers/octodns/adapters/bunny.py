@@ -47,10 +47,10 @@ def _as_special(record: ApiObject) -> SpecialRecord | None:
     name = record["Name"]
     rtype = record["Type"]
     ttl = record["Ttl"]
-    if rtype in _ADDRESS_SOURCE_BY_TYPE:
-        return SpecialRecord(name, "A", ttl, f"is served by {_ADDRESS_SOURCE_BY_TYPE[rtype]}")
     if record.get("Disabled"):
         return SpecialRecord.disabled(name, str(rtype), ttl)
+    if rtype in _ADDRESS_SOURCE_BY_TYPE:
+        return SpecialRecord(name, "A", ttl, f"is served by {_ADDRESS_SOURCE_BY_TYPE[rtype]}")
     for field, feature in _FEATURE_BY_FIELD.items():
         if record.get(field):
             return SpecialRecord(name, str(rtype), ttl, feature, (record["Value"],))
