@@ -11,7 +11,7 @@ from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceHarness, FenceSuite
 from tests.conformance.provider import ProviderSuite
-from tests.conformance.real_zones import RealZoneSuite, RoutedRecordSuite
+from tests.conformance.real_zones import PrivateTwinSuite, RealZoneSuite, RoutedRecordSuite
 from tests.doubles.hosted.api import FakeHostedApi
 from tests.providers.route53.harness import Route53Harness, provider_harness
 
@@ -37,7 +37,7 @@ class TestRoute53ReadByName(TestRoute53, ConvergenceSuite):
 
 
 @pytest.mark.slow
-class TestRoute53RealZones(RealZoneSuite, RoutedRecordSuite):
+class TestRoute53RealZones(RealZoneSuite, RoutedRecordSuite, PrivateTwinSuite):
     @pytest.fixture
     def service_double(self, provider_harness: Route53Harness) -> FakeHostedApi:
         return provider_harness.aws

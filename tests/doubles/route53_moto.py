@@ -123,6 +123,14 @@ class MotoRoute53(FakeHostedApi):
     def add_routed(self, name: str) -> None:
         self.add(name, "A", 60, ["198.51.100.7"], SetIdentifier="a", Weight=1)
 
+    def add_private_twin(self) -> None:
+        self.add_zone(ZONE, private=True)
+
+    def private_addresses(self, name: str) -> list[str]:
+        (zone,) = (zone for zone in self.backend.zones.values() if zone.private_zone)
+        rrsets = (rrset for rrset in zone.rrsets if (rrset.name, rrset.type) == (f"{name}.", "A"))
+        return [address for rrset in rrsets for address in rrset.records]
+
     def put_rrset(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
         self._zone().delete_rrset({"Name": _stored_name(name), "Type": rtype})
         if values:

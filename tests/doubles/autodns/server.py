@@ -88,6 +88,7 @@ class FakeAutoDns:
         self.zone_update_duration_s = 0.0
         """What the change of one zone takes."""
         self.connection_count = 0
+        self.before_request: Callable[[], None] = lambda: None
         self.after_request: Callable[[RecordedRequest], None] = lambda request: None
         """Called after a request has been executed, before its response is sent."""
         self.port = 0
@@ -160,6 +161,7 @@ class FakeAutoDns:
     ) -> bool:
         """Send the response, and return False if the connection is closed."""
         method = request.method.decode()
+        self.before_request()
         fault = self._take_fault(method)
         headers = {n.decode().lower(): v.decode() for n, v in request.headers}
         target = request.target.decode().removeprefix("/v1")

@@ -86,6 +86,11 @@ class FakeHostedApi(ABC):
     def writes(self) -> list[Call]:
         return [call for call in self.calls if call.method != "GET"]
 
+    def refuse_call(self, skip_count: int) -> Fault:
+        """Serve ``skip_count`` calls, and refuse the next one."""
+        self.faults[:] = [Fault("", "", self.refusal, skip_count=skip_count)]
+        return self.faults[0]
+
     def use_default_ttl(self, name: str) -> int:
         """Give the A records at ``name`` the TTL of a record that was created without one.
 

@@ -27,6 +27,10 @@ class Google(RecordService):
         self.private_twin.put_rrset(f"db.{ZONE}", "A", 300, ["10.0.0.5"])
         return self.private_twin
 
+    def private_addresses(self, name: str) -> list[str]:
+        assert self.private_twin is not None
+        return self.private_twin.rrsets().get((name, "A"), (0, []))[1]
+
     def handle(self, call: Call) -> Reply:
         if call.path == "/token":
             return Reply(200, {"access_token": API_TOKEN, "expires_in": 3599})

@@ -85,6 +85,9 @@ class RecordService(FakeHostedApi):
     def add_disabled(self, name: str, address: str) -> None:
         self.add_record(self.label_of(name), "A", address, 300).is_disabled = True
 
+    def disabled_values(self) -> list[str]:
+        return [record.value for record in self.records if record.is_disabled]
+
     def rrsets(self) -> RRsets:
         """Return the records that the name servers serve."""
         rrsets_by_key: RRsets = {}
