@@ -46,5 +46,10 @@ class HoldDownTracker:
         firing_s = sum(seconds for _, seconds in self._samples_by_key[key, severity])
         return max(round(_HOLD_DOWN_S_BY_SEVERITY[severity] - firing_s), 0)
 
+    def complete(self, key: Key, severity: Severity, mono: float) -> None:
+        """Count a problem's hold-down as over, because it fired before the samples began."""
+        sample = (mono, _HOLD_DOWN_S_BY_SEVERITY[severity])
+        self._samples_by_key[key, severity] = deque([sample])
+
     def reset(self, key: Key, severity: Severity) -> None:
         self._samples_by_key.pop((key, severity), None)

@@ -12,10 +12,11 @@ The same goes for failed addresses in DNS while no instance leads for long enoug
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.daemon.notify.hold_down import HoldDownTracker
+from dnslb.daemon.notify.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.daemon.notify.incidents import IncidentLog, Notification, with_labels
 from dnslb.daemon.notify.problems import Key, Problem, digest
 from dnslb.model.current_time import Now
@@ -31,6 +32,8 @@ _LEASE_RISK_KINDS = frozenset((*_NO_LEADER, *_NO_TERM_KINDS, Kind.RAFT_WAITING, 
 """An instance that has one of these alerts cannot count on holding the lease."""
 _GUARANTEE_KINDS = (Kind.FAILOVER_BLOCKED, Kind.ALL_DOWN)
 """The kinds that must reach a person even if there is no leader to send them."""
+_OLD_FAILURE_S = 25.0
+"""After this long, earlier processes have had the time to report a failure."""
 _BRIEF_LOSS_S_MAX = 20.0
 """After a longer time without the lease, the leader's alerts need time to be detected again."""
 
@@ -53,6 +56,7 @@ class IncidentTracker:
         # That log and the time, when this instance last led.
         self._last_led: tuple[IncidentLog, float] | None = None
         self._led_term: int | None = None
+        self._started_mono = now.mono
         self._local_alert_kinds = own_kinds
         self._owner_id = owner_id
         self._get_term = get_term
@@ -98,6 +102,7 @@ class IncidentTracker:
             self._last_led = (self.shared_log, now.mono)
         self.own.update(local_by_key, now)
         if self.shared_log is not None:
+            self._skip_hold_down_of_old_failures(problems, now)
             self.shared_log.update(problems, now, is_ignored=local_by_key.__contains__)
         for log in self.logs:
             for incident in log.incidents:
@@ -117,6 +122,16 @@ class IncidentTracker:
         log = IncidentLog(self.last_stored, now, self._shared_hold_down)
         log.snapshot = ()  # An earlier term may have ended before it stored them.
         return log
+
+    def _skip_hold_down_of_old_failures(self, problems: Mapping[Key, Problem], now: Now) -> None:
+        """Let a new process report at once what its predecessors ended too soon to report."""
+        if now.mono - self._started_mono >= CRITICAL_DELAY_S:
+            return
+        open_keys = {p[:2] for i in self._cluster_incidents for p in i.problems}
+        for key, problem in problems.items():
+            is_old = -math.inf < problem.failed_wall <= now.wall - _OLD_FAILURE_S
+            if is_old and key[0] in _GUARANTEE_KINDS and key not in open_keys:
+                self._shared_hold_down.complete(key, problem.severity, now.mono)
 
     def _unattended_problems(self, problems: Mapping[Key, Problem]) -> dict[Key, Problem]:
         """Return the problems with failed addresses in DNS that no other incident covers."""
