@@ -64,6 +64,14 @@ async def test_a_server_that_lost_a_record_lags_until_it_has_it(
     assert len(verifier_harness.reports) == report_count
 
 
+async def test_server_that_returns_an_additional_address_lags(
+    verifier_harness: VerifierHarness, autojump_clock: MockClock
+) -> None:
+    verifier_harness.servers.set_records((*NEW_IPS, "192.0.2.99"), servers=(NS2,))
+    await trio.sleep(SCAN_PERIOD_S + 5)
+    assert [lag.server for lag in verifier_harness.lagging_servers] == [str(NS2)]
+
+
 async def test_unresponsive_primary_is_reported(
     nursery: trio.Nursery, fake_records: FakePublishedRecords, autojump_clock: MockClock
 ) -> None:

@@ -195,3 +195,16 @@ def test_truncated_ca_certificate_is_skipped_with_a_warning(loader: ConfigLoader
     assert monitor.http.ca == SourcedValue(str(ca_path), pem.strip())
     [warning] = [text for text in loader.warnings(toml) if "ca.pem" in text]
     assert f"line {pem.count(chr(10)) + 1}: the certificate" in warning
+
+
+def test_tls_check_uses_the_configured_ca_and_server_name(loader: ConfigLoader) -> None:
+    pem = trustme.CA().cert_pem.bytes().decode()
+    ca_file = loader.directory / "ca.pem"
+    ca_file.write_text(pem)
+    config = loader.load(
+        '[lb."imap.example.org"]\nendpoints = ["tls://192.0.2.1:993"]\n'
+        f'ca = "{ca_file}"\nserver-name = "backend.example.org"\n'
+    )
+    assert config.loadbalancers[0].endpoints[0].monitor.http == HttpOptions(
+        ca=SourcedValue(str(ca_file), pem.strip()), server_name="backend.example.org"
+    )

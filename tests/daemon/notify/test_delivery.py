@@ -363,6 +363,20 @@ async def test_unreachable_webhook_is_reported() -> None:
     assert error == f"the webhook at 127.0.0.1:{port} cannot be reached (connection refused)"
 
 
+async def test_unreachable_proxy_is_named_without_its_credentials(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with serve_in_thread(
+        socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler)
+    ) as port:
+        pass
+    monkeypatch.setenv("https_proxy", f"http://kim:hunter2@127.0.0.1:{port}")
+    config = NotifyConfig(webhook=Secret("https://hooks.example.org/"))
+    error = await deliver(config, FIRING_NOTIFICATION) or ""
+    assert f"cannot be reached through proxy 127.0.0.1:{port} (" in error
+    assert "hunter2" not in error
+
+
 async def test_unresponsive_webhook_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delivery, "RESPONSE_S_MAX", 0.2)
     may_respond = threading.Event()

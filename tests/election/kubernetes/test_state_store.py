@@ -452,6 +452,7 @@ async def test_foreign_config_map_is_left_alone(store_harness: ConfigMapStoreHar
     assert stored_configmap(store_harness)["data"] == {"x": "y"}
 
 
+@pytest.mark.slow
 def test_state_of_20000_flapping_endpoints_fits_in_the_configmap() -> None:
     rng, decisions = random.Random(2), mass_withdrawal(20_000)
     flaps_by_lb_address = {
@@ -484,6 +485,7 @@ def test_facts_that_do_not_fit_are_left_out(monkeypatch: pytest.MonkeyPatch) -> 
     assert decode_configmap(configmap, "It", NAMESPACE).saved_state.state == state_after(DRAIN)
 
 
+@pytest.mark.slow
 async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(
     store_harness: ConfigMapStoreHarness,
 ) -> None:
@@ -519,6 +521,7 @@ async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(
         }
 
 
+@pytest.mark.slow
 async def test_a_state_that_is_too_large_is_refused(store_harness: ConfigMapStoreHarness) -> None:
     holder = store_harness.add_holder("a")
     async with running_store(holder.store):

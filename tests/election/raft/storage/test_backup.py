@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 from trio.testing import MockClock
 
+from dnslb.election.raft.storage import backup
 from dnslb.election.state_codec import from_bytes
 from dnslb.errors import CommandRefused
+from dnslb.model.election.cluster import ClusterCommand, ClusterReply
 from tests.election.raft.commands import propose_pause
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
@@ -50,3 +52,17 @@ async def test_empty_state_is_refused(autojump_clock: MockClock, tmp_path: Path)
             CommandRefused, match=r"not part of a cluster yet.*take the snapshot on another member"
         ):
             await take_backup(await cluster.open("b"))
+
+
+async def test_member_that_lags_behind_the_barrier_reports_that_it_may_be_stale(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
+    async with raft_cluster(tmp_path) as (_, daemon_a):
+        await propose_pause(daemon_a, "old")
+        member = daemon_a.member
+
+        async def commit_far_ahead(command: ClusterCommand) -> ClusterReply:
+            return ClusterReply("done", {"index": member.node.member.applied_index + 100})
+
+        result = await backup.take_backup(member.node, member.machine, commit_far_ahead)
+        assert "a did not catch up with the leader" in (result.stale_reason or "")
