@@ -66,7 +66,8 @@ class InProcessLexiconCommand(DnsCommand):
         ):
             try:
                 runpy.run_path(str(SCRIPT_PATH), run_name="__main__")
-            except (SystemExit, requests.HTTPError) as error:
+            except (SystemExit, requests.HTTPError, KeyError) as error:
+                # lexicon raises KeyError after a refused login at Hover, which sets no cookie.
                 exit_code = 1
                 stderr.write(str(error))
             finally:
@@ -165,6 +166,15 @@ class TestRealZones(RealZoneSuite, DisabledRecordSuite):
     @pytest.fixture
     def provider_harness(self, service_double: RecordService, tmp_path: Path) -> LexiconHarness:
         return LexiconHarness(service_double, tmp_path)
+
+
+@pytest.mark.slow
+class TestRealZonesAtOtherServices(RealZoneSuite):
+    """These have no disabled records, but all except Hover have pages."""
+
+    @pytest.fixture
+    def service_double(self, provider_harness: LexiconHarness) -> RecordService:
+        return provider_harness.api
 
 
 async def test_failed_listing_is_an_error_and_not_an_empty_zone(
