@@ -199,8 +199,7 @@ class Disturbances:
     async def _strike_site(self) -> None:
         """Rename all sites."""
         truth = self._truth
-        has_site_override = any(override.is_site for override in truth.overrides_by_target.values())
-        if has_site_override or self._readable_balancer() is None:
+        if self._readable_balancer() is None or not self._runner.drain_steps.may_rename_sites():
             return
         truth.rename_sites()
         for balancer in truth.balancers_by_name.values():

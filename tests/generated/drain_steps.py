@@ -133,6 +133,8 @@ class DrainSteps:
 
     async def _clear_override(self, override: Override) -> None:
         """Clear an override with the words that set it, even if its check is gone."""
+        for other_override in self._truth.overrides_by_target.values():
+            other_override.note_clear(override)
         self._truth.set_override(override.target, None)
         lb_kwargs = {"lb": override.lb} if override.lb else {}
         await self._runner.command("clear", override.subject, **lb_kwargs)
@@ -211,6 +213,23 @@ class DrainSteps:
                     await self._wait_until_discovered(server)
                     if override.has_lapsed and await self._runner.wait_until_ready():
                         await self._clear_override(override)
+
+    def may_rename_sites(self) -> bool:
+        """Return whether timing cannot decide which addresses a site's override covers."""
+        truth = self._truth
+        kinds = {
+            override.kind for override in truth.overrides_by_target.values() if override.is_site
+        }
+        # When a force-up ends with its label is up to discovery, and no part of the guarantee.
+        return not kinds or (
+            "force-up" not in kinds
+            and not truth.outdated_member
+            and all(
+                self.discovery_deadline(balancer, entry) <= truth.now()
+                for balancer in truth.balancers_by_name.values()
+                for entry in balancer.listed_entries
+            )
+        )
 
     async def edit_check(self, step: Step) -> None:
         """Change the path or the port of a check, in the configuration or in the source."""

@@ -216,6 +216,7 @@ class GroundTruth:
         for balancer in {id(copy.balancer): copy.balancer for copy in self.all_copies}.values():
             for entry in balancer.entries_by_server.values():
                 entry.site = self._site_of(balancer.name, entry.server)
+        self.update_overrides()
 
     def on_request(self, provider: Provider, member: str, zone: str, *, is_write: bool) -> str:
         """Note a member's request to a provider, and return its fault, if it has one."""
@@ -241,10 +242,10 @@ class GroundTruth:
         self.update_overrides()
 
     def override_of(self, balancer: Balancer, entry: ServerEntry) -> Override | None:
-        """Return the override in effect for an entry: its own, or else its site's."""
-        candidates = (
-            self.overrides_by_target.get(target) for target in (entry.value, f"site:{entry.site}")
-        )
+        """Return the override in effect for an entry: its own, a former site's, or its site's."""
+        sites = [override for override in self.overrides_by_target.values() if override.is_site]
+        former_sites = [override for override in sites if not override.is_in_site(entry)]
+        candidates = (self.overrides_by_target.get(entry.value), *reversed(former_sites), *sites)
         return next(
             (override for override in candidates if override and override.covers(balancer, entry)),
             None,
@@ -252,6 +253,8 @@ class GroundTruth:
 
     def update_overrides(self) -> None:
         """Apply a change of the overrides or of the endpoints to `Entry.override`."""
+        for issued_override in self.overrides_by_target.values():
+            issued_override.note_endpoints(self.balancers_by_name.values())
         listed_values = set()
         for fqdn, balancer in self.balancers_by_name.items():
             listed_values.update(entry.value for entry in balancer.listed_entries)

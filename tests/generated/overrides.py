@@ -61,6 +61,13 @@ class Override:
         self.unlabelled |= {(fqdn, e.value) for fqdn, e in entries if e.value in new_values}
         self.unlabelled -= inside
 
+    def note_clear(self, cleared: Override) -> None:
+        """Release an address that has left this site, because its own override is cleared."""
+        if cleared.covers_all_names:
+            self.site_values.discard(cleared.target)
+        else:
+            self.unlabelled.update((fqdn, cleared.target) for fqdn in cleared.revisions_by_fqdn)
+
     def covers(self, balancer: Balancer, entry: ServerEntry) -> bool:
         """Return whether the guarantee applies: to an address, whatever its label or source."""
         fqdn = balancer.name.fqdn
