@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from dnslb.providers.octodns.minimum_ttls import minimum_ttl_of_any_plan
+from dnslb.providers.octodns.minimum_ttls import minimum_ttl, minimum_ttl_of_any_plan
 from dnslb.providers.octodns.write_behaviour import reviewed_version
 
 
@@ -47,6 +47,11 @@ class HostedDnsService:
     def ttl_min(self) -> int:
         """The lowest TTL that the service is known to accept."""
         return minimum_ttl_of_any_plan(self.octodns_class_name, self.class_args)
+
+    @property
+    def sells_lower_ttls(self) -> bool:
+        """Whether a paid plan accepts a TTL below `ttl_min`."""
+        return minimum_ttl(self.octodns_class_name, self.class_args) < self.ttl_min
 
 
 _AUTODNS_SETTINGS = {

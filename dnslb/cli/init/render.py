@@ -56,6 +56,8 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
             ttl_note += f"; set ttl to lower it, to {ttl_min} s at least"
         else:
             ttl_note += "; set ttl to lower it"
+        if location.service is not None and location.service.sells_lower_ttls:
+            ttl_note += ", except with a paid plan"
         lines += _comment(ttl_note)
     names_by_finding = names_by_shared_finding(sites)
     for finding, names in names_by_finding.items():

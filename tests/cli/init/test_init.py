@@ -285,6 +285,12 @@ def test_ttl_below_the_minimum_of_the_service_is_not_advised(ttl: int, advice: s
     assert advice in render_for_service("Gandi", "example.org", ttl=ttl).replace("\n# ", " ")
 
 
+@pytest.mark.parametrize(("ttl", "advice"), [(120, "no lower TTL"), (3600, "to 120 s at least")])
+def test_minimum_ttl_that_depends_on_the_plan_is_qualified(ttl: int, advice: str) -> None:
+    text = render_for_service("Gcore", "example.org", ttl=ttl).replace("\n# ", " ")
+    assert f"{advice}, except with a paid plan" in text
+
+
 # -------------------------------------------------------------------------------------- prompts
 
 
