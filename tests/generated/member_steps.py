@@ -25,7 +25,6 @@ class MemberSteps:
         self._oracle = runner.oracle
         self._installation = runner.installation
         self._running_members = runner.running_members
-        self._start_times_by_member: dict[str, float] = {}
         self._term = 0
         self._awaits_election = False
         self._fast_poll_until = 0.0
@@ -74,11 +73,6 @@ class MemberSteps:
         return next(iter(_leaders_of(await self.fetch_statuses())), None)
 
     @property
-    def oldest_start_time(self) -> float:
-        """When the member that has run for longest was started."""
-        return min(self._start_times_by_member[member] for member in self._running_members)
-
-    @property
     def are_all_running(self) -> bool:
         return len(self._running_members) == len(self._installation.members)
 
@@ -91,7 +85,6 @@ class MemberSteps:
                 await self._installation.start(member)
                 self._running_members.append(member)
                 self._truth.stopped_agents.discard(member)
-                self._start_times_by_member[member] = self._truth.now()
                 self._oracle.expectations.member_started_at = self._truth.now()
                 self._oracle.expectations.on_agents_reconnect()
         if not was_running:

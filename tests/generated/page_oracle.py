@@ -213,12 +213,10 @@ class PageOracle:
         self._processed_message_count = len(self._ground_truth.notifications)
         self._require_pages(_link_root_causes(leader_status["attention"]) if leader_status else ())
         self._require_resolutions(alerts)
+        self._require_any_page(started_at)
 
-    def require_any_page(self, started_at: float) -> None:
-        """Require a page for a lasting failure, however often the leader changes.
-
-        ``started_at`` is the start of the oldest process, since each times its own alerts.
-        """
+    def _require_any_page(self, started_at: float) -> None:
+        """Require a page for a lasting failure, however often the leader changes."""
         if self._open_pages_by_id:
             self._page_open_at = self._ground_truth.now()
         waiting_since = max(self._unpaged_since, started_at, self._receiver_faulty_at)

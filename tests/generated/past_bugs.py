@@ -452,6 +452,13 @@ REGRESSION_SCENARIOS = {
             "file",
         )
     ),
+    "an outage never pages while the pods are replaced every few seconds": Scenario(
+        102,
+        www_names(2),
+        (START_STEP, disturb("transfer", 3.2), fail(2, 58)),
+        members=2,
+        lease_s=5,
+    ),
     "the guard holds a name whose sources drop it in turn, which is no false alarm": Scenario(
         7700090,
         (Name("www.apps", (3, 5, 6, 7), source="mixed"),),

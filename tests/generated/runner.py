@@ -240,7 +240,6 @@ class ScenarioRunner:
         self._critical_alerts = [alert for alert in alerts if alert["severity"] == "critical"]
         self.alert_oracle.check_alerts(alerts)
         self.paging_oracle.check_notifications(statuses, self.oracle.expectations.started_at)
-        self.paging_oracle.require_any_page(self.member_steps.oldest_start_time)
         self.drain_steps.oracle.check_alerts(alerts)
 
     async def wait_until_ready(self) -> bool:
