@@ -129,6 +129,8 @@ class AlertOracle:
             return NEVER
         start_time = max(certain_at, timer.started_at, self._monitored_from(copy))
         wait_s = min(LEADER_WAIT_S_MAX, timer.waited_s + max(0, wait_end - max(now, start_time)))
+        if oracle.expectations.member_started_at > start_time:
+            wait_s = LEADER_WAIT_S_MAX  # A new process cannot know the waits before its start.
         if timer.reported_at < NEVER:  # The next leader raises it again; its page stays open.
             wait_s = max(wait_s, wait_end - start_time - limit_s)
         # A process cannot report a failure before it has votes. Row: "the first round of checks".
