@@ -243,6 +243,17 @@ REGRESSION_SCENARIOS = {
         (START_STEP, Step("override", 2, WWW, "drain", select="site"), fail(1, wait_s=50)),
         sites=2,
     ),
+    "a site's drain ends when the site is renamed": Scenario(
+        1,
+        www_names(1, 2),
+        (
+            START_STEP,
+            Step("override", 2, WWW, "drain", select="site"),
+            disturb("site", 20),
+            Step("wait", wait=50),
+        ),
+        sites=2,
+    ),
     "the URL that drained a CNAME target cannot clear it after the check changes": Scenario(
         1,
         www_names(1, 2, source="cname"),
