@@ -34,7 +34,7 @@ def test_alert_is_followed_by_its_resolution(tmp_path):
     received = tmp_path / "received"
     assert run_notify_test(tmp_path, f'printf "%s\\n" "$(cat)" >> {received}') == 0
     alert, resolution = map(json.loads, received.read_text().splitlines())
-    assert (alert["status"], resolution["status"]) == ("firing", "resolved")
+    assert (alert["state"], resolution["state"]) == ("firing", "resolved")
     assert alert["id"] == resolution["id"]
 
 
