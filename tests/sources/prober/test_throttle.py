@@ -89,6 +89,13 @@ def test_checks_speed_up_to_a_limit_before_their_votes_can_expire() -> None:
     assert sorted(monitors, key=sim.monitors.index) == sim.monitors
 
 
+def test_overdue_checks_take_no_more_from_other_work_than_their_votes_need() -> None:
+    sim = StarvedSchedule()
+    sim.schedule.throttle.queued_s_max = 11
+    sim.starve(15)
+    assert len(sim.starve(3)) == 3 * BATCH_SIZE
+
+
 def test_failure_moves_the_monitors_of_its_server_ahead_but_not_to_the_exclusion_of_others() -> (
     None
 ):

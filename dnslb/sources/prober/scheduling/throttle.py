@@ -37,9 +37,11 @@ BATCH_SIZE = 8
 TLS_CHECK_WEIGHT = 16
 """A TLS check costs as much as this many others. A heavier batch lengthens the next gap."""
 SUSPECTS_IN_A_ROW_MAX = 7
+ROUND_FACTOR = 1.5
+"""The gaps are short enough to start all routine checks within this many times ``queued_s_max``."""
 BATCH_GAP_S_MAX = 1.0
 URGENT_BATCH_GAP_S_MAX = 0.2
-"""The longest gap while suspects are queued, or a routine check is overdue.
+"""The longest gap while suspects are queued, or very many routine checks.
 
 That takes about 1% of a core. More could leave too little for acting on the results.
 """
@@ -112,11 +114,11 @@ class CheckThrottle:
         """When `take_batch` will next return a probe."""
         if not (self._suspects or self._routine):
             return NEVER
-        routine_at = self._last_batch_at + self._gap_factor * BATCH_GAP_S_MAX
-        urgent_at = self._last_batch_at + self._gap_factor * URGENT_BATCH_GAP_S_MAX
+        gap_s = URGENT_BATCH_GAP_S_MAX
         if not self._suspects:
-            urgent_at = max(urgent_at, self._overdue_at)
-        return min(self._paid_at - ALLOWANCE_S, routine_at, urgent_at)
+            needed_gap_s = ROUND_FACTOR * self.queued_s_max * BATCH_SIZE / len(self._routine)
+            gap_s = min(max(gap_s, needed_gap_s), BATCH_GAP_S_MAX)
+        return min(self._paid_at - ALLOWANCE_S, self._last_batch_at + self._gap_factor * gap_s)
 
     def take_batch(self, now: float) -> list[Probe]:
         """Remove and return the probes that may start now; once the shortage is over, all."""
