@@ -286,6 +286,8 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
             Thread=io_doubles.ImmediateThread
         ),
         "dnslb.net.clock.StallDetector.run": staticmethod(trio.sleep_forever),
+        # It would take each jump of the simulated clock for a wait.
+        "dnslb.net.clock.CpuWaitMeter.open": lambda meter: None,
         "dnslb.daemon.listeners.local.open_tcp_listeners": simulation.open_tcp_listeners,
         "dnslb.daemon.listeners.raft.open_tcp_listeners": simulation.open_tcp_listeners,
         "dnslb.sources.receiver.receiver.open_tcp_listeners": simulation.open_tcp_listeners,
