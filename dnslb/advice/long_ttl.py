@@ -29,4 +29,7 @@ def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> Conf
         f"to lower it, set ttl = {max(Policy().ttl, provider_ttl_min)} in its table, or at the "
         "top of the configuration file for all names"
     )
+    if provider_ttl_min <= 1:
+        # A script or an unreviewed class cannot report the minimum of its service.
+        next_step += "; if your DNS service has a higher minimum, use that"
     return ConfigWarning(LONG_TTL, impact_text, next_step)
