@@ -77,7 +77,9 @@ def _no_resolver() -> Iterator[None]:
 
     def getaddrinfo(host: Any, port: Any, *args: Any, flags: int = 0, **kwargs: Any) -> Any:
         *args, flags = args if len(args) == 4 else (*args, flags)
-        if host in (None, "", b"", "localhost", b"localhost"):
+        if host in ("localhost", b"localhost") and not flags & socket.AI_NUMERICHOST:
+            (host,) = HOSTS["localhost"]  # A minimal system has no /etc/hosts.
+        if host in (None, "", b""):
             return real_getaddrinfo(host, port, *args, flags=flags, **kwargs)
         try:
             return real_getaddrinfo(

@@ -27,7 +27,7 @@ file-dir = "."
 listen = "::1"
 port = 9000
 control-socket = "/run/x.sock"
-state-dir = "/var/lib/x"
+state-dir = "state"
 dry-run = true
 [lb]
 "a.example" = ["http://192.0.2.1:80", "http://192.0.2.2:80"]

@@ -93,7 +93,7 @@ def test_mismatched_key_or_wrong_certificate_role_is_an_error(
         authority.issue_certificate("other", "localhost"),
     )
     tls_flags = [f"-healthd-ca={own_files.ca}", f"-healthd-crt={own_files.cert}"]
-    healthd_flags = ["-agent=one", "-healthd-listen=127.0.0.1:1", *tls_flags]
+    healthd_flags = ["-agent=one", "-healthd-listen=127.0.0.1:3649", *tls_flags]
     assert get_errors(*healthd_flags, f"-healthd-key={own_files.key}") == []
     (error,) = get_errors(*healthd_flags, f"-healthd-key={other_files.key}")
     assert "--healthd-key: " in error
@@ -104,7 +104,7 @@ def test_mismatched_key_or_wrong_certificate_role_is_an_error(
         *healthd_flags, f"-healthd-ca={joined_pem}", f"-healthd-key={own_files.key}"
     )
     assert f"--healthd-ca: {joined_pem}: line " in error
-    raft_flags = ["-election=raft", "-raft-address=localhost:1", f"-raft-dir={tmp_path}"]
+    raft_flags = ["-election=raft", "-raft-address=localhost:3648", f"-raft-dir={tmp_path}"]
     (error,) = get_errors(
         *raft_flags,
         f"-raft-ca={own_files.ca}",

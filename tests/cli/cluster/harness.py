@@ -49,7 +49,7 @@ def run_cluster_command(*args: str, exit_code: int = 0) -> None:
 
 def new_cluster(*args: str) -> None:
     run_cluster_command(
-        "new", "a=127.0.0.1", "b=127.0.0.2:9", "c=192.0.2.3", "-cfg", "dnslb.toml", *args
+        "new", "a=127.0.0.1", "b=127.0.0.2:3659", "c=192.0.2.3", "-cfg", "dnslb.toml", *args
     )
 
 

@@ -61,7 +61,11 @@ def test_host_file_contains_everything_its_host_needs(workdir: Path, capsys: Cap
     address_by_member = {
         member_id: str(address) for member_id, address in config.raft.first_members
     }
-    assert address_by_member == {"a": "127.0.0.1:3648", "b": "127.0.0.2:9", "c": "192.0.2.3:3648"}
+    assert address_by_member == {
+        "a": "127.0.0.1:3648",
+        "b": "127.0.0.2:3659",
+        "c": "192.0.2.3:3648",
+    }
 
 
 def test_host_file_includes_health_check_secrets_from_files_and_variables(

@@ -202,7 +202,9 @@ def test_move_updates_the_agent_port_and_explains_a_lost_quorum(
     run_cluster_command("join", "a.dnslb", "-dir", "a")
     run_cluster_command("move", "a=127.0.0.6", "b=127.0.0.7", "far=127.0.0.9")
     output = capsys.readouterr().out
-    assert 'raft-moved = ["127.0.0.1:3648=127.0.0.6:3648", "127.0.0.2:9=127.0.0.7:3648"]' in output
+    assert (
+        'raft-moved = ["127.0.0.1:3648=127.0.0.6:3648", "127.0.0.2:3659=127.0.0.7:3648"]' in output
+    )
     run_cluster_command("join", "a.dnslb", "-dir", "a")
     assert read_toml(workdir / "a/dnslb.toml")["healthd-listen"] == "127.0.0.6:8443"
     run_cluster_command("join", "far.dnslb", "-dir", "far")
