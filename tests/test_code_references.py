@@ -89,7 +89,6 @@ def broken_references(text: str) -> list[str]:
     return [span for span in missing_names if span not in EXTERNAL_NAMES | ALERT_RULE_NAMES]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("page", DOCUMENTS, ids=lambda page: page.relative_to(ROOT).as_posix())
 def test_files_and_classes_that_a_page_names_exist(page: Path):
     assert broken_references(page.read_text()) == []

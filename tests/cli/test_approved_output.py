@@ -58,7 +58,6 @@ def working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(path.stem for path in APPROVED_DIR.glob("*.txt")))
 def test_command_output_matches_the_approved_file(
     name: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch

@@ -223,7 +223,6 @@ def test_write_destination_matches_release_0_2_0(
     )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("health_source", TOML_BY_SOURCE)
 @pytest.mark.parametrize("provider", TOML_BY_PROVIDER)
 @pytest.mark.parametrize("election", TOML_BY_ELECTION)

@@ -24,7 +24,6 @@ class TestZoneFileProvider(ProviderSuite, CnameSuite):
         return ZoneFileHarness(tmp_path)
 
 
-@pytest.mark.slow
 class TestZoneFileProviderWithCarriageReturns(ProviderSuite, CnameSuite):
     @pytest.fixture
     def provider_harness(self, tmp_path: Path) -> ZoneFileHarness:

@@ -54,7 +54,6 @@ class TestRfc2136Provider(BindFixtures, ProviderSuite, FenceSuite):
     """The provider with an ownership marker, which is the default."""
 
 
-@pytest.mark.slow
 class TestRfc2136Cnames(CnameSuite):
     options = CNAME_UPDATE_POLICY
     uses_marker = True
@@ -86,7 +85,6 @@ class TestRfc2136CnamesInZoneSignedByKnot(CnameSuite):
         await provider.aclose()
 
 
-@pytest.mark.slow
 class TestRfc2136ProviderWithoutOwnership(BindFixtures, ProviderSuite):
     options = (
         'update-policy { grant "admin-key." zonesub ANY; grant "dnslb-key." zonesub A AAAA; };'

@@ -87,7 +87,6 @@ async def verify_change(
     return reports[-1]
 
 
-@pytest.mark.slow
 async def test_change_is_published_although_the_other_providers_server_lacks_it(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
@@ -105,7 +104,6 @@ async def test_only_the_providers_own_server_is_reported_as_outdated(
     assert [lag.overdue for lag in report.lagging] == [True]
 
 
-@pytest.mark.slow
 async def test_configured_address_without_a_route_keeps_a_change_unpublished(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:

@@ -142,7 +142,6 @@ ROUND_TRIP_CASES = [
 ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("election", "provider", "list_style", "general_style"), ROUND_TRIP_CASES)
 def test_converted_file_passes_dnslb_check(
     tmp_path: Path,

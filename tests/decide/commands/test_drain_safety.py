@@ -21,7 +21,6 @@ def sim_with_votes(votes: str, min_published: int = 1) -> ControllerSim:
     return sim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("subject", [IP_1, "site:ams"])
 @pytest.mark.parametrize(
     ("votes", "min_published"),

@@ -72,7 +72,6 @@ def restart_controller(sim: ControllerSim) -> ControllerSim:
     return new_sim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 @pytest.mark.parametrize(
     ("earlier_line", "later_line"),

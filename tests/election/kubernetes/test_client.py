@@ -241,7 +241,6 @@ def lease_json(**fields: object) -> bytes:
     return json.dumps({**document, **fields}).encode()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "body",
     [

@@ -135,7 +135,6 @@ READ_FAULTS: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fault", READ_FAULTS.values(), ids=READ_FAULTS)
 async def test_failed_read_is_a_temporary_error_not_an_empty_result(
     autodns_harness: AutoDnsHarness, fault: dict[str, Any]
@@ -159,7 +158,6 @@ async def test_server_error_carries_a_retry_delay(autodns_harness: AutoDnsHarnes
         assert exc_info.value.retry_after_s == wait_s
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("fault", READ_FAULTS.values(), ids=READ_FAULTS)
 async def test_failed_search_is_not_reported_as_missing_zone(
     autodns_harness: AutoDnsHarness, fault: dict[str, Any]

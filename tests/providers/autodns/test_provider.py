@@ -406,7 +406,6 @@ ZONE_CORRUPTIONS: dict[str, Callable[[dict[str, Any]], object]] = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("corrupt_zone", ZONE_CORRUPTIONS.values(), ids=ZONE_CORRUPTIONS)
 async def test_malformed_zone_is_an_error_not_an_empty_result(
     autodns_harness: AutoDnsHarness, corrupt_zone: Callable[[dict[str, Any]], object]

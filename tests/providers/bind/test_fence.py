@@ -108,7 +108,6 @@ SUCCESSION_CASES = [
 ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("stored_token", "token", "is_newer"), SUCCESSION_CASES)
 async def test_marker_is_replaced_only_by_a_newer_token(
     start_named: StartNamed, stored_token: FencingToken, token: FencingToken, is_newer: bool

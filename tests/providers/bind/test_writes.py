@@ -132,6 +132,15 @@ async def test_an_rrset_that_no_message_can_hold_is_refused(start_named: StartNa
             await write_rrsets(provider, large_rrset(WWW, 2500))
 
 
+@pytest.mark.parametrize("ttl", [1, 86400])
+async def test_records_get_the_planned_ttl(start_named: StartNamed, ttl: int) -> None:
+    rrset = address_rrset(WWW, "192.0.2.1", ttl=ttl)
+    async with open_provider(start_named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
+        await write_rrsets(provider, rrset)
+        reading = await provider.read(ZONE, frozenset({WWW}))
+    assert reading.rrsets[WWW_A_KEY] == rrset
+
+
 async def test_a_write_is_sent_once(start_named: StartNamed) -> None:
     async with open_provider(start_named(NamedZone(ZONE)), fence_token=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))

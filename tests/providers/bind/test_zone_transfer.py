@@ -329,7 +329,6 @@ async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -
         await read_by_axfr(client, ZONE, query_types_for([NAMES[1]]))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("key", "zone", "message"),
     [

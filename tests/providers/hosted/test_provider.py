@@ -86,7 +86,6 @@ class MemoryApiHarness:
         return self.api.calls
 
 
-@pytest.mark.slow
 class TestReadByName(ProviderSuite, FenceSuite):
     async def write_marker(self, provider_harness: FenceHarness, token: FencingToken) -> None:
         assert isinstance(provider_harness, MemoryApiHarness)

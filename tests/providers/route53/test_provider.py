@@ -448,7 +448,6 @@ async def test_missing_credentials_are_explained_without_a_call(
     assert provider_harness.aws.calls == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("host", "region"),
     [

@@ -171,7 +171,6 @@ async def test_built_in_parser_validates_when_check_tools_are_missing(
     await wait_until(lambda: not zone_dir.alerts())
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("require_checkconf")
 @pytest.mark.parametrize(
     ("line", "is_broken"),

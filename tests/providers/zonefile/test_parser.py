@@ -82,7 +82,6 @@ def test_syntax_that_makes_managed_names_ambiguous_is_refused(
     assert "\n" not in str(exc_info.value)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "foreign_line",
     [

@@ -168,7 +168,6 @@ def test_hanging_endpoint_with_the_default_times_is_checked_every_second() -> No
     assert sim.schedule.counts.skipped_count == 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("interval_s", [0.2, 1.0, 5.0, 30.0])
 @pytest.mark.parametrize("phase", INTERVAL_PHASES)
 def test_a_refusing_endpoint_is_down_in_time(interval_s: float, phase: float) -> None:

@@ -15,7 +15,6 @@ __all__ = ["pdns", "pdns_server"]
 POWERDNS_FLAGS = "--provider powerdns --powerdns-key file:FILE"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "advice_suffix"),
     [

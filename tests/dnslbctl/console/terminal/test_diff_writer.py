@@ -41,7 +41,6 @@ def render_in_tmux(directory: Path, name: str, output: str) -> tuple[str, str]:
         tmux.close()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_diffed_output_renders_same_screen_as_full_output(tmp_path: Path, seed: int) -> None:
     require_program("tmux")

@@ -87,7 +87,6 @@ async def test_interim_responses_are_skipped() -> None:
         ).healthy
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "head",
     [
