@@ -96,7 +96,14 @@ class Forecaster:
             yield
             for name in outcome.lbs:
                 yield from self._evaluate(name)
-        names = dict.fromkeys(name for outcome in outcomes for name in outcome.lbs)
+        # A name that is neither configured nor owned has no answer that a command could change.
+        names = dict.fromkeys(
+            name
+            for outcome in outcomes
+            for name in outcome.lbs
+            if name in self._balancers_by_name
+            or self._parts.store.owned_addresses(name) is not None
+        )
         known_names = [
             n for n in names if n in self._copies_by_name or n not in self._balancers_by_name
         ]
