@@ -10,16 +10,38 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 from dnslb.api import messages
+from dnslb.api.codec import Malformed
 from dnslb.api.text import is_or_are, join_limited, plural
+from dnslb.errors import InvalidValue
 from dnslb.model.balancers.site_names import site_in
 from dnslb.model.grouping import group_pairs
-from dnslb.model.operator_commands import Command
+from dnslb.model.names import parse_qualified_name
+from dnslb.model.operator_commands import HELD_CHANGE_ID_PATTERN, Command
 from dnslb.model.views.command_forecast import CommandForecast, NameOutcome
 
 ITEMS_SHOWN_MAX = 5
 _format_count = partial(plural, grouped=True)
 _OVERRIDE_COMMANDS = ("drain", "force-up", "force-down", "clear")
 _REMOVING_COMMANDS = ("drain", "force-down")
+
+
+def reject_malformed(
+    commands: Sequence[Command], forecast: CommandForecast, lb_names: Collection[str]
+) -> None:
+    """Raise `Malformed` if a command was refused for an invalid ``lb`` or approval subject.
+
+    Clients rely on HTTP 400 for these, and on ``forbids`` for every other refusal.
+    """
+    is_failback = any(site_in(c.subjects[0]) or c.subjects[0] in lb_names for c in commands)
+    for command, outcome in zip(commands, forecast.commands, strict=True):
+        if command.kind in _OVERRIDE_COMMANDS and command.lb:
+            try:
+                parse_qualified_name(command.lb)
+            except InvalidValue as error:
+                raise Malformed(str(error)) from error
+        needs_id = command.kind in ("approve", "drop") and outcome.is_refused and not is_failback
+        if needs_id and not HELD_CHANGE_ID_PATTERN.fullmatch(command.subjects[0]):
+            raise Malformed(f"{command.kind}: expected the id of a held change, a name or a site")
 
 
 def build_preview(commands: Sequence[Command], forecast: CommandForecast) -> messages.Preview:

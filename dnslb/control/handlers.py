@@ -30,7 +30,7 @@ from dnslb.api.version import (
 from dnslb.control import serializers
 from dnslb.control.access_policy import AccessDenied, AccessPolicy
 from dnslb.control.command_intake import run_command
-from dnslb.control.command_preview import build_preview
+from dnslb.control.command_preview import build_preview, reject_malformed
 from dnslb.control.history.load_recent_changes import append_older_changes, load_recent_changes
 from dnslb.control.history.queries import HistoryQueries, HistoryResult
 from dnslb.control.request_parsing import (
@@ -409,10 +409,11 @@ class ControlHandlers:
         return None
 
     async def _previews(self, command_lists: Sequence[Sequence[Command]]) -> bytes:
-        previews = [
-            build_preview(commands, await self._operations.forecast(commands))
-            for commands in command_lists
-        ]
+        previews = []
+        for commands in command_lists:
+            forecast = await self._operations.forecast(commands)
+            reject_malformed(commands, forecast, self._operations.status.value.loadbalancers)
+            previews.append(build_preview(commands, forecast))
         return to_json(previews) + b"\n"
 
     async def get_command_stamp(self, request: ServerRequest) -> Response:

@@ -7,6 +7,7 @@ identically. The lease holder removes expired entries.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache
@@ -21,6 +22,7 @@ from dnslb.model.names import name_spellings
 OverrideKind = Literal["drain", "force-up", "force-down"]
 OverrideMatch = Literal["", "check", "address", "returned", "nothing"]
 ANY_SCOPE = ""
+HELD_CHANGE_ID_PATTERN = re.compile("[0-9a-f]{8}")
 HISTORY_MAX = 256
 """The number of recent commands that are stored, to order late commands and recognize retries."""
 

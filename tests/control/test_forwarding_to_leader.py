@@ -101,3 +101,31 @@ async def test_preview_comes_from_the_leader_unless_that_cannot_tell() -> None:
     assert "no healthy endpoint" in str(await post_preview(leader_handlers.serve_forwarded_read))
     for forwarder in (forward_as_leader, forward_without_leader, forward_to_older_leader):
         assert "no endpoint matches" in str(await post_preview(forwarder))
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+@pytest.mark.parametrize(
+    ("command", "expected_status"),
+    [
+        ({"kind": "drain", "subjects": ["192.0.2.1"], "lb": "not a name"}, 400),
+        ({"kind": "clear", "subjects": ["192.0.2.1"], "lb": "www..example.org"}, 400),
+        ({"kind": "approve", "subjects": ["192.0.2.1"]}, 400),
+        ({"kind": "drop", "subjects": ["unknown.example.org"]}, 400),
+        ({"kind": "drain", "subjects": ["192.0.2.1"], "lb": "unknown.example.org"}, 200),
+        ({"kind": "approve", "subjects": ["0000000a"]}, 200),
+        ({"kind": "approve", "subjects": ["site:fra"]}, 200),
+        ({"kind": "drop", "subjects": ["www.example.org"]}, 200),
+    ],
+)
+async def test_preview_of_a_malformed_command_is_a_bad_request_on_every_member(
+    command: dict[str, object], expected_status: int, is_leader: bool
+) -> None:
+    status = make_status(make_lb_view("www.example.org", ep("tcp://192.0.2.1:80")))
+    operations = FakeOperations(status)
+    handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FrozenClock())
+    if not is_leader:
+        forwarder = handlers.serve_forwarded_read
+        handlers = ControlHandlers(operations, operations, INSTANCE_INFO, FrozenClock(), forwarder)
+    body = json.dumps({"orders": [[command]]}).encode()
+    response = await handlers(ServerRequest("POST", "/v1/preview", "", body=body, peer=LOCAL_PEER))
+    assert response.status == expected_status

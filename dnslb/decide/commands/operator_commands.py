@@ -6,7 +6,6 @@ A command takes effect once its changes are durable. This runs only on the lease
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Mapping
 
 from dnslb.api.text import join_limited
@@ -31,6 +30,7 @@ from dnslb.model.current_time import Now
 from dnslb.model.names import parse_qualified_name, plain_name
 from dnslb.model.operator_commands import (
     ANY_SCOPE,
+    HELD_CHANGE_ID_PATTERN,
     Approval,
     Approve,
     ClearPauses,
@@ -49,7 +49,6 @@ from dnslb.model.state.stored_state import (
 )
 
 _REASON_LENGTH_MAX = 200
-_HELD_CHANGE_ID_PATTERN = re.compile("[0-9a-f]{8}")
 
 
 def validate_command(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
@@ -193,7 +192,7 @@ def _resolve_held_changes(command: Command, context: CommandContext) -> list[Hel
             matches.append(context.held_changes_by_id[arg])
         elif failbacks := _held_failbacks(arg, context):
             matches += failbacks
-        elif not _HELD_CHANGE_ID_PATTERN.fullmatch(arg):
+        elif not HELD_CHANGE_ID_PATTERN.fullmatch(arg):
             raise CommandRefused(_explain_not_an_id(arg, command, context))
         else:
             raise CommandRefused(
