@@ -26,6 +26,7 @@ from dnslb.model.operator_commands import (
 from dnslb.model.state.facts import Facts, RecordFacts
 from dnslb.model.state.stored_state import StateChange, StoredState
 from dnslb.net.clock import Clock
+from dnslb.net.system.path_checks import exists
 
 log = logging.getLogger(__name__)
 
@@ -44,7 +45,7 @@ async def carry_overrides(raft_dir: Path, send: SendToLeader, clock: Clock) -> N
     """Hand over the overrides that the pointer in ``raft_dir`` refers to, if there is one."""
     pointer = trio.Path(raft_dir / POINTER_FILE_NAME)
     try:
-        if not await pointer.exists():
+        if not await trio.to_thread.run_sync(exists, Path(pointer)):
             return
         path = Path((await pointer.read_text()).removesuffix("\n"))
         store = StateFileStore(path, clock)
