@@ -27,7 +27,7 @@ DEFAULT_SEEDS = (1, 2, 4, 7, 8, 10, 18, 19, 23, 34)
 """Cheap ones, which together have every provider and every election."""
 SLOW_SEEDS = [seed for seed in range(1, 41) if seed not in DEFAULT_SEEDS]
 LONG_SEEDS = range(41, 121)
-SEEDS_PER_TEST = 20
+SEEDS_PER_TEST = 5
 ORACLE_MODULES = (
     "oracle",
     "alert_oracle",

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.cluster.single_instance_zone_handover import release_zones
+from dnslb.cli.cluster.single_instance_zone_handover import hand_over
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common.marker import format_marker
 from tests.system import daemons
@@ -110,5 +110,6 @@ def test_plan_why_and_replay_cover_a_declared_name(
     run_dnslb(daemon_harness, "replay", "--exact")
     assert WEB in run_dnslb(daemon_harness, "replay", "--json")
     # The handover from a single instance to a cluster.
-    release_zones(daemon_harness.config, daemon_harness.directory / "state", None)
+    directory = daemon_harness.directory
+    hand_over(daemon_harness.config, directory / "state", directory / "raft", None)
     assert bind_setup.markers() == []
