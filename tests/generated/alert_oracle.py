@@ -94,7 +94,7 @@ class AlertOracle:
                     timer = _ProblemTimer(now)
                 self._timers_by_problem[problem] = timer
                 due_at = self._due_time(copy, timer, certain_at, limit_s)
-                due_at = max(due_at, self._observable_from(problem, timer, limit_s, due_at))
+                due_at = max(due_at, self._observable_from(problem, limit_s))
                 if due_at + SLACK_S + oracle.extra_tolerance_s < now:
                     self.overdue_problems.append(problem)
                 elif due_at < NEVER:
@@ -129,30 +129,25 @@ class AlertOracle:
             return NEVER
         start_time = max(certain_at, timer.started_at, self._monitored_from(copy))
         wait_s = min(LEADER_WAIT_S_MAX, timer.waited_s + max(0, wait_end - max(now, start_time)))
-        if oracle.expectations.member_started_at > start_time:
-            wait_s = LEADER_WAIT_S_MAX  # A new process cannot know the waits before its start.
         if timer.reported_at < NEVER:  # The next leader raises it again; its page stays open.
             wait_s = max(wait_s, wait_end - start_time - limit_s)
         # A process cannot report a failure before it has votes. Row: "the first round of checks".
         return max(start_time + limit_s + wait_s, copy.balancer.blind_spots.end)
 
-    def _observable_from(
-        self, problem: OverdueProblem, timer: _ProblemTimer, limit_s: float, due_at: float
-    ) -> float:
-        """Return when dnslb can report a problem, by the limits that the guarantee states."""
+    def _observable_from(self, problem: OverdueProblem, limit_s: float) -> float:
+        """Return when a process has the votes or responses that it needs to report a problem."""
         oracle = self._oracle
         copy = problem.copy
         restarted_at = oracle.expectations.member_started_at
         leading_from = max(oracle.writable_from(copy, is_urgent=False), oracle.lease_lapsed_until)
         if problem.kind == "disputed":  # Row: "no majority, or inconclusive checks".
-            return max(restarted_at + FIRST_CHECKS_S + UNKNOWN_HEALTH_TIMEOUT_S, leading_from)
+            return max(restarted_at + FIRST_CHECKS_S, leading_from)
         if problem.kind == "all-unknown":
             return restarted_at + FIRST_CHECKS_S
         if limit_s < VERIFY_TIMEOUT_S:
             return LONG_AGO
         # Only a leader queries the name servers. Row: "a name server does not apply the change".
-        restart_s = VERIFY_TIMEOUT_S if restarted_at > timer.started_at else 0
-        return max(due_at + restart_s, leading_from + FIRST_CHECKS_S)
+        return leading_from + FIRST_CHECKS_S
 
     def _find_problems(
         self, copy: ProviderCopy, bounds: PublicationBounds
