@@ -165,8 +165,10 @@ def _set_namespace(namespace: int) -> None:
 def _require_namespaces() -> None:
     for program in _REQUIRED_PROGRAMS:
         require_program(program)
+    # A container may allow namespaces, and yet mount /proc/sys read-only.
+    script = "ip link add a1 type veth peer name a2 && echo 1 > /proc/sys/net/ipv4/ip_forward"
     result = subprocess.run(
-        ["unshare", "--net", "ip", "link", "add", "a1", "type", "veth", "peer", "name", "a2"],
+        ["unshare", "--net", "sh", "-c", script],
         capture_output=True,
         text=True,
         check=False,
@@ -174,7 +176,7 @@ def _require_namespaces() -> None:
     if result.returncode:
         pytest.skip(
             f"cannot create a network namespace ({result.stderr.strip()}): "
-            "run as root with CAP_SYS_ADMIN and CAP_NET_ADMIN"
+            "run as root with CAP_SYS_ADMIN and CAP_NET_ADMIN, and a writable /proc/sys"
         )
 
 
