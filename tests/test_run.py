@@ -206,7 +206,8 @@ def test_service_that_needs_an_upgrade_does_not_block_the_others(
     ("options", "uid", "skipped", "ending"),
     [
         ([], 0, "", " s; skipped the slow tests; to run them: tests/run --slow"),
-        (["--slow"], 0, "", " s"),
+        (["--slow"], 0, "", " s; skipped any long and soak tests; to run them, add --long --soak"),
+        (["--long", "--soak"], 0, "", " s"),
         (
             [],
             1000,
