@@ -21,7 +21,7 @@ from dnslb.model.state.facts import TABLE_NAMES, Facts, RecordFacts, diff_facts
 
 @dataclass(frozen=True, slots=True)
 class FactsUpdate:
-    """What one Raft command does to the facts. Tables of later releases are ignored."""
+    """One Raft command's changes to the facts. Tables of later releases are ignored."""
 
     kept: tuple[str, ...] = ()
     """The tables that the leader has. ``change`` applies to their rows."""

@@ -52,7 +52,7 @@ class Coverage:
 
 @dataclass(frozen=True, slots=True)
 class OverrideRecord:
-    """What the operator said, and what it has covered so far."""
+    """One override command, and what it has covered so far."""
 
     kind: OverrideKind
     selector: str

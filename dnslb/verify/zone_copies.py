@@ -26,7 +26,7 @@ SURVEY_TIMEOUT_S = 3.0
 
 
 class _Claims(NamedTuple):
-    """What is known about the name servers of one copy of a zone."""
+    """The known facts about the name servers of one copy of a zone."""
 
     provider: str
     primary: frozenset[SocketAddress] = frozenset()

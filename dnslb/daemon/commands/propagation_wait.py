@@ -36,7 +36,7 @@ _EXPIRY_AHEAD_S_MAX = 2 * 86400.0
 
 
 class CacheEvidence(NamedTuple):
-    """What this process knows about resolver caches, beyond the status."""
+    """This process's evidence about resolver caches, beyond the status."""
 
     answers: Mapping[RRsetKey, ServedAnswers] = {}
     correct_time: Callable[[float, float], float] = lambda wall, ahead_s_max: wall

@@ -36,7 +36,7 @@ _SLEEP_S_MIN = 0.001
 
 @dataclass(frozen=True)
 class WaitSources:
-    """Where a wait gets its facts."""
+    """The sources of a wait's facts."""
 
     status: Watchable[Status]
     clock: Clock

@@ -51,7 +51,7 @@ def parse_names(path: str, text: str, warn: WarnCallback) -> tuple[DeclaringObje
 
 
 class _Version(NamedTuple):
-    """What one poll found: the file's text, or why it cannot be read."""
+    """The result of one poll: the file's text, or why it cannot be read."""
 
     text: str
     read_error: str = ""

@@ -68,7 +68,7 @@ class ActiveNameTracker:
         self._stored_rows = facts.active_names
 
     def refresh(self, facts: Facts, now: Now) -> None:
-        """As the leader, update `missing_names` and `pending_change`."""
+        """Update `missing_names` and `pending_change`, as the leader."""
         self.use_stored(facts, now)
         if not (self._is_outdated and self._settings.has_replicas):
             return

@@ -27,7 +27,7 @@ _NO_FAILURES: Mapping[str, FailureClock] = {}
 
 @dataclass(slots=True)
 class FailureClock:
-    """How long one address of one name has been failing."""
+    """The duration of one address's failure in one name."""
 
     since_mono: float
     """When a majority first voted the address down."""

@@ -14,7 +14,7 @@ _UNKNOWN_TERM = -1
 
 
 class LeadershipHistory:
-    """Who has led recently, as far as this instance can tell.
+    """The recent leaders, as far as this instance can tell.
 
     A *tenure* is a time in which this instance holds the lease, or another one leads in one term.
     The times between them are *gaps*, and so is the time before this process started. Until it
@@ -82,7 +82,7 @@ class LeadershipHistory:
 
     @property
     def _lasting_mono(self) -> float:
-        """When the current tenure counts as lasting; infinite in a gap."""
+        """The time at which the current tenure counts as lasting; infinite in a gap."""
         if self._tenure_since_mono is None:
             return math.inf
         return self._tenure_since_mono + LASTING_TENURE_S

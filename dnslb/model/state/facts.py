@@ -23,7 +23,7 @@ from dnslb.model.state.stored_failures import StoredFailure, StoredTimer
 
 @dataclass(frozen=True, slots=True)
 class ActiveName:
-    """When and to which file a name was added (`dnslb.decide.changes.active_names`)."""
+    """The time and file of a name's addition (`dnslb.decide.changes.active_names`)."""
 
     since_wall: float = 0.0
     previous_names: str = ""

@@ -23,7 +23,7 @@ def split_failure_key(key: str) -> tuple[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class StoredTimer:
-    """How long a condition has lasted, for a process that did not see it begin."""
+    """The duration of a condition, for a process that did not see it begin."""
 
     stored_wall: float
     age_s: float
@@ -40,7 +40,7 @@ class StoredTimer:
 
 @dataclass(frozen=True, slots=True)
 class StoredFailure(StoredTimer):
-    """How long ago a majority first voted an address down that is still in DNS."""
+    """The time since a majority first voted an address down that is still in DNS."""
 
     down_s: float
     """The part of ``age_s`` that counts towards `down-after`."""

@@ -20,7 +20,7 @@ class CommandOutcome(NamedTuple):
 
 
 class NameOutcome(NamedTuple):
-    """What happens to one name once all accepted commands have run."""
+    """The outcome for one name once all accepted commands have run."""
 
     name: str
     before: frozenset[str] | None

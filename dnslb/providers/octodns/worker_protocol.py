@@ -54,7 +54,7 @@ class RecordMetadata(msgspec.Struct, frozen=True):
 
 
 class ZoneHints(msgspec.Struct, frozen=True):
-    """What helps a worker to choose among several zones of one name."""
+    """Hints that help a worker to choose among several zones of one name."""
 
     zone_id: str = ""
     """The zone that an earlier read has chosen."""

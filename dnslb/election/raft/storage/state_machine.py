@@ -514,7 +514,7 @@ class RaftStateStore:
         await self._resend_facts()
 
     async def _resend_facts(self) -> None:
-        """As the leader, send all facts once per term, and whenever a member has been upgraded."""
+        """Send all facts once per term of this leader, and whenever a member has been upgraded."""
         sent_term = None
         members_without_facts: set[str] = set()
         while True:

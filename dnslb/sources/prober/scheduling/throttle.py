@@ -111,7 +111,7 @@ class CheckThrottle:
 
     @property
     def next_batch_at(self) -> float:
-        """When `take_batch` will next return a probe."""
+        """The time at which `take_batch` will next return a probe."""
         if not (self._suspects or self._routine):
             return NEVER
         gap_s = URGENT_BATCH_GAP_S_MAX
