@@ -56,9 +56,9 @@ async def _send_heartbeat(url: str, receiver: str) -> None:
 
 async def _send_test_alert(config: Config) -> None:
     """Send a test alert and then its resolution, so that no incident stays open at the receiver."""
-    from dnslb.daemon.alerting.labels import label_of  # noqa: PLC0415 - as above
+    from dnslb.alerts.incidents import Notification  # noqa: PLC0415
+    from dnslb.alerts.labels import label_of  # noqa: PLC0415 - as above
     from dnslb.daemon.notify.delivery import Sender  # noqa: PLC0415
-    from dnslb.daemon.notify.incidents import Notification  # noqa: PLC0415
     from dnslb.model.state.notified_incidents import Incident  # noqa: PLC0415
     from dnslb.model.views.status import StatusAlert  # noqa: PLC0415
     from dnslb.net.clock import wall_s  # noqa: PLC0415

@@ -9,7 +9,7 @@ import sys
 from typing import NamedTuple
 from unittest import mock
 
-from dnslb.daemon.notify.incidents import IncidentLog
+from dnslb.alerts.incidents import IncidentLog
 from dnslb.net.backoff import Backoff
 from tests.generated import simulation
 from tests.generated.oracle import Violation
@@ -49,10 +49,12 @@ MUTATIONS = {
         f"{_NOTIFY}.notifier._PAGE_BACKOFF", Backoff(initial_s=300, max_s=300), "silent: no page"
     ),
     "a new cause joins any open incident": Mutation(
-        f"{_NOTIFY}.incidents.IncidentLog._incident_of_cause", _any_open_incident, "silent: no page"
+        "dnslb.alerts.incidents.IncidentLog._incident_of_cause",
+        _any_open_incident,
+        "silent: no page",
     ),
-    "an incident resolves at once": Mutation(f"{_NOTIFY}.incidents.RESOLVE_S", 1, '" resolved'),
-    "an incident resolves late": Mutation(f"{_NOTIFY}.incidents.RESOLVE_S", 600, "is still open"),
+    "an incident resolves at once": Mutation("dnslb.alerts.incidents.RESOLVE_S", 1, '" resolved'),
+    "an incident resolves late": Mutation("dnslb.alerts.incidents.RESOLVE_S", 600, "is still open"),
     "a restart forgets the incidents": Mutation(
         f"{_NOTIFY}.notifier._try_store", mock.AsyncMock(return_value=True), "paged again"
     ),

@@ -11,10 +11,10 @@ from collections.abc import Callable, Container, Mapping
 
 import trio
 
+from dnslb.alerts.labels import label_of, with_shown_subject
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title, has_change_id
 from dnslb.api.text import plural
-from dnslb.daemon.alerting.labels import label_of, with_shown_subject
 from dnslb.daemon.alerting.log_fields import AlertSubjectResolver
 from dnslb.daemon.alerting.log_resolution import find_successor, missing_evidence, still_true_reason
 from dnslb.daemon.alerting.log_throttle import (

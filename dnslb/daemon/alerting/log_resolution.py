@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Container, Iterator, Mapping
 
 from dnslb.advice.config_warnings import LOCAL_ONLY_ADDRESSES
+from dnslb.alerts.root_causes import link_to_root_causes, root_causes_by_subject
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.daemon.alerting.log_fields import AlertSubjectResolver
 from dnslb.daemon.alerting.log_throttle import AlertKey
-from dnslb.decide.status.alerts.root_causes import link_to_root_causes, root_causes_by_subject
 from dnslb.model.views.status import MORE, OUTAGE, SEVERITIES, LoadBalancerView, Status, StatusAlert
 
 

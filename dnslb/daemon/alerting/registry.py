@@ -11,8 +11,8 @@ import math
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
+from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.api.alert_kinds import Kind, PeerKind, entry_of
-from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.model.views.status import (
     NO_FACTS,
     OUTAGE,

@@ -1,1 +1,1 @@
-"""Turns alerts into incidents, and sends notifications and heartbeats."""
+"""Stores incidents, and sends notifications and heartbeats."""

@@ -18,6 +18,8 @@ from typing import NamedTuple
 import httpx
 import trio
 
+from dnslb.alerts.incidents import Notification
+from dnslb.alerts.labels import label_of
 from dnslb.api.alert_groups import grouped, shown_subject
 from dnslb.api.alert_titles import alert_label
 from dnslb.api.codec import encode, to_time
@@ -25,8 +27,6 @@ from dnslb.api.text import plural
 from dnslb.config.tables.http_options import read_headers
 from dnslb.config.tables.notify import NotifyConfig, is_url, with_authorization_header
 from dnslb.control.alert_facts import alert_message, alert_message_with_facts
-from dnslb.daemon.alerting.labels import label_of
-from dnslb.daemon.notify.incidents import Notification
 from dnslb.daemon.observe.logs import mask_secret
 from dnslb.decide.status.explanations import format_time
 from dnslb.errors import ConfigError, InvalidValue

@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from collections import Counter
 
+from dnslb.alerts.incidents import Notification
+from dnslb.alerts.problems import digest
 from dnslb.api.alert_titles import outage_subject
 from dnslb.api.text import and_more, join_limited, join_words, plural
-from dnslb.daemon.notify.incidents import Notification
-from dnslb.daemon.notify.problems import digest
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import ChangeView, Status

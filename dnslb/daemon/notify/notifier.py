@@ -16,16 +16,16 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import trio
 
+from dnslb.alerts.hold_down import SAMPLE_S
+from dnslb.alerts.incidents import IncidentLog, Notification
+from dnslb.alerts.problems import Key, Problem, problems_by_key
+from dnslb.alerts.tracker import IncidentTracker
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.control.served_records import served_dns_message
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.failovers import FailoverLog
-from dnslb.daemon.notify.hold_down import SAMPLE_S
-from dnslb.daemon.notify.incidents import IncidentLog, Notification
-from dnslb.daemon.notify.problems import Key, Problem, problems_by_key
-from dnslb.daemon.notify.tracker import IncidentTracker
 from dnslb.election.interfaces import EventRecorder
 from dnslb.errors import StoreError
 from dnslb.model.state.notified_incidents import Incident

@@ -11,6 +11,7 @@ from functools import partial
 from itertools import chain, islice
 from types import MappingProxyType
 
+from dnslb.alerts.root_causes import group_by_kind
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.reasons import PlanProblem
@@ -23,7 +24,6 @@ from dnslb.decide.status.alerts.balancers import (
 )
 from dnslb.decide.status.alerts.changes import held_change_alerts, problem_alert
 from dnslb.decide.status.alerts.outage_grouping import OutageGrouper
-from dnslb.decide.status.alerts.root_causes import group_by_kind
 from dnslb.decide.status.alerts.zones import (
     propagation_alerts,
     provider_failure_alerts,

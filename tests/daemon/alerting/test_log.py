@@ -12,6 +12,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.alerts.incidents import IncidentLog
+from dnslb.alerts.problems import problems_by_key
 from dnslb.daemon.alerting.log import AlertLog
 from dnslb.daemon.alerting.log_throttle import (
     BURST_LINES,
@@ -20,8 +22,6 @@ from dnslb.daemon.alerting.log_throttle import (
     AlertChange,
     AlertLogThrottle,
 )
-from dnslb.daemon.notify.incidents import IncidentLog
-from dnslb.daemon.notify.problems import problems_by_key
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.daemon.observe.logs import set_up_logging
 from dnslb.decide.controller import Controller

@@ -11,13 +11,13 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.alerts.hold_down import CRITICAL_DELAY_S
+from dnslb.alerts.incidents import RESOLVE_S, STARTUP_GRACE_S, Notification
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.control.metrics.alerts import incident_series
 from dnslb.daemon.alerting.registry import ActiveAlerts
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.notify.delivery import DeliveryFailure
-from dnslb.daemon.notify.hold_down import CRITICAL_DELAY_S
-from dnslb.daemon.notify.incidents import RESOLVE_S, STARTUP_GRACE_S, Notification
 from dnslb.daemon.notify.notifier import (
     DELIVERY_ATTEMPTS_MAX,
     FAILURE_ALERT_KIND,

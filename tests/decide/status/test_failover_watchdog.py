@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.notify.problems import problems_by_key
+from dnslb.alerts.problems import problems_by_key
+from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.decide.changes import plan
 from dnslb.decide.events_and_actions import (
     LeaseChanged,
@@ -16,7 +17,6 @@ from dnslb.decide.events_and_actions import (
 )
 from dnslb.decide.selection import balancer as balancer_module
 from dnslb.decide.selection.result import DesiredAddresses, Why
-from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.decide.writes import plan_queue
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import Monitor

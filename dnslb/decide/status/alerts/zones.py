@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from dnslb.alerts.root_causes import provider_alert_subject
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited
 from dnslb.decide.status import explanations
-from dnslb.decide.status.alerts.root_causes import provider_alert_subject
 from dnslb.decide.zones.failure_backoff import FailureStreak
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.alerting.labels import label_of, with_shown_subject
+from dnslb.alerts.labels import label_of, with_shown_subject
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.status.alerts.outage import OUTAGE_GAP_S, OUTAGE_SPAN_S_MAX
 from dnslb.model.balancers.loadbalancer import LoadBalancer

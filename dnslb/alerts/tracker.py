@@ -15,10 +15,10 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 
+from dnslb.alerts.hold_down import CRITICAL_DELAY_S, HoldDownTracker
+from dnslb.alerts.incidents import IncidentLog, Notification, with_labels
+from dnslb.alerts.problems import Key, Problem, digest
 from dnslb.api.alert_kinds import Kind
-from dnslb.daemon.notify.hold_down import CRITICAL_DELAY_S, HoldDownTracker
-from dnslb.daemon.notify.incidents import IncidentLog, Notification, with_labels
-from dnslb.daemon.notify.problems import Key, Problem, digest
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 

@@ -11,13 +11,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple
 
+from dnslb.alerts.hold_down import CRITICAL_DELAY_S, HoldDownTracker
+from dnslb.alerts.labels import label_of
+from dnslb.alerts.problems import UNLISTED_KEY, Key, Problem, digest
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
+from dnslb.api.codec import to_time
 from dnslb.api.text import plural
-from dnslb.daemon.alerting.labels import label_of
-from dnslb.daemon.notify.hold_down import CRITICAL_DELAY_S, HoldDownTracker
-from dnslb.daemon.notify.problems import UNLISTED_KEY, Key, Problem, digest
-from dnslb.decide.status.explanations import format_time
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import (
@@ -178,7 +178,7 @@ class IncidentLog:
             for alert in _build_display_alerts(by_end_time[seen_wall]):
                 newer_alert = by_key.get((alert.kind, alert.subject))
                 if newer_alert is None or (newer_alert.severity, alert.severity) == _ESCALATION:
-                    message = f"{alert.sentence} (as of {format_time(seen_wall)})"
+                    message = f"{alert.sentence} (as of {to_time(int(seen_wall))})"
                     by_key[alert.kind, alert.subject] = alert._replace(sentence=message)
         alerts = list(by_key.values())
         # An earlier leader may have been the only one to see the alert in the title.

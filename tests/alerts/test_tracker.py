@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.alerts.problems import Problem
+from dnslb.alerts.tracker import IncidentTracker
 from dnslb.api.alert_kinds import Kind
-from dnslb.daemon.notify.problems import Problem
-from dnslb.daemon.notify.tracker import IncidentTracker
 from dnslb.model.current_time import Now
 from dnslb.model.views.status import StatusAlert
 

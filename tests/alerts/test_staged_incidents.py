@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
+from dnslb.alerts.incidents import RESOLVE_S, STARTUP_GRACE_S, IncidentLog
+from dnslb.alerts.problems import problems_by_key
+from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.daemon.notify.failovers import MESSAGE_INTERVAL_S_MIN, FailoverLog
-from dnslb.daemon.notify.incidents import RESOLVE_S, STARTUP_GRACE_S, IncidentLog
-from dnslb.daemon.notify.problems import problems_by_key
 from dnslb.decide.events_and_actions import SettingsChanged
-from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.model.dns.records import Failure
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings

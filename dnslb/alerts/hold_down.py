@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Mapping
 
-from dnslb.daemon.notify.problems import Key
+from dnslb.alerts.problems import Key
 from dnslb.model.views.status import Severity
 
 SAMPLE_S = 1.0

@@ -7,11 +7,11 @@ from collections.abc import Iterable
 
 import pytest
 
+from dnslb.alerts.hold_down import CRITICAL_DELAY_S, WARNING_HOLD_DOWN_S
+from dnslb.alerts.incidents import RESOLVE_S, STARTUP_GRACE_S, IncidentLog, Notification
+from dnslb.alerts.problems import problems_by_key
+from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.daemon.notify.delivery import build_payload
-from dnslb.daemon.notify.hold_down import CRITICAL_DELAY_S, WARNING_HOLD_DOWN_S
-from dnslb.daemon.notify.incidents import RESOLVE_S, STARTUP_GRACE_S, IncidentLog, Notification
-from dnslb.daemon.notify.problems import problems_by_key
-from dnslb.decide.status.alerts.root_causes import link_to_root_causes
 from dnslb.decide.status.explanations import format_time
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident

@@ -7,9 +7,9 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from dnslb.alerts.labels import with_shown_subject
+from dnslb.alerts.root_causes import link_to_root_causes, root_causes_by_subject
 from dnslb.api.alert_kinds import Kind, entry_of
-from dnslb.daemon.alerting.labels import with_shown_subject
-from dnslb.decide.status.alerts.root_causes import link_to_root_causes, root_causes_by_subject
 from dnslb.model.views.status import (
     MORE,
     NO_FACTS,

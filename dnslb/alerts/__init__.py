@@ -1,0 +1,1 @@
+"""Links alerts to their root causes, and groups them into incidents. No I/O."""
