@@ -21,7 +21,7 @@ class Incident:
     summary: str
     """A one-line description for the notification."""
     problems: tuple[tuple[str, str, Severity], ...]
-    """The kind, subject and highest severity of each of its alerts; empty once it has resolved."""
+    """The kind, subject and highest severity of its alerts; empty once it has resolved."""
     title: str = ""
     """The title and subject of its root cause, as a phrase."""
     kind: str = ""
@@ -36,3 +36,11 @@ class Incident:
     """The number of its changes that no firing notification has delivered yet."""
     sent_wall: float = 0.0
     """When its latest firing notification was delivered; 0 if that is not known."""
+    affects_clients: bool = False
+    """Whether its own alerts have affected clients at any time."""
+    has_worsened: bool = False
+    """Whether that began only after it had opened at its severity, so that it was sent again."""
+    returns: tuple[tuple[str, str, int], ...] = ()
+    """The kind and subject of each of its alerts that has recently returned, and how often."""
+    ended_wall: float = 0.0
+    """Since when all its alerts are known to be gone; 0 if they are not."""
