@@ -5,6 +5,7 @@ A detected check takes effect only once it is stored, so that every leader uses 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
@@ -76,6 +77,26 @@ class ChangedResponse:
 DetectionProblem = CheckNotSaved | RecentHttpResponse | NoPage | CheckNeverPassed | ChangedResponse
 
 
+@dataclass(slots=True)
+class _Candidate:
+    """A new check, and the timer for how long detection has given it."""
+
+    check: AutoCheck
+    due_mono: float
+    """When it will have lasted `REDETECT_S`; infinite while the responses are unknown."""
+    remaining_s: float = REDETECT_S
+    """What is left of that time while the responses are unknown."""
+
+    def pause(self, now_mono: float) -> None:
+        if self.due_mono < math.inf:
+            self.remaining_s = self.due_mono - now_mono
+            self.due_mono = math.inf
+
+    def resume(self, now_mono: float) -> None:
+        if self.due_mono == math.inf:
+            self.due_mono = now_mono + self.remaining_s
+
+
 class CheckDetector:
     """Detects which health check suits each name that is configured with bare addresses.
 
@@ -98,8 +119,8 @@ class CheckDetector:
         self._quorum = 1
         # Detected checks that are not stored yet.
         self._unstored_checks: dict[str, StoredAutoCheck] = {}
-        # The candidate check of each name whose responses changed, and when it was first seen.
-        self._candidates_by_name: dict[str, tuple[AutoCheck, float]] = {}
+        # The candidate check of each name whose responses changed.
+        self._candidates_by_name: dict[str, _Candidate] = {}
         self._commit_ticket: int | None = None
         self._next_commit_mono = float("-inf")
         self._proposed_checks_by_name: dict[str, StoredAutoCheck | None] = {}
@@ -172,6 +193,9 @@ class CheckDetector:
         stored_check = self.checks.get(lb.name)
         if stored_check is None or stored_check.way.protocol == "tcp":
             results = self._agreed_responses(lb, vote_details)
+            if not results and (candidate := self._candidates_by_name.get(lb.name)):
+                candidate.pause(now.mono)
+                return RecentHttpResponse()
             check = detect_check(results)
             # If the servers did not respond over HTTP at first but do now, wait until they have
             # kept responding for a while. They may not be web servers: even on a mail server, an
@@ -224,7 +248,9 @@ class CheckDetector:
         The new check must not be weaker than the old one, and must work for most of the servers.
         """
         check = detect_check(results)
-        if check is None or is_weaker(check, old_check) or not works_for_majority(check, results):
+        if not results and (candidate := self._candidates_by_name.get(lb.name)):
+            candidate.pause(now.mono)
+        elif check is None or is_weaker(check, old_check) or not works_for_majority(check, results):
             self._candidates_by_name.pop(lb.name, None)
         elif self._is_stable(lb.name, check, now):
             self._unstored_checks[lb.name] = _to_detected_check(check, results)
@@ -234,9 +260,12 @@ class CheckDetector:
         if check is None:
             self._candidates_by_name.pop(name, None)
             return False
-        if self._candidates_by_name.get(name, (None, 0.0))[0] != check:
-            self._candidates_by_name[name] = check, now.mono
-        return now.mono >= self._candidates_by_name[name][1] + REDETECT_S
+        candidate = self._candidates_by_name.get(name)
+        if candidate is None or candidate.check != check:
+            candidate = _Candidate(check, now.mono + REDETECT_S)
+            self._candidates_by_name[name] = candidate
+        candidate.resume(now.mono)
+        return now.mono >= candidate.due_mono
 
     def next_due_mono(self, now: Now) -> float | None:
         """Return the next time at which a changed check becomes stable or a failed commit may be
@@ -244,9 +273,9 @@ class CheckDetector:
 
         A newly detected check is stable once it has stayed the same for `REDETECT_S`.
         """
-        deadlines = [since_mono + REDETECT_S for _, since_mono in self._candidates_by_name.values()]
+        deadlines = [candidate.due_mono for candidate in self._candidates_by_name.values()]
         deadlines.append(self._next_commit_mono)
-        return min((deadline for deadline in deadlines if deadline > now.mono), default=None)
+        return min((mono for mono in deadlines if now.mono < mono < math.inf), default=None)
 
     def take_checks_for_dry_run(self) -> AutoChecks:
         """Return the stored and the newly auto-detected checks together.

@@ -39,6 +39,10 @@ def monitor_urls(sim: ControllerSim) -> list[str]:
     return [monitor.url for monitor in sim.status.monitors.monitors]
 
 
+def stored_protocols(sim: ControllerSim) -> list[str]:
+    return [check.way.protocol for check in sim.state.checkpoint.checks.values()]
+
+
 def test_dns_is_unchanged_until_a_check_is_auto_detected_and_then_follows_health() -> None:
     sim = published_sim(IP_A, IP_B)
     assert monitor_urls(sim)[:2] == [f"https://{IP_A}:443/", f"http://{IP_A}:80/"]
@@ -175,6 +179,27 @@ def test_check_moves_from_http_to_https_once_all_servers_serve_https() -> None:
     )
     assert f"tcp://{IP_A}:443" in monitor_urls(sim)
     assert sim.status.loadbalancers[WWW].state == "healthy"
+
+
+@pytest.mark.parametrize(
+    ("old_responses", "new_responses", "protocol"),
+    [
+        ((REFUSED_MESSAGE, "200"), ("200", REFUSED_MESSAGE), "https"),
+        ((REFUSED_MESSAGE, REFUSED_MESSAGE), (REFUSED_MESSAGE, "200"), "http"),
+    ],
+)
+def test_unknown_health_pauses_the_wait_for_a_new_check(
+    old_responses: tuple[str, str], new_responses: tuple[str, str], protocol: str
+) -> None:
+    sim = published_sim(IP_A)
+    keep_reporting_responses(sim, {IP_A: old_responses})
+    keep_reporting_responses(sim, {IP_A: new_responses}, 20)
+    sim.vote_all("unknown")
+    sim.wait(40)
+    keep_reporting_responses(sim, {IP_A: new_responses}, 5)
+    assert protocol not in stored_protocols(sim)
+    keep_reporting_responses(sim, {IP_A: new_responses}, 5)
+    assert protocol in stored_protocols(sim)
 
 
 def test_auto_detected_https_check_never_downgrades_to_http() -> None:
