@@ -19,7 +19,14 @@ from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.records import Capabilities, ReadOutcome, RRset, RRsetKey, WriteOutcome
 from dnslb.model.state.stored_state import StoredState
 from dnslb.ports import Provider
-from tests.conformance.provider import TOKEN, WWW, ZONE, ProviderHarness, address_rrset
+from tests.conformance.provider import (
+    TOKEN,
+    WWW,
+    ZONE,
+    ProviderHarness,
+    accepted_ttl,
+    address_rrset,
+)
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 A, IP_B, IP_C, FOREIGN_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3", "203.0.113.9"
@@ -124,17 +131,18 @@ class ConvergenceSuite:
     async def test_no_further_write_follows_within_a_minute_of_each_change(
         self, provider_harness: ProviderHarness
     ) -> None:
+        ttl = accepted_ttl(provider_harness.provider)
         controller = await ControllerWithProvider(
-            provider_harness.provider, make_balancer(WWW, A, IP_B, IP_C, ttl=60)
+            provider_harness.provider, make_balancer(WWW, A, IP_B, IP_C, ttl=ttl)
         ).start()
         await controller.assert_no_more_writes(write_count=1)
         await controller.vote(A, "down")
         await controller.assert_no_more_writes(write_count=2)
-        await controller.configure(make_balancer(WWW, A, IP_B, IP_C, ttl=90))
+        await controller.configure(make_balancer(WWW, A, IP_B, IP_C, ttl=ttl + 30))
         await controller.assert_no_more_writes(write_count=3)
         successor = ControllerWithProvider(
             provider_harness.provider,
-            make_balancer(WWW, A, IP_B, IP_C, ttl=90),
+            make_balancer(WWW, A, IP_B, IP_C, ttl=ttl + 30),
             state=controller.sim.state,
         )
         await successor.start(down_address=A)

@@ -19,6 +19,7 @@ from tests.conformance.provider import (
     TOKEN,
     WWW,
     ZONE,
+    accepted_ttl,
     address_rrset,
     apply_plan,
     plan_for,
@@ -58,6 +59,7 @@ class FenceSuite:
     async def test_a_newer_token_takes_over_and_shuts_the_older_one_out(
         self, provider_harness: FenceHarness
     ) -> None:
+        ttl = accepted_ttl(provider_harness.provider)
         fence, old_rrsets = fence_of(provider_harness), await current_rrsets(provider_harness)
         await fence.take(ZONE, NEXT_TOKEN)
         assert await fence.read(ZONE) == NEXT_TOKEN
@@ -67,7 +69,7 @@ class FenceSuite:
         # Where no write compares the marker, each reading has to show it.
         assert reading.includes_marker or provider_harness.provider.capabilities.fenced
         assert reading.marker == (NEXT_TOKEN if reading.includes_marker else None)
-        new_rrset = address_rrset(WWW, "192.0.2.1")
+        new_rrset = address_rrset(WWW, "192.0.2.1", ttl=ttl)
         plan = plan_for(reading, {new_rrset.key: new_rrset})
         with pytest.raises(FenceLost):
             await apply_plan(provider_harness.provider, plan)

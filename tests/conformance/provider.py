@@ -7,7 +7,7 @@ separate zone. A backend that cannot support one of these operations is not suit
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Protocol
 
 import pytest
@@ -63,6 +63,15 @@ class ProviderHarness(Protocol):
 
     async def foreign(self) -> object:
         """Everything in example.org but the addresses at WWW, API and NEW, and the serial."""
+
+
+def accepted_ttl(provider: Provider, ttl: int = 60) -> int:
+    """Return ``ttl``, or the service's minimum TTL if that is higher."""
+    return max(ttl, provider.capabilities.ttl_min)
+
+
+def with_accepted_ttls(provider: Provider, rrsets: Iterable[RRset]) -> dict[RRsetKey, RRset]:
+    return {r.key: RRset(r.key, accepted_ttl(provider, r.ttl), r.values) for r in rrsets}
 
 
 async def write_rrsets(
@@ -129,7 +138,7 @@ class ProviderSuite:
     ) -> None:
         reading = await provider_harness.provider.read(ZONE, MANAGED_NAMES, scan=scan)
         assert (reading.zone, reading.names) == (ZONE, MANAGED_NAMES)
-        assert dict(reading.rrsets) == {r.key: r for r in INITIAL_RRSETS}
+        assert dict(reading.rrsets) == with_accepted_ttls(provider_harness.provider, INITIAL_RRSETS)
         assert dict(reading.cnames) == {}
 
     async def test_read_omits_names_that_were_not_requested(
@@ -172,7 +181,7 @@ class ProviderSuite:
             (address_rrset(WWW, "192.0.2.1"),),
             (address_rrset(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3"),),
             (address_rrset(WWW, "192.0.2.77"),),
-            (address_rrset(WWW, "192.0.2.1", "192.0.2.2", ttl=61),),
+            (address_rrset(WWW, "192.0.2.1", "192.0.2.2", ttl=301),),
             (address_rrset(WWW, "2001:db8::1", "2001:db8::ffff"),),
             (address_rrset(NEW_NAME, "192.0.2.30"),),
             (
@@ -188,41 +197,49 @@ class ProviderSuite:
     ) -> None:
         provider, foreign_records = provider_harness.provider, await provider_harness.foreign()
         reading = await provider.read(ZONE, MANAGED_NAMES)
-        plan = plan_for(reading, {r.key: r for r in new_rrsets})
+        desired_rrsets = with_accepted_ttls(provider, new_rrsets)
+        plan = plan_for(reading, desired_rrsets)
         prepared_write = await provider.prepare(plan, TOKEN)
         receipt = await prepared_write.send()
         await prepared_write.aclose()
-        assert set(receipt.rrsets) == set(new_rrsets)
+        assert set(receipt.rrsets) == set(desired_rrsets.values())
         assert receipt.notices == ()
         new_reading = await provider.read(ZONE, MANAGED_NAMES)
-        assert dict(new_reading.rrsets) == {**reading.rrsets, **{r.key: r for r in new_rrsets}}
+        assert dict(new_reading.rrsets) == {**reading.rrsets, **desired_rrsets}
         assert await provider_harness.foreign() == foreign_records
 
     async def test_first_withdrawal_succeeds_if_the_readiness_check_passes(
         self, provider_harness: ProviderHarness
     ) -> None:
+        ttl = accepted_ttl(provider_harness.provider)
         provider, foreign_records = provider_harness.provider, await provider_harness.foreign()
         reading = await provider.read(ZONE, MANAGED_NAMES)
         assert reading.blockers == {}
-        assert dict(reading.rrsets) == {r.key: r for r in INITIAL_RRSETS}
+        assert dict(reading.rrsets) == with_accepted_ttls(provider, INITIAL_RRSETS)
         # One address of two leaves; a standby replaces an only address.
-        new_rrsets = [address_rrset(WWW, "192.0.2.1"), address_rrset(WWW, "2001:db8::2")]
+        new_rrsets = [
+            address_rrset(WWW, "192.0.2.1", ttl=ttl),
+            address_rrset(WWW, "2001:db8::2", ttl=ttl),
+        ]
         await apply_plan(provider, plan_for(reading, {r.key: r for r in new_rrsets}))
         new_reading = await provider.read(ZONE, MANAGED_NAMES)
-        assert dict(new_reading.rrsets) == {r.key: r for r in (*INITIAL_RRSETS, *new_rrsets)}
+        assert dict(new_reading.rrsets) == with_accepted_ttls(
+            provider, (*INITIAL_RRSETS, *new_rrsets)
+        )
         assert new_reading.blockers == {}
         assert await provider_harness.foreign() == foreign_records
 
     async def test_rrset_can_be_deleted_and_recreated(
         self, provider_harness: ProviderHarness
     ) -> None:
+        ttl = accepted_ttl(provider_harness.provider)
         provider, foreign_records = provider_harness.provider, await provider_harness.foreign()
         key = RRsetKey(API, "A")
         await write_rrsets(provider, {key: None}, MANAGED_NAMES)
         assert key not in (await provider.read(ZONE, MANAGED_NAMES)).rrsets
-        await write_rrsets(provider, {key: address_rrset(API, "192.0.2.9")}, MANAGED_NAMES)
+        await write_rrsets(provider, {key: address_rrset(API, "192.0.2.9", ttl=ttl)}, MANAGED_NAMES)
         assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets[key] == address_rrset(
-            API, "192.0.2.9"
+            API, "192.0.2.9", ttl=ttl
         )
         assert await provider_harness.foreign() == foreign_records
 
@@ -230,8 +247,10 @@ class ProviderSuite:
     async def test_names_that_resemble_ours_stay_unchanged(
         self, provider_harness: ProviderHarness, name: str
     ) -> None:
+        ttl = accepted_ttl(provider_harness.provider)
         provider, key, names = provider_harness.provider, RRsetKey(name, "A"), frozenset({name})
-        for look_alike in LOOK_ALIKE_RRSETS:
+        look_alikes = with_accepted_ttls(provider, LOOK_ALIKE_RRSETS)
+        for look_alike in look_alikes.values():
             await provider_harness.edit(look_alike.key, look_alike)
         await provider_harness.edit(key, None)
         foreign_records, other_rrsets = (
@@ -240,10 +259,15 @@ class ProviderSuite:
         )
         assert key not in other_rrsets
         two_ip_rrset, one_ip_rrset = (
-            address_rrset(name, "192.0.2.1", "192.0.2.2"),
-            address_rrset(name, "192.0.2.1"),
+            address_rrset(name, "192.0.2.1", "192.0.2.2", ttl=ttl),
+            address_rrset(name, "192.0.2.1", ttl=ttl),
         )
-        for desired_rrset in (two_ip_rrset, one_ip_rrset, address_rrset(name, "192.0.2.3"), None):
+        for desired_rrset in (
+            two_ip_rrset,
+            one_ip_rrset,
+            address_rrset(name, "192.0.2.3", ttl=ttl),
+            None,
+        ):
             await write_rrsets(provider, {key: desired_rrset}, names)
             rrsets_by_key = dict((await provider.read(ZONE, names)).rrsets)
             stored_rrset = rrsets_by_key.pop(key, None)
@@ -253,16 +277,17 @@ class ProviderSuite:
             )
         assert await provider_harness.foreign() == foreign_records
         reading = await provider.read(ZONE, frozenset(r.key.name for r in LOOK_ALIKE_RRSETS))
-        assert {r.key: r for r in LOOK_ALIKE_RRSETS}.items() <= reading.rrsets.items()
+        assert look_alikes.items() <= reading.rrsets.items()
 
     async def test_consecutive_writes_need_no_read_in_between(
         self, provider_harness: ProviderHarness
     ) -> None:
+        ttl = accepted_ttl(provider_harness.provider)
         provider = provider_harness.provider
         key = RRsetKey(WWW, "A")
         old_rrset = (await provider.read(ZONE, MANAGED_NAMES)).rrsets[key]
         for host in range(10, 15):
-            new_rrset = address_rrset(WWW, f"192.0.2.{host}", f"192.0.2.{host + 1}")
+            new_rrset = address_rrset(WWW, f"192.0.2.{host}", f"192.0.2.{host + 1}", ttl=ttl)
             change = Change(key, old_rrset, new_rrset, "a test", "health")
             prepared_write = await provider.prepare(Plan(ZONE, (change,), TOKEN.term), TOKEN)
             receipt = await prepared_write.send()
@@ -273,11 +298,12 @@ class ProviderSuite:
     async def test_change_since_the_reading_is_a_conflict(
         self, provider_harness: ProviderHarness
     ) -> None:
+        ttl = accepted_ttl(provider_harness.provider)
         provider = provider_harness.provider
         reading = await provider.read(ZONE, MANAGED_NAMES)
-        edited_rrset = address_rrset(WWW, "192.0.2.1", "192.0.2.200")
+        edited_rrset = address_rrset(WWW, "192.0.2.1", "192.0.2.200", ttl=ttl)
         await provider_harness.edit(edited_rrset.key, edited_rrset)
-        new_rrset = address_rrset(WWW, "192.0.2.1")
+        new_rrset = address_rrset(WWW, "192.0.2.1", ttl=ttl)
         with pytest.raises(ProviderConflict):
             await apply_plan(provider, plan_for(reading, {new_rrset.key: new_rrset}))
         assert (await provider.read(ZONE, MANAGED_NAMES)).rrsets[edited_rrset.key] == edited_rrset
@@ -285,13 +311,14 @@ class ProviderSuite:
     async def test_change_since_the_preparation_is_a_conflict(
         self, provider_harness: ProviderHarness
     ) -> None:
+        ttl = accepted_ttl(provider_harness.provider)
         provider = provider_harness.provider
         reading = await provider.read(ZONE, MANAGED_NAMES)
-        new_rrset = address_rrset(WWW, "192.0.2.1")
+        new_rrset = address_rrset(WWW, "192.0.2.1", ttl=ttl)
         prepared_write = await provider.prepare(
             plan_for(reading, {new_rrset.key: new_rrset}), TOKEN
         )
-        edited_rrset = address_rrset(WWW, "192.0.2.1", "192.0.2.200")
+        edited_rrset = address_rrset(WWW, "192.0.2.1", "192.0.2.200", ttl=ttl)
         await provider_harness.edit(edited_rrset.key, edited_rrset)
         with pytest.raises(ProviderConflict):
             await prepared_write.send()
@@ -301,10 +328,11 @@ class ProviderSuite:
     async def test_rrset_that_has_appeared_is_a_conflict(
         self, provider_harness: ProviderHarness
     ) -> None:
+        ttl = accepted_ttl(provider_harness.provider)
         reading = await provider_harness.provider.read(ZONE, MANAGED_NAMES)
-        foreign_rrset = address_rrset(NEW_NAME, "192.0.2.201")
+        foreign_rrset = address_rrset(NEW_NAME, "192.0.2.201", ttl=ttl)
         await provider_harness.edit(foreign_rrset.key, foreign_rrset)
-        new_rrset = address_rrset(NEW_NAME, "192.0.2.30")
+        new_rrset = address_rrset(NEW_NAME, "192.0.2.30", ttl=ttl)
         with pytest.raises(ProviderConflict):
             await apply_plan(
                 provider_harness.provider, plan_for(reading, {new_rrset.key: new_rrset})

@@ -9,7 +9,7 @@ from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceHarness, FenceSuite
 from tests.conformance.provider import ProviderSuite
-from tests.conformance.real_zones import RealZoneSuite
+from tests.conformance.real_zones import MinimumTtlSuite, RealZoneSuite
 from tests.doubles.hosted.api import FakeHostedApi
 from tests.providers.cloudflare.harness import CloudflareHarness, provider_harness
 
@@ -26,7 +26,9 @@ class TestCloudflare(ProviderSuite, FenceSuite, CnameSuite, ConvergenceSuite):
 
 
 @pytest.mark.slow
-class TestCloudflareRealZones(RealZoneSuite):
+class TestCloudflareRealZones(RealZoneSuite, MinimumTtlSuite):
+    ttl_min = 60
+
     @pytest.fixture
     def service_double(self, provider_harness: CloudflareHarness) -> FakeHostedApi:
         return provider_harness.api

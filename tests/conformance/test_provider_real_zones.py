@@ -1,6 +1,6 @@
 """Each octoDNS class that the manual calls tested passes the suites, against a strict double.
 
-`test_provider_hosted.py` has the general suites for the classes that every test run installs.
+`test_provider_hosted.py` has the general suites for Cloudflare and Route 53.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 
 from dnslb.model.election.lease import FencingToken
-from dnslb.providers.octodns import minimum_ttls
 from tests.conformance.cname import CnameSuite
 from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceHarness, FenceSuite
@@ -101,19 +100,9 @@ class TestDnsimple(GeneralSuites, RealZoneSuite, RoutedRecordSuite):
     api_class = Dnsimple
 
 
-class TestGandi(WithDouble, RealZoneSuite, MinimumTtlSuite):
+class TestGandi(GeneralSuites, RealZoneSuite, MinimumTtlSuite):
     api_class = Gandi
     ttl_min = 300
-
-
-class TestGandiWithoutItsMinimumTtl(GeneralSuites):
-    """The general suites write a TTL of 60 s."""
-
-    @pytest.fixture
-    def service_double(self, monkeypatch: pytest.MonkeyPatch) -> FakeHostedApi:
-        monkeypatch.setattr(Gandi, "ttl_min", 0)
-        monkeypatch.delitem(minimum_ttls._TTL_MIN_S_BY_PACKAGE, "octodns_gandi")
-        return Gandi()
 
 
 class TestGcore(GeneralSuites, RealZoneSuite, RoutedRecordSuite, DisabledRecordSuite):

@@ -230,7 +230,7 @@ async def test_text_of_another_record_cannot_break_the_read(linode_harness: Lexi
 
 
 @pytest.mark.parametrize(
-    "name", ["namecheap", "gandi", "sakuracloud", "dnsimple", "auto", "linoed"]
+    "name", ["namecheap", "gandi", "sakuracloud", "dnsimple", "timeweb", "auto", "linoed"]
 )
 async def test_unsafe_provider_is_refused_at_the_first_read(
     linode_harness: LexiconHarness, name: str

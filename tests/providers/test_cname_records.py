@@ -222,6 +222,7 @@ async def test_cloudflare_cname_stays_proxied(service_host: Host[Any]) -> None:
     )
 
 
+@pytest.mark.slow
 async def test_zone_wide_blocker_is_reported_for_the_cname(service_host: Host[Any]) -> None:
     harness = service_host(Hetzner())
     await harness.edit(CNAME_KEY, cname_rrset(TARGET_A))

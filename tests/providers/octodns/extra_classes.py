@@ -65,13 +65,18 @@ EXTRA_CLASS_BY_API: dict[type[FakeHostedApi], ExtraClass] = {
 }
 
 
-def import_extra_class(api_class: type[FakeHostedApi]) -> Any:
-    """Return the class for a double, or skip the test if its package is missing."""
-    package, _, class_name = EXTRA_CLASS_BY_API[api_class].name.partition(".")
+def require_package(package: str) -> None:
+    """Skip the test if this package of the extra is missing."""
     if importlib.util.find_spec(package) is None:
         pytest.skip(
             f"{package} not found: install the extra tests-hosted, as tests/run --slow does"
         )
+
+
+def import_extra_class(api_class: type[FakeHostedApi]) -> Any:
+    """Return the class for a double, or skip the test if its package is missing."""
+    package, _, class_name = EXTRA_CLASS_BY_API[api_class].name.partition(".")
+    require_package(package)
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # The vendors' SDKs use deprecated modules.
         return getattr(importlib.import_module(package), class_name)

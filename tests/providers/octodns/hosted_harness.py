@@ -34,7 +34,11 @@ from tests.doubles.hosted.desec import Desec
 from tests.doubles.hosted.hetzner import Hetzner
 from tests.doubles.hosted.record_services import RecordService
 from tests.doubles.hosted.route53 import Route53
-from tests.providers.octodns.extra_classes import EXTRA_CLASS_BY_API, redirect_extra_class
+from tests.providers.octodns.extra_classes import (
+    EXTRA_CLASS_BY_API,
+    redirect_extra_class,
+    require_package,
+)
 from tests.providers.octodns.harness import run_in_process
 
 A = TypeVar("A", bound=FakeHostedApi)
@@ -45,7 +49,10 @@ PROVIDER_CLASS_BY_API: dict[type[FakeHostedApi], str] = {
     Hetzner: "octodns_hetzner.HetznerProvider",
     Route53: "octodns_route53.Route53Provider",
 }
-"""The classes that every test run has; see also `EXTRA_CLASS_BY_API`."""
+"""The classes whose doubles are no `RecordService`; see also `EXTRA_CLASS_BY_API`.
+
+Those of deSEC and Hetzner are in the extra ``tests-hosted``, so their tests must be slow ones.
+"""
 
 
 class HostedHarness(Generic[A]):
@@ -145,11 +152,13 @@ def _redirect_provider_to(
             monkeypatch.setattr("octodns_cloudflare.sleep", sleeps_s.append)
             return {"token": API_TOKEN, "api_url": api.url}
         case Desec():
+            require_package("octodns_desec")
             # The class uses it; pytest restores the filters after each test.
             warnings.filterwarnings("ignore", "`Record.rrs` is DEPRECATED", DeprecationWarning)
             monkeypatch.setattr("octodns_desec.DesecAPI.API_DOMAINS_URL", api.url)
             return {"token": API_TOKEN}
         case Hetzner():
+            require_package("octodns_hetzner")
             client_class = importlib.import_module("hcloud").Client
             monkeypatch.setattr(
                 "hcloud.Client", functools.partial(client_class, api_endpoint=api.url)

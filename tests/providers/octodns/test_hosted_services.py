@@ -30,7 +30,13 @@ __all__ = ["service_host"]
 IP_1, IP_2, IP_3, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
 NEXT_TERM_TOKEN = TOKEN._replace(term=2)
 for_each_service = pytest.mark.parametrize(
-    "double", PROVIDER_CLASS_BY_API, ids=lambda api_class: api_class.__name__
+    "double",
+    [
+        Cloudflare,
+        pytest.param(Desec, marks=pytest.mark.slow),
+        pytest.param(Hetzner, marks=pytest.mark.slow),
+        Route53,
+    ],
 )
 
 
@@ -121,6 +127,7 @@ async def test_apply_disabled_blocks_all_names(
 # ------------------------------------------------------------------------------ empty listings
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("uses_adapter", [True, False], ids=["with adapter", "general rule"])
 @pytest.mark.parametrize("failure_count", [2, float("inf")])
 async def test_failed_listing_does_not_overwrite_a_foreign_marker(
@@ -141,6 +148,7 @@ async def test_failed_listing_does_not_overwrite_a_foreign_marker(
     assert harness.api.writes == []
 
 
+@pytest.mark.slow
 async def test_empty_listing_is_confirmed_by_a_second_one(service_host: Host[Hetzner]) -> None:
     harness = service_host(Hetzner())
     harness.write_marker(FencingToken("others", 1, 1, "abc"))
@@ -389,6 +397,7 @@ async def test_route53_throttling_is_not_a_refusal(
 # --------------------------------------------------------------------------- Hetzner and deSEC
 
 
+@pytest.mark.slow
 async def test_hetzner_records_keep_their_comments(service_host: Host[Hetzner]) -> None:
     harness = service_host(Hetzner())
     records = [{"value": IP_1, "comment": "first"}, {"value": IP_2, "comment": "second"}]
@@ -399,6 +408,7 @@ async def test_hetzner_records_keep_their_comments(service_host: Host[Hetzner]) 
     assert harness.api.rrsets_by_key["www", "A"]["records"] == records
 
 
+@pytest.mark.slow
 async def test_hetzner_protection_and_secondary_zone_show_on_reading(
     service_host: Host[Hetzner],
 ) -> None:
@@ -412,6 +422,7 @@ async def test_hetzner_protection_and_secondary_zone_show_on_reading(
         await harness.read()
 
 
+@pytest.mark.slow
 async def test_desec_minimum_ttl_applies_to_marker_and_addresses(service_host: Host[Desec]) -> None:
     harness = service_host(Desec(minimum_ttl=3600))
     await harness.publish(WWW, IP_2)
