@@ -204,8 +204,7 @@ class UpstreamSession:
     def _logging_failures(self, operation: str) -> Iterator[None]:
         """Log the failures of an operation, once per distinct error, and log its recovery.
 
-        ``operation`` is a verb phrase that the upstream's name completes, such as "send reports
-        to".
+        ``operation`` is a phrase that the upstream's name completes, such as "send reports to".
         """
         try:
             yield

@@ -57,7 +57,7 @@ _VERSION_ARGUMENTS = ("-version", "--version", "version")
 _CONTROL_COMMANDS = frozenset(
     ("status", "why", "endpoints", "changes", "events", "members", "console", "reload", "sync")
 ) | {"drain", "force-up", "force-down", "clear", "pause", "resume", "approve", "drop", "release"}
-"""The dnslbctl commands that an operator is likely to give to ``dnslb`` by mistake."""
+"""The dnslbctl commands that an operator may accidentally give to ``dnslb``."""
 _OUTPUT_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 
 

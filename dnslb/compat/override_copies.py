@@ -73,11 +73,7 @@ def reconcile(
     results = []
     for record in records:
         keys = {o.key for o in record.overrides() if _command_of(expected[o.key]) == _command_of(o)}
-        own_copies = [
-            copy
-            for copy in copies_by_command.get(_command_of(record), ())
-            if copy.key in keys or (copy.address == record.selector and copy.key not in expected)
-        ]
+        own_copies = _own_copies(record, keys, copies_by_command, expected)
         claimed_keys.update(copy.key for copy in own_copies)
         # An entry under another command's override has no copy, and lasts while the key has one.
         hidden = [c for c in record.covered if c.key not in keys and c.key in copies]
@@ -92,6 +88,20 @@ def reconcile(
     for group in group_by(new_copies, _origin_of).values():
         results += _updated(_empty_record(group[0]), group, [], settings, owned_names)
     return tuple(results)
+
+
+def _own_copies(
+    record: OverrideRecord,
+    keys: Collection[OverrideKey],
+    copies_by_command: Mapping[tuple[object, ...], Sequence[OverrideCopy]],
+    expected: _Copies,
+) -> list[OverrideCopy]:
+    """Return the record's stored copies: those of ``keys``, and those for later names."""
+    return [
+        copy
+        for copy in copies_by_command.get(_command_of(record), ())
+        if copy.key in keys or (copy.address == record.selector and copy.key not in expected)
+    ]
 
 
 def _command_of(entry: Override | OverrideRecord) -> tuple[object, ...]:

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from dnslb.api.text import join_limited
 from dnslb.cli.init.findings import Finding, findings_of, names_by_shared_finding
+from dnslb.cli.init.hosted_services import HostedDnsService
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
 from dnslb.model.balancers.loadbalancer import Policy
@@ -48,17 +49,7 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
         lines += ["", *_comment(f"{command}, and set these variables:"), *octodns_lines(locations)]
     lines += ["", "[lb]"]
     if (ttl := max(site.records.ttl for site in sites)) > DEFAULT_TTL:
-        ttl_note = f"resolvers may cache a failed address for up to {ttl} s (the TTL)"
-        ttl_min = 0 if location.service is None else location.service.ttl_min
-        if ttl <= ttl_min:
-            ttl_note += "; the provider allows no lower TTL"
-        elif ttl_min > DEFAULT_TTL:
-            ttl_note += f"; set ttl to lower it, to {ttl_min} s at least"
-        else:
-            ttl_note += "; set ttl to lower it"
-        if location.service is not None and location.service.sells_lower_ttls:
-            ttl_note += ", except with a paid plan"
-        lines += _comment(ttl_note)
+        lines += _comment(_ttl_note(ttl, location.service))
     names_by_finding = names_by_shared_finding(sites)
     for finding, names in names_by_finding.items():
         lines += [*_comment(finding.labelled_text(names)), ""]
@@ -66,6 +57,21 @@ def render_config(sites: Sequence[SurveyedName], owner_id: str | None = None) ->
     for site in sorted(sites, key=lambda site: bool(_lb_settings(site))):
         lines += _loadbalancer_lines(site, names_by_finding)
     return "\n".join([*lines, ""])
+
+
+def _ttl_note(ttl: int, service: HostedDnsService | None) -> str:
+    """Return the effect of a long TTL, and how far the service lets the operator lower it."""
+    note = f"resolvers may cache a failed address for up to {ttl} s (the TTL)"
+    ttl_min = 0 if service is None else service.ttl_min
+    if ttl <= ttl_min:
+        note += "; the provider allows no lower TTL"
+    elif ttl_min > DEFAULT_TTL:
+        note += f"; set ttl to lower it, to {ttl_min} s at least"
+    else:
+        note += "; set ttl to lower it"
+    if service is not None and service.sells_lower_ttls:
+        note += ", except with a paid plan"
+    return note
 
 
 def _owner_id_lines(sites: Sequence[SurveyedName], explicit_id: str | None) -> Iterator[str]:

@@ -30,7 +30,7 @@ _ShallowChecks = frozenset[tuple[OriginNote, Monitor]]
 
 
 class ResponseOriginAlerter:
-    """Raises alerts when something other than the application, such as a cache, answers checks.
+    """Fires alerts when something other than the application, such as a cache, answers checks.
 
     There is one alert per kind of finding.
     """

@@ -1,4 +1,4 @@
-"""Raises ``info`` alerts for service checks that pass without having fully tested the server."""
+"""Fires ``info`` alerts for service checks that pass without having fully tested the server."""
 
 from __future__ import annotations
 

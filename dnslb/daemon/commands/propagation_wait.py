@@ -67,18 +67,13 @@ def blocking_reason(status: Status, command: Command, reply: RespondToCommand) -
 
 
 def _record_block_reason(status: Status, command: Command, record: Record) -> str | None:
-    override, label = _override_on(status, record), record.address.removesuffix(".")
-    name, lb, is_published = record.name, record.lb_view, bool(record.is_published)
-    if command.kind == "clear" and override is not None:
-        return f"{label} is still {explanations.describe_override(override)}"
-    site = site_in(command.subjects[0])
-    is_covered = any(site in (None, e.endpoint.site) for e in record.endpoints)
-    if command.kind == "drain" and override is None and is_covered:
-        drain_text = f"the drain of {label} in {name}"
-        if (command.expires_wall or math.inf) <= status.at.wall:
-            return f"{drain_text} expired before it had propagated; {_LONGER_DRAIN_ADVICE}"
-        cause = "was cleared by another command, or never covered that name"
-        return f"{drain_text} {cause}; see dnslbctl overrides"
+    override = _override_on(status, record)
+    label = record.address.removesuffix(".")
+    name = record.name
+    lb = record.lb_view
+    is_published = bool(record.is_published)
+    if reason := _why_override_is_undone(status, command, record, override):
+        return reason
     if lb is None:
         if is_published and record.zone not in status.zones:
             return (
@@ -94,6 +89,24 @@ def _record_block_reason(status: Status, command: Command, record: Record) -> st
     else:
         msg = _hold_reason(status, lb, record.address) if is_published != record.is_wanted else None
     return msg and f"{label} is {'still' if is_published else 'not yet'} in DNS for {name}: {msg}"
+
+
+def _why_override_is_undone(
+    status: Status, command: Command, record: Record, override: Override | None
+) -> str | None:
+    """Return why the record's ``override`` is not what a clear or drain asked for, or None."""
+    label = record.address.removesuffix(".")
+    if command.kind == "clear" and override is not None:
+        return f"{label} is still {explanations.describe_override(override)}"
+    site = site_in(command.subjects[0])
+    is_covered = any(site in (None, e.endpoint.site) for e in record.endpoints)
+    if command.kind != "drain" or override is not None or not is_covered:
+        return None
+    drain_text = f"the drain of {label} in {record.name}"
+    if (command.expires_wall or math.inf) <= status.at.wall:
+        return f"{drain_text} expired before it had propagated; {_LONGER_DRAIN_ADVICE}"
+    cause = "was cleared by another command, or never covered that name"
+    return f"{drain_text} {cause}; see dnslbctl overrides"
 
 
 def _why_kept(record: Record, lb_view: LoadBalancerView, override: Override | None) -> str | None:

@@ -123,10 +123,7 @@ def _add_discovered(
     missing_sources: list[EndpointSource] = []
     limit = address_limit(lb.places)
     for index, source in enumerate(lb.sources):
-        build = partial(_to_cname_endpoint, lb.name) if lb.policy.is_cname else _to_endpoint
-        old_cache = cache.get((lb.name, index), {})
-        by_target = {t: old_cache.get(t) or build(source, t) for t in targets.get(source.place, ())}
-        cache[lb.name, index] = by_target
+        by_target = _build_endpoints(lb, index, targets.get(source.place, ()), cache)
         if not any(by_target.values()):
             missing_sources.append(source)
         for target, endpoint in by_target.items():
@@ -154,6 +151,18 @@ def _add_discovered(
         cordoned=tuple(pair for pair in cordoned_node_by_ip.items() if pair[0] in first_by_address),
         host_names=tuple(pair for pair in host_names if pair[1] in first_by_address),
     )
+
+
+def _build_endpoints(
+    lb: LoadBalancer, source_index: int, targets: Iterable[Target], cache: EndpointCache
+) -> dict[Target, Endpoint | None]:
+    """Return the endpoint for each target of one source, and update ``cache``."""
+    source = lb.sources[source_index]
+    build = partial(_to_cname_endpoint, lb.name) if lb.policy.is_cname else _to_endpoint
+    old_endpoints = cache.get((lb.name, source_index), {})
+    endpoints = {target: old_endpoints.get(target) or build(source, target) for target in targets}
+    cache[lb.name, source_index] = endpoints
+    return endpoints
 
 
 def _to_cname_endpoint(name: str, source: EndpointSource, target: Target) -> Endpoint | None:

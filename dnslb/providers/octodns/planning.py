@@ -15,7 +15,7 @@ from dnslb.model.cname import CNAME
 from dnslb.model.dns.readiness import Blocker, WriteBlocked, blocker_of
 from dnslb.model.dns.records import RRsetKey
 from dnslb.providers.common.service_zone import RRsetEdit
-from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.adapters.common.adapter import Adapter
 from dnslb.providers.octodns.zone_conversion import absolute_name, normalized_values, relative_name
 
 THRESHOLD_SETTINGS = ("update_pcent_threshold", "delete_pcent_threshold")

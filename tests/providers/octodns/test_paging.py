@@ -7,7 +7,7 @@ from operator import itemgetter
 import pytest
 
 from dnslb.errors import ProviderTemporary
-from dnslb.providers.octodns.adapters.paging import Page, read_all_pages
+from dnslb.providers.octodns.adapters.common.paging import Page, read_all_pages
 
 
 def page(ids: str, total: int | None, *, has_next: bool = False) -> Page:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.adapters.common.adapter import Adapter
 from dnslb.providers.octodns.zone_conversion import SpecialRecord
 
 

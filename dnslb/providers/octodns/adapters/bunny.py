@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from dnslb.providers.octodns.adapters.in_place import InPlaceAdapter, RecordFields
-from dnslb.providers.octodns.adapters.paging import ApiObject
+from dnslb.providers.octodns.adapters.common.in_place import InPlaceAdapter, RecordFields
+from dnslb.providers.octodns.adapters.common.paging import ApiObject
 from dnslb.providers.octodns.zone_conversion import SpecialRecord
 
 _ADDRESS_SOURCE_BY_TYPE = {

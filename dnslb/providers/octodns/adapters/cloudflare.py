@@ -14,7 +14,7 @@ from typing import Any
 from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.providers.common.service_zone import RRsetEdit, ZoneContents
-from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.adapters.common.adapter import Adapter
 from dnslb.providers.octodns.worker_protocol import RecordAttributes, RecordMetadata
 from dnslb.providers.octodns.zone_conversion import absolute_name
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.adapters.common.adapter import Adapter
 
 
 class DesecAdapter(Adapter):

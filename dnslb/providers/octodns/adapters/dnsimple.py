@@ -5,8 +5,8 @@ from __future__ import annotations
 from operator import itemgetter
 from typing import Any
 
-from dnslb.providers.octodns.adapters.in_place import InPlaceAdapter, RecordFields
-from dnslb.providers.octodns.adapters.paging import ApiObject, Page, read_all_pages
+from dnslb.providers.octodns.adapters.common.in_place import InPlaceAdapter, RecordFields
+from dnslb.providers.octodns.adapters.common.paging import ApiObject, Page, read_all_pages
 from dnslb.providers.octodns.zone_conversion import SpecialRecord
 
 PAGE_SIZE_MAX = 100

@@ -5,8 +5,8 @@ from __future__ import annotations
 from operator import itemgetter
 from typing import Any
 
-from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.adapters.paging import ApiObject, Page, read_all_pages
+from dnslb.providers.octodns.adapters.common.adapter import Adapter
+from dnslb.providers.octodns.adapters.common.paging import ApiObject, Page, read_all_pages
 
 _TYPES_WITH_TARGETS = ("ALIAS", "CNAME", "DNAME", "MX", "NS", "SRV")
 

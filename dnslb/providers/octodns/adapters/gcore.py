@@ -9,8 +9,8 @@ from operator import itemgetter
 from typing import Any
 
 from dnslb.providers.common.service_zone import ZoneContents
-from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.adapters.paging import ApiObject, Page, read_all_pages
+from dnslb.providers.octodns.adapters.common.adapter import Adapter
+from dnslb.providers.octodns.adapters.common.paging import ApiObject, Page, read_all_pages
 from dnslb.providers.octodns.minimum_ttls import GCORE_TTL_MINS_S
 from dnslb.providers.octodns.zone_conversion import SpecialRecord, relative_name
 

@@ -14,8 +14,8 @@ from typing import Any
 from dnslb.errors import ProviderRefusal
 from dnslb.model.dns.readiness import Blocker
 from dnslb.providers.common.service_zone import ServiceRecord, ZoneContents
-from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.adapters.paging import ApiObject
+from dnslb.providers.octodns.adapters.common.adapter import Adapter
+from dnslb.providers.octodns.adapters.common.paging import ApiObject
 from dnslb.providers.octodns.twin_zones import likeliest_zones
 from dnslb.providers.octodns.worker_protocol import ZoneHints
 from dnslb.providers.octodns.zone_conversion import SpecialRecord, normalized_value, relative_name

@@ -11,7 +11,7 @@ from dnslb.model.balancers.loadbalancer import address_of
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.dns.readiness import Blocker
 from dnslb.providers.common.service_zone import ZoneContents
-from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.adapters.common.adapter import Adapter
 from dnslb.providers.octodns.zone_conversion import absolute_name
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from dnslb.model.dns.readiness import Blocker
 from dnslb.providers.common.service_zone import ZoneContents
-from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.adapters.common.adapter import Adapter
 
 _CNAME_UNSUPPORTED_BLOCKER = Blocker(
     "dnslb does not write CNAMEs through octodns_bind.Rfc2136Provider. That provider deletes "

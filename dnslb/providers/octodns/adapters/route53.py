@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from dnslb.providers.common.service_zone import ServiceRecord, ZoneContents
-from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.adapters.common.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED_STATUSES
 from dnslb.providers.route53.codec import SIMPLE_FIELDS, unescape_name
 from dnslb.providers.route53.routing import routing_blocker

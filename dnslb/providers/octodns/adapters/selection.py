@@ -6,10 +6,10 @@ import inspect
 from collections.abc import Mapping
 from typing import Any
 
-from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.adapters.azure import AzureAdapter
 from dnslb.providers.octodns.adapters.bunny import BunnyAdapter
 from dnslb.providers.octodns.adapters.cloudflare import CloudflareAdapter
+from dnslb.providers.octodns.adapters.common.adapter import Adapter
 from dnslb.providers.octodns.adapters.desec import DesecAdapter
 from dnslb.providers.octodns.adapters.digitalocean import DigitalOceanAdapter
 from dnslb.providers.octodns.adapters.dnsimple import DnsimpleAdapter

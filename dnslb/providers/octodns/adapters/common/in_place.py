@@ -5,8 +5,8 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import Any, ClassVar, NamedTuple
 
-from dnslb.providers.octodns.adapters.adapter import Adapter
-from dnslb.providers.octodns.adapters.paging import ApiObject
+from dnslb.providers.octodns.adapters.common.adapter import Adapter
+from dnslb.providers.octodns.adapters.common.paging import ApiObject
 from dnslb.providers.octodns.zone_conversion import normalized_value
 
 
