@@ -48,6 +48,17 @@ def is_web_server(response: ClientResponse) -> bool:
     return any((detected_origin, is_error_file, is_varnish_page, is_directory_listing, is_lighttpd))
 
 
+def may_be_filtered_file(response: ClientResponse) -> bool:
+    """Return whether a response may be a file that nginx's ``ssi`` or ``sub_filter`` has edited.
+
+    Such a page has lost the ETag, Last-Modified and Content-Length that would identify it.
+    """
+    headers = response.headers
+    if has_application_headers(response) or "set-cookie" in headers:
+        return False
+    return "html" in headers.get("content-type", "") and "content-length" not in headers
+
+
 def is_nginx(response: ClientResponse) -> bool:
     """Return whether nginx sent or forwarded a response."""
     return response.headers.get("server", "").startswith(("nginx", "openresty"))

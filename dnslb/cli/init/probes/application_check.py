@@ -43,6 +43,7 @@ from dnslb.cli.init.probes.app_response_detection import (
     is_script_output,
     is_web_server,
     lacks_front_server_headers,
+    may_be_filtered_file,
     requires_login,
     server_software,
 )
@@ -514,10 +515,29 @@ class _ApplicationSearch:
 
         For such a file, the web server rejects OPTIONS with its own error page.
         """
-        if is_web_server(page) or "last-modified" not in page.headers:
-            return is_web_server(page)
-        response = await self._probe(server, "OPTIONS", path)
-        return response is not None and response.status == 405 and is_web_server(response)
+        if is_web_server(page):
+            return True
+        if "last-modified" in page.headers or (page.status == 404 and may_be_filtered_file(page)):
+            return _is_rejected_by_web_server(await self._probe(server, "OPTIONS", path))
+        if page.status == 200 and may_be_filtered_file(page):
+            return not await self._shows_application(server, path, page)
+        return False
+
+    async def _shows_application(self, server: str, path: str, page: ClientResponse) -> bool:
+        """Return whether other responses show that a page that looks like a file is not one."""
+        if self._proxy.proxies_path(path):
+            return True
+        options = await self._probe(server, "OPTIONS", path)
+        if is_same(page, options):
+            return True  # A file is not served for OPTIONS; `_may_be_fixed` judges such a page.
+        if options is not None and is_from_application(options) and options.body != page.body:
+            return True
+        # The web server answers OPTIONS itself, so only a missing page can show an upstream.
+        missing_page = await self._probe(server, "GET", f"{path.rpartition('/')[0]}/{MISSING_PAGE}")
+        if missing_page is None or is_web_server(missing_page) or missing_page.body == page.body:
+            return False
+        # The filter edits a custom error page too.
+        return not (_is_rejected_by_web_server(options) and may_be_filtered_file(missing_page))
 
     async def _get_from_application(self, server: str, path: str) -> ClientResponse | None:
         """Return the response to GET ``path``; None if it fails or comes from the web server."""
@@ -618,8 +638,8 @@ class _ApplicationSearch:
             # Send GET first, to skip static files: Apache's response to GET identifies it as the
             # web server, but its response to OPTIONS does not. GET also fills the cache, so that a
             # cache that ignores the method reveals itself.
-            page = await self._probe(server, "GET", path)
-            if page is None or is_web_server(page):
+            page = await self._get_from_application(server, path)
+            if page is None:
                 continue
             response = await self._probe(server, "OPTIONS", path)
             if response is None:
@@ -840,6 +860,10 @@ class _ApplicationSearch:
 
 def _status(response: ClientResponse | SendError) -> int:
     return response.status if isinstance(response, ClientResponse) else 0
+
+
+def _is_rejected_by_web_server(response: ClientResponse | None) -> bool:
+    return response is not None and response.status == 405 and is_web_server(response)
 
 
 def _is_outage(response: ClientResponse | SendError) -> bool:

@@ -32,6 +32,7 @@ LOGIN_FORM = '<input type="password">'
 PAGES_BY_APPLICATION = {
     # name: the status and the body or redirect target of each path; "" is any other path
     "plain": {"/": (200, "home"), "/api/health": (200, "ok"), "": (404, "missing")},
+    "front-page-only": {"/": (200, "home"), "": (404, "missing")},
     "login": {"/": (302, "/login"), "/login": (200, LOGIN_FORM), "": (404, "missing")},
     "strict-login": {"/login": (200, LOGIN_FORM), "": (302, "/login?next=http://strict-login/")},
     "token": {"/": (401, "no token"), "": (404, "missing")},
@@ -61,6 +62,8 @@ class ApplicationHandler(BaseHTTPRequestHandler):
             status, text = 405, "wrong method"
         self.send_response(status)
         self.send_header("Content-Type", "text/html")
+        if name == "front-page-only":
+            self.send_header("Content-Length", str(len(text)))
         if status == 302:
             self.send_header("Location", text)
         if name == "other-pages":
@@ -91,6 +94,24 @@ class NginxLayout(NamedTuple):
 
 CACHE_CONFIG = "proxy_cache pages; proxy_cache_key $host$uri; proxy_cache_valid any 1h;"
 CORS_CONFIG = "if ($request_method = OPTIONS) { return 204; }"
+FILTERS = {"ssi": "ssi on;", "sub-filter": "sub_filter Shop Store;"}
+"""Each removes a file's ETag, Last-Modified and Content-Length."""
+OPTIONS_HANDLERS = {
+    "forwarded": "",
+    "cors": CORS_CONFIG,
+    "denied": "limit_except GET { deny all; }",
+    "not-allowed": "if ($request_method != GET) { return 405; }",
+}
+STATIC_SITES = {
+    "files": "",
+    "error-page": "error_page 404 405 /index.html;",
+    **{
+        f"single-page-{name}": f"location / {{ {directives} try_files $uri /index.html; }}"
+        for name, directives in OPTIONS_HANDLERS.items()
+    },
+    "own-error-page": "error_page 404 /missing.html;",
+    "cache-control": "add_header Cache-Control no-cache;",
+}
 GATEWAY_CONFIG = (
     proxy_route("other-portal", "/auth/")
     + proxy_route("plain", "/", "auth_request /auth/verify; error_page 401 = @login;")
@@ -120,6 +141,24 @@ NGINX_LAYOUTS = {
     ),
     "sso": NginxLayout(proxy_route("other-sso"), "asks for a login"),
     "form-everywhere": NginxLayout(proxy_route("other-form"), "asks for a login"),
+    **{
+        f"{filter_name}-{site_name}": NginxLayout(
+            f"default_type text/html; {filter_config} {site_config}", "web server"
+        )
+        for filter_name, filter_config in FILTERS.items()
+        for site_name, site_config in STATIC_SITES.items()
+    },
+    **{
+        f"{filter_name}-application-{proxy_name}": NginxLayout(
+            filter_config + proxy_route("front-page-only", "/", proxy_config)
+        )
+        for filter_name, filter_config in FILTERS.items()
+        for proxy_name, proxy_config in OPTIONS_HANDLERS.items()
+        if proxy_name != "not-allowed"
+    },
+    "application-without-options": NginxLayout(
+        proxy_route("front-page-only", "/", OPTIONS_HANDLERS["not-allowed"])
+    ),
     "fixed": NginxLayout("add_header Content-Type text/html; return 200 ok;", "may be a fixed one"),
     "fixed-error-page": NginxLayout(
         "error_page 404 405 /missing; location = /missing { return 404 no; }", "may be a fixed one"
@@ -147,6 +186,7 @@ def nginx_check_and_proc_dir(
     """Yield how to reach nginx, and a directory that lists it as /proc would."""
     directory = tmp_path_factory.mktemp("nginx")
     (directory / "index.html").write_text("<title>Shop</title>")
+    (directory / "missing.html").write_text("<title>Shop: no such page</title>")
     (directory / "7").mkdir()
     (directory / "7/cmdline").write_text(f"nginx: master process nginx -c {directory}/nginx.conf")
     (port,) = free_ports(1)
