@@ -435,7 +435,10 @@ def _zone_cell(zone: messages.Zone, status: messages.Status) -> Cell:
     if zone["last_success_at"] and writer is None:
         text += f", last written {age_of(zone['last_success_at'], now)} ago"
     if zone["unverified"]:
-        text += f", not verified on its name servers ({zone['unverified']})"
+        notices = {(alert["kind"], alert["subject"]) for alert in root_cause_alerts(status)}
+        has_notice = (Kind.NOT_VERIFIED, zone["name"]) in notices
+        reason = "see the notice below" if has_notice else zone["unverified"]
+        text += f", not verified on its name servers ({reason})"
     if zone["in_flight"]:
         text += ", write in progress"
     if zone["blocked"] and (has_pending or zone["error"]):

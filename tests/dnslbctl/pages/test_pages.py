@@ -90,6 +90,18 @@ def test_headline_reflects_what_name_servers_serve(
     )
 
 
+def test_status_explains_once_why_a_zone_is_not_verified() -> None:
+    lb = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))
+    reason = UNVERIFIED_ZONE.unverified
+    notice = make_alert("info", "not-verified")._replace(subject=lb.zone, sentence=reason)
+    for alerts in ((), (notice,)):
+        source = make_status(lb, zones={lb.zone: UNVERIFIED_ZONE}, attention=alerts)
+        assert (
+            " ".join(status_page(status(source), replace(WIDE_TERMINAL, width=300))).count(reason)
+            == 1
+        )
+
+
 def test_down_addresses_still_served_are_reported_first() -> None:
     """ns2 still returns www's failed and withdrawn address, and api has no address."""
     www_lb = make_lb_view(
