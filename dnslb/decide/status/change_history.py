@@ -1,7 +1,8 @@
 """Tracks DNS changes for display: pending, held, applying, applied, published or failed.
 
 Open changes are listed again by each plan, and keep their id and age while they stay the same.
-Finished changes are kept in a bounded list.
+An approved change keeps the id under which it was held. Finished changes are kept in a bounded
+list.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Change, ExpectedRRset, Failure, Plan, RRsetKey
 from dnslb.model.fingerprint import digest_of
+from dnslb.model.grouping import group_pairs
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import ChangeState, ChangeView
 
@@ -50,7 +52,7 @@ def build_change_view(
     error: str | None = None,
     applied_wall: float | None = None,
 ) -> ChangeView:
-    """Build the status view of a change that needs no approval; ``id_`` is its `change_id`."""
+    """Build the status view of a change that is not held."""
     old_rrset, new_rrset = change.before, change.after
     return ChangeView(
         id=id_,
@@ -95,6 +97,21 @@ class _ZoneChanges:
         # The ids of this zone's changes for which `ChangeHistory` stores a creation time or
         # failures.
         self.tracked_ids: set[str] = set()
+        # For the `change_id` of each approved change, the id under which it was held.
+        self.held_ids: dict[str, str] = {}
+
+    def note_approvals(self, zone: str, plan: ZonePlan) -> None:
+        """Give each change that results from exactly one approval the id of that approval."""
+        sent_ids = self.in_flight_ids
+        self.held_ids = {id_: held for id_, held in self.held_ids.items() if held in sent_ids}
+        if not plan.approvals:
+            return
+        approvals_by_key = group_pairs((key, held) for held, (key, _) in plan.approvals.items())
+        for change in (*plan.changes, *(change for change, _ in plan.queued_changes)):
+            id_ = change_id(zone, change)
+            approval_ids = approvals_by_key.get(change.key, ())
+            if len(approval_ids) == 1 and not sent_ids & {id_, *approval_ids}:
+                self.held_ids[id_] = approval_ids[0]
 
     @property
     def in_flight_ids(self) -> set[str]:
@@ -121,16 +138,23 @@ class ChangeHistory:
         self.failures_by_id: dict[str, tuple[int, str]] = {}
         self.revision = 0
 
+    def id_of(self, zone: str, change: Change) -> str:
+        """Return the id that is shown for an open change."""
+        id_ = change_id(zone, change)
+        zone_changes = self._changes_by_zone.get(zone)
+        return id_ if zone_changes is None else zone_changes.held_ids.get(id_, id_)
+
     def record_plan(self, state: ZoneState, plan: ZonePlan, settings: Settings, now: Now) -> None:
         """Replace the open changes of a zone with the changes of its new plan."""
         zone, block_reason = state.name, describe_write_block(state, settings)
         zone_changes = self._changes_by_zone.setdefault(zone, _ZoneChanges())
         zone_changes.is_planned = True
+        zone_changes.note_approvals(zone, plan)
         sent_ids = zone_changes.in_flight_ids
         views = [
             self._track_open_change(zone_changes, zone, change, reason, now)
             for change, reason in [*((c, block_reason) for c in plan.changes), *plan.queued_changes]
-            if not (sent_ids and change_id(zone, change) in sent_ids)
+            if not (sent_ids and self.id_of(zone, change) in sent_ids)
         ]
         for hold in plan.held_changes:
             zone_changes.tracked_ids.add(hold.id)
@@ -151,7 +175,7 @@ class ChangeHistory:
         plan_id: str | None = None,
     ) -> ChangeView:
         """Build the view of an open change; ``plan_id`` is set if it is being written."""
-        id_ = change_id(zone, change)
+        id_ = self.id_of(zone, change)
         zone_changes.tracked_ids.add(id_)
         self._decided_mono.setdefault(id_, now.mono)
         attempt_count, error = self.failures_by_id.get(id_, (0, None))

@@ -10,7 +10,7 @@ from dnslb.api.text import join_limited
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.status import explanations
-from dnslb.decide.status.change_history import ChangeHistory, change_id
+from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.status.event_log import EventLog
 from dnslb.decide.zones.zone import Approvals, UnconfirmedWrite
 from dnslb.model.current_time import Now
@@ -112,7 +112,8 @@ class WriteLogger:
             if result.kind != "gated":
                 self._log.increment("write_failures", zone)
                 text = f"failed to update zone {zone}: {result.sentence}"
-                ids = ",".join(change_id(zone, change) for change in plan.changes[:_IDS_LOGGED_MAX])
+                logged_changes = plan.changes[:_IDS_LOGGED_MAX]
+                ids = ",".join(self._history.id_of(zone, change) for change in logged_changes)
                 self._log.log_failure("write-failed", text, result, now, plan=plan.id, id=ids)
             return
         self._log.increment("writes", zone)
@@ -120,7 +121,8 @@ class WriteLogger:
         for change in plan.changes:
             text = self._describe_applied(zone, change, healthy_counts.get(change.key.name))
             fields = {"held": ",".join(ids_by_key[change.key])} if change.key in ids_by_key else {}
-            self._log.log("applied", text, now, plan=plan.id, id=change_id(zone, change), **fields)
+            id_ = self._history.id_of(zone, change)
+            self._log.log("applied", text, now, plan=plan.id, id=id_, **fields)
         self._log_proxied_rrsets(proxied, now)
         for notice in result.notices:
             self._log.increment("write_notices", zone)
@@ -146,11 +148,12 @@ class WriteLogger:
         self, zone: str, writes: list[UnconfirmedWrite], proxied: list[ExpectedRRset], now: Now
     ) -> None:
         changes = [(replace(c, reason=f"{c.reason} ({NO_ACK_NOTE})"), id_) for c, id_, _ in writes]
+        ids = [self._history.id_of(zone, change) for change, _ in changes]
         self._history.record_confirmed_by_read(zone, changes, now)
         self._log_proxied_rrsets(proxied, now)
-        for change, plan_id in changes:
+        for (change, plan_id), id_ in zip(changes, ids, strict=True):
             text = change_event(change.key, change.reason)
-            self._log.log("applied", text, now, plan=plan_id, id=change_id(zone, change))
+            self._log.log("applied", text, now, plan=plan_id, id=id_)
 
     def _log_proxied_rrsets(self, rrsets: list[ExpectedRRset], now: Now) -> None:
         for rrset in rrsets:

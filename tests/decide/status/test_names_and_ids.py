@@ -104,7 +104,7 @@ def test_follower_derives_the_same_id_if_the_provider_raised_the_ttl():
     assert (change.id, change.ttl) == (sim.status.changes[0].id, 3600)
 
 
-def test_approved_change_is_logged_with_the_id_under_which_it_was_held():
+def test_approved_change_keeps_the_id_under_which_it_was_held():
     sim = RecordingSim(settings(make_balancer(WWW, IP_A)))
     sim.publish(WWW, IP_B)
     sim.start().vote_all("up")
@@ -113,3 +113,5 @@ def test_approved_change_is_logged_with_the_id_under_which_it_was_held():
     sim.command("approve", held_id)
     sim.wait(5)
     assert sim.fields_by_kind["applied"]["held"] == held_id
+    assert sim.fields_by_kind["applied"]["id"] == held_id
+    assert [change.id for change in sim.status.changes if change.applied_wall] == [held_id]
