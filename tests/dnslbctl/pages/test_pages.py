@@ -97,7 +97,9 @@ def test_status_explains_once_why_a_zone_is_not_verified() -> None:
     for alerts in ((), (notice,)):
         source = make_status(lb, zones={lb.zone: UNVERIFIED_ZONE}, attention=alerts)
         assert (
-            " ".join(status_page(status(source), replace(WIDE_TERMINAL, width=300))).count(reason)
+            " ".join(
+                status_page(status(source), Terminal(width=300, colour=False, unicode=True))
+            ).count(reason)
             == 1
         )
 
