@@ -37,6 +37,7 @@ Exceptions from libraries are translated once, where they arise, and chained as 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 
 class DnslbError(Exception):
@@ -262,3 +263,27 @@ def leaf_exceptions(group: BaseExceptionGroup[BaseException]) -> Iterator[BaseEx
 
 class NameServersUnknown(Exception):
     """A zone's name servers could not be determined. The message gives the reason."""
+
+
+COMMAND_LINE = "command line"
+"""The location of an argument that belongs to no known flag. Only JSON output shows it."""
+
+
+class Problem(NamedTuple):
+    """A configuration error or warning with its location."""
+
+    place: str
+    """The location: a flag, an environment variable, or a file with line and key. May be empty."""
+    sentence: str
+    file: str = ""
+    """The configuration file that lacks a required key.
+
+    The text output names it instead of ``place``, which is the key's flag.
+    """
+    is_self_contained: bool = False
+    """Whether the text output omits ``place``, because the sentence is clear without it."""
+
+    def __str__(self) -> str:
+        omits_location = self.is_self_contained or self.place == COMMAND_LINE
+        location = "" if omits_location else self.file or self.place
+        return f"{location}: {self.sentence}" if location else self.sentence

@@ -85,6 +85,7 @@ def make_tree(directory: Path, text_by_path: dict[str, str]) -> Path:
             for stage in re.findall(r"\w+", " ".join(CONTRACTS_BY_ID["stages"]["layers"]))
         ),
         *("election/raft", "net/kubernetes", "providers/octodns"),
+        *("discovery/names", "discovery/names/admission"),
         *("../dnslbctl", "../dnslbctl/console"),
     ]
     for package in packages:
@@ -99,6 +100,7 @@ def make_tree(directory: Path, text_by_path: dict[str, str]) -> Path:
 CONTRACT_VIOLATIONS = [
     ("layers", "dnslb/net/bad.py", "import dnslb.sources"),
     ("layers", "dnslb/sources/bad.py", "from dnslb import decide"),
+    ("layers", "dnslb/discovery/bad.py", "import dnslb.config"),
     ("layers", "dnslb/providers/bad.py", "def late():\n    import dnslb.verify"),
     ("layers", "dnslb/verify/bad.py", "from dnslb.decide import events"),
     ("layers", "dnslb/model/bad.py", "import dnslb.ports"),

@@ -14,9 +14,10 @@ from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.help_pages import CONFIG_CONVERT_PAGE
 from dnslb.cli.framework.options import CONVERT_OWNER_FLAG, OUTPUT_FILE_FLAG
 from dnslb.config.legacy.convert import convert_to_toml
-from dnslb.config.syntax.errors import ConfigProblems, Problem
-from dnslb.config.syntax.yaml_nodes import read_yaml
-from dnslb.errors import DnslbError
+from dnslb.config.syntax.errors import ConfigProblems
+from dnslb.config.syntax.text_file import read_text_file
+from dnslb.errors import DnslbError, Problem
+from dnslb.net.system.yaml_nodes import FILE_BYTES_MAX, YamlFile, parse_yaml
 
 USAGE = CONFIG_CONVERT_PAGE.usage
 
@@ -30,7 +31,7 @@ def run(argv: Sequence[str]) -> int:
     options = (OUTPUT_FILE_FLAG, CONVERT_OWNER_FLAG)
     arguments = parse_arguments(action_args, options, USAGE, takes_daemon_flags=False)
     arguments.reject_repeated_options()
-    yaml_config = read_yaml(arguments.single_positional("file", USAGE))
+    yaml_config = _read_yaml(arguments.single_positional("file", USAGE))
     if isinstance(yaml_config, Problem):
         raise ConfigProblems((yaml_config,))
     conversion = convert_to_toml(yaml_config, arguments[CONVERT_OWNER_FLAG])
@@ -55,3 +56,10 @@ def _write_new_file(path: Path, text: str) -> None:
         raise DnslbError(f"{str(path)!r} already exists; refusing to overwrite it") from None
     except OSError as error:
         raise DnslbError(f"{str(path)!r} cannot be written: {error.strerror}") from error
+
+
+def _read_yaml(path: str) -> YamlFile | Problem:
+    """Read and parse a YAML file, or return the error that prevents it."""
+    name = path if path.isprintable() else repr(path)
+    text = read_text_file(path, name, FILE_BYTES_MAX)
+    return text if isinstance(text, Problem) else parse_yaml(name, text)

@@ -143,8 +143,8 @@ def _report_problems(problems: ConfigProblems) -> None:
 
 
 def _dispatch(argv: list[str]) -> int:
-    from dnslb.config.syntax.errors import typo_hint  # noqa: PLC0415 - after SIGHUP is blocked
     from dnslb.errors import DnslbError  # noqa: PLC0415
+    from dnslb.model.typo_hints import typo_hint  # noqa: PLC0415 - after SIGHUP is blocked
 
     command = argv[0] if argv else ""
     if command == "__complete":

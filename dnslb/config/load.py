@@ -27,7 +27,7 @@ from dnslb.config.providers import (
     read_providers,
     with_providers,
 )
-from dnslb.config.syntax.errors import Problem, ProblemCollector
+from dnslb.config.syntax.errors import ProblemCollector
 from dnslb.config.syntax.flag_types import Address
 from dnslb.config.syntax.raw_and_parsed_values import SettingValues
 from dnslb.config.syntax.toml import FromFile
@@ -39,6 +39,7 @@ from dnslb.config.tables.notify import NotifyConfig, read_notify_table
 from dnslb.config.tables.octodns_table import OctodnsTable, read_octodns_table
 from dnslb.config.tables.table_keys import DEFAULT_KEYS, read_keys
 from dnslb.config.validation import validate_settings
+from dnslb.errors import Problem
 from dnslb.model.balancers.discovered_names import NameTable
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.names import is_ip_address

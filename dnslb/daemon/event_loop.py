@@ -17,8 +17,8 @@ from typing import NamedTuple, Protocol
 
 import trio
 
-from dnslb.daemon.endpoints.monitor_list_writer import MonitorListWorker
 from dnslb.daemon.observe.event_log import EventLog
+from dnslb.daemon.publish.monitor_list_writer import MonitorListWorker
 from dnslb.daemon.publish.zone_worker import WorkerContext, ZoneFinder, ZoneWorker
 from dnslb.decide.events_and_actions import (
     Action,

@@ -30,7 +30,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from dnslb.cli import main as command_line
 from dnslb.daemon.alerting.registry import ActiveAlerts
-from dnslb.daemon.endpoints.discovery import EndpointDiscovery
+from dnslb.discovery.endpoints import EndpointDiscovery
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.state.decision_settings import Settings

@@ -20,7 +20,7 @@ from tests.tidy import ROOT
 
 EXEMPT_STRUCT_PREFIXES = (
     # The APIs of other software.
-    "dnslb.daemon.endpoints.kubernetes_discovery.",
+    "dnslb.discovery.kubernetes.",
     "dnslb.net.kubernetes.",
     "dnslb.providers.cloudflare.",
     "dnslb.providers.powerdns.",

@@ -12,7 +12,7 @@ import subprocess
 import pytest
 import trustme
 
-from dnslb.config.file_sd.targets import read_targets
+from dnslb.discovery.file_sd.targets import read_targets
 from tests.config.loading import ConfigLoader
 from tests.tidy import ROOT
 

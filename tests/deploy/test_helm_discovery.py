@@ -8,8 +8,8 @@ from itertools import product
 import pytest
 import trio
 
-from dnslb.config.tables.kubernetes_source import parse_url
-from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
+from dnslb.discovery.kubernetes.source_url import parse_url
+from dnslb.discovery.kubernetes.watch import SourceWatch
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 from tests.deploy.manifests import CHART_DIR, find_workload, parse_manifests, render_chart, run_helm
 from tests.system.kubernetes.kube_namespace import KubeNamespace

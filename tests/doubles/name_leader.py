@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from dnslb.daemon.alerting.registry import ActiveAlerts
-from dnslb.daemon.endpoints.discovery import EndpointDiscovery
+from dnslb.discovery.endpoints import EndpointDiscovery
 from dnslb.model.balancers.discovered_names import decode_declarations, stored_names
 from dnslb.model.state.decision_settings import Settings
 from dnslb.net.clock import Clock

@@ -11,7 +11,7 @@ from dnslb.decide.state.undeclared_names import Tombstone
 from tests.generated.page_mutations import Mutation, count_undetected
 from tests.generated.scenario import Name, Scenario, Step
 
-_ADMISSION_MODULE = "dnslb.model.balancers.name_admission"
+_ADMISSION_MODULE = "dnslb.discovery.names.admission"
 _UNDECLARED_MODULE = "dnslb.decide.state.undeclared_names"
 _original_tombstone_encode = Tombstone.encode
 NAME_A, NAME_B = "a.apps.example.org", "b.apps.example.org"

@@ -292,9 +292,7 @@ def patched_io(simulation: Simulation, clock: trio.abc.Clock) -> Iterator[None]:
         "dnslb.daemon.listeners.raft.open_tcp_listeners": simulation.open_tcp_listeners,
         "dnslb.sources.receiver.receiver.open_tcp_listeners": simulation.open_tcp_listeners,
         "dnslb.daemon.listeners.local.open_unix_listener": simulation.open_unix_listener,
-        "dnslb.daemon.endpoints.kubernetes_discovery.watch.ApiSession": lambda _: (
-            simulation.kubernetes
-        ),
+        "dnslb.discovery.kubernetes.watch.ApiSession": lambda _: simulation.kubernetes,
         "dnslb.net.dns.resolver.read_resolv_conf": lambda: ResolvConf(servers=(RESOLVER_ADDRESS,)),
         "dnslb.net.tls._load_system_certs": lambda context: None,
         "dnslb.net.dns.resolver.read_hosts": lambda name: (),

@@ -26,10 +26,11 @@ from dnslb.cli.framework.options import (
     ROLE_FLAG,
     VALID_DAYS_FLAG,
 )
-from dnslb.config.syntax.errors import describe_value, typo_hint
+from dnslb.config.syntax.errors import describe_value
 from dnslb.config.syntax.flag_types import NAME, Flag
 from dnslb.config.syntax.value_parsing import is_world_readable, world_readable_warning
 from dnslb.errors import DnslbError
+from dnslb.model.typo_hints import typo_hint
 from dnslb.net.clock import wall_s
 
 _HOSTS_MAX = 64

@@ -6,13 +6,12 @@ from collections.abc import Iterator
 from functools import partial
 
 from dnslb.config.config import Config
-from dnslb.config.syntax.errors import Problem
 from dnslb.daemon.alerting.own_certificates import (
     PresentedCertificate,
     make_kubeconfig_selector,
     presented_certificates,
 )
-from dnslb.errors import ConfigError
+from dnslb.errors import ConfigError, Problem
 from dnslb.net.clock import wall_s
 from dnslb.net.system.file_io_timeouts import call_with_timeout
 from dnslb.net.tls import read_validity

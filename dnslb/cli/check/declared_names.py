@@ -7,8 +7,8 @@ from functools import partial
 
 from dnslb.cli.framework.async_runner import run_async
 from dnslb.config.config import Config
-from dnslb.daemon.endpoints.name_capacity import ReleasedRRsets
-from dnslb.daemon.endpoints.name_reader import make_resolver, read_names_once
+from dnslb.discovery.names.capacity import ReleasedRRsets
+from dnslb.discovery.names.reader import make_resolver, read_names_once
 from dnslb.model.balancers.discovered_names import discovered_loadbalancers
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import trio
 
 from dnslb.api.text import plural
-from dnslb.config.tables.kubernetes_source import parse_url
-from dnslb.daemon.endpoints.kubernetes_discovery.watch import SourceWatch
+from dnslb.discovery.kubernetes.source_url import parse_url
+from dnslb.discovery.kubernetes.watch import SourceWatch
 from dnslb.model.balancers.loadbalancer import KUBERNETES_ADDRESSES_MAX, LoadBalancer
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 from dnslb.net.kubernetes.session import is_kubernetes_installed

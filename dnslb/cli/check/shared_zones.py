@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 from dnslb.api.text import join_limited
 from dnslb.config.config import Config
-from dnslb.config.syntax.errors import Problem, format_key_path
+from dnslb.config.syntax.errors import format_key_path
+from dnslb.errors import Problem
 
 _PROVIDERS_SHOWN_MAX = 3
 

@@ -17,10 +17,9 @@ from dnslb.config.config import (
     KubernetesConfig,
     RaftConfig,
 )
-from dnslb.config.syntax.errors import Problem
 from dnslb.config.syntax.flag_types import PATH, Flag
-from dnslb.config.tables.kubernetes_source import K8S, K8S_FEATURE_NAME
-from dnslb.errors import ConfigError, DnslbError
+from dnslb.discovery.kubernetes.source_url import K8S, K8S_FEATURE_NAME
+from dnslb.errors import ConfigError, DnslbError, Problem
 
 LOOPBACK_IP = "127.0.0.1"
 

@@ -17,8 +17,9 @@ from dnslb.cli.framework.options import (
     LISTEN_FLAG,
     SHARED_CONFIG_FLAG,
 )
-from dnslb.config.syntax.errors import describe_value, typo_hint
+from dnslb.config.syntax.errors import describe_value
 from dnslb.errors import DnslbError
+from dnslb.model.typo_hints import typo_hint
 
 
 def run(argv: Sequence[str]) -> int:

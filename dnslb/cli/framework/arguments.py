@@ -8,17 +8,10 @@ from typing import Any, TypeVar
 
 from dnslb.config.config import FLAGS_BY_NAME
 from dnslb.config.syntax.arguments import describe_unknown_flag, format_flag, scan_arguments
-from dnslb.config.syntax.errors import (
-    COMMAND_LINE,
-    ConfigProblems,
-    FromFlag,
-    Problem,
-    ProblemCollector,
-    describe_value,
-)
+from dnslb.config.syntax.errors import ConfigProblems, FromFlag, ProblemCollector, describe_value
 from dnslb.config.syntax.flag_types import Flag
 from dnslb.config.syntax.raw_and_parsed_values import RawValue, SettingValues, read_value
-from dnslb.errors import DnslbError
+from dnslb.errors import COMMAND_LINE, DnslbError, Problem
 
 T = TypeVar("T")
 Options = Iterable[Flag[Any]]

@@ -10,16 +10,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from dnslb.config.syntax.errors import (
-    COMMAND_LINE,
-    FromFlag,
-    ProblemCollector,
-    closest_match,
-    describe_value,
-    lookalike_hint,
-)
+from dnslb.config.syntax.errors import FromFlag, ProblemCollector, describe_value
 from dnslb.config.syntax.flag_types import Flag
 from dnslb.config.syntax.raw_and_parsed_values import RawValue
+from dnslb.errors import COMMAND_LINE
+from dnslb.model.typo_hints import closest_match, lookalike_hint
 
 CONFIG_SUFFIXES = (".toml", ".yaml", ".yml")
 CONFIG_FLAG = "cfg"

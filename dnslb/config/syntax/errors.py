@@ -8,45 +8,21 @@ from __future__ import annotations
 
 import json
 import re
-import unicodedata
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
-from dnslb.config.syntax.typo_antonyms import are_opposites
-from dnslb.errors import ConfigError, InvalidValue
+from dnslb.errors import ConfigError, InvalidValue, Problem
 
 PROBLEMS_MAX = 1000
-COMMAND_LINE = "command line"
-"""The location of an argument that belongs to no known flag. Only JSON output shows it."""
 _VALUE_SHOWN_LENGTH_MAX = 80
 _LINE_NUMBER_RE = re.compile(r":([0-9]+)(?:: |\Z)")
 _BARE_KEY_RE = re.compile(r"[A-Za-z0-9_-]+")
 
 KeyPath = tuple[str | int, ...]
 """The path to a key in a TOML document, such as ``("lb", "www.example.org", "endpoints", 2)``."""
-
-
-class Problem(NamedTuple):
-    """A configuration error or warning with its location."""
-
-    place: str
-    """The location: a flag, an environment variable, or a file with line and key. May be empty."""
-    sentence: str
-    file: str = ""
-    """The configuration file that lacks a required key.
-
-    The text output names it instead of ``place``, which is the key's flag.
-    """
-    is_self_contained: bool = False
-    """Whether the text output omits ``place``, because the sentence is clear without it."""
-
-    def __str__(self) -> str:
-        omits_location = self.is_self_contained or self.place == COMMAND_LINE
-        location = "" if omits_location else self.file or self.place
-        return f"{location}: {self.sentence}" if location else self.sentence
 
 
 class ConfigProblems(ConfigError):
@@ -56,22 +32,6 @@ class ConfigProblems(ConfigError):
         super().__init__("\n".join(map(str, problems)))
         self.problems = problems
         self.warnings = warnings
-
-
-_LOOKALIKE_RE = re.compile("[\u00a0\u2000-\u200b\u2010-\u201f\u202f\u205f\u2212\u3000\ufeff]")
-
-
-def lookalike_hint(text: str) -> str:
-    """Return a hint if ``text`` has a Unicode look-alike of a space, hyphen or quote; otherwise "".
-
-    Such characters usually come from text that was pasted from a web page or a document.
-    """
-    match = _LOOKALIKE_RE.search(text)
-    if match is None:
-        return ""
-    name = unicodedata.name(match[0]).lower()
-    character = f"{'an' if name[0] in 'aeiou' else 'a'} {name} (U+{ord(match[0]):04X})"
-    return f"; the text contains {character}, probably from copy and paste: retype it"
 
 
 class ProblemCollector:
@@ -225,31 +185,6 @@ def format_key_path(path: Iterable[str | int]) -> str:
             key_text = part if is_bare else json.dumps(part[:_VALUE_SHOWN_LENGTH_MAX])
             text += f".{key_text}" if text else key_text
     return text
-
-
-def closest_match(word: str, candidates: Iterable[str]) -> str | None:
-    """Return the known word that ``word`` is probably a typo of, but never its opposite."""
-    import difflib  # noqa: PLC0415 - lazy: only errors need it
-
-    word = word[:_VALUE_SHOWN_LENGTH_MAX]
-    matches = difflib.get_close_matches(word, list(candidates), n=1, cutoff=0.6)
-    return matches[0] if matches and not are_opposites(word, matches[0]) else None
-
-
-def typo_hint(word: str, candidates: Iterable[str]) -> str:
-    """Return ``; did you mean ...?`` for a likely typo, or an empty string."""
-    suggestion = closest_match(word, candidates)
-    return f"; did you mean {suggestion}?" if suggestion else ""
-
-
-def steering_hint(key: str) -> str:
-    """Return a pointer to the guide if ``key`` asks for weights or geo, or an empty string."""
-    if key.lower() not in ("weight", "weights", "geo", "geoip", "region", "regions"):
-        return ""
-    return (
-        "; dnslb gives all clients the same records, but your name server can steer them by weight "
-        "or location: see docs/guides/weights-and-geo.md"
-    )
 
 
 class Origin(Protocol):

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dnslb.config.syntax.errors import Problem, read_error_text
+from dnslb.config.syntax.errors import read_error_text
+from dnslb.errors import Problem
 from dnslb.net.system.file_io_timeouts import decode_text, read_file
 
 

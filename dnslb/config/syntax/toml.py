@@ -8,8 +8,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
-from dnslb.config.syntax.errors import KeyPath, Problem, format_key_path, lookalike_hint
+from dnslb.config.syntax.errors import KeyPath, format_key_path
 from dnslb.config.syntax.text_file import read_text_file
+from dnslb.errors import Problem
+from dnslb.model.typo_hints import lookalike_hint
 
 FILE_BYTES_MAX = 4 * 1024 * 1024
 _ERROR_POSITION_RE = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)")

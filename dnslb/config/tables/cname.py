@@ -6,8 +6,8 @@ from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import replace
 
 from dnslb.config.syntax.errors import describe_value
-from dnslb.config.tables.kubernetes_source import K8S
 from dnslb.config.tables.table_keys import LB_KEYS, Cname
+from dnslb.discovery.kubernetes.source_url import K8S
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import (
     Endpoint,

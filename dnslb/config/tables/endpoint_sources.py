@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
 from dnslb.config.syntax.errors import describe_value
-from dnslb.config.tables.kubernetes_source import K8S, read_url
+from dnslb.discovery.kubernetes.source_url import K8S, read_url
 from dnslb.errors import InvalidValue
+from dnslb.model.balancers.host_names import SRV, normalize_host_name
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource
-from dnslb.model.checks.exec_check import EXEC
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
-from dnslb.model.names import to_name
 
 SOURCES_MAX = 20
 """Maximum number of ``endpoints-from`` entries per load balancer."""
 SOURCE_LENGTH_MAX = 1024
-SRV = "srv://"
 EXPECTED_SOURCE = (
     'the absolute path of a file, such as "/etc/dnslb/web.json", '
     'an SRV record, such as "srv://_http._tcp.web.example.org", '
@@ -28,28 +25,6 @@ EXPECTED_NAME_SOURCE = (
     'the absolute path of a file, such as "/etc/dnslb/names.json", '
     'or Kubernetes objects, such as "k8s://shop/ingresses?check=https:443/"'
 )
-_URL = re.compile(r"(\w+://)([^/:@\[\]]+)([:/].*)", re.DOTALL)
-_PING_URL_PATTERN = re.compile(r"(ping://)([^/:@\[\]]+)()")
-_NUMERIC_LABEL = re.compile(r"[0-9]+|0x[0-9a-f]*|.", re.IGNORECASE)
-
-
-def split_host_name(url: str) -> tuple[str, str]:
-    """Split an endpoint's URL into its host name and the URL with `ANY_ADDRESS` as the host.
-
-    If the host is, or looks like, an IP address, return "" and the unchanged URL. A trailing dot is
-    kept, because it disables the resolver's search domains.
-    """
-    # An @ in the URL means that what looks like the host may be a user name, so do not treat it as
-    # a host name. Exec checks are exempt, because their arguments may contain @.
-    has_userinfo = "@" in url and not url.startswith(f"{EXEC}:")
-    match = None if has_userinfo else _URL.fullmatch(url) or _PING_URL_PATTERN.fullmatch(url)
-    if match is None or _NUMERIC_LABEL.fullmatch(match[2].removesuffix(".").rpartition(".")[2]):
-        return "", url
-    return _normalize_host_name(match[2]), f"{match[1]}{ANY_ADDRESS}{match[3]}"
-
-
-def _normalize_host_name(text: str) -> str:
-    return to_name(text) + ("." if text.endswith(".") else "")
 
 
 def read_sources(
@@ -106,7 +81,7 @@ def _read_source(
             name, slash, path = text.removeprefix(SRV).partition("/")
             if not name:
                 raise InvalidValue("srv:// needs a name, such as srv://_http._tcp.web.example.org")
-            name = _normalize_host_name(name)
+            name = normalize_host_name(name)
             return EndpointSource(SRV + name, (template(_srv_protocol(name, slash), slash + path),))
     raise InvalidValue(f"expected {EXPECTED_SOURCE}, {describe_value(text)}")
 

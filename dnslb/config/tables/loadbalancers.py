@@ -17,16 +17,14 @@ from typing import Any, NamedTuple
 from dnslb.config.syntax.errors import (
     NamedItemOrigin,
     Origin,
-    Problem,
     ProblemCollector,
     describe_value,
     format_key_path,
-    typo_hint,
 )
 from dnslb.config.syntax.toml import FromFile
 from dnslb.config.syntax.value_parsing import format_duration
 from dnslb.config.tables import cname, split_horizon
-from dnslb.config.tables.endpoint_sources import read_sources, split_host_name
+from dnslb.config.tables.endpoint_sources import read_sources
 from dnslb.config.tables.lb_options import LbOptions, MonitorOptions, OptionReader
 from dnslb.config.tables.table_keys import (
     ALL_LB_KEYS,
@@ -41,7 +39,7 @@ from dnslb.config.tables.table_keys import (
     RedisKeys,
     unknown_key_hint,
 )
-from dnslb.errors import InvalidValue
+from dnslb.errors import InvalidValue, Problem
 from dnslb.model.balancers.auto_checks import (
     checks_before_detection,
     detection_checks,
@@ -49,6 +47,8 @@ from dnslb.model.balancers.auto_checks import (
 )
 from dnslb.model.balancers.discovered_names import table_key
 from dnslb.model.balancers.endpoint_input_parsing import normalize_url, parse_address
+from dnslb.model.balancers.host_names import split_host_name
+from dnslb.model.balancers.limits import ENDPOINTS_MAX
 from dnslb.model.balancers.loadbalancer import RECORD_KINDS, Endpoint, EndpointSource, LoadBalancer
 from dnslb.model.balancers.site_names import to_site
 from dnslb.model.checks.exec_check import EXEC
@@ -56,9 +56,9 @@ from dnslb.model.checks.monitor import PROTOCOLS, Monitor
 from dnslb.model.checks.service_protocols import SERVICES, service_of_url
 from dnslb.model.cname import CNAME
 from dnslb.model.names import MARKER_LABEL, lookup_by_zone, plain_name, qualify_name, to_name
+from dnslb.model.typo_hints import typo_hint
 from dnslb.net.system.programs import not_executable_reason
 
-ENDPOINTS_MAX = 20_000
 NAME_LENGTH_MAX = 1024
 DNS_LABELS_MAX = 127
 URL_LENGTH_MAX = 2048

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from dnslb.config.syntax.errors import typo_hint
 from dnslb.config.tables.table_keys import FROM
+from dnslb.model.typo_hints import typo_hint
 
 NOT_PUBLISHED = object()
 """Placeholder for an endpoint that a provider does not publish."""

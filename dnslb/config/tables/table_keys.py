@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import Any, TypeVar, cast
 
-from dnslb.config.syntax.errors import ProblemCollector, steering_hint, typo_hint
+from dnslb.config.syntax.errors import ProblemCollector
 from dnslb.config.syntax.flag_types import (
     HOST,
     HOST_HEADER,
@@ -50,6 +50,7 @@ from dnslb.model.checks.http_options import METHODS, SourcedValue
 from dnslb.model.checks.monitor import TEXT_LENGTH_MAX
 from dnslb.model.checks.service_protocols import ROLES
 from dnslb.model.names import to_name
+from dnslb.model.typo_hints import steering_hint, typo_hint
 
 T = TypeVar("T")
 

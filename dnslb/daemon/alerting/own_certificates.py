@@ -17,7 +17,7 @@ import trio
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
-from dnslb.config.tables.kubernetes_source import K8S, parse_url
+from dnslb.discovery.kubernetes.source_url import K8S, parse_url
 from dnslb.errors import ConfigError
 from dnslb.model.balancers.merge_discovered_endpoints import discovery_sources
 from dnslb.net.certificate_validity import Validity

@@ -1,1 +1,1 @@
-"""Discovers endpoints, and publishes the list of monitors for the agents."""
+"""The former paths of what `dnslb.daemon.instance` imports."""

@@ -26,13 +26,12 @@ from dnslb.election.state_codec import (
     to_bytes,
 )
 from dnslb.errors import StoreError
+from dnslb.model.balancers.limits import STATE_BYTES_MAX
 from dnslb.model.state.facts import Facts
 from dnslb.model.state.stored_state import Flaps
 
 JSON_KEY, ADDITIONS_KEY, CLAIM_KEY = "state.json", "additions.json", "claim"
 XZ_KEY = "state.json.xz"
-STATE_BYTES_MAX = 1024 * 1024
-"""The API server's limit on the total size of a ConfigMap's values."""
 UNPACKED_BYTES_MAX = 64 * 1024 * 1024
 _XZ_FILTERS = [{"id": lzma.FILTER_LZMA2, "preset": 1, "dict_size": 16 * 1024 * 1024}]
 """The xz compression settings.

@@ -21,6 +21,7 @@ import msgspec
 
 from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.errors import InvalidValue, SourceError
+from dnslb.model.balancers.limits import GO_HEALTHD_BODY_BYTES_MAX
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.exec_check import EXEC
@@ -54,8 +55,6 @@ Such a result is a rich status with no address, whose message gives the reason.
 """
 RECHECK_POLL_TIMEOUT_S = 25.0
 RECHECKS_MAX = 100
-GO_HEALTHD_BODY_BYTES_MAX = 1_000_000
-"""The largest POST body that the Go healthd accepts: about 12,000 endpoints."""
 BODY_BYTES_MAX = 4_000_000
 """The largest POST body that dnslb accepts.
 

@@ -12,8 +12,8 @@ from dnslb.cli.framework.help_lookup import PAGES, find_page
 from dnslb.cli.main import COMMAND_MODULES, run
 from dnslb.config.config import FLAGS, Config
 from dnslb.config.syntax.arguments import format_flag, scan_arguments
-from dnslb.config.syntax.errors import typo_hint
 from dnslb.daemon import process
+from dnslb.model.typo_hints import typo_hint
 
 Capture = pytest.CaptureFixture[str]
 

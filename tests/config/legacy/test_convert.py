@@ -21,8 +21,9 @@ from dnslb.config.config import Config
 from dnslb.config.legacy.convert import ConversionResult, convert_to_toml
 from dnslb.config.load import load_config
 from dnslb.config.provider_sections import AutodnsConfig
-from dnslb.config.syntax.errors import ConfigProblems, Problem
-from dnslb.config.syntax.yaml_nodes import parse_yaml
+from dnslb.config.syntax.errors import ConfigProblems
+from dnslb.errors import Problem
+from dnslb.net.system.yaml_nodes import parse_yaml
 
 Capture = pytest.CaptureFixture[str]
 GOLDEN_DIR = Path(__file__).parent / "converted"

@@ -10,8 +10,9 @@ import pytest
 
 from dnslb.cli.main import run
 from dnslb.config.legacy.convert import convert_to_toml
-from dnslb.config.syntax.errors import ConfigProblems, Problem
-from dnslb.config.syntax.yaml_nodes import FILE_BYTES_MAX, parse_yaml
+from dnslb.config.syntax.errors import ConfigProblems
+from dnslb.errors import Problem
+from dnslb.net.system.yaml_nodes import FILE_BYTES_MAX, parse_yaml
 
 Capture = pytest.CaptureFixture[str]
 SECRET = "hunter2secret"

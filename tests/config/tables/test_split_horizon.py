@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from dnslb.config.config import Config
-from dnslb.config.file_sd.targets import parse_targets
 from dnslb.config.load import load_config
+from dnslb.discovery.file_sd.targets import parse_targets
 from dnslb.errors import InvalidValue
 from dnslb.model.dns.records import Capabilities
 from tests.config.loading import MINIMAL_ARGV, ConfigLoader

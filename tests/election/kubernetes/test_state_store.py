@@ -14,7 +14,6 @@ from dnslb.election.kubernetes.configmap_codec import (
     ADDITIONS_KEY,
     CLAIM_KEY,
     JSON_KEY,
-    STATE_BYTES_MAX,
     XZ_KEY,
     ClaimedState,
     decode_configmap,
@@ -31,6 +30,7 @@ from dnslb.errors import (
     StoreError,
     StoreUncertain,
 )
+from dnslb.model.balancers.limits import STATE_BYTES_MAX
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.facts import Facts
 from dnslb.model.state.stored_state import (

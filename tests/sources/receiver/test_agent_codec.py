@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import SourceError
+from dnslb.model.balancers.limits import GO_HEALTHD_BODY_BYTES_MAX
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
@@ -15,7 +16,6 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.receiver.codec import (
-    GO_HEALTHD_BODY_BYTES_MAX,
     FetchedMonitorList,
     WireMonitors,
     encode_statuses,

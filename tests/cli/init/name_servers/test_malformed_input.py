@@ -15,7 +15,7 @@ from dnslb.cli.init.name_servers.local_zone_model import LocalZone
 from dnslb.cli.init.name_servers.named_conf import bind_zones
 from dnslb.cli.init.name_servers.nsd_knot_conf import knot_zones, nsd_zones
 from dnslb.cli.init.name_servers.powerdns_conf import read_powerdns_conf
-from dnslb.config.file_sd.targets import parse_targets
+from dnslb.discovery.file_sd.targets import parse_targets
 from dnslb.errors import DnslbError, InvalidValue
 from tests.cli.init.name_servers.fake_host import (
     KEY_STATEMENT,

@@ -9,7 +9,6 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.config.tables.loadbalancers import ENDPOINTS_MAX
 from dnslb.election.raft.consensus.messages import PEER_PAYLOAD_BYTES_MAX
 from dnslb.election.raft.network import peer_messages
 from dnslb.election.raft.network.peer_messages import (
@@ -22,6 +21,7 @@ from dnslb.election.raft.network.peer_messages import (
 )
 from dnslb.election.raft.peers.report_relay import ReportRelay
 from dnslb.errors import InvalidValue
+from dnslb.model.balancers.limits import ENDPOINTS_MAX
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report

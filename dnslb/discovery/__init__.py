@@ -1,0 +1,1 @@
+"""Discovers endpoints and names from DNS, files and Kubernetes, and admits declared names."""

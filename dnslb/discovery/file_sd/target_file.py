@@ -1,0 +1,183 @@
+"""Follows a targets file that another program writes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+
+import trio
+
+from dnslb.api.text import plural
+from dnslb.discovery.declaring_object import DeclaringObject
+from dnslb.discovery.kubernetes.advice import SourceProblem
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget
+from dnslb.net.clock import mono_s
+from dnslb.net.system.file_io_timeouts import BackgroundCall
+
+if TYPE_CHECKING:
+    from dnslb.discovery.file_sd.labels import TargetWarning, WarnCallback
+    from dnslb.discovery.file_sd.targets import FileContent
+
+UNUSED_S_MAX = 10.0
+"""How long the latest version of a discovery source may be unused before a warning is raised."""
+STABLE_POLLS = 2
+"""The number of consecutive polls that must find the same content before it is used."""
+REWRITTEN_STABLE_POLLS = 4
+"""The same, if the file was rewritten meanwhile and a truncated version could be valid.
+
+A writer that keeps overwriting the file in place can be seen twice at the same partial content.
+"""
+_FIX_FILE_ADVICE = "fix the file; it is reread automatically"
+_CHANGING_FILE_ADVICE = (
+    "make the program that writes the file leave its content unchanged for a few seconds; omit "
+    "timestamps, and keep the targets in a fixed order"
+)
+T = TypeVar("T")
+V = TypeVar("V")
+
+
+def parse_endpoints(path: str, text: str, warn: WarnCallback) -> tuple[ListedTarget, ...]:
+    from dnslb.discovery.file_sd import targets  # noqa: PLC0415 - YAML takes 1 MB
+
+    return targets.parse_endpoints(path, text, warn)
+
+
+def parse_names(path: str, text: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
+    from dnslb.discovery.file_sd import targets  # noqa: PLC0415 - YAML takes 1 MB
+
+    return targets.parse_declarations(path, text, warn)
+
+
+class _Version(NamedTuple):
+    """The result of one poll: the file's text, or why it cannot be read."""
+
+    text: str
+    read_error: str = ""
+
+
+class TargetFile(Generic[V]):
+    """A file whose entries ``parse`` returns.
+
+    A version is only used once consecutive polls have found the same content, so that a partly
+    written file is not taken for the complete list. If ``parse`` rejects every truncated file
+    (``detects_truncation``), a change that only adds entries is used at the first poll.
+    """
+
+    def __init__(
+        self,
+        path: str,
+        parse: Callable[[str, str, WarnCallback], tuple[V, ...]],
+        *,
+        detects_truncation: bool = False,
+    ) -> None:
+        self._path = path
+        self._parse = parse
+        self._detects_truncation = detects_truncation
+        # Use a separate thread limit, so that a hung file system does not block other components.
+        self._thread_limiter = trio.CapacityLimiter(1)
+        self._pending_read: BackgroundCall[FileContent] | None = None
+        self._seen_version: _Version | None = None
+        self._seen_modified_ns = 0
+        # The number of consecutive polls that have found `_seen_version`.
+        self._seen_count = 0
+        self._used_version: _Version | None = None
+        # The first of the consecutive polls that have not found `_used_version`.
+        self._unused_since_mono: float | None = None
+        self._entries: tuple[V, ...] | None = None
+        self._error = ""
+        # The warnings about a file that is used despite them.
+        self.warning: SourceProblem | None = None
+        # What to do about the error that `poll_entries` has last raised.
+        self.advice = _FIX_FILE_ADVICE
+
+    async def poll_entries(self) -> tuple[V, ...] | None:
+        """Return the file's entries, or None until it has first been read.
+
+        Raises `InvalidValue` while the file is invalid, or has kept changing for `UNUSED_S_MAX`.
+        """
+        version, modified_ns = await self._run_in_thread(self._read)
+        is_stable = self._count_poll(version, modified_ns)
+        may_use_early = self._detects_truncation and self._entries is not None
+        if version != self._used_version and (is_stable or may_use_early):
+            try_use = partial(self._try_use, version, is_stable=is_stable)
+            if await self._run_in_thread(try_use):
+                self._used_version = version
+        if self._measure_unused_s(version) >= UNUSED_S_MAX:
+            self.advice = _CHANGING_FILE_ADVICE
+            raise InvalidValue(
+                f"the latest version of {self._path} is not in use, because its content has kept "
+                f"changing for {UNUSED_S_MAX:g} s and may be incomplete"
+            )
+        if self._error:
+            self.advice = _FIX_FILE_ADVICE
+            raise InvalidValue(self._error)
+        return self._entries
+
+    async def _run_in_thread(self, function: Callable[[], T]) -> T:
+        return await trio.to_thread.run_sync(
+            function, abandon_on_cancel=True, limiter=self._thread_limiter
+        )
+
+    def _read(self) -> tuple[_Version, int]:
+        """Return the file's current version and modification time. Blocks.
+
+        If a read hangs, the next poll waits for that call instead of starting another.
+        """
+        from dnslb.discovery.file_sd import targets  # noqa: PLC0415 - YAML takes 1 MB
+
+        read_call = self._pending_read or BackgroundCall(partial(targets.read_content, self._path))
+        self._pending_read = read_call
+        try:
+            content = targets.wait_for_content(self._path, read_call)
+        except InvalidValue as error:
+            return _Version("", str(error)), 0
+        finally:
+            if read_call.is_done:
+                self._pending_read = None
+        return _Version(content.text), content.modified_ns
+
+    def _count_poll(self, version: _Version, modified_ns: int) -> bool:
+        """Record what a poll has found, and return whether that version is stable."""
+        self._seen_count = self._seen_count + 1 if version == self._seen_version else 1
+        may_be_partial = modified_ns != self._seen_modified_ns and not self._detects_truncation
+        self._seen_version = version
+        self._seen_modified_ns = modified_ns
+        return self._seen_count >= (REWRITTEN_STABLE_POLLS if may_be_partial else STABLE_POLLS)
+
+    def _measure_unused_s(self, version: _Version) -> float:
+        """Return for how long the polls have found other versions than the one in use."""
+        if version == self._used_version:
+            self._unused_since_mono = None
+            return 0.0
+        if self._unused_since_mono is None:
+            self._unused_since_mono = mono_s()
+        return mono_s() - self._unused_since_mono
+
+    def _try_use(self, version: _Version, *, is_stable: bool) -> bool:
+        """Parse a version, and return whether the result was used."""
+        warnings: list[TargetWarning] = []
+        try:
+            if version.read_error:
+                raise InvalidValue(version.read_error)
+            entries = self._parse(self._path, version.text, warnings.append)
+        except InvalidValue as error:
+            if is_stable:
+                self._error = str(error)
+            return is_stable
+        if not (is_stable or set(entries).issuperset(self._entries or ())):
+            return False
+        self._entries = entries
+        self._error = ""
+        self.warning = _summarize_warnings(warnings) if warnings else None
+        return True
+
+
+def _summarize_warnings(warnings: list[TargetWarning]) -> SourceProblem:
+    headline = max(warnings, key=lambda warning: warning.is_ignored)
+    suffix = f" (and {plural(len(warnings) - 1, 'more warning')})" if warnings[1:] else ""
+    hint = (
+        "fix the file; dnslb is using it despite the warnings. Run dnslb check to list all warnings"
+    )
+    return SourceProblem(headline.text + suffix, hint, "warning" if headline.is_ignored else "info")

@@ -1,0 +1,181 @@
+"""Reads a service discovery file in the Prometheus ``file_sd`` format (JSON or YAML).
+
+    [{"targets": ["10.1.0.2:8081", "http://10.1.0.3:8081/ready"], "labels": {"priority": "1"}}]
+
+A target without a protocol gets a TCP check. The labels ``address``, ``priority`` and ``site`` act
+like the endpoint keys of the same name. In a source of names, ``name`` and ``namespace`` say what a
+group declares. Other labels are ignored.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import stat
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from dnslb.discovery.declaring_object import DeclaringObject, with_name_to_resolve
+from dnslb.discovery.file_sd.labels import TargetGroupReader, WarnCallback
+from dnslb.errors import InvalidValue, Problem
+from dnslb.model.balancers.endpoint_input_parsing import normalize_url
+from dnslb.model.balancers.host_names import split_host_name
+from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, ANY_ADDRESS
+from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget, Target
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.typo_hints import lookalike_hint
+from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall, decode_text
+from dnslb.net.system.yaml_nodes import FILE_BYTES_MAX, Node, YamlFile, parse_yaml
+
+_TARGET_LENGTH_MAX = 2048
+_FORMAT_HINT = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'
+_PROTOCOLS = ("tcp", "http", "https")
+
+
+class FileContent(NamedTuple):
+    """The text of a targets file at one moment."""
+
+    text: str
+    modified_ns: int
+
+
+def read_content(path: str) -> FileContent:
+    """Read a targets file, without a timeout. Raises `InvalidValue`, naming the file."""
+    try:
+        # Opening a named pipe would block until something writes to it.
+        with open(path, "rb", opener=lambda p, flags: os.open(p, flags | os.O_NONBLOCK)) as file:
+            if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
+                raise InvalidValue(f"{path} is not a regular file")
+            content = file.read(FILE_BYTES_MAX + 1)
+            modified_ns = os.fstat(file.fileno()).st_mtime_ns
+        if len(content) > FILE_BYTES_MAX:
+            raise InvalidValue(f"{path} is larger than {FILE_BYTES_MAX} bytes")
+        return FileContent(decode_text(content), modified_ns)
+    except OSError as error:
+        raise InvalidValue(f"{path} cannot be read: {error.strerror}") from error
+    except UnicodeDecodeError as error:
+        lineno = error.object.count(b"\n", 0, error.start) + 1
+        raise InvalidValue(f"{path}:{lineno}: invalid UTF-8; save the file as UTF-8") from error
+
+
+def wait_for_content(path: str, read_call: BackgroundCall[FileContent]) -> FileContent:
+    """Return the result of a `read_content` call. Raises `InvalidValue`, also if the call hangs."""
+    try:
+        return read_call.result(FILE_S_MAX)
+    except TimeoutError as error:
+        raise InvalidValue(f"{path} cannot be read: {error.strerror}") from error
+
+
+def read_targets(path: str, warn: WarnCallback = lambda warning: None) -> tuple[ListedTarget, ...]:
+    """Read a file with at least one target. Raises `InvalidValue`, naming the file."""
+    content = wait_for_content(path, BackgroundCall(partial(read_content, path)))
+    return parse_endpoints(path, content.text, warn)
+
+
+def parse_endpoints(path: str, text: str, warn: WarnCallback) -> tuple[ListedTarget, ...]:
+    """Parse a file that must have at least one target. Raises `InvalidValue`, naming the file."""
+    if not (targets := parse_targets(path, text, warn)):
+        raise InvalidValue(f"{path} lists no targets")
+    return targets
+
+
+def parse_declarations(path: str, content: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
+    """Parse what a file declares about each name. Raises `InvalidValue`, naming the file.
+
+    An error in a group makes only that group's name invalid. A .json file must be strict JSON,
+    because truncated YAML may be valid.
+    """
+    if problem := _find_json_syntax_error(path, content):
+        raise InvalidValue(str(problem))
+    file = _parse_document(path, content)
+    reader, declarations = TargetGroupReader(file, warn), dict[str, DeclaringObject]()
+    for group_node in _groups(file):
+        entries = reader.read(group_node)
+        if not (name := reader.read_declared_name(group_node, entries.get("labels"))):
+            continue
+        declaration = declarations.get(name, DeclaringObject("", "", (name,), ()))
+        try:
+            namespace = reader.read_namespace(entries["labels"])
+            if name in declarations and namespace != declaration.namespace:
+                text = "an earlier group of this name has another namespace label"
+                raise InvalidValue(f"{file.where(group_node.line)}: {text}")
+            batch = tuple(map(with_name_to_resolve, _targets(file, reader, group_node, entries)))
+            declarations[name] = declaration._replace(
+                namespace=namespace, targets=declaration.targets + batch
+            )
+        except InvalidValue as error:
+            declarations[name] = declaration._replace(error=declaration.error or str(error))
+    return tuple(declarations.values())
+
+
+def parse_targets(
+    path: str, text: str, warn: WarnCallback = lambda warning: None
+) -> tuple[ListedTarget, ...]:
+    """Parse the text of a targets file. Raises `InvalidValue`, naming the line."""
+    document = _parse_document(path, text)
+    reader = TargetGroupReader(document, warn)
+    batches = (_targets(document, reader, group, reader.read(group)) for group in _groups(document))
+    targets = dict.fromkeys(target for group_targets in batches for target in group_targets)
+    if len(targets) > ADDRESSES_MAX:
+        raise InvalidValue(f"{path}: lists {len(targets)} targets, more than {ADDRESSES_MAX}")
+    return tuple(targets)
+
+
+def _parse_document(path: str, text: str) -> YamlFile:
+    # JSON may be indented with tabs, but YAML may not. JSON strings never contain literal tabs.
+    document = parse_yaml(path, text.replace("\t", " ") if text.lstrip()[:1] in "[{" else text)
+    if isinstance(document, Problem):
+        raise InvalidValue(str(_find_json_syntax_error(path, text) or document))
+    return document
+
+
+def _find_json_syntax_error(path: str, text: str) -> Problem | None:
+    """Return the syntax error of a .json file in JSON's terms, or None if there is none."""
+    if path.endswith(".json"):
+        try:
+            json.loads(text)
+        except json.JSONDecodeError as error:
+            if error.pos >= len(text.rstrip()):
+                return Problem(path, "invalid JSON (unexpected end of file)")
+            reason = error.msg[:1].lower() + error.msg[1:].removesuffix(" at")
+            hint = lookalike_hint(text.split("\n")[error.lineno - 1])
+            message = f"invalid JSON ({reason} at column {error.colno}){hint}"
+            return Problem(f"{path}:{error.lineno}", message)
+        except (ValueError, RecursionError):
+            pass  # A huge number or deep nesting, which the YAML parser has reported.
+    return None
+
+
+def _groups(file: YamlFile) -> Sequence[Node]:
+    if file.root.items is None:
+        raise InvalidValue(f"{file.where(file.root.line)}: {_FORMAT_HINT}")
+    return file.root.items
+
+
+def _targets(
+    file: YamlFile, reader: TargetGroupReader, group: Node, entries: Mapping[str, Node]
+) -> Iterator[ListedTarget]:
+    targets_node = entries.get("targets")
+    if targets_node is not None and targets_node.is_null:
+        return
+    if targets_node is None or targets_node.items is None:
+        raise InvalidValue(f"{file.where(group.line)}: {_FORMAT_HINT}")
+    address, priority, site = reader.read_labels(entries.get("labels"))
+    for node in targets_node.items:
+        name, target = reader.parse_value(node, _parse_target)
+        yield ListedTarget(name, target._replace(address=address, priority=priority, site=site))
+
+
+def _parse_target(text: str) -> ListedTarget:
+    if not text or len(text) > _TARGET_LENGTH_MAX:
+        raise InvalidValue("expected a target such as 10.1.0.2:80 or http://10.1.0.2:80/ready")
+    name, url = split_host_name(normalize_url(text if "://" in text else f"tcp://{text}"))
+    monitor = Monitor.from_url(url)
+    if monitor.protocol not in _PROTOCOLS:
+        raise InvalidValue(f"the protocol of a target must be one of {', '.join(_PROTOCOLS)}")
+    host = "" if monitor.host == ANY_ADDRESS else monitor.host
+    if not (host or name):
+        raise InvalidValue(f"{ANY_ADDRESS} is not a valid target address")
+    target = Target(host, monitor.port, monitor.protocol, monitor.path, name.removesuffix("."))
+    return ListedTarget(name, target)

@@ -1,0 +1,1 @@
+"""Reads the names that teams declare, and decides which of them are admitted."""

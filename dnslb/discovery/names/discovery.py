@@ -1,0 +1,153 @@
+"""Discovers the names that teams declare, and reports those that are admitted for storing.
+
+Whenever a source, a lookup, the settings or the stored state changes, all tables are admitted
+again. That starts from the stored state plus the changes that are reported but not stored yet, and
+each report repeats those changes. So whichever reports get stored, no name or room is given twice.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+from functools import partial
+
+import trio
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.api.text import plural
+from dnslb.discovery.file_sd.target_file import UNUSED_S_MAX
+from dnslb.discovery.kubernetes.advice import SourceProblem
+from dnslb.discovery.names.alerts import Problems
+from dnslb.discovery.names.capacity import ReleasedRRsets
+from dnslb.discovery.names.reader import NameReader
+from dnslb.discovery.names.sources import POLL_INTERVAL_S, HostLookup, NameSource
+from dnslb.model.balancers.discovered_names import DECLARED, table_of
+from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
+from dnslb.model.state.decision_settings import Settings
+from dnslb.net.clock import Clock
+from dnslb.net.dns.name_watcher import Resolver
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
+from dnslb.net.watchable import Watchable
+from dnslb.ports import Alerts
+
+BATCH_INTERVAL_S = 0.2
+"""The shortest interval between two admissions, which batches changes."""
+_Watcher = NameSource | HostLookup
+
+
+class NameDiscovery:
+    """Follows the sources of names while this instance leads; see `EndpointDiscovery`."""
+
+    def __init__(
+        self,
+        clock: Clock,
+        alerts: Alerts,
+        report_targets: Callable[[DiscoveredTargets], None],
+        get_resolver: Callable[[], Resolver],
+        kubeconfigs: KubeconfigSelector,
+        report_readable_sources: Callable[[tuple[str, ...]], None],
+        get_released: Callable[[], ReleasedRRsets],
+    ) -> None:
+        self._report_readable_sources, self._get_released = report_readable_sources, get_released
+        self._clock, self._alerts, self._report_targets = clock, alerts, report_targets
+        self._change_signal: Watchable[None] = Watchable(None)
+        self._make_reader = partial(NameReader, clock, get_resolver, kubeconfigs, self._on_change)
+        self._settings: Settings | None = None
+        self._targets: DiscoveredTargets = {}
+        self._is_leader = Watchable(False)
+        self._term_scope = trio.CancelScope()
+        self._active_problems_by_key: Problems = {}
+        # The sources of all tables.
+        self.source_keys: frozenset[str] = frozenset()
+        # Whether every source has failed, or its names are in effect.
+        self.is_settled = Watchable(False)
+
+    def configure(self, settings: Settings) -> None:
+        self._settings = settings
+        self.source_keys = frozenset(url for table in settings.name_tables for url in table.sources)
+        self.is_settled.set(not self.source_keys)
+        self._on_change()
+
+    def set_stored_targets(self, targets: DiscoveredTargets) -> None:
+        old_targets, self._targets = self._targets, targets
+        if self.source_keys and self._is_leader.value and targets != old_targets:
+            self._on_change()
+
+    def set_leading(self, is_leader: bool) -> None:
+        """Start or stop reading. Nothing that was read is kept for a later term."""
+        self._term_scope.cancel()
+        self._is_leader.set(is_leader)
+        self._alert({})
+
+    def _on_change(self) -> None:
+        self._change_signal.set(None)
+
+    async def run(self) -> None:
+        while True:
+            await self._is_leader.wait_value(bool)
+            with trio.CancelScope() as self._term_scope:
+                async with trio.open_nursery() as nursery:
+                    await self._run_as_leader(nursery)
+
+    async def _run_as_leader(self, nursery: trio.Nursery) -> None:
+        reader, scopes_by_watcher = self._make_reader(), dict[_Watcher, trio.CancelScope]()
+        changes: dict[str, tuple[Target, ...]] = {}
+        overdue_mono, readable_sources = math.inf, reader.readable_sources
+        while True:
+            assert self._settings is not None
+            revision, now_mono = self._change_signal.revision, self._clock.now().mono
+            backlog = {
+                key: targets
+                for key, targets in changes.items()
+                if self._targets.get(key, ()) != targets
+                and table_of(key.removeprefix(DECLARED), self._settings.name_tables)
+            }
+            if len(backlog) < len(changes) or not backlog:
+                overdue_mono = now_mono + UNUSED_S_MAX
+            snapshot = {key: items for key, items in {**self._targets, **backlog}.items() if items}
+            changes = backlog | reader.read_changes(self._settings, snapshot, self._get_released())
+            if changes:
+                self._report_targets(dict(changes))
+            if reader.readable_sources != readable_sources:
+                self._report_readable_sources(readable_sources := reader.readable_sources)
+            _sync_watcher_tasks(nursery, scopes_by_watcher, reader.watchers)
+            is_overdue = now_mono >= overdue_mono
+            self._alert(reader.problems | (_unsaved_problems(len(changes)) if is_overdue else {}))
+            self.is_settled.set(reader.has_all_responses and (is_overdue or not changes))
+            with trio.move_on_after(POLL_INTERVAL_S if changes else math.inf):
+                await trio.sleep(BATCH_INTERVAL_S)
+                await self._change_signal.wait_changed(revision)
+
+    def _alert(self, problems: Problems) -> None:
+        old_problems_by_key, self._active_problems_by_key = self._active_problems_by_key, problems
+        for kind, subject in (key for key in old_problems_by_key if key not in problems):
+            self._alerts.clear(kind, subject)
+        for (kind, subject), problem in problems.items():
+            if problem != old_problems_by_key.get((kind, subject)):
+                self._alerts.put(problem.severity, kind, subject, problem.sentence, problem.step)
+
+
+def _sync_watcher_tasks(
+    nursery: trio.Nursery, scopes: dict[_Watcher, trio.CancelScope], watchers: Iterable[_Watcher]
+) -> None:
+    """Start the ``watchers`` that are not in ``scopes``, and cancel all others."""
+    needed_watchers = dict.fromkeys(watchers)
+    for watcher in [watcher for watcher in scopes if watcher not in needed_watchers]:
+        scopes.pop(watcher).cancel()
+    for watcher in [watcher for watcher in needed_watchers if watcher not in scopes]:
+        scopes[watcher] = trio.CancelScope()
+        nursery.start_soon(_run_watcher, watcher, scopes[watcher])
+
+
+async def _run_watcher(watcher: _Watcher, scope: trio.CancelScope) -> None:
+    with scope:
+        await watcher.run()
+
+
+def _unsaved_problems(count: int) -> Problems:
+    text = (
+        f"changes to {plural(count, 'discovered name')} are not in effect yet, because dnslb could "
+        f"not save them within {UNUSED_S_MAX:g} s"
+    )
+    next_step = "run dnslbctl events to see why saving fails; dnslb keeps retrying"
+    return {(Kind.ENDPOINTS_FROM, "discovered names"): SourceProblem(text, next_step)}

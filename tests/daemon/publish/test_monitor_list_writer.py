@@ -1,0 +1,207 @@
+"""Which instance writes the monitor list, when, and how it handles another writer."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+
+import trio
+from trio.testing import MockClock
+
+from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.publish.monitor_list_writer import (
+    CONFLICT_ALERT_KIND,
+    SEND_TIMEOUT_S,
+    WRITE_FAILED_ALERT_KIND,
+    MonitorListWorker,
+)
+from dnslb.daemon.publish.zone_worker import LEASE_MARGIN_S, WriteGate
+from dnslb.decide.events_and_actions import PublishMonitorList
+from dnslb.errors import SourceError
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.net.clock import FakeClock
+from tests.daemon.sample_data import lease
+from tests.doubles.monitor_list import MemoryMonitorListStore
+
+
+def monitor_list(*urls: str) -> MonitorList:
+    return MonitorList(tuple(map(Monitor.from_url, urls)), tuple(range(len(urls))))
+
+
+OUR_LIST = monitor_list("http://192.0.2.1:80")
+NEWER_LIST = monitor_list("http://192.0.2.1:80", "tcp://192.0.2.2:80")
+FOREIGN_LIST = monitor_list("tcp://203.0.113.9:22")
+
+
+@dataclass
+class ListWriterHarness:
+    store: MemoryMonitorListStore
+    gate: WriteGate
+    clock: FakeClock
+    alerts: ActiveAlerts
+    worker: MonitorListWorker
+
+    def submit_list(self, monitors: MonitorList = OUR_LIST, term: int | None = 0) -> None:
+        token = None if term is None else lease(term).token
+        self.worker.publish_nowait(PublishMonitorList(monitors, token))
+
+    @property
+    def alert_texts_by_kind(self) -> dict[str, str]:
+        return {kind: alert.sentence for (kind, _), alert in self.alerts._alerts.items()}
+
+
+@asynccontextmanager
+async def running_list_writer(closed_reason: str | None = None) -> AsyncIterator[ListWriterHarness]:
+    clock, store = FakeClock(), MemoryMonitorListStore()
+    gate = WriteGate(clock, closed_reason=closed_reason)
+    gate.set_lease(lease())
+    alerts = ActiveAlerts(lambda: clock.now().wall, lambda: None)
+    worker = MonitorListWorker(store, gate, clock, alerts, jitter=lambda: 0.5)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(worker.run)
+        yield ListWriterHarness(store, gate, clock, alerts, worker)
+        nursery.cancel_scope.cancel()
+
+
+async def test_lease_holder_writes_missing_monitor_list(autojump_clock: MockClock) -> None:
+    async with running_list_writer() as harness:
+        await trio.sleep(60)
+        assert harness.store.sent_lists == []
+        harness.submit_list()
+        await trio.sleep(1)
+        assert harness.store.sent_lists == [OUR_LIST]
+
+
+async def test_up_to_date_list_is_not_rewritten(autojump_clock: MockClock) -> None:
+    async with running_list_writer() as harness:
+        harness.store.stored_list.set(OUR_LIST)
+        harness.submit_list()
+        await trio.sleep(3600)
+        assert harness.store.prepare_count == 0
+
+
+async def test_overwritten_or_deleted_list_is_restored(autojump_clock: MockClock) -> None:
+    async with running_list_writer() as harness:
+        harness.submit_list()
+        await trio.sleep(1)
+        for stored_list in (FOREIGN_LIST, None):
+            harness.store.stored_list.set(stored_list)
+            await trio.sleep(1)
+            assert harness.store.stored_list.value == OUR_LIST
+
+
+async def test_a_reload_changes_the_list_at_once(autojump_clock: MockClock) -> None:
+    async with running_list_writer() as harness:
+        harness.submit_list()
+        await trio.sleep(5)
+        harness.submit_list(NEWER_LIST)
+        await trio.sleep(0.1)
+        assert harness.store.sent_lists == [OUR_LIST, NEWER_LIST]
+
+
+async def test_nothing_is_written_without_the_lease_or_by_another_term(
+    autojump_clock: MockClock,
+) -> None:
+    async with running_list_writer() as harness:
+        harness.gate.set_lease(None)
+        harness.submit_list()
+        await trio.sleep(60)
+        harness.gate.set_lease(lease(term=2))
+        await trio.sleep(60)
+        assert harness.store.sent_lists == []
+        harness.submit_list(term=2)
+        await trio.sleep(1)
+        assert harness.store.sent_lists == [OUR_LIST]
+        harness.submit_list(term=None)
+        harness.store.stored_list.set(None)
+        await trio.sleep(3600)
+        assert harness.store.sent_lists == [OUR_LIST]
+
+
+async def test_a_dry_run_writes_nothing(autojump_clock: MockClock) -> None:
+    async with running_list_writer(closed_reason="dry run: nothing is written") as harness:
+        harness.submit_list()
+        await trio.sleep(60)
+        assert harness.store.sent_lists == []
+
+
+async def test_a_lease_that_ended_while_it_was_prepared_sends_nothing(
+    autojump_clock: MockClock,
+) -> None:
+    async with running_list_writer() as harness:
+        harness.store.prepare_delay_s = 5.0
+        harness.gate.set_lease(lease(until_boot=harness.clock.now().boot + 5.0))
+        harness.submit_list()
+        await trio.sleep(60)
+        assert harness.store.prepare_count == 1
+        assert harness.store.started_send_count == 0
+
+
+async def test_a_write_ends_with_the_lease(autojump_clock: MockClock) -> None:
+    async with running_list_writer() as harness:
+        harness.store.send_delay_s = 3.0
+        harness.gate.set_lease(lease(until_boot=harness.clock.now().boot + 2.0))
+        harness.submit_list()
+        await trio.sleep(1)
+        assert harness.gate.in_flight_count == 1
+        await trio.sleep(1 - LEASE_MARGIN_S)
+        assert harness.gate.in_flight_count == 0
+        assert harness.store.sent_lists == []
+
+
+async def test_a_write_that_hangs_is_given_up_and_tried_again(autojump_clock: MockClock) -> None:
+    async with running_list_writer() as harness:
+        harness.store.send_delay_s = 10_000
+        harness.submit_list()
+        await trio.sleep(SEND_TIMEOUT_S + 0.1)
+        assert "interrupted" in harness.alert_texts_by_kind[WRITE_FAILED_ALERT_KIND]
+        harness.store.send_delay_s = 0.0
+        await trio.sleep(60)
+        assert harness.store.sent_lists == [OUR_LIST]
+        assert harness.alert_texts_by_kind == {}
+
+
+async def test_write_failures_raise_alert_and_back_off(autojump_clock: MockClock) -> None:
+    async with running_list_writer() as harness:
+        harness.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
+        harness.submit_list()
+        await trio.sleep(10)
+        assert (
+            "agents keep their current list: etcd is away"
+            in harness.alert_texts_by_kind[WRITE_FAILED_ALERT_KIND]
+        )
+        assert harness.store.prepare_count < 8
+        harness.store.prepare_errors.clear()
+        harness.store.stored_list.set(OUR_LIST)
+        await trio.sleep(60)
+        assert harness.alert_texts_by_kind == {}
+        assert harness.store.sent_lists == []
+
+
+async def test_competing_writer_causes_backoff_and_alert(autojump_clock: MockClock) -> None:
+    async with running_list_writer() as harness:
+        harness.submit_list()
+        for _ in range(1200):
+            await trio.sleep(0.5)
+            harness.store.stored_list.set(FOREIGN_LIST)
+        assert len(harness.store.sent_lists) < 12
+        assert (
+            "another program keeps overwriting" in harness.alert_texts_by_kind[CONFLICT_ALERT_KIND]
+        )
+        await trio.sleep(1200)
+        assert harness.alert_texts_by_kind == {}
+        assert harness.store.stored_list.value == OUR_LIST
+
+
+async def test_alerts_resolve_when_lease_is_lost(autojump_clock: MockClock) -> None:
+    async with running_list_writer() as harness:
+        harness.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
+        harness.submit_list()
+        await trio.sleep(2)
+        assert WRITE_FAILED_ALERT_KIND in harness.alert_texts_by_kind
+        harness.gate.set_lease(None)
+        harness.submit_list(term=None)
+        await trio.sleep(1)
+        assert harness.alert_texts_by_kind == {}

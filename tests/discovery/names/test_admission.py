@@ -1,0 +1,330 @@
+"""One team cannot take, freeze or crowd out another team's name."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.discovery.declaring_object import DeclaringObject
+from dnslb.discovery.names.admission import admit
+from dnslb.model.balancers.discovered_names import (
+    decode_declarations,
+    encode_declarations,
+    source_id,
+)
+from dnslb.model.balancers.merge_discovered_endpoints import Target
+from tests.doubles.name_tables import AMS_SOURCE, DOMAIN, FILE, FRA_SOURCE, make_name_table
+
+WEB_NAME, API = f"web.{DOMAIN}", f"api.{DOMAIN}"
+IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+
+
+def make_ingress(*hosts, addresses=IP_A, namespace="shop", name="web", created_at="2026", **fields):
+    targets = tuple(map(Target, addresses.split()))
+    label = f"Ingress {namespace}/{name}" if name else ""
+    return DeclaringObject(namespace, label, hosts, targets, created=created_at, **fields)
+
+
+class AdmissionHarness:
+    """Stores each admission, in its stored form."""
+
+    def __init__(self, *other_tables, configured_names=(), **limits):
+        self.table = make_name_table(**limits)
+        self.tables, self.configured_names = (self.table, *other_tables), configured_names
+        self.stored_names, self.refusals, self.limit_error = {}, [], ""
+
+    def admit_and_get_addresses(self, fra_objects=(), ams_objects=(), file_objects=()):
+        """Return each name's addresses; None is a source that cannot be read."""
+        objects_by_source = {FRA_SOURCE: fra_objects, AMS_SOURCE: ams_objects, FILE: file_objects}
+        readable_by_source = {
+            source: objects for source, objects in objects_by_source.items() if objects is not None
+        }
+        declarations_by_name, self.refusals = admit(
+            self.table,
+            self.tables,
+            self.stored_names,
+            readable_by_source,
+            self.configured_names,
+            self._reserve,
+        )
+        self.stored_names = {
+            name: decode_declarations(encode_declarations(declarations))
+            for name, declarations in declarations_by_name.items()
+        }
+        assert self.stored_names == declarations_by_name
+        return {
+            name: " ".join(sorted(t.host for d in declarations_by_name[name] for t in d.targets))
+            for name in declarations_by_name
+        }
+
+    def _reserve(self, name, old_declarations, new_declarations):
+        return (
+            self.limit_error
+            if len(encode_declarations(new_declarations))
+            > len(encode_declarations(old_declarations))
+            else ""
+        )
+
+    @property
+    def refusal_summaries(self):
+        return [(refusal.label, refusal.reason, refusal.is_kept) for refusal in self.refusals]
+
+
+def test_sources_of_one_namespace_and_files_are_merged():
+    file_object = make_ingress(WEB_NAME, addresses=IP_C, namespace="", name="")
+    assert AdmissionHarness().admit_and_get_addresses(
+        [make_ingress(WEB_NAME)],
+        [make_ingress(WEB_NAME.upper() + ".", addresses=IP_B)],
+        [file_object],
+    ) == {WEB_NAME: f"{IP_A} {IP_B} {IP_C}"}
+
+
+def test_names_outside_the_domain_are_not_declared():
+    leader = AdmissionHarness(make_name_table(domain=f"eu.{DOMAIN}"))
+    hosts = ("www.example.org", DOMAIN, f"x{DOMAIN}", "*.example.org", f"a.eu.{DOMAIN}", WEB_NAME)
+    assert leader.admit_and_get_addresses([make_ingress(*hosts)]) == {WEB_NAME: IP_A}
+    assert leader.refusals == []
+
+
+@pytest.mark.parametrize("is_first_stored", [True, False])
+def test_name_stays_with_the_first_namespace_and_age_only_breaks_ties(is_first_stored):
+    leader, older_ingress = (
+        AdmissionHarness(),
+        make_ingress(WEB_NAME, addresses=IP_B, namespace="blog", created_at="2020"),
+    )
+    if is_first_stored:
+        leader.admit_and_get_addresses([make_ingress(WEB_NAME)])
+    assert leader.admit_and_get_addresses([make_ingress(WEB_NAME)], [older_ingress]) == {
+        WEB_NAME: IP_A if is_first_stored else IP_B
+    }
+    owner, rival = ("shop", "blog") if is_first_stored else ("blog", "shop")
+    reason = f"that name belongs to the namespace {owner}"
+    assert leader.refusal_summaries == [(f"Ingress {rival}/web", reason, False)]
+
+
+def test_name_passes_to_another_namespace_only_once_every_source_was_read():
+    leader, rival = AdmissionHarness(), make_ingress(WEB_NAME, addresses=IP_B, namespace="blog")
+    leader.admit_and_get_addresses([make_ingress(WEB_NAME)])
+    assert leader.admit_and_get_addresses([rival], None) == {WEB_NAME: IP_A}
+    assert leader.admit_and_get_addresses([rival]) == {WEB_NAME: IP_B}
+
+
+def test_configured_name_wins():
+    leader = AdmissionHarness(configured_names={WEB_NAME})
+    assert leader.admit_and_get_addresses([make_ingress(WEB_NAME, API)]) == {API: IP_A}
+    assert leader.refusal_summaries == [
+        ("Ingress shop/web", "that name is configured in [lb]", False)
+    ]
+
+
+@pytest.mark.parametrize(
+    "invalid_object",
+    [
+        make_ingress(API, error="its path is invalid"),
+        make_ingress(API, f"*.{DOMAIN}"),
+        make_ingress(API, f"_dnslb.{DOMAIN}"),
+        make_ingress(API, f"a b.{DOMAIN}"),
+    ],
+)
+@pytest.mark.parametrize("was_valid", [True, False])
+def test_invalid_object_keeps_its_last_declaration_or_is_ignored(invalid_object, was_valid):
+    leader = AdmissionHarness()
+    names_before = leader.admit_and_get_addresses([make_ingress(WEB_NAME)] * was_valid)
+    assert leader.admit_and_get_addresses([invalid_object]) == names_before
+    assert [(refusal.label, refusal.is_kept) for refusal in leader.refusals] == [
+        (invalid_object.label, was_valid)
+    ]
+
+
+def test_unreadable_source_and_empty_status_keep_their_endpoints():
+    leader = AdmissionHarness()
+    merged_names = leader.admit_and_get_addresses(
+        [make_ingress(WEB_NAME)], [make_ingress(WEB_NAME, addresses=IP_B)]
+    )
+    assert (
+        leader.admit_and_get_addresses(
+            [make_ingress(WEB_NAME, addresses=""), make_ingress(API, addresses="", name="api")],
+            None,
+        )
+        == merged_names
+    )
+
+
+def test_name_is_undeclared_only_when_every_source_was_read():
+    leader = AdmissionHarness()
+    leader.admit_and_get_addresses(
+        [make_ingress(WEB_NAME)], [make_ingress(WEB_NAME, addresses=IP_B)]
+    )
+    assert leader.admit_and_get_addresses([], [make_ingress(WEB_NAME, addresses=IP_B)], None) == {
+        WEB_NAME: IP_B
+    }
+    assert leader.admit_and_get_addresses([], [], None) == {WEB_NAME: IP_B}
+    assert leader.admit_and_get_addresses() == {}
+
+
+@pytest.mark.parametrize("limits", [{"names_max": 1}, {"namespace_names_max": 1}])
+def test_limit_refuses_further_names_and_evicts_none(limits):
+    leader, older_ingress = (
+        AdmissionHarness(**limits),
+        make_ingress(API, name="api", created_at="2020"),
+    )
+    leader.admit_and_get_addresses([make_ingress(WEB_NAME)])
+    assert leader.admit_and_get_addresses(
+        [older_ingress, make_ingress(WEB_NAME, addresses=IP_B)]
+    ) == {WEB_NAME: IP_B}
+    assert "has reached max-names" in leader.refusals[0].reason
+    assert leader.admit_and_get_addresses([older_ingress]) == {API: IP_A}
+
+
+def test_lowered_limit_evicts_nothing_and_spares_other_namespaces():
+    leader = AdmissionHarness()
+    leader.admit_and_get_addresses([make_ingress(WEB_NAME, API)])
+    leader.table = make_name_table(namespace_names_max=1)
+    leader.tables = (leader.table,)
+    blog_ingress = make_ingress(f"blog.{DOMAIN}", namespace="blog")
+    assert len(leader.admit_and_get_addresses([make_ingress(WEB_NAME, API), blog_ingress])) == 3
+
+
+def test_growth_without_room_keeps_the_stored_declaration():
+    leader = AdmissionHarness()
+    leader.admit_and_get_addresses([make_ingress(WEB_NAME)])
+    leader.limit_error = "there is no room"
+    assert leader.admit_and_get_addresses(
+        [make_ingress(WEB_NAME, addresses=f"{IP_A} {IP_B}"), make_ingress(API, name="api")]
+    ) == {WEB_NAME: IP_A}
+    assert [refusal.is_kept for refusal in leader.refusals] == [True, False]
+    assert leader.admit_and_get_addresses([make_ingress(WEB_NAME, addresses=IP_C)]) == {
+        WEB_NAME: IP_C
+    }
+
+
+def test_refused_replacement_does_not_undeclare_a_name():
+    leader = AdmissionHarness()
+    leader.admit_and_get_addresses([make_ingress(WEB_NAME)])
+    leader.limit_error = "there is no room"
+    assert leader.admit_and_get_addresses(
+        [make_ingress(WEB_NAME, addresses=f"{IP_A} {IP_B}", name="renamed")]
+    ) == {WEB_NAME: IP_A}
+
+
+@pytest.mark.parametrize("changes_source", [False, True])
+def test_name_keeps_its_endpoints_and_namespace_when_its_object_is_replaced(changes_source):
+    leader, rival = AdmissionHarness(), make_ingress(WEB_NAME, addresses=IP_B, namespace="blog")
+    leader.admit_and_get_addresses([make_ingress(WEB_NAME)])
+    successor_objects = [make_ingress(WEB_NAME, addresses="", name="new")]
+    fra_objects, ams_objects = (
+        ([rival], successor_objects) if changes_source else (successor_objects, [rival])
+    )
+    assert (
+        leader.admit_and_get_addresses(fra_objects, ams_objects)
+        == leader.admit_and_get_addresses(fra_objects, ams_objects)
+        == {WEB_NAME: IP_A}
+    )
+    assert [declaration.label for declaration in leader.stored_names[WEB_NAME]] == [
+        "Ingress shop/new"
+    ]
+    assert (
+        leader.admit_and_get_addresses([make_ingress(WEB_NAME, addresses="", namespace="blog")])
+        == {}
+    )
+
+
+def test_invalid_object_keeps_its_declaration_when_the_url_of_its_source_is_edited():
+    leader, edited_url = AdmissionHarness(), f"{FRA_SOURCE}2"
+    leader.admit_and_get_addresses(
+        [make_ingress(WEB_NAME)], [make_ingress(WEB_NAME, addresses=IP_B)]
+    )
+    table = make_name_table(edited_url, AMS_SOURCE)
+    objects_by_url = {
+        edited_url: [make_ingress(WEB_NAME, error="its path is invalid")],
+        AMS_SOURCE: [make_ingress(WEB_NAME, addresses=IP_B)],
+    }
+    declarations_by_name, _ = admit(
+        table, [table], leader.stored_names, objects_by_url, (), lambda *_: ""
+    )
+    assert {
+        declaration.source: declaration.targets[0].host
+        for declaration in declarations_by_name[WEB_NAME]
+    } == {
+        source_id(edited_url): IP_A,
+        source_id(AMS_SOURCE): IP_B,
+    }
+
+
+LIMIT_REFUSAL = ("Ingress blog/web", "the namespace has reached max-names-per-namespace (1)", False)
+
+
+def leader_with_full_namespace():
+    """Return a leader, and the objects of a namespace at its limit that also wants `WEB_NAME`."""
+    leader, blog_ingress = (
+        AdmissionHarness(namespace_names_max=1),
+        make_ingress(API, addresses=IP_C, namespace="blog", name="api"),
+    )
+    leader.admit_and_get_addresses([blog_ingress])
+    return leader, [
+        blog_ingress,
+        make_ingress(WEB_NAME, addresses=IP_C, namespace="blog", created_at="2020"),
+    ]
+
+
+def test_namespace_at_its_limit_does_not_block_a_name_for_another():
+    leader, blog_objects = leader_with_full_namespace()
+    assert leader.admit_and_get_addresses(blog_objects, [make_ingress(WEB_NAME)]) == {
+        API: IP_C,
+        WEB_NAME: IP_A,
+    }
+    assert leader.refusal_summaries == [LIMIT_REFUSAL]
+
+
+def test_namespace_at_its_limit_does_not_keep_a_removed_declaration_in_effect():
+    leader, blog_objects = leader_with_full_namespace()
+    leader.admit_and_get_addresses(blog_objects[:1], [make_ingress(WEB_NAME)])
+    new_name = f"new.{DOMAIN}"
+    assert leader.admit_and_get_addresses(blog_objects, [make_ingress(new_name)]) == {
+        API: IP_C,
+        new_name: IP_A,
+    }
+    assert leader.refusal_summaries == [LIMIT_REFUSAL]
+
+
+def test_namespace_at_its_limit_does_not_freeze_the_addresses_of_a_file():
+    leader, blog_objects = leader_with_full_namespace()
+    for address in (IP_A, IP_B, IP_B):
+        file_object = make_ingress(WEB_NAME, addresses=address, namespace="", name="")
+        assert leader.admit_and_get_addresses(blog_objects, file_objects=[file_object]) == {
+            API: IP_C,
+            WEB_NAME: address,
+        }
+        assert leader.refusal_summaries == [LIMIT_REFUSAL]
+
+
+@pytest.mark.parametrize("is_replaced_in_both", [False, True])
+def test_each_cluster_keeps_its_own_addresses_when_its_object_is_replaced(is_replaced_in_both):
+    leader, standby, successor = (
+        AdmissionHarness(),
+        make_ingress(WEB_NAME, addresses=IP_B),
+        make_ingress(WEB_NAME, addresses="", name="new"),
+    )
+    leader.admit_and_get_addresses([make_ingress(WEB_NAME)], [standby])
+    for _ in range(2):
+        leader.admit_and_get_addresses([successor], [successor if is_replaced_in_both else standby])
+        assert {
+            declaration.source: declaration.targets for declaration in leader.stored_names[WEB_NAME]
+        } == {
+            source_id(FRA_SOURCE): (Target(IP_A),),
+            source_id(AMS_SOURCE): (Target(IP_B),),
+        }
+
+
+def test_name_stays_declared_when_its_object_is_replaced_by_an_invalid_one():
+    leader, rival = AdmissionHarness(), make_ingress(WEB_NAME, addresses=IP_B, namespace="blog")
+    leader.admit_and_get_addresses([make_ingress(WEB_NAME, path="/ready")])
+    invalid_object = make_ingress(
+        WEB_NAME, API, addresses=IP_C, name="new", error="its path is invalid"
+    )
+    assert (
+        leader.admit_and_get_addresses([invalid_object, rival])
+        == leader.admit_and_get_addresses([invalid_object, rival])
+        == {WEB_NAME: IP_A}
+    )
+    assert [declaration.path for declaration in leader.stored_names[WEB_NAME]] == ["/ready"]
+    assert leader.admit_and_get_addresses([rival._replace(error="its path is invalid")]) == {}

@@ -1,0 +1,307 @@
+"""Names from targets files, and how the leader reports names, in simulated time."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+from itertools import count
+
+import pytest
+import trio
+
+from dnslb.discovery.file_sd.target_file import TargetFile
+from dnslb.discovery.file_sd.targets import parse_declarations, read_targets
+from dnslb.discovery.names import capacity as name_capacity, reader as name_reader
+from dnslb.discovery.names.admission import Refusal
+from dnslb.discovery.names.alerts import REFUSAL_ALERTS_MAX, refusal_problems
+from dnslb.model.balancers.discovered_names import DECLARED
+from tests.doubles import name_tables
+from tests.doubles.name_leader import NameDiscoveryHarness
+from tests.doubles.name_tables import DOMAIN, FRA_SOURCE, make_name_table
+
+IP_A, IP_B = "192.0.2.1", "192.0.2.2"
+
+
+class NamesFile:
+    def __init__(self, path):
+        self.path, self._mtimes = path, count(1)
+
+    def write(self, *groups, text=None):
+        self.path.write_text(json.dumps(groups) if text is None else text)
+        os.utime(self.path, (0, next(self._mtimes)))
+
+    async def change(self, *groups, text=None):
+        self.write(*groups, text=text)
+        await trio.sleep(3)
+
+
+def target_group(label, *hosts, **labels):
+    targets = [host if "://" in host else f"{host}:80" for host in hosts]
+    return {"targets": targets, "labels": {"name": f"{label}.{DOMAIN}", **labels}}
+
+
+@pytest.fixture
+def names_file(tmp_path, monkeypatch):
+    async def run_inline(_file, func):
+        await trio.lowlevel.checkpoint()
+        return func()
+
+    # Simulated time would pass while a thread reads.
+    monkeypatch.setattr(TargetFile, "_run_in_thread", run_inline)
+    monkeypatch.setattr(name_tables, "FILE", str(tmp_path / "names.json"))
+    return NamesFile(tmp_path / "names.json")
+
+
+def make_leader(names_file, **limits):
+    return NameDiscoveryHarness([make_name_table(str(names_file.path), **limits)])
+
+
+async def test_only_changed_names_are_reported_and_an_empty_list_undeclares_all(
+    autojump_clock, names_file
+):
+    names_file.write(
+        target_group("web", IP_A), target_group("WEB", IP_B), target_group("api", IP_A)
+    )
+    async with make_leader(names_file).run_as_leader() as leader:
+        await leader.discovery.wait_for_sources()
+        assert leader.addresses_by_label == {"web": [IP_A, IP_B], "api": [IP_A]}
+        await names_file.change(target_group("web"), target_group("api", IP_B))
+        assert [list(report) for report in leader.reports[1:]] == [[f"{DECLARED}api.{DOMAIN}"]]
+        await names_file.change()
+        assert (leader.addresses_by_label, leader.alert_texts()) == ({}, [])
+
+
+async def test_file_that_is_rewritten_with_the_same_content_is_used(autojump_clock, names_file):
+    names_file.write(target_group("web", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
+        await leader.discovery.wait_for_sources()
+        for _ in range(20):
+            names_file.write(target_group("web", IP_B))
+            await trio.sleep(0.1)
+        assert (leader.addresses_by_label, leader.alert_texts()) == ({"web": [IP_B]}, [])
+
+
+async def test_file_whose_content_keeps_changing_raises_a_warning_until_it_is_used(
+    autojump_clock, names_file
+):
+    names_file.write(target_group("web", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
+        await leader.discovery.wait_for_sources()
+        for tick in range(110):
+            names_file.write(target_group("web", IP_B, generated=str(tick)))
+            await trio.sleep(0.1)
+            assert tick >= 99 or not leader.alert_texts()
+        (alert,) = leader.alert_texts("endpoints-from")
+        assert alert.startswith(f"the latest version of {names_file.path} is not in use")
+        assert leader.addresses_by_label == {"web": [IP_A]}
+        await trio.sleep(2)
+        assert (leader.addresses_by_label, leader.alert_texts()) == ({"web": [IP_B]}, [])
+
+
+async def test_nothing_is_admitted_while_nothing_changes(autojump_clock, names_file, monkeypatch):
+    names_file.write(target_group("web", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
+        await trio.sleep(5)
+        monkeypatch.setattr(name_reader, "admit", lambda *_: pytest.fail("admitted while idle"))
+        leader.store({})
+        await trio.sleep(100)
+
+
+@pytest.mark.parametrize("text", ["", '[{"targets": ["192.0.', "{}"])
+async def test_unreadable_file_keeps_its_names_and_refusals(autojump_clock, names_file, text):
+    names_file.write(target_group("web", IP_A), target_group("*", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
+        await leader.wait_until(lambda: leader.addresses_by_label)
+        await names_file.change(text=text)
+        assert leader.addresses_by_label == {"web": [IP_A]}
+        assert "keeps health-checking the 1 name" in leader.alert_texts("endpoints-from")[0]
+        assert "is a wildcard" in leader.alert_texts("declaration-refused")[0]
+
+
+@pytest.mark.parametrize(
+    ("bad_groups", "reason"),
+    [
+        ([target_group("web", "exec://192.0.2.1:1/bin/true")], "exec checks are allowed only"),
+        ([target_group("web", "http://user:secret@192.0.2.1:80/")], "password"),
+        ([target_group("web", IP_B, priority="high")], "expected priority"),
+        ([target_group("web", IP_B, namespace="a b")], "invalid namespace 'a b'"),
+        (
+            [target_group("web", IP_B), target_group("web", IP_A, namespace="x")],
+            "another namespace label",
+        ),
+        ([{**target_group("web"), "targets": 5}], "expected a list"),
+    ],
+)
+async def test_bad_group_affects_only_its_name(autojump_clock, names_file, bad_groups, reason):
+    names_file.write(target_group("web", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
+        await leader.wait_until(lambda: leader.addresses_by_label)
+        await names_file.change(*bad_groups, target_group("api", IP_B))
+        assert leader.addresses_by_label == {"web": [IP_A], "api": [IP_B]}
+        (alert,) = leader.alert_texts()
+        assert alert.startswith(f"a targets file cannot declare web.{DOMAIN}: ")
+        assert reason in alert
+        assert "secret" not in alert.replace(str(names_file.path), "")
+
+
+async def test_group_without_a_name_is_reported_and_still_serves_endpoints_from(
+    autojump_clock, names_file
+):
+    names_file.write({"targets": [f"{IP_B}:80"]}, target_group("web", IP_A, namespace="shop"))
+    assert [listed_target.target.host for listed_target in read_targets(str(names_file.path))] == [
+        IP_B,
+        IP_A,
+    ]
+    async with make_leader(names_file).run_as_leader() as leader:
+        await leader.discovery.wait_for_sources()
+        assert leader.addresses_by_label == {"web": [IP_A]}
+        assert "names.json:1: this group declares no name" in leader.alert_texts()[0]
+
+
+@pytest.mark.slow
+def test_file_may_declare_a_thousand_names_with_two_targets_each(tmp_path):
+    names_file = NamesFile(tmp_path / "names.json")
+    names_file.write(
+        *(target_group(f"n{i}", f"10.0.{i // 250}.{i % 250}", IP_A) for i in range(1000))
+    )
+    declarations = parse_declarations("names.json", names_file.path.read_text(), pytest.fail)
+    assert [len(declaration.targets) for declaration in declarations] == [2] * 1000
+
+
+async def test_unstored_name_counts_towards_the_limits_and_is_reported_until_stored(
+    autojump_clock, names_file
+):
+    names_file.write(target_group("web", IP_A))
+    leader = make_leader(names_file, names_max=1)
+    leader.stores_reports = False
+    async with leader.run_as_leader():
+        await trio.sleep(3)
+        await names_file.change(target_group("api", IP_B), target_group("web", IP_A))
+        assert len(leader.reports) > 3
+        assert all(report == leader.reports[0] for report in leader.reports)
+        assert "reached max-names (1)" in leader.alert_texts()[0]
+        await leader.discovery.wait_for_sources()
+        assert "could not save them within 10 s" in leader.alert_texts("endpoints-from")[0]
+        await names_file.change(target_group("api", IP_B))
+        # An early report is stored late, and must not stay.
+        leader.stores_reports = True
+        leader.store(leader.reports[0])
+        await trio.sleep(3)
+        assert (leader.addresses_by_label, leader.alert_texts()) == ({"api": [IP_B]}, [])
+
+
+async def test_slow_lookup_delays_no_other_name_and_a_failed_one_keeps_its_addresses(
+    autojump_clock, names_file
+):
+    names_file.write(target_group("slow", "slow.example."), target_group("web", "lb.example."))
+    leader = make_leader(names_file)
+    leader.lookup_results_by_host = {"slow.example.": None, "lb.example.": (IP_B, IP_A)}
+    async with leader.run_as_leader():
+        await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_A, IP_B]})
+        leader.discovery.set_leading(False)
+        leader.lookup_results_by_host["lb.example."] = "timed out"
+        leader.discovery.set_leading(True)
+        await leader.wait_until(leader.alert_texts)
+        (alert,) = leader.alert_texts()
+        assert "lb.example timed out; dnslb keeps" in alert
+        assert len(leader.reports) == 1
+
+
+async def test_only_the_leader_reads_and_a_removed_table_ends_its_alerts(
+    autojump_clock, names_file
+):
+    async with make_leader(names_file).run_as_leader() as leader:
+        await leader.wait_until(leader.alert_texts)
+        leader.discovery.set_leading(False)
+        await names_file.change(target_group("web", IP_A), target_group("*", IP_A))
+        assert (leader.addresses_by_label, leader.alert_texts()) == ({}, [])
+        leader.discovery.set_leading(True)
+        await leader.wait_until(lambda: leader.addresses_by_label and leader.alert_texts())
+        leader.configure()
+        await names_file.change()
+        assert (leader.addresses_by_label, leader.alert_texts()) == ({"web": [IP_A]}, [])
+
+
+def test_many_refusals_of_one_namespace_do_not_hide_those_of_another():
+    labels = [*(f"Ingress a/n{i}" for i in range(200)), "Ingress z/web"]
+    refusals = [Refusal(FRA_SOURCE, label, "", "\x1b\n" + "x" * 9999, False) for label in labels]
+    *texts, overflow_text = (problem.sentence for problem in refusal_problems(refusals).values())
+    assert len(texts) == REFUSAL_ALERTS_MAX
+    assert any(text.startswith("Ingress z/web ") for text in texts)
+    assert all(text.isprintable() and len(text) < 600 for text in texts)
+    assert "151 more objects" in overflow_text
+
+
+async def test_name_beyond_a_shared_limit_is_refused(autojump_clock, names_file, monkeypatch):
+    monkeypatch.setattr(name_capacity, "ENDPOINTS_MAX", 2)
+    names_file.write(target_group("api", IP_A), target_group("web", IP_A, IP_B))
+    async with make_leader(names_file).run_as_leader() as leader:
+        await trio.sleep(3)
+        assert leader.addresses_by_label == {"api": [IP_A]}
+        (alert,) = leader.alert_texts()
+        assert "dnslb would have more than 2 endpoints; the declaration is ignored" in alert
+        assert "| remove unused names or addresses" in alert
+
+
+async def test_name_that_is_added_to_a_json_file_is_reported_at_the_next_poll(
+    autojump_clock, names_file
+):
+    names_file.write(target_group("web", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
+        await trio.sleep(3.1)
+        names_file.write(target_group("web", IP_A), target_group("api", IP_B))
+        await trio.sleep(0.5)
+        assert leader.addresses_by_label == {"web": [IP_A], "api": [IP_B]}
+
+
+@pytest.mark.parametrize(
+    "text", ["", "[]", '[{"targets": ["192.0.', json.dumps([target_group("web", IP_B)])]
+)
+async def test_intermediate_content_of_a_json_file_has_no_effect(autojump_clock, names_file, text):
+    names_file.write(target_group("web", IP_A))
+    async with make_leader(names_file).run_as_leader() as leader:
+        await trio.sleep(3.9)
+        names_file.write(text=text)
+        await trio.sleep(0.4)
+        assert leader.alert_texts() == []
+        await names_file.change(target_group("web", IP_A))
+        assert len(leader.reports) == 1
+
+
+@pytest.mark.parametrize("name", ["names.yaml", "names.json"])
+async def test_truncated_yaml_declares_no_name(autojump_clock, names_file, monkeypatch, name):
+    names_file = NamesFile(names_file.path.with_name(name))
+    monkeypatch.setattr(name_tables, "FILE", str(names_file.path))
+    names_file.write()
+    async with make_leader(names_file).run_as_leader() as leader:
+        await trio.sleep(3.9)
+        names_file.write(text=f"- labels: {{name: web.{DOMAIN}}}\n  targets:\n  - {IP_A}:8")
+        await trio.sleep(0.9)
+        assert leader.addresses_by_label == {}
+
+
+async def test_file_is_read_again_when_its_permissions_are_fixed(
+    autojump_clock, names_file, monkeypatch
+):
+    def open_without_privileges(*args, **kwargs):
+        if not names_file.path.stat().st_mode & 0o400:
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return open(*args, **kwargs)
+
+    monkeypatch.setattr(
+        "dnslb.discovery.file_sd.targets.open", open_without_privileges, raising=False
+    )
+    names_file.write(target_group("web", IP_A))
+    names_file.path.chmod(0)
+    async with make_leader(names_file).run_as_leader() as leader:
+        await trio.sleep(3)
+        assert "Permission denied" in leader.alert_texts()[0]
+        names_file.path.chmod(0o644)
+        await trio.sleep(3)
+        assert (leader.addresses_by_label, leader.alert_texts()) == ({"web": [IP_A]}, [])
+
+
+def test_object_that_two_tables_refuse_is_reported_once():
+    refusal = Refusal(FRA_SOURCE, "Ingress shop/web", "", "it is malformed", False)
+    assert refusal_problems([refusal, refusal]) == refusal_problems([refusal])
