@@ -341,6 +341,7 @@ class Controller:
         if self._reads_zones:
             self._store.undeclared.note_discovery(event.found, event.readable)
         if self._settings.dry_run:
+            self._store.new_names.mark_for_dry_run(event.found, self._discovery.targets, now)
             targets_by_source = {**self._discovery.targets, **event.found}
             self._apply_stored_discovery(targets_by_source, self._check_detector.checks, now)
         elif self._lease is not None:

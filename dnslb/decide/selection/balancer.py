@@ -145,6 +145,7 @@ class Balancer:
         changes = self.health.update(context.votes, context.now)
         states = resolve_address_states(self.health, context)
         self._index_by_state(states.candidates)
+        context.is_new_name = context.is_new_name and not self._has_entered_service(context)
         if removed_addresses := overridden_removed_addresses(self.health, context):
             self.excluded |= removed_addresses
         self.has_flap_history = any(damper.has_history for damper in self.health.dampers.values())
@@ -171,6 +172,12 @@ class Balancer:
         is_initializing = overall_state == "unknown" and self._awaits_first_health(states, context)
         self.next_evaluation_mono = context.due_mono if context.due_mono < math.inf else None
         return EvaluationResult(inputs, states, changes, overall_state, is_initializing, is_overdue)
+
+    def _has_entered_service(self, context: EvaluationContext) -> bool:
+        """Return whether an address has been healthy, and DNS can serve the name."""
+        if context.dns_addrs is None or self.dns_issue:
+            return False
+        return bool(self.healthy) or any(damper.has_been_up for damper in self.dampers.values())
 
     def _index_by_state(self, candidates: Sequence[AddressCandidate]) -> None:
         self.healthy = _addresses_of([c for c in candidates if c.state == "healthy"])

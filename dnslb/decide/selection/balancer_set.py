@@ -241,6 +241,12 @@ class BalancerSet:
             return self._listener.frozen_view(balancer, context)
         if reads_zones and balancer.lb.table:
             decisions.remember_paths(balancer.lb, balancer.passing_addresses)
+        if not context.is_new_name and self._store.new_names.is_new(name):
+            self._store.new_names.note_in_service(name)
+        if view.is_starting:
+            grace_end_mono = now.mono + self._store.new_names.grace_left_s(name, now)
+            next_mono = balancer.next_evaluation_mono or grace_end_mono
+            balancer.next_evaluation_mono = min(next_mono, grace_end_mono)
         if balancer.next_evaluation_mono is not None:
             self.due_times.put(name, balancer.next_evaluation_mono)
         if balancer.has_flap_history:
@@ -253,18 +259,29 @@ class BalancerSet:
         """Return the current inputs for an evaluation of the load balancer ``name``."""
         decisions = self._store.decisions
         owned_addresses = self._store.owned_addresses(name)
+        dns_addrs = self._published_addresses(name, owned_addresses, reads_zones)
         return EvaluationContext(
             votes=self.vote_tally,
             failures=self.failures.of(name),
             operator=self._store.operator,
             outages=decisions.guard.outages,
-            dns_addrs=self._published_addresses(name, owned_addresses, reads_zones),
+            dns_addrs=dns_addrs,
             owned_ips=owned_addresses or (),
             empty_sources=decisions.metadata.empty_sources(name),
             reads_zones=reads_zones,
             now=now,
             started_mono=self._started_mono,
+            is_new_name=self._is_new_name(name, dns_addrs or ()),
         )
+
+    def _is_new_name(self, name: str, dns_addrs: Iterable[str]) -> bool:
+        """Return whether a declared name is marked as new, and has only addresses that we wrote."""
+        lb = self.by_name[name].lb
+        if not (lb.table and self._store.new_names.is_new(name)):
+            return False
+        rrsets = (self._store.decisions.owned.get(RRsetKey(name, rtype)) for rtype in lb.rtypes)
+        written = {a for rr in rrsets if rr for values in rr.possible_values for a in values}
+        return written.issuperset(dns_addrs)
 
     def _update_recently_removed(self, balancer: Balancer, context: EvaluationContext) -> None:
         """Find the unlisted addresses that another tool may put back (`safety.md` 3.15)."""

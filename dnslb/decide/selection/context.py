@@ -33,6 +33,11 @@ class EvaluationContext:
     now: Now
     started_mono: float
     """When this process first evaluated its load balancers."""
+    is_new_name: bool = False
+    """Whether the name is declared, had no address records before, and has never been healthy.
+
+    Passing checks do not count while DNS cannot serve the name, or its zone has not been read.
+    """
     due_mono: float = math.inf
     recently_removed: tuple[str, ...] = ()
     """`LoadBalancerView.recently_removed`."""

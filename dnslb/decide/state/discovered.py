@@ -10,7 +10,7 @@ from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, 
 from dnslb.model.current_time import Now
 from dnslb.model.names import plain_name
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_state import RecordDiscovered
+from dnslb.model.state.stored_state import RecordDiscovered, StateChange
 
 _COMMIT_RETRY_S = 5.0
 
@@ -51,7 +51,8 @@ class DiscoveryTracker:
         that a leader with an older file does not take it from its namespace.
         """
         is_cleanup_due = settings is not self._last_compared_settings and store.may_delete_unused
-        if not (is_cleanup_due or self._unstored_targets or store.undeclared.obsolete_keys):
+        has_obsolete_rows = store.undeclared.obsolete_keys or store.new_names.has_obsolete_marks
+        if not (is_cleanup_due or self._unstored_targets or has_obsolete_rows):
             return []
         if self._commit_ticket is not None or now.mono < self._retry_not_before_mono:
             return []
@@ -67,9 +68,12 @@ class DiscoveryTracker:
             changes |= dict.fromkeys(sorted(s for s in orphans if not _is_configured(s, settings)))
         self._unstored_targets.clear()
         changes |= store.undeclared.tombstone_changes_for(changes, settings, now)
-        if not changes:
+        state_changes: list[StateChange] = [RecordDiscovered(changes)] if changes else []
+        if marks_change := store.new_names.change_for(changes, now):
+            state_changes.append(marks_change)
+        if not state_changes:
             return []
-        commit = store.propose(RecordDiscovered(changes))
+        commit = store.propose(*state_changes)
         self._commit_ticket = commit.ticket
         return [commit]
 

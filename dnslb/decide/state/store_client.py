@@ -17,6 +17,7 @@ from dnslb.decide.guard.withdrawal_guard import APPROVAL_TTL_S, WithdrawalGuard
 from dnslb.decide.overrides.edits import OverrideEdit
 from dnslb.decide.overrides.ledger import OverrideLedger
 from dnslb.decide.state.abandoned_records import is_abandoned, records_left_by_move
+from dnslb.decide.state.new_names import NewNames
 from dnslb.decide.state.override_expiry import OverrideExpiryTracker
 from dnslb.decide.state.record_attributes import RecordMetadata
 from dnslb.decide.state.undeclared_names import UndeclaredNames
@@ -495,6 +496,7 @@ class StoreClient:
         # Why the last commit failed, or None; only relevant on the lease holder.
         self.error: str | None = None
         self._state = StoredState()
+        self.new_names = NewNames(self.decisions, lambda: self._state)
         self._snapshot_mono = 0.0
         self._last_proposal_mono = float("-inf")
         self._deferred_until_mono = float("-inf")
@@ -560,6 +562,7 @@ class StoreClient:
 
     def _set_state(self, state: StoredState) -> None:
         self._state = state
+        self.new_names.forget_removed_marks()
         if not self.overrides.is_based_on(state):
             self.overrides.update(state, self._settings, self.decisions.owned_names())
         operator = state.operator

@@ -84,6 +84,8 @@ class BalancerPresenter:
             ttl=self._ttl_info(lb.name, context.reads_zones)[0] or lb.policy.ttl,
             min_published=lb.min_published_count,
             build=tuple,
+            namespace=lb.namespace,
+            is_new=context.is_new_name,
         )
 
     def view(
@@ -127,6 +129,10 @@ class BalancerPresenter:
             awaits_new_addresses=result.awaits_first_health,
             sources=tuple([source.place for source in lb.sources]),
             declared_by=lb.declared_by,
+            namespace=lb.namespace,
+            is_new=context.is_new_name,
+            is_starting=context.is_new_name
+            and self._store.new_names.grace_left_s(lb.name, now) > 0,
             down_count=sum([failure.endpoints for failure in failures]),
             sites=_count_by_site(lb.site_by_ip, candidates) if lb.site_by_ip else {},
             down_addresses=tuple(failures),

@@ -191,8 +191,14 @@ def _expand(
     host = "" if template.policy.is_cname else name
     targets = {src.place: tuple(_targets_with_checks(src, listings[src], host)) for src in sources}
     origins = tuple((entry.label, source.place) for source in sources for entry in listings[source])
+    namespaces = (entry.namespace for entries in by_source.values() for entry in entries)
     lb = replace(
-        template, name=lb_name, sources=sources, table=table_key(template), declared_by=origins
+        template,
+        name=lb_name,
+        sources=sources,
+        table=table_key(template),
+        declared_by=origins,
+        namespace=next(filter(None, namespaces), ""),
     )
     return with_discovered_endpoints((lb,), targets)[0]
 

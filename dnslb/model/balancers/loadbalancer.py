@@ -331,6 +331,8 @@ class LoadBalancer:
     """For a discovered name or its template, the `table_key` of its ``[discover]`` table."""
     declared_by: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     """For a discovered name, each declaring object ("" for a file) with its source."""
+    namespace: str = field(default="", repr=False)
+    """For a discovered name, the namespace that owns it; "" if only files without one do."""
     host_names: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     """Each host name that was resolved, with its final dot, and an address that it yielded."""
 

@@ -30,6 +30,13 @@ class ActiveName:
     """A digest of the names that were active until then."""
 
 
+@dataclass(frozen=True, slots=True)
+class NewName:
+    """Marks a declared name that has never been in service (`dnslb.decide.state.new_names`)."""
+
+    declared_wall: int = 0
+
+
 class Facts(Struct, frozen=True, omit_defaults=True):
     """One table per kind of fact. The field names are stored, and must not change."""
 
@@ -41,6 +48,8 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """The failed addresses that have stayed in DNS, by `failure_key`."""
     unknown_names: Mapping[str, StoredTimer] = {}
     """The names that have had no address of known health for some time."""
+    new_names: Mapping[str, NewName] = {}
+    """The declared names that had no address records before, and have never been healthy."""
 
     def table(self, name: str) -> Mapping[str, Any]:
         """Return the table with this field name."""

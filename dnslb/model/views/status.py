@@ -81,6 +81,10 @@ class AlertFacts(NamedTuple):
     """Whether ``provider_error`` is a refusal, which retrying alone will not fix."""
     is_only_held: bool = False
     """For an outage, whether it is critical only for held withdrawals, with no name down."""
+    affected_names: tuple[str, ...] = ()
+    """All load balancers that the alert is about, if its subject does not identify them."""
+    namespace: str = ""
+    """The namespace that has declared all names that the alert is about."""
 
 
 NO_FACTS = AlertFacts()
@@ -267,6 +271,12 @@ class LoadBalancerView:
     """The load balancer's discovery sources."""
     declared_by: tuple[tuple[str, str], ...] = ()
     """See `LoadBalancer.declared_by`."""
+    namespace: str = ""
+    """See `LoadBalancer.namespace`."""
+    is_new: bool = False
+    """See `EvaluationContext.is_new_name`."""
+    is_starting: bool = False
+    """Whether it is new, and was declared so recently that failed checks are normal."""
     down_addresses: tuple[DownAddress, ...] = ()
     """The addresses that are down according to the agents' votes, and have no override."""
     down_since: Mapping[str, float] = field(default_factory=dict)
