@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Mapping
 
 from dnslb.alerts.problems import Key
+from dnslb.api.alert_kinds import entry_of
 from dnslb.model.views.status import Severity
 
 SAMPLE_S = 1.0
@@ -43,6 +44,8 @@ class HoldDownTracker:
 
     def remaining_s(self, key: Key, severity: Severity) -> int:
         """Return how much longer a problem that was just sampled must fire; 0 if it is due."""
+        if entry_of(key[0]).skips_hold_down:
+            return 0
         firing_s = sum(seconds for _, seconds in self._samples_by_key[key, severity])
         return max(round(_HOLD_DOWN_S_BY_SEVERITY[severity] - firing_s), 0)
 

@@ -32,6 +32,8 @@ _LEASE_RISK_KINDS = frozenset((*_NO_LEADER, *_NO_TERM_KINDS, Kind.RAFT_WAITING, 
 """An instance that has one of these alerts cannot count on holding the lease."""
 _GUARANTEE_KINDS = (Kind.FAILOVER_BLOCKED, Kind.ALL_DOWN)
 """The kinds that must reach a person even if there is no leader to send them."""
+_PROCESS_KINDS = (Kind.NOTIFY_FAILED, Kind.CRASH_LOOP)
+"""The kinds that only the instance that has them knows of, with any election."""
 _OLD_FAILURE_S = 25.0
 """After this long, earlier processes have had the time to report a failure."""
 _BRIEF_LOSS_S_MAX = 20.0
@@ -224,7 +226,7 @@ class IncidentTracker:
         self._handoff_ids = {i.id for i in self.last_stored} & {i.id for i in self.own.incidents}
 
     def _is_local(self, kind: str, severity: str) -> bool:
-        is_local = kind in self._local_alert_kinds or kind == Kind.NOTIFY_FAILED
+        is_local = kind in self._local_alert_kinds or kind in _PROCESS_KINDS
         return is_local or (severity == "critical" and kind in _LEASE_RISK_KINDS)
 
     def _shared_incident_id(self, kind: str) -> str:

@@ -59,3 +59,5 @@ class Entry(NamedTuple):
     """The shell commands that the console suggests for it."""
     is_shared: bool = False
     """Whether it applies to every member, although the daemon of only one raises it."""
+    skips_hold_down: bool = False
+    """Whether it opens an incident at once, because the process may not outlast a hold-down."""

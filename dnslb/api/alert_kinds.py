@@ -119,6 +119,11 @@ class Kind(StrEnum):
         "vote.")
 
     # ---------------------------------------------------------------------- configuration and state
+    CRASH_LOOP = Entry("crash-loop", "crash loop", CRITICAL, "host",
+        "An instance has restarted after a crash or a kill three times in ten minutes. The alert "
+        "is notified at once, and lasts until the instance has run for ten minutes.",
+        "Find out why it exits, for example at a memory limit.",
+        stops_failover=True, skips_hold_down=True)
     STATE_STORE = Entry("state-store", "cannot save state", CRITICAL, "all",
         "dnslb cannot store its decisions, so it does not update DNS.",
         "Free disk space, or repair the disk.", stops_failover=True)

@@ -339,6 +339,9 @@ class AlertOracle:
 
     def is_alert_justified(self, alert: Alert) -> bool:
         """Return whether a critical alert is justified."""
+        if alert["kind"] == "crash-loop":
+            slack_s = SLACK_S + self._oracle.extra_tolerance_s
+            return alert["subject"] in self._truth.crash_loops.members(slack_s)
         copies = self.copies_of(alert)
         if alert["kind"] in ("zone-error", "zone-errors") and self._has_zone_recovered(copies):
             return False

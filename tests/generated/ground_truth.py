@@ -14,6 +14,7 @@ from functools import cache
 from typing import Any
 
 from tests.generated.blind_spots import BlindSpots
+from tests.generated.crash_loops import CrashLoops
 from tests.generated.overrides import Override
 from tests.generated.scenario import (
     ANCHOR_SERVER,
@@ -150,6 +151,7 @@ class GroundTruth:
         self.released_copies_by_key: dict[tuple[str, Provider], ProviderCopy] = {}
         """The copies of the undeclared names. dnslb still looks after their zones."""
         self.faults_by_provider: defaultdict[Provider, ProviderFaults] = defaultdict(ProviderFaults)
+        self.crash_loops = CrashLoops(now)
         self.stopped_agents: set[str] = set()
         """The standalone agents and the members of a cluster that do not report."""
         self.offline_agents: set[str] = set()

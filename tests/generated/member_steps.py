@@ -82,6 +82,7 @@ class MemberSteps:
         was_running = bool(self._running_members)
         for member in self._installation.members:
             if member not in self._running_members:
+                self._truth.crash_loops.on_start(member)
                 await self._installation.start(member)
                 self._running_members.append(member)
                 self._truth.stopped_agents.discard(member)
@@ -111,6 +112,10 @@ class MemberSteps:
             self._note_member_loss(member, step.how, is_leader=member == leader)
         else:
             self._oracle.on_stop()
+        if step.how != "isolate":
+            keeps_files = not self._truth.scenario.lease_s  # A replica gets a new pod.
+            is_killed = step.how == "kill"
+            self._truth.crash_loops.on_stop(member, is_killed=is_killed, keeps_files=keeps_files)
         await self._installation.stop(member, step.how)
         self.expect_leader_change()
 

@@ -27,6 +27,8 @@ HOLD_DOWN_S, PAGE_DEADLINE_S, RESOLVE_S, RESOLVE_AFTER_RESTART_S, RETRY_S_MAX = 
 """The limits in the manual."""
 POLL_INTERVAL_S = 6
 """The longest time between two looks at the status."""
+CRASH_LOOP_PAGE_S = 3
+"""The time in which a crash loop pages, since it has no hold-down."""
 _OUTAGE_FAMILY, _PROVIDER = "outage", "provider"
 _FAMILY_BY_ALERT_KIND = {
     **dict.fromkeys(("outage", "all-down", "held-withdrawal"), _OUTAGE_FAMILY),
@@ -104,6 +106,8 @@ class PageOracle:
         self._member_absent_at = self._fault_started_at = self._receiver_faulty_at = LONG_AGO
         self._was_receiver_faulty = False
         self._page_open_at = LONG_AGO
+        # Since when each running member has been in a crash loop that has no page.
+        self._unpaged_crash_loops: dict[str, float] = {}
         self.is_resolving = False
         """Whether a page is open whose alerts have ended."""
 
@@ -214,10 +218,26 @@ class PageOracle:
         self._require_pages(_link_root_causes(leader_status["attention"]) if leader_status else ())
         self._require_resolutions(alerts)
         self._require_any_page(started_at)
+        self._require_crash_loop_pages({status["instance_id"] for status in statuses})
+
+    def _require_crash_loop_pages(self, running_members: set[str]) -> None:
+        now = self._ground_truth.now()
+        pages = self._open_pages_by_id.values()
+        self._unpaged_crash_loops = {
+            member: self._unpaged_crash_loops.get(member, now)
+            for member in self._ground_truth.crash_loops.members() & running_members
+            if not any(("crash-loop", member) in page.named_keys for page in pages)
+        }
+        for member, since in self._unpaged_crash_loops.items():
+            deadline = max(since + CRASH_LOOP_PAGE_S, self._receiver_faulty_at + PAGE_DEADLINE_S)
+            if now > deadline + self._slack_s:
+                raise Violation(
+                    "silent", f"no page after {now - since:.0f} s of {member}'s crashes"
+                )
 
     def _require_any_page(self, started_at: float) -> None:
         """Require a page for a lasting failure, however often the leader changes."""
-        if self._open_pages_by_id:
+        if any(page.families != {"crash-loop"} for page in self._open_pages_by_id.values()):
             self._page_open_at = self._ground_truth.now()
         waiting_since = max(self._unpaged_since, started_at, self._receiver_faulty_at)
         waited_s = self._ground_truth.now() - waiting_since

@@ -411,6 +411,9 @@ REGRESSION_SCENARIOS = {
     "each restart restarts down-after": Scenario(
         1, www_names(1, 2, down_after=20), (START_STEP, disturb("kill", 15), fail(2))
     ),
+    "a fast crash loop never pages": Scenario(
+        1, www_names(1, 2), (START_STEP, disturb("kill", 3), Step("wait", wait=25))
+    ),
     "unknown health restarts down-after": Scenario(
         1, www_names(1, 2, down_after=20), (START_STEP, disturb("agents", 15), fail(2))
     ),

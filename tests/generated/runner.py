@@ -237,7 +237,12 @@ class ScenarioRunner:
         if self.oracle.late_violations:
             raise self.oracle.late_violations[0]
         alerts = [alert for status in statuses for alert in status["attention"]]
-        self._critical_alerts = [alert for alert in alerts if alert["severity"] == "critical"]
+        # A crash loop outlasts the recovery by ten minutes, to which the alert oracle holds it.
+        self._critical_alerts = [
+            alert
+            for alert in alerts
+            if alert["severity"] == "critical" and alert["kind"] != "crash-loop"
+        ]
         self.alert_oracle.check_alerts(alerts)
         self.paging_oracle.check_notifications(statuses, self.oracle.expectations.started_at)
         self.drain_steps.oracle.check_alerts(alerts)

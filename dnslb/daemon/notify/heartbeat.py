@@ -1,6 +1,7 @@
 """Requests a heartbeat URL once a minute, as a dead man's switch for dnslb itself.
 
-Only the leader sends heartbeats, and only after the controller has completed a pass. The monitoring
+Only the leader sends heartbeats, and only after the controller has completed a pass. A process that
+has just recovered from a crash sends none, or a crash loop would look healthy. The monitoring
 service (Healthchecks.io, Uptime Kuma, Cronitor or similar) alerts when they stop. This runs in the
 background and must never delay other work.
 """
@@ -47,8 +48,9 @@ SendHeartbeatFn = Callable[[float], Awaitable["DeliveryFailure | None"]]
 class HeartbeatSender:
     """A background task that sends heartbeats while this instance may write to DNS.
 
-    ``request_status`` requests a controller pass, which publishes a new ``status``. ``make_call``
-    creates the function that sends the request; the default uses `delivery`.
+    ``is_stable`` returns False during the first minute after an unclean start. ``request_status``
+    requests a controller pass, which publishes a new ``status``. ``make_call`` creates the function
+    that sends the request; the default uses `delivery`.
     """
 
     def __init__(
@@ -58,6 +60,7 @@ class HeartbeatSender:
         status: Observable[Status],
         *,
         may_write: Callable[[], bool],
+        is_stable: Callable[[], bool],
         request_status: Callable[[], None],
         alerts: Alerts,
         make_call: Callable[[Secret], Awaitable[SendHeartbeatFn]] | None = None,
@@ -65,6 +68,7 @@ class HeartbeatSender:
         self._clock = clock
         self._status = status
         self._may_write = may_write
+        self._is_stable = is_stable
         self._request_status = request_status
         self._alerts = alerts
         self._make_send_fn = make_call or _make_send_fn
@@ -102,7 +106,7 @@ class HeartbeatSender:
         if url is None or not self._may_write():
             self._alerts.clear(FAILURE_ALERT_KIND)
             return
-        if self._clock.now().mono < self._due_mono:
+        if self._clock.now().mono < self._due_mono or not self._is_stable():
             return
         revision = self._status.revision
         self._request_status()

@@ -39,6 +39,7 @@ class HeartbeatHarness:
 
     def __init__(self) -> None:
         self.is_responsive = self.may_write = True
+        self.is_stable = True
         self.failure: DeliveryFailure | None = None
         self.calls: list[tuple[str, float]] = []
         clock = FakeClock()
@@ -49,6 +50,7 @@ class HeartbeatHarness:
             clock,
             self._status,
             may_write=lambda: self.may_write,
+            is_stable=lambda: self.is_stable,
             request_status=self._republish_status,
             alerts=self.alerts,
             make_call=self._make_send_fn,
@@ -100,6 +102,14 @@ async def test_heartbeat_is_sent_every_minute_only_by_working_leader(
         assert await harness.count_calls_during(2 * POLL_INTERVAL_S) == 1
         harness.is_responsive = False
         assert await harness.count_calls_during(HOUR_S) == 0
+
+
+async def test_no_heartbeat_is_sent_until_the_process_is_stable(autojump_clock: MockClock) -> None:
+    async with running_heartbeat() as harness:
+        harness.is_stable = False
+        assert await harness.count_calls_during(HEARTBEAT_INTERVAL_S) == 0
+        harness.is_stable = True
+        assert await harness.count_calls_during(2 * POLL_INTERVAL_S) == 1
 
 
 async def test_failed_heartbeat_is_retried_and_raises_alert(autojump_clock: MockClock) -> None:

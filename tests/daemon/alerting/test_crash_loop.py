@@ -1,0 +1,114 @@
+"""Three unclean starts in ten minutes raise an alert, until a process has run for ten minutes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from dnslb.daemon.alerting.crash_loop import CrashLoopDetector
+from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.net.clock import FakeClock
+from tests.daemon.sample_data import empty_status
+from tests.generated.io_doubles import run_without_thread
+
+
+class Outcome(NamedTuple):
+    """What a process had when it ended."""
+
+    alerts: list[tuple[str, str, str]]
+    is_stable: bool
+
+
+CRASH_LOOP = [("critical", "crash-loop", "a")]
+
+
+class Host:
+    """Runs one process after another, with the same file."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self.clock = FakeClock()
+
+    async def run(self, seconds: float, *, is_killed: bool = True) -> Outcome:
+        alerts = ActiveAlerts(lambda: self.clock.now().wall, lambda: None)
+        detector = CrashLoopDetector(self.path, "a", self.clock, alerts)
+        stop_requested = trio.Event()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(detector.run, stop_requested)
+            await trio.sleep(seconds)
+            if is_killed:
+                nursery.cancel_scope.cancel()
+            else:
+                stop_requested.set()
+        firing = alerts.merge_into(empty_status()).attention
+        return Outcome([(a.severity, a.kind, a.subject) for a in firing], detector.is_stable)
+
+    async def enter_crash_loop(self) -> None:
+        for _ in range(3):
+            assert (await self.run(2)).alerts == []
+        assert (await self.run(2)).alerts == CRASH_LOOP
+
+
+@pytest.fixture
+def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_without_thread)
+    return Host(tmp_path / "starts.json")
+
+
+async def test_alert_lasts_until_one_process_has_run_for_ten_minutes(
+    host: Host, autojump_clock: MockClock
+) -> None:
+    await host.enter_crash_loop()
+    for _ in range(3):
+        assert (await host.run(599)).alerts == CRASH_LOOP
+    assert (await host.run(601)).alerts == []
+    assert (await host.run(2)).alerts == []
+
+
+async def test_clean_restart_does_not_end_a_crash_loop(
+    host: Host, autojump_clock: MockClock
+) -> None:
+    await host.enter_crash_loop()
+    await host.run(2, is_killed=False)
+    assert await host.run(2) == (CRASH_LOOP, True)
+
+
+async def test_clean_restarts_are_not_counted(host: Host, autojump_clock: MockClock) -> None:
+    for _ in range(5):
+        assert await host.run(2, is_killed=False) == ([], True)
+
+
+async def test_crashes_over_more_than_ten_minutes_are_no_loop(
+    host: Host, autojump_clock: MockClock
+) -> None:
+    for _ in range(6):
+        assert (await host.run(301)).alerts == []
+
+
+async def test_process_is_stable_one_minute_after_an_unclean_start(
+    host: Host, autojump_clock: MockClock
+) -> None:
+    assert (await host.run(1)).is_stable
+    assert not (await host.run(59)).is_stable
+    assert (await host.run(61)).is_stable
+
+
+@pytest.mark.parametrize("content", [b"", b"[]", b"{}", b'{"unclean_walls": ["x"]}', b"\xff"])
+async def test_corrupt_file_is_logged_and_replaced(
+    host: Host, autojump_clock: MockClock, content: bytes, caplog: pytest.LogCaptureFixture
+) -> None:
+    host.path.write_bytes(content)
+    await host.enter_crash_loop()
+    assert caplog.text.count("earlier crashes are not counted") == 1
+
+
+async def test_unwritable_file_is_logged_and_stops_nothing(
+    host: Host, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
+) -> None:
+    host.path = host.path / "missing-directory" / "starts.json"
+    assert await host.run(2) == ([], True)
+    assert "crashes may be miscounted" in caplog.text
