@@ -23,7 +23,7 @@ class About(TypedDict, total=False):
     name: str
     """The load balancer that the alert's advice refers to. ``dnslbctl why`` gives details on it."""
     names: list[str]
-    """The load balancers that an outage affects."""
+    """The load balancers that an outage or an unusable discovery source affects."""
     server: str
     """Host and port of the DNS server that does not respond."""
     command: str

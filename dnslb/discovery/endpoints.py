@@ -29,6 +29,7 @@ from dnslb.model.balancers.limits import ENDPOINTS_MAX
 from dnslb.model.balancers.loadbalancer import PRIORITY_MAX, LoadBalancer, address_limit
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, ListedTarget, Target
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.status import AlertFacts
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import RecordTracker, Resolver, SrvRecord
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
@@ -412,7 +413,8 @@ class EndpointDiscovery:
             text = "; ".join([warnings[0].sentence, *other_texts])
             self._alerts.put(warnings[0].severity, ALERT, source, text, warnings[0].step)
         elif source in self._files and (warning := self._files[source].warning):
-            self._alerts.put(warning.severity, ALERT, source, warning.sentence, warning.step)
+            facts = self._incomplete_names(source)
+            self._alerts.put(warning.severity, ALERT, source, warning.sentence, warning.step, facts)
         else:
             self._alerts.clear(ALERT, source)
 
@@ -421,4 +423,9 @@ class EndpointDiscovery:
         if known_count:
             impact = plural(known_count, "previously discovered endpoint")
             impact = f"dnslb keeps using and health-checking {impact}"
-        self._alerts.put("warning", ALERT, source, f"{message}; {impact}", next_step)
+        facts = self._incomplete_names(source)
+        self._alerts.put("warning", ALERT, source, f"{message}; {impact}", next_step, facts)
+
+    def _incomplete_names(self, source: str) -> AlertFacts:
+        """Return the facts of an alert about a source whose endpoints are not all known."""
+        return AlertFacts(names=tuple(self._lb_names_by_source.get(source, ())))

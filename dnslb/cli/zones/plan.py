@@ -46,8 +46,10 @@ from dnslb.cli.zones.plan_apply import (
     plan_id,
     validate_plan_id,
 )
+from dnslb.cli.zones.plan_sources import unplanned_names
 from dnslb.config.config import Config
 from dnslb.config.validation import find_pitfalls
+from dnslb.control.alert_facts import alert_message_with_facts
 from dnslb.control.serializers import change_message
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
@@ -117,11 +119,11 @@ def run(
     if apply_id is not None:
         return _apply_via_daemon(config, apply_id)
     status, refusals = _plan_locally(config)
-    code = _print_plan_json(status, refusals) if as_json else _print_plan(status, refusals, config)
+    code = (_print_plan_json if as_json else _print_plan)(status, refusals, config)
     if requires_readiness:
         _check_readiness(status, refusals)
     if arguments[CHECK_FLAG]:
-        _fail_if_critical(_all_problems(status, refusals))
+        _fail_check(_all_problems(status, refusals), _unplanned_names(status, config))
     return code
 
 
@@ -129,11 +131,25 @@ def _print_notice(text: str) -> None:
     print(f"dnslb: {text}", file=sys.stderr)
 
 
-def _fail_if_critical(problems: Iterable[_Problem]) -> None:
-    """Raise `DnslbError` with the first critical problem, if there is one."""
+def _fail_check(problems: Iterable[_Problem], unplanned: Sequence[str]) -> None:
+    """Raise `DnslbError` if a name could not be planned, or with the first critical problem."""
+    if unplanned:
+        raise DnslbError(f"--check failed: {_describe_unplanned(unplanned)}")
     if errors := [message for severity, _, message in problems if severity == "critical"]:
         suffix = f" (and {plural(len(errors) - 1, 'more critical problem')})" if errors[1:] else ""
         raise DnslbError(f"--check failed: {errors[0]}{suffix}")
+
+
+def _unplanned_names(status: Status, config: Config) -> list[str]:
+    alerts = (alert_message_with_facts(alert, status.loadbalancers) for alert in status.attention)
+    return unplanned_names(config, alerts)
+
+
+def _describe_unplanned(names: Sequence[str]) -> str:
+    return (
+        f"{join_limited(names, 3)} could not be planned, because a discovery source is invalid or "
+        "unreadable"
+    )
 
 
 def _check_readiness(status: Status, refusals: list[ProviderFinding]) -> None:
@@ -207,13 +223,14 @@ def _plan_from_daemon(config: Config, as_json: bool, id_: str | None, *, is_chec
     ]
     alerts = [alert for alert in status["attention"] if alert["severity"] != "info"]
     problems = [(alert["severity"], alert["subject"], alert["sentence"]) for alert in alerts]
+    unplanned = unplanned_names(config, alerts)
     if as_json:
-        exit_code = _print_json(changes, unread_zones, problems, notes)
+        exit_code = _print_json(changes, unread_zones, unplanned, problems, notes)
     else:
         _print_notes(notes)
         exit_code = _print_daemon_plan(config, alerts, changes, unread_zones)
     if is_check:
-        _fail_if_critical(problems)
+        _fail_check(problems, unplanned)
     if exit_code and id_ is not None:
         raise _outdated_plan_error(id_)
     return exit_code
@@ -223,14 +240,16 @@ def _print_daemon_plan(
     config: Config, alerts: list[Attention], changes: list[Change], unread_zones: list[str]
 ) -> int:
     for alert in alerts:
-        if alert["kind"] == NOT_READY:
+        if alert["kind"] in (NOT_READY, Kind.ENDPOINTS_FROM):
             print(f"{alert['severity']}: {alert['sentence']}\n  next: {alert['next']}")
     for change in changes:
         _print_change(change)
     if unread_zones:
         raise DnslbError(f"cannot determine what would change in {join_limited(unread_zones, 3)}")
+    if unplanned := unplanned_names(config, alerts):
+        print(_describe_unplanned(unplanned))
     if not changes:
-        print("nothing would change")
+        print("no other name would change" if unplanned else "nothing would change")
         return 0
     if advice := run_async(partial(fetch_apply_advice, config, net_changes(changes))):
         print(advice)
@@ -447,14 +466,20 @@ def _all_problems(status: Status, refusals: list[ProviderFinding]) -> list[_Prob
     return [*alerts, *(("critical", error.subject, error.sentence) for error in _errors(refusals))]
 
 
-def _print_plan_json(status: Status, refusals: list[ProviderFinding]) -> int:
+def _print_plan_json(status: Status, refusals: list[ProviderFinding], config: Config) -> int:
     problems = _all_problems(status, refusals)
     unread_names = sorted(_unread_names(status) | _names_in_failed_zones(status))
-    return _print_json(_open_changes(status), unread_names, problems, _info_notes(status, refusals))
+    unplanned = _unplanned_names(status, config)
+    notes = _info_notes(status, refusals)
+    return _print_json(_open_changes(status), unread_names, unplanned, problems, notes)
 
 
 def _print_json(
-    changes: list[Change], unread_names: list[str], problems: Sequence[_Problem], notes: list[str]
+    changes: list[Change],
+    unread_names: list[str],
+    unplanned: list[str],
+    problems: Sequence[_Problem],
+    notes: list[str],
 ) -> int:
     """Print the plan as a JSON object, and return the same exit code as the text output would."""
     output = {
@@ -467,7 +492,7 @@ def _print_json(
             }
             for change in changes
         ],
-        "unknown": unread_names,
+        "unknown": list(dict.fromkeys((*unread_names, *unplanned))),
         "problems": [dict(zip(_PROBLEM_FIELDS, problem, strict=True)) for problem in problems],
         "notes": notes,
     }
@@ -484,7 +509,10 @@ def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config)
         for change in open_changes:
             _print_change(change)
         raise DnslbError(f"cannot determine what would change for {join_limited(unread_names, 3)}")
-    if lb_names := [lb.name for lb in status.loadbalancers.values() if lb.sources and not lb.total]:
+    if unplanned := _unplanned_names(status, config):
+        print(_describe_unplanned(unplanned))
+    empty_lbs = (lb for lb in status.loadbalancers.values() if lb.sources and not lb.total)
+    if lb_names := [lb.name for lb in empty_lbs if lb.name not in unplanned]:
         print(f"the plan omits {join_limited(lb_names, 3)}, for which no endpoints were discovered")
     error_zones = {finding.subject for finding in _errors(refusals)}
     if not open_changes:
@@ -492,7 +520,7 @@ def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config)
         if not error_zones:
             is_critical = any(alert.severity == "critical" for alert in _problem_alerts(status))
             caveat = " now, but a critical problem remains (see above)" if is_critical else ""
-        print(f"nothing would change{caveat}")
+        print(f"{'no other name' if unplanned else 'nothing'} would change{caveat}")
         return 0
     for change in open_changes:
         is_blocked = _is_blocked(status, change["zone"], RRsetKey(change["name"], change["type"]))
