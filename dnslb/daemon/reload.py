@@ -26,6 +26,7 @@ from dnslb.model.election.cluster import ClusterView
 from dnslb.model.operator_commands import CommandReply
 from dnslb.model.views.status import Status
 from dnslb.net.system.sdnotify import SystemdNotifier
+from dnslb.net.system.systemd_credentials import RESTART_NOTE, has_credentials
 
 _RESTART_REQUIRED_NOTE = "this takes effect after a restart"
 _REJECTED_MESSAGE = "reload rejected; the previous configuration is still active"
@@ -222,7 +223,8 @@ async def reload(instance: Instance, load_config: Callable[[], Config]) -> Comma
     restart_note = f"; a restart is required to apply {plural(restart_count, 'setting')}"
     instance.record_event("config-reloaded", message + (restart_note if restart_count else ""))
     warnings = (f"warning: {warning}" for warning in config.warnings)
-    return CommandReply(True, (message, *restart_notes_by_setting.values(), *warnings))
+    notes = [*restart_notes_by_setting.values(), *([RESTART_NOTE] if has_credentials() else [])]
+    return CommandReply(True, (message, *notes, *warnings))
 
 
 def leader_with_other_config(cluster: ClusterView, digest: str) -> str | None:

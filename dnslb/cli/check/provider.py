@@ -34,6 +34,7 @@ from dnslb.daemon.publish.verification import make_zone_copy
 from dnslb.errors import DnslbError, InvalidValue, ProviderError
 from dnslb.model.names import to_name
 from dnslb.net.clock import Clock
+from dnslb.net.system.systemd_credentials import SECRETS_DIR, changed_secrets
 from dnslb.verify.zone_copies import ZoneCopy
 
 USAGE = "dnslb check provider --config FILE [--canary NAME] [--json] [daemon flags]"
@@ -67,6 +68,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         if not as_json:
             print(f"{finding.level:9}{finding}", flush=True)
 
+    _report_changed_secrets(config, report_finding)
     if config.name_tables:
         config, name_warnings = with_declared_names(config)
         for warning in name_warnings:
@@ -95,6 +97,14 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         n_warnings = sum(finding.level == "warning" for finding in findings)
         print(f"{plural(error_count, 'error')}, {plural(n_warnings, 'warning')}", file=sys.stderr)
     return 1 if error_count else 0
+
+
+def _report_changed_secrets(config: Config, report: ReportFinding) -> None:
+    """Warn if the service, unlike this command, uses an older version of a secret."""
+    if config.source is not None and config.source.absolute().parent == SECRETS_DIR.parent:
+        for path in changed_secrets():
+            text = "the service still uses the previous version; run systemctl restart dnslb"
+            report(ProviderFinding("warning", str(path), text))
 
 
 async def _check_provider(

@@ -15,6 +15,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Generic, NamedTuple, TypeVar
 
+from dnslb.net.system.systemd_credentials import RESTART_NOTE, is_credential
+
 FILE_S_MAX = 5.0
 T = TypeVar("T")
 
@@ -71,7 +73,12 @@ def read_file(path: str | Path, bytes_max: int) -> bytes:
         with open(path, "rb") as file:
             return file.read(bytes_max + 1)
 
-    return call_with_timeout(read)
+    try:
+        return call_with_timeout(read)
+    except FileNotFoundError as error:
+        if not is_credential(path):
+            raise
+        raise FileNotFoundError(errno.ENOENT, f"{error.strerror}; {RESTART_NOTE}", path) from error
 
 
 def check_can_create(directory: Path) -> None:
@@ -110,6 +117,13 @@ def format_path_with_mtime(path: str | Path) -> str:
     except OSError:
         return str(path)
     return f"{path} (last changed {modified_at:%Y-%m-%d %H:%M:%S}Z)"
+
+
+def new_password_advice(path: Path) -> str:
+    """Return when a new password in the file at ``path`` takes effect. Uses blocking I/O."""
+    if is_credential(path):
+        return RESTART_NOTE
+    return f"a new password in {format_path_with_mtime(path)} is picked up automatically"
 
 
 def sync_directory(directory: Path) -> None:

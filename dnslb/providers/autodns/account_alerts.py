@@ -16,7 +16,7 @@ from dnslb.api.text import plural
 from dnslb.errors import ProviderError, ProviderTemporary
 from dnslb.model.views.status import AlertFacts, Severity
 from dnslb.net.clock import Clock
-from dnslb.net.system.file_io_timeouts import format_path_with_mtime
+from dnslb.net.system.file_io_timeouts import new_password_advice
 from dnslb.ports import Alerts
 from dnslb.providers.autodns.http import CONTEXT_HEADER, SESSION_HEADER, AutoDnsHttp, AutoDnsRequest
 from dnslb.providers.autodns.rate_limit import RequestPriority
@@ -152,8 +152,8 @@ class AccountMonitor:
         )
         if self._http.password_file is None:
             return next_step
-        file = await trio.to_thread.run_sync(format_path_with_mtime, self._http.password_file.path)
-        return f"{next_step}; a new password in {file} is picked up automatically"
+        advice = await trio.to_thread.run_sync(new_password_advice, self._http.password_file.path)
+        return f"{next_step}; {advice}"
 
     async def _check_password_daily(self) -> None:
         while True:

@@ -27,6 +27,7 @@ from dnslb.model.names import marker_name
 from dnslb.net.dns.wire import FUDGE_S, TsigRejected, TsigSigner, make_signer
 from dnslb.net.listeners import join_address
 from dnslb.net.system.file_io_timeouts import decode_text, format_path_with_mtime, read_file
+from dnslb.net.system.systemd_credentials import with_restart_note
 
 TSIG_ALGORITHMS = ("hmac-sha256", "hmac-sha384", "hmac-sha512")
 KEY_FILE_BYTES_MAX = 65_536
@@ -285,6 +286,10 @@ class KeyRefused(ProviderRefusal):
     """The server does not know our TSIG key, has another secret for it, or denies it access."""
 
 
+def _key_rejected(message: str) -> KeyRefused:
+    return KeyRefused(with_restart_note(message))
+
+
 def tsig_error(server: PrimaryServer, error: Exception) -> ProviderError | None:
     """Return the error for a TSIG failure that the server reported, or None for other errors."""
     code = error.code if isinstance(error, TsigRejected) else ""
@@ -294,13 +299,13 @@ def tsig_error(server: PrimaryServer, error: Exception) -> ProviderError | None:
     algorithm_text = f" with algorithm {key.algorithm}" if key else ""
     summary = f"the server {server} rejected the TSIG key {name} ({code})"
     if code == "BADKEY":
-        return KeyRefused(
+        return _key_rejected(
             f"{summary} because it has no key of that name{algorithm_text}; the server needs the "
             f"same key as the one {origin.strip() or 'that dnslb uses'}. If it accepts only "
             'Kerberos (Active Directory, FreeIPA), use provider = "exec"'
         )
     if code == "BADSIG":
-        return KeyRefused(
+        return _key_rejected(
             f"{summary} because the secret{origin} does not match the server's; give dnslb and "
             "named the same key file"
         )
@@ -320,7 +325,7 @@ def tsig_error(server: PrimaryServer, error: Exception) -> ProviderError | None:
 def unsigned_notauth_error(server: PrimaryServer) -> KeyRefused:
     """Return the error for an unsigned NOTAUTH, which is how PowerDNS rejects a signature."""
     origin_text = f" from {server.key.origin}" if server.key and server.key.origin else ""
-    return KeyRefused(
+    return _key_rejected(
         f"the server {server} returned an unsigned NOTAUTH when dnslb used "
         f"{server.key_description}{origin_text}, as PowerDNS does for an unknown key or a wrong "
         "secret; compare the key's name, algorithm and secret with the server's ('pdnsutil "

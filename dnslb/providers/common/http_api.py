@@ -25,6 +25,7 @@ from dnslb.net.clock import Clock
 from dnslb.net.http.client import ClientResponse, HttpClient, HttpFailure, ResponseTimeout
 from dnslb.net.http.proxy import proxy_for
 from dnslb.net.local_address import is_loopback
+from dnslb.net.system.systemd_credentials import with_restart_note
 from dnslb.net.tls import TlsFiles, client_context, tls_cause
 from dnslb.providers.common.call_budget import CallBudget
 from dnslb.providers.common.http_dump import DumpCallback, HttpDumpFormatter, escape_unprintable
@@ -382,6 +383,8 @@ class HttpApi:
             message += f" ({excerpt})" if excerpt else ""
         if cause.advice:
             message += f"; {cause.advice}"
+        if cause.kind == "denied":
+            message = with_restart_note(message)
         if cause.kind == "throttled":
             return ProviderTemporary(f"{message}; will retry", _retry_after_s(response))
         if cause.kind == "conflict":

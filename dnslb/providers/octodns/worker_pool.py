@@ -26,6 +26,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
+from dnslb.net.system.systemd_credentials import with_restart_note
 from dnslb.providers.octodns.class_loader import SecretScrubber, to_single_line
 from dnslb.providers.octodns.worker_protocol import (
     LINE_BYTES_MAX,
@@ -302,7 +303,10 @@ class WorkerJob:
         self._has_used_settings = not isinstance(task, LoadClassTask)
         try:
             return await (await self.start()).run_task(task, expected, limit_s, action)
-        except (ProviderRefusal, ProviderTemporary):
+        except ProviderRefusal as refusal:
+            if not await self._pool.reload_settings():
+                raise ProviderRefusal(with_restart_note(str(refusal))) from refusal
+        except ProviderTemporary:
             if not await self._pool.reload_settings():
                 raise
         await self.aclose()

@@ -183,6 +183,14 @@ async def test_rejected_api_key_is_reread_from_its_file(pdns: Pdns, tmp_path: Pa
     assert await dns_provider.find_zone(WWW) == ZONE
 
 
+async def test_rejected_api_key_names_the_restart_that_systemd_requires(
+    pdns: Pdns, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("CREDENTIALS_DIRECTORY", str(tmp_path))
+    with pytest.raises(ProviderRefusal, match=r"HTTP 401.*systemctl restart dnslb"):
+        await provider(pdns.url, key=lambda: "an older key").find_zone(WWW)
+
+
 async def test_dump_shows_requests_but_not_the_api_key(pdns: Pdns) -> None:
     pdns.add_zone(ZONE, make_api_rrset(WWW, "A", *OLD_RRSET.values), MARKER_RRSET)
     dump_lines: list[str] = []

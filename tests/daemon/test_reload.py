@@ -1,0 +1,34 @@
+"""The reply to a reload."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+
+from dnslb.config.load import load_config
+from dnslb.daemon import reload
+from dnslb.daemon.instance import Instance
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_credentials", [True, False])
+async def test_reload_says_that_credentials_need_a_restart(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_credentials: bool
+) -> None:
+    if has_credentials:
+        monkeypatch.setenv("CREDENTIALS_DIRECTORY", str(tmp_path))
+    monkeypatch.setattr(reload, "set_up_logging", lambda **options: None)
+    flags = ["--election=singleton", f"--state-dir={tmp_path}", f"--control-socket={tmp_path}/s"]
+    load = partial(load_config, flags, {})
+    instance = Instance(replace(load(), is_port_explicit=False))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(instance.run)
+        await instance.ready.wait()
+        reply = await reload.reload(instance, load)
+        instance.stop()
+    assert reply.ok
+    assert any("systemctl restart dnslb" in line for line in reply.sentences) == has_credentials
