@@ -120,7 +120,10 @@ class ZoneMarkers:
 def read_configured_markers(config: Config) -> ZoneMarkers:
     """Read the markers of all zones that contain a configured name, and print any read errors."""
     if not config.lbs_and_templates:
-        raise DnslbError("no load balancer is configured, so there are no zones to check")
+        raise DnslbError(
+            "no load balancer is configured, so --all finds no zones: run the command once for "
+            "each zone, with its name in place of --all"
+        )
     markers = ZoneMarkers()
     for provider_config in require_providers(config):
         if names := [lb.name for lb in provider_config.lbs_and_templates]:
