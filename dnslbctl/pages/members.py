@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from dnslb.api.quorum import majority
 from dnslbctl.state.quorum import (
     failure_tolerance,
     is_reachability_unknown,
     is_unreachable,
-    quorum_size,
     voters_of,
 )
 from dnslbctl.text.output import Cell, Line, Terminal, count, duration_text, sanitize, table
@@ -37,7 +37,7 @@ def quorum_summary(members: Sequence[messages.Member], status: messages.Status) 
     elif spare_voters < 0:
         tolerance_text, tone = "not met", "bad"
     separator = " " if spare_voters < 0 else ", "
-    return [(f"{text}; quorum {quorum_size(len(voters))}{separator}", ""), (tolerance_text, tone)]
+    return [(f"{text}; quorum {majority(len(voters))}{separator}", ""), (tolerance_text, tone)]
 
 
 def members_page(members: Sequence[messages.Member], terminal: Terminal) -> list[str]:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.quorum import majority
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -28,10 +29,6 @@ def voters_of(members: Sequence[messages.Member]) -> list[messages.Member]:
     return [member for member in members if member["suffrage"] == "voter"]
 
 
-def quorum_size(voter_count: int) -> int:
-    return voter_count // 2 + 1
-
-
 def failure_tolerance(voter_count: int, reachable_count: int, status: messages.Status) -> int:
     """Return the failure tolerance: how many of the `reachable_count` voters may still fail.
 
@@ -39,6 +36,6 @@ def failure_tolerance(voter_count: int, reachable_count: int, status: messages.S
     `raft-no-reserve` alert is firing, the result is at most 0, because only the leader knows which
     members can reach each other.
     """
-    tolerance = reachable_count - quorum_size(voter_count)
+    tolerance = reachable_count - majority(voter_count)
     has_alert = any(alert["kind"] == Kind.RAFT_NO_RESERVE for alert in status["attention"])
     return min(tolerance, 0) if has_alert else tolerance

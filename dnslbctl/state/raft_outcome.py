@@ -6,8 +6,9 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from dnslb.api.quorum import majority
 from dnslbctl.client import Client, Deadline, Failed
-from dnslbctl.state.quorum import quorum_size, voters_of
+from dnslbctl.state.quorum import voters_of
 from dnslbctl.text.output import count
 
 if TYPE_CHECKING:
@@ -41,7 +42,7 @@ def summarize_member_change(
         if _is_applied(command, arguments, new_members_by_id.get(name)):
             n_voters = len(voters_of([*new_members_by_id.values()]))
             outcome = _describe_change(old_members_by_id.get(name), new_members_by_id.get(name))
-            return f"{name} {outcome} ({count(n_voters, 'voter')}, quorum {quorum_size(n_voters)})"
+            return f"{name} {outcome} ({count(n_voters, 'voter')}, quorum {majority(n_voters)})"
         if deadline.left_s <= 0:
             break
         time.sleep(_POLL_INTERVAL_S)

@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from functools import partial
 
+from dnslb.api.quorum import majority
 from dnslb.cli.framework.arguments import parse_arguments
 from dnslb.cli.framework.help_lookup import render_help
 from dnslb.cli.framework.help_pages import RAFT_RECOVER_PAGE
@@ -27,7 +28,6 @@ from dnslb.election.raft.consensus.log import (
     RaftInvariantError,
     RaftLog,
     RaftServer,
-    majority,
 )
 from dnslb.election.raft.storage.recovery import LostCluster, inspect_lost_cluster, recovery_batch
 from dnslb.election.raft.storage.sqlite_store import SqliteStore, missing_store_reason

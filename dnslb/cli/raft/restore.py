@@ -9,10 +9,11 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from pathlib import Path
 
+from dnslb.api.quorum import majority
 from dnslb.api.text import plural
 from dnslb.config.config import Config
 from dnslb.election import state_codec
-from dnslb.election.raft.consensus.log import RaftServer, majority
+from dnslb.election.raft.consensus.log import RaftServer
 from dnslb.election.raft.storage.backup import is_state_empty
 from dnslb.election.raft.storage.recovery import restore
 from dnslb.election.raft.storage.sqlite_store import DATABASE_NAME, SqliteStore

@@ -1,7 +1,7 @@
 """Forms for Raft administration: add, demote, remove, transfer leadership and snapshot. No I/O.
 
-Quorum is predicted from the console's view of the voters. The daemon checks each command again
-against its own log.
+The leader's quorum rules are applied to the console's view of the voters. The leader checks each
+command again against its own log.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from operator import itemgetter
 
 from dnslb.api import messages
+from dnslb.api.quorum import majority, why_cannot_leave
 from dnslbctl.client import split_address
 from dnslbctl.console.forms.base import (
     Field,
@@ -22,7 +23,7 @@ from dnslbctl.console.forms.base import (
 )
 from dnslbctl.console.forms.preview import text_line, warning_line
 from dnslbctl.console.rows import LAG_WARNING_ENTRIES
-from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable, quorum_size
+from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Line, sanitize
 
@@ -65,7 +66,7 @@ def explain_no_leader(model: ViewModel) -> str:
         instance_id = sanitize(status["instance_id"])
         return f"{instance_id} is not in a cluster; open the console on a member"
     ids = [sanitize(m["id"]) for m in voters if is_unreachable(m) or is_reachability_unknown(m)]
-    deficit = quorum_size(len(voters)) - (len(voters) - len(ids))
+    deficit = majority(len(voters)) - (len(voters) - len(ids))
     if deficit <= 0:
         return "there is no leader; an election usually completes within seconds"
     to_start = "them" if deficit == len(ids) else f"{'one' if deficit == 1 else deficit} of them"
@@ -81,7 +82,7 @@ def _describe_quorum_change(
 ) -> list[Line]:
     """Describe the quorum and the failure tolerance before and after a membership change."""
     n, down = len(old_voters), sum(map(is_unreachable, old_voters))
-    q, new_quorum = quorum_size(n), quorum_size(new_count) if new_count else 0
+    q, new_quorum = majority(n), majority(new_count) if new_count else 0
     new_up_count = new_count - new_down_count
     condition = " once it has joined" if new_count > n else ""
     tolerance = new_up_count - new_quorum
@@ -198,10 +199,9 @@ class DemoteOrRemoveForm(Form):
         if member["suffrage"] == "voter":
             voters = [m for m in model.voters() if m["id"] != self.id]
             n_down = sum(map(is_unreachable, voters))
-            if not voters:
-                blocker = "it is the last voter, so no leader could be elected"
-            elif len(voters) - n_down < quorum_size(len(voters)):
-                blocker = f"no quorum would remain: {n_down} of {len(voters)} other voters are down"
+            voter_ids = [m["id"] for m in model.voters()]
+            up_ids = [m["id"] for m in voters if not is_unreachable(m)]
+            blocker = sanitize(why_cannot_leave(self.id, voter_ids, up_ids) or "")
             effects = _describe_quorum_change(model.voters(), n_down, len(voters))
         elif self.command == "demote_voter":
             blocker = f"{sanitize(self.id)} is not a voter"

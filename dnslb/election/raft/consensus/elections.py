@@ -10,9 +10,9 @@ from __future__ import annotations
 import math
 import random
 
+from dnslb.api.quorum import majority
 from dnslb.election.raft.consensus.context import MemberContext
 from dnslb.election.raft.consensus.lease import LeaseRelease
-from dnslb.election.raft.consensus.log import majority
 from dnslb.election.raft.consensus.messages import (
     PreVote,
     PreVoteReply,

@@ -115,11 +115,6 @@ class ConfigurationChange:
     new: RaftConfiguration
 
 
-def majority(voter_count: int) -> int:
-    """Return the quorum size for a cluster with this many voters."""
-    return voter_count // 2 + 1
-
-
 def change_refusal_reason(change: ConfigurationChange, *, leader: str) -> str | None:
     """Return why ``leader`` must reject a configuration change, or None if it is allowed.
 

@@ -6,14 +6,15 @@ A rejected command raises `CommandRefused` with the reason, and changes nothing.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 import msgspec
 import trio
 
+from dnslb.api.quorum import why_cannot_leave
 from dnslb.election.interfaces import EventRecorder
-from dnslb.election.raft.consensus.log import RaftConfiguration, RaftServer, Suffrage, majority
+from dnslb.election.raft.consensus.log import RaftConfiguration, RaftServer, Suffrage
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.membership.join_version_check import may_join
 from dnslb.election.raft.membership.removals import RemovalNotifier
@@ -29,20 +30,6 @@ POLL_INTERVAL_S = 0.02
 READY_TIMEOUT_S = 3.0
 CATCH_UP_TIMEOUT_S = 20.0
 ROLLBACK_TIMEOUT_S = 5.0
-
-
-def why_not_electable(voters: Collection[str], reachable_ids: Collection[str]) -> str | None:
-    """Return why these voters could not elect a leader, or None if a quorum of them is up."""
-    quorum = majority(len(voters))
-    up_ids = sorted(set(voters) & set(reachable_ids))
-    if len(up_ids) >= quorum:
-        return None
-    return (
-        f"after this change, the cluster would have {len(voters)} voters with a quorum of "
-        f"{quorum}, but only {len(up_ids)} can be reached ({', '.join(up_ids) or 'none'}), so no "
-        "leader could be elected. First start the other voters, or remove those that are "
-        "permanently lost."
-    )
 
 
 class MembershipManager:
@@ -204,7 +191,7 @@ class MembershipManager:
             member = _require_member(self._configuration, member_id)
             if member.suffrage == "nonvoter":
                 return self._node.member.log.configuration_index
-            await self._check_electable(self._configuration.voters - {member_id})
+            await self._check_electable_without(member_id)
             nonvoter = replace(member, suffrage="nonvoter")
             return await self._commit_configuration(self._configuration.with_member(nonvoter))
 
@@ -217,7 +204,7 @@ class MembershipManager:
             if was_member and self._configuration.member(member_id) is None:
                 return log.configuration_index
             _require_member(self._configuration, member_id)
-            await self._check_electable(self._configuration.voters - {member_id})
+            await self._check_electable_without(member_id)
             return await self._commit_configuration(self._configuration.without_member(member_id))
 
     async def raise_epoch(self, min_epoch: int) -> None:
@@ -233,22 +220,22 @@ class MembershipManager:
         Called before the leader hands over so that its successor can remove or demote it.
         """
         await self._check_preconditions(0)
-        await self._check_electable(self._configuration.voters - {self._node.member.id})
+        await self._check_electable_without(self._node.member.id)
 
-    async def _check_electable(self, voters: frozenset[str]) -> None:
-        """Raise `CommandRefused` unless a quorum of ``voters`` is reachable.
+    async def _check_electable_without(self, member_id: str) -> None:
+        """Raise `CommandRefused` unless a quorum of the other voters is reachable.
 
         Waits up to one election timeout first, since a new leader has not heard from everyone yet.
         """
-        if not voters:
-            sole_voter = ", ".join(self._configuration.voters)
-            raise CommandRefused(
-                f"{sole_voter} is the only voter; without it, no leader could be elected."
-            )
-        with trio.move_on_after(self._node.member.settings.timings.election_s_max):
-            await self._poll_until(lambda: why_not_electable(voters, self._members_up()) is None)
-        refusal = why_not_electable(voters, self._members_up())
-        if refusal is not None:
+        voters = self._configuration.voters
+
+        def find_refusal() -> str | None:
+            return why_cannot_leave(member_id, voters, self._members_up())
+
+        if voters != {member_id}:
+            with trio.move_on_after(self._node.member.settings.timings.election_s_max):
+                await self._poll_until(lambda: find_refusal() is None)
+        if refusal := find_refusal():
             raise CommandRefused(refusal)
 
     # ---------------------------------------------------------------------------------- parts

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from itertools import combinations
 
-from dnslb.election.raft.consensus.log import majority
+from dnslb.api.quorum import majority
 from dnslb.election.raft.network.handshake import ConnectionFailure
 from dnslb.election.raft.network.peer_messages import (
     REACHABLE_PEERS_VERSION_MIN,

@@ -9,10 +9,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from dnslb.api.alert_kinds import Kind
+from dnslb.api.quorum import majority
 from dnslb.election.raft import alert_text
 from dnslb.election.raft.alert_text import AlertsByKey, AlertText
 from dnslb.election.raft.consensus.lease import WAN_TIMINGS
-from dnslb.election.raft.consensus.log import majority
 from dnslb.election.raft.membership.bootstrap import ClusterBootstrap
 from dnslb.election.raft.membership.removals import RemovalNotifier
 from dnslb.election.raft.network.handshake import ConnectionFailure, summarize_failures

@@ -8,10 +8,11 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from dnslb.api.alert_kinds import Kind, PeerKind
+from dnslb.api.quorum import majority
 from dnslb.api.text import join_words
 from dnslb.election.raft import alert_text
 from dnslb.election.raft.alert_text import AlertsByKey, AlertText
-from dnslb.election.raft.consensus.log import RaftServer, majority
+from dnslb.election.raft.consensus.log import RaftServer
 from dnslb.election.raft.network.handshake import ConnectionFailure
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peers.peer_clocks import ClockSkewDetector

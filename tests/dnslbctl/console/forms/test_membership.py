@@ -222,7 +222,7 @@ def test_form_shows_resulting_voter_count_and_quorum(daemon: Daemon) -> None:
             "a voter is unreachable; consider removing it first",
         )
         await driver.press("escape", "3", "G", "r")
-        await driver.wait_text("no quorum would remain: 1 of 2 other voters are down")
+        await driver.wait_text("but only 1 can be reached (fra-1)")
         assert driver.form.query_one("#do", Button).disabled
 
     run_console(daemon.path, scenario)

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies as st
 
+from dnslb.api.quorum import majority
 from dnslb.election.raft.consensus.log import (
     MEMBERS_MAX,
     ConfigurationChange,
@@ -17,7 +18,6 @@ from dnslb.election.raft.consensus.log import (
     change_refusal_reason,
     decode_change,
     encode_change,
-    majority,
 )
 from dnslb.errors import InvalidValue
 

@@ -7,7 +7,8 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from dnslb.election.raft.membership.admin import MembershipManager, why_not_electable
+from dnslb.api.quorum import why_not_electable
+from dnslb.election.raft.membership.admin import MembershipManager
 from dnslb.errors import CommandRefused
 from tests.election.raft.memory_store import MemoryStore
 from tests.election.raft.nodes import NodeCluster, SimulatedHost, node_cluster
