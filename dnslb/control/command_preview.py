@@ -119,7 +119,11 @@ class _PreviewBuilder:
         for risk in dict.fromkeys(outcome.risk for outcome in accepted if outcome.risk):
             self._warn_and_confirm(risk)
         if count := forecast.skipped_name_count:
-            self._warn_and_confirm(f"this preview leaves out {_format_count(count, 'more name')}")
+            total = len(forecast.names) + count
+            self._warn_and_confirm(
+                f"this preview covers only {len(forecast.names):,} of the {total:,} affected "
+                "names; the others may change too"
+            )
         if not forecast.is_leader:
             self._warn("this preview is not from the leader, which may hold the change back")
 
@@ -127,7 +131,7 @@ class _PreviewBuilder:
 
     def _describe_endpoints(self) -> None:
         names = self._forecast.names
-        is_batch = len(names) > 1 or len(self._commands) > 1
+        is_batch = len(names) + self._forecast.skipped_name_count > 1 or len(self._commands) > 1
         if self._kind == "clear":
             self._add("health checks apply again")
         for outcome in names:
@@ -213,21 +217,22 @@ class _PreviewBuilder:
 
     def _add_totals(self) -> None:
         changed = [o for o in self._forecast.names if o.withdrawn or o.added]
+        scope = " among those previewed" if self._forecast.skipped_name_count else ""
         if not changed:
-            self._add("no DNS change")
+            self._add("no DNS change in the previewed names" if scope else "no DNS change")
             return
         withdrawn_count = sum(len(outcome.withdrawn) for outcome in changed)
         added_count = sum(len(outcome.added) for outcome in changed)
         withdrawn_text = _format_count(withdrawn_count, "address", "addresses")
         names_text = _format_count(len(changed), "name")
-        self._add(f"{withdrawn_text} withdrawn and {added_count} added, in {names_text}")
+        self._add(f"{withdrawn_text} withdrawn and {added_count} added, in {names_text}{scope}")
 
     # ---------------------------------------------------------------------- held changes, old names
 
     def _describe_approval(self) -> None:
         names = self._forecast.names
         self._needs_confirmation = True
-        if len(names) == 1:
+        if len(names) == 1 and not self._forecast.skipped_name_count:
             self._describe_records(names[0], is_brief=True)
         else:
             self._add_totals()

@@ -17,6 +17,7 @@ from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from tests.control.previews import preview_in
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
+from tests.decide.overrides.harness import IP_1, IP_2, start, with_sites
 from tests.doubles.operations import NOW
 
 GOLDEN_FILE = Path(__file__).with_name("golden") / "previews.txt"
@@ -187,7 +188,28 @@ def test_preview_of_very_many_names_says_how_many_it_leaves_out(
 ) -> None:
     monkeypatch.setattr(forecast, "NAMES_MAX", 1)
     preview = preview_in(make_sim(), *subject_commands("force-down", "192.0.2.1"))
-    assert preview["effects"][-1] == {"text": "this preview leaves out 2 more names", "warns": True}
+    text = "this preview covers only 1 of the 3 affected names; the others may change too"
+    assert preview["effects"][-1] == {"text": text, "warns": True}
+
+
+@pytest.mark.parametrize(
+    ("first_sites", "totals"),
+    [
+        ({IP_2: "fra"}, "no DNS change in the previewed names"),
+        (
+            {IP_1: "ams", IP_2: "fra"},
+            "1 address withdrawn and 0 added, in 1 name among those previewed",
+        ),
+    ],
+)
+def test_totals_of_an_incomplete_preview_claim_nothing_about_the_other_names(
+    monkeypatch: pytest.MonkeyPatch, first_sites: dict[str, str], totals: str
+) -> None:
+    monkeypatch.setattr(forecast, "NAMES_MAX", 1)
+    last_lb = with_sites("z.example.org", {IP_1: "ams", IP_2: "fra"})
+    sim = start(with_sites("a.example.org", first_sites), last_lb)
+    preview = preview_in(sim, *subject_commands("drain", "site:fra"))
+    assert {"text": totals} in preview["effects"]
 
 
 @pytest.mark.parametrize(
