@@ -19,7 +19,7 @@ from dnslb.decide.status.zone_view import TRANSIENT_BLOCK_TEXTS
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.site_names import site_in
 from dnslb.model.names import most_specific_zone, parse_qualified_name
-from dnslb.model.operator_commands import ANY_SCOPE, Command
+from dnslb.model.operator_commands import ANY_SCOPE, Command, Cordon
 from dnslb.model.views.status import (
     ChangeView,
     EndpointView,
@@ -192,6 +192,7 @@ def _describe_site(before: AddressesByLb, status: Status, reply: RespondToComman
     site_addrs = frozenset(reply.addresses)
     counts: Counter[tuple[bool, str]] = Counter()
     names_by_reason: dict[str, list[str]] = {}
+    kept_names = []
     for name in reply.lbs:
         lb_view = status.loadbalancers.get(name)
         if lb_view is None:
@@ -203,13 +204,25 @@ def _describe_site(before: AddressesByLb, status: Status, reply: RespondToComman
             counts[address in site_addrs, "added to" if address in now else "withdrawn from"] += 1
         if reason := _out_of_sync_reason(status, name):
             names_by_reason.setdefault(reason, []).append(name)
+        if _keeps_overridden_address(lb_view, site_addrs):
+            kept_names.append(name)
     for (is_site_address, action), count in sorted(counts.items(), reverse=True):
         suffix = "" if is_site_address else " outside this site"
         yield f"{plural(count, 'address', 'addresses')}{suffix} {action} DNS"
-    if not (counts or names_by_reason):
+    if kept_names:
+        yield f"the site's addresses stay in DNS for {join_limited(kept_names)} as a last resort"
+    if not (counts or names_by_reason or kept_names):
         yield "no DNS change was needed"
     for reason, names in names_by_reason.items():
         yield f"DNS has not been updated for {join_limited(names)}: {reason}"
+
+
+def _keeps_overridden_address(lb_view: LoadBalancerView, addresses: frozenset[str]) -> bool:
+    """Return whether a name selects and publishes one of these, despite a drain or force-down."""
+    kept = addresses.intersection(lb_view.desired, lb_view.published or ())
+    endpoint_views = lb_view.endpoints if kept else ()
+    overrides = (e.override for e in endpoint_views if e.endpoint.address in kept)
+    return any(o and o.kind != "force-up" and not isinstance(o, Cordon) for o in overrides)
 
 
 def _exclusion_reason(lb_view: LoadBalancerView, address: str) -> str:

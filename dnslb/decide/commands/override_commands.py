@@ -239,9 +239,6 @@ def _override_site(
         f"site {record.site}{scope_note} ({size_text}) is {_describe_outcome(record, command)}"
     )
     message += _replacement_suffix(record, context, [])
-    kept_lbs = [b.lb.name for b, addresses in drains if b.healthy and b.healthy <= addresses]
-    if record.kind == "drain" and kept_lbs:
-        message += f"; its addresses stay in DNS for {join_limited(kept_lbs)} as a last resort"
     return OverrideEdit(record), message
 
 

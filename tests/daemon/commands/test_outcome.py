@@ -13,11 +13,13 @@ from dnslb.daemon.commands.outcome import (
     held_change_reason,
     is_settled,
     is_sync_clean,
+    published_addresses,
 )
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.decide.status.zone_view import TRANSIENT_BLOCK_TEXTS
 from dnslb.model.operator_commands import Command
 from dnslb.model.views.status import ChangeView, Status, StatusAlert, ZoneView
+from tests.decide.overrides.harness import API, IP_1, IP_2, IP_3, WWW, settle, start, with_sites
 from tests.doubles.operations import (
     NOW_WALL,
     VERIFIED_ZONE,
@@ -192,6 +194,28 @@ def test_site_drain_reports_number_of_withdrawn_addresses() -> None:
     )
     assert messages[0] == "1 address withdrawn from DNS"
     assert messages[1].startswith(f"DNS has not been updated for {names[1]}: ")
+
+
+@pytest.mark.parametrize(
+    ("api_sites", "down_addresses", "is_kept"),
+    [
+        ({IP_2: "fra"}, (), True),
+        ({IP_2: "fra"}, (IP_2,), True),
+        ({IP_2: "fra", IP_3: "ams"}, (IP_3,), True),
+        ({IP_2: "fra", IP_3: "ams"}, (), False),
+        ({IP_2: "fra", IP_1: "ams"}, (IP_2,), False),
+    ],
+)
+def test_site_drain_reports_the_names_whose_selection_keeps_the_site(
+    api_sites: dict[str, str], down_addresses: tuple[str, ...], is_kept: bool
+) -> None:
+    sim = start(with_sites(WWW, {IP_1: "ams", IP_2: "fra"}), with_sites(API, api_sites))
+    old_addresses = published_addresses(settle(sim, *down_addresses).status)
+    response = sim.command("drain", "site:fra", insist=True)
+    command = Command("drain", ("site:fra",), "kim")
+    lines = describe_result(old_addresses, sim.status, command, response)
+    assert (IP_2 in sim.dns(API)) == is_kept
+    assert (f"the site's addresses stay in DNS for {API} as a last resort" in lines) == is_kept
 
 
 def test_site_drain_reports_changed_addresses_outside_the_site() -> None:

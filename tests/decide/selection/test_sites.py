@@ -52,8 +52,7 @@ def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None
 def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None:
     www_lb = make_balancer(WWW, site_endpoint("fra", FRA_IP_1), site_endpoint("ams", AMS_IP_1))
     sim = start_sim(www_lb, make_balancer(API, site_endpoint("fra", FRA_IP_2)))
-    response = sim.command("drain", "site:fra")
-    assert response.sentence.endswith(f"stay in DNS for {API} as a last resort")
+    assert sim.command("drain", "site:fra").ok
     assert (sim.dns(WWW), sim.dns(API)) == ((AMS_IP_1,), (FRA_IP_2,))
 
     sim.vote_all({AMS_IP_1: "down"})
