@@ -77,6 +77,13 @@ class Override:
         """Whether a drained address is still published if its name has no other healthy one."""
         return self.is_for_later_name or self.match == "returned" or self.site is not None
 
+    def yields_to_site(self, site_override: Override) -> bool:
+        """Return whether the override of a site that has or had this address takes precedence.
+
+        A force-down does so over a drain with a last resort, which could publish the address.
+        """
+        return site_override.kind == "force-down" and self.kind == "drain" and self.has_last_resort
+
     @property
     def key(self) -> tuple[str, str]:
         return (self.lb, self.endpoint)

@@ -112,15 +112,22 @@ def overrides_in_effect(records: Iterable[OverrideRecord]) -> dict[OverrideKey, 
     """Return the override for each key that a record covers.
 
     If several cover one key, an endpoint's override takes precedence over its former site's, unless
-    it is a force-up whose check is gone. Otherwise the newest one does.
+    it is a force-up whose check is gone. Otherwise the newest one does. For an exception, see
+    `Override.yields_to_site`.
     """
     overrides: dict[OverrideKey, Override] = {}
     rank_by_key: dict[OverrideKey, tuple[bool, bool]] = {}
+    former_site_overrides = []
     for record in records:
         for override in record.overrides():
+            if record.site is not None and override.site is None:
+                former_site_overrides.append(override)
             has_effect = override.kind != "force-up" or override.match != "nothing"
             rank = (has_effect, record.site is None)
             if rank >= rank_by_key.get(override.key, rank):
                 overrides[override.key] = override
                 rank_by_key[override.key] = rank
+    for override in former_site_overrides:
+        if overrides[override.key].yields_to_site(override):
+            overrides[override.key] = override
     return overrides

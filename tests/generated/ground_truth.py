@@ -244,14 +244,17 @@ class GroundTruth:
         self.update_overrides()
 
     def override_of(self, balancer: Balancer, entry: ServerEntry) -> Override | None:
-        """Return the override in effect for an entry: its own, a former site's, or its site's."""
+        """Return the override in effect for an entry: its own, a former site's, or its site's.
+
+        The guarantee gives a force-down no last resort, so a site's comes before such a drain.
+        """
         sites = [override for override in self.overrides_by_target.values() if override.is_site]
         former_sites = [override for override in sites if not override.is_in_site(entry)]
         candidates = (self.overrides_by_target.get(entry.value), *reversed(former_sites), *sites)
-        return next(
-            (override for override in candidates if override and override.covers(balancer, entry)),
-            None,
-        )
+        covering = [o for o in candidates if o and o.covers(balancer, entry)]
+        if covering and covering[0].has_last_resort(balancer, entry):
+            return next((o for o in covering if o.kind == "force-down"), covering[0])
+        return next(iter(covering), None)
 
     def update_overrides(self) -> None:
         """Apply a change of the overrides or of the endpoints to `Entry.override`."""

@@ -29,8 +29,9 @@ def find_override(operator_state: OperatorState, lb: str, endpoint: Endpoint) ->
     """Return the override that applies to an endpoint, or None.
 
     A drain or force-down whose check is gone applies to every endpoint with its address, and the
-    strictest override wins. Any of these takes precedence over an override of the site. Overrides
-    of endpoints with an auto-detected check are stored under their address.
+    strictest override wins. Any of these takes precedence over an override of the site, except as
+    `Override.yields_to_site` says. Overrides of endpoints with an auto-detected check are stored
+    under their address.
     """
     override_by_key = operator_state.overrides
     override = override_by_key.get((lb, endpoint.id)) or override_by_key.get((lb, endpoint.address))
@@ -39,10 +40,13 @@ def find_override(operator_state: OperatorState, lb: str, endpoint: Endpoint) ->
     for candidate in operator_state.by_address.get((lb, endpoint.address), ()):
         if candidate.match != "check" and (override is None or _outranks(candidate, override)):
             override = candidate
-    if override is not None or not endpoint.site:
+    if not endpoint.site:
         return override
-    site_subject = site_selector(endpoint.site)
-    return override_by_key.get((lb, site_subject)) or override_by_key.get((ANY_SCOPE, site_subject))
+    subject = site_selector(endpoint.site)
+    site_override = override_by_key.get((lb, subject)) or override_by_key.get((ANY_SCOPE, subject))
+    if override is None or (site_override and override.yields_to_site(site_override)):
+        return site_override
+    return override
 
 
 def _outranks(orphan: Override, override: Override) -> bool:

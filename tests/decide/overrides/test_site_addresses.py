@@ -107,3 +107,23 @@ def test_force_up_of_a_site_ends_with_the_label() -> None:
     sim = start(IN_SITE)
     sim.command("force-up", "site:fra")
     assert settle(reload(sim, RELABELLED), IP_2).dns(WWW) == (IP_1,)
+
+
+def test_force_down_of_the_new_site_prevails_over_the_former_sites_drain(
+    relabelled_sim: ControllerSim,
+) -> None:
+    sim = relabelled_sim
+    assert sim.command("force-down", "site:fra-1").ok
+    assert settle(sim, IP_1).dns(WWW) == (IP_1,)
+    assert sim.command("clear", "site:fra-1").ok
+    assert settle(sim).dns(WWW) == (IP_1,)
+
+
+@pytest.mark.parametrize("kinds", [("drain", "force-down"), ("force-down", "drain")])
+def test_force_down_prevails_among_former_sites(kinds: tuple[CommandKind, CommandKind]) -> None:
+    sim = start(IN_SITE)
+    assert sim.command(kinds[0], "site:fra").ok
+    assert reload(sim, RELABELLED).command(kinds[1], "site:fra-1").ok
+    last_lb = with_sites(WWW, {IP_1: "ams", IP_2: "fra-2"})
+    assert settle(reload(sim, last_lb), IP_1).dns(WWW) == (IP_1,)
+    assert settle(restart(sim, last_lb), IP_1).dns(WWW) == (IP_1,)
