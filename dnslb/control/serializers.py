@@ -605,7 +605,7 @@ def endpoint_chunks(
         if lb_names is not None and view.name not in lb_names:
             continue
         for endpoint in view.endpoints:
-            if selector is None or endpoint.endpoint.matches_selector(selector):
+            if selector is None or endpoint.matches_selector(selector):
                 message = endpoint_message(view.name, endpoint, vote_lookup)
                 if view.published is None:
                     message["unread"] = True

@@ -34,7 +34,6 @@ from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCom
 from dnslb.errors import CommandInDoubt, CommandRefused, InstanceStopping
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.balancers.loadbalancer import Endpoint
-from dnslb.model.cname import is_cname_target
 from dnslb.model.command_stamp import Stamp, earliest_stamp
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.views.command_forecast import CommandForecast
@@ -247,9 +246,8 @@ class DaemonOperations:
 def _has_first_results(status: Status, selector: str) -> bool:
     """Return whether no name that ``selector`` may select still awaits its first check results."""
     new_views = (view for view in status.loadbalancers.values() if view.awaits_new_addresses)
-    # The status does not show which endpoints a host name selects.
     is_selected = any(
-        is_cname_target(selector) or endpoint_view.endpoint.matches_selector(selector)
+        endpoint_view.matches_selector(selector)
         for view in new_views
         for endpoint_view in view.endpoints
     )

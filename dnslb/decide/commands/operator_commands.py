@@ -223,8 +223,8 @@ def _held_failbacks(subject: str, context: CommandContext) -> list[HeldChange]:
     selector = normalize_selector(subject)
 
     def is_selected(hold: HeldChange) -> bool:
-        endpoints = context.balancers[hold.lb].lb.endpoints
-        return any(e.address in hold.addresses and e.matches_selector(selector) for e in endpoints)
+        endpoints = context.balancers[hold.lb].lb.select(selector)
+        return any(endpoint.address in hold.addresses for endpoint in endpoints)
 
     return [hold for hold in failbacks if hold.lb in context.balancers and is_selected(hold)]
 

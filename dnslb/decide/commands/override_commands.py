@@ -122,6 +122,8 @@ def _selects_key(selector: str, key: OverrideKey, context: CommandContext) -> bo
     if lb and subject_address(subject) in lb.addresses_by_host.get(selector, ()):
         return True
     endpoints = _configured_endpoints(context, key) or [Endpoint.from_id(encode_subject(subject))]
+    if lb and any(e in endpoints for e in lb.endpoints_by_host_selector.get(selector, ())):
+        return True
     if (override := context.operator.overrides.get(key)) and override.check:
         endpoints.append(Endpoint.from_id(override.check))
     return any(endpoint.matches_selector(selector) for endpoint in endpoints)

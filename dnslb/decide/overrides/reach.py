@@ -3,8 +3,9 @@
 A force-up stays with the checks that it selected. A drain or force-down also reaches:
 
 - another provider's copy of a covered name, if that provider is added later;
-- every later address of its host name, and every later name with its address or host name, unless
-  the command had ``--lb`` or no name has had the server in between;
+- every later address of its host name, also if the command had it with a port or in a URL;
+- every later name with its bare address or host name, unless the command had ``--lb`` or no name
+  has had the server in between;
 - every address that its site has had, under any label.
 
 An address alone cannot tell a server with a new check from another server that was given the
@@ -99,7 +100,7 @@ def _index_servers(selectors: set[str], settings: Settings) -> dict[str, list[Lo
     return group_pairs(
         (server, lb)
         for lb in (settings.loadbalancers if selectors else ())
-        for server in selectors.intersection((*lb.addresses, *lb.addresses_by_host))
+        for server in selectors.intersection((*lb.addresses, *lb.endpoints_by_host_selector))
     )
 
 

@@ -23,6 +23,7 @@ from dnslb.decide.status.unsupported_checks import describe_unable_agents
 from dnslb.model.balancers.auto_checks import client_url, is_options_check
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.checks.monitor import DEFAULT_PATH, HTTP_PROTOCOLS
+from dnslb.model.grouping import group_pairs
 from dnslb.model.operator_commands import Override
 from dnslb.model.views.status import EndpointView
 from dnslb.model.votes.health import Verdict
@@ -95,9 +96,18 @@ class EndpointSnapshot:
         for position, endpoint in enumerate(self._lb.endpoints):
             key = endpoint.address if detected_checks and endpoint in detected_checks else position
             groups.setdefault(key, []).append(position)
-        return tuple(self._build_view(group, isinstance(key, str)) for key, group in groups.items())
+        hosts_by_address = group_pairs((address, host) for host, address in self._lb.host_names)
+        return tuple(
+            self._build_view(group, isinstance(key, str), hosts_by_address)
+            for key, group in groups.items()
+        )
 
-    def _build_view(self, positions: Sequence[int], is_auto_detected: bool) -> EndpointView:
+    def _build_view(
+        self,
+        positions: Sequence[int],
+        is_auto_detected: bool,
+        hosts_by_address: Mapping[str, list[str]],
+    ) -> EndpointView:
         """Build the view of one endpoint, from the first of its checks that has the worst state."""
         position = worst_position(self._states, positions)
         endpoint = self._lb.endpoints[positions[0]]
@@ -123,6 +133,7 @@ class EndpointSnapshot:
             client_url(monitor) if is_auto_detected else "",
             tuple([self._indexes[p] for p in positions if p != position]),
             address.omission_reason,
+            tuple(hosts_by_address.get(endpoint.address, ())),
         )
 
     def _state_and_text(

@@ -137,6 +137,13 @@ class Endpoint:
         site_selectors = (site_selector(self.site),) if self.site else ()
         return (self.id, self.address, *monitor_selectors, *site_selectors)
 
+    def selectors_with_host(self, host: str) -> tuple[str, ...]:
+        """Return the strings that select this endpoint by the ``host`` name that it came from."""
+        monitor = self.monitor
+        host_port = f"{host}:{monitor.port}"
+        origin = f"{monitor.protocol}://{host_port}"
+        return tuple(dict.fromkeys((host, host_port, origin, origin + monitor.path)))
+
 
 def cname_endpoint(name: str, endpoint: Endpoint, target: str) -> Endpoint:
     """Return ``endpoint`` as an endpoint of the CNAME load balancer ``name`` with this target.
@@ -383,16 +390,26 @@ class LoadBalancer:
         """The addresses of each host name in ``host_names``."""
         return group_pairs(self.host_names)
 
+    @cached_property
+    def endpoints_by_host_selector(self) -> dict[str, list[Endpoint]]:
+        """The endpoints that each of ``host_names`` selects: alone, with a port, or in a URL."""
+        hosts_by_address = group_pairs((address, host) for host, address in self.host_names)
+        return group_pairs(
+            (selector, endpoint)
+            for endpoint in (self.endpoints if hosts_by_address else ())
+            for host in hosts_by_address.get(endpoint.address, ())
+            for selector in endpoint.selectors_with_host(host)
+        )
+
     def endpoints_of_server(self, server: str) -> list[Endpoint]:
-        """Return the endpoints that publish this address, or an address of this host name."""
-        addresses = {server, *self.addresses_by_host.get(server, ())}
-        return [endpoint for endpoint in self.endpoints if endpoint.address in addresses]
+        """Return the endpoints that publish this address, or that this host name selects."""
+        by_address = (endpoint for endpoint in self.endpoints if endpoint.address == server)
+        return self.endpoints_by_host_selector.get(server) or list(by_address)
 
     def select(self, selector: str) -> list[Endpoint]:
         """Return the endpoints that the normalized argument of an operator command selects."""
-        if selector in self.addresses_by_host:
-            return self.endpoints_of_server(selector)
-        return [endpoint for endpoint in self.endpoints if endpoint.matches_selector(selector)]
+        matches = (endpoint for endpoint in self.endpoints if endpoint.matches_selector(selector))
+        return list(dict.fromkeys((*self.endpoints_by_host_selector.get(selector, ()), *matches)))
 
     @property
     def written_endpoints(self) -> tuple[Endpoint, ...]:

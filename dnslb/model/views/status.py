@@ -176,6 +176,14 @@ class EndpointView(NamedTuple):
     """For an auto-detected check, the indexes of the address's other monitors."""
     omission_reason: str = ""
     """Why the address is not selected although it is healthy; otherwise ""."""
+    host_names: tuple[str, ...] = ()
+    """The host names that resolved to the address, with their final dots."""
+
+    def matches_selector(self, text: str) -> bool:
+        """Return whether the normalized argument of an operator command selects this endpoint."""
+        endpoint = self.endpoint
+        by_host = (text in endpoint.selectors_with_host(host) for host in self.host_names)
+        return endpoint.matches_selector(text) or any(by_host)
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
+from dnslb.config.load import load_config
+from dnslb.control.serializers import endpoint_chunks
 from dnslb.decide.events_and_actions import EndpointsDiscovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import Target
@@ -30,8 +34,12 @@ def sim() -> ControllerSim:
     return resolve_to(start(with_host(WWW)), IP_2)
 
 
-@pytest.mark.parametrize("subject", [HOST, f"{HOST}.", HOST.upper()])
+@pytest.mark.parametrize(
+    "subject", [HOST, f"{HOST}.", HOST.upper(), f"{HOST}:80", f"tcp://{HOST}:80"]
+)
 def test_host_name_drains_and_clears_its_address(sim: ControllerSim, subject: str) -> None:
+    selected = b"".join(endpoint_chunks(sim.status, sim.now, selector=subject))
+    assert [endpoint["address"] for endpoint in json.loads(selected)] == [IP_2]
     assert sim.command("drain", subject).addresses == (IP_2,)
     assert sim.dns(WWW) == (IP_1,)
     assert sim.command("clear", subject).ok
@@ -61,3 +69,30 @@ def test_clear_of_the_address_releases_a_drain_of_the_host(sim: ControllerSim) -
     sim.command("drain", HOST)
     assert sim.command("clear", IP_2).ok
     assert settle(sim).dns(WWW) == (IP_1, IP_2)
+
+
+@pytest.mark.parametrize("subject", [f"{HOST}:8080", f"http://{HOST}:80/", "web3.example.net:80"])
+def test_other_port_protocol_or_host_selects_nothing(sim: ControllerSim, subject: str) -> None:
+    assert "no endpoint matches" in sim.command("drain", subject).sentence
+
+
+@pytest.mark.parametrize(
+    ("written", "subject"),
+    [
+        (f"http://{HOST}:8080/ready", HOST),
+        (f"http://{HOST}:8080/ready", f"http://{HOST}:8080/ready"),
+        (f"https://{HOST}/", f"https://{HOST}"),
+        (f"tcp://{HOST}:25", f"{HOST}:25"),
+    ],
+)
+def test_drain_of_an_endpoint_written_as_a_url_follows_its_host(
+    tmp_path: Path, written: str, subject: str
+) -> None:
+    path = tmp_path / "dnslb.toml"
+    path.write_text(f'[lb]\n"{WWW}" = ["tcp://{IP_1}:80", "{written}"]\n')
+    config = load_config([f"-cfg={path}", "-election=singleton", "-dry-run"], {})
+    sim = resolve_to(start(*config.loadbalancers), IP_2)
+    assert sim.command("drain", subject).addresses == (IP_2,)
+    assert resolve_to(sim, IP_2, IP_3).dns(WWW) == (IP_1,)
+    assert sim.command("clear", subject).ok
+    assert settle(sim).dns(WWW) == (IP_1, IP_2, IP_3)
