@@ -72,6 +72,8 @@ class HeartbeatSender:
         self._request_status = request_status
         self._alerts = alerts
         self._make_send_fn = make_call or _make_send_fn
+        # When this instance was last seen to hold the lease.
+        self._led_mono = float("-inf")
         self.reconfigure(config)
 
     def reconfigure(self, config: NotifyConfig | None) -> None:
@@ -104,8 +106,11 @@ class HeartbeatSender:
     async def _send_if_due(self) -> None:
         url = self._url
         if url is None or not self._may_write():
-            self._alerts.clear(FAILURE_ALERT_KIND)
+            # A lapse of the lease is no recovery. After a whole interval, another instance sends.
+            if url is None or self._clock.now().mono >= self._led_mono + HEARTBEAT_INTERVAL_S:
+                self._alerts.clear(FAILURE_ALERT_KIND)
             return
+        self._led_mono = self._clock.now().mono
         if self._clock.now().mono < self._due_mono or not self._is_stable():
             return
         revision = self._status.revision

@@ -127,7 +127,9 @@ async def test_failed_heartbeat_is_retried_and_raises_alert(autojump_clock: Mock
         assert await harness.count_calls_during(299 - HEARTBEAT_INTERVAL_S) == 0
         assert harness.alert_texts
         harness.may_write = False
-        await trio.sleep(2 * POLL_INTERVAL_S)
+        await trio.sleep(HEARTBEAT_INTERVAL_S - 2 * POLL_INTERVAL_S)
+        assert harness.alert_texts
+        await trio.sleep(4 * POLL_INTERVAL_S)
         assert harness.alert_texts == []
 
 
