@@ -53,7 +53,7 @@ from dnslb.control.serializers import (
 )
 from dnslb.control.served_records import served_dns_message
 from dnslb.control.watch import ForwardToLeader, LeaderCache, WatchStreamer, with_leader_data
-from dnslb.control.why import parse_past_time, why_message_at
+from dnslb.control.why import absence_reason, parse_past_time, why_message_at
 from dnslb.errors import (
     CommandRefused,
     DnslbError,
@@ -230,8 +230,27 @@ class ControlHandlers:
             if at_wall < now.wall:
                 history = await self._history_queries.explain_at(self._resolve_name(name), at_wall)
                 return _with_gap_warning(self._json(history.value), history.missing)
-        self._get_lb_view(name)
+        try:
+            self._get_lb_view(name)
+        except ObjectNotFound as error:
+            return await self._explain_unknown_name(request, _parse_lb_name(name), error)
         return await self._read_from_leader_or_local(request, self._why_chunks)
+
+    async def _explain_unknown_name(
+        self, request: ServerRequest, name: str, local_error: ObjectNotFound
+    ) -> Response:
+        """Ask the leader about a name that a team may declare, since only it reads the sources."""
+        if self._forward is None or not table_of(name, self._operations.status.value.name_tables):
+            raise local_error
+        try:
+            body = await self._forward(request.path, request.parameters)
+        except (NoLeader, NotLeader) as error:
+            raise local_error from error
+        except CommandRefused as refusal:
+            raise ObjectNotFound(str(refusal)) from refusal
+        if body is None:
+            raise local_error
+        return Response(200, body, headers=self._headers())
 
     async def _why_chunks(self, path: str, parameters: Mapping[str, str]) -> Iterator[bytes]:
         lb, now = self._get_lb_view(unquote(path.rpartition("/")[2])), self._clock.now()
@@ -541,16 +560,16 @@ def _event_chunks(entries: Sequence[LogEntry], first_seq: int) -> Iterator[bytes
 
 def _unknown_name_error(name: str, status: Status) -> ObjectNotFound:
     """Return the error for an unknown name, which may be a released name or only a first label."""
+    refusals = "; ".join(status.get_refusals(plain_name(name)))
     if released_names := [lb for lb in status.released_names if f"{lb}.".startswith(f"{name}.")]:
         origin = "declared" if table_of(released_names[0], status.name_tables) else "configured"
         return ObjectNotFound(
             f"{released_names[0]} is no longer {origin}, but its records are still in DNS; "
-            "see dnslbctl release --help"
+            f"{refusals or 'see dnslbctl release --help'}"
         )
     if table := table_of(name, status.name_tables):
         return ObjectNotFound(
-            f'{name} is not declared: no source of [discover."{table.domain}"] lists it with an '
-            "address, or dnslbctl status shows why it was refused"
+            f"{name} is not declared: {refusals or absence_reason(table, status)}"
         )
     if match := min((lb for lb in status.loadbalancers if lb.startswith(f"{name}.")), default=None):
         return ObjectNotFound(f"unknown load balancer {name}; give the full name, such as {match}")

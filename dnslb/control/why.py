@@ -6,8 +6,11 @@ that is no longer retained is reported as unknown.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from dnslb.api import messages
 from dnslb.api.codec import Malformed, from_time, to_second_of_day, to_time
+from dnslb.api.text import join_limited
 from dnslb.control.failing_http_check_notes import failing_check_notes
 from dnslb.control.serializers import (
     BuiltInAgent,
@@ -22,11 +25,12 @@ from dnslb.control.serializers import (
 from dnslb.control.served_records import served_addresses
 from dnslb.control.shallow_http_check_notes import shallow_check_notes
 from dnslb.errors import HistoryUnavailable
+from dnslb.model.balancers.discovered_names import NameTable, describe_origin
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
-from dnslb.model.names import qualify_name
+from dnslb.model.names import plain_name, qualify_name
 from dnslb.model.views.status import ChangeView, LoadBalancerView, Status, ZoneView
 
 _SECONDS_BY_UNIT = {"s": 1, "m": 60, "h": 3600, "d": 86400}
@@ -70,11 +74,40 @@ def why_message(
         message["answered"] = served_values
     if zone is not None and (blockers := _describe_blockers(lb, zone)):
         message["blockers"] = blockers
-    if notes := [*shallow_check_notes(status, lb), *failing_check_notes(status, lb)]:
+    notes = [*_declaration_notes(status, lb), *shallow_check_notes(status, lb)]
+    if notes := [*notes, *failing_check_notes(status, lb)]:
         message["notes"] = notes
     if message["provider"] and status.matching_names(lb.name, status.loadbalancers)[1:]:
         message["alone"] = qualify_name(lb.name, message["provider"])
     return message
+
+
+def _declaration_notes(status: Status, lb: LoadBalancerView) -> Iterator[str]:
+    """Yield the declarations of a name that are refused, or that dnslb cannot confirm."""
+    yield from status.get_refusals(plain_name(lb.name))
+    unreadable = status.unreadable_sources
+    if not set(lb.sources) & {s for table in status.name_tables for s in table.sources}:
+        return
+    unconfirmed = [describe_origin(*origin) for origin in lb.declared_by if origin[1] in unreadable]
+    if unconfirmed:
+        yield f"{join_limited(unconfirmed, 3)} may have been deleted: that source cannot be read"
+    if unreadable and len(unconfirmed) == len(lb.declared_by):
+        yield (
+            f"no readable source declares {lb.name}; dnslb keeps it until it can read "
+            f"{join_limited(unreadable, 3)}, or until you run dnslbctl release {lb.name}"
+        )
+
+
+def absence_reason(table: NameTable, status: Status) -> str:
+    """Explain why a name below a table's domain has no declaration, not even a refused one."""
+    sources = f'source of [discover."{table.domain}"]'
+    if status.lease is None and not status.dry_run:
+        return f"no {sources} lists it, or it was refused; dnslbctl why on the leader tells which"
+    if unreadable := [source for source in table.sources if source in status.unreadable_sources]:
+        return f"no readable {sources} lists it, and {join_limited(unreadable, 3)} cannot be read"
+    return (
+        f"no {sources} lists it; check the object's host, and that the selector matches its labels"
+    )
 
 
 def _served_values(lb: LoadBalancerView, zone: ZoneView | None) -> list[str]:

@@ -75,10 +75,12 @@ from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.request_scheduler import RequestScheduler
 from dnslb.errors import CommandRefused
 from dnslb.model.balancers.auto_checks import AutoChecks
+from dnslb.model.balancers.discovered_names import SourceGaps
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.election.lease import FencingToken, Lease
+from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import ANY_SCOPE, Command
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import StoredState
@@ -309,7 +311,8 @@ class Controller:
         lbs = {lb for lb, _ in changed_keys}
         self._balancers.evaluate_soon(self._balancers.by_name if ANY_SCOPE in lbs else lbs)
         self._on_commit_ended(result, now)
-        self._discovery.on_commit_ended(ticket)
+        if self._discovery.on_commit_ended(ticket):
+            self._log.on_names_changed(self._discovery.proposed_names, now)
         self._failure_recorder.on_commit_ended(ticket)
         self._log.on_checks_detected(self._check_detector.on_committed(ticket), now)
         self._apply_stored_discovery(state.checkpoint.found, state.checkpoint.checks, now)
@@ -340,12 +343,23 @@ class Controller:
         """Queue discovery results for storing; a dry run uses them at once."""
         if self._reads_zones:
             self._store.undeclared.note_discovery(event.found, event.readable)
+            if event.gaps is not None:
+                self._use_source_gaps(event.gaps)
         if self._settings.dry_run:
             self._store.new_names.mark_for_dry_run(event.found, self._discovery.targets, now)
             targets_by_source = {**self._discovery.targets, **event.found}
             self._apply_stored_discovery(targets_by_source, self._check_detector.checks, now)
         elif self._lease is not None:
             self._discovery.queue_targets(event.found)
+
+    def _use_source_gaps(self, gaps: SourceGaps) -> None:
+        """Adopt what the unreadable sources leave in doubt, and refresh the affected views."""
+        old_gaps = self._store.undeclared.source_gaps
+        self._store.undeclared.source_gaps = gaps
+        if names := {name for name, _ in old_gaps.deleted.items() ^ gaps.deleted.items()}:
+            self._balancers.evaluate_soon(
+                n for n in self._balancers.by_name if plain_name(n) in names
+            )
 
     def _on_stall(self, event: LoopStalled, now: Now) -> None:
         """Handle a stall of the event loop, by excluding its duration from the `down-after` timers.
@@ -443,6 +457,7 @@ class Controller:
             released_names=self._released_names,
             settings=self._settings,
             override_records=self._store.overrides.records,
+            source_gaps=self._store.undeclared.source_gaps,
         )
 
     def _on_commit_ended(self, result: CommandResult | None, now: Now) -> None:
@@ -565,6 +580,7 @@ class Controller:
                 self._writer.on_lease_lost()
                 self._discovery.on_lease_lost()
                 self._store.undeclared.on_lease_lost()
+                self._use_source_gaps(SourceGaps())
                 self._zones.changed.update(self._zones.by_name)
                 self._publish_monitor_list()
                 self._log.on_lease_lost(old_lease, self._settings, now)

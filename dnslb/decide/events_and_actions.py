@@ -10,6 +10,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from dnslb.model.balancers.discovered_names import SourceGaps
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.dns.records import (
@@ -201,6 +202,8 @@ class EndpointsDiscovered:
     """The sources of names that can be read completely, and whose names have been reported; None
     if that has not changed.
     """
+    gaps: SourceGaps | None = None
+    """What the unreadable sources of names leave in doubt; None if that has not changed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.status import explanations
 from dnslb.errors import CommandRefused
+from dnslb.model.balancers.discovered_names import SourceGaps
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import name_spellings, parse_qualified_name, plain_name
 from dnslb.model.operator_commands import Command, OperatorState
@@ -37,6 +38,7 @@ class CommandContext:
     settings: Settings
     override_records: OverrideRecords
     """The records from which the overrides in ``operator`` follow."""
+    source_gaps: SourceGaps
 
     def resolve_names(self, typed_name: str, names: Iterable[str]) -> list[str]:
         """Return those of ``names`` that the operator's input ``typed_name`` refers to.

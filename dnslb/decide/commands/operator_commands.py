@@ -24,7 +24,7 @@ from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.state.abandoned_records import lacks_provider
 from dnslb.decide.state.store_client import AcceptedCommand, CommandResult
 from dnslb.errors import CommandRefused, InvalidValue
-from dnslb.model.balancers.discovered_names import describe_origin
+from dnslb.model.balancers.discovered_names import DECLARED, describe_origin
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.current_time import Now
 from dnslb.model.names import parse_qualified_name, plain_name
@@ -45,6 +45,7 @@ from dnslb.model.state.facts import RecordFacts
 from dnslb.model.state.stored_state import (
     ActivateConfig,
     RecordAutoChecks,
+    RecordDiscovered,
     StateChange,
 )
 
@@ -281,10 +282,7 @@ def _release_name(command: Command, context: CommandContext, now: Now) -> Accept
                 f"{plain_name(name)} exists at several providers; specify one of {names_text}"
             )
     if name in context.balancers:
-        if origins := context.balancers[name].lb.declared_by:
-            declarers = join_limited([describe_origin(*origin) for origin in origins], 3)
-            raise CommandRefused(f"{name} is still declared by {declarers}; remove it there first")
-        raise CommandRefused(f"{name} is still configured; remove it from the configuration first")
+        return _release_unconfirmed_name(name, command, context, now)
     if name not in known_names:
         if not context.resolve_names(name, context.released_names):
             refuse_partial_name(name, known_names.union(context.balancers))
@@ -304,6 +302,35 @@ def _release_name(command: Command, context: CommandContext, now: Now) -> Accept
     # Also cancel a pending deletion, such as one that is stuck because the zone is gone.
     if name in context.operator.deletions:
         changes += (RemoveSettledEntries(names=(name,)),)
+    return AcceptedCommand(changes, message, names_to_forget=(name,))
+
+
+def _release_unconfirmed_name(
+    name: str, command: Command, context: CommandContext, now: Now
+) -> AcceptedCommand:
+    """Release a name that only an unreadable source keeps declared; refuse any other one."""
+    lb = context.balancers[name].lb
+    gaps = context.source_gaps
+    if not lb.declared_by:
+        raise CommandRefused(f"{name} is still configured; remove it from the configuration first")
+    # All providers share the declarations, also those of a source that only one of them has.
+    dns_name = plain_name(name)
+    lbs = [other.lb for key, other in context.balancers.items() if plain_name(key) == dns_name]
+    if origins := dict.fromkeys(origin for other in lbs for origin in gaps.confirmed(other)):
+        declarers = join_limited([describe_origin(*origin) for origin in origins], 3)
+        raise CommandRefused(f"{name} is still declared by {declarers}; remove it there first")
+    changes: tuple[StateChange, ...] = (
+        RecordDiscovered({DECLARED + dns_name: None}),
+        RecordFacts(removed={"new_names": (dns_name,)}),
+    )
+    caveat = "it returns if a source that cannot be read now still declares it"
+    if not any(key.name == name for key in context.own_rrsets):
+        message = f"{name} released; dnslb manages no records there, and {caveat}"
+        return AcceptedCommand(changes, message, (name,))
+    if command.delete:
+        changes += (_deletion_request(name, command, context, now),)
+        return AcceptedCommand(changes, f"requested the deletion of {name}; {caveat}", (name,))
+    message = f"{name} released: its records stay in DNS without failover; {caveat}"
     return AcceptedCommand(changes, message, names_to_forget=(name,))
 
 

@@ -25,6 +25,8 @@ class DiscoveryTracker:
     def __init__(self) -> None:
         # The stored endpoints, by discovery source.
         self.targets: DiscoveredTargets = {}
+        # The names that the latest commit declares or undeclares, with their declarations.
+        self.proposed_names: dict[str, tuple[Target, ...]] = {}
         self._unstored_targets: dict[str, tuple[Target, ...]] = {}
         self._last_compared_settings: Settings | None = None
         self._commit_ticket: int | None = None
@@ -75,6 +77,11 @@ class DiscoveryTracker:
             return []
         commit = store.propose(*state_changes)
         self._commit_ticket = commit.ticket
+        self.proposed_names = {
+            key.removeprefix(DECLARED): targets or ()
+            for key, targets in changes.items()
+            if key.startswith(DECLARED) and bool(targets) != bool(self.targets.get(key))
+        }
         return [commit]
 
     def on_commit_ended(self, ticket: int, failed_at: Now | None = None) -> bool:

@@ -14,6 +14,7 @@ from dnslb.decide.state.override_expiry import OverrideExpiryTracker
 from dnslb.model.balancers.discovered_names import (
     DECLARED,
     NameTable,
+    SourceGaps,
     decode_declarations,
     source_id,
     stored_names,
@@ -67,6 +68,7 @@ class UndeclaredNames:
         # When this process first saw each tombstone; None if that is older than the process.
         self._first_seen_boot: dict[tuple[str, int], float | None] = {}
         self._readable_sources: frozenset[str] = frozenset()
+        self.source_gaps = SourceGaps()
         # The names that a source has declared again, until that is stored.
         self._relisted: frozenset[str] = frozenset()
         self._cache_key: tuple[object, ...] = ()

@@ -84,6 +84,7 @@ class BalancerPresenter:
             ttl=self._ttl_info(lb.name, context.reads_zones)[0] or lb.policy.ttl,
             min_published=lb.min_published_count,
             build=tuple,
+            declared_by=self._store.undeclared.source_gaps.existing(lb),
             namespace=lb.namespace,
             is_new=context.is_new_name,
         )
@@ -128,7 +129,7 @@ class BalancerPresenter:
             owned_ttl=owned_ttl,
             awaits_new_addresses=result.awaits_first_health,
             sources=tuple([source.place for source in lb.sources]),
-            declared_by=lb.declared_by,
+            declared_by=self._store.undeclared.source_gaps.existing(lb),
             namespace=lb.namespace,
             is_new=context.is_new_name,
             is_starting=context.is_new_name

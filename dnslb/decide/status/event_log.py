@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 
 from dnslb.api.legacy_text import change_event
-from dnslb.api.text import plural
+from dnslb.api.text import join_limited, plural
 from dnslb.decide.events_and_actions import Action, Log
 from dnslb.decide.state.store_client import CommandResult
 from dnslb.decide.status.detection_text import describe_check
 from dnslb.decide.status.peer_changes import changes_between
 from dnslb.errors import CommandRefused
 from dnslb.model.balancers.auto_checks import AutoCheck
+from dnslb.model.balancers.discovered_names import decode_declarations
+from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.election.lease import Lease
@@ -26,6 +28,8 @@ _DETECTIONS_LOGGED_MAX = 20
 """The most auto-detected checks that are logged per pass."""
 _CHANGES_LOGGED_MAX = 100
 """The most DNS changes by another instance that are logged per pass."""
+_NAMES_LOGGED_MAX = 100
+"""The maximum number of declared and undeclared names that are logged per commit."""
 _REFUSAL_LOG_INTERVAL_S = 300.0
 """The minimum time between two log entries for the same repeated refusal."""
 _STALL_LOG_INTERVAL_S = 60.0
@@ -106,6 +110,21 @@ class EventLog:
     def on_checks_detected(self, checks: Iterable[tuple[str, AutoCheck, str]], now: Now) -> None:
         for name, check, path in islice(checks, _DETECTIONS_LOGGED_MAX):
             self.log("learned", describe_check(name, check, path), now, lb=name)
+
+    def on_names_changed(self, targets_by_name: Mapping[str, Sequence[Target]], now: Now) -> None:
+        """Log the names that are newly declared, and those without targets as undeclared."""
+        for name, targets in islice(targets_by_name.items(), _NAMES_LOGGED_MAX):
+            if not targets:
+                self.log("undeclared", f"{name} is no longer declared", now, lb=name)
+                continue
+            labels = (entry.label or "a targets file" for entry in decode_declarations(targets))
+            text = f"{name} is declared by {join_limited([*dict.fromkeys(labels)], 3)}"
+            self.log("declared", text, now, lb=name)
+        omitted = [*islice(targets_by_name.values(), _NAMES_LOGGED_MAX, None)]
+        if count := sum(map(bool, omitted)):
+            self.log("declared", f"{plural(count, 'more name')} declared", now)
+        if count := omitted.count(()):
+            self.log("undeclared", f"{plural(count, 'more name')} no longer declared", now)
 
     def on_peer_checkpoint(self, old_checkpoint: Checkpoint, after: Checkpoint, now: Now) -> None:
         """Log the DNS changes that another instance made, as derived from its checkpoint."""

@@ -7,7 +7,7 @@ declare each name, and with which addresses, so that all members expand the same
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import NamedTuple
 
@@ -65,6 +65,29 @@ class Declaration(NamedTuple):
     path: str
     """The path of the HTTP check; "" for the table's."""
     targets: tuple[Target, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class SourceGaps:
+    """What the stored declarations may get wrong, because sources of names cannot be read."""
+
+    unreadable: tuple[str, ...] = ()
+    """The sources that have failed. One that has not responded yet is not among them."""
+    deleted: Mapping[str, tuple[tuple[str, str], ...]] = field(default_factory=dict)
+    """By name, the entries of `LoadBalancer.declared_by` that their sources no longer list.
+
+    They stay in effect, because the name may have moved to a source that cannot be read.
+    """
+
+    def existing(self, lb: LoadBalancer) -> tuple[tuple[str, str], ...]:
+        """Return ``lb.declared_by`` without the objects that are known to be gone."""
+        if not (deleted := self.deleted.get(plain_name(lb.name))):
+            return lb.declared_by
+        return tuple(origin for origin in lb.declared_by if origin not in deleted)
+
+    def confirmed(self, lb: LoadBalancer) -> tuple[tuple[str, str], ...]:
+        """Return those of the `existing` objects whose source has not failed."""
+        return tuple(origin for origin in self.existing(lb) if origin[1] not in self.unreadable)
 
 
 def source_id(source: str) -> str:

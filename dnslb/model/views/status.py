@@ -6,7 +6,7 @@ changes, so `is` detects changes.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import chain, compress, repeat
@@ -278,7 +278,7 @@ class LoadBalancerView:
     sources: tuple[str, ...] = ()
     """The load balancer's discovery sources."""
     declared_by: tuple[tuple[str, str], ...] = ()
-    """See `LoadBalancer.declared_by`."""
+    """See `LoadBalancer.declared_by`; without the objects that are known to be deleted."""
     namespace: str = ""
     """See `LoadBalancer.namespace`."""
     is_new: bool = False
@@ -551,6 +551,12 @@ class Status:
     """See `OwnedRRset.released`."""
     released_rrsets: Mapping[RRsetKey, ReleasedRRset] = field(default_factory=dict)
     name_tables: tuple[NameTable, ...] = field(default=(), repr=False)
+    unreadable_sources: tuple[str, ...] = ()
+    """On the leader, the sources of names that have failed."""
+    get_refusals: Callable[[str], Sequence[str]] = field(
+        default=lambda _: (), repr=False, compare=False
+    )
+    """On the leader, explains each declaration of a name that is not in effect."""
     has_lasting_leader: bool = True
     """False if no instance has recently led for long enough to send a notification."""
 
