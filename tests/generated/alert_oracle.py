@@ -14,6 +14,7 @@ from typing import Any, Literal, NamedTuple
 
 from tests.generated.expectations import REPORT_MAX_AGE_S, SLACK_S, SOURCE_LAG_S, PublicationBounds
 from tests.generated.ground_truth import LONG_AGO, NEVER, ProviderCopy
+from tests.generated.new_names import ServiceHistory
 from tests.generated.oracle import (
     FAILOVER_DEADLINE_S,
     LEADER_WAIT_S_MAX,
@@ -70,6 +71,7 @@ class AlertOracle:
         """Whether no alert will become due unless something changes."""
         self._timers_by_problem: dict[OverdueProblem, _ProblemTimer] = {}
         self._updated_at = 0.0
+        self._service = ServiceHistory(oracle, self._monitored_from)
 
     # ---------------------------------------------------------------------- which alerts are due
 
@@ -84,6 +86,7 @@ class AlertOracle:
         for copy in self._truth.copies_by_key.values():
             if not copy.balancer.is_declared:  # dnslb is about to release it.
                 continue
+            self._service.update(copy)
             if copy.balancer.is_paused or self._truth.is_paused:  # Row: "`force-up`, a pause".
                 continue
             bounds = oracle.bounds_by_fqdn[copy.name.fqdn]
@@ -162,7 +165,7 @@ class AlertOracle:
             ):
                 yield OverdueProblem(copy, "unchecked"), LONG_AGO, FAILOVER_DEADLINE_S
             return
-        if bounds.down_from:
+        if bounds.down_from and self._service.must_page(copy):
             yield from self._failure_problems(copy, bounds)
             # The agents of an outdated member may or may not have a vote.
             # Row: "no majority, or inconclusive checks".
@@ -343,6 +346,9 @@ class AlertOracle:
             slack_s = SLACK_S + self._oracle.extra_tolerance_s
             return alert["subject"] in self._truth.crash_loops.members(slack_s)
         copies = self.copies_of(alert)
+        is_about_health = alert["kind"] in ("all-down", "outage", "failover-blocked")
+        if is_about_health and all(map(self._service.must_not_page, copies)):
+            return False
         if alert["kind"] in ("zone-error", "zone-errors") and self._has_zone_recovered(copies):
             return False
         obstacles = self._oracle.obstacle_tracker

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping, Sequence
 from functools import partial
-from itertools import chain, islice
+from itertools import chain
 from types import MappingProxyType
 
 from dnslb.alerts.root_causes import group_by_kind
@@ -37,7 +37,14 @@ from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
 from dnslb.model.operator_commands import Pause
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.views.status import MORE, AlertFacts, LoadBalancerView, StatusAlert, alert_sort_key
+from dnslb.model.views.status import (
+    MORE,
+    SEVERITIES,
+    AlertFacts,
+    LoadBalancerView,
+    StatusAlert,
+    alert_sort_key,
+)
 
 _ALERTS_PER_KIND_MAX = 100
 """The maximum number of alerts of one kind that are listed individually."""
@@ -72,7 +79,8 @@ class AlertCollector:
         """Replace the alerts of a load balancer, or remove them if ``view`` is None."""
         alerts = () if view is None else load_balancer_alerts(view, settings)
         self._balancer_alerts.replace_alerts(name, alerts)
-        self._outage_grouper.update_balancer(name, view)
+        # A name that has never been in service has no outage.
+        self._outage_grouper.update_balancer(name, None if view and view.is_new else view)
 
     def update_check_detection(self, name: str, note: tuple[str, str] | None) -> None:
         """Set or clear the alert about the auto-detected check of a name.
@@ -237,10 +245,13 @@ class _AlertIndex:
         """
         alerts: list[StatusAlert] = []
         for by_owner in self._by_kind.values():
-            alerts += chain.from_iterable(islice(by_owner.values(), _ALERTS_PER_KIND_MAX))
-            if len(by_owner) > _ALERTS_PER_KIND_MAX:
-                last_alert = next(reversed(by_owner.values()))[-1]
-                alerts.append(_overflow_alert(last_alert, len(by_owner) - _ALERTS_PER_KIND_MAX))
+            groups = list(by_owner.values())
+            if len(groups) > _ALERTS_PER_KIND_MAX:
+                groups.sort(key=lambda group: group[0].severity != "critical")
+            alerts += chain.from_iterable(groups[:_ALERTS_PER_KIND_MAX])
+            if omitted_groups := groups[_ALERTS_PER_KIND_MAX:]:
+                example = _overflow_example([group[-1] for group in omitted_groups])
+                alerts.append(_overflow_alert(example, len(omitted_groups)))
         return alerts
 
 
@@ -250,16 +261,26 @@ def _limit_per_kind(
     """Return at most `_ALERTS_PER_KIND_MAX` alerts of each kind, plus one alert that counts the
     rest.
 
-    ``shown_keys`` has the kind and subject of the alerts that were listed last time. They take
-    priority, because an alert that leaves the list is logged as resolved. Notices come last.
+    ``shown_keys`` has the kind and subject of the alerts that were listed last time. They come
+    first within a severity, because an alert that leaves the list is logged as resolved.
     """
+
+    def is_unlisted(alert: StatusAlert) -> bool:
+        return (alert.kind, alert.subject) not in shown_keys
+
     limited_alerts: list[StatusAlert] = []
     for group in group_by_kind(alerts).values():
         if (overflow_count := len(group) - _ALERTS_PER_KIND_MAX) > 0:
-            group.sort(key=lambda a: (a.severity == "info", (a.kind, a.subject) not in shown_keys))
-            group[_ALERTS_PER_KIND_MAX:] = [_overflow_alert(group[-1], overflow_count)]
+            group.sort(key=lambda a: (SEVERITIES.index(a.severity), is_unlisted(a)))
+            example = _overflow_example(group[_ALERTS_PER_KIND_MAX:])
+            group[_ALERTS_PER_KIND_MAX:] = [_overflow_alert(example, overflow_count)]
         limited_alerts += group
     return limited_alerts
+
+
+def _overflow_example(omitted: Sequence[StatusAlert]) -> StatusAlert:
+    """Return the last critical alert of those that are not listed, or else the last one."""
+    return next((alert for alert in reversed(omitted) if alert.severity == "critical"), omitted[-1])
 
 
 def _overflow_alert(alert: StatusAlert, count: int) -> StatusAlert:

@@ -152,7 +152,8 @@ class FailoverWatchdog:
             return
         leaders = (self._leadership.revision, self._leadership.is_attended(now_mono))
         stored = (self._store.operator, self._store.facts, self._history.revision)
-        inputs = (votes.states, votes.downs, settings, stored, leaders)
+        has_new_service = self._store.new_names.has_obsolete_marks
+        inputs = (votes.states, votes.downs, settings, stored, leaders, has_new_service)
         if zones_changed or inputs != self._inputs or not self._timers.keys().isdisjoint(lb_names):
             self._inputs, self._changed_mono = inputs, min(self._changed_mono, now_mono)
             self.due_mono = min(self.due_mono, self._next_scan_mono)
@@ -160,7 +161,7 @@ class FailoverWatchdog:
             yield from self._scan_names(context, votes)
 
     def _scan_names(self, context: PassContext, tally: VoteTally) -> Iterator[None]:
-        """Examine each name that is not paused, and may have a failed or unknown address."""
+        """Examine each name that is not exempt, and may have a failed or unknown address."""
         settings, mono = context.settings, context.now.mono
         start, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
         total = len(settings.loadbalancers)
@@ -178,7 +179,7 @@ class FailoverWatchdog:
             removed_idx = (settings.monitors.index_of[endpoint.monitor] for endpoint in lb.removed)
             votes = [states[index] for index in (*indexes, *removed_idx)]
             is_suspect = DOWN in votes or UNKNOWN in votes or not (votes or lb.fault)
-            if is_suspect and not self._is_paused(lb, context):
+            if is_suspect and not self._is_exempt(lb, context):
                 timers = self._timers[lb.name] = old_timers.get(lb.name) or _ConditionTimers()
                 if (inputs := (lb, votes, self._store.operator)) != timers.health_inputs:
                     timers.health, timers.health_inputs = classify_addresses(*inputs), inputs
@@ -196,7 +197,10 @@ class FailoverWatchdog:
         self.unknown_since = {name: t.unknown for name, t in timer_items if t.unknown is not None}
         self.blocked_failovers = [] if self._leadership.is_delegated(mono) else failovers
 
-    def _is_paused(self, lb: LoadBalancer, context: PassContext) -> bool:
+    def _is_exempt(self, lb: LoadBalancer, context: PassContext) -> bool:
+        """Return whether the guarantee leaves out a name, because it is new or paused."""
+        if lb.table and self._store.new_names.is_new(lb.name):
+            return True
         zone, provider = self._zones.name_zones.get(lb.name), context.settings.provider_of(lb.name)
         return find_pause(self._store.operator.pauses, zone, lb.name, provider.name) is not None
 

@@ -25,6 +25,7 @@ from dnslb.decide.status.alerts.changes import (
     released_name_alerts,
     reverted_drift_alerts,
 )
+from dnslb.decide.status.alerts.declared_names import for_teams
 from dnslb.decide.status.alerts.instance import (
     fenced_out_alert,
     read_only_alerts,
@@ -61,6 +62,7 @@ from dnslb.model.views.status import (
     Status,
     StatusAlert,
     ZoneView,
+    alert_sort_key,
 )
 from dnslb.model.votes.health import VOTE_STATES
 
@@ -196,16 +198,7 @@ class StatusBuilder:
             gate=describe_gate(context.gate, context.settings),
             operator=operator,
             released_names=self._released_names,
-            attention=self._alert_list.update(
-                alerts,
-                self._history,
-                self._plan_queue.held_changes,
-                settings,
-                now,
-                pauses=operator.pauses,
-                waits_for_agents=bool(self._restart_deadlines),
-                is_starting=is_starting,
-            ),
+            attention=self._list_alerts(alerts, context, is_starting=is_starting),
             dry_run=settings.dry_run,
             counters=dict(counters),
             sites=sites,
@@ -220,6 +213,25 @@ class StatusBuilder:
             has_lasting_leader=self._leadership.is_attended(now.mono),
         )
         return self.latest_status
+
+    def _list_alerts(
+        self, other_alerts: list[StatusAlert], context: PassContext, *, is_starting: bool
+    ) -> tuple[StatusAlert, ...]:
+        """Return ``other_alerts`` and those of the names, zones and held changes, in order."""
+        has_teams = bool(context.settings.name_tables)
+        views = self._balancer_views
+        alerts = self._alert_list.update(
+            # Their severity decides which of them are listed, and that of a count of the rest.
+            for_teams(other_alerts, views) if has_teams else other_alerts,
+            self._history,
+            self._plan_queue.held_changes,
+            context.settings,
+            context.now,
+            pauses=self._store.operator.pauses,
+            waits_for_agents=bool(self._restart_deadlines),
+            is_starting=is_starting,
+        )
+        return tuple(sorted(for_teams(alerts, views), key=alert_sort_key)) if has_teams else alerts
 
     def _update_detection_problems(self) -> None:
         for name in sorted(self._check_detector.changed_problem_names):
@@ -376,7 +388,9 @@ class StatusBuilder:
         for name in evaluated_names:
             if name in balancers_by_name and (view := balancers_by_name[name].view) is not None:
                 views_by_name[name] = view
-                self._site_totals.replace_counts(name, view.sites)
+                # The failed checks of a name that has never worked say nothing about its sites.
+                is_unproven = view.is_new and view.state == "down"
+                self._site_totals.replace_counts(name, {} if is_unproven else view.sites)
                 self._alert_list.update_load_balancer(name, view, settings)
                 yield
         self._balancer_views = views_by_name

@@ -70,7 +70,12 @@ def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[Statu
     name, why_command = view.name, f"dnslbctl why {view.name}"
     if view.state == "down":
         text = f"{name} is down: {_describe_all_down(view)}"
-        yield StatusAlert.new("critical", Kind.ALL_DOWN, name, text, why_command)
+        if not view.is_new:
+            yield StatusAlert.new("critical", Kind.ALL_DOWN, name, text, why_command)
+        elif not view.is_starting:
+            text = f"{name} is not in service yet: {_describe_all_down(view)}"
+            text += f". Last check of {view.failure}" if view.failure else ""
+            yield StatusAlert.new("warning", Kind.ALL_DOWN, name, text, why_command)
     elif view.is_unserved:
         pass  # DNS does not serve this name's records, and the zone's alert already explains why.
     elif view.state == "unknown":

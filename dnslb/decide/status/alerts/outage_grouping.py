@@ -200,8 +200,12 @@ class OutageGrouper:
                 severities[subject] = worst_severity((severities[subject], alert.severity))
             listed_alerts.append(alert)
         outage_alerts = [
-            alert._replace(severity=severities[alert.subject], part_of=parents.get(alert.subject))
-            for alert in outage_alerts
+            alert._replace(
+                severity=severities[alert.subject],
+                part_of=parents.get(alert.subject),
+                facts=alert.facts and alert.facts._replace(affected_names=tuple(outage.by_lb)),
+            )
+            for outage, alert in zip(outages, outage_alerts, strict=True)
         ]
         return [*outage_alerts, *listed_alerts]
 

@@ -64,7 +64,8 @@ def _build_readiness_alerts(
         # Each alert needs a unique subject. A name appears twice if its A and AAAA records are
         # blocked for different reasons, so the second alert gets a suffix.
         subject = f"{names[0]} AAAA" if names[0] in alerts else names[0]
-        next_step, facts = blocker.fix or _RECHECK_ADVICE, AlertFacts(provider_error=blocker.cause)
+        next_step = blocker.fix or _RECHECK_ADVICE
+        facts = AlertFacts(provider_error=blocker.cause, affected_names=tuple(names))
         if len(names) > 1:
             facts = facts._replace(shown_subject=join_limited(names, 2))
         alerts[subject] = StatusAlert.new("critical", NOT_READY, subject, text, next_step, facts)
@@ -72,5 +73,6 @@ def _build_readiness_alerts(
         text = f"more names in zone {zone} cannot fail over: {join_limited(omitted_names, 3)}"
         next_step = "run 'dnslb check provider --config FILE' to list every cause"
         subject = f"{zone} (more)"
-        alerts[subject] = StatusAlert.new("critical", NOT_READY, subject, text, next_step)
+        facts = AlertFacts(affected_names=tuple(omitted_names))
+        alerts[subject] = StatusAlert.new("critical", NOT_READY, subject, text, next_step, facts)
     return list(alerts.values())

@@ -45,6 +45,7 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
     if zone.refused_names and (blocker := zone.quarantine.explaining_blocker) is not None:
         # The readiness check words the same refusal differently. Its wording links the two alerts.
         facts = facts._replace(provider_error=blocker.cause)
+    facts = facts._replace(affected_names=zone.refused_names)
     severity = _severity([failure], now)
     return [StatusAlert.new(severity, Kind.ZONE_ERROR, zone.name, text, advice, facts)]
 
@@ -155,6 +156,7 @@ def zone_lookup_alerts(
         cause = f"the zone lookup{provider_suffix} failed: {error}"
         text = f"cannot update {join_limited(names, 3)}, because {cause}"
         advice, facts = _failure_next_step(failures[names[0]]), _failure_facts(failures[names[0]])
+        facts = facts._replace(affected_names=tuple(names))
         alerts.append(StatusAlert.new(severity, Kind.ZONE_UNKNOWN, names[0], text, advice, facts))
     return alerts
 
