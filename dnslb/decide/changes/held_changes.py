@@ -102,6 +102,29 @@ def held_for_ownership(
     return _build_held_change(kind, id_, zone, d.key, d.before, d.wanted, d.ttl, d.removals, text)
 
 
+def held_for_whole_name(
+    zone: str, diffs: Sequence[RRsetDifference], old_values: Sequence[str], describe: FormatReason
+) -> HeldChange:
+    """Build the held change for a discovered name whose records are all unmanaged."""
+    first = next((diff for diff in diffs if diff.rrset is not None), diffs[0])
+    new_values = first.balancer.choice.addresses
+    rrset_ids = [ownership_id("first-contact", zone, diff) for diff in diffs]
+    change_id = held_change_id("first-contact", zone, RRsetKey(first.key.name, ""), rrset_ids, 0)
+    removals = set(old_values).difference(new_values)
+    text = describe(reasons.WholeNameHold(first.key.name, old_values, new_values))
+    return _build_held_change(
+        "first-contact",
+        change_id,
+        zone,
+        first.key,
+        old_values,
+        new_values,
+        first.ttl,
+        removals,
+        text,
+    )
+
+
 def held_for_wildcard(
     zone: str, diffs: Sequence[RRsetDifference], wildcard: Wildcard, describe: FormatReason
 ) -> HeldChange:

@@ -12,6 +12,7 @@ it has at most two differences.
                       the reverse
     cluster_upgrade   a member is too old for a new CNAME             the name is unchanged
     ownership         the RRset is unmanaged, or was edited           the RRset is unchanged
+                      a discovered name has only unmanaged records    the name is unchanged
     wildcard          a new name would shadow a wildcard              the name is not created
     configuration     this leader's configuration is not active       only failovers are written
     stall             the event loop has just stalled                 additions only
@@ -87,12 +88,30 @@ def ownership(draft: ZoneDraft, diffs: Differences) -> Differences:
       has the desired addresses was adopted during the comparison, and is ours.
     - A *drifted* RRset follows `drift`: "restore" (the default) overwrites it, "hold" waits for an
       approval, and "report" leaves it.
+    - A discovered name with records, of which none is ours, is held and approved as a whole.
     """
+    if diffs[0].balancer.lb.table and (old_values := _values_to_take_over(draft, diffs)):
+        hold = held_changes.held_for_whole_name(draft.zone.name, diffs, old_values, draft.describe)
+        # The RRsets count as ours before they are written, and the write still uses the approval.
+        is_approved = draft.use_approval(hold.id, hold.change.key, hold.addresses)
+        if not (draft.inputs.settings.adopt_existing or _owns_records(draft, diffs[0].balancer.lb)):
+            if not is_approved:
+                draft.plan.held_changes.append(hold)
+            return diffs if is_approved else []
     return [
         diff
         for diff in diffs
         if (_may_revert(draft, diff) if diff.ownership == "drifted" else _may_manage(draft, diff))
     ]
+
+
+def _values_to_take_over(draft: ZoneDraft, diffs: Differences) -> list[str]:
+    """Return a name's addresses in DNS, unless the rule for a single RRset covers ``diffs``."""
+    balancer = diffs[0].balancer
+    if balancer.choice.mirrors_dns or (len(diffs) == 1 and diffs[0].rrset is not None):
+        return []
+    keys = (RRsetKey(balancer.lb.name, rtype) for rtype in balancer.lb.rtypes)
+    return [v for key in keys if key in draft.zone.rrsets for v in draft.zone.rrsets[key].values]
 
 
 def _may_manage(draft: ZoneDraft, diff: RRsetDifference) -> bool:
@@ -163,7 +182,11 @@ def _had_records(draft: ZoneDraft, lb: LoadBalancer) -> bool:
     """Return whether the name had records of ours, which may be restored without approval."""
     write_ahead = draft.inputs.decisions
     was_emptied = lb.policy.when_all_down == "none" and lb.name in write_ahead.emptied_names
-    return was_emptied or any((lb.name, rtype) in write_ahead.owned for rtype in lb.rtypes)
+    return was_emptied or _owns_records(draft, lb)
+
+
+def _owns_records(draft: ZoneDraft, lb: LoadBalancer) -> bool:
+    return any((lb.name, rtype) in draft.inputs.decisions.owned for rtype in lb.rtypes)
 
 
 def configuration(draft: ZoneDraft, diffs: Differences) -> Differences:

@@ -52,6 +52,14 @@ class OwnershipHold(NamedTuple):
     difference: RRsetDifference
 
 
+class WholeNameHold(NamedTuple):
+    """A discovered name has records, and none of them is ours."""
+
+    name: str
+    old_values: Sequence[str]
+    new_values: Sequence[str]
+
+
 class WildcardHold(NamedTuple):
     """A name's first records would shadow a wildcard."""
 
@@ -92,7 +100,15 @@ class DeletionHold(NamedTuple):
     domain: str
 
 
-Hold = OwnershipHold | WildcardHold | ConfigurationHold | LimitHold | FailbackHold | DeletionHold
+Hold = (
+    OwnershipHold
+    | WholeNameHold
+    | WildcardHold
+    | ConfigurationHold
+    | LimitHold
+    | FailbackHold
+    | DeletionHold
+)
 Reason = Update | Deletion | SerialBump | StallWait | Pause | Hold
 FormatReason = Callable[[Reason], str]
 """Words a reason. A change carries its text, because it outlives the state that explains it."""

@@ -30,7 +30,7 @@ _SERIAL_BUMP_TEXT = (
 )
 
 
-def describe_reason(reason: reasons.Reason) -> str:
+def describe_reason(reason: reasons.Reason) -> str:  # noqa: C901 - a flat match
     """Return the text for one of the planner's reasons."""
     match reason:
         case reasons.Update(diff, new_ips, removed_ips):
@@ -39,6 +39,11 @@ def describe_reason(reason: reasons.Reason) -> str:
             text = _describe_limit_hold(reason)
         case reasons.OwnershipHold(diff):
             text = _describe_ownership_hold(diff)
+        case reasons.WholeNameHold(name, old_values, new_values):
+            text = (
+                f"{name} has existing records ({join_limited(old_values)}) that dnslb does not "
+                f"manage yet; approval would replace them with {join_limited(new_values) or 'none'}"
+            )
         case reasons.WildcardHold():
             text = _describe_wildcard_hold(reason)
         case reasons.ConfigurationHold():

@@ -1,0 +1,79 @@
+"""A declaration gets a whole name or none of it (`safety.md` 3.3)."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.decide.events_and_actions import EndpointsDiscovered
+from tests.decide.controller_sim import ControllerSim, settings
+from tests.doubles.name_tables import (
+    DOMAIN,
+    FRA_SOURCE,
+    make_declaration,
+    make_name_table,
+    stored_declarations,
+)
+
+WEB = f"web.{DOMAIN}"
+IP_A, IP_B, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
+FOREIGN_IP = "198.51.100.7"
+FOREIGN_IPV6 = tuple(f"2001:db8:7::{i}" for i in range(1, 6))
+
+
+def declare_beside(addresses, ipv4=(), ipv6=(), **options):
+    sim = ControllerSim(settings(name_tables=(make_name_table(),), **options))
+    sim.publish(WEB, *ipv4)
+    sim.publish(WEB, *ipv6, rtype="AAAA")
+    sim.start()
+    sim.feed(
+        EndpointsDiscovered(stored_declarations(WEB, make_declaration(FRA_SOURCE, *addresses)))
+    )
+    sim.vote_all("up")
+    sim.wait(4)
+    return sim
+
+
+def records(sim):
+    return sim.dns(WEB) + sim.dns(WEB, "AAAA")
+
+
+@pytest.mark.parametrize(
+    ("addresses", "ipv4", "ipv6"),
+    [
+        ((IP_A,), (), FOREIGN_IPV6),
+        ((IP_A, IPV6), (FOREIGN_IP,), ()),
+        ((IP_A, IPV6), (FOREIGN_IP,), FOREIGN_IPV6),
+    ],
+)
+def test_foreign_record_of_either_family_holds_the_whole_name(addresses, ipv4, ipv6):
+    sim = declare_beside(addresses, ipv4, ipv6)
+    assert (records(sim), sim.alert_kinds()) == (ipv4 + ipv6, ["held-first-contact"])
+    assert sim.command("approve", *sim.held_ids()).ok
+    sim.wait(2)
+    assert (records(sim), sim.held_ids(), sim.state.operator.approvals) == (addresses, [], {})
+
+
+def test_held_change_lists_both_families():
+    sim = declare_beside([IP_A], ipv6=FOREIGN_IPV6[:1])
+    assert sim.status.attention[0].sentence == (
+        f"{WEB} has existing records (2001:db8:7::1) that dnslb does not manage yet; approval "
+        f"would replace them with {IP_A}"
+    )
+
+
+def test_rejected_name_stays_unchanged():
+    sim = declare_beside([IP_A], ipv6=FOREIGN_IPV6)
+    assert sim.command("drop", *sim.held_ids()).ok
+    sim.wait(30)
+    assert (records(sim), sim.alert_kinds()) == (FOREIGN_IPV6, ["dropped"])
+
+
+def test_adopt_existing_takes_the_whole_name():
+    sim = declare_beside([IP_A], ipv6=FOREIGN_IPV6[:1], adopt_existing=True)
+    assert records(sim) == (IP_A,)
+
+
+def test_adopted_record_fails_over_beside_a_foreign_one():
+    sim = declare_beside([IP_A, IP_B], (IP_A, IP_B), FOREIGN_IPV6)
+    sim.vote_all({IP_A: "down"})
+    assert records(sim) == (IP_B, *FOREIGN_IPV6)
