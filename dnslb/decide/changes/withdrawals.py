@@ -6,8 +6,11 @@ priority, an edit of the configuration, or the repair of an external edit. The e
 - Exempt, and not counted: addresses that are drained or forced down, and approved withdrawals.
 - Not counted, and held only by a limit of 0%: healthy standbys that leave because a previously
   published address has recovered.
+- Not counted, and held only by a limit of 0%: failed addresses that are no longer declared.
 - Not counted, and held only by the name's own limit or a limit of 0%: addresses that have failed
   ever since a team changed their path.
+- Counted only against the name's own limit, and held by that or a limit of 0%: a *declared move*,
+  which is any withdrawal from a discovered name except that of a failed, still declared address.
 - Counted, but held only by a limit of 0%: a CNAME switch, the addresses of one failed site, and
   fallback addresses that leave for a healthy endpoint.
 - Not submitted at all: withdrawals during a pause, a stall or a dry run, since nothing is written.
@@ -17,6 +20,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Generator, Iterable, Iterator, Mapping, Set as AbstractSet
+from functools import partial
 
 from dnslb.decide.changes.held_changes import held_for_withdrawal_limit, withdrawal_id
 from dnslb.decide.changes.record_diff import RRsetDifference
@@ -25,8 +29,10 @@ from dnslb.decide.guard.withdrawal_guard import HoldEpisode, Withdrawal
 from dnslb.decide.selection.site_failures import SiteOutageDetector
 from dnslb.decide.state.store_client import WriteAheadState
 from dnslb.decide.zones.zone import ZoneState
+from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.balancers.loadbalancer import share_of
 from dnslb.model.dns.records import RRsetKey
+from dnslb.model.state.stored_state import LbAddress
 
 UNKNOWN_HEALTH_RULES = ("unknown", "frozen")
 """The selection rules under which nothing is known about a name's health."""
@@ -34,7 +40,7 @@ UNKNOWN_HEALTH_RULES = ("unknown", "frozen")
 
 def exempt_addresses(draft: ZoneDraft, diff: RRsetDifference) -> frozenset[str]:
     """Return the addresses exempt from the withdrawal limit by an override or an approval."""
-    approvals = (addresses for key, addresses in draft.plan.approvals.values() if key == diff.key)
+    approvals = (ips for key, ips in draft.plan.approvals.values() if key.name == diff.key.name)
     exemptions = diff.balancer.excluded.union(*approvals)
     episode = draft.inputs.decisions.guard.episode(diff.key)
     if episode and (held_addresses := _held_addresses(diff, episode, exemptions)):
@@ -57,7 +63,11 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
     # No source has dropped an address that another tool added.
     foreign_values = d.stray_values.difference(*d.owned.possible_values) if d.owned else frozenset()
     has_shrunk = len(d.balancer.choice.addresses) < (published_count - len(foreign_values)) / 2
-    if lb.sources and d.stray_values - foreign_values and has_shrunk:
+    # While a source has no result, an address may be missing from the declarations by mistake.
+    is_declared = bool(lb.table) and not lb.missing
+    failed_removed = d.stray_values.intersection(d.balancer.failed_removed)
+    abandoned_ips = failed_removed if is_declared else frozenset()
+    if lb.sources and d.stray_values - foreign_values - abandoned_ips and has_shrunk:
         # A discovery source that drops more than half of its addresses may be faulty, and the
         # servers may all be healthy.
         max_share = min(max_share, 0.5)
@@ -69,17 +79,19 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
     path_failures, tolerated_failures = _failures_after_path_change(draft, d, max_share)
     unlimited_addresses = _always_exempt_addresses(d) if is_automatic else frozenset()
     if is_automatic:
-        uncounted_addresses = d.balancer.replaced | tolerated_failures
+        uncounted_addresses = d.balancer.replaced | tolerated_failures | abandoned_ips
         exemptions |= uncounted_addresses
         # Any of these that is held was held for another reason, which has ended.
         guard = draft.inputs.decisions.guard
         guard.release_held_addresses(d.key, uncounted_addresses | unlimited_addresses)
+    unhealthy_ips = d.balancer.unhealthy_addresses
+    removed_sites = {e.address: e.site for e in lb.removed if e.address in failed_removed}
     return Withdrawal(
         lb=lb.name,
         key=d.key,
         addresses=d.removals,
         exempt=exemptions,
-        unhealthy_ips=d.balancer.unhealthy_addresses,
+        unhealthy_ips=unhealthy_ips,
         keeps_healthy_endpoint=bool(d.balancer.healthy),
         share=max_share,
         failed_site_addresses=unlimited_addresses,
@@ -87,6 +99,8 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
         published_count=published_count,
         after_new_path=d.removals & path_failures if is_automatic else frozenset(),
         healthy_ips=d.balancer.healthy,
+        moved=d.removals - unhealthy_ips if is_declared and is_automatic else frozenset(),
+        site_by_ip=lb.site_by_ip | removed_sites if removed_sites else lb.site_by_ip,
     )
 
 
@@ -155,12 +169,26 @@ def apply_guard(
     guard, settings, now = inputs.decisions.guard, inputs.settings.guard, inputs.now
     published_counts: Counter[str] = Counter()
     if not _are_all_withdrawals_decided(withdrawals, inputs):
+        if inputs.settings.name_tables and settings.max_withdraw_total > 0:
+            guard.exclude_from_total(partial(_is_declared_move, inputs))
         if inputs.settings.site_address_counts:
             withdrawals = yield from _exempt_failed_site(withdrawals, inputs)
         if guard.needs_published_counts(withdrawals, settings, now):
             yield from _fill_published_counts(zones.values(), inputs.decisions, published_counts)
     yield from guard.apply_limits(withdrawals, published_counts, settings, now, kept_by_key)
     return kept_by_key
+
+
+def _is_declared_move(inputs: PlanningInputs, lb_address: LbAddress) -> bool:
+    """Return whether an earlier withdrawal counts as a declared move by now.
+
+    A team may have removed the address since, and the stored window does not mark the moves.
+    """
+    name, address = lb_address
+    if (lb := inputs.settings.by_name.get(name)) is None:
+        return table_of(name, inputs.settings.name_tables) is not None
+    has_failed = inputs.decisions.guard.outages.was_withdrawn_for_failure(lb_address)
+    return bool(lb.table) and not lb.missing and not (has_failed and address in lb.addresses)
 
 
 def _exempt_failed_site(
@@ -170,14 +198,15 @@ def _exempt_failed_site(
     guard, settings = inputs.decisions.guard, inputs.settings
     site_failures = SiteOutageDetector(settings, guard.failed_in_window(settings.guard, inputs.now))
     for w in withdrawals:
-        site_failures.add((w.lb, address) for address in w.addresses - w.exempt - w.after_new_path)
+        for address in w.addresses - w.exempt - w.after_new_path - w.moved:
+            site_failures.add((w.lb, address), w.site_by_ip.get(address, ""))
         yield
     failed_site = site_failures.failed_site()
     if failed_site is None:
         return withdrawals
 
     def with_exemptions(w: Withdrawal) -> Withdrawal:
-        site_addresses = {a for a in w.addresses if settings.site_of((w.lb, a)) == failed_site}
+        site_addresses = {a for a in w.addresses if w.site_by_ip.get(a) == failed_site}
         return w._replace(failed_site_addresses=w.failed_site_addresses | site_addresses)
 
     return [with_exemptions(w) if w.share > 0 else w for w in withdrawals]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -67,6 +67,10 @@ class Withdrawal(NamedTuple):
     """
     healthy_ips: frozenset[str] = frozenset()
     """The addresses that are healthy. Those that leave do so for a better priority."""
+    moved: frozenset[str] = frozenset()
+    """The addresses that leave in a declared move, to which only the name's own limit applies."""
+    site_by_ip: Mapping[str, str] = {}
+    """The sites of the name's addresses, including removed ones that have failed."""
 
     @property
     def health_by_address(self) -> dict[str, bool]:
@@ -95,12 +99,17 @@ class _LimitWindow:
     """The addresses withdrawn in this time window, which count against the withdrawal limits."""
     counts_by_lb: Counter[str] = field(default_factory=Counter)
     """For each load balancer, the number of addresses withdrawn in the current time window."""
+    shared_ips: set[LbAddress] = field(default_factory=set)
+    """Those of ``withdrawn_ips`` that also count against the global limit."""
+    shared_counts_by_lb: Counter[str] = field(default_factory=Counter)
+    sites: dict[LbAddress, str] = field(default_factory=dict)
+    """The site that each address had when it was withdrawn. This is not stored."""
     published_counts: Counter[str] = field(default_factory=Counter)
     """The number of published addresses by DNS name, counted once across providers."""
     base_total: int = 0
     """The sum of ``published_counts``, on which the global limit is based."""
     counts_by_name: Counter[str] = field(default_factory=Counter)
-    """The number of withdrawn addresses for each DNS name.
+    """The number of ``shared_ips`` for each DNS name.
 
     A name at several providers counts only once.
     """
@@ -141,22 +150,34 @@ class _LimitWindow:
         other_count = self.base_total - _merge_across_providers(counts).total()
         return counts if other_count <= 0 else {**counts, _OTHER_BALANCERS_KEY: other_count}
 
-    def count_withdrawal(self, lb_address: LbAddress) -> bool:
+    def count_withdrawal(self, lb_address: LbAddress, *, is_shared: bool = True) -> bool:
         """Count a withdrawal against the limits; return False if it was already counted."""
+        lb = lb_address[0]
         self.republished_ips.discard(lb_address)
+        if is_shared and lb_address not in self.shared_ips:
+            self.withdrawn_total = self.total_with_one_more(lb)
+            self.shared_ips.add(lb_address)
+            self.shared_counts_by_lb[lb] += 1
+            name = plain_name(lb)
+            self.counts_by_name[name] = max(self.counts_by_name[name], self.shared_counts_by_lb[lb])
         if lb_address in self.withdrawn_ips:
             return False
         self.withdrawn_ips.add(lb_address)
-        self.counts_by_lb[lb_address[0]] += 1
-        name = plain_name(lb_address[0])
-        if self.counts_by_lb[lb_address[0]] > self.counts_by_name[name]:
-            self.counts_by_name[name] += 1
-            self.withdrawn_total += 1
+        self.counts_by_lb[lb] += 1
         return True
 
     def total_with_one_more(self, lb: str) -> int:
         """Return the global withdrawal count if one more address of ``lb`` were withdrawn."""
-        return self.withdrawn_total + (self.counts_by_lb[lb] >= self.counts_by_name[plain_name(lb)])
+        is_first_provider = self.shared_counts_by_lb[lb] >= self.counts_by_name[plain_name(lb)]
+        return self.withdrawn_total + is_first_provider
+
+    def unshare(self, lb_addresses: Iterable[LbAddress]) -> None:
+        """Stop counting withdrawn addresses against the global limit."""
+        if shared_ips := self.shared_ips.intersection(lb_addresses):
+            self.shared_ips -= shared_ips
+            self.shared_counts_by_lb.subtract(lb for lb, _ in shared_ips)
+            self.counts_by_name = _merge_across_providers(self.shared_counts_by_lb)
+            self.withdrawn_total = self.counts_by_name.total()
 
     def uncount_republished(self) -> bool:
         """Stop counting withdrawn addresses that are back in DNS toward the withdrawal limit.
@@ -168,8 +189,7 @@ class _LimitWindow:
             return False
         self.withdrawn_ips -= self.republished_ips
         self.counts_by_lb.subtract(lb for lb, _ in self.republished_ips)
-        self.counts_by_name = _merge_across_providers(self.counts_by_lb)
-        self.withdrawn_total = self.counts_by_name.total()
+        self.unshare(self.republished_ips)
         self.republished_ips.clear()
         return True
 
@@ -297,11 +317,20 @@ class WithdrawalGuard:
             lb_addresses = {(lb, address) for address in addresses}
             window.republished_ips |= lb_addresses & window.withdrawn_ips
 
-    def failed_in_window(self, settings: GuardSettings, now: Now) -> set[LbAddress]:
-        """Return the addresses withdrawn for failing in this window that have not recovered."""
-        window = self._current_window(settings, now)
-        lb_addresses = window.withdrawn_ips if window else ()
-        return set(filter(self.outages.was_withdrawn_for_failure, lb_addresses))
+    def failed_in_window(self, settings: GuardSettings, now: Now) -> dict[LbAddress, str]:
+        """Return the addresses withdrawn for failing in this window that have not recovered.
+
+        Each comes with the site that it had then, or "".
+        """
+        if (window := self._current_window(settings, now)) is None:
+            return {}
+        failures = filter(self.outages.was_withdrawn_for_failure, window.shared_ips)
+        return {lb_address: window.sites.get(lb_address, "") for lb_address in failures}
+
+    def exclude_from_total(self, is_declared_move: Callable[[LbAddress], bool]) -> None:
+        """Stop counting this window's declared moves against the global limit."""
+        if window := self._window:
+            window.unshare([*filter(is_declared_move, window.shared_ips)])
 
     def needs_published_counts(
         self, withdrawals: Iterable[Withdrawal], settings: GuardSettings, now: Now
@@ -323,7 +352,7 @@ class WithdrawalGuard:
 
         Such withdrawals count against the limit, but never need approval.
         """
-        for address in self._limited_addrs(withdrawal):
+        for address in self._limited_addrs(withdrawal) - withdrawal.moved:
             if self.outages.was_withdrawn_for_failure((withdrawal.lb, address)):
                 self._window = self._window or _LimitWindow(now.mono, dict(published_counts))
                 self._version += self._window.count_withdrawal((withdrawal.lb, address))
@@ -340,10 +369,7 @@ class WithdrawalGuard:
         for address in sorted(w.addresses - w.exempt - held_addresses):
             lb_address = (w.lb, address)
             is_held = address not in limited_addresses
-            is_limited = address not in w.failed_site_addresses
-            if is_held or not self._try_count_withdrawal(
-                lb_address, w.share, published_counts, settings, now, is_limited=is_limited
-            ):
+            if is_held or not self._try_count(w, address, published_counts, settings, now):
                 held_addresses.add(address)
             elif address in w.unhealthy_ips:
                 self.outages.record_withdrawal(lb_address, now.mono)
@@ -373,35 +399,38 @@ class WithdrawalGuard:
             return WithdrawalLimit(w.share, settings.window_s, is_global=False)
         return WithdrawalLimit(settings.max_withdraw_total, settings.window_s, is_global=True)
 
-    def _try_count_withdrawal(
+    def _try_count(
         self,
-        lb_address: LbAddress,
-        max_share: float,
+        w: Withdrawal,
+        address: str,
         published_counts: Mapping[str, int],
         settings: GuardSettings,
         now: Now,
-        *,
-        is_limited: bool,
     ) -> bool:
         """Count one address against the limits; return False if that would exceed them."""
         window = self._window or _LimitWindow(now.mono, dict(published_counts))
-        lb = lb_address[0]
+        lb = w.lb
+        lb_address = (lb, address)
+        is_shared = address not in w.moved
         base_count = window.base_counts.get(lb, published_counts.get(lb, 0))
 
         def has_budget() -> bool:
-            if lb_address in window.withdrawn_ips or not is_limited:
+            if lb_address in window.shared_ips or address in w.failed_site_addresses:
                 return True
-            if max_share < 1 and window.counts_by_lb[lb] + 1 > share_of(max_share, base_count):
+            own_count = window.counts_by_lb[lb] + (lb_address not in window.withdrawn_ips)
+            if w.share < 1 and own_count > share_of(w.share, base_count):
                 return False
             total_share = settings.max_withdraw_total
-            if total_share >= 1 or window.base_total < settings.total_from:
+            if not is_shared or total_share >= 1 or window.base_total < settings.total_from:
                 return True
             return window.total_with_one_more(lb) <= share_of(total_share, window.base_total)
 
         if not has_budget() and not (window.uncount_republished() and has_budget()):
             return False
         window.base_counts.setdefault(lb, base_count)
-        self._version += window.count_withdrawal(lb_address)
+        self._version += window.count_withdrawal(lb_address, is_shared=is_shared)
+        if site := w.site_by_ip.get(address):
+            window.sites[lb_address] = site
         self._window = window
         return True
 

@@ -103,6 +103,11 @@ class Balancer:
         return frozenset(self.dampers) - self.healthy - self.unknown - self.excluded
 
     @property
+    def failed_removed(self) -> Collection[str]:
+        """The addresses that are no longer listed, and have failed or are drained."""
+        return self._replacements.failed_addresses
+
+    @property
     def passing_addresses(self) -> frozenset[str]:
         """The healthy addresses that pass all of their current checks."""
         states = zip(self.lb.endpoints, self.health.states, strict=True)

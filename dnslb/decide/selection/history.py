@@ -170,6 +170,11 @@ class Replacements:
             failed_addrs=() if set(removed_addrs).isdisjoint(removals.up_ips) else removals.failed,
         )
 
+    @property
+    def failed_addresses(self) -> Collection[str]:
+        """The removed addresses that have failed or are drained, as of the last `update`."""
+        return self._removed_addresses.failed if self._removed_addresses else ()
+
     def is_overdue(self, awaited_addresses: Collection[str], context: EvaluationContext) -> bool:
         """Time the wait for the replacement addresses, and return whether it is too long."""
         overdue_mono = min(self._overdue_mono, context.now.mono + _REPLACEMENT_WAIT_S_MAX)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Mapping
 
 from dnslb.model.balancers.loadbalancer import share_of
 from dnslb.model.state.decision_settings import Settings
@@ -16,20 +16,27 @@ class SiteOutageDetector:
     The failure of one site is an ordinary event, so its addresses are exempt from the withdrawal
     limit. If a second site has also lost more than `max-withdraw-total` of its addresses, the
     agents may be wrong, and no site is exempt (`safety.md` 4.4). Endpoints without a site count as
-    one more site, which is never exempt.
+    one more site, which is never exempt. A failed address keeps its site after its removal.
     """
 
-    def __init__(self, settings: Settings, failed_lb_addresses: set[LbAddress]) -> None:
+    def __init__(self, settings: Settings, site_by_failure: Mapping[LbAddress, str]) -> None:
         self._settings = settings
-        self._failed_lb_addresses = failed_lb_addresses
+        self._site_by_failure = dict(site_by_failure)
 
-    def add(self, members: Iterable[LbAddress]) -> None:
-        self._failed_lb_addresses.update(members)
+    def add(self, lb_address: LbAddress, site: str) -> None:
+        self._site_by_failure[lb_address] = site
 
     def failed_site(self) -> str | None:
         """Return the site that is exempt from the withdrawal limit, or None."""
-        sizes, share = self._settings.site_address_counts, self._settings.guard.max_withdraw_total
-        lost = Counter(map(self._settings.site_of, self._failed_lb_addresses))
+        settings = self._settings
+        share = settings.guard.max_withdraw_total
+        sizes = Counter(settings.site_address_counts)
+        lost = Counter[str]()
+        for lb_address, former_site in self._site_by_failure.items():
+            site = settings.site_of(lb_address)
+            if former_site and not site:
+                sizes[former_site] += 1
+            lost[site or former_site] += 1
         worst_site = max(sorted(lost), key=lost.__getitem__, default="")
         peers = sizes.keys() - {worst_site}
         if not (worst_site and peers and share > 0):
