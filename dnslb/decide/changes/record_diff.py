@@ -90,6 +90,7 @@ def owned_from_existing(zone: str, rrset: RRset, owned_rrset: OwnedRRset | None)
         withdrawn=owned_rrset.withdrawn,
         created=owned_rrset.created,
         passed_paths=owned_rrset.passed_paths,
+        release=owned_rrset.release,
     )
 
 

@@ -93,6 +93,13 @@ class WriteLogger:
         )
         self._log.log("place", text, now)
 
+    def on_released_name_edited(self, name: str, values: list[str], now: Now) -> None:
+        text = (
+            f"{name} was changed outside dnslb (to {join_limited(values)}) after its release, so "
+            "dnslb no longer owns its records, and does not change or delete them without approval"
+        )
+        self._log.log("notice", text, now)
+
     def on_read_failed(self, zone: str, failure: Failure, now: Now) -> None:
         self._log.increment("read_failures")
         text = f"failed to read zone {zone}: {failure.sentence}"

@@ -50,7 +50,15 @@ def _owned_with_intent(zone: str, change: Change, old_owned: OwnedRRset | None) 
         # The addresses now in DNS are someone else's, so do not record them as written by dnslb.
         values = old_owned.values
     earlier = earlier_possible_values(intended, values, old_owned)
-    return OwnedRRset(zone, old_owned.ttl, values, intended, earlier, asked_ttl=old_owned.asked_ttl)
+    return OwnedRRset(
+        zone,
+        old_owned.ttl,
+        values,
+        intended,
+        earlier,
+        asked_ttl=old_owned.asked_ttl,
+        release=old_owned.release,
+    )
 
 
 class WriteIntentQueue:

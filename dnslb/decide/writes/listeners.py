@@ -60,6 +60,9 @@ class WriteListener(Protocol):
     def on_ownership_lost(self, zone: str, now: Now, *, is_partial: bool) -> None:
         """Report that records have become unmanaged because the zone's location changed."""
 
+    def on_released_name_edited(self, name: str, values: list[str], now: Now) -> None:
+        """Report that dnslb has given up a released name, which someone else set to ``values``."""
+
     def on_read_failed(self, zone: str, failure: Failure, now: Now) -> None:
         """Report a failed zone read."""
 

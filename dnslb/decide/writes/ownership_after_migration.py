@@ -145,7 +145,8 @@ class RelocatedOwnershipResolver:
                 del self.zone_by_listed_name[name]
                 for key, rrset in zone.rrsets.items():
                     if key.name == name and name not in self._settings.by_name:
-                        decisions.set_owned(key, OwnedRRset(zone.name, rrset.ttl, rrset.values))
+                        owned = OwnedRRset(zone.name, rrset.ttl, rrset.values, release="listed")
+                        decisions.set_owned(key, owned)
         if zone.name not in decisions.zones_with_unknown_ownership or capabilities.marked:
             return
         set_aside_rrsets = decisions.relocated_rrsets(zone.name)

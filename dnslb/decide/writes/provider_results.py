@@ -105,12 +105,16 @@ class ProviderResultHandler:
             balancers, old_names = self._balancers.by_name, zone.names_read & result.names
             lb_names = (name for name in names if name in balancers)
             names = [n for n in lb_names if not (n in old_names and balancers[n].is_idle)]
+        known_names = zone.names_read
+        known_rrsets = zone.rrsets
         if zone.record_reading(result, now):
             if result.includes_marker:
                 self._reclaim_if_marker_changed(zone.name, result.marker)
             self._ownership_resolver.record_reading(zone, now)
             self._store.decisions.store_attrs(zone.rrsets.values(), zone.proxied, result.attributes)
             self._write_dispatcher.in_flight.confirm_unacknowledged_writes(zone, now)
+            released_records = self._write_dispatcher.released_records
+            released_records.record_reading(zone, known_names, known_rrsets, now)
         self._balancers.evaluate_soon(names)
 
     def on_write_ended(self, event: WriteEnded, now: Now) -> None:

@@ -24,6 +24,7 @@ from dnslb.decide.writes.in_flight import InFlightWriteTracker
 from dnslb.decide.writes.intents import WriteIntentQueue
 from dnslb.decide.writes.listeners import ChangeListener, WriteListener
 from dnslb.decide.writes.plan_queue import PlanQueue
+from dnslb.decide.writes.released_records import ReleasedRecordWatcher
 from dnslb.decide.writes.verification import PropagationTracker
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import WriteBlockReason, ZoneState
@@ -126,6 +127,7 @@ class WriteDispatcher:
         self.queue = PlanQueue(zones, store, balancers, self._intents, history)
         self.propagation = PropagationTracker(zones, store, listener)
         self.in_flight = InFlightWriteTracker(zones, store, self.propagation, history, listener)
+        self.released_records = ReleasedRecordWatcher(zones, store, listener)
         self.active_configuration = ActiveConfigTracker()
         self.members_without_cname_support: tuple[str, ...] = ()
         """The cluster members that are not known to support CNAME targets."""
@@ -204,6 +206,10 @@ class WriteDispatcher:
             self._write_listener.on_configuration_activated(lease.holder, digests.digest, now)
         decisions = store.decisions
         revision = (config.revision, decisions.load_count, decisions.names_revision)
+        lacks_names = bool(config.missing_names)
+        self.released_records.refresh(
+            context.settings, (revision, lacks_names), now, lacks_names=lacks_names
+        )
         store.undeclared.refresh(context.settings, decisions.owned, config.differs, revision, now)
         inputs = self.planning_inputs(context)
         cache_key = (

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from msgspec import UNSET, UnsetType
 
@@ -95,6 +95,12 @@ class OwnedRRset:
     healthy, or "" if it has not been healthy since that path changed (`safety.md` 4.4).
 
     Addresses that passed with the table's path are omitted. Releases up to 0.4.0 ignore it.
+    """
+    release: Literal["removed", "listed"] | UnsetType = UNSET
+    """Set from the name's release until DNS is first read after its return; otherwise omitted.
+
+    An external edit in that time ends the ownership. "listed" means that the RRset counts as ours
+    only because the marker lists the name (`safety.md` 3.9). Releases up to 0.5.0 ignore it.
     """
 
     @property

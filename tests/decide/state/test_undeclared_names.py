@@ -127,7 +127,8 @@ def test_externally_edited_rrset_is_not_deleted():
     undeclare(sim, WEB)
     sim.publish(WEB, IP_B)
     sim.wait(700)
-    assert (sim.dns(WEB), "drift" in sim.alert_kinds()) == ((IP_B,), True)
+    assert (sim.dns(WEB), sim.dns(WEB, "AAAA"), sim.alert_kinds()) == ((IP_B,), (IPV6,), [])
+    assert any("no longer owns its records" in message for _, message in sim.log)
 
 
 @pytest.mark.slow
