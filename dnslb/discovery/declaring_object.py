@@ -4,11 +4,24 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from dnslb.discovery.refusal import RefusalKind
 from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget, Target
 
 
+class HostProblem(NamedTuple):
+    """A problem to report for a host. It does not change what the object declares."""
+
+    host: str
+    """The host as written; "" for each host that has no problem of its own."""
+    kind: RefusalKind
+    reason: str
+
+
 class DeclaringObject(NamedTuple):
-    """A Kubernetes object, or the groups of a targets file that have one name, as last read."""
+    """A Kubernetes object, or the groups of a targets file that have one name, as last read.
+
+    A route whose hosts have different Gateways has several of these, with the same label.
+    """
 
     namespace: str
     label: str
@@ -21,7 +34,15 @@ class DeclaringObject(NamedTuple):
     created: str = ""
     """Its creation time in RFC 3339, which sorts by age."""
     error: str = ""
-    """Why it is invalid, as a clause."""
+    """Why it is invalid as a whole, as a clause."""
+    uid: str = ""
+    """Its ``metadata.uid``; "" in a file."""
+    host_problems: tuple[HostProblem, ...] = ()
+
+    @property
+    def identity(self) -> str:
+        """What identifies it within its source: its label, or in a file its name."""
+        return self.label or self.hosts[0]
 
 
 def with_name_to_resolve(entry: ListedTarget) -> Target:

@@ -94,6 +94,11 @@ def boot_s() -> float:
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
+def thread_cpu_s() -> float:
+    """Return the CPU time that the current thread has used."""
+    return time.thread_time()
+
+
 def wall_s() -> float:
     """Return the current Unix time. Also works outside a trio run."""
     return time.time()

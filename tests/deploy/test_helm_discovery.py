@@ -28,6 +28,7 @@ API_GROUP_BY_RESOURCE = {
     "ingresses": "networking.k8s.io",
     "httproutes": GATEWAY_GROUP,
     "gateways": GATEWAY_GROUP,
+    "listenersets": GATEWAY_GROUP,
 }
 
 
@@ -93,7 +94,7 @@ def test_source_of_names_gets_only_the_access_that_it_needs(
         *([(resource, "")] if is_cluster_wide else ()),
     }
     if resource == "httproutes":
-        required_access |= {("gateways", kube_namespace.name), ("gateways", "")}
+        required_access |= set(product(("gateways", "listenersets"), (kube_namespace.name, "")))
     for resource_type, namespace in required_access:
         request = {
             "group": API_GROUP_BY_RESOURCE[resource_type],

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dnslb.config.tables.endpoint_sources import read_sources
+from dnslb.decide.steps import run_to_completion
+from dnslb.discovery.names.admission import TableAdmission
 from dnslb.model.balancers.discovered_names import (
     DECLARED,
     Declaration,
@@ -41,3 +43,12 @@ def make_declaration(source_url, *addresses, namespace="shop", name="web", path=
 def stored_declarations(name, *declarations):
     """Return a name's declarations as they are stored; without any, the name is undeclared."""
     return {DECLARED + name: encode_declarations(declarations)}
+
+
+def admit_once(table, stored_by_name, readings):
+    """Return the declarations of all names after one admission without limits, and the refusals."""
+    admission = TableAdmission(table, [table], ())
+    changes = run_to_completion(admission.admit(stored_by_name, readings, lambda *_: ""))
+    return {
+        name: entries for name, entries in (stored_by_name | changes).items() if entries
+    }, admission.refusals

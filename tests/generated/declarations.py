@@ -103,7 +103,8 @@ def _hosts_addresses_and_path(
     """Return an object's hosts, addresses and path. An invalid one also has a wrong address."""
     name, declaration_error = balancer.name, balancer.declaration_error
     invalid_hosts_by_flaw = {"wildcard": [f"*.{name.domain}"], "marker": [f"_dnslb.{name.domain}"]}
-    addresses = [entry.value for entry in entries] + ([RIVAL_ADDRESS] if declaration_error else [])
+    is_invalid = declaration_error == "path"
+    addresses = [entry.value for entry in entries] + ([RIVAL_ADDRESS] if is_invalid else [])
     return (
         [name.fqdn, *invalid_hosts_by_flaw.get(declaration_error, ())],
         [] if declaration_error == "empty" else addresses,

@@ -35,10 +35,10 @@ MUTATIONS = {
         f"{_ADMISSION_MODULE}._belongs_to", lambda *_: True, "rival"
     ),
     "max-names is ignored": Mutation(
-        f"{_ADMISSION_MODULE}._within_limits", lambda table, stored, wanted, *_: wanted, "foreign"
+        f"{_ADMISSION_MODULE}._Quota.try_reserve", lambda *_: None, "foreign"
     ),
     "an invalid object takes effect": Mutation(
-        f"{_ADMISSION_MODULE}._declared_names", lambda obj, *_: [*obj.hosts[:1]], "rival"
+        "dnslb.discovery.kubernetes.declaring_objects._path_error", lambda path: "", "rival"
     ),
     "records are deleted at once": Mutation(
         f"{_UNDECLARED_MODULE}.UndeclaredNames._remaining_s", lambda *_: 0.0, "has not passed"

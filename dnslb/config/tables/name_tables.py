@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 from dnslb.config.syntax.errors import describe_value, format_key_path
 from dnslb.config.syntax.toml import FromFile
@@ -17,6 +18,8 @@ from dnslb.config.tables.table_keys import (
 )
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.discovered_names import NameTable
+from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.cname import CNAME
 from dnslb.model.names import is_within, lookup_by_zone, to_name
 
 TABLES_MAX = 100
@@ -63,6 +66,11 @@ def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerR
             problems.error(origin.where(), f"contains {zone}, which another provider manages")
     cfg = {key: value for key, value in table.items() if key in DISCOVER_KEYS}
     limits = read_keys(cfg, DISCOVER_KEYS, origin, {}, problems)
+    if table.get("networks") == []:
+        problems.error(origin.where("networks"), "is empty; remove it to allow all addresses")
+    if limits.get("networks") and str(table.get("record")).upper() == CNAME:
+        text = "cannot limit a CNAME, whose target may resolve to any address"
+        problems.error(origin.where("networks"), text)
     lb_table = {k: v for k, v in table.items() if k not in (*cfg, "endpoints", FROM, DISCOVER_FROM)}
     if DISCOVER_FROM in table:
         lb_table[FROM] = table[DISCOVER_FROM]
@@ -71,7 +79,21 @@ def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerR
     templates = reader.read_templates(domain, lb_table, origin, errors_before)
     if health_check_secrets(templates) or ClientCertificateKeys.client_crt.name in table:
         problems.warn(origin.where(), _SHARED_CREDENTIALS_WARNING)
+        templates = tuple(map(_with_confined_credentials, templates))
     return NameTable(domain, templates, **limits)
+
+
+def _with_confined_credentials(template: LoadBalancer) -> LoadBalancer:
+    """Return a template whose checks a team cannot redirect to any port with their credentials."""
+
+    def confine(endpoint: Endpoint) -> Endpoint:
+        if endpoint.monitor.http is None:
+            return endpoint
+        options = replace(endpoint.monitor.http, confines_credentials=True)
+        return replace(endpoint, monitor=replace(endpoint.monitor, http=options))
+
+    sources = (replace(s, patterns=tuple(map(confine, s.patterns))) for s in template.sources)
+    return replace(template, sources=tuple(sources))
 
 
 def _unquoted_domain(key: str, table: dict[str, object]) -> str:

@@ -19,7 +19,7 @@ from dnslb.model.balancers.endpoint_input_parsing import parse_address
 from dnslb.model.balancers.site_names import to_site
 from dnslb.model.names import to_name
 from dnslb.model.typo_hints import typo_hint
-from dnslb.net.system.yaml_nodes import Node, YamlFile
+from dnslb.net.system.yaml_nodes import Node, ParseDeadline, YamlFile
 
 _GROUP_KEYS = ("targets", "labels")
 _LABELS = ("address", "priority", "site")
@@ -35,6 +35,8 @@ The threshold is high because other programs use labels such as ``size``, ``suit
 ``ip_address``.
 """
 _QUOTED_LENGTH_MAX = 80
+_VALUE_LENGTH_MAX = 2048
+"""The longest value that is examined. Unicode normalization can make a text 18 times as long."""
 T = TypeVar("T")
 
 
@@ -63,16 +65,22 @@ class TargetLabels(NamedTuple):
 class TargetGroupReader:
     """Reads the groups of one file. Raises `InvalidValue` with the line of an invalid value."""
 
-    def __init__(self, file: YamlFile, warn: WarnCallback) -> None:
+    def __init__(self, file: YamlFile, warn: WarnCallback, deadline: ParseDeadline) -> None:
         self._file = file
         self._warn = warn
+        self._deadline = deadline
+
+    def check_deadline(self, node: Node) -> None:
+        if self._deadline.has_passed():
+            raise InvalidValue(f"{self._file.where(node.line)}: {self._deadline}")
 
     def read(self, group: Node) -> Mapping[str, Node]:
         """Return the entries of one group in a targets file, by key, and warn about keys that are
         ignored.
         """
         for key_node, _ in group.entries or ():
-            name = key_node.text or ""
+            self.check_deadline(key_node)
+            name = (key_node.text or "")[:_QUOTED_LENGTH_MAX]
             if name.lower() in _LABELS:
                 text = f"key {_quote(name)} is ignored here; move it into labels"
                 self._warn_ignored(key_node, text)
@@ -103,7 +111,7 @@ class TargetGroupReader:
     def read_declared_name(self, group: Node, labels: Node | None) -> str:
         """Return a group's label ``name`` in canonical form; "" with a warning if it has none."""
         node = self._index_by_key(labels, ("name",)).get("name") if labels else None
-        if node is not None and not node.is_null and (name := (node.text or "").strip()):
+        if node is not None and not node.is_null and (name := _short_text(node)):
             with suppress(InvalidValue):  # An invalid name is refused later, with the reason.
                 name = to_name(name)
             return name
@@ -119,8 +127,11 @@ class TargetGroupReader:
 
     def parse_value(self, node: Node, parse: Callable[[str], T]) -> T:
         """Convert a scalar with ``parse``, and add its line to any error."""
+        self.check_deadline(node)
         try:
-            return parse("" if node.is_null else (node.text or "").strip())
+            if len(node.text or "") > _VALUE_LENGTH_MAX:
+                raise InvalidValue(f"the value has more than {_VALUE_LENGTH_MAX} characters")
+            return parse("" if node.is_null else _short_text(node))
         except InvalidValue as error:
             raise InvalidValue(f"{self._file.where(node.line)}: {error}") from error
 
@@ -135,6 +146,7 @@ class TargetGroupReader:
 
     def _report_typos(self, labels: Node, unused: list[str]) -> None:
         for key, value_node in labels.entries or ():
+            self.check_deadline(key)
             name = key.text or ""
             word = name[:_QUOTED_LENGTH_MAX].strip().lower()
             matches = [label for label in unused if sorted(label) == sorted(word)]
@@ -152,7 +164,7 @@ class TargetGroupReader:
         if node.text is None:
             location = self._file.where(node.line)
             raise InvalidValue(f"{location}: expected the label {name} to be a string")
-        return node if node.text.strip() else None
+        return node if len(node.text) > _VALUE_LENGTH_MAX or node.text.strip() else None
 
     def _read_site(self, node: Node) -> str:
         """Return the site name from a ``site`` label.
@@ -160,7 +172,7 @@ class TargetGroupReader:
         Other programs generate this label, so an invalid name is converted or ignored, never an
         error.
         """
-        text = (node.text or "").strip()
+        text = _short_text(node)
         try:
             site = to_site(text)
         except InvalidValue:
@@ -185,8 +197,8 @@ class TargetGroupReader:
         except InvalidValue:
             self._warn_ignored(
                 node,
-                f"site {_quote(text)} is ignored; use at most 63 ASCII letters, digits, dots, "
-                "hyphens and underscores",
+                f"site {_quote(node.text or text)} is ignored; use at most 63 ASCII letters, "
+                "digits, dots, hyphens and underscores",
             )
             return ""
         self._warn_converted(node, f"site {_quote(text)} is not a valid name; using {site!r}")
@@ -197,6 +209,12 @@ class TargetGroupReader:
 
     def _warn_converted(self, node: Node, text: str) -> None:
         self._warn(TargetWarning(f"{self._file.where(node.line)}: {text}", is_ignored=False))
+
+
+def _short_text(node: Node) -> str:
+    """Return a scalar without surrounding spaces; "" if it is too long to be examined."""
+    text = node.text or ""
+    return text.strip() if len(text) <= _VALUE_LENGTH_MAX else ""
 
 
 def _quote(text: str) -> str:

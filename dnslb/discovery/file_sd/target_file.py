@@ -17,6 +17,7 @@ from dnslb.net.clock import mono_s
 from dnslb.net.system.file_io_timeouts import BackgroundCall
 
 if TYPE_CHECKING:
+    from dnslb.discovery.file_sd.declarations import DeclarationParser
     from dnslb.discovery.file_sd.labels import TargetWarning, WarnCallback
     from dnslb.discovery.file_sd.targets import FileContent
 
@@ -44,10 +45,17 @@ def parse_endpoints(path: str, text: str, warn: WarnCallback) -> tuple[ListedTar
     return targets.parse_endpoints(path, text, warn)
 
 
-def parse_names(path: str, text: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
-    from dnslb.discovery.file_sd import targets  # noqa: PLC0415 - YAML takes 1 MB
+class NameParser:
+    """Parses the versions of one file that declares names."""
 
-    return targets.parse_declarations(path, text, warn)
+    def __init__(self) -> None:
+        self._parser: DeclarationParser | None = None
+
+    def __call__(self, path: str, text: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
+        from dnslb.discovery.file_sd import declarations  # noqa: PLC0415 - YAML takes 1 MB
+
+        self._parser = self._parser or declarations.DeclarationParser()
+        return self._parser.parse(path, text, warn)
 
 
 class _Version(NamedTuple):

@@ -16,7 +16,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from dnslb.discovery.declaring_object import DeclaringObject, with_name_to_resolve
 from dnslb.discovery.file_sd.labels import TargetGroupReader, WarnCallback
 from dnslb.errors import InvalidValue, Problem
 from dnslb.model.balancers.endpoint_input_parsing import normalize_url
@@ -26,9 +25,8 @@ from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget, Targe
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.typo_hints import lookalike_hint
 from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall, decode_text
-from dnslb.net.system.yaml_nodes import FILE_BYTES_MAX, Node, YamlFile, parse_yaml
+from dnslb.net.system.yaml_nodes import FILE_BYTES_MAX, Node, ParseDeadline, YamlFile, parse_yaml
 
-_TARGET_LENGTH_MAX = 2048
 _FORMAT_HINT = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'
 _PROTOCOLS = ("tcp", "http", "https")
 
@@ -80,57 +78,33 @@ def parse_endpoints(path: str, text: str, warn: WarnCallback) -> tuple[ListedTar
     return targets
 
 
-def parse_declarations(path: str, content: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
-    """Parse what a file declares about each name. Raises `InvalidValue`, naming the file.
-
-    An error in a group makes only that group's name invalid. A .json file must be strict JSON,
-    because truncated YAML may be valid.
-    """
-    if problem := _find_json_syntax_error(path, content):
-        raise InvalidValue(str(problem))
-    file = _parse_document(path, content)
-    reader, declarations = TargetGroupReader(file, warn), dict[str, DeclaringObject]()
-    for group_node in _groups(file):
-        entries = reader.read(group_node)
-        if not (name := reader.read_declared_name(group_node, entries.get("labels"))):
-            continue
-        declaration = declarations.get(name, DeclaringObject("", "", (name,), ()))
-        try:
-            namespace = reader.read_namespace(entries["labels"])
-            if name in declarations and namespace != declaration.namespace:
-                text = "an earlier group of this name has another namespace label"
-                raise InvalidValue(f"{file.where(group_node.line)}: {text}")
-            batch = tuple(map(with_name_to_resolve, _targets(file, reader, group_node, entries)))
-            declarations[name] = declaration._replace(
-                namespace=namespace, targets=declaration.targets + batch
-            )
-        except InvalidValue as error:
-            declarations[name] = declaration._replace(error=declaration.error or str(error))
-    return tuple(declarations.values())
-
-
 def parse_targets(
     path: str, text: str, warn: WarnCallback = lambda warning: None
 ) -> tuple[ListedTarget, ...]:
     """Parse the text of a targets file. Raises `InvalidValue`, naming the line."""
-    document = _parse_document(path, text)
-    reader = TargetGroupReader(document, warn)
-    batches = (_targets(document, reader, group, reader.read(group)) for group in _groups(document))
-    targets = dict.fromkeys(target for group_targets in batches for target in group_targets)
+    deadline = ParseDeadline()
+    document = parse_document(path, text, deadline)
+    reader = TargetGroupReader(document, warn, deadline)
+    batches = (
+        group_targets(document, reader, group, reader.read(group))
+        for group in group_nodes(document)
+    )
+    targets = dict.fromkeys(target for batch in batches for target in batch)
     if len(targets) > ADDRESSES_MAX:
         raise InvalidValue(f"{path}: lists {len(targets)} targets, more than {ADDRESSES_MAX}")
     return tuple(targets)
 
 
-def _parse_document(path: str, text: str) -> YamlFile:
+def parse_document(path: str, text: str, deadline: ParseDeadline) -> YamlFile:
     # JSON may be indented with tabs, but YAML may not. JSON strings never contain literal tabs.
-    document = parse_yaml(path, text.replace("\t", " ") if text.lstrip()[:1] in "[{" else text)
+    yaml_text = text.replace("\t", " ") if text.lstrip()[:1] in "[{" else text
+    document = parse_yaml(path, yaml_text, deadline)
     if isinstance(document, Problem):
-        raise InvalidValue(str(_find_json_syntax_error(path, text) or document))
+        raise InvalidValue(str(find_json_syntax_error(path, text) or document))
     return document
 
 
-def _find_json_syntax_error(path: str, text: str) -> Problem | None:
+def find_json_syntax_error(path: str, text: str) -> Problem | None:
     """Return the syntax error of a .json file in JSON's terms, or None if there is none."""
     if path.endswith(".json"):
         try:
@@ -147,13 +121,13 @@ def _find_json_syntax_error(path: str, text: str) -> Problem | None:
     return None
 
 
-def _groups(file: YamlFile) -> Sequence[Node]:
+def group_nodes(file: YamlFile) -> Sequence[Node]:
     if file.root.items is None:
         raise InvalidValue(f"{file.where(file.root.line)}: {_FORMAT_HINT}")
     return file.root.items
 
 
-def _targets(
+def group_targets(
     file: YamlFile, reader: TargetGroupReader, group: Node, entries: Mapping[str, Node]
 ) -> Iterator[ListedTarget]:
     targets_node = entries.get("targets")
@@ -168,7 +142,7 @@ def _targets(
 
 
 def _parse_target(text: str) -> ListedTarget:
-    if not text or len(text) > _TARGET_LENGTH_MAX:
+    if not text:
         raise InvalidValue("expected a target such as 10.1.0.2:80 or http://10.1.0.2:80/ready")
     name, url = split_host_name(normalize_url(text if "://" in text else f"tcp://{text}"))
     monitor = Monitor.from_url(url)

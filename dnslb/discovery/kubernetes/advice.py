@@ -57,6 +57,8 @@ def _next_step_for(source: KubernetesSource, error: KubernetesError) -> str:
             return "fix the kubeconfig; dnslb reloads it without a restart"
         case KubernetesRefusal(status=404) if source.resource in ("gateways", "httproutes"):
             return "install the Gateway API's CRDs, version 1.0 or newer, in that cluster"
+        case KubernetesRefusal(status=404) if source.resource == "listenersets":
+            return "install the Gateway API's CRDs, version 1.5 or newer, in that cluster"
         case KubernetesRefusal(status=400):
             return "correct the source's URL in the configuration, and reload dnslb"
         case KubernetesRefusal() | KubernetesInvalidResponse():
@@ -82,7 +84,7 @@ def _permission_advice(source: KubernetesSource) -> str:
         if source.namespace == ALL_NAMESPACES:
             role = f"clusterrole dnslb-{source.resource}"
         chart_hint = f"add {source.namespace} to discovery.{source.resource}"
-        if source.resource == "gateways":
+        if source.resource in ("gateways", "listenersets"):
             chart_hint = "add the namespace of the routes to discovery.httproutes"
     else:
         role, chart_hint = "clusterrole dnslb-nodes", "set discovery.nodes=true"

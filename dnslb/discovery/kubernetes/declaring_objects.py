@@ -1,16 +1,25 @@
-"""Decodes what Ingresses and HTTPRoutes declare, and the addresses of Gateways. No I/O.
+"""Decodes what Ingresses and HTTPRoutes declare, and gives them their addresses. No I/O.
 
 Teams write these objects, so an error in one makes only that object invalid.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import msgspec
 
-from dnslb.discovery.declaring_object import DeclaringObject, with_name_to_resolve
+from dnslb.discovery.declaring_object import DeclaringObject, HostProblem, with_name_to_resolve
+from dnslb.discovery.kubernetes.gateway_api import (
+    LISTENER_SET,
+    Attachment,
+    Parent,
+    Parents,
+    decode_attachments,
+    decode_parent,
+    serve_hosts,
+)
 from dnslb.discovery.kubernetes.objects import (
     ApiObject,
     Fields,
@@ -19,7 +28,6 @@ from dnslb.discovery.kubernetes.objects import (
     listing_of,
 )
 from dnslb.discovery.kubernetes.requests import (
-    GATEWAY_GROUP,
     RESOURCES,
     SourceRequest,
 )
@@ -30,7 +38,8 @@ from dnslb.model.checks.monitor import Monitor
 
 PATH_ANNOTATION = "dnslb/path"
 HOSTS_MAX = 1000
-"""The limit on the hosts of one object, each of which costs time at every change."""
+"""The limit on the hosts of one object, each of which costs time when the object changes."""
+_DECODING_ERRORS = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, InvalidValue)
 
 
 class _Head(Fields, frozen=True):
@@ -48,20 +57,6 @@ class _Metadata(Fields, frozen=True):
     annotations: _Annotations | None = None
 
 
-class _Parent(Fields, frozen=True):
-    """A reference to a route's parent, with the Gateway API's defaults."""
-
-    name: str
-    namespace: str = ""
-    group: str = GATEWAY_GROUP
-    kind: str = "Gateway"
-
-    def gateway_key(self, route_namespace: str) -> str:
-        """Return the parent as "NAMESPACE/NAME"; "" if it is not a Gateway."""
-        is_gateway = (self.group, self.kind) == (GATEWAY_GROUP, "Gateway")
-        return f"{self.namespace or route_namespace}/{self.name}" if is_gateway else ""
-
-
 class _Rule(Fields, frozen=True):
     host: str = ""
 
@@ -69,54 +64,49 @@ class _Rule(Fields, frozen=True):
 class _Spec(Fields, frozen=True):
     rules: tuple[_Rule, ...] | None = None
     hostnames: tuple[str, ...] | None = None
-    parent_refs: tuple[_Parent, ...] | None = None
-    use_default_gateways: str = "None"
-
-
-class _Condition(Fields, frozen=True):
-    type: str
-    status: str
-
-
-class _ParentStatus(Fields, frozen=True):
-    parent_ref: _Parent
-    conditions: tuple[_Condition, ...] | None = None
-
-
-class _Status(Fields, frozen=True):
-    parents: tuple[_ParentStatus, ...] | None = None
 
 
 class _Declaring(Fields, frozen=True):
     metadata: _Metadata
     spec: _Spec = _Spec()
-    status: _Status = _Status()
 
 
 class DecodedObject(NamedTuple):
-    """An Ingress, an HTTPRoute or a Gateway."""
+    """An Ingress or an HTTPRoute."""
 
     declaration: DeclaringObject
-    """What it declares, still without targets."""
-    listing: Listing = Listing()
-    gateways: tuple[str, ...] = ()
-    """The Gateways that have accepted it, as "NAMESPACE/NAME"."""
+    """What it declares; for a route, still without targets."""
+    attachments: tuple[Attachment, ...] | None = None
+    """The parents of a valid route."""
+
+    @property
+    def needs_listener_sets(self) -> bool:
+        return any(entry.reference.kind == LISTENER_SET for entry in self.attachments or ())
 
 
 def parse_object(request: SourceRequest, raw_json: msgspec.Raw) -> tuple[Metadata, DecodedObject]:
-    """Decode an object of the response to ``request``."""
+    """Decode an Ingress or an HTTPRoute in the response to ``request``."""
     metadata = request.decode(raw_json, _Head).metadata
     label = f"{RESOURCES[request.source.resource].kind} {metadata.key}"
+    blank = DeclaringObject(metadata.namespace, label, (), (), uid=metadata.uid)
     try:
-        return metadata, _decode_declaration(request.source, raw_json, metadata.namespace, label)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, InvalidValue) as error:
-        reason = f"it is malformed ({error})"
-        invalid_object = DeclaringObject(metadata.namespace, label, (), (), error=reason)
-        return metadata, DecodedObject(invalid_object)
+        return metadata, _decode_declaration(request.source, raw_json, blank)
+    except _DECODING_ERRORS as error:
+        return metadata, DecodedObject(blank._replace(error=f"it is malformed ({error})"))
+
+
+def parse_parent(request: SourceRequest, raw_json: msgspec.Raw) -> tuple[Metadata, Parent]:
+    """Decode a Gateway or a ListenerSet in the response to ``request``."""
+    metadata = request.decode(raw_json, _Head).metadata
+    try:
+        listing = listing_of(request.source, msgspec.json.decode(raw_json, type=ApiObject))
+        return metadata, decode_parent(raw_json, metadata.namespace, listing)
+    except _DECODING_ERRORS:
+        return metadata, Parent(listeners=None)
 
 
 def _decode_declaration(
-    source: KubernetesSource, raw_json: msgspec.Raw, namespace: str, label: str
+    source: KubernetesSource, raw_json: msgspec.Raw, blank: DeclaringObject
 ) -> DecodedObject:
     resource = msgspec.json.decode(raw_json, type=_Declaring)
     # Without host names, a route would inherit those of a listener, which are not its team's.
@@ -125,40 +115,42 @@ def _decode_declaration(
     if len(hosts := tuple(dict.fromkeys(hosts))) > HOSTS_MAX:
         raise InvalidValue(f"it has {len(hosts)} hosts, more than {HOSTS_MAX}")
     path = resource.metadata.annotations.path if hosts and resource.metadata.annotations else ""
-    created_at, error = resource.metadata.creation_timestamp or "", _path_error(path)
-    obj = DeclaringObject(namespace, label, hosts, (), "" if error else path, created_at, error)
-    status_listing = listing_of(source, msgspec.json.decode(raw_json, type=ApiObject))
-    return DecodedObject(obj, status_listing, _accepting_gateways(resource, namespace))
+    obj = blank._replace(hosts=hosts, created=resource.metadata.creation_timestamp or "")
+    if error := _path_error(path):
+        return DecodedObject(obj._replace(error=error))
+    obj = obj._replace(path=path)
+    if source.resource == "httproutes":
+        return DecodedObject(obj, decode_attachments(raw_json, obj.namespace))
+    listing = listing_of(source, msgspec.json.decode(raw_json, type=ApiObject))
+    return DecodedObject(_with_addresses(obj, [listing]))
 
 
-def declarations(
-    objects: Mapping[str, DecodedObject], gateways: Mapping[str, DecodedObject]
-) -> Iterator[DeclaringObject]:
-    """Yield each object with the addresses in its own status, or in those of its Gateways."""
-    for obj in objects.values():
-        if not (obj.declaration.hosts or obj.declaration.error):
-            continue
-        listings = [obj.listing, *(gateways[k].listing for k in obj.gateways if k in gateways)]
-        items = dict.fromkeys(row for listing in listings for row in listing.rows)
-        skip_reasons = (text for listing in listings for text in listing.skip_reasons if not items)
-        error = obj.declaration.error or next(skip_reasons, "")
-        yield obj.declaration._replace(targets=tuple(map(with_name_to_resolve, items)), error=error)
+def declarations(obj: DecodedObject, parents: Parents) -> Iterator[DeclaringObject]:
+    """Yield what an object declares; for a route, once for each set of Gateways of its hosts."""
+    route = obj.declaration
+    if obj.attachments is None:
+        if route.hosts or route.error:
+            yield route
+        return
+    hosts_by_gateways: dict[tuple[str, ...], list[str]] = {}
+    problems: list[HostProblem] = []
+    for host, service in serve_hosts(route.hosts, route.namespace, obj.attachments, parents):
+        hosts = hosts_by_gateways.setdefault(service.gateways, [])
+        if service.is_declared:
+            hosts.append(host)
+        if service.problem:
+            problems.append(service.problem)
+    for gateways, hosts in hosts_by_gateways.items():
+        part = route._replace(hosts=tuple(hosts), host_problems=() if gateways else tuple(problems))
+        yield _with_addresses(part, [parents.gateways[key].listing for key in gateways])
 
 
-def _accepting_gateways(route: _Declaring, namespace: str) -> tuple[str, ...]:
-    """Return the Gateways that have accepted a route, and to which it still refers.
-
-    An acceptance of an earlier generation counts: otherwise each edit of the route would withdraw
-    a Gateway's addresses until its controller has caught up.
-    """
-    parents = {parent.gateway_key(namespace) for parent in route.spec.parent_refs or ()}
-    accepting_gateways = {
-        parent.parent_ref.gateway_key(namespace)
-        for parent in route.status.parents or ()
-        if _Condition("Accepted", "True") in (parent.conditions or ())
-    }
-    allow_any = route.spec.use_default_gateways == "All"
-    return tuple(sorted(key for key in accepting_gateways if key and (allow_any or key in parents)))
+def _with_addresses(obj: DeclaringObject, listings: Sequence[Listing]) -> DeclaringObject:
+    rows = dict.fromkeys(row for listing in listings for row in listing.rows)
+    skip_reasons = [reason for listing in listings for reason in listing.skip_reasons]
+    if skip_reasons and not rows:
+        return obj._replace(host_problems=(HostProblem("", "invalid", skip_reasons[0]),))
+    return obj._replace(targets=tuple(map(with_name_to_resolve, rows)))
 
 
 def _path_error(path: str) -> str:

@@ -43,6 +43,7 @@ class Metadata(Fields, frozen=True):
 
     name: str = ""
     namespace: str = ""
+    uid: str = ""
     resource_version: str = ""
     deletion_timestamp: str | None = None
     labels: _Labels | None = None

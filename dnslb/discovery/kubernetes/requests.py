@@ -46,6 +46,7 @@ RESOURCES: dict[ResourceType, GroupKind] = {
     "ingresses": GroupKind("Ingress", "networking.k8s.io"),
     "gateways": GroupKind("Gateway", GATEWAY_GROUP),
     "httproutes": GroupKind("HTTPRoute", GATEWAY_GROUP),
+    "listenersets": GroupKind("ListenerSet", GATEWAY_GROUP),
 }
 
 

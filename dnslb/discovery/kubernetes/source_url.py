@@ -21,7 +21,7 @@ from dnslb.model.typo_hints import steering_hint, typo_hint
 
 K8S = "k8s://"
 K8S_FEATURE_NAME = "Endpoint discovery with k8s://"
-ResourceType = Literal["nodes", "services", "ingresses", "gateways", "httproutes"]
+ResourceType = Literal["nodes", "services", "ingresses", "gateways", "httproutes", "listenersets"]
 _NAME_SOURCE_RESOURCES: tuple[ResourceType, ...] = ("ingresses", "httproutes")
 ALL_NAMESPACES = "*"
 _NAMESPACED_RESOURCES: tuple[ResourceType, ...] = ("services", "ingresses", "gateways")

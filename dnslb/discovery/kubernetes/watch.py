@@ -38,6 +38,7 @@ from dnslb.discovery.kubernetes.source_url import K8S_FEATURE_NAME, KubernetesSo
 from dnslb.errors import (
     KubernetesError,
     KubernetesInvalidResponse,
+    KubernetesRefusal,
     KubernetesTemporary,
     KubernetesThrottled,
 )
@@ -103,6 +104,8 @@ class ObjectWatch(Generic[V]):
         # The value of each object, by "NAMESPACE/NAME"; None until the first complete list.
         self.objects: dict[str, V] | None = None
         self.failure: SourceProblem | None = None
+        # Whether the cause of `failure` is a missing permission, or an unknown kind of object.
+        self.is_denied = False
         # Whether `failure` only delays changes.
         self._is_failure_only_delay = False
         # The number of attempts since a watch last stayed open; 0 while one does.
@@ -266,6 +269,7 @@ class ObjectWatch(Generic[V]):
             self._on_change()
 
     def _set_error(self, error: KubernetesError) -> None:
+        self.is_denied = isinstance(error, KubernetesRefusal) and error.status in (403, 404)
         self._is_failure_only_delay = isinstance(error, _ShortWatchesError)
         self._set_failure(advice.request_problem(self._url, self.effective_source, error))
 

@@ -2,19 +2,25 @@
 
 One team must not harm another. So a name stays with the namespace that first had it stored, a limit
 refuses only what would grow, and whatever is invalid or cannot be read keeps what it last declared.
+
+Only the limits connect one name with another. So a name is admitted again when one of its objects
+or its stored form has changed, and when it is next in line for room below a limit.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Literal, NamedTuple
+from itertools import chain
+from typing import NamedTuple
 
 from dnslb.discovery.declaring_object import DeclaringObject
-from dnslb.errors import InvalidValue
-from dnslb.model.balancers.discovered_names import Declaration, NameTable, source_id, table_of
-from dnslb.model.names import MARKER_LABEL, is_within, to_name
+from dnslb.discovery.names.object_index import ObjectIndex, Readings
+from dnslb.discovery.refusal import Refusal, RefusalKind
+from dnslb.model.balancers.allowed_addresses import target_problem
+from dnslb.model.balancers.discovered_names import Declaration, NameTable, source_id
+from dnslb.model.changed_keys import changed_keys
 
 Declarations = tuple[Declaration, ...]
 ReserveCapacity = Callable[[str, Declarations, Declarations], str]
@@ -22,28 +28,12 @@ ReserveCapacity = Callable[[str, Declarations, Declarations], str]
 
 It returns "", or else the limit that this would exceed, as a clause.
 """
-LimitKind = Literal["", "table", "capacity"]
-"""Whether a limit is a setting of the table, or one of `ReserveCapacity`; "" if there is none."""
-
-
-class Refusal(NamedTuple):
-    """A declaration that is not in effect."""
-
-    place: str
-    label: str
-    name: str
-    """The refused name; "" if a Kubernetes object is invalid as a whole."""
-    reason: str
-    is_kept: bool
-    """Whether what it declared earlier stays in effect."""
-    limit_kind: LimitKind = ""
-
-
-class AdmissionResult(NamedTuple):
-    """The declarations to store for each of a table's names, and what was refused."""
-
-    declarations_by_name: dict[str, Declarations]
-    refusals: list[Refusal]
+_Queue = tuple[str, RefusalKind]
+"""The names of one namespace that one kind of limit has refused."""
+_FAILED_RETRIES_MAX: dict[RefusalKind, int] = {"table-limit": 1, "capacity": 5}
+"""How many names of a queue may fail in one round. Capacity may suffice for a smaller name."""
+_Rank = tuple[bool, tuple[str, ...], str]
+"""The order in which names get room: stored names first, then by the age of their objects."""
 
 
 class _Offer(NamedTuple):
@@ -52,6 +42,7 @@ class _Offer(NamedTuple):
     created: str
     source: str
     declaration: Declaration
+    uid: str
 
 
 @dataclass(slots=True)
@@ -92,94 +83,221 @@ class _Claims:
         return lost_offers, self.owner_claims()
 
 
-def admit(
-    table: NameTable,
-    tables: Sequence[NameTable],
-    old_by_name: Mapping[str, Declarations],
-    readings: Mapping[str, Sequence[DeclaringObject]],
-    configured_names: Container[str],
-    reserve_capacity: ReserveCapacity,
-) -> AdmissionResult:
-    """Return what to store for ``table``, one of all ``tables``.
+class TableAdmission:
+    """Admits the names of ``table``, one of all ``tables``, for as long as those stay the same.
 
-    ``old_by_name`` has its stored names, and ``readings`` the objects of each source that has been
-    read completely. ``configured_names`` has the names in ``[lb]``.
+    ``configured_names`` has the names in ``[lb]``.
     """
-    refusals: list[Refusal] = []
-    offers_by_name: dict[str, list[_Offer]] = {name: [] for name in old_by_name}
-    for source in (source for source in table.sources if source in readings):
-        for name, offer in _offers(table, tables, source, readings[source], old_by_name, refusals):
-            offers_by_name.setdefault(name, []).append(offer)
-    ids = {source_id(source) for source in table.sources if source in readings}
-    is_complete = len(ids) == len(table.sources)
-    claims: dict[str, _Claims] = {}
-    for name, name_offers in offers_by_name.items():
-        old_claims = old_by_name.get(name, ())
-        unread = (
-            () if is_complete else tuple(claim for claim in old_claims if claim.source not in ids)
-        )
-        name_offers.sort(key=lambda offer: (offer.created, offer.declaration[:3]))
-        name_offers[:] = _with_targets(name_offers, old_claims, unread)
-        if name in configured_names:
-            refusals += (_refusal(o, name, "that name is configured in [lb]") for o in name_offers)
-        else:
-            claims[name] = _Claims(old_claims, unread, name_offers, is_complete)
-    winners = {name: entries for name, claim in claims.items() if (entries := claim.owner_claims())}
-    admissions = _within_limits(table, old_by_name, winners, claims, reserve_capacity, refusals)
-    return AdmissionResult(admissions, [*refusals, *_refuse_other_namespaces(admissions, claims)])
 
+    def __init__(
+        self, table: NameTable, tables: Sequence[NameTable], configured_names: Container[str]
+    ) -> None:
+        self._table = table
+        self._configured_names = configured_names
+        self._index = ObjectIndex(table, tables)
+        self._stored: Mapping[str, Declarations] = {}
+        self._namespace_counts = Counter[str]()
+        # The stored names of each object, by its source's id and its identity.
+        self._stored_by_object: dict[tuple[str, str], set[str]] = {}
+        self._source_ids = {place: source_id(place) for place in table.sources}
+        # For each source that has been read, the ids under which its declarations are stored.
+        self._stored_ids_by_place: dict[str, set[str]] | None = None
+        self._changed_names: list[str] = []
+        self._waiting: dict[str, tuple[_Rank, set[_Queue]]] = {}
+        self._refusals_by_name: dict[str, list[Refusal]] = {}
 
-def _refuse_other_namespaces(
-    declarations_by_name: Mapping[str, Declarations], claims_by_name: Mapping[str, _Claims]
-) -> Iterator[Refusal]:
-    for name, declarations in declarations_by_name.items():
-        owner = _namespace(declarations)
-        for offer in claims_by_name[name].offers:
-            if not _belongs_to(offer.declaration, owner):
-                yield _refusal(offer, name, f"that name belongs to the namespace {owner}")
+    def admit(
+        self,
+        stored: Mapping[str, Declarations],
+        readings: Readings,
+        reserve_capacity: ReserveCapacity,
+    ) -> Generator[None, None, dict[str, Declarations]]:
+        """Return the changes to the table's ``stored`` names; () for an undeclared name.
 
+        The generator yields after each small step, so that other tasks can run.
+        """
+        names = {*self._changed_names, *self._use_stored(stored)}
+        names |= yield from self._use_readings(readings)
+        quota = _Quota(self._table, self._namespace_counts.copy(), reserve_capacity)
+        claims_by_name: dict[str, _Claims] = {}
+        for name in sorted(names):
+            self._waiting.pop(name, None)
+            claims_by_name[name] = self._collect_claims(name)
+            if name in stored and not claims_by_name[name].owner_claims():
+                quota.counts[_namespace(stored[name])] -= 1
+            yield
+        ranks = [_rank(name, claims) for name, claims in claims_by_name.items()]
+        ranks += (rank for rank, _ in self._waiting.values())
+        changes: dict[str, Declarations] = {}
+        retries = _Retries()
+        for *_, name in sorted(ranks):
+            if name in self._waiting and not retries.is_open(self._waiting[name][1]):
+                continue
+            claims = claims_by_name.get(name) or self._collect_claims(name)
+            declarations = self._admit_name(name, claims, quota)
+            if declarations != claims.stored:
+                changes[name] = declarations
+            if name in self._waiting:
+                retries.count_failure(self._waiting[name][1])
+            yield
+        self._changed_names = list(changes)
+        return changes
 
-def _offers(
-    table: NameTable,
-    tables: Sequence[NameTable],
-    place: str,
-    objects: Sequence[DeclaringObject],
-    old_by_name: Mapping[str, Declarations],
-    refusals: list[Refusal],
-) -> Iterator[tuple[str, _Offer]]:
-    """Yield what the objects of one source declare, and add the invalid ones to ``refusals``."""
-    source, index = source_id(place), dict[str, dict[str, Declaration]]()
-    source_ids = {claim.source for declarations in old_by_name.values() for claim in declarations}
-    # A source whose URL was edited succeeds those that the table no longer has.
-    ids = {source} if source in source_ids else source_ids.difference(map(source_id, table.sources))
-    for name, declarations in old_by_name.items():
-        for old_claim in (claim for claim in declarations if claim.source in ids):
-            index.setdefault(old_claim.label or name, {})[name] = old_claim._replace(source=source)
-    for obj in objects:
-        old_claims = index.get(obj.label or obj.hosts[0], {})
-        try:
-            names = _declared_names(obj, table, tables)
-        except InvalidValue as error:
-            name = "" if obj.label else obj.hosts[0]
-            refusals.append(Refusal(place, obj.label, name, str(error), is_kept=bool(old_claims)))
-            claims = _placeholder_declarations(obj, source, old_by_name) | old_claims
-            yield from ((name, _Offer(obj.created, place, claim)) for name, claim in claims.items())
-            continue
+    @property
+    def refusals(self) -> list[Refusal]:
+        """What the sources that have been read declare in vain."""
+        refusals = [*chain.from_iterable(self._index.host_refusals.values())]
+        for (place, identity), obj in self._index.invalid_objects.items():
+            name = "" if obj.label else identity
+            is_kept = bool(self._stored_names_of(place, identity))
+            refusals.append(Refusal(place, obj.label, name, obj.error, is_kept, uid=obj.uid))
+        refusals += chain.from_iterable(self._refusals_by_name.values())
+        return refusals
+
+    def _use_stored(self, stored: Mapping[str, Declarations]) -> list[str]:
+        """Take note of the stored names, and return those that have changed."""
+        names = changed_keys(self._stored, stored)
         for name in names:
-            targets = obj.targets or (old_claims[name].targets if name in old_claims else ())
-            declaration = Declaration(source, obj.namespace, obj.label, obj.path, targets)
-            yield name, _Offer(obj.created, place, declaration)
+            old_claims = self._stored.get(name, ())
+            new_claims = stored.get(name, ())
+            self._namespace_counts[_namespace(old_claims)] -= bool(old_claims)
+            self._namespace_counts[_namespace(new_claims)] += bool(new_claims)
+            for key in {(claim.source, claim.label or name) for claim in old_claims}:
+                self._stored_by_object[key].remove(name)
+                if not self._stored_by_object[key]:
+                    del self._stored_by_object[key]
+            for key in {(claim.source, claim.label or name) for claim in new_claims}:
+                self._stored_by_object.setdefault(key, set()).add(name)
+        self._namespace_counts = +self._namespace_counts
+        self._stored = dict(stored)
+        return names
+
+    def _use_readings(self, readings: Readings) -> Generator[None, None, set[str]]:
+        """Take note of the objects, and return the names that their changes affect."""
+        old_invalid_objects = dict(self._index.invalid_objects)
+        names = yield from self._index.update(readings)
+        places = [place for place in self._table.sources if place in readings]
+        if self._stored_ids_by_place is None or places != list(self._stored_ids_by_place):
+            names.update(self._stored)
+        stored_ids = {id_ for id_, _ in self._stored_by_object}
+        # A source whose URL was edited succeeds those that the table no longer has.
+        orphans = stored_ids.difference(self._source_ids.values())
+        self._stored_ids_by_place = {
+            place: stored_ids.intersection([self._source_ids[place]]) or orphans for place in places
+        }
+        for place, identity in changed_keys(old_invalid_objects, self._index.invalid_objects):
+            names |= self._stored_names_of(place, identity)
+        return names
+
+    def _stored_names_of(self, place: str, identity: str) -> set[str]:
+        ids = (self._stored_ids_by_place or {}).get(place, ())
+        return {name for id_ in ids for name in self._stored_by_object.get((id_, identity), ())}
+
+    def _collect_claims(self, name: str) -> _Claims:
+        """Return what competes for a name, and record what is refused before that."""
+        stored = self._stored.get(name, ())
+        places = self._stored_ids_by_place or {}
+        read_ids = {self._source_ids[place] for place in places}
+        is_complete = len(places) == len(self._source_ids)
+        unread = tuple(c for c in stored if not is_complete and c.source not in read_ids)
+        offers = sorted(self._offers(name), key=lambda o: (o.created, o.declaration[:3]))
+        offers = _with_targets(offers, stored, unread)
+        self._refusals_by_name.pop(name, None)
+        self._add_refusals(name, self._listing_refusals(name, offers))
+        if name in self._configured_names:
+            reason = "that name is configured in [lb]"
+            self._add_refusals(name, (_refusal(o, name, reason, "configured") for o in offers))
+            return _Claims(stored, (), [], are_all_sources_read=True)
+        return _Claims(stored, unread, offers, is_complete)
+
+    def _offers(self, name: str) -> Iterator[_Offer]:
+        """Yield the declarations of a name. Those of an invalid object are its previous ones."""
+        stored = self._stored.get(name, ())
+        old_claims = {
+            (place, claim.label or name): claim._replace(source=self._source_ids[place])
+            for place, ids in (self._stored_ids_by_place or {}).items()
+            for claim in stored
+            if claim.source in ids
+        }
+        for (place, identity), claim in old_claims.items():
+            if invalid_object := self._index.invalid_objects.get((place, identity)):
+                yield _Offer(invalid_object.created, place, claim, invalid_object.uid)
+        for place, obj, is_declared, _ in self._index.listings_by_name.get(name, {}).values():
+            source = self._source_ids[place]
+            old_claim = old_claims.get((place, obj.identity))
+            if obj.error and stored and not old_claim:
+                yield _Offer(obj.created, place, _placeholder(obj, source, stored), obj.uid)
+            elif is_declared and not obj.error:
+                targets = obj.targets or (old_claim.targets if old_claim else ())
+                declaration = Declaration(source, obj.namespace, obj.label, obj.path, targets)
+                yield _Offer(obj.created, place, declaration, obj.uid)
+
+    def _listing_refusals(self, name: str, offers: Sequence[_Offer]) -> Iterator[Refusal]:
+        """Yield the problems that the sources report for a name, given its usable ``offers``."""
+        offering_objects = {
+            (offer.source, offer.declaration.label)
+            for offer in offers
+            if not all(target_problem(t, self._table.networks) for t in offer.declaration.targets)
+        }
+        for place, obj, _, problems in self._index.listings_by_name.get(name, {}).values():
+            is_kept = (place, obj.label) in offering_objects
+            for _, kind, reason in () if obj.error else problems:
+                yield Refusal(place, obj.label, name, reason, is_kept, kind, obj.uid)
+            if not (is_kept or problems or obj.error):
+                reason = "it has no address yet"
+                yield Refusal(place, obj.label, name, reason, False, "no-address", obj.uid)
+
+    def _admit_name(self, name: str, claims: _Claims, quota: _Quota) -> Declarations:
+        """Return the declarations of a name that fit, and record what is refused."""
+        rank = _rank(name, claims)
+        queues: set[_Queue] = set()
+        proposal = claims.owner_claims()
+        needs_room = bool(proposal)
+        while needs_room and proposal != claims.stored:
+            if (violation := quota.try_reserve(name, claims.stored, proposal)) is None:
+                break
+            queues.add((_namespace(proposal), violation[1]))
+            offers, proposal = claims.refuse(proposal)
+            self._add_refusals(name, (_refusal(o, name, *violation, claims.stored) for o in offers))
+        self._waiting.pop(name, None)
+        if queues:
+            self._waiting[name] = (rank, queues)
+        owner = _namespace(proposal)
+        rivals = (o for o in claims.offers if proposal and not _belongs_to(o.declaration, owner))
+        reason = f"that name belongs to the namespace {owner}"
+        self._add_refusals(name, (_refusal(offer, name, reason, "taken") for offer in rivals))
+        return proposal
+
+    def _add_refusals(self, name: str, refusals: Iterator[Refusal]) -> None:
+        for refusal in refusals:
+            self._refusals_by_name.setdefault(name, []).append(refusal)
 
 
-def _placeholder_declarations(
-    obj: DeclaringObject, source: str, old_by_name: Mapping[str, Declarations]
-) -> dict[str, Declaration]:
-    """Return a declaration without targets for each stored name that an invalid object lists."""
-    placeholders_by_name = {}
-    for name in filter(old_by_name.get, _hosts(obj)):
-        match = max(old_by_name[name], key=lambda claim: (claim.source == source, bool(claim.path)))
-        placeholders_by_name[name] = Declaration(source, obj.namespace, obj.label, match.path, ())
-    return placeholders_by_name
+class _Retries:
+    """Ends the retries of a queue of refused names, once there is evidently no room for them."""
+
+    def __init__(self) -> None:
+        self._failure_counts = Counter[_Queue]()
+        self._closed_queues: set[_Queue] = set()
+
+    def is_open(self, queues: set[_Queue]) -> bool:
+        return not queues <= self._closed_queues
+
+    def count_failure(self, queues: set[_Queue]) -> None:
+        for queue in queues:
+            self._failure_counts[queue] += 1
+            if self._failure_counts[queue] >= _FAILED_RETRIES_MAX[queue[1]]:
+                self._closed_queues.add(queue)
+
+
+def _rank(name: str, claims: _Claims) -> _Rank:
+    return not claims.stored, tuple(offer.created for offer in claims.offers), name
+
+
+def _placeholder(obj: DeclaringObject, source: str, stored: Declarations) -> Declaration:
+    """Return a declaration without targets, for a stored name that an invalid object lists."""
+    match = max(stored, key=lambda claim: (claim.source == source, bool(claim.path)))
+    return Declaration(source, obj.namespace, obj.label, match.path, ())
 
 
 def _with_targets(
@@ -212,48 +330,6 @@ def _inherit(offer: _Offer, predecessors: Sequence[Declaration]) -> _Offer:
     return offer._replace(declaration=offer.declaration._replace(targets=tuple(targets)))
 
 
-def _hosts(resource: DeclaringObject) -> Iterator[str]:
-    return (host.strip().lower().removesuffix(".") for host in resource.hosts)
-
-
-def _declared_names(
-    resource: DeclaringObject, table: NameTable, tables: Sequence[NameTable]
-) -> list[str]:
-    """Return an object's names that belong to ``table``. Raises `InvalidValue`."""
-    names_in_domain = (to_name(host) for host in _hosts(resource) if is_within(host, table.domain))
-    names = [name for name in dict.fromkeys(names_in_domain) if table_of(name, tables) is table]
-    for name in names:
-        if name.startswith("*"):
-            raise InvalidValue(f"{name} is a wildcard")
-        if MARKER_LABEL in name.split("."):
-            raise InvalidValue(f"{name} has the label {MARKER_LABEL}, which is reserved")
-    if resource.error and (names or not resource.hosts):
-        raise InvalidValue(resource.error)
-    return names
-
-
-def _within_limits(
-    table: NameTable,
-    stored: Mapping[str, Declarations],
-    desired_by_name: Mapping[str, Declarations],
-    claims: Mapping[str, _Claims],
-    reserve_capacity: ReserveCapacity,
-    refusals: list[Refusal],
-) -> dict[str, Declarations]:
-    """Return the declarations that fit, taking stored names and older objects first."""
-    entries_by_name = {name: stored[name] for name in desired_by_name if name in stored}
-    quota = _Quota(table, Counter(map(_namespace, entries_by_name.values())), reserve_capacity)
-    updates = [name for name in desired_by_name if desired_by_name[name] != stored.get(name)]
-    updates.sort(key=lambda n: (n not in stored, [offer.created for offer in claims[n].offers], n))
-    for name in updates:
-        old_claims, claim = stored.get(name, ()), desired_by_name[name]
-        while claim != old_claims and (violation := quota.try_reserve(name, old_claims, claim)):
-            offers, claim = claims[name].refuse(claim)
-            refusals += (_refusal(offer, name, *violation, entries=old_claims) for offer in offers)
-        entries_by_name[name] = claim
-    return {name: declarations for name, declarations in entries_by_name.items() if declarations}
-
-
 class _Quota(NamedTuple):
     """The limits on a table's names."""
 
@@ -264,13 +340,13 @@ class _Quota(NamedTuple):
 
     def try_reserve(
         self, name: str, old_claims: Declarations, new_claims: Declarations
-    ) -> tuple[str, LimitKind] | None:
+    ) -> tuple[str, RefusalKind] | None:
         """Count a name's new declarations, or else return the limit that they exceed."""
         namespace, limit = _namespace(new_claims), self.table.namespace_names_max
         if not old_claims and self.counts.total() >= self.table.names_max:
-            return f"the table has reached max-names ({self.table.names_max})", "table"
+            return f"the table has reached max-names ({self.table.names_max})", "table-limit"
         if namespace not in ("", _namespace(old_claims)) and self.counts[namespace] >= limit:
-            return f"the namespace has reached max-names-per-namespace ({limit})", "table"
+            return f"the namespace has reached max-names-per-namespace ({limit})", "table-limit"
         if reason := self.reserve_capacity(name, old_claims, new_claims):
             return reason, "capacity"
         self.counts[namespace] += bool(new_claims)
@@ -287,7 +363,7 @@ def _belongs_to(declaration: Declaration, namespace: str) -> bool:
 
 
 def _refusal(
-    offer: _Offer, name: str, reason: str, limit_kind: LimitKind = "", *, entries: Declarations = ()
+    offer: _Offer, name: str, reason: str, kind: RefusalKind, stored: Declarations = ()
 ) -> Refusal:
-    is_kept = any(claim[:3] == offer.declaration[:3] for claim in entries)
-    return Refusal(offer.source, offer.declaration.label, name, reason, is_kept, limit_kind)
+    is_kept = any(claim[:3] == offer.declaration[:3] for claim in stored)
+    return Refusal(offer.source, offer.declaration.label, name, reason, is_kept, kind, offer.uid)

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import plural
 from dnslb.discovery.kubernetes.advice import SourceProblem
-from dnslb.discovery.names.admission import Refusal
+from dnslb.discovery.refusal import Refusal, RefusalKind
 from dnslb.model.balancers.discovered_names import decode_declarations, source_id, stored_names
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.sanitize_text import single_line, truncate
@@ -18,6 +18,17 @@ Problems = dict[tuple[Kind, str], SourceProblem]
 REFUSAL_ALERTS_MAX = 50
 """How many objects get a warning of their own."""
 _TEXT_CHARS_MAX = 400
+_ADVICE_BY_KIND: dict[RefusalKind, str] = {
+    "table-limit": (
+        "remove unused names, or raise that limit in the [discover] table and reload dnslb"
+    ),
+    "capacity": "remove unused names or addresses, and run dnslbctl release for any released names",
+    "unusable-address": "remove or replace that address",
+    "no-listener": "check the route's parentRefs, and each listener's hostname and allowedRoutes",
+    "rejected": "run kubectl describe on the route and on its parent to see why",
+    "missing-parent": "correct the reference to the parent, or create the parent",
+    "unreadable-parent": "check the parent, and that dnslb may list and watch objects of its kind",
+}
 
 
 def unreadable_problem(
@@ -35,20 +46,25 @@ def unreadable_problem(
     return problem._replace(sentence=f"{problem.sentence}; {impact}")
 
 
-def refusal_problems(refusals: Iterable[Refusal]) -> Problems:
-    """Return one warning for each object, up to a limit that is shared fairly among namespaces."""
-    by_object: dict[str, list[Refusal]] = {}
-    for r in sorted(set(refusals)):
-        by_object.setdefault(f"{r.label or _sanitize(r.name)} in {r.place}", []).append(r)
-    namespace_counts, rank_by_subject = Counter[str](), {}
-    for subject, (first_refusal, *_) in by_object.items():
-        namespace = first_refusal.label.partition("/")[0]
+def refusal_problems(refusals: Iterable[Refusal], capacity_note: str = "") -> Problems:
+    """Return one warning for each object, up to a limit that is shared fairly among namespaces.
+
+    ``capacity_note`` names those who use most of the built-in limits.
+    """
+    by_object: dict[tuple[str, str], set[Refusal]] = {}
+    for refusal in refusals:
+        if not refusal.awaits_controller:
+            by_object.setdefault((refusal.label or refusal.name, refusal.place), set()).add(refusal)
+    namespace_counts = Counter[str]()
+    rank_by_object = {}
+    for identity, place in sorted(by_object):
+        namespace = identity.partition("/")[0] if "/" in identity else place
         namespace_counts[namespace] += 1
-        rank_by_subject[subject] = namespace_counts[namespace]
-    problems_by_key: Problems = {
-        (Kind.DECLARATION_REFUSED, subject): _describe_refusals(by_object[subject])
-        for subject in sorted(rank_by_subject, key=rank_by_subject.__getitem__)[:REFUSAL_ALERTS_MAX]
-    }
+        rank_by_object[identity, place] = namespace_counts[namespace]
+    problems_by_key: Problems = {}
+    for key in sorted(rank_by_object, key=rank_by_object.__getitem__)[:REFUSAL_ALERTS_MAX]:
+        problem = _describe_refusals(by_object[key], capacity_note)
+        problems_by_key[Kind.DECLARATION_REFUSED, f"{_sanitize(key[0])} in {key[1]}"] = problem
     if omitted_count := len(by_object) - len(problems_by_key):
         problems_by_key[Kind.DECLARATION_REFUSED, "more objects"] = SourceProblem(
             f"declarations of {plural(omitted_count, 'more object')} are refused",
@@ -57,21 +73,24 @@ def refusal_problems(refusals: Iterable[Refusal]) -> Problems:
     return problems_by_key
 
 
-def _describe_refusals(refusals: list[Refusal]) -> SourceProblem:
-    sample = refusals[0]
-    summary = f"{sample.label} is invalid"
-    if sample.name:
-        summary = f"{sample.label or 'a targets file'} cannot declare {_sanitize(sample.name)}"
-    suffix = f" (and {plural(len(refusals) - 1, 'more name')})" if refusals[1:] else ""
+def _describe_refusals(refusals: set[Refusal], capacity_note: str) -> SourceProblem:
+    sample = min(refusals)
+    subject = sample.label or "a targets file"
+    summary = f"{subject} cannot declare {_sanitize(sample.name)}"
+    if not sample.name:
+        summary = f"{subject} is invalid"
     impact = "the declaration is ignored"
-    if sample.is_kept:
+    if sample.kind == "unusable-address":
+        summary = f"{subject} has an unusable address for {_sanitize(sample.name)}"
+        impact = "that address is ignored"
+    elif sample.is_kept:
         impact = "its previous declaration stays in effect"
+    other_count = len({refusal.name for refusal in refusals}) - 1
+    suffix = f" (and {plural(other_count, 'more name')})" if other_count else ""
     object_kind = sample.label.split()[0] if sample.label else "file"
-    advice = f"fix the {object_kind}, or remove the name from it"
-    if sample.limit_kind == "table":
-        advice = "remove unused names, or raise that limit in the [discover] table and reload dnslb"
-    elif sample.limit_kind == "capacity":
-        advice = "remove unused names or addresses, and run dnslbctl release for any released names"
+    advice = _ADVICE_BY_KIND.get(sample.kind, f"fix the {object_kind}, or remove the name from it")
+    if sample.kind == "capacity" and capacity_note:
+        advice += f"; {capacity_note}"
     text = f"{summary}{suffix}: {_sanitize(sample.reason)}; {impact} (source: {sample.place})"
     return SourceProblem(text, advice)
 

@@ -1,8 +1,8 @@
 """Discovers the names that teams declare, and reports those that are admitted for storing.
 
-Whenever a source, a lookup, the settings or the stored state changes, all tables are admitted
-again. That starts from the stored state plus the changes that are reported but not stored yet, and
-each report repeats those changes. So whichever reports get stored, no name or room is given twice.
+Whenever a source, a lookup, the settings or the stored state changes, the affected names are
+admitted again. That starts from the stored state plus the changes that are not stored yet, and each
+report repeats those changes. So whichever reports get stored, no name or room is given twice.
 """
 
 from __future__ import annotations
@@ -19,8 +19,9 @@ from dnslb.discovery.file_sd.target_file import UNUSED_S_MAX
 from dnslb.discovery.kubernetes.advice import SourceProblem
 from dnslb.discovery.names.alerts import Problems
 from dnslb.discovery.names.capacity import ReleasedRRsets
+from dnslb.discovery.names.lookups import HostLookup
 from dnslb.discovery.names.reader import NameReader
-from dnslb.discovery.names.sources import POLL_INTERVAL_S, HostLookup, NameSource
+from dnslb.discovery.names.sources import POLL_INTERVAL_S, NameSource
 from dnslb.model.balancers.discovered_names import DECLARED, table_of
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.state.decision_settings import Settings
@@ -105,7 +106,8 @@ class NameDiscovery:
             if len(backlog) < len(changes) or not backlog:
                 overdue_mono = now_mono + UNUSED_S_MAX
             snapshot = {key: items for key, items in {**self._targets, **backlog}.items() if items}
-            changes = backlog | reader.read_changes(self._settings, snapshot, self._get_released())
+            found = await reader.read_changes(self._settings, snapshot, self._get_released())
+            changes = backlog | found
             if changes:
                 self._report_targets(dict(changes))
             if reader.readable_sources != readable_sources:

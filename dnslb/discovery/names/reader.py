@@ -2,38 +2,68 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Collection, Generator, Iterator, Sequence
+from functools import lru_cache, partial
 from itertools import chain
+from typing import TypeVar
 
 import trio
 
 from dnslb.api.alert_kinds import Kind
-from dnslb.discovery.declaring_object import DeclaringObject
+from dnslb.discovery.declaring_object import DeclaringObject, HostProblem
 from dnslb.discovery.kubernetes.advice import SourceProblem
 from dnslb.discovery.kubernetes.objects import is_publishable
 from dnslb.discovery.kubernetes.source_url import K8S, parse_url
-from dnslb.discovery.names.admission import Declarations, Refusal, admit
+from dnslb.discovery.names.admission import Declarations, TableAdmission
 from dnslb.discovery.names.alerts import Problems, refusal_problems, unreadable_problem
 from dnslb.discovery.names.capacity import NameCapacityTracker, ReleasedRRsets
-from dnslb.discovery.names.sources import HostLookup, NameSource, open_source
+from dnslb.discovery.names.lookups import HostLookup, HostLookups
+from dnslb.discovery.names.object_index import Readings
+from dnslb.discovery.names.sources import NameSource, open_source
+from dnslb.discovery.refusal import Refusal
+from dnslb.model.balancers.allowed_addresses import target_problem
 from dnslb.model.balancers.discovered_names import (
     DECLARED,
     NameTable,
     decode_declarations,
     encode_declarations,
-    stored_names,
     table_of,
 )
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
+from dnslb.model.changed_keys import changed_keys
 from dnslb.model.names import is_within
 from dnslb.model.state.decision_settings import Settings
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import Resolver
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 
-CONCURRENT_LOOKUPS_MAX = 20
-"""The maximum number of concurrent DNS lookups."""
+_STEPS_PER_TURN = 100
+"""How many hosts are admitted before other tasks may run: about 3 ms of work."""
+T = TypeVar("T")
+
+
+class _Admissions:
+    """The admission of all tables, for as long as the settings stay the same."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        tables = settings.name_tables
+        self.by_domain = {t.domain: TableAdmission(t, tables, settings.dns_names) for t in tables}
+        self.capacity = NameCapacityTracker(settings, {})
+        self.stored_by_domain: dict[str, dict[str, Declarations]] = {t.domain: {} for t in tables}
+        self._targets: DiscoveredTargets = {}
+
+    def use_stored(self, targets: DiscoveredTargets, released: ReleasedRRsets) -> None:
+        """Decode the stored names that have changed."""
+        self.capacity.use_stored(targets, released)
+        for key in changed_keys(self._targets, targets):
+            name = key.removeprefix(DECLARED)
+            if key.startswith(DECLARED) and (table := table_of(name, self.settings.name_tables)):
+                stored = self.stored_by_domain[table.domain]
+                stored[name] = decode_declarations(targets.get(key, ()))
+                if not stored[name]:
+                    del stored[name]
+        self._targets = targets
 
 
 class NameReader:
@@ -46,13 +76,18 @@ class NameReader:
         kubeconfigs: KubeconfigSelector,
         on_change: Callable[[], None] = lambda: None,
     ) -> None:
-        limiter = trio.CapacityLimiter(CONCURRENT_LOOKUPS_MAX)
         self._open = partial(open_source, kubeconfigs=kubeconfigs, on_change=on_change)
-        self._look_up = partial(HostLookup, get_resolver, clock, limiter, on_change)
         self._sources: dict[str, NameSource] = {}
-        self._lookups: dict[str, HostLookup] = {}
-        # The refusals of each table, by domain. They stay while their source cannot be read.
+        self._lookups = HostLookups(get_resolver, clock, on_change)
+        self._admissions = _Admissions(Settings())
         self._refusals_by_domain: dict[str, list[Refusal]] = {}
+        # The alerts about `refusals`, and the note on capacity that they contain.
+        self._refusal_problems: Problems = {}
+        self._capacity_note = ""
+        # What is refused. The refusals of a source stay while it cannot be read.
+        self.refusals: list[Refusal] = []
+        # The objects of the sources that can be read, with their host names still unresolved.
+        self.objects_by_source: dict[str, Sequence[DeclaringObject]] = {}
         self.problems: Problems = {}
         # Whether every source and lookup has had a result or has failed.
         self.has_all_responses = False
@@ -62,37 +97,71 @@ class NameReader:
     @property
     def watchers(self) -> list[NameSource | HostLookup]:
         """The sources and lookups that the last `read_changes` needed."""
-        return [*self._sources.values(), *self._lookups.values()]
+        return [*self._sources.values(), *self._lookups.by_name.values()]
 
-    def read_changes(
+    async def read_changes(
         self, settings: Settings, stored_targets: DiscoveredTargets, released: ReleasedRRsets = None
     ) -> dict[str, tuple[Target, ...]]:
-        """Return the changes to the names in ``stored_targets``, and update `problems`."""
+        """Return the changes to the names in ``stored_targets``, and update `problems`.
+
+        Other tasks run meanwhile. What they change is covered by the next call.
+        """
         tables = settings.name_tables
+        if settings != self._admissions.settings:
+            self._admissions = _Admissions(settings)
+        admissions = self._admissions
+        admissions.use_stored(stored_targets, released)
+        readings_by_domain = self._read_sources(tables, stored_targets)
+        changes: dict[str, tuple[Target, ...]] = {}
+        for domain, readings in readings_by_domain.items():
+            stored = admissions.stored_by_domain[domain]
+            steps = admissions.by_domain[domain].admit(
+                stored, readings, admissions.capacity.reserve
+            )
+            for name, declarations in sorted((await _run_in_turns(steps)).items()):
+                changes[DECLARED + name] = encode_declarations(declarations)
+        self._update_refusals(tables)
+        return changes
+
+    def _read_sources(
+        self, tables: Sequence[NameTable], stored_targets: DiscoveredTargets
+    ) -> dict[str, Readings]:
+        """Return the resolved objects of each table, and update the state of the sources."""
         source_keys = (key for table in tables for key in table.sources)
         self._sources = {key: self._sources.get(key) or self._open(key) for key in source_keys}
-        by_source = {key: source.objects for key, source in self._sources.items()}
-        objects_by_key = {key: objects for key, objects in by_source.items() if objects is not None}
-        self._update_lookups(tables, objects_by_key, stored_targets)
-        self.problems, by_domain = {}, {}
-        changed_targets_by_key: dict[str, tuple[Target, ...]] = {}
-        reserve = NameCapacityTracker(settings, stored_targets, released).reserve
-        for table in tables:
-            declarations = _stored_declarations(table, tables, stored_targets)
-            declarers = {
-                key: [self._resolve(declarer, key, table) for declarer in objects_by_key[key]]
+        self.objects_by_source = {
+            key: objects
+            for key, source in self._sources.items()
+            if (objects := source.read_objects()) is not None
+        }
+        self._update_lookups(tables, stored_targets)
+        self.problems = {}
+        readings_by_domain: dict[str, Readings] = {
+            table.domain: {
+                key: [self._resolve(obj, key, table) for obj in self.objects_by_source[key]]
                 for key in table.sources
-                if key in objects_by_key
+                if key in self.objects_by_source
             }
-            admission = admit(table, tables, declarations, declarers, settings.dns_names, reserve)
-            changed_targets_by_key |= _changes_between(declarations, admission.declarations_by_name)
-            prev = self._refusals_by_domain.get(table.domain, ())
-            unread = set(table.sources).difference(objects_by_key)
-            by_domain[table.domain] = admission.refusals + [r for r in prev if r.place in unread]
-        self._refusals_by_domain = by_domain
-        self.problems |= refusal_problems(chain.from_iterable(by_domain.values()))
-        self._update_source_states(objects_by_key, stored_targets)
-        return changed_targets_by_key
+            for table in tables
+        }
+        self._update_source_states(self.objects_by_source, stored_targets)
+        return readings_by_domain
+
+    def _update_refusals(self, tables: Sequence[NameTable]) -> None:
+        previous_by_domain = self._refusals_by_domain
+        self._refusals_by_domain = {}
+        for table in tables:
+            refusals = self._admissions.by_domain[table.domain].refusals
+            if unread := set(table.sources).difference(self.objects_by_source):
+                previous = previous_by_domain.get(table.domain, ())
+                refusals += (refusal for refusal in previous if refusal.place in unread)
+            self._refusals_by_domain[table.domain] = refusals
+        note = self._admissions.capacity.describe_largest_users()
+        if (self._refusals_by_domain, note) != (previous_by_domain, self._capacity_note):
+            self._capacity_note = note
+            self.refusals = [*chain.from_iterable(self._refusals_by_domain.values())]
+            self._refusal_problems = refusal_problems(self.refusals, note)
+        self.problems |= self._refusal_problems
 
     def _update_source_states(self, read_keys: Collection[str], targets: DiscoveredTargets) -> None:
         """Add the sources' problems, and update `readable_sources` and `has_all_responses`."""
@@ -100,79 +169,82 @@ class NameReader:
             if problem := source.problem:
                 problem = problem if key in read_keys else unreadable_problem(key, problem, targets)
                 self.problems[Kind.ENDPOINTS_FROM, _alert_subject(key)] = problem
-        is_resolved = all(lookup.problem is not None for lookup in self._lookups.values())
+        is_resolved = all(lookup.problem is not None for lookup in self._lookups.by_name.values())
+        is_resolved &= not any(source.is_waiting for source in self._sources.values())
         self.readable_sources = tuple(read_keys) if is_resolved else ()
         self.has_all_responses = is_resolved and all(
             key in read_keys or source.problem for key, source in self._sources.items()
         )
 
-    def _update_lookups(
-        self,
-        tables: Sequence[NameTable],
-        objects_by_key: Mapping[str, Sequence[DeclaringObject]],
-        targets: DiscoveredTargets,
-    ) -> None:
-        host_names = dict.fromkeys(
-            name
-            for table in tables
-            for key in table.sources
-            for declarer in objects_by_key.get(key, ())
-            for name in _host_names_to_resolve(declarer, table)
-        )
-        host_ips: dict[str, list[str]] = {}
-        for _, entries in stored_names(targets) if host_names.keys() - self._lookups.keys() else ():
-            for target in entries:
-                host_ips.setdefault(target.name, []).append(target.host)
-        self._lookups = {
-            name: self._lookups.get(name) or self._look_up(name, host_ips.get(name.rstrip("."), ()))
-            for name in host_names
-        }
+    def _update_lookups(self, tables: Sequence[NameTable], targets: DiscoveredTargets) -> None:
+        """Look up the host names of each namespace, and of each file that names none."""
+        names_by_team: dict[str, list[str]] = {}
+        for table in tables:
+            for key in table.sources:
+                for obj in self.objects_by_source.get(key, ()):
+                    for name in _host_names_to_resolve(obj, table):
+                        names_by_team.setdefault(obj.namespace or key, []).append(name)
+        self._lookups.update(names_by_team, targets)
 
-    def _resolve(self, declarer: DeclaringObject, key: str, table: NameTable) -> DeclaringObject:
-        """Return an object with its host names replaced by their addresses."""
-        if all(target.host for target in declarer.targets):
-            return declarer
-        usable_names = set(_host_names_to_resolve(declarer, table))
-        targets, reasons = [target for target in declarer.targets if target.host], []
-        for target in (target for target in declarer.targets if not target.host):
+    def _resolve(self, obj: DeclaringObject, key: str, table: NameTable) -> DeclaringObject:
+        """Return an object with only its usable addresses, including those of its host names."""
+        if all(t.host and not target_problem(t, table.networks) for t in obj.targets):
+            return obj
+        targets, reasons = self._resolve_host_names(obj, key, table)
+        problem_by_target = {target: target_problem(target, table.networks) for target in targets}
+        usable_targets = tuple(t for t, problem in problem_by_target.items() if not problem)
+        problems = obj.host_problems
+        if reason := next(filter(None, problem_by_target.values()), ""):
+            problems += (
+                HostProblem("", "unusable-address" if usable_targets else "invalid", reason),
+            )
+        elif reasons and not usable_targets:
+            problems += (HostProblem("", "invalid", reasons[0]),)
+        return obj._replace(targets=usable_targets, host_problems=problems)
+
+    def _resolve_host_names(
+        self, obj: DeclaringObject, key: str, table: NameTable
+    ) -> tuple[list[Target], list[str]]:
+        """Return an object's targets with addresses for their host names, and what has failed."""
+        usable_names = set(_host_names_to_resolve(obj, table))
+        targets = [target for target in obj.targets if target.host]
+        reasons = []
+        for target in (target for target in obj.targets if not target.host):
             name = target.name.removesuffix(".")
             if target.name not in usable_names:
                 reasons.append(f"its address {name} is itself within {table.domain}")
                 continue
-            lookup = self._lookups[target.name]
+            lookup = self._lookups.by_name[target.name]
             hosts, reason = _addresses_to_publish(lookup, key)
             targets += (target._replace(host=host, name=name) for host in hosts)
             if reason:
                 reasons.append(f"{name} {reason}")
-            if lookup.problem and (hosts or len(declarer.targets) > 1):
+            if lookup.problem and (hosts or len(obj.targets) > 1):
                 self.problems[Kind.ENDPOINTS_FROM, _alert_subject(key)] = SourceProblem(
                     f"{key}: {reasons[-1]}; dnslb keeps any addresses that it last had",
                     f"run `getent ahosts {name}` on this machine to check the lookup",
                 )
-        error = declarer.error or ("" if targets else next(iter(reasons), ""))
-        return declarer._replace(targets=tuple(dict.fromkeys(targets)), error=error)
+        return targets, reasons
 
 
-def _stored_declarations(
-    table: NameTable, tables: Sequence[NameTable], targets: DiscoveredTargets
-) -> dict[str, Declarations]:
-    table_entries = (
-        (name, items) for name, items in stored_names(targets) if table_of(name, tables) is table
-    )
-    return {name: decode_declarations(name_targets) for name, name_targets in table_entries}
+async def _run_in_turns(steps: Generator[None, None, T]) -> T:
+    """Run a generator to completion, and let other tasks run in between."""
+    while True:
+        try:
+            for _ in range(_STEPS_PER_TURN):
+                next(steps)
+        except StopIteration as stop:
+            result: T = stop.value
+            return result
+        await trio.lowlevel.checkpoint()
 
 
-def _changes_between(
-    old_map: Mapping[str, Declarations], new_map: Mapping[str, Declarations]
-) -> dict[str, tuple[Target, ...]]:
-    """Return the stored form of each name that has changed; () for an undeclared name."""
-    names = (name for name in {*old_map, *new_map} if new_map.get(name) != old_map.get(name))
-    return {DECLARED + n: encode_declarations(new_map.get(n, ())) for n in sorted(names)}
+_parse_source_key = lru_cache(maxsize=1024)(parse_url)
 
 
 def _addresses_to_publish(lookup: HostLookup, source_key: str) -> tuple[list[str], str | None]:
     """Return a host name's addresses that a source publishes, and any problem as a predicate."""
-    source = parse_url(source_key) if source_key.startswith(K8S) else None
+    source = _parse_source_key(source_key) if source_key.startswith(K8S) else None
     hosts = [host for host in lookup.addresses if source is None or is_publishable(source, host)]
     if source and lookup.addresses and not (hosts or lookup.problem):
         return hosts, f"has no address for publish={source.publish}"
@@ -208,7 +280,7 @@ async def read_names_once(
     """Return the names that a new installation would store, and all problems, for ``check``."""
     reader, read_watchers = NameReader(Clock(), get_resolver, kubeconfigs), set[object]()
     while True:
-        targets_by_key = reader.read_changes(settings, {}, released_rrsets)
+        targets_by_key = await reader.read_changes(settings, {}, released_rrsets)
         if not (batch := [watcher for watcher in reader.watchers if watcher not in read_watchers]):
             return targets_by_key, list(reader.problems.values())
         read_watchers.update(batch)

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import NamedTuple
 
+from dnslb.model.balancers.allowed_addresses import target_problem
 from dnslb.model.balancers.loadbalancer import EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import (
     DiscoveredTargets,
@@ -40,12 +41,17 @@ class NameTable:
     namespace_names_max: int = NAMESPACE_NAMES_MAX
     delete_after_s: float | None = None
     """How long after a name was undeclared its records are deleted; None to keep them."""
+    networks: tuple[str, ...] = ()
+    """The networks of the addresses that declarations may check or publish; () for all."""
 
     def fingerprint(self) -> str:
         """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
         template_fields = [(lb.name, lb.policy, lb.sources) for lb in self.templates]
         limits = (self.names_max, self.namespace_names_max, self.delete_after_s)
-        return fingerprint_fields("NameTable", {"templates": template_fields, "limits": limits})
+        fields: dict[str, object] = {"templates": template_fields, "limits": limits}
+        if self.networks:
+            fields["networks"] = self.networks
+        return fingerprint_fields("NameTable", fields)
 
     @cached_property
     def sources(self) -> tuple[str, ...]:
@@ -164,14 +170,20 @@ def discovered_loadbalancers(
 ) -> tuple[LoadBalancer, ...]:
     """Return the load balancers of the declared names, except for ``configured_names``."""
     lbs_by_domain = {table.domain: _with_fallback(table.templates, targets) for table in tables}
+    tables_by_domain = {table.domain: table for table in tables}
     snapshot = dict(cache)
     cache.clear()
     for name, rows in sorted(stored_names(targets)):
-        lbs = lookup_by_zone(name.partition(".")[2], lbs_by_domain)
-        if lbs is None or name in configured_names:
+        table = lookup_by_zone(name.partition(".")[2], tables_by_domain)
+        if table is None or name in configured_names:
             continue
+        lbs = lbs_by_domain[table.domain]
         if (entry := snapshot.get(name)) is None or (entry.templates, entry.targets) != (lbs, rows):
-            declarations = decode_declarations(rows)
+            # The addresses may have been stored before ``networks`` was set.
+            allowed = [
+                row for row in rows if not (row.host and target_problem(row, table.networks))
+            ]
+            declarations = decode_declarations(allowed)
             entry = _Expansion(lbs, rows, expand_name(name, lbs, declarations))
         cache[name] = entry
     return tuple(lb for expansion in cache.values() for lb in expansion.loadbalancers)

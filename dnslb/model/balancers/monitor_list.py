@@ -122,7 +122,8 @@ class MonitorList:
         def id_of(m: Monitor) -> str:
             id_ = f"{m.id}-{m.service}" if m.service and service_count_by_id[m.id] > 1 else m.id
             login = m.password.source if m.password else m.user
-            if (m.greeting_s or login) and variant_counts[m.id, m.service] > 1:
+            is_confined = m.http is not None and m.http.confines_credentials
+            if (m.greeting_s or login or is_confined) and variant_counts[m.id, m.service] > 1:
                 return f"{id_}-{digest_of((m.greeting_s, login), 4).hex()}"
             return id_
 

@@ -62,6 +62,11 @@ class HttpOptions:
     """The name that the server's certificate must match; None uses the Host header."""
     client_certificate: ClientCertificate | None = None
     """The certificate to present to servers that require mutual TLS."""
+    confines_credentials: bool = False
+    """Whether redirects are followed only to the check's own port, 80 and 443.
+
+    It is not part of the id or fingerprint, because older releases ignore it.
+    """
 
     def __post_init__(self) -> None:
         require_one_of("method", self.method, METHODS)

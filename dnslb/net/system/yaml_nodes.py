@@ -1,6 +1,6 @@
 """Parses a YAML file into nodes with line numbers, and extracts its comments.
 
-Size, nesting depth and alias expansion are limited while parsing. Tags never construct objects.
+Size, depth, alias expansion and time are limited while parsing. Tags never construct objects.
 Error messages never quote the file, because any line may contain a password.
 """
 
@@ -15,6 +15,7 @@ import yaml
 
 from dnslb.errors import Problem
 from dnslb.model.typo_hints import lookalike_hint
+from dnslb.net.clock import thread_cpu_s
 
 FILE_BYTES_MAX = 1024 * 1024
 NESTING_DEPTH_MAX = 20
@@ -23,6 +24,8 @@ NODES_MAX = 100_000
 
 A file with 20,000 endpoints has about 40,000.
 """
+PARSE_CPU_S_MAX = 20.0
+"""The CPU time in which a file must be parsed. One with `NODES_MAX` values takes about 5 s."""
 _TAG_PREFIX = "tag:yaml.org,2002:"
 _SCALAR_KINDS = ("str", "int", "float", "bool", "null", "timestamp")
 _SCALAR_TAGS = frozenset(_TAG_PREFIX + kind for kind in _SCALAR_KINDS)
@@ -68,16 +71,29 @@ class YamlFile:
         return f"{self.name}:{line}: {key}" if key else f"{self.name}:{line}"
 
 
+class ParseDeadline:
+    """Limits the CPU time that the current thread spends on one file, whatever the load."""
+
+    def __init__(self) -> None:
+        self._due_cpu_s = thread_cpu_s() + PARSE_CPU_S_MAX
+
+    def has_passed(self) -> bool:
+        return thread_cpu_s() > self._due_cpu_s
+
+    def __str__(self) -> str:
+        return f"parsing the file takes more than {PARSE_CPU_S_MAX:g} s; split or simplify it"
+
+
 class _YamlError(Exception):
     def __init__(self, line_number: int, message: str) -> None:
         super().__init__(message)
         self.line = line_number
 
 
-def parse_yaml(name: str, text: str) -> YamlFile | Problem:
+def parse_yaml(name: str, text: str, deadline: ParseDeadline | None = None) -> YamlFile | Problem:
     """Parse ``text`` as YAML, or return the error. ``name`` is the file name used in errors."""
     try:
-        builder = _NodeBuilder(yaml.SafeLoader(text))
+        builder = _NodeBuilder(yaml.SafeLoader(text), deadline or ParseDeadline())
         root = builder.read_document()
     except _YamlError as yaml_error:
         return Problem(f"{name}:{yaml_error.line}", str(yaml_error))
@@ -106,6 +122,7 @@ class _NodeBuilder:
     """Builds `Node` trees from PyYAML's event stream, without constructing Python objects."""
 
     loader: yaml.SafeLoader
+    deadline: ParseDeadline
     scalar_spans_by_line: dict[int, list[tuple[int, int]]] = field(default_factory=dict)
     """For each line, the column ranges that are inside a scalar."""
     nodes_by_anchor: dict[str, Node] = field(default_factory=dict)
@@ -126,6 +143,8 @@ class _NodeBuilder:
     def _read_node(self, depth: int) -> Node:
         event = self.loader.get_event()
         line = event.start_mark.line + 1
+        if self.deadline.has_passed():
+            raise _YamlError(line, str(self.deadline))
         if depth > NESTING_DEPTH_MAX:
             message = f"lists or mappings are nested more than {NESTING_DEPTH_MAX} levels deep"
             raise _YamlError(line, message)

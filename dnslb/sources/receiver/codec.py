@@ -118,6 +118,7 @@ class WireHttp(msgspec.Struct, frozen=True, omit_defaults=True):
     ca: str | int | None = None
     """PEM certificates, or the index of an earlier list entry that contains them."""
     server_name: str | None = None
+    confines_credentials: bool = False
 
 
 class WireConnection(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -447,7 +448,9 @@ def _to_wire_http(
         first_index = entry_index_by_ca.setdefault(options.ca.value, entry_index)
         ca = options.ca.value if first_index == entry_index else first_index
     headers = {name: value.value for name, value in options.headers}
-    return WireHttp(options.method, headers, options.body, ca, options.server_name)
+    return WireHttp(
+        options.method, headers, options.body, ca, options.server_name, options.confines_credentials
+    )
 
 
 def _from_wire_http(http: WireHttp, entry_index: int, ca_by_entry: dict[int, str]) -> HttpOptions:
@@ -470,6 +473,7 @@ def _from_wire_http(http: WireHttp, entry_index: int, ca_by_entry: dict[int, str
         body=http.body,
         ca=None if ca is None else SourcedValue("", ca),
         server_name=http.server_name,
+        confines_credentials=http.confines_credentials,
     )
 
 

@@ -12,7 +12,6 @@ from dnslb.discovery.kubernetes.declaring_objects import parse_object
 from dnslb.discovery.kubernetes.requests import SourceRequest
 from dnslb.discovery.kubernetes.source_url import KubernetesSource
 from dnslb.discovery.names import discovery as name_discovery
-from dnslb.discovery.names.admission import admit
 from dnslb.discovery.names.reader import read_names_once
 from dnslb.model.balancers.discovered_names import DECLARED
 from dnslb.model.balancers.merge_discovered_endpoints import Target
@@ -24,6 +23,7 @@ from tests.doubles.name_leader import NameDiscoveryHarness
 from tests.doubles.name_tables import (
     DOMAIN,
     FRA_SOURCE,
+    admit_once,
     make_declaration,
     make_name_table,
     stored_declarations,
@@ -33,6 +33,7 @@ from tests.system.kubernetes.kube_objects import (
     GATEWAY_GROUP,
     accept_route,
     create_ingress,
+    create_listener_set,
     create_object,
     create_route,
     define_httproute_crd,
@@ -209,6 +210,32 @@ async def test_route_has_the_addresses_of_the_gateways_that_accepted_it(kube_nam
         await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_C]})
 
 
+@pytest.mark.slow
+async def test_listener_sets_need_a_permission_only_for_their_own_routes(kube_namespace):
+    define_httproute_crd(kube_namespace)
+    create_object(kube_namespace, "gateways", "own")
+    set_addresses(kube_namespace, "gateways", "own", IP_A)
+    create_listener_set(kube_namespace, "set", "own", API)
+    create_route(kube_namespace, "web", [WEB_NAME], {"name": "own"})
+    accept_route(kube_namespace, "web", {"name": "own"})
+    leader = make_leader(kube_namespace, "httproutes?site=fra")
+    grant_cluster_role(kube_namespace, GATEWAY_GROUP, ["gateways"])
+    async with leader.run_as_leader():
+        await leader.discovery.wait_for_sources()
+        assert (leader.addresses_by_label, leader.alert_texts()) == ({"web": [IP_A]}, [])
+        set_ref = {"name": "set", "kind": "ListenerSet"}
+        create_route(kube_namespace, "api", [API], set_ref)
+        accept_route(kube_namespace, "api", set_ref)
+        await leader.wait_until(lambda: leader.alert_texts("declaration-refused"))
+        assert "dnslb cannot read ListenerSet" in leader.alert_texts("declaration-refused")[0]
+        assert "clusterrole dnslb-listenersets" in leader.alert_texts("endpoints-from")[0]
+        set_addresses(kube_namespace, "gateways", "own", IP_B)
+        await leader.wait_until(lambda: leader.addresses_by_label == {"web": [IP_B]})
+        grant_cluster_role(kube_namespace, GATEWAY_GROUP, ["gateways", "listenersets"])
+        await leader.wait_until(lambda: not leader.alert_texts())
+        assert leader.addresses_by_label == {"web": [IP_B], "api": [IP_B]}
+
+
 async def test_single_reading_resolves_host_names_except_those_in_the_domain(kube_namespace):
     create_ingress(kube_namespace, "web", [WEB_NAME], "lb.cloud.example")
     create_ingress(kube_namespace, "api", [API], API)
@@ -252,8 +279,8 @@ def test_malformed_object_keeps_its_last_declaration(fields):
         make_name_table(FRA_SOURCE),
         {WEB_NAME: (make_declaration(FRA_SOURCE, IP_A),)},
     )
-    admitted_by_name, (refusal,) = admit(
-        table, [table], stored_by_name, {FRA_SOURCE: [parsed_object.declaration]}, (), lambda *_: ""
+    admitted_by_name, (refusal,) = admit_once(
+        table, stored_by_name, {FRA_SOURCE: [parsed_object.declaration]}
     )
     assert admitted_by_name == stored_by_name
     assert refusal.is_kept

@@ -123,7 +123,7 @@ async def test_names_follow_the_lists_while_watches_end_at_once(
     api_session.watch_duration_s = 0.0
     await run_source_for(name_source, 75)
     assert "detected late" in name_source.problem.sentence
-    assert name_source.objects is not None
+    assert name_source.read_objects() is not None
     api_session.throttle_every_nth = 1
     await run_source_for(name_source, 5)
-    assert name_source.objects is None
+    assert name_source.read_objects() is None

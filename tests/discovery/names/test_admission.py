@@ -2,17 +2,28 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
+from dnslb.decide.steps import run_to_completion
 from dnslb.discovery.declaring_object import DeclaringObject
-from dnslb.discovery.names.admission import admit
+from dnslb.discovery.names import admission, object_index
+from dnslb.discovery.names.admission import TableAdmission
 from dnslb.model.balancers.discovered_names import (
     decode_declarations,
     encode_declarations,
     source_id,
 )
 from dnslb.model.balancers.merge_discovered_endpoints import Target
-from tests.doubles.name_tables import AMS_SOURCE, DOMAIN, FILE, FRA_SOURCE, make_name_table
+from tests.doubles.name_tables import (
+    AMS_SOURCE,
+    DOMAIN,
+    FILE,
+    FRA_SOURCE,
+    admit_once,
+    make_name_table,
+)
 
 WEB_NAME, API = f"web.{DOMAIN}", f"api.{DOMAIN}"
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
@@ -31,6 +42,10 @@ class AdmissionHarness:
         self.table = make_name_table(**limits)
         self.tables, self.configured_names = (self.table, *other_tables), configured_names
         self.stored_names, self.refusals, self.limit_error = {}, [], ""
+        self.restart()
+
+    def restart(self):
+        self._admission = TableAdmission(self.table, self.tables, self.configured_names)
 
     def admit_and_get_addresses(self, fra_objects=(), ams_objects=(), file_objects=()):
         """Return each name's addresses; None is a source that cannot be read."""
@@ -38,14 +53,10 @@ class AdmissionHarness:
         readable_by_source = {
             source: objects for source, objects in objects_by_source.items() if objects is not None
         }
-        declarations_by_name, self.refusals = admit(
-            self.table,
-            self.tables,
-            self.stored_names,
-            readable_by_source,
-            self.configured_names,
-            self._reserve,
-        )
+        steps = self._admission.admit(self.stored_names, readable_by_source, self._reserve)
+        all_names = self.stored_names | run_to_completion(steps)
+        declarations_by_name = {name: entries for name, entries in all_names.items() if entries}
+        self.refusals = self._admission.refusals
         self.stored_names = {
             name: decode_declarations(encode_declarations(declarations))
             for name, declarations in declarations_by_name.items()
@@ -117,16 +128,30 @@ def test_configured_name_wins():
 
 
 @pytest.mark.parametrize(
-    "invalid_object",
+    ("host", "kind"),
     [
-        make_ingress(API, error="its path is invalid"),
-        make_ingress(API, f"*.{DOMAIN}"),
-        make_ingress(API, f"_dnslb.{DOMAIN}"),
-        make_ingress(API, f"a b.{DOMAIN}"),
+        (f"*.{WEB_NAME}", "wildcard"),
+        (f"_dnslb.{DOMAIN}", "reserved"),
+        (f"a b.{DOMAIN}", "invalid-host"),
     ],
 )
+def test_refused_host_does_not_freeze_the_other_hosts_of_its_object(host, kind):
+    leader = AdmissionHarness()
+    leader.admit_and_get_addresses([make_ingress(WEB_NAME)])
+    moved_ingress = make_ingress(host, WEB_NAME, API, addresses=IP_B, uid="1")
+    assert leader.admit_and_get_addresses([moved_ingress]) == {WEB_NAME: IP_B, API: IP_B}
+    assert [(r.name, r.kind, r.uid) for r in leader.refusals] == [(host, kind, "1")]
+
+
+def test_object_without_an_address_has_a_reason_that_needs_no_attention():
+    leader = AdmissionHarness()
+    assert leader.admit_and_get_addresses([make_ingress(WEB_NAME, addresses="")]) == {}
+    assert [(r.kind, r.awaits_controller) for r in leader.refusals] == [("no-address", True)]
+
+
 @pytest.mark.parametrize("was_valid", [True, False])
-def test_invalid_object_keeps_its_last_declaration_or_is_ignored(invalid_object, was_valid):
+def test_invalid_object_keeps_its_last_declaration_or_is_ignored(was_valid):
+    invalid_object = make_ingress(API, error="its path is invalid")
     leader = AdmissionHarness()
     names_before = leader.admit_and_get_addresses([make_ingress(WEB_NAME)] * was_valid)
     assert leader.admit_and_get_addresses([invalid_object]) == names_before
@@ -180,6 +205,7 @@ def test_lowered_limit_evicts_nothing_and_spares_other_namespaces():
     leader.admit_and_get_addresses([make_ingress(WEB_NAME, API)])
     leader.table = make_name_table(namespace_names_max=1)
     leader.tables = (leader.table,)
+    leader.restart()
     blog_ingress = make_ingress(f"blog.{DOMAIN}", namespace="blog")
     assert len(leader.admit_and_get_addresses([make_ingress(WEB_NAME, API), blog_ingress])) == 3
 
@@ -238,9 +264,7 @@ def test_invalid_object_keeps_its_declaration_when_the_url_of_its_source_is_edit
         edited_url: [make_ingress(WEB_NAME, error="its path is invalid")],
         AMS_SOURCE: [make_ingress(WEB_NAME, addresses=IP_B)],
     }
-    declarations_by_name, _ = admit(
-        table, [table], leader.stored_names, objects_by_url, (), lambda *_: ""
-    )
+    declarations_by_name, _ = admit_once(table, leader.stored_names, objects_by_url)
     assert {
         declaration.source: declaration.targets[0].host
         for declaration in declarations_by_name[WEB_NAME]
@@ -328,3 +352,54 @@ def test_name_stays_declared_when_its_object_is_replaced_by_an_invalid_one():
     )
     assert [declaration.path for declaration in leader.stored_names[WEB_NAME]] == ["/ready"]
     assert leader.admit_and_get_addresses([rival._replace(error="its path is invalid")]) == {}
+
+
+def test_change_costs_the_same_beside_many_stored_and_refused_names(monkeypatch):
+    leader = AdmissionHarness(namespace_names_max=100)
+    crowd = make_ingress(*(f"n{i:03}.{DOMAIN}" for i in range(300)), namespace="blog", name="all")
+    first = make_ingress(API, namespace="blog", created_at="2020")
+    for _ in range(2):
+        leader.admit_and_get_addresses([first, crowd])
+    calls = []
+
+    def spy_on(module, name):
+        function = getattr(module, name)
+        monkeypatch.setattr(module, name, lambda *args: calls.append(name) or function(*args))
+
+    spy_on(object_index, "to_name")
+    spy_on(admission, "_with_targets")
+    assert WEB_NAME in leader.admit_and_get_addresses([first, crowd, make_ingress(WEB_NAME)])
+    assert len(leader.refusals) == 201
+    assert f"n099.{DOMAIN}" in leader.admit_and_get_addresses([crowd, make_ingress(WEB_NAME)])
+    assert len(leader.refusals) == 200
+    assert len(calls) < 10
+
+
+def random_object(rng, namespace, name):
+    hosts = rng.sample([f"{label}.{DOMAIN}" for label in "abcde*"], rng.randrange(1, 4))
+    return make_ingress(
+        *hosts,
+        addresses=rng.choice(["", IP_A, IP_B, f"{IP_A} {IP_C}"]),
+        namespace=namespace,
+        name=name,
+        created_at=rng.choice("123"),
+        error=rng.choice(["", "", "", "its path is invalid"]),
+    )
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_admitting_only_the_changes_equals_admitting_everything(seed):
+    rng = random.Random(seed)
+    limits = {"names_max": rng.randrange(3, 6), "namespace_names_max": rng.randrange(1, 4)}
+    leader, reference = AdmissionHarness(**limits), AdmissionHarness(**limits)
+    sources = [{}, {}]
+    for _ in range(60):
+        objects = rng.choice(sources)
+        key = (rng.choice(["shop", "blog", "pay"]), rng.choice("xy"))
+        objects[key] = random_object(rng, *key) if rng.random() < 0.6 else None
+        readings = [None if rng.random() < 0.05 else [*filter(None, s.values())] for s in sources]
+        reference.restart()
+        reference.admit_and_get_addresses(*readings)
+        leader.admit_and_get_addresses(*readings)
+        assert leader.stored_names == reference.stored_names
+        assert {r[:3] for r in leader.refusals} == {r[:3] for r in reference.refusals}

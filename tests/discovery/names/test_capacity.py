@@ -10,6 +10,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.agent.upstream import RESPONSE_BYTES_MAX
+from dnslb.discovery.names import capacity as capacity_module
 from dnslb.discovery.names.capacity import (
     ETCD_ENDPOINTS_MAX,
     MONITOR_LIST_BYTES_MAX,
@@ -284,3 +285,44 @@ def test_released_names_take_room_in_the_configmap():
     assert "ConfigMap" in NameCapacityTracker(SETTINGS, {}, released_rrsets_by_key).reserve(
         name, (), declarations
     )
+
+
+def test_last_part_of_a_limit_is_kept_for_small_namespaces(monkeypatch):
+    monkeypatch.setattr(capacity_module, "ENDPOINTS_MAX", 200)
+    capacity = NameCapacityTracker(SETTINGS, {})
+
+    def declared(namespace, count, offset=0):
+        addresses = sequential_addresses(count, offset)
+        return (make_declaration(FRA_SOURCE, *addresses, namespace=namespace),)
+
+    assert capacity.reserve(WEB_NAME, (), declared("big", 190)) == ""
+    assert capacity.describe_largest_users() == ""
+    reason = capacity.reserve(f"more.{DOMAIN}", (), declared("big", 1))
+    assert reason.startswith("dnslb keeps the last 5% of its limit of 200 endpoints")
+    assert capacity.describe_largest_users().endswith("(190) are used by the namespace big")
+    assert capacity.reserve(f"a.{DOMAIN}", (), declared("a", 3)) == reason
+    for namespace in "abcde":
+        assert capacity.reserve(f"{namespace}.{DOMAIN}", (), declared(namespace, 2)) == ""
+    assert "more than 200 endpoints" in capacity.reserve(f"f.{DOMAIN}", (), declared("f", 1))
+    assert capacity.reserve(WEB_NAME, declared("big", 190), declared("big", 190, 500)) == ""
+
+
+def test_totals_follow_the_stored_state_and_forget_what_was_not_stored():
+    rng = random.Random(4)
+    names = [make_typical_declared_name(rng) for _ in range(10)]
+    source = replace(NAME_TABLE.templates[0].sources[0], place="/endpoints.json")
+    other_lb = replace(make_balancer("www.example.org", "192.0.2.1"), sources=(source,))
+    base_settings = settings(other_lb, name_tables=(NAME_TABLE,))
+    rrset = ReleasedRRset("example.org", 30, frozenset(sequential_addresses(2)))
+    capacity = NameCapacityTracker(base_settings, {})
+    for _ in range(10):
+        stored = {source.place: tuple(map(Target, sequential_addresses(rng.randrange(1, 3))))}
+        for name, declarations in rng.sample(names, 5):
+            stored |= stored_declarations(name, *declarations[: rng.randrange(1, 3)])
+        released = {RRsetKey(f"old{rng.randrange(3)}.{DOMAIN}", "A"): rrset}
+        capacity.use_stored(stored, released)
+        totals = set()
+        for tracker in (capacity, NameCapacityTracker(base_settings, stored, released)):
+            assert tracker.reserve(WEB_NAME, (), names[0][1]) == ""
+            totals.add((tracker.endpoint_count, tracker.list_bytes, tracker.state_bytes))
+        assert len(totals) == 1

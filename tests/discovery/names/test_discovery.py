@@ -10,11 +10,12 @@ from itertools import count
 import pytest
 import trio
 
+from dnslb.discovery.file_sd.declarations import DeclarationParser
 from dnslb.discovery.file_sd.target_file import TargetFile
-from dnslb.discovery.file_sd.targets import parse_declarations, read_targets
+from dnslb.discovery.file_sd.targets import read_targets
 from dnslb.discovery.names import capacity as name_capacity, reader as name_reader
-from dnslb.discovery.names.admission import Refusal
 from dnslb.discovery.names.alerts import REFUSAL_ALERTS_MAX, refusal_problems
+from dnslb.discovery.refusal import Refusal
 from dnslb.model.balancers.discovered_names import DECLARED
 from tests.doubles import name_tables
 from tests.doubles.name_leader import NameDiscoveryHarness
@@ -103,7 +104,9 @@ async def test_nothing_is_admitted_while_nothing_changes(autojump_clock, names_f
     names_file.write(target_group("web", IP_A))
     async with make_leader(names_file).run_as_leader() as leader:
         await trio.sleep(5)
-        monkeypatch.setattr(name_reader, "admit", lambda *_: pytest.fail("admitted while idle"))
+        monkeypatch.setattr(
+            name_reader.TableAdmission, "admit", lambda *_: pytest.fail("admitted while idle")
+        )
         leader.store({})
         await trio.sleep(100)
 
@@ -165,7 +168,7 @@ def test_file_may_declare_a_thousand_names_with_two_targets_each(tmp_path):
     names_file.write(
         *(target_group(f"n{i}", f"10.0.{i // 250}.{i % 250}", IP_A) for i in range(1000))
     )
-    declarations = parse_declarations("names.json", names_file.path.read_text(), pytest.fail)
+    declarations = DeclarationParser().parse("names.json", names_file.path.read_text(), pytest.fail)
     assert [len(declaration.targets) for declaration in declarations] == [2] * 1000
 
 
@@ -242,6 +245,41 @@ async def test_name_beyond_a_shared_limit_is_refused(autojump_clock, names_file,
         (alert,) = leader.alert_texts()
         assert "dnslb would have more than 2 endpoints; the declaration is ignored" in alert
         assert "| remove unused names or addresses" in alert
+        assert alert.endswith("the most endpoints (1) are used by names without a namespace")
+
+
+@pytest.mark.parametrize(
+    ("address", "reason"),
+    [
+        ("224.0.0.1", "a multicast address"),
+        ("ff02::1", "a multicast address"),
+        ("255.255.255.255", "the broadcast address"),
+        ("169.254.0.1", "a link-local address"),
+        ("fe80::1", "a link-local address"),
+        ("::ffff:a9fe:1", "a link-local address"),
+        ("::", "the unspecified address"),
+        ("198.51.100.1", "outside the table's networks"),
+        ("::ffff:c633:6401", "outside the table's networks"),
+    ],
+)
+async def test_unusable_address_is_neither_checked_nor_published(
+    autojump_clock, names_file, address, reason
+):
+    host = f"[{address}]" if ":" in address else address
+    names_file.write(
+        target_group("checked", host, address=IP_A),
+        target_group("published", IP_A, address=address),
+        target_group("resolved", "lb.example."),
+        target_group("partly", host, IP_B),
+    )
+    leader = make_leader(names_file, networks=("192.0.2.0/24", "::/0") * ("networks" in reason))
+    leader.lookup_results_by_host = {"lb.example.": (address,)}
+    async with leader.run_as_leader():
+        await leader.discovery.wait_for_sources()
+        assert leader.addresses_by_label == {"partly": [IP_B]}
+        alerts = leader.alert_texts()
+        assert [f" is {reason}; " in alert for alert in alerts] == [True] * 4
+        assert sum("that address is ignored" in alert for alert in alerts) == 1
 
 
 async def test_name_that_is_added_to_a_json_file_is_reported_at_the_next_poll(

@@ -91,3 +91,10 @@ def test_name_belongs_to_the_table_with_the_longest_domain_above_it():
     assert table_of(f"web.shop.{DOMAIN}", [outer, inner]) is inner
     assert table_of(f"shop.{DOMAIN}", [outer, inner]) is outer
     assert table_of(DOMAIN, [outer, inner]) is None
+
+
+def test_addresses_that_were_stored_before_networks_was_set_are_not_used():
+    table = make_name_table(networks=(f"{IP_A}/32",))
+    (lb,) = expand(table, make_declaration(FRA_SOURCE, IP_A, IP_B))
+    assert [endpoint.address for endpoint in lb.endpoints] == [IP_A]
+    assert expand(table, make_declaration(FRA_SOURCE, IP_B)) == ()

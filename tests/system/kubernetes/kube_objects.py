@@ -23,6 +23,7 @@ _API_PATHS = {
     "ingresses": "/apis/networking.k8s.io/v1",
     "gateways": f"/apis/{GATEWAY_GROUP}/v1",
     "httproutes": f"/apis/{GATEWAY_GROUP}/v1",
+    "listenersets": f"/apis/{GATEWAY_GROUP}/v1",
 }
 _INGRESS_BACKEND = {"service": {"name": "web", "port": {"number": 80}}}
 _GATEWAY_LISTENER = {"name": "http", "port": 80, "protocol": "HTTP"}
@@ -310,6 +311,26 @@ def create_route(
     _require_success_json(
         kube_namespace.admin.post(object_path(kube_namespace, "httproutes"), json=body)
     )
+
+
+def create_listener_set(
+    kube_namespace: KubeNamespace, name: str, gateway: str, hostname: str
+) -> None:
+    """Create a ListenerSet with one listener, which ``gateway`` has accepted."""
+    any_object = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
+    _define_crd(kube_namespace, "ListenerSet", {"spec": any_object, "status": any_object})
+    listener = {**_GATEWAY_LISTENER, "hostname": hostname}
+    body = {
+        "apiVersion": f"{GATEWAY_GROUP}/v1",
+        "kind": "ListenerSet",
+        "metadata": {"name": name},
+        "spec": {"parentRef": {"name": gateway}, "listeners": [listener]},
+    }
+    _require_success_json(
+        kube_namespace.admin.post(object_path(kube_namespace, "listenersets"), json=body)
+    )
+    status = {"conditions": [{"type": "Accepted", "status": "True"}]}
+    patch_object(kube_namespace, "listenersets", f"{name}/status", status=status)
 
 
 def accept_route(

@@ -88,7 +88,7 @@ discovery:
   gateways: []
   # Each entry is NAMESPACE/NAME or, for a [discover] table, NAMESPACE or "*" (all namespaces).
   ingresses: []
-  # For a [discover] table: NAMESPACE or "*". Any entry also grants the Gateways of all namespaces.
+  # For a [discover] table: NAMESPACE or "*". Any entry also grants all Gateways and ListenerSets.
   httproutes: []
 
 serviceAccount:

@@ -531,6 +531,11 @@ def evaluate_response(
         return _with_redirect(hop, _status_failure(response.status))
     try:
         target = redirect_target(monitor, hop, response.location, own_names)
+        if _would_expose_credentials(monitor, target):
+            return inconclusive(
+                f"it redirects to port {target.port}, where dnslb does not send the table's "
+                "credentials; check a path that does not redirect"
+            )
         set_cookie_values = (value for name, value in response.header_pairs if name == "set-cookie")
         return target._replace(
             method=_redirect_method(monitor, hop, response.status),
@@ -539,6 +544,12 @@ def evaluate_response(
     except RedirectRefused as refusal:
         reason = refusal.reason._replace(status=response.status)
         return _with_redirect(hop, CheckResult(False, reason))
+
+
+def _would_expose_credentials(monitor: Monitor, target: RequestTarget) -> bool:
+    """Return whether a team has redirected its check to a port that may be another service's."""
+    is_confined = monitor.http is not None and monitor.http.confines_credentials
+    return is_confined and target.port not in (monitor.port, *_DEFAULT_PORTS.values())
 
 
 def _missing_text_result(text: str) -> CheckResult:

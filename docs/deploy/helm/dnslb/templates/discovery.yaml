@@ -8,13 +8,14 @@ release's namespace. A colon cannot occur in either part. */}}
 {{- if .Values.discovery.nodes }}
 {{- $_ := set $entries "nodes" (list "*") }}
 {{- end }}
-{{- /* A route may refer to a Gateway in any namespace, so dnslb watches all of them. */}}
+{{- /* A route may refer to a Gateway or a ListenerSet in any namespace, so dnslb watches all of them. */}}
 {{- if $entries.httproutes }}
 {{- $_ := set $entries "gateways" (list "*") }}
+{{- $_ := set $entries "listenersets" (list "*") }}
 {{- end }}
 {{- $gatewayApi := "gateway.networking.k8s.io" }}
 {{- $rules := dict }}
-{{- range $resource, $group := dict "nodes" "" "services" "" "ingresses" "networking.k8s.io" "gateways" $gatewayApi "httproutes" $gatewayApi }}
+{{- range $resource, $group := dict "nodes" "" "services" "" "ingresses" "networking.k8s.io" "gateways" $gatewayApi "httproutes" $gatewayApi "listenersets" $gatewayApi }}
 {{- range index $entries $resource }}
 {{- $parts := splitList "/" . }}
 {{- $rule := dict "apiGroups" (list $group) "resources" (list $resource) "verbs" (list "list" "watch") }}

@@ -16,6 +16,7 @@ from dnslb.model.checks.http_options import HttpOptions, Method
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.tls import TlsFiles
 from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.codec import CheckResponse
 from dnslb.sources.prober.checks.web.http import TrustStore
 from dnslb.sources.prober.result import CheckResult
 from tests.reasons import health_and_message
@@ -292,3 +293,24 @@ def test_monitor_list_records_published_names_and_addresses() -> None:
     )
     assert merged_monitors.monitors == (mail_monitor, web_monitor)
     assert merged_monitors.names_of(1) == ("a.example", "192.0.2.1", "b.example", "c")
+
+
+@pytest.mark.parametrize("is_confined", [False, True])
+async def test_confined_credentials_reach_no_other_port(is_confined: bool) -> None:
+    options = HttpOptions(method="OPTIONS", confines_credentials=is_confined)
+    async with open_site({"/admin": 204}) as other_service:
+        location = f"http://127.0.0.1:{other_service.port}/admin"
+        async with open_site({"/healthz": "/own", "/own": location}) as site:
+            result = await run_check(site, http=options)
+    assert result.healthy is (None if is_confined else True)
+    assert bool(other_service.requests) != is_confined
+    assert (f"port {other_service.port}" in result.reason.detail) == is_confined
+
+
+@pytest.mark.parametrize(("scheme", "port"), [("http", 80), ("https", 443)])
+def test_confined_credentials_follow_a_redirect_to_a_default_port(scheme: str, port: int) -> None:
+    monitor = Monitor("http", "192.0.2.1", 8080, http=HttpOptions(confines_credentials=True))
+    response = CheckResponse(301, False, f"{scheme}://192.0.2.1/".encode())
+    target = http.evaluate_response(monitor, http.first_target(monitor), response, ())
+    assert isinstance(target, http.RequestTarget)
+    assert target.port == port

@@ -1,0 +1,134 @@
+"""Parses what the groups of a targets file declare about each name."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from dnslb.discovery.declaring_object import DeclaringObject, with_name_to_resolve
+from dnslb.discovery.file_sd.labels import TargetGroupReader, TargetWarning, WarnCallback
+from dnslb.discovery.file_sd.targets import (
+    find_json_syntax_error,
+    group_nodes,
+    group_targets,
+    parse_document,
+)
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.grouping import group_by
+from dnslb.net.system.yaml_nodes import NODES_MAX, Node, ParseDeadline, YamlFile
+
+_JSON_LIST_START = re.compile(r"\s*\[\s*")
+_JSON_SEPARATOR = re.compile(r"[\s,]*")
+_NOT_LINE_BREAKS = re.compile("[^\r\n\x85\u2028\u2029]+")
+
+
+class _Group(NamedTuple):
+    """What one group declares."""
+
+    name: str
+    """The label ``name``; "" if it has none."""
+    namespace: str = ""
+    targets: tuple[Target, ...] = ()
+    error: str = ""
+    node_count: int = 0
+
+
+class DeclarationParser:
+    """Parses the versions of one file. In JSON, only the groups that have changed are parsed."""
+
+    def __init__(self) -> None:
+        # The flawless groups of the last version, by their text.
+        self._groups_by_text: dict[str, _Group] = {}
+
+    def parse(self, path: str, content: str, warn: WarnCallback) -> tuple[DeclaringObject, ...]:
+        """Return what a file declares about each name. Raises `InvalidValue`, naming the file.
+
+        An error in a group makes only that group's name invalid. A .json file must be strict JSON,
+        because truncated YAML may be valid.
+        """
+        if problem := find_json_syntax_error(path, content):
+            raise InvalidValue(str(problem))
+        spans = _json_item_spans(content) if path.endswith(".json") else []
+        texts = [content[start:end] for start, end in spans]
+        known_groups = [self._groups_by_text.get(text) for text in texts]
+        deadline = ParseDeadline()
+        file = parse_document(path, _without(content, spans, known_groups), deadline)
+        if sum(group.node_count for group in known_groups if group) > (
+            NODES_MAX - file.root.subtree_size
+        ):
+            raise InvalidValue(f"{path}: contains more than {NODES_MAX} values")
+        nodes = iter(group_nodes(file))
+        groups: list[_Group] = []
+        flawless_groups: dict[str, _Group] = {}
+        for index, group in enumerate(known_groups or [None] * len(group_nodes(file))):
+            warnings: list[TargetWarning] = []
+            groups.append(group or _read_group(file, next(nodes), warnings.append, deadline))
+            for warning in warnings:
+                warn(warning)
+            # A message has a line number, which the next version may change.
+            if texts and not (warnings or groups[-1].error):
+                flawless_groups[texts[index]] = groups[-1]
+        self._groups_by_text = flawless_groups
+        return _merge(path, groups)
+
+
+def _json_item_spans(content: str) -> list[tuple[int, int]]:
+    """Return where each item of a JSON list starts and ends; nothing for any other text."""
+    decoder = json.JSONDecoder()
+    spans = []
+    gap = _JSON_LIST_START.match(content)
+    while gap and not content.startswith("]", gap.end()):
+        try:
+            _, end = decoder.raw_decode(content, gap.end())
+        except (ValueError, RecursionError):
+            return []  # A huge number or deep nesting, which the YAML parser deals with.
+        spans.append((gap.end(), end))
+        gap = _JSON_SEPARATOR.match(content, end)
+    return spans
+
+
+def _without(
+    content: str, spans: Sequence[tuple[int, int]], known_groups: Sequence[_Group | None]
+) -> str:
+    """Return a JSON list without its known groups, in which the others keep their lines."""
+    if not any(known_groups):
+        return content
+    parts = ["["]
+    position = 0
+    for (start, end), group in zip(spans, known_groups, strict=True):
+        if group is None:
+            # YAML allows a comma after the last item.
+            parts += (_NOT_LINE_BREAKS.sub("", content[position:start]), content[start:end], ",")
+            position = end
+    return "".join(parts) + "]"
+
+
+def _read_group(file: YamlFile, node: Node, warn: WarnCallback, deadline: ParseDeadline) -> _Group:
+    reader = TargetGroupReader(file, warn, deadline)
+    entries = reader.read(node)
+    group = _Group(reader.read_declared_name(node, entries.get("labels")))
+    try:
+        if group.name:
+            namespace = reader.read_namespace(entries["labels"])
+            targets = tuple(map(with_name_to_resolve, group_targets(file, reader, node, entries)))
+            group = group._replace(namespace=namespace, targets=targets)
+    except InvalidValue as error:
+        group = group._replace(error=str(error))
+    reader.check_deadline(node)
+    return group._replace(node_count=node.subtree_size)
+
+
+def _merge(path: str, groups: Sequence[_Group]) -> tuple[DeclaringObject, ...]:
+    declarations = []
+    for name, own_groups in group_by(groups, lambda group: group.name).items():
+        namespaces = list(dict.fromkeys(g.namespace for g in own_groups if not g.error)) or [""]
+        error = next((group.error for group in own_groups if group.error), "")
+        if namespaces[1:] and not error:
+            error = f"{path}: an earlier group of this name has another namespace label"
+        targets = tuple(target for group in own_groups for target in group.targets)
+        if name:
+            declarations.append(DeclaringObject(namespaces[0], "", (name,), targets, error=error))
+    return tuple(declarations)

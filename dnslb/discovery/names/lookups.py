@@ -1,0 +1,124 @@
+"""Resolves the host names that declarations list as targets, for one team at a time in turn."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+
+import trio
+
+from dnslb.discovery.names.sources import POLL_INTERVAL_S
+from dnslb.model.balancers.discovered_names import stored_names
+from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
+from dnslb.net.clock import Clock
+from dnslb.net.dns.name_watcher import RecordTracker, Resolver
+
+CONCURRENT_LOOKUPS_MAX = 20
+TEAM_LOOKUPS_MAX = CONCURRENT_LOOKUPS_MAX // 2
+"""How many of them one team may have, so that its unresponsive name server delays nobody else."""
+
+
+class _TeamQueue:
+    """The lookups of one team that wait for one of the ``shared_slots``."""
+
+    def __init__(self, shared_slots: trio.CapacityLimiter) -> None:
+        self._shared_slots = shared_slots
+        self._own_slots = trio.CapacityLimiter(TEAM_LOOKUPS_MAX)
+        # Only its holder waits for a shared slot. That queue is FIFO, so the teams take turns.
+        self._turnstile = trio.Lock()
+
+    @asynccontextmanager
+    async def slot(self) -> AsyncIterator[None]:
+        async with self._own_slots:
+            async with self._turnstile:
+                await self._shared_slots.acquire()
+            try:
+                yield
+            finally:
+                self._shared_slots.release()
+
+
+class HostLookup:
+    """The addresses of a host name, kept up to date by `run`, so that nothing waits for DNS."""
+
+    def __init__(
+        self,
+        tracker: RecordTracker[str],
+        queue: _TeamQueue,
+        clock: Clock,
+        on_change: Callable[[], None],
+    ) -> None:
+        self._tracker = tracker
+        self._queue = queue
+        self._clock = clock
+        self._on_change = on_change
+        self._wait_scope = trio.CancelScope()
+        self.addresses = sorted(tracker.known_records)
+        # The problem with the latest lookup, or ""; None before the first one has ended.
+        self.problem: str | None = None
+
+    def move_to(self, queue: _TeamQueue) -> None:
+        """Use another team's queue, also for a lookup that is already waiting."""
+        if queue is not self._queue:
+            self._queue = queue
+            self._wait_scope.cancel()
+
+    async def run(self) -> None:
+        while True:
+            with trio.CancelScope() as self._wait_scope:
+                await self.read_once()
+                due_s = self._tracker.due_mono - self._clock.now().mono
+                await trio.sleep(max(due_s, POLL_INTERVAL_S))
+
+    async def read_once(self) -> None:
+        async with self._queue.slot():
+            # The lookup has its slot, so `move_to` must no longer interrupt it.
+            self._wait_scope = trio.CancelScope()
+            addresses = sorted(await self._tracker.poll_records())
+        if (addresses, self._tracker.problem) != (self.addresses, self.problem):
+            self.addresses = addresses
+            self.problem = self._tracker.problem
+            self._on_change()
+
+
+class HostLookups:
+    """One lookup for each host name that a team needs."""
+
+    def __init__(
+        self, get_resolver: Callable[[], Resolver], clock: Clock, on_change: Callable[[], None]
+    ) -> None:
+        self._get_resolver = get_resolver
+        self._clock = clock
+        self._on_change = on_change
+        self._slots = trio.CapacityLimiter(CONCURRENT_LOOKUPS_MAX)
+        self._queues: dict[str, _TeamQueue] = {}
+        self.by_name: dict[str, HostLookup] = {}
+
+    def update(
+        self, names_by_team: Mapping[str, Sequence[str]], stored_targets: DiscoveredTargets
+    ) -> None:
+        """Keep exactly these lookups. A name's stored addresses stay if its first lookup fails.
+
+        A name that several teams need waits with the team that has the fewest.
+        """
+        self._queues = {t: self._queues.get(t) or _TeamQueue(self._slots) for t in names_by_team}
+        queue_by_name: dict[str, _TeamQueue] = {}
+        for team in sorted(names_by_team, key=lambda team: -len(set(names_by_team[team]))):
+            queue_by_name |= dict.fromkeys(names_by_team[team], self._queues[team])
+        stored_addresses: dict[str, list[str]] = {}
+        if queue_by_name.keys() - self.by_name.keys():
+            for _, targets in stored_names(stored_targets):
+                for target in targets:
+                    stored_addresses.setdefault(target.name, []).append(target.host)
+        old_lookups = self.by_name
+        self.by_name = {}
+        for name, queue in queue_by_name.items():
+            known_addresses = stored_addresses.get(name.rstrip("."), ())
+            self.by_name[name] = old_lookups.get(name) or self._open(name, queue, known_addresses)
+            self.by_name[name].move_to(queue)
+
+    def _open(self, name: str, queue: _TeamQueue, known_addresses: Iterable[str]) -> HostLookup:
+        look_up = partial(self._get_resolver().find_addresses, name)
+        tracker = RecordTracker(look_up, known_addresses, self._clock)
+        return HostLookup(tracker, queue, self._clock, self._on_change)
