@@ -140,7 +140,7 @@ class Controller:
             zones, store, self._writer, self._relocation, self._balancers, log, self._stop_if_fenced
         )
         self._leadership = LeadershipHistory()
-        self._failure_recorder = FailureRecorder(store, self._balancers)
+        self._failure_recorder = FailureRecorder(store, self._balancers, self._writer.propagation)
         self._status_builder = StatusBuilder(
             self._agents,
             zones,

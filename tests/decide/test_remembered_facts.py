@@ -7,14 +7,17 @@ import pytest
 from dnslb.decide.events_and_actions import (
     LeaderChanged,
     LeaseChanged,
+    PublicationChecked,
     SettingsChanged,
     StateLoaded,
 )
-from dnslb.model.dns.records import Failure, RRsetKey
+from dnslb.model.dns.records import ConfirmedRRset, Failure, RRsetKey, ServerLag, VerificationReport
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 ZONE, WWW = "example.org", "www.example.org"
 A, B, IP_C, IP_D = (f"192.0.2.{n}" for n in range(1, 5))
+IPV6 = "2001:db8::1"
+WWW_KEY = RRsetKey(WWW, "A")
 
 
 def healthy_sim(*lbs, **options) -> ControllerSim:
@@ -34,9 +37,9 @@ def remove_and_restore(sim: ControllerSim, *remaining_lbs, absent_s: float = 5.0
     sim.feed(SettingsChanged(sim.settings))
 
 
-def verified_for_s(sim: ControllerSim) -> float:
+def verified_for_s(sim: ControllerSim, key: RRsetKey = WWW_KEY) -> float:
     """Return how much of `verify-timeout` the name's record has used."""
-    return sim.now.mono - sim.expected_rrsets_by_zone[ZONE][RRsetKey(WWW, "A")].applied_mono
+    return sim.now.mono - sim.expected_rrsets_by_zone[ZONE][key].applied_mono
 
 
 def test_verify_timeout_continues_under_a_new_leader():
@@ -59,13 +62,50 @@ def test_verify_timeout_continues_when_the_writer_leads_again():
     assert verified_for_s(sim) == 40
 
 
-def test_verify_timeout_loses_at_most_a_minute_to_restarts():
-    sim = healthy_sim(unverified=None)
-    sim.vote_all({A: "down"})
+@pytest.mark.parametrize("failed_address", [A, IPV6])
+def test_verify_timeout_continues_over_restarts_until_the_name_servers_catch_up(failed_address):
+    """The second address is the last of its RRset, which is therefore deleted."""
+    key = RRsetKey(WWW, "A" if failed_address == A else "AAAA")
+    lag = ServerLag("ns2", False, "returns the old records", (str(key),), 1, 0.0, False)
+    sim = healthy_sim(make_balancer(WWW, A, B, f"tcp://[{IPV6}]:80"), unverified=None)
+    sim.vote_all({failed_address: "down"})
+    sim.feed(PublicationChecked(VerificationReport(ZONE, lagging=(lag,))))
     for _ in range(5):
         sim.wait(20)
         sim = successor_of(sim).start()
-    assert 40 <= verified_for_s(sim) <= 100
+    assert verified_for_s(sim, key) == pytest.approx(100, abs=0.01)
+    confirmations = (ConfirmedRRset(e, 1.0) for e in sim.expected_rrsets_by_zone[ZONE].values())
+    sim.feed(PublicationChecked(VerificationReport(ZONE, tuple(confirmations))))
+    sim.wait(1)
+    assert sim.state.facts.lagging_rrsets == {}
+
+
+def dispute(sim: ControllerSim) -> None:
+    """Let one agent vote A down, one up, and one not at all."""
+    for agent, vote in (("a3", "unknown"), ("a1", "down"), ("a2", "up")):
+        sim.vote(agent, {A: vote, B: "up"})
+
+
+@pytest.mark.parametrize("interruption", ["restart", "removal", "no votes"])
+def test_minute_of_a_possible_failure_ends_only_with_a_majority(interruption):
+    sim = healthy_sim()
+    for _ in range(5):
+        dispute(sim)
+        sim.wait(10)
+        if interruption == "restart":
+            sim = successor_of(sim).start()
+        elif interruption == "removal":
+            remove_and_restore(sim, absent_s=0)
+        else:
+            sim.vote_all({A: "unknown"})
+    dispute(sim)
+    sim.wait(9.9)
+    assert "possibly-down" not in sim.alert_kinds()
+    sim.wait(0.2)
+    assert "possibly-down" in sim.alert_kinds()
+    sim.vote_all("up")
+    sim.wait(3)
+    assert sim.state.facts.disputes == {}
 
 
 def test_unknown_health_adds_up_over_restarts():

@@ -107,11 +107,6 @@ class RecordMetadata:
         if old_ttl.served_ttl or old_ttl.until_wall > now_wall:
             self.old_ttls[change.key] = old_ttl
 
-    def withdrawal_age_s(self, key: RRsetKey, ttl: int, now_wall: float) -> float:
-        """Return a lower bound of the time since an RRset's last withdrawal was planned."""
-        until_wall = max((expiry for _, expiry in self.withdrawn.get(key, ())), default=math.inf)
-        return max(0.0, now_wall - (until_wall - _PROPAGATION_S_MAX - ttl))
-
     def propagate_withdrawn(self, key: RRsetKey, owned: Container[RRsetKey]) -> list[RRsetKey]:
         """Copy an RRset's withdrawn addresses to the others at its name, and return their keys."""
         if key not in self.withdrawn:

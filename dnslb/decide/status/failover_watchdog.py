@@ -75,7 +75,7 @@ class _ConditionTimers:
     deadlines: dict[str, WithdrawalDeadline] = field(default_factory=dict)
     """By address, for the failed addresses that should not be in DNS."""
     alternatives: Collection[str] = ()
-    """The addresses that were up at their last majority; empty without ``deadlines``."""
+    """The addresses that were up at their last majority, while clients may get a failed one."""
     healthy_since: float | None = None
     """When a healthy address appeared."""
     grace_until: float = -math.inf
@@ -84,7 +84,7 @@ class _ConditionTimers:
     is_unknown_backdated: bool = False
     is_all_down_late: bool = False
     """Whether every published address has been down for too long."""
-    possibly_down_since: dict[str, float] = field(default_factory=dict)
+    disputed_since: dict[str, float] = field(default_factory=dict)
     health: CastHealth = field(default_factory=CastHealth)
     health_inputs: tuple[LoadBalancer, list[int], OperatorState] | None = None
     """What ``health`` was computed from. Most scans are caused by a change to another name."""
@@ -119,6 +119,8 @@ class FailoverWatchdog:
         """By name and address. Each scan replaces the mapping."""
         self.unknown_since: dict[str, float] = {}
         """Since when each name has had no address of known health. Each scan replaces it."""
+        self.disputed_since: dict[str, float] = {}
+        """By `failure_key`, when each address that lacks a majority first had a down vote."""
         self.due_mono = math.inf
         """When to call `scan` again even if no input changes."""
         self._timers: dict[str, _ConditionTimers] = {}
@@ -148,6 +150,7 @@ class FailoverWatchdog:
                 self.possibly_down = {}
                 self.deadlines = {}
                 self.unknown_since = {}
+                self.disputed_since = {}
             self._timers, self._inputs, self.due_mono = {}, (), math.inf
             return
         leaders = (self._leadership.revision, self._leadership.is_attended(now_mono))
@@ -186,8 +189,8 @@ class FailoverWatchdog:
                 health = timers.health
                 failovers += self._check_balancer(lb, votes, timers, start, context)
                 suspect_addrs = minority_down_addresses(lb, indexes, tally, health.unknown_ips)
-                start_by_ip = {a: timers.possibly_down_since.get(a, start) for a in suspect_addrs}
-                timers.possibly_down_since = start_by_ip
+                self._time_disputes(lb, suspect_addrs, timers, start, context)
+                start_by_ip = {address: timers.disputed_since[address] for address in suspect_addrs}
                 overdue_addresses = self._expired(start_by_ip, POSSIBLY_DOWN_ALERT_S, mono)
                 if overdue_addresses and context.lease is not None:
                     self.possibly_down[lb.name] = overdue_addresses
@@ -195,7 +198,33 @@ class FailoverWatchdog:
         self.deadlines = {name: t.deadlines for name, t in self._timers.items() if t.deadlines}
         timer_items = self._timers.items()
         self.unknown_since = {name: t.unknown for name, t in timer_items if t.unknown is not None}
+        self.disputed_since = {
+            failure_key(name, address): since_mono
+            for name, timers in timer_items
+            for address, since_mono in timers.disputed_since.items()
+        }
         self.blocked_failovers = [] if self._leadership.is_delegated(mono) else failovers
+
+    def _time_disputes(
+        self,
+        lb: LoadBalancer,
+        suspect_addrs: Collection[str],
+        timers: _ConditionTimers,
+        start: float,
+        context: PassContext,
+    ) -> None:
+        """Start a timer for each address with a down vote. Only a majority ends it."""
+        old_starts = timers.disputed_since
+        timers.disputed_since = {}
+        for address in timers.health.unknown_ips:
+            since_mono = old_starts.get(address, start if address in suspect_addrs else math.inf)
+            row = self._store.facts.disputes.get(failure_key(lb.name, address))
+            if row is not None and not row.is_expired(context.now):
+                damper = context.balancers[lb.name].dampers[address]
+                if not (damper.has_been_up or damper.settled):
+                    since_mono = min(since_mono, row.start_mono(context.now))
+            if since_mono < math.inf:
+                timers.disputed_since[address] = since_mono
 
     def _is_exempt(self, lb: LoadBalancer, context: PassContext) -> bool:
         """Return whether the guarantee leaves out a name, because it is new or paused."""
@@ -243,9 +272,8 @@ class FailoverWatchdog:
         timers.is_unknown_backdated = True
         was_known = any(d.has_been_up or d.settled for d in balancer.dampers.values())
         if timers.unknown is not None and not was_known:
-            stored_mono = now.mono - row.elapsed_s(now) - row.age_s
             earliest_mono = timers.unknown + FIRST_CHECKS_S - _unknown_limit_s(lb)
-            timers.unknown = min(timers.unknown, max(stored_mono, earliest_mono))
+            timers.unknown = min(timers.unknown, max(row.start_mono(now), earliest_mono))
 
     def _last_known_health(
         self, lb: LoadBalancer, votes: list[int], timers: _ConditionTimers
@@ -289,7 +317,10 @@ class FailoverWatchdog:
                 timers.deadlines[address] = deadline or self._new_deadline(
                     lb, address, start, context
                 )
-        timers.alternatives = health.up_ips if timers.deadlines else ()
+        zone = self._zones.zone_of(lb.name)
+        is_verifying = self._leadership.is_last_holder and zone and not zone.is_fully_served
+        is_pending = timers.deadlines or (is_verifying and health.failing_ips)
+        timers.alternatives = health.up_ips if is_pending else ()
 
     def _may_judge(
         self, lb: LoadBalancer, address: str, context: PassContext, *, is_new: bool
@@ -323,9 +354,12 @@ class FailoverWatchdog:
         if row is None or clock is None:
             return WithdrawalDeadline(start)
         deadline = WithdrawalDeadline(clock.since_mono)
+        down_mono = self._end_of_down_after(lb, address, deadline)
         if row.late_s is not None:
             due_mono = context.now.mono - row.elapsed_s(context.now) - row.late_s
-            deadline.backdate(max(due_mono, self._end_of_down_after(lb, address, deadline)))
+            deadline.backdate(max(due_mono, down_mono))
+        elif row.down_s < lb.policy.down_after_s:
+            deadline.backdate(down_mono)
         return deadline
 
     def _end_of_down_after(
@@ -411,6 +445,8 @@ class FailoverWatchdog:
 
     def _waited_s(self, lb: LoadBalancer, since_mono: float) -> float:
         """Return how long a name's update has waited for leaders and leases, or will wait."""
+        if since_mono + allowed_delay_s(0.0) <= self._leadership.started_mono:
+            return 0.0  # An earlier process may have raised the alert, and no later wait ends it.
         takeover_s = self._zones.takeover_wait_s(lb.name)
         waited_s = self._leadership.waited_s(since_mono, takeover_s)
         # A zone that moves to another server waits in the same way, under the same lease.

@@ -1,4 +1,4 @@
-"""Stores the timers of failed addresses in DNS and of unknown names, so that a restart keeps them.
+"""Stores the timers behind the guarantee's alerts, so that a restart keeps them.
 
 A normal failover is over before its clock would be stored, and so costs no extra commit. No DNS
 write waits for these commits, and their failure is not an alert.
@@ -7,7 +7,7 @@ write waits for these commits, and their failure is not an alert.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 
 from dnslb.decide.events_and_actions import Commit
@@ -16,6 +16,7 @@ from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status.failover_watchdog import FIRST_CHECKS_S, FailoverWatchdog
 from dnslb.decide.status.withdrawal_deadline import WithdrawalDeadline
+from dnslb.decide.writes.verification import PropagationTracker
 from dnslb.model.current_time import Now
 from dnslb.model.state.facts import Facts, diff_facts
 from dnslb.model.state.stored_failures import (
@@ -30,6 +31,7 @@ STORE_INTERVAL_S = 2.0
 """How long a failure lasts before it is stored, and the least time between two commits."""
 ROWS_MAX = 250
 """Limits each table to 30 kB or so. One stored address is enough for a page after a restart."""
+_TABLE_NAMES = ("failures", "unknown_names", "disputes", "lagging_rrsets")
 _REFRESH_S = FAILURE_EXPIRY_S / 2
 _RETRY_DELAY_S = 8.0
 _COMPARE_INTERVAL_S = 0.2
@@ -39,11 +41,14 @@ Deadlines = Mapping[str, Mapping[str, WithdrawalDeadline]]
 
 
 class FailureRecorder:
-    """Keeps `Facts.failures` and `Facts.unknown_names` up to date on the lease holder."""
+    """Keeps the tables of timers in `Facts` up to date on the lease holder."""
 
-    def __init__(self, store: StoreClient, balancers: BalancerSet) -> None:
+    def __init__(
+        self, store: StoreClient, balancers: BalancerSet, propagation: PropagationTracker
+    ) -> None:
         self._store = store
         self._balancers = balancers
+        self._propagation = propagation
         self.due_mono = math.inf
         """When to call `propose` again even if nothing changes."""
         self._commit_ticket: int | None = None
@@ -56,15 +61,17 @@ class FailureRecorder:
         deadlines = watchdog.deadlines
         if deadlines is not self._inputs[0] or self._store.facts is not self._inputs[1]:
             self._inputs = (deadlines, self._store.facts)
-            has_work = deadlines or watchdog.unknown_since or self._stored().tables_in_use
+            has_timers = deadlines or watchdog.unknown_since or watchdog.disputed_since
+            has_work = (
+                has_timers
+                or self._stored().tables_in_use
+                or self._propagation.lagging_withdrawals()
+            )
             self.due_mono = self._not_before_mono if has_work else math.inf
         if now.mono < max(self.due_mono, self._not_before_mono) or self._commit_ticket is not None:
             return []
         self.due_mono = math.inf
-        self._proposed = Facts(
-            failures=dict(islice(self._current_rows(deadlines, now), ROWS_MAX)),
-            unknown_names=dict(islice(self._unknown_rows(watchdog.unknown_since, now), ROWS_MAX)),
-        )
+        self._proposed = self._current_facts(watchdog, now)
         change = diff_facts(self._stored(), self._proposed)
         if change is None:
             self._not_before_mono = now.mono + _COMPARE_INTERVAL_S
@@ -89,23 +96,62 @@ class FailureRecorder:
 
     def _stored(self) -> Facts:
         facts = self._store.facts
-        return Facts(failures=facts.failures, unknown_names=facts.unknown_names)
+        return Facts(**{name: facts.table(name) for name in _TABLE_NAMES})
 
-    def _unknown_rows(
-        self, since_by_name: Mapping[str, float], now: Now
+    def _current_facts(self, watchdog: FailoverWatchdog, now: Now) -> Facts:
+        """Return the tables as they should be stored."""
+        stored = self._store.facts
+        configured_names = self._balancers.by_name
+        unknown_rows = self._timer_rows(
+            stored.unknown_names,
+            watchdog.unknown_since,
+            lambda name: name not in configured_names,
+            FIRST_CHECKS_S,
+            now,
+        )
+        dispute_rows = self._timer_rows(
+            stored.disputes,
+            watchdog.disputed_since,
+            lambda key: split_failure_key(key)[0] not in configured_names,
+            STORE_INTERVAL_S,
+            now,
+        )
+        lagging_rows = self._timer_rows(
+            stored.lagging_rrsets,
+            self._propagation.lagging_withdrawals(),
+            self._propagation.is_unverified,
+            STORE_INTERVAL_S,
+            now,
+        )
+        return Facts(
+            failures=dict(islice(self._current_rows(watchdog.deadlines, now), ROWS_MAX)),
+            unknown_names=dict(islice(unknown_rows, ROWS_MAX)),
+            disputes=dict(islice(dispute_rows, ROWS_MAX)),
+            lagging_rrsets=dict(islice(lagging_rows, ROWS_MAX)),
+        )
+
+    def _timer_rows(
+        self,
+        old_rows: Mapping[str, StoredTimer],
+        since_by_key: Mapping[str, float],
+        awaits_evidence: Callable[[str], bool],
+        delay_s: float,
+        now: Now,
     ) -> Iterator[tuple[str, StoredTimer]]:
-        """Yield the rows for the names of unknown health, those that are stored first."""
-        old_rows = self._store.facts.unknown_names
-        for name, row in old_rows.items():
-            if name in since_by_name:
+        """Yield the rows for the timers that have run for ``delay_s``, the stored ones first.
+
+        A row without a timer stays until it expires, if this process ``awaits_evidence`` about it.
+        """
+        for key, row in old_rows.items():
+            if key in since_by_key:
                 is_outdated = self._is_outdated(row, now)
-                yield name, _to_timer(since_by_name[name], now) if is_outdated else row
-            elif name not in self._balancers.by_name and not row.is_expired(now):
+                yield key, _to_timer(since_by_key[key], now) if is_outdated else row
+            elif awaits_evidence(key) and not row.is_expired(now):
                 self._is_reached(now.mono + FAILURE_EXPIRY_S - row.elapsed_s(now), now)
-                yield name, row
-        for name, since_mono in since_by_name.items():
-            if name not in old_rows and self._is_reached(since_mono + FIRST_CHECKS_S, now):
-                yield name, _to_timer(since_mono, now)
+                yield key, row
+        for key, since_mono in since_by_key.items():
+            if key not in old_rows and self._is_reached(since_mono + delay_s, now):
+                yield key, _to_timer(since_mono, now)
 
     def _is_outdated(self, row: StoredTimer, now: Now) -> bool:
         """Return whether a row must be renewed, so that it does not expire."""

@@ -17,8 +17,8 @@ class LeadershipHistory:
     """The recent leaders, as far as this instance can tell.
 
     A *tenure* is a time in which this instance holds the lease, or another one leads in one term.
-    The times between them are *gaps*, and so is the time before this process started. Until it
-    learns otherwise, an instance assumes that another one leads.
+    The times between them are *gaps*. Nothing is known about the time before this process started.
+    Until it learns otherwise, an instance assumes that another one leads.
     """
 
     def __init__(self) -> None:
@@ -27,9 +27,11 @@ class LeadershipHistory:
         self.is_led_by_other = True
         self.is_last_holder = False
         """Whether no other instance is known to have led since this one acquired the lease."""
+        self.started_mono = -math.inf
+        """When this process started."""
         self._other_term = _UNKNOWN_TERM
         self._tenure_since_mono: float | None = None
-        self._gap_since_mono: float | None = -math.inf
+        self._gap_since_mono: float | None = None
         self._gaps: deque[tuple[float, float]] = deque(maxlen=_WAITS_KEPT_MAX)
         # When leaders began to wait for a previous leader's write (`safety.md` 2.4).
         self._takeovers_mono: deque[float] = deque(maxlen=_WAITS_KEPT_MAX)
@@ -38,6 +40,7 @@ class LeadershipHistory:
     def start(self, now_mono: float) -> None:
         """Record the start of the process; later calls have no effect."""
         if not self.revision:
+            self.started_mono = now_mono
             self._begin_tenure(now_mono)
             self._attended_until_mono = now_mono + UNATTENDED_AFTER_S
 

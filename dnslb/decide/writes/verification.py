@@ -9,10 +9,11 @@ from dnslb.decide.changes.record_diff import matches_our_write
 from dnslb.decide.events_and_actions import Action, VerifyPropagation
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.writes.listeners import WriteListener
+from dnslb.decide.writes.withdrawal_times import WithdrawalTimes
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
-from dnslb.model.dns.records import ExpectedRRset, OldTtl, RRset, RRsetKey, VerificationReport
+from dnslb.model.dns.records import ExpectedRRset, OldTtl, RRsetKey, VerificationReport
 from dnslb.model.state.decision_settings import Settings
 
 _STALL_S_MAX, _VERIFY_DELAY_S_MAX = 5.0, 20.0
@@ -66,10 +67,7 @@ class PropagationTracker:
         # The zones whose existing records have been queued for verification since this instance
         # became the leader.
         self._initially_queued_zones: set[str] = set()
-        # For each RRset that has lost an address, its records and since when any leader has had
-        # them at the provider. A new leader counts `verify-timeout` from then.
-        self._written: dict[RRsetKey, tuple[tuple[str, ...], float]] = {}
-        self._load_count = 0
+        self._withdrawal_times = WithdrawalTimes(store)
 
     def configure(self, settings: Settings) -> None:
         """Use new settings, and stop verifying names that are no longer configured."""
@@ -94,32 +92,30 @@ class PropagationTracker:
             if key.name not in zone.actively_proxied_names:
                 rrset = zone.rrsets.get(key)
                 expected_rrsets[key] = ExpectedRRset(key, rrset, plan_id, now.mono, now.wall)
-                if rrset is not None and key in self._store.decisions.metadata.withdrawn:
-                    self._written[key] = (rrset.values, now.mono)
+                self._withdrawal_times.note_own_write(key, rrset, now)
         self._changed_zones.add(zone.name)
 
-    def _note_stored_writes(self, now: Now) -> None:
-        """Record when this instance first learned of each withdrawal that a leader has stored."""
-        decisions = self._store.decisions
-        if decisions.load_count == self._load_count:
-            return
-        self._load_count = decisions.load_count
-        old_writes = self._written
-        self._written = {}
-        for key in decisions.metadata.withdrawn:
-            if (owned_rrset := decisions.owned.get(key)) is None:
-                continue
-            write = old_writes.get(key)
-            if write is None or write[0] not in (owned_rrset.values, owned_rrset.intended):
-                # The stored time is rounded up, and matters only after a restart.
-                age_s = decisions.metadata.withdrawal_age_s(key, owned_rrset.ttl, now.wall)
-                write = (owned_rrset.values, now.mono - age_s)
-            self._written[key] = write
+    def lagging_withdrawals(self) -> dict[str, float]:
+        """Return when each RRset that has lost an address was written, if its zone's servers lag.
 
-    def _expect_existing(self, rrset: RRset, now: Now) -> ExpectedRRset:
-        values, written_mono = self._written.get(rrset.key, ((), now.mono))
-        age_s = now.mono - written_mono if values == rrset.values else 0.0
-        return ExpectedRRset(rrset.key, rrset, None, now.mono - age_s, now.wall - age_s)
+        The keys are those of `Facts.lagging_rrsets`.
+        """
+        zones_by_name = self._zones.by_name
+        return {
+            str(key): expectation.applied_mono
+            for name, expectations in self._expected.items()
+            if name in zones_by_name and zones_by_name[name].lagging
+            for key, expectation in expectations.items()
+            if key in self._withdrawal_times
+        }
+
+    def is_unverified(self, row_key: str) -> bool:
+        """Return whether an RRset in `Facts.lagging_rrsets` has yet to be seen on all servers."""
+        key = RRsetKey(*row_key.rsplit(" ", 1))
+        zone = self._zones.zone_of(key.name)
+        if zone is None or zone.name not in self._initially_queued_zones:
+            return True
+        return key in self._expected.get(zone.name, ())
 
     def drop_outdated(self, is_leader: bool, now: Now) -> Iterator[None]:
         """Stop verifying the RRsets that have changed again since they were written.
@@ -128,7 +124,7 @@ class PropagationTracker:
         """
         zones_by_name, changed_zones = self._zones.by_name, self._zones.changed
         self._is_leader = is_leader
-        self._note_stored_writes(now)
+        self._withdrawal_times.note_stored_writes(now)
         if not is_leader:
             self._initially_queued_zones.clear()
         else:
@@ -220,8 +216,10 @@ class PropagationTracker:
 
         Verification results are not stored, and a restart must not hide a lagging server. Records
         without a known owner are included, since at the first start they may already be correct.
+        So is the absence of an RRset whose last address was withdrawn.
         """
         zones_by_name, owned = self._zones.by_name, self._store.decisions.owned
+        times = self._withdrawal_times
         for name in sorted(self._zones.changed - self._initially_queued_zones):
             if (zone := zones_by_name.get(name)) is None:
                 continue
@@ -240,8 +238,13 @@ class PropagationTracker:
                 if key.name in zone.actively_proxied_names:
                     continue
                 if (owned_rrset := owned.get(key)) is None or matches_our_write(rrset, owned_rrset):
-                    expected_rrsets[key] = self._expect_existing(rrset, now)
+                    expected_rrsets[key] = times.expect_existing(key, rrset, now)
                     self._changed_zones.add(name)
+                for sibling in (RRsetKey(key.name, rtype) for rtype in lb.rtypes):
+                    if sibling in times and sibling not in zone.rrsets:
+                        expectation = times.expect_existing(sibling, None, now)
+                        expected_rrsets.setdefault(sibling, expectation)
+                        self._changed_zones.add(name)
             if expected_rrsets:
                 self._expected[name] = expected_rrsets
 

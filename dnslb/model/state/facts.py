@@ -48,6 +48,10 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """The failed addresses that have stayed in DNS, by `failure_key`."""
     unknown_names: Mapping[str, StoredTimer] = {}
     """The names that have had no address of known health for some time."""
+    disputes: Mapping[str, StoredTimer] = {}
+    """The addresses that have had no majority since a down vote, by `failure_key`."""
+    lagging_rrsets: Mapping[str, StoredTimer] = {}
+    """The RRsets with a withdrawal that a name server has not applied, by name and type."""
     new_names: Mapping[str, NewName] = {}
     """The declared names that had no address records before, and have never been healthy."""
 

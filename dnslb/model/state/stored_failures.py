@@ -11,12 +11,12 @@ FAILURE_EXPIRY_S = 600.0
 
 
 def failure_key(name: str, address: str) -> str:
-    """Return the key of a row in `Facts.failures`."""
+    """Return the key of a row in `Facts.failures` or `Facts.disputes`."""
     return f"{name} {address}"
 
 
 def split_failure_key(key: str) -> tuple[str, str]:
-    """Return the name and the address in a key of `Facts.failures`."""
+    """Return the name and the address in a `failure_key`."""
     name, _, address = key.rpartition(" ")
     return name, address
 
@@ -32,6 +32,10 @@ class StoredTimer:
     def elapsed_s(self, now: Now) -> float:
         """Return the seconds since the row was stored."""
         return max(0.0, now.wall - self.stored_wall)
+
+    def start_mono(self, now: Now) -> float:
+        """Return when the condition began, on this process's monotonic clock."""
+        return now.mono - self.elapsed_s(now) - self.age_s
 
     def is_expired(self, now: Now) -> bool:
         """Return whether the row is too old. So is one from far in the future."""

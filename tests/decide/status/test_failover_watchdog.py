@@ -173,6 +173,8 @@ def test_name_server_that_still_returns_the_address_fires_once_it_is_overdue():
         assert len(failover_blocked_alerts(sim)) == is_overdue
     assert f"{A} is down but still returned for {WWW}" in failover_blocked_alerts(sim)[0].sentence
     assert "name server ns2" in failover_blocked_alerts(sim)[0].sentence
+    sim.vote_all("unknown")
+    assert "is not known to have recovered" in failover_blocked_alerts(sim)[0].sentence
     sim.feed(PublicationChecked(VerificationReport("example.org")))
     assert failover_blocked_alerts(sim) == []
 

@@ -159,19 +159,41 @@ def test_takeover_does_not_report_what_only_the_leader_could_judge(excuse):
         sim.wait(1)
 
 
+def restarted(sim: ControllerSim) -> ControllerSim:
+    """Return the process that replaces a killed one two seconds later."""
+    now = sim.now.advanced_by(2)
+    sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=now)
+    sim.holds_writes = True
+    sim.start(with_lease=False).feed(LeaseChanged(sim.make_lease(is_clean_start=False)))
+    sim.vote_all({A: "down", B: "up"})
+    return sim
+
+
 @pytest.mark.parametrize("drift", ["restore", "hold"])
-def test_restarts_do_not_restart_the_deadline(drift):
-    sim = leader_sim(drift=drift)
-    for _ in range(4):
-        sim.vote_all({A: "down", B: "up"})
+@pytest.mark.parametrize(("capabilities", "wait_s"), [(Capabilities(), 0), (UNFENCED, 10)])
+def test_restarts_add_only_the_waits_that_the_last_process_has_seen(drift, capabilities, wait_s):
+    sim = leader_sim(drift=drift, capabilities=capabilities)
+    sim.vote_all({A: "down"})
+    for _ in range(2):
         sim.wait(8)
         assert blocked(sim) == []
-        now = sim.now.advanced_by(2)
-        sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=now)
-        sim.holds_writes = True
-        sim.start()
-    sim.vote_all({A: "down", B: "up"})
-    assert_fires_after(sim, 10)
+        sim = restarted(sim)
+    assert_fires_after(sim, 10 + wait_s)
+
+
+def test_deadline_starts_although_no_process_runs_at_the_end_of_down_after():
+    sim = leader_sim(make_balancer(WWW, A, B, down_after_s=15))
+    sim.vote_all({A: "down"})
+    sim.wait(14)
+    sim.now = sim.now.advanced_by(14)
+    assert_fires_after(restarted(sim), 15)
+
+
+def test_alert_fires_again_with_the_first_votes_after_a_restart():
+    sim = leader_sim(capabilities=UNFENCED)
+    sim.vote_all({A: "down"})
+    assert_fires_after(sim, 30)
+    assert blocked(restarted(sim))
 
 
 def test_stored_failure_raises_no_alert_without_a_fresh_majority():

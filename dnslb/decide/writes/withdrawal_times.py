@@ -1,0 +1,61 @@
+"""Remembers when withdrawals reached the provider, so that `verify-timeout` never restarts."""
+
+from __future__ import annotations
+
+from dnslb.decide.state.store_client import StoreClient
+from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.current_time import Now
+from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey
+
+
+class WithdrawalTimes:
+    """For each RRset that has lost an address, since when the provider has had its records.
+
+    Every member keeps these times, whichever of them wrote. A process that started later gets
+    those that still matter from `Facts.lagging_rrsets`.
+    """
+
+    def __init__(self, store: StoreClient) -> None:
+        self._store = store
+        self._writes: dict[RRsetKey, tuple[tuple[str, ...], float]] = {}
+        self._load_count = 0
+
+    def __contains__(self, key: RRsetKey) -> bool:
+        return key in self._writes
+
+    def note_own_write(self, key: RRsetKey, rrset: RRset | None, now: Now) -> None:
+        """Record a write of this instance; ``rrset`` is None for a deletion."""
+        if rrset is None or key in self._store.decisions.metadata.withdrawn:
+            self._writes[key] = (rrset.values if rrset else (), now.mono)
+
+    def note_stored_writes(self, now: Now) -> None:
+        """Record when this instance first learned of each withdrawal that a leader has stored."""
+        decisions = self._store.decisions
+        if decisions.load_count == self._load_count:
+            return
+        self._load_count = decisions.load_count
+        # The addresses of a deleted RRset are stored with the name's other RRsets.
+        keys = {
+            RRsetKey(key.name, rtype_of(address))
+            for key, expiries in decisions.metadata.withdrawn.items()
+            for address, _ in expiries
+        }
+        old_writes = self._writes
+        self._writes = {}
+        for key in keys:
+            owned_rrset = decisions.owned.get(key)
+            versions = (owned_rrset.values, owned_rrset.intended) if owned_rrset else ((),)
+            write = old_writes.get(key)
+            if write is None or write[0] not in versions:
+                write = (owned_rrset.values if owned_rrset else (), now.mono)
+            self._writes[key] = write
+
+    def expect_existing(self, key: RRsetKey, rrset: RRset | None, now: Now) -> ExpectedRRset:
+        """Return the expectation for records that the provider had when a lease began."""
+        values, written_mono = self._writes.get(key, ((), now.mono))
+        if values != (rrset.values if rrset else ()):
+            written_mono = now.mono
+        row = self._store.facts.lagging_rrsets.get(str(key))
+        if row is not None and not row.is_expired(now):
+            written_mono = min(written_mono, row.start_mono(now))
+        return ExpectedRRset(key, rrset, None, written_mono, now.wall - (now.mono - written_mono))
