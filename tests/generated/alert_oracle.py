@@ -132,10 +132,11 @@ class AlertOracle:
             return NEVER
         start_time = max(certain_at, timer.started_at, self._monitored_from(copy))
         wait_s = min(LEADER_WAIT_S_MAX, timer.waited_s + max(0, wait_end - max(now, start_time)))
-        if timer.reported_at < NEVER:  # The next leader raises it again; its page stays open.
-            wait_s = max(wait_s, wait_end - start_time - limit_s)
-        # A process cannot report a failure before it has votes. Row: "the first round of checks".
-        return max(start_time + limit_s + wait_s, copy.balancer.blind_spots.end)
+        due_at = start_time + limit_s + wait_s
+        if timer.reported_at < NEVER:  # Row: "the leader stops while the alert is firing".
+            due_at = max(due_at, oracle.leader_replaced_at)
+        # Row: "a new process has no votes yet".
+        return max(due_at, copy.balancer.blind_spots.restarts.end)
 
     def _observable_from(self, problem: OverdueProblem, limit_s: float) -> float:
         """Return when a process has the votes or responses that it needs to report a problem."""
@@ -144,8 +145,10 @@ class AlertOracle:
         restarted_at = oracle.expectations.member_started_at
         leading_from = max(oracle.writable_from(copy, is_urgent=False), oracle.lease_lapsed_until)
         if problem.kind == "disputed":  # Row: "no majority, or inconclusive checks".
-            return max(restarted_at + FIRST_CHECKS_S, leading_from)
-        if problem.kind == "all-unknown":
+            return max(
+                restarted_at + FIRST_CHECKS_S, leading_from, copy.balancer.blind_spots.all.end
+            )
+        if problem.kind == "all-unknown":  # Row: "a new process has no votes yet".
             return restarted_at + FIRST_CHECKS_S
         if limit_s < VERIFY_TIMEOUT_S:
             return LONG_AGO
@@ -209,7 +212,7 @@ class AlertOracle:
         if provider_values and provider_values <= checked_values & bounds.down_from.keys():
             certain_at = max(
                 [
-                    *map(bounds.down_from.get, provider_values),
+                    *map(bounds.timed_from.get, provider_values),
                     *history.notice_deadlines_by_address.values(),
                 ]
             )

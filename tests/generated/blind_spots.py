@@ -6,13 +6,25 @@ A restart, a stall or a new check causes one. It pauses the time limits, and nev
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
+from typing import Literal
+
+Cause = Literal["stall", "checks", "inconclusive", "replica", "restart"]
+"""With "restart", no process may have a majority that it has seen itself; this includes a name that
+is declared again. With "replica", a replica with a Lease is replaced while the other one runs.
+"""
+HIDDEN_S_MAX = 60
+"""How long stalls, changed checks and new replicas may keep a failure from its first majority."""
 
 
-class BlindSpots:
+class Periods:
     """Disjoint periods, in the order of time."""
 
     def __init__(self) -> None:
         self._periods: list[tuple[float, float]] = []
+
+    def __iter__(self) -> Iterator[tuple[float, float]]:
+        return iter(self._periods)
 
     def add(self, start: float, end: float) -> None:
         """Add a period, and merge it with the latest ones if it overlaps them."""
@@ -39,9 +51,39 @@ class BlindSpots:
                 end += period_end - max(start, period_start)
         return end
 
-    def after_uninterrupted(self, start: float, duration_s: float) -> float:
-        """Return when ``duration_s`` will have passed since ``start``, with no period in it."""
-        for period_start, period_end in self._periods:
-            if period_start < start + duration_s:
+
+class BlindSpots:
+    """All blind spots of a name, and those that excuse more than a pause."""
+
+    def __init__(self) -> None:
+        self.all = Periods()
+        self.restarts = Periods()
+        self._new_processes = Periods()
+        self._unlimited = Periods()
+
+    def add(self, start: float, end: float, cause: Cause) -> None:
+        self.all.add(start, end)
+        if cause == "restart":
+            self.restarts.add(start, end)
+        if cause in ("restart", "replica"):
+            self._new_processes.add(start, end)
+        # Row: "no majority, or inconclusive checks". Row: "a new process has no votes yet".
+        if cause in ("restart", "inconclusive"):
+            self._unlimited.add(start, end)
+
+    def detected_at(self, failed_at: float, detection_s: float) -> float:
+        """Return when a failure must have had a majority, or have been reported as unknown."""
+        return min(
+            self.all.after_total(failed_at, detection_s),
+            self._unlimited.after_total(failed_at, detection_s + HIDDEN_S_MAX),
+        )
+
+    def end_of_up_after(self, start: float, up_after_s: float) -> float:
+        """Return when an address has been up for long enough, as far as one process has seen.
+
+        Row: "the only alternative waits for `up-after`".
+        """
+        for period_start, period_end in self._new_processes:
+            if period_start < self.all.after_total(start, up_after_s):
                 start = max(start, period_end)
-        return start + duration_s
+        return self.all.after_total(start, up_after_s)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from tests.generated.blind_spots import Cause
 from tests.generated.declarations import entries_by_kind
 from tests.generated.expectations import FAILURE_STORE_INTERVAL_S, SOURCE_LAG_S
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer
@@ -63,7 +64,7 @@ class Disturbances:
         self._has_struck = False
         self._set_disk(is_full=False)
         balancers = self._truth.balancers_by_name.values()
-        calm_from = max((balancer.blind_spots.end for balancer in balancers), default=LONG_AGO)
+        calm_from = max((balancer.blind_spots.all.end for balancer in balancers), default=LONG_AGO)
         while self._truth.now() < max(calm_from, self._oracle.lease_lapsed_until):
             await self._runner.tick()
         await self._runner.wait_until_ready()
@@ -113,9 +114,9 @@ class Disturbances:
         now = self._truth.now()
         for balancer in self._truth.balancers_by_name.values():
             if duration_s >= LONG_STALL_S:
-                self._expectations.on_checks_restart(balancer, now, now + duration_s)
+                self._expectations.on_checks_restart(balancer, now, now + duration_s, "stall")
             else:
-                balancer.blind_spots.add(now, now + duration_s)
+                balancer.blind_spots.add(now, now + duration_s, "stall")
         self._note_lease_lapse(duration_s)
         await self._runner.installation.pause(leader, duration_s)
 
@@ -144,15 +145,17 @@ class Disturbances:
         await member_steps.start(Step("start"))
         now = self._truth.now()
         # The member that was killed before may not have a vote again yet.
+        blind_from = now - FAILURE_STORE_INTERVAL_S
+        cause: Cause = "replica" if self._truth.scenario.lease_s else "restart"
         for balancer in self._truth.balancers_by_name.values():
-            self._expectations.on_checks_restart(balancer, now - FAILURE_STORE_INTERVAL_S, now)
+            self._expectations.on_checks_restart(balancer, blind_from, now, cause)
 
     async def _strike_agents(self) -> None:
         """Take all agents' routes away, so that no check has a result."""
         now = self._truth.now()
         for balancer in self._truth.balancers_by_name.values():
             lost_s = OUTAGE_S + self._expectations.check_interval_s(balancer)
-            self._expectations.on_checks_restart(balancer, now, now + lost_s)
+            self._expectations.on_checks_restart(balancer, now, now + lost_s, "inconclusive")
         self._truth.are_agents_lost = True
         await trio.sleep(OUTAGE_S)
         self._truth.are_agents_lost = False
@@ -204,7 +207,7 @@ class Disturbances:
         truth.rename_sites()
         for balancer in truth.balancers_by_name.values():
             lag_s = SOURCE_LAG_S.get(balancer.name.source, 0)
-            balancer.blind_spots.add(truth.now(), truth.now() + lag_s)
+            balancer.blind_spots.add(truth.now(), truth.now() + lag_s, "checks")
         await self._runner.reload()
 
     async def _strike_recreate(self) -> None:
@@ -214,7 +217,7 @@ class Disturbances:
             return
         now = self._truth.now()
         back_at = now + OUTAGE_S + SOURCE_LAG_S[balancer.name.source]
-        self._expectations.on_new_checks(balancer, now, back_at)
+        self._expectations.on_new_checks(balancer, now, back_at, "restart")
         balancer.is_declared = False
         await self._runner.installation.apply_truth()
         await trio.sleep(OUTAGE_S)

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from tests.generated.blind_spots import Cause
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, GroundTruth, ServerEntry
 from tests.generated.scenario import FALLBACK_ADDRESS, record_type
 
@@ -47,8 +48,10 @@ class PublicationBounds:
     forbidden_from: dict[str, float] = field(default_factory=dict)
     down_from: dict[str, float] = field(default_factory=dict)
     """The addresses that a majority votes down."""
+    timed_from: dict[str, float] = field(default_factory=dict)
+    """The same for the guarantee's deadline, for which nothing prolongs `down-after`."""
     failed_from: dict[str, float] = field(default_factory=dict)
-    """The addresses that are down and have enough healthy alternatives."""
+    """Those of `timed_from` that have enough healthy alternatives."""
     no_majority_from: dict[str, float] = field(default_factory=dict)
     """The addresses without a majority, which must stay if they are published (rule 4.1)."""
     ideal_values: set[str] = field(default_factory=set)
@@ -86,8 +89,9 @@ class ExpectationModel:
             if server.failure_count and damped_until > self.stopped_at:
                 server.damped_from = now
         if self.stopped_at > LONG_AGO:
+            blind_from = self.stopped_at - FAILURE_STORE_INTERVAL_S
             for balancer in self.truth.balancers_by_name.values():
-                self.on_checks_restart(balancer, self.stopped_at - FAILURE_STORE_INTERVAL_S, now)
+                self.on_checks_restart(balancer, blind_from, now, "restart")
 
     def on_agents_reconnect(self) -> None:
         """Row: "the first round of checks"."""
@@ -96,20 +100,24 @@ class ExpectationModel:
         now = self.truth.now()
         self.agents_ready_from = now + AGENT_SYNC_INTERVAL_S + SLACK_S
         for balancer in self.truth.balancers_by_name.values():
-            self.on_new_checks(balancer, now, self.agents_ready_from)
+            self.on_new_checks(balancer, now, self.agents_ready_from, "restart")
 
-    def on_new_checks(self, balancer: Balancer, start: float, known_at: float) -> None:
+    def on_new_checks(
+        self, balancer: Balancer, start: float, known_at: float, cause: Cause = "checks"
+    ) -> None:
         """Note a blind spot that lasts until all agents have results for a name's new checks."""
-        self.on_checks_restart(balancer, start, known_at + self._agent_sync_s(balancer))
+        self.on_checks_restart(balancer, start, known_at + self._agent_sync_s(balancer), cause)
 
-    def on_checks_restart(self, balancer: Balancer, start: float, resumed_at: float) -> None:
+    def on_checks_restart(
+        self, balancer: Balancer, start: float, resumed_at: float, cause: Cause
+    ) -> None:
         """Note a blind spot that lasts until the checks have results again.
 
         Row: "the first round of checks".
         """
         detection_s = max(self.detection_s(balancer, s) for s in balancer.entries_by_server)
         first_round_s = self.first_check_round_s if balancer.uses_auto_check else 0
-        balancer.blind_spots.add(start, resumed_at + first_round_s + detection_s)
+        balancer.blind_spots.add(start, resumed_at + first_round_s + detection_s, cause)
 
     def update_bounds(self) -> dict[str, PublicationBounds]:
         """Return the bounds of every name, and note what they imply for later."""
@@ -199,11 +207,27 @@ class ExpectationModel:
 
     def _down_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return when the entry certainly counts as down. Row: "`down-after`"."""
+        failed_at, detection_s = self._failure_of(balancer, entry)
+        wait_s = detection_s + balancer.name.down_after
+        return balancer.blind_spots.all.after_total(failed_at, wait_s)
+
+    def _timed_from(self, balancer: Balancer, entry: ServerEntry) -> float:
+        """Return when the guarantee's deadline for the entry has certainly begun."""
+        detected_at = balancer.blind_spots.detected_at(*self._failure_of(balancer, entry))
+        return detected_at + balancer.name.down_after
+
+    def _failure_of(self, balancer: Balancer, entry: ServerEntry) -> tuple[float, float]:
+        """Return since when an entry's checks fail, and how long a majority against it may take."""
         truth = self.truth
         if truth.majority_result(balancer.name.check, entry.server) is not False:
-            return NEVER
+            return NEVER, 0
         if entry.override_kind == "force-up":
-            return NEVER
+            return NEVER, 0
+        # Such a name checks other hosts than it publishes, so no check can be borrowed.
+        # Row: "a removed address cannot be checked after a restart".
+        is_forgotten = not entry.is_listed and entry.listing_changed_at < self.member_started_at
+        if is_forgotten and balancer.name.source == "table":
+            return NEVER, 0
         name = balancer.name
         start_time = max(
             truth.servers[entry.server].changed_at,
@@ -214,12 +238,12 @@ class ExpectationModel:
         if name.down_after:
             loaded_at = self.leader_load_times.get(name.fqdn, balancer.added_at)
             start_time = max(start_time, loaded_at, entry.listing_changed_at)
-        wait_s = ANCHOR_WAIT_S * truth.scenario.anchors + name.down_after
+        wait_s = ANCHOR_WAIT_S * truth.scenario.anchors
         wait_s += self.detection_s(balancer, entry.server)
         if balancer.uses_auto_check and not entry.has_passed:
             start_time = max(start_time, balancer.added_at, entry.listing_changed_at)
             wait_s += self.first_check_round_s + AUTO_DETECTION_S
-        return balancer.blind_spots.after_total(start_time, wait_s)
+        return start_time, wait_s
 
     def unusable_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         unusable_times = [NEVER]
@@ -284,9 +308,8 @@ class ExpectationModel:
         first_check_at += detection_s if balancer.uses_auto_check else 2
         recovered_at = max(server.changed_at, server.damped_from)
         detected_at = max(recovered_at + detection_s, first_check_at, changed_at + 3)
-        # Unknown is not recovered, so `up-after` needs its whole time without a blind spot.
         damping_s = flap_damping_s(server.failure_count)
-        return balancer.blind_spots.after_uninterrupted(detected_at, damping_s)
+        return balancer.blind_spots.end_of_up_after(detected_at, damping_s)
 
     def _no_majority_from(self, balancer: Balancer, entry: ServerEntry) -> float:
         """Return from when a preferred address without a majority may not be withdrawn."""
@@ -343,8 +366,9 @@ class ExpectationModel:
             bounds.forbidden_from[record_value] = start_time
             if usable_from_by_value[record_value] == NEVER:
                 bounds.down_from[record_value] = self._down_from(balancer, entry)
+                bounds.timed_from[record_value] = self._timed_from(balancer, entry)
                 bounds.failed_from[record_value] = max(
-                    bounds.down_from[record_value], enough_usable_from
+                    bounds.timed_from[record_value], enough_usable_from
                 )
                 bounds.no_majority_from[record_value] = self._no_majority_from(balancer, entry)
         bounds.forbidden_from[FALLBACK_ADDRESS] = enough_usable_from

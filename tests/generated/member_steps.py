@@ -128,6 +128,7 @@ class MemberSteps:
             # A leader whose write may still be in flight lets its Lease expire.
             has_faults = any(f != ProviderFaults() for f in truth.faults_by_provider.values())
             oracle.on_leader_change(is_released=how == "term" and not has_faults)
+            oracle.leader_replaced_at = oracle.expectations.ready_from
         if how == "term" and not truth.scenario.lease_s:
             return
         if how == "isolate" or (is_leader and how == "kill"):

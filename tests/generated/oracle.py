@@ -92,6 +92,8 @@ class Oracle:
         self.handed_over_at = LONG_AGO
         """When dnslb last changed its leader by itself."""
         self.lease_lapsed_until = LONG_AGO
+        self.leader_replaced_at = LONG_AGO
+        """When the last leader that was stopped or isolated certainly has a successor."""
         self._write_cut_off_at: dict[Provider, float] = {}
         """The end of the last lapse that may have left a write with an unknown outcome."""
         self._judged_at = 0.0
@@ -298,7 +300,8 @@ class Oracle:
 
     def _undisturbed_from(self, copy: ProviderCopy, *, is_urgent: bool) -> float:
         """Return from when dnslb has both a lease and fresh votes, as a write needs them."""
-        return max(self.lease_regained_at(copy, is_urgent=is_urgent), copy.balancer.blind_spots.end)
+        regained_at = self.lease_regained_at(copy, is_urgent=is_urgent)
+        return max(regained_at, copy.balancer.blind_spots.all.end)
 
     # ---------------------------------------------------------------------------------- obstacles
 
@@ -318,7 +321,7 @@ class Oracle:
         """Justify an alert once a failover has been kept from its write for long enough."""
         now = self.ground_truth.now()
         history = self.history(copy)
-        blind_from, blind_until = copy.balancer.blind_spots.latest
+        blind_from, blind_until = copy.balancer.blind_spots.all.latest
         is_blind = blind_from + UNKNOWN_HEALTH_TIMEOUT_S - SLACK_S < now < blind_until
         if is_blind or self._has_unconfirmed_failure(copy, published_values):
             self.obstacle_tracker.record_obstacle(Obstacle.NO_MAJORITY, copy)

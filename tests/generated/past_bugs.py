@@ -11,6 +11,11 @@ WWW = "www.example.org"
 START_STEP = Step("start")
 DRAIN_STEP, AWAIT_DRAIN_STEP = Step("override", 2, WWW, "drain", 3), Step("await_drain")
 DENY_STEP = Step("break", how="deny", wait=0)
+FREEZE_STEP = Step("freeze", target="example.org", wait=0)
+
+
+def restart_steps(wait_s: float) -> tuple[Step, Step]:
+    return Step("stop", how="kill", wait=0), Step("start", wait=wait_s)
 
 
 def fail(server: int, wait_s: float | None = None) -> Step:
@@ -425,6 +430,17 @@ REGRESSION_SCENARIOS = {
     ),
     "leader changes restart the deadline of the guarantee": Scenario(
         1, www_names(1, 2), (START_STEP, disturb("transfer", 8), fail(2, 57)), "exec", members=3
+    ),
+    "a restart postpones an alert that was already firing": Scenario(
+        1030, www_names(1, 2), (START_STEP, DENY_STEP, fail(2, 35), *restart_steps(16)), "exec"
+    ),
+    "a restart forgets a deleted RRset that a name server still returns": Scenario(
+        1, www_names(1, 2), (START_STEP, FREEZE_STEP, fail(2, 40), *restart_steps(35)), ipv6=(2,)
+    ),
+    "each restart restarts verify-timeout after a lowered TTL": Scenario(
+        9000020,
+        www_names(1, 2, existing="same", existing_ttl=3600, ttl=60),
+        (START_STEP, Step("wait", wait=5), FREEZE_STEP, fail(2, 40), *restart_steps(35)),
     ),
     "a full disk blocks the first failover": Scenario(
         1,

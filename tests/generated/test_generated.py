@@ -80,6 +80,11 @@ def test_past_bugs_stay_fixed():
 
 
 @pytest.mark.long
+def test_oracle_detects_reverted_fixes_for_the_guarantee():
+    assert_scenarios_pass(module="tests.generated.clock_mutations")
+
+
+@pytest.mark.long
 def test_oracle_detects_broken_notifications():
     assert_scenarios_pass(module="tests.generated.page_mutations")
 
@@ -113,15 +118,26 @@ def test_about_half_of_all_scenarios_have_a_recurring_disturbance():
     assert all(2 <= step.period <= 60 for step in disturbances)
 
 
-def test_blind_spots_pause_a_total_and_restart_an_uninterrupted_wait():
+def test_blind_spots_pause_all_waits_and_only_a_new_process_restarts_up_after():
     blind_spots = BlindSpots()
-    for start, end in ((10, 12), (11, 14), (20, 22)):
-        blind_spots.add(start, end)
-    assert blind_spots.after_total(0, 10) == 10
-    assert blind_spots.after_total(5, 12) == 23
-    assert blind_spots.after_total(13, 2) == 16
-    assert blind_spots.after_uninterrupted(5, 6) == 20
-    assert blind_spots.after_uninterrupted(5, 7) == 29
+    blind_spots.add(10, 12, "stall")
+    blind_spots.add(11, 14, "checks")
+    blind_spots.add(20, 22, "restart")
+    assert blind_spots.all.after_total(0, 10) == 10
+    assert blind_spots.all.after_total(5, 12) == 23
+    assert blind_spots.all.after_total(13, 2) == 16
+    assert blind_spots.end_of_up_after(5, 7) == 16
+    assert blind_spots.end_of_up_after(5, 12) == 34
+
+
+@pytest.mark.parametrize(
+    ("cause", "detected_at"), [("checks", 65), ("stall", 65), ("replica", 65), ("restart", 505)]
+)
+def test_merged_blind_spots_hide_a_failure_for_a_limited_time(cause, detected_at: float):
+    blind_spots = BlindSpots()
+    for start in range(0, 500, 2):
+        blind_spots.add(start, start + 3, cause)
+    assert blind_spots.detected_at(1, 4) == detected_at
 
 
 def safety_table_first_column(heading: str) -> list[str]:
