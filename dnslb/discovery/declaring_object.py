@@ -41,7 +41,7 @@ class DeclaringObject(NamedTuple):
 
     @property
     def identity(self) -> str:
-        """What identifies it within its source: its label, or in a file its name."""
+        """The identifier within its source: its label, or in a file its name."""
         return self.label or self.hosts[0]
 
 

@@ -13,7 +13,7 @@ import os
 import shutil
 import sys
 import tempfile
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import islice
@@ -522,15 +522,22 @@ def _print_plan(status: Status, refusals: list[ProviderFinding], config: Config)
             caveat = " now, but a critical problem remains (see above)" if is_critical else ""
         print(f"{'no other name' if unplanned else 'nothing'} would change{caveat}")
         return 0
-    for change in open_changes:
+    _print_planned_changes(status, open_changes, error_zones)
+    if advice := run_async(partial(fetch_apply_advice, config, net_changes(open_changes))):
+        print(advice)
+    return 2
+
+
+def _print_planned_changes(
+    status: Status, changes: Iterable[Change], error_zones: Collection[str]
+) -> None:
+    """Print each change, and the problem that blocks it, if any."""
+    for change in changes:
         is_blocked = _is_blocked(status, change["zone"], RRsetKey(change["name"], change["type"]))
         _print_change(change)
         if is_blocked or change["zone"] in error_zones:
             blocker_text = change["name"] if is_blocked else f"zone {change['zone']}"
             print(f"  this change is blocked by the problem with {blocker_text} (see above)")
-    if advice := run_async(partial(fetch_apply_advice, config, net_changes(open_changes))):
-        print(advice)
-    return 2
 
 
 def _print_problems(status: Status, refusals: list[ProviderFinding], config: Config) -> None:

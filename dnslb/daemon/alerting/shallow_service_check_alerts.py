@@ -45,7 +45,7 @@ The key is the kind of reason that a check reports, and also the alert's kind.
 
 
 class ServiceCheckAlerter:
-    """Raises ``info`` alerts for service checks that pass but could not fully test the server.
+    """Fires ``info`` alerts for service checks that pass but could not fully test the server.
 
     There is one alert for each cause, such as a refused login.
     """

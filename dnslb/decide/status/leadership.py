@@ -1,4 +1,4 @@
-"""Remembers when nobody held the lease, which the guarantee's deadline depends on."""
+"""Remembers when no instance held the lease, which the guarantee's deadline depends on."""
 
 from __future__ import annotations
 

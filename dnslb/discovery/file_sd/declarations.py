@@ -26,7 +26,7 @@ _NOT_LINE_BREAKS = re.compile("[^\r\n\x85\u2028\u2029]+")
 
 
 class _Group(NamedTuple):
-    """What one group declares."""
+    """The declaration of one target group."""
 
     name: str
     """The label ``name``; "" if it has none."""

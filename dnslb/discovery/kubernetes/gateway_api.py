@@ -178,7 +178,7 @@ class Parents(NamedTuple):
 
 
 class HostService(NamedTuple):
-    """How one host of a route is served."""
+    """The result of matching one host of a route with its Gateways."""
 
     is_declared: bool
     """False if no listener accepts the host."""

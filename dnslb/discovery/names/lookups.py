@@ -16,7 +16,7 @@ from dnslb.net.dns.name_watcher import RecordTracker, Resolver
 
 CONCURRENT_LOOKUPS_MAX = 20
 TEAM_LOOKUPS_MAX = CONCURRENT_LOOKUPS_MAX // 2
-"""How many of them one team may have, so that its unresponsive name server delays nobody else."""
+"""The limit per team, so that its unresponsive name server delays no other team."""
 
 
 class _TeamQueue:

@@ -56,7 +56,7 @@ class KubernetesNameSource:
 
     @property
     def problem(self) -> SourceProblem | None:
-        """Why `read_objects` returned None, or else why the routes of ListenerSets are unknown."""
+        """The reason why `read_objects` returned None, or why ListenerSets' routes are unknown."""
         sets_failure = self._listener_sets.failure if self._needs_sets else None
         gateways_failure = self._gateways.failure if self._gateways else None
         return self._declarers.failure or gateways_failure or sets_failure
