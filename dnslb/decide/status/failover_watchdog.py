@@ -167,12 +167,8 @@ class FailoverWatchdog:
         """Examine each name that is not exempt, and may have a failed or unknown address."""
         settings, mono = context.settings, context.now.mono
         start, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
-        total = len(settings.loadbalancers)
-        names_per_s = _FOLLOWER_NAMES_PER_S if context.lease is None else _NAMES_PER_S
-        self._next_scan_mono = mono + (total / names_per_s if total > UNBATCHED_NAMES_MAX else 0.0)
-        rejections = (hold for hold in self._held_changes.values() if hold.dropped_by is not None)
-        self._rejections = {(hold.lb, address) for hold in rejections for address in hold.addresses}
-        self._unconfirmed, self._served_ips, self.possibly_down, states = {}, {}, {}, tally.states
+        self._begin_scan(context)
+        states = tally.states
         old_timers = self._timers
         # A name that is removed and restored keeps its deadlines, for as long as its clocks last.
         absent_names = (name for name in self.deadlines if name not in settings.by_name)
@@ -185,16 +181,34 @@ class FailoverWatchdog:
             if is_suspect and not self._is_exempt(lb, context):
                 timers = self._timers[lb.name] = old_timers.get(lb.name) or _ConditionTimers()
                 if (inputs := (lb, votes, self._store.operator)) != timers.health_inputs:
-                    timers.health, timers.health_inputs = classify_addresses(*inputs), inputs
-                health = timers.health
+                    timers.health = classify_addresses(*inputs)
+                    timers.health_inputs = inputs
+                unknown_ips = timers.health.unknown_ips
                 failovers += self._check_balancer(lb, votes, timers, start, context)
-                suspect_addrs = minority_down_addresses(lb, indexes, tally, health.unknown_ips)
+                suspect_addrs = minority_down_addresses(lb, indexes, tally, unknown_ips)
                 self._time_disputes(lb, suspect_addrs, timers, start, context)
                 start_by_ip = {address: timers.disputed_since[address] for address in suspect_addrs}
                 overdue_addresses = self._expired(start_by_ip, POSSIBLY_DOWN_ALERT_S, mono)
                 if overdue_addresses and context.lease is not None:
                     self.possibly_down[lb.name] = overdue_addresses
             yield
+        self._expose_timers()
+        self.blocked_failovers = [] if self._leadership.is_delegated(mono) else failovers
+
+    def _begin_scan(self, context: PassContext) -> None:
+        """Schedule the next scan, collect the rejections, and drop the last scan's findings."""
+        mono = context.now.mono
+        total = len(context.settings.loadbalancers)
+        names_per_s = _FOLLOWER_NAMES_PER_S if context.lease is None else _NAMES_PER_S
+        self._next_scan_mono = mono + (total / names_per_s if total > UNBATCHED_NAMES_MAX else 0.0)
+        rejections = (hold for hold in self._held_changes.values() if hold.dropped_by is not None)
+        self._rejections = {(hold.lb, address) for hold in rejections for address in hold.addresses}
+        self._unconfirmed = {}
+        self._served_ips = {}
+        self.possibly_down = {}
+
+    def _expose_timers(self) -> None:
+        """Update the attributes from which the running timers are stored."""
         self.deadlines = {name: t.deadlines for name, t in self._timers.items() if t.deadlines}
         timer_items = self._timers.items()
         self.unknown_since = {name: t.unknown for name, t in timer_items if t.unknown is not None}
@@ -203,7 +217,6 @@ class FailoverWatchdog:
             for name, timers in timer_items
             for address, since_mono in timers.disputed_since.items()
         }
-        self.blocked_failovers = [] if self._leadership.is_delegated(mono) else failovers
 
     def _time_disputes(
         self,
