@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Mapping
 
-from dnslb.alerts.problems import Key
+from dnslb.alerts.root_causes import Key
 from dnslb.api.alert_kinds import entry_of
 from dnslb.model.views.status import Severity
 
@@ -17,7 +17,7 @@ WARNING_HOLD_DOWN_S = 60.0
 """The hold-down of a warning: its total time within two minutes. Those of a restart end sooner."""
 _HOLD_DOWN_S_BY_SEVERITY = {"critical": CRITICAL_DELAY_S, "warning": WARNING_HOLD_DOWN_S}
 _WINDOW_S_BY_SEVERITY = {"critical": 60.0, "warning": 120.0}
-_GAP_S_MAX = 5.0
+GAP_S_MAX = 5.0
 """The most that one sample counts for, if a stall or a leader change has delayed it."""
 
 
@@ -35,7 +35,7 @@ class HoldDownTracker:
         for sample_key in severity_by_key.items():
             samples = self._samples_by_key.setdefault(sample_key, deque())
             is_continuous = bool(samples) and samples[-1][0] == prev_mono
-            samples.append((mono, min(mono - prev_mono, _GAP_S_MAX) if is_continuous else SAMPLE_S))
+            samples.append((mono, min(mono - prev_mono, GAP_S_MAX) if is_continuous else SAMPLE_S))
         for sample_key, samples in list(self._samples_by_key.items()):
             while samples and mono - samples[0][0] > _WINDOW_S_BY_SEVERITY[sample_key[1]]:
                 samples.popleft()

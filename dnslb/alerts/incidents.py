@@ -1,39 +1,39 @@
 """Groups problems into incidents, for both the notifications and the metrics. No I/O.
 
-A problem whose cause has an open incident joins it. Any other problem waits for its hold-down, and
-then opens an incident, together with the critical problems that started meanwhile. A problem leaves
-its incident when it has been gone for `RESOLVE_S`, and an incident without problems has resolved.
+1. An alert joins the incident of its root cause.
+2. Otherwise it opens one after the hold-down, with the others of its severity that are waiting.
+3. It leaves when it is known to have been gone for long enough (`dnslb.alerts.recovery`). An
+   incident without alerts has resolved.
+4. An incident is sent again when its severity rises, and when its own alerts first affect clients.
+
+Different alerts can report the same root cause, such as a server that takes down one name after
+another. An incident therefore keeps *evidence* of its causes: the failed addresses, or a digest
+of the provider's error.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
-from typing import Literal, NamedTuple
+from dataclasses import dataclass, field, replace
+from typing import Literal
 
+from dnslb.alerts.display import completed, shown_alerts, stored_alert
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.alerts.labels import label_of
-from dnslb.alerts.problems import UNLISTED_KEY, Key, Problem, digest
+from dnslb.alerts.problems import SERVER_EVIDENCE, Problem, digest
+from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S, IsUnknown, RecoveryTimers
+from dnslb.alerts.root_causes import Key, key_of
 from dnslb.api.alert_kinds import Kind
-from dnslb.api.alert_titles import alert_label, display_subject, has_change_id, outage_subject
+from dnslb.api.alert_titles import display_subject
 from dnslb.api.codec import to_time
 from dnslb.api.text import plural
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
-from dnslb.model.views.status import (
-    MORE,
-    NO_FACTS,
-    SEVERITIES,
-    Severity,
-    StatusAlert,
-    worst_severity,
-)
+from dnslb.model.views.status import NO_FACTS, SEVERITIES, Severity, StatusAlert
 
-RESOLVE_S = 60.0
-"""How long an alert must stay absent before it counts as resolved."""
-STARTUP_GRACE_S = 120.0
-"""The time allowed after startup or a leader change for all alerts to be detected again."""
-_CAUSE_KEYS_MAX = 16
+STORED_ALERTS_MAX = 1000
+"""How many alerts of an incident are stored. The next leader regroups the others."""
+_STORED_EVIDENCE_MAX = 16
 _ENDED_NOTE = "This incident ended before it could be delivered; its resolution follows."
 _ESCALATION = ("warning", "critical")
 
@@ -51,6 +51,8 @@ class Notification:
     is_reminder: bool = False
     notes: tuple[str, ...] = ()
     """Further lines for the end of the text."""
+    harms: tuple[str, ...] = ()
+    """The texts of the consequences that affect clients."""
 
     @property
     def id(self) -> str:
@@ -64,12 +66,20 @@ class Notification:
         return f", with {plural(other_count, 'other alert')}" if other_count else ""
 
 
-class _OutageOrigins(NamedTuple):
-    """The failures that existed when an effect of an outage began."""
+@dataclass(slots=True, eq=False)
+class _Group:
+    """An incident, with what is kept only in memory."""
 
-    active_origins: frozenset[str]
-    """Its `Problem.origins`, until it first recovers."""
-    addresses: frozenset[str]
+    incident: Incident
+    members: dict[Key, Severity] = field(default_factory=dict)
+    """All its alerts, each with its highest severity."""
+    evidence: dict[str, float] = field(default_factory=dict)
+    """The evidence of its causes, and when one of its alerts last showed each."""
+    undelivered: dict[Key, tuple[Problem, float]] = field(default_factory=dict)
+    """While a message is due, its problems and the wall-clock time when each was last seen."""
+
+    def update(self, **changes: object) -> None:
+        self.incident = replace(self.incident, **changes)  # type: ignore[arg-type]
 
 
 class IncidentLog:
@@ -88,367 +98,295 @@ class IncidentLog:
     ) -> None:
         # What the store has, as far as is known. The caller stores `incidents` when they differ.
         self.snapshot = tuple(stored_incidents)
-        self._incidents = {incident.id: with_labels(incident) for incident in self.snapshot}
         self._hold_down = hold_down or HoldDownTracker()
         self._get_shared_id = get_shared_id
         self._problems: Mapping[Key, Problem] = {}
-        # When each alert of an incident last fired. It is in the future until `STARTUP_GRACE_S` has
-        # passed.
-        self._seen_mono = dict.fromkeys(self._memberships(), now.mono + STARTUP_GRACE_S - RESOLVE_S)
-        # The alerts that have ended since they last fired as a root cause, at their full severity.
-        self._interrupted_keys: set[Key] = set()
-        # What had failed when each effect of an outage began. Later failures are other causes.
-        self._origins: dict[Key, _OutageOrigins] = {}
-        self._updated_mono = now.mono
-        # For each incident with an undelivered notification, its problems and when each was last
-        # seen. A delayed notification must also name those that have ended meanwhile.
-        self._unsent_by_incident: dict[str, dict[Key, tuple[Problem, float]]] = {}
+        self._groups: dict[str, _Group] = {}
+        self._group_by_key: dict[Key, _Group] = {}
+        self._timers = RecoveryTimers(now.mono)
+        for incident in self.snapshot:
+            self._restore(completed(incident), now.mono + STARTUP_GRACE_S - RESOLVE_S)
 
     @property
     def incidents(self) -> tuple[Incident, ...]:
         """The state to store: the open incidents, and those whose resolution is undelivered."""
-        return tuple(self._incidents.values())
+        return tuple(group.incident for group in self._groups.values())
 
     def update(
         self,
         problems: Mapping[Key, Problem],
         now: Now,
         is_ignored: Callable[[Key], bool] = lambda key: False,
+        is_unknown: IsUnknown = lambda key, addresses: False,
     ) -> None:
         """Update the incidents from all current ``problems``. Call this every `SAMPLE_S`.
 
         A problem that matches ``is_ignored`` keeps its incident open, but never opens or joins one.
         """
-        self._problems, self._updated_mono = problems, now.mono
-        self._record_origins()
-        self._update_firing(now)
-        self._expire_ended_alerts(now)
-        candidates = self._attach_to_causes([key for key in problems if not is_ignored(key)], now)
-        self._hold_down.record_sample({key: problems[key].severity for key in candidates}, now.mono)
-        for key in sorted(candidates, key=lambda key: SEVERITIES.index(problems[key].severity)):
-            if key in candidates and not self._hold_down.remaining_s(key, problems[key].severity):
-                keys = [peer for peer in candidates if self._same_incident(key, peer, candidates)]
-                self._open_incident(keys, candidates[key], now)
-                for grouped_key in keys:
-                    del candidates[grouped_key]
-        self._unsent_by_incident = {
-            i.id: self._unsent_by_incident.get(i.id, {})
-            | {p[:2]: (problems[p[:2]], now.wall) for p in i.problems if self._fires(p[:2], p[2])}
-            for i in self._incidents.values()
-            if i.unsent
-        }
+        self._problems = problems
+        self._timers.update(problems, is_unknown, now.mono)
+        for key in [key for key in self._group_by_key if self._timers[key].has_recovered]:
+            del self._group_by_key.pop(key).members[key]
+        keys = (key for key, p in problems.items() if not (p.is_hidden or is_ignored(key)))
+        self._open_due_incidents(self._join_causes(keys, now), now)
+        for group in self._groups.values():
+            self._update_group(group, now)
+
+    def observe(self, alerts: Iterable[StatusAlert]) -> None:
+        """Note the alerts of a new status, since one may return only between two updates."""
+        for alert in alerts if self._group_by_key else ():
+            key = key_of(alert)
+            if key in self._group_by_key and alert.severity != "info" and self._timers[key].is_gone:
+                self._timers[key].record_firing()
+                self._group_by_key[key].update(ended_wall=0.0)
+
+    def current_alerts(self, incident_id: str) -> tuple[StatusAlert, ...] | None:
+        """Return the root causes of an incident's firing alerts, or None if it is unknown here."""
+        group = self._groups.get(incident_id)
+        return None if group is None else shown_alerts(self._firing(group.members))
 
     def adopt_incident(self, incident: Incident, now: Now) -> None:
         """Take over an incident that was notified from another log, in order to resolve it."""
-        memberships = self._memberships()
-        problems = tuple(problem for problem in incident.problems if problem[:2] not in memberships)
-        if problems:
-            self._incidents[incident.id] = replace(incident, problems=problems, unsent=0)
-            self._seen_mono |= {problem[:2]: now.mono for problem in problems}
+        if problems := tuple(p for p in incident.problems if p[:2] not in self._group_by_key):
+            self._restore(replace(incident, problems=problems, unsent=0), now.mono)
 
     def forget_incident(self, incident_id: str) -> None:
-        self._incidents.pop(incident_id, None)
+        group = self._groups.pop(incident_id, None)
+        for key in group.members if group else ():
+            del self._group_by_key[key]
 
-    # -------------------------------------------------------------------------------- notifications
+    def _restore(self, incident: Incident, counts_from_mono: float) -> None:
+        evidence = dict.fromkeys(incident.evidence, counts_from_mono)
+        group = self._groups[incident.id] = _Group(incident, evidence=evidence)
+        returns_by_key = {entry[:2]: entry[2] for entry in incident.returns}
+        for kind, subject, severity in incident.problems:
+            key = (kind, subject)
+            self._move(key, severity, group)
+            self._timers.restore(key, returns_by_key.get(key, 0), counts_from_mono)
 
-    def due_messages(self, now: Now, remind_s: float | None = None) -> Iterator[Notification]:
-        """Yield the notifications that are due, until each is reported to `record_delivery`."""
-        for incident in self._incidents.values():
-            # A receiver may ignore the resolution of an incident that it does not know.
-            if incident.unsent and (incident.problems or incident.severity == "critical"):
-                notes = () if incident.problems else (_ENDED_NOTE,)
-                yield Notification(incident, "firing", self._alerts_to_send(incident), notes=notes)
-            elif not incident.problems:
-                yield Notification(incident, "resolved")
-            elif remind_s and incident.severity == "critical":
-                age_s = now.wall - (incident.sent_wall or incident.since_wall)
-                keys = (problem[:2] for problem in incident.problems)
-                if age_s >= remind_s and (alerts := self._alerts_of(keys)):
-                    yield Notification(incident, "firing", alerts, is_reminder=True)
+    def _move(self, key: Key, severity: Severity, group: _Group) -> None:
+        if (old_group := self._group_by_key.get(key, group)) is not group:
+            del old_group.members[key]
+        group.members[key] = severity
+        self._group_by_key[key] = group
 
-    def _alerts_to_send(self, incident: Incident) -> tuple[StatusAlert, ...]:
-        """Return an incident's firing alerts, and those that ended before they were delivered."""
-        firing_alerts = self._alerts_of(p[:2] for p in incident.problems)
-        by_key = {(alert.kind, alert.subject): alert for alert in firing_alerts}
-        by_end_time: dict[float, list[Problem]] = {}
-        for key, (problem, seen_wall) in self._unsent_by_incident.get(incident.id, {}).items():
-            if not (incident.problems and self._fires(key, problem.severity)):
-                by_end_time.setdefault(seen_wall, []).append(problem)
-        for seen_wall in sorted(by_end_time, reverse=True):
-            for alert in _build_display_alerts(by_end_time[seen_wall]):
-                newer_alert = by_key.get((alert.kind, alert.subject))
-                if newer_alert is None or (newer_alert.severity, alert.severity) == _ESCALATION:
-                    message = f"{alert.sentence} (as of {to_time(int(seen_wall))})"
-                    by_key[alert.kind, alert.subject] = alert._replace(sentence=message)
-        alerts = list(by_key.values())
-        # An earlier leader may have been the only one to see the alert in the title.
-        if not alerts or not (incident.sent_wall or any(r.kind == incident.kind for r in alerts)):
-            alerts.append(_alert_from_stored_incident(incident))
-        return tuple(sorted(alerts, key=lambda alert: SEVERITIES.index(alert.severity)))
+    def _add(self, key: Key, group: _Group, now: Now) -> None:
+        problem = self._problems[key]
+        self._move(key, problem.severity, group)
+        group.evidence |= dict.fromkeys(sorted(problem.evidence), now.mono)
+        self._timers.watch(key, problem)
+        self._hold_down.reset(key, problem.severity)
 
-    def record_delivery(self, message: Notification, now: Now) -> None:
-        """Record a delivery. The incident may have changed while it was in progress."""
-        if (incident := self._incidents.get(message.incident.id)) is None:
+    # ------------------------------------------------------------------------------ rule 1: joining
+
+    def _join_causes(self, keys: Iterable[Key], now: Now) -> dict[Key, _Group | None]:
+        """Add problems to the incidents of their causes, and return those that must be notified.
+
+        Each comes with the warning incident that it would make critical, if any.
+        """
+        waiting: dict[Key, _Group | None] = {}
+        unexplained = self._unexplained_incidents_by_obstacle()
+        for key in keys:
+            problem = self._problems[key]
+            group = self._group_by_key.get(key)
+            if group is not None and group.members[key] in ("critical", problem.severity):
+                continue
+            if problem.root != key:
+                root_group = waiting.get(problem.root, self._group_by_key.get(problem.root))
+                if group not in (None, root_group):
+                    continue  # It stays in its incident, and its new cause is notified.
+                group = root_group
+            elif group is None or group.incident.severity == "critical":
+                group = self._group_with_evidence(key, problem)
+                if group is None and (group := unexplained.get(key)) is not None:
+                    # Its message could not name the obstacle, which the operator has to fix.
+                    group.update(unsent=group.incident.unsent + 1)
+            if group is None or (group.incident.severity, problem.severity) == _ESCALATION:
+                waiting[key] = group
+            else:
+                self._add(key, group, now)
+        return waiting
+
+    def _group_with_evidence(self, key: Key, problem: Problem) -> _Group | None:
+        """Return the open incident that has every cause of a problem, or quoted it as obstacle."""
+        for group in (group for group in self._groups.values() if group.members and group.evidence):
+            evidence = group.evidence.keys()
+            if problem.causes and not any(map(evidence.isdisjoint, problem.causes)):
+                return group
+            if problem.severity == "critical" and digest(*key) in evidence:
+                return group
+        return None
+
+    def _unexplained_incidents_by_obstacle(self) -> dict[Key, _Group]:
+        """Return the incidents of nothing but blocked failovers, by the root causes of those."""
+        return {
+            self._problems[key].root: group
+            for group in self._groups.values()
+            if all(kind == Kind.FAILOVER_BLOCKED for kind, _ in group.members)
+            for key in group.members
+            if key in self._problems and self._problems[key].severity == "critical"
+        }
+
+    # ------------------------------------------------------------------------------ rule 2: opening
+
+    def _open_due_incidents(self, waiting: dict[Key, _Group | None], now: Now) -> None:
+        severities = {key: self._problems[key].severity for key in waiting}
+        self._hold_down.record_sample(severities, now.mono)
+        for key in sorted(waiting, key=lambda key: SEVERITIES.index(severities[key])):
+            if key in waiting and not self._hold_down.remaining_s(key, severities[key]):
+                group = waiting[key]
+                keys = [k for k in waiting if waiting[k] is group and self._open_together(key, k)]
+                self._open(keys, group, now)
+                for opened_key in keys:
+                    del waiting[opened_key]
+
+    def _open_together(self, key: Key, peer_key: Key) -> bool:
+        """Return whether the waiting problem ``peer_key`` is in the incident that ``key`` opens.
+
+        Warnings often last for days, so only those of one kind that start together are combined.
+        """
+        problem = self._problems[key]
+        peer = self._problems[peer_key]
+        if problem.severity != peer.severity:
+            return False
+        if problem.severity == "critical" or key_of(problem.alert) == key_of(peer.alert):
+            return True
+        is_alike = problem.root[0] == peer.root[0]
+        return is_alike and self._hold_down.remaining_s(peer_key, "warning") <= CRITICAL_DELAY_S
+
+    def _open(self, keys: Sequence[Key], escalated: _Group | None, now: Now) -> None:
+        """Open an incident for ``keys``, or make the warning incident ``escalated`` critical."""
+        problems = [self._problems[key] for key in keys]
+        alert = shown_alerts(problems)[0]
+        incident_id = self._get_shared_id(alert.kind) or digest(now.wall, *keys[0])
+        if escalated is not None:
+            incident_id = escalated.incident.id
+            self._release_unrelated_warnings(escalated, problems)
+        group = self._groups.get(incident_id)
+        old = group.incident if group and group.members else None
+        alerts = shown_alerts([*problems, *self._firing(group.members if group else ())])
+        others = len(alerts) - 1
+        facts = alert.facts or NO_FACTS
+        incident = Incident(
+            incident_id,
+            alert.severity,
+            old.since_wall if old else min(alert.since_wall for alert in alerts),
+            alert.sentence + (f" (and {plural(others, 'other alert')})" if others else ""),
+            (),
+            title=label_of(alert),
+            kind=alert.kind,
+            subject=facts.shown_subject or display_subject(alert.kind, alert.subject, facts.server),
+            others=others,
+            unsent=1 + (group.incident.unsent if group else 0),
+            affects_clients=_is_harmful(problems) or bool(old and old.affects_clients),
+            has_worsened=bool(old and old.has_worsened),
+        )
+        group = self._groups[incident_id] = group or _Group(incident)
+        group.incident = incident
+        for key in keys:
+            self._add(key, group, now)
+
+    def _release_unrelated_warnings(self, group: _Group, critical: Iterable[Problem]) -> None:
+        """Take the warnings that only started together with ``critical`` out of an incident."""
+        shown_keys = {key_of(problem.alert) for problem in critical}
+        group.undelivered.clear()
+        for key in list(group.members):
+            if key not in self._problems or key_of(self._problems[key].alert) not in shown_keys:
+                del self._group_by_key.pop(key).members[key]
+
+    # ------------------------------------------------------------- rules 3 and 4: ending, worsening
+
+    def _update_group(self, group: _Group, now: Now) -> None:
+        """Bring an incident up to date with its alerts."""
+        firing = self._firing(group.members)
+        if not group.incident.affects_clients and any(problem.harm for problem in firing):
+            group.update(affects_clients=True, has_worsened=True, unsent=group.incident.unsent + 1)
+        shown = {item for problem in firing for item in problem.evidence}
+        group.evidence = {
+            item: max(seen_mono, now.mono) if item in shown else seen_mono
+            for item, seen_mono in group.evidence.items()
+            if item in shown or now.mono - seen_mono < RESOLVE_S
+        }
+        by_severity = sorted(group.members.items(), key=lambda item: SEVERITIES.index(item[1]))
+        stored = dict(by_severity[:STORED_ALERTS_MAX])
+        # The next leader cannot tell what else has changed for a name since a server failed.
+        evidence = [item for item in group.evidence if not item.startswith(SERVER_EVIDENCE)]
+        has_ended = all(self._timers[key].is_gone for key in group.members)
+        ended_wall = group.incident.ended_wall or (now.wall if has_ended else 0.0)
+        group.update(
+            problems=tuple((*key, severity) for key, severity in stored.items()),
+            evidence=tuple(evidence[:_STORED_EVIDENCE_MAX]),
+            returns=tuple((*key, n) for key in stored if (n := self._timers[key].returns)),
+            ended_wall=0.0 if firing else ended_wall,
+        )
+        if not group.incident.unsent:
+            group.undelivered.clear()
             return
-        if message.state == "firing":
-            num_unsent = max(incident.unsent - message.incident.unsent, 0)
-            self._incidents[incident.id] = replace(incident, unsent=num_unsent, sent_wall=now.wall)
-        elif not incident.problems:
-            self.forget_incident(incident.id)
+        for key, severity in group.members.items():
+            if self._fires(key, severity):
+                group.undelivered[key] = (self._problems[key], now.wall)
 
-    # ------------------------------------------------------------------------------- open incidents
-
-    def _memberships(self) -> dict[Key, tuple[str, Severity]]:
-        """Return the incident id and the severity of each alert that belongs to an incident."""
-        return {p[:2]: (i.id, p[2]) for i in self._incidents.values() for p in i.problems}
+    def _firing(self, keys: Iterable[Key]) -> list[Problem]:
+        return [self._problems[key] for key in keys if key in self._problems]
 
     def _fires(self, key: Key, severity: Severity) -> bool:
         """Return whether a problem is firing with at least this severity."""
         return key in self._problems and self._problems[key].severity in (severity, "critical")
 
-    def _record_origins(self) -> None:
-        """Record what had failed when each problem began, and keep it through brief recoveries."""
-        old_origins, memberships, empty_set = self._origins, self._memberships(), frozenset[str]()
-        self._origins = {}
-        for key, problem in self._problems.items():
-            if key in old_origins:
-                self._origins[key] = old_origins[key]
-            elif key not in memberships:
-                self._origins[key] = _OutageOrigins(problem.origins, problem.addresses)
-            else:
-                # It began under an earlier leader, and more may have changed since. So it explains
-                # only the names that this leader lists in place of others.
-                is_sample = key[0] == Kind.ALL_DOWN and UNLISTED_KEY in memberships
-                addresses = problem.addresses if is_sample else empty_set
-                self._origins[key] = _OutageOrigins(empty_set, addresses)
-        for key in (memberships.keys() & old_origins.keys()) - self._problems.keys():
-            # A site that has recovered is no longer failing gradually.
-            self._origins[key] = old_origins[key]._replace(active_origins=empty_set)
+    # -------------------------------------------------------------------------------- notifications
 
-    def _update_firing(self, now: Now) -> None:
-        """Record which alerts of the incidents still fire, and which have ended."""
-        memberships_by_key = self._memberships()
-        effects = {key for problem in self._problems.values() for key in problem.effects}
-        # The kinds of which it is not known which alerts are behind their count.
-        overflow_kinds = {
-            k[0] for k, problem in self._problems.items() if k[1] == MORE and not problem.effects
-        }
-        self._interrupted_keys &= memberships_by_key.keys()
-        self._seen_mono = {key: self._seen_mono[key] for key in memberships_by_key}
-        for key, (_, severity) in memberships_by_key.items():
-            if key in self._problems:
-                if self._fires(key, severity):
-                    self._interrupted_keys.discard(key)
-            # An alert may be hidden by a new cause, or by the count of its kind. But if it ends and
-            # returns as the effect of a new cause, it no longer belongs to this incident.
-            elif key in self._interrupted_keys or not (key in effects or key[0] in overflow_kinds):
-                if now.mono > self._seen_mono[key]:
-                    self._interrupted_keys.add(key)
-                continue
-            self._seen_mono[key] = max(self._seen_mono[key], now.mono)
+    def due_messages(self, now: Now, remind_s: float | None = None) -> Iterator[Notification]:
+        """Yield the notifications that are due, until each is reported to `record_delivery`."""
+        for group in self._groups.values():
+            incident = group.incident
+            # A receiver may ignore the resolution of an incident that it does not know.
+            if incident.unsent and (incident.problems or incident.severity == "critical"):
+                notes = () if incident.problems else (_ENDED_NOTE,)
+                alerts = self._alerts_to_send(group)
+                firing = {k: self._problems[k] for k in group.members if k in self._problems}
+                harms = tuple(p.harm for key, p in firing.items() if p.harm and p.root != key)
+                yield Notification(incident, "firing", alerts, notes=notes, harms=harms)
+            elif not incident.problems:
+                yield Notification(incident, "resolved")
+            elif remind_s and incident.severity == "critical":
+                age_s = now.wall - (incident.sent_wall or incident.since_wall)
+                if age_s >= remind_s and (alerts := shown_alerts(self._firing(group.members))):
+                    yield Notification(incident, "firing", alerts, is_reminder=True)
 
-    def _expire_ended_alerts(self, now: Now) -> None:
-        """Remove the alerts that have been gone for `RESOLVE_S` from their incidents."""
-        ended_keys = {key for key, mono in self._seen_mono.items() if now.mono - mono >= RESOLVE_S}
-        for incident in self.incidents if ended_keys else ():
-            open_entries = tuple(p for p in incident.problems if p[:2] not in ended_keys)
-            if open_entries != incident.problems:
-                # A cause that has left the incident is notified again if it recurs.
-                problems = [self._problems[p[:2]] for p in open_entries if p[:2] in self._problems]
-                cause_keys = {key for problem in problems for key in problem.cause_keys}
-                evidence = tuple(key for key in incident.evidence if key in cause_keys)
-                updated_incident = replace(incident, problems=open_entries, evidence=evidence)
-                self._incidents[incident.id] = updated_incident
+    def _alerts_to_send(self, group: _Group) -> tuple[StatusAlert, ...]:
+        """Return an incident's firing alerts, and those that ended before they were delivered."""
+        incident = group.incident
+        by_key = {key_of(alert): alert for alert in shown_alerts(self._firing(group.members))}
+        by_end_time: dict[float, list[Problem]] = {}
+        for key, (problem, seen_wall) in group.undelivered.items():
+            if not (incident.problems and self._fires(key, problem.severity)):
+                by_end_time.setdefault(seen_wall, []).append(problem)
+        for seen_wall in sorted(by_end_time, reverse=True):
+            for alert in shown_alerts(by_end_time[seen_wall]):
+                newer_alert = by_key.get(key_of(alert))
+                if newer_alert is None or (newer_alert.severity, alert.severity) == _ESCALATION:
+                    message = f"{alert.sentence} (as of {to_time(int(seen_wall))})"
+                    by_key[key_of(alert)] = alert._replace(sentence=message)
+        alerts = list(by_key.values())
+        # An earlier leader may have been the only one to see the alert in the title.
+        if not alerts or not (incident.sent_wall or any(r.kind == incident.kind for r in alerts)):
+            alerts.append(stored_alert(incident))
+        return tuple(sorted(alerts, key=lambda alert: SEVERITIES.index(alert.severity)))
 
-    def _attach_to_causes(self, keys: Iterable[Key], now: Now) -> dict[Key, str | None]:
-        """Add problems to the incidents of their causes, and return those that must be notified.
-
-        Each comes with the id of the warning incident that it would make critical, if any.
-        """
-        membership_by_key = self._memberships()
-        incident_id_by_key: dict[Key, str | None] = {}
-        for key in keys:
-            problem, (id_, severity) = self._problems[key], membership_by_key.get(key, (None, None))
-            if severity in ("critical", problem.severity):
-                continue
-            incident = self._incidents[id_] if id_ else self._incident_of_cause(key, problem)
-            is_overflowing = id_ is None and (key[0], MORE) in self._problems
-            if incident is None or (incident.severity, problem.severity) == _ESCALATION:
-                incident_id_by_key[key] = incident.id if incident else None
-            elif not (is_overflowing and self._is_counted(key, problem, incident)):
-                self._add_problems(incident, [key], now)
-        return incident_id_by_key
-
-    def _incident_of_cause(self, key: Key, problem: Problem) -> Incident | None:
-        """Return the open incident that has the same cause as a new problem, if there is one."""
-        # An obstacle is linked to only one of the names that it blocks, so that name must not join
-        # by it while the others are notified.
-        effect_digests = {digest(*effect) for effect in problem.effects}
-        cause_keys = (problem.cause_keys - effect_digests) | {digest(*key)}
-        for incident in [incident for incident in self._incidents.values() if incident.problems]:
-            if self._is_counted(key, problem, incident) or self._is_same_outage(problem, incident):
-                return incident
-            if (problem.severity, incident.severity) != ("critical", "critical"):
-                continue
-            if not cause_keys.isdisjoint(incident.evidence):
-                return incident
-            ongoing_keys = {p[:2] for p in incident.problems} - self._interrupted_keys
-            lacks_obstacle = incident.kind == Kind.FAILOVER_BLOCKED and not incident.evidence
-            if lacks_obstacle and ongoing_keys & problem.effects:
-                # Its notification could not name the obstacle, so send it again with this one.
-                kept_evidence = tuple(sorted(cause_keys))[:_CAUSE_KEYS_MAX]
-                return replace(incident, evidence=kept_evidence, unsent=incident.unsent + 1)
-        return None
-
-    def _is_counted(self, key: Key, problem: Problem, incident: Incident) -> bool:
-        """Return whether a problem is one of the unlisted alerts that an incident has counted."""
-        overflow_entries = ((key[0], MORE, severity) for severity in (problem.severity, "critical"))
-        if not any(overflow_entry in incident.problems for overflow_entry in overflow_entries):
-            return False
-        # It cannot have been behind the count if it begins well after that has ended, or if it
-        # follows from a failure after the latest incident of its kind.
-        incidents = (i for i in self._incidents.values() if any(p[0] == key[0] for p in i.problems))
-        is_old = problem.failed_wall <= max(i.since_wall for i in incidents) + CRITICAL_DELAY_S
-        return is_old and self._updated_mono - self._seen_mono[key[0], MORE] <= CRITICAL_DELAY_S
-
-    def _is_same_outage(self, problem: Problem, incident: Incident) -> bool:
-        """Return whether a problem follows from the very failures that opened an incident."""
-        if problem.alert.kind != Kind.OUTAGE:
-            return False
-        keys = (p[:2] for p in incident.problems if p[:2] in self._problems)
-        peers = [key for key in keys if _same_key(self._problems[key].alert, problem.alert)]
-        if problem.origins <= {origin for k in peers for origin in self._origins[k].active_origins}:
-            return bool(peers)
-        addresses = {address for k in peers for address in self._origins[k].addresses}
-        return bool(problem.addresses) and problem.addresses <= addresses
-
-    def _add_problems(self, incident: Incident, keys: Iterable[Key], now: Now) -> None:
-        severity_by_key = {p[:2]: p[2] for p in incident.problems}
-        for key in keys:
-            severity = self._problems[key].severity
-            severity_by_key[key] = worst_severity((severity, severity_by_key.get(key, severity)))
-            self._seen_mono[key] = now.mono
-            self._hold_down.reset(key, severity)
-        entries = tuple((*key, severity) for key, severity in severity_by_key.items())
-        self._incidents[incident.id] = replace(incident, problems=entries)
-
-    # -------------------------------------------------------------------------------- new incidents
-
-    def _same_incident(self, key: Key, peer_key: Key, waiting: Mapping[Key, str | None]) -> bool:
-        """Return whether the problem ``peer_key`` belongs to the incident that ``key`` opens.
-
-        Critical problems that are waiting now all started within one hold-down. Warnings that start
-        together share an incident only if they are of one kind, as after a reload.
-        """
-        trigger, problem = self._problems[key], self._problems[peer_key]
-        if waiting[peer_key] != waiting[key] or (trigger.severity, problem.severity) == _ESCALATION:
-            return False
-        if problem.severity == "critical":
-            return True
-        if _same_key(trigger.alert, problem.alert):
-            return trigger.severity == "warning" or self._shares_origin(problem, waiting)
-        is_same_kind = (trigger.severity, key[0]) == ("warning", peer_key[0])
-        return is_same_kind and self._hold_down.remaining_s(peer_key, "warning") <= CRITICAL_DELAY_S
-
-    def _shares_origin(self, warning_problem: Problem, keys: Iterable[Key]) -> bool:
-        """Return whether a warning about an outage concerns a failure that is also critical."""
-        critical_problems = (p for key in keys if (p := self._problems[key]).severity == "critical")
-        return any(p.origins & warning_problem.origins or not p.origins for p in critical_problems)
-
-    def _open_incident(self, keys: Sequence[Key], escalated_id: str | None, now: Now) -> None:
-        """Open an incident for ``keys``, or make the warning ``escalated_id`` critical."""
-        alert = self._alerts_of(keys)[0]
-        facts = alert.facts or NO_FACTS
-        incident_id = escalated_id or self._get_shared_id(alert.kind) or digest(now.wall, *keys[0])
-        old_incident = self._incidents.get(incident_id)
-        old_problems = old_incident.problems if old_incident else ()
-        if escalated_id:  # Warnings that only started together with this one leave its incident.
-            shown_keys = self._problems_sharing_alerts(keys)
-            old_problems = tuple(p for p in old_problems if p[:2] in shown_keys)
-            self._unsent_by_incident.pop(incident_id, None)
-        alerts = self._alerts_of(dict.fromkeys([*keys, *(p[:2] for p in old_problems)]))
-        num_others = sum(max((alert.facts or NO_FACTS).omitted_count, 1) for alert in alerts) - 1
-        cause_keys = {cause_key for key in keys for cause_key in self._problems[key].cause_keys}
-        incident = Incident(
-            incident_id,
-            alert.severity,
-            old_incident.since_wall
-            if old_incident and old_incident.problems
-            else min(alert.since_wall for alert in alerts),
-            alert.sentence + (f" (and {plural(num_others, 'other alert')})" if num_others else ""),
-            old_problems,
-            title=label_of(alert),
-            kind=alert.kind,
-            subject=facts.shown_subject or display_subject(alert.kind, alert.subject, facts.server),
-            others=num_others,
-            evidence=tuple(sorted(cause_keys))[:_CAUSE_KEYS_MAX],
-            unsent=1 + (old_incident.unsent if old_incident else 0),
-        )
-        self._add_problems(incident, keys, now)
-
-    def _problems_sharing_alerts(self, keys: Iterable[Key]) -> set[Key]:
-        """Return all problems that are shown by the same alerts as ``keys``."""
-        alerts = self._alerts_of(keys)
-        return {k for k, p in self._problems.items() if any(_same_key(p.alert, r) for r in alerts)}
-
-    def _alerts_of(self, keys: Iterable[Key]) -> tuple[StatusAlert, ...]:
-        """Return the alerts to show for those of ``keys`` that are firing, most severe first."""
-        return _build_display_alerts(self._problems[key] for key in keys if key in self._problems)
+    def record_delivery(self, message: Notification, now: Now) -> None:
+        """Record a delivery. The incident may have changed while it was in progress."""
+        if (group := self._groups.get(message.incident.id)) is None:
+            return
+        if message.state == "firing":
+            unsent = max(group.incident.unsent - message.incident.unsent, 0)
+            group.update(unsent=unsent, sent_wall=now.wall)
+            is_first = not (message.incident.sent_wall or group.incident.has_worsened)
+            if is_first and group.undelivered and not _is_harmful(self._firing(group.members)):
+                group.update(affects_clients=False)  # The impact had ended when it was sent.
+        elif not group.members:
+            self.forget_incident(message.incident.id)
 
 
-def _build_display_alerts(problems: Iterable[Problem]) -> tuple[StatusAlert, ...]:
-    by_alert: dict[Key, list[Problem]] = {}
-    for problem in sorted(
-        problems,
-        key=lambda p: (SEVERITIES.index(p.severity), p.alert.subject == MORE, p.alert.since_wall),
-    ):
-        by_alert.setdefault((problem.alert.kind, problem.alert.subject), []).append(problem)
-    return tuple(map(_build_display_alert, by_alert.values()))
-
-
-def _same_key(alert: StatusAlert, other_alert: StatusAlert) -> bool:
-    return (alert.kind, alert.subject) == (other_alert.kind, other_alert.subject)
-
-
-def _alert_from_stored_incident(incident: Incident) -> StatusAlert:
-    """Return the root cause of an incident whose alerts this leader has not seen yet."""
-    next_step, facts = "run dnslbctl status", NO_FACTS._replace(shown_subject=incident.subject)
-    return StatusAlert(
-        incident.severity,
-        incident.kind,
-        incident.subject,
-        incident.since_wall,
-        incident.summary,
-        next_step,
-        facts=facts,
-    )
-
-
-def _build_display_alert(problems: Sequence[Problem]) -> StatusAlert:
-    """Return the alert that problems share, titled with only the names that are most affected."""
-    alert = problems[0].alert
-    worst = [problem for problem in problems if problem.name and problem.severity == alert.severity]
-    outages = [problem for problem in worst if not problem.is_held]
-    names = sorted({problem.name for problem in outages or worst})
-    is_outage = alert.kind == Kind.OUTAGE
-    if not is_outage or alert.facts is None or (alert.facts.shown_subject and not names):
-        return alert
-    origins = {origin for problem in problems for origin in problem.origins}
-    sole_origin = origins.pop() if len(origins) == 1 else ""
-    subject = outage_subject(sole_origin, alert.severity, names or alert.facts.names)
-    facts = alert.facts._replace(shown_subject=subject, is_only_held=bool(worst) and not outages)
-    return alert._replace(facts=facts)
-
-
-def with_labels(incident: Incident) -> Incident:
-    """Return an incident with the title, kind and subject that older releases did not store."""
-    if incident.kind:
-        return incident
-    if not incident.problems:
-        return replace(incident, title=incident.title or "an earlier alert")
-    kind, subject, severity = min(incident.problems, key=lambda entry: SEVERITIES.index(entry[2]))
-    # A held change is stored under its RRset, not its id.
-    label = subject if has_change_id(kind) and subject != MORE else display_subject(kind, subject)
-    title = incident.title or alert_label(kind, severity, label)
-    other_count = len(incident.problems) - 1
-    return replace(incident, title=title, kind=kind, subject=label, others=other_count)
+def _is_harmful(problems: Iterable[Problem]) -> bool:
+    """Return whether a message sent now reports an impact on clients that ``problems`` cause."""
+    return any(problem.harm or problem.is_blocking for problem in problems)

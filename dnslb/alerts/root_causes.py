@@ -1,19 +1,39 @@
-"""Links alerts that are only symptoms to the alert for their root cause.
+"""Links each alert to its cause, so that the operator sees one alert per cause.
 
-The operator then sees one alert per cause.
+This is the only place that does so. The catalogue lists the kinds that can cause an alert, and the
+alerts' facts decide which of them fits. An alert is linked once, and keeps its link.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 
+from dnslb.api.alert_entry import Entry
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.model.grouping import group_by
-from dnslb.model.views.status import DNS_SUBJECT, NO_FACTS, StatusAlert, ZoneView
+from dnslb.model.views.status import (
+    DNS_SUBJECT,
+    MORE,
+    NO_FACTS,
+    Severity,
+    StatusAlert,
+    ZoneView,
+    worst_severity,
+)
+
+Key = tuple[str, str]
+"""The identity of an alert: its kind and subject."""
 
 _CAUSES = frozenset(
     cause.id for kind in Kind if kind is not Kind.FAILOVER_BLOCKED for cause in kind.entry.causes
 )
+_OUTAGE_EFFECTS = frozenset(kind for kind in Kind if Kind.OUTAGE.entry in kind.entry.causes)
+_WRAPPED_ERRORS_MAX = 100
+"""How many different errors are searched for within another error; equal ones always match."""
+
+
+def key_of(alert: StatusAlert) -> Key:
+    return alert.kind, alert.subject
 
 
 def group_by_kind(alerts: Iterable[StatusAlert]) -> dict[str, list[StatusAlert]]:
@@ -21,70 +41,85 @@ def group_by_kind(alerts: Iterable[StatusAlert]) -> dict[str, list[StatusAlert]]
     return group_by(alerts, lambda alert: alert.kind)
 
 
-def root_causes_by_subject(alerts: Iterable[StatusAlert]) -> dict[str, StatusAlert]:
-    """Return the alerts that can be root causes, keyed as `StatusAlert.part_of` refers to them."""
-    roots = [alert for alert in alerts if alert.part_of is None]
-    # Any critical alert can be the obstacle of a failover, but the usual causes take precedence.
-    critical_by_subject = {alert.subject: alert for alert in roots if alert.severity == "critical"}
-    return critical_by_subject | {alert.subject: alert for alert in roots if alert.kind in _CAUSES}
+def cause_chain(alert: StatusAlert, alerts: Mapping[Key, StatusAlert]) -> list[StatusAlert]:
+    """Return a linked alert, its cause, that one's cause, and so on up to its root cause."""
+    chain = [alert]
+    while (key := (chain[-1].facts or NO_FACTS).linked_to) is not None and key in alerts:
+        chain.append(alerts[key])
+    return chain
+
+
+def _linked(alert: StatusAlert, cause: Key, shown_under: str) -> StatusAlert:
+    facts = alert.facts and alert.facts._replace(linked_to=cause)
+    return alert._replace(part_of=shown_under, facts=facts)
+
+
+# ------------------------------------------------------------------------------------------ outages
+
+
+def link_to_outages(alerts: Sequence[StatusAlert]) -> list[StatusAlert]:
+    """Link the effects of the outages in ``alerts``, and give each outage their worst severity.
+
+    The controller does this, because the journal needs the result.
+    """
+    outages = [alert for alert in alerts if alert.kind == Kind.OUTAGE]
+    severities: dict[str, Severity] = {outage.subject: outage.severity for outage in outages}
+    parents = {outage.subject: _covering_outage(outage.subject, outages) for outage in outages}
+    outages_by_kind: dict[str, set[str | None]] = {}
+    linked_alerts = list(alerts)
+    for i, alert in enumerate(alerts if outages else ()):
+        if alert.part_of is not None or (effect := _outage_effect(alert)) is None:
+            continue
+        subject = _covering_outage(effect[1], outages)
+        subjects_of_kind = outages_by_kind.setdefault(alert.kind, set())
+        if alert.subject == MORE and len(subjects_of_kind) == 1:
+            (subject,) = subjects_of_kind
+        subjects_of_kind.add(subject)
+        if subject is not None:
+            shown_under = parents[subject] or subject
+            cause = (Kind.OUTAGE, shown_under) if effect == key_of(alert) else effect
+            linked_alerts[i] = _linked(alert, cause, shown_under)
+            severities[subject] = worst_severity((severities[subject], alert.severity))
+    return [
+        alert._replace(severity=severities[alert.subject]) if alert.kind == Kind.OUTAGE else alert
+        for alert in linked_alerts
+    ]
+
+
+def _outage_effect(alert: StatusAlert) -> Key | None:
+    """Return the alert through which an outage can cause this one: itself, or its obstacle."""
+    if alert.kind in _OUTAGE_EFFECTS or alert.kind == Kind.OUTAGE:
+        return key_of(alert)
+    obstacles = (alert.facts or NO_FACTS).causes[:1]
+    return next((key for key in obstacles if key[0] in _OUTAGE_EFFECTS), None)
+
+
+def _covering_outage(subject: str, outages: Iterable[StatusAlert]) -> str | None:
+    return next((o.subject for o in outages if subject in (o.facts or NO_FACTS).covers), None)
+
+
+# ------------------------------------------------------------------------------------- other causes
 
 
 def link_to_root_causes(
     alerts: Iterable[StatusAlert], zones: Mapping[str, ZoneView]
 ) -> list[StatusAlert]:
-    """Return the alerts, with `StatusAlert.part_of` set on each one that has a root cause.
-
-    ``zones`` is used to look up the provider for an alert about a zone.
-    """
+    """Link the alerts that no outage explains. ``zones`` gives the provider of each zone."""
     return _link_named_causes(_link_symptoms(list(alerts), zones))
-
-
-def _link_named_causes(alerts: list[StatusAlert]) -> list[StatusAlert]:
-    """Link each alert that names its possible causes with them, so that one root remains.
-
-    A critical one among them is the cause. A warning instead becomes part of a critical alert that
-    names it, as when a blocked failover quotes its obstacle.
-    """
-    effects = [i for i, a in enumerate(alerts) if not a.part_of and a.facts and a.facts.causes]
-    roots, positions = (root_causes_by_subject(alerts), _positions(alerts)) if effects else ({}, {})
-    for i in effects:
-        causes = (alerts[i].facts or NO_FACTS).causes
-        cause_indexes = [positions[key] for key in causes if key in positions]
-        root_alerts = (roots.get(alerts[j].part_of or "", alerts[j]) for j in cause_indexes)
-        if (cause := next(filter(_is_critical_obstacle, root_alerts), None)) is not None:
-            alerts[i] = alerts[i]._replace(part_of=cause.subject)
-        for j in cause_indexes if alerts[i].severity == "critical" else ():
-            if alerts[j].severity == "warning" and alerts[j].part_of is None:
-                alerts[j] = alerts[j]._replace(part_of=alerts[i].part_of or alerts[i].subject)
-    return alerts
-
-
-def _is_critical_obstacle(a: StatusAlert) -> bool:
-    return a.severity == "critical" and a.kind != Kind.FAILOVER_BLOCKED and not a.part_of
-
-
-def _positions(alerts: Iterable[StatusAlert]) -> dict[tuple[str, str], int]:
-    """Index the alerts by every key that `AlertFacts.causes` may use for them."""
-    index_by_key: dict[tuple[str, str], int] = {}
-    for i, alert in enumerate(alerts):
-        index_by_key[alert.kind, alert.subject] = i
-        index_by_key.setdefault((alert.kind, ""), i)
-        # With several providers, a provider's own alerts end with its name in parentheses.
-        index_by_key.setdefault((alert.kind, alert.subject.partition(" (")[0]), i)
-    return index_by_key
 
 
 def _link_symptoms(alerts: list[StatusAlert], zones: Mapping[str, ZoneView]) -> list[StatusAlert]:
     """Link each alert to the first of its kind's possible causes that is firing and fits it."""
-    alerts_by_kind = group_by_kind(alert for alert in alerts if alert.kind in _CAUSES)
+    groups = group_by_kind(alert for alert in alerts if alert.kind in _CAUSES)
+    candidates = {kind: _Candidates(entry_of(kind), group) for kind, group in groups.items()}
     disputed_lbs = {a.subject for a in alerts if a.kind in (Kind.UNKNOWN, Kind.DISAGREEMENT)}
-    for i, alert in enumerate(alerts if alerts_by_kind else ()):
+    for i, alert in enumerate(alerts if candidates else ()):
         if alert.part_of is not None or not _may_be_symptom(alert, disputed_lbs):
             continue
-        groups = (alerts_by_kind.get(cause.id, ()) for cause in entry_of(alert.kind).causes)
-        causes = (c for group in groups for c in group if _is_cause_of(c, len(group), alert, zones))
+        kinds = (entry.id for entry in entry_of(alert.kind).causes if entry.id in candidates)
+        causes = (cause for kind in kinds for cause in candidates[kind].fitting(alert, zones))
         if (cause := next(causes, None)) is not None:
-            alerts[i] = alert._replace(part_of=cause.subject)
+            alerts[i] = _linked(alert, key_of(cause), cause.subject)
     return alerts
 
 
@@ -94,32 +129,90 @@ def _may_be_symptom(alert: StatusAlert, disputed_names: Container[str]) -> bool:
             return alert.subject in disputed_names
         case Kind.RAFT_REFUSED:  # As a warning, it quotes a running member's own reason.
             return alert.severity == "info"
-        case _:
+        case _:  # A blocked failover names those of its kind's causes that concern its name.
             return alert.kind != Kind.FAILOVER_BLOCKED
 
 
-def _is_cause_of(
-    cause: StatusAlert, group_size: int, alert: StatusAlert, zones: Mapping[str, ZoneView]
-) -> bool:
-    """Return whether ``cause``, one of ``group_size`` alerts of its kind, explains ``alert``."""
-    kind_entry, zone = entry_of(cause.kind), alert.subject.partition(" at ")[0].partition(" (")[0]
-    provider = zones[zone].provider if zone in zones else ""
-    # With several providers, a provider's own alerts end with its name in parentheses.
-    subject = cause.subject.removesuffix(f" ({provider})")
-    if kind_entry.by_error:
-        # The zone's error may wrap the refusal, e.g. after a partial write.
-        error = (cause.facts or NO_FACTS).provider_error
-        return bool(error) and error in (alert.facts or NO_FACTS).provider_error
-    match kind_entry.scope:
-        case "outage":
-            return False  # `OutageGrouper` knows which outage an alert belongs to.
-        case "zone":
-            return subject == zone and (alert.severity, cause.severity) != ("critical", "warning")
-        case "provider":
-            return subject in (DNS_SUBJECT, "file-reload-command", provider_alert_subject(provider))
-        case "host" if entry_of(alert.kind).scope == "host":
-            return cause.subject == alert.subject
-    return group_size == 1
+class _Candidates:
+    """The firing alerts of a kind that can cause others, indexed because there may be thousands."""
+
+    def __init__(self, entry: Entry, alerts: Sequence[StatusAlert]) -> None:
+        self._entry = entry
+        self._by_subject = {alert.subject: alert for alert in alerts}
+        self._by_error: dict[str, StatusAlert] = {}
+        for alert in alerts:
+            if error := (alert.facts or NO_FACTS).provider_error:
+                self._by_error.setdefault(error, alert)
+        self._searched_errors = [*self._by_error][:_WRAPPED_ERRORS_MAX]
+
+    def fitting(self, alert: StatusAlert, zones: Mapping[str, ZoneView]) -> Iterator[StatusAlert]:
+        """Yield the candidates that explain ``alert``."""
+        zone = alert.subject.partition(" at ")[0].partition(" (")[0]
+        provider = zones[zone].provider if zone in zones else ""
+        scope = self._entry.scope
+        if self._entry.by_error:
+            # The zone's error may wrap the refusal, e.g. after a partial write.
+            error = (alert.facts or NO_FACTS).provider_error
+            quoted = (text for text in (error, *self._searched_errors) if text in error)
+            yield from (self._by_error[text] for text in quoted if text in self._by_error)
+        elif scope == "zone":
+            for cause in self._about((zone,), provider):
+                if (alert.severity, cause.severity) != ("critical", "warning"):
+                    yield cause
+        elif scope == "provider":
+            subjects = (DNS_SUBJECT, "file-reload-command", provider_alert_subject(provider))
+            yield from self._about(subjects, provider)
+        elif scope == "host" == entry_of(alert.kind).scope:
+            yield from self._about((alert.subject,), provider)
+        elif scope != "outage" and len(self._by_subject) == 1:
+            yield from self._by_subject.values()
+
+    def _about(self, subjects: Iterable[str], provider: str) -> Iterator[StatusAlert]:
+        # With several providers, a provider's own alerts end with its name in parentheses.
+        spellings = (text for subject in subjects for text in (subject, f"{subject} ({provider})"))
+        return (self._by_subject[text] for text in spellings if text in self._by_subject)
+
+
+def _link_named_causes(alerts: list[StatusAlert]) -> list[StatusAlert]:
+    """Link each alert that names its possible causes with them, so that one root remains.
+
+    A critical one among them is the cause. A warning instead becomes part of a critical alert that
+    names it, as when a blocked failover quotes its obstacle.
+    """
+    effects = [a for a in alerts if a.part_of is None and a.facts and a.facts.causes]
+    if not effects:
+        return alerts
+    by_key = {key_of(alert): alert for alert in alerts}
+    keys_by_spelling = _keys_by_spelling(alerts)
+    links: dict[Key, StatusAlert] = {}
+    for key in map(key_of, effects):
+        spellings = (by_key[key].facts or NO_FACTS).causes
+        cause_keys = [keys_by_spelling[name] for name in spellings if name in keys_by_spelling]
+        for cause_key in cause_keys:
+            root = cause_chain(by_key[cause_key], by_key)[-1]
+            if _is_critical_obstacle(root) and key_of(root) != key:
+                by_key[key] = links[key] = _linked(by_key[key], cause_key, root.subject)
+                break
+        effect = by_key[key]
+        for cause_key in cause_keys if effect.severity == "critical" else ():
+            if by_key[cause_key].severity == "warning" and by_key[cause_key].part_of is None:
+                obstacle = _linked(by_key[cause_key], key, effect.part_of or effect.subject)
+                by_key[cause_key] = links[cause_key] = obstacle
+    return [links.get(key_of(alert), alert) for alert in alerts]
+
+
+def _is_critical_obstacle(a: StatusAlert) -> bool:
+    return a.severity == "critical" and a.kind != Kind.FAILOVER_BLOCKED and not a.part_of
+
+
+def _keys_by_spelling(alerts: Iterable[StatusAlert]) -> dict[Key, Key]:
+    """Index the alerts' keys by every spelling that `AlertFacts.causes` may use for them."""
+    keys: dict[Key, Key] = {}
+    for key in map(key_of, alerts):
+        keys[key] = key
+        keys.setdefault((key[0], ""), key)
+        keys.setdefault((key[0], key[1].partition(" (")[0]), key)
+    return keys
 
 
 def provider_alert_subject(provider: str) -> str:

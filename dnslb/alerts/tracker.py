@@ -15,12 +15,16 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 
+from dnslb.alerts.display import completed
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S, HoldDownTracker
-from dnslb.alerts.incidents import IncidentLog, Notification, with_labels
-from dnslb.alerts.problems import Key, Problem, digest
+from dnslb.alerts.incidents import IncidentLog, Notification
+from dnslb.alerts.problems import Problem, digest
+from dnslb.alerts.recovery import IsUnknown
+from dnslb.alerts.root_causes import Key
 from dnslb.api.alert_kinds import Kind
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
+from dnslb.model.views.status import StatusAlert
 
 _NO_LEADER = (Kind.RAFT_NO_LEADER, Kind.KUBERNETES_STATE, Kind.LEASE_STUCK)
 """The kinds during which no term begins, so that the last one tells two incidents apart."""
@@ -87,14 +91,14 @@ class IncidentTracker:
         is_leader: bool,
         can_send: bool,
         has_lasting_leader: bool = True,
+        is_unknown: IsUnknown = lambda key, addresses: False,
     ) -> None:
         """Update both logs. ``can_send`` is whether notifications are configured."""
-        local_by_key = {key: p for key, p in problems.items() if self._is_local(key[0], p.severity)}
         if has_lasting_leader:
             self._stand_in_problems = self._unfinished_stand_in_problems(problems)
         else:
             self._stand_in_problems = self._unattended_problems(problems)
-        local_by_key |= self._stand_in_problems
+        own_keys = self._own_keys(problems)
         self._firing_kinds = {kind for kind, _ in problems}
         if not is_leader:
             self.shared_log = None
@@ -102,15 +106,25 @@ class IncidentTracker:
             self.shared_log = self._take_over_cluster_log(now)
         if self.shared_log is not None:
             self._last_led = (self.shared_log, now.mono)
-        self.own.update(local_by_key, now)
+        self.own.update(problems, now, lambda key: key not in own_keys, is_unknown)
         if self.shared_log is not None:
             self._skip_hold_down_of_old_failures(problems, now)
-            self.shared_log.update(problems, now, is_ignored=local_by_key.__contains__)
+            self.shared_log.update(problems, now, own_keys.__contains__, is_unknown)
         for log in self.logs:
             for incident in log.incidents:
                 if not incident.problems and (not can_send or incident.kind == Kind.NOTIFY_FAILED):
                     log.forget_incident(incident.id)
         self._hand_over_to_cluster_log(now, can_send=can_send)
+
+    def _own_keys(self, problems: Mapping[Key, Problem]) -> set[Key]:
+        """Return the problems that belong in this instance's log, with their consequences."""
+        keys = {key for key, p in problems.items() if self._is_local(p.root[0], p.severity)}
+        keys.update(self._stand_in_problems)
+        # A consequence stays in the log that has it, also when its cause changes.
+        keys.update(_critical_keys(self.own.incidents).intersection(problems))
+        roots = {key for key in keys if problems[key].root == key}
+        keys.update(key for key, problem in problems.items() if problem.root in roots)
+        return keys - (_critical_keys(self._foreign_incidents) - roots)
 
     def _take_over_cluster_log(self, now: Now) -> IncidentLog:
         """Return the cluster's log. After a brief loss of the lease, its timers continue."""
@@ -140,15 +154,14 @@ class IncidentTracker:
         critical = {key: p for key, p in problems.items() if p.severity == "critical"}
         if any(kind in _LEASE_RISK_KINDS for kind, _ in critical):
             return {}  # That alert names the obstacle, and is sent without a leader.
-        own_ids = {incident.id for incident in self.own.incidents}
-        others = (i for i in self._cluster_incidents if i.id not in own_ids)
-        covered_keys = {p[:2] for i in others for p in i.problems if p[2] == "critical"}
-        return {
-            key: problem
+        covered_keys = _critical_keys(self._foreign_incidents)
+        roots = {
+            problem.root
             for key, problem in critical.items()
-            if key not in covered_keys and not self._is_local(key[0], problem.severity)
-            if any(kind in _GUARANTEE_KINDS for kind, _ in (key, *problem.effects))
+            if key[0] in _GUARANTEE_KINDS and covered_keys.isdisjoint((key, problem.root))
+            if not self._is_local(problem.root[0], problem.severity)
         }
+        return {key: problem for key, problem in critical.items() if problem.root in roots}
 
     def _unfinished_stand_in_problems(self, problems: Mapping[Key, Problem]) -> dict[Key, Problem]:
         """Return the problems that began without a leader, until the cluster's log has them.
@@ -156,9 +169,7 @@ class IncidentTracker:
         Other instances may have sent them already, so the leader must use the same incident id.
         """
         own_keys = {p[:2] for i in self.own.incidents if self._has_shared_id(i) for p in i.problems}
-        cluster_problems = (p for incident in self._cluster_incidents for p in incident.problems)
-        cluster_keys = {p[:2] for p in cluster_problems if p[2] == "critical"}
-        keys = own_keys.union(self._stand_in_problems) - cluster_keys
+        keys = own_keys.union(self._stand_in_problems) - _critical_keys(self._cluster_incidents)
         return {k: p for k, p in problems.items() if k in keys and p.severity == "critical"}
 
     def _has_shared_id(self, incident: Incident) -> bool:
@@ -173,13 +184,24 @@ class IncidentTracker:
     def _cluster_incidents(self) -> tuple[Incident, ...]:
         return self.last_stored if self.shared_log is None else self.shared_log.incidents
 
+    @property
+    def _foreign_incidents(self) -> list[Incident]:
+        """The cluster's incidents that this instance's log does not have too."""
+        own_ids = {incident.id for incident in self.own.incidents}
+        return [incident for incident in self._cluster_incidents if incident.id not in own_ids]
+
     def open_incidents(self) -> Iterator[tuple[str, Incident]]:
         """Yield each open incident once, with its scope: "cluster" or "instance"."""
         for incident in {i.id: i for i in (*self._cluster_incidents, *self.own.incidents)}.values():
             if incident.problems:
-                incident = with_labels(incident)  # noqa: PLW2901
+                incident = completed(incident)  # noqa: PLW2901
                 is_own = self._is_local(incident.kind, incident.severity)
                 yield "instance" if is_own else "cluster", incident
+
+    def current_alerts(self, incident_id: str) -> tuple[StatusAlert, ...] | None:
+        """Return an incident's firing root causes, or None if only the leader knows them."""
+        results = (log.current_alerts(incident_id) for log in self.logs)
+        return next((alerts for alerts in results if alerts is not None), None)
 
     def due(self, now: Now, remind_s: float | None) -> Iterator[tuple[IncidentLog, Notification]]:
         """Yield the notifications that this instance has to send, each with its log."""
@@ -235,3 +257,7 @@ class IncidentTracker:
         stand_in_kinds = (problem.alert.kind for problem in self._stand_in_problems.values())
         is_shared = kind in _NO_TERM_KINDS or kind in stand_in_kinds
         return digest(self._owner_id, kind) if is_shared else ""
+
+
+def _critical_keys(incidents: Iterable[Incident]) -> set[Key]:
+    return {p[:2] for incident in incidents for p in incident.problems if p[2] == "critical"}

@@ -76,6 +76,17 @@ class Attention(TypedDict):
     group: NotRequired[AlertGroup]
 
 
+class Incident(TypedDict):
+    """An open incident, with the id that its notifications and metrics have."""
+
+    id: str
+    severity: Literal["critical", "warning", "info"]
+    title: str
+    since: str
+    ended: str | None
+    """Since when all its alerts have been gone; null unless it is about to resolve."""
+
+
 class Leader(TypedDict):
     """The id and address of the current leader."""
 
@@ -294,6 +305,7 @@ class Status(TypedDict):
     overrides_total: NotRequired[int]
     impact: NotRequired[Impact]
     flapping: NotRequired[Flapping | None]
+    incidents: NotRequired[list[Incident]]
 
 
 class Member(TypedDict):

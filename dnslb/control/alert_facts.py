@@ -1,4 +1,4 @@
-"""Converts an alert and its facts to their form in the control API."""
+"""Converts alerts, their facts and incidents to their form in the control API."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Container
 
 from dnslb.api import legacy_text, messages
 from dnslb.api.codec import to_time
-from dnslb.model.views.status import NO_FACTS, StatusAlert
+from dnslb.model.views.status import NO_FACTS, OpenIncident, StatusAlert
 
 
 def alert_message(alert: StatusAlert) -> messages.Attention:
@@ -60,3 +60,13 @@ def alert_facts_message(alert: StatusAlert, lb_names: Container[str]) -> message
     if facts.command:
         message["command"] = facts.command
     return message
+
+
+def incident_message(incident: OpenIncident) -> messages.Incident:
+    return {
+        "id": incident.id,
+        "severity": incident.severity,
+        "title": incident.title,
+        "since": to_time(incident.since_wall),
+        "ended": None if incident.ended_wall is None else to_time(incident.ended_wall),
+    }

@@ -20,7 +20,7 @@ from dnslb.api import messages
 from dnslb.api.codec import to_time
 from dnslb.api.messages import AgentVote, Vote
 from dnslb.compat.address_override_encoding import encode_subject
-from dnslb.control.alert_facts import alert_message_with_facts
+from dnslb.control.alert_facts import alert_message_with_facts, incident_message
 from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
@@ -133,6 +133,7 @@ def status_message(
         "overrides": [override_list_entry(o, status) for o in overrides[:OVERRIDES_SHOWN_MAX]],
         "overrides_total": len(overrides),
         "flapping": flapping_message(status),
+        "incidents": [incident_message(incident) for incident in status.incidents],
     }
 
 

@@ -72,6 +72,18 @@ def held_and_rejected_counts(status: messages.Status) -> tuple[int, int]:
     return held_count, change_count - held_count
 
 
+def incident_texts(status: messages.Status) -> list[tuple[str, str]]:
+    """Return a text and its tone for each open incident, beginning with its id."""
+    texts = []
+    for incident in status.get("incidents", ()):
+        text = sanitize(f"{incident['id']} {incident['title']}")
+        if incident["ended"] is None:
+            texts.append((text, SEVERITY_STYLES[incident["severity"]][2]))
+        else:
+            texts.append((f"{text}; ended, and resolves unless it recurs", ""))
+    return texts
+
+
 def alerts_page(alerts: Sequence[messages.Attention], now: str, terminal: Terminal) -> list[str]:
     """Render each alert as a heading with its age, its description, and the next step."""
     lines: list[str] = []

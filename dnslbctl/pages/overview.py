@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal
 
 from dnslb.api.codec import from_time
-from dnslbctl.pages.alerts import describe_held
+from dnslbctl.pages.alerts import describe_held, incident_texts
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.members import cluster_line
 from dnslbctl.pages.status import describe_failed_addresses, describe_flapping, dns_addresses_text
@@ -38,6 +38,7 @@ def overview(model: ViewModel, context: RenderContext, *, is_stale: bool = False
     empty_line: Line = [("none recorded", "dim")]
     flap_text = describe_flapping(model.status)
     sections: tuple[tuple[str, Line], ...] = (
+        *(("incident", [span]) for span in incident_texts(model.status)),
         ("names", _names_line(model)),
         ("endpoints", _endpoints_line(model, is_stale=is_stale)),
         ("flapping", [(flap_text, "warn")] if flap_text else []),

@@ -13,6 +13,7 @@ from dnslbctl.pages.alerts import (
     alerts_page,
     describe_held,
     held_and_rejected_counts,
+    incident_texts,
     root_cause_alerts,
 )
 from dnslbctl.pages.changes import last_write, summarize_failover_times
@@ -79,6 +80,7 @@ def status_page(
     if (impact := status.get("impact")) and any(alert["severity"] != "info" for alert in alerts):
         impact_tone = "" if impact["level"] == "none" else "warn"
         rows.insert(0, ("impact", (impact["sentence"], impact_tone)))
+    rows[:0] = [("incident", cell) for cell in incident_texts(status)]
     rows += _endpoint_rows(status, held_changes, alerts)
     if flap_text := describe_flapping(status):
         rows.append(("flapping", (flap_text, "warn")))

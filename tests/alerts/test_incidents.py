@@ -4,18 +4,27 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable
+from dataclasses import replace
 
 import pytest
 
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S, WARNING_HOLD_DOWN_S
-from dnslb.alerts.incidents import RESOLVE_S, STARTUP_GRACE_S, IncidentLog, Notification
+from dnslb.alerts.incidents import STORED_ALERTS_MAX, IncidentLog, Notification
 from dnslb.alerts.problems import problems_by_key
-from dnslb.alerts.root_causes import link_to_root_causes
+from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S, may_still_be_true
+from dnslb.alerts.root_causes import link_to_outages, link_to_root_causes
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.decide.status.explanations import format_time
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident
-from dnslb.model.views.status import DNS_SUBJECT, AlertFacts, Severity, StatusAlert, ZoneView
+from dnslb.model.views.status import (
+    DNS_SUBJECT,
+    AlertFacts,
+    ConfigView,
+    Severity,
+    StatusAlert,
+    ZoneView,
+)
 from tests.doubles.operations import make_status
 
 ALL_DOWN_KEY, AGENT_SILENT_KEY = ("all-down", "www"), ("agent-silent", "fra-1")
@@ -44,13 +53,12 @@ class IncidentPoller:
         self,
         *alert_keys: tuple[str, str],
         severity: Severity = "critical",
-        part_of: str | None = None,
         **facts: object,
     ) -> None:
         for kind, subject in alert_keys:
             message, alert_facts = f"{subject}: {kind}", AlertFacts(**facts)
             alert = StatusAlert(
-                severity, kind, subject, self.mono, message, "look", part_of, alert_facts
+                severity, kind, subject, self.mono, message, "look", facts=alert_facts
             )
             self.alerts_by_key[kind, subject] = alert
 
@@ -61,7 +69,8 @@ class IncidentPoller:
     def wait(self, seconds: float) -> list[str]:
         """Advance time, and return the notifications that were sent meanwhile."""
         message_count = len(self.notifications)
-        alerts = link_to_root_causes(self.alerts_by_key.values(), self.zones_by_name)
+        alerts = link_to_outages([*self.alerts_by_key.values()])
+        alerts = link_to_root_causes(alerts, self.zones_by_name)
         problems = problems_by_key(make_status(attention=alerts, zones=self.zones_by_name))
         for _ in range(round(seconds)):
             self.mono += 1
@@ -89,9 +98,8 @@ def poller() -> IncidentPoller:
 @pytest.mark.parametrize("has_same_cause", [True, False])
 def test_outage_is_one_incident_and_not_renotified_by_next_leader(has_same_cause: bool) -> None:
     def fire_outage(poller: IncidentPoller, cause: str) -> None:
-        poller.fire(("outage", cause))
-        poller.fire(ALL_DOWN_KEY, part_of=cause)
-        poller.fire(("site-down", "fra"), severity="warning", part_of=cause)
+        poller.fire(("outage", cause), covers=frozenset({"www", "api"}))
+        poller.fire(ALL_DOWN_KEY, ("all-down", "api"))
 
     poller = IncidentPoller()
     fire_outage(poller, "192.0.2.1")
@@ -121,35 +129,110 @@ def test_flapping_alert_is_notified_once(poller: IncidentPoller) -> None:
         poller.resolve(ALL_DOWN_KEY)
         poller.wait(RESOLVE_S / 2)
     assert len(poller.notifications) == 1
-    assert poller.wait(RESOLVE_S) == ["resolved www: all-down"]
+    assert poller.wait(8 * RESOLVE_S) == ["resolved www: all-down"]
     poller.fire(ALL_DOWN_KEY)
     assert poller.wait(RESOLVE_S) == ["firing www: all-down"]
 
 
-@pytest.mark.slow
-def test_alerts_covered_by_overflow_entry_are_not_renotified(poller: IncidentPoller) -> None:
-    poller.fire(("all-down", "more"), *(("all-down", f"www{n}") for n in range(100)))
-    poller.wait(RESOLVE_S)
-    poller.resolve(*(("all-down", f"www{n}") for n in range(50)))
-    poller.fire(*(("all-down", f"api{n}") for n in range(50)))
-    poller.wait(2 * RESOLVE_S)
-    assert len(poller.log.incidents[0].problems) == 101  # or what is stored would keep growing
-    poller.resolve(("all-down", "more"))
-    poller.fire(("all-down", "last"))
-    poller.wait(2 * RESOLVE_S)
-    assert len(poller.notifications) == 1
-    poller.alerts_by_key.clear()
-    poller.wait(2 * RESOLVE_S)
-    assert [notification.state for notification in poller.notifications] == ["firing", "resolved"]
+@pytest.mark.parametrize("leader_changes", [False, True])
+@pytest.mark.parametrize(("returns", "quiet_s"), [(0, 60), (1, 120), (2, 240), (3, 480), (5, 480)])
+def test_time_to_resolve_doubles_with_each_return(poller, returns, quiet_s, leader_changes) -> None:
+    poller.fire(ALL_DOWN_KEY)
+    poller.wait(CRITICAL_DELAY_S)
+    for _ in range(returns):
+        poller.resolve(ALL_DOWN_KEY)
+        poller.wait(3)
+        poller.fire(ALL_DOWN_KEY)
+        poller.wait(3)
+    if leader_changes:
+        poller = IncidentPoller(poller.log.incidents)
+        poller.fire(ALL_DOWN_KEY)
+        poller.wait(STARTUP_GRACE_S)
+    poller.resolve(ALL_DOWN_KEY)
+    assert poller.wait(quiet_s - 1) == []
+    assert poller.wait(1) == ["resolved www: all-down"]
 
 
-def test_alert_that_begins_after_the_overflow_has_ended_is_notified(poller: IncidentPoller) -> None:
-    poller.fire(("failover-blocked", "more"), *(("failover-blocked", f"n{n}") for n in range(100)))
-    assert len(poller.wait(20)) == 1
-    poller.alerts_by_key.clear()
-    poller.wait(30)
-    poller.fire(FAILOVER_BLOCKED_KEY)
-    assert poller.wait(CRITICAL_DELAY_S) == ["firing www: failover-blocked"]
+@pytest.mark.parametrize(("up_s", "page_count"), [(105, 2), (400, 4), (610, 6)])
+def test_return_after_the_resolution_counts_for_ten_minutes(poller, up_s, page_count) -> None:
+    for _ in range(6):
+        poller.fire(ALL_DOWN_KEY)
+        poller.wait(15)
+        poller.resolve(ALL_DOWN_KEY)
+        poller.wait(up_s)
+    assert [message.state for message in poller.notifications].count("firing") == page_count
+    assert bool(poller.log.incidents) == (page_count < 6)
+
+
+@pytest.mark.parametrize("leader_changes", [False, True])
+def test_resolution_gives_the_end_of_the_last_alert(poller, leader_changes) -> None:
+    for down_s in (20, 40):
+        poller.fire(ALL_DOWN_KEY)
+        poller.wait(down_s)
+        poller.resolve(ALL_DOWN_KEY)
+        poller.wait(30)
+    poller = IncidentPoller(poller.log.incidents) if leader_changes else poller
+    poller.wait(300)
+    payload = build_payload(poller.notifications[-1], "a", 0.0)
+    assert (payload["ended"], payload["duration_seconds"]) == ("1970-01-01T00:20:11Z", 91)
+    assert payload["text"] == (
+        "resolved: all endpoints down (www); lasted 1m31s, from 1970-01-01T00:18:40Z to "
+        "1970-01-01T00:20:11Z [a]"
+    )
+
+
+@pytest.mark.parametrize("leader_changes", [False, True])
+def test_incident_is_sent_again_only_when_it_first_affects_clients(poller, leader_changes) -> None:
+    poller.fire(ZONE, **FROZEN_ZONE_FACTS)
+    poller.fire(("failover-blocked", "idle"), causes=(ZONE,))
+    poller.wait(100)
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(ZONE,), failed=("192.0.2.1",))
+    poller.wait(1)
+    first, second = (build_payload(message, "a", 0.0) for message in poller.notifications)
+    assert (first["id"], first["worsened"], second["worsened"]) == (second["id"], False, True)
+    assert first["message_id"] != second["message_id"]
+    assert second["text"].startswith("client impact: critical: zone error")
+    assert second["text"].endswith("\nconsequence: www: failover-blocked")
+    poller.resolve(FAILOVER_BLOCKED_KEY)
+    assert poller.wait(200) == []
+    if leader_changes:
+        poller.log = IncidentLog(poller.log.incidents, poller.now)
+    poller.fire(("failover-blocked", "api"), causes=(ZONE,), failed=("192.0.2.2",))
+    assert poller.wait(200) == []
+
+
+def test_alerts_beyond_those_that_are_stored_still_keep_the_incident_open(poller) -> None:
+    keys = [("no-zone", f"n{n}") for n in range(STORED_ALERTS_MAX + 1)]
+    poller.fire(*keys)
+    assert len(poller.wait(CRITICAL_DELAY_S)) == 1
+    assert len(poller.log.incidents[0].problems) == STORED_ALERTS_MAX
+    poller.resolve(*keys[:-1])
+    assert poller.wait(RESOLVE_S + 1) == []
+    assert poller.log.incidents[0].problems == ((*keys[-1], "critical"),)
+
+
+def test_page_that_was_delivered_after_the_impact_is_sent_again_when_that_returns(poller) -> None:
+    poller.delivery_fails = True
+    poller.fire(ALL_DOWN_KEY)
+    poller.wait(CRITICAL_DELAY_S)
+    poller.resolve(ALL_DOWN_KEY)
+    poller.delivery_fails = False
+    assert poller.wait(10) == ["firing www: all-down"]
+    poller.fire(ALL_DOWN_KEY)
+    assert poller.wait(10) == ["firing www: all-down"]
+
+
+@pytest.mark.parametrize(
+    ("key", "missing_data"),
+    [
+        (("declaration-refused", "Ingress a/b"), {"unreadable_sources": ("ingresses",)}),
+        (ALL_DOWN_KEY, {"active_config": ConfigView("another digest", {"www"})}),
+    ],
+)
+def test_alert_is_not_known_to_be_gone_while_its_source_is_missing(key, missing_data) -> None:
+    status = replace(make_status(), loadbalancers={})
+    assert not may_still_be_true(status, key, frozenset())
+    assert may_still_be_true(replace(status, **missing_data), key, frozenset())
 
 
 def test_restart_neither_renotifies_nor_resolves_early(poller: IncidentPoller) -> None:
@@ -255,13 +338,6 @@ def test_cause_that_has_left_an_open_incident_pages_when_it_recurs(poller: Incid
     assert poller.wait(CRITICAL_DELAY_S) == [f"firing {DNS_SUBJECT}: server-silent"]
 
 
-def test_alert_more_severe_than_overflow_entry_is_notified(poller: IncidentPoller) -> None:
-    poller.fire(("zone-error", "more"), ("zone-error", "a"), severity="warning")
-    poller.wait(WARNING_HOLD_DOWN_S + 1)
-    poller.fire(("zone-error", "b"))
-    assert poller.wait(CRITICAL_DELAY_S) == ["firing b: zone-error"]
-
-
 def test_later_effects_of_a_notified_cause_are_not_notified(poller: IncidentPoller) -> None:
     poller.fire(SERVER_SILENT_KEY, server="ns1:53")
     assert len(poller.wait(CRITICAL_DELAY_S)) == 1
@@ -291,17 +367,32 @@ def test_new_cause_with_the_same_effects_is_a_new_incident(
     poller.fire(SERVER_SILENT_KEY, server="ns1:53")
     poller.fire(FAILOVER_BLOCKED_KEY, causes=(ZONE,))
     assert poller.wait(CRITICAL_DELAY_S) == [f"firing {DNS_SUBJECT}: server-silent"]
-    assert poller.wait(RESOLVE_S) == ["resolved example.org: zone-error"] * is_zone_thawed
+    assert poller.wait(2 * RESOLVE_S) == []
+    poller.alerts_by_key.clear()
+    assert sorted(poller.wait(2 * RESOLVE_S)) == [
+        "resolved example.org: zone-error",
+        f"resolved {DNS_SUBJECT}: server-silent",
+    ]
 
 
-def test_effect_that_outlasts_its_cause_for_another_reason_is_a_new_incident(poller) -> None:
+def test_consequence_that_outlasts_its_cause_stays_in_its_incident(poller) -> None:
     poller.fire(SERVER_SILENT_KEY, ZONE, server="ns1:53")
     poller.wait(30)
     poller.resolve(SERVER_SILENT_KEY)
     poller.fire(ZONE, **FROZEN_ZONE_FACTS)
-    assert poller.wait(RESOLVE_S) == [
-        "firing example.org: zone-error",
-        f"resolved {DNS_SUBJECT}: server-silent",
+    assert poller.wait(3 * RESOLVE_S) == []
+    poller.resolve(ZONE)
+    assert poller.wait(RESOLVE_S) == [f"resolved {DNS_SUBJECT}: server-silent"]
+
+
+def test_warning_that_outlasts_its_critical_cause_does_not_keep_the_page_open(poller) -> None:
+    poller.fire(("no-quorum-of-agents", "agents"))
+    poller.fire(AGENT_SILENT_KEY, severity="warning")
+    assert poller.wait(200) == ["firing agents: no-quorum-of-agents"]
+    poller.resolve(("no-quorum-of-agents", "agents"))
+    assert poller.wait(200) == [
+        "resolved agents: no-quorum-of-agents",
+        "firing fra-1: agent-silent",
     ]
 
 
@@ -330,7 +421,7 @@ def test_second_zone_has_its_own_incident_only_if_the_provider_refuses(poller, i
     ("zone_count", "has_zone_worked", "error", "expected_messages"),
     [
         (1, True, "error 2", ["firing zone0: zone-error"]),
-        (5, True, "error 2", ["firing zones: zone-errors"]),
+        (5, True, "error 2", ["firing zone0: zone-error (and 4 other alerts)"]),
         (5, True, "error 1", []),
         (5, False, "error 2", []),
     ],
@@ -377,13 +468,13 @@ def test_names_blocked_later_share_a_page_whichever_has_the_obstacle(
     poller: IncidentPoller,
 ) -> None:
     later_keys = [("failover-blocked", name) for name in ("api", "shop")]
-    poller.fire(FAILOVER_BLOCKED_KEY)
-    poller.fire(AGENT_SILENT_KEY, severity="warning", part_of="www")
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(AGENT_SILENT_KEY,))
+    poller.fire(AGENT_SILENT_KEY, severity="warning")
     assert poller.wait(20) == ["firing www: failover-blocked"]
     poller.alerts_by_key.clear()
     poller.wait(30)
-    poller.fire(*later_keys)
-    poller.fire(AGENT_SILENT_KEY, severity="warning", part_of="api")
+    poller.fire(*later_keys, causes=(AGENT_SILENT_KEY,))
+    poller.fire(AGENT_SILENT_KEY, severity="warning")
     poller.wait(CRITICAL_DELAY_S)
     assert [(alert.kind, alert.subject) for alert in poller.notifications[-1].alerts] == later_keys
 
@@ -513,7 +604,7 @@ def test_incident_of_an_older_release_continues_and_resolves() -> None:
 def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int) -> None:
     rng = random.Random(seed)
     poller, fired_at_by_key = IncidentPoller(), {}
-    kinds, subjects = ("all-down", "zone-error"), ("a", "b", "c", "more")
+    kinds, subjects = ("all-down", "zone-error"), ("a", "b", "c", "d")
     for _ in range(300):
         key = (rng.choice(kinds), rng.choice(subjects))
         if key in poller.alerts_by_key:
@@ -535,12 +626,9 @@ def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int)
                 alert.severity == "critical"
                 and poller.mono - fired_at_by_key[key] >= CRITICAL_DELAY_S
             ):
-                assert "critical" in (
-                    notified_severity_by_key.get(key),
-                    notified_severity_by_key.get((key[0], "more")),
-                )
+                assert notified_severity_by_key[key] == "critical"
     poller.alerts_by_key.clear()
-    poller.wait(RESOLVE_S)
+    poller.wait(8 * RESOLVE_S)
     states_by_incident = {
         notification.incident.id: notification.state for notification in poller.notifications
     }
@@ -567,21 +655,14 @@ def test_page_that_the_receiver_missed_precedes_its_resolution(poller, leader_ch
     assert "ended before it could be delivered" in build_payload(page, "a", 0.0)["text"]
 
 
-@pytest.mark.parametrize("has_block_ended", [False, True])
-def test_blocked_failover_in_an_outage_keeps_its_page_unless_it_had_ended(
-    poller, has_block_ended
-) -> None:
+def test_held_withdrawal_that_explains_a_blocked_failover_is_sent_under_its_id(poller) -> None:
+    held_key = ("held-withdrawal", "1a2b")
     poller.fire(FAILOVER_BLOCKED_KEY)
     assert poller.wait(20) == ["firing www: failover-blocked"]
-    if has_block_ended:
-        poller.resolve(FAILOVER_BLOCKED_KEY)
-        poller.wait(30)
-    poller.fire(("outage", "192.0.2.1"))
-    poller.fire(("held-withdrawal", "www"), FAILOVER_BLOCKED_KEY, part_of="192.0.2.1")
-    separate_messages = ["firing 192.0.2.1: outage", "resolved www: failover-blocked"]
-    assert poller.wait(300) == (
-        separate_messages if has_block_ended else ["firing www: failover-blocked"]
-    )
+    poller.fire(("outage", "192.0.2.1"), covers=frozenset({"1a2b"}))
+    poller.fire(held_key)
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(held_key,))
+    assert poller.wait(300) == ["firing www: failover-blocked"]
     assert poller.notifications[1].alerts[0].kind == "outage"
     poller.alerts_by_key.clear()
     poller.wait(RESOLVE_S)

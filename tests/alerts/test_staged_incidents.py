@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
-from dnslb.alerts.incidents import RESOLVE_S, STARTUP_GRACE_S, IncidentLog
+from dnslb.alerts.incidents import IncidentLog
 from dnslb.alerts.problems import problems_by_key
+from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S, may_still_be_true
 from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.daemon.notify.delivery import build_payload
 from dnslb.daemon.notify.failovers import MESSAGE_INTERVAL_S_MIN, FailoverLog
@@ -39,7 +41,9 @@ class NotifyingController:
                 sim.vote_all({})
             sim.wait(1)
             alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
-            self.log.update(problems_by_key(replace(sim.status, attention=tuple(alerts))), sim.now)
+            status = replace(sim.status, attention=tuple(alerts))
+            is_unknown = partial(may_still_be_true, status)
+            self.log.update(problems_by_key(status), sim.now, is_unknown=is_unknown)
             for notification in list(self.log.due_messages(sim.now)) if should_deliver else ():
                 self.log.record_delivery(notification, sim.now)
                 messages.append(f"{notification.state} {notification.incident.title}")
@@ -193,6 +197,66 @@ def test_new_outage_pages_while_more_names_are_down_than_are_listed():
     assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({WWW})"]
     notifier.sim.vote_all({A: "up"})
     assert notifier.collect_incidents(RESOLVE_S + 10) == []
+
+
+@pytest.mark.slow
+def test_alerts_that_the_status_only_counts_stay_in_their_incident_after_a_leader_change():
+    lbs = [make_balancer(f"n{i:03}.example.org", A if i < 120 else B) for i in range(150)]
+    notifier = NotifyingController(*lbs)
+    notifier.sim.vote_all({A: "down", B: "down"})
+    assert len(notifier.collect_incidents(12)) == 1
+    assert len(notifier.log.incidents[0].problems) == len(lbs)
+    notifier.log = IncidentLog(notifier.log.incidents, notifier.sim.now)
+    notifier.sim.vote_all({A: "up"})
+    assert notifier.collect_incidents(STARTUP_GRACE_S + 10) == []
+
+
+@pytest.mark.parametrize("ending", ["recovery", "removal"])
+def test_unknown_health_does_not_resolve_an_outage(ending):
+    notifier = NotifyingController(make_balancer(WWW, A), make_balancer(API, B))
+    notifier.sim.vote_all({A: "down"})
+    assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
+    notifier.sim.vote_all({A: "unknown"})
+    assert f"resolved outage ({WWW})" not in notifier.collect_incidents(2 * RESOLVE_S)
+    if ending == "removal":
+        notifier.sim.feed(SettingsChanged(settings(make_balancer(API, B))))
+    notifier.sim.vote_all("up")
+    assert f"resolved outage ({WWW})" not in notifier.collect_incidents(RESOLVE_S - 1)
+    assert f"resolved outage ({WWW})" in notifier.collect_incidents(10)
+
+
+def test_unknown_health_of_a_failed_address_does_not_resolve_its_site():
+    notifier = NotifyingController(make_balancer(WWW, site_endpoint("fra", A), B))
+    notifier.sim.vote_all({A: "down"})
+    (message,) = notifier.collect_incidents(65)
+    notifier.sim.vote_all({A: "unknown"})
+    assert message.replace("firing", "resolved") not in notifier.collect_incidents(2 * RESOLVE_S)
+    notifier.sim.vote_all("up")
+    assert message.replace("firing", "resolved") in notifier.collect_incidents(RESOLVE_S + 10)
+
+
+def test_held_withdrawal_does_not_resolve_while_the_next_leader_cannot_read_the_zone():
+    lb = make_balancer(WWW, A, B, IP_C, max_withdraw=0.0)
+    notifier = NotifyingController(lb, guard=GuardSettings(1.0))
+    notifier.sim.vote_all({A: "down"})
+    assert notifier.collect_incidents(10) == [f"firing withdrawal held ({WWW})"]
+    notifier.sim = ControllerSim(settings(lb, guard=GuardSettings(1.0)))
+    notifier.sim.refuse_reads("the provider answered 503")
+    notifier.sim.start().vote_all("up")
+    notifier.log = IncidentLog(notifier.log.incidents, notifier.sim.now)
+    assert notifier.collect_incidents(STARTUP_GRACE_S + 10) == ["firing zone error (example.org)"]
+
+
+def test_provider_error_is_sent_again_when_it_first_blocks_a_failover():
+    notifier = NotifyingController(make_balancer(WWW, A, B))
+    notifier.sim.refuse_reads("the provider answered 503")
+    notifier.sim.refuse_writes(Failure("temporary", "the provider answered 503"))
+    notifier.sim.command("sync")
+    assert notifier.collect_incidents(30) == ["firing zone error (example.org)"]
+    notifier.sim.vote_all({A: "down"})
+    assert notifier.collect_incidents(60) == ["firing zone error (example.org)"]
+    (incident,) = notifier.log.incidents
+    assert incident.has_worsened
 
 
 def test_title_of_an_outage_omits_a_name_that_only_has_a_held_withdrawal():

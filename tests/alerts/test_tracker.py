@@ -21,6 +21,6 @@ def test_only_a_new_process_reports_an_old_failure_at_once(kind, uptime_s, failu
     tracker = IncidentTracker((), "example", lambda: 1, START)
     now = START.advanced_by(uptime_s)
     alert = StatusAlert.new("critical", kind, "www", "www is down", "look")
-    problems = {(kind, "www"): Problem(alert, failed_wall=now.wall - failure_age_s)}
+    problems = {(kind, "www"): Problem(alert, (kind, "www"), failed_wall=now.wall - failure_age_s)}
     tracker.update(problems, now, is_leader=True, can_send=True)
     assert [message.state for _, message in tracker.due(now, None)] == ["firing"] * is_sent

@@ -105,6 +105,11 @@ class AlertOracle:
         self._updated_at = now
 
     @property
+    def lasting_problems(self) -> list[OverdueProblem]:
+        """The problems that exist, including those that a disturbance hides at the moment."""
+        return list(self._timers_by_problem)
+
+    @property
     def first_reported_at(self) -> float:
         """When the first critical alert was seen about any problem that has lasted since."""
         return min((timer.reported_at for timer in self._timers_by_problem.values()), default=NEVER)

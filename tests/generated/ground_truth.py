@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cache
-from typing import Any
+from typing import Any, NamedTuple
 
 from tests.generated.blind_spots import BlindSpots
 from tests.generated.crash_loops import CrashLoops
@@ -141,6 +141,18 @@ class ProviderFaults:
         return ""
 
 
+class LoggedAlert(NamedTuple):
+    """A warning or critical alert that a member has logged as firing."""
+
+    member: str
+    kind: str
+    subject: str
+    severity: str
+    topic: str
+    """The name that it is about, or else its subject."""
+    part_of: str
+
+
 class GroundTruth:
     def __init__(self, scenario: Scenario, now: Callable[[], float]) -> None:
         self.scenario = scenario
@@ -165,6 +177,7 @@ class GroundTruth:
         self._site_revision = 0
         self.alert_logged_at = LONG_AGO
         """When a member last logged a new warning or critical alert."""
+        self.logged_alerts: list[LoggedAlert] = []
         self.outdated_member = ""
         """The member whose file a rollout has not reached yet."""
         self.outdated_names: set[str] = set()

@@ -6,16 +6,21 @@ Run it in a process of its own: `python -m tests.generated.page_mutations`.
 from __future__ import annotations
 
 import sys
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from unittest import mock
 
 from dnslb.alerts.incidents import IncidentLog
+from dnslb.alerts.recovery import RecoveryTimer, RecoveryTimers
+from dnslb.alerts.root_causes import Key
+from dnslb.model.current_time import Now
 from dnslb.net.backoff import Backoff
 from tests.generated import simulation
 from tests.generated.oracle import Violation
 from tests.generated.scenario import Name, Scenario, Step
 
 _NOTIFY = "dnslb.daemon.notify"
+_LOG = "dnslb.alerts.incidents.IncidentLog"
+_RECOVERY = "dnslb.alerts.recovery"
 SCENARIO = Scenario(
     1,
     (Name("staging", (1,)), Name("www", (2,))),
@@ -31,6 +36,34 @@ SCENARIO = Scenario(
     awaits_resolution=True,
 )
 """Two outages that overlap, with a failed delivery and a restart."""
+_FLAP = (Step("fail", 1, how="refused", wait=25), Step("recover", 1, wait=45))
+FLAPPING_SCENARIO = Scenario(
+    1,
+    (Name("www", (1,)),),
+    (
+        Step("start"),
+        *_FLAP,
+        Step("fail", 1, how="refused", wait=40),
+        Step("stop", target="leader", how="term", wait=0),
+        Step("start", wait=70),
+        Step("fail", 1, how="unroutable", wait=150),
+    ),
+    awaits_resolution=True,
+)
+"""An outage that returns, outlasts a restart, and whose health then becomes unknown."""
+WORSENING_SCENARIO = Scenario(
+    1,
+    (Name("www", (1, 2)),),
+    (
+        Step("start"),
+        Step("break", how="deny", wait=0),
+        Step("stop", target="leader", how="term", wait=0),
+        Step("start", wait=40),
+        Step("disturb", how="stall", period=20, wait=0),
+        Step("fail", 1, how="refused", wait=100),
+    ),
+)
+"""A provider's page that later affects clients, while the leader keeps stalling."""
 
 
 class Mutation(NamedTuple):
@@ -41,7 +74,22 @@ class Mutation(NamedTuple):
 
 
 def _any_open_incident(log: IncidentLog, *_: object) -> object:
-    return next((incident for incident in log.incidents if incident.problems), None)
+    return next((group for group in log._groups.values() if group.members), None)
+
+
+def _update_group_with(**changes: object) -> object:
+    """Return a replacement for `IncidentLog._update_group` that first changes the incident."""
+    update_group = IncidentLog._update_group
+
+    def replacement(log: IncidentLog, group: Any, now: Now) -> None:
+        group.update(**changes)
+        update_group(log, group, now)
+
+    return replacement
+
+
+def _restore_without_returns(timers: RecoveryTimers, key: Key, _: int, mono: float) -> None:
+    timers._timers[key] = RecoveryTimer(mono)
 
 
 MUTATIONS = {
@@ -49,14 +97,29 @@ MUTATIONS = {
         f"{_NOTIFY}.notifier._PAGE_BACKOFF", Backoff(initial_s=300, max_s=300), "silent: no page"
     ),
     "a new cause joins any open incident": Mutation(
-        "dnslb.alerts.incidents.IncidentLog._incident_of_cause",
-        _any_open_incident,
-        "silent: no page",
+        f"{_LOG}._group_with_evidence", _any_open_incident, "silent: no page"
     ),
-    "an incident resolves at once": Mutation("dnslb.alerts.incidents.RESOLVE_S", 1, '" resolved'),
-    "an incident resolves late": Mutation("dnslb.alerts.incidents.RESOLVE_S", 600, "is still open"),
+    "an incident resolves at once": Mutation(f"{_RECOVERY}.RESOLVE_S", 1, '" resolved'),
+    "an incident resolves late": Mutation(f"{_RECOVERY}.RESOLVE_S", 240, "is still open"),
     "a restart forgets the incidents": Mutation(
         f"{_NOTIFY}.notifier._try_store", mock.AsyncMock(return_value=True), "paged again"
+    ),
+}
+FLAPPING_MUTATIONS = {
+    "unknown health resolves": Mutation(
+        f"{_NOTIFY}.notifier.may_still_be_true", lambda *_: False, "has not recovered"
+    ),
+    "a return is not counted": Mutation(f"{_RECOVERY}.DOUBLINGS_MAX", 0, "had 1 returns"),
+    "a restart forgets the returns": Mutation(
+        f"{_RECOVERY}.RecoveryTimers.restore", _restore_without_returns, "had 1 returns"
+    ),
+}
+WORSENING_MUTATIONS = {
+    "an impact on clients is not sent": Mutation(
+        f"{_LOG}._update_group", _update_group_with(affects_clients=True), "has not said so"
+    ),
+    "an impact on clients is sent repeatedly": Mutation(
+        f"{_LOG}._update_group", _update_group_with(affects_clients=False), "is no worse"
     ),
 }
 
@@ -78,4 +141,8 @@ def count_undetected(scenario: Scenario, mutations_by_title: dict[str, Mutation]
 
 
 if __name__ == "__main__":
-    sys.exit(count_undetected(SCENARIO, MUTATIONS))
+    sys.exit(
+        count_undetected(SCENARIO, MUTATIONS)
+        + count_undetected(FLAPPING_SCENARIO, FLAPPING_MUTATIONS)
+        + count_undetected(WORSENING_SCENARIO, WORSENING_MUTATIONS)
+    )

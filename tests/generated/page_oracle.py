@@ -4,8 +4,12 @@
 
 - ``silent``: a critical alert that lasts 10 s is in a page within 30 s, unless its cause has an
   open page. A page does not resolve while its alert fires. If the receiver fails until an incident
-  has ended, it still gets the page, at the slower pace of other retries.
-- ``false-alarm``: a page has a critical alert, is not a duplicate, and resolves after its alerts.
+  has ended, it still gets the page, at the slower pace of other retries. If the
+  simulated clients get a failed address, the page for it has said that they are affected.
+- ``false-alarm``: a page has a critical alert, is not a duplicate, is sent again only when it gets
+  worse, and resolves after its alerts.
+
+`RecoveryModel` says when a page may resolve, and when it must.
 
 dnslb's own links between alerts are trusted, except for outages, which it groups by time. Whether a
 name's outage has the cause of an earlier page is decided by the servers that had failed by then.
@@ -14,17 +18,20 @@ name's outage has the cause of an earlier page is decided by the servers that ha
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from tests.generated.alert_oracle import Alert, AlertOracle
+from tests.generated.alert_oracle import Alert, AlertOracle, OverdueProblem
 from tests.generated.expectations import SLACK_S
 from tests.generated.ground_truth import LONG_AGO, NEVER
 from tests.generated.oracle import LEADER_WAIT_S_MAX, Oracle, Violation
+from tests.generated.recovery_model import RecoveryModel
 
 HOLD_DOWN_S, PAGE_DEADLINE_S, RESOLVE_S, RESOLVE_AFTER_RESTART_S, RETRY_S_MAX = 10, 30, 60, 120, 300
 """The limits in the manual."""
+SITE_FAILURE_S = 60
+"""For how long further failures at a site have the same cause, also by the manual."""
 POLL_INTERVAL_S = 6
 """The longest time between two looks at the status."""
 CRASH_LOOP_PAGE_S = 3
@@ -84,12 +91,24 @@ class _Page:
     is_truncated: bool = False
     is_delayed: bool = False
     """Whether the receiver delayed it. It then only counts the alerts that had ended."""
+    message_ids: set[str] = field(default_factory=set)
+    last_sent_at: float = LONG_AGO
+    may_be_shared: bool = False
+    """Whether it began without a lasting leader, so that each member may send it."""
+    has_worsened: bool = False
+    has_told_impact: bool = False
+    """Whether one of its messages has said that clients are affected."""
 
 
 class PageOracle:
     def __init__(self, oracle: Oracle, alert_oracle: AlertOracle) -> None:
         self._ground_truth, self._alert_oracle = oracle.ground_truth, alert_oracle
         self._slack_s = SLACK_S + oracle.extra_tolerance_s
+        self._recovery_model = RecoveryModel(oracle, self._slack_s)
+        self._oracle = oracle
+        self._processed_log_count = 0
+        # Since when the clients of each name have had a failed address that no page told of.
+        self._untold_since_by_name: dict[str, float] = {}
         self._open_pages_by_id: dict[str, _Page] = {}
         self._processed_message_count, self._checked_at = 0, LONG_AGO
         self._unpaged_alerts_by_key: dict[AlertKey, _UnpagedAlert] = {}
@@ -113,14 +132,16 @@ class PageOracle:
 
     @property
     def has_unchecked_events(self) -> bool:
-        """Whether a message has arrived, or a brief alert may be keeping a page open."""
-        has_alert = self.is_resolving and self._ground_truth.alert_logged_at > self._checked_at
+        """Whether a message has arrived, or a brief alert may have joined a page."""
+        has_alert = self._ground_truth.alert_logged_at > self._checked_at
+        has_alert &= bool(self._open_pages_by_id)
         return has_alert or self._processed_message_count < len(self._ground_truth.notifications)
 
     @property
     def is_settled(self) -> bool:
         """Whether no page will become due unless something changes."""
         awaits_page = self._unpaged_alerts_by_key or self._unpaged_since < NEVER
+        awaits_page = awaits_page or self._untold_since_by_name
         return not awaits_page or bool(self._ground_truth.receiver_fault)
 
     @property
@@ -142,6 +163,18 @@ class PageOracle:
             self._member_absent_at = now
         if not running_count:
             self._unpaged_alerts_by_key.clear()
+            self._untold_since_by_name.clear()
+        self._recovery_model.update(max(self._leader_change_times, default=LONG_AGO))
+        for page in self._open_pages_by_id.values():
+            if _OUTAGE_FAMILY in page.families and now < page.sent_at + SITE_FAILURE_S:
+                page.causes |= self._failures_at_sites_of(page)
+
+    def _failures_at_sites_of(self, page: _Page) -> set[Cause]:
+        balancers = self._ground_truth.balancers_by_name.values()
+        entries = [entry for balancer in balancers for entry in balancer.listed_entries]
+        sites = {e.site for e in entries if e.site and ("server", e.server) in page.causes}
+        servers = {("server", entry.server) for entry in entries if entry.site in sites}
+        return servers.intersection(self._active_causes()) if servers else set()
 
     @property
     def _retry_deadline(self) -> float:
@@ -215,9 +248,11 @@ class PageOracle:
         for sent_at, message in self._ground_truth.notifications[self._processed_message_count :]:
             self._process_notification(sent_at, message)
         self._processed_message_count = len(self._ground_truth.notifications)
+        self._note_consequences(alerts)
         self._require_pages(_link_root_causes(leader_status["attention"]) if leader_status else ())
         self._require_resolutions(alerts)
         self._require_any_page(started_at)
+        self._require_impact_told()
         self._require_crash_loop_pages({status["instance_id"] for status in statuses})
 
     def _require_crash_loop_pages(self, running_members: set[str]) -> None:
@@ -235,6 +270,48 @@ class PageOracle:
                     "silent", f"no page after {now - since:.0f} s of {member}'s crashes"
                 )
 
+    def _note_consequences(self, alerts: Sequence[_LinkedAlert]) -> None:
+        """Note what follows from a page's cause on any member, since it may outlast that cause."""
+        logged_alerts = self._ground_truth.logged_alerts[self._processed_log_count :]
+        self._processed_log_count += len(logged_alerts)
+        for page in self._open_pages_by_id.values():
+            subjects = {subject for _, subject in page.named_keys}
+            page.covered_keys.update(
+                (alert.kind, alert.subject)
+                for alert in logged_alerts
+                if alert.severity == "critical" and alert.part_of in subjects
+            )
+            page.covered_keys.update(
+                _alert_key(linked.alert)
+                for linked in alerts
+                if linked.alert["severity"] == "critical"
+                if _alert_key(linked.root_cause) in page.named_keys
+            )
+
+    def _require_impact_told(self) -> None:
+        """Require that the page for a failed address in DNS has said that clients are affected."""
+        now = self._ground_truth.now()
+        overdue_names = _names_with_failures(self._alert_oracle.overdue_problems)
+        lasting_names = _names_with_failures(self._alert_oracle.lasting_problems)
+        untold_since_by_name = {}
+        for name in overdue_names | lasting_names.intersection(self._untold_since_by_name):
+            keys = {("failover-blocked", name), ("all-down", name)}
+            pages = [
+                page
+                for page in self._open_pages_by_id.values()
+                if not keys.isdisjoint(page.named_keys | page.covered_keys)
+            ]
+            if not pages or any(page.has_told_impact for page in pages):
+                continue
+            since = untold_since_by_name[name] = self._untold_since_by_name.get(name, now)
+            # The wait for a leader counts once, however often it changes.
+            deadline = max(since, self._receiver_faulty_at) + PAGE_DEADLINE_S + self._slack_s
+            deadline += LEADER_WAIT_S_MAX * (self._recovery_model.unsettled_at > since)
+            if now > deadline and name in overdue_names:
+                text = f'the page "{pages[0].title}" has not said so after {now - since:.0f} s'
+                raise Violation("silent", f"clients of {name} get a failed address, but {text}")
+        self._untold_since_by_name = untold_since_by_name
+
     def _require_any_page(self, started_at: float) -> None:
         """Require a page for a lasting failure, however often the leader changes."""
         if any(page.families != {"crash-loop"} for page in self._open_pages_by_id.values()):
@@ -248,6 +325,9 @@ class PageOracle:
         if message["state"] == "resolved":
             if (page := self._open_pages_by_id.pop(message["id"], None)) is not None:
                 self._require_alerts_ended(page, sent_at)
+                self._recovery_model.on_resolution(
+                    message["id"], page.title, is_excused=self._may_resolve_early(page, message)
+                )
                 self._unpaged_alerts_by_key = {
                     key: unpaged_alert
                     for key, unpaged_alert in self._unpaged_alerts_by_key.items()
@@ -265,6 +345,9 @@ class PageOracle:
         )
         page.is_delayed |= sent_at <= self._retry_deadline
         problems = [problem for problem in message["problems"] if problem["severity"] == "critical"]
+        if not is_new_page and message["message_id"] not in page.message_ids:
+            self._require_justified_repeat(page, message)
+        self._note_message(page, sent_at, message)
         page.named_keys |= {
             _alert_key(problem) for problem in problems if problem["kind"] != "outage"
         }
@@ -273,6 +356,9 @@ class PageOracle:
         }
         if message["title"].startswith("outage "):
             page.named_keys |= {("all-down", name) for name in names}
+            for name in names if is_new_page and not page.is_delayed else ():
+                fqdn = name.partition("@")[0]
+                self._recovery_model.on_page(message["id"], fqdn, may_be_shared=page.may_be_shared)
         elif message["title"].startswith("failover blocked "):
             page.named_keys |= {("failover-blocked", name) for name in names}
         page.families |= set(map(_alert_family, problems))
@@ -287,6 +373,43 @@ class PageOracle:
         if is_new_page:
             self._require_justified_page(page)
         self._open_pages_by_id[message["id"]] = page
+
+    def _note_message(self, page: _Page, sent_at: float, message: Mapping[str, Any]) -> None:
+        if not page.message_ids:
+            unsettled_at = max(self._recovery_model.unsettled_at, self._member_absent_at)
+            is_cluster = self._ground_truth.scenario.members > 1
+            began_at = self._fault_started_at if page.is_delayed else sent_at
+            page.may_be_shared = is_cluster and unsettled_at > began_at - RESOLVE_S
+        page.message_ids.add(message["message_id"])
+        page.last_sent_at = sent_at
+        page.has_worsened |= message["worsened"]
+        page.has_told_impact |= message["impact"].startswith("clients are affected")
+        page.has_told_impact |= message["worsened"]
+
+    def _require_justified_repeat(self, page: _Page, message: Mapping[str, Any]) -> None:
+        """Require that an open page is sent again only if it has got worse, and only once."""
+        has_lost_a_server = any(cause[0] != "provider" for cause in self._seen_at_by_cause)
+        if message["worsened"] and not page.has_worsened and has_lost_a_server:
+            return
+        # "The obstacle of a blocked failover becomes known."
+        has_new_cause = any(
+            problem["kind"] != "failover-blocked" for problem in message["problems"]
+        )
+        if page.families == {"failover-blocked"} and has_new_cause:
+            return
+        # The sender may have lost the lease before it could store the delivery.
+        changes = (*self._leader_change_times, self._oracle.lease_lapsed_until)
+        is_unstored = any(0 <= at - page.last_sent_at <= PAGE_DEADLINE_S for at in changes)
+        if not (is_unstored or page.may_be_shared):
+            raise Violation("false-alarm", f'"{page.title}" was sent again, but is no worse')
+
+    def _may_resolve_early(self, page: _Page, message: Mapping[str, Any]) -> bool:
+        """Return whether a resolution was delayed, or leaves its names to another page."""
+        others = self._open_pages_by_id.values()
+        is_duplicate = any(page.named_keys & other.named_keys for other in others)
+        # "A replica that stops resolves the incidents that no leader has taken over."
+        is_orphan = page.may_be_shared and " has stopped; " in message["text"]
+        return is_duplicate or is_orphan or self._ground_truth.now() <= self._retry_deadline
 
     def _may_end_unsent(self, unpaged_alert: _UnpagedAlert) -> bool:
         """Return whether an alert's incident may end before the receiver accepts its page."""
@@ -440,21 +563,35 @@ class PageOracle:
 
     def _require_resolutions(self, alerts: Sequence[_LinkedAlert]) -> None:
         now, self.is_resolving = self._ground_truth.now(), False
+        model = self._recovery_model
         for page in self._open_pages_by_id.values():
             if any(_is_related(page, linked_alert) for linked_alert in alerts):
                 page.justified_at = now
                 continue
             self.is_resolving = True
+            if self._may_lack_data(page, alerts):
+                page.justified_at = now
+                continue
             # A member resolves the pages about itself, so it must have been running for a while.
-            restarted_at = max(self._leader_change_times[-1], self._member_absent_at)
+            restarted_at = max(model.unsettled_at, self._member_absent_at)
             deadline = max(
-                page.justified_at + RESOLVE_S,
-                restarted_at + RESOLVE_AFTER_RESTART_S,
+                page.justified_at + model.quiet_s_max,
+                restarted_at + RESOLVE_AFTER_RESTART_S - RESOLVE_S + model.quiet_s_max,
                 self._retry_deadline,
             )
             if now > deadline + POLL_INTERVAL_S + len(self._open_pages_by_id) + self._slack_s:
                 text = f"{now - page.justified_at:.0f} s after its alerts ended"
                 raise Violation("false-alarm", f'the page "{page.title}" is still open {text}')
+
+    def _may_lack_data(self, page: _Page, alerts: Sequence[_LinkedAlert]) -> bool:
+        """Return whether dnslb may be unable to tell that a page's alerts have ended."""
+        has_new_leader = self._recovery_model.unsettled_at > page.sent_at - RESOLVE_S
+        is_zone_unread = any(_alert_family(linked.alert) == _PROVIDER for linked in alerts)
+        # A follower cannot tell why a failed address is still in DNS.
+        has_failure = any(cause[0] == "server" for cause in self._active_causes())
+        if (has_new_leader and is_zone_unread) or (page.may_be_shared and has_failure):
+            return True
+        return not self._recovery_model.is_all_health_known
 
 
 def _link_root_causes(alerts: Sequence[Alert]) -> list[_LinkedAlert]:
@@ -494,6 +631,8 @@ def _page_covers_alert(page: _Page, unpaged_alert: _UnpagedAlert) -> bool:
         return True
     if page.is_delayed and unpaged_alert.last_seen < page.sent_at and family in page.families:
         return True
+    if linked_alert.alert["subject"] == "more" and family in page.families:
+        return True  # It only counts alerts, of which other pages may name the later ones.
     may_omit = family in (_OUTAGE_FAMILY, _PROVIDER) or page.is_truncated
     return may_omit and family in page.families and unpaged_alert.causes <= page.causes
 
@@ -507,6 +646,10 @@ def _is_related(page: _Page, linked_alert: _LinkedAlert) -> bool:
         or not linked_alert.related_keys.isdisjoint(page.named_keys | page.covered_keys)
         or not names.isdisjoint(page.text_tokens)
     )
+
+
+def _names_with_failures(problems: Iterable[OverdueProblem]) -> set[str]:
+    return {problem.copy.key for problem in problems if problem.kind in ("failed", "all-down")}
 
 
 def _outlasted_hold_down(unpaged_alert: _UnpagedAlert) -> bool:

@@ -35,7 +35,7 @@ from tests.election.kubernetes.memory_api import InMemoryApiServer
 from tests.generated import config_files, io_doubles, receiver
 from tests.generated.agents import StandaloneAgentRunner
 from tests.generated.full_disk import FillableDisk
-from tests.generated.ground_truth import GroundTruth
+from tests.generated.ground_truth import GroundTruth, LoggedAlert
 from tests.generated.name_servers import FakeNameServer, RRsets, Zone, values_at
 from tests.generated.network import MEMBER, InMemoryNetwork, Service
 from tests.generated.oracle import Violation
@@ -324,8 +324,16 @@ class _LogHandler(logging.Handler):
             self._log(f"{MEMBER.get()} {record.levelname}: {self.format(record)}")
         if record.levelno >= logging.WARNING and record.getMessage().startswith("alert firing"):
             self._truth.alert_logged_at = self._truth.now()
+            self._record_alert(vars(record).get("fields", {}))
         if record.exc_info:
             self.internal_error = self.internal_error or self.format(record)
+
+    def _record_alert(self, fields: dict[str, str]) -> None:
+        if "subject" in fields:
+            identity = (fields["kind"], fields["subject"], fields["severity"])
+            topic = fields.get("lb", fields["subject"])
+            alert = LoggedAlert(MEMBER.get(), *identity, topic, fields.get("part_of", ""))
+            self._truth.logged_alerts.append(alert)
 
 
 def run_scenario(scenario: Scenario, log: Log | None = None) -> None:

@@ -10,11 +10,19 @@ from __future__ import annotations
 from collections.abc import Container, Iterator, Mapping
 
 from dnslb.advice.config_warnings import LOCAL_ONLY_ADDRESSES
-from dnslb.alerts.root_causes import link_to_root_causes, root_causes_by_subject
+from dnslb.alerts.root_causes import cause_chain, key_of, link_to_root_causes
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.daemon.alerting.log_fields import AlertSubjectResolver
 from dnslb.daemon.alerting.log_throttle import AlertKey
-from dnslb.model.views.status import MORE, OUTAGE, SEVERITIES, LoadBalancerView, Status, StatusAlert
+from dnslb.model.views.status import (
+    MORE,
+    NO_FACTS,
+    OUTAGE,
+    SEVERITIES,
+    LoadBalancerView,
+    Status,
+    StatusAlert,
+)
 
 
 def find_successor(
@@ -36,8 +44,11 @@ def find_successor(
         is_change = entry_of(alert.kind).scope == "change"
         if subjects.fields(other).get("lb") == lb if is_change else other.subject == alert.subject:
             return other
-    linked_alert = link_to_root_causes([*alerts, alert._replace(part_of=None)], status.zones)[-1]
-    return root_causes_by_subject(alerts).get(linked_alert.part_of or "")
+    facts = (alert.facts or NO_FACTS)._replace(linked_to=None)
+    unlinked = alert._replace(part_of=None, facts=facts)
+    linked = link_to_root_causes([*alerts, unlinked], status.zones)[-1]
+    root = cause_chain(linked, {key_of(other): other for other in alerts})[-1]
+    return None if root is linked or root.part_of else root
 
 
 def _topic(alert_kind: str) -> str:

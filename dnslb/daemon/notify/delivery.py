@@ -24,6 +24,7 @@ from dnslb.api.alert_groups import grouped, shown_subject
 from dnslb.api.alert_titles import alert_label
 from dnslb.api.codec import encode, to_time
 from dnslb.api.text import plural
+from dnslb.config.syntax.value_parsing import format_duration
 from dnslb.config.tables.http_options import read_headers
 from dnslb.config.tables.notify import NotifyConfig, is_url, with_authorization_header
 from dnslb.control.alert_facts import alert_message, alert_message_with_facts
@@ -42,6 +43,7 @@ RETRY_AFTER_S_MAX = 300.0
 """The cap on `Retry-After`, so that a wrong value cannot delay notifications for long."""
 ALERTS_SHOWN_MAX = 20
 """The maximum number of alerts listed in one notification; the rest are only counted."""
+_HARMS_SHOWN_MAX = 3
 _EXCERPT_BYTES_MAX = 200
 _MANUAL_PAGE_RE = re.compile(r"(?<![\w/.-])docs/([a-z0-9/-]+\.md\b)")
 """Matches a reference to the manual in an alert; the group is the page's path below docs/."""
@@ -207,7 +209,8 @@ def build_payload(
         for alert in message.alerts[:ALERTS_SHOWN_MAX]
     ]
     installation = config.installation or instance_id
-    lines[0] = f"{'reminder: ' if message.is_reminder else ''}{lines[0]} [{installation}]"
+    lines[0] = f"{_prefix(message)}{lines[0]} [{installation}]"
+    duration_s = _duration_s(message)
     return {
         "id": incident.id,
         "message_id": message.id,
@@ -225,7 +228,38 @@ def build_payload(
         "installation": installation,
         "manual": manual_link,
         "reminder": message.is_reminder,
+        "affects_clients": incident.affects_clients,
+        "worsened": incident.has_worsened,
+        "ended": None if duration_s is None else to_time(incident.ended_wall),
+        "duration_seconds": duration_s,
     }
+
+
+def _prefix(message: Notification) -> str:
+    """Return what tells a repeated message from the first one."""
+    if message.is_reminder:
+        return "reminder: "
+    has_worsened = message.state == "firing" and message.incident.has_worsened
+    return "client impact: " if has_worsened else ""
+
+
+def _duration_s(message: Notification) -> int | None:
+    """Return how long a resolved incident lasted, or None if its end is not known."""
+    incident = message.incident
+    if message.state != "resolved" or not incident.ended_wall:
+        return None
+    return max(int(incident.ended_wall) - int(incident.since_wall), 0)
+
+
+def _resolution_text(message: Notification) -> str:
+    incident = message.incident
+    others_note = f" and {plural(incident.others, 'other alert')}" if incident.others else ""
+    text = f"resolved: {incident.title}{others_note}"
+    start_text = format_time(incident.since_wall)
+    if (duration_s := _duration_s(message)) is None:
+        return f"{text}; first raised at {start_text}"
+    end_text = format_time(incident.ended_wall)
+    return f"{text}; lasted {format_duration(duration_s)}, from {start_text} to {end_text}"
 
 
 def _with_links(text: str, base_url: str | None) -> str:
@@ -239,10 +273,7 @@ def _message_lines(message: Notification) -> list[str]:
     if message.state == "event":
         return [incident.summary]
     if message.state == "resolved":
-        # No duration is given, because this is sent at least a minute after the alerts ended.
-        others_note = f" and {plural(incident.others, 'other alert')}" if incident.others else ""
-        start_text = format_time(incident.since_wall)
-        return [f"resolved: {incident.title}{others_note}; first raised at {start_text}"]
+        return [_resolution_text(message)]
     labels = {(alert.kind, alert.subject): label_of(alert) for alert in message.alerts}
     alerts = grouped(alert_message_with_facts(alert, ()) for alert in message.alerts)
     lines: list[str] = []
@@ -259,6 +290,9 @@ def _message_lines(message: Notification) -> list[str]:
         ]
     if (omitted_count := len(alerts) - ALERTS_SHOWN_MAX) > 0:
         lines.append(f"and {plural(omitted_count, 'more alert')}; see dnslbctl status")
+    lines += (f"consequence: {text}" for text in message.harms[:_HARMS_SHOWN_MAX])
+    if (omitted_count := len(message.harms) - _HARMS_SHOWN_MAX) > 0:
+        lines.append(f"and {plural(omitted_count, 'more blocked failover')}")
     return lines
 
 

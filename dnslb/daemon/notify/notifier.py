@@ -18,7 +18,9 @@ import trio
 
 from dnslb.alerts.hold_down import SAMPLE_S
 from dnslb.alerts.incidents import IncidentLog, Notification
-from dnslb.alerts.problems import Key, Problem, problems_by_key
+from dnslb.alerts.problems import Problem, problems_by_key
+from dnslb.alerts.recovery import may_still_be_true
+from dnslb.alerts.root_causes import Key
 from dnslb.alerts.tracker import IncidentTracker
 from dnslb.api.alert_kinds import Kind
 from dnslb.config.config import Config
@@ -30,7 +32,7 @@ from dnslb.election.interfaces import EventRecorder
 from dnslb.errors import StoreError
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.state.stored_state import RecordIncidents, StateChange, StoredState
-from dnslb.model.views.status import SEVERITIES, Status
+from dnslb.model.views.status import SEVERITIES, OpenIncident, Status
 from dnslb.net.backoff import Backoff
 from dnslb.net.clock import Clock, next_tick
 from dnslb.ports import Alerts, Observable
@@ -74,8 +76,9 @@ class AlertNotifier:
     """The background tasks that turn alerts into incidents, and deliver their notifications.
 
     ``is_leader`` returns whether this instance holds the lease. ``local_store`` persists the
-    incidents that are local to this instance. ``make_deliver_fn`` creates the sender; the default
-    uses `dnslb.daemon.notify.delivery`.
+    incidents that are local to this instance. ``on_change`` is called when `open_incidents` has
+    changed. ``make_deliver_fn`` creates the sender; the default uses
+    `dnslb.daemon.notify.delivery`.
     """
 
     def __init__(
@@ -89,6 +92,7 @@ class AlertNotifier:
         local_store: LocalIncidentStore,
         alerts: Alerts,
         record_event: EventRecorder,
+        on_change: Callable[[], None] = lambda: None,
         make_deliver_fn: Callable[[NotifyConfig, str], Awaitable[DeliverFn]] | None = None,
     ) -> None:
         self._instance_id = config.instance_id
@@ -100,6 +104,9 @@ class AlertNotifier:
         self._local_store = local_store
         self._alerts = alerts
         self._record_event = record_event
+        self._on_change = on_change
+        self.open_incidents: tuple[OpenIncident, ...] = ()
+        """The open incidents as the status lists them, the most severe first."""
         self._make_deliver_fn = make_deliver_fn or _make_deliver_fn
         self.tracker = IncidentTracker(
             coordinator.local_alert_kinds,
@@ -135,7 +142,9 @@ class AlertNotifier:
         self._failover_log = (self._failover_log or FailoverLog()) if notifies_failovers else None
 
     def observe_status(self, status: Status) -> None:
-        """Look for failovers in a new status, if they are to be notified."""
+        """Look for brief alerts in a new status, and for failovers if they are to be notified."""
+        for incident_log in self.tracker.logs:
+            incident_log.observe(status.attention)
         if self._failover_log is not None:
             self._failover_log.observe(status, is_leader=self._is_leader())
 
@@ -182,8 +191,8 @@ class AlertNotifier:
         while True:
             await trio.sleep_until(next_tick(SAMPLE_S))
             status, tracker = self._status.value, self.tracker
-            if status.attention is not self._problems[0]:
-                self._problems = (status.attention, problems_by_key(status))
+            if (alerts := (status.attention, status.unlisted_alerts)) != self._problems[0]:
+                self._problems = (alerts, problems_by_key(status))
             old_incidents = [incident_log.incidents for incident_log in tracker.logs]
             can_send = self._config is not None
             now = self._clock.now()
@@ -193,10 +202,22 @@ class AlertNotifier:
                 is_leader=self._is_leader(),
                 can_send=can_send,
                 has_lasting_leader=status.has_lasting_leader,
+                is_unknown=partial(may_still_be_true, status),
             )
+            self._list_open_incidents()
             new_incidents = [incident_log.incidents for incident_log in tracker.logs]
             if old_incidents != new_incidents or any(self._due_messages()):
                 self._wake()
+
+    def _list_open_incidents(self) -> None:
+        incidents = [
+            OpenIncident(i.id, i.severity, i.title, i.since_wall, i.ended_wall or None)
+            for _, i in self.tracker.open_incidents()
+        ]
+        incidents.sort(key=lambda incident: SEVERITIES.index(incident.severity))
+        if tuple(incidents) != self.open_incidents:
+            self.open_incidents = tuple(incidents)
+            self._on_change()
 
     def _wake(self) -> None:
         self._wakeup_event.set()

@@ -11,7 +11,7 @@ from functools import partial
 from itertools import chain
 from types import MappingProxyType
 
-from dnslb.alerts.root_causes import group_by_kind
+from dnslb.alerts.root_causes import group_by_kind, link_to_outages
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.reasons import PlanProblem
@@ -72,6 +72,8 @@ class AlertCollector:
         self._firing_since_wall: dict[tuple[str, str], float] = {}
         self._undated_alerts: list[StatusAlert] = []
         self._listed_alerts: tuple[StatusAlert, ...] = ()
+        self.unlisted_alerts: tuple[StatusAlert, ...] = ()
+        """The critical alerts and warnings that the last `update` only counted."""
 
     def update_load_balancer(
         self, name: str, view: LoadBalancerView | None, settings: Settings
@@ -144,11 +146,12 @@ class AlertCollector:
         ``waits_for_agents`` is true, agents may just be starting, so unknown health is only
         informational. While ``is_starting`` is true it is normal, and raises no alert.
         """
-        auto_check_alerts = self._auto_check_alerts.visible_alerts()
-        undetected_names = {alert.subject for alert in auto_check_alerts}
+        unlisted: list[StatusAlert] = []
+        auto_check_alerts = self._auto_check_alerts.visible_alerts(unlisted)
+        undetected_names = {alert.subject for alert in (*auto_check_alerts, *unlisted)}
         lb_alerts = [
             alert
-            for alert in self._balancer_alerts.visible_alerts()
+            for alert in self._balancer_alerts.visible_alerts(unlisted)
             if alert.kind != Kind.UNKNOWN or not (is_starting or alert.subject in undetected_names)
         ]
         if waits_for_agents:
@@ -163,17 +166,24 @@ class AlertCollector:
         alerts = [
             *lb_alerts,
             *auto_check_alerts,
-            *self._zone_alerts.visible_alerts(),
-            *_limit_per_kind(other_alerts, self._firing_since_wall),
+            *self._zone_alerts.visible_alerts(unlisted),
+            *_limit_per_kind(other_alerts, self._firing_since_wall, unlisted),
         ]
+        is_expected = is_starting or waits_for_agents
+        self.unlisted_alerts = tuple(
+            alert
+            for alert in unlisted
+            if alert.severity != "info"
+            if alert.kind != Kind.UNKNOWN or not (is_expected or alert.subject in undetected_names)
+        )
         # Regroup the alerts by outage only if an input has changed. Grouping is expensive, and
         # thousands of DNS changes may await approval for hours.
         inputs = (self._outage_grouper.revision, history.revision, settings.guard, pauses, alerts)
         if inputs != self._outages_cache_key:
             self._outages_cache_key = inputs
-            self._alerts_with_outages = self._outage_grouper.add_outage_alerts(
-                alerts, held_by_id, settings, partial(self._blocked_update_reason, pauses, settings)
-            )
+            get_blocker = partial(self._blocked_update_reason, pauses, settings)
+            outages = self._outage_grouper.outage_alerts(held_by_id.values(), settings, get_blocker)
+            self._alerts_with_outages = link_to_outages([*outages, *alerts])
         return self._with_start_times(self._alerts_with_outages, now)
 
     def _blocked_update_reason(
@@ -237,11 +247,11 @@ class _AlertIndex:
         """Return how many load balancers or zones have an alert of this kind."""
         return len(self._by_kind.get(kind, ()))
 
-    def visible_alerts(self) -> list[StatusAlert]:
+    def visible_alerts(self, unlisted: list[StatusAlert]) -> list[StatusAlert]:
         """Return the alerts to show, limited to `_ALERTS_PER_KIND_MAX` load balancers or zones per
         alert kind.
 
-        If a kind has more, one extra alert gives the number that were left out.
+        If a kind has more, one extra alert counts the rest, which are added to ``unlisted``.
         """
         alerts: list[StatusAlert] = []
         for by_owner in self._by_kind.values():
@@ -252,14 +262,17 @@ class _AlertIndex:
             if omitted_groups := groups[_ALERTS_PER_KIND_MAX:]:
                 example = _overflow_example([group[-1] for group in omitted_groups])
                 alerts.append(_overflow_alert(example, len(omitted_groups)))
+                unlisted += chain.from_iterable(omitted_groups)
         return alerts
 
 
 def _limit_per_kind(
-    alerts: Iterable[StatusAlert], shown_keys: Container[tuple[str, str]]
+    alerts: Iterable[StatusAlert],
+    shown_keys: Container[tuple[str, str]],
+    unlisted: list[StatusAlert],
 ) -> list[StatusAlert]:
     """Return at most `_ALERTS_PER_KIND_MAX` alerts of each kind, plus one alert that counts the
-    rest.
+    rest, which are added to ``unlisted``.
 
     ``shown_keys`` has the kind and subject of the alerts that were listed last time. They come
     first within a severity, because an alert that leaves the list is logged as resolved.
@@ -273,6 +286,7 @@ def _limit_per_kind(
         if (overflow_count := len(group) - _ALERTS_PER_KIND_MAX) > 0:
             group.sort(key=lambda a: (SEVERITIES.index(a.severity), is_unlisted(a)))
             example = _overflow_example(group[_ALERTS_PER_KIND_MAX:])
+            unlisted += group[_ALERTS_PER_KIND_MAX:]
             group[_ALERTS_PER_KIND_MAX:] = [_overflow_alert(example, overflow_count)]
         limited_alerts += group
     return limited_alerts

@@ -199,6 +199,7 @@ class StatusBuilder:
             operator=operator,
             released_names=self._released_names,
             attention=self._list_alerts(alerts, context, is_starting=is_starting),
+            unlisted_alerts=self._unlisted_alerts(settings),
             dry_run=settings.dry_run,
             counters=dict(counters),
             sites=sites,
@@ -232,6 +233,11 @@ class StatusBuilder:
             is_starting=is_starting,
         )
         return tuple(sorted(for_teams(alerts, views), key=alert_sort_key)) if has_teams else alerts
+
+    def _unlisted_alerts(self, settings: Settings) -> tuple[StatusAlert, ...]:
+        """Return the alerts that the last `_list_alerts` only counted."""
+        alerts = self._alert_list.unlisted_alerts
+        return tuple(for_teams(alerts, self._balancer_views)) if settings.name_tables else alerts
 
     def _update_detection_problems(self) -> None:
         for name in sorted(self._check_detector.changed_problem_names):

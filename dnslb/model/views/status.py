@@ -75,6 +75,10 @@ class AlertFacts(NamedTuple):
     """For the subject `MORE`, the number of alerts that it stands for."""
     causes: tuple[tuple[str, str], ...] = ()
     """The kind and subject of each alert that would explain this one; "" matches any subject."""
+    covers: frozenset[str] = frozenset()
+    """For an outage, the names, sites, held changes and earlier outages that it accounts for."""
+    linked_to: tuple[str, str] | None = None
+    """The kind and subject of the alert's direct cause, as `dnslb.alerts.root_causes` found it."""
     failed: tuple[str, ...] = ()
     """For a blocked failover, the failed addresses that clients still get."""
     is_refusal: bool = False
@@ -138,6 +142,17 @@ def alert_sort_key(alert: StatusAlert) -> tuple[object, ...]:
     is_minor = alert.severity == "info" and alert.kind != OUTAGE
     rank = SEVERITIES.index(alert.severity)
     return (rank, is_minor, alert.since_wall, alert.part_of is not None, alert.kind, alert.subject)
+
+
+class OpenIncident(NamedTuple):
+    """An incident as the status lists it."""
+
+    id: str
+    severity: Severity
+    title: str
+    since_wall: float
+    ended_wall: float | None
+    """Since when all its alerts are known to be gone, if they are."""
 
 
 class LogEntry(NamedTuple):
@@ -557,6 +572,10 @@ class Status:
         default=lambda _: (), repr=False, compare=False
     )
     """On the leader, explains each declaration of a name that is not in effect."""
+    unlisted_alerts: tuple[StatusAlert, ...] = field(default=(), repr=False)
+    """The critical alerts and warnings that ``attention`` only counts, undated and unlinked."""
+    incidents: tuple[OpenIncident, ...] = ()
+    """The open incidents, which the daemon adds."""
     has_lasting_leader: bool = True
     """False if no instance has recently led for long enough to send a notification."""
 

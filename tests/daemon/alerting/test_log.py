@@ -14,6 +14,7 @@ from trio.testing import MockClock
 
 from dnslb.alerts.incidents import IncidentLog
 from dnslb.alerts.problems import problems_by_key
+from dnslb.alerts.root_causes import link_to_outages
 from dnslb.daemon.alerting.log import AlertLog
 from dnslb.daemon.alerting.log_throttle import (
     BURST_LINES,
@@ -149,10 +150,10 @@ def test_outage_title_omits_a_name_that_is_only_degraded() -> None:
     }
     alert_log = AlertLogHarness(loadbalancers=views_by_lb)
     outage_alert = make_alert("critical", "outage", "192.0.2.1")._replace(
-        facts=AlertFacts(names=(WWW, API))
+        facts=AlertFacts(names=(WWW, API), covers=frozenset({WWW, API}))
     )
     alert_log.publish(outage_alert)
-    alerts = (outage_alert, make_alert("critical", "all-down")._replace(part_of="192.0.2.1"))
+    alerts = tuple(link_to_outages([outage_alert, make_alert("critical", "all-down")]))
     incidents = IncidentLog((), Now(0, 0, 0))
     for second in range(10):
         incidents.update(

@@ -202,6 +202,10 @@ async def test_a_webhook_gets_a_signed_message() -> None:
         "installation": "fra-1",
         "manual": "",
         "reminder": False,
+        "affects_clients": False,
+        "worsened": False,
+        "ended": None,
+        "duration_seconds": None,
         "impact": "",
         "text": "critical: all endpoints down (www) [fra-1]\n  www is down: a & b\n"
         "  next: dnslbctl why www",

@@ -32,7 +32,7 @@ MESSAGE = {
 }
 
 
-def run_script(script_name: str, **fields: str) -> None:
+def run_script(script_name: str, **fields: object) -> None:
     if script_name == "slack":
         page = (ROOT / "docs/operations/alerting.md").read_text()
         (source,) = re.findall(r"### Slack\n.*?```python\n(.*?)```", page, re.DOTALL)
@@ -43,7 +43,7 @@ def run_script(script_name: str, **fields: str) -> None:
 
 
 def capture_posted_bodies(
-    script_name: str, before_response: Callable[[], object] = tuple, **fields: str
+    script_name: str, before_response: Callable[[], object] = tuple, **fields: object
 ) -> list[bytes]:
     """Return the script's request bodies; each is answered after ``before_response`` returns."""
     with patch("urllib.request.urlopen", side_effect=lambda *_, **__: before_response()) as urlopen:
@@ -124,6 +124,22 @@ def test_pagerduty_resolutions_do_not_wait_for_each_other() -> None:
         )
         == 2
     )
+
+
+def alert_identities(script: str, **fields: object) -> set[str]:
+    """Return what the receiver deduplicates each alert by."""
+    bodies = [json.loads(body) for body in capture_posted_bodies(script, **fields)]
+    if script == "pagerduty":
+        return {body["dedup_key"] for body in bodies}
+    return {json.dumps(alert["labels"]) for body in bodies for alert in body}
+
+
+@pytest.mark.parametrize("script", ["pagerduty", "prometheus-alerts"])
+def test_incident_that_gets_worse_pages_again_and_resolves_completely(script: str) -> None:
+    first = alert_identities(script, worsened=False)
+    second = alert_identities(script, worsened=True)
+    assert len(second - first) == 1
+    assert first | second <= alert_identities(script, state="resolved", worsened=True)
 
 
 def test_pagerduty_failure_fails_the_command() -> None:

@@ -12,7 +12,8 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S
-from dnslb.alerts.incidents import RESOLVE_S, STARTUP_GRACE_S, Notification
+from dnslb.alerts.incidents import Notification
+from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S
 from dnslb.config.tables.notify import NotifyConfig
 from dnslb.control.metrics.alerts import incident_series
 from dnslb.daemon.alerting.registry import ActiveAlerts
@@ -26,6 +27,7 @@ from dnslb.daemon.notify.notifier import (
 )
 from dnslb.errors import StoreError
 from dnslb.model.state.stored_state import StateChange, StoredState
+from dnslb.model.views.status import AlertFacts
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.daemon.sample_data import empty_status
@@ -64,6 +66,7 @@ class NotifierHarness:
     ) -> None:
         self.is_leader = is_leader
         self.term = 1
+        self.change_count = 0
         self.delivery_delay_s = 0.0
         self.delivery_attempts: list[Notification] = []
         self.error: str | None = None
@@ -83,9 +86,13 @@ class NotifierHarness:
             local_store=local_store,
             alerts=self.alerts,
             record_event=lambda kind, message, **fields: None,
+            on_change=self._count_change,
             make_deliver_fn=self._make_deliver_fn,
         )
         self.notifier.tracker.set_stored_incidents(store.state.incidents)
+
+    def _count_change(self) -> None:
+        self.change_count += 1
 
     def _publish_status(self) -> None:
         self.status.set(self.alerts.merge_into(replace(self.status.value, attention=())))
@@ -235,6 +242,49 @@ async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolv
         assert store.state.incidents == ()
 
 
+async def test_open_incident_is_listed_with_the_id_of_its_page(autojump_clock: MockClock) -> None:
+    async with running_notifier(FakeStore(), FakeStore()) as member:
+        member.fire(ALL_DOWN_KEY)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
+        (incident,) = member.notifier.open_incidents
+        assert (incident.id, incident.ended_wall) == (member.delivery_attempts[0].incident.id, None)
+        assert member.notifier.tracker.current_alerts(incident.id) == member.status.value.attention
+        member.alerts.clear(*ALL_DOWN_KEY)
+        await trio.sleep(2)
+        assert member.notifier.tracker.current_alerts(incident.id) == ()
+        assert member.notifier.open_incidents[0].ended_wall is not None
+        await trio.sleep(RESOLVE_S)
+        assert (member.notifier.open_incidents, member.change_count) == ((), 3)
+
+
+async def test_return_between_two_samples_delays_the_resolution(autojump_clock: MockClock) -> None:
+    async with running_notifier(FakeStore(), FakeStore()) as member:
+        member.fire(ALL_DOWN_KEY)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
+        member.alerts.clear(*ALL_DOWN_KEY)
+        await trio.sleep(RESOLVE_S / 2)
+        member.fire(ALL_DOWN_KEY)
+        member.notifier.observe_status(member.status.value)
+        member.alerts.clear(*ALL_DOWN_KEY)
+        await trio.sleep(2 * RESOLVE_S - 2)
+        assert member.notifications == ["firing all-down"]
+        await trio.sleep(4)
+        assert member.notifications[1:] == ["resolved all-down"]
+
+
+async def test_consequence_of_a_local_cause_opens_no_incident_of_the_cluster(
+    autojump_clock: MockClock,
+) -> None:
+    async with running_notifier(FakeStore(), FakeStore()) as member:
+        member.fire(("raft-copy", "n1"))
+        facts = AlertFacts(causes=(("raft-copy", ""),))
+        member.alerts.put("critical", "failover-blocked", "www", "blocked", "look", facts)
+        await trio.sleep(CRITICAL_DELAY_S + 2)
+        member.alerts.clear("raft-copy")
+        await trio.sleep(2 * RESOLVE_S)
+        assert member.notifications == ["firing raft-copy"]
+
+
 async def test_slow_receiver_does_not_delay_incidents(autojump_clock: MockClock) -> None:
     async with running_notifier(FakeStore(), FakeStore()) as member:
         member.delivery_delay_s = 30.0
@@ -343,7 +393,7 @@ async def test_replicas_share_one_incident_which_only_the_leader_resolves(
             first_replica.is_leader = True
             for member in (first_replica, second_replica):
                 member.alerts.clear(*LEASE_ALERT_KEY)
-            for _ in range(13):
+            for _ in range(13 * term):  # An alert that has returned takes twice as long.
                 await trio.sleep(5)
                 second_replica.notifier.tracker.set_stored_incidents(store.state.incidents)
             assert (

@@ -119,7 +119,7 @@ def test_incident_resolves_under_its_title_after_a_restart():
     title = build_payload(message, "one", 0.0)["title"]
     assert title == f"outage ({WWW})"
     restarted_log = IncidentLog(log.incidents, sim.now)
-    for elapsed_s in (0, 500):
+    for elapsed_s in range(125):
         restarted_log.update({}, sim.now.advanced_by(elapsed_s))
     resolved_payload = build_payload(next(restarted_log.due_messages(sim.now)), "two", 0.0)
     assert (resolved_payload["state"], resolved_payload["title"]) == ("resolved", title)

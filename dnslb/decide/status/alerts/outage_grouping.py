@@ -7,12 +7,11 @@ because thousands of names can fail within a second. The result is deterministic
 from __future__ import annotations
 
 from bisect import bisect, insort
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from itertools import chain, count, islice
 from operator import attrgetter
 from typing import NamedTuple
 
-from dnslb.api.alert_kinds import Kind
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.status.alerts.outage import (
     OUTAGE_GAP_S,
@@ -25,12 +24,10 @@ from dnslb.decide.status.alerts.outage_text import BlockerGetter, build_outage_a
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import (
-    MORE,
+    NO_FACTS,
     DownAddress,
     LoadBalancerView,
-    Severity,
     StatusAlert,
-    worst_severity,
 )
 
 _OUTAGE_ALERTS_MAX = 100
@@ -157,57 +154,37 @@ class OutageGrouper:
 
     # ------------------------------------------------------------------------------------ alerts
 
-    def add_outage_alerts(
-        self,
-        alerts: Iterable[StatusAlert],
-        held_changes_by_id: Mapping[str, HeldChange],
-        settings: Settings,
-        get_blocker: BlockerGetter,
+    def outage_alerts(
+        self, held_changes: Iterable[HeldChange], settings: Settings, get_blocker: BlockerGetter
     ) -> list[StatusAlert]:
-        """Return the alerts in ``alerts``, preceded by one alert for each of the newest outages.
+        """Return a notice for each of the newest outages, with what it accounts for.
 
-        Alerts that are effects of an outage are marked as part of it, and the outage gets the
-        highest of their severities. So is an outage that a later outage's alert fully describes.
-        ``held_changes_by_id`` has the held changes by id.
+        A name, a site or a held change belongs to the newest outage that affects it. So does an
+        earlier outage that a later one's alert fully describes.
         """
-        held_by_outage = self._held_by_outage(held_changes_by_id.values())
+        held_by_outage = self._held_by_outage(held_changes)
         outages = [*islice(reversed(self._outages), _OUTAGE_ALERTS_MAX)]
-        outage_alerts = [
-            build_outage_alert(
+        # An outage with held withdrawals stays apart, because its alert has the approve command.
+        parents = {o.subject: self._covering_subject(o) for o in outages if o not in held_by_outage}
+        covered: set[str] = set()
+        alerts = []
+        for outage in outages:
+            held = held_by_outage.get(outage, _NOTHING_HELD)
+            alert = build_outage_alert(
                 self._reported_outage(outage),
-                held_by_outage.get(outage, _NOTHING_HELD),
+                held,
                 self._views_by_name,
                 self._endpoint_count,
                 settings=settings,
                 get_blocker=get_blocker,
             )
-            for outage in outages
-        ]
-        # An outage with held withdrawals stays apart, because its alert has the approve command.
-        parents = {o.subject: self._covering_subject(o) for o in outages if o not in held_by_outage}
-        severities: dict[str, Severity] = {alert.subject: "info" for alert in outage_alerts}
-        outages_by_kind: dict[str, set[str | None]] = {}
-        listed_alerts = []
-        for alert in alerts:
-            subject = self._causing_subject(alert, held_changes_by_id)
-            outage_subjects = outages_by_kind.setdefault(alert.kind, set())
-            if alert.subject == MORE and len(outage_subjects) == 1:
-                (subject,) = outage_subjects
-            subject = subject if subject in severities else None
-            outage_subjects.add(subject)
-            if subject is not None:
-                alert = alert._replace(part_of=parents.get(subject) or subject)  # noqa: PLW2901
-                severities[subject] = worst_severity((severities[subject], alert.severity))
-            listed_alerts.append(alert)
-        outage_alerts = [
-            alert._replace(
-                severity=severities[alert.subject],
-                part_of=parents.get(alert.subject),
-                facts=alert.facts and alert.facts._replace(affected_names=tuple(outage.by_lb)),
-            )
-            for outage, alert in zip(outages, outage_alerts, strict=True)
-        ]
-        return [*outage_alerts, *listed_alerts]
+            earlier = (subject for subject, parent in parents.items() if parent == outage.subject)
+            covers = frozenset((*outage.by_lb, *outage.by_site, *held.ids, *earlier)) - covered
+            covered |= covers
+            facts = alert.facts or NO_FACTS
+            facts = facts._replace(affected_names=tuple(outage.by_lb), covers=covers)
+            alerts.append(alert._replace(facts=facts))
+        return alerts
 
     def _covering_subject(self, outage: Outage) -> str | None:
         """Return the subject of the later outage that took down all names of this one, or None."""
@@ -239,31 +216,10 @@ class OutageGrouper:
             summary.last_fail_mono = summary.start_mono  # Its duration omits the earlier failures.
         return summary
 
-    def _causing_subject(self, alert: StatusAlert, holds: Mapping[str, HeldChange]) -> str | None:
-        """Return the subject of the outage that caused this alert, or None."""
-        match alert.kind:
-            case Kind.ALL_DOWN | Kind.DEGRADED | Kind.FAMILY_DOWN:
-                return self._newest_outage_subject(alert.subject)
-            case Kind.SITE_DOWN | Kind.SITE_DEGRADED:
-                site_outages = (o for o in reversed(self._outages) if alert.subject in o.by_site)
-                return next((outage.subject for outage in site_outages), None)
-            case Kind.HELD_WITHDRAWAL:
-                change = holds.get(alert.subject)
-                return change and self._newest_outage_subject(change.lb, change.addresses)
-            case Kind.FAILOVER_BLOCKED if alert.facts and alert.facts.held_ids:
-                change = holds.get(alert.facts.held_ids[0])
-                if change is not None and change.kind == "withdrawal":
-                    return self._newest_outage_subject(change.lb, change.addresses)
-        return None
-
-    def _newest_outage_subject(self, name: str, addresses: Collection[str] = ()) -> str | None:
-        """Return the subject of the newest outage that affects the load balancer ``name``.
-
-        If ``addresses`` is not empty, only outages of those addresses count.
-        """
-        failures = self._failures_by_name.get(name, {})
-        outages = [f.outage for a, f in failures.items() if not addresses or a in addresses]
-        return max(outages, key=_by_first_failure).subject if outages else None
+    def _newest_outage_subject(self, name: str) -> str:
+        """Return the subject of the newest outage that affects the load balancer ``name``."""
+        outages = (failure.outage for failure in self._failures_by_name[name].values())
+        return max(outages, key=_by_first_failure).subject
 
     def _held_by_outage(self, held_changes: Iterable[HeldChange]) -> dict[Outage, HeldWithdrawals]:
         """Return, for each outage, its withdrawals that await approval or were rejected."""

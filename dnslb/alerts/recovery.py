@@ -1,0 +1,139 @@
+"""Decides when an alert is known to have been gone for long enough to leave its incident."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from dnslb.alerts.hold_down import GAP_S_MAX
+from dnslb.alerts.problems import Problem
+from dnslb.alerts.root_causes import Key
+from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.model.views.status import LoadBalancerView, Status
+
+RESOLVE_S = 60.0
+"""How long an alert that has not returned must be gone."""
+DOUBLINGS_MAX = 3
+RETURN_WINDOW_S = 600.0
+"""An alert that fires again within this time has returned, even if its incident had resolved."""
+STARTUP_GRACE_S = 120.0
+"""The time allowed after startup or a leader change for all alerts to be detected again."""
+
+IsUnknown = Callable[[Key, frozenset[str]], bool]
+"""Whether an absent alert may still be true, given the addresses that had failed when it fired."""
+
+
+@dataclass(slots=True)
+class RecoveryTimer:
+    """How long one alert has been gone."""
+
+    counts_from_mono: float
+    """Until then, its absence may only mean that this instance has not detected it yet."""
+    returns: int = 0
+    gone_s: float = 0.0
+    """For how long it has been known to be gone since it last fired."""
+    is_gone: bool = False
+    """Whether it has been known to be gone at any time since it last fired."""
+    has_fired: bool = False
+    """Whether this instance has seen it fire."""
+    addresses: frozenset[str] = frozenset()
+
+    @property
+    def has_recovered(self) -> bool:
+        return self.gone_s >= RESOLVE_S * (1 << self.returns)
+
+    def record_firing(self) -> None:
+        if self.is_gone and self.has_fired:
+            self.returns = min(self.returns + 1, DOUBLINGS_MAX)
+        self.gone_s = 0.0
+        self.is_gone = False
+        self.has_fired = True
+
+
+class RecoveryTimers:
+    """The timers of the alerts that belong to an incident, or did so recently."""
+
+    def __init__(self, mono: float) -> None:
+        self._timers: dict[Key, RecoveryTimer] = {}
+        self._updated_mono = mono
+
+    def __getitem__(self, key: Key) -> RecoveryTimer:
+        return self._timers[key]
+
+    def watch(self, key: Key, problem: Problem) -> None:
+        """Start the timer of a firing alert, unless it has one."""
+        timer = RecoveryTimer(self._updated_mono, has_fired=True, addresses=problem.addresses)
+        self._timers.setdefault(key, timer)
+
+    def restore(self, key: Key, returns: int, counts_from_mono: float) -> None:
+        """Start the timer of an alert that was last seen elsewhere."""
+        self._timers[key] = RecoveryTimer(counts_from_mono, min(returns, DOUBLINGS_MAX))
+
+    def update(self, problems: Mapping[Key, Problem], is_unknown: IsUnknown, mono: float) -> None:
+        """Advance the timers. They stand still while it is unknown whether an alert is true."""
+        elapsed_s = min(mono - self._updated_mono, GAP_S_MAX)
+        self._updated_mono = mono
+        for key, timer in list(self._timers.items()):
+            if (problem := problems.get(key)) is not None:
+                timer.record_firing()
+                timer.addresses = problem.addresses
+            elif not is_unknown(key, timer.addresses):
+                timer.is_gone = True
+                timer.gone_s += elapsed_s if mono > timer.counts_from_mono else 0.0
+                if timer.gone_s > RETURN_WINDOW_S and timer.has_recovered:
+                    del self._timers[key]
+
+
+def may_still_be_true(status: Status, key: Key, addresses: frozenset[str]) -> bool:
+    """Return whether ``status`` lacks the data to tell that an absent alert has ended.
+
+    ``addresses`` are the ones that had failed when it last fired, as far as that is known.
+    """
+    kind, subject = key
+    entry = entry_of(kind)
+    if kind == Kind.DECLARATION_REFUSED:
+        return bool(status.unreadable_sources)
+    if entry.scope == "site":
+        sites = (site for site in status.sites if site.name == subject and site.override is None)
+        return any(not site.counts.living for site in sites)
+    if entry.scope == "zone":
+        return _is_unread(status, subject.partition(" ")[0])
+    if entry.scope not in ("name", "change"):
+        return False
+    name = subject.partition(" ")[0]
+    if (view := status.loadbalancers.get(name)) is None:
+        # The name was removed, unless only this leader's configuration lacks it.
+        return status.active_config is not None and name in status.active_config.names
+    if entry.stops_failover and entry.topic != "health" and _is_unread(status, view.zone):
+        return True
+    return _depends_on_health(kind) and _is_health_unknown(status, kind, view, addresses)
+
+
+def _is_unread(status: Status, zone_name: str | None) -> bool:
+    """Return whether the leader has yet to find or read a zone."""
+    if status.lease is None:
+        return False  # Only the leader reads zones.
+    if (zone := status.zones.get(zone_name or "")) is not None:
+        return zone.last_read_wall is None
+    return any(alert.kind == Kind.ZONE_UNKNOWN for alert in status.attention)
+
+
+def _depends_on_health(kind: str) -> bool:
+    is_outage_effect = Kind.OUTAGE.entry in entry_of(kind).causes
+    return is_outage_effect or kind in (Kind.FAILOVER_BLOCKED, Kind.POSSIBLY_DOWN)
+
+
+def _is_health_unknown(
+    status: Status, kind: str, view: LoadBalancerView, addresses: frozenset[str]
+) -> bool:
+    if not view.living:
+        return view.state == "unknown"
+    if kind == Kind.ALL_DOWN or view.living == view.total:
+        return False
+    if entry_of(kind).stops_failover:  # An address that has left DNS needs no failover.
+        addresses = addresses.intersection(addresses if view.published is None else view.published)
+    # Only the leader reports a blocked failover while it leads.
+    is_withheld = kind == Kind.FAILOVER_BLOCKED and status.lease is None
+    states = ("unknown", "dead") if is_withheld else ("unknown",)
+    endpoints = view.endpoints if addresses else ()
+    return any(e.counts_as in states and e.endpoint.address in addresses for e in endpoints)
