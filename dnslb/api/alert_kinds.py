@@ -79,6 +79,10 @@ class Kind(StrEnum):
         "A member could not reach the provider, and [handed "
         "over](../guides/high-availability.md#the-leader-cannot-reach-a-provider).",
         "Check that member's route, firewall and credentials.")
+    MEMBER_UNREADY = Entry("member-unready", "member not ready to lead", WARNING, "host",
+        "As the leader, a member could not notify or update DNS: it lacks a script or `[notify]`, "
+        "or cannot read from a provider.",
+        "Fix the cause on that member, and reload it.")
     CERTIFICATE_ENDS = Entry("certificate-ends", "certificate expiry", CRITICAL + WARNING, "host",
         "A member's own certificate expires soon, has expired, or is not valid yet.",
         "Renew it with `dnslb cluster renew ID`.", steps="renew-certificate")

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from dnslb.cli.cluster.host_file import SECRETS
+from dnslb.config.config import Config
 from dnslb.config.load import load_config
 from dnslb.config.syntax.errors import read_error_text
 from dnslb.errors import DnslbError, LocalError
@@ -82,11 +83,11 @@ def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
     return text, secrets_by_filename
 
 
-def validate_shared_config(path: Path, overrides: Settings, member_ids: Iterable[str]) -> None:
+def validate_shared_config(path: Path, overrides: Settings, member_ids: Iterable[str]) -> Config:
     """Validate the shared configuration together with one member's own settings, ``overrides``.
 
-    Raises `ConfigProblems` with all errors, and `DnslbError` if ``agents`` names an agent that
-    could not report to any member.
+    Returns the result. Raises `ConfigProblems` with all errors, and `DnslbError` if ``agents``
+    names an agent that could not report to any member.
     """
     flags = [f"-cfg={path}", "-raft-insecure", "-election=raft"]
     flags += [f"-raft-dir={STATE_DIR}", f"-instance-id={overrides['instance-identifier']}"]
@@ -102,6 +103,7 @@ def validate_shared_config(path: Path, overrides: Settings, member_ids: Iterable
             "cluster and has no way to send its votes. Remove the agents key to let all "
             "members vote"
         )
+    return config
 
 
 def _read_file(path: Path) -> bytes:

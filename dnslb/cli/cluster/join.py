@@ -35,6 +35,7 @@ from dnslb.cli.cluster.manage_hosts import REPORT_PORT
 from dnslb.cli.cluster.single_instance_zone_handover import hand_over
 from dnslb.cli.cluster.systemd_and_address_checks import FileOwnership, SystemdService
 from dnslb.cli.framework.control_client import call_control_api
+from dnslb.config.host_requirements import host_requirements
 from dnslb.config.load import default_control_socket, load_config
 from dnslb.config.syntax.errors import ConfigProblems, describe_value
 from dnslb.config.syntax.flag_types import Address, host_port
@@ -241,6 +242,7 @@ def _join_member(file: HostFile, target: InstallTarget) -> None:
         _back_up_replaced_files(plan, etc)
     paths = _install_files(plan, etc, service.read_file_ownership() if service else FileOwnership())
     _print_installed_files(paths, plan, etc)
+    _print_unmet_requirements(etc / SETTINGS)
     _start_member(file.id, target, paths)
     if has_moved:
         command = f"dnslbctl raft add-voter {file.id} {file.address}"
@@ -378,6 +380,19 @@ def _print_installed_files(changed_paths: list[Path], plan: InstallPlan, etc_dir
         print("To install the host file's version, move the existing file away and run join again.")
 
 
+def _print_unmet_requirements(settings: Path) -> None:
+    """Warn about each program or file that the configuration needs and this host lacks."""
+    try:
+        config = load_config([f"-cfg={settings}"], os.environ)
+    except ConfigProblems as error:
+        # An existing configuration may rely on settings from the service's environment.
+        print(f"Warning: cannot check which files this host needs: {error}")
+        return
+    for requirement in host_requirements(config):
+        if reason := requirement.unmet_reason():
+            print(f"Warning: this member cannot {requirement.purpose}: {reason}.")
+
+
 def _print_cluster_state(member_id: str) -> None:
     """Print the cluster's leader as the running member reports it, or what the member is waiting
     for.
@@ -389,7 +404,7 @@ def _print_cluster_state(member_id: str) -> None:
         note = "" if leader["id"] == member_id else f"has joined the cluster, and {leader['id']} "
         print(f"{member_id} {note}is the leader.")
     for alert in status["attention"]:
-        if alert["kind"] == Kind.RAFT_WAITING:
+        if alert["kind"] in (Kind.RAFT_WAITING, Kind.MEMBER_UNREADY):
             print(f"{alert['sentence']}.")
             print(f"Next: {alert['next']}")
 

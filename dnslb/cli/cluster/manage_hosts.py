@@ -31,6 +31,7 @@ from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, Hos
 from dnslb.cli.cluster.install_files import NewFile, replace_files
 from dnslb.cli.cluster.inventory import HOSTS_NAME, ClusterInventory, parse_agents, parse_members
 from dnslb.cli.framework.certificate_roles_lifetimes import CA_DAYS
+from dnslb.config.host_requirements import Requirement, host_requirements
 from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s
 from dnslb.net.system.path_checks import exists
@@ -227,6 +228,8 @@ class _HostFileBuilder:
         self._text, self._key_files = read_shared_config(Path(inventory.settings))
         # When the most recently issued certificate expires.
         self._certificate_expires_at: datetime | None = None
+        # What a member needs besides its host file; known after `check_preconditions`.
+        self._requirements: list[Requirement] = []
 
     def check_preconditions(self, host_ids: Sequence[str]) -> None:
         """Raise `DnslbError` if the shared configuration is invalid, or if a host file for one of
@@ -236,7 +239,9 @@ class _HostFileBuilder:
             if exists(path := _host_file_path(name)) or path.is_symlink():
                 raise DnslbError(f"{path} already exists: move it away first")
         member_settings = self._member_settings(next(iter(self._cluster.members)))
-        validate_shared_config(Path(self._cluster.settings), member_settings, self._cluster.members)
+        path = Path(self._cluster.settings)
+        config = validate_shared_config(path, member_settings, self._cluster.members)
+        self._requirements = host_requirements(config)
         override_settings(self._text, member_settings)
 
     def create_host_files(self, host_ids: Sequence[str]) -> None:
@@ -263,6 +268,10 @@ class _HostFileBuilder:
             address = self._cluster.members.get(name) or self._cluster.agents[name] or "any address"
             print(f"  {path}  for {name} at {address}")
         print("A host file contains the host's configuration, certificate and private keys.")
+        if self._requirements and any(path.stem in self._cluster.members for path in host_files):
+            print("It does not contain these, which the user dnslb needs on every member:")
+            for requirement in self._requirements:
+                print(f"  {requirement}")
         if len(host_files) == 1:
             [path] = host_files
             print(f"Copy {path} to host {path.stem}, and run there: dnslb cluster join {path}")

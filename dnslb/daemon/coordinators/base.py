@@ -157,6 +157,10 @@ class Coordinator:
         """Send a control API read to every other member, and return each member's own response."""
         return MemberResponses({}, {})
 
+    async def members_with_receiver(self) -> list[str]:
+        """Return the other members that are known to have a receiver for notifications."""
+        return []
+
     async def take_backup(self) -> Backup:
         """Return a backup of the stored state that can be restored elsewhere.
 

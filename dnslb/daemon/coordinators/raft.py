@@ -39,6 +39,10 @@ from dnslb.model.votes.health import Report
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Fence, Operations
 
+RECEIVER_PATH = "own-receiver"
+"""The query for whether a member has a receiver for notifications. Older releases reject it."""
+_HAS_RECEIVER = b"yes"
+
 
 class RaftCoordinator(Coordinator):
     """Coordinates instances as the members of a Raft cluster.
@@ -59,6 +63,7 @@ class RaftCoordinator(Coordinator):
         """
         self._has_config_errors = bool(config.lb_errors)
         self._new_epoch = raft.new_epoch
+        self._has_receiver = _has_receiver(config)
         self._carry_overrides = partial(
             carry_overrides, raft.directory.parent, self._send_overrides, clock
         )
@@ -133,7 +138,9 @@ class RaftCoordinator(Coordinator):
                 await self._handle_query(CARRY_PATH, request)
 
     async def _handle_query(self, path: str, parameters: Mapping[str, str]) -> bytes:
-        """Serve another member's request as the leader. Raises `CommandRefused`."""
+        """Serve another member's request. Raises `CommandRefused`."""
+        if path == RECEIVER_PATH:
+            return _HAS_RECEIVER if self._has_receiver else b""
         if path != CARRY_PATH:
             return await self._daemon.handle_query(path, parameters)
         election = self._election
@@ -154,6 +161,7 @@ class RaftCoordinator(Coordinator):
 
     def reload(self, config: Config) -> None:
         self._faulty_config_scope.cancel()
+        self._has_receiver = _has_receiver(config)
         self._election.announce_config_digest(config.digest, partial(digest_parts, config))
 
     async def leave(self, *, clean: bool) -> None:
@@ -210,6 +218,10 @@ class RaftCoordinator(Coordinator):
             return await super().query_members(path, parameters)
         return await self._election.forwarder.query_members(path, parameters)
 
+    async def members_with_receiver(self) -> list[str]:
+        responses = await self.query_members(RECEIVER_PATH, {})
+        return [member for member, answer in responses.answers.items() if answer == _HAS_RECEIVER]
+
     async def take_backup(self) -> Backup:
         return await self._election.take_backup()
 
@@ -232,6 +244,10 @@ class RaftCoordinator(Coordinator):
 
     def unchecked_alert_reason(self, kind: str, subject: str) -> str:
         return self._election.status.unchecked_alert_reason(kind, subject)
+
+
+def _has_receiver(config: Config) -> bool:
+    return config.notify is not None and config.notify.sends_alerts
 
 
 class VotingAgentTracker:

@@ -93,7 +93,7 @@ class ProviderProbe:
 
     async def _run_probe(self, name: str, start_mono: float) -> None:
         try:
-            await self._read_zone(name)
+            await read_zone_of(self.bundle, name)
         except ProviderError as error:
             self._record_failure(error)
         else:
@@ -114,22 +114,23 @@ class ProviderProbe:
         if isinstance(error, ProviderRefusal) and not self.bundle.is_watched:
             self._not_before_mono = mono_s() + REFUSAL_BACKOFF_S
 
-    async def _read_zone(self, name: str) -> None:
-        bundle = self.bundle
-        with trio.move_on_after(READ_TIMEOUT_S):
-            zone = await bundle.provider.find_zone(name)
-            if zone is None:
-                raise ProviderRefusal(f"the provider has no zone for {name}")
-            # With BIND and zone files, the zone lookup already proves reachability. Hosted services
-            # answer it from a cached zone list, so they need a real read.
-            if bundle.is_watched:
-                return
-            if bundle.fence is not None:
-                await bundle.fence.read(zone)
-            else:
-                await bundle.provider.read(zone, frozenset())
+
+async def read_zone_of(bundle: ProviderBundle, name: str) -> None:
+    """Make the cheapest read of the zone that contains ``name``. Raises `ProviderError`."""
+    with trio.move_on_after(READ_TIMEOUT_S):
+        zone = await bundle.provider.find_zone(name)
+        if zone is None:
+            raise ProviderRefusal(f"the provider has no zone for {name}")
+        # With BIND and zone files, the zone lookup already proves reachability. Hosted services
+        # answer it from a cached zone list, so they need a real read.
+        if bundle.is_watched:
             return
-        raise ProviderTemporary(f"no response within {READ_TIMEOUT_S:g} s")
+        if bundle.fence is not None:
+            await bundle.fence.read(zone)
+        else:
+            await bundle.provider.read(zone, frozenset())
+        return
+    raise ProviderTemporary(f"no response within {READ_TIMEOUT_S:g} s")
 
 
 class ProviderProbes:

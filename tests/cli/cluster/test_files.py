@@ -390,3 +390,37 @@ def test_join_backs_up_an_existing_configuration(workdir: Path) -> None:
     run_cluster_command("join", "a.dnslb", "-dir", "there")
     assert (workdir / "there/dnslb.toml.before").read_text() == 'owner-id = "mine"\n'
     assert read_toml(workdir / "there/dnslb.toml")["instance-identifier"] == "a"
+
+
+def test_new_and_join_name_what_the_host_file_does_not_contain(
+    workdir: Path, capsys: Capture
+) -> None:
+    notify, check, targets = (workdir / name for name in ("notify", "check.py", "targets.json"))
+    notify.write_text("#!/bin/sh\n")
+    notify.chmod(0o500)
+    check.touch()
+    targets.write_text("[]")
+    (workdir / "dnslb.toml").write_text(
+        f'{COMMON_CONFIG}[lb."api.example.org"]\nendpoints-from = "{targets}"\n'
+        f'[lb."db.example.org"]\nendpoints = ["exec://10.0.0.9:25/bin/sh {check}"]\n'
+        f'[notify]\ncommand = "{notify} --token=hunter2"\n'
+    )
+    new_cluster()
+    output = capsys.readouterr().out
+    assert f"the program {notify}, to send notifications" in output
+    assert f"the file {check}, to run health checks" in output
+    assert f"the file {targets}, to discover endpoints" in output
+    assert "hunter2" not in output
+
+    run_cluster_command("join", "a.dnslb", "-dir", "complete")
+    assert "Warning" not in capsys.readouterr().out
+    for path in (notify, check, targets):
+        path.unlink()
+    run_cluster_command("join", "b.dnslb", "-dir", "bare")
+    warnings = [line for line in capsys.readouterr().out.splitlines() if "Warning" in line]
+    missing = "(no such file or directory)."
+    assert [line.removeprefix("Warning: this member cannot ") for line in warnings] == [
+        f"send notifications: '{notify}' cannot be run: no such file.",
+        f"run health checks: cannot read {check} {missing}",
+        f"discover endpoints: cannot read {targets} {missing}",
+    ]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peers.peer_queries import PeerPoller
 from dnslb.model.election.successor_probe_messages import PROVIDER_UNREACHABLE
@@ -14,9 +15,9 @@ async def rank_successors(
 ) -> list[str]:
     """Return the other connected voters, with the best successor first.
 
-    A member that can write DNS beats one that reports an unreachable provider or a critical fault
-    of its own. Next, a member that responds now beats one that does not, and then one that has
-    the active configuration. Last, the longer log wins.
+    A member that can write DNS and notify beats one that reports that it cannot, or a critical
+    fault of its own. Next, a member that responds now beats one that does not, and then one that
+    has the active configuration. Last, the longer log wins.
     """
     member = node.member
     voters = member.configuration.voters & node.transport.peers
@@ -27,7 +28,8 @@ async def rank_successors(
 
     def rank_key(voter: str) -> tuple[bool, bool, bool, int, str]:
         is_impaired = any(
-            alert.kind == PROVIDER_UNREACHABLE or alert.severity == "critical"
+            alert.kind in (PROVIDER_UNREACHABLE, Kind.MEMBER_UNREADY)
+            or alert.severity == "critical"
             for alert in poller.alerts_by_peer.get(voter, ())
         )
         is_current = voter in peers_with_active_config

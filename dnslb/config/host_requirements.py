@@ -1,0 +1,102 @@
+"""Lists the programs and files that a configuration needs on its host, apart from its secrets."""
+
+from __future__ import annotations
+
+import importlib.util
+import os
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Literal, NamedTuple
+
+from dnslb.config.config import Config
+from dnslb.config.provider_sections import ExecConfig, FileConfig, OctodnsConfig, Route53Config
+from dnslb.config.syntax.errors import read_error_text
+from dnslb.discovery.kubernetes.source_url import K8S, parse_url
+from dnslb.model.checks.exec_check import EXEC
+from dnslb.net.system.file_io_timeouts import call_with_timeout
+from dnslb.net.system.programs import not_executable_reason
+
+Purpose = Literal["send notifications", "update DNS", "run health checks", "discover endpoints"]
+_INTERPRETER_PATTERN = re.compile(r"(ba|da|z)?sh|python[\d.]*|perl|ruby|node|php")
+
+
+class Requirement(NamedTuple):
+    """Something that must exist on every host that runs a configuration."""
+
+    kind: Literal["program", "file", "directory", "Python package"]
+    name: str
+    purpose: Purpose
+
+    def __str__(self) -> str:
+        return f"the {self.kind} {self.name}, to {self.purpose}"
+
+    def unmet_reason(self) -> str | None:
+        """Return why this process cannot use it, or None if it can. Blocks."""
+        if self.kind == "program":
+            return not_executable_reason(self.name)
+        if self.kind == "Python package":
+            is_installed = importlib.util.find_spec(self.name) is not None
+            return None if is_installed else f"the Python package {self.name} is not installed"
+        try:
+            os.close(call_with_timeout(partial(os.open, self.name, os.O_RDONLY | os.O_NONBLOCK)))
+        except OSError as error:
+            return read_error_text(self.name, error.strerror)
+        return None
+
+
+def host_requirements(config: Config) -> list[Requirement]:
+    """Return each requirement once. Reads no files."""
+    notify_command = config.notify.command if config.notify else ()
+    requirements = list(_command(notify_command, "send notifications"))
+    for provider_config in config.provider_configs:
+        requirements += _provider_requirements(provider_config)
+    requirements += _check_requirements(config)
+    requirements += _discovery_requirements(config)
+    return list(dict.fromkeys(requirements))
+
+
+def _command(argv: Sequence[str], purpose: Purpose) -> Iterator[Requirement]:
+    """Yield a command's program, and its script if the program is an interpreter.
+
+    Other arguments may be secret, or name files that the command creates.
+    """
+    if not argv:
+        return
+    yield Requirement("program", argv[0], purpose)
+    is_interpreter = _INTERPRETER_PATTERN.fullmatch(Path(argv[0]).name)
+    if is_interpreter and len(argv) > 1 and not argv[1].startswith("-"):
+        yield Requirement("file", argv[1], purpose)
+
+
+def _provider_requirements(config: Config) -> Iterator[Requirement]:
+    match section := config.section:
+        case ExecConfig():
+            yield from _command(shlex.split(section.command), "update DNS")
+        case FileConfig():
+            yield Requirement("directory", str(section.directory), "update DNS")
+            yield from (Requirement("file", str(path), "update DNS") for _, path in section.zones)
+            yield from _command(shlex.split(section.reload_command or ""), "update DNS")
+        case OctodnsConfig():
+            yield Requirement("Python package", section.class_name.partition(".")[0], "update DNS")
+        case Route53Config() if section.credentials_file is not None:
+            yield Requirement("file", str(section.credentials_file), "update DNS")
+
+
+def _check_requirements(config: Config) -> Iterator[Requirement]:
+    for lb in config.lbs_and_templates:
+        for endpoint in lb.configured_endpoints:
+            if endpoint.monitor.protocol == EXEC:
+                yield from _command(endpoint.monitor.argv, "run health checks")
+            for path in endpoint.monitor.client_certificate or ():
+                yield Requirement("file", path, "run health checks")
+
+
+def _discovery_requirements(config: Config) -> Iterator[Requirement]:
+    for lb in config.lbs_and_templates:
+        for source in lb.places:
+            path = parse_url(source).kubeconfig if source.startswith(K8S) else source
+            if path.startswith("/"):
+                yield Requirement("file", path, "discover endpoints")

@@ -1,0 +1,128 @@
+"""Warns while this Raft member could not notify or update DNS if it became the leader.
+
+A follower does neither, so without this test a missing script or an outdated key would show only
+after the leader has failed. The other members poll the warning, and the leader sends it.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+
+import trio
+
+from dnslb.api.alert_kinds import Kind, entry_of
+from dnslb.config.config import Config
+from dnslb.config.host_requirements import host_requirements
+from dnslb.daemon.coordinators.base import Coordinator
+from dnslb.daemon.handover.context import HandoverContext
+from dnslb.daemon.handover.provider_probe import read_zone_of
+from dnslb.errors import ProviderError
+from dnslb.model.views.status import StatusAlert
+from dnslb.net.clock import mono_s
+
+CHECK_INTERVAL_S = 30.0
+METERED_READ_INTERVAL_S = 300.0
+"""The interval between reads from a provider that limits calls, or may lock the account."""
+FAILED_READS_MIN = 2
+"""The number of consecutive failed reads that raises the warning."""
+
+
+class LeaderReadinessMonitor:
+    """Tests what this member would need as the leader. Nothing is written or sent.
+
+    ``get_alerts`` returns the alerts that this member shows, which include the leader's.
+    """
+
+    def __init__(
+        self,
+        config: Config,
+        context: HandoverContext,
+        coordinator: Coordinator,
+        get_alerts: Callable[[], Iterable[StatusAlert]],
+    ) -> None:
+        self._config = config
+        self._context = context
+        self._coordinator = coordinator
+        self._get_alerts = get_alerts
+        self._reload_event = trio.Event()
+        # The errors of each provider's latest consecutive failed reads.
+        self._read_errors: dict[str, list[str]] = {}
+        self._next_read_mono: dict[str, float] = {}
+
+    def reconfigure(self, config: Config) -> None:
+        """Repeat all tests at once, with a reloaded configuration."""
+        self._config = config
+        self._next_read_mono.clear()
+        self._reload_event.set()
+
+    async def run(self) -> None:
+        """Keep the warning up to date, until cancelled."""
+        while True:
+            self._update_alert(await self._find_problems())
+            with trio.move_on_after(CHECK_INTERVAL_S):
+                await self._reload_event.wait()
+            self._reload_event = trio.Event()
+            await self._read_providers()
+
+    async def _find_problems(self) -> list[str]:
+        problems = await trio.to_thread.run_sync(self._unmet_requirements, abandon_on_cancel=True)
+        notify = self._config.notify
+        has_receiver = notify is not None and notify.sends_alerts
+        if not has_receiver and (peers := await self._coordinator.members_with_receiver()):
+            problems.append(f"send notifications: unlike {min(peers)}, it has no [notify] receiver")
+        if not self._context.is_leader():
+            failures = (e for e in self._read_errors.values() if len(e) >= FAILED_READS_MIN)
+            problems += (f"update DNS: {errors[-1]}" for errors in failures)
+        return problems
+
+    def _unmet_requirements(self) -> list[str]:
+        return [
+            f"{requirement.purpose}: {reason}"
+            for requirement in host_requirements(self._config)
+            if requirement.purpose in ("send notifications", "update DNS")
+            if (reason := requirement.unmet_reason())
+        ]
+
+    async def _read_providers(self) -> None:
+        """Read from each provider that is due, unless this member leads and so uses them anyway."""
+        settings = self._context.settings()
+        name_by_provider = {settings.provider_of(n).name: n for n in settings.names_with_templates}
+        if self._context.is_leader():
+            name_by_provider = {}
+        self._read_errors = {p: e for p, e in self._read_errors.items() if p in name_by_provider}
+        for provider, name in name_by_provider.items():
+            bundle = self._context.bundles_by_provider.get(provider)
+            now_mono = mono_s()
+            if bundle is None or now_mono < self._next_read_mono.get(provider, -math.inf):
+                continue
+            if not bundle.is_watched:
+                self._next_read_mono[provider] = now_mono + METERED_READ_INTERVAL_S
+            try:
+                await read_zone_of(bundle, name)
+            except ProviderError as error:
+                if not self._is_provider_failure_reported():
+                    errors = [*self._read_errors.get(provider, ()), str(error)]
+                    self._read_errors[provider] = errors[-FAILED_READS_MIN:]
+            else:
+                self._read_errors.pop(provider, None)
+
+    def _is_provider_failure_reported(self) -> bool:
+        """Return whether another alert may explain a failed read, such as a general outage."""
+        handover_key = (Kind.PROVIDER_UNREACHABLE, self._context.instance_id)
+        return any(
+            (alert.kind, alert.subject) == handover_key
+            or (alert.severity == "critical" and entry_of(alert.kind).stops_failover)
+            for alert in self._get_alerts()
+            # A follower raises this one about its own password, and nobody sends it.
+            if alert.kind != Kind.CREDENTIALS_REJECTED
+        )
+
+    def _update_alert(self, problems: list[str]) -> None:
+        own_id = self._context.instance_id
+        if not problems:
+            self._context.alerts.clear(Kind.MEMBER_UNREADY, own_id)
+            return
+        text = f"as the leader, this member cannot {'. It also cannot '.join(problems)}"
+        next_step = f"fix this on {own_id}, then run dnslbctl reload there"
+        self._context.alerts.put("warning", Kind.MEMBER_UNREADY, own_id, text, next_step)

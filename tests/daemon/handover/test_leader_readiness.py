@@ -1,0 +1,160 @@
+"""A member warns about what it would lack as the leader, before it leads."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from dnslb.api.alert_kinds import Kind
+from dnslb.config.config import Config
+from dnslb.config.load import load_config
+from dnslb.daemon.handover.leader_readiness import (
+    CHECK_INTERVAL_S,
+    METERED_READ_INTERVAL_S,
+    LeaderReadinessMonitor,
+)
+from dnslb.daemon.publish.provider_bundle import ProviderBundle
+from dnslb.errors import ProviderRefusal
+from dnslb.model.views.status import StatusAlert
+
+
+class Member:
+    """A follower, which also stands in for its provider, its cluster and its alerts."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.warning = ""
+        self.read_error = ""
+        self.read_count = 0
+        self.is_leader = False
+        self.peers_with_receiver: list[str] = []
+        self.shown_alerts: list[StatusAlert] = []
+        self.bundles = {"": ProviderBundle(self, is_watched=True)}
+        config = self._load("")
+        context = SimpleNamespace(
+            instance_id="m2",
+            alerts=self,
+            bundles_by_provider=self.bundles,
+            settings=config.to_settings,
+            is_leader=lambda: self.is_leader,
+        )
+        self.monitor = LeaderReadinessMonitor(config, context, self, lambda: self.shown_alerts)
+
+    def _load(self, notify_table: str) -> Config:
+        path = self.directory / "dnslb.toml"
+        lb_table = '[lb]\n"www.example.org" = ["192.0.2.1"]\n'
+        path.write_text(f'election = "singleton"\n{lb_table}{notify_table}')
+        return load_config([f"--config={path}"], {})
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.monitor.run)
+            await trio.sleep(1)
+            assert not self.warning
+            yield
+            nursery.cancel_scope.cancel()
+
+    async def reload(self, notify_table: str = "") -> None:
+        self.monitor.reconfigure(self._load(notify_table))
+        await trio.sleep(1)
+
+    async def find_zone(self, name: str) -> str:
+        self.read_count += 1
+        if self.read_error:
+            raise ProviderRefusal(self.read_error)
+        return "example.org"
+
+    async def members_with_receiver(self) -> list[str]:
+        return self.peers_with_receiver
+
+    def put(self, severity: str, kind: Kind, subject: str, sentence: str, next_step: str) -> None:
+        assert (severity, kind, subject) == ("warning", Kind.MEMBER_UNREADY, "m2")
+        self.warning = sentence
+
+    def clear(self, kind: Kind, subject: str) -> None:
+        self.warning = ""
+
+
+@pytest.fixture
+def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Member:
+    async def run_without_thread(function, **options):
+        return function()
+
+    # The clock would jump while a thread runs.
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_without_thread)
+    return Member(tmp_path)
+
+
+async def test_missing_notify_script_warns_until_it_is_installed(
+    member: Member, autojump_clock: MockClock
+) -> None:
+    async with member.running():
+        script = member.directory / "notify"
+        await member.reload(f'[notify]\ncommand = "{script}"')
+        assert (
+            f"cannot send notifications: '{script}' cannot be run: no such file" in member.warning
+        )
+        script.write_text("#!/bin/sh\n")
+        script.chmod(0o500)
+        await trio.sleep(CHECK_INTERVAL_S)
+        assert not member.warning
+
+
+async def test_missing_receiver_warns_only_if_another_member_has_one(
+    member: Member, autojump_clock: MockClock
+) -> None:
+    async with member.running():
+        member.peers_with_receiver = ["m1"]
+        await trio.sleep(CHECK_INTERVAL_S)
+        assert "unlike m1, it has no [notify] receiver" in member.warning
+        await member.reload('[notify]\nwebhook = "http://127.0.0.1/"')
+        assert not member.warning
+
+
+async def test_rejected_key_warns_from_the_second_read_until_a_reload_fixes_it(
+    member: Member, autojump_clock: MockClock
+) -> None:
+    async with member.running():
+        member.read_error = "the key was rejected"
+        await trio.sleep(CHECK_INTERVAL_S)
+        assert not member.warning
+        await trio.sleep(CHECK_INTERVAL_S)
+        assert member.warning.endswith("cannot update DNS: the key was rejected")
+        member.read_error = ""
+        await member.reload()
+        assert not member.warning
+
+
+async def test_outage_that_the_leader_reports_is_no_fault_of_this_member(
+    member: Member, autojump_clock: MockClock
+) -> None:
+    async with member.running():
+        member.read_error = "no response"
+        member.shown_alerts = [
+            StatusAlert.new("critical", Kind.SERVER_SILENT, "ns1", "is down", "")
+        ]
+        await trio.sleep(10 * CHECK_INTERVAL_S)
+        assert not member.warning
+
+
+async def test_leader_makes_no_reads_of_its_own(member: Member, autojump_clock: MockClock) -> None:
+    async with member.running():
+        member.is_leader = True
+        await trio.sleep(10 * CHECK_INTERVAL_S)
+        assert member.read_count == 0
+
+
+async def test_hosted_service_is_read_rarely(member: Member, autojump_clock: MockClock) -> None:
+    async with member.running():
+        member.bundles[""] = ProviderBundle(member)
+        member.read_error = "wrong password"
+        await trio.sleep(2 * METERED_READ_INTERVAL_S)
+        assert member.read_count == 2
+        assert "wrong password" in member.warning
