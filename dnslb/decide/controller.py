@@ -61,10 +61,10 @@ from dnslb.decide.state.store_client import CommandResult, StoreClient
 from dnslb.decide.status.balancer_views import BalancerPresenter
 from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.status.event_log import EventLog
-from dnslb.decide.status.failure_recorder import FailureRecorder
-from dnslb.decide.status.leadership import LeadershipHistory
 from dnslb.decide.status.plan_text import describe_reason
 from dnslb.decide.status.status_builder import FencedOutLease, StatusBuilder
+from dnslb.decide.status.watchdog.failure_recorder import FailureRecorder
+from dnslb.decide.status.watchdog.leadership import LeadershipHistory
 from dnslb.decide.status.write_log import WriteLogger
 from dnslb.decide.steps import run_to_completion
 from dnslb.decide.writes.ownership_after_migration import RelocatedOwnershipResolver
@@ -262,16 +262,8 @@ class Controller:
             case ZoneResultBatch(results):
                 for result in results:
                     self._dispatch_event(result, now)
-            case ZoneLookupEnded():
-                self._provider_result_handler.on_zone_lookup_ended(event, now)
-            case MarkerClaimEnded():
-                self._provider_result_handler.on_marker_claim_ended(event, now)
-            case MarkerRead():
-                self._provider_result_handler.on_marker_read(event, now)
-            case ZoneRead():
-                self._provider_result_handler.on_zone_read(event, now)
-            case WriteEnded():
-                self._provider_result_handler.on_write_ended(event, now)
+            case ZoneLookupEnded() | MarkerClaimEnded() | MarkerRead() | ZoneRead() | WriteEnded():
+                self._on_provider_result(event, now)
             case PublicationChecked(verification):
                 self._verifier_reported_zones.add(verification.zone)
                 self._writer.propagation.record_report(verification, now)
@@ -300,6 +292,23 @@ class Controller:
                 self._writer.active_configuration.set_agreed_digest(digest)
             case SettingsChanged() | DeadlineReached():
                 pass
+
+    def _on_provider_result(
+        self,
+        event: ZoneLookupEnded | MarkerClaimEnded | MarkerRead | ZoneRead | WriteEnded,
+        now: Now,
+    ) -> None:
+        match event:
+            case ZoneLookupEnded():
+                self._provider_result_handler.on_zone_lookup_ended(event, now)
+            case MarkerClaimEnded():
+                self._provider_result_handler.on_marker_claim_ended(event, now)
+            case MarkerRead():
+                self._provider_result_handler.on_marker_read(event, now)
+            case ZoneRead():
+                self._provider_result_handler.on_zone_read(event, now)
+            case WriteEnded():
+                self._provider_result_handler.on_write_ended(event, now)
 
     def _on_committed(self, event: Committed, now: Now) -> None:
         """Adopt the newly stored state, and finish whatever was waiting for this commit."""

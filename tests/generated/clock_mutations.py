@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 
 from dnslb.decide.controller import Controller
 from dnslb.decide.health.failure_clocks import FailureClocks
-from dnslb.decide.status.failover_watchdog import FailoverWatchdog
-from dnslb.decide.status.withdrawal_deadline import WithdrawalDeadline
+from dnslb.decide.status.watchdog.failover_watchdog import FailoverWatchdog
+from dnslb.decide.status.watchdog.withdrawal_deadline import WithdrawalDeadline
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.current_time import Now
 from dnslb.model.election.lease import Lease
@@ -54,7 +54,7 @@ MUTATIONS = {
         expected_violation="silent"
     ),
     "leader changes restart the deadline of the guarantee": Mutation(
-        f"{_DECIDE}.status.failover_watchdog.FailoverWatchdog._end_of_down_after",
+        f"{_DECIDE}.status.watchdog.failover_watchdog.FailoverWatchdog._end_of_down_after",
         _due_from_last_leader_change,
         "silent",
     ),

@@ -35,10 +35,10 @@ from dnslb.decide.status.alerts.overrides import next_override_warning_s, overri
 from dnslb.decide.status.alerts.zones import missing_zone_alert, zone_lookup_alerts
 from dnslb.decide.status.change_history import ChangeHistory
 from dnslb.decide.status.detection_text import describe_detection_problem
-from dnslb.decide.status.failover_alerts import FailoverAlertBuilder
-from dnslb.decide.status.failover_watchdog import FailoverWatchdog
-from dnslb.decide.status.leadership import LeadershipHistory
 from dnslb.decide.status.plan_text import describe_gate
+from dnslb.decide.status.watchdog.failover_alerts import FailoverAlertBuilder
+from dnslb.decide.status.watchdog.failover_watchdog import FailoverWatchdog
+from dnslb.decide.status.watchdog.leadership import LeadershipHistory
 from dnslb.decide.status.zone_view import build_zone_view
 from dnslb.decide.writes.plan_queue import PlanQueue
 from dnslb.decide.writes.write_dispatch import UNBATCHED_NAMES_MAX, PassContext

@@ -20,15 +20,15 @@ from dnslb.decide.health.votes import VoteTally
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.state.store_client import StoreClient
-from dnslb.decide.status.cast_health import (
+from dnslb.decide.status.change_history import ChangeHistory
+from dnslb.decide.status.watchdog.cast_health import (
     CastHealth,
     beyond_min_published,
     classify_addresses,
     minority_down_addresses,
 )
-from dnslb.decide.status.change_history import ChangeHistory
-from dnslb.decide.status.leadership import LeadershipHistory
-from dnslb.decide.status.withdrawal_deadline import WithdrawalDeadline, allowed_delay_s
+from dnslb.decide.status.watchdog.leadership import LeadershipHistory
+from dnslb.decide.status.watchdog.withdrawal_deadline import WithdrawalDeadline, allowed_delay_s
 from dnslb.decide.writes.write_dispatch import UNBATCHED_NAMES_MAX, PassContext
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of

@@ -14,8 +14,8 @@ from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.health.failure_clocks import FailureClock
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.store_client import StoreClient
-from dnslb.decide.status.failover_watchdog import FIRST_CHECKS_S, FailoverWatchdog
-from dnslb.decide.status.withdrawal_deadline import WithdrawalDeadline
+from dnslb.decide.status.watchdog.failover_watchdog import FIRST_CHECKS_S, FailoverWatchdog
+from dnslb.decide.status.watchdog.withdrawal_deadline import WithdrawalDeadline
 from dnslb.decide.writes.verification import PropagationTracker
 from dnslb.model.current_time import Now
 from dnslb.model.state.facts import Facts, diff_facts

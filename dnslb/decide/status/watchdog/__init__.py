@@ -1,0 +1,1 @@
+"""Checks the failover guarantee independently of the planner, and reports what breaks it."""
