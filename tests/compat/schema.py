@@ -19,6 +19,7 @@ from msgspec import inspect
 from dnslb.cli.check.provider_readonly import ProviderFinding
 from dnslb.cli.cluster import host_file, inventory
 from dnslb.control.history import merge, queries
+from dnslb.daemon.coordinators.carried_overrides import Handover
 from dnslb.election import state_codec
 from dnslb.election.raft.consensus import log, messages
 from dnslb.election.raft.network import handshake, peer_messages
@@ -78,6 +79,7 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
         "host-file": host_file._ChecksummedContent,
         "host-file-content": host_file.HostFile,
         "inventory": inventory.ClusterInventory,
+        "handover": Handover,
     },
 }
 """For each format, the types that msgspec encodes, by their path in the facts."""

@@ -1,14 +1,18 @@
 """Hands the zones and overrides of a single instance over to the cluster that replaces it.
 
 Otherwise its ownership markers would fence out the cluster like any unknown writer (`safety.md`
-5.3).
+5.3). If it has overrides, the markers do so until the leader has stored those; see
+`dnslb.daemon.coordinators.carried_overrides`.
 """
 
 from __future__ import annotations
 
+import secrets
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
+import msgspec
 import trio
 
 from dnslb.api.text import join_limited
@@ -17,26 +21,33 @@ from dnslb.cli.cluster.systemd_and_address_checks import SystemdService
 from dnslb.cli.framework.provider_access import call_provider, load_command_config
 from dnslb.cli.zones.markers import ZoneMarkers, apply_to_zones, collect_markers, remove_marker
 from dnslb.config.config import Config
-from dnslb.daemon.coordinators.carried_overrides import POINTER_FILE_NAME
+from dnslb.daemon.coordinators.carried_overrides import (
+    HANDOVER_FILE_NAME,
+    Handover,
+    describe_overrides,
+)
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError, LocalError
+from dnslb.model.election.lease import FencingToken
+from dnslb.model.names import plain_name
+from dnslb.model.state.replaced_instances import ReplacedInstance
 from dnslb.net.clock import Clock
 from dnslb.net.system.path_checks import exists
 
 TIMEOUT_S = 60.0
-_POINTER_MODE = 0o644
-"""The file has only a path, and the service's user must be able to read it."""
+_HANDOVER_MODE = 0o644
+"""The file has no secret, and the service's user must be able to read it."""
 
 
 def hand_over(
     settings: Path, state_dir: Path, raft_dir: Path, service: SystemdService | None
 ) -> None:
-    """Stop the single instance, pass on its overrides, and remove its ownership markers.
+    """Stop the single instance, and pass on its overrides and its zones.
 
-    ``settings`` is its configuration file. If a marker cannot be removed, the instance is restarted
-    and `DnslbError` is raised.
+    ``settings`` is its configuration file. If that fails, the instance is restarted and
+    `DnslbError` is raised.
     """
     if not exists(state_dir / STATE_FILE_NAME):
         return
@@ -49,8 +60,15 @@ def hand_over(
             )
         service.stop()
     try:
-        subjects = _pass_on_overrides(state_dir / STATE_FILE_NAME, raft_dir)
-        released_zones = _remove_markers(settings)
+        state_path = state_dir / STATE_FILE_NAME
+        subjects = describe_overrides(trio.run(StateFileStore(state_path, Clock()).read).operator)
+        config = load_command_config((f"-cfg={settings}",))
+        markers_by_zone = _read_markers(config)
+        released_zones = [] if subjects else sorted(markers_by_zone)
+        if subjects:
+            _write_handover(state_path, markers_by_zone, raft_dir)
+        else:
+            _remove_markers(config, markers_by_zone)
     except BaseException:
         if was_running and service is not None:
             service.enable_and_restart()
@@ -62,45 +80,48 @@ def hand_over(
     )
     if subjects:
         print(
-            f"Its overrides move to the cluster once that has a leader: {join_limited(subjects)}."
+            "Its zones and overrides move to the cluster once this member reaches a leader: "
+            f"{join_limited(subjects)}."
         )
 
 
-def _pass_on_overrides(state_path: Path, raft_dir: Path) -> list[str]:
-    """Make the member carry the overrides over, and describe them. Raises `DnslbError`."""
-    operator = trio.run(StateFileStore(state_path, Clock()).read).operator
-    subjects = [f"{o.kind} {o.target.removesuffix('.')}" for o in operator.overrides.values()]
-    subjects += [f"pause {scope}".strip() for scope in operator.pauses]
-    if subjects:
-        try:
-            raft_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-        except OSError as error:
-            raise LocalError(f"cannot create {raft_dir}: {error.strerror}") from error
-        content = f"{state_path.absolute()}\n".encode()
-        replace_files([NewFile(raft_dir / POINTER_FILE_NAME, content, _POINTER_MODE)])
-    return list(dict.fromkeys(subjects))
+def _write_handover(
+    state_path: Path, markers_by_zone: Mapping[str, FencingToken], raft_dir: Path
+) -> None:
+    """Make the member carry the overrides and the zones over. Raises `DnslbError`."""
+    try:
+        raft_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    except OSError as error:
+        raise LocalError(f"cannot create {raft_dir}: {error.strerror}") from error
+    markers = tuple((plain_name(zone), marker) for zone, marker in markers_by_zone.items())
+    handover = Handover(secrets.token_hex(8), str(state_path.absolute()), ReplacedInstance(markers))
+    content = msgspec.json.encode(handover)
+    replace_files([NewFile(raft_dir / HANDOVER_FILE_NAME, content, _HANDOVER_MODE)])
 
 
-def _remove_markers(settings: Path) -> list[str]:
-    """Remove the single instance's ownership markers, and return their zones.
-
-    Raises `DnslbError`.
-    """
-    config = load_command_config((f"-cfg={settings}",))
+def _read_markers(config: Config) -> dict[str, FencingToken]:
+    """Return the single instance's ownership markers by zone. Raises `DnslbError`."""
     owner_id = config.owner_id or config.instance_id
     markers = ZoneMarkers()
     for cfg in config.provider_configs:
         call_provider(cfg, partial(_collect_markers, cfg, markers), limit_s=TIMEOUT_S)
+    if markers.errors:
+        raise _handover_error("; ".join(markers.errors))
     own_markers = markers.filter_by_owner(owner_id.__eq__)
-    markers_by_zone = {zone: token for zone, token in own_markers.items() if not token.term}
+    return {zone: token for zone, token in own_markers.items() if not token.term}
+
+
+def _remove_markers(config: Config, markers_by_zone: Mapping[str, FencingToken]) -> None:
     removed_count = apply_to_zones(config, markers_by_zone, remove_marker) if markers_by_zone else 0
-    if markers.errors or removed_count < len(markers_by_zone):
-        reason = "; ".join(markers.errors) or "some ownership markers could not be removed"
-        raise DnslbError(
-            f"cannot hand the single instance's zones over to the cluster: {reason}. The single "
-            "instance remains in charge, and the host file was not installed."
-        )
-    return sorted(markers_by_zone)
+    if removed_count < len(markers_by_zone):
+        raise _handover_error("some ownership markers could not be removed")
+
+
+def _handover_error(reason: str) -> DnslbError:
+    return DnslbError(
+        f"cannot hand the single instance's zones over to the cluster: {reason}. The single "
+        "instance remains in charge, and the host file was not installed."
+    )
 
 
 async def _collect_markers(

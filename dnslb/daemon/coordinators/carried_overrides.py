@@ -1,8 +1,13 @@
 """Moves a single instance's overrides and pauses into the cluster that replaces it.
 
-``dnslb cluster join`` leaves a pointer to the instance's state file in the Raft directory. The
-member sends the overrides to its first leader, and only then removes them from that file. They are
-therefore never lost, and a return to the single instance cannot revive one that was cleared since.
+``dnslb cluster join`` leaves a `Handover` in the Raft directory, and the instance's ownership
+markers in the zones. The member sends both to its first leader, which stores them in one commit:
+
+- Only that commit lets the cluster remove those markers, so no write precedes the overrides.
+- A repeated request finds its id stored, so it cannot revive what has been cleared since.
+
+The member then removes the overrides from the instance's state file, so that going back to the
+instance cannot revive one either.
 """
 
 from __future__ import annotations
@@ -11,6 +16,7 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
+import msgspec
 import trio
 
 from dnslb.election import state_codec
@@ -24,41 +30,56 @@ from dnslb.model.operator_commands import (
     SetPause,
 )
 from dnslb.model.state.facts import Facts, RecordFacts
+from dnslb.model.state.replaced_instances import ReplacedInstance
 from dnslb.model.state.stored_state import StateChange, StoredState
 from dnslb.net.clock import Clock
 from dnslb.net.system.path_checks import exists
 
 log = logging.getLogger(__name__)
 
-POINTER_FILE_NAME = "single-instance-state"
-"""A file in ``raft-dir`` that holds the path of the single instance's state file."""
+HANDOVER_FILE_NAME = "single-instance-handover"
+"""The file in ``raft-dir`` that holds the `Handover`, as JSON."""
 CARRY_PATH = "carry-overrides"
 """The path of the request to the leader. Older releases reject it as an unknown load balancer."""
 _LEADER_POLL_S = 0.05
-"""Short, so that the overrides arrive before the leader has checked and published anything."""
-_RETRY_S = 5.0
+_RETRY_S = 2.0
+_REFUSALS_MAX = 5
+"""After this many refusals of an empty request in a row, the leader counts as an older release."""
 
 SendToLeader = Callable[[Mapping[str, str]], Awaitable[None]]
 
 
+class Handover(msgspec.Struct, frozen=True):
+    """The work that ``dnslb cluster join`` leaves for the new member."""
+
+    id: str
+    state_path: str
+    """The single instance's state file."""
+    instance: ReplacedInstance
+
+
 async def carry_overrides(raft_dir: Path, send: SendToLeader, clock: Clock) -> None:
-    """Hand over the overrides that the pointer in ``raft_dir`` refers to, if there is one."""
-    pointer = trio.Path(raft_dir / POINTER_FILE_NAME)
+    """Complete the handover in ``raft_dir``, if there is one."""
+    handover_path = trio.Path(raft_dir / HANDOVER_FILE_NAME)
     try:
-        if not await trio.to_thread.run_sync(exists, Path(pointer)):
+        if not await trio.to_thread.run_sync(exists, Path(handover_path)):
             return
-        path = Path((await pointer.read_text()).removesuffix("\n"))
-        store = StateFileStore(path, clock)
+        handover = msgspec.json.decode(await handover_path.read_bytes(), type=Handover)
+        store = StateFileStore(Path(handover.state_path), clock)
         state = await store.read()
-        if state.operator.overrides or state.operator.pauses:
-            await _send_until_stored(_to_parameters(state), send)
-            log.info("the single instance's overrides from %s are now the cluster's", path)
-            # Without the pointer, a later start cannot revive what has been cleared meanwhile.
-            await pointer.unlink()
-            await store.propose(_removal_of(state))
-            await store.record_clean_stop()
-        await pointer.unlink(missing_ok=True)
-    except (OSError, StoreError) as error:
+        if await _send_until_stored(_to_parameters(handover, state), send):
+            log.info("the single instance's overrides are now the cluster's")
+        else:
+            # A later attempt could revive what the operator has repeated and cleared by then.
+            log.error(
+                "the leader runs an older release, and cannot take over from the single instance; "
+                "repeat its overrides (%s), and then run dnslb fence reset --all",
+                ", ".join(describe_overrides(state.operator)),
+            )
+        await store.propose(_removal_of(state))
+        await store.record_clean_stop()
+        await handover_path.unlink()
+    except (OSError, StoreError, msgspec.DecodeError) as error:
         log.warning(
             "cannot move the overrides out of the single instance's state file: %s; check "
             "dnslbctl overrides, and repeat any that is missing",
@@ -66,22 +87,40 @@ async def carry_overrides(raft_dir: Path, send: SendToLeader, clock: Clock) -> N
         )
 
 
-async def _send_until_stored(parameters: Mapping[str, str], send: SendToLeader) -> None:
-    while True:
+def describe_overrides(operator: OperatorState) -> list[str]:
+    """Return the command and subject of each override and pause, without repetitions."""
+    commands = [f"{o.kind} {o.target.removesuffix('.')}" for o in operator.overrides.values()]
+    commands += [f"pause {scope}".strip() for scope in operator.pauses]
+    return list(dict.fromkeys(commands))
+
+
+async def _send_until_stored(parameters: Mapping[str, str], send: SendToLeader) -> bool:
+    """Return True once the leader has stored the request, or False if it does not support it."""
+    refusal_count = 0
+    while refusal_count < _REFUSALS_MAX:
+        is_supported = False
         try:
+            # An older leader refuses this request, but would ignore the next; see `ReadRequest`.
+            await send({})
+            is_supported = True
             await send(parameters)
         except (NoLeader, NotLeader):
+            refusal_count = 0
             await trio.sleep(_LEADER_POLL_S)
         except CommandRefused as refusal:
+            refusal_count = 0 if is_supported else refusal_count + 1
             log.warning("the leader did not take the single instance's overrides: %s", refusal)
             await trio.sleep(_RETRY_S)
         else:
-            return
+            return True
+    return False
 
 
-def _to_parameters(state: StoredState) -> dict[str, str]:
+def _to_parameters(handover: Handover, state: StoredState) -> dict[str, str]:
     operator = OperatorState(state.operator.overrides, state.operator.pauses)
-    carried = StoredState(operator, facts=Facts(overrides=state.facts.overrides))
+    instances = {handover.id: handover.instance}
+    facts = Facts(overrides=state.facts.overrides, replaced_instances=instances)
+    carried = StoredState(operator, facts=facts)
     return {"state": state_codec.to_bytes(state_codec.SavedState(carried)).decode()}
 
 
@@ -101,6 +140,9 @@ def changes_to_adopt(
     Raises `StoreError` if the request is invalid.
     """
     carried = state_codec.from_bytes(parameters.get("state", "").encode(), "The request").state
+    instances = carried.facts.replaced_instances
+    if instances.keys() <= cluster.facts.replaced_instances.keys():
+        return ()
     overrides = carried.operator.overrides.values()
     pauses = carried.operator.pauses.values()
     rows = {
@@ -109,5 +151,5 @@ def changes_to_adopt(
     return (
         SetOverrides(tuple(o for o in overrides if o.key not in cluster.operator.overrides)),
         *(SetPause(pause) for pause in pauses if pause.scope not in cluster.operator.pauses),
-        RecordFacts(Facts(overrides=rows)),
+        RecordFacts(Facts(overrides=rows, replaced_instances=instances)),
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import random
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -42,6 +43,7 @@ from dnslb.ports import Alerts, Fence, Operations
 RECEIVER_PATH = "own-receiver"
 """The query for whether a member has a receiver for notifications. Older releases reject it."""
 _HAS_RECEIVER = b"yes"
+_SYNC_WAIT_S = 1.0
 
 
 class RaftCoordinator(Coordinator):
@@ -132,10 +134,8 @@ class RaftCoordinator(Coordinator):
                     task_status.started()
 
     async def _send_overrides(self, parameters: Mapping[str, str]) -> None:
-        # An older leader refuses the first request, but would ignore the second; see `ReadRequest`.
-        for request in ({}, parameters):
-            if await self._election.read(CARRY_PATH, request) is None:
-                await self._handle_query(CARRY_PATH, request)
+        if await self._election.read(CARRY_PATH, parameters) is None:
+            await self._handle_query(CARRY_PATH, parameters)
 
     async def _handle_query(self, path: str, parameters: Mapping[str, str]) -> bytes:
         """Serve another member's request. Raises `CommandRefused`."""
@@ -149,10 +149,14 @@ class RaftCoordinator(Coordinator):
         if not parameters:
             return b"supported"
         try:
-            changes = changes_to_adopt(parameters, election.machine.state)
-            await election.store.propose_and_publish(changes)
+            if changes := changes_to_adopt(parameters, election.machine.state):
+                await election.store.propose_and_publish(changes)
         except StoreError as error:
             raise CommandRefused(str(error)) from error
+        # End the back-off of the zones that the instance's markers have blocked. Without the lease,
+        # the command is refused, but no zone has been claimed yet either.
+        with contextlib.suppress(CommandRefused):
+            await self._daemon.execute_command(Command("sync", (), "cluster join"), _SYNC_WAIT_S)
         return b"stored"
 
     async def _yield_leadership(self) -> None:

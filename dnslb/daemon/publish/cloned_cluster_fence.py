@@ -3,7 +3,7 @@
 A cluster bootstrapped by accident, from a member's emptied directory, has a newer epoch than the
 real one and could take every zone from it. So an ownership marker that is seen for the first time
 must be absent, have our own epoch, or have a different owner. Otherwise the operator must confirm
-the takeover (`safety.md` 5.3).
+the takeover (`safety.md` 5.3), as ``dnslb cluster join`` does for the single instance on its host.
 
 A copy of a single-member cluster's directory (a cloned machine, a restored backup) has the same
 epoch and is a quorum on its own. The two copies would take the zone from each other forever. So an
@@ -16,7 +16,7 @@ when this cluster was bootstrapped), the cluster first raises its epoch above th
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Protocol
 
@@ -32,6 +32,9 @@ class MarkerHistory(Protocol):
     """The cluster's replicated record of the zones whose ownership markers it has taken."""
 
     def knows_marker(self, zone: str) -> bool: ...
+
+    def handed_over_markers(self, zone: str) -> Collection[FencingToken]:
+        """Return the zone's markers of the single instances that this cluster has replaced."""
 
     async def record_marker(self, zone: str) -> None:
         """Record that the cluster has taken the zone's ownership marker. Raises `StoreError`."""
@@ -68,6 +71,8 @@ class EpochCheckingFence:
         self._force_new_epoch = force_new_epoch
         self._get_sole_voter_since_term = sole_voter_since
         self._checked_zones: set[str] = set()
+        self._gone_markers: dict[str, set[FencingToken]] = {}
+        """By zone, the handed-over markers that are known to be gone, to save further reads."""
 
     async def read(self, zone: str) -> FencingToken | None:
         return await self._fence.read(zone)
@@ -75,6 +80,7 @@ class EpochCheckingFence:
     async def take(
         self, zone: str, token: FencingToken, takeover: Takeover = Takeover()
     ) -> tuple[str, ...]:
+        await self._remove_handed_over_marker(zone)
         if self._force_new_epoch and zone not in self._checked_zones:
             await self._raise_epoch_above_marker(zone, await self._fence.read(zone), token)
         elif not self._marker_history.knows_marker(zone):
@@ -92,6 +98,14 @@ class EpochCheckingFence:
                 f"{error}"
             ) from error
         return listed_names
+
+    async def _remove_handed_over_marker(self, zone: str) -> None:
+        markers = set(self._marker_history.handed_over_markers(zone))
+        if not markers <= self._gone_markers.get(zone, set()):
+            marker = await self._fence.read(zone)
+            if marker in markers:
+                await self._fence.reset(zone, only=marker)
+            self._gone_markers[zone] = markers
 
     async def _raise_epoch_above_marker(
         self, zone: str, marker: FencingToken | None, token: FencingToken

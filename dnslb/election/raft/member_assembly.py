@@ -65,7 +65,8 @@ from dnslb.election.state_directory import StateDirectory
 from dnslb.election.state_directory_monitor import DirectoryGuardedElector, StateDirectoryMonitor
 from dnslb.errors import CommandRefused, InvalidValue, NoLeader, StoreError
 from dnslb.model.election.cluster import Backup, ClusterCommand, ClusterReply, ClusterView
-from dnslb.model.election.lease import EPOCH_MAX, next_epoch
+from dnslb.model.election.lease import EPOCH_MAX, FencingToken, next_epoch
+from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.views.status import StatusAlert
 from dnslb.net.clock import Clock
@@ -437,6 +438,12 @@ class RaftElection:
         marker.
         """
         return zone in self.machine.marked_zones
+
+    def handed_over_markers(self, zone: str) -> list[FencingToken]:
+        """Return the zone's markers of the single instances that this cluster has replaced."""
+        instances = self.machine.state.facts.replaced_instances.values()
+        pairs = (pair for instance in instances for pair in instance.markers)
+        return [marker for marker_zone, marker in pairs if marker_zone == plain_name(zone)]
 
     def sole_voter_term(self) -> int | None:
         """Return the term since which this process is the only one that can have been the leader.

@@ -18,6 +18,7 @@ from typing import Any
 from msgspec import Struct, structs
 
 from dnslb.model.override_records import OverrideRecord
+from dnslb.model.state.replaced_instances import ReplacedInstance
 from dnslb.model.state.stored_failures import StoredFailure, StoredTimer
 
 
@@ -54,6 +55,8 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """The RRsets with a withdrawal that a name server has not applied, by name and type."""
     new_names: Mapping[str, NewName] = {}
     """The declared names that had no address records before, and have never been healthy."""
+    replaced_instances: Mapping[str, ReplacedInstance] = {}
+    """The single instances that have handed their overrides to this cluster, by handover id."""
 
     def table(self, name: str) -> Mapping[str, Any]:
         """Return the table with this field name."""

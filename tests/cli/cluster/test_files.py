@@ -14,9 +14,10 @@ import trustme
 from dnslb.cli.cluster import host_file, join, manage_hosts, single_instance_zone_handover
 from dnslb.cli.cluster.host_config import override_settings
 from dnslb.config.load import load_config
-from dnslb.daemon.coordinators.carried_overrides import POINTER_FILE_NAME
+from dnslb.daemon.coordinators.carried_overrides import HANDOVER_FILE_NAME, Handover
 from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
 from dnslb.election.state_directory import StateDirectory
+from dnslb.model.election.lease import FencingToken
 from dnslb.model.operator_commands import Override, SetOverrides
 from dnslb.net.clock import Clock, wall_s
 from tests.cli.cluster.harness import (
@@ -375,12 +376,18 @@ def test_join_names_a_single_instances_overrides_and_points_the_member_to_them(
     state_path = workdir / "alone" / STATE_FILE_NAME
     state_path.parent.mkdir()
     (workdir / "there/dnslb.toml").write_text(f'state-dir = "{state_path.parent}"\n{COMMON_CONFIG}')
+    (workdir / "there/keys").symlink_to(workdir / "keys")
     drain = Override("www.example.org", "http://10.0.0.81:80/", "drain", "disk", "kim", 1.0)
     trio.run(StateFileStore(state_path, Clock()).propose, (SetOverrides((drain,)),))
-    monkeypatch.setattr(single_instance_zone_handover, "_remove_markers", lambda settings: [])
+    markers = {"example.org": FencingToken("example", 7, 0, "n")}
+    monkeypatch.setattr(single_instance_zone_handover, "_read_markers", lambda config: markers)
+    monkeypatch.setattr(single_instance_zone_handover, "_remove_markers", pytest.fail)
     run_cluster_command("join", "a.dnslb", "-dir", "there")
-    assert "move to the cluster once that has a leader: drain 10.0.0.81." in capsys.readouterr().out
-    assert (workdir / "there/state" / POINTER_FILE_NAME).read_text() == f"{state_path}\n"
+    assert "once this member reaches a leader: drain 10.0.0.81." in capsys.readouterr().out
+    content = (workdir / "there/state" / HANDOVER_FILE_NAME).read_bytes()
+    handover = msgspec.json.decode(content, type=Handover)
+    assert handover.state_path == str(state_path)
+    assert dict(handover.instance.markers) == markers
 
 
 def test_join_backs_up_an_existing_configuration(workdir: Path) -> None:

@@ -15,6 +15,10 @@ class FakeMarkerStore:
     def __init__(self, *zones: str, should_fail: bool = False) -> None:
         self.zones, self.should_fail = set(zones), should_fail
         self.superseded_epochs: list[int] = []
+        self.handed_over: list[FencingToken] = []
+
+    def handed_over_markers(self, zone: str) -> list[FencingToken]:
+        return self.handed_over
 
     def knows_marker(self, zone: str) -> bool:
         return zone in self.zones
@@ -163,3 +167,20 @@ async def test_marker_of_cloned_single_member_cluster_is_not_taken_over(
     )
     await multi_voter_fence.take("z", token)
     assert inner_fence.marker == token
+
+
+async def test_single_instances_marker_is_replaced_only_once_it_is_handed_over() -> None:
+    marker = FencingToken("owner", 200, 0, "n0")
+    inner_fence = FakeFence(marker)
+    store = FakeMarkerStore()
+    fence = EpochCheckingFence(inner_fence, store, force_new_epoch=False)
+    store.handed_over.append(marker._replace(nonce="of an earlier start"))
+    with pytest.raises(ProviderRefusal):
+        await fence.take("z", OUR_TOKEN)
+    store.handed_over.append(marker)
+    await fence.take("z", OUR_TOKEN)
+    assert inner_fence.marker == OUR_TOKEN
+    assert inner_fence.recorded_arguments[0] == marker
+    read_count = inner_fence.read_count
+    await fence.take("z", OUR_TOKEN)
+    assert inner_fence.read_count == read_count

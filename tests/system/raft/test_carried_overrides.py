@@ -5,13 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+import msgspec
 import pytest
 import trio
 
-from dnslb.daemon.coordinators.carried_overrides import POINTER_FILE_NAME
+from dnslb.daemon.coordinators.carried_overrides import HANDOVER_FILE_NAME, Handover
 from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
+from dnslb.model.election.lease import FencingToken
 from dnslb.model.operator_commands import OperatorState, Override, Pause, SetOverrides, SetPause
+from dnslb.model.state.replaced_instances import ReplacedInstance
 from dnslb.net.clock import Clock, wall_s
+from dnslb.providers.common.marker import format_marker
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
@@ -21,7 +25,7 @@ WWW = f"www.{ZONE}"
 
 
 @pytest.mark.parametrize("member", ["m1", "m2"], ids=["leader", "follower"])
-def test_overrides_move_from_the_state_file_to_the_cluster(
+def test_overrides_move_to_the_cluster_before_its_first_write(
     make_cluster: Callable[..., Cluster], start_named: StartNamed, tmp_path: Path, member: str
 ) -> None:
     dns_setup = BindSetup(tmp_path, start_named)
@@ -30,22 +34,26 @@ def test_overrides_move_from_the_state_file_to_the_cluster(
     drain = Override(WWW, "192.0.2.2", "drain", "disk", "kim", wall_s(), wall_s() + 3600)
     pause = Pause(f"other.{ZONE}", "dns work", "kim", wall_s())
     trio.run(StateFileStore(state_path, Clock()).propose, (SetOverrides((drain,)), SetPause(pause)))
-    pointer = cluster.directory / POINTER_FILE_NAME
+    marker = FencingToken("tests", int(wall_s()) + 100, 0, "single")
+    dns_setup.set_marker(format_marker(marker))
+    dns_setup.set_values(WWW, "192.0.2.1")
+    handover = Handover("1", str(state_path), ReplacedInstance(((ZONE, marker),)))
+    handover_path = cluster.directory / HANDOVER_FILE_NAME
     # The members share their Raft directory, so the leader must be past its own look at it.
     if member == "m2":
         cluster.start("m1", "-raft-bootstrap")
-        cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"})
-    pointer.write_text(f"{state_path}\n")
+        cluster.wait_ready("m1")
+        cluster.wait(lambda: "another installation" in cluster.ctl("m1", "status").stdout)
+    handover_path.write_bytes(msgspec.json.encode(handover))
     cluster.start(member, *["-raft-bootstrap"] * (member == "m1"))
     cluster.wait_ready(member)
     if member == "m2":
         cluster.raft("m1", "add_voter", "m2", cluster["m2"].address, "0")
 
-    cluster.wait(
-        lambda: trio.run(StateFileStore(state_path, Clock()).read).operator == OperatorState()
-    )
-    assert not pointer.exists()
-    cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1"})
+    cluster.wait(lambda: not handover_path.exists())
+    assert trio.run(StateFileStore(state_path, Clock()).read).operator == OperatorState()
+    cluster.wait(lambda: dns_setup.markers() not in ([], [format_marker(marker)]))
+    assert dns_setup.values(WWW) == {"192.0.2.1"}
     rows = cluster.ctl_json("m1", "overrides")
     assert [(row["kind"], row["reason"]) for row in rows] == [
         ("drain", "disk"),

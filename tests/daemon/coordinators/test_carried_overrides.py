@@ -1,0 +1,97 @@
+"""The handover of a single instance's overrides never revives one that was cleared since."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+import pytest
+import trio
+
+from dnslb.daemon.coordinators.carried_overrides import (
+    HANDOVER_FILE_NAME,
+    Handover,
+    carry_overrides,
+    changes_to_adopt,
+)
+from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
+from dnslb.errors import CommandRefused, NoLeader
+from dnslb.model.election.lease import FencingToken
+from dnslb.model.operator_commands import ClearOverrides, Override, SetOverrides
+from dnslb.model.state.replaced_instances import ReplacedInstance
+from dnslb.model.state.stored_state import StoredState
+from dnslb.net.clock import Clock
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+DRAIN = Override("www.example.org", "192.0.2.2", "drain", "disk", "kim", 1.0)
+INSTANCE = ReplacedInstance((("example.org", FencingToken("owner", 7, 0, "n")),))
+
+
+class Leader:
+    """Stores the requests that it gets, as a leader of this release does."""
+
+    def __init__(self) -> None:
+        self.state = StoredState()
+
+    async def send(self, parameters: Mapping[str, str]) -> None:
+        await trio.lowlevel.checkpoint()
+        for change in changes_to_adopt(parameters, self.state) if parameters else ():
+            self.state = self.state.apply(change)
+
+
+@pytest.fixture
+async def raft_dir(tmp_path: Path) -> Path:
+    state_path = tmp_path / STATE_FILE_NAME
+    await StateFileStore(state_path, Clock()).propose((SetOverrides((DRAIN,)),))
+    handover = Handover("1", str(state_path), INSTANCE)
+    (tmp_path / HANDOVER_FILE_NAME).write_bytes(msgspec.json.encode(handover))
+    return tmp_path
+
+
+async def assert_nothing_is_left(raft_dir: Path) -> None:
+    state = await StateFileStore(raft_dir / STATE_FILE_NAME, Clock()).read()
+    assert not state.operator.overrides
+    assert not await trio.Path(raft_dir / HANDOVER_FILE_NAME).exists()
+
+
+async def test_overrides_and_markers_are_stored_after_many_temporary_errors(raft_dir: Path) -> None:
+    leader = Leader()
+    errors = [NoLeader("electing"), CommandRefused("starting")] * 10
+
+    async def send(parameters: Mapping[str, str]) -> None:
+        if errors:
+            raise errors.pop()
+        await leader.send(parameters)
+
+    await carry_overrides(raft_dir, send, Clock())
+    assert list(leader.state.operator.overrides) == [DRAIN.key]
+    assert leader.state.facts.replaced_instances == {"1": INSTANCE}
+    await assert_nothing_is_left(raft_dir)
+
+
+async def test_retry_after_a_lost_response_does_not_revive_a_cleared_drain(raft_dir: Path) -> None:
+    leader = Leader()
+
+    async def send(parameters: Mapping[str, str]) -> None:
+        is_first = not leader.state.facts.replaced_instances
+        await leader.send(parameters)
+        if parameters and is_first:
+            leader.state = leader.state.apply(ClearOverrides((DRAIN.key,)))
+            raise NoLeader("no response")
+
+    await carry_overrides(raft_dir, send, Clock())
+    assert not leader.state.operator.overrides
+    await assert_nothing_is_left(raft_dir)
+
+
+async def test_handover_to_an_older_leader_ends_with_the_commands_to_repeat(
+    raft_dir: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def send(parameters: Mapping[str, str]) -> None:
+        await trio.lowlevel.checkpoint()
+        raise CommandRefused("unknown load balancer carry-overrides")
+
+    await carry_overrides(raft_dir, send, Clock())
+    assert "repeat its overrides (drain 192.0.2.2), and then run dnslb fence reset" in caplog.text
+    await assert_nothing_is_left(raft_dir)
