@@ -159,7 +159,8 @@ class ObstacleTracker:
         if has_write_failed:
             exemptions.refused_at = now
             # One error is retried before it becomes critical. A refusal is critical at once.
-            if pending_fault == "deny":
+            # BIND's SERVFAIL counts as one. Row: "the provider refuses the withdrawal itself".
+            if pending_fault == "deny" or (pending_fault, copy.provider.kind) == ("error", "bind"):
                 self.record_obstacle(Obstacle.ONE_REFUSAL, copy)
         is_refusing = faults.refused_names or faults.refused_values
         if has_write_failed or faults.outage or faults.link_fault or is_refusing:
