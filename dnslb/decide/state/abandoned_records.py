@@ -15,6 +15,9 @@ from dnslb.model.names import lookup_by_zone, plain_name, provider_of, qualify_n
 from dnslb.model.state.decision_settings import NO_PROVIDER, Settings
 from dnslb.model.state.stored_state import OwnedRRset
 
+PREVIOUS_PROVIDER = "previous"
+"""The suffix for records at a server or account that new provider settings have replaced."""
+
 
 def lacks_provider(name: str, settings: Settings) -> bool:
     """Return whether providers are configured, but none for this name or zone."""
@@ -55,3 +58,14 @@ def records_left_by_move(
         if location and not _is_still_hosted(rrset.zone, location, settings):
             old_key = RRsetKey(qualify_name(key.name, holder.provider), key.rtype)
             yield old_key, replace(rrset, zone=qualify_name(rrset.zone, holder.provider)), location
+
+
+def records_left_by_new_settings(
+    rrsets: Mapping[RRsetKey, OwnedRRset], location: str, settings: Settings
+) -> Iterator[tuple[RRsetKey, OwnedRRset]]:
+    """Yield the RRsets that were written at ``location``, with the suffix `PREVIOUS_PROVIDER`."""
+    for key, rrset in rrsets.items():
+        name = qualify_name(plain_name(key.name), PREVIOUS_PROVIDER)
+        zone = qualify_name(plain_name(rrset.zone), PREVIOUS_PROVIDER)
+        if any(rrset.possible_values) and is_abandoned(name, zone, location, settings):
+            yield RRsetKey(name, key.rtype), replace(rrset, zone=zone)

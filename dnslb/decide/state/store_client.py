@@ -16,7 +16,11 @@ from dnslb.decide.events_and_actions import Action, Commit
 from dnslb.decide.guard.withdrawal_guard import APPROVAL_TTL_S, WithdrawalGuard
 from dnslb.decide.overrides.edits import OverrideEdit
 from dnslb.decide.overrides.ledger import OverrideLedger
-from dnslb.decide.state.abandoned_records import is_abandoned, records_left_by_move
+from dnslb.decide.state.abandoned_records import (
+    is_abandoned,
+    records_left_by_move,
+    records_left_by_new_settings,
+)
 from dnslb.decide.state.new_names import NewNames
 from dnslb.decide.state.override_expiry import OverrideExpiryTracker
 from dnslb.decide.state.record_attributes import RecordMetadata
@@ -239,11 +243,8 @@ class WriteAheadState:
                 self._owned, self._zone_locations, self._zone_holders, self._settings
             )
         ):
-            self._owned[key] = rrset
-            self._owned_changes_by_key[key] = rrset
+            self._own_at(key, rrset)
             locations_by_zone[rrset.zone] = location
-            self.names_revision += 1
-            self.version += 1
         return locations_by_zone
 
     def _record_locations(self, locations: dict[str, str], naming: dict[str, ZoneHolder]) -> None:
@@ -294,6 +295,27 @@ class WriteAheadState:
     def relocated_rrsets(self, zone: str) -> Mapping[RRsetKey, OwnedRRset]:
         """Return the zone's RRsets that were owned at its previous server, account or owner id."""
         return self._unverified_by_zone.get(zone, {})
+
+    def keep_abandoned_rrsets(self, zone: str) -> None:
+        """Keep reporting the `relocated_rrsets` of a zone that has moved to another server."""
+        locations = self._zone_locations
+        location = locations.get(zone, self._default_location)
+        # Those of a named provider that was replaced are already kept under its name.
+        siblings = (z for z in locations if z != zone and plain_name(z) == plain_name(zone))
+        if any(locations[sibling] == location for sibling in siblings):
+            return
+        rrsets = self.relocated_rrsets(zone)
+        for key, rrset in records_left_by_new_settings(rrsets, location, self._settings):
+            self._own_at(key, rrset)
+            self._zone_locations[rrset.zone] = location
+            self._zone_location_changes[rrset.zone] = location
+
+    def _own_at(self, key: RRsetKey, rrset: OwnedRRset) -> None:
+        """Own an RRset under a new key, without recording the current location for it."""
+        self._owned[key] = rrset
+        self._owned_changes_by_key[key] = rrset
+        self.names_revision += 1
+        self.version += 1
 
     def resolve_ownership(self, zone: str, owned_keys: AbstractSet[RRsetKey]) -> None:
         """Settle ownership after a zone's server, account or owner id has changed.

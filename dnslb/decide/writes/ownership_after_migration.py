@@ -32,6 +32,8 @@ class RelocatedOwnershipResolver:
       instances writes to.
     - At a provider without markers, the records that are unchanged stay owned.
     - All other records become unmanaged (`safety.md` 3.8).
+    - If neither a marker nor an unchanged record shows that the server is the same, the records
+      at the old one are reported until the operator releases them.
 
     The result is stored before this instance writes the marker, because from then on the marker has
     our owner id in any case.
@@ -107,6 +109,8 @@ class RelocatedOwnershipResolver:
             and token.owner_id == self._settings.owner_id
             and token.epoch != UNOWNED_EPOCH
         )
+        if token is None:
+            self._store.decisions.keep_abandoned_rrsets(zone.name)
         self._resolve_ownership(zone, set_aside_keys if is_own_marker else frozenset(), now)
         if not is_own_marker:
             version = self._store.decisions.version
@@ -159,6 +163,8 @@ class RelocatedOwnershipResolver:
         unchanged_keys = set_aside_rrsets.keys() - changed_keys
         # An absent RRset proves nothing. One that matches an unconfirmed write of ours does.
         has_proof = any(key in zone.rrsets for key in unchanged_keys if key.name in visible_names)
+        if not has_proof:
+            decisions.keep_abandoned_rrsets(zone.name)
         self._resolve_ownership(zone, unchanged_keys if has_proof else frozenset(), now)
 
     def _resolve_ownership(self, zone: ZoneState, keys: AbstractSet[RRsetKey], now: Now) -> None:

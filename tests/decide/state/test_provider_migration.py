@@ -104,7 +104,29 @@ def test_ownership_after_relocation_is_decided_per_zone() -> None:
     sim.publish(OTHER_NAME, FOREIGN_IP)
     vote_and_wait(sim.start())
     assert (sim.dns(NAME), sim.dns(OTHER_NAME)) == ((FOREIGN_IP,), THREE_IPS)
-    assert sim.state.checkpoint.places == {ALL_ZONES_KEY: "b"}
+    assert sim.state.checkpoint.places == {ALL_ZONES_KEY: "b", "example.org@previous": "a"}
+
+
+@pytest.mark.parametrize("capabilities", [NO_MARKER_CAPABILITIES, MARKER_CAPABILITIES])
+def test_records_at_the_previous_server_are_reported_until_they_are_released(
+    capabilities: Capabilities,
+) -> None:
+    state = state_published_at("a", capabilities=capabilities)
+    sim = vote_and_wait(sim_at_location("b", state, capabilities=capabilities).start())
+    sim = ControllerSim(sim.settings, zones=ZONES, state=sim.state, records=sim.records)
+    vote_and_wait(sim.start(), THREE_IPS[0])
+    assert sim.dns(NAME) == THREE_IPS[1:]
+    (alert,) = (alert for alert in sim.status.attention if alert.kind == "released")
+    assert alert.sentence.startswith(f"dnslb left records of {NAME} at the previous server")
+    assert alert.next.endswith(f"dnslbctl release {NAME}@previous")
+    assert sim.command("release", f"{NAME}@previous").ok
+    assert "released" not in sim.alert_kinds()
+
+
+def test_new_owner_id_at_the_same_server_abandons_nothing() -> None:
+    sim = sim_at_location("b", state_published_at("a"), capabilities=MARKER_CAPABILITIES)
+    sim.markers_by_zone["example.org"] = OUR_TOKEN._replace(owner_id="the old id")
+    assert "released" not in vote_and_wait(sim.start()).alert_kinds()
 
 
 def test_relocation_result_is_stored_before_the_ownership_marker_is_written() -> None:
@@ -158,7 +180,8 @@ def test_released_names_stay_owned_only_if_the_relocated_zone_has_our_marker(
         sim.markers_by_zone["example.org"] = OUR_TOKEN
     sim.publish(REMOVED_NAME, *THREE_IPS)
     vote_and_wait(sim.start())
-    assert sim.status.released_names == ((REMOVED_NAME,) if has_our_marker else ())
+    abandoned_names = (f"{REMOVED_NAME}@previous", f"{NAME}@previous")
+    assert sim.status.released_names == ((REMOVED_NAME,) if has_our_marker else abandoned_names)
     assert sim.command("release", REMOVED_NAME, delete=True).ok == has_our_marker
     assert sim.dns(REMOVED_NAME) == (() if has_our_marker else THREE_IPS)
 

@@ -9,7 +9,7 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import is_or_are, join_limited
 from dnslb.decide.changes import reasons
 from dnslb.decide.changes.held_changes import HeldChange
-from dnslb.decide.state.abandoned_records import lacks_provider
+from dnslb.decide.state.abandoned_records import PREVIOUS_PROVIDER, lacks_provider
 from dnslb.decide.state.undeclared_names import DeletionState
 from dnslb.decide.status.alerts.undeclared import undeclared_name_alert
 from dnslb.decide.status.explanations import (
@@ -174,6 +174,8 @@ def released_name_alerts(
 def _abandoned_records_alert(name: str) -> StatusAlert:
     """Return the alert for records at a provider that was removed, or that has lost their zone."""
     provider = f"provider {provider_of(name)}" if provider_of(name) else "a provider"
+    if provider_of(name) == PREVIOUS_PROVIDER:
+        provider = "the previous server or account"
     text = (
         f"dnslb left records of {plain_name(name)} at {provider}, which is no longer configured "
         "for that zone; if its name servers still return them, they have no failover"
