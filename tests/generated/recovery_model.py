@@ -118,7 +118,7 @@ class RecoveryModel:
             known_from = min(expectations.usable_from(balancer, entry) for entry in entries)
         else:
             known_from = max(expectations.unusable_from(balancer, entry) for entry in entries)
-        seen_from = max(known_from, balancer.blind_spots.end, self.unsettled_at)
+        seen_from = max(known_from, balancer.blind_spots.all.end, self.unsettled_at)
         return self._truth.now() > seen_from + SAMPLE_S + self._slack_s
 
     def _is_listed_as_declared(self, balancer: Balancer) -> bool:
@@ -169,7 +169,7 @@ class RecoveryModel:
                 min(expectations.usable_from(balancer, e), expectations.unusable_from(balancer, e))
                 for e in balancer.entries_by_server.values()
             )
-            if max(balancer.blind_spots.end, *known_times) > self._truth.now():
+            if max(balancer.blind_spots.all.end, *known_times) > self._truth.now():
                 return False
         return True
 
