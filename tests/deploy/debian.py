@@ -17,7 +17,7 @@ from tests.isolation import MACHINE_ENVIRON
 from tests.programs import require_program
 from tests.tidy import ROOT
 
-BUILD_SCRIPT = ROOT / "docs/deploy/debian/build"
+BUILD_SCRIPT = "docs/deploy/debian/build"
 PACKAGE_FILES_DIR = "usr/lib/dnslb/files"
 PYTHON = "/usr/bin/python3"
 
@@ -30,8 +30,8 @@ def require_build_tools() -> None:
         pytest.skip(f"{PYTHON} lacks ensurepip: install the Debian package python3-venv")
 
 
-def build_package(directory: Path) -> Path:
-    """Build dnslb's package, for this machine's Python only."""
+def build_package(directory: Path, source: Path = ROOT) -> Path:
+    """Build the package of a source tree, for this machine's Python only."""
     version_script = "import sys; print('%d.%d' % sys.version_info[:2])"
     version_result = subprocess.run(
         [PYTHON, "-c", version_script], capture_output=True, text=True, check=True
@@ -47,13 +47,13 @@ def build_package(directory: Path) -> Path:
         version_result.stdout.strip() == f"{sys.version_info.major}.{sys.version_info.minor}"
     )
     # Otherwise the build needs wheels that only PyPI has, as it does with `tests/run --newest`.
-    if is_our_python and _are_pinned_versions(dependencies):
+    if is_our_python and _are_pinned_versions(dependencies, source):
         (wheel_dir := directory / "wheels").mkdir(parents=True)
         for dependency in dependencies:
             _build_wheel(dependency, wheel_dir)
         environ |= {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheel_dir)}
     result = subprocess.run(
-        [BUILD_SCRIPT, directory], env=environ, capture_output=True, text=True, check=False
+        [source / BUILD_SCRIPT, directory], env=environ, capture_output=True, text=True, check=False
     )
     assert result.returncode == 0, result.stderr[-3000:]
     [package] = directory.glob("dnslb_*.deb")
@@ -79,10 +79,10 @@ def _installed_dependencies(name: str) -> Iterator[Distribution]:
         ]
 
 
-def _are_pinned_versions(packages: list[Distribution]) -> bool:
+def _are_pinned_versions(packages: list[Distribution], source: Path) -> bool:
     """Return whether these have the versions in constraints.txt, which the build insists on."""
     version_by_package = dict(
-        re.findall(r"(?m)^(\S+)==(\S+)", (ROOT / "tests/constraints.txt").read_text())
+        re.findall(r"(?m)^(\S+)==(\S+)", (source / "tests/constraints.txt").read_text())
     )
     return all(
         version_by_package.get(package.name, package.version) == package.version

@@ -92,22 +92,20 @@ def extract_release(name: str, parent: Path) -> Release:
     """Extract a release below ``parent``, once; skip the test if the history does not have it."""
     directory = parent / f"release-{name}"
     if not directory.exists():
-        git_command = [
-            "git",
-            "-c",
-            "safe.directory=*",
-            "archive",
-            COMMIT_BY_RELEASE[name],
-            "dnslb",
-            "dnslbctl",
-        ]
-        result = subprocess.run(git_command, cwd=REPO_ROOT, capture_output=True, check=False)
-        if result.returncode:
-            pytest.skip(
-                f"release {name} not found ({result.stderr.decode().strip()}): "
-                "use a full Git clone, or run git fetch --unshallow"
-            )
-        with tarfile.open(fileobj=io.BytesIO(result.stdout)) as archive:
-            archive.extraction_filter = lambda member, _: member  # The archive is our own.
-            archive.extractall(directory)
+        extract_source(name, directory, "dnslb", "dnslbctl")
     return Release(name, directory)
+
+
+def extract_source(name: str, directory: Path, *paths: str) -> Path:
+    """Extract a release's source tree, or only ``paths``; skip the test if the history lacks it."""
+    git_command = ["git", "-c", "safe.directory=*", "archive", COMMIT_BY_RELEASE[name], *paths]
+    result = subprocess.run(git_command, cwd=REPO_ROOT, capture_output=True, check=False)
+    if result.returncode:
+        pytest.skip(
+            f"release {name} not found ({result.stderr.decode().strip()}): "
+            "use a full Git clone, or run git fetch --unshallow"
+        )
+    with tarfile.open(fileobj=io.BytesIO(result.stdout)) as archive:
+        archive.extraction_filter = lambda member, _: member  # The archive is our own.
+        archive.extractall(directory)
+    return directory
