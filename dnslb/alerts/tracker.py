@@ -35,7 +35,7 @@ _REPLICA_SHARED_KINDS = (Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
 _LEASE_RISK_KINDS = frozenset((*_NO_LEADER, *_NO_TERM_KINDS, Kind.RAFT_WAITING, Kind.RAFT_COPY))
 """An instance that has one of these alerts cannot count on holding the lease."""
 _GUARANTEE_KINDS = (Kind.FAILOVER_BLOCKED, Kind.ALL_DOWN)
-"""The kinds that must reach a person even if there is no leader to send them."""
+"""The kinds that must reach an operator even if there is no leader to send them."""
 _PROCESS_KINDS = (Kind.NOTIFY_FAILED, Kind.CRASH_LOOP)
 """The kinds that only the instance that has them knows of, with any election."""
 _OLD_FAILURE_S = 25.0

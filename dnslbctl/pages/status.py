@@ -424,18 +424,9 @@ def _names_blocked_by_zone_errors(status: messages.Status) -> list[messages.Load
 
 def _zone_cell(zone: messages.Zone, status: messages.Status) -> Cell:
     now = status["at"]
-    writer = None if status["role"] == "leader" else status["leader"]
     # Say why the zone's writes are blocked only if changes are pending or the zone has an error.
     has_pending = status["pending_changes"] > 0
-    text = zone_label(zone["name"], zone)
-    if writer is not None:
-        text += f", managed by the leader {writer['id']}"
-    elif zone["last_read_at"]:
-        text += f", read {age_of(zone['last_read_at'], now)} ago"
-    else:
-        text += ", not read yet"
-    if zone["last_success_at"] and writer is None:
-        text += f", last written {age_of(zone['last_success_at'], now)} ago"
+    text = f"{zone_label(zone['name'], zone)}, {_zone_activity(zone, status)}"
     if zone["unverified"]:
         notices = {(alert["kind"], alert["subject"]) for alert in root_cause_alerts(status)}
         has_notice = (Kind.NOT_VERIFIED, zone["name"]) in notices
@@ -461,6 +452,18 @@ def _zone_cell(zone: messages.Zone, status: messages.Status) -> Cell:
         text += " (see the alert above)" if is_error_shown else f": {zone['error'].rstrip('.')}"
     is_overdue = any(lag["overdue"] for lag in zone["lagging"])
     return text, "warn" if zone["error"] or is_overdue else ""
+
+
+def _zone_activity(zone: messages.Zone, status: messages.Status) -> str:
+    """Return when this instance last read and wrote the zone, or which leader does so instead."""
+    if status["role"] != "leader" and (leader := status["leader"]) is not None:
+        return f"managed by the leader {leader['id']}"
+    text = "not read yet"
+    if zone["last_read_at"]:
+        text = f"read {age_of(zone['last_read_at'], status['at'])} ago"
+    if zone["last_success_at"]:
+        text += f", last written {age_of(zone['last_success_at'], status['at'])} ago"
+    return text
 
 
 def _is_zone_error_shown(zone: messages.Zone, status: messages.Status) -> bool:

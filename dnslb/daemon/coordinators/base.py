@@ -14,9 +14,9 @@ from dnslb.config.config import Config
 from dnslb.control.handlers import ControlHandlers
 from dnslb.election.interfaces import DaemonServices, SuccessorCandidates
 from dnslb.errors import CommandRefused
-from dnslb.model.applied_commands import RevisionTimeline
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.dns.records import Plan
+from dnslb.model.election.applied_commands import RevisionTimeline
 from dnslb.model.election.cluster import Backup, MemberResponses
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.views.status import StatusAlert

@@ -65,9 +65,7 @@ class DiscoveryTracker:
         }
         if is_cleanup_due:
             self._last_compared_settings = settings
-            owned_sources = {DECLARED + plain_name(key.name) for key in store.decisions.owned}
-            orphans = self.targets.keys() - owned_sources
-            changes |= dict.fromkeys(sorted(s for s in orphans if not _is_configured(s, settings)))
+            changes |= dict.fromkeys(self._orphaned_sources(settings, store))
         self._unstored_targets.clear()
         changes |= store.undeclared.tombstone_changes_for(changes, settings, now)
         state_changes: list[StateChange] = [RecordDiscovered(changes)] if changes else []
@@ -83,6 +81,12 @@ class DiscoveryTracker:
             if key.startswith(DECLARED) and bool(targets) != bool(self.targets.get(key))
         }
         return [commit]
+
+    def _orphaned_sources(self, settings: Settings, store: StoreClient) -> list[str]:
+        """Return the stored sources that are not configured, except names that have records."""
+        owned_sources = {DECLARED + plain_name(key.name) for key in store.decisions.owned}
+        unowned_sources = self.targets.keys() - owned_sources
+        return sorted(source for source in unowned_sources if not _is_configured(source, settings))
 
     def on_commit_ended(self, ticket: int, failed_at: Now | None = None) -> bool:
         """Handle the end of a state commit, and return whether that commit came from `propose`.

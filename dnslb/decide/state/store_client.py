@@ -197,15 +197,10 @@ class WriteAheadState:
         The same applies to a different owner id. They are kept separately until `resolve_ownership`
         decides whether they are still ours.
         """
+        if not (is_leader or self._settings.dry_run) or not self._may_have_relocated():
+            return
         default = self._default_location
-        if not (is_leader or self._settings.dry_run):
-            return
         naming = self._settings.naming
-        if not default or not (self._owned or self._zone_locations or self._zone_holders or naming):
-            return
-        is_all_default = self._zone_locations == {ALL_ZONES_KEY: default} and not self._zone_holders
-        if is_all_default and not self._settings.are_zones_partitioned:
-            return
         previous_default = self._zone_locations.get(ALL_ZONES_KEY, "")
         locations_by_zone = {ALL_ZONES_KEY: default}
         old_holders = {} if naming else self._zone_holders
@@ -234,6 +229,15 @@ class WriteAheadState:
                 self._unverified_by_zone.setdefault(rrset.zone, {})[key] = self._owned.pop(key)
                 self.names_revision += 1
         self._record_locations(locations_by_zone, dict(naming))
+
+    def _may_have_relocated(self) -> bool:
+        """Return whether the stored locations of the zones may differ from the configured ones."""
+        default = self._default_location
+        has_entries = self._owned or self._zone_locations or self._zone_holders
+        if not default or not (has_entries or self._settings.naming):
+            return False
+        is_all_default = self._zone_locations == {ALL_ZONES_KEY: default} and not self._zone_holders
+        return not is_all_default or self._settings.are_zones_partitioned
 
     def _keep_records_left_by_move(self) -> dict[str, str]:
         """Own the records at a zone's previous provider under its name; return their locations."""

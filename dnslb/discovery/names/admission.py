@@ -145,7 +145,7 @@ class TableAdmission:
 
     @property
     def refusals(self) -> list[Refusal]:
-        """What the sources that have been read declare in vain."""
+        """The refused declarations of the sources that have been read."""
         refusals = [*chain.from_iterable(self._index.host_refusals.values())]
         for (place, identity), obj in self._index.invalid_objects.items():
             name = "" if obj.label else identity

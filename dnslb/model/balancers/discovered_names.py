@@ -75,7 +75,7 @@ class Declaration(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class SourceGaps:
-    """What the stored declarations may get wrong, because sources of names cannot be read."""
+    """The unreadable sources of names, because of which stored declarations may be wrong."""
 
     unreadable: tuple[str, ...] = ()
     """The sources that have failed. One that has not responded yet is not among them."""

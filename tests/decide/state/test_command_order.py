@@ -17,8 +17,8 @@ from dnslb.election.raft.storage import state_machine
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.journal.codec import line_format
 from dnslb.journal.codec.input_codec import EventDecoder, EventEncoder
-from dnslb.model.applied_commands import RevisionTimeline
 from dnslb.model.command_stamp import Stamp, earliest_stamp
+from dnslb.model.election.applied_commands import RevisionTimeline
 from dnslb.model.operator_commands import HISTORY_MAX, Command, CommandKind
 from tests.decide.changes.held_change_setup import sim_with_held_change
 from tests.decide.changes.released_name_setup import OLD_NAME, sim_with_released_name
