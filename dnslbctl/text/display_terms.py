@@ -51,6 +51,7 @@ RULE_LABELS = {
     "all": "publishes all addresses when all endpoints are down",
     "fallback": "publishes the fallback when all endpoints are down",
     "none": "publishes no address when all endpoints are down",
+    "new": "publishes a new name's preferred addresses until one has passed its check",
     "frozen": "leaves the records unchanged",
 }
 """The label for each `rule` by which the daemon can choose a load balancer's desired addresses."""

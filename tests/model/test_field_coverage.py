@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from dnslb.config.tables.table_keys import ENDPOINT_KEYS, LB_KEYS
+from dnslb.config.tables.table_keys import ENDPOINT_KEYS, LB_KEYS, NEW_NAME_KEYS
 from dnslb.model.balancers.loadbalancer import (
     ANY_ADDRESS,
     Endpoint,
@@ -90,6 +90,8 @@ EXAMPLE_BY_FIELD: dict[str, object] = {
     "Policy.returns_at_once": True,
     "Policy.keeps_ttl": True,
     "Policy.fallback_names": ("sorry.example.net",),
+    "Policy.publishes_before_healthy": True,
+    "Policy.overrides_wildcard": True,
 }
 """For each field, a valid value other than the one in `example_pair`."""
 
@@ -201,6 +203,7 @@ def is_documented(pair: BalancerPair) -> bool:
     if class_name == "Endpoint":
         return name in ENDPOINT_KEYS and any(f"\n- {b}`{name}`" in reference for b in ("", "["))
     toml_keys = [key for key, flag in LB_KEYS.items() if flag.field_name == name]
+    toml_keys += [key for key, flag in NEW_NAME_KEYS.items() if flag.field_name == name]
     return any(f"\n| `{key}` |" in reference for key in toml_keys)
 
 

@@ -20,6 +20,7 @@ from dnslb.model.cname import ADDRESS_RTYPES, CNAME, MANAGED_RTYPES
 from dnslb.model.dns.readiness import Caveat
 from dnslb.model.dns.records import Capabilities, RRsetKey, ZoneReading
 from dnslb.model.dns.writable_rrsets import failover_rrsets
+from dnslb.model.names import plain_name
 from dnslb.ports import Fence
 from dnslb.providers import features
 
@@ -208,9 +209,13 @@ class ReadOnlyProviderCheck:
     def _report_existing_records(self, reading: ZoneReading, name: str) -> None:
         wildcard = reading.wildcards.get(name)
         created_rtypes = [key.rtype for key in self._rrsets.get(name, ())]
-        if wildcard and self._config.adopt_existing and wildcard.is_adoptable(name, created_rtypes):
+        lbs = (lb for lb in self._config.loadbalancers if lb.policy.overrides_wildcard)
+        setting = "adopt-existing" if self._config.adopt_existing else ""
+        if wildcard and plain_name(name) in (plain_name(lb.name) for lb in lbs):
+            setting = "override-wildcard"
+        if wildcard and setting and wildcard.is_adoptable(name, created_rtypes):
             message = (
-                f"currently answered by the wildcard {wildcard.owner}. With adopt-existing, dnslb "
+                f"currently answered by the wildcard {wildcard.owner}. With {setting}, dnslb "
                 "creates its own record, and names below it stop resolving"
             )
             self._report("info", name, message)

@@ -13,6 +13,7 @@ from dnslb.config.tables.table_keys import (
     DISCOVER_FROM,
     DISCOVER_KEYS,
     FROM,
+    NEW_NAME_KEYS,
     ClientCertificateKeys,
     read_keys,
 )
@@ -77,6 +78,9 @@ def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerR
     else:
         problems.error(origin.where(), f"has no sources; set {DISCOVER_FROM}")
     templates = reader.read_templates(domain, lb_table, origin, errors_before)
+    policy_fields = (flag.field_name for flag in NEW_NAME_KEYS.values())
+    options = {field: limits.pop(field) for field in policy_fields if field in limits}
+    templates = tuple(replace(lb, policy=replace(lb.policy, **options)) for lb in templates)
     if health_check_secrets(templates) or ClientCertificateKeys.client_crt.name in table:
         problems.warn(origin.where(), _SHARED_CREDENTIALS_WARNING)
         templates = tuple(map(_with_confined_credentials, templates))

@@ -532,6 +532,25 @@ class DiscoverKeys:
     )
 
 
+class NewNameKeys:
+    """The keys of a [discover."DOMAIN"] table that set fields of its names' `Policy`."""
+
+    publishes_before_healthy = Flag[Any](
+        "publish-before-healthy",
+        SWITCH,
+        False,
+        "publish a new name without records at its preferred addresses until one has passed its "
+        "check, as an HTTP-01 challenge needs",
+    )
+    overrides_wildcard = Flag[Any](
+        "override-wildcard",
+        SWITCH,
+        False,
+        "create a name without approval although a wildcard answers for it; existing records stay "
+        "protected",
+    )
+
+
 class OctodnsKeys:
     """dnslb's own keys in the [octodns] table, whose other keys go to the provider class."""
 
@@ -580,7 +599,8 @@ take effect.
 """
 ENDPOINT_KEYS = ("monitor", "address", "target", "priority", "site")
 DISCOVER_FROM = "from"
-DISCOVER_KEYS = flags_by_key(DiscoverKeys)
+NEW_NAME_KEYS = flags_by_key(NewNameKeys)
+DISCOVER_KEYS = flags_by_key(DiscoverKeys, NewNameKeys)
 GUARD_KEYS = flags_by_key(GuardKeys)
 NOTIFY_KEYS = flags_by_key(NotifyKeys)
 OCTODNS_KEYS = flags_by_key(OctodnsKeys)

@@ -170,7 +170,7 @@ def wildcard(draft: ZoneDraft, diffs: Differences) -> Differences:
     if draft.use_approval(hold.id, key, frozenset()):
         return diffs
     new_rtypes = [d.key.rtype for d in diffs if d.wanted]
-    may_adopt = draft.inputs.settings.adopt_existing
+    may_adopt = draft.inputs.settings.adopt_existing or lb.policy.overrides_wildcard
     is_adopted = may_adopt and covering_wildcard.is_adoptable(plain_name(lb.name), new_rtypes)
     if is_adopted or _had_records(draft, lb):
         return diffs

@@ -158,6 +158,8 @@ class Balancer:
 
         self._failback.record_failures(self.health, context)
         history = self._update_history(context)
+        if self.lb.policy.publishes_before_healthy and self._may_publish_early(context):
+            history = history._replace(is_published_early=True)
         self._old_ips = history.removed_addrs
         inputs = SelectionInput(self.lb.policy, states.candidates, context.dns_addrs, history)
         selection = choose_addresses(inputs)
@@ -165,7 +167,7 @@ class Balancer:
         if self.first is not None:
             self.first.record(inputs, selection, self.health)
         forced = {a for a, override in self.overrides.active.items() if override.kind == "force-up"}
-        if forced.isdisjoint(selection.addresses):
+        if forced.isdisjoint(selection.addresses) and selection.rule != "new":
             pending_priorities = self._priorities_awaiting_result(states.candidates)
             selection = wait_for_primary(inputs, selection, pending_priorities, self.first, context)
         self.choice, self.is_evaluated = selection, True
@@ -183,6 +185,23 @@ class Balancer:
         if context.dns_addrs is None or self.dns_issue:
             return False
         return bool(self.healthy) or any(damper.has_been_up for damper in self.dampers.values())
+
+    def _may_publish_early(self, context: EvaluationContext) -> bool:
+        """Return whether the name is new, and its first checks have failed or are overdue.
+
+        Waiting for them keeps a failed address out of DNS if another one works.
+        """
+        if not context.is_new_name or context.dns_addrs is None or self.dns_issue:
+            return False
+        has_results = all(damper.state != "unknown" for damper in self.dampers.values())
+        return bool(context.dns_addrs) or has_results or self._is_first_check_overdue(context)
+
+    def _is_first_check_overdue(self, context: EvaluationContext) -> bool:
+        """Time the wait for the first check results, which begins at the first call."""
+        due_mono = min(self._first_check_due_mono, context.now.mono + _FIRST_CHECK_WAIT_S)
+        self._first_check_due_mono = due_mono
+        context.schedule_evaluation(due_mono)
+        return context.now.mono >= due_mono
 
     def _index_by_state(self, candidates: Sequence[AddressCandidate]) -> None:
         self.healthy = _addresses_of([c for c in candidates if c.state == "healthy"])
@@ -234,10 +253,7 @@ class Balancer:
             return True
         if not 0 < len(states.unchecked) == len(states.candidates):
             return False
-        due_mono = min(self._first_check_due_mono, context.now.mono + _FIRST_CHECK_WAIT_S)
-        self._first_check_due_mono = due_mono
-        context.schedule_evaluation(due_mono)
-        return context.now.mono < due_mono
+        return not self._is_first_check_overdue(context)
 
 
 def _addresses_of(candidates: Sequence[AddressCandidate]) -> frozenset[str]:

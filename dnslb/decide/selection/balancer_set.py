@@ -240,7 +240,8 @@ class BalancerSet:
             self._listener.on_evaluation_failed(name, e, now)
             return self._listener.frozen_view(balancer, context)
         if reads_zones and balancer.lb.table:
-            decisions.remember_paths(balancer.lb, balancer.passing_addresses)
+            unproven_addresses = balancer.choice.addresses if context.is_new_name else ()
+            decisions.remember_paths(balancer.lb, balancer.passing_addresses, unproven_addresses)
         if not context.is_new_name and self._store.new_names.is_new(name):
             self._store.new_names.note_in_service(name)
         if view.is_starting:

@@ -199,6 +199,20 @@ def _priorities_to_republish(
     return published_priorities or {min(c.priority for c in candidates)}
 
 
+def publish_before_healthy(lb: SelectionInput, choice: DesiredAddresses) -> DesiredAddresses:
+    """Select a new name's best priority, without drained and forced-down addresses.
+
+    Its check may depend on the record, as when the certificate comes from an HTTP-01 challenge.
+    """
+    candidates = [c for c in lb.candidates if not c.is_excluded]
+    if not (lb.history.is_published_early and candidates):
+        return choice
+    best = min(candidates, key=lambda c: (c.priority, not c.is_in_dns))
+    peers = [best] if lb.policy.is_cname else [c for c in candidates if c.priority == best.priority]
+    addresses = tuple(c.address for c in peers)
+    return DesiredAddresses(addresses, "new").because(Why.BEFORE_HEALTHY, addresses)
+
+
 def size_limit(lb: SelectionInput, choice: DesiredAddresses) -> DesiredAddresses:
     """Keep `ADDRESSES_MAX` addresses of each family: healthy ones first, then those in DNS."""
     if len(lb.candidates) <= ADDRESSES_MAX:
@@ -239,6 +253,7 @@ ADDRESS_RULES: Sequence[tuple[SelectionRule, Sequence[HealthCondition]]] = (
     (keep_until_replaced, ["some-healthy", "unknown"]),
     (when_all_down, ["all-down"]),
     (republish_withdrawn, ["all-down"]),
+    (publish_before_healthy, ["unknown", "all-down"]),
     (size_limit, ["some-healthy", "unknown", "all-down"]),
 )
 
@@ -283,4 +298,5 @@ CNAME_RULES: Sequence[tuple[SelectionRule, Sequence[HealthCondition]]] = (
     (best_target, ["some-healthy"]),
     (keep_target_until_replaced, ["some-healthy"]),
     (keep_target, ["unknown", "all-down"]),
+    (publish_before_healthy, ["unknown", "all-down"]),
 )

@@ -69,6 +69,8 @@ class AddressHistory(NamedTuple):
     """The addresses in ``removed_addrs`` that do not wait for ``missing_sources``."""
     failed_addrs: Collection[str] = ()
     """The addresses that are no longer configured and have failed, while another one is healthy."""
+    is_published_early: bool = False
+    """Whether `publish-before-healthy` applies now, to a name that has never been healthy."""
 
 
 class SelectionInput:

@@ -19,6 +19,7 @@ RuleName = Literal[
     "all",
     "fallback",
     "none",
+    "new",
     "frozen",
 ]
 """The `rule` that the control API reports for a selection. "verdict" means health alone."""
@@ -36,6 +37,7 @@ class Why(Enum):
     ALL_DOWN_POLICY = auto()  # the addresses that stay, if the records are kept
     REPUBLISHED = auto()  # the addresses that are published again
     REPUBLISHED_OVER_STANDBY = auto()  # the addresses that are published again
+    BEFORE_HEALTHY = auto()  # the selected addresses
     SIZE_LIMIT = auto()  # the addresses that are left out
     BEST_TARGET = auto()
     AWAITING_TARGET = auto()  # the removed target that stays

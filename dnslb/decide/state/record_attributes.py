@@ -8,7 +8,7 @@ empty discovery sources and passed paths.
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Iterable, Mapping, Set as AbstractSet
+from collections.abc import Collection, Container, Iterable, Mapping, Set as AbstractSet
 from dataclasses import replace
 
 from msgspec import UNSET
@@ -47,8 +47,13 @@ class RecordMetadata:
         """Return a name's addresses that have not been healthy since a team changed their path."""
         return {address for address, digest in self._passed_paths.get(name, ()) if not digest}
 
-    def record_paths(self, lb: LoadBalancer, passing_addresses: Container[str]) -> list[RRsetKey]:
-        """Update `OwnedRRset.passed_paths` for ``lb``, and return the affected keys."""
+    def record_paths(
+        self, lb: LoadBalancer, passing_addresses: Container[str], unproven: Collection[str]
+    ) -> list[RRsetKey]:
+        """Update `OwnedRRset.passed_paths` for ``lb``, and return the affected keys.
+
+        ``unproven`` has the addresses that a new name publishes before any has been healthy.
+        """
         stored_paths = self._passed_paths.get(lb.name, ())
         table_paths = {pattern.monitor.path for source in lb.sources for pattern in source.patterns}
         paths_by_ip: dict[str, list[str]] = {}
@@ -56,9 +61,10 @@ class RecordMetadata:
             if endpoint.monitor.path not in table_paths:
                 paths_by_ip.setdefault(endpoint.address, []).append(endpoint.monitor.path)
         old_digests_by_address, new_digests_by_address = dict(stored_paths), {}
-        for address in lb.addresses if stored_paths or paths_by_ip else ():
+        for address in lb.addresses if stored_paths or paths_by_ip or unproven else ():
             digest = digest_of(paths_by_ip[address], 4).hex() if address in paths_by_ip else None
-            if address not in passing_addresses and digest != old_digests_by_address.get(address):
+            is_untested = address in unproven or digest != old_digests_by_address.get(address)
+            if is_untested and address not in passing_addresses:
                 new_digests_by_address[address] = ""
             elif digest:
                 new_digests_by_address[address] = digest

@@ -6,7 +6,7 @@ This module builds the commits. The daemon stores them, and reports each result 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Container, Iterable, Mapping, Set as AbstractSet
+from collections.abc import Collection, Container, Iterable, Mapping, Set as AbstractSet
 from dataclasses import dataclass, replace
 from typing import NamedTuple, TypeVar
 
@@ -399,9 +399,11 @@ class WriteAheadState:
         """Record the discovery sources of ``lb`` that cannot be replacing a published address."""
         self._refresh_metadata(self.metadata.track_empty_sources(lb, published_addresses))
 
-    def remember_paths(self, lb: LoadBalancer, passing_addresses: Container[str]) -> None:
+    def remember_paths(
+        self, lb: LoadBalancer, passing: Container[str], unproven: Collection[str]
+    ) -> None:
         """Record the paths with which the passing addresses of ``lb`` are checked."""
-        self._refresh_metadata(self.metadata.record_paths(lb, passing_addresses))
+        self._refresh_metadata(self.metadata.record_paths(lb, passing, unproven))
 
     def _refresh_metadata(self, keys: Iterable[RRsetKey]) -> None:
         for key in keys:

@@ -87,7 +87,7 @@ class SelectionExplainer:
         """Return the explanation, with one clause for each reason."""
         return "; ".join(map(self._describe_reason, self._desired.reasons))
 
-    def _describe_reason(self, reason: SelectionReason) -> str:  # A flat match.
+    def _describe_reason(self, reason: SelectionReason) -> str:  # noqa: C901 - a flat match
         rule_effect, addrs, sources, _ = reason
         policy = self._lb.policy
         match rule_effect:
@@ -108,6 +108,12 @@ class SelectionExplainer:
                 return f"{subject} {_stay_verb(addrs)} in DNS until {condition}"
             case Why.ALL_DOWN_POLICY | Why.REPUBLISHED | Why.REPUBLISHED_OVER_STANDBY:
                 return self._describe_all_down(rule_effect, addrs)
+            case Why.BEFORE_HEALTHY:
+                subject = f"{join_limited(list(addrs), 3)} {is_or_are(addrs)}"
+                return (
+                    f"no {self._noun} of this new name has passed its check yet, so {subject} "
+                    "published until one does (publish-before-healthy)"
+                )
             case Why.SIZE_LIMIT:
                 phrase = "address is" if len(addrs) == 1 else "addresses are"
                 return (

@@ -199,6 +199,10 @@ class Policy:
     """Whether to create the name behind the provider's proxy, if it has no records."""
     record: RecordKind = "address"
     """What is published: A and AAAA records, or one CNAME."""
+    publishes_before_healthy: bool = False
+    """Whether a new discovered name gets its preferred addresses until one has passed its check."""
+    overrides_wildcard: bool = False
+    """Whether a discovered name may be created although a wildcard answers for it."""
 
     def fingerprint(self) -> str:
         """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
@@ -223,6 +227,10 @@ class Policy:
             fields["record"] = self.record
         if self.proxied is not None:
             fields["proxied"] = self.proxied
+        if self.publishes_before_healthy:
+            fields["publishes_before_healthy"] = True
+        if self.overrides_wildcard:
+            fields["overrides_wildcard"] = True
         return fingerprint_fields("Policy", fields)
 
     def __post_init__(self) -> None:

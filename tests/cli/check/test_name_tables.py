@@ -47,6 +47,18 @@ def test_credentials_in_a_table_are_a_warning(run_check, extra_toml, is_secret):
     assert "hunter2" not in str(report)
 
 
+def test_adopt_existing_beside_a_table_is_a_warning(run_check):
+    (warning,) = run_check("", "--offline", "--adopt-existing")["warnings"]
+    assert warning.startswith("adopt-existing lets any team that can declare a name overwrite")
+    assert "below apps.example.org" in warning
+
+
+@pytest.mark.parametrize("key", ["publish-before-healthy", "override-wildcard"])
+def test_keys_for_new_names_are_switches(run_check, key):
+    assert run_check(f"{key} = true", "--offline")["ok"]
+    assert not run_check(f"{key} = 7", "--offline")["ok"]
+
+
 def test_missing_zone_file_is_reported_for_the_table(run_check, tmp_path):
     (tmp_path / "example.org.zone").unlink()
     [warning] = run_check("", "--offline")["warnings"]
