@@ -43,6 +43,7 @@ from dnslb.decide.events_and_actions import (
     RespondToCommand,
     SettingsChanged,
     StateLoaded,
+    UseContestedAddresses,
     UseEndpoints,
     UseNames,
     VerifyPropagation,
@@ -50,7 +51,6 @@ from dnslb.decide.events_and_actions import (
     ZoneResultBatch,
 )
 from dnslb.errors import StoreError, StoreUncertain
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
 from dnslb.model.balancers.provider_suffix_rules import HolderMap
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import ExpectedRRset, RRsetKey
@@ -406,6 +406,7 @@ class Reconciler:
     - ``deliver_reply``: receives the reply to each operator command.
     - ``apply_endpoints``: receives the settings whose checks must run, and the discovered
       endpoints.
+    - ``apply_contested``: receives the addresses that the contested names have in DNS.
     - ``apply_naming``: receives the choice of which provider's names have no ``@provider`` suffix.
     - ``monitor_list_worker``: writes the stored monitor list. It is None if the settings disable
       that list; the controller then never asks to write it.
@@ -423,7 +424,8 @@ class Reconciler:
         log: EventLog,
         publish_status: Callable[[Status], None],
         deliver_reply: Callable[[RespondToCommand], None],
-        apply_endpoints: Callable[[Settings, DiscoveredTargets], None],
+        apply_endpoints: Callable[[UseEndpoints], None],
+        apply_contested: Callable[[Mapping[str, frozenset[str]]], None] = lambda addresses: None,
         apply_naming: Callable[[HolderMap], None] = lambda naming: None,
         monitor_list_worker: MonitorListWorker | None = None,
     ) -> None:
@@ -437,6 +439,7 @@ class Reconciler:
         self._publish_status = publish_status
         self._deliver_reply = deliver_reply
         self._apply_endpoints = apply_endpoints
+        self._apply_contested = apply_contested
         self._apply_naming = apply_naming
         self._monitor_list_worker = monitor_list_worker
         self._nursery: trio.Nursery | None = None
@@ -530,8 +533,10 @@ class Reconciler:
             case PublishMonitorList():
                 assert self._monitor_list_worker is not None
                 self._monitor_list_worker.publish_nowait(action)
-            case UseEndpoints(settings, targets_by_source):
-                self._apply_endpoints(settings, targets_by_source)
+            case UseEndpoints():
+                self._apply_endpoints(action)
+            case UseContestedAddresses(addresses_by_name):
+                self._apply_contested(addresses_by_name)
             case UseNames(settings):
                 self._dispatcher.settings = settings
                 self._apply_naming(settings.naming)

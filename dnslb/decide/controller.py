@@ -9,7 +9,7 @@ balancer is evaluated freezes that load balancer; any other exception ends the p
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Generator, Iterator, Sequence
+from collections.abc import Collection, Generator, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -44,6 +44,7 @@ from dnslb.decide.events_and_actions import (
     RespondToCommand,
     SettingsChanged,
     StateLoaded,
+    UseContestedAddresses,
     UseEndpoints,
     UseNames,
     WriteEnded,
@@ -71,6 +72,7 @@ from dnslb.decide.writes.ownership_after_migration import RelocatedOwnershipReso
 from dnslb.decide.writes.provider_results import ProviderResultHandler
 from dnslb.decide.writes.rejection_expiry import find_lapsed_rejections
 from dnslb.decide.writes.write_dispatch import PassContext, WriteDispatcher, flap_history
+from dnslb.decide.zones.contested_names import ContestedNames
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.request_scheduler import RequestScheduler
 from dnslb.errors import CommandRefused
@@ -83,6 +85,7 @@ from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import ANY_SCOPE, Command
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.facts import Reservation
 from dnslb.model.state.stored_state import StoredState
 from dnslb.model.views.command_forecast import CommandForecast
 from dnslb.model.views.status import Status
@@ -120,9 +123,11 @@ class Controller:
         # includes discovered endpoints and auto-detected checks.
         self._settings = self._base_settings = Settings()
         self._discovery = DiscoveryTracker()
+        self._used_reservations: Mapping[str, Reservation] = {}
         self._check_detector = CheckDetector()
         self._agents = AgentTracker()
         self._zones = zones = ZoneRegistry()
+        self._contested = ContestedNames(zones)
         self._scheduler = RequestScheduler(zones)
         self._store = store = StoreClient()
         self._gate = StartupGate()
@@ -352,6 +357,8 @@ class Controller:
         """Queue discovery results for storing; a dry run uses them at once."""
         if self._reads_zones:
             self._store.undeclared.note_discovery(event.found, event.readable)
+            if event.contested is not None:
+                self._track_contested_names(event.contested)
             if event.gaps is not None:
                 self._use_source_gaps(event.gaps)
         if self._settings.dry_run:
@@ -369,6 +376,10 @@ class Controller:
             self._balancers.evaluate_soon(
                 n for n in self._balancers.by_name if plain_name(n) in names
             )
+
+    def _track_contested_names(self, names: Collection[str]) -> None:
+        self._contested.set_names(names)
+        self._update_tracked_names()
 
     def _on_stall(self, event: LoopStalled, now: Now) -> None:
         """Handle a stall of the event loop, by excluding its duration from the `down-after` timers.
@@ -466,6 +477,7 @@ class Controller:
             released_names=self._released_names,
             settings=self._settings,
             override_records=self._store.overrides.records,
+            reservations=self._store.reservations.rows,
             source_gaps=self._store.undeclared.source_gaps,
         )
 
@@ -494,7 +506,13 @@ class Controller:
             if is_dynamic or any(lb.visits.servers for lb in base_settings.loadbalancers):
                 run_to_completion(self._configure(self._base_settings, now))
             else:
-                self._actions.append(UseEndpoints(self._settings, targets))
+                self._use_endpoints()
+        elif self._store.reservations.rows != self._used_reservations:
+            self._use_endpoints()
+
+    def _use_endpoints(self) -> None:
+        self._used_reservations = rows = self._store.reservations.rows
+        self._actions.append(UseEndpoints(self._settings, self._discovery.targets, rows))
 
     def _detect_checks(self, lb_names: Collection[str], now: Now) -> None:
         """Update the auto-detected checks from the agents' reports."""
@@ -513,7 +531,7 @@ class Controller:
         settings = named_cfg.with_discovery(self._discovery.targets, self._check_detector.checks)
         settings = with_removed_endpoints(settings, old_settings, self._store.owned_addresses)
         self._settings = settings
-        self._actions.append(UseEndpoints(settings, self._discovery.targets))
+        self._use_endpoints()
         moved_zones = self._zones.configure(settings)
         self._gate.start(now)
         self._leadership.start(now.mono)
@@ -558,7 +576,12 @@ class Controller:
                     self._zones.assign_name(key.name, owned_rrset.zone)
         listed_names = self._relocation.zone_by_listed_name.items()
         local_names = {name for name, zone in listed_names if self._zones.may_be_in(name, zone)}
-        self._zones.track_names(self._balancers.by_name.keys() | owned_names | local_names)
+        self._zones.track_names(
+            self._balancers.by_name.keys()
+            | owned_names
+            | local_names
+            | self._contested.names_to_track
+        )
         for name, balancer in self._balancers.by_name.items():
             balancer.zone = self._zones.name_zones.get(name)
 
@@ -589,6 +612,7 @@ class Controller:
                 self._writer.on_lease_lost()
                 self._discovery.on_lease_lost()
                 self._store.undeclared.on_lease_lost()
+                self._contested.set_names(())
                 self._use_source_gaps(SourceGaps())
                 self._zones.changed.update(self._zones.by_name)
                 self._publish_monitor_list()
@@ -652,6 +676,8 @@ class Controller:
         is_leader, has_pending_work = self._lease is not None, bool(self._balancers.queue)
         if not self._store.is_ready or not (is_leader or self._settings.dry_run):
             return has_pending_work
+        if (addresses_by_name := self._contested.pop_changed_addresses()) is not None:
+            self._actions.append(UseContestedAddresses(addresses_by_name))
         if self._settings.providers:
             self._actions += self._relocation.due_marker_reads(is_leader, now)
             token = None if self._lease is None else self._lease.token

@@ -25,6 +25,7 @@ from dnslb.model.dns.records import (
 from dnslb.model.election.lease import FencingToken, Lease
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.facts import Reservation
 from dnslb.model.state.stored_state import StateChange, StoredState
 from dnslb.model.views.status import LogEntry, Status
 from dnslb.model.votes.health import Report
@@ -204,6 +205,8 @@ class EndpointsDiscovered:
     """
     gaps: SourceGaps | None = None
     """What the unreadable sources of names leave in doubt; None if that has not changed."""
+    contested: tuple[str, ...] | None = None
+    """The names for which admission needs `UseContestedAddresses`; None if that has not changed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -337,6 +340,15 @@ class UseEndpoints:
     """The settings in effect, including discovered endpoints and auto-detected checks."""
     found: DiscoveredTargets
     """The stored result of each discovery source."""
+    reservations: Mapping[str, Reservation]
+    """The reserved names, from the same stored state."""
+
+
+@dataclass(frozen=True, slots=True)
+class UseContestedAddresses:
+    """Action: tell admission which addresses the contested names have in DNS."""
+
+    addresses_by_name: Mapping[str, frozenset[str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -407,6 +419,7 @@ Action = (
     | VerifyPropagation
     | PublishMonitorList
     | UseEndpoints
+    | UseContestedAddresses
     | UseNames
     | Commit
     | RespondToCommand

@@ -7,7 +7,7 @@ and an alert is raised.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -29,6 +29,7 @@ from dnslb.model.balancers.limits import ENDPOINTS_MAX
 from dnslb.model.balancers.loadbalancer import PRIORITY_MAX, LoadBalancer, address_limit
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, ListedTarget, Target
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.facts import Reservation
 from dnslb.model.views.status import AlertFacts
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import RecordTracker, Resolver, SrvRecord
@@ -71,6 +72,7 @@ class EndpointDiscovery:
       or outside a pod the variable ``KUBECONFIG``.
     - ``report_readable``: receives the sources of names that can be read, whenever they change.
     - ``released``: returns the released names that take room in a ConfigMap.
+    - ``report_contested``: receives the names whose addresses in DNS `set_published` must supply.
     """
 
     def __init__(
@@ -83,6 +85,7 @@ class EndpointDiscovery:
         kubeconfig: Path | None = None,
         report_readable: Callable[[tuple[str, ...]], None] = lambda sources: None,
         released: Callable[[], ReleasedRRsets] = lambda: None,
+        report_contested: Callable[[tuple[str, ...]], None] | None = None,
     ) -> None:
         self._clock = clock
         self._alerts = alerts
@@ -104,15 +107,27 @@ class EndpointDiscovery:
         self._responded_sources: set[str] = set()
         self._all_responded_event = trio.Event()
         self._name_discovery = NameDiscovery(
-            clock, alerts, report_targets, resolver, self._kubeconfigs, report_readable, released
+            clock,
+            alerts,
+            report_targets,
+            resolver,
+            self._kubeconfigs,
+            report_readable,
+            released,
+            report_contested,
         )
         # The discovered endpoints that are stored and in effect, by discovery source.
         self.targets: DiscoveredTargets = {}
         self._index_cache = _TargetIndex(self.targets)
 
-    def set_stored_targets(self, targets: DiscoveredTargets) -> None:
+    def set_stored_targets(
+        self, targets: DiscoveredTargets, reservations: Mapping[str, Reservation] | None = None
+    ) -> None:
         self.targets = targets
-        self._name_discovery.set_stored_targets(targets)
+        self._name_discovery.set_stored_targets(targets, reservations or {})
+
+    def set_published(self, addresses_by_name: Mapping[str, frozenset[str]]) -> None:
+        self._name_discovery.set_published(addresses_by_name)
 
     async def wait_for_sources(self) -> None:
         """Wait until every discovery source has failed, or its results are in effect."""

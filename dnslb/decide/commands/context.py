@@ -15,6 +15,7 @@ from dnslb.model.names import name_spellings, parse_qualified_name, plain_name
 from dnslb.model.operator_commands import Command, OperatorState
 from dnslb.model.override_records import OverrideRecords
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.facts import Reservation
 from dnslb.model.state.stored_state import ConfigDigests, OwnedRRset
 
 
@@ -38,6 +39,8 @@ class CommandContext:
     settings: Settings
     override_records: OverrideRecords
     """The records from which the overrides in ``operator`` follow."""
+    reservations: Mapping[str, Reservation]
+    """The undeclared names that still belong to a namespace."""
     source_gaps: SourceGaps
 
     def resolve_names(self, typed_name: str, names: Iterable[str]) -> list[str]:

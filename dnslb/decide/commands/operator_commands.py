@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping
+from dataclasses import replace
 
 from dnslb.api.text import join_limited
 from dnslb.decide.changes.held_changes import HeldChange
@@ -79,7 +80,7 @@ def _dispatch_command(command: Command, context: CommandContext, now: Now) -> Ac
         case "drop":
             return _reject_changes(command, context, now)
         case "release":
-            return _release_name(command, context, now)
+            return _release(command, context, now)
         case "sync":
             return _request_sync(command, context)
         case "learn":
@@ -264,6 +265,23 @@ def _reject_changes(command: Command, context: CommandContext, now: Now) -> Acce
     description = join_limited([_describe_held_change(h) for h in held_changes])
     message, ids = f"rejected {description}; DNS is unchanged", tuple(h.id for h in held_changes)
     return AcceptedCommand((RejectHeldChanges(rejections),), message, held_ids=ids)
+
+
+def _release(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
+    """Release a name's records, and end its reservation for a namespace."""
+    subject = require_one_argument(command, "the name of one released load balancer")
+    name = plain_name(parse_qualified_name(subject.replace('"', "")))
+    if (reservation := context.reservations.get(name)) is None:
+        return _release_name(command, context, now)
+    change = RecordFacts(removed={"reservations": (name,)})
+    text = f"no longer reserved for the namespace {reservation.namespace}"
+    owned_names = {key.name for key in context.own_rrsets} - context.balancers.keys()
+    is_refused = command.delete and name in context.settings.dns_names
+    if not (is_refused or context.resolve_names(name, owned_names)):
+        return AcceptedCommand((change,), f"{name} is {text}")
+    accepted = _release_name(command, context, now)
+    sentence = f"{accepted.sentence}; it is {text}"
+    return replace(accepted, changes=(*accepted.changes, change), sentence=sentence)
 
 
 def _release_name(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:

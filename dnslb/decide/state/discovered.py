@@ -54,7 +54,9 @@ class DiscoveryTracker:
         """
         is_cleanup_due = settings is not self._last_compared_settings and store.may_delete_unused
         has_obsolete_rows = store.undeclared.obsolete_keys or store.new_names.has_obsolete_marks
-        if not (is_cleanup_due or self._unstored_targets or has_obsolete_rows):
+        tables = settings.name_tables
+        expired = store.reservations.expired_names(tables, store.undeclared.readable_sources, now)
+        if not (is_cleanup_due or self._unstored_targets or has_obsolete_rows or expired):
             return []
         if self._commit_ticket is not None or now.mono < self._retry_not_before_mono:
             return []
@@ -71,6 +73,8 @@ class DiscoveryTracker:
         state_changes: list[StateChange] = [RecordDiscovered(changes)] if changes else []
         if marks_change := store.new_names.change_for(changes, now):
             state_changes.append(marks_change)
+        if change := store.reservations.change_for(changes, self.targets, expired, tables, now):
+            state_changes.append(change)
         if not state_changes:
             return []
         commit = store.propose(*state_changes)

@@ -21,6 +21,7 @@ from dnslb.decide.state.abandoned_records import (
     records_left_by_move,
     records_left_by_new_settings,
 )
+from dnslb.decide.state.name_reservations import NameReservations
 from dnslb.decide.state.new_names import NewNames
 from dnslb.decide.state.override_expiry import OverrideExpiryTracker
 from dnslb.decide.state.record_attributes import RecordMetadata
@@ -518,6 +519,7 @@ class StoreClient:
         self.decisions = WriteAheadState()
         self.expiry = OverrideExpiryTracker()
         self.undeclared = UndeclaredNames(self.expiry)
+        self.reservations = NameReservations(self.expiry)
         self._settings = Settings()
         self.overrides = OverrideLedger()
         self.is_loaded = False
@@ -608,6 +610,7 @@ class StoreClient:
         self._set_state(state)
         self.expiry.start_timers(state.operator, now, is_first_load=not self.is_loaded)
         self.undeclared.load_tombstones(state.checkpoint.found, now)
+        self.reservations.load(state.facts, now)
         self._snapshot_mono = now.mono - guard_age_s
         if force or not self.is_loaded:
             self._flaps_by_lb_address = state.checkpoint.guard.flaps
@@ -799,6 +802,7 @@ class StoreClient:
         self._set_state(state)
         self.expiry.start_timers(state.operator, now, is_first_load=False)
         self.undeclared.load_tombstones(state.checkpoint.found, now)
+        self.reservations.load(state.facts, now)
         self.error = None
         self._commit_backoff.reset()
         if self._pending_commit is not None and self._pending_commit.ticket == ticket:
@@ -901,6 +905,7 @@ class StoreClient:
             self._batch_until_mono,
             self._deferred_until_mono,
             self.undeclared.next_due_mono,
+            self.reservations.next_due_mono,
         )
         due_times += [deadline for deadline in deadlines if now.mono < deadline < float("inf")]
         return min(due_times, default=None)

@@ -67,7 +67,7 @@ class UndeclaredNames:
         self._tombstones: dict[str, Tombstone] = {}
         # When this process first saw each tombstone; None if that is older than the process.
         self._first_seen_boot: dict[tuple[str, int], float | None] = {}
-        self._readable_sources: frozenset[str] = frozenset()
+        self.readable_sources: frozenset[str] = frozenset()
         self.source_gaps = SourceGaps()
         # The names that a source has declared again, until that is stored.
         self._relisted: frozenset[str] = frozenset()
@@ -97,12 +97,12 @@ class UndeclaredNames:
     def note_discovery(self, targets: DiscoveredTargets, sources: tuple[str, ...] | None) -> None:
         """Take note of an `EndpointsDiscovered` event, before its results are stored."""
         if sources is not None:
-            self._readable_sources = frozenset(sources)
+            self.readable_sources = frozenset(sources)
         entries = {name: rows for name, rows in stored_names(targets) if name in self._tombstones}
         self._relisted = self._relisted.difference(entries).union(filter(entries.get, entries))
 
     def on_lease_lost(self) -> None:
-        self._readable_sources = self._relisted = frozenset()
+        self.readable_sources = self._relisted = frozenset()
 
     def has_tombstone(self, name: str) -> bool:
         return plain_name(name) in self._tombstones
@@ -166,7 +166,7 @@ class UndeclaredNames:
         ``differs`` compares a name or table with the active configuration. ``revision`` must change
         whenever its results or the names in ``owned_by_key`` do.
         """
-        cache_key = (settings, revision, self._tombstones, self._readable_sources, self._relisted)
+        cache_key = (settings, revision, self._tombstones, self.readable_sources, self._relisted)
         if now.mono < self.next_due_mono and cache_key == self._cache_key:
             return
         self._cache_key, self.states, tables = cache_key, {}, settings.name_tables
@@ -201,7 +201,7 @@ class UndeclaredNames:
         due_wall = tombstone.since_wall + table.delete_after_s
         if self._remaining_s(name, table, now):
             return DeletionState("scheduled", due_wall, tombstone)
-        is_absent = name not in self._relisted and self._readable_sources.issuperset(table.sources)
+        is_absent = name not in self._relisted and self.readable_sources.issuperset(table.sources)
         return DeletionState("due" if is_absent else "unread", due_wall, tombstone)
 
 

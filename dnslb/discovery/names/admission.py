@@ -11,12 +11,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Container, Generator, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import chain
 from typing import NamedTuple
 
 from dnslb.discovery.declaring_object import DeclaringObject
 from dnslb.discovery.names.object_index import ObjectIndex, Readings
+from dnslb.discovery.names.ownership import NO_EVIDENCE, OwnershipEvidence, choose_owner
 from dnslb.discovery.refusal import Refusal, RefusalKind
 from dnslb.model.balancers.allowed_addresses import target_problem
 from dnslb.model.balancers.discovered_names import Declaration, NameTable, source_id
@@ -49,6 +50,8 @@ class _Offer(NamedTuple):
 class _Claims:
     """The declarations that compete for one name."""
 
+    name: str
+    evidence: OwnershipEvidence
     stored: Declarations
     """Its stored declarations."""
     from_unread_sources: Declarations
@@ -57,18 +60,22 @@ class _Claims:
     """The oldest first."""
     are_all_sources_read: bool
     """Whether every source has been read."""
+    owner: str = field(default="", init=False)
+    """The namespace that `owner_claims` has chosen."""
+    is_contested: bool = field(default=False, init=False)
 
     def owner_claims(self) -> Declarations:
         """Return the declarations of the namespace that keeps or gets the name."""
         claims = (*self.from_unread_sources, *(offer.declaration for offer in self.offers))
         namespaces = [claim.namespace for claim in claims if claim.namespace]
         owner = _namespace(self.stored)
+        self.owner, is_contested = choose_owner(self.name, owner, claims, self.evidence)
+        self.is_contested |= is_contested
         if not self.are_all_sources_read and (owner not in namespaces if owner else not claims):
             # It may have moved to a source that cannot be read.
             claims = (*(claim for claim in self.stored if claim.namespace == owner), *claims)
-        elif owner not in namespaces:
-            owner = namespaces[0] if namespaces else ""
-        return tuple(sorted({d for d in claims if _belongs_to(d, owner)}, key=lambda d: d[:4]))
+        own_claims = {claim for claim in claims if _belongs_to(claim, self.owner)}
+        return tuple(sorted(own_claims, key=lambda claim: claim[:4]))
 
     def refuse(self, proposed_claims: Declarations) -> tuple[list[_Offer], Declarations]:
         """Return the offers refused with ``proposed_claims``, and the declarations to try instead.
@@ -105,12 +112,16 @@ class TableAdmission:
         self._changed_names: list[str] = []
         self._waiting: dict[str, tuple[_Rank, set[_Queue]]] = {}
         self._refusals_by_name: dict[str, list[Refusal]] = {}
+        self._evidence = OwnershipEvidence()
+        self.contested_names: set[str] = set()
+        """The names whose owner depends on their addresses in DNS."""
 
     def admit(
         self,
         stored: Mapping[str, Declarations],
         readings: Readings,
         reserve_capacity: ReserveCapacity,
+        evidence: OwnershipEvidence = NO_EVIDENCE,
     ) -> Generator[None, None, dict[str, Declarations]]:
         """Return the changes to the table's ``stored`` names; () for an undeclared name.
 
@@ -118,6 +129,7 @@ class TableAdmission:
         """
         names = {*self._changed_names, *self._use_stored(stored)}
         names |= yield from self._use_readings(readings)
+        names |= self._use_evidence(evidence)
         quota = _Quota(self._table, self._namespace_counts.copy(), reserve_capacity)
         claims_by_name: dict[str, _Claims] = {}
         for name in sorted(names):
@@ -189,6 +201,14 @@ class TableAdmission:
             names |= self._stored_names_of(place, identity)
         return names
 
+    def _use_evidence(self, evidence: OwnershipEvidence) -> set[str]:
+        """Take note of the evidence, and return the listed names for which it has changed."""
+        old = self._evidence
+        self._evidence = evidence
+        names = {*changed_keys(old.reserved, evidence.reserved)}
+        names.update(changed_keys(old.published or {}, evidence.published or {}))
+        return {name for name in names if name in self._index.listings_by_name}
+
     def _stored_names_of(self, place: str, identity: str) -> set[str]:
         ids = (self._stored_ids_by_place or {}).get(place, ())
         return {name for id_ in ids for name in self._stored_by_object.get((id_, identity), ())}
@@ -207,8 +227,8 @@ class TableAdmission:
         if name in self._configured_names:
             reason = "that name is configured in [lb]"
             self._add_refusals(name, (_refusal(o, name, reason, "configured") for o in offers))
-            return _Claims(stored, (), [], are_all_sources_read=True)
-        return _Claims(stored, unread, offers, is_complete)
+            return _Claims(name, self._evidence, stored, (), [], are_all_sources_read=True)
+        return _Claims(name, self._evidence, stored, unread, offers, is_complete)
 
     def _offers(self, name: str) -> Iterator[_Offer]:
         """Yield the declarations of a name. Those of an invalid object are its previous ones."""
@@ -262,9 +282,14 @@ class TableAdmission:
         self._waiting.pop(name, None)
         if queues:
             self._waiting[name] = (rank, queues)
-        owner = _namespace(proposal)
-        rivals = (o for o in claims.offers if proposal and not _belongs_to(o.declaration, owner))
+        self.contested_names.discard(name)
+        if claims.is_contested:
+            self.contested_names.add(name)
+        owner = claims.owner
+        rivals = (o for o in claims.offers if owner and not _belongs_to(o.declaration, owner))
         reason = f"that name belongs to the namespace {owner}"
+        if not _namespace(proposal):
+            reason += " for ten minutes after it was last declared there"
         self._add_refusals(name, (_refusal(offer, name, reason, "taken") for offer in rivals))
         return proposal
 

@@ -8,7 +8,7 @@ report repeats those changes. So whichever reports get stored, no name or room i
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 
 import trio
@@ -20,11 +20,13 @@ from dnslb.discovery.kubernetes.advice import SourceProblem
 from dnslb.discovery.names.alerts import Problems
 from dnslb.discovery.names.capacity import ReleasedRRsets
 from dnslb.discovery.names.lookups import HostLookup
+from dnslb.discovery.names.ownership import OwnershipEvidence
 from dnslb.discovery.names.reader import NameReader
 from dnslb.discovery.names.sources import POLL_INTERVAL_S, NameSource
-from dnslb.model.balancers.discovered_names import DECLARED, table_of
+from dnslb.model.balancers.discovered_names import DECLARED, stored_namespace, table_of
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.facts import Reservation
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import Resolver
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
@@ -48,13 +50,17 @@ class NameDiscovery:
         kubeconfigs: KubeconfigSelector,
         report_readable_sources: Callable[[tuple[str, ...]], None],
         get_released: Callable[[], ReleasedRRsets],
+        report_contested_names: Callable[[tuple[str, ...]], None] | None,
     ) -> None:
+        self._report_contested_names = report_contested_names
         self._report_readable_sources, self._get_released = report_readable_sources, get_released
         self._clock, self._alerts, self._report_targets = clock, alerts, report_targets
         self._change_signal: Watchable[None] = Watchable(None)
         self._make_reader = partial(NameReader, clock, get_resolver, kubeconfigs, self._on_change)
         self._settings: Settings | None = None
         self._targets: DiscoveredTargets = {}
+        self._reservations: Mapping[str, Reservation] = {}
+        self._published_by_name: Mapping[str, frozenset[str]] = {}
         self._is_leader = Watchable(False)
         self._term_scope = trio.CancelScope()
         self._active_problems_by_key: Problems = {}
@@ -69,10 +75,29 @@ class NameDiscovery:
         self.is_settled.set(not self.source_keys)
         self._on_change()
 
-    def set_stored_targets(self, targets: DiscoveredTargets) -> None:
-        old_targets, self._targets = self._targets, targets
-        if self.source_keys and self._is_leader.value and targets != old_targets:
+    def set_stored_targets(
+        self, targets: DiscoveredTargets, reservations: Mapping[str, Reservation]
+    ) -> None:
+        """Use the declarations and the reservations of one stored state."""
+        old_state = (self._targets, self._reservations)
+        self._targets = targets
+        self._reservations = reservations
+        if self.source_keys and self._is_leader.value and (targets, reservations) != old_state:
             self._on_change()
+
+    def set_published(self, addresses_by_name: Mapping[str, frozenset[str]]) -> None:
+        """Use the addresses that the contested names have in DNS."""
+        self._published_by_name = addresses_by_name
+        self._on_change()
+
+    def _evidence(self, backlog: DiscoveredTargets) -> OwnershipEvidence:
+        """Return the evidence, with the reservations that storing ``backlog`` will add."""
+        reserved = {name: row.namespace for name, row in self._reservations.items()}
+        for key in backlog:
+            if namespace := stored_namespace(self._targets.get(key, ())):
+                reserved[key.removeprefix(DECLARED)] = namespace
+        reads_dns = self._report_contested_names is not None
+        return OwnershipEvidence(reserved, self._published_by_name if reads_dns else None)
 
     def set_leading(self, is_leader: bool) -> None:
         """Start or stop reading. Nothing that was read is kept for a later term."""
@@ -94,6 +119,7 @@ class NameDiscovery:
         reader, scopes_by_watcher = self._make_reader(), dict[_Watcher, trio.CancelScope]()
         changes: dict[str, tuple[Target, ...]] = {}
         overdue_mono, readable_sources = math.inf, reader.readable_sources
+        contested_names = reader.contested_names
         while True:
             assert self._settings is not None
             revision, now_mono = self._change_signal.revision, self._clock.now().mono
@@ -106,7 +132,11 @@ class NameDiscovery:
             if len(backlog) < len(changes) or not backlog:
                 overdue_mono = now_mono + UNUSED_S_MAX
             snapshot = {key: items for key, items in {**self._targets, **backlog}.items() if items}
-            found = await reader.read_changes(self._settings, snapshot, self._get_released())
+            evidence = self._evidence(backlog)
+            released = self._get_released()
+            found = await reader.read_changes(self._settings, snapshot, released, evidence)
+            if reader.contested_names != contested_names and self._report_contested_names:
+                self._report_contested_names(contested_names := reader.contested_names)
             changes = backlog | found
             if changes:
                 self._report_targets(dict(changes))

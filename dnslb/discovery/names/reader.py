@@ -19,6 +19,7 @@ from dnslb.discovery.names.alerts import Problems, refusal_problems, unreadable_
 from dnslb.discovery.names.capacity import NameCapacityTracker, ReleasedRRsets
 from dnslb.discovery.names.lookups import HostLookup, HostLookups
 from dnslb.discovery.names.object_index import Readings
+from dnslb.discovery.names.ownership import NO_EVIDENCE, OwnershipEvidence
 from dnslb.discovery.names.sources import NameSource, open_source
 from dnslb.discovery.refusal import Refusal
 from dnslb.model.balancers.allowed_addresses import target_problem
@@ -99,8 +100,18 @@ class NameReader:
         """The sources and lookups that the last `read_changes` needed."""
         return [*self._sources.values(), *self._lookups.by_name.values()]
 
+    @property
+    def contested_names(self) -> tuple[str, ...]:
+        """The names for which the last `read_changes` needed `OwnershipEvidence.published`."""
+        admissions = self._admissions.by_domain.values()
+        return tuple(sorted(name for table in admissions for name in table.contested_names))
+
     async def read_changes(
-        self, settings: Settings, stored_targets: DiscoveredTargets, released: ReleasedRRsets = None
+        self,
+        settings: Settings,
+        stored_targets: DiscoveredTargets,
+        released: ReleasedRRsets = None,
+        evidence: OwnershipEvidence = NO_EVIDENCE,
     ) -> dict[str, tuple[Target, ...]]:
         """Return the changes to the names in ``stored_targets``, and update `problems`.
 
@@ -113,10 +124,14 @@ class NameReader:
         admissions.use_stored(stored_targets, released)
         readings_by_domain = self._read_sources(tables, stored_targets)
         changes: dict[str, tuple[Target, ...]] = {}
-        for domain, readings in readings_by_domain.items():
-            stored = admissions.stored_by_domain[domain]
-            steps = admissions.by_domain[domain].admit(
-                stored, readings, admissions.capacity.reserve
+        for table in tables:
+            stored = admissions.stored_by_domain[table.domain]
+            readings = readings_by_domain[table.domain]
+            unread_sources = (self._sources[key] for key in table.sources if key not in readings)
+            if not stored and not all(source.problem for source in unread_sources):
+                readings = {}  # Otherwise the fastest source would win every contested name.
+            steps = admissions.by_domain[table.domain].admit(
+                stored, readings, admissions.capacity.reserve, evidence
             )
             for name, declarations in sorted((await _run_in_turns(steps)).items()):
                 changes[DECLARED + name] = encode_declarations(declarations)

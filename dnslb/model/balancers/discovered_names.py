@@ -143,6 +143,12 @@ def decode_declarations(encoded_targets: Sequence[Target]) -> tuple[Declaration,
     return tuple(declarations)
 
 
+def stored_namespace(encoded_targets: Sequence[Target]) -> str:
+    """Return the namespace that has a name with these stored declarations, or ""."""
+    declarations = decode_declarations(encoded_targets)
+    return next((entry.namespace for entry in declarations if entry.namespace), "")
+
+
 def stored_names(targets_by_source: DiscoveredTargets) -> Iterator[tuple[str, tuple[Target, ...]]]:
     """Yield each name that has stored declarations, with their stored form."""
     for source, targets in targets_by_source.items():

@@ -38,6 +38,14 @@ class NewName:
     declared_wall: int = 0
 
 
+@dataclass(frozen=True, slots=True)
+class Reservation:
+    """The namespace that last declared a name (`dnslb.decide.state.name_reservations`)."""
+
+    namespace: str = ""
+    since_wall: int = 0
+
+
 class Facts(Struct, frozen=True, omit_defaults=True):
     """One table per kind of fact. The field names are stored, and must not change."""
 
@@ -57,6 +65,8 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """The declared names that had no address records before, and have never been healthy."""
     replaced_instances: Mapping[str, ReplacedInstance] = {}
     """The single instances that have handed their overrides to this cluster, by handover id."""
+    reservations: Mapping[str, Reservation] = {}
+    """The recently undeclared names, which no other namespace may have yet."""
 
     def table(self, name: str) -> Mapping[str, Any]:
         """Return the table with this field name."""

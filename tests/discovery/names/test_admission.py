@@ -112,11 +112,12 @@ def test_name_stays_with_the_first_namespace_and_age_only_breaks_ties(is_first_s
     assert leader.refusal_summaries == [(f"Ingress {rival}/web", reason, False)]
 
 
-def test_name_passes_to_another_namespace_only_once_every_source_was_read():
+def test_name_leaves_its_namespace_only_once_every_source_was_read():
     leader, rival = AdmissionHarness(), make_ingress(WEB_NAME, addresses=IP_B, namespace="blog")
     leader.admit_and_get_addresses([make_ingress(WEB_NAME)])
     assert leader.admit_and_get_addresses([rival], None) == {WEB_NAME: IP_A}
-    assert leader.admit_and_get_addresses([rival]) == {WEB_NAME: IP_B}
+    # It is undeclared first, so that the store can reserve it.
+    assert leader.admit_and_get_addresses([rival]) == {}
 
 
 def test_configured_name_wins():
@@ -307,6 +308,7 @@ def test_namespace_at_its_limit_does_not_keep_a_removed_declaration_in_effect():
         API: IP_C,
         new_name: IP_A,
     }
+    leader.admit_and_get_addresses(blog_objects, [make_ingress(new_name)])
     assert leader.refusal_summaries == [LIMIT_REFUSAL]
 
 
