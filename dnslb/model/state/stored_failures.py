@@ -50,3 +50,5 @@ class StoredFailure(StoredTimer):
     """The part of ``age_s`` that counts towards `down-after`."""
     late_s: float | None = None
     """For how long the withdrawal had been due; None if it was not due at ``stored_wall``."""
+    paused_s: float = 0.0
+    """If it was not due then, for how long it had been due earlier."""

@@ -371,6 +371,8 @@ class FailoverWatchdog:
         if row.late_s is not None:
             due_mono = context.now.mono - row.elapsed_s(context.now) - row.late_s
             deadline.backdate(max(due_mono, down_mono))
+        elif row.paused_s:
+            deadline.add_earlier_time(row.paused_s, start)
         elif row.down_s < lb.policy.down_after_s:
             deadline.backdate(down_mono)
         return deadline
@@ -445,13 +447,16 @@ class FailoverWatchdog:
         if timers.healthy_since is not None and due_addrs:
             waits_end_mono = self._safety_wait_end(balancer, health, timers.healthy_since)
             timers.grace_until = max(timers.grace_until, waits_end_mono)
+        # An earlier process had an alternative. That this one has yet to find it is no pause.
+        dampers = balancer.dampers.values() if timers.deadlines else ()
+        is_starting = any(damper.settled is None and damper.state != "down" for damper in dampers)
         for address, deadline in timers.deadlines.items():
-            if address not in due_addrs:
-                deadline.run_from(math.inf, start)
-                deadline.is_late = False
+            if address not in due_addrs and not (deadline.is_continued and is_starting):
+                deadline.pause(start)
             elif not deadline.is_late:
                 down_mono = self._end_of_down_after(lb, address, deadline)
-                deadline.run_from(max(down_mono, timers.grace_until), start)
+                grace_until = -math.inf if deadline.is_continued else timers.grace_until
+                deadline.run_from(max(down_mono, grace_until), start)
                 alert_mono = deadline.alert_mono(self._waited_s(lb, deadline.first_due_mono))
                 deadline.is_late = self._has_passed(alert_mono, now_mono)
         return tuple(address for address in unwanted_addrs if timers.deadlines[address].is_late)

@@ -229,4 +229,5 @@ def _to_row(clock: FailureClock, deadline: WithdrawalDeadline, now: Now) -> Stor
         age_s=round(now.mono - clock.since_mono, 3),
         down_s=round(clock.down_s(now.mono), 3),
         late_s=None if late_s is None else round(late_s, 3),
+        paused_s=round(deadline.paused_s, 3) if late_s is None else 0.0,
     )

@@ -24,6 +24,8 @@ class WithdrawalDeadline:
     """When the stopwatch first ran, or will run."""
     is_late: bool = False
     """Whether the alert is firing. A wait that starts later is no excuse."""
+    is_continued: bool = False
+    """Whether it has run without a pause since another process stored it."""
     _elapsed_s: float = 0.0
     _running_from_mono: float = math.inf
 
@@ -31,6 +33,18 @@ class WithdrawalDeadline:
         """Record that the withdrawal has been due since before this stopwatch existed."""
         self.first_due_mono = due_mono
         self._running_from_mono = due_mono
+        self.is_continued = True
+
+    def add_earlier_time(self, elapsed_s: float, now_mono: float) -> None:
+        """Record that another process's stopwatch had run for ``elapsed_s`` when it was paused."""
+        self.first_due_mono = now_mono
+        self._elapsed_s = elapsed_s
+
+    def pause(self, now_mono: float) -> None:
+        """Stop the stopwatch and the alert, because the withdrawal is not due any more."""
+        self.run_from(math.inf, now_mono)
+        self.is_late = False
+        self.is_continued = False
 
     def run_from(self, due_mono: float, now_mono: float) -> None:
         """Let the stopwatch run once ``due_mono`` is reached; infinity pauses it."""
@@ -38,6 +52,11 @@ class WithdrawalDeadline:
         self._running_from_mono = max(due_mono, now_mono)
         if not self._elapsed_s:
             self.first_due_mono = self._running_from_mono
+
+    @property
+    def paused_s(self) -> float:
+        """How long the stopwatch had run before its latest pause."""
+        return self._elapsed_s
 
     def late_s(self, now_mono: float) -> float | None:
         """Return for how long the withdrawal has been due, or None if it is not due now."""

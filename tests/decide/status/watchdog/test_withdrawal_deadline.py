@@ -159,13 +159,13 @@ def test_takeover_does_not_report_what_only_the_leader_could_judge(excuse):
         sim.wait(1)
 
 
-def restarted(sim: ControllerSim) -> ControllerSim:
+def restarted(sim: ControllerSim, alternative_vote: str = "up") -> ControllerSim:
     """Return the process that replaces a killed one two seconds later."""
     now = sim.now.advanced_by(2)
     sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=now)
     sim.holds_writes = True
     sim.start(with_lease=False).feed(LeaseChanged(sim.make_lease(is_clean_start=False)))
-    sim.vote_all({A: "down", B: "up"})
+    sim.vote_all({A: "down", B: alternative_vote})
     return sim
 
 
@@ -187,6 +187,26 @@ def test_deadline_starts_although_no_process_runs_at_the_end_of_down_after():
     sim.wait(14)
     sim.now = sim.now.advanced_by(14)
     assert_fires_after(restarted(sim), 15)
+
+
+def test_deadline_runs_while_a_new_process_has_no_votes_for_the_alternative():
+    sim = leader_sim()
+    sim.vote_all({A: "down"})
+    sim.wait(4)
+    for _ in range(3):
+        sim = restarted(sim, alternative_vote="unknown")
+        sim.wait(3)
+        sim.vote_all({B: "up"})
+    assert_fires_after(sim, 11)
+
+
+def test_paused_deadline_continues_after_a_restart():
+    sim = leader_sim(make_balancer(WWW, A, B, down_after_s=15))
+    sim.vote_all({A: "down"})
+    sim.wait(35)
+    sim.vote_all({B: "down"})
+    sim.wait(3)
+    assert_fires_after(restarted(sim), 10)
 
 
 def test_alert_fires_again_with_the_first_votes_after_a_restart():
