@@ -92,7 +92,7 @@ class AlertNotifier:
         local_store: LocalIncidentStore,
         alerts: Alerts,
         record_event: EventRecorder,
-        on_change: Callable[[], None] = lambda: None,
+        on_change: Callable[[], None],
         make_deliver_fn: Callable[[NotifyConfig, str], Awaitable[DeliverFn]] | None = None,
     ) -> None:
         self._instance_id = config.instance_id

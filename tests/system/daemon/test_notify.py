@@ -54,6 +54,7 @@ def test_outage_runs_the_notify_command(
         assert (message["state"], message["severity"]) == ("firing", "critical")
         assert message["problems"][0]["kind"] == "outage"
         instance.wait(lambda: "notification sent (firing): outage (" in instance.log)
+        instance.wait(lambda: message["id"] in instance.ctl("status").stdout)
         instance.wait(lambda: "/s3cret" in requested_paths)
         assert "s3cret" not in instance.log
     finally:
