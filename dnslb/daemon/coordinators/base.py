@@ -16,9 +16,9 @@ from dnslb.election.interfaces import DaemonServices, SuccessorCandidates
 from dnslb.errors import CommandRefused
 from dnslb.model.command_stamp import Stamp
 from dnslb.model.dns.records import Plan
-from dnslb.model.election.applied_commands import RevisionTimeline
 from dnslb.model.election.cluster import Backup, MemberResponses
 from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.state.applied_commands import RevisionTimeline
 from dnslb.model.views.status import StatusAlert
 from dnslb.model.votes.health import Report
 from dnslb.ports import Alerts, Cluster, Elector, Fence, Operations, ReportSource, StateStore

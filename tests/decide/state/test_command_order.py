@@ -18,8 +18,8 @@ from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.journal.codec import line_format
 from dnslb.journal.codec.input_codec import EventDecoder, EventEncoder
 from dnslb.model.command_stamp import Stamp, earliest_stamp
-from dnslb.model.election.applied_commands import RevisionTimeline
 from dnslb.model.operator_commands import HISTORY_MAX, Command, CommandKind
+from dnslb.model.state.applied_commands import RevisionTimeline
 from tests.decide.changes.held_change_setup import sim_with_held_change
 from tests.decide.changes.released_name_setup import OLD_NAME, sim_with_released_name
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings

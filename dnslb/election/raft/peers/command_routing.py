@@ -21,8 +21,8 @@ from dnslb.election.raft.peers.peer_queries import REVISION
 from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine
 from dnslb.errors import CommandInDoubt, CommandRefused, InvalidValue, NoLeader, NotLeader
 from dnslb.model.command_stamp import Stamp, earliest_stamp
-from dnslb.model.election.applied_commands import RevisionTimeline
 from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.state.applied_commands import RevisionTimeline
 from dnslb.net.clock import mono_s
 
 STAMP_PATH = "command-stamp"
