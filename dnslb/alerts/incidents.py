@@ -319,6 +319,10 @@ class IncidentLog:
             returns=tuple((*key, n) for key in stored if (n := self._timers[key].returns)),
             ended_wall=0.0 if firing else ended_wall,
         )
+        self._remember_undelivered(group, now)
+
+    def _remember_undelivered(self, group: _Group, now: Now) -> None:
+        """Keep the firing alerts of an unsent incident, which may end before it is delivered."""
         if not group.incident.unsent:
             group.undelivered.clear()
             return

@@ -67,7 +67,7 @@ class Problem(NamedTuple):
 
     @property
     def evidence(self) -> frozenset[str]:
-        """What it adds to the evidence of its incident."""
+        """Its contribution to the evidence of its incident."""
         return self.obstacles.union(*self.causes)
 
 

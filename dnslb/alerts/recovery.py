@@ -25,7 +25,7 @@ IsUnknown = Callable[[Key, frozenset[str]], bool]
 
 @dataclass(slots=True)
 class RecoveryTimer:
-    """How long one alert has been gone."""
+    """Measures how long one alert has been gone."""
 
     counts_from_mono: float
     """Until then, its absence may only mean that this instance has not detected it yet."""

@@ -9,7 +9,7 @@ from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey
 
 
 class WithdrawalTimes:
-    """For each RRset that has lost an address, since when the provider has had its records.
+    """Tracks since when the provider has had the records of each RRset that lost an address.
 
     Every member keeps these times, whichever of them wrote. A process that started later gets
     those that still matter from `Facts.lagging_rrsets`.
