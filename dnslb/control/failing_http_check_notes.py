@@ -29,8 +29,7 @@ def failing_check_notes(status: Status, lb_view: LoadBalancerView) -> list[str]:
 
 def _bad_responses(status: Status, lb_view: LoadBalancerView) -> Iterator[tuple[Monitor, Reason]]:
     reports = [agent.report for agent in status.agents if agent.fresh and agent.report is not None]
-    monitor_indexes = (i for e in lb_view.endpoints for i in (e.monitor_index, *e.other_indexes))
-    for monitor in (status.monitors.monitors[i] for i in monitor_indexes if i is not None):
+    for monitor in (monitor for view in lb_view.endpoints for monitor in view.monitors):
         for report in reports if monitor.protocol in HTTP_PORTS else ():
             i = report.monitors.index_of.get(monitor)
             reason = None if i is None or report.votes[i] != DOWN else report.reasons.get(i)

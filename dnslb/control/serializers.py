@@ -266,7 +266,7 @@ def endpoint_message(lb: str, view: EndpointView, vote_lookup: VoteLookup) -> me
         "priority": view.endpoint.priority,
         "flaps": view.flap_count,
         "site": view.endpoint.site or None,
-        "history": vote_lookup.recent_results.levels(view.monitor_index).combined_levels,
+        "history": vote_lookup.recent_results.levels(vote_lookup.index_of(view)).combined_levels,
         "settles_at": time_or_none(view.settles_wall),
     }
     if view.asks:
@@ -506,6 +506,10 @@ class VoteLookup:
                 vote_strings.append("")
         return vote_strings
 
+    def index_of(self, view: EndpointView) -> int | None:
+        """Return the index of an endpoint's monitor; None if it is not in the list."""
+        return self._monitors.index_of.get(view.monitors[0]) if view.monitors else None
+
     def _latest_vote(self, agent: AgentView, monitor_index: int | None) -> tuple[int | None, str]:
         """Return an agent's latest vote on a monitor (None if it has none) and its message."""
         report = agent.report
@@ -524,9 +528,10 @@ class VoteLookup:
     def for_endpoint(self, view: EndpointView) -> dict[str, AgentVote]:
         """Return each agent's vote on the endpoint, with the vote's age and message."""
         votes: dict[str, AgentVote] = {}
-        levels_by_agent = self.recent_results.levels(view.monitor_index).by_agent
+        index = self.index_of(view)
+        levels_by_agent = self.recent_results.levels(index).by_agent
         for agent, age_s in zip(self._agents, self._report_ages_s, strict=True):
-            vote, message = self._latest_vote(agent, view.monitor_index)
+            vote, message = self._latest_vote(agent, index)
             vote_name = VOTE_NAMES[vote or 0]
             if vote is not None and not agent.fresh:
                 reason = "not reporting"
@@ -550,7 +555,7 @@ class VoteLookup:
         """Return the votes on the endpoint as one letter per agent: u (up), d (down) or ?
         (unknown).
         """
-        index = view.monitor_index
+        index = self.index_of(view)
         if index is None:
             return "?" * len(self._agents)
         return "".join(
@@ -653,7 +658,7 @@ def watch_row(view: EndpointView, vote_lookup: VoteLookup) -> messages.WatchRow:
         view.flap_count,
         view.reason,
         view.endpoint.site or None,
-        *vote_lookup.recent_results.levels(view.monitor_index).run,
+        *vote_lookup.recent_results.levels(vote_lookup.index_of(view)).run,
         time_or_none(view.settles_wall),
         view.omission_reason,
     ]

@@ -21,17 +21,14 @@ def shallow_check_notes(status: Status, lb: LoadBalancerView) -> list[str]:
         check
         for agent in status.agents
         if agent.fresh and agent.report is not None and agent.report.origins
-        for check in checks_not_reaching_app(_passing_checks(status, lb, agent.report))
+        for check in checks_not_reaching_app(_passing_checks(lb, agent.report))
     ]
     return [note for _, note in summarize_origins(shallow_checks)]
 
 
-def _passing_checks(status: Status, lb: LoadBalancerView, report: Report) -> Iterator[PassingCheck]:
+def _passing_checks(lb: LoadBalancerView, report: Report) -> Iterator[PassingCheck]:
     for endpoint in lb.endpoints:
-        for monitor_index in (endpoint.monitor_index, *endpoint.other_indexes):
-            if monitor_index is None:
-                continue
-            monitor = status.monitors.monitors[monitor_index]
+        for monitor in endpoint.monitors:
             i = report.monitors.index_of.get(monitor)
             if i is not None and report.votes[i] == UP and monitor.protocol in HTTP_PROTOCOLS:
                 yield PassingCheck(endpoint.endpoint.address, monitor, report.origins.get(i))

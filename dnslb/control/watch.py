@@ -84,9 +84,9 @@ class EndpointIndex:
         by_monitor: dict[int, list[EndpointKey]] = {}
         for lb in status.loadbalancers.values():
             for i, endpoint in enumerate(lb.endpoints):
-                for monitor in (endpoint.monitor_index, *endpoint.other_indexes):
-                    if monitor is not None:
-                        by_monitor.setdefault(monitor, []).append((lb.name, i))
+                for index in map(status.monitors.index_of.get, endpoint.monitors):
+                    if index is not None:
+                        by_monitor.setdefault(index, []).append((lb.name, i))
             yield
         self._monitors, self._endpoints_by_monitor = status.monitors, by_monitor
 

@@ -203,6 +203,7 @@ class Controller:
             self._balancers.failures.discount_stall(stalled_s, now)
         if isinstance(event, SettingsChanged):
             yield from self._configure(event.settings, now)
+            self._zones.repeat_lookups(self._zones.name_zones)
         else:
             self._dispatch_event(event, now)
         if self._backlog.should_postpone_pass(event, now):

@@ -20,7 +20,6 @@ from dnslb.decide.status.peer_changes import changes_between
 from dnslb.journal.codec import line_format
 from dnslb.journal.codec.input_codec import EventDecoder
 from dnslb.model.balancers.loadbalancer import LoadBalancer
-from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Plan, RRsetKey, VerificationReport
@@ -186,7 +185,7 @@ class ReconstructedState:
         now = self.now.advanced_by(max(0.0, at_wall - self.now.wall))
         settings = self.expanded_settings
         views_by_lb = {
-            name: self._lb_view(line, settings.by_name[name], settings.monitors)
+            name: self._lb_view(line, settings.by_name[name])
             for name, line in self._lines_by_lb.items()
             if name in settings.by_name
         }
@@ -215,10 +214,8 @@ class ReconstructedState:
         seen_mono = None if report is None else report.produced_mono
         return AgentView(name, is_fresh, is_suspect, seen_mono, report, up_count, None, message)
 
-    def _lb_view(
-        self, line: line_format.LoadBalancerLine, lb: LoadBalancer, monitors: MonitorList
-    ) -> LoadBalancerView:
-        lines_by_endpoint, index_by_monitor = self._endpoint_lines[line.name], monitors.index_of
+    def _lb_view(self, line: line_format.LoadBalancerLine, lb: LoadBalancer) -> LoadBalancerView:
+        lines_by_endpoint = self._endpoint_lines[line.name]
 
         def build_endpoint_views() -> tuple[EndpointView, ...]:
             return tuple(
@@ -231,7 +228,7 @@ class ReconstructedState:
                     ep_line.published,
                     ep_line.flaps,
                     ep_line.reason,
-                    index_by_monitor.get(endpoint.monitor),
+                    (endpoint.monitor,),
                 )
                 for endpoint in lb.endpoints
                 if (ep_line := lines_by_endpoint.get(endpoint.id)) is not None

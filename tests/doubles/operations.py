@@ -75,7 +75,7 @@ def ep(
         published=state == "up",
         flap_count=0,
         reason=f"{agent_count} of {agent_count} agents say {state}",
-        monitor_index=None,
+        monitors=(),
     )
     return view._replace(**fields)  # type: ignore[arg-type]
 
@@ -152,7 +152,7 @@ def make_status(*loadbalancers: LoadBalancerView, **fields: object) -> Status:
         for endpoint in view.endpoints:
             index = monitors.index_of[endpoint.endpoint.monitor]
             votes[index] = vote_by_state[endpoint.verdict.state]
-            views.append(endpoint._replace(monitor_index=index))
+            views.append(endpoint._replace(monitors=(endpoint.endpoint.monitor,)))
         lbs[view.name] = replace(view, build=lambda rows=tuple(views): rows)  # type: ignore[misc]
     status = Status(
         revision=1,

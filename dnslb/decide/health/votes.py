@@ -482,10 +482,23 @@ class VoteTally:
         """Return whether any agent reports a result for this monitor, even an inconclusive one."""
         return bool(self.ups[index] or self.downs[index] or self.details.inconclusive_reason(index))
 
+    def in_order_of(self, monitors: MonitorList) -> VoteTally:
+        """Return the states and counts for another list, whose new monitors have no votes."""
+        if monitors is self.details.monitors:
+            return self
+        index_of = self.details.monitors.index_of
+        indexes = [index_of.get(monitor, -1) for monitor in monitors.monitors]
+
+        def reorder(values: bytes, default: int) -> bytes:
+            return bytes(map((values + bytes([default])).__getitem__, indexes))
+
+        states = reorder(self.states, UNKNOWN)
+        return VoteTally(states, reorder(self.ups, 0), reorder(self.downs, 0), self.agent_count)
+
     def changed_indexes(self, old_tally: VoteTally) -> Iterable[int]:
         """Return the indexes of the monitors whose vote counts differ from those in ``old_tally``.
 
-        If the number of agents has changed, all indexes are returned.
+        Both must be in the same order. If the number of agents has changed, that is all of them.
         """
         size = len(self.states)
         if old_tally.agent_count != self.agent_count:
@@ -495,8 +508,7 @@ class VoteTally:
         # Compare as big integers, since a loop over ten thousand monitors would be too slow.
         diff_mask = 0
         for new_counts, old_counts in ((self.ups, old_tally.ups), (self.downs, old_tally.downs)):
-            resized_old_counts = old_counts[:size].ljust(size, b"\0")
-            diff_mask |= int.from_bytes(new_counts) ^ int.from_bytes(resized_old_counts)
+            diff_mask |= int.from_bytes(new_counts) ^ int.from_bytes(old_counts)
         return [match.start() for match in _NONZERO_BYTE_RE.finditer(diff_mask.to_bytes(size))]
 
 

@@ -130,9 +130,9 @@ class Balancer:
 
     def reconfigure(self, lb: LoadBalancer, monitor_indexes: tuple[int, ...]) -> bool:
         """Apply a reloaded configuration, and return whether anything changed."""
-        is_reindexed, self.health.indexes = monitor_indexes != self.health.indexes, monitor_indexes
+        self.health.indexes = monitor_indexes
         if self.freeze_cause is None and (lb is self.lb or lb == self.lb):
-            return is_reindexed
+            return False
         if self.is_evaluated:
             self._replacements.note_removed(self.lb, lb, self.unhealthy_addresses | self.excluded)
         self._replacements.note_added(self.lb, lb, self.choice.awaited_addresses)

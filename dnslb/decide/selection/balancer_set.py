@@ -15,6 +15,7 @@ from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.work_queues import DueTimes, WorkQueue
 from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
@@ -81,6 +82,7 @@ class BalancerSet:
         self._started_mono = float("inf")
         # The agents' votes from which ``vote_tally`` was computed; None forces a new count.
         self._counted_votes: list[bytes] | None = None
+        self._monitors = MonitorList()
         # The names of the load balancers that use each monitor, by monitor index.
         self._names_by_monitor: list[list[str]] = []
 
@@ -95,7 +97,7 @@ class BalancerSet:
         that case, a load balancer that is unchanged and idle is not evaluated again.
         """
         old_balancers_by_name, self.by_name = self.by_name, {}
-        monitors = settings.monitors
+        monitors = self._monitors = settings.monitors
         self._names_by_monitor = [[] for _ in monitors.monitors]
         changed_names: list[str] = []
         for lb, indexes in zip(settings.loadbalancers, settings.monitor_indexes, strict=True):
@@ -166,12 +168,14 @@ class BalancerSet:
         """
         votes = self._agents.refresh(now, self._listener.on_agent_changed)
         dirty_indexes = set(self._agents.pop_changed_reason_indexes())
+        previous_tally = self.vote_tally.in_order_of(self._monitors)
+        previous_cast = previous_tally
+        if self.cast_tally is not self.vote_tally:
+            previous_cast = self.cast_tally.in_order_of(self._monitors)
         if votes != self._counted_votes or dirty_indexes:
             self._counted_votes = votes
-            previous_tally = self.vote_tally
             self.vote_tally = self._agents.tally_votes(votes)
             dirty_indexes.update(self.vote_tally.changed_indexes(previous_tally))
-        previous_cast = self.cast_tally
         self.cast_tally = self._agents.raw_vote_count(self.vote_tally)
         if self.cast_tally.states != previous_cast.states:
             dirty_indexes.update(self.cast_tally.changed_indexes(previous_cast))

@@ -128,10 +128,9 @@ class EndpointSnapshot:
             address.is_published,
             address.flap_count,
             text,
-            index,
+            tuple([self._lb.endpoints[p].monitor for p in dict.fromkeys((position, *positions))]),
             address.settles_wall,
             client_url(monitor) if is_auto_detected else "",
-            tuple([self._indexes[p] for p in positions if p != position]),
             address.omission_reason,
             tuple(hosts_by_address.get(endpoint.address, ())),
         )

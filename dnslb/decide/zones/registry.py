@@ -312,14 +312,14 @@ class ZoneRegistry:
         """Read zones again now and end all back-off; ``names`` are zones, or names in them."""
         for name in {self.name_zones.get(name, name) for name in names} & self.by_name.keys():
             self.by_name[name].is_stale = True
+        self.repeat_lookups(self.name_zones)
         self.end_backoff()
 
     def end_backoff(self) -> None:
-        """End all back-off and repeat all zone lookups, because a failure's cause may be gone."""
+        """End all back-off, because a failure's cause may be gone."""
         for zone in self.by_name.values():
             if zone.is_stale or zone.backoff_end_mono > float("-inf") or zone.current_failure:
                 self._retry_now(zone)
-        self.repeat_lookups(self.name_zones)
         self.lookups.end_backoff()
 
     def _retry_now(self, zone: ZoneState) -> None:

@@ -276,7 +276,8 @@ class ZoneState:
         outdated. It may cover further names, if they have no records.
         """
         cache = (self.rrsets, self.cnames, self.shadowed)
-        if self.wildcards_by_name != reading.wildcards or self.proxied != reading.proxied:
+        wildcards = {n: entry for n, entry in reading.wildcards.items() if n in self.names_read}
+        if self.wildcards_by_name != wildcards or self.proxied != reading.proxied:
             return False
         flags = (self.needs_test_write, self.is_proxy_paused, self.ttl_min)
         if flags != (reading.needs_test_write, reading.is_proxy_paused, reading.ttl_min):

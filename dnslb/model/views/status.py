@@ -18,6 +18,7 @@ from dnslb.api.alert_kinds import Kind
 from dnslb.model.balancers.discovered_names import NameTable
 from dnslb.model.balancers.loadbalancer import Endpoint
 from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
 from dnslb.model.dns.readiness import Blocker
 from dnslb.model.dns.records import ChangeCause, OldTtl, RRsetKey, ServerLag
@@ -177,8 +178,11 @@ class EndpointView(NamedTuple):
     published: bool
     flap_count: int
     reason: str
-    monitor_index: int | None
-    """The index of the endpoint's monitor in the agents' reports; None if it is not in the list."""
+    monitors: tuple[Monitor, ...]
+    """Its checks, the one that ``verdict`` is about first. An auto-detected check has several.
+
+    These are not indexes, so that a view stays valid when other names are added or removed.
+    """
     settles_wall: float | None = None
     """When the effective state (``counts_as``) will follow the voted health state, if the votes
     stay the same.
@@ -187,8 +191,6 @@ class EndpointView(NamedTuple):
     """
     asks: str = ""
     """For an auto-detected check, the URL that it requests, written as a client would enter it."""
-    other_indexes: tuple[int, ...] = ()
-    """For an auto-detected check, the indexes of the address's other monitors."""
     omission_reason: str = ""
     """Why the address is not selected although it is healthy; otherwise ""."""
     host_names: tuple[str, ...] = ()

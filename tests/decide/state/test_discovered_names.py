@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.decide.events_and_actions import EndpointsDiscovered, SettingsChanged
+from dnslb.decide.events_and_actions import EndpointsDiscovered, FindZones, SettingsChanged
 from dnslb.model.balancers.discovered_names import DECLARED
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -130,3 +130,16 @@ def test_new_name_does_not_reevaluate_the_names_before_it():
     sim.vote_all({A: "down"})
     sim.wait(1)
     assert sim.dns(WEB_NAME) == (B,)
+
+
+def test_new_name_costs_the_others_no_zone_lookup_and_no_evaluation(monkeypatch):
+    sim = two_cluster_sim()
+    old_view = sim.status.loadbalancers[WEB_NAME]
+    actions = []
+    execute = sim._execute
+    monkeypatch.setattr(sim, "_execute", lambda action: actions.append(action) or execute(action))
+    new_name = f"api.{DOMAIN}"
+    declare_and_settle(sim, make_declaration(FRA_SOURCE, IP_C), name=new_name)
+    assert sim.dns(new_name) == (IP_C,)
+    assert [n for a in actions if isinstance(a, FindZones) for n in a.names] == [new_name]
+    assert sim.status.loadbalancers[WEB_NAME] is old_view

@@ -121,15 +121,26 @@ def test_reload_does_not_reevaluate_unchanged_healthy_names() -> None:
     ] == [OLD_NAME]
 
 
-def test_reload_updates_the_monitor_index_of_every_endpoint() -> None:
+def test_name_whose_monitors_only_move_in_the_list_is_not_evaluated_again() -> None:
     sim = start_sim(*other_lbs(count=3))
+    sim.vote_all({address_of(1): "down"})
+    old_view = sim.status.loadbalancers["n2.example.org"]
     reload_config(sim, [make_balancer(OLD_NAME, IP_A, IP_B, "192.0.2.9"), *other_lbs(count=3)])
-    for lb_view in sim.status.loadbalancers.values():
-        for endpoint_view in lb_view.endpoints:
-            assert (
-                sim.status.monitors.monitors[endpoint_view.monitor_index]
-                == endpoint_view.endpoint.monitor
-            )
+    sim.wait(1)
+    assert sim.status.loadbalancers["n2.example.org"] is old_view
+    assert [view.monitors for view in old_view.endpoints] == [(sim.status.monitors.monitors[-1],)]
+    sim.vote_all({address_of(2): "down"})
+    assert sim.status.loadbalancers["n2.example.org"].endpoints[0].verdict.state == "down"
+
+
+def test_vote_that_changes_together_with_the_list_is_noticed() -> None:
+    """The failed monitor moves to the index of one that was already down."""
+    sim = start_sim(*other_lbs(count=2))
+    sim.vote_all({address_of(0): "down"})
+    report = make_report_event(sim, address_of(1)).report
+    sim.controller._agents.add_report(report)
+    reload_config(sim, [make_balancer(OLD_NAME, IP_A, IP_B), other_lbs(count=2)[1]])
+    assert sim.status.loadbalancers["n1.example.org"].endpoints[0].verdict.state == "down"
 
 
 def test_zone_read_does_not_reevaluate_unchanged_healthy_names() -> None:

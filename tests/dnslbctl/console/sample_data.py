@@ -212,7 +212,7 @@ def _with_agents(status: Status) -> Status:
 def _recent_votes(status: Status) -> RecentVotes:
     """Build the recent votes: failed endpoints were up until their failure, and one flapped."""
     down_since_by_index = {
-        endpoint.monitor_index: endpoint.since_wall
+        status.monitors.index_of[endpoint.endpoint.monitor]: endpoint.since_wall
         for lb_view in status.loadbalancers.values()
         for endpoint in lb_view.endpoints
         if endpoint.verdict.state == "down"
@@ -223,7 +223,6 @@ def _recent_votes(status: Status) -> RecentVotes:
         vote_wall = NOW_WALL - ago_s
         votes = bytearray([UP] * len(status.monitors))
         for monitor_index, down_wall in down_since_by_index.items():
-            assert monitor_index is not None
             votes[monitor_index] = DOWN if vote_wall >= down_wall else UP
         votes[flapping_index] = DOWN if ago_s in (430, 440, 200) else UP
         votes_by_agent = {name: bytes(votes) for name in AGENT_NAMES[:2]}
