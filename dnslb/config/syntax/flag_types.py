@@ -10,6 +10,7 @@ import re
 import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from ipaddress import ip_network
 from pathlib import Path
 from typing import Any, Generic, NamedTuple, TypeVar, cast, overload
 from urllib.parse import urlsplit
@@ -234,6 +235,15 @@ def _parse_ip_address(text: str) -> str:
         return parse_address(text)
     except InvalidValue:
         raise ValueError from None
+
+
+def _parse_network(text: str) -> str:
+    if "%" in text:
+        raise ValueError
+    return str(ip_network(text))
+
+
+NETWORK: ValueKind[str] = ValueKind("CIDR", "a network such as 192.0.2.0/24", _parse_network)
 
 
 def _parse_host(text: str) -> str:

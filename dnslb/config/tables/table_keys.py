@@ -16,6 +16,7 @@ from dnslb.config.syntax.errors import ProblemCollector
 from dnslb.config.syntax.flag_types import (
     HOST,
     HOST_HEADER,
+    NETWORK,
     ON_OFF,
     PATH,
     PERCENTAGE,
@@ -529,6 +530,12 @@ class DiscoverKeys:
         duration(10, 365 * 86400),
         None,
         "how long after a name was undeclared dnslb deletes the records that it created for it",
+    )
+    networks = Flag[Any](
+        "networks",
+        list_of(NETWORK),
+        (),
+        "if set, declarations may check and publish only addresses in these networks",
     )
 
 

@@ -34,6 +34,9 @@ def test_table_gives_a_template_and_its_limits(loader):
         (f"[discover]\n{FROM_LINE}", "expected a table such as"),
         (f"[discover.apps.example.org]\n{FROM_LINE}", 'write [discover."apps.example.org"]'),
         (f'[discover."*.example.org"]\n{FROM_LINE}', 'write [discover."example.org"]'),
+        (f'{TABLE_HEADER}{FROM_LINE}networks = ["10.0.0.1/8"]', "a network such as 192.0.2.0/24"),
+        (f"{TABLE_HEADER}{FROM_LINE}networks = []", "is empty"),
+        (f'{TABLE_HEADER}{FROM_LINE}networks = ["::/0"]\nrecord = "CNAME"', "cannot limit a CNAME"),
         (TABLE_HEADER, "has no sources; set from"),
         (f"{TABLE_HEADER}from = []", "from: expected the absolute path of a file"),
         (f'{TABLE_HEADER}from = "srv://_http._tcp.example.org"', "k8s://shop/ingresses"),
@@ -87,3 +90,19 @@ def test_credentials_are_masked_and_stay_out_of_the_journal(loader):
     assert [value.value for _, value in template.sources[0].patterns[0].monitor.http.headers] == [
         ""
     ]
+
+
+def test_networks_are_canonical_and_part_of_the_fingerprint(loader):
+    (plain,) = loader.load(TABLE_HEADER + FROM_LINE).name_tables
+    (table,) = loader.load(f'{TABLE_HEADER}{FROM_LINE}networks = ["2001:DB8::/32"]').name_tables
+    assert table.networks == ("2001:db8::/32",)
+    assert table.fingerprint() != plain.fingerprint()
+
+
+@pytest.mark.parametrize("is_secret", [False, True])
+def test_only_credentials_confine_the_redirects_of_a_table(loader, tmp_path, is_secret):
+    (tmp_path / "key").write_text("secret")
+    value = f"file:{tmp_path}/key" if is_secret else "dnslb"
+    config = loader.load(f'{TABLE_HEADER}{FROM_LINE}headers = {{ X-Key = "{value}" }}')
+    (pattern,) = config.name_tables[0].templates[0].sources[0].patterns
+    assert pattern.monitor.http.confines_credentials == is_secret

@@ -1,1 +1,0 @@
-"""The former paths of what `dnslb.daemon.instance` imports."""
