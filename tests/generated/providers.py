@@ -72,6 +72,10 @@ class SimulatedProvider:
         """The settings that select this provider."""
         if not scenario.is_verified(provider) and provider.kind in ("bind", "cloudflare"):
             self.settings["verify-servers"] = "off"
+        # A script does not show its NS records, so `dnslb check` asks for the others' servers.
+        is_beside_script = scenario.shared and "exec" in (scenario.provider, scenario.second)
+        if is_beside_script and scenario.verifies and provider.kind in ("bind", "route53"):
+            self.settings["verify-servers"] = self._name_server_ips
 
     def _on_change(self, old_rrsets: RRsets, new_rrsets: RRsets) -> None:
         for fqdn, old_values, new_values in changed_values(old_rrsets, new_rrsets):
