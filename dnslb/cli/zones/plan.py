@@ -61,6 +61,7 @@ from dnslb.model.dns.readiness import RELOAD_UNTESTED
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import NOT_READY, Status, StatusAlert
+from dnslb.net.listeners import LOOPBACK_IP
 from dnslb.net.system.path_checks import exists
 
 USAGE = PLAN_PAGE.usage
@@ -291,7 +292,8 @@ def _isolated_config(config: Config, directory: Path) -> Config:
         state_dir=state_dir,
         control_socket=directory / "plan.sock",
         healthd=None,
-        is_port_explicit=False,
+        listen=LOOPBACK_IP,
+        port=0,
     )
 
 

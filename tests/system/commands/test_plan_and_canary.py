@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import json
+import logging
 import os
 import re
 import subprocess
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+import trio
 
+from dnslb.cli.zones import plan
 from dnslb.model.election.lease import FencingToken
+from dnslb.net.listeners import open_tcp_listeners
 from dnslb.providers.common import marker
 from tests.system import daemons
 from tests.system.harness import DaemonHarness
+from tests.system.ports import free_port
 from tests.system.provider_setups import ZONE, AutoDnsSetup, BindSetup, ProviderSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
@@ -139,6 +145,26 @@ def test_a_plan_is_applied_as_it_was_shown(tmp_path: Path) -> None:
         assert instance.zone_octets() == {"1", "2"}
     finally:
         instance.close()
+
+
+def test_plan_listens_on_none_of_the_daemons_ports(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A scrape would find a daemon up that is down, and that daemon could not start."""
+    requested_addresses = []
+
+    async def open_listeners(port: int, host: str) -> list[trio.SocketListener]:
+        requested_addresses.append((host, port))
+        return await open_tcp_listeners(port, host)
+
+    monkeypatch.setattr("dnslb.daemon.listeners.local.open_tcp_listeners", open_listeners)
+    monkeypatch.setattr(logging.getLogger("dnslb"), "propagate", True)
+    monkeypatch.setattr(logging.getLogger("dnslb"), "handlers", [])
+    with closing(DaemonHarness(tmp_path)) as harness:
+        harness.more = f'listen = "127.0.0.2"\nport = {free_port()}'
+        harness.configure()
+        exit_code = plan.run(["-cfg", str(harness.config)])
+    assert (exit_code, requested_addresses) == (2, [("127.0.0.1", 0)])
 
 
 def test_canary_does_not_disturb_a_running_daemon(start_named: StartNamed, tmp_path: Path) -> None:
