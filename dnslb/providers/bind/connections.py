@@ -9,11 +9,12 @@ from __future__ import annotations
 import os
 import random
 from collections import Counter, deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from functools import wraps
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import Any, ParamSpec, Self, TypeVar
 
 import dns.rcode
 import trio
@@ -71,6 +72,7 @@ Connector = Callable[[str, int], Awaitable[Stream]]
 MessageBuilder = Callable[[int], bytes]
 """A function that serializes a DNS message with the given message id."""
 T = TypeVar("T")
+P = ParamSpec("P")
 
 
 class ConnectionLost(Exception):
@@ -155,6 +157,25 @@ class _ExchangeTimeout:
             raise ConnectionLost(str(error) if is_eof else "the connection was lost") from error
 
 
+class SecretChanged(ProviderTemporary):
+    """The TSIG key got a new secret during a call. The server and its view are the same."""
+
+
+def repeat_with_new_secret(
+    method: Callable[P, Awaitable[T]],
+) -> Callable[P, Coroutine[Any, Any, T]]:
+    """Repeat an idempotent call once after `SecretChanged`, so that a fixed key is no failure."""
+
+    @wraps(method)
+    async def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        try:
+            return await method(*args, **kwargs)
+        except SecretChanged:
+            return await method(*args, **kwargs)
+
+    return call
+
+
 class DnsServerClient:
     """The client for one DNS server: pools connections, signs requests and verifies responses.
 
@@ -221,6 +242,9 @@ class DnsServerClient:
         if now is server:
             return
         if (now.host, now.port) == (server.host, server.port):
+            is_same_name = now.key and server.key and now.key.name == server.key.name
+            if is_same_name and error is ProviderTemporary:
+                error = SecretChanged
             raise error(
                 f"the TSIG key for the name server {now.host} has changed, so all zones will be "
                 "read again"
@@ -233,7 +257,7 @@ class DnsServerClient:
     async def _reload_key(self, server: PrimaryServer, refusal: KeyRefused) -> None:
         """Reread the key file after ``refusal``, and switch to the key if its secret has changed.
 
-        Raises `ProviderTemporary` after a switch, so that the caller starts over, and
+        Raises `SecretChanged` after a switch, so that the caller starts over, and
         `ProviderRefusal` if the file is unreadable or has a key with another name.
         """
         self.raise_if_switched(server)

@@ -21,7 +21,12 @@ from dnslb.errors import (
 from dnslb.model.election.lease import FencingToken, Takeover
 from dnslb.model.names import marker_name
 from dnslb.net.dns.wire import DnsResponse, encode_query
-from dnslb.providers.bind.connections import PIPELINE_MAX, ConnectionCheckout, DnsServerClient
+from dnslb.providers.bind.connections import (
+    PIPELINE_MAX,
+    ConnectionCheckout,
+    DnsServerClient,
+    repeat_with_new_secret,
+)
 from dnslb.providers.bind.primary_server import UNMET, update_error
 from dnslb.providers.bind.reader import (
     ADDRESS_TYPES,
@@ -69,10 +74,12 @@ class Rfc2136Fence:
         self._on_marker_written = on_marker_written
         self._last_markers_by_zone: dict[str, tuple[FencingToken, bytes]] = {}
 
+    @repeat_with_new_secret
     async def read(self, zone: str) -> FencingToken | None:
         async with self._client.guard_server_switch():
             return self._cache_token(zone, await self._read_marker_records(zone))
 
+    @repeat_with_new_secret
     async def take(
         self, zone: str, token: FencingToken, takeover: Takeover = Takeover()
     ) -> tuple[str, ...]:
@@ -175,6 +182,7 @@ class Rfc2136Fence:
         poll = self._poller.prepare_baseline_poll(zone, names)
         return poll, *await checkout.query_all_with_soa(builders, poll.to_wire)
 
+    @repeat_with_new_secret
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
         """Delete the zone's ownership marker, even if it cannot be parsed."""
         async with self._client.guard_server_switch():

@@ -42,6 +42,7 @@ from dnslb.providers.bind.connections import (
     ConnectionCheckout,
     Connector,
     DnsServerClient,
+    repeat_with_new_secret,
 )
 from dnslb.providers.bind.dnssec_signing_check import ZoneSigningMonitor, signing_caveat
 from dnslb.providers.bind.fence import Rfc2136Fence
@@ -173,6 +174,7 @@ class Rfc2136Provider(
         self._signing_monitor.reset()
         self._soa_poller.reset()
 
+    @repeat_with_new_secret
     async def find_zone(self, name: str) -> str | None:
         """Return the zone on this server that contains ``name``, or None if there is none.
 
@@ -182,6 +184,7 @@ class Rfc2136Provider(
         async with self._client.guard_server_switch():
             return await self._reader.find_zone(name)
 
+    @repeat_with_new_secret
     async def read(
         self,
         zone: str,
@@ -321,6 +324,7 @@ class Rfc2136Provider(
         await prepared_update.prepare()
         return prepared_update
 
+    @repeat_with_new_secret
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
         """Check the permission to update ``names`` with no-op updates, and return a summary.
 

@@ -97,8 +97,6 @@ async def test_rejected_key_is_reread_from_its_file(
     with pytest.raises(ProviderRefusal, match=r"different key, 'other-key'; run 'dnslbctl reload'"):
         await read_www_addresses(provider)
     key_file.write_text(key_statement(DNSLB_TSIG_KEY))
-    with pytest.raises(ProviderTemporary, match="has changed, so all zones will be read again"):
-        await read_www_addresses(provider)
     assert await read_www_addresses(provider) == ["192.0.2.1"]
     await provider.aclose()
 

@@ -52,13 +52,27 @@ def assert_healthy(deployment: BindDeployment) -> None:
     assert "resigned" not in deployment.alert_kinds()
 
 
-def test_a_rotated_key_needs_no_restart(deployment: BindDeployment, tmp_path: Path) -> None:
+def rotate_key_of_server(deployment: BindDeployment) -> None:
     named_conf = deployment.named.directory / "named.conf"
     old_secret, new_secret = (
         base64.b64encode(key.secret).decode() for key in (DNSLB_TSIG_KEY, ROTATED_KEY)
     )
     named_conf.write_text(named_conf.read_text().replace(old_secret, new_secret))
     deployment.named.rndc("reconfig")
+
+
+def test_sync_succeeds_with_a_fixed_key_file(deployment: BindDeployment, tmp_path: Path) -> None:
+    rotate_key_of_server(deployment)
+    deployment.instance.endpoints[0].down()
+    deployment.instance.wait(lambda: "zone-error" in deployment.alert_kinds())
+    (tmp_path / "tsig.key").write_text(key_statement(ROTATED_KEY))
+    result = deployment.instance.ctl("sync")
+    assert "failed" not in result.stdout
+    assert deployment.served_octets() == {"2"}
+
+
+def test_a_rotated_key_needs_no_restart(deployment: BindDeployment, tmp_path: Path) -> None:
+    rotate_key_of_server(deployment)
     reload_with_rotated_key(deployment, tmp_path, deployment.named, deployment.named.port)
     deployment.instance.endpoints[0].down()
     deployment.wait_octets("2")
