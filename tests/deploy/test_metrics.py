@@ -35,7 +35,10 @@ LABELS_BY_SUFFIX = {"_bucket": {"le"}, "_sum": set[str](), "_count": set[str]()}
 _INCIDENT_LABELS = {"incident", "scope", "severity", "kind", "title", "subject", "cause"}
 LABELS_BY_EXTERNAL_METRIC = {
     "up": set[str](),
-    "ALERTS": {"alertname"},
+    "ALERTS": {"alertname", "alertstate", "severity", "incident"},
+    "instance:dnslb_reporter:present": set[str](),
+    "job:dnslb_incident:described": _INCIDENT_LABELS | {"headline", "impact"},
+    "job:dnslb_warning:unconfirmed": {"rule"},
     "instance:dnslb_incident:reported": _INCIDENT_LABELS,
     "job:dnslb_incident:open": _INCIDENT_LABELS,
     "job:dnslb_leaderless:present": set[str](),
@@ -47,7 +50,7 @@ CONDITIONAL_METRICS = frozenset({"dnslb_term"})
 NamedQuery = tuple[str, str]
 _STRING_PATTERN = re.compile(r'"(?:[^"\\]|\\.)*"')
 _SELECTOR_PATTERN = re.compile(r"\b([a-z_][a-z0-9_:]*|ALERTS)\b\s*(\{[^}]*\})?(?!\s*\()")
-_GROUPING_PATTERN = re.compile(r"\b(?:by|on|without|ignoring)\s*\(([^)]*)\)")
+_GROUPING_PATTERN = re.compile(r"\b(?:by|on|without|ignoring|group_left)\s*\(([^)]*)\)")
 _LABEL_ARGUMENTS_RE = re.compile(r',\s*"(\w+)"(, "[^"]*"){3}\)')  # of label_replace and label_join
 _PROMQL_KEYWORDS = frozenset({"and", "or", "unless", "bool", "offset"})
 

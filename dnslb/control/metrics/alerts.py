@@ -3,36 +3,86 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
+from dnslb.alerts.labels import label_of
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_title, display_subject, outage_subject
+from dnslb.api.codec import to_time
+from dnslb.api.text import plural
 from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import NO_FACTS, SEVERITIES, StatusAlert
 
 INCIDENT_LABELS = ("id", "scope", "severity", "kind", "title", "subject", "cause")
+UPDATE_LABELS = ("id", "headline", "cause", "impact")
 INCIDENTS_PER_SCOPE_MAX = 100
 """The maximum number of incidents of each scope that get a series."""
-_CAUSE_LENGTH_MAX = 300
+_TEXT_LENGTH_MAX = 300
+
+GetCurrentAlerts = Callable[[str], Sequence[StatusAlert] | None]
+"""Returns the firing alerts of the incident with an id; None if another instance tracks it."""
 
 
-def incident_series(incidents: Iterable[tuple[str, Incident]]) -> dict[tuple[str, ...], int]:
-    """Return the number of alerts of each open incident, given with its scope, by its labels.
+def _exported(incidents: Iterable[tuple[str, Incident]]) -> Iterator[tuple[str, Incident]]:
+    """Yield the incidents that get a series, each with its scope.
 
     ``incidents`` are in the order in which they opened, so only a critical one displaces another.
     """
-    series: dict[tuple[str, ...], int] = {}
     scope_counts: Counter[str] = Counter()
     for scope, incident in sorted(incidents, key=lambda pair: SEVERITIES.index(pair[1].severity)):
         scope_counts[scope] += 1
         if scope_counts[scope] <= INCIDENTS_PER_SCOPE_MAX:
-            cause = incident.summary
-            if len(cause) > _CAUSE_LENGTH_MAX:
-                cause = f"{cause[: _CAUSE_LENGTH_MAX - 3]}..."
-            title = alert_title(incident.kind, incident.severity)
-            identity = (incident.kind, title, incident.subject or "dnslb")
-            series[incident.id, scope, incident.severity, *identity, cause] = len(incident.problems)
+            yield scope, incident
+
+
+def _shorten(text: str) -> str:
+    return text if len(text) <= _TEXT_LENGTH_MAX else f"{text[: _TEXT_LENGTH_MAX - 3]}..."
+
+
+def incident_series(incidents: Iterable[tuple[str, Incident]]) -> dict[tuple[str, ...], int]:
+    """Return the number of alerts of each open incident, given with its scope, by its labels."""
+    series: dict[tuple[str, ...], int] = {}
+    for scope, incident in _exported(incidents):
+        title = alert_title(incident.kind, incident.severity)
+        identity = (incident.kind, title, incident.subject or "dnslb")
+        cause = _shorten(incident.summary)
+        series[incident.id, scope, incident.severity, *identity, cause] = len(incident.problems)
     return series
+
+
+def worsened_series(incidents: Iterable[tuple[str, Incident]]) -> dict[str, int]:
+    """Return a series for each incident that began to affect clients after it had opened."""
+    return {incident.id: 1 for _, incident in _exported(incidents) if incident.has_worsened}
+
+
+def update_series(
+    incidents: Iterable[tuple[str, Incident]],
+    get_current_alerts: GetCurrentAlerts,
+    get_impact: Callable[[], str],
+) -> dict[tuple[str, ...], int]:
+    """Return a series with the `UPDATE_LABELS` of each incident that this instance tracks."""
+    series: dict[tuple[str, ...], int] = {}
+    for _, incident in _exported(incidents):
+        if (alerts := get_current_alerts(incident.id)) is not None:
+            impact = _shorten(get_impact()) if incident.has_worsened else ""
+            series[incident.id, *_describe_now(incident, alerts), impact] = 1
+    return series
+
+
+def _describe_now(incident: Incident, alerts: Sequence[StatusAlert]) -> tuple[str, str]:
+    """Return an incident's headline, which is "" while its title is true, and its cause."""
+    if alerts:
+        alert = alerts[0]
+        label = label_of(alert)
+        others = f" (and {plural(len(alerts) - 1, 'other alert')})" if alerts[1:] else ""
+        cause = f"Cause: {_shorten(alert.sentence).removesuffix('.')}{others}."
+        next_step = f" Next step: {_shorten(alert.next)}" if alert.next else ""
+        return "" if label == incident.title else f"Now: {label}", cause + next_step
+    origin = f"When it began: {_shorten(incident.summary)}"
+    if incident.ended_wall:
+        ending = f"Its alerts ended at {to_time(int(incident.ended_wall))}."
+        return f"Recovered: {incident.title}", f"{ending} {origin}"
+    return f"State unknown: {incident.title}", f"dnslb cannot confirm a recovery. {origin}"
 
 
 def root_cause_counts(alerts: Sequence[StatusAlert]) -> dict[tuple[str, str, str, str], int]:

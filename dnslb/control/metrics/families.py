@@ -16,10 +16,19 @@ from functools import cached_property
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from dnslb.control.metrics import process
-from dnslb.control.metrics.alerts import INCIDENT_LABELS, incident_series, root_cause_counts
+from dnslb.control.metrics.alerts import (
+    INCIDENT_LABELS,
+    UPDATE_LABELS,
+    GetCurrentAlerts,
+    incident_series,
+    root_cause_counts,
+    update_series,
+    worsened_series,
+)
 from dnslb.control.metrics.endpoint_availability import AvailabilityTracker, EndpointTotals
 from dnslb.control.metrics.exposition import Family, Histogram, MetricType
 from dnslb.control.metrics.servers import SERVERS_MAX, unavailable_servers
+from dnslb.control.served_records import served_dns_message
 from dnslb.model.current_time import Now
 from dnslb.model.election.cluster import ClusterView
 from dnslb.model.state.notified_incidents import Incident
@@ -79,6 +88,7 @@ class Counters:
     """Returns the current counters of the built-in health checks."""
     get_incidents: Callable[[], Iterable[tuple[str, Incident]]] = tuple
     """Returns the open incidents, each with its scope."""
+    get_current_alerts: GetCurrentAlerts = lambda incident_id: None
     refused_client_counts: Counter[tuple[str, str]] = field(default_factory=Counter)
     """The number of rejected clients, by listener and reason."""
     endpoint_tracker: AvailabilityTracker = field(default_factory=AvailabilityTracker)
@@ -177,6 +187,10 @@ class _Scrape(_ProcessScrape):
         tracker = self.counters.endpoint_tracker
         is_enabled = tracker.is_enabled_for(self.status.loadbalancers)
         return dict(tracker.totals(self.now.mono)) if is_enabled else None
+
+    @cached_property
+    def impact(self) -> str:
+        return served_dns_message(self.status)["impact"]["sentence"]
 
     def sum_counters(self, *names: str) -> float:
         return counter_total(self.status.counters, *names)
@@ -597,6 +611,20 @@ _METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "labels change only if a warning becomes critical.",
         lambda s: incident_series(s.counters.get_incidents()),
         labels=INCIDENT_LABELS,
+    ),
+    _gauge(
+        "dnslb_incident_update",
+        "1 for each open incident that this instance tracks. The labels describe it as it is now.",
+        lambda s: update_series(
+            s.counters.get_incidents(), s.counters.get_current_alerts, lambda: s.impact
+        ),
+        labels=UPDATE_LABELS,
+    ),
+    _gauge(
+        "dnslb_incident_worsened",
+        "1 for each open incident that began to affect clients after it had opened.",
+        lambda s: worsened_series(s.counters.get_incidents()),
+        labels=("id",),
     ),
     _gauge(
         "dnslb_incidents",

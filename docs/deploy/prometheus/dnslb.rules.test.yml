@@ -24,8 +24,8 @@ tests:
               summary: All instances of dnslb-b are down or cannot be scraped
               description: DNS records are unchanged, but failed endpoints may not be withdrawn.
               runbook: >-
-                On each host, run `systemctl status dnslb`, `journalctl -u dnslb` and `dnslbctl
-                status`.
+                On each host, find out why with `journalctl -u dnslb`, and run `systemctl start
+                dnslb`. If `dnslbctl status` responds, check the scrape target instead.
               manual: docs/operations/troubleshooting.md#dnslb-is-not-running
     promql_expr_test:
       - expr: ALERTS{alertstate="firing", alertname="DnslbInstanceGone"}
@@ -270,6 +270,7 @@ tests:
       - {series: 'etcdcontroller_lb_total_endpoints{job="a", instance="a1", lb="www"}', values: "3x10"}
       - {series: 'dnslb_lease_held{job="b", instance="b1"}', values: "1x10"}
       - {series: 'dnslb_incident{job="b", instance="b1", id="server-silent", kind="server-silent", severity="critical"}', values: "1x10"}
+      - {series: 'dnslb_incident_worsened{job="b", instance="b1", id="server-silent"}', values: "1x10"}
       - {series: 'dnslb_lease_held{job="c", instance="c1"}', values: "1x10"}
       - {series: 'dnslb_incident{job="c", instance="c1", id="zone-errors", kind="zone-errors", severity="critical"}', values: "1x10"}
       - {series: 'dnslb_lease_held{job="d", instance="d1"}', values: "1x10"}
@@ -283,6 +284,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="DnslbOutage", job="a"}', value: 1}
           - {labels: '{alertname="DnslbServerDown", job="b"}', value: 1}
+          - {labels: '{alertname="DnslbClientsAffected", job="b"}', value: 1}
           - {labels: '{alertname="DnslbProviderFails", job="c"}', value: 1}
           - {labels: '{alertname="DnslbFailoverBlocked", job="d"}', value: 1}
           - {labels: '{alertname="DnslbStandbyWarns", job="d"}', value: 1}

@@ -5,20 +5,32 @@
 # The `runbook` annotation lists the next steps, and `manual` the page that explains the problem.
 #
 # dnslb groups its alerts into incidents, and delays them as it does its own notifications. Each
-# open incident fires one rule, without `for`. The other rules cover what dnslb does not report.
+# open incident fires one rule, without `for`, and DnslbClientsAffected if it gets worse. The other
+# rules cover what dnslb does not report.
 #
 # A label that is set to "" is available to the annotations, but is not a label of the alert.
 groups:
   - name: dnslb
     interval: 5s
     rules:
-      # The incidents that are reported now: the leader's, and those about an instance itself. For
+      # The instances whose view of the cluster's incidents counts: the leader, or the followers of
+      # a leader that is not scraped.
+      - record: instance:dnslb_reporter:present
+        expr: >-
+          dnslb_lease_held == 1
+          or (dnslb_leader_known == 1
+          and on (job, instance) dnslb_dry_run == 0
+          and on (job, instance) dnslb_incidents
+          unless on (job) max_over_time(dnslb_lease_held[30s]) == 1
+          unless on (job) max_over_time(dnslb_leader[30s]) == 1)
+
+      # The incidents that are reported now: the cluster's, and those about an instance itself. For
       # a leader of release 0.4.0, which exports no incidents, its alerts are used instead.
       - record: instance:dnslb_incident:reported
         expr: >-
           group by (job, instance, incident, scope, severity, kind, title, subject, cause) (
           label_replace(dnslb_incident{scope="instance"}
-          or dnslb_incident and on (job, instance) dnslb_lease_held == 1,
+          or dnslb_incident and on (job, instance) instance:dnslb_reporter:present,
           "incident", "$1", "id", "(.*)")
           or label_join(dnslb_alerts{severity="critical"} and dnslb_alerts offset 10s
           or dnslb_alerts and dnslb_alerts offset 1m, "incident", "/", "kind", "subject")
@@ -26,25 +38,56 @@ groups:
           unless on (job, instance) dnslb_incidents)
 
       # One series per open incident, which keeps the labels that it first had. An incident does
-      # not resolve while the instance that could report it is missing, as during a restart or an
-      # election, unless the whole job has been gone for an hour.
+      # not resolve while the instance that could report it is missing or has only just started,
+      # unless the job has had no targets for an hour.
       - record: job:dnslb_incident:open
         expr: >-
           job:dnslb_incident:open and on (job, incident, severity) instance:dnslb_incident:reported
           or on (job, incident, severity)
           topk by (job, incident, severity) (1, instance:dnslb_incident:reported)
           or on (job, incident) (job:dnslb_incident:open{scope!="instance"}
-          and on (job) present_over_time(dnslb_lease_held[1h])
-          unless on (job) dnslb_lease_held == 1)
+          and on (job) (up{job=~".*dnslb.*"} or present_over_time(dnslb_lease_held[1h]))
+          unless on (job) instance:dnslb_reporter:present)
           or on (job, incident) (job:dnslb_incident:open{scope="instance"}
-          and on (job, instance) up{job=~".*dnslb.*"} == 0)
+          and on (job, instance) (up{job=~".*dnslb.*"} == 0
+          or time() - dnslb_start_time_seconds < 30))
 
-      # Absent if a leader exists but is not scraped; see DnslbWriterNotScraped.
+      # The same, with texts that are true now. `headline` replaces a rule's own summary once the
+      # incident has changed or recovered, or while nothing reports it. The value is the time, so
+      # that `topk` skips the older texts that remain visible after a restart of Prometheus.
+      - record: job:dnslb_incident:described
+        expr: >-
+          time() * (job:dnslb_incident:open
+          * on (job, incident) group_left (headline, cause, impact) topk by (job, incident) (1,
+          label_replace(dnslb_incident_update, "incident", "$1", "id", "(.*)"))
+          or on (job, incident, severity) label_replace(
+          job:dnslb_incident:open and on (job, incident) instance:dnslb_incident:reported,
+          "cause", "When it began: $1", "cause", "(.+)")
+          or on (job, incident, severity) label_replace(label_replace(
+          label_join(job:dnslb_incident:open, "headline", " (", "title", "subject"),
+          "headline", "State unknown: $1)", "headline", "(.*)"),
+          "cause", "Nothing reports it now. When it began: $1", "cause", "(.*)"))
+
+      # Absent if a leader exists but is not scraped; see DnslbWriterNotScraped. It stays while all
+      # instances are down.
       - record: job:dnslb_leaderless:present
         expr: >-
-          max by (job) (dnslb_lease_held) == 0 and max by (job) (dnslb_lease_held offset 10s) == 0
+          max by (job) (dnslb_lease_held) == 0
+          and (max by (job) (dnslb_lease_held offset 10s) == 0 or job:dnslb_leaderless:present)
           and min by (job) (dnslb_dry_run) == 0
           unless max by (job) (dnslb_leader_known) > max by (job) (dnslb_leader)
+          or job:dnslb_leaderless:present and max by (job) (up{job=~".*dnslb.*"}) == 0
+
+      # The warnings that use the leader's metrics keep firing until one has led for a minute.
+      - record: job:dnslb_warning:unconfirmed
+        expr: >-
+          group without (alertname, alertstate, severity) (label_replace(
+          ALERTS{alertstate="firing",
+          alertname=~"Dnslb(HalfDown|ChangeWaits|ZoneNotRead|ServerLags|Unverified)", incident=""},
+          "rule", "$1", "alertname", "(.*)"))
+          and on (job) up{job=~".*dnslb.*"}
+          unless on (job) (min_over_time(dnslb_lease_held[1m]) == 1
+          unless min_over_time(up{job=~".*dnslb.*"}[1m]) == 0)
 
       - alert: DnslbGone
         expr: >-
@@ -56,7 +99,8 @@ groups:
           summary: All instances of {{ or $labels.job "dnslb" }} are down or cannot be scraped
           description: DNS records are unchanged, but failed endpoints may not be withdrawn.
           runbook: >-
-            On each host, run `systemctl status dnslb`, `journalctl -u dnslb` and `dnslbctl status`.
+            On each host, find out why with `journalctl -u dnslb`, and run `systemctl start dnslb`.
+            If `dnslbctl status` responds, check the scrape target instead.
           manual: "docs/operations/troubleshooting.md#dnslb-is-not-running"
 
       - alert: DnslbInstanceGone
@@ -65,7 +109,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is down or cannot be scraped"
-          description: "{{ $labels.job }} has lost an instance, so its redundancy is reduced."
+          description: "{{ $labels.job }} has lost an instance, or Prometheus cannot reach it."
           runbook: >-
             On its host, run `systemctl status dnslb` and `journalctl -u dnslb`; in Kubernetes,
             `kubectl describe pod` and `kubectl logs`. With Raft, `dnslbctl members` on another
@@ -76,20 +120,23 @@ groups:
       # missing leader that no instance reports.
       - alert: DnslbNobodyMayWrite
         expr: >-
-          topk by (job) (1, group by (job, cause) (
-          job:dnslb_incident:open{kind=~"raft-no-leader|kubernetes|lease-state|lease-stuck"}
+          topk by (job) (1, max by (job, headline, cause) (
+          job:dnslb_incident:described{kind=~"raft-no-leader|kubernetes|lease-state|lease-stuck"}
           and on (job) (present_over_time(job:dnslb_leaderless:present[150s])
           or dnslb_incident{kind=~"raft-no-leader|kubernetes|lease-state|lease-stuck"}
           and on (job, instance) dnslb_lease_held == 1)))
           or on (job) (job:dnslb_leaderless:present
-          and max by (job) (max_over_time(dnslb_lease_held[1m])) == 0
-          unless on (job) job:dnslb_incident:open{scope="instance", severity="critical"})
-        labels: {severity: critical, cause: ""}
+          unless on (job) present_over_time(instance:dnslb_reporter:present[1m])
+          unless on (job)
+          job:dnslb_incident:open{scope="instance", severity="critical", kind!="crash-loop"})
+        labels: {severity: critical, headline: "", cause: ""}
         annotations:
-          summary: "{{ $labels.job }} has no leader that can update DNS"
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}{{ $labels.job }} has
+            no leader that can update DNS{{ end }}
           description: >-
-            DNS records are unchanged, and failed endpoints are not
-            withdrawn.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}DNS records are unchanged, and failed endpoints are not
+            withdrawn. {{ end }}{{ $labels.cause }}
           runbook: >-
             Run `dnslbctl status` for the reason. With Raft, `dnslbctl members` lists the
             unreachable members; start them or fix the network. If they are permanently lost, see
@@ -97,13 +144,36 @@ groups:
             the Role; see docs/install/kubernetes.md.
           manual: "docs/operations/troubleshooting.md#no-leader"
 
+      # A follower that is cut off from a working cluster cannot tell what clients get.
+      - alert: DnslbClientsAffected
+        expr: >-
+          topk by (job, incident) (1,
+          max by (job, incident, title, subject, headline, cause, impact) (
+          job:dnslb_incident:described{severity="critical"}
+          and on (job, incident) (ALERTS{alertname="DnslbClientsAffected"}
+          or label_replace(dnslb_incident_worsened, "incident", "$1", "id", "(.*)"))
+          unless (job:dnslb_incident:described{
+          kind=~"raft-no-leader|kubernetes|lease-state|lease-stuck"}
+          unless on (job) ALERTS{alertname="DnslbNobodyMayWrite"})))
+        labels: {severity: critical, title: "", subject: "", headline: "", cause: "", impact: ""}
+        annotations:
+          summary: >-
+            An open incident in {{ $labels.job }} has begun to affect clients:
+            {{ with $labels.headline }}{{ . }}{{ else }}{{ $labels.title }}{{ if ne $labels.subject
+            "dnslb" }} ({{ $labels.subject }}){{ end }}{{ end }}
+          description: "{{ with $labels.impact }}Impact: {{ . }}. {{ end }}{{ $labels.cause }}"
+          runbook: Run `dnslbctl status` to see the addresses, the obstacle and the next step.
+          manual: "docs/concepts.md#the-guarantee"
+
       - alert: DnslbWriterNotScraped
         expr: max by (job) (dnslb_leader_known) > max by (job) (dnslb_leader)
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: The leader of {{ $labels.job }} is not being scraped
-          description: Failover still works, but alerts that use the leader's metrics cannot fire.
+          description: >-
+            Failover still works, and the followers report the leader's incidents. The other alerts
+            that use the leader's metrics cannot fire.
           runbook: >-
             Find the leader with `dnslbctl members`. Make its metrics port reachable (settings
             `listen` and `port`), and add it to the targets of this job.
@@ -123,64 +193,74 @@ groups:
 
       - alert: DnslbMayNotWriteYet
         expr: >-
-          group by (job, incident, cause, kind) (
-          job:dnslb_incident:open{severity="critical", kind="gate-closed"})
-        labels: {severity: critical, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind) (
+          job:dnslb_incident:described{severity="critical", kind="gate-closed"}))
+        labels: {severity: critical, headline: "", cause: ""}
         annotations:
-          summary: "{{ $labels.job }} is waiting for agent reports before it updates DNS"
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}{{ $labels.job }} is
+            waiting for agent reports before it updates DNS{{ end }}
           description: >-
-            After startup or a long stall, enough agents must report first. Until then, failed
-            endpoints are not withdrawn.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}After startup or a long stall, enough agents must report
+            first. Until then, failed endpoints are not withdrawn. {{ end }}{{ $labels.cause }}
           runbook: Run `dnslbctl status` to see which agents have not reported, and check them.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbFailoverBlocked
         expr: >-
-          group by (job, incident, cause, kind, subject) (
-          job:dnslb_incident:open{severity="critical", kind="failover-blocked"})
-        labels: {severity: critical, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind, subject) (
+          job:dnslb_incident:described{severity="critical", kind="failover-blocked"}))
+        labels: {severity: critical, headline: "", cause: ""}
         annotations:
-          summary: "{{ $labels.subject }} cannot fail over ({{ $labels.job }})"
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}{{ $labels.subject }}
+            cannot fail over ({{ $labels.job }}){{ end }}
           description: >-
-            A failed address is still in DNS, or the health of a whole name is
-            unknown.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}A failed address is still in DNS, or the health of a whole
+            name is unknown. {{ end }}{{ $labels.cause }}
           runbook: Run `dnslbctl status` to see the addresses, the obstacle and the next step.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       # This rule and the next select the kinds that have no rule of their own.
       - alert: DnslbNeedsSomebody
         expr: >-
-          group by (job, incident, cause, instance, kind, title, subject) (
-          job:dnslb_incident:open{severity="critical",
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, scope, instance, kind, title, subject) (
+          job:dnslb_incident:described{severity="critical",
           kind!~"outage|all-down|held-withdrawal|no-quorum-of-agents|server-silent|zone-.*",
           kind!~"frozen|failover-blocked|gate-closed",
-          kind!~"raft-no-leader|kubernetes|lease-state|lease-stuck"})
-        labels: {severity: critical, cause: "", instance: ""}
+          kind!~"raft-no-leader|kubernetes|lease-state|lease-stuck"}))
+        labels: {severity: critical, headline: "", cause: "", scope: "", instance: ""}
         annotations:
           summary: >-
-            {{ if ne $labels.subject "dnslb" }}{{ $labels.subject }}: {{ end -}}
-            {{ $labels.title }} ({{ $labels.job }})
-          description: >-
-            First reported by {{ $labels.instance }}.
-            {{- with $labels.cause }} Cause: {{ . }}{{ end }}
-          runbook: Run `dnslbctl status` to see each alert and its next step.
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}{{ if ne
+            $labels.subject "dnslb" }}{{ $labels.subject }}: {{ end }}{{ $labels.title }}
+            ({{ $labels.job }}){{ end }}
+          description: First reported by {{ $labels.instance }}. {{ $labels.cause }}
+          runbook: >-
+            Run `dnslbctl status`{{ if eq $labels.scope "instance" }} on the host of
+            {{ $labels.instance }}{{ end }} to see each alert and its next step.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbWarns
         expr: >-
-          group by (job, incident, cause, instance, kind, title, subject) (
-          job:dnslb_incident:open{severity="warning",
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, scope, instance, kind, title, subject) (
+          job:dnslb_incident:described{severity="warning",
           kind!~"unknown|agent-silent|agent-suspect|drift|rival-writer|not-published",
-          kind!~"held-(first-contact|wildcard|configuration|drift)"})
-        labels: {severity: warning, cause: "", instance: ""}
+          kind!~"held-(first-contact|wildcard|configuration|drift)"}))
+        labels: {severity: warning, headline: "", cause: "", scope: "", instance: ""}
         annotations:
           summary: >-
-            {{ if ne $labels.subject "dnslb" }}{{ $labels.subject }}: {{ end -}}
-            {{ $labels.title }} ({{ $labels.job }})
-          description: >-
-            First reported by {{ $labels.instance }}.
-            {{- with $labels.cause }} Cause: {{ . }}{{ end }}
-          runbook: Run `dnslbctl status` to see each warning and its next step.
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}{{ if ne
+            $labels.subject "dnslb" }}{{ $labels.subject }}: {{ end }}{{ $labels.title }}
+            ({{ $labels.job }}){{ end }}
+          description: First reported by {{ $labels.instance }}. {{ $labels.cause }}
+          runbook: >-
+            Run `dnslbctl status`{{ if eq $labels.scope "instance" }} on the host of
+            {{ $labels.instance }}{{ end }} to see each warning and its next step.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       # A follower is cut off from a cluster that still has a leader, or alone sees a name down.
@@ -206,14 +286,17 @@ groups:
 
       - alert: DnslbOutage
         expr: >-
-          group by (job, incident, cause, kind, subject) (
-          job:dnslb_incident:open{severity="critical", kind="outage"})
-        labels: {severity: critical, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind, subject) (
+          job:dnslb_incident:described{severity="critical", kind="outage"}))
+        labels: {severity: critical, headline: "", cause: ""}
         annotations:
-          summary: An outage of {{ $labels.subject }} requires action ({{ $labels.job }})
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}An outage of
+            {{ $labels.subject }} requires action ({{ $labels.job }}){{ end }}
           description: >-
-            Failed endpoints have taken a name down, or their withdrawal is
-            held.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}Failed endpoints have taken a name down, or their
+            withdrawal is held. {{ end }}{{ $labels.cause }}
           runbook: >-
             Run `dnslbctl status` to see how many endpoints failed, which were withdrawn, and the
             command to run next.
@@ -221,20 +304,24 @@ groups:
 
       - alert: DnslbAllDown
         expr: >-
-          group by (job, incident, cause, kind, subject) (
-          job:dnslb_incident:open{severity="critical", kind="all-down"})
-        labels: {severity: critical, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind, subject) (
+          job:dnslb_incident:described{severity="critical", kind="all-down"}))
+        labels: {severity: critical, headline: "", cause: ""}
         annotations:
-          summary: No endpoint of {{ $labels.subject }} is healthy ({{ $labels.job }})
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}No endpoint of
+            {{ $labels.subject }} is healthy ({{ $labels.job }}){{ end }}
           description: >-
-            The `when-all-down` setting determines which addresses are
-            published.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}The `when-all-down` setting determines which addresses are
+            published. {{ end }}{{ $labels.cause }}
           runbook: >-
             `dnslbctl endpoints` shows the votes, and `dnslbctl why NAME` explains what is
             published. If the health checks are wrong, run `dnslbctl force-up ENDPOINT --reason
             REASON --for 1h`.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
+      # Once it fires, neither further failures nor unknown health end it.
       - alert: DnslbHalfDown
         expr: >-
           count by (job) (
@@ -243,40 +330,50 @@ groups:
           and on (job, instance) dnslb_lease_held == 1) > 0
           unless on (job) (dnslb_outages{severity="critical"}
           and on (job, instance) dnslb_lease_held == 1) > 0
+          or group by (job) ((dnslb_lb_dead_endpoints * 2 >= etcdcontroller_lb_total_endpoints > 0
+          or etcdcontroller_lb_healthy_endpoints * 2 <= etcdcontroller_lb_total_endpoints
+          and on (job, instance) dnslb_verdicts{verdict="unknown"} > 0)
+          and on (job, instance) dnslb_lease_held == 1
+          and on (job) ALERTS{alertname="DnslbHalfDown", alertstate="firing"})
+          or group without (rule) (job:dnslb_warning:unconfirmed{rule="DnslbHalfDown"})
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: >-
-            {{ $value }} load balancers of {{ $labels.job }} have at least half of their endpoints
-            down
+          summary: A load balancer of {{ $labels.job }} has lost at least half of its endpoints
           description: >-
-            The remaining endpoints carry all traffic. Drained endpoints do not count as down.
+            Any remaining endpoints carry all traffic. Drained endpoints do not count as down.
           runbook: Run `dnslbctl endpoints` to see which endpoints are down and why.
           manual: "docs/reference/alerts.md#degraded"
 
       - alert: DnslbKnowsNothing
         expr: >-
-          group by (job, incident, cause, kind, subject) (
-          job:dnslb_incident:open{severity="warning", kind="unknown"})
-        labels: {severity: warning, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind, subject) (
+          job:dnslb_incident:described{severity="warning", kind="unknown"}))
+        labels: {severity: warning, headline: "", cause: ""}
         annotations:
-          summary: The health of {{ $labels.subject }} is unknown ({{ $labels.job }})
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}The health of
+            {{ $labels.subject }} is unknown ({{ $labels.job }}){{ end }}
           description: >-
-            Too few agents agree, so failed endpoints are not withdrawn.{{ with $labels.cause }}
-            Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}Too few agents agree, so failed endpoints are not
+            withdrawn. {{ end }}{{ $labels.cause }}
           runbook: Run `dnslbctl status` to see the cause and the affected names.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbHolds
         expr: >-
-          group by (job, incident, cause, kind, subject) (
-          job:dnslb_incident:open{severity="critical", kind="held-withdrawal"})
-        labels: {severity: critical, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind, subject) (
+          job:dnslb_incident:described{severity="critical", kind="held-withdrawal"}))
+        labels: {severity: critical, headline: "", cause: ""}
         annotations:
-          summary: A withdrawal from {{ $labels.subject }} is awaiting approval ({{ $labels.job }})
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}A withdrawal from
+            {{ $labels.subject }} is awaiting approval ({{ $labels.job }}){{ end }}
           description: >-
-            Unhealthy endpoints stay in DNS until you approve the change.{{ with $labels.cause }}
-            Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}Unhealthy endpoints stay in DNS until you approve the
+            change. {{ end }}{{ $labels.cause }}
           runbook: >-
             Review the changes with `dnslbctl changes`. Apply one with `dnslbctl approve ID`, or
             reject it with `dnslbctl drop ID`.
@@ -284,16 +381,19 @@ groups:
 
       - alert: DnslbAsks
         expr: >-
-          group by (job, incident, cause, kind, subject) (
-          job:dnslb_incident:open{severity="warning",
-          kind=~"held-(first-contact|wildcard|configuration)"})
-        labels: {severity: warning, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind, subject) (
+          job:dnslb_incident:described{severity="warning",
+          kind=~"held-(first-contact|wildcard|configuration)"}))
+        labels: {severity: warning, headline: "", cause: ""}
         annotations:
-          summary: A change to {{ $labels.subject }} is awaiting approval ({{ $labels.job }})
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}A change to
+            {{ $labels.subject }} is awaiting approval ({{ $labels.job }}){{ end }}
           description: >-
-            A change would overwrite an unmanaged record or shadow a wildcard, or the leader's
-            configuration differs from the active one. The affected records are
-            unchanged.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}A change would overwrite an unmanaged record or shadow a
+            wildcard, or the leader's configuration differs from the active one. The affected
+            records are unchanged. {{ end }}{{ $labels.cause }}
           runbook: >-
             Review the changes with `dnslbctl changes`. Apply one with `dnslbctl approve ID`, or
             reject it with `dnslbctl drop ID`.
@@ -301,14 +401,17 @@ groups:
 
       - alert: DnslbDrift
         expr: >-
-          group by (job, incident, cause, kind, subject) (
-          job:dnslb_incident:open{severity="warning", kind=~"drift|rival-writer|held-drift"})
-        labels: {severity: warning, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind, subject) (
+          job:dnslb_incident:described{severity="warning", kind=~"drift|rival-writer|held-drift"}))
+        labels: {severity: warning, headline: "", cause: ""}
         annotations:
-          summary: Something other than dnslb has changed {{ $labels.subject }} ({{ $labels.job }})
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}Something other than
+            dnslb has changed {{ $labels.subject }} ({{ $labels.job }}){{ end }}
           description: >-
-            The records in DNS differ from the desired records (drift).{{ with $labels.cause }}
-            Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}The records in DNS differ from the desired records (drift).
+            {{ end }}{{ $labels.cause }}
           runbook: >-
             Run `dnslbctl status` to see the records, and find what else writes to them. If the
             correction is held, apply it with `dnslbctl approve ID`.
@@ -319,24 +422,27 @@ groups:
           max by (job) (time() - dnslb_change_oldest_timestamp_seconds{state!="held"}
           and on (job, instance) dnslb_lease_held == 1) > 600
           unless on (job) max by (job) (dnslb_paused) > 0
+          or group without (rule) (job:dnslb_warning:unconfirmed{rule="DnslbChangeWaits"})
         labels: {severity: warning}
         annotations:
-          summary: >-
-            A DNS change in {{ $labels.job }} has been pending for {{ $value | humanizeDuration }}
+          summary: A DNS change in {{ $labels.job }} has been pending for over ten minutes
           description: The change needs no approval, but has not reached DNS.
           runbook: Run `dnslbctl changes` to see what it is waiting for.
           manual: "docs/operations/troubleshooting.md#dns-is-wrong-now"
 
       - alert: DnslbAgentsWithoutMajority
         expr: >-
-          group by (job, incident, cause, kind) (
-          job:dnslb_incident:open{severity="critical", kind="no-quorum-of-agents"})
-        labels: {severity: critical, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind) (
+          job:dnslb_incident:described{severity="critical", kind="no-quorum-of-agents"}))
+        labels: {severity: critical, headline: "", cause: ""}
         annotations:
-          summary: At least half of the agents of {{ $labels.job }} are not reporting
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}At least half of the
+            agents of {{ $labels.job }} are not reporting{{ end }}
           description: >-
-            Without a majority of agents, endpoint health is unknown. No endpoint is withdrawn or
-            restored.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}Without a majority of agents, endpoint health is unknown.
+            No endpoint is withdrawn or restored. {{ end }}{{ $labels.cause }}
           runbook: >-
             Run `dnslbctl status` to see which agents are affected. Restart them or fix their
             connection.
@@ -344,14 +450,17 @@ groups:
 
       - alert: DnslbAgentSilent
         expr: >-
-          group by (job, incident, cause, kind, subject) (
-          job:dnslb_incident:open{severity="warning", kind="agent-silent"})
-        labels: {severity: warning, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind, subject) (
+          job:dnslb_incident:described{severity="warning", kind="agent-silent"}))
+        labels: {severity: warning, headline: "", cause: ""}
         annotations:
-          summary: Agent {{ $labels.subject }} is not reporting ({{ $labels.job }})
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}Agent
+            {{ $labels.subject }} is not reporting ({{ $labels.job }}){{ end }}
           description: >-
-            Redundancy is reduced. Failover works as long as a majority of agents
-            report.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}Redundancy is reduced. Failover works as long as a majority
+            of agents report. {{ end }}{{ $labels.cause }}
           runbook: >-
             Run `dnslbctl status` to see which agents are affected, then `systemctl status
             dnslb-agent` on their hosts.
@@ -359,29 +468,35 @@ groups:
 
       - alert: DnslbAgentSuspect
         expr: >-
-          group by (job, incident, cause, kind, subject, agent) (label_replace(
-          job:dnslb_incident:open{severity="warning", kind="agent-suspect"},
-          "agent", "$1", "subject", "(.*)"))
-        labels: {severity: warning, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind, subject, agent) (label_replace(
+          job:dnslb_incident:described{severity="warning", kind="agent-suspect"},
+          "agent", "$1", "subject", "(.*)")))
+        labels: {severity: warning, headline: "", cause: ""}
         annotations:
-          summary: Agent {{ $labels.subject }} is unreliable ({{ $labels.job }})
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}Agent
+            {{ $labels.subject }} is unreliable ({{ $labels.job }}){{ end }}
           description: >-
-            It alone reports most endpoints down, or all its checks are inconclusive. The usual
-            cause is its own network.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}It alone reports most endpoints down, or all its checks are
+            inconclusive. The usual cause is its own network. {{ end }}{{ $labels.cause }}
           runbook: >-
             Run `dnslbctl endpoints` to see its votes, and check its connectivity to the endpoints.
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       - alert: DnslbServerDown
         expr: >-
-          group by (job, incident, cause, kind, subject) (
-          job:dnslb_incident:open{severity="critical", kind="server-silent"})
-        labels: {severity: critical, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind, subject) (
+          job:dnslb_incident:described{severity="critical", kind="server-silent"}))
+        labels: {severity: critical, headline: "", cause: ""}
         annotations:
-          summary: The DNS server {{ $labels.subject }} is not responding ({{ $labels.job }})
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}The DNS server
+            {{ $labels.subject }} is not responding ({{ $labels.job }}){{ end }}
           description: >-
-            Clients may be affected too. Records cannot be updated, so failed endpoints are not
-            withdrawn.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}Clients may be affected too. Records cannot be updated, so
+            failed endpoints are not withdrawn. {{ end }}{{ $labels.cause }}
           runbook: >-
             Run `dnslbctl status` to identify the server. Start it or fix the network; dnslb resumes
             automatically.
@@ -389,14 +504,17 @@ groups:
 
       - alert: DnslbProviderFails
         expr: >-
-          group by (job, incident, cause, kind) (
-          job:dnslb_incident:open{severity="critical", kind=~"zone-.*", kind!="zone-error"})
-        labels: {severity: critical, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, kind) (
+          job:dnslb_incident:described{severity="critical", kind=~"zone-.*", kind!="zone-error"}))
+        labels: {severity: critical, headline: "", cause: ""}
         annotations:
-          summary: "{{ $labels.job }} cannot read or update its zones"
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}{{ $labels.job }}
+            cannot read or update its zones{{ end }}
           description: >-
-            DNS records are unchanged, and failed endpoints are not
-            withdrawn.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}DNS records are unchanged, and failed endpoints are not
+            withdrawn. {{ end }}{{ $labels.cause }}
           runbook: >-
             `dnslbctl status` shows the provider's error, and `dnslb check provider --config FILE`
             tests the provider. After the fix, run `dnslbctl sync` to retry immediately.
@@ -404,15 +522,18 @@ groups:
 
       - alert: DnslbZoneFails
         expr: >-
-          group by (job, incident, cause, zone) (label_replace(
-          job:dnslb_incident:open{severity="critical", kind="zone-error"},
-          "zone", "$1", "subject", "(.*)"))
-        labels: {severity: critical, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, zone) (label_replace(
+          job:dnslb_incident:described{severity="critical", kind="zone-error"},
+          "zone", "$1", "subject", "(.*)")))
+        labels: {severity: critical, headline: "", cause: ""}
         annotations:
-          summary: Zone {{ $labels.zone }} cannot be read or updated ({{ $labels.job }})
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}Zone {{ $labels.zone }}
+            cannot be read or updated ({{ $labels.job }}){{ end }}
           description: >-
-            Its records are unchanged, and failed endpoints are not
-            withdrawn.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}Its records are unchanged, and failed endpoints are not
+            withdrawn. {{ end }}{{ $labels.cause }}
           runbook: >-
             `dnslbctl status` shows the provider's error, and `dnslb check provider --config FILE`
             tests the provider. After the fix, run `dnslbctl sync` to retry immediately.
@@ -422,10 +543,11 @@ groups:
         expr: >-
           (time() - dnslb_zone_last_read_timestamp_seconds) > 3600
           and on (job, instance) dnslb_lease_held == 1
+          or group without (rule) (job:dnslb_warning:unconfirmed{rule="DnslbZoneNotRead"})
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Zone {{ $labels.zone }} has not been read for {{ $value | humanizeDuration }}
+          summary: Zone {{ $labels.zone }} has not been read for over an hour
           description: Changes made outside dnslb (drift) are not being detected.
           runbook: Run `dnslbctl status` for the reason, and `dnslbctl sync` to read the zone now.
           manual: "docs/reference/alerts.md#zone-error"
@@ -433,19 +555,23 @@ groups:
       # Also fires for a long lag that dnslb does not warn of, as with an auto-detected server.
       - alert: DnslbServerLags
         expr: >-
-          group by (job, incident, cause, zone, server) (label_replace(label_replace(
-          job:dnslb_incident:open{severity="warning", kind="not-published"},
-          "zone", "$1", "subject", "(.*?)(?: at .*)?"), "server", "$1", "subject", ".* at (.*)"))
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, zone, server) (label_replace(label_replace(
+          job:dnslb_incident:described{severity="warning", kind="not-published"},
+          "zone", "$1", "subject", "(.*?)(?: at .*)?"), "server", "$1", "subject", ".* at (.*)")))
           or (group by (job, zone, server) (dnslb_zone_server_lag_seconds > 180
           and on (job, instance) dnslb_lease_held == 1)
           unless on (job) dnslb_attention_rows{kind="not-published", severity="warning"}
           unless on (job) job:dnslb_incident:open{kind="not-published"})
-        labels: {severity: warning, cause: ""}
+          or group without (rule) (job:dnslb_warning:unconfirmed{rule="DnslbServerLags"})
+        labels: {severity: warning, headline: "", cause: ""}
         annotations:
-          summary: Name server {{ $labels.server }} is serving stale records for {{ $labels.zone }}
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}Name server
+            {{ $labels.server }} is serving stale records for {{ $labels.zone }}{{ end }}
           description: >-
-            Clients that query it may get outdated addresses.{{ with $labels.cause }} Cause:
-            {{ . }}{{ end }}
+            {{ if not $labels.headline }}Clients that query it may get outdated addresses.
+            {{ end }}{{ $labels.cause }}
           runbook: >-
             `dnslbctl changes` lists the changes that are applied but not yet published. Check zone
             transfers to that server. dnslb keeps updating the zone meanwhile.
@@ -455,6 +581,7 @@ groups:
         expr: >-
           max by (job, zone) (dnslb_zone_unverified
           and on (job, instance) dnslb_lease_held == 1) > 0
+          or group without (rule) (job:dnslb_warning:unconfirmed{rule="DnslbUnverified"})
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -467,22 +594,29 @@ groups:
 
       - alert: DnslbFrozen
         expr: >-
-          group by (job, incident, cause, lb) (label_replace(
-          job:dnslb_incident:open{severity="critical", kind="frozen"},
-          "lb", "$1", "subject", "(.*)"))
-        labels: {severity: critical, cause: ""}
+          topk by (job, incident) (1,
+          max by (job, incident, headline, cause, lb) (label_replace(
+          job:dnslb_incident:described{severity="critical", kind="frozen"},
+          "lb", "$1", "subject", "(.*)")))
+        labels: {severity: critical, headline: "", cause: ""}
         annotations:
-          summary: Load balancer {{ $labels.lb }} is frozen by an error
+          summary: >-
+            {{ with $labels.headline }}{{ . }} in {{ $labels.job }}{{ else }}Load balancer
+            {{ $labels.lb }} is frozen by an error{{ end }}
           description: >-
-            Its configuration is invalid or its evaluation failed, so its records are not updated.
-            Other load balancers are not affected.{{ with $labels.cause }} Cause: {{ . }}{{ end }}
+            {{ if not $labels.headline }}Its configuration is invalid or its evaluation failed, so
+            its records are not updated. Other load balancers are not affected.
+            {{ end }}{{ $labels.cause }}
           runbook: >-
             Run `dnslbctl why {{ $labels.lb }}` to see the error. Fix a configuration error and
             reload. Otherwise, save the journal and run `systemctl restart dnslb` to retry.
           manual: "docs/reference/alerts.md#frozen"
 
       - alert: DnslbPausedLong
-        expr: max by (job) (dnslb_paused) > 0
+        expr: >-
+          max by (job) (dnslb_paused) > 0
+          or group by (job) (ALERTS{alertname="DnslbPausedLong", alertstate="firing"})
+          and max by (job) (up{job=~".*dnslb.*"}) == 0
         for: 2h
         labels: {severity: warning}
         annotations:

@@ -1,13 +1,9 @@
-"""The alerting rules follow dnslb's incidents, at any order of scrapes that promtool can replay.
-
-A timeline has one character per 10 s: 1 or 0 is a sample, and - means that the series is absent.
-"""
+"""The alerting rules follow dnslb's incidents, at any order of scrapes that promtool can replay."""
 
 from __future__ import annotations
 
-import os
-import subprocess
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,67 +12,20 @@ import yaml
 
 from dnslb.api.alert_kinds import Kind
 from tests.deploy.monitoring.servers import OLD_RULES_FILE, RULES_FILE
-from tests.programs import require_program
+from tests.deploy.monitoring.timelines import (
+    STEP_S,
+    TimelinesBySeries,
+    incident_series_name,
+    member_timelines,
+    run_promtool,
+    run_promtool_on_values,
+    series_name,
+)
 
 pytestmark = pytest.mark.slow
 
-STEP_S = 10
 FIRING_QUERY = 'ALERTS{alertstate="firing"}'
 NO_LEADER_KINDS = (Kind.RAFT_NO_LEADER, Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
-TimelinesBySeries = Mapping[str, str]
-"""The timeline of each series."""
-
-
-def series_name(name: str, instance: str = "a", job: str = "dnslb", **labels: str) -> str:
-    label_pairs = {"job": job, "instance": instance, **labels}.items()
-    return name + "{" + ", ".join(f'{key}="{value}"' for key, value in label_pairs) + "}"
-
-
-def incident_series_name(instance: str = "a", **labels: str) -> str:
-    default_labels = {"id": "i1", "scope": "cluster", "severity": "critical", "kind": "outage"}
-    return series_name("dnslb_incident", instance, **default_labels | {"subject": "www"} | labels)
-
-
-def member_timelines(
-    instance: str, lease_timeline: str, leader_known_timeline: str = "", job: str = "dnslb"
-) -> dict[str, str]:
-    """Return the series of a member that holds the lease as in the timeline ``lease_timeline``."""
-    zero_timeline = lease_timeline.replace("1", "0")
-    timeline_by_metric = {
-        "up": lease_timeline.replace("0", "1").replace("-", "0"),
-        "dnslb_build_info": lease_timeline.replace("0", "1"),
-        "dnslb_lease_held": lease_timeline,
-        "dnslb_leader": lease_timeline,
-        "dnslb_leader_known": leader_known_timeline or lease_timeline,
-        "dnslb_dry_run": zero_timeline,
-        "dnslb_incidents": zero_timeline,
-    }
-    return {
-        series_name(name, instance, job): timeline for name, timeline in timeline_by_metric.items()
-    }
-
-
-def run_promtool(directory: Path, timeline_by_series: TimelinesBySeries, **checks: Any) -> None:
-    require_program("promtool")
-    input_series = [
-        {"series": name, "values": " ".join(timeline).replace("-", "stale")}
-        for name, timeline in timeline_by_series.items()
-    ]
-    test = {"interval": f"{STEP_S}s", "input_series": input_series, **checks}
-    document = {
-        "rule_files": [str(RULES_FILE)],
-        "evaluation_interval": f"{STEP_S}s",
-        "tests": [test],
-    }
-    (directory / "test.yml").write_text(yaml.safe_dump(document))
-    result = subprocess.run(
-        ["promtool", "test", "rules", str(directory / "test.yml")],
-        capture_output=True,
-        text=True,
-        check=False,
-        env={**os.environ, "GOGC": "off", "GOMAXPROCS": "1"},
-    )
-    assert result.returncode == 0, result.stdout + result.stderr
 
 
 def assert_alerts(
@@ -158,12 +107,173 @@ def test_alert_keeps_firing_through_a_restart(tmp_path: Path, scope: str) -> Non
 
 
 def test_alerts_of_a_removed_installation_end_after_an_hour(tmp_path: Path) -> None:
-    timeline_by_series = {series_name("dnslb_lease_held"): "1-", incident_series_name(): "1-"}
-    checks = [
-        {"expr": 'count(ALERTS{incident="i1"})', "eval_time": eval_time, "exp_samples": samples}
-        for eval_time, samples in {"59m": [{"labels": "{}", "value": 1}], "61m": []}.items()
+    values_by_series = {
+        series_name("dnslb_lease_held"): "1 stale",
+        incident_series_name(): "1 stale",
+    }
+    assert_firing_at_minutes(tmp_path, values_by_series, "DnslbOutage", {59: True, 61: False})
+
+
+def test_alerts_of_an_installation_that_is_down_never_end(tmp_path: Path) -> None:
+    values_by_series = {
+        series_name("up"): "1 0x70",
+        series_name("dnslb_lease_held"): "1 stale",
+        incident_series_name(): "1 stale",
+    }
+    assert_firing_at_minutes(tmp_path, values_by_series, "DnslbOutage", {70: True})
+
+
+def test_process_that_has_not_loaded_its_incidents_resolves_none(tmp_path: Path) -> None:
+    timeline_by_series = member_timelines("a", "11111") | {
+        series_name("dnslb_start_time_seconds"): "00000",
+        incident_series_name(scope="instance"): "1-11-",
+    }
+    assert_alerts(tmp_path, timeline_by_series, {OUTAGE_ALERT: "1111-"})
+
+
+def test_followers_fire_and_resolve_the_incidents_of_an_unscraped_leader(tmp_path: Path) -> None:
+    timeline_by_series: dict[str, str] = {}
+    for name in "bc":
+        timeline_by_series |= member_timelines(name, "000000", "111011")
+        timeline_by_series[incident_series_name(name)] = "-11-1-"
+    assert_alerts(tmp_path, timeline_by_series, {OUTAGE_ALERT: "-1111-"})
+
+
+CLIENTS_ALERT = alert_labels("DnslbClientsAffected", incident="i1")
+
+
+def test_incident_that_begins_to_affect_clients_pages_again_until_it_ends(tmp_path: Path) -> None:
+    timeline_by_series = member_timelines("a", "1111--111") | {
+        incident_series_name(): "1111--11-",
+        series_name("dnslb_incident_worsened", id="i1"): "--11--11-",
+    }
+    expected_timelines = {OUTAGE_ALERT: "11111111-", CLIENTS_ALERT: "--111111-"}
+    assert_alerts(tmp_path, timeline_by_series, expected_timelines)
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+def test_member_without_a_leader_pages_for_clients_only_if_there_is_none(
+    tmp_path: Path, has_leader: bool
+) -> None:
+    timeline_by_series = member_timelines("a", "111" if has_leader else "---")
+    timeline_by_series |= member_timelines("b", "000") | {
+        incident_series_name("b", scope="instance", kind="raft-no-leader"): "-11",
+        series_name("dnslb_incident_worsened", "b", id="i1"): "--1",
+    }
+    warning = alert_labels("DnslbStandbyWarns", "warning", "b", kind="raft-no-leader")
+    pages = {NO_LEADER_ALERT: "-11", CLIENTS_ALERT: "--1"}
+    assert_alerts(tmp_path, timeline_by_series, {warning: "-11"} if has_leader else pages)
+
+
+def test_texts_follow_the_incident_and_say_when_nothing_reports_it(tmp_path: Path) -> None:
+    update = partial(series_name, "dnslb_incident_update", id="i1")
+    timeline_by_series = member_timelines("a", "11-") | {
+        incident_series_name(title="outage", cause="at first"): "11-",
+        update(cause="Cause: both."): "1--",
+        update(headline="Now: outage (api)", cause="Cause: api."): "-1-",
+    }
+    texts = [
+        (
+            "An outage of www requires action (dnslb)",
+            "Failed endpoints have taken a name down, or their withdrawal is held. Cause: both.",
+        ),
+        ("Now: outage (api) in dnslb", "Cause: api."),
+        ("State unknown: outage (www) in dnslb", "Nothing reports it now. When it began: at first"),
     ]
-    run_promtool(tmp_path, timeline_by_series, promql_expr_test=checks)
+    annotations = load_alerting_rules(RULES_FILE)["DnslbOutage"]["annotations"]
+    annotations["manual"] = "docs/reference/alerts.md#outage"
+    labels = {"job": "dnslb", "severity": "critical", "incident": "i1"}
+    checks = [
+        {
+            "alertname": "DnslbOutage",
+            "eval_time": f"{step * STEP_S}s",
+            "exp_alerts": [
+                {
+                    "exp_labels": labels | {"kind": "outage", "subject": "www"},
+                    "exp_annotations": annotations | {"summary": summary, "description": text},
+                }
+            ],
+        }
+        for step, (summary, text) in enumerate(texts)
+    ]
+    run_promtool(tmp_path, timeline_by_series, alert_rule_test=checks)
+
+
+def test_text_that_was_recorded_before_a_restart_of_prometheus_breaks_no_rule(
+    tmp_path: Path,
+) -> None:
+    labels = {"incident": "i1", "severity": "critical", "kind": "outage", "subject": "www"}
+    old_text = series_name("job:dnslb_incident:described", cause="old", **labels)
+    timeline_by_series = member_timelines("a", "11") | {
+        incident_series_name(): "11",
+        old_text: "00",
+    }
+    assert_alerts(tmp_path, timeline_by_series, {OUTAGE_ALERT: "11"})
+
+
+@pytest.mark.parametrize(
+    ("name", "value_by_series"),
+    [
+        ("DnslbChangeWaits", {series_name("dnslb_change_oldest_timestamp_seconds"): 0}),
+        ("DnslbZoneNotRead", {series_name("dnslb_zone_last_read_timestamp_seconds", zone="z"): 0}),
+        ("DnslbServerLags", {series_name("dnslb_zone_server_lag_seconds", zone="z"): 200}),
+        ("DnslbUnverified", {series_name("dnslb_zone_unverified", zone="z"): 1}),
+        ("DnslbPausedLong", {series_name("dnslb_paused"): 1}),
+        (
+            "DnslbHalfDown",
+            {
+                series_name("dnslb_lb_dead_endpoints", lb="www"): 1,
+                series_name("etcdcontroller_lb_healthy_endpoints", lb="www"): 1,
+                series_name("etcdcontroller_lb_total_endpoints", lb="www"): 2,
+            },
+        ),
+    ],
+)
+def test_warning_without_an_incident_outlasts_missing_data(
+    tmp_path: Path, name: str, value_by_series: dict[str, int]
+) -> None:
+    """dnslb is down from minute 126 to 135, and then no longer has the problem."""
+    values_by_series = {series: f"{value}x125 stale" for series, value in value_by_series.items()}
+    values_by_series[series_name("up")] = "1x125 0x9 1x9"
+    values_by_series[series_name("dnslb_lease_held")] = "1x125 stale _x9 1x9"
+    assert_firing_at_minutes(tmp_path, values_by_series, name, {125: True, 135: True, 140: False})
+
+
+def test_half_down_outlasts_further_failures_and_unknown_health(tmp_path: Path) -> None:
+    values_by_series = {
+        series_name("dnslb_lease_held"): "1x9",
+        series_name("etcdcontroller_lb_total_endpoints", lb="www"): "2x9",
+        series_name("dnslb_lb_dead_endpoints", lb="www"): "1x5 2 0 0",
+        series_name("etcdcontroller_lb_healthy_endpoints", lb="www"): "1x5 0 0 2",
+        series_name("dnslb_verdicts", verdict="unknown"): "0x5 0 2 0",
+    }
+    expected = {5: True, 6: True, 7: True, 8: False}
+    assert_firing_at_minutes(tmp_path, values_by_series, "DnslbHalfDown", expected)
+
+
+def test_missing_leader_outlasts_the_last_member(tmp_path: Path) -> None:
+    values_by_series = {
+        series_name("up"): "1x2 0x5 1x9",
+        series_name("dnslb_dry_run"): "0x2 stale _x5 0x9",
+        series_name("dnslb_lease_held"): "0x2 stale _x5 0 1x9",
+    }
+    expected = {2: True, 8: True, 9: True, 10: False}
+    assert_firing_at_minutes(tmp_path, values_by_series, "DnslbNobodyMayWrite", expected)
+
+
+def assert_firing_at_minutes(
+    directory: Path, values_by_series: Mapping[str, str], name: str, expected: Mapping[int, bool]
+) -> None:
+    """Check whether an alert fires at some times. The values are promtool's, one per minute."""
+    checks = [
+        {
+            "expr": f'count(ALERTS{{alertname="{name}", alertstate="firing"}})',
+            "eval_time": f"{minute}m",
+            "exp_samples": [{"labels": "{}", "value": 1}] if is_firing else [],
+        }
+        for minute, is_firing in expected.items()
+    ]
+    run_promtool_on_values(directory, values_by_series, 60, promql_expr_test=checks)
 
 
 def test_outdated_incident_of_a_follower_never_fires(tmp_path: Path) -> None:
@@ -323,7 +433,7 @@ def test_rule_keeps_its_labels_of_040_and_gives_the_cause(
         member_timelines("a", "1") | {incident_series: "1"},
         {alert_labels(name, severity, incident="i1", **kept_labels): "1"},
     )
-    assert "{{ . }}" in rule["annotations"]["description"].partition("with $labels.cause")[2]
+    assert rule["annotations"]["description"].endswith("{{ $labels.cause }}")
 
 
 @pytest.mark.parametrize(
@@ -335,7 +445,8 @@ def test_general_rule_shows_the_title_the_instance_and_the_cause(
     labels = {"kind": "no-zone", "title": "zone not found", "subject": subject}
     annotations = load_alerting_rules(RULES_FILE)["DnslbNeedsSomebody"]["annotations"] | {
         "summary": f"{summary} (dnslb)",
-        "description": "First reported by a. Cause: {{ text }}",
+        "description": "First reported by a. When it began: {{ text }}",
+        "runbook": "Run `dnslbctl status` to see each alert and its next step.",
         "manual": "docs/reference/alerts.md#no-zone",
     }
     expected_alert = {

@@ -21,7 +21,9 @@ from tests.deploy.monitoring.servers import (
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.harness import ZONE, DaemonHarness, Endpoint
 from tests.system.ports import free_port
+from tests.system.providers.bind_deployment import BindDeployment
 from tests.system.raft.harness import Cluster
+from tests.system.servers.named import StartNamed
 
 pytestmark = pytest.mark.slow
 
@@ -188,6 +190,7 @@ def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
     assert {(labels["server"], labels["state"]) for labels in server_series} == {
         ("192.0.2.1", "drain"),
         ("192.0.2.2", "down"),
+        ("dnslb is not being scraped", "unknown"),  # Before Prometheus started.
     }
     assert [title for title, series in results_by_panel.items() if not series] == [
         "Name server lag"
@@ -208,6 +211,37 @@ def test_copy_of_the_rules_of_040_still_pages(monitoring_stack: MonitoringStack)
         assert old_prometheus.fetch_rule_errors() == []
     assert (alert_labels["alertname"], alert_labels["severity"]) == ("DnslbOutage", "critical")
     assert (alert_labels["kind"], alert_labels["subject"]) == ("outage", "www.example.org")
+
+
+@pytest.mark.long
+def test_incident_pages_again_when_it_affects_clients_and_its_text_follows(
+    monitoring_stack: MonitoringStack, start_named: StartNamed
+) -> None:
+    deployment = BindDeployment(monitoring_stack.directory, start_named)
+    monitoring_stack.exit_stack.callback(deployment.close)
+    harness = deployment.instance
+    port = free_port()
+    harness.more = f"port = {port}\n{monitoring_stack.notify_toml}"
+    harness.configure()
+    harness.start()
+    deployment.wait_octets("1", "2")
+    monitoring_stack.start_prometheus([port])
+    deployment.named.rndc("freeze", "example.org")
+    harness.ctl("sync")
+    monitoring_stack.wait_for_notification_counts(1)
+    harness.endpoints[0].down()
+    monitoring_stack.wait_for_notification_counts(2)
+    first_page, second_page = monitoring_stack.paged_alerts()
+    assert second_page["labels"]["alertname"] == "DnslbClientsAffected"
+    assert second_page["labels"]["incident"] == first_page["labels"]["incident"]
+    assert "192.0.2.1" in second_page["annotations"]["description"]
+    deployment.named.rndc("thaw", "example.org")
+    harness.ctl("sync")
+    monitoring_stack.wait_until(lambda: len(monitoring_stack.paged_alerts("resolved")) == 2)
+    for resolution in monitoring_stack.paged_alerts("resolved"):
+        assert "Recovered: " in resolution["annotations"]["summary"]
+        assert "Its alerts ended at " in resolution["annotations"]["description"]
+    assert len(monitoring_stack.paged_alerts()) == 2
 
 
 @pytest.mark.long
