@@ -306,6 +306,8 @@ class Status(TypedDict):
     impact: NotRequired[Impact]
     flapping: NotRequired[Flapping | None]
     incidents: NotRequired[list[Incident]]
+    leader_seen_at: NotRequired[str | None]
+    """While there is no leader, when this instance last had one; otherwise null."""
 
 
 class Member(TypedDict):

@@ -85,6 +85,7 @@ def status_message(
     lbs = list(status.loadbalancers.values())
     change_states = [change.state for change in status.changes]
     leader = cluster.leader
+    seen_wall = status.leader_seen_wall
     unhealthy_lbs = sorted(
         (view for view in lbs if view.state != "healthy"),
         key=lambda view: (view.frozen is None, STATE_ORDER.index(view.state), view.name),
@@ -109,6 +110,7 @@ def status_message(
         "held_changes": change_states.count("held"),
         "withdrawing": sum(map(_is_withdrawing, lbs)),
         "stale": leader is None,
+        "leader_seen_at": None if leader or not seen_wall else to_time(seen_wall),
         "attention": [alert_message_with_facts(a, status.loadbalancers) for a in status.attention],
         "at": to_time(now.wall),
         "revision": status.revision,

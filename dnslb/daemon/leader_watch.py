@@ -28,6 +28,8 @@ class LeaderWatch:
         self._term: int | None = None
         # When the other leader was last heard from; None if there is none.
         self._contact_mono: float | None = None
+        self.leader_seen_wall: float | None = None
+        """When this instance last led, or heard from a leader; None if it never has."""
 
     async def run(self) -> None:
         """Sample the status until cancelled."""
@@ -38,9 +40,14 @@ class LeaderWatch:
     def poll(self) -> None:
         """Sample the status now."""
         view = self._get_view()
-        now_mono = self._clock.now().mono
+        now = self._clock.now()
+        now_mono = now.mono
         leader = next((m for m in view.members if m.role == "leader" and not m.is_self), None)
         term = view.term if leader is not None else None
+        if leader is not None:
+            self.leader_seen_wall = now.wall - (leader.last_contact_s or 0.0)
+        elif view.role == "leader":
+            self.leader_seen_wall = now.wall
         if view.role in _OUTSIDE_ROLES:
             term = 0
         if term != self._term or not self._has_posted:

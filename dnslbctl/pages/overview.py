@@ -13,6 +13,7 @@ from dnslbctl.text import sparkline
 from dnslbctl.text.display_terms import OVERRIDE_LABELS, STATE_STYLE, override_target
 from dnslbctl.text.failover_times import describe_cached_failures
 from dnslbctl.text.output import address_list, count, format_time_left, sanitize, short_duration
+from dnslbctl.text.record_age import with_record_age
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -86,7 +87,7 @@ def client_impact_lines(
         return []
     if (impact := status.get("impact")) is None:  # An older daemon does not report it.
         return []
-    text, tone = sanitize(impact["sentence"]), "warn"
+    text, tone = with_record_age(sanitize(impact["sentence"]), status), "warn"
     if impact["level"] == "none":
         is_dns_confirmed = status.get("dns", "unknown") not in ("unasked", "unknown")
         if cache_note := describe_cached_failures(model.changes, context.now_s):

@@ -44,6 +44,7 @@ from dnslbctl.text.output import (
     table,
     text_of,
 )
+from dnslbctl.text.record_age import records_as_of, with_record_age
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -79,7 +80,7 @@ def status_page(
     rows: list[Sequence[Cell]] = [_lb_counts_row(status, held_changes)]
     if (impact := status.get("impact")) and any(alert["severity"] != "info" for alert in alerts):
         impact_tone = "" if impact["level"] == "none" else "warn"
-        rows.insert(0, ("impact", (impact["sentence"], impact_tone)))
+        rows.insert(0, ("impact", (with_record_age(impact["sentence"], status), impact_tone)))
     rows[:0] = [("incident", cell) for cell in incident_texts(status)]
     rows += _endpoint_rows(status, held_changes, alerts)
     if flap_text := describe_flapping(status):
@@ -219,7 +220,8 @@ def describe_failed_addresses(summary: messages.DeadInDns, age: str, *, brief: b
 
 def _site_cell(site: messages.Site, status: messages.Status) -> Cell:
     healthy_count, total = site["addresses"]["living"], site["addresses"]["total"]
-    suffix = f"{site['published_addresses']:,} {_location_label(status)}"
+    suffix = f"{site['published_addresses']:,} {_location_label(status)} {records_as_of(status)}"
+    suffix = suffix.rstrip()
     if override := site["override"]:
         # Omit the number that is up: it reflects the override, not the health checks.
         label = f"{OVERRIDE_LABELS[override['kind']]} by {override['by']}"
@@ -239,7 +241,9 @@ def dns_addresses_text(status: messages.Status, *, is_stale: bool = False) -> st
     if unread_count == lb_count:
         return unread_records_reason(status)
     text = format_published_count(status)
-    if is_stale or any(zone["error"] for zone in status["zones"]):
+    if as_of := records_as_of(status):
+        text += f" ({as_of})"
+    elif is_stale or any(zone["error"] for zone in status["zones"]):
         text += " (last known state)"
     elif _location_label(status) != "in DNS":
         text += " (not confirmed by the name servers)"
@@ -319,6 +323,7 @@ def _status_header_lines(
         text = sanitize(describe_failed_addresses(summary, age_of(summary["since"], status["at"])))
         if not summary["observed"] and any(zone["error"] for zone in status["zones"]):
             text += " (last known state)"
+        text = with_record_age(text, status)
         lines += [terminal.paint(line, "bad") for line in paragraph(text, terminal)]
     for pause in status["pauses"]:
         scope = sanitize(pause["scope"]) or "all DNS updates"
@@ -393,7 +398,7 @@ def _changes_summary(status: messages.Status) -> Cell:
         blocked_count = sum(alert["kind"] == Kind.FAILOVER_BLOCKED for alert in status["attention"])
         if name_count := max(blocked_count, status.get("withdrawing", 0)):
             return f"failover is blocked for {count(name_count, 'name')}", "warn"
-        return "none pending"
+        return "not known without a leader" if records_as_of(status) else "none pending"
     return f"{text}; see dnslbctl changes", "warn" if held_count else ""
 
 
@@ -488,7 +493,8 @@ def _unhealthy_names_table(status: messages.Status, terminal: Terminal) -> list[
         up_text = f"{format_up_count(lb['state'], counts['living'])} of {counts['total']}"
         dns_text = "?" if lb["published"] is None else str(len(lb["published"]))
         rows.append((lb["name"], state_cell, up_text, dns_text, lb["frozen"] or lb["sentence"]))
-    lines = table(("NAME", "STATE", "UP", "IN DNS", "REASON"), rows, terminal)
+    dns_header = "LAST IN DNS" if records_as_of(status) else "IN DNS"
+    lines = table(("NAME", "STATE", "UP", dns_header, "REASON"), rows, terminal)
     lb_counts = status["loadbalancers"]
     if (n_extra := lb_counts["total"] - lb_counts["healthy"] - len(rows)) > 0:
         verb = "is" if n_extra == 1 else "are"

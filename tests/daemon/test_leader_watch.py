@@ -45,6 +45,23 @@ async def test_each_change_is_posted_once_with_the_former_leaders_silence(
     ]
 
 
+@pytest.mark.parametrize(
+    ("view", "silent_s"),
+    [(view_of("follower", 4, 3), 3), (view_of("leader", 4), 0)],
+)
+async def test_time_of_the_last_leader_is_kept(view, silent_s, autojump_clock: MockClock) -> None:
+    clock = FakeClock()
+    views = iter((view_of("candidate", 3), view, view_of("candidate", 5)))
+    watch = LeaderWatch(lambda: next(views), clock, lambda event: None)
+    watch.poll()
+    assert watch.leader_seen_wall is None
+    watch.poll()
+    expected_wall = clock.now().wall - silent_s
+    await trio.sleep(60)
+    watch.poll()
+    assert watch.leader_seen_wall == expected_wall
+
+
 @pytest.mark.parametrize(("role", "term"), [("candidate", None), ("waiting", 0), ("removed", 0)])
 async def test_only_a_member_of_the_cluster_misses_a_leader(role, term) -> None:
     events: list[LeaderChanged] = []

@@ -580,6 +580,8 @@ class Status:
     """The open incidents, which the daemon adds."""
     has_lasting_leader: bool = True
     """False if no instance has recently led for long enough to send a notification."""
+    leader_seen_wall: float | None = None
+    """When this member of a cluster last had a leader. The daemon adds it."""
 
     def provider_of(self, name: str) -> str:
         """Return the provider name of a zone or load balancer; "" if it is unnamed or unknown."""

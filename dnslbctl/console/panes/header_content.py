@@ -18,6 +18,7 @@ from dnslbctl.pages.headline import DRY_RUN_LABEL, headline, is_health_unknown
 from dnslbctl.pages.overview import client_impact_banner
 from dnslbctl.state.quorum import is_reachability_unknown, is_unreachable
 from dnslbctl.text.output import Span, display_width, format_expiry, sanitize, short_duration
+from dnslbctl.text.record_age import records_as_of
 
 _RECONNECTING_HINT = "Reconnecting; press x to troubleshoot."
 
@@ -180,7 +181,8 @@ def _condition_banner(formatter: RowFormatter, disconnection: Disconnection | No
         instance_id = sanitize(status["instance_id"])
         return f"{instance_id} is waiting to be added to a cluster.{sanitize(next_step)}", "warn"
     if status["leader"] is None:
-        return ("NO LEADER: DNS is not being updated, and commands are refused.", "bad")
+        text = "NO LEADER: DNS is not being updated, and commands are refused."
+        return f"{text} Showing records {records_as_of(status)}.", "bad"
     if status["pauses"]:
         pause = status["pauses"][0]
         scope = sanitize(pause["scope"]) or "ALL DNS UPDATES"

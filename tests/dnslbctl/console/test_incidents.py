@@ -125,7 +125,7 @@ def test_lost_quorum_is_shown_with_repair_steps(
     live_cluster: LiveCluster, viewer: TmuxViewer
 ) -> None:
     live_cluster.kill_members("m1", "m3")
-    viewer.wait_for_text("NO LEADER", "no quorum", "DNS is not being updated")
+    viewer.wait_for_text("NO LEADER", "no quorum", "DNS is not being updated", "as of")
     viewer.tmux.wait_text("m2 cannot find a leader")
     viewer.press_and_wait_for_text("x", *(f"on {m} (localhost): start it" for m in ("m1", "m3")))
     viewer.tmux.send_keys("Enter")
