@@ -9,7 +9,7 @@ configured names both with and without one such source. The checks are rare by d
 their cost does not hide that of discovery.
 
 Goals: at most 1.2 times the CPU and memory of configured names, and a new name in DNS within
-``up-after`` plus 2 s of its status.
+``up-after`` plus 2 s of its status, for at most 1 CPU-second beside 5,000 names.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ class NameDeclarer:
         ingresses_url = f"k8s://{self._kube_namespace.name}/ingresses"
         if case in (FILE_CASE, INGRESS_CASE):
             source = self._targets_file if case == FILE_CASE else f"{ingresses_url}?{self._query}"
-            limits_toml = "max-names = 5000\nmax-names-per-namespace = 5000\n"
+            limits_toml = "max-names = 20000\nmax-names-per-namespace = 20000\n"
             return f'[discover."{DOMAIN}"]\nfrom = "{source}"\n{limits_toml}{self._policy_toml}'
         listed = f"endpoints = {json.dumps([f'http://{a}:{self._port}/' for a in ADDRESSES])}"
         first_line = (

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from dnslb.decide.events_and_actions import Commit
 from dnslb.decide.state.store_client import StoreClient
-from dnslb.decide.state.undeclared_names import KEY_PREFIX
-from dnslb.model.balancers.discovered_names import DECLARED, table_of
+from dnslb.model.balancers.discovered_names import DECLARED, UNDECLARED, table_of
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.current_time import Now
 from dnslb.model.names import plain_name
@@ -110,4 +109,4 @@ class DiscoveryTracker:
 def _is_configured(source: str, settings: Settings) -> bool:
     if source.startswith(DECLARED):
         return table_of(source.removeprefix(DECLARED), settings.name_tables) is not None
-    return source.startswith(KEY_PREFIX) or source in settings.endpoint_sources
+    return source.startswith(UNDECLARED) or source in settings.endpoint_sources

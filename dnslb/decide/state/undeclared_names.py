@@ -13,6 +13,7 @@ from typing import Literal, NamedTuple
 from dnslb.decide.state.override_expiry import OverrideExpiryTracker
 from dnslb.model.balancers.discovered_names import (
     DECLARED,
+    UNDECLARED,
     NameTable,
     SourceGaps,
     decode_declarations,
@@ -28,8 +29,6 @@ from dnslb.model.names import plain_name
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.stored_state import OwnedRRset
 
-KEY_PREFIX = "undeclared://"
-"""The prefix of the pseudo discovery source under which a name's `Tombstone` is stored."""
 _Changes = dict[str, tuple[Target, ...] | None]
 
 
@@ -85,9 +84,9 @@ class UndeclaredNames:
             return
         seen_boot, self._targets = None if self._targets is None else now.boot, discovered_targets
         self._tombstones = {
-            key.removeprefix(KEY_PREFIX): Tombstone(row.name, int(row.path), bool(row.priority))
+            key.removeprefix(UNDECLARED): Tombstone(row.name, int(row.path), bool(row.priority))
             for key, targets in discovered_targets.items()
-            if key.startswith(KEY_PREFIX)
+            if key.startswith(UNDECLARED)
             for row in targets
         }
         keys = ((name, tombstone.since_wall) for name, tombstone in self._tombstones.items())
@@ -124,7 +123,7 @@ class UndeclaredNames:
         for name in (key.removeprefix(DECLARED) for key in updates if key.startswith(DECLARED)):
             table = table_of(name, tables)
             if updates[DECLARED + name] and name in self._tombstones:
-                changes[KEY_PREFIX + name] = None
+                changes[UNDECLARED + name] = None
             elif table and not updates[DECLARED + name] and name not in settings.dns_names:
                 # Otherwise the name lost its table or its source, and no team has removed it.
                 sources = {entry.source for entry in decode_declarations(targets[DECLARED + name])}
@@ -141,7 +140,7 @@ class UndeclaredNames:
                 unexpired = recent | new_tombstones
                 new_tombstones = {n: t._replace(needs_approval=True) for n, t in unexpired.items()}
             for name, tombstone in new_tombstones.items():
-                changes[KEY_PREFIX + name] = tombstone.encode()
+                changes[UNDECLARED + name] = tombstone.encode()
         return changes
 
     def _unexpired_for(self, table: NameTable, changes: _Changes, now: Now) -> dict[str, Tombstone]:
@@ -149,7 +148,7 @@ class UndeclaredNames:
         return {
             name: tombstone
             for name, tombstone in self._tombstones.items()
-            if tombstone.domain == table.domain and KEY_PREFIX + name not in changes
+            if tombstone.domain == table.domain and UNDECLARED + name not in changes
             if self._remaining_s(name, table, now)
         }
 
@@ -185,7 +184,7 @@ class UndeclaredNames:
         # Until its time has passed, a name without records still counts as having disappeared.
         needed_names = {*map(plain_name, released_by_name), *filter(waits_s.get, waits_s)}
         obsolete_names = (n for n in waits_s if n not in needed_names or n in settings.dns_names)
-        self.obsolete_keys = [KEY_PREFIX + name for name in obsolete_names]
+        self.obsolete_keys = [UNDECLARED + name for name in obsolete_names]
 
     def _state_of(
         self, name: str, rrsets: list[OwnedRRset], table: NameTable, settings: Settings, now: Now

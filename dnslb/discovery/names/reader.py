@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Generator, Iterator, Sequence
+from collections.abc import Callable, Container, Generator, Iterator, Sequence
 from functools import lru_cache, partial
 from itertools import chain
 from typing import TypeVar
@@ -25,6 +25,7 @@ from dnslb.discovery.refusal import Refusal
 from dnslb.model.balancers.allowed_addresses import target_problem
 from dnslb.model.balancers.discovered_names import (
     DECLARED,
+    UNDECLARED,
     NameTable,
     decode_declarations,
     encode_declarations,
@@ -123,6 +124,7 @@ class NameReader:
         admissions = self._admissions
         admissions.use_stored(stored_targets, released)
         readings_by_domain = self._read_sources(tables, stored_targets)
+        self._update_source_states(stored_targets, evidence.reserved)
         changes: dict[str, tuple[Target, ...]] = {}
         for table in tables:
             stored = admissions.stored_by_domain[table.domain]
@@ -141,7 +143,7 @@ class NameReader:
     def _read_sources(
         self, tables: Sequence[NameTable], stored_targets: DiscoveredTargets
     ) -> dict[str, Readings]:
-        """Return the resolved objects of each table, and update the state of the sources."""
+        """Return the resolved objects of each table, and start the lookups that they need."""
         source_keys = (key for table in tables for key in table.sources)
         self._sources = {key: self._sources.get(key) or self._open(key) for key in source_keys}
         self.objects_by_source = {
@@ -159,7 +161,6 @@ class NameReader:
             }
             for table in tables
         }
-        self._update_source_states(self.objects_by_source, stored_targets)
         return readings_by_domain
 
     def _update_refusals(self, tables: Sequence[NameTable]) -> None:
@@ -178,16 +179,27 @@ class NameReader:
             self._refusal_problems = refusal_problems(self.refusals, note)
         self.problems |= self._refusal_problems
 
-    def _update_source_states(self, read_keys: Collection[str], targets: DiscoveredTargets) -> None:
+    def _update_source_states(self, targets: DiscoveredTargets, reserved: Container[str]) -> None:
         """Add the sources' problems, and update `readable_sources` and `has_all_responses`."""
+        read_keys = self.objects_by_source.keys()
         for key, source in self._sources.items():
             if problem := source.problem:
                 problem = problem if key in read_keys else unreadable_problem(key, problem, targets)
                 self.problems[Kind.ENDPOINTS_FROM, _alert_subject(key)] = problem
-        is_resolved = all(lookup.problem is not None for lookup in self._lookups.by_name.values())
-        is_resolved &= not any(source.is_waiting for source in self._sources.values())
-        self.readable_sources = tuple(read_keys) if is_resolved else ()
-        self.has_all_responses = is_resolved and all(
+        pending = {name for name, entry in self._lookups.by_name.items() if entry.problem is None}
+        # A pending lookup may bring back a name whose records or reservation are about to end.
+        # Any other must not delay that for the names of other teams.
+        unresolved_names = (
+            host.removesuffix(".")
+            for objects in (self.objects_by_source.values() if pending else ())
+            for obj in objects
+            if any(target.name in pending for target in obj.targets)
+            for host in obj.hosts
+        )
+        may_return = any(n in reserved or UNDECLARED + n in targets for n in unresolved_names)
+        is_waiting = any(source.is_waiting for source in self._sources.values())
+        self.readable_sources = () if may_return or is_waiting else tuple(read_keys)
+        self.has_all_responses = not (pending or is_waiting) and all(
             key in read_keys or source.problem for key, source in self._sources.items()
         )
 

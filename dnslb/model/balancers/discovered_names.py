@@ -27,6 +27,8 @@ DECLARED = "discover://"
 
 Older releases can read it, and discard it like any source that they do not have.
 """
+UNDECLARED = "undeclared://"
+"""The prefix of the pseudo discovery source under which a name's tombstone is stored."""
 TABLE_NAMES_MAX, NAMESPACE_NAMES_MAX = 1000, 250
 
 

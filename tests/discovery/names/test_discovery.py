@@ -16,7 +16,11 @@ from dnslb.discovery.file_sd.targets import read_targets
 from dnslb.discovery.names import capacity as name_capacity, reader as name_reader
 from dnslb.discovery.names.alerts import REFUSAL_ALERTS_MAX, refusal_problems
 from dnslb.discovery.refusal import Refusal
-from dnslb.model.balancers.discovered_names import DECLARED
+from dnslb.model.balancers.discovered_names import DECLARED, UNDECLARED
+from dnslb.model.balancers.merge_discovered_endpoints import Target
+from dnslb.model.state.decision_settings import Settings
+from dnslb.net.clock import Clock
+from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
 from tests.doubles import name_tables
 from tests.doubles.name_leader import NameDiscoveryHarness
 from tests.doubles.name_tables import DOMAIN, FRA_SOURCE, make_name_table
@@ -343,3 +347,20 @@ async def test_file_is_read_again_when_its_permissions_are_fixed(
 def test_object_that_two_tables_refuse_is_reported_once():
     refusal = Refusal(FRA_SOURCE, "Ingress shop/web", "", "it is malformed", False)
     assert refusal_problems([refusal, refusal]) == refusal_problems([refusal])
+
+
+@pytest.mark.parametrize(("undeclared_label", "is_readable"), [("other", True), ("slow", False)])
+async def test_pending_lookup_delays_deletions_only_if_it_may_bring_a_name_back(
+    names_file, undeclared_label, is_readable
+):
+    names_file.write(target_group("slow", "slow.example."))
+    settings = Settings((), name_tables=(make_name_table(str(names_file.path)),))
+    stored = {f"{UNDECLARED}{undeclared_label}.{DOMAIN}": (Target("", path="1", name=DOMAIN),)}
+    resolver = NameDiscoveryHarness([])
+    reader = name_reader.NameReader(Clock(), lambda: resolver, KubeconfigSelector(None))
+    await reader.read_changes(settings, stored)
+    (source,) = reader.watchers
+    await source.read_once()
+    assert await reader.read_changes(settings, stored) == {}
+    assert not reader.has_all_responses
+    assert reader.readable_sources == (str(names_file.path),) * is_readable
