@@ -52,11 +52,7 @@ def read_name_tables(
 def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerReader) -> NameTable:
     if not isinstance(table, dict):
         raise InvalidValue(f"expected a table such as {_EXAMPLE_TABLE}, {describe_value(table)}")
-    if full_domain := _unquoted_domain(key, table):
-        raise InvalidValue(f"a domain must be quoted: write [discover.{json.dumps(full_domain)}]")
-    if (domain := to_name(key)).startswith("*"):
-        correction = format_key_path(("discover", domain[2:]))
-        raise InvalidValue(f"a table covers all names below its domain: write [{correction}]")
+    domain = _parse_domain(key, table)
     problems, errors_before = reader.problems, reader.problems.error_count
     for invalid_key in table.keys() & {"endpoints", FROM}:
         text = f"is not valid here; list other servers in a targets file, in {DISCOVER_FROM}"
@@ -85,6 +81,16 @@ def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerR
         problems.warn(origin.where(), _SHARED_CREDENTIALS_WARNING)
         templates = tuple(map(_with_confined_credentials, templates))
     return NameTable(domain, templates, **limits)
+
+
+def _parse_domain(key: str, table: dict[str, object]) -> str:
+    """Return the domain that a table's key names. Raises `InvalidValue`."""
+    if full_domain := _unquoted_domain(key, table):
+        raise InvalidValue(f"a domain must be quoted: write [discover.{json.dumps(full_domain)}]")
+    if (domain := to_name(key)).startswith("*"):
+        correction = format_key_path(("discover", domain[2:]))
+        raise InvalidValue(f"a table covers all names below its domain: write [{correction}]")
+    return domain
 
 
 def _with_confined_credentials(template: LoadBalancer) -> LoadBalancer:
