@@ -59,11 +59,7 @@ class DiscoveryTracker:
             return []
         if self._commit_ticket is not None or now.mono < self._retry_not_before_mono:
             return []
-        changes: dict[str, tuple[Target, ...] | None] = {
-            source: targets or None
-            for source, targets in self._unstored_targets.items()
-            if _is_configured(source, settings) and self.targets.get(source, ()) != targets
-        }
+        changes = self._changed_targets(settings)
         if is_cleanup_due:
             self._last_compared_settings = settings
             changes |= dict.fromkeys(self._orphaned_sources(settings, store))
@@ -84,6 +80,14 @@ class DiscoveryTracker:
             if key.startswith(DECLARED) and bool(targets) != bool(self.targets.get(key))
         }
         return [commit]
+
+    def _changed_targets(self, settings: Settings) -> dict[str, tuple[Target, ...] | None]:
+        """Return the queued results that differ from the stored ones; None for an empty one."""
+        return {
+            source: targets or None
+            for source, targets in self._unstored_targets.items()
+            if _is_configured(source, settings) and self.targets.get(source, ()) != targets
+        }
 
     def _orphaned_sources(self, settings: Settings, store: StoreClient) -> list[str]:
         """Return the stored sources that are not configured, except names that have records."""

@@ -10,7 +10,7 @@ from dnslb.model.balancers.discovered_names import Declaration
 
 
 class OwnershipEvidence(NamedTuple):
-    """What decides about the names for which no namespace has a stored declaration."""
+    """The evidence about the names for which no namespace has a stored declaration."""
 
     reserved: Mapping[str, str] = {}
     """The namespace that each recently undeclared name still belongs to."""
