@@ -58,7 +58,8 @@ class Notification:
     def id(self) -> str:
         """The message's id, which stays the same on a retry, also by the next leader."""
         one = self.incident
-        return f"{one.id}-{digest(self.state, one.severity, one.since_wall, one.sent_wall)}"
+        state = f"{self.state}, worsened" if one.has_worsened else self.state
+        return f"{one.id}-{digest(state, one.severity, one.since_wall, one.sent_wall)}"
 
     @property
     def others_suffix(self) -> str:
@@ -101,6 +102,7 @@ class IncidentLog:
         self._hold_down = hold_down or HoldDownTracker()
         self._get_shared_id = get_shared_id
         self._problems: Mapping[Key, Problem] = {}
+        self._has_seen_alerts = False
         self._groups: dict[str, _Group] = {}
         self._group_by_key: dict[Key, _Group] = {}
         self._timers = RecoveryTimers(now.mono)
@@ -124,6 +126,7 @@ class IncidentLog:
         A problem that matches ``is_ignored`` keeps its incident open, but never opens or joins one.
         """
         self._problems = problems
+        self._has_seen_alerts = True
         self._timers.update(problems, is_unknown, now.mono)
         for key in [key for key in self._group_by_key if self._timers[key].has_recovered]:
             del self._group_by_key.pop(key).members[key]
@@ -222,6 +225,7 @@ class IncidentLog:
         return {
             self._problems[key].root: group
             for group in self._groups.values()
+            if group.incident.kind == Kind.FAILOVER_BLOCKED
             if all(kind == Kind.FAILOVER_BLOCKED for kind, _ in group.members)
             for key in group.members
             if key in self._problems and self._problems[key].severity == "critical"
@@ -385,8 +389,8 @@ class IncidentLog:
             unsent = max(group.incident.unsent - message.incident.unsent, 0)
             group.update(unsent=unsent, sent_wall=now.wall)
             is_first = not (message.incident.sent_wall or group.incident.has_worsened)
-            if is_first and group.undelivered and not _is_harmful(self._firing(group.members)):
-                group.update(affects_clients=False)  # The impact had ended when it was sent.
+            if is_first and self._has_seen_alerts and not _is_harmful(self._firing(group.members)):
+                group.update(affects_clients=False)  # That message could not report an impact.
         elif not group.members:
             self.forget_incident(message.incident.id)
 

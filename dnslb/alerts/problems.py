@@ -187,15 +187,15 @@ class _ProblemBuilder:
     def _provider_evidence(self, alert: StatusAlert) -> set[str]:
         """Return what identifies the cause of a provider's failure, whichever alert reports it.
 
-        That is the server that does not respond, or the error of a refusal. Other errors vary
-        between attempts and zones, so they also identify the provider.
+        That is the server that does not respond, or else the error. Unless the provider refuses,
+        errors vary between attempts and zones, so the provider itself counts too.
         """
         facts = alert.facts or NO_FACTS
-        if facts.server or not facts.provider_error:
-            return {digest(facts.server)} if facts.server else set()
+        if not (facts.server or facts.provider_error):
+            return set()
         view = self._view(alert)
         is_separate = (view.zone if view else alert.subject) in self._separate_zones
-        evidence = {digest(facts.provider_error)}
+        evidence = {digest(facts.server or facts.provider_error)}
         may_vary = alert.kind == Kind.ZONE_ERROR or not facts.is_refusal
         if alert.kind in _PROVIDER_KINDS and may_vary and not is_separate:
             evidence.add(digest("provider", self._status.provider_of(alert.subject)))

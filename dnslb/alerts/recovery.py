@@ -94,8 +94,7 @@ def may_still_be_true(status: Status, key: Key, addresses: frozenset[str]) -> bo
     if kind == Kind.DECLARATION_REFUSED:
         return bool(status.unreadable_sources)
     if entry.scope == "site":
-        sites = (site for site in status.sites if site.name == subject and site.override is None)
-        return any(not site.counts.living for site in sites)
+        return _is_site_unknown(status, subject)
     if entry.scope == "zone":
         return _is_unread(status, subject.partition(" ")[0])
     if entry.scope not in ("name", "change"):
@@ -104,17 +103,28 @@ def may_still_be_true(status: Status, key: Key, addresses: frozenset[str]) -> bo
     if (view := status.loadbalancers.get(name)) is None:
         # The name was removed, unless only this leader's configuration lacks it.
         return status.active_config is not None and name in status.active_config.names
+    if kind == Kind.FAILOVER_BLOCKED and 0 < view.living == view.total:
+        return False
     if entry.stops_failover and entry.topic != "health" and _is_unread(status, view.zone):
         return True
     return _depends_on_health(kind) and _is_health_unknown(status, kind, view, addresses)
 
 
+def _is_site_unknown(status: Status, name: str) -> bool:
+    """Return whether a site has no healthy address, and one of unknown health."""
+    if not any(site.name == name and not site.counts.living for site in status.sites):
+        return False
+    views = (view for view in status.loadbalancers.values() if name in view.sites)
+    endpoints = (endpoint for view in views for endpoint in view.endpoints)
+    return any(e.counts_as == "unknown" and e.endpoint.site == name for e in endpoints)
+
+
 def _is_unread(status: Status, zone_name: str | None) -> bool:
-    """Return whether the leader has yet to find or read a zone."""
+    """Return whether the leader has yet to find a zone, or to read its current records."""
     if status.lease is None:
         return False  # Only the leader reads zones.
     if (zone := status.zones.get(zone_name or "")) is not None:
-        return zone.last_read_wall is None
+        return zone.is_stale
     return any(alert.kind == Kind.ZONE_UNKNOWN for alert in status.attention)
 
 

@@ -235,6 +235,28 @@ def test_alert_is_not_known_to_be_gone_while_its_source_is_missing(key, missing_
     assert may_still_be_true(replace(status, **missing_data), key, frozenset())
 
 
+def test_message_that_got_worse_during_its_retries_has_a_new_id(poller: IncidentPoller) -> None:
+    poller.delivery_fails = True
+    poller.fire(ZONE)
+    poller.wait(CRITICAL_DELAY_S)
+    (first,) = poller.log.due_messages(poller.now)
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(ZONE,), failed=("192.0.2.1",))
+    poller.wait(1)
+    (second,) = poller.log.due_messages(poller.now)
+    assert first.id != second.id
+
+
+def test_new_cause_of_an_old_consequence_opens_its_own_incident(poller: IncidentPoller) -> None:
+    poller.fire(ZONE)
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(ZONE,))
+    poller.wait(CRITICAL_DELAY_S)
+    poller.resolve(ZONE)
+    assert poller.wait(2 * RESOLVE_S) == []
+    poller.fire(("state-store", "state"))
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(("state-store", ""),))
+    assert poller.wait(2 * RESOLVE_S) == ["firing state: state-store"]
+
+
 def test_restart_neither_renotifies_nor_resolves_early(poller: IncidentPoller) -> None:
     poller.fire(ALL_DOWN_KEY)
     poller.wait(RESOLVE_S)

@@ -235,6 +235,12 @@ def test_unknown_health_of_a_failed_address_does_not_resolve_its_site():
     assert message.replace("firing", "resolved") in notifier.collect_incidents(RESOLVE_S + 10)
 
 
+def test_site_whose_recovered_address_is_drained_is_known_not_to_be_down():
+    sim = NotifyingController(make_balancer(WWW, site_endpoint("fra", A), B)).sim
+    assert sim.command("drain", A).ok
+    assert not may_still_be_true(sim.status, ("site-down", "fra"), frozenset())
+
+
 def test_held_withdrawal_does_not_resolve_while_the_next_leader_cannot_read_the_zone():
     lb = make_balancer(WWW, A, B, IP_C, max_withdraw=0.0)
     notifier = NotifyingController(lb, guard=GuardSettings(1.0))
@@ -245,6 +251,15 @@ def test_held_withdrawal_does_not_resolve_while_the_next_leader_cannot_read_the_
     notifier.sim.start().vote_all("up")
     notifier.log = IncidentLog(notifier.log.incidents, notifier.sim.now)
     assert notifier.collect_incidents(STARTUP_GRACE_S + 10) == ["firing zone error (example.org)"]
+
+
+def test_zone_that_was_read_before_a_failure_counts_as_unread():
+    sim = NotifyingController(make_balancer(WWW, A, B)).sim
+    assert not may_still_be_true(sim.status, ("not-ready", WWW), frozenset())
+    sim.refuse_reads("the provider answered 503")
+    sim.command("sync")
+    assert may_still_be_true(sim.status, ("not-ready", WWW), frozenset())
+    assert not may_still_be_true(sim.status, ("failover-blocked", WWW), frozenset({A}))
 
 
 def test_provider_error_is_sent_again_when_it_first_blocks_a_failover():

@@ -149,7 +149,7 @@ class LoggedAlert(NamedTuple):
     subject: str
     severity: str
     topic: str
-    """The name that it is about, or else its subject."""
+    """Its subject; for a held change, whose id varies, the name."""
     part_of: str
 
 

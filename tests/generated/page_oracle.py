@@ -301,7 +301,8 @@ class PageOracle:
                 for page in self._open_pages_by_id.values()
                 if not keys.isdisjoint(page.named_keys | page.covered_keys)
             ]
-            if not pages or any(page.has_told_impact for page in pages):
+            others = (page for page in self._open_pages_by_id.values() if name in page.text_tokens)
+            if not pages or any(page.has_told_impact for page in (*pages, *others)):
                 continue
             since = untold_since_by_name[name] = self._untold_since_by_name.get(name, now)
             # The wait for a leader counts once, however often it changes.
@@ -384,7 +385,7 @@ class PageOracle:
         page.last_sent_at = sent_at
         page.has_worsened |= message["worsened"]
         page.has_told_impact |= message["impact"].startswith("clients are affected")
-        page.has_told_impact |= message["worsened"]
+        page.has_told_impact |= message["worsened"] or message["title"].startswith("outage ")
 
     def _require_justified_repeat(self, page: _Page, message: Mapping[str, Any]) -> None:
         """Require that an open page is sent again only if it has got worse, and only once."""
@@ -395,7 +396,7 @@ class PageOracle:
         has_new_cause = any(
             problem["kind"] != "failover-blocked" for problem in message["problems"]
         )
-        if page.families == {"failover-blocked"} and has_new_cause:
+        if page.title.startswith("failover blocked (") and has_new_cause:
             return
         # The sender may have lost the lease before it could store the delivery.
         changes = (*self._leader_change_times, self._oracle.lease_lapsed_until)
@@ -458,6 +459,9 @@ class PageOracle:
         for key in page.named_keys.difference(
             *(other_page.named_keys for other_page in self._open_pages_by_id.values())
         ):
+            others = self._open_pages_by_id.values()
+            if key[0] == "zone-errors" and any(_PROVIDER in other.families for other in others):
+                continue  # This summary also counts the zones of the other page.
             first_seen, last_seen = self._episodes_by_key.get(key, (LONG_AGO, LONG_AGO))
             if first_seen <= page.sent_at and last_seen > resolved_at - RESOLVE_S + self._slack_s:
                 text = f"{resolved_at - last_seen:.0f} s after {key[0]} ({key[1]}) was firing"
@@ -585,11 +589,15 @@ class PageOracle:
 
     def _may_lack_data(self, page: _Page, alerts: Sequence[_LinkedAlert]) -> bool:
         """Return whether dnslb may be unable to tell that a page's alerts have ended."""
-        has_new_leader = self._recovery_model.unsettled_at > page.sent_at - RESOLVE_S
         is_zone_unread = any(_alert_family(linked.alert) == _PROVIDER for linked in alerts)
+        is_zone_unread |= any(cause[0] == "provider" for cause in self._active_causes())
+        is_zone_unread |= any(
+            self._oracle.writable_from(copy, is_urgent=False) > self._ground_truth.now()
+            for copy in self._ground_truth.copies_by_key.values()
+        )
         # A follower cannot tell why a failed address is still in DNS.
         has_failure = any(cause[0] == "server" for cause in self._active_causes())
-        if (has_new_leader and is_zone_unread) or (page.may_be_shared and has_failure):
+        if is_zone_unread or (page.may_be_shared and has_failure):
             return True
         return not self._recovery_model.is_all_health_known
 

@@ -331,7 +331,8 @@ class _LogHandler(logging.Handler):
     def _record_alert(self, fields: dict[str, str]) -> None:
         if "subject" in fields:
             identity = (fields["kind"], fields["subject"], fields["severity"])
-            topic = fields.get("lb", fields["subject"])
+            is_change = fields["kind"].startswith("held-")
+            topic = fields.get("lb", "") if is_change else fields["subject"]
             alert = LoggedAlert(MEMBER.get(), *identity, topic, fields.get("part_of", ""))
             self._truth.logged_alerts.append(alert)
 

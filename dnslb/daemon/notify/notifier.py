@@ -192,7 +192,7 @@ class AlertNotifier:
             await trio.sleep_until(next_tick(SAMPLE_S))
             status, tracker = self._status.value, self.tracker
             if (alerts := (status.attention, status.unlisted_alerts)) != self._problems[0]:
-                self._problems = (alerts, problems_by_key(status))
+                self._problems = (alerts, await _find_problems(status))
             old_incidents = [incident_log.incidents for incident_log in tracker.logs]
             can_send = self._config is not None
             now = self._clock.now()
@@ -316,6 +316,13 @@ class AlertNotifier:
     def _raise_failure_alert(self, error: str, next_step: str) -> None:
         message = f"notifications cannot be delivered: {error}"
         self._alerts.put("warning", FAILURE_ALERT_KIND, FAILURE_ALERT_KIND, message, next_step)
+
+
+async def _find_problems(status: Status) -> dict[Key, Problem]:
+    if not status.unlisted_alerts:
+        return problems_by_key(status)
+    # Thousands of alerts would block the event loop for long enough to cost the lease.
+    return await trio.to_thread.run_sync(problems_by_key, status)
 
 
 def _is_incident_open(message: Notification) -> bool:

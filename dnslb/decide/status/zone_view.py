@@ -54,6 +54,7 @@ def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
     return ZoneView(
         name=zone.name,
         last_read_wall=zone.read_wall,
+        is_stale=not zone.is_current,
         last_success_wall=zone.last_success_wall,
         is_in_flight=bool(zone.plans_in_flight),
         failure_count=failure_streak.failures if failure_streak else 0,

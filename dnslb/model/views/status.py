@@ -426,6 +426,8 @@ class ZoneView:
     """The names with a write whose outcome is unknown, so that their records may still change."""
     proxied_lbs: frozenset[str] = frozenset()
     """The names behind the DNS service's proxy, whose records no DNS query can verify."""
+    is_stale: bool = False
+    """Whether the zone must be read before any change can be planned."""
     lame_servers: tuple[str, ...] = ()
     """The entries of ``unqueried_servers`` whose servers respond, but do not serve the zone."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
