@@ -268,7 +268,8 @@ class DnsServerClient:
         except ConfigError as error:
             message = f"{refusal} (rereading the key file also failed: {error})"
             raise ProviderRefusal(message) from refusal
-        if key == server.key or self.server is not server:
+        self.raise_if_switched(server)  # A concurrent call may have switched meanwhile.
+        if key == server.key:
             return
         if key.name != server.key.name:
             # A key with another name may select another view, with different records.

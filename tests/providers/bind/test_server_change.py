@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
@@ -13,6 +14,7 @@ from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
 from dnslb.model.dns.records import ZoneReading
 from dnslb.providers.bind.primary_server import TsigKey, load_key
 from dnslb.providers.bind.provider import Rfc2136Provider
+from tests.patience import WAIT_TIMEOUT_S
 from tests.providers.bind.harness import TOKEN, WWW, ZONE, address_rrset, make_plan
 from tests.providers.bind.scripted_server import HOST, PORT, ScriptedServer, respond
 from tests.system.servers.named import (
@@ -98,6 +100,28 @@ async def test_rejected_key_is_reread_from_its_file(
         await read_www_addresses(provider)
     key_file.write_text(key_statement(DNSLB_TSIG_KEY))
     assert await read_www_addresses(provider) == ["192.0.2.1"]
+    await provider.aclose()
+
+
+async def test_concurrent_calls_all_use_a_fixed_key(start_named: StartNamed) -> None:
+    server = start_named(NamedZone(ZONE, "www A 192.0.2.1\n"))
+    old_key = replace(DNSLB_TSIG_KEY, secret=b"the secret before")
+    both_refused = threading.Barrier(2, timeout=WAIT_TIMEOUT_S)
+
+    def read_key() -> TsigKey:
+        both_refused.wait()
+        return DNSLB_TSIG_KEY
+
+    provider = Rfc2136Provider(server.address, old_key, TOKEN.owner_id, read_key=read_key)
+    zones: list[str | None] = []
+
+    async def find_zone() -> None:
+        zones.append(await provider.find_zone(WWW))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(find_zone)
+        nursery.start_soon(find_zone)
+    assert zones == [ZONE, ZONE]
     await provider.aclose()
 
 
