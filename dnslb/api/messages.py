@@ -74,6 +74,8 @@ class Attention(TypedDict):
     about: NotRequired[About]
     """Machine-readable facts. Absent only from daemons up to 0.2.0."""
     group: NotRequired[AlertGroup]
+    namespace: NotRequired[str]
+    """The namespace that has declared all names that the alert is about; absent if none has."""
 
 
 class Incident(TypedDict):

@@ -10,7 +10,7 @@ from dnslb.model.views.status import NO_FACTS, OpenIncident, StatusAlert
 
 
 def alert_message(alert: StatusAlert) -> messages.Attention:
-    return {
+    message: messages.Attention = {
         "severity": alert.severity,
         "kind": alert.kind,
         "subject": alert.subject,
@@ -18,6 +18,9 @@ def alert_message(alert: StatusAlert) -> messages.Attention:
         "sentence": alert.sentence,
         "next": alert.next,
     }
+    if alert.facts and alert.facts.namespace:
+        message["namespace"] = alert.facts.namespace
+    return message
 
 
 def alert_message_with_facts(alert: StatusAlert, lb_names: Container[str]) -> messages.Attention:

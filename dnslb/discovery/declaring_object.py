@@ -45,6 +45,11 @@ class DeclaringObject(NamedTuple):
         return self.label or self.hosts[0]
 
 
+def namespace_of(label: str) -> str:
+    """Return the namespace in a `DeclaringObject.label`; "" for a file."""
+    return label.partition(" ")[2].partition("/")[0]
+
+
 def with_name_to_resolve(entry: ListedTarget) -> Target:
     """Return the target of a `DeclaringObject` whose host names are not resolved yet."""
     return entry.target._replace(name=entry.name) if entry.name else entry.target

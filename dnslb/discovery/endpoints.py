@@ -22,7 +22,7 @@ from dnslb.discovery.kubernetes.objects import is_publishable
 from dnslb.discovery.kubernetes.source_url import K8S, parse_url
 from dnslb.discovery.kubernetes.watch import SourceWatch
 from dnslb.discovery.names.capacity import ReleasedRRsets
-from dnslb.discovery.names.discovery import NameDiscovery
+from dnslb.discovery.names.discovery import ControllerLink, NameDiscovery
 from dnslb.errors import DnslbError
 from dnslb.model.balancers.host_names import SRV
 from dnslb.model.balancers.limits import ENDPOINTS_MAX
@@ -73,6 +73,7 @@ class EndpointDiscovery:
     - ``report_readable``: receives the sources of names that can be read, whenever they change.
     - ``released``: returns the released names that take room in a ConfigMap.
     - ``report_contested``: receives the names whose addresses in DNS `set_published` must supply.
+    - ``controller``: without it, no Kubernetes Events are recorded.
     """
 
     def __init__(
@@ -86,6 +87,7 @@ class EndpointDiscovery:
         report_readable: Callable[[tuple[str, ...]], None] = lambda sources: None,
         released: Callable[[], ReleasedRRsets] = lambda: None,
         report_contested: Callable[[tuple[str, ...]], None] | None = None,
+        controller: ControllerLink | None = None,
     ) -> None:
         self._clock = clock
         self._alerts = alerts
@@ -115,6 +117,7 @@ class EndpointDiscovery:
             report_readable,
             released,
             report_contested,
+            controller or ControllerLink(),
         )
         # The discovered endpoints that are stored and in effect, by discovery source.
         self.targets: DiscoveredTargets = {}
@@ -128,6 +131,9 @@ class EndpointDiscovery:
 
     def set_published(self, addresses_by_name: Mapping[str, frozenset[str]]) -> None:
         self._name_discovery.set_published(addresses_by_name)
+
+    def explain_refusals(self, name: str) -> list[str]:
+        return self._name_discovery.explain_refusals(name)
 
     async def wait_for_sources(self) -> None:
         """Wait until every discovery source has failed, or its results are in effect."""

@@ -236,8 +236,10 @@ class FakeKubernetesApi:
         fault = self._source_faults.get((domain, source_kind))
         return fault and ApiResponse(403 if fault == "deny" else 503, b'{"message": "generated"}')
 
-    async def request(self, request: Request) -> ApiResponse:
+    async def request(self, request: Request, body: bytes | None = None) -> ApiResponse:
         await trio.sleep(0.01)
+        if body is not None:  # An Event.
+            return ApiResponse(201, body)
         if error_response := self.error_response(request):
             return error_response
         url = urlsplit(request.target)

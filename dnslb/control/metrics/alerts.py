@@ -105,6 +105,18 @@ def root_cause_counts(alerts: Sequence[StatusAlert]) -> dict[tuple[str, str, str
     return counts_by_labels
 
 
+def namespace_alert_series(alerts: Iterable[StatusAlert]) -> dict[tuple[str, str, str, str], int]:
+    """Count the critical alerts and warnings of teams by namespace, kind, severity and subject.
+
+    Consequences count too, because their cause may concern several teams, or only the operator.
+    """
+    return Counter(
+        (alert.facts.namespace, alert.kind, alert.severity, _alert_subject(alert))
+        for alert in alerts
+        if alert.severity != "info" and alert.facts and alert.facts.namespace
+    )
+
+
 def _alert_subject(alert: StatusAlert) -> str:
     facts = alert.facts or NO_FACTS
     if alert.kind == Kind.OUTAGE:

@@ -21,6 +21,7 @@ from dnslb.control.metrics.alerts import (
     UPDATE_LABELS,
     GetCurrentAlerts,
     incident_series,
+    namespace_alert_series,
     root_cause_counts,
     update_series,
     worsened_series,
@@ -604,6 +605,12 @@ _METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "Critical alerts and warnings that are not a consequence of another; absent if none.",
         lambda s: root_cause_counts(s.status.attention),
         labels=("kind", "severity", "title", "subject"),
+    ),
+    _gauge(
+        "dnslb_namespace_alerts",
+        "Critical alerts and warnings about the names that one namespace declares; absent if none.",
+        lambda s: namespace_alert_series(s.status.attention),
+        labels=("namespace", "kind", "severity", "subject"),
     ),
     _gauge(
         "dnslb_incident",

@@ -34,6 +34,8 @@ class SourceProblem(NamedTuple):
     sentence: str
     step: str
     severity: Severity = "warning"
+    namespace: str = ""
+    """The namespace whose object has the problem, if there is one."""
 
 
 def request_problem(url: str, source: KubernetesSource, error: KubernetesError) -> SourceProblem:

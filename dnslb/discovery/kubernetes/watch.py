@@ -46,6 +46,7 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.names import plain_name
 from dnslb.net.backoff import Backoff
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
+from dnslb.net.kubernetes.request_response_types import ApiResponse, Request
 from dnslb.net.kubernetes.session import (
     HEALTHY_WATCH_S_MIN,
     ApiSession,
@@ -116,6 +117,10 @@ class ObjectWatch(Generic[V]):
     def current_objects(self) -> dict[str, V] | None:
         """The `objects`, or None while a request for them fails."""
         return self.objects if self.failure is None or self._is_failure_only_delay else None
+
+    async def request(self, request: Request, body: bytes) -> ApiResponse:
+        """Send another request to this API server, with the same credentials."""
+        return await self._session.request(request, body)
 
     async def run(self) -> None:
         """List and watch the objects until cancelled."""

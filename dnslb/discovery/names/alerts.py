@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import plural
+from dnslb.discovery.declaring_object import namespace_of
 from dnslb.discovery.kubernetes.advice import SourceProblem
 from dnslb.discovery.refusal import Refusal, RefusalKind
 from dnslb.model.balancers.discovered_names import decode_declarations, source_id, stored_names
@@ -18,6 +19,7 @@ Problems = dict[tuple[Kind, str], SourceProblem]
 REFUSAL_ALERTS_MAX = 50
 """How many objects get a warning of their own."""
 _TEXT_CHARS_MAX = 400
+_EXPLAINED_REFUSALS_MAX = 5
 _ADVICE_BY_KIND: dict[RefusalKind, str] = {
     "table-limit": (
         "remove unused names, or raise that limit in the [discover] table and reload dnslb"
@@ -73,6 +75,18 @@ def refusal_problems(refusals: Iterable[Refusal], capacity_note: str = "") -> Pr
     return problems_by_key
 
 
+def explain_refusals(refusals: Iterable[Refusal], name: str) -> list[str]:
+    """Return a sentence with a next step for each of the first few refusals of a name."""
+    sentences = []
+    for refusal in sorted(refusals)[:_EXPLAINED_REFUSALS_MAX]:
+        if refusal.awaits_controller:
+            sentences.append(f"{refusal.label} lists {name}, but {_sanitize(refusal.reason)}")
+        else:
+            problem = _describe_refusals({refusal}, "")
+            sentences.append(f"{problem.sentence}; {problem.step}")
+    return sentences
+
+
 def _describe_refusals(refusals: set[Refusal], capacity_note: str) -> SourceProblem:
     sample = min(refusals)
     subject = sample.label or "a targets file"
@@ -92,7 +106,7 @@ def _describe_refusals(refusals: set[Refusal], capacity_note: str) -> SourceProb
     if sample.kind == "capacity" and capacity_note:
         advice += f"; {capacity_note}"
     text = f"{summary}{suffix}: {_sanitize(sample.reason)}; {impact} (source: {sample.place})"
-    return SourceProblem(text, advice)
+    return SourceProblem(text, advice, namespace=namespace_of(sample.label))
 
 
 def _sanitize(text: str) -> str:

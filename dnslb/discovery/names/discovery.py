@@ -10,23 +10,27 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
+from typing import NamedTuple
 
 import trio
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import plural
+from dnslb.discovery.events.recorder import EventNotice, EventRecorder, Reading
 from dnslb.discovery.file_sd.target_file import UNUSED_S_MAX
 from dnslb.discovery.kubernetes.advice import SourceProblem
-from dnslb.discovery.names.alerts import Problems
+from dnslb.discovery.names.alerts import Problems, explain_refusals
 from dnslb.discovery.names.capacity import ReleasedRRsets
+from dnslb.discovery.names.gaps import find_gaps
 from dnslb.discovery.names.lookups import HostLookup
 from dnslb.discovery.names.ownership import OwnershipEvidence
 from dnslb.discovery.names.reader import NameReader
-from dnslb.discovery.names.sources import POLL_INTERVAL_S, NameSource
-from dnslb.model.balancers.discovered_names import DECLARED, stored_namespace, table_of
+from dnslb.discovery.names.sources import POLL_INTERVAL_S, KubernetesNameSource, NameSource
+from dnslb.model.balancers.discovered_names import DECLARED, SourceGaps, stored_namespace, table_of
 from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.facts import Reservation
+from dnslb.model.views.status import AlertFacts, Status
 from dnslb.net.clock import Clock
 from dnslb.net.dns.name_watcher import Resolver
 from dnslb.net.kubernetes.kubeconfig_choice import KubeconfigSelector
@@ -35,7 +39,14 @@ from dnslb.ports import Alerts
 
 BATCH_INTERVAL_S = 0.2
 """The shortest interval between two admissions, which batches changes."""
-_Watcher = NameSource | HostLookup
+_Watcher = NameSource | HostLookup | EventRecorder
+
+
+class ControllerLink(NamedTuple):
+    """The controller's side of what teams and operators are told about declarations."""
+
+    get_status: Callable[[], Status | None] = lambda: None
+    report_gaps: Callable[[SourceGaps], None] = lambda gaps: None
 
 
 class NameDiscovery:
@@ -51,8 +62,12 @@ class NameDiscovery:
         report_readable_sources: Callable[[tuple[str, ...]], None],
         get_released: Callable[[], ReleasedRRsets],
         report_contested_names: Callable[[tuple[str, ...]], None] | None,
+        controller: ControllerLink,
     ) -> None:
         self._report_contested_names = report_contested_names
+        self._controller = controller
+        self._event_notice = EventNotice(alerts)
+        self._reader: NameReader | None = None
         self._report_readable_sources, self._get_released = report_readable_sources, get_released
         self._clock, self._alerts, self._report_targets = clock, alerts, report_targets
         self._change_signal: Watchable[None] = Watchable(None)
@@ -102,8 +117,13 @@ class NameDiscovery:
     def set_leading(self, is_leader: bool) -> None:
         """Start or stop reading. Nothing that was read is kept for a later term."""
         self._term_scope.cancel()
+        self._reader = None
         self._is_leader.set(is_leader)
         self._alert({})
+
+    def explain_refusals(self, name: str) -> list[str]:
+        """Explain the declarations of a name that are not in effect. Only the leader knows them."""
+        return explain_refusals(self._reader.refusals_of(name), name) if self._reader else []
 
     def _on_change(self) -> None:
         self._change_signal.set(None)
@@ -117,6 +137,9 @@ class NameDiscovery:
 
     async def _run_as_leader(self, nursery: trio.Nursery) -> None:
         reader, scopes_by_watcher = self._make_reader(), dict[_Watcher, trio.CancelScope]()
+        self._reader = reader
+        recorders: dict[NameSource, EventRecorder] = {}
+        reported_gaps = SourceGaps()
         changes: dict[str, tuple[Target, ...]] = {}
         overdue_mono, readable_sources = math.inf, reader.readable_sources
         contested_names = reader.contested_names
@@ -142,7 +165,16 @@ class NameDiscovery:
                 self._report_targets(dict(changes))
             if reader.readable_sources != readable_sources:
                 self._report_readable_sources(readable_sources := reader.readable_sources)
-            _sync_watcher_tasks(nursery, scopes_by_watcher, reader.watchers)
+            gaps = find_gaps(reader.failed_sources, reader.objects_by_source, snapshot)
+            if gaps != reported_gaps:
+                self._controller.report_gaps(gaps)
+                reported_gaps = gaps
+            recorders = {
+                source: recorders.get(source) or self._make_recorder(key, source, reader)
+                for key, source in reader.sources.items()
+                if isinstance(source, KubernetesNameSource)
+            }
+            _sync_watcher_tasks(nursery, scopes_by_watcher, [*reader.watchers, *recorders.values()])
             is_overdue = now_mono >= overdue_mono
             self._alert(reader.problems | (_unsaved_problems(len(changes)) if is_overdue else {}))
             self.is_settled.set(reader.has_all_responses and (is_overdue or not changes))
@@ -150,13 +182,28 @@ class NameDiscovery:
                 await trio.sleep(BATCH_INTERVAL_S)
                 await self._change_signal.wait_changed(revision)
 
+    def _make_recorder(
+        self, key: str, source: KubernetesNameSource, reader: NameReader
+    ) -> EventRecorder:
+        def read() -> Reading | None:
+            objects = reader.objects_by_source.get(key)
+            return None if objects is None else (objects, reader.refusals)
+
+        get_status = self._controller.get_status
+        return EventRecorder(
+            key, read, get_status, source.send_request, self._event_notice, self._clock
+        )
+
     def _alert(self, problems: Problems) -> None:
         old_problems_by_key, self._active_problems_by_key = self._active_problems_by_key, problems
         for kind, subject in (key for key in old_problems_by_key if key not in problems):
             self._alerts.clear(kind, subject)
         for (kind, subject), problem in problems.items():
             if problem != old_problems_by_key.get((kind, subject)):
-                self._alerts.put(problem.severity, kind, subject, problem.sentence, problem.step)
+                facts = AlertFacts(namespace=problem.namespace)
+                self._alerts.put(
+                    problem.severity, kind, subject, problem.sentence, problem.step, facts
+                )
 
 
 def _sync_watcher_tasks(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Generator, Iterator, Sequence
+from collections.abc import Callable, Container, Generator, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from itertools import chain
 from typing import TypeVar
@@ -106,6 +106,27 @@ class NameReader:
         """The names for which the last `read_changes` needed `OwnershipEvidence.published`."""
         admissions = self._admissions.by_domain.values()
         return tuple(sorted(name for table in admissions for name in table.contested_names))
+
+    @property
+    def sources(self) -> Mapping[str, NameSource]:
+        return self._sources
+
+    @property
+    def failed_sources(self) -> list[str]:
+        """The sources that the last `read_changes` could not read because of an error."""
+        unread = (key for key in self._sources if key not in self.objects_by_source)
+        return [key for key in unread if self._sources[key].problem]
+
+    def refusals_of(self, name: str) -> Iterator[Refusal]:
+        """Yield the refusals of a name, including those of whole objects that list it."""
+        for refusal in self.refusals:
+            if refusal.name == name:
+                yield refusal
+        invalid_objects = {(r.place, r.label): r for r in self.refusals if not r.name}
+        for source, objects in self.objects_by_source.items():
+            for obj in objects:
+                if name in obj.hosts and (source, obj.label) in invalid_objects:
+                    yield invalid_objects[source, obj.label]
 
     async def read_changes(
         self,

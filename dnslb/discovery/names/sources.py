@@ -46,6 +46,7 @@ class KubernetesNameSource:
             return ObjectWatch(parents, kubeconfigs, parse_parent, source_key, on_change)
 
         self._declarers = ObjectWatch(source, kubeconfigs, parse_object, source_key, on_change)
+        self.send_request = self._declarers.request
         self._gateways = watch_parents("gateways") if source.resource == "httproutes" else None
         self._listener_sets = watch_parents("listenersets")
         self._sets_requested = trio.Event()

@@ -120,6 +120,7 @@ class SharedFacts(Struct, frozen=True, omit_defaults=True):
     names: Annotated[tuple[MessageText, ...], Meta(max_length=1000)] = ()
     server: MessageText = ""
     command: MessageText = ""
+    namespace: MessageText = ""
 
 
 class LeaderAlertsWithFacts(_PeerMessage, frozen=True, tag="alerts"):

@@ -168,10 +168,14 @@ def _to_wire(alert: StatusAlert, now_wall: float) -> Alert:
 def _to_shared_facts(facts: AlertFacts | None) -> SharedFacts | None:
     if facts is None:
         return None
-    return SharedFacts(facts.held_ids, facts.name, facts.names, facts.server, facts.command)
+    return SharedFacts(
+        facts.held_ids, facts.name, facts.names, facts.server, facts.command, facts.namespace
+    )
 
 
 def _from_shared_facts(facts: SharedFacts | None) -> AlertFacts | None:
     if facts is None:
         return None
-    return AlertFacts(facts.held, facts.name, facts.names, facts.server, facts.command)
+    return AlertFacts(
+        facts.held, facts.name, facts.names, facts.server, facts.command, namespace=facts.namespace
+    )

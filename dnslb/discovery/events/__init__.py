@@ -1,0 +1,1 @@
+"""Tells teams about their names, with Kubernetes Events on the objects that declare them."""

@@ -1,0 +1,40 @@
+"""Finds what the stored declarations may get wrong while a source cannot be read. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from dnslb.discovery.names.object_index import Readings
+from dnslb.model.balancers.discovered_names import (
+    SourceGaps,
+    decode_declarations,
+    source_id,
+    stored_names,
+)
+from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets
+
+
+def find_gaps(
+    failed_sources: Sequence[str], readings: Readings, stored_targets: DiscoveredTargets
+) -> SourceGaps:
+    """Return the failed sources, and the stored declarations that ``readings`` no longer has."""
+    if not failed_sources:
+        return SourceGaps()
+    sources_by_id = {source_id(source): source for source in readings}
+    listed = set()
+    invalid = set()
+    for source, objects in readings.items():
+        for obj in objects:
+            listed.update((obj.label, source, h.strip().lower().rstrip(".")) for h in obj.hosts)
+            if obj.error and obj.label:  # It keeps its last valid declaration.
+                invalid.add((obj.label, source))
+    deleted_by_name = {}
+    for name, targets in stored_names(stored_targets):
+        origins = (
+            (declaration.label, sources_by_id[declaration.source])
+            for declaration in decode_declarations(targets)
+            if declaration.source in sources_by_id
+        )
+        if deleted := tuple(o for o in origins if (*o, name) not in listed and o not in invalid):
+            deleted_by_name[name] = deleted
+    return SourceGaps(tuple(failed_sources), deleted_by_name)
