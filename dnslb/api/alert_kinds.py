@@ -145,7 +145,7 @@ class Kind(StrEnum):
         "Fix it and reload, before the next restart.", event="config-refused")
     CONFIG_RESTART = Entry("config-restart", "restart required", INFO, "other",
         "A changed setting takes effect only after a restart.", "Restart dnslb.")
-    FROZEN = Entry("frozen", "name not updated", CRITICAL, "name",
+    FROZEN = Entry("frozen", "name not updated", CRITICAL + WARNING, "name",
         "A name's configuration is invalid, or its evaluation failed. Its records are not updated.",
         "Fix the configuration and reload; otherwise report a bug.",
         stops_failover=True, topic="health", event="frozen")
@@ -256,8 +256,9 @@ class Kind(StrEnum):
         "Compare the votes with `dnslbctl why NAME`. Drain the address if it is down, and let "
         "every agent check it.",
         causes=(NO_QUORUM_OF_AGENTS, AGENT_SUSPECT))
-    ALL_DOWN = Entry("all-down", "all endpoints down", CRITICAL, "name",
-        "A name has no healthy endpoint; `when-all-down` decides what is published.",
+    ALL_DOWN = Entry("all-down", "all endpoints down", CRITICAL + WARNING, "name",
+        "A name has no healthy endpoint; `when-all-down` decides what is published. Like every "
+        "alert, it is a warning at most for a declared name that has never been in service.",
         "Fix a server, or clear the drain of a healthy one.", causes=(OUTAGE,), topic="health")
     FAMILY_DOWN = Entry("family-down", "address family down", WARNING, "name",
         "All IPv4 or all IPv6 addresses of a name are down, and withdrawn.",
@@ -328,7 +329,7 @@ class Kind(StrEnum):
         "`client-crt`, `etcd-crt`, `healthd-crt`, or that of a kubeconfig.", "Renew it.")
 
     # ------------------------------------------------------------------- held changes and overrides
-    HELD_WITHDRAWAL = Entry("held-withdrawal", "withdrawal held", CRITICAL, "change",
+    HELD_WITHDRAWAL = Entry("held-withdrawal", "withdrawal held", CRITICAL + WARNING, "change",
         "Withdrawals exceed [the guard's limit](../concepts.md#the-guard), or a discovery source "
         "lost most of its addresses. The addresses stay in DNS.",
         "Approve them if the servers really are down.",
@@ -402,7 +403,7 @@ class Kind(StrEnum):
         "provider credentials rejected", CRITICAL, "provider",
         "AutoDNS rejects the login, and dnslb stops trying so that the account is not locked.",
         "Fix the credentials, and reload.", stops_failover=True, by_error=True)
-    NOT_READY = Entry("not-ready", "cannot fail over", CRITICAL, "name",
+    NOT_READY = Entry("not-ready", "cannot fail over", CRITICAL + WARNING, "name",
         "A failover of these names [could not be written](../providers/readiness.md).",
         "Fix the cause, then run `dnslbctl sync`.", stops_failover=True, by_error=True)
     ZONE_ERRORS = Entry("zone-errors", "errors in several zones", CRITICAL + WARNING, "provider",
@@ -421,7 +422,7 @@ class Kind(StrEnum):
         "Fix the provider's error, then run `dnslbctl sync`.",
         causes=(CREDENTIALS_REJECTED, RESIGNED, SERVER_SILENT), stops_failover=True, topic="zone",
         event="zone-error")
-    NO_ZONE = Entry("no-zone", "zone not found", CRITICAL, "name",
+    NO_ZONE = Entry("no-zone", "zone not found", CRITICAL + WARNING, "name",
         "The provider has no zone for a name.", "Create the zone, or correct the name.",
         stops_failover=True, topic="zone")
     CNAME = Entry("cname", "record type conflict", CRITICAL + WARNING, "name",
