@@ -41,7 +41,9 @@ def grant_access(kube_namespace: KubeNamespace, values: dict[str, object]) -> No
     )
     kube_namespace.create("ServiceAccount", "dnslb")
     for manifest in (obj for obj in objects if "Role" in obj["kind"]):
-        assert all(rule["verbs"] == ["list", "watch"] for rule in manifest.get("rules", ()))
+        for rule in manifest.get("rules", ()):
+            is_for_events = rule["resources"] == ["events"]
+            assert rule["verbs"] == (["create"] if is_for_events else ["list", "watch"])
         namespace_path = (
             "" if manifest["kind"].startswith("Cluster") else f"/namespaces/{kube_namespace.name}"
         )
@@ -102,6 +104,7 @@ def test_source_of_names_gets_only_the_access_that_it_needs(
             "namespace": namespace,
         }
         kube_namespace.wait_allowed({**request, "verb": "watch"})
+    kube_namespace.wait_allowed({"verb": "create", "resource": "events"})
     with kube_namespace.server.client(kube_namespace.token()) as client:
         for resource_type, namespace in product(API_GROUP_BY_RESOURCE, (kube_namespace.name, "")):
             namespace_path = f"/namespaces/{namespace}" if namespace else ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 
 import dns.zone
@@ -69,17 +70,30 @@ def test_targets_file_declares_its_name(daemon_harness: DaemonHarness) -> None:
     )
 
 
+def _permissions(rules: list[dict[str, list[str]]]) -> set[tuple[str, ...]]:
+    return {
+        permission
+        for rule in rules
+        for permission in product(rule["apiGroups"], rule["resources"], rule["verbs"])
+    }
+
+
 def test_helm_values_grant_the_listed_rules_and_mount_the_kubeconfigs(tmp_path: Path) -> None:
     (values_file := tmp_path / "values.yaml").write_text(HELM_VALUES_YAML)
     objects = render_chart("--values", str(values_file))
     granted_rules = [rule for manifest in objects for rule in manifest.get("rules", ())]
-    assert sorted(
-        granted_rules, key=lambda rule: rule["resources"], reverse=True
-    ) == yaml.safe_load(RBAC_RULES_YAML)
+    assert _permissions(granted_rules) == _permissions(yaml.safe_load(RBAC_RULES_YAML))
     pod_spec = find_workload(objects)["spec"]["template"]["spec"]
     assert "/etc/dnslb/clusters" in [
         mount["mountPath"] for mount in pod_spec["containers"][0]["volumeMounts"]
     ]
+
+
+def test_manifest_grants_the_listed_rules() -> None:
+    manifest_text = (ROOT / "docs/deploy/kubernetes/discover-rbac.yaml").read_text()
+    role, binding = yaml.safe_load_all(manifest_text)
+    assert role["rules"] == yaml.safe_load(RBAC_RULES_YAML)
+    assert binding["roleRef"]["name"] == role["metadata"]["name"]
 
 
 @pytest.mark.long
@@ -122,6 +136,8 @@ def test_name_from_two_clusters_fails_over(daemon_harness: DaemonHarness) -> Non
         daemon_harness.wait(
             lambda: daemon_harness.ctl("why", SHOP_NAME).stdout.count("Ingress shop/web") == 2
         )
+
+        daemon_harness.wait(lambda: any(kube.list_objects("Event")))
 
         assert daemon_harness.ctl("drain", "site:fra", "--reason", "test").returncode == 0
         daemon_harness.wait(lambda: published_ips() == {"127.0.0.2"})

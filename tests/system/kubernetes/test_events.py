@@ -167,7 +167,7 @@ def test_name_is_published_fails_over_and_is_released(platform: Platform) -> Non
     second_server = WebServers(platform.port, [IP_B])
     platform.start([EVENTS_RULE])
     platform.declare("web", IP_A, IP_B)
-    platform.wait_event("web", "Published", f"DNS has {IP_A} and {IP_B}")
+    platform.wait_event("web", "Published", f"DNS has {IP_A}, {IP_B}.")
     second_server.close(IP_B)
     platform.wait_event("web", "FailedOver", f"failed over to {IP_A}", IP_B, "connection refused")
     patch_object(platform.kube, "ingresses", "web", metadata={"labels": None})

@@ -80,7 +80,8 @@ k8s:
   lockName: ""
 
 # What the k8s:// sources in `config` read from this cluster. Setting any of these mounts the
-# service account token and grants list and watch on exactly these objects.
+# service account token and grants list and watch on exactly these objects. An entry for a
+# [discover] table also allows creating Events there.
 discovery:
   nodes: false
   # Each entry is NAMESPACE/NAME. The namespaces must exist.

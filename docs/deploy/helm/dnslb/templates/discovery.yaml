@@ -1,4 +1,4 @@
-{{- /* Read-only access for the k8s:// sources of endpoints-from and of [discover] tables. */}}
+{{- /* Access for the k8s:// sources of endpoints-from and of [discover] tables. */}}
 {{- if and (include "dnslb.discovers" .) (dig "create" true (.Values.rbac | default dict)) }}
 {{- /* Releases in different namespaces may have the same name, and these objects live outside the
 release's namespace. A colon cannot occur in either part. */}}
@@ -23,6 +23,13 @@ release's namespace. A colon cannot occur in either part. */}}
 {{- $_ := set $rule "resourceNames" . }}
 {{- end }}
 {{- $_ := set $rules (first $parts) (append (get $rules (first $parts) | default list) $rule) }}
+{{- end }}
+{{- end }}
+{{- /* A [discover] table records Events on the objects that declare its names. */}}
+{{- range concat ($entries.ingresses | default list) ($entries.httproutes | default list) | uniq }}
+{{- if not (contains "/" .) }}
+{{- $rule := dict "apiGroups" (list "") "resources" (list "events") "verbs" (list "create") }}
+{{- $_ := set $rules . (append (get $rules .) $rule) }}
 {{- end }}
 {{- end }}
 {{- if hasKey $rules "*" }}
