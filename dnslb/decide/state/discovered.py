@@ -44,6 +44,10 @@ class DiscoveryTracker:
         """Drop unstored results; the next leader runs its own discovery."""
         self._unstored_targets.clear()
 
+    def on_lease_acquired(self) -> None:
+        """End the back-off, because the last commit may have failed for lack of the lease."""
+        self._retry_not_before_mono = float("-inf")
+
     def propose(self, settings: Settings, store: StoreClient, now: Now) -> list[Commit]:
         """Return a state commit with newly discovered endpoints, or [] if none is needed now.
 

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.decide.events_and_actions import EndpointsDiscovered, FindZones, SettingsChanged
+from dnslb.decide.events_and_actions import (
+    EndpointsDiscovered,
+    FindZones,
+    LeaseChanged,
+    SettingsChanged,
+)
 from dnslb.model.balancers.discovered_names import DECLARED
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -69,6 +74,17 @@ def test_undeclared_name_is_released():
     assert [(alert.kind, alert.subject) for alert in sim.status.attention] == [
         ("released", WEB_NAME)
     ]
+
+
+def test_commit_that_failed_under_an_earlier_lease_delays_no_declaration():
+    sim = ControllerSim(settings(name_tables=(make_name_table(),))).start()
+    found = stored_declarations(WEB_NAME, make_declaration(FRA_SOURCE, "192.0.2.1"))
+    sim.commit_errors.append("this instance does not hold the lease")
+    sim.feed(EndpointsDiscovered(found))
+    sim.feed(LeaseChanged(None))
+    sim.feed(LeaseChanged(sim.make_lease()))
+    sim.feed(EndpointsDiscovered(found))
+    assert sim.state.checkpoint.found == found
 
 
 def test_configured_name_wins_at_once():
