@@ -108,7 +108,8 @@ def ownership(draft: ZoneDraft, diffs: Differences) -> Differences:
 def _values_to_take_over(draft: ZoneDraft, diffs: Differences) -> list[str]:
     """Return a name's addresses in DNS, unless the rule for a single RRset covers ``diffs``."""
     balancer = diffs[0].balancer
-    if balancer.choice.mirrors_dns or (len(diffs) == 1 and diffs[0].rrset is not None):
+    creates_rrset = any(diff.rrset is None for diff in diffs)
+    if not creates_rrset and (balancer.choice.mirrors_dns or len(diffs) == 1):
         return []
     keys = (RRsetKey(balancer.lb.name, rtype) for rtype in balancer.lb.rtypes)
     return [v for key in keys if key in draft.zone.rrsets for v in draft.zone.rrsets[key].values]

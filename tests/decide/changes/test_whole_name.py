@@ -68,6 +68,19 @@ def test_rejected_name_stays_unchanged():
     assert (records(sim), sim.alert_kinds()) == (FOREIGN_IPV6, ["dropped"])
 
 
+def test_total_outage_republishes_nothing_beside_a_foreign_record():
+    sim = declare_beside([IP_A, IPV6])
+    sim.vote_all({IPV6: "down"})
+    sim.feed(EndpointsDiscovered(stored_declarations(WEB)))
+    sim.publish(WEB, FOREIGN_IP)
+    sim.command("sync")
+    sim.feed(
+        EndpointsDiscovered(stored_declarations(WEB, make_declaration(FRA_SOURCE, IP_A, IPV6)))
+    )
+    sim.vote_all("down")
+    assert records(sim) == (FOREIGN_IP,)
+
+
 def test_adopt_existing_takes_the_whole_name():
     sim = declare_beside([IP_A], ipv6=FOREIGN_IPV6[:1], adopt_existing=True)
     assert records(sim) == (IP_A,)
