@@ -245,6 +245,33 @@ def test_incident_pages_again_when_it_affects_clients_and_its_text_follows(
 
 
 @pytest.mark.long
+def test_summary_drops_a_recovered_name_and_admits_that_dnslb_is_down(
+    monitoring_stack: MonitoringStack,
+) -> None:
+    api_endpoint = Endpoint()
+    api_toml = lb_table_toml("api", api_endpoint, "192.0.2.9")
+    harness, port = start_instance(monitoring_stack, api_toml)
+    monitoring_stack.start_prometheus([port])
+
+    def annotations() -> Any:
+        alerts = monitoring_stack.prometheus.call_api("alerts")["alerts"]
+        (alert,) = (alert for alert in alerts if "incident" in alert["labels"])
+        return alert["annotations"]
+
+    for endpoint in (api_endpoint, *harness.endpoints):
+        endpoint.down()
+    monitoring_stack.wait_for_notification_counts(1)
+    assert "www.example.org" in annotations()["description"]
+    for endpoint in harness.endpoints:
+        endpoint.up()
+    monitoring_stack.wait_until(lambda: "www" not in str(annotations()))
+    assert "api.example.org" in annotations()["summary"]
+    harness.stop(signal.SIGKILL)
+    monitoring_stack.wait_until(lambda: annotations()["summary"].startswith("State unknown: "))
+    monitoring_stack.wait_for_notification_counts(1)
+
+
+@pytest.mark.long
 def test_overlapping_outages_page_and_resolve_separately_across_a_restart(
     monitoring_stack: MonitoringStack,
 ) -> None:
