@@ -30,13 +30,18 @@ def _names_with_verb(names: Sequence[str], verb: str, plural_form: str) -> str:
     return f"{join_limited(sorted(names), _SHOWN_MAX)} {verb if len(names) == 1 else plural_form}"
 
 
+def _in_service(status: Status) -> list[LoadBalancerView]:
+    """Return the load balancers, except for declared names that have never had a client."""
+    return [lb for lb in status.loadbalancers.values() if not lb.is_new]
+
+
 def _alert_subjects(status: Status, kind: Kind) -> list[str]:
     return [alert.subject for alert in status.attention if alert.kind == kind]
 
 
 def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns) -> Iterator[str]:
     lbs = status.loadbalancers
-    if down_names := [name for name, lb_view in lbs.items() if lb_view.state == "down"]:
+    if down_names := [lb.name for lb in _in_service(status) if lb.state == "down"]:
         yield f"{_names_with_verb(down_names, 'has', 'have')} no healthy server in DNS"
     failures = [
         (o["name"], o["addresses"]) for o in failed_in_dns["of"] if lbs[o["name"]].state != "down"
@@ -59,7 +64,7 @@ def _describe_certain_effects(status: Status, failed_in_dns: messages.DeadInDns)
 
 def _describe_possible_effects(status: Status) -> Iterator[str]:
     """Yield the reasons why dnslb cannot rule out an impact, the most serious first."""
-    lbs = status.loadbalancers.values()
+    lbs = _in_service(status)
     if zones := [zone.name for zone in status.zones.values() if zone.silent]:
         yield f"no name server of {join_limited(zones, _SHOWN_MAX)} gives dnslb a usable response"
     if _alert_subjects(status, Kind.SERVER_SILENT):
@@ -76,10 +81,12 @@ def _describe_possible_effects(status: Status) -> Iterator[str]:
     for alert in status.attention:
         if alert.severity != "info" and entry_of(alert.kind).may_affect_clients:
             yield entry_of(alert.kind).title
+    if new_names := [lb.name for lb in status.loadbalancers.values() if lb.is_new and lb.published]:
+        yield f"{_names_with_verb(new_names, 'is', 'are')} in DNS, but not healthy yet"
 
 
 def _describe_uncertain_records(status: Status) -> Iterator[str]:
-    lb_views = status.loadbalancers.values()
+    lb_views = _in_service(status)
     if unconfirmed_names := [
         lb.name for lb in lb_views if any(addr.is_unconfirmed for addr in lb.down_addresses)
     ]:

@@ -125,7 +125,7 @@ def _other_obstacle(
     if not _is_in_sync(view):
         if status.pauses_covering(view.zone, view.name):
             return _PAUSED
-        if view.zone in obstacles and view.zone not in status.loadbalancers:
+        if view.zone and view.zone in obstacles and view.zone not in status.loadbalancers:
             return obstacles[view.zone]
     return _UNSERVED if view.is_unserved else None
 

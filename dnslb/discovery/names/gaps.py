@@ -21,7 +21,7 @@ def find_gaps(
     if not failed_sources:
         return SourceGaps()
     sources_by_id = {source_id(source): source for source in readings}
-    listed = set()
+    listed: set[tuple[str, str, str]] = set()
     invalid = set()
     for source, objects in readings.items():
         for obj in objects:

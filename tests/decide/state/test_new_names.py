@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from dnslb.control.client_impact import client_impact
 from dnslb.decide.events_and_actions import EndpointsDiscovered
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.current_time import Now
@@ -74,6 +75,12 @@ def test_name_that_was_published_without_passing_stays_new_after_a_restart(with_
     sim = restart(sim, with_lease=with_lease)
     check(sim, "down", 70)
     assert urgent_alerts(sim) == {("warning", "all-down")}
+
+
+@pytest.mark.parametrize(("when_all_down", "level"), [("keep", "none"), ("all", "possible")])
+def test_new_name_is_not_said_to_affect_clients(when_all_down, level):
+    sim = declare(make_sim(when_all_down).start(), "down")
+    assert client_impact(sim.status, {"names": 0, "of": []})["level"] == level
 
 
 def test_unknown_health_of_a_new_name_does_not_page():

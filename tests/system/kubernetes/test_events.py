@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from tests.system.kubernetes.kube_objects import (
     create_object,
     create_route,
     define_httproute_crd,
+    delete_object,
     grant_cluster_role,
     patch_object,
     set_addresses,
@@ -30,6 +31,7 @@ pytestmark = pytest.mark.slow
 
 DOMAIN, TLS_DOMAIN = "apps.example.org", "tls.example.org"
 IP_A, IP_B = "127.0.0.1", "127.0.0.2"
+RESOURCES = ("ingresses", "httproutes", "gateways")
 EVENTS_RULE = {"apiGroups": [""], "resources": ["events"], "verbs": ["create"]}
 FOREIGN_RECORDS = "old.apps IN A 192.0.2.9\ndocs.apps IN CNAME mail\n*.wild.apps IN A 192.0.2.9\n"
 
@@ -66,10 +68,10 @@ class Platform:
         for server in self.servers:
             threading.Thread(target=server.serve_forever, daemon=True).start()
 
-    def start(self, rules: list[dict[str, list[str]]]) -> None:
+    def start(self, rules: list[dict[str, list[str]]], readable: Sequence[str] = RESOURCES) -> None:
         define_httproute_crd(self.kube)
         kubeconfig = self.kube.kubeconfig(rules)
-        grant_cluster_role(self.kube, "*", ["ingresses", "httproutes", "gateways"])
+        grant_cluster_role(self.kube, "*", readable)
         query = f"selector=dnslb%3D{self.kube.name}&kubeconfig={kubeconfig}"
         kinds = ("ingresses", "httproutes")
         sources = [f"k8s://*/{kind}?{query}&check=http:{self.port}/" for kind in kinds]
@@ -173,6 +175,22 @@ def test_name_is_published_fails_over_and_is_released(platform: Platform) -> Non
     patch_object(platform.kube, "ingresses", "web", metadata={"labels": None})
     platform.wait_event("web", "Released", "stay in DNS without failover")
     assert len(platform.kube.list_objects("Event")) == 3
+
+
+def test_name_of_a_deleted_object_is_released_while_a_source_is_unreadable(
+    platform: Platform,
+) -> None:
+    name = f"web.{DOMAIN}"
+    harness = platform.harness
+    platform.start([EVENTS_RULE], readable=["ingresses"])
+    platform.declare("web", IP_A)
+    platform.wait_event("web", "Published")
+    assert "is still declared" in harness.ctl("release", name).stderr
+    delete_object(platform.kube, "ingresses", "web")
+    harness.wait(lambda: "declared_by" not in harness.json(f"why/{name}"))
+    assert "no readable source declares" in harness.json(f"why/{name}")["notes"][0]
+    assert harness.ctl("release", name, "--delete", "--yes").returncode == 0
+    harness.wait(lambda: "web.apps" not in harness.zone.read_text())
 
 
 def test_without_the_permission_names_work_and_there_is_one_notice(platform: Platform) -> None:
