@@ -50,5 +50,27 @@ MUTATIONS = {
     ),
 }
 
+# Server 1 never passes, and server 2 fails after its name was published.
+NEW_NAME_SCENARIO = Scenario(
+    1,
+    tuple(Name(f"n{server}.apps", (server,), source="ingress", check="http") for server in (1, 2)),
+    (
+        Step("fail", 1, how="refused", wait=0),
+        Step("start", wait=40),
+        Step("fail", 2, how="refused", wait=50),
+    ),
+)
+NEW_NAME_MUTATIONS = {
+    "a name that never worked pages": Mutation(
+        "dnslb.decide.state.new_names.NewNames.is_new", lambda *_: False, "false-alarm"
+    ),
+    "a name that has worked stays new": Mutation(
+        "dnslb.decide.selection.balancer.Balancer._has_entered_service", lambda *_: False, "silent"
+    ),
+}
+
 if __name__ == "__main__":
-    sys.exit(count_undetected(SCENARIO, MUTATIONS))
+    sys.exit(
+        count_undetected(SCENARIO, MUTATIONS)
+        + count_undetected(NEW_NAME_SCENARIO, NEW_NAME_MUTATIONS)
+    )
