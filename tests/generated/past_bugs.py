@@ -442,6 +442,13 @@ REGRESSION_SCENARIOS = {
         www_names(1, 2, existing="same", existing_ttl=3600, ttl=60),
         (START_STEP, Step("wait", wait=5), FREEZE_STEP, fail(2, 40), *restart_steps(35)),
     ),
+    "the holder of a Lease that is cut off from the provider never hands over": Scenario(
+        9100369,
+        www_names(1, 2),
+        (START_STEP, Step("cut", how="down", wait=0), fail(2)),
+        members=2,
+        lease_s=5,
+    ),
     "a full disk blocks the first failover": Scenario(
         1,
         tuple(Name(f"n{i}", (1, 2, 3)) for i in range(20)),

@@ -30,9 +30,18 @@ class InMemoryApiServer:
         self.change_event = trio.Event()
         self._last_version = 0
 
-    def put(self, kind: ObjectKind, name: str, uid: str, payload: Payload) -> KubernetesObject:
+    def put(
+        self,
+        kind: ObjectKind,
+        name: str,
+        uid: str,
+        payload: Payload,
+        document: Payload | None = None,
+    ) -> KubernetesObject:
+        """Store an object's new version. ``document`` has its other fields, such as annotations."""
         self._last_version += 1
-        new_object = KubernetesObject(kind, name, uid, str(self._last_version), dict(payload))
+        version = str(self._last_version)
+        new_object = KubernetesObject(kind, name, uid, version, dict(payload), dict(document or {}))
         self.objects_by_key[kind, name] = new_object
         self._notify_watchers()
         return new_object
@@ -80,9 +89,10 @@ class InMemoryApiClient:
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
         async with self._simulate_call("replace"):
-            if self.server.objects_by_key.get((existing.kind, existing.name)) != existing:
+            key = (existing.kind, existing.name)
+            if self.server.objects_by_key.get(key) != existing:
                 raise KubernetesConflict("it is another version")
-            return self.server.put(existing.kind, existing.name, existing.uid, payload)
+            return self.server.put(*key, existing.uid, payload, existing.document)
 
     @asynccontextmanager
     async def _simulate_call(self, verb: str) -> AsyncIterator[None]:
