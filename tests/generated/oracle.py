@@ -16,7 +16,13 @@ from tests.generated.expectations import SLACK_S, SOURCE_LAG_S, ExpectationModel
 from tests.generated.ground_truth import LONG_AGO, NEVER, GroundTruth, ProviderCopy
 from tests.generated.obstacles import Obstacle, ObstacleTracker
 from tests.generated.scenario import HOSTED_PROVIDERS, Provider, record_type
-from tests.generated.write_times import UNFENCED_WAIT_S, Backlog, WriteTimeLimits, write_time_limits
+from tests.generated.write_times import (
+    UNFENCED_WAIT_S,
+    Backlog,
+    WriteTimeLimits,
+    halving_s,
+    write_time_limits,
+)
 
 FAILOVER_DEADLINE_S = 30
 LEADER_WAIT_S_MAX = 20
@@ -540,7 +546,19 @@ class Oracle:
                 start_times.append(exemptions.refused_at + REFUSED_ADDITION_BACKOFF_S)
         handover_s = HANDOVER_S if copy.provider in self.providers_needing_handover else 0
         write_s = self.write_times_for(copy, is_urgent=is_urgent).write_s
+        if rule == "missing":
+            write_s += self._search_for_refusals_s(copy)
         return max(start_times) + write_s + handover_s + self.extra_tolerance_s
+
+    def _search_for_refusals_s(self, copy: ProviderCopy) -> float:
+        """Return how long dnslb may need to single out the refused addresses in a name's zone."""
+        refused_values = self.ground_truth.faults_by_provider[copy.provider].refused_values
+        return sum(
+            halving_s(self.scenario, copy.provider, len(peer.balancer.listed_entries))
+            for peer in (self.ground_truth.copies_by_key.values() if refused_values else ())
+            if (peer.provider, peer.name.zone) == (copy.provider, copy.name.zone)
+            if any(entry.value in refused_values for entry in peer.balancer.listed_entries)
+        )
 
     def check_ttl(self, copy: ProviderCopy, ttls: set[int]) -> None:
         """Check a name's TTL after everything has recovered."""

@@ -6,6 +6,7 @@ may wait for all of the provider's zones and names.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection
 from typing import NamedTuple
 
@@ -54,3 +55,13 @@ def write_time_limits(scenario: Scenario, provider: Provider, backlog: Backlog) 
             UNFENCED_WAIT_S + 6 * zone_count * call_s, WRITE_TIME_S_MAX + call_count * call_s
         )
     return WriteTimeLimits(0 if provider.kind == "bind" else UNFENCED_WAIT_S, WRITE_TIME_S_MAX)
+
+
+def halving_s(scenario: Scenario, provider: Provider, address_count: int) -> float:
+    """Return how much longer a name's additions take if the provider refuses one of them.
+
+    Row: "the provider refuses a write that also has other changes".
+    """
+    write_s = 1 + 4 * scenario.call_s if provider.kind == "exec" else 1
+    write_count = 2 * math.ceil(math.log2(address_count))
+    return max(0, write_count * write_s - WRITE_TIME_S_MAX)
