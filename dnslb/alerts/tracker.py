@@ -40,6 +40,8 @@ _PROCESS_KINDS = (Kind.NOTIFY_FAILED, Kind.CRASH_LOOP)
 """The kinds that only the instance that has them knows of, with any election."""
 _OLD_FAILURE_S = 25.0
 """After this long, earlier processes have had the time to report a failure."""
+_NEW_PROCESS_S = 20.0 + CRITICAL_DELAY_S
+"""After this long, a process that found no lasting leader has completed a hold-down itself."""
 _BRIEF_LOSS_S_MAX = 20.0
 """After a longer time without the lease, the leader's alerts need time to be detected again."""
 
@@ -141,7 +143,7 @@ class IncidentTracker:
 
     def _skip_hold_down_of_old_failures(self, problems: Mapping[Key, Problem], now: Now) -> None:
         """Let a new process report at once what its predecessors ended too soon to report."""
-        if now.mono - self._started_mono >= CRITICAL_DELAY_S:
+        if now.mono - self._started_mono >= _NEW_PROCESS_S:
             return
         open_keys = {p[:2] for i in self._cluster_incidents for p in i.problems}
         for key, problem in problems.items():

@@ -15,7 +15,8 @@ START = Now(1000.0, 1000.0, 1_700_000_000.0)
 
 @pytest.mark.parametrize("kind", [Kind.ALL_DOWN, Kind.FAILOVER_BLOCKED])
 @pytest.mark.parametrize(
-    ("uptime_s", "failure_age_s", "is_sent"), [(1, 30, True), (1, 5, False), (60, 30, False)]
+    ("uptime_s", "failure_age_s", "is_sent"),
+    [(1, 30, True), (12, 30, True), (1, 5, False), (60, 30, False)],
 )
 def test_only_a_new_process_reports_an_old_failure_at_once(kind, uptime_s, failure_age_s, is_sent):
     tracker = IncidentTracker((), "example", lambda: 1, START)
