@@ -9,8 +9,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.config.load import load_config
 from dnslb.daemon.alerting.crash_loop import CrashLoopDetector
 from dnslb.daemon.alerting.registry import ActiveAlerts
+from dnslb.daemon.instance import _local_file
 from dnslb.net.clock import FakeClock
 from tests.daemon.sample_data import empty_status
 from tests.generated.io_doubles import run_without_thread
@@ -112,3 +114,11 @@ async def test_unwritable_file_is_logged_and_stops_nothing(
     host.path = host.path / "missing-directory" / "starts.json"
     assert await host.run(2) == ([], True)
     assert "crashes may be miscounted" in caplog.text
+
+
+def test_replica_without_a_state_directory_keeps_the_file_beside_its_socket(tmp_path: Path) -> None:
+    flags = ["--election", "k8s", "--owner-id", "a", "--control-socket", f"{tmp_path}/a.sock"]
+    flags += ["--instance-id", "a", "--k8s-lock-namespace", "n", "--k8s-lock-name", "l"]
+    assert _local_file(load_config(flags, {}), "starts.json") == tmp_path / "a.sock.starts.json"
+    config = load_config([*flags, "--state-dir", f"{tmp_path}/state"], {})
+    assert _local_file(config, "starts.json") == tmp_path / "state/starts.json"
