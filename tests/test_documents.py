@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.config.config import FLAGS_BY_TOML_KEY, TABLES
+from tests.deploy.manual import page_anchors
 from tests.tidy import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
@@ -31,19 +32,12 @@ def test_link_targets_exist(document: Path) -> None:
     assert [link for link in links if not (document.parent / link).exists()] == []
 
 
-def heading_anchors(text: str) -> set[str]:
-    """The headings as GitHub makes anchors of them."""
-    prose = re.sub(r"(?ms)^ *```.*?^ *```$", "", text)
-    headings = re.findall(r"(?m)^#+ (.+)$", prose)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
-
-
 @pytest.mark.parametrize("document", DOCUMENTS, ids=relative_path)
 def test_links_lead_to_headings_that_exist(document: Path) -> None:
     broken_links = []
     for path, anchor in re.findall(r"\]\(([^)#:\s]*)#([^)\s]+)\)", document.read_text()):
         page = document.parent / path if path else document
-        if page.suffix == ".md" and anchor not in heading_anchors(page.read_text()):
+        if page.suffix == ".md" and anchor not in page_anchors(page.read_text()):
             broken_links.append(f"{path}#{anchor}")
     assert broken_links == []
 

@@ -1,7 +1,7 @@
 """The catalogue of alerts: every kind that dnslb raises, declared once.
 
-To add an alert, add its entry below the kinds that can cause it, and raise it. Add its runbook text
-to ``tests/api/alert_runbook.toml``, and regenerate the reference page with
+To add an alert, add its entry below the kinds that can cause it, and raise it. Add it to a family
+in ``tests/api/alert_runbook.toml``, and regenerate the reference page with
 ``python -m tests.api.test_alert_kinds``.
 """
 
@@ -189,7 +189,7 @@ class Kind(StrEnum):
         "The heartbeat cannot be sent, so your monitoring may report dnslb as down.",
         "Check the `heartbeat` URL.")
     TEST = Entry("test", "test alert", WARNING, "other",
-        "Sent by `dnslb notify test`.", "Nothing.")
+        "Sent by `dnslb notify test`.", "Ignore it.")
 
     # --------------------------------------------------------------------------------------- agents
     NO_QUORUM_OF_AGENTS = Entry("no-quorum-of-agents",
@@ -228,7 +228,7 @@ class Kind(StrEnum):
     ETCD_MALFORMED = Entry("etcd-malformed", "invalid report in etcd", WARNING, "host",
         "An agent's value in etcd is not a valid report.", "Find out what wrote it.")
     MONITOR_LIST = Entry("monitor-list", "cannot write health checks to etcd", WARNING, "other",
-        "Agents keep their previous list of checks.", "Fix the etcd error that the alert quotes.")
+        "The list of checks cannot be written.", "Fix the etcd error that the alert quotes.")
     MONITOR_LIST_CONTESTED = Entry("monitor-list-contested",
         "health checks overwritten in etcd", WARNING, "other",
         "Another program keeps overwriting the agents' list of checks.", "Stop the other writer.")
@@ -296,7 +296,7 @@ class Kind(StrEnum):
         "MySQL refuses the check's login, so a hung server is noticed late.",
         "Let the check log in, as the alert describes.")
     SERVICE_ERROR = Entry("service-error", "health check passes despite an error", INFO, "other",
-        "A [service check](../internals/health-checks.md#service-checks) passes although the "
+        "A [service check](../guides/health-checks.md#service-checks) passes although the "
         "server responds with an error, which may concern only the check.",
         "If clients get that error too, use an `exec` check that fails on it.")
     ROLE_UNCHECKED = Entry("role-unchecked", "role not verified", WARNING, "name",
@@ -479,7 +479,7 @@ class Kind(StrEnum):
         "Correct the delegation, or use the provider that serves the zone.", stops_failover=True,
         may_affect_clients=True)
     SIGNATURES_ENDED = Entry("signatures-ended", "DNSSEC signatures expired", WARNING, "zone",
-        "Validating resolvers cannot resolve the zone.", "Sign the zone again.")
+        "DNSSEC signatures have expired.", "Sign the zone again.")
     DEAD_HINT = Entry("dead-hint", "failed address in HTTPS record", WARNING, "name",
         "An [HTTPS record](../providers/README.md#addresses-in-https-records) points browsers to "
         "a failed address.",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import tomllib
 from pathlib import Path
-from string import Template
+from typing import Any
 
 import pytest
 
@@ -22,62 +22,63 @@ PAGE_HEADER = """# Alerts
 <!-- Generated from dnslb/api/alert_kinds.py and tests/api/alert_runbook.toml
 by `python -m tests.api.test_alert_kinds`. -->
 
-Every alert has a kind, which `dnslbctl status` shows in brackets, and which JSON, metrics and
-notifications use. Only critical alerts and warnings are [notified](../operations/alerting.md).
-An alert that is a consequence of another one is listed as part of it (`part_of`), and is not
-notified separately.
-
-Start with `dnslbctl status`: each alert names what is affected, and has its own next step. An entry
-below describes the effect of that alert alone. In its commands, `FILE` is dnslb's configuration,
-`NAME` a load balancer, and `SERVER` an authoritative name server of the zone.
+`dnslbctl status` shows each alert with its kind in brackets, and with its own next step. Only
+critical alerts and warnings are [notified](../operations/alerting.md). One that is a consequence of
+another is listed as part of it (`part_of`). Below, `FILE` is dnslb's configuration, `NAME` a load
+balancer, and `SERVER` an authoritative name server.
 """
-RUNBOOK = tomllib.loads(Path(__file__).with_name("alert_runbook.toml").read_text())
-SHARED_TEXTS = RUNBOOK.pop("shared")
+FAMILY_BY_TITLE = tomllib.loads(Path(__file__).with_name("alert_runbook.toml").read_text())
+NOTICES = sorted(kind for kind in Kind if kind.entry.severities == ("info",))
 # These are raised under a name that is put together from the kind of a held change or override.
 COMPOSED_KIND_PREFIXES = ("held-", "endless-", "ending-")
 
 
-def runbook_texts_by_heading(kind: Kind) -> dict[str, str]:
-    texts_by_key = {
-        key: Template(value).substitute(SHARED_TEXTS) for key, value in RUNBOOK[kind].items()
-    }
-    return {
-        "Clients": texts_by_key["clients"],
-        "Confirm": texts_by_key["confirm"],
-        "Action": f"{kind.entry.action} {texts_by_key.get('then', '')}".strip(),
-    }
+def render_kind(kind: Kind, family_action: str = "", note: str = "") -> str:
+    """Return the kind's line, with the anchor that notifications and alerting rules link to."""
+    entry = kind.entry
+    severities = "" if kind in NOTICES else f" ({', '.join(entry.severities)})"
+    action = "" if entry.action in family_action else entry.action
+    text = " ".join(filter(None, (entry.meaning, action, note)))
+    return f'- <a id="{kind}"></a>`{kind}`{severities}: {text}'
+
+
+def render_family(title: str, family: dict[str, Any]) -> str:
+    action = family.get("action", "")
+    lines = [f"## {title}", "", f"**Clients:** {family['clients']}"]
+    lines.append(f"**Confirm:** {family['confirm']}")
+    if action:
+        lines.append(f"**Action:** {action}")
+    lines.append("")
+    lines += [render_kind(Kind(name), action, note) for name, note in family["kinds"].items()]
+    return "\n".join(lines) + "\n"
 
 
 def render_reference_page() -> str:
-    sections = [PAGE_HEADER]
-    for kind in sorted(Kind):
-        catalog_entry = kind.entry
-        title = catalog_entry.title[0].upper() + catalog_entry.title[1:]
-        lines = [f"**{title}** ({' or '.join(catalog_entry.severities)}). {catalog_entry.meaning}"]
-        if catalog_entry.causes:
-            cause_links = ", ".join(
-                f"[`{cause.id}`](#{cause.id})" for cause in catalog_entry.causes
-            )
-            lines.append(f"Can be a consequence of {cause_links}.")
-        lines += [
-            "",
-            *(
-                f"- **{heading}:** {text}"
-                for heading, text in runbook_texts_by_heading(kind).items()
-            ),
-        ]
-        sections.append(f"### {kind}\n\n" + "\n".join(lines) + "\n")
-    return "\n".join(sections)
+    families = [render_family(title, family) for title, family in FAMILY_BY_TITLE.items()]
+    notices = ["## Notices", "", "These are only informational.", "", *map(render_kind, NOTICES)]
+    return "\n".join([PAGE_HEADER, *families, *notices, ""])
 
 
 def test_reference_page_is_up_to_date():
     assert PAGE_PATH.read_text() == render_reference_page()
 
 
-def test_every_kind_has_client_impact_confirmation_and_action():
-    assert RUNBOOK.keys() == set(Kind)
-    assert {key for text in RUNBOOK.values() for key in text} == {"clients", "confirm", "then"}
-    assert [kind for kind in Kind if not all(runbook_texts_by_heading(kind).values())] == []
+def test_every_kind_has_exactly_one_anchor():
+    assert sorted(re.findall(r'<a id="(.+?)">', PAGE_PATH.read_text())) == sorted(Kind)
+
+
+def test_every_notified_kind_has_client_impact_confirmation_and_action():
+    families = FAMILY_BY_TITLE.values()
+    kinds = [name for family in families for name in family["kinds"]]
+    assert sorted(kinds) == sorted(set(Kind) - set(NOTICES))
+    assert {key for family in families for key in family} == {
+        "clients",
+        "confirm",
+        "action",
+        "kinds",
+    }
+    assert all(family["clients"] and family["confirm"] for family in families)
+    assert [kind for kind in Kind if not kind.entry.action] == []
 
 
 def documented_commands(program: str) -> list[str]:

@@ -1,8 +1,9 @@
-"""Checks that an installation includes the manual and its examples."""
+"""Helpers for tests of the manual: its anchors, and that an installation includes it."""
 
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 from pathlib import Path
 
@@ -21,3 +22,11 @@ def assert_manual_is_installed(prefix: Path, *dnslb_command: str | Path) -> None
         assert os.access(doc_dir / "docs/deploy" / script, os.X_OK)
     help_text = subprocess.check_output([*dnslb_command, "--help"], cwd=prefix, env={}, text=True)
     assert help_text.endswith(f"Manual and examples: {doc_dir}/docs\n")
+
+
+def page_anchors(text: str) -> set[str]:
+    """Return a page's explicit anchors, and those that GitHub makes of its headings."""
+    prose = re.sub(r"(?ms)^ *```.*?^ *```$", "", text)
+    headings = re.findall(r"(?m)^#+ (.+)$", prose)
+    anchors = {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return anchors | set(re.findall(r'<a id="(.+?)">', prose))

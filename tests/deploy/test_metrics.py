@@ -17,6 +17,7 @@ import yaml
 
 from dnslb.api.alert_kinds import Kind
 from dnslbctl.cli import COMMANDS
+from tests.deploy.manual import page_anchors
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.harness import DaemonHarness
@@ -266,7 +267,5 @@ def test_every_rule_links_to_a_section_of_the_manual() -> None:
     for rule in load_alerting_rules():
         link = rule["annotations"]["manual"].replace("{{ $labels.kind }}", Kind.OUTAGE)
         page, _, anchor = link.partition("#")
-        headings = re.findall(r"^#+ (.*)", (ROOT / page).read_text(), re.MULTILINE)
-        assert not anchor or anchor in [
-            heading.lower().replace(" ", "-") for heading in headings
-        ], link
+        anchors = page_anchors((ROOT / page).read_text())
+        assert not anchor or anchor in anchors, link
