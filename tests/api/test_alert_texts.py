@@ -55,7 +55,7 @@ def test_advice_spells_raft_commands_with_dashes():
     paths = [*ROOT.glob("dnslb*/**/*.py"), *ROOT.glob("docs/**/*.md"), ROOT / "README.md"]
     pattern = re.compile(r"(?:dnslbctl raft|\{RAFT\}) [a-z]+_[a-z]+")
     offenders = [path.name for path in paths if pattern.search(path.read_text())]
-    assert [name for name in offenders if not name.startswith("upgrad")] == []  # Also for 0.1.0.
+    assert offenders == []
 
 
 def test_refusal_keeps_the_spelling_that_older_members_recognize():

@@ -21,7 +21,6 @@ from tests.tidy import ROOT
 __all__ = ["start_named"]
 
 GUIDE = ROOT / "docs/operations/upgrading.md"
-UPGRADE_NOTES = "docs/operations/upgrade-notes.md"
 IP_A, IP_B, IP_C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 INSTALL_GUIDE = "docs/deploy/systemd/by-hand.md"
 
@@ -78,8 +77,6 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
     run_ctl(f"clear {IP_A}")
     wait_published(IP_A, IP_B, IP_C)
 
-    (copy_command,) = re.findall(r"`(cp -a [^`]+)`,", (ROOT / UPGRADE_NOTES).read_text())
-    host.run(f"systemctl stop dnslb; {copy_command.replace('0.1.0', '0.4.0')}")
     host.run(upgrade_script)
     host.run(switch_script)
     assert host.run("readlink /opt/dnslb") == f"dnslb-{__version__}\n"
@@ -89,9 +86,3 @@ def test_backup_restore_upgrade_and_rollback_commands_work(
     assert host.run("readlink /opt/dnslb") == "dnslb-0.4.0\n"
     run_ctl(f"drain {IP_B} --reason kernel")
     wait_published(IP_A)
-    # That part of the page is about 0.1.0, which was not installed here.
-    (restore_copy_script,) = section_commands(UPGRADE_NOTES, "Roll back to 0.1.0")
-    output = host.run(restore_copy_script.replace("0.1.0", "0.4.0"))
-    assert IP_B in output
-    assert IP_C in output
-    wait_published(IP_A, IP_B, IP_C)
