@@ -150,7 +150,7 @@ class CheckKeys:
     timeout_s = LbKey(
         "timeout",
         duration(0.01, 60),
-        "timeout of one health check; without it, `smtp` waits 10 s for the greeting",
+        "timeout of one check; without it, `smtp` waits 10 s for the greeting",
         cname=Cname.APPLIES,
     )
     rise = LbKey(
@@ -254,15 +254,14 @@ class RequestKeys:
     body = LbKey(
         "body",
         TEXT,
-        "a string that the first 64 KiB of the response body must contain, or `regex:` "
-        "followed by a regular expression",
+        "text that the body's first 64 KiB must contain, or `regex:` and a regular expression",
         "none",
         cname=Cname.APPLIES,
     )
     ca = LbKey(
         "ca",
         PATH,
-        "CA certificate file (PEM) for verifying the endpoints' TLS certificates",
+        "CA certificate (PEM) for verifying the endpoints",
         "the system trust store",
         cname=Cname.APPLIES,
     )
@@ -378,15 +377,14 @@ class PolicyKeys:
     up_after_s = LbKey(
         "up-after",
         duration(0, 3600),
-        'how long a majority of agents must vote "up" before an address is published; the '
-        "delay doubles each time the endpoint flaps",
+        "how long an address must be up before it is published; doubles with each flap",
         "`3`, but a previously stable endpoint that recovers is published at once",
         cname=Cname.APPLIES,
     )
     down_after_s = LbKey(
         "down-after",
         duration(0, 3600),
-        'how long a majority of agents must vote "down" before an address is withdrawn',
+        "how long an address must be down before it is withdrawn",
         cname=Cname.APPLIES,
     )
     when_all_down = LbKey(
@@ -418,8 +416,7 @@ class PolicyKeys:
     enough = LbKey(
         "enough",
         integer(0, ADDRESSES_MAX),
-        "how many addresses must be up for the name to be reported as healthy rather than "
-        "degraded; 0 means all",
+        "how many addresses must be up for the name to count as healthy; 0 means all",
         cname=Cname.APPLIES,
     )
     max_withdraw = LbKey(
@@ -546,8 +543,8 @@ class NewNameKeys:
         "publish-before-healthy",
         SWITCH,
         False,
-        "publish a new name without records at its preferred addresses until one has passed its "
-        "check, as an HTTP-01 challenge needs",
+        "publish a new name's preferred addresses until one has passed its check, if it had no "
+        "records",
     )
     overrides_wildcard = Flag[Any](
         "override-wildcard",
@@ -572,9 +569,7 @@ class OctodnsKeys:
         "the affected records, `gap` deletes the old records before it adds the new ones, and "
         "`zone` rewrites the whole zone",
     )
-    ownership = Flag[Any](
-        "dnslb-ownership", ON_OFF, None, "keep the ownership marker (a TXT record) in each zone"
-    )
+    ownership = Flag[Any]("dnslb-ownership", ON_OFF, None, "keep the ownership marker in each zone")
 
 
 def flags_by_key(*key_groups: type) -> dict[str, Flag[Any]]:
