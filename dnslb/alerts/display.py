@@ -49,6 +49,13 @@ def stored_alert(incident: Incident) -> StatusAlert:
     )
 
 
+def stored_peer_alert(incident: Incident, subject: str) -> StatusAlert:
+    """Return another alert of that root cause's kind, of which only the subject is stored."""
+    label = alert_label(incident.kind, incident.severity, subject)
+    sentence = f"{label} was raised before a restart or leader change"
+    return stored_alert(incident)._replace(subject=subject, sentence=sentence, facts=NO_FACTS)
+
+
 def completed(incident: Incident) -> Incident:
     """Return a stored incident with what older releases did not store."""
     if not incident.affects_clients and any(p[0] == Kind.ALL_DOWN for p in incident.problems):

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from dnslb.alerts.display import completed, shown_alerts, stored_alert
+from dnslb.alerts.display import completed, shown_alerts, stored_alert, stored_peer_alert
 from dnslb.alerts.hold_down import CRITICAL_DELAY_S, HoldDownTracker
 from dnslb.alerts.labels import label_of
 from dnslb.alerts.problems import SERVER_EVIDENCE, Problem, digest
@@ -379,6 +379,10 @@ class IncidentLog:
         # An earlier leader may have been the only one to see the alert in the title.
         if not alerts or not (incident.sent_wall or any(r.kind == incident.kind for r in alerts)):
             alerts.append(stored_alert(incident))
+        if incident.others and not incident.sent_wall:
+            seen = {*group.undelivered, *self._problems, *map(key_of, alerts)}
+            unseen = (key for key in group.members if key[0] == incident.kind and key not in seen)
+            alerts += (stored_peer_alert(incident, subject) for _, subject in unseen)
         return tuple(sorted(alerts, key=lambda alert: SEVERITIES.index(alert.severity)))
 
     def record_delivery(self, message: Notification, now: Now) -> None:

@@ -560,6 +560,15 @@ def test_next_leader_names_the_ended_alert_of_an_undelivered_title(poller: Incid
     ]
 
 
+def test_next_leader_names_the_alerts_that_an_undelivered_title_counts(poller) -> None:
+    poller.delivery_fails = True
+    poller.fire(("failover-blocked", "api"), FAILOVER_BLOCKED_KEY)
+    poller.wait(30)
+    new_poller = IncidentPoller(poller.log.incidents)
+    new_poller.wait(1)
+    assert [alert.subject for alert in new_poller.notifications[0].alerts] == ["api", "www"]
+
+
 def test_undelivered_incident_is_sent_by_the_next_leader_with_the_same_id(
     poller: IncidentPoller,
 ) -> None:
