@@ -7,9 +7,11 @@ import re
 from collections import defaultdict
 from functools import cache
 from pathlib import Path
+from typing import get_args
 
 import pytest
 
+from dnslb.discovery.events.report import EventReason
 from tests.tidy import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])
@@ -35,6 +37,8 @@ EXTERNAL_NAMES = {
 ALERT_RULE_NAMES = set(
     re.findall(r"alert: (\w+)", (ROOT / "docs/deploy/prometheus/dnslb.rules.yml").read_text())
 )
+DEFINED_NAMES = ALERT_RULE_NAMES.union(get_args(EventReason))
+"""Names that look like classes, and that dnslb defines in another way."""
 
 
 @cache
@@ -86,7 +90,7 @@ def broken_references(text: str) -> list[str]:
     missing_names += [
         match[0] for match in class_matches if not class_exists(match["name"], match["member"])
     ]
-    return [span for span in missing_names if span not in EXTERNAL_NAMES | ALERT_RULE_NAMES]
+    return [span for span in missing_names if span not in EXTERNAL_NAMES | DEFINED_NAMES]
 
 
 @pytest.mark.parametrize("page", DOCUMENTS, ids=lambda page: page.relative_to(ROOT).as_posix())

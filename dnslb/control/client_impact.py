@@ -81,6 +81,10 @@ def _describe_possible_effects(status: Status) -> Iterator[str]:
     for alert in status.attention:
         if alert.severity != "info" and entry_of(alert.kind).may_affect_clients:
             yield entry_of(alert.kind).title
+    yield from _describe_new_names(status)
+
+
+def _describe_new_names(status: Status) -> Iterator[str]:
     if new_names := [lb.name for lb in status.loadbalancers.values() if lb.is_new and lb.published]:
         yield f"{_names_with_verb(new_names, 'is', 'are')} in DNS, but not healthy yet"
 

@@ -57,17 +57,22 @@ class EventRequest:
         raise KubernetesTemporary(text)
 
 
-class _Cause(msgspec.Struct):
+@dataclass(frozen=True)
+class _Cause:
     reason: str = ""
 
 
-class _Details(msgspec.Struct):
+@dataclass(frozen=True)
+class _Details:
     kind: str = ""
     causes: tuple[_Cause, ...] = ()
 
 
-class _Failure(msgspec.Struct):
-    details: _Details = msgspec.field(default_factory=_Details)
+@dataclass(frozen=True)
+class _Failure:
+    """The parts of a Status response that say why a namespace takes no Events."""
+
+    details: _Details = _Details()
 
 
 def _is_namespace_gone(response: ApiResponse) -> bool:

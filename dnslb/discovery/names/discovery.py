@@ -169,11 +169,7 @@ class NameDiscovery:
             if gaps != reported_gaps:
                 self._controller.report_gaps(gaps)
                 reported_gaps = gaps
-            recorders = {
-                source: recorders.get(source) or self._make_recorder(key, source, reader)
-                for key, source in reader.sources.items()
-                if isinstance(source, KubernetesNameSource)
-            }
+            recorders = self._recorders_for(reader, recorders)
             _sync_watcher_tasks(nursery, scopes_by_watcher, [*reader.watchers, *recorders.values()])
             is_overdue = now_mono >= overdue_mono
             self._alert(reader.problems | (_unsaved_problems(len(changes)) if is_overdue else {}))
@@ -181,6 +177,16 @@ class NameDiscovery:
             with trio.move_on_after(POLL_INTERVAL_S if changes else math.inf):
                 await trio.sleep(BATCH_INTERVAL_S)
                 await self._change_signal.wait_changed(revision)
+
+    def _recorders_for(
+        self, reader: NameReader, old_recorders: Mapping[NameSource, EventRecorder]
+    ) -> dict[NameSource, EventRecorder]:
+        """Return a recorder for each Kubernetes source, keeping those that exist."""
+        return {
+            source: old_recorders.get(source) or self._make_recorder(key, source, reader)
+            for key, source in reader.sources.items()
+            if isinstance(source, KubernetesNameSource)
+        }
 
     def _make_recorder(
         self, key: str, source: KubernetesNameSource, reader: NameReader
