@@ -52,7 +52,7 @@ def test_check_lists_the_names_and_warns_about_refused_ones(daemon_harness: Daem
     )
     text = run_dnslb(daemon_harness, "check")
     assert f"declared names:  1 below {DOMAIN}, from {daemon_harness.directory}/names.json" in text
-    assert f"*.{DOMAIN} is a wildcard" in text
+    assert f"*.{DOMAIN}: it is a wildcard" in text
     assert json.loads(run_dnslb(daemon_harness, "check", "--json"))["declared_names"] == {
         DOMAIN: [WEB]
     }
