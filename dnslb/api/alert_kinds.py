@@ -43,9 +43,8 @@ class Kind(StrEnum):
         "Start the member or [fix its network](../guides/high-availability.md#troubleshooting).",
         causes=(RAFT_NO_LEADER,), topic="member", steps="restart-member", is_shared=True)
     RAFT_REFUSED = Entry("raft-refused", "connection failed", WARNING + INFO, "host",
-        "A connection to another member fails or is rejected, for example because of its "
-        "certificate.",
-        "Fix the cause that the alert quotes.",
+        "A connection to another member fails or is rejected.",
+        "Fix the quoted cause.",
         causes=(RAFT_SILENT, RAFT_NO_LEADER), topic="member", steps="restart-member")
     RAFT_NO_RESERVE = Entry("raft-no-reserve", "no failure tolerance", WARNING, "all",
         "The cluster loses its quorum if one more voter fails.",
@@ -67,8 +66,8 @@ class Kind(StrEnum):
         "A process runs on an outdated copy of a member's state directory.",
         "Stop the copy. Do not remove the member.")
     RAFT_CLOCK = Entry("raft-clock", "member clocks differ", WARNING, "host",
-        "The clocks of two members differ by more than 10 s, so a timed override or pause can "
-        "expire early or late after a leader change.",
+        "The clocks of two members differ by more than 10 s, so timed overrides can expire "
+        "early or late.",
         "Synchronize the members' clocks with NTP.")
     CONFIG_DIFFERS = Entry("config-differs", "configuration mismatch", WARNING, "host",
         "Members have different load balancers, agents or limits.",
@@ -105,14 +104,14 @@ class Kind(StrEnum):
     KUBERNETES_STATE = Entry("kubernetes-state", "state ConfigMap problem",
         CRITICAL + WARNING, "other",
         "The ConfigMap with the state cannot be read, watched or written.",
-        "Check the API server, quotas and [the Role](../install/kubernetes.md#use-a-lease).",
+        "Also check quotas.",
         stops_failover=True)
     KUBERNETES_STATE_LOST = Entry("kubernetes-state-lost", "stored state lost", WARNING, "other",
         "The ConfigMap was missing or empty at a takeover, so earlier overrides are lost.",
         "Apply the missing drains and pauses again.")
     LEASE_STATE = Entry("lease-state", "leader cannot update DNS", CRITICAL, "all",
         "This replica has the Lease, but cannot claim the state ConfigMap.",
-        "Check the ConfigMap and [the Role](../install/kubernetes.md#use-a-lease).",
+        "Check the ConfigMap.",
         stops_failover=True)
     LEASE_STUCK = Entry("lease-stuck", "Lease stuck", CRITICAL, "all",
         "No replica can acquire the Lease.", "Delete the Lease; dnslb creates it again.",
@@ -124,8 +123,8 @@ class Kind(StrEnum):
 
     # ---------------------------------------------------------------------- configuration and state
     CRASH_LOOP = Entry("crash-loop", "crash loop", CRITICAL, "host",
-        "An instance has restarted after a crash or a kill three times in ten minutes. The alert "
-        "is notified at once, and lasts until the instance has run for ten minutes.",
+        "An instance has restarted after a crash or a kill three times in ten minutes. It is "
+        "notified at once, and resolves after ten minutes of uptime.",
         "Find out why it exits, for example at a memory limit.",
         stops_failover=True, skips_hold_down=True)
     STATE_STORE = Entry("state-store", "cannot save state", CRITICAL, "all",
@@ -146,7 +145,7 @@ class Kind(StrEnum):
     CONFIG_RESTART = Entry("config-restart", "restart required", INFO, "other",
         "A changed setting takes effect only after a restart.", "Restart dnslb.")
     FROZEN = Entry("frozen", "name not updated", CRITICAL + WARNING, "name",
-        "A name's configuration is invalid, or its evaluation failed. Its records are not updated.",
+        "A name's configuration is invalid, or its evaluation failed.",
         "Fix the configuration and reload; otherwise report a bug.",
         stops_failover=True, topic="health", event="frozen")
     LOOPBACK_PUBLISHED = Entry("loopback-published", "loopback address configured", WARNING, "name",
@@ -161,8 +160,7 @@ class Kind(StrEnum):
         "Set a shorter `ttl`.")
     LEADER_LACKS_NAME = Entry("leader-lacks-name", "name missing on the leader", CRITICAL, "other",
         "The leader's configuration lacks a name or a `[discover]` table of the [active "
-        "one](../guides/high-availability.md#change-the-configuration), so those names have no "
-        "failover.",
+        "one](../guides/high-availability.md#change-the-configuration).",
         "Give all voters the same configuration, and reload them.",
         stops_failover=True, steps="compare-configuration")
     RELEASED = Entry("released", "removed from the configuration", WARNING + INFO, "name",
@@ -173,11 +171,10 @@ class Kind(StrEnum):
     ENDPOINTS_FROM = Entry("endpoints-from", "discovery problem", WARNING + INFO, "other",
         "A [discovery source](../guides/discovery.md) is unusable, so its previous endpoints "
         "remain, or dnslb ignores a part of it.",
-        "Fix the source that the alert names.")
+        "Fix the source.")
     DECLARATION_REFUSED = Entry("declaration-refused", "declaration refused", WARNING, "other",
-        "An Ingress, an HTTPRoute or a targets file declares a name that is invalid, taken, or "
-        "over a limit.",
-        "Fix the object that the alert names, or raise the limit.")
+        "A declared name is invalid, taken, or over a limit.",
+        "Fix it, or raise the limit.")
     DRY_RUN = Entry("dry-run", "dry run", INFO, "all",
         "This instance writes nothing.", "Restart it without `--dry-run`.", notice="summary")
     NO_PROVIDER = Entry("no-provider", "no provider", INFO, "all",
@@ -215,8 +212,7 @@ class Kind(StrEnum):
         "The built-in agent is overloaded, so failures are noticed late.",
         "Give dnslb more CPU time, or check less often.")
     ETCD = Entry("etcd", "cannot read from etcd", WARNING, "other",
-        "Reports do not arrive through [etcd](../migrating-from-go.md#etcd-and-healthd), so those "
-        "agents will lose their votes.",
+        "Reports do not arrive through [etcd](../migrating-from-go.md#etcd-and-healthd).",
         "Fix the etcd error that the alert quotes.")
     ETCD_BOTH = Entry("etcd-both", "reports in both etcd stores", WARNING, "other",
         "Agents report to both the v2 and the v3 store, and dnslb reads only one.",
@@ -240,29 +236,26 @@ class Kind(StrEnum):
         notice="full")
     DISAGREEMENTS = Entry("disagreements", "agents disagree", INFO, "all",
         "Endpoints of several names have no majority, so their records are unchanged.",
-        "Find the agents that differ with `dnslbctl why NAME`.",
+        "Compare the votes.",
         causes=(NO_QUORUM_OF_AGENTS, AGENT_SUSPECT))
     DISAGREEMENT = Entry("disagreement", "agents disagree", INFO, "name",
         "An endpoint has no majority, so its record is unchanged.",
         "Compare the votes with `dnslbctl why NAME`.",
         causes=(NO_QUORUM_OF_AGENTS, AGENT_SUSPECT, DISAGREEMENTS), topic="health")
     UNKNOWN = Entry("unknown", "health unknown", WARNING + INFO, "name",
-        "No address of a name is known to be healthy, and not all are known to be down. DNS is "
-        "unchanged.",
+        "No address of a name is known to be healthy, and not all are known to be down.",
         "Make sure that a majority of the agents reports, and can run the name's checks.",
         causes=(NO_QUORUM_OF_AGENTS, AGENT_SUSPECT), stops_failover=True, topic="health")
     POSSIBLY_DOWN = Entry("possibly-down", "endpoint may be down", WARNING, "name",
-        "For a minute, an address has had a down vote but no majority. Its record is unchanged.",
-        "Compare the votes with `dnslbctl why NAME`. Drain the address if it is down, and let "
-        "every agent check it.",
+        "For a minute, an address has had a down vote but no majority.",
+        "Drain the address if it is down, and let every agent check it.",
         causes=(NO_QUORUM_OF_AGENTS, AGENT_SUSPECT))
     ALL_DOWN = Entry("all-down", "all endpoints down", CRITICAL + WARNING, "name",
-        "A name has no healthy endpoint; `when-all-down` decides what is published. Like every "
-        "alert, it is a warning at most for a declared name that has never been in service.",
+        "A name has no healthy endpoint; `when-all-down` decides what is published.",
         "Fix a server, or clear the drain of a healthy one.", causes=(OUTAGE,), topic="health")
     FAMILY_DOWN = Entry("family-down", "address family down", WARNING, "name",
         "All IPv4 or all IPv6 addresses of a name are down, and withdrawn.",
-        "Fix the servers or their network.", causes=(OUTAGE,), topic="health")
+        "Check the agents' route for that family.", causes=(OUTAGE,), topic="health")
     DEGRADED = Entry("degraded", "degraded", WARNING + INFO, "name",
         "Some endpoints of a name are down, and normally withdrawn. It is a warning below "
         "`warn-below`.",
@@ -297,21 +290,21 @@ class Kind(StrEnum):
         "Let the check log in, as the alert describes.")
     SERVICE_ERROR = Entry("service-error", "health check passes despite an error", INFO, "other",
         "A [service check](../guides/health-checks.md#service-checks) passes although the "
-        "server responds with an error, which may concern only the check.",
+        "server responds with an error.",
         "If clients get that error too, use an `exec` check that fails on it.")
     ROLE_UNCHECKED = Entry("role-unchecked", "role not verified", WARNING, "name",
         "No check verifies an address's [`role`](../guides/health-checks.md#redis-roles), so it is "
         "never added to DNS.", "Give it a `redis://` check, or remove `role`.")
     CHECK_CACHED = Entry("check-cached", "health check answered by a cache", INFO, "other",
-        "A cache answers the check, so it would miss a failed application.",
+        "A cache answers the check.",
         "[Make the check reach the "
         "application](../guides/health-checks.md#does-the-check-reach-the-application).")
     CHECK_PROXY = Entry("check-proxy", "health check answered by a proxy", INFO, "other",
-        "A proxy answers the check, so it would miss a failed application.",
+        "A proxy answers the check.",
         "[Make the check reach the "
         "application](../guides/health-checks.md#does-the-check-reach-the-application).")
     CHECK_STATIC = Entry("check-static", "health check of a static file", INFO, "other",
-        "The check gets a static file, so it would miss a failed application.",
+        "The check gets a static file.",
         "[Make the check reach the "
         "application](../guides/health-checks.md#does-the-check-reach-the-application).")
     RESPONSE_STALE = Entry("response-stale", "stale health check response", WARNING, "other",
@@ -325,13 +318,13 @@ class Kind(StrEnum):
         may_affect_clients=True)
     CERTIFICATE_EXPIRES = Entry("certificate-expires",
         "certificate expires soon", WARNING, "other",
-        "The certificate of an endpoint or agent expires soon, or one that dnslb presents: "
-        "`client-crt`, `etcd-crt`, `healthd-crt`, or that of a kubeconfig.", "Renew it.")
+        "Another certificate expires soon: an endpoint's, an agent's, `client-crt`, `etcd-crt`, "
+        "`healthd-crt` or a kubeconfig's.", "Renew it.")
 
     # ------------------------------------------------------------------- held changes and overrides
     HELD_WITHDRAWAL = Entry("held-withdrawal", "withdrawal held", CRITICAL + WARNING, "change",
-        "Withdrawals exceed [the guard's limit](../concepts.md#the-guard), or a discovery source "
-        "lost most of its addresses. The addresses stay in DNS.",
+        "Withdrawals exceed [the guard's limit](../concepts.md#the-guard), or a discovery "
+        "source lost most of its addresses.",
         "Approve them if the servers really are down.",
         causes=(OUTAGE,), stops_failover=True, event="held", needs_approval=True)
     HELD_FIRST_CONTACT = Entry("held-first-contact", "unmanaged record", WARNING, "change",
@@ -371,9 +364,9 @@ class Kind(StrEnum):
         "because no other endpoint of the name is healthy.",
         "Repair or add another endpoint before you stop the drained server.")
     ADDRESS_REUSED = Entry("address-reused", "override may cover another server", WARNING, "name",
-        "A drained or forced-down address has returned with another check, or its override matched "
-        "nothing at an upgrade, so it may now be another server. The override still applies.",
-        "Repeat the command if it is the same server, and otherwise clear the override.")
+        "A drained or forced-down address has returned with another check, or matched nothing "
+        "at an upgrade, so it may be another server.",
+        "Repeat the command if it is the same one.")
     ENDLESS_DRAIN = Entry("endless-drain", "drain without expiry", WARNING, "override",
         "A drain without an expiry has lasted seven days.", "Clear it, or repeat it with `--for`.",
         command="clear")
@@ -386,18 +379,18 @@ class Kind(StrEnum):
         command="clear")
     ENDING_DRAIN = Entry("ending-drain", "drain expires soon", WARNING, "override",
         "A drain is in the last tenth of its duration, or its last hour.",
-        "Repeat it with `--for` if you still need it.", command="drain")
+        "Clear it, or repeat it with `--for`.", command="drain")
     ENDING_FORCE_DOWN = Entry("ending-force-down", "force-down expires soon", WARNING, "override",
         "A force-down is in the last tenth of its duration, or its last hour.",
-        "Repeat it with `--for` if you still need it.")
+        "Clear it, or repeat it with `--for`.")
     ENDING_FORCE_UP = Entry("ending-force-up", "force-up expires soon", WARNING, "override",
         "A force-up is in the last tenth of its duration, or its last hour.",
-        "Repeat it with `--for` if you still need it.")
+        "Clear it, or repeat it with `--for`.")
 
     # ------------------------------------------------------------------- providers and name servers
     SERVER_SILENT = Entry("server-silent", "DNS server unreachable", CRITICAL, "provider",
         "The DNS server that dnslb writes to does not respond.",
-        "Start it, or fix the network; dnslb resumes by itself.",
+        "Start it, or fix the network.",
         stops_failover=True, steps="start-dns-server", is_shared=True)
     CREDENTIALS_REJECTED = Entry("credentials-rejected",
         "provider credentials rejected", CRITICAL, "provider",
@@ -448,7 +441,7 @@ class Kind(StrEnum):
         "Name servers cannot load a zone file.", "Fix the file before the name server restarts.",
         stops_failover=True)
     RELOAD_FAILED = Entry("reload-failed", "zone reload failed", CRITICAL, "provider",
-        "`file-reload-command` fails, so name servers return old records.",
+        "`file-reload-command` fails.",
         "Run the command as the dnslb user, and fix its error.", stops_failover=True)
     NOT_LOADED = Entry("not-loaded", "zone file not loaded", CRITICAL, "zone",
         "A name server did not load a change, so dnslb rolls it back.",
@@ -495,13 +488,12 @@ class Kind(StrEnum):
         "The AutoDNS password expires soon.", "Change it at AutoDNS and in dnslb's configuration.")
     BULK_REFUSED = Entry("bulk-refused", "bulk request rejected", WARNING, "provider",
         "AutoDNS refuses bulk updates, so zones are updated one at a time.",
-        "Fix the cause that the alert quotes.")
+        "Fix the quoted cause.")
 
     # -------------------------------------------------------------------------------- the guarantee
     FAILOVER_BLOCKED = Entry("failover-blocked", "failover blocked", CRITICAL, "name",
         "A failed address [should have left DNS](../concepts.md#the-guarantee), every published "
-        "address of a name is down, or the health of a whole name is unknown. Any critical alert "
-        "about the obstacle can be its cause.",
+        "address of a name is down, or the health of a whole name is unknown.",
         "Remove the obstacle that the alert names.",
         causes=(STATE_STORE, STATE_DIRECTORY, GATE_CLOSED, NO_QUORUM_OF_AGENTS, FROZEN, NO_ZONE,
         CNAME, UNKNOWN, POSSIBLY_DOWN, RELOAD_FAILED, BROKEN_ZONE_FILE, NOT_LOADED, OLD_ZONE_SERVED,

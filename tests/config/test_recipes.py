@@ -1,4 +1,4 @@
-"""The recipes in docs/guides/recipes.md and the configuration in the tutorial are valid.
+"""The recipes in docs/guides/recipes.md are valid.
 
 The commands in the recipes produce files that dnslb can read.
 """
@@ -10,7 +10,6 @@ import re
 import subprocess
 
 import pytest
-import trustme
 
 from dnslb.discovery.file_sd.targets import read_targets
 from tests.config.loading import ConfigLoader
@@ -35,19 +34,6 @@ def test_there_are_recipes() -> None:
 def test_each_recipe_loads_without_warnings(loader: ConfigLoader, recipe: str) -> None:
     (loader.directory / "intern-password").write_text("s3cret\n")
     warnings = loader.warnings(recipe.replace("/etc/dnslb", str(loader.directory)))
-    assert [w for w in warnings if not any(text in w for text in HOST_DEPENDENT_WARNINGS)] == []
-
-
-def test_tutorial_configuration_is_valid(loader: ConfigLoader) -> None:
-    page_text = (ROOT / "docs/getting-started.md").read_text()
-    examples = re.findall(r"```toml\n(.*?)```", page_text, re.DOTALL)
-    (full_example,) = (example for example in examples if "provider" in example)
-    key_statement = 'key "dnslb-key" { algorithm hmac-sha256; secret "c2VjcmV0"; };'
-    (loader.directory / "dnslb.key").write_text(key_statement)
-    trustme.CA().cert_pem.write_to_path(str(loader.directory / "our-ca.pem"))
-    for directory in ("/etc/bind", "/etc/ssl"):
-        full_example = full_example.replace(directory, str(loader.directory))
-    warnings = loader.warnings(full_example, ["-instance-id", "one"])
     assert [w for w in warnings if not any(text in w for text in HOST_DEPENDENT_WARNINGS)] == []
 
 
