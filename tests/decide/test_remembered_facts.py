@@ -80,6 +80,16 @@ def test_verify_timeout_continues_over_restarts_until_the_name_servers_catch_up(
     assert sim.state.facts.lagging_rrsets == {}
 
 
+def test_verify_timeout_continues_when_a_removed_name_returns():
+    sim = healthy_sim(unverified=None)
+    sim.vote_all({A: "down"})
+    sim.feed(SettingsChanged(settings(unverified=None)))
+    sim.wait(40)
+    assert not sim.expected_rrsets_by_zone[ZONE]
+    sim.feed(SettingsChanged(sim.settings))
+    assert verified_for_s(sim) == 40
+
+
 def dispute(sim: ControllerSim) -> None:
     """Let one agent vote A down, one up, and one not at all."""
     for agent, vote in (("a3", "unknown"), ("a1", "down"), ("a2", "up")):

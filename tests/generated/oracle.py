@@ -243,12 +243,30 @@ class Oracle:
                 raise Violation("withdrawn", f"{change_text}, but no majority votes {value} down")
         for value in after - before:
             history.published_at_by_address[value] = now
-            if bounds.forbidden_from.get(value, NEVER) < stale_cutoff:
+            is_forbidden = bounds.forbidden_from.get(value, NEVER) < stale_cutoff
+            if is_forbidden and not self._is_standby_of_old_file(copy, value):
                 raise Violation("published", f"{change_text}, but {value} must not be published")
         # Row: "no address is healthy".
         may_be_empty = copy.name.when_all_down == "none" and bounds.usable_from > stale_cutoff
         if not after and not may_be_empty:
             raise Violation("empty", change_text)
+
+    def _is_standby_of_old_file(self, copy: ProviderCopy, value: str) -> bool:
+        """Return whether an outdated leader, whose own primaries have failed, may add a standby.
+
+        Row: "the leader's configuration is not the active one".
+        """
+        truth = self.ground_truth
+        if not (self.is_leader_outdated and copy.name.fqdn in truth.outdated_names):
+            return False
+        results = {
+            server: truth.majority_result(copy.name.check, server)
+            for server in (*copy.name.servers, *copy.name.standby)
+        }
+        entries = copy.balancer.listed_entries
+        is_standby = any(e.value == value and e.priority and results.get(e.server) for e in entries)
+        up_count = sum(bool(results[server]) for server in copy.name.servers)
+        return is_standby and up_count < copy.name.min_published
 
     # -------------------------------------------------------------------------------------- times
 
@@ -331,7 +349,13 @@ class Oracle:
         is_blind = blind_from + UNKNOWN_HEALTH_TIMEOUT_S - SLACK_S < now < blind_until
         if is_blind or self._has_unconfirmed_failure(copy, published_values):
             self.obstacle_tracker.record_obstacle(Obstacle.NO_MAJORITY, copy)
-        if not any(bounds.down_from.get(value, NEVER) < NEVER for value in published_values):
+        # The guarantee counts an address as published while its RRset is neither read nor stored.
+        known_types = set(map(record_type, (*published_values, *history.withdrawn_at_by_address)))
+        if not any(
+            down_from < NEVER
+            and (value in published_values or record_type(value) not in known_types)
+            for value, down_from in bounds.down_from.items()
+        ):
             history.interrupted_s = 0
             return
         able_from = max(

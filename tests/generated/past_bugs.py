@@ -449,6 +449,16 @@ REGRESSION_SCENARIOS = {
         members=2,
         lease_s=5,
     ),
+    "a name that is declared again is not verified": Scenario(
+        9100454,
+        (Name("www.apps", (1, 2), source="ingress"),),
+        (
+            START_STEP,
+            FREEZE_STEP,
+            fail(2, 5),
+            Step("disturb", 2, "www.apps.example.org", "recreate", 75, period=200),
+        ),
+    ),
     "a full disk blocks the first failover": Scenario(
         1,
         tuple(Name(f"n{i}", (1, 2, 3)) for i in range(20)),

@@ -68,10 +68,16 @@ class PropagationTracker:
         # became the leader.
         self._initially_queued_zones: set[str] = set()
         self._withdrawal_times = WithdrawalTimes(store)
+        # The RRsets with a withdrawal whose name was removed and has returned; not queued yet.
+        self._returned_keys: set[RRsetKey] = set()
 
     def configure(self, settings: Settings) -> None:
         """Use new settings, and stop verifying names that are no longer configured."""
+        old_names = self._settings.by_name
         self._settings = settings
+        keys = (key for key in self._withdrawal_times if key.name not in old_names)
+        self._returned_keys.update(keys)
+        self._returned_keys = {key for key in self._returned_keys if key.name in settings.by_name}
         for zone, expected_rrsets in self._expected.items():
             for key in [k for k in expected_rrsets if k.name not in settings.by_name]:
                 del expected_rrsets[key]
@@ -115,7 +121,8 @@ class PropagationTracker:
         zone = self._zones.zone_of(key.name)
         if zone is None or zone.name not in self._initially_queued_zones:
             return True
-        return key in self._expected.get(zone.name, ())
+        is_suspended = key.name not in self._settings.by_name or key in self._returned_keys
+        return is_suspended or key in self._expected.get(zone.name, ())
 
     def drop_outdated(self, is_leader: bool, now: Now) -> Iterator[None]:
         """Stop verifying the RRsets that have changed again since they were written.
@@ -127,8 +134,10 @@ class PropagationTracker:
         self._withdrawal_times.note_stored_writes(now)
         if not is_leader:
             self._initially_queued_zones.clear()
+            self._returned_keys.clear()
         else:
             yield from self._verify_existing_records(now)
+            self._verify_returned_names(now)
         for name in self._expected.keys() & changed_zones if is_leader else list(self._expected):
             zone = zones_by_name.get(name)
             if zone is None or not is_leader:
@@ -247,6 +256,19 @@ class PropagationTracker:
                         self._changed_zones.add(name)
             if expected_rrsets:
                 self._expected[name] = expected_rrsets
+
+    def _verify_returned_names(self, now: Now) -> None:
+        """Resume verifying the withdrawals of names that were not configured for a while."""
+        for key in sorted(self._returned_keys):
+            zone = self._zones.zone_of(key.name)
+            if zone is None or zone.is_stale or key.name not in zone.names_read:
+                continue
+            self._returned_keys.remove(key)
+            is_verified = self._settings.provider_of(zone.name).unverified is None
+            if is_verified and key.name not in zone.actively_proxied_names:
+                expectation = self._withdrawal_times.expect_existing(key, zone.rrsets.get(key), now)
+                self._expected.setdefault(zone.name, {}).setdefault(key, expectation)
+                self._changed_zones.add(zone.name)
 
     def _drop_mismatched(self, zone: ZoneState) -> None:
         """Stop verifying RRsets that have since changed at the provider, or are now behind its

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
@@ -22,6 +24,9 @@ class WithdrawalTimes:
 
     def __contains__(self, key: RRsetKey) -> bool:
         return key in self._writes
+
+    def __iter__(self) -> Iterator[RRsetKey]:
+        return iter(self._writes)
 
     def note_own_write(self, key: RRsetKey, rrset: RRset | None, now: Now) -> None:
         """Record a write of this instance; ``rrset`` is None for a deletion."""

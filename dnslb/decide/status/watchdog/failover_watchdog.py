@@ -495,14 +495,28 @@ class FailoverWatchdog:
             confirmed = self._zones.published_addresses(lb.name) or ()
         else:
             possible = self._stored_addresses(lb)
-            # Ownership is per RRset, so a stored AAAA record says nothing about the A record.
-            rrsets = self._store.decisions.owned
-            possible.update(a for a in lb.addresses if (lb.name, rtype_of(a)) not in rrsets)
+            stored_rtypes = self._stored_rtypes(lb)
+            possible.update(a for a in lb.addresses if rtype_of(a) not in stored_rtypes)
             possible.update(
                 a for a in self._failures.of(lb.name) if self._stored_failure(lb, a, now)
             )
             confirmed = self._store.owned_addresses(lb.name) or ()
         return dict.fromkeys(sorted(possible), False) | dict.fromkeys(confirmed, True)
+
+    def _stored_rtypes(self, lb: LoadBalancer) -> set[str]:
+        """Return the types of a name's RRsets that a leader has written, adopted or deleted.
+
+        Ownership is per RRset, so a stored AAAA record says nothing about the A record.
+        """
+        decisions = self._store.decisions
+        rtypes = set()
+        for rtype in lb.rtypes:
+            key = RRsetKey(lb.name, rtype)
+            if key in decisions.owned:
+                rtypes.add(rtype)
+                withdrawals = decisions.metadata.withdrawn.get(key, ())
+                rtypes.update(rtype_of(address) for address, _ in withdrawals)
+        return rtypes
 
     def _stored_addresses(self, lb: LoadBalancer) -> set[str]:
         """Return the addresses that the writes of any leader may have left in DNS."""

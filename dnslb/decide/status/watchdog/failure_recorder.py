@@ -177,7 +177,9 @@ class FailureRecorder:
                 key = failure_key(name, address)
                 is_checked = address in clocks and clocks[address].confirmed_mono is not None
                 is_new = is_checked and key not in old_rows
-                if is_new and self._is_reached(deadline.began_mono + STORE_INTERVAL_S, now):
+                # Count from the failure: a new leader's deadline may be younger than this delay,
+                # and so may every later leader's.
+                if is_new and self._is_reached(clocks[address].since_mono + STORE_INTERVAL_S, now):
                     yield key, _to_row(clocks[address], deadline, now)
 
     def _awaits_evidence(

@@ -140,6 +140,28 @@ def test_follower_raises_the_alert_while_no_leader_lasts():
     assert blocked(sim) == []
 
 
+def test_follower_does_not_report_the_last_address_of_a_deleted_rrset():
+    ipv6 = "2001:db8::1"
+    leader = leader_sim(make_balancer(WWW, A, f"tcp://[{ipv6}]:80"))
+    leader.holds_writes = False
+    leader.vote_all({ipv6: "down"})
+    sim = follower_of(leader)
+    sim.vote_all({ipv6: "down"})
+    sim.feed(LeaderChanged(None))
+    sim.wait(120)
+    assert blocked(sim) == []
+
+
+def test_new_leader_stores_an_old_failure_in_an_unmanaged_record_at_once():
+    leader = ControllerSim(settings(make_balancer(WWW, A, B), capabilities=UNFENCED))
+    leader.publish(WWW, A, IP_C)
+    sim = follower_of(leader)
+    sim.vote_all({A: "down"})
+    sim.wait(10)
+    sim.feed(LeaseChanged(sim.make_lease(term=2, is_clean_start=False)))
+    assert list(sim.state.facts.failures) == [f"{WWW} {A}"]
+
+
 @pytest.mark.parametrize("excuse", ["drift", "unmanaged"])
 def test_takeover_does_not_report_what_only_the_leader_could_judge(excuse):
     if excuse == "drift":
