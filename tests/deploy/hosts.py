@@ -142,6 +142,7 @@ class SystemdHost:
         self._supervisor = FakeSupervisor(directory, f"{name}.notify")
         self._log = directory / f"{name}.log"
         self._nspawn_options = nspawn_options
+        self._is_closed = False
         self._boot()
 
     def _boot(self) -> None:
@@ -251,8 +252,11 @@ class SystemdHost:
 
     def close(self) -> None:
         """Stop the host as a power cut would. Killing only the holder would leave its PID 1
-        running.
+        running. A second call does nothing.
         """
+        if self._is_closed:
+            return
+        self._is_closed = True
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             for child_pid in self._child_pids():
                 os.kill(child_pid, signal.SIGKILL)

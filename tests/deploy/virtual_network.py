@@ -20,8 +20,10 @@ class VirtualSwitch:
 
     def __init__(self, *addresses: str) -> None:
         self._link_count = 0
+        # Without a MAC address of its own, a bridge borrows a port's, and loses it with that host.
         script = (
-            "ip link add br0 type bridge && ip link set br0 up && ip link set lo up && "
+            "ip link add br0 address 02:00:00:00:00:01 type bridge && "
+            "ip link set br0 up && ip link set lo up && "
             + "".join(f"ip address add {a}/24 dev br0 && " for a in addresses or (GATEWAY,))
             + "echo up && exec sleep infinity"
         )
