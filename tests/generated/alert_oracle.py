@@ -221,6 +221,10 @@ class AlertOracle:
                     *history.notice_deadlines_by_address.values(),
                 ]
             )
+            # The zone file gets a recovered address, and `verify-timeout` runs from that write.
+            # Row: "a name server does not apply the change".
+            if is_reload_outage and bounds.usable_from < NEVER:
+                certain_at = max(certain_at, bounds.usable_from)
             yield (
                 OverdueProblem(copy, "all-down"),
                 certain_at,
