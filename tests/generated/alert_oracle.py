@@ -188,12 +188,13 @@ class AlertOracle:
         if not self._truth.scenario.is_verified(copy.provider):
             secondary_values = provider_values
         # dnslb has no check for an address that is only in an unmanaged record.
-        # Row: "the record is unmanaged".
+        # Row: "the record is unmanaged". Nor has it for a removed one that has left the provider.
+        # Row: "a name server does not apply the change".
         is_managed = history.ownership == "managed"
         checked_values = {
             entry.value
             for entry in copy.balancer.entries_by_server.values()
-            if entry.is_listed or is_managed
+            if entry.is_listed or (is_managed and entry.value in provider_values)
         }
         is_reload_outage = self._truth.faults_by_provider[copy.provider].outage == "reload"
         # Row: "a name server does not apply the change".

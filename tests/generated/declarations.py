@@ -6,15 +6,14 @@ A table has one source of each kind that it needs: ingress, route, targets (a fi
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
 from tests.generated.ground_truth import Balancer, GroundTruth, ServerEntry
-from tests.generated.scenario import RIVAL_ADDRESS, Name, Scenario
+from tests.generated.scenario import RIVAL_ADDRESS, TEAMS, Name, Scenario
 
-NAMESPACE = "shop"
 _MIXED_SOURCE_KINDS = ("ingress", "route", "targets")
 _GATEWAY_API_GROUP = "gateway.networking.k8s.io"
 Manifest = dict[str, Any]
@@ -38,7 +37,12 @@ def entries_by_kind(balancer: Balancer) -> dict[str, list[ServerEntry]]:
 
 
 def _has_intruders(scenario: Scenario) -> bool:
-    return any(step.action == "intrude" for step in scenario.steps)
+    return any(step.action in ("intrude", "copy_names") for step in scenario.steps)
+
+
+def largest_team(names: Iterable[Name]) -> tuple[str, int]:
+    """Return the team with the most of these names, and their number."""
+    return Counter(name.team for name in names).most_common(1)[0]
 
 
 def discover_table_settings(scenario: Scenario, domain: str, directory: Path) -> dict[str, object]:
@@ -54,7 +58,7 @@ def discover_table_settings(scenario: Scenario, domain: str, directory: Path) ->
     source_by_kind = {
         "ingress": f"k8s://*/ingresses?selector=ingress%3D{query}",
         "route": f"k8s://*/httproutes?selector=route%3D{query}",
-        "standby": f"k8s://{NAMESPACE}/ingresses?selector=standby%3D{query}&priority=1",
+        "standby": f"k8s://{TEAMS[0]}/ingresses?selector=standby%3D{query}&priority=1",
         "targets": f"{directory}/{domain}.json",
     }
     settings: dict[str, object] = {"from": [source_by_kind[kind] for kind in sorted(source_kinds)]}
@@ -63,13 +67,16 @@ def discover_table_settings(scenario: Scenario, domain: str, directory: Path) ->
     if len(names) > 250:
         settings["max-names-per-namespace"] = 1000
     if scenario.name_limit:
-        settings[scenario.name_limit] = len(names)
+        is_total = scenario.name_limit == "max-names"
+        settings[scenario.name_limit] = len(names) if is_total else largest_team(names)[1]
+    if scenario.publishes_early and names[0].when_all_down == "keep":
+        settings["publish-before-healthy"] = True
     return settings
 
 
 def file_labels(scenario: Scenario, name: Name) -> dict[str, str]:
     """Return the labels that declare a name. Without a namespace, it would merge with any."""
-    return {"name": name.fqdn} | ({"namespace": NAMESPACE} if _has_intruders(scenario) else {})
+    return {"name": name.fqdn} | ({"namespace": name.team} if _has_intruders(scenario) else {})
 
 
 def kubernetes_objects(truth: GroundTruth) -> dict[str, dict[str, Manifest]]:
@@ -77,24 +84,35 @@ def kubernetes_objects(truth: GroundTruth) -> dict[str, dict[str, Manifest]]:
     objects_by_selector: defaultdict[str, dict[str, Manifest]] = defaultdict(dict)
     for balancer in truth.balancers_by_name.values():
         domain, label = balancer.name.domain, balancer.name.label.replace(".", "-")
+        team = balancer.name.team
         for kind, entries in entries_by_kind(balancer).items():
             hosts, addresses, path = _hosts_addresses_and_path(balancer, entries)
             if kind == "route":
-                objects_by_selector[f"route={domain}"][label] = _make_http_route(hosts, path, label)
+                objects_by_selector[f"route={domain}"][label] = _make_http_route(
+                    team, hosts, path, label
+                )
                 objects_by_selector["gateways"] |= {
-                    label: _make_gateway(addresses),
-                    "other": _make_gateway([RIVAL_ADDRESS]),
+                    label: _make_gateway(team, addresses),
+                    f"other-{team}": _make_gateway(team, [RIVAL_ADDRESS]),
                 }
             elif kind != "targets":
                 objects_by_selector[f"{kind}={domain}"][f"{label}-{kind}"] = _make_ingress(
-                    hosts, addresses, path
+                    team, hosts, addresses, path
                 )
     for domain, (namespace, hosts) in truth.forbidden_ingresses_by_domain.items():
-        intruder = _make_ingress(hosts, [RIVAL_ADDRESS], "")
-        # Its age must not count against what has been stored.
-        intruder["metadata"] = {"namespace": namespace, "creationTimestamp": "2020-01-01T00:00:00Z"}
-        objects_by_selector[f"ingress={domain}"]["intruder"] = intruder
+        objects_by_selector[f"ingress={domain}"]["intruder"] = _make_intruder(namespace, hosts)
+    for name in truth.copied_names:
+        (rival_team,) = {*TEAMS} - {name.team}
+        copy = _make_intruder(rival_team, [name.fqdn])
+        objects_by_selector[f"ingress={name.domain}"][f"copy-{name.label.replace('.', '-')}"] = copy
     return dict(objects_by_selector)
+
+
+def _make_intruder(namespace: str, hosts: Iterable[str]) -> Manifest:
+    """Return an Ingress that must be refused, although it is older than all others."""
+    ingress = _make_ingress(namespace, hosts, [RIVAL_ADDRESS], "")
+    ingress["metadata"]["creationTimestamp"] = "2020-01-01T00:00:00Z"
+    return ingress
 
 
 def _hosts_addresses_and_path(
@@ -112,23 +130,23 @@ def _hosts_addresses_and_path(
     )
 
 
-def _make_metadata(path: str = "") -> Manifest:
+def _make_metadata(namespace: str, path: str = "") -> Manifest:
     return {
-        "namespace": NAMESPACE,
+        "namespace": namespace,
         "creationTimestamp": "2026-01-01T00:00:00Z",
         "annotations": {"dnslb/path": path} if path else {},
     }
 
 
-def _make_ingress(hosts: Iterable[str], addresses: Iterable[str], path: str) -> Manifest:
+def _make_ingress(team: str, hosts: Iterable[str], addresses: Iterable[str], path: str) -> Manifest:
     return {
-        "metadata": _make_metadata(path),
+        "metadata": _make_metadata(team, path),
         "spec": {"rules": [{"host": host} for host in hosts]},
         "status": {"loadBalancer": {"ingress": [{"ip": address} for address in addresses]}},
     }
 
 
-def _make_http_route(hosts: list[str], path: str, gateway: str) -> Manifest:
+def _make_http_route(team: str, hosts: list[str], path: str, gateway: str) -> Manifest:
     """Return an HTTPRoute that its own Gateway has accepted, and another one has not."""
     parents = [
         {
@@ -136,18 +154,18 @@ def _make_http_route(hosts: list[str], path: str, gateway: str) -> Manifest:
             "controllerName": "example.org/gateway",
             "conditions": [{"type": "Accepted", "status": status}],
         }
-        for name, status in ((gateway, "True"), ("other", "False"))
+        for name, status in ((gateway, "True"), (f"other-{team}", "False"))
     ]
     return {
-        "metadata": _make_metadata(path),
+        "metadata": _make_metadata(team, path),
         "spec": {"hostnames": hosts, "parentRefs": [parent["parentRef"] for parent in parents]},
         "status": {"parents": parents},
     }
 
 
-def _make_gateway(addresses: Iterable[str]) -> Manifest:
+def _make_gateway(team: str, addresses: Iterable[str]) -> Manifest:
     return {
-        "metadata": _make_metadata(),
+        "metadata": _make_metadata(team),
         "spec": {"listeners": [{"name": "web", "port": 80, "protocol": "HTTP"}]},
         "status": {"addresses": [{"type": "IPAddress", "value": address} for address in addresses]},
     }

@@ -14,6 +14,7 @@ from tests.generated.scenario import (
     ANCHOR_SERVER,
     AUTO_CHECKS,
     SOURCES_WITH_SITES,
+    TEAMS,
     Name,
     Scenario,
     Step,
@@ -73,7 +74,20 @@ THEME_WEIGHTS = {
 }
 CLUSTER_THEME_WEIGHTS = {"leader": 7, "cut": 4, "rolling_restart": 3, "rollout": 6}
 AGENT_THEME_WEIGHTS = {"disagreement": 7, "offline_agents": 3}
-NAME_THEME_WEIGHTS = {"undeclared": 6, "flawed": 3, "new_path": 2, "intruder": 3, "unreadable": 2.5}
+NAME_THEME_WEIGHTS = {
+    "undeclared": 6,
+    "flawed": 3,
+    "new_path": 2,
+    "intruder": 3,
+    "unreadable": 2.5,
+    "evacuation": 2,
+}
+RIVALRY_SHARE = 0.6
+"""The share of small scenarios with discovered names in which a second team shares a table."""
+RIVALRY_NAMES_MAX = 12
+RIVAL_NAME_COUNT = 5
+RIVAL_SERVERS = (200, 201, 202)
+"""The second team's first servers. With these, it usually has most of the published addresses."""
 DISCOVERED_NAMES_SHARE = 0.25
 """The share of scenarios that try to use discovered names."""
 DISCOVER_TABLES_MAX = 4
@@ -83,7 +97,7 @@ DISTURBED_SHARE = 0.5
 PERIOD_S_MIN, PERIOD_S_MAX = 2, 60
 LEASE_S_WEIGHTS = {0: 3, 5: 1, 15: 1}
 """How a cluster elects its leader: with Raft (0), or with a Kubernetes Lease of this duration."""
-PROVIDER_ACTIONS = ("break", "glitch", "refuse", "freeze", "cut", "edit")
+PROVIDER_ACTIONS = ("break", "glitch", "refuse", "freeze", "cut", "edit", "seize")
 LEFTOVER_WEIGHTS = {
     "": 3,
     "stale-id": 1,
@@ -138,6 +152,7 @@ class _ScenarioGenerator:
         self.names_rng = random.Random(f"names {seed}")
         if self.names_rng.random() < DISCOVERED_NAMES_SHARE:
             self.names = self.with_declarations(self.names)
+        self.rival_names = self.make_rival_names()
         self.discovered_names = [
             name for name in self.names if name.is_discovered and not name.later
         ]
@@ -160,14 +175,14 @@ class _ScenarioGenerator:
         has_exec = "exec" in (self.provider, self.second_provider)
         return Scenario(
             self.seed,
-            tuple(self.names),
+            (*self.names, *self.rival_names),
             tuple(self.make_steps()),
             self.provider,
             self.member_count,
             self.weighted_choice({"wan": 6, "lan": 1}) if self.member_count == 3 else "wan",
             ipv6=tuple(server for server in server_ids if self.chance(ipv6_share)),
             slow=tuple(server for server in server_ids if self.chance(slow_share)),
-            guard=self.chance(0.6),
+            guard=self.chance(0.6) or bool(self.rival_names),
             journal=self.chance(0.3),
             transfers="bind" not in (self.provider, self.second_provider) or self.chance(0.7),
             leftover=self.leftover,
@@ -180,6 +195,7 @@ class _ScenarioGenerator:
             anchors=self.has_anchors,
             delete_after=self.delete_after,
             name_limit=self.name_limit,
+            publishes_early=bool(self.discovered_names) and self.names_rng.random() < 0.4,
             lease_s=self.lease_s,
             awaits_resolution=self.chance(0.5 if self.member_count == 1 else 0.25),
         )
@@ -292,6 +308,19 @@ class _ScenarioGenerator:
             new_names.append(moved_name)
         return new_names
 
+    def make_rival_names(self) -> list[Name]:
+        """Return the names of a second team, in a table of the first one."""
+        candidates = [name for name in self.names if name.is_discovered and not name.later]
+        is_small = len(self.names) <= RIVALRY_NAMES_MAX
+        if not (candidates and is_small and self.names_rng.random() < RIVALRY_SHARE):
+            return []
+        neighbour = self.names_rng.choice(candidates)
+        template = replace(
+            neighbour, servers=RIVAL_SERVERS, standby=(), existing="none", team=TEAMS[1]
+        )
+        table_label = neighbour.label.partition(".")[2]
+        return [replace(template, label=f"r{i}.{table_label}") for i in range(RIVAL_NAME_COUNT)]
+
     # ---------------------------------------------------------------------------------- steps
 
     def make_steps(self) -> Iterator[Step]:
@@ -319,9 +348,14 @@ class _ScenarioGenerator:
             yield Step("start", wait=self.weighted_choice({None: 3, 25: 1}))
         is_costly = len(self.names) > 30 or self.member_count > 1
         round_count = 2 if is_costly else self.random.randint(2, 3)
+        if self.rival_names:
+            yield Step("copy_names", target=self.rival_names[0].fqdn, wait=0)
         if self.is_disturbed:
             yield from self.disturbed_failure()
             round_count -= 1
+        elif self.rival_names:
+            yield from self.rival_move()
+            yield self.make_fail_step(self.name())
         for _ in range(round_count):
             provider = self.random.randrange(2) if self.second_provider else 0
             for step in getattr(self, self.random.choice(chosen_themes))(self.name()):
@@ -335,6 +369,8 @@ class _ScenarioGenerator:
         failure_step = self.make_fail_step(name)
         lead_s = round(self.random.uniform(0, min(period_s, 10)), 1)
         yield Step("disturb", failure_step.server, name.fqdn, kind, lead_s, period=period_s)
+        if self.rival_names:
+            yield from self.rival_move()
         # Without an obstacle or down-after, most failovers are over before the next strike.
         obstacle = self.weighted_choice(
             {"": 2 if name.down_after else 1, "break": 1, "freeze": 0.2}
@@ -672,6 +708,8 @@ class _ScenarioGenerator:
         yield Step(
             "undeclare", target=name.fqdn, how=self.weighted_choice({"": 2, "most": 1}), wait=0
         )
+        if is_seized := self.chance(0.3):
+            yield Step("seize", target=name.fqdn, wait=0)
         if self.chance(0.3):
             yield Step(
                 "stop", target="leader", how=self.weighted_choice({"term": 1, "kill": 1}), wait=0
@@ -680,9 +718,29 @@ class _ScenarioGenerator:
         yield Step("wait", wait=self.random.choice([0, 5, self.delete_after + 15]))
         if is_paused:
             yield Step("resume_all", wait=0)
-        if self.chance(0.5):
+        if is_seized or self.chance(0.5):
             yield Step("declare", wait=self.pick_pause_s())
             yield from self.failure(name)
+
+    def rival_move(self) -> Iterator[Step]:
+        """Move the second team to new servers; the old ones stop before that, after it or never."""
+        stop_steps = [Step("fail", server, how="refused", wait=0) for server in RIVAL_SERVERS[1:]]
+        order = self.weighted_choice({"never": 2, "before": 1, "after": 1})
+        if order == "before":
+            yield from (*stop_steps, Step("wait", wait=5))
+        wait_s = self.random.choice([6, 12, 25])
+        yield Step("relocate", RIVAL_SERVERS[-1] + 1, self.rival_names[0].fqdn, wait=wait_s)
+        if order == "after":
+            yield from stop_steps
+
+    def evacuation(self, name: Name) -> Iterator[Step]:
+        """Remove all but one of a name's servers from its declarations, and then stop them."""
+        name = self.pick_discovered_name(name)
+        servers = [*name.servers, *name.standby][:-1][:5]
+        yield Step("evacuate", target=name.fqdn, wait=self.pick_pause_s())
+        yield from (Step("fail", server, how="refused", wait=0) for server in servers)
+        yield Step("wait", wait=30)
+        yield from (Step("recover", server, wait=0) for server in servers)
 
     def flawed(self, name: Name) -> Iterator[Step]:
         name = self.pick_discovered_name(name)

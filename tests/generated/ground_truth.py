@@ -194,6 +194,8 @@ class GroundTruth:
         """How each source of names fails (deny or error), by its domain and its kind."""
         self.forbidden_ingresses_by_domain: dict[str, tuple[str, list[str]]] = {}
         """The namespace and the hosts of an Ingress that must be refused, by the table's domain."""
+        self.copied_names: list[Name] = []
+        """The discovered names that the other team has copied into an Ingress of its own."""
         self.check_requests: set[tuple[str | None, str]] = set()
         """The Host header and the path of every check so far."""
         for name in scenario.names:

@@ -1,11 +1,17 @@
 """Judges what is specific to discovered names; the other oracles treat them like any name.
 
-- ``rival``: no write adds an address from a declaration that must be refused.
+- ``rival``: no write adds an address from a declaration that must be refused, such as the other
+  team's copy of a name that is declared, or was in the last ten minutes.
+- ``taken``: no write changes a name that has someone else's records, unless that is approved.
 - ``deleted``: an undeclared name's records stay, unless ``delete-after`` allows their deletion.
 - ``kept``: with ``delete-after``, the records that dnslb created are deleted in the end.
 - ``unchecked``: HTTP checks send the name as Host, and use the annotated path.
 
 A write to a name that is outside the domain, or beyond a limit, is ``foreign``.
+
+The guide states that nothing which a team does to its own objects changes, delays or holds another
+namespace's name. So no act of a team is an obstacle for any other name, and a failover that it
+prevents is ``stuck``; see `ObstacleTracker.record_guard_holds`.
 """
 
 from __future__ import annotations
@@ -27,6 +33,9 @@ from tests.generated.scenario import (
     record_type,
 )
 
+RESERVATION_S = 600
+"""How long a name keeps its namespace after it was last declared."""
+
 
 @dataclass
 class ReleasedName:
@@ -40,10 +49,21 @@ class ReleasedName:
     """Until when dnslb may act on the remaining ones of several sources, which it reads in turn."""
 
 
-def _may_drop_most_addresses(balancer: Balancer) -> bool:
-    """Return whether all but one of a name's sources have most of its addresses (rule 4.4)."""
-    sizes = sorted(map(len, entries_by_kind(balancer).values()))
-    return sum(sizes[1:]) > sizes[0]
+def _may_drop_most_addresses(balancer: Balancer, published_values: set[str]) -> bool:
+    """Return whether a name that leaves all of its sources may get a held change on the way.
+
+    The concepts page lists that for a source that "suddenly lost more than half of its addresses".
+    Any source may be the last one that dnslb reads, and the name then has only its addresses.
+    """
+    return any(
+        len(published_values - {entry.value for entry in entries}) > len(published_values) / 2
+        for entries in entries_by_kind(balancer).values()
+    )
+
+
+def _refuse_rival_address(copy: ProviderCopy, values: set[str]) -> None:
+    if RIVAL_ADDRESS in values:
+        raise Violation("rival", f"{copy.key} changed to {format_values(values)}")
 
 
 class NameOracle:
@@ -53,6 +73,9 @@ class NameOracle:
         self._created_types_by_copy: defaultdict[ProviderCopy, set[str]] = defaultdict(set)
         """The types of the RRsets that dnslb has created."""
         self._deletion_deadline = NEVER
+        self._seized_copies: set[ProviderCopy] = set()
+        """The names that someone else has pointed at another service while they were undeclared."""
+        self._approved_copies: set[ProviderCopy] = set()
 
     # -------------------------------------------------------------------- what the steps report
 
@@ -69,7 +92,7 @@ class NameOracle:
                     release.may_shrink_until = (
                         now + lag_s + oracle.write_times_for(copy, is_urgent=False).write_s
                     )
-                    if _may_drop_most_addresses(copy.balancer):
+                    if _may_drop_most_addresses(copy.balancer, oracle.served_values(copy)[0]):
                         oracle.obstacle_tracker.record_obstacle(Obstacle.GUARD, copy)
                     if not all(
                         self._truth.majority_result("http", server)
@@ -80,18 +103,50 @@ class NameOracle:
     def on_approving(self, copies: Collection[ProviderCopy]) -> None:
         for release in self.released_names.values():
             release.needs_approval &= release.copy not in copies
+        self._approved_copies.update(copy for copy in copies if copy.balancer.is_declared)
+
+    def may_be_deleting(self, release: ReleasedName) -> bool:
+        """Return whether dnslb may be deleting an undeclared name's records right now."""
+        delete_after_s = self._truth.scenario.delete_after
+        is_due = 0 < delete_after_s <= self._truth.now() - release.released_at
+        return is_due and bool(self._oracle.served_values(release.copy)[0])
+
+    def on_seized(self, copy: ProviderCopy) -> None:
+        """Note that someone else has edited an undeclared name. Row: "the record is unmanaged"."""
+        self._seized_copies.add(copy)
+        self._approved_copies.discard(copy)
+        self._created_types_by_copy[copy].clear()
+        history = self._oracle.history(copy)
+        history.ownership = "unmanaged"
+        history.written_types = set()
 
     # ------------------------------------------------------------------------------------ judging
 
     def on_write(self, copy: ProviderCopy, before: set[str], after: set[str]) -> None:
-        if RIVAL_ADDRESS in after:
-            raise Violation("rival", f"{copy.key} changed to {format_values(after)}")
+        _refuse_rival_address(copy, after)
+        if self._protected_types(copy).intersection(map(record_type, before ^ after)):
+            change = f"{copy.key} changed from {format_values(before)} to {format_values(after)}"
+            raise Violation("taken", f"{change}, but nobody approved taking it over")
         self._created_types_by_copy[copy] |= {*map(record_type, after)} - {
             *map(record_type, before)
         }
 
+    def _protected_types(self, copy: ProviderCopy) -> set[str]:
+        """Return the record types that someone else's A record keeps dnslb from writing."""
+        name = copy.name
+        if not name.is_discovered or copy in self._approved_copies:
+            return set()
+        if copy in self._seized_copies:
+            return {"A", "AAAA"}
+        if name.existing != "other":
+            return set()
+        # An existing AAAA record has only the name's own servers, so dnslb may adopt it.
+        has_own_ipv6 = not {*name.servers}.isdisjoint(self._truth.scenario.ipv6)
+        return {"A"} if has_own_ipv6 else {"A", "AAAA"}
+
     def judge(self) -> None:
-        """Do nothing: only a write can break a rule before the end."""
+        """Note which removals dnslb has read. Only a write can break a rule before the end."""
+        self._oracle.obstacle_tracker.record_read_removals(self._oracle.expectations.ready_from)
 
     def on_released_write(
         self, fqdn: str, provider: Provider, old_values: set[str], new_values: set[str]
@@ -100,6 +155,7 @@ class NameOracle:
             self.released_names[fqdn, provider],
             self._truth.scenario.delete_after,
         )
+        _refuse_rival_address(release.copy, new_values)
         own_values = {
             FALLBACK_ADDRESS,
             *(entry.value for entry in release.copy.balancer.listed_entries),
@@ -136,6 +192,7 @@ class NameOracle:
         for copy in (release.copy for release in self.released_names.values() if delete_after_s):
             is_created_by_dnslb = (
                 copy.name.existing == "none"
+                and copy not in self._seized_copies
                 and not self._oracle.history(copy).notice_deadlines_by_address
             )
             if is_created_by_dnslb and (values := self._oracle.served_values(copy)[0]):

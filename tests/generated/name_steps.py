@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from tests.generated.declarations import NAMESPACE, entries_by_kind, source_kind_of
+from tests.generated.declarations import entries_by_kind, largest_team, source_kind_of
 from tests.generated.expectations import SLACK_S, SOURCE_LAG_S
-from tests.generated.ground_truth import Balancer
-from tests.generated.name_oracle import NameOracle
-from tests.generated.scenario import HTTP_CHECKS, Step
+from tests.generated.ground_truth import Balancer, ServerEntry
+from tests.generated.name_oracle import RESERVATION_S, NameOracle
+from tests.generated.scenario import FOREIGN_ADDRESS, HTTP_CHECKS, Name, Step
 
 if TYPE_CHECKING:
     from tests.generated.runner import ScenarioRunner
 
 SOURCE_RETRY_S = 15
 """The longest time between two attempts to read a Kubernetes source."""
+COPY_MARGIN_S = 60
+"""Enough time for dnslb to see that a copy is gone, also across a restart."""
 
 
 class NameSteps:
@@ -119,6 +121,34 @@ class NameSteps:
         if entries := [entry for group in grouped_entries.values() for entry in group]:
             balancer.path = f"/v{self._runner.drain_steps.revise_checks(balancer, entries)}"
 
+    # ------------------------------------------------------------------------------------ moves
+
+    async def relocate(self, step: Step) -> None:
+        """Give all names of a team new servers, numbered from ``step.server``."""
+        if (balancer := await self._wait_for_stored_lb(step)) is None:
+            return
+        table_lbs = self._lbs_in_table(balancer.name.domain)
+        team_lbs = [lb for lb in table_lbs if lb.name.team == balancer.name.team]
+        old_entries = {lb.name: lb.listed_entries for lb in team_lbs}
+        await self._unlist(team_lbs, old_entries)
+        for lb in team_lbs:
+            for index in range(len(lb.name.servers)):
+                self._truth.set_listed(lb, step.server + index, 0)
+
+    async def evacuate(self, step: Step) -> None:
+        """Leave a name with only its last server, as if its team had deleted an object."""
+        if balancer := await self._wait_for_stored_lb(step):
+            await self._unlist([balancer], {balancer.name: balancer.listed_entries[:-1]})
+
+    async def _unlist(
+        self, balancers: list[Balancer], entries_by_name: dict[Name, list[ServerEntry]]
+    ) -> None:
+        servers = {entry.server for entries in entries_by_name.values() for entry in entries}
+        await self._runner.drain_steps.before_listing_changes(*sorted(servers))
+        for balancer in balancers:
+            for entry in entries_by_name[balancer.name]:
+                self._truth.set_listed(balancer, entry.server, None)
+
     # -------------------------------------------------------------- what must not change anything
 
     async def spoil(self, step: Step) -> None:
@@ -137,7 +167,7 @@ class NameSteps:
         is_full = len(self._lbs_in_table(domain)) == len(scenario.names_by_domain[domain])
         if step.how == "excess" and scenario.name_limit and is_full:
             self._truth.forbidden_ingresses_by_domain[domain] = (
-                NAMESPACE,
+                largest_team(scenario.names_by_domain[domain])[0],
                 [f"a{n}.{domain}" for n in range(3)],
             )
         else:
@@ -151,6 +181,33 @@ class NameSteps:
                 "rival",
                 [*[*self._truth.balancers_by_name][:20], *forbidden_hosts],
             )
+
+    async def copy_names(self, step: Step) -> None:
+        """Let each team copy the other's hosts in a table. The copies outlast all repairs."""
+        if balancer := await self._wait_for_stored_lb(step):
+            names = [lb.name for lb in self._lbs_in_table(balancer.name.domain)[:20]]
+            self._truth.copied_names = list(dict.fromkeys((*self._truth.copied_names, *names)))
+
+    async def remove_due_copies(self) -> None:
+        """Remove the copy of an undeclared name shortly before the rival could have that name."""
+        cutoff = self._truth.now() - RESERVATION_S + COPY_MARGIN_S
+        releases = self.oracle.released_names.values()
+        due_names = {release.copy.name for release in releases if release.released_at < cutoff}
+        if not due_names.isdisjoint(self._truth.copied_names):
+            self._truth.copied_names = [n for n in self._truth.copied_names if n not in due_names]
+            await self._runner.installation.apply_truth()
+
+    async def seize(self, step: Step) -> None:
+        """Point an undeclared name at another service, as the zone's owner might."""
+        provider = self._runner.provider_of(step)
+        if (release := self.oracle.released_names.get((step.target, provider))) is None:
+            return
+        # A write that is under way could not be told from one that dnslb must not make.
+        await self._apply_truth_and_advance(release.may_shrink_until - self._truth.now())
+        if not self.oracle.may_be_deleting(release):
+            self._runner.log(f"EDIT: {release.copy.key} -> {FOREIGN_ADDRESS}")
+            self._runner.installation.edit(step.target, provider, {FOREIGN_ADDRESS})
+            self.oracle.on_seized(release.copy)
 
     async def break_source(self, step: Step) -> None:
         """Make the source of ``step.server`` unreadable, or all sources of the name."""

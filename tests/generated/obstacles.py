@@ -22,6 +22,8 @@ GUARD_ADDRESSES_MIN = 10
 """The fewest addresses to which the default limit of 50% applies."""
 GUARD_WINDOW_S = 60 + 15
 """The guard's default window, plus the time in which dnslb may not know that a write succeeded."""
+BORROWED_CHECK_S = 10
+"""Row: "a removed address waits for its replacement"."""
 _BLOCKED_KIND = "failover-blocked"
 _ERROR_KINDS = "zone-error zone-errors not-ready"
 _UNREACHABLE_KINDS = f"{_ERROR_KINDS} zone-unknown server-silent {_BLOCKED_KIND}"
@@ -87,6 +89,9 @@ class ObstacleTracker:
         self.exemptions_by_copy: defaultdict[ProviderCopy, Exemptions] = defaultdict(Exemptions)
         self._fault_start_by_provider: dict[Provider, float] = {}
         self._pending_write_fault_by_provider: dict[Provider, str] = {}
+        self._ready_from = NEVER
+        self._read_removals: set[tuple[str, str, float]] = set()
+        """The name, address and time of each removal from a declaration that dnslb has read."""
 
     def record_obstacle(self, obstacle: Obstacle, copy: ProviderCopy, for_s: float = 0) -> None:
         """Note that an obstacle justifies its alerts about a name, now and for this long."""
@@ -187,7 +192,8 @@ class ObstacleTracker:
         """Find the withdrawals that the guard may hold. They stay held until they are approved.
 
         This does not predict the guard. It only rules out the holds for which the servers give no
-        reason; the others count once dnslb lists them as held.
+        reason; the others count once dnslb lists them as held. A team's edit is a reason only for
+        its own name.
         """
         now = self._ground_truth.now()
         unwanted_values_by_copy = {
@@ -212,7 +218,8 @@ class ObstacleTracker:
             ):
                 value_set.intersection_update(values)
             is_limited = values and copy.name.source != "cname"
-            if is_limited and (is_mass_failure or self._has_shrunk(copy, bounds)):
+            has_shrunk = is_limited and self._has_shrunk(copy, bounds)
+            if has_shrunk or (is_limited and is_mass_failure):
                 exempt_values = (
                     self._standbys_in_failback(copy, publish_times_by_copy[copy])
                     | exemptions.approved_values
@@ -220,11 +227,55 @@ class ObstacleTracker:
                 exempt_values |= {
                     entry.value
                     for entry in copy.balancer.entries_by_server.values()
-                    if _is_drained(entry)
+                    if _is_drained(entry) or (not has_shrunk and self._is_move(copy, entry))
                 }
                 exemptions.holdable_values |= values - exempt_values
+            abandoned_values = self._abandoned_values(copy, bounds)
+            exemptions.holdable_values -= abandoned_values
+            exemptions.held_values -= abandoned_values
             if exemptions.holdable_values:
                 self.record_obstacle(Obstacle.GUARD, copy)
+
+    def record_read_removals(self, ready_from: float) -> None:
+        """Note the removals that a leader, certainly elected at ``ready_from``, has read."""
+        self._ready_from = ready_from
+        truth = self._ground_truth
+        for fqdn, balancer in truth.balancers_by_name.items():
+            for entry in balancer.entries_by_server.values() if balancer.name.is_discovered else ():
+                lag_s = SOURCE_LAG_S[balancer.name.source] + SLACK_S
+                read_at = max(entry.listing_changed_at, ready_from) + lag_s
+                if not entry.is_listed and read_at < truth.now() and not truth.source_faults:
+                    self._read_removals.add((fqdn, entry.value, entry.listing_changed_at))
+
+    def _is_undeclared(self, copy: ProviderCopy, entry: ServerEntry) -> bool:
+        return (copy.name.fqdn, entry.value, entry.listing_changed_at) in self._read_removals
+
+    def _is_move(self, copy: ProviderCopy, entry: ServerEntry) -> bool:
+        """Return whether a discovered name's address is anything but declared and failed."""
+        has_failed = self._ground_truth.servers[entry.server].failure_count
+        return copy.name.is_discovered and (not has_failed or self._is_undeclared(copy, entry))
+
+    def _abandoned_values(self, copy: ProviderCopy, bounds: PublicationBounds) -> set[str]:
+        """Return the addresses that are neither declared nor up, which must not be held."""
+        if not self._read_removals:
+            return set()
+        wait_s = max(BORROWED_CHECK_S, copy.name.down_after)
+        cutoff = self._ground_truth.now() - wait_s
+        return {
+            entry.value
+            for entry in copy.balancer.entries_by_server.values()
+            if self._is_undeclared(copy, entry)
+            and max(
+                bounds.down_from[entry.value], copy.balancer.blind_spots.all.end, self._ready_from
+            )
+            < cutoff
+        }
+
+    def _may_be_unread(self, copy: ProviderCopy) -> bool:
+        """Return whether a name is unmanaged, so that the guard may not count its records yet."""
+        deadlines_by_obstacle = self.exemptions_by_copy[copy].alerts_until_by_obstacle
+        unmanaged_until = deadlines_by_obstacle.get(Obstacle.UNMANAGED, LONG_AGO) - ALERT_RESOLVE_S
+        return unmanaged_until > self._ground_truth.now()
 
     def _was_recently_in_dns(self, copy: ProviderCopy, value: str) -> bool:
         """Return whether an address is in DNS, or may have left it within the guard's window."""
@@ -271,8 +322,12 @@ class ObstacleTracker:
                 if bounds_by_name[fqdn].required_from.get(entry.value, NEVER) <= now - 1:
                     serving_since_by_key[key] = max(
                         serving_since_by_key.get(key, LONG_AGO),
-                        published_at_by_address[entry.value],
+                        NEVER
+                        if self._may_be_unread(copy)
+                        else published_at_by_address[entry.value],
                     )
+                elif self._is_move(copy, entry):
+                    continue
                 elif server.failure_count or not (entry.is_listed and _is_drained(entry)):
                     failure_start = min(
                         failure_start, max(server.changed_at, entry.listing_changed_at)

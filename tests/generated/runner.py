@@ -216,6 +216,7 @@ class ScenarioRunner:
     async def _check_oracles(self) -> None:
         if self._violation is not None:
             raise self._violation
+        await self.name_steps.remove_due_copies()
         self.check_records()
         now = self.truth.now()
         may_be_violated = self.oracle.late_violations or self.alert_oracle.overdue_problems

@@ -25,6 +25,8 @@ SOURCES_WITH_SITES = ("static", "table", "cname", "file", "nodes", "targets")
 """The sources that can give each endpoint a site."""
 NAME_SOURCES = ("ingress", "route", "targets", "mixed")
 """The sources of discovered names. A mixed name's servers are spread over the other three."""
+TEAMS = ("shop", "blog")
+"""The namespaces of the two rival teams that declare names."""
 HOSTED_PROVIDERS = ("cloudflare", "route53")
 
 
@@ -70,6 +72,8 @@ class Name(_CompactRepr):
     when_all_down: str = "keep"
     later: bool = False
     """Whether only the step ``grow`` configures or declares the name."""
+    team: str = TEAMS[0]
+    """The namespace that declares a discovered name."""
 
     @property
     def fqdn(self) -> str:
@@ -147,6 +151,8 @@ class Scenario(_CompactRepr):
     """The ``delete-after`` of every [discover] table, in seconds; 0 for none."""
     name_limit: str = ""
     """The key that limits every table to the names of the scenario, if any."""
+    publishes_early: bool = False
+    """Whether the tables that keep their records in an outage set ``publish-before-healthy``."""
     lease_s: int = 0
     """The duration of the Kubernetes Lease for which the members compete; 0 if they use Raft."""
     awaits_resolution: bool = False
