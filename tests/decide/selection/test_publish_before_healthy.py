@@ -48,9 +48,9 @@ def test_it_is_off_by_default():
 @pytest.mark.parametrize("when_all_down", ["keep", "none", "all"])
 def test_preferred_addresses_are_published_without_a_page(when_all_down):
     sim = failing_sim(new_sim(when_all_down=when_all_down))
-    sim.wait(25)
+    sim.wait(90)
     assert sim.dns(WEB) == (IP_A, IP_B)
-    assert "critical" not in {alert.severity for alert in sim.status.attention}
+    assert {alert.severity for alert in sim.status.attention} == {"warning"}
     assert "(publish-before-healthy)" in sim.status.loadbalancers[WEB].sentence
 
 
