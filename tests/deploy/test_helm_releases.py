@@ -72,7 +72,14 @@ def create_volume_claim(kube_namespace: KubeNamespace, pod: str) -> None:
 @pytest.mark.parametrize(
     ("election", "reuse_flag"), [("raft", "--reset-then-reuse-values"), ("k8s", "--reuse-values")]
 )
-@pytest.mark.parametrize("chart_version", [pytest.param("0.3.0", marks=pytest.mark.long), "0.4.0"])
+@pytest.mark.parametrize(
+    "chart_version",
+    [
+        pytest.param("0.3.0", marks=pytest.mark.long),
+        pytest.param("0.4.0", marks=pytest.mark.long),
+        "0.5.0",
+    ],
+)
 def test_upgrade_from_the_previous_chart_keeps_the_workload(
     kube_namespace: KubeNamespace, election: str, reuse_flag: str, chart_version: str
 ) -> None:
