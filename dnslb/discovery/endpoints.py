@@ -121,6 +121,7 @@ class EndpointDiscovery:
         )
         # The discovered endpoints that are stored and in effect, by discovery source.
         self.targets: DiscoveredTargets = {}
+        self._targets_at_lease_loss = self.targets
         self._index_cache = _TargetIndex(self.targets)
 
     def set_stored_targets(
@@ -158,13 +159,21 @@ class EndpointDiscovery:
     def set_leading(self, is_leader: bool) -> None:
         """Start or stop polling as this instance gains or loses leadership.
 
-        Cached lookups are dropped, because they may be stale by the time it leads again.
+        The lookups count the responses that lacked an address. They outlast a lapse of the lease,
+        unless another leader has stored other endpoints meanwhile.
         """
-        if is_leader != self._is_leader:
-            self._is_leader = is_leader
-            self._name_discovery.set_leading(is_leader)
-            self._ip_lookups, self._srv_lookups, self._files, self._wildcard_tests = {}, {}, {}, {}
-            self._update_watched_sources()
+        if is_leader == self._is_leader:
+            return
+        self._is_leader = is_leader
+        self._name_discovery.set_leading(is_leader)
+        self._files = {}
+        self._wildcard_tests = {}
+        if not is_leader:
+            self._targets_at_lease_loss = self.targets
+        elif self.targets != self._targets_at_lease_loss:
+            self._ip_lookups = {}
+            self._srv_lookups = {}
+        self._update_watched_sources()
 
     def _update_watched_sources(self) -> None:
         sources = self._sources if self._is_leader else frozenset()

@@ -395,3 +395,28 @@ async def test_too_many_addresses_change_nothing(
     await trio.sleep(61)
     assert "1001 endpoints" in discovery_harness.alert_text
     assert discovery_harness.discovered_hosts(SRV_URL) == set(addresses)
+
+
+async def lapse_lease(harness: DiscoveryHarness, stored_meanwhile: DiscoveredTargets) -> None:
+    harness.discovery.set_leading(False)
+    await trio.sleep(1)
+    harness.discovery.set_stored_targets({**harness.discovery.targets, **stored_meanwhile})
+    harness.discovery.set_leading(True)
+    await trio.sleep(61)
+
+
+async def test_lapses_of_the_lease_do_not_keep_a_removed_address(autojump_clock: MockClock) -> None:
+    harness = DiscoveryHarness(NAME)
+    harness.resolver.addresses_by_name[NAME] = (IP_A, IP_B)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(harness.discovery.run)
+        await lapse_lease(harness, {})
+        assert harness.discovered_hosts() == {IP_A, IP_B}
+        harness.resolver.addresses_by_name[NAME] = (IP_A,)
+        for _ in range(12):
+            await lapse_lease(harness, {})
+        assert harness.discovered_hosts() == {IP_A}
+        # What another leader has found is not removed by the first response that lacks it.
+        await lapse_lease(harness, {NAME: (Target(IP_A, name=NAME), Target(IP_C, name=NAME))})
+        assert harness.discovered_hosts() == {IP_A, IP_C}
+        nursery.cancel_scope.cancel()

@@ -58,11 +58,14 @@ class BlindSpots:
     def __init__(self) -> None:
         self.all = Periods()
         self.restarts = Periods()
+        self.stalls = Periods()
         self._new_processes = Periods()
         self._unlimited = Periods()
 
     def add(self, start: float, end: float, cause: Cause) -> None:
         self.all.add(start, end)
+        if cause == "stall":
+            self.stalls.add(start, end)
         if cause == "restart":
             self.restarts.add(start, end)
         if cause in ("restart", "replica"):

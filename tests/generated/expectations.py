@@ -280,7 +280,10 @@ class ExpectationModel:
         lag_s = SOURCE_LAG_S.get(balancer.name.source, 1)
         removed_at = entry.listing_changed_at
         if balancer.name.source in ("host", "srv"):
-            lag_s, removed_at = DNS_SOURCE_REMOVAL_S, max(removed_at, self.ready_from)
+            # A stalled leader sends no queries.
+            polled_from = max(removed_at, self.ready_from)
+            removed_at = balancer.blind_spots.stalls.after_total(polled_from, DNS_SOURCE_REMOVAL_S)
+            lag_s = 0
         known_times = [
             min(self.usable_from(balancer, peer), self.unusable_from(balancer, peer))
             for peer in balancer.listed_entries
