@@ -121,7 +121,7 @@ class EndpointDiscovery:
         )
         # The discovered endpoints that are stored and in effect, by discovery source.
         self.targets: DiscoveredTargets = {}
-        self._targets_at_lease_loss = self.targets
+        self._targets_at_lease_loss: DiscoveredTargets = {}
         self._index_cache = _TargetIndex(self.targets)
 
     def set_stored_targets(
