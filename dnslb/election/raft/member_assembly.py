@@ -143,7 +143,7 @@ class RaftElection:
         self._connected_peers: frozenset[str] = frozenset()
         self._last_agreement: tuple[str, tuple[str, ...]] = ("", ())
         self.own_alerts = LocalAlertRecorder(daemon.alerts)
-        local_member, record_event = options.me, daemon.record_event
+        record_event = daemon.record_event
         with ExitStack() as exit_stack:
             # Storage and consensus.
             self._storage = storage = _MemberStorage(options, clock, record_event, exit_stack)
@@ -182,7 +182,7 @@ class RaftElection:
                 node, elector, membership, forwarder, removals, record_event, daemon.request_stop
             )
             self.status = ClusterStatusMonitor(
-                local_member,
+                options.me,
                 node,
                 membership,
                 record_event,
