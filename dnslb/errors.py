@@ -224,7 +224,8 @@ class ServerUnresponsive(ProviderTemporary):
 
     def __init__(self, problem: str, server: str, advice: str = "") -> None:
         super().__init__(f"{problem}; {advice}" if advice else problem)
-        self.problem, self.advice = problem, advice
+        self.problem = problem
+        self.advice = advice
         self.silent_server = server
 
 

@@ -51,8 +51,12 @@ class Option:
         choices: Sequence[str] = (),
         completion: str = "",
     ) -> None:
-        self.name, self.value, self.text, self.required = name, metavar, text, required
-        self.choices, self.completion = choices, completion
+        self.name = name
+        self.value = metavar
+        self.text = text
+        self.required = required
+        self.choices = choices
+        self.completion = completion
 
     @property
     def usage(self) -> str:
@@ -80,8 +84,11 @@ class CommandSpec:
         *,
         is_freeform: bool = False,
     ) -> None:
-        self.name, self.text, self.arguments = name, text, arguments
-        self.options, self.completion = options, completion
+        self.name = name
+        self.text = text
+        self.arguments = arguments
+        self.options = options
+        self.completion = completion
         self.args_min = 0 if is_freeform or not arguments or arguments.startswith("[") else 1
         self.args_max = 100 if is_freeform or "..." in arguments else int(arguments != "")
 
@@ -100,7 +107,9 @@ class Invocation:
     __slots__ = ("arguments", "command", "options")
 
     def __init__(self, command: str, arguments: list[str], options: dict[str, str]) -> None:
-        self.command, self.arguments, self.options = command, arguments, options
+        self.command = command
+        self.arguments = arguments
+        self.options = options
 
     def has(self, option: str) -> bool:
         return option in self.options
@@ -470,7 +479,8 @@ def unused_connection_options(invocation: Invocation) -> list[str]:
 
 def check_options(invocation: Invocation) -> None:
     """Validate durations and connection options, raising `UsageError` on the first error."""
-    options, command = invocation.options, invocation.command
+    options = invocation.options
+    command = invocation.command
     for name in ("--timeout", "--for"):
         if name in options and (name, options[name]) != ("--for", FOREVER):
             try:

@@ -411,7 +411,8 @@ def find_leader(
     """
     deadline = Deadline(timeout_s)
     while True:
-        has_responded, reasons = False, dict[str, str]()
+        has_responded = False
+        reasons = dict[str, str]()
         for member in members:
             probe = _LeaderProbe(min(PROBE_S, max(deadline.left_s, 0.1)), credentials, reasons)
             leader = probe.ask(member)
@@ -584,7 +585,9 @@ def refusal(path: str, status: int, body: bytes) -> Failed:
     except Malformed:  # errors from the HTTP server itself are one line of plain text
         value = {"error": body[:1000].decode("utf-8", "replace").strip()}
     fields = value if isinstance(value, dict) else {}
-    raw_messages, leader, kind = fields.get("sentences"), fields.get("leader"), fields.get("kind")
+    raw_messages = fields.get("sentences")
+    leader = fields.get("leader")
+    kind = fields.get("kind")
     sentence_list = raw_messages if isinstance(raw_messages, list) else []
     message = str(fields.get("error") or "") or "; ".join(map(str, sentence_list))
     if kind == "no-leader":

@@ -18,7 +18,8 @@ from dnslbctl.text.output import sanitize
 
 Get = Callable[[str], Reply]
 
-LINE_MODE, WORDS_MODE = "line", "words"
+LINE_MODE = "line"
+WORDS_MODE = "words"
 """The two ways in which a script passes the command line: as one string, or word by word."""
 
 
@@ -40,7 +41,8 @@ class _PartialCommandLine:
 
     def _consume_word(self, word: str) -> None:
         if self.pending_option is not None:
-            self.option_values[self.pending_option.name], self.pending_option = _expand(word), None
+            self.option_values[self.pending_option.name] = _expand(word)
+            self.pending_option = None
         elif word.startswith("-"):
             name, equals_sign, value = word.partition("=")
             option = cli.find_option(name, self.options)
@@ -68,12 +70,14 @@ def complete_words(words: Sequence[str], connect: Callable[[Mapping[str, str]], 
     """
     *earlier_words, word = words or [""]
     command_line = _PartialCommandLine(earlier_words)
-    option, prefix = command_line.pending_option, ""
+    option = command_line.pending_option
+    prefix = ""
     if option is None and word.startswith("-"):
         name, equals_sign, _ = word.partition("=")
         if not equals_sign:
             return _candidate_lines(_option_candidates(command_line.options, word), word)
-        option, prefix = cli.find_option(name, command_line.options), f"{name}="
+        option = cli.find_option(name, command_line.options)
+        prefix = f"{name}="
         if option is None:
             return []
 

@@ -12,7 +12,8 @@ from dnslbctl.client import Client, Failed
 from dnslbctl.pages.status import status_page
 from dnslbctl.text.output import Terminal
 
-_ENTER_ALTERNATE_SCREEN, _LEAVE_SCREEN = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?25l", "\x1b[?25h\x1b[?1049l"
+_ENTER_ALTERNATE_SCREEN = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?25l"
+_LEAVE_SCREEN = "\x1b[?25h\x1b[?1049l"
 """Escape sequences that enter and leave the alternate screen, hiding the cursor meanwhile."""
 
 

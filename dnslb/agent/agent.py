@@ -154,7 +154,8 @@ class UpstreamSession:
     def on_upstream_restarted(self) -> None:
         """Make the monitor list and the votes due, because the upstream has lost our report."""
         if self._posted_votes is not None:
-            self._posted_votes, self.next_sync_mono = None, 0.0
+            self._posted_votes = None
+            self.next_sync_mono = 0.0
 
     def has_unposted_results(self, report: Report | None) -> bool:
         """Return whether ``report`` contains results that have not been posted to this upstream."""
@@ -217,7 +218,8 @@ class UpstreamSession:
             log.info("recovered; now able to %s %s", operation, self.name)
 
     def _votes_for_upstream(self, check_list: FetchedMonitorList, report: Report) -> _UpstreamVotes:
-        votes, reasons = report.votes, report.reasons
+        votes = report.votes
+        reasons = report.reasons
         if report.monitors is check_list.monitors:
             suspect_indices = [i for i in reasons if votes[i] == UP] if check_list.is_rich else ()
             return _UpstreamVotes(votes, report.complete, frozenset(suspect_indices))
@@ -489,14 +491,17 @@ class HealthAgent:
 
     async def _serve_with_failover(self) -> None:
         """Report to the first working upstream, and fail over to the next (mode "first")."""
-        sessions, session_idx, failure_count = self._sessions, 0, 0
+        sessions = self._sessions
+        session_idx = 0
+        failure_count = 0
         while True:
             session = sessions[session_idx]
             initial_post_count = session.post_count
             failback_idx = await self._serve_until_failback(session, sessions[:session_idx])
             if failback_idx is not None:
                 log.info("switching back to the preferred upstream %s", sessions[failback_idx].name)
-                session_idx, failure_count = failback_idx, 0
+                session_idx = failback_idx
+                failure_count = 0
                 continue
             failure_count = failure_count + 1 if session.post_count == initial_post_count else 1
             session_idx = (session_idx + 1) % len(sessions)
@@ -543,7 +548,8 @@ class HealthAgent:
             if session.check_list is None or now_mono >= session.next_sync_mono:
                 await self._sync_monitors(session)
             self._update_monitors(session)
-            revision, report = self._latest_report.revision, self._latest_report.value
+            revision = self._latest_report.revision
+            report = self._latest_report.value
             has_changes = session.has_unposted_results(report)
             if has_changes or self._clock.now().mono >= session.next_post_mono:
                 await session.post_votes(report)
@@ -560,7 +566,8 @@ class HealthAgent:
         it fails, the regular checks and reports still do both.
         """
         await session.recheck_support_event.wait()
-        poll_client, failure_count = session.upstream.new_long_poll_client(), 0
+        poll_client = session.upstream.new_long_poll_client()
+        failure_count = 0
         try:
             while True:
                 try:

@@ -96,7 +96,8 @@ def _run_agent(
 
 
 async def _run(options: Options, tls_context: ReloadingContext, trust: TrustStore) -> None:
-    clock, notifier = Clock(), SystemdNotifier.from_environment()
+    clock = Clock()
+    notifier = SystemdNotifier.from_environment()
 
     def open_session(url: str, address: str | None = None) -> UpstreamSession:
         upstream = UpstreamClient(url, options.name, tls_context.context, address=address)

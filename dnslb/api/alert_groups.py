@@ -76,7 +76,8 @@ def _next_step(
     rows: Sequence[messages.Attention], held: Sequence[str], *, is_complete: bool
 ) -> str:
     """Return one step for all alerts of a group."""
-    kind_entry, next_steps = entry_of(rows[0]["kind"]), {alert["next"] for alert in rows}
+    kind_entry = entry_of(rows[0]["kind"])
+    next_steps = {alert["next"] for alert in rows}
     if held and is_complete:
         return f"review them with dnslbctl changes; to apply them all, run {approve_step(held)}"
     if held:

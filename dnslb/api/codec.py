@@ -21,7 +21,8 @@ REQUEST_BYTES_MAX = 256 * 1024
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 # The calendar repeats every 400 years. Counting whole cycles separately keeps times outside the
 # years 1 to 9999, which a query can name, from overflowing `datetime`.
-_CYCLE_YEARS, _CYCLE_S = 400, 146_097 * 86_400
+_CYCLE_YEARS = 400
+_CYCLE_S = 146_097 * 86_400
 _TIME = r"(?as)(\d{4})-(\d\d)-(\d\d)[Tt ](.*)(?:[Zz]|([+-])(\d\d):(\d\d))"
 
 

@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 JOINING = frozenset({"raft-waiting", "raft-removed", "raft-address"})
 """Alert kinds whose next step ends with a command to run on another member."""
 _SILENT_SERVER = re.compile(r"server (\S+:\d+) (?:cannot be reached|gave no answer)")
-_APPROVE, _CONTROL = "dnslbctl approve ", "dnslbctl "
+_APPROVE = "dnslbctl approve "
+_CONTROL = "dnslbctl "
 
 
 def about(

@@ -65,7 +65,8 @@ async def _send_test_alert(config: Config) -> None:
 
     assert config.notify is not None
     notify_cfg = replace(config.notify, installation=config.notify.installation or config.owner_id)
-    sender, now_wall = Sender(notify_cfg, config.instance_id), wall_s()
+    sender = Sender(notify_cfg, config.instance_id)
+    now_wall = wall_s()
     summary = f"test alert from {config.instance_id}: nothing is wrong"
     next_step = "no action is needed"
     alert = StatusAlert("warning", Kind.TEST, config.instance_id, now_wall, summary, next_step)

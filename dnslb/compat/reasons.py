@@ -79,7 +79,8 @@ def decode_reason(message: str) -> Reason:
     """Parse a message from any release into a `Reason`, even if it was truncated."""
     match = _MESSAGE_PATTERN.match(message)
     assert match is not None, "the phrase of the kind 'other' is empty"
-    detail, redirected_to = message[match.end() :], match["redirected_to"] or ""
+    detail = message[match.end() :]
+    redirected_to = match["redirected_to"] or ""
     cause = _CAUSES_BY_PHRASE.get(match["cause"])
     if match["status"] is None:
         return Reason(_KINDS[match["phrase"]], detail, redirected_to=redirected_to, cause=cause)

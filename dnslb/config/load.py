@@ -119,7 +119,8 @@ def _set_default_instance_id(values: SettingValues, problems: ProblemCollector) 
 
 def _previous_member_id(values: SettingValues, name: str, problems: ProblemCollector) -> str | None:
     """Return the ID that this Raft member had before its host was renamed, or None."""
-    directory, address = values.get(RaftConfig.directory), values.get(RaftConfig.address)
+    directory = values.get(RaftConfig.directory)
+    address = values.get(RaftConfig.address)
     if values[Config.election] != "raft" or directory is None or address is None:
         return None
     previous_id = None
@@ -146,11 +147,13 @@ def _read_names(
     values: SettingValues, environ: Mapping[str, str], problems: ProblemCollector, *, tolerant: bool
 ) -> tuple[tuple[LoadBalancer, ...], tuple[NameTable, ...], tuple[Problem, ...]]:
     """Return the load balancers, the ``[discover]`` tables, and the errors of the faulty ones."""
-    defaults, provider_names_by_zone = _read_defaults(values, problems), providers_by_zone(values)
+    defaults = _read_defaults(values, problems)
+    provider_names_by_zone = providers_by_zone(values)
     make_reader = partial(
         LoadBalancerReader, problems, environ, tolerant, provider_names_by_zone, defaults=defaults
     )
-    reader, domain_reader = make_reader(), make_reader(declares=True)
+    reader = make_reader()
+    domain_reader = make_reader(declares=True)
     lb_tables = values.document.values.get("lb") if values.document else None
     if values.document is not None and lb_tables is not None:
         table_origin = FromFile(values.document, ("lb",))
@@ -216,7 +219,8 @@ def _build_config(
     problems: ProblemCollector,
 ) -> Config:
     """Build the `Config` from validated values; all required settings are known to be present."""
-    election, instance_id = values[Config.election], values[Config.instance_id]
+    election = values[Config.election]
+    instance_id = values[Config.instance_id]
     raft = _build_raft_config(values) if election == "raft" else None
     secrets = [*provider.secrets, values[EtcdConfig.password], *health_check_secrets(loadbalancers)]
     if notify is not None:

@@ -175,7 +175,8 @@ class ControlHandlers:
 
     async def get_status(self, request: ServerRequest) -> Response:
         leader_changes = await self._leader_cache.poll_changes()
-        status, cluster = self._operations.status.value, self._cluster.view()
+        status = self._operations.status.value
+        cluster = self._cluster.view()
         message = serializers.status_message(self._info, status, cluster, self._clock.now())
         if leader_changes is not None:
             message = with_leader_data(message, leader_changes, self._leader_cache.served_dns)
@@ -187,10 +188,12 @@ class ControlHandlers:
     async def get_endpoints(self, request: ServerRequest) -> Response:
         parameters = request.parameters
         lb = _parse_lb_name(parameters["lb"]) if "lb" in parameters else None
-        status, now = self._operations.status.value, self._clock.now()
+        status = self._operations.status.value
+        now = self._clock.now()
         if lb is not None and not status.matching_names(lb, status.loadbalancers):
             raise _unknown_name_error(lb, status)
-        selector, services = parameters.get("called"), parse_flag_parameter(parameters, "services")
+        selector = parameters.get("called")
+        services = parse_flag_parameter(parameters, "services")
         chunks = endpoint_chunks(
             status, now, self._built_in_agent, lb=lb, selector=selector, with_services=services
         )
@@ -223,7 +226,8 @@ class ControlHandlers:
     async def get_explanation(self, request: ServerRequest) -> Response:
         if len(request.segments) != 3:
             raise Malformed(f"invalid path: expected {PREFIX}/why/NAME")
-        name, now = request.segments[2], self._clock.now()
+        name = request.segments[2]
+        now = self._clock.now()
         time_text = request.parameters.get("at")
         if time_text is not None and self._history_queries is not None:
             at_wall = parse_past_time(time_text, now)
@@ -253,8 +257,10 @@ class ControlHandlers:
         return Response(200, body, headers=self._headers())
 
     async def _why_chunks(self, path: str, parameters: Mapping[str, str]) -> Iterator[bytes]:
-        lb, now = self._get_lb_view(unquote(path.rpartition("/")[2])), self._clock.now()
-        status, time_text = self._operations.status.value, parameters.get("at")
+        lb = self._get_lb_view(unquote(path.rpartition("/")[2]))
+        now = self._clock.now()
+        status = self._operations.status.value
+        time_text = parameters.get("at")
         at_wall = now.wall if time_text is None else parse_past_time(time_text, now)
         message = why_message_at(status, lb, at_wall, now, self._built_in_agent)
         if parse_flag_parameter(parameters, "services"):
@@ -263,7 +269,8 @@ class ControlHandlers:
         return iter((to_json(message) + b"\n",))
 
     async def get_availability(self, request: ServerRequest) -> Response:
-        parameters, now = request.parameters, self._clock.now()
+        parameters = request.parameters
+        now = self._clock.now()
         since_wall = parse_past_time(parameters.get("since", "7d"), now)
         rows, gap_warning = await self._history.query_availability(since_wall, now.wall)
         if "lb" in parameters:
@@ -350,7 +357,8 @@ class ControlHandlers:
         should_follow = parse_flag_parameter(parameters, "follow")
         tail = parse_count_parameter(parameters, "last") if "last" in parameters else None
         log = self._operations.log
-        entries, revision = log.value, log.revision
+        entries = log.value
+        revision = log.revision
         result: HistoryResult[list[LogEntry]] = HistoryResult([])
         if "since" in parameters:
             since_wall = parse_past_time(parameters["since"], self._clock.now())
@@ -388,7 +396,8 @@ class ControlHandlers:
             after_seq = 0
         while True:
             is_last_round = stop_event.is_set() or not follow
-            entries, revision = log.value, log.revision
+            entries = log.value
+            revision = log.revision
             first_seq = revision - len(entries) + 1
             start_index = max(after_seq + 1 - first_seq, 0)
             for chunk in _event_chunks(entries[start_index:], first_seq + start_index):
@@ -502,7 +511,8 @@ class ControlHandlers:
         An unknown name is returned as it is. Raises `ObjectNotFound` if several providers have the
         name.
         """
-        name, status = _parse_lb_name(text), self._operations.status.value
+        name = _parse_lb_name(text)
+        status = self._operations.status.value
         if name in status.loadbalancers:
             return name
         name, *other_names = status.matching_names(name, status.loadbalancers) or [name]

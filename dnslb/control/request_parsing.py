@@ -64,7 +64,8 @@ def parse_command_parameters(parameters: Mapping[str, str]) -> tuple[str, Stamp 
 
     They are query parameters because older releases ignore those, but reject unknown keys.
     """
-    command_id, text = parameters.get("id", ""), parameters.get("stamp")
+    command_id = parameters.get("id", "")
+    text = parameters.get("stamp")
     if not _COMMAND_ID_PATTERN.fullmatch(command_id):
         raise Malformed("id: expected at most 64 letters, digits and hyphens")
     try:

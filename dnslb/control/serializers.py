@@ -522,7 +522,8 @@ class VoteLookup:
             report_index = report.monitors.index_of.get(self._monitors.monitors[report_index])
         if report_index is None:
             return None, "not checked yet"
-        vote, message = report.votes[report_index], str(report.reasons.get(report_index, ""))
+        vote = report.votes[report_index]
+        message = str(report.reasons.get(report_index, ""))
         if vote == UNKNOWN and not message:
             message = _no_vote_reason(report, report_index)
         return vote, message
@@ -638,7 +639,8 @@ def json_list_chunks(items: Iterable[object], chunk_size: int = 200) -> Iterator
         json_items.append(to_json(item))
         if len(json_items) >= chunk_size:
             yield separator + b",\n".join(json_items)
-            separator, json_items = b",\n", []
+            separator = b",\n"
+            json_items = []
     yield (separator if json_items or separator == b"[" else b"") + b",\n".join(json_items) + b"]\n"
 
 
@@ -703,7 +705,8 @@ def watch_lb_chunks(status: Status, vote_lookup: VoteLookup) -> Iterator[bytes]:
             row_count += 1
             if row_count >= chunk_size:
                 yield b"".join(parts)
-                parts, row_count = [], 0
+                parts = []
+                row_count = 0
         parts.append(b"]}")
     parts.append(b"}")
     yield b"".join(parts)

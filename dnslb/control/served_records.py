@@ -34,7 +34,8 @@ def _dns_state(status: Status) -> messages.DnsState:
         return "unknown"
     if any(alert.kind == NO_PROVIDER for alert in status.attention):
         return "unknown"
-    lbs, zones = status.loadbalancers.values(), status.zones.values()
+    lbs = status.loadbalancers.values()
+    zones = status.zones.values()
     is_written = not any(change.state in ("pending", "applying") for change in status.changes)
     if not is_written or any(lb.published is None for lb in lbs):
         return "unwritten"

@@ -88,7 +88,8 @@ class EndpointIndex:
                     if index is not None:
                         by_monitor.setdefault(index, []).append((lb.name, i))
             yield
-        self._monitors, self._endpoints_by_monitor = status.monitors, by_monitor
+        self._monitors = status.monitors
+        self._endpoints_by_monitor = by_monitor
 
     def is_current(self, status: Status) -> bool:
         return status.monitors is self._monitors
@@ -161,7 +162,8 @@ class Delta:
         """
         chunk_size = serializers.endpoints_per_chunk(self.new_status)
         chunk_parts: list[bytes] = []
-        separator, compared_count = b',"rows":{', 0
+        separator = b',"rows":{'
+        compared_count = 0
         for lb in self._changed_lb_views():
             changed_indexes = self._diff_rows(lb, lookup, encoded_lbs)
             for position, row_index in enumerate(changed_indexes):
@@ -170,14 +172,16 @@ class Delta:
                 chunk_parts.append(prefix + b'"%d":' % row_index + row)
                 if len(chunk_parts) >= chunk_size:
                     yield b"".join(chunk_parts)
-                    chunk_parts, compared_count = [], 0
+                    chunk_parts = []
+                    compared_count = 0
             if changed_indexes:
                 chunk_parts.append(b"}")
                 separator = b","
             compared_count += lb.total
             if compared_count >= COMPARISONS_PER_SENT_ROW * chunk_size:
                 yield b"".join(chunk_parts)
-                chunk_parts, compared_count = [], 0
+                chunk_parts = []
+                compared_count = 0
         yield b"".join(chunk_parts) + (b"}" if separator == b"," else b"")
 
     def _changed_lb_views(self) -> Iterator[LoadBalancerView]:
@@ -227,7 +231,8 @@ def delta_between(
     changed_monitors = _monitors_with_changed_votes(old.status, new.status)
     if changed_monitors is None or (changed_monitors and not endpoint_index.is_current(new.status)):
         return None
-    old_lbs, new_lbs = old.status.loadbalancers, new.status.loadbalancers
+    old_lbs = old.status.loadbalancers
+    new_lbs = new.status.loadbalancers
     if removed_names := [name for name in old_lbs if name not in new_lbs]:
         changed_fields["gone"] = removed_names
     # The controller reuses a view until it changes, so comparing identities is enough.
@@ -294,7 +299,8 @@ def _monitors_with_changed_votes(old_status: Status, new: Status) -> list[int] |
         if not _are_votes_comparable(old_agent, now):
             return None
         if old_agent.report is not None and now.report is not None:
-            old_votes, new_votes = old_agent.report.votes, now.report.votes
+            old_votes = old_agent.report.votes
+            new_votes = now.report.votes
             if old_votes is not new_votes and old_votes != new_votes:
                 vote_pairs = zip(old_votes, new_votes, strict=True)
                 indexes.update(i for i, (x, y) in enumerate(vote_pairs) if x != y)
@@ -336,7 +342,8 @@ def _event_messages_after(state: WatchState, after_seq: int) -> list[dict[str, o
     return [serializers.event_message(seq, entry) for seq, entry in entries]
 
 
-POLL_INTERVAL_S, POLL_TIMEOUT_S = 1.0, 0.5
+POLL_INTERVAL_S = 1.0
+POLL_TIMEOUT_S = 0.5
 CACHE_TTL_S = 3.0
 """How long the leader's last response counts as current; enough to bridge an election."""
 ForwardToLeader = Callable[[str, Mapping[str, str]], Awaitable[bytes | None]]
@@ -471,7 +478,8 @@ def with_leader_data(
         "held_changes": change_states.count("held"),
     }
     if served_dns is not None:
-        new_status["dns"], new_status["dead_in_dns"] = served_dns["dns"], served_dns["dead_in_dns"]
+        new_status["dns"] = served_dns["dns"]
+        new_status["dead_in_dns"] = served_dns["dead_in_dns"]
         new_status["asked_zones"] = served_dns.get("asked_zones", 0)
         if "impact" in served_dns:
             new_status["impact"] = served_dns["impact"]
@@ -567,8 +575,11 @@ class WatchStreamer:
     async def _capture_state(self) -> WatchState:
         """Capture the current state, reusing the serialized status if its inputs are unchanged."""
         leader_changes = await self._leader_cache.poll_changes()
-        status, log = self._operations.status, self._operations.log
-        cluster, now, last_state = self._cluster.view(), self._clock.now(), self._latest_state
+        status = self._operations.status
+        log = self._operations.log
+        cluster = self._cluster.view()
+        now = self._clock.now()
+        last_state = self._latest_state
         served_dns = self._leader_cache.served_dns
         if (
             last_state is not None

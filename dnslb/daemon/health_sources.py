@@ -270,7 +270,8 @@ def _down_siblings(checks: Sequence[Monitor], report: Report, settings: Settings
 
     In a rolling restart, those servers have probably just recovered, and are needed now.
     """
-    monitors, failing_hosts = report.monitors.monitors, {monitor.host for monitor in checks}
+    monitors = report.monitors.monitors
+    failing_hosts = {monitor.host for monitor in checks}
     down_checks = {
         monitors[i]
         for i in report.reasons

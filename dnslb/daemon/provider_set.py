@@ -58,7 +58,8 @@ class ProviderSet:
         ]
         for provider_cfg, bundle in zip(cfgs, bundles, strict=True):
             name = provider_cfg.provider_name
-            self._configs[name], self.bundles[name] = provider_cfg, bundle
+            self._configs[name] = provider_cfg
+            self.bundles[name] = bundle
             self.removal_events[name] = trio.Event()
             if name:
                 self._zone_copies[name] = make_zone_copy(provider_cfg, bundle)

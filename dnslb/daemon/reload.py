@@ -55,7 +55,8 @@ def _diff_config(old_cfg: Config, new_cfg: Config, prefix: str) -> Iterator[tupl
     for flag in FLAGS:
         if flag.live or flag is Config.source:
             continue
-        old_value, new_value = old_cfg.by_flag.get(flag.name), new_cfg.by_flag.get(flag.name)
+        old_value = old_cfg.by_flag.get(flag.name)
+        new_value = new_cfg.by_flag.get(flag.name)
         if old_value == new_value:
             continue
         if isinstance(old_value, Secret) or isinstance(new_value, Secret):
@@ -174,7 +175,8 @@ class Reloader:
         while True:
             current_reload = self._next_reload
             await current_reload.request_event.wait()
-            self._next_reload, self._is_reloading = _ReloadRequest(), True
+            self._next_reload = _ReloadRequest()
+            self._is_reloading = True
             # Do not notify systemd during startup: it would take READY=1 to mean that startup is
             # complete.
             has_started = instance.ready.is_set()
@@ -240,7 +242,8 @@ def _reject_reload(instance: Instance, problems: ConfigProblems) -> None:
     for problem in problems.problems:
         log.error("%s", problem)
     error_count = len(problems.problems)
-    prefix, next_step = "", "correct the configuration, then reload again"
+    prefix = ""
+    next_step = "correct the configuration, then reload again"
     if error_count > 1:
         prefix = f"First of {error_count} errors: "
         next_step = "correct the errors that dnslb check --config FILE lists, then reload again"

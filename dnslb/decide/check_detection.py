@@ -303,7 +303,8 @@ class CheckDetector:
         if not changes_by_name:
             return []
         commit = store.propose(RecordAutoChecks(changes_by_name))
-        self._commit_ticket, self._proposed_checks_by_name = commit.ticket, changes_by_name
+        self._commit_ticket = commit.ticket
+        self._proposed_checks_by_name = changes_by_name
         # Limit the rate: each commit rebuilds the settings, which is slow with thousands of names.
         excess_count = max(0, len(self._configured_names) - _NAMES_PER_BATCH)
         self._next_commit_mono = now.mono + excess_count / _NAMES_PER_S
@@ -316,7 +317,8 @@ class CheckDetector:
         """
         if self._commit_ticket != ticket:
             return []
-        self._commit_ticket, self._commit_error = None, ""
+        self._commit_ticket = None
+        self._commit_error = ""
         changes_by_name, self._proposed_checks_by_name = self._proposed_checks_by_name, {}
         return [
             (name, check.way, self._paths_by_name.get(name, "/"))
@@ -332,7 +334,9 @@ class CheckDetector:
         """
         if self._commit_ticket != ticket:
             return False
-        self._commit_ticket, self._commit_error, self._last_ballots = None, error, []
+        self._commit_ticket = None
+        self._commit_error = error
+        self._last_ballots = []
         self._next_commit_mono = now.mono + _COMMIT_RETRY_DELAY_S
         return True
 

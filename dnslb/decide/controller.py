@@ -318,7 +318,8 @@ class Controller:
 
     def _on_committed(self, event: Committed, now: Now) -> None:
         """Adopt the newly stored state, and finish whatever was waiting for this commit."""
-        ticket, state = event.ticket, event.state
+        ticket = event.ticket
+        state = event.state
         before = self._store.operator.overrides
         result = self._store.on_committed(ticket, state, now)
         overrides = self._store.operator.overrides
@@ -334,7 +335,8 @@ class Controller:
 
     def _on_commit_failed(self, event: CommitFailed, now: Now) -> None:
         """Pass a failed commit to the component that proposed it."""
-        ticket, error = event.ticket, event.sentence
+        ticket = event.ticket
+        error = event.sentence
         if self._failure_recorder.on_commit_ended(ticket):
             return
         self._log.on_commit_failed(error, now)
@@ -406,7 +408,8 @@ class Controller:
             return
         token = self._lease.token
         for name in zone_names:
-            zone, provider = self._zones.by_name.get(name), self._settings.provider_of(name)
+            zone = self._zones.by_name.get(name)
+            provider = self._settings.provider_of(name)
             if zone is not None and provider.capabilities.fenced and zone.fence == token:
                 self._actions.append(ReadMarker(name))
 
@@ -453,7 +456,8 @@ class Controller:
         self._log.on_command_ended(result, now)
         if result.error is not None:
             return
-        command, acceptance = result.command, result.accepted_command
+        command = result.command
+        acceptance = result.accepted_command
         if acceptance.reread_zones:
             self._zones.schedule_reread(acceptance.reread_zones)
             self._writer.planner.repair_backoff.reset(acceptance.reread_zones)
@@ -500,7 +504,8 @@ class Controller:
         self, targets: DiscoveredTargets, checks: AutoChecks, now: Now
     ) -> None:
         """Put the stored discovered endpoints and auto-detected checks into effect."""
-        has_found, has_detected = self._discovery.adopt(targets), self._check_detector.apply(checks)
+        has_found = self._discovery.adopt(targets)
+        has_detected = self._check_detector.apply(checks)
         if has_found or has_detected:
             base_settings = self._base_settings
             is_dynamic = has_found and (base_settings.endpoint_sources or base_settings.name_tables)
@@ -675,7 +680,8 @@ class Controller:
 
     def _plan_due_work(self, evaluated_names: list[str], now: Now) -> Generator[None, None, bool]:
         """Request the reads, commits and writes that are due, and return whether work is left."""
-        is_leader, has_pending_work = self._lease is not None, bool(self._balancers.queue)
+        is_leader = self._lease is not None
+        has_pending_work = bool(self._balancers.queue)
         if not self._store.is_ready or not (is_leader or self._settings.dry_run):
             return has_pending_work
         if (addresses_by_name := self._contested.pop_changed_addresses()) is not None:
@@ -691,8 +697,10 @@ class Controller:
         if is_leader:
             self._actions += self._discovery.propose(self._base_settings, self._store, now)
             self._actions += self._check_detector.propose(self._store, now)
-            operator_state, guard = self._store.operator, self._store.decisions.guard
-            queue, name_tracker = self._balancers.queue, self._store.undeclared
+            operator_state = self._store.operator
+            guard = self._store.decisions.guard
+            queue = self._balancers.queue
+            name_tracker = self._store.undeclared
             lapsed_ids = find_lapsed_rejections(
                 operator_state, self._writer, guard, queue, name_tracker, self._pass_context(now)
             )

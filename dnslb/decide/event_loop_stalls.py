@@ -30,5 +30,6 @@ class StallTracker:
         """Return the seconds of a stall that remain to be deducted, which may be negative."""
         # Deduct slightly less than the whole stall. Otherwise the `down-after` timers would never
         # expire on a host that stalls constantly, and dnslb could never fail over there.
-        remaining_s, self._deducted_s = stalled_s - STALL_THRESHOLD_S - self._deducted_s, 0.0
+        remaining_s = stalled_s - STALL_THRESHOLD_S - self._deducted_s
+        self._deducted_s = 0.0
         return remaining_s

@@ -192,7 +192,8 @@ class EndpointDiscovery:
             nursery.start_soon(self._remember_kube_contexts)
             nursery.start_soon(self._name_discovery.run)
             while True:
-                revision, sources = self._watched_sources.revision, self._watched_sources.value
+                revision = self._watched_sources.revision
+                sources = self._watched_sources.value
                 for source in scopes_by_source.keys() - sources:
                     scopes_by_source.pop(source).cancel()
                     self._watches.pop(source, None)
@@ -228,7 +229,8 @@ class EndpointDiscovery:
             if self.targets.get(source, ()) != known_targets:
                 # An earlier result was stored, so the store works although the source changes.
                 pending_since_mono = None
-            known_targets, is_save_overdue = self.targets.get(source, ()), False
+            known_targets = self.targets.get(source, ())
+            is_save_overdue = False
             if targets and set(targets) != set(known_targets):
                 now_mono = self._clock.now().mono
                 pending_since_mono = pending_since_mono or now_mono
@@ -323,7 +325,8 @@ class EndpointDiscovery:
         self, source: str, names: Collection[str]
     ) -> dict[str, own_wildcard.WildcardDetector]:
         """Return a test for each host name that lies below a wildcard which uses this source."""
-        old_tests_by_name, tests = self._wildcard_tests.get(source, {}), {}
+        old_tests_by_name = self._wildcard_tests.get(source, {})
+        tests = {}
         wildcards = [lb for lb in self._lb_names_by_source.get(source, ()) if lb.startswith("*.")]
         for name in names if wildcards else ():
             if wildcard := own_wildcard.covering_wildcard(name, wildcards):

@@ -21,7 +21,8 @@ from dataclasses import dataclass
 from dnslb.model.election.successor_probe_messages import ProbeReply
 from dnslb.net.backoff import Backoff
 
-SUCCESSES_MIN, SUCCESSES_MAX = 2, 10
+SUCCESSES_MIN = 2
+SUCCESSES_MAX = 10
 """Bounds on how many probes in a row a member must pass to take over from a leader that cannot
 reach a provider.
 

@@ -14,7 +14,8 @@ from dnslb.net.clock import wall_jump_s
 WALL_JUMP_S_MAX = 1.0
 """A wall clock jump larger than this invalidates the lease. NTP slewing stays far below it."""
 
-BACKOFF_S_MIN, PAUSE_S_MAX = 10.0, 300.0
+BACKOFF_S_MIN = 10.0
+PAUSE_S_MAX = 300.0
 _RESIGNATION_BACKOFF = Backoff(initial_s=BACKOFF_S_MIN, max_s=PAUSE_S_MAX, jitter=0.0)
 
 
@@ -37,7 +38,8 @@ class ResignationBackoff:
     def record_resignation(self, reason: str, now_mono: float) -> tuple[float, str]:
         """Record a resignation; return the backoff in seconds and a message for the event log."""
         is_streak_over = now_mono - self._last_resigned_at > 2 * PAUSE_S_MAX
-        self._count, self._last_resigned_at = 1 if is_streak_over else self._count + 1, now_mono
+        self._count = 1 if is_streak_over else self._count + 1
+        self._last_resigned_at = now_mono
         pause_s = _RESIGNATION_BACKOFF.delay_s(self._count, 0.0)
         text = (
             f"this instance gave up the lease and will not update DNS for {pause_s:.0f} s: {reason}"

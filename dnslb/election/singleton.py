@@ -85,7 +85,8 @@ def _read_slot(data: bytes, capacity: int, slot_index: int) -> Slot | None:
     header_match = _HEADER_PATTERN.match(data, slot_index * capacity)
     if header_match is None:
         return None
-    sequence, length = int(header_match[2]), int(header_match[3])
+    sequence = int(header_match[2])
+    length = int(header_match[3])
     value = data[header_match.end() : header_match.end() + length]
     slot_bytes = encode_slot(capacity, sequence, value)
     is_intact = data.startswith(slot_bytes, slot_index * capacity) and len(value) == length
@@ -128,7 +129,8 @@ class SlotFile:
         if slot is None:
             self._current_slot = Slot(0, 0, data)
             return data
-        self._current_slot, self._is_mirrored = slot, False
+        self._current_slot = slot
+        self._is_mirrored = False
         self._slot_capacity_bytes, self._own_stamp = len(data) // 2, FileStamp.from_stat(file_stat)
         return slot.value
 
@@ -152,7 +154,8 @@ class SlotFile:
             raise
         finally:
             os.close(descriptor)
-        self._current_slot, self._is_mirrored = slot, False
+        self._current_slot = slot
+        self._is_mirrored = False
 
     def mirror(self) -> None:
         """Copy the value into the other slot, so that corruption of one slot loses nothing.
@@ -254,7 +257,9 @@ class SlotFile:
             capacity = _whole_blocks(needed_bytes * _CAPACITY_FACTOR)
         slot_bytes = encode_slot(capacity, slot.sequence, slot.value).ljust(capacity, b"\0")
         file_stat = self._replace_file(slot_bytes + slot_bytes)
-        self._current_slot, self._is_mirrored, self._file_exists = slot, True, True
+        self._current_slot = slot
+        self._is_mirrored = True
+        self._file_exists = True
         self._slot_capacity_bytes, self._own_stamp = capacity, FileStamp.from_stat(file_stat)
 
     def _replace_file(self, data: bytes) -> os.stat_result:
@@ -292,7 +297,8 @@ def _write_at(descriptor: int, data: bytes, offset: int) -> None:
     remainder = memoryview(data)
     while remainder:
         bytes_written = os.pwrite(descriptor, remainder, offset)
-        remainder, offset = remainder[bytes_written:], offset + bytes_written
+        remainder = remainder[bytes_written:]
+        offset = offset + bytes_written
 
 
 def _write_synced(path: Path, data: bytes) -> os.stat_result:
@@ -505,7 +511,8 @@ class SingletonElector:
     async def resign(self, reason: str) -> None:
         """Give up the lease until the next restart; there is no other instance to take over."""
         await trio.lowlevel.checkpoint()
-        self._has_resigned, self.lease = True, None
+        self._has_resigned = True
+        self.lease = None
         publish_lease, self._publish_lease = self._publish_lease, None
         if publish_lease is not None:
             publish_lease(None)

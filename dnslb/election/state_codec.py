@@ -77,7 +77,8 @@ class SavedState:
 
     def with_changes(self, changes: Iterable[StateChange], now_wall: float) -> SavedState:
         """Return a copy with ``changes`` applied at Unix time ``now_wall``."""
-        state, guard_wall = self.state, self.guard_wall
+        state = self.state
+        guard_wall = self.guard_wall
         for change in changes:
             state = state.apply(change)
             if isinstance(change, RecordDecisions):
@@ -222,7 +223,8 @@ def split_by_format(saved_state: SavedState) -> tuple[SavedState, SavedState]:
 
 def join_formats(base_state: SavedState, extra_state: SavedState) -> SavedState:
     """Return ``base_state`` with the fields that format 2 added taken from ``extra_state``."""
-    checkpoint, extras = base_state.state.checkpoint, extra_state.state.checkpoint
+    checkpoint = base_state.state.checkpoint
+    extras = extra_state.state.checkpoint
     guard = replace(checkpoint.guard, lost=extras.guard.lost, kept_out=extras.guard.kept_out)
     merged_checkpoint = replace(
         checkpoint,
@@ -242,8 +244,10 @@ def _digest(content: bytes) -> str:
 
 
 def _to_document(saved_state: SavedState) -> _StateDocument:
-    operator, checkpoint = saved_state.state.operator, saved_state.state.checkpoint
-    guard, active_config = checkpoint.guard, checkpoint.precedent
+    operator = saved_state.state.operator
+    checkpoint = saved_state.state.checkpoint
+    guard = checkpoint.guard
+    active_config = checkpoint.precedent
     stored_window = None
     if (window := guard.window) is not None:
         stored_window = _StoredWindow(window.age_s, dict(window.base), sorted(window.withdrawn))

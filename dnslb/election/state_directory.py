@@ -31,7 +31,8 @@ def _chown_to_directory_owner(descriptor: int, directory: Path) -> None:
     """
     if os.geteuid() != 0:
         return
-    directory_stat, file_stat = directory.stat(), os.fstat(descriptor)
+    directory_stat = directory.stat()
+    file_stat = os.fstat(descriptor)
     # Skip hard links: an attacker could link a file from elsewhere to have root chown it.
     is_safe = file_stat.st_uid == 0 and (stat.S_ISDIR(file_stat.st_mode) or file_stat.st_nlink == 1)
     if is_safe and directory_stat.st_uid != 0:

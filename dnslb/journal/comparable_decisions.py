@@ -78,7 +78,8 @@ class DecisionFilter:
         return copy if is_new or updates or line.gone else None
 
     def _line_if_changed(self, kind: str, key: str, line: AnyLine) -> AnyLine | None:
-        previous_line, self._lines_by_key[kind, key] = self._lines_by_key.get((kind, key)), line
+        previous_line = self._lines_by_key.get((kind, key))
+        self._lines_by_key[kind, key] = line
         return None if line == previous_line else line
 
 

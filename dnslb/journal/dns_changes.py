@@ -52,10 +52,12 @@ class ChangeCollector:
             self._last_line_wall = line.wall
         match line:
             case HeaderLine(first=True):
-                self._leader, self._is_behind = "", True
+                self._leader = ""
+                self._is_behind = True
                 self._supersede_unfinished()
             case LogEntryLine(kind="election", fields={"leader": str(leader)}):
-                self._leader, self._is_behind = leader, False
+                self._leader = leader
+                self._is_behind = False
             case SettingsLine(settings=raw_settings):
                 self._is_clustered = is_cluster_settings(raw_settings)
             case DnsChangeLine(change=change):

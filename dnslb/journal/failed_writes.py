@@ -163,7 +163,8 @@ class _FailurePeriodBuilder:
                 self._add_outcome(name, outcome, line.at.wall)
 
     def _add_outcome(self, name: str, outcome: _Outcome, at_wall: float) -> None:
-        zone, failure = outcome.zone, outcome.failure
+        zone = outcome.zone
+        failure = outcome.failure
         ongoing_failure = self._ongoing_failures_by_zone.get(zone)
         sent_wall = at_wall - outcome.took_s - (_WRITE_DELAY_S if name == "written" else 0.0)
         sent_wall = max(sent_wall, self._last_write_wall_by_zone.get(zone, 0.0))
@@ -185,7 +186,8 @@ class _FailurePeriodBuilder:
             if ongoing_failure is not None and ongoing_failure.read_wall < sent_wall:
                 self._end_period(zone, at_wall)
             period = self._ongoing_failures_by_zone.setdefault(zone, _OngoingFailure(sent_wall))
-            period.sent_wall, period.read_wall = sent_wall, math.inf
+            period.sent_wall = sent_wall
+            period.read_wall = math.inf
 
     def _refuse(self, zone: str, keys: Iterable[RRsetKey], sent_wall: float, wall: float) -> None:
         for key in keys:

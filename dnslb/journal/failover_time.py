@@ -25,7 +25,8 @@ class DurationRange(NamedTuple):
     max_s: float
 
     def __str__(self) -> str:
-        min_text, max_text = f"{self.min_s:.2f}", f"{self.max_s:.2f}"
+        min_text = f"{self.min_s:.2f}"
+        max_text = f"{self.max_s:.2f}"
         return f"{max_text} s" if min_text == max_text else f"{min_text} to {max_text} s"
 
 

@@ -108,8 +108,10 @@ class JournalArchive:
         That is when the configuration and the DNS records of all names are first known. Raises
         `HistoryUnavailable` if there is no such time.
         """
-        state, lbs = ReconstructedState(), set[str]()
-        cache_key, names = (state.settings, state.stored_state), state.settings.by_name.keys()
+        state = ReconstructedState()
+        lbs = set[str]()
+        cache_key = (state.settings, state.stored_state)
+        names = state.settings.by_name.keys()
         for file in readable_files(self.directory):
             for line in read_lines(file.path):
                 state.apply_line(line)

@@ -23,7 +23,8 @@ from dnslb.journal.files import list_journal_files, read_raw_lines
 log = logging.getLogger("dnslb.journal.reading")
 
 
-_PREFIX, _LINE_END = b'{"is":"', b"}\n"
+_PREFIX = b'{"is":"'
+_LINE_END = b"}\n"
 
 
 class JournalFile(NamedTuple):
@@ -77,7 +78,8 @@ def read_lines(
     yielded, whatever its kind, so that the caller learns when the file ends.
     """
     prefixes = tuple(f'{{"is":"{kind}"'.encode() for kind in line_kinds)
-    last_step_line, corruption = b"", None
+    last_step_line = b""
+    corruption = None
     try:
         for raw_line in read_raw_lines(path):
             is_wanted = not line_kinds or raw_line.startswith(prefixes)

@@ -73,7 +73,8 @@ class ReconstructedState:
             self.now = line.at
         match line:
             case line_format.HeaderLine():
-                self.run, self.is_in_snapshot = line.run, not line.first
+                self.run = line.run
+                self.is_in_snapshot = not line.first
             case line_format.SnapshotEndLine():
                 self.is_in_snapshot = False
             case (
@@ -99,7 +100,8 @@ class ReconstructedState:
             case line_format.AgentsLine(agents=agents):
                 self._agents = agents
             case line_format.AlertListLine(rows=alert_lines, gate=gate):
-                self._alerts, self._gate = tuple(alert.to_alert() for alert in alert_lines), gate
+                self._alerts = tuple(alert.to_alert() for alert in alert_lines)
+                self._gate = gate
             case _:
                 pass
 
@@ -129,7 +131,8 @@ class ReconstructedState:
                 self.guard_updated_wall = self.now.wall - guard_age_s
                 if self._leader and not self.is_in_snapshot:
                     reason = f"applied by {self._leader}"
-                    checkpoint, at_wall = state.checkpoint, self.now.wall
+                    checkpoint = state.checkpoint
+                    at_wall = self.now.wall
                     for change in changes_between(old_checkpoint, checkpoint, at_wall, reason):
                         self._add_change(change)
             case Committed(_, state) if state.checkpoint.guard != old_checkpoint.guard:

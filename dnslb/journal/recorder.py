@@ -179,7 +179,8 @@ class JournalRecorder:
         self._alerts.put("warning", Kind.JOURNAL, str(self._directory), message, next_step)
 
     async def _start_file(self, *, is_first_file: bool) -> None:
-        now, clock_jump_s = self._clock.now(), 0.0 if is_first_file else self._jump_s()
+        now = self._clock.now()
+        clock_jump_s = 0.0 if is_first_file else self._jump_s()
         prune_wall = 0.0 if clock_jump_s else now.wall
         await trio.to_thread.run_sync(self._file_writer.rotate, prune_wall, abandon_on_cancel=True)
         header = HeaderLine(

@@ -261,7 +261,8 @@ class ChangeThrottle:
         elapsed_s = now_mono - self._reported_mono
         if not self.is_pending or elapsed_s < self._pause_s:
             return False
-        self.is_pending, self._reported_mono = False, now_mono
+        self.is_pending = False
+        self._reported_mono = now_mono
         is_repeat = elapsed_s < 2 * self._pause_s
         self._pause_s = min(2 * self._pause_s, self._max_s) if is_repeat else self._initial_pause_s
         return True

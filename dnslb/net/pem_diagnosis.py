@@ -14,7 +14,8 @@ def describe_broken_block(content: bytes, *, allow_inline_begin: bool = False) -
     """
     open_block: tuple[int, str] | None = None
     for match in _PEM_BOUNDARY_PATTERN.finditer(content):
-        line_number, label = content.count(b"\n", 0, match.start()) + 1, match[2].decode().lower()
+        line_number = content.count(b"\n", 0, match.start()) + 1
+        label = match[2].decode().lower()
         if match[1] == b"END":
             open_block = None
             continue

@@ -383,7 +383,8 @@ class ReloadingContext:
         # again, which triggers another load.
         self._seen_signature = signature
         if isinstance(context_or_error, ssl.SSLContext):
-            self._context, self._load_error = context_or_error, None
+            self._context = context_or_error
+            self._load_error = None
         elif context_or_error is not None:
             self._load_error = context_or_error
             self._on_reload_error(context_or_error)
@@ -636,7 +637,8 @@ def read_own_certificate(files: TlsFiles, host: str) -> OwnCertificate:
     contexts = server_context(files), client_context(files)
     for context in contexts:
         context.verify_flags |= X509_V_FLAG_NO_CHECK_TIME
-    to_server_bio, to_client_bio = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_server_bio = ssl.MemoryBIO()
+    to_client_bio = ssl.MemoryBIO()
     server = contexts[0].wrap_bio(to_server_bio, to_client_bio, server_side=True)
     client = contexts[1].wrap_bio(to_client_bio, to_server_bio, server_hostname=host)
     try:

@@ -37,14 +37,16 @@ from dnslb.verify.dns_query import (
 )
 from dnslb.verify.servers import QUERY_S_MAX, NameResolver, resolve_addresses, resolve_name_servers
 
-TICK_S, INTERVAL_S = 60.0, 3600.0
+TICK_S = 60.0
+INTERVAL_S = 3600.0
 PAUSE_BETWEEN_ZONES_S = 5.0
 """The pause between the checks of two zones."""
 NAME_SERVERS_TRIED_MAX = 3
 """The maximum number of name servers to try, in the parent zone or in the delegation."""
 EXPIRY_GRACE_S = 300.0
 """The grace period after a signature's expiry, to allow for clock skew."""
-DELEGATED_ELSEWHERE, SIGNATURES_EXPIRED = Kind.DELEGATED_ELSEWHERE, Kind.SIGNATURES_ENDED
+DELEGATED_ELSEWHERE = Kind.DELEGATED_ELSEWHERE
+SIGNATURES_EXPIRED = Kind.SIGNATURES_ENDED
 
 SendQueryFn = Callable[[str, Question], Awaitable[DnsResponse | None]]
 """Sends a query to an address; returns the response, or None if there is none."""
@@ -154,7 +156,8 @@ class DelegationChecker:
         Return None if that parent does not delegate the zone or does not respond. Raises
         `NameServersUnknown`.
         """
-        parent, hosts = zone, tuple[str, ...]()
+        parent = zone
+        hosts = tuple[str, ...]()
         while not hosts and (parent := parent.partition(".")[2]):
             hosts = await self._look_up_name_servers(parent)
         _, response = await self._query_until_response(hosts, Question(zone, "NS", dnssec_ok=True))

@@ -345,7 +345,8 @@ class DnsQueryClient:
         return await _exchange(server, question, None, timeout_s)
 
 
-TCP_FAILED, KEY_REFUSED_RCODE = "TRUNCATED", "KEY REFUSED"
+TCP_FAILED = "TRUNCATED"
+KEY_REFUSED_RCODE = "KEY REFUSED"
 """Pseudo response codes: the response was truncated and TCP failed, or the server rejected our TSIG
 key.
 """

@@ -104,7 +104,8 @@ def hinted_ips(rdata: bytes) -> Iterator[str]:
         return
     while offset + 4 <= len(rdata):
         param_key, size = QUESTION_STRUCT.unpack_from(rdata, offset)
-        value, offset = rdata[offset + 4 : offset + 4 + size], offset + 4 + size
+        value = rdata[offset + 4 : offset + 4 + size]
+        offset = offset + 4 + size
         if (address_size := _HINT_ADDRESS_BYTES.get(param_key)) is not None:
             for start in range(0, len(value) - address_size + 1, address_size):
                 yield str(ipaddress.ip_address(value[start : start + address_size]))

@@ -26,13 +26,16 @@ from dnslb.verify.https_hints import HttpsHintChecker
 from dnslb.verify.propagation import PropagationWatcher
 from dnslb.verify.servers import QUERY_S_MAX
 
-SCAN_PERIOD_S, QUICK_SCAN_PERIOD_S = 10.0, 3.0
+SCAN_PERIOD_S = 10.0
+QUICK_SCAN_PERIOD_S = 3.0
 """The target time for querying every name once, limited to 2 names per second (20 in quick mode).
 
 Quick mode is for providers that cannot detect external changes within seconds themselves.
 """
-QUERY_INTERVAL_S_MIN, QUICK_QUERY_INTERVAL_S_MIN = 0.5, 0.05
-REREAD_DELAY_S, REREAD_DELAY_S_MAX = 10.0, 300.0
+QUERY_INTERVAL_S_MIN = 0.5
+QUICK_QUERY_INTERVAL_S_MIN = 0.05
+REREAD_DELAY_S = 10.0
+REREAD_DELAY_S_MAX = 300.0
 """The initial and maximum interval between rereads of a zone whose servers keep returning other
 records.
 """
@@ -155,7 +158,8 @@ class PeriodicChecker:
                 for key in values_by_key:
                     nursery.start_soon(query, server, key)
         if mismatched_keys and self._published_records.records(name) == zone_records:
-            now, suspects_by_key = self._clock.now(), self._suspects_by_zone.setdefault(zone, {})
+            now = self._clock.now()
+            suspects_by_key = self._suspects_by_zone.setdefault(zone, {})
             for key in mismatched_keys - suspects_by_key.keys():
                 rrset = RRset(key, TTL_MAX, values_by_key[key])
                 suspects_by_key[key] = ExpectedRRset(key, rrset, None, now.mono, now.wall)

@@ -185,7 +185,8 @@ class ServerWatch:
         Returns whether all responses were as expected. At most `BATCHES_PER_ROUND_MAX` batches are
         sent.
         """
-        batch_size, has_mismatch = 1, False
+        batch_size = 1
+        has_mismatch = False
         for _ in range(BATCHES_PER_ROUND_MAX):
             batch = list(islice(self.missing.values(), batch_size))
             if not batch or has_mismatch:
@@ -315,11 +316,14 @@ class ServerWatch:
         """Diagnose an overdue record: check whether the server shows another view, or else compare
         serials.
         """
-        self._is_other_view, self._serial_comparison, self._has_older_serial = False, None, False
+        self._is_other_view = False
+        self._serial_comparison = None
+        self._has_older_serial = False
         if not self.missing or not self._mismatches or not self._is_overdue(now_mono, timeout_s):
             return
         key = min(self._mismatches)
-        rrset, answer = self.missing[key], self._mismatches[key].answer
+        rrset = self.missing[key]
+        answer = self._mismatches[key].answer
         if not isinstance(answer, Records):
             return
         self._is_other_view = await zone.views.is_explained_by_view(self.server, rrset, answer)
@@ -748,7 +752,8 @@ class ZoneWatch:
     def _report_state(
         self, report: VerificationReport, confirmations: tuple[ConfirmedRRset, ...] = ()
     ) -> None:
-        now_mono, last_report = self._watch.now_mono(), self._last_report
+        now_mono = self._watch.now_mono()
+        last_report = self._last_report
         is_early = last_report.served_ips and now_mono < self._reported_mono + REPORT_INTERVAL_S_MIN
         is_same_lag = replace(report, served_ips=last_report.served_ips) == last_report
         if is_early and is_same_lag and set(last_report.served_ips) < set(report.served_ips):
@@ -757,5 +762,6 @@ class ZoneWatch:
             # a pass.
             report = last_report
         if confirmations or report != self._last_report:
-            self._last_report, self._reported_mono = report, now_mono
+            self._last_report = report
+            self._reported_mono = now_mono
             self._watch.send_report(replace(report, seen=confirmations))

@@ -67,7 +67,8 @@ def _post_with_retries(
     A retry of a command that was applied only waits for the outcome. Without --wait, a command is
     retried only with --leader, where another member can take it.
     """
-    client, should_wait = session.command_client(), "wait" in request
+    client = session.command_client()
+    should_wait = "wait" in request
     deadline = Deadline(timeout_s - (session.elapsed_s if should_wait else 0.0))
     remaining_s = max(deadline.left_s, RETRY_S) if should_wait else timeout_s
     unconfirmed_error = None

@@ -115,11 +115,13 @@ def run_raft(session: CommandSession) -> int:
     """Run a `dnslbctl raft` subcommand, prompting first if it is destructive."""
     from dnslbctl.usage import raft_usage  # noqa: PLC0415 - rare
 
-    args, is_confirmed = session.call.arguments, session.call.has("--yes")
+    args = session.call.arguments
+    is_confirmed = session.call.has("--yes")
     args = [*map(raft_usage.canonical_name, args[:1]), *args[1:]]
     # A trailing --yes is an option, except after apply_log, where it could be the log data.
     if args[-1:] in (["--yes"], ["-y"]) and args[0] != "apply_log":
-        args, is_confirmed = args[:-1], True
+        args = args[:-1]
+        is_confirmed = True
     command = " ".join(args[:-1])
     if args[-1:] in (["--help"], ["-h"]) and command in (*raft_usage.COMMANDS, "snapshot save"):
         streams.print_lines(raft_usage.command_help_lines(command))
@@ -153,7 +155,8 @@ def _run_raft_command(session: CommandSession, command: str, arguments: list[str
     members_before = raft_outcome.fetch_members(client) if changes_members else None
     wait_s = session.call.get_seconds("--timeout", COMMAND_TIMEOUT_S)
     reply = client.post("/raft", request, wait_s).value
-    values, summary = reply["values"], ""
+    values = reply["values"]
+    summary = ""
     session.print_result(values, lambda: map(output.sanitize, reply["lines"]))
     if changes_members:
         summary = raft_outcome.summarize_member_change(client, command, arguments, members_before)

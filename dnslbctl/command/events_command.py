@@ -29,7 +29,8 @@ def run_events(session: CommandSession) -> int:
     should_watch = "--watch" in options
     follow = "1" if should_watch or "-f" in options else None
     params = query(follow=follow, since=options.get("--since"), last=count)
-    printer, last_error = EventPrinter(session), ""
+    printer = EventPrinter(session)
+    last_error = ""
 
     def warn_missing_events(message: str) -> None:
         if not printer.resume_time:
@@ -72,7 +73,9 @@ class EventPrinter:
         return to_time(from_time(self._printed_events[-1]["at"]) - 0.001)
 
     def print_events(self, events: Iterable[dict[str, Any]]) -> None:
-        session, earlier_events, last_seq = self._session, [*self._printed_events], None
+        session = self._session
+        earlier_events = [*self._printed_events]
+        last_seq = None
         for event in events:
             seq = event.get("seq")
             if isinstance(seq, int):

@@ -38,8 +38,10 @@ class CommandOutput:
         exit_code: int | None = None,
         top_lines: Callable[[int], Iterable[str]] | None = None,
     ) -> None:
-        self.value, self.at = reply.value, reply.at
-        self.render_page, self.exit_code = render_page, exit_code
+        self.value = reply.value
+        self.at = reply.at
+        self.render_page = render_page
+        self.exit_code = exit_code
         self.top_lines = top_lines or (lambda height: render_page())
 
 
@@ -128,7 +130,8 @@ def _endpoints_output(
     changes = _fetch_optional(session, "/changes") if has_unpublished and not session.json else []
 
     def render_page(height: int | None = None) -> list[str]:
-        terminal, has_many_lbs = session.terminal, len({e["lb"] for e in reply.value}) > 1
+        terminal = session.terminal
+        has_many_lbs = len({e["lb"] for e in reply.value}) > 1
         show_column = is_mixed and has_many_lbs and (terminal.width or WIDE_COLUMNS) >= WIDE_COLUMNS
         visible_endpoints = reply.value[:height]
         lines = endpoints_page(
@@ -224,7 +227,8 @@ def _explain_endpoint(session: CommandSession) -> CommandOutput:
     from dnslbctl.state.endpoint_filters import sort_endpoints  # noqa: PLC0415 - few calls need it
     from dnslbctl.state.name_matching import is_endpoint  # noqa: PLC0415 - only this command
 
-    text, lb = session.call.arguments[0], session.call.options.get("--lb")
+    text = session.call.arguments[0]
+    lb = session.call.options.get("--lb")
     reply = _fetch_endpoints(session, lb=lb, name=text)
     lb_names = sorted({endpoint["lb"] for endpoint in reply.value})
     if not lb_names:

@@ -25,7 +25,8 @@ from dnslbctl.text.output import Terminal, clock, paragraph, sanitize
 
 FetchView = Callable[[CommandSession], CommandOutput]
 
-REFRESH_S_MIN, REFRESH_S_MAX = 1.0, 10.0
+REFRESH_S_MIN = 1.0
+REFRESH_S_MAX = 10.0
 DELAY_FACTOR = 10
 """The pause between refreshes, as a multiple of the last response time.
 
@@ -35,7 +36,8 @@ _VOLATILE_FIELDS = frozenset(
     {"at", "revision", "seen_at", "last_read_at", "available", "match_index", "lag"}
 )
 """JSON keys whose values change continuously and, like durations, do not count as changes."""
-_ENTER_SCREEN, _LEAVE_SCREEN = "\x1b[?1049h\x1b[?7l\x1b[?25l", "\x1b[?25h\x1b[?7h\x1b[?1049l"
+_ENTER_SCREEN = "\x1b[?1049h\x1b[?7l\x1b[?25l"
+_LEAVE_SCREEN = "\x1b[?25h\x1b[?7h\x1b[?1049l"
 """xterm sequences that enter and leave the alternate screen, without wrapping or cursor."""
 
 
@@ -49,7 +51,9 @@ class RefreshResult:
     __slots__ = ("missing_note", "stale_reason", "view")
 
     def __init__(self, view: CommandOutput, missing_note: str, failure: str) -> None:
-        self.view, self.missing_note, self.stale_reason = view, missing_note, failure
+        self.view = view
+        self.missing_note = missing_note
+        self.stale_reason = failure
 
     def render_lines(self, terminal: Terminal, height: int | None = None) -> list[str]:
         """Render the watched page, with any warning above it.
@@ -82,7 +86,8 @@ def poll_output(
     session: CommandSession, fetch: FetchView, first: RefreshResult, pause: Callable[[float], bool]
 ) -> Iterator[RefreshResult]:
     """Yield the result of each refresh, until `pause` returns False."""
-    result, pause_s = first, REFRESH_S_MIN
+    result = first
+    pause_s = REFRESH_S_MIN
     yield result
     while pause(pause_s):
         stopwatch = Deadline(0.0)
@@ -91,7 +96,8 @@ def poll_output(
             pause_s = min(max(REFRESH_S_MIN, DELAY_FACTOR * -stopwatch.left_s), REFRESH_S_MAX)
         except Failed as error:
             # Locate the daemon again: the leader may have changed, or a restart moved the socket.
-            session, pause_s = session.new_session(), REFRESH_S_MIN
+            session = session.new_session()
+            pause_s = REFRESH_S_MIN
             result = RefreshResult(result.view, result.missing_note, str(error).partition("\n")[0])
         yield result
 
@@ -157,7 +163,8 @@ def redraw_loop(session: CommandSession, fetch: FetchView, first_result: Refresh
                 if is_resized or previous_lines[line_number - 1 : line_number] != [line]
             )
             streams.write_text("\x1b[2J" * is_resized + updates)
-            previous_lines, last_size = lines, now
+            previous_lines = lines
+            last_size = now
 
 
 def render(result: RefreshResult, session: CommandSession, width: int, height: int) -> list[str]:

@@ -96,10 +96,14 @@ class CommandActions:
         read_only: bool,
     ) -> None:
         self._app = app
-        self._feed, self._model = feed, feed.model
-        self._lists, self._selection = pane_lists, SelectionResolver(pane_lists, formatter)
-        self._formatter, self._styler = formatter, styler
-        self._repaint, self._notify = repaint, notify
+        self._feed = feed
+        self._model = feed.model
+        self._lists = pane_lists
+        self._selection = SelectionResolver(pane_lists, formatter)
+        self._formatter = formatter
+        self._styler = styler
+        self._repaint = repaint
+        self._notify = notify
         self._read_only = read_only
         self._is_fetching_preview = self._is_preview_outdated = False
 
@@ -117,7 +121,8 @@ class CommandActions:
 
     def evaluate_form(self, form: Form, values: dict[str, str]) -> FormEvaluation:
         """Evaluate a form, and block it if the console is disconnected or there is no leader."""
-        result, status = form.evaluate(values, self._model), self._model.status
+        result = form.evaluate(values, self._model)
+        status = self._model.status
         if self._feed.offline:
             reason = _OFFLINE_MESSAGE.format(reason=self._feed.offline)
         elif form.needs_leader and status["leader"] is None and not status["dry_run"]:
@@ -301,7 +306,8 @@ class CommandActions:
             texts = [self._feed.offline]
             steps = advisor.daemon_restart_steps(self._feed.connection.host)
         elif (alert := self._selection.alert()) is not None:
-            texts, steps = [alert["sentence"], alert["next"]], advisor.steps_for(alert)
+            texts = [alert["sentence"], alert["next"]]
+            steps = advisor.steps_for(alert)
         else:
             self._notify("select an alert first (press 1 for alerts)")
             return
@@ -382,7 +388,8 @@ class CommandActions:
 
     async def action_transfer(self) -> None:
         if self._check_can_change_membership():
-            member, voters = self._selection.member(), membership.leader_candidates(self._model)
+            member = self._selection.member()
+            voters = membership.leader_candidates(self._model)
             if not voters:
                 self._notify(
                     "cannot transfer leadership: no other voter is reachable (press 3 for Members)"

@@ -57,7 +57,8 @@ REPAINT_INTERVAL_S = 0.2
 """The minimum number of seconds between repaints caused by events."""
 AGE_REFRESH_S = 1.0
 """Seconds between repaints that keep the displayed ages current."""
-VOTES_FETCH_DELAY_S, VOTES_REFRESH_S = 0.15, 2.0
+VOTES_FETCH_DELAY_S = 0.15
+VOTES_REFRESH_S = 2.0
 
 _ACTION_BY_KEY = {
     "question_mark": "help",
@@ -228,7 +229,8 @@ class Console(App[None]):
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
         """Disable the main screen's keys while a form, a page or the filter input is open."""
         if action == "run":
-            action, parameters = str(parameters[0]), parameters[1:]
+            action = str(parameters[0])
+            parameters = parameters[1:]
         if len(self.screen_stack) > 1:
             page_types = (TextPageScreen, RecoveryCommandsScreen)
             is_save = parameters == ("save",) and isinstance(self.screen, page_types)
@@ -250,7 +252,8 @@ class Console(App[None]):
 
     async def action_run(self, action: str, *parameters: object) -> None:
         """Run an action in the part of the console that implements it."""
-        name, components = f"action_{action}", (self.commands, self.pane_layout, self.lists)
+        name = f"action_{action}"
+        components = (self.commands, self.pane_layout, self.lists)
         owner = next((component for component in components if hasattr(component, name)), self)
         if isawaitable(result := getattr(owner, name)(*parameters)):
             await result
@@ -304,7 +307,8 @@ class Console(App[None]):
 
         The cursor then moves down, so the key can be held. In panes without marks, this pages down.
         """
-        row_list, marks = self.lists.active_rows, self.lists.marks.get(self.lists.active)
+        row_list = self.lists.active_rows
+        marks = self.lists.marks.get(self.lists.active)
         key = row_list.key
         if marks is None or self.read_only:
             row_list.action_page(1)
@@ -322,7 +326,8 @@ class Console(App[None]):
 
     def action_mark_range(self) -> None:
         """Mark all rows between the last marked row and the selected one."""
-        row_list, marks = self.lists.active_rows, self.lists.marks.get(self.lists.active)
+        row_list = self.lists.active_rows
+        marks = self.lists.marks.get(self.lists.active)
         if marks is not None and row_list.key is not None and not self.read_only:
             marks.mark_range(row_list.keys, row_list.key)
             self.pane_layout.show_marks()

@@ -12,7 +12,8 @@ from dnslbctl.console.connection import DaemonConnection
 from dnslbctl.console.panes import details, header_content
 from dnslbctl.state.viewmodel import RowKey, ViewModel
 
-RETRY_S, RECONNECT_DELAY_S_MAX = 0.25, 4.0
+RETRY_S = 0.25
+RECONNECT_DELAY_S_MAX = 4.0
 
 
 class StateFeed:
@@ -62,7 +63,8 @@ class StateFeed:
             changed_parts = self.model.apply_event(event)
         except (LookupError, TypeError, ValueError, AttributeError) as error:
             raise Broken(self.connection.path, "sent a malformed event") from error
-        self._last_event_at, self.offline = self._clock(), ""
+        self._last_event_at = self._clock()
+        self.offline = ""
         return changed_parts
 
     async def fetch_votes(self, key: RowKey) -> details.VotesByAgent | None:

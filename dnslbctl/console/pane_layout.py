@@ -33,7 +33,9 @@ from dnslbctl.pages.overview import client_impact_lines, overview
 from dnslbctl.state.viewmodel import RowKey
 from dnslbctl.text.output import Line, sanitize
 
-WIDE_COLUMNS, TALL_LINES, ROOMY_LINES = 130, 36, 30
+WIDE_COLUMNS = 130
+TALL_LINES = 36
+ROOMY_LINES = 30
 """Terminal size thresholds.
 
 Showing all panes needs `WIDE_COLUMNS` and `TALL_LINES`; endpoint details need `ROOMY_LINES`.
@@ -60,8 +62,10 @@ class PaneLayout:
         read_only: bool,
     ) -> None:
         self.screen = BaseScreen(id="_default")
-        self._feed, self._model = feed, feed.model
-        self._lists, self._selection = lists, SelectionResolver(lists, formatter)
+        self._feed = feed
+        self._model = feed.model
+        self._lists = lists
+        self._selection = SelectionResolver(lists, formatter)
         self._formatter = formatter
         self._repaint = repaint
         self._read_only = read_only

@@ -83,7 +83,8 @@ class RecoveryAdvisor:
 
     def _diagnostic_steps(self, alert: messages.Attention) -> list[RecoveryStep]:
         """Return general diagnostic steps for an alert that has no specific remedy."""
-        subject, status = alert["subject"], self.model.status
+        subject = alert["subject"]
+        status = self.model.status
         endpoints = [
             (name, endpoint)
             for name, balancer in self.model.lbs.items()
@@ -193,7 +194,8 @@ class RecoveryAdvisor:
         if server is None:
             return _bind_start_steps("the DNS server")
         host, port = _split_host_port(server)
-        steps, zones = _bind_start_steps(host), self.model.status["zones"]
+        steps = _bind_start_steps(host)
+        zones = self.model.status["zones"]
         return steps + self._dig_step(host, port, zones[0]["name"], "SOA") if zones else steps
 
     def _name_server_diagnosis_steps(self, zone: str, server: str) -> list[RecoveryStep]:

@@ -28,8 +28,12 @@ LAG_WARNING_ENTRIES = 100
 VOTES = {"u": ("good", "dim"), "d": ("bad", "bad"), "?": ("unknown", "dim")}
 CHANGES = {**words.CHANGE_STYLES, "applying": ("to", "key"), "applied": ("good", "ok")}
 """The symbol and tone of each change state; the console highlights changes in progress."""
-REVIEW_LABEL, CLEAR_LABEL, RELEASE_LABEL = "Review", "Clear", "Release"
-RESUME_LABEL, SYNC_LABEL, EXTEND_LABEL = "Resume", "Sync", "Extend"
+REVIEW_LABEL = "Review"
+CLEAR_LABEL = "Clear"
+RELEASE_LABEL = "Release"
+RESUME_LABEL = "Resume"
+SYNC_LABEL = "Sync"
+EXTEND_LABEL = "Extend"
 """The labels for what the `x` key does on an alert.
 
 Compare with these constants, not with string literals.
@@ -84,7 +88,8 @@ class RowFormatter(RenderContext):
 
     def _alert_text(self, alert: messages.Attention) -> str:
         """Return an alert's title, subject and message, so that a cut row says what is wrong."""
-        subject, message = self.subject_of(alert), alert["sentence"]
+        subject = self.subject_of(alert)
+        message = alert["sentence"]
         has_subject = alert["kind"] == Kind.SERVER_SILENT or subject in message.partition(": ")[0]
         text = message if has_subject else f"{subject}: {message}"
         title = alert_title(alert["kind"], alert["severity"])
@@ -130,7 +135,9 @@ class RowFormatter(RenderContext):
         if lb_summary["state"] == "unknown" and not balancer.up_count:
             label = "unknown"
         if lb_summary["frozen"]:
-            symbol_name, tone, label = "bad", "bad", "frozen"
+            symbol_name = "bad"
+            tone = "bad"
+            label = "frozen"
         vote_column_count = len(self.model.agents) if self.has_agent_columns else 1
         published_values = lb_summary["published"]
         fold_state = "folded" if balancer.name in self.folded_lbs else "open"
@@ -149,7 +156,9 @@ class RowFormatter(RenderContext):
         symbol_name, tone = STATE_STYLE[row.state]
         label: str = row.state
         if row.override is not None:
-            symbol_name, tone, label = "held", "held", OVERRIDE_LABELS[row.override["kind"]]
+            symbol_name = "held"
+            tone = "held"
+            label = OVERRIDE_LABELS[row.override["kind"]]
         elif row.settles_at is not None and row.state != "unknown":
             label = f"{label} in {format_time_left(from_time(row.settles_at) - self.now_s)}"
         levels = row.recent_history(int(self.now_s // 60), self.minutes)
@@ -210,7 +219,8 @@ class RowFormatter(RenderContext):
         is_leader = display_role(member) == "leader"
         age_s = member["last_contact_seconds"]
         symbol_name, label, tone = member_state_style(member)
-        lag, digest = member["lag"], member["config_digest"]
+        lag = member["lag"]
+        digest = member["config_digest"]
         lag_tone = "warn" if (lag or 0) >= LAG_WARNING_ENTRIES else "dim"
         return (
             (sanitize(member["id"]), "bold" if is_leader else ""),

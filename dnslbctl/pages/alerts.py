@@ -46,7 +46,8 @@ def rejected_change_ids(status: messages.Status) -> frozenset[str]:
 
 def describe_held(status: messages.Status, held_changes: Sequence[messages.Change]) -> str:
     """Return a phrase that fits each of `held_changes`, such as "a rejected change"."""
-    ids, rejected_ids = {change["id"] for change in held_changes}, rejected_change_ids(status)
+    ids = {change["id"] for change in held_changes}
+    rejected_ids = rejected_change_ids(status)
     if ids <= rejected_ids:
         return "a rejected change"
     if ids & rejected_ids or MORE in rejected_ids:
@@ -60,7 +61,8 @@ def held_and_rejected_counts(status: messages.Status) -> tuple[int, int]:
     The API counts both as held, so the alerts have to tell them apart. If they cannot, all changes
     count as awaiting approval.
     """
-    change_count, rejected_ids = status["held_changes"], rejected_change_ids(status)
+    change_count = status["held_changes"]
+    rejected_ids = rejected_change_ids(status)
     if MORE not in rejected_ids:
         rejected_count = min(len(rejected_ids), change_count)
         return change_count - rejected_count, rejected_count

@@ -33,7 +33,8 @@ def availability_page(rows: Sequence[messages.Availability], terminal: Terminal)
 
 
 def _row_cells(row: messages.Availability, *, is_shared: bool) -> Sequence[Cell]:
-    endpoint, withdrawal_s = row["endpoint"], row["withdrawal_seconds"]
+    endpoint = row["endpoint"]
+    withdrawal_s = row["withdrawal_seconds"]
     name: Cell = (sanitize(row["lb"]), "bold")
     if endpoint is not None:
         name = f"  {sanitize(endpoint_name(row['address'] or '', endpoint if is_shared else ''))}"

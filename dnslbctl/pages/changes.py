@@ -32,7 +32,8 @@ SHOWN_MAX = 6
 
 def diff_addresses(change: messages.Change) -> tuple[list[str], list[str], list[str]]:
     """Return the addresses that a change removes, adds and keeps."""
-    old_values, new_values = set(change["before"]), set(change["after"])
+    old_values = set(change["before"])
+    new_values = set(change["after"])
     removals = [value for value in change["before"] if value not in new_values]
     additions = [value for value in change["after"] if value not in old_values]
     return removals, additions, [value for value in change["before"] if value in new_values]
@@ -79,7 +80,8 @@ def changes_page(
         return ["no pending or recent changes"]
     # The daemon lists a refused change twice: as the failed attempt, and as the pending retry.
     retried_ids = {change["id"] for change in changes if change["state"] in ("pending", "applying")}
-    shown_max, rows = addresses_per_cell(terminal), []
+    shown_max = addresses_per_cell(terminal)
+    rows = []
     change_ids_by_error: dict[str, list[str]] = {}
     for change in changes:
         if change["state"] == "failed" and change["id"] in retried_ids:

@@ -56,7 +56,8 @@ def endpoints_page(
     """
     if not endpoints:
         return ["no endpoints are configured"]
-    minutes, tiers = _minutes(endpoints, terminal), _active_priorities(all_endpoints or endpoints)
+    minutes = _minutes(endpoints, terminal)
+    tiers = _active_priorities(all_endpoints or endpoints)
     name_of = namer(all_endpoints or endpoints)
     pending_changes = (change for change in changes if change["state"] in ("pending", "applying"))
     pending_keys = {(change["name"], ip) for change in pending_changes for ip in change["after"]}
@@ -93,7 +94,8 @@ def _row(endpoint: messages.Endpoint, now: str, terminal: Terminal, minutes: int
     label: str = endpoint["state"]
     if endpoint["override"]:
         label = OVERRIDE_LABELS[endpoint["override"]["kind"]]
-        symbol, tone = "info", "held"
+        symbol = "info"
+        tone = "held"
     dns_differs = dns_differs_from_health(endpoint["counts_as"], published=endpoint["published"])
     rtts = [format_round_trip(vote) for vote in endpoint["votes"].values()]
     dns_text = "?" if endpoint.get("unread") else "yes" if endpoint["published"] else "no"
@@ -127,7 +129,8 @@ def _active_priorities(endpoints: Sequence[messages.Endpoint]) -> dict[str, int]
     by_lb: dict[str, int] = {}
     for endpoint in endpoints:
         if endpoint["published"] and endpoint["counts_as"] in ("living", "unknown"):
-            lb, priority = endpoint["lb"], endpoint["priority"]
+            lb = endpoint["lb"]
+            priority = endpoint["priority"]
             by_lb[lb] = min(priority, by_lb.get(lb, priority))
     return by_lb
 
@@ -146,7 +149,8 @@ def _endpoint_reason(
         return ""
     if endpoint.get("unread"):
         return unread_reason or "DNS records not read yet"
-    lb, priority = endpoint["lb"], endpoint["priority"]
+    lb = endpoint["lb"]
+    priority = endpoint["priority"]
     if (lb, endpoint["address"]) in pending_keys:
         return "up; the DNS update that adds it is pending"
     if (omission := endpoint.get("omission")) and priority_by_lb.get(lb, priority) < priority:
@@ -166,19 +170,22 @@ def health_sparkline(health: Sequence[float | None], terminal: Terminal) -> Span
 
 def format_round_trip(vote: messages.AgentVote) -> str:
     """Format a check's HTTP status and round-trip time (`200 in 12 ms`), or "" if unmeasured."""
-    rtt, status = format_ms(vote.get("round_trip_seconds")), vote.get("status")
+    rtt = format_ms(vote.get("round_trip_seconds"))
+    status = vote.get("status")
     return f"{status} in {rtt}" if status and rtt else rtt
 
 
 def checks_own_address(endpoint: messages.Endpoint) -> bool:
     """Return whether the endpoint's check connects to the address that it publishes."""
-    url, address = endpoint["endpoint"], endpoint["address"]
+    url = endpoint["endpoint"]
+    address = endpoint["address"]
     return f"://{address}:" in url or f"://[{address}]:" in url
 
 
 def check_url(endpoint: messages.Endpoint) -> str:
     """Return the URL of an endpoint's check, as the configuration or a browser would have it."""
-    url, service = endpoint["endpoint"], endpoint.get("service")
+    url = endpoint["endpoint"]
+    service = endpoint.get("service")
     return endpoint.get("asks") or (f"{service}{url.removeprefix('tcp')}" if service else url)
 
 

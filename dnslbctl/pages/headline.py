@@ -15,7 +15,8 @@ if TYPE_CHECKING:
 
 ACTION_REQUIRED_LABEL = "ACTION REQUIRED"
 
-HEALTHY_LABEL, DRY_RUN_LABEL = "HEALTHY", "DRY RUN"
+HEALTHY_LABEL = "HEALTHY"
+DRY_RUN_LABEL = "DRY RUN"
 """The headline labels that other modules test for.
 
 Compare with these constants, not with string literals.
@@ -110,7 +111,8 @@ def _health_headline(status: messages.Status) -> Headline | None:
     """Return the headline for unhealthy, unknown or missing load balancers; None if all are
     healthy.
     """
-    tally, down_in_dns = status["loadbalancers"], status.get("dead_in_dns")
+    tally = status["loadbalancers"]
+    down_in_dns = status.get("dead_in_dns")
     if tally["unknown"] and status["gate"]:
         return Headline("STARTING", "warn", "Waiting for the agents' health checks.")
     if tally["unknown"]:
@@ -141,28 +143,39 @@ def _unknown_reason(status: messages.Status) -> str:
 
 def _dns_headline(status: messages.Status) -> Headline:
     """Return the headline for when all names are healthy, which depends on what DNS returns."""
-    tag, tone = "UNVERIFIED", ""
+    tag = "UNVERIFIED"
+    tone = ""
     if names_may_not_resolve(status):
         detail = "All endpoints are up, but no name server gives dnslb a usable response."
         return Headline(tag, "warn", detail)
     match status.get("dns", "answered"):  # Older daemons omit the `dns` field.
         case "answered" | "unwritten" if status["gate"] and status["role"] == "leader":
-            tag, tone, msg = "STARTING", "warn", "failover begins once enough agents have reported"
+            tag = "STARTING"
+            tone = "warn"
+            msg = "failover begins once enough agents have reported"
         case "answered":
-            tag, tone, msg = HEALTHY_LABEL, "ok", "the name servers return the expected records"
+            tag = HEALTHY_LABEL
+            tone = "ok"
+            msg = "the name servers return the expected records"
         case "unanswered" if any(zone["lagging"] for zone in status["zones"]):
-            tag, tone, msg = "UPDATING", "warn", "a name server does not return the records yet"
+            tag = "UPDATING"
+            tone = "warn"
+            msg = "a name server does not return the records yet"
         case "unanswered":  # A new leader, for example, has not queried them yet.
-            tag, tone = "UPDATING", "warn"
+            tag = "UPDATING"
+            tone = "warn"
             msg = "the records are not yet verified on all name servers"
         case "unwritten":
-            tag, tone, msg = "UPDATING", "warn", "some records have not been read or written yet"
+            tag = "UPDATING"
+            tone = "warn"
+            msg = "some records have not been read or written yet"
         case "unasked" if status.get("asked_zones"):
             msg = "the records are written, but some zones are not verified in DNS"
         case "unasked":
             msg = "the records are written, but not verified on the name servers"
         case _ if status["provider"] is None:
-            tag, msg = "IDLE", "nothing is published, because no provider is configured"
+            tag = "IDLE"
+            msg = "nothing is published, because no provider is configured"
         case _:
             msg = "this instance does not know what DNS returns"
     return Headline(tag, tone, f"All names are healthy; {msg}.")

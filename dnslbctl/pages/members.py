@@ -25,17 +25,21 @@ def quorum_summary(members: Sequence[messages.Member], status: messages.Status) 
     voters = voters_of(members)
     if not voters:
         return [("no known voters", "warn")]
-    down_count, unseen = sum(map(is_unreachable, voters)), sum(map(is_reachability_unknown, voters))
+    down_count = sum(map(is_unreachable, voters))
+    unseen = sum(map(is_reachability_unknown, voters))
     spare_voters = failure_tolerance(len(voters), len(voters) - down_count - unseen, status)
     # Without a quorum, this member may be the one that is cut off.
     state = "reachable from here" if spare_voters + unseen < 0 else "up"
     text = f"{len(voters) - down_count - unseen} of {count(len(voters), 'voter')} {state}"
     text += f", {unseen} unknown" if unseen else ""
-    tolerance_text, tone = f"failure tolerance {spare_voters}", "" if spare_voters else "warn"
+    tolerance_text = f"failure tolerance {spare_voters}"
+    tone = "" if spare_voters else "warn"
     if spare_voters < 0 <= spare_voters + unseen:
-        tolerance_text, tone = "unconfirmed", "warn"
+        tolerance_text = "unconfirmed"
+        tone = "warn"
     elif spare_voters < 0:
-        tolerance_text, tone = "not met", "bad"
+        tolerance_text = "not met"
+        tone = "bad"
     separator = " " if spare_voters < 0 else ", "
     return [(f"{text}; quorum {majority(len(voters))}{separator}", ""), (tolerance_text, tone)]
 

@@ -58,7 +58,8 @@ def client_impact_banner(status: messages.Status, context: RenderContext) -> str
 
     It lists the names that return failed addresses, and those whose endpoints are all down.
     """
-    summary, text = status.get("dead_in_dns"), ""
+    summary = status.get("dead_in_dns")
+    text = ""
     if summary and summary["since"] is not None:
         age_s = context.now_s - from_time(summary["since"])
         if age_s >= BANNER_DELAY_S:
@@ -87,7 +88,8 @@ def client_impact_lines(
         return []
     if (impact := status.get("impact")) is None:  # An older daemon does not report it.
         return []
-    text, tone = with_record_age(sanitize(impact["sentence"]), status), "warn"
+    text = with_record_age(sanitize(impact["sentence"]), status)
+    tone = "warn"
     if impact["level"] == "none":
         is_dns_confirmed = status.get("dns", "unknown") not in ("unasked", "unknown")
         if cache_note := describe_cached_failures(model.changes, context.now_s):
@@ -141,7 +143,8 @@ def _failover_times_line(model: ViewModel, context: RenderContext) -> Line:
 
 
 def _last_zone_read_line(status: messages.Status, context: RenderContext) -> Line:
-    zones, leader = status["zones"], status["leader"]
+    zones = status["zones"]
+    leader = status["leader"]
     if leader is not None and status["role"] != "leader":
         return [("known only to the leader ", ""), (sanitize(leader["id"]), "bold")]
     read_times = [zone["last_read_at"] for zone in zones if zone["last_read_at"]]

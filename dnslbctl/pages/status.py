@@ -156,7 +156,8 @@ def _endpoint_rows(
     """
     if not status["endpoints"]["total"]:
         return []
-    health_text, records_text = _format_endpoint_counts(status), dns_addresses_text(status)
+    health_text = _format_endpoint_counts(status)
+    records_text = dns_addresses_text(status)
     if holds or status["loadbalancers"]["unknown"] or status["unread_names"]:
         described_ids = [alert.get("about", {}).get("held") for alert in alerts]
         if any([change["id"]] not in described_ids for change in holds):
@@ -166,7 +167,8 @@ def _endpoint_rows(
 
 
 def _format_endpoint_counts(status: messages.Status) -> str:
-    num_up, total = status["endpoints"]["living"], status["endpoints"]["total"]
+    num_up = status["endpoints"]["living"]
+    total = status["endpoints"]["total"]
     if is_health_unknown(status):
         return f"{total:,}, health unknown"
     text = f"{num_up:,} of {total:,} up"
@@ -186,7 +188,8 @@ def describe_flapping(status: messages.Status) -> str:
 
 def _override_rows(status: messages.Status) -> list[Sequence[Cell]]:
     """Return the summary rows for active drains and forces, so that none is forgotten."""
-    overrides, now = status.get("overrides", []), status["at"]
+    overrides = status.get("overrides", [])
+    now = status["at"]
     rows: list[Sequence[Cell]] = []
     for entry in overrides:
         scope = f" in {entry['lb']}" if entry["lb"] else ""
@@ -219,7 +222,8 @@ def describe_failed_addresses(summary: messages.DeadInDns, age: str, *, brief: b
 
 
 def _site_cell(site: messages.Site, status: messages.Status) -> Cell:
-    healthy_count, total = site["addresses"]["living"], site["addresses"]["total"]
+    healthy_count = site["addresses"]["living"]
+    total = site["addresses"]["total"]
     suffix = f"{site['published_addresses']:,} {_location_label(status)} {records_as_of(status)}"
     suffix = suffix.rstrip()
     if override := site["override"]:
@@ -235,7 +239,8 @@ def dns_addresses_text(status: messages.Status, *, is_stale: bool = False) -> st
 
     `is_stale` is true if the console has lost its connection to the daemon.
     """
-    unread_count, lb_count = status["unread_names"], status["loadbalancers"]["total"]
+    unread_count = status["unread_names"]
+    lb_count = status["loadbalancers"]["total"]
     if status["provider"] is None:
         return "nothing is published (no provider)"
     if unread_count == lb_count:
@@ -308,7 +313,8 @@ def _status_header_lines(
         fields.append(f"leader {leader['id']}{address_note}")
     if status["term"] is not None and status["election"] != "singleton":
         fields.append(f"term {status['term']}")
-    provider, fencing_word = status["provider"], "with" if status["fenced"] else "without"
+    provider = status["provider"]
+    fencing_word = "with" if status["fenced"] else "without"
     fields.append(f"provider {provider} {fencing_word} fencing" if provider else "no provider")
     if status["owner_id"]:
         fields.append(f"owner id {status['owner_id']}")

@@ -73,7 +73,8 @@ def why_page(
     if open_changes:
         lines += ["", terminal.paint("changes in progress", "bold")]
         lines += changes_page(open_changes, now, terminal, resp.get("blockers", ()))
-    up_endpoints, get_name = [], namer(resp["endpoints"])
+    up_endpoints = []
+    get_name = namer(resp["endpoints"])
     for endpoint in sort_endpoints(resp["endpoints"], ["state"]):
         if endpoint_urgency(endpoint) == RANK_HEALTHY and not is_past:
             up_endpoints.append(endpoint)
@@ -168,7 +169,8 @@ def _source_rows(report: messages.Why) -> list[Sequence[Cell]]:
 
 def _summary_rows(report: messages.Why, now: str, *, is_past: bool) -> list[Sequence[Cell]]:
     """Return the table rows for the current and desired records, and what blocks a write."""
-    zone_values, targets = report["published"], report["desired"]
+    zone_values = report["published"]
+    targets = report["desired"]
     if zone_values is not None:  # use the same order as `desired`, so that differences stand out
         zone_values = sorted(zone_values, key=lambda a: targets.index(a) if a in targets else -1)
     served = report.get("answered")
@@ -232,7 +234,9 @@ def _healthy_rows(
     endpoints: Sequence[messages.Endpoint], report: messages.Why, terminal: Terminal
 ) -> Iterator[Sequence[Cell]]:
     """Yield one compact table row for each endpoint that needs no attention."""
-    now, served_values, get_name = report["at"], report.get("answered"), namer(report["endpoints"])
+    now = report["at"]
+    served_values = report.get("answered")
+    get_name = namer(report["endpoints"])
     for endpoint in endpoints:
         symbol_name, tone = STATE_STYLE["up"]
         absent_text = "not in DNS yet" if endpoint["address"] in report["desired"] else "not in DNS"
@@ -257,7 +261,8 @@ def _endpoint(
     *,
     is_past: bool,
 ) -> list[str]:
-    now, served_values = report["at"], report.get("answered")
+    now = report["at"]
+    served_values = report.get("answered")
     symbol_name, tone = STATE_STYLE[endpoint["state"]]
     state_label = terminal.paint(f"{terminal.symbol(symbol_name)} {endpoint['state']}", tone)
     absent_label = "DNS state unknown" if report["published"] is None else "not in DNS"
@@ -312,7 +317,8 @@ def balancer_lines(
         [(sanitize(balancer.name), "bold"), (up_text, ""), (settings_text, "dim")],
         [(sanitize(head["frozen"] or head["sentence"]), "bad" if head["frozen"] else "")],
     ]
-    published_values, desired_values = head["published"], head["desired"]
+    published_values = head["published"]
+    desired_values = head["desired"]
     dns_cell = (address_list(published_values, SHOWN_MAX), "")
     if published_values is None:
         lines.append([("in DNS  ", "dim"), ("not read yet", "warn")])

@@ -18,7 +18,8 @@ def save_snapshot(path: str, response: Mapping[str, object]) -> str | None:
 
     On any error it raises `Failed` and leaves the file unchanged.
     """
-    text, warning = response.get("snapshot"), response.get("stale")
+    text = response.get("snapshot")
+    warning = response.get("stale")
     try:
         content = json.loads(str(text))["content"]
         has_content = any(content[key] for key in _LIST_FIELDS)

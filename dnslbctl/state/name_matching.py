@@ -44,7 +44,8 @@ def similar_names(text: str, names: Iterable[str]) -> list[str]:
     from difflib import SequenceMatcher  # noqa: PLC0415 - only after a typing mistake
 
     def is_similar(name: str) -> bool:
-        labels, lb_parts = text.casefold().rstrip(".").split("."), name.partition("@")[0].split(".")
+        labels = text.casefold().rstrip(".").split(".")
+        lb_parts = name.partition("@")[0].split(".")
         while len(labels) > 1 and len(lb_parts) > 1 and labels[-1] == lb_parts[-1]:
             del labels[-1], lb_parts[-1]
         return SequenceMatcher(None, ".".join(labels), ".".join(lb_parts)).ratio() >= SIMILARITY_MIN

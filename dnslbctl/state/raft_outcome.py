@@ -37,7 +37,8 @@ def summarize_member_change(
 
     If the member list does not show the result in time, no numbers are given.
     """
-    name, deadline = arguments[0], Deadline(CATCH_UP_TIMEOUT_S)
+    name = arguments[0]
+    deadline = Deadline(CATCH_UP_TIMEOUT_S)
     while old_members_by_id and (new_members_by_id := fetch_members(client)):
         if _is_applied(command, arguments, new_members_by_id.get(name)):
             n_voters = len(voters_of([*new_members_by_id.values()]))

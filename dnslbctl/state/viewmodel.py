@@ -143,7 +143,8 @@ class BalancerModel:
         """Return the keys whose row's search text contains all of `terms`."""
         if not self._search_texts:
             self._search_texts = [row.search_text(self.name) for row in self.rows]
-        texts, index_by_key = self._search_texts, self.row_index_by_key
+        texts = self._search_texts
+        index_by_key = self.row_index_by_key
         matches = [*keys]
         for term in terms:
             matches = [key for key in matches if term in texts[index_by_key[key]]]

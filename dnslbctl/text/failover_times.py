@@ -30,7 +30,8 @@ def describe_cached_failures(changes: Iterable[messages.Change], now_s: float) -
     withdrawn_keys: set[tuple[str, str]] = set()
     applied_changes = (change for change in changes if change["applied_at"])
     for change in sorted(applied_changes, key=lambda change: change["applied_at"] or ""):
-        name, expiry = change["name"], change.get("cached_until")
+        name = change["name"]
+        expiry = change.get("cached_until")
         # Keep the latest expiry: a response cached before an earlier change may have had a longer
         # TTL.
         for key in ((name, address) for address in change["before"]):

@@ -169,7 +169,8 @@ def clock(timestamp: str | None, now: str = "") -> str:
     """Format a timestamp as a UTC time of day, adding the date if it differs from that of `now`."""
     if timestamp is None:
         return "-"
-    day, time = sanitize(timestamp[:10]), sanitize(timestamp[11:19])
+    day = sanitize(timestamp[:10])
+    time = sanitize(timestamp[11:19])
     return f"{time}Z" if day == now[:10] else f"{day} {time}Z"
 
 
@@ -272,7 +273,8 @@ def _align_cells(row: Line, widths: Sequence[int], right: Sequence[int], termina
     line = ""
     for i, width in enumerate(widths):
         text, tone = row[i]
-        padding, styled_text = " " * (width - display_width(text)), terminal.paint(text, tone)
+        padding = " " * (width - display_width(text))
+        styled_text = terminal.paint(text, tone)
         line += (padding + styled_text if i in right else styled_text + padding) + "  "
     return line
 

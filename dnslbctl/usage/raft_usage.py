@@ -135,7 +135,8 @@ def parse_raft_command(argv: list[str], program: str) -> tuple[str, list[str]]:
         commands = ", ".join(sorted(COMMANDS))
         hint = "\nSee dnslbctl raft --help for details." if program == DNSLBCTL_PREFIX else ""
         raise RaftUsageError(f"Usage: {program} <command> <args...>\nCommands: {commands}{hint}")
-    command, arguments = canonical_name(argv[0]), argv[1:]
+    command = canonical_name(argv[0])
+    arguments = argv[1:]
     if command == "recover":
         raise RaftUsageError(RECOVER_OFFLINE_HINT)
     if (argument_names := COMMANDS.get(command)) is None:

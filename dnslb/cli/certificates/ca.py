@@ -101,7 +101,8 @@ class CertificateAuthority:
     def __init__(self, directory: Path, now_wall: float) -> None:
         self._directory = directory
         self._now_wall = now_wall
-        cert, key_path = directory / "ca.crt", directory / "ca.key"
+        cert = directory / "ca.crt"
+        key_path = directory / "ca.key"
         if not exists(cert) and not exists(key_path):
             raise DnslbError(
                 f"there is no CA in {directory}: create one with dnslb pki init --dir {directory}"

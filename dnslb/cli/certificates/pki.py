@@ -122,7 +122,8 @@ def _next_steps(request: CertificateRequest, files: CertificateFiles, ca_path: P
         return f"{prefix}ca {ca_path} {prefix}crt {files.cert_path} {prefix}key {files.key}"
 
     if request.role == "member":
-        raft_flags, healthd_flags = tls_flags("--raft-"), tls_flags("--healthd-")
+        raft_flags = tls_flags("--raft-")
+        healthd_flags = tls_flags("--healthd-")
         lines.append(f"  between members:     dnslb --instance-id {request.name} {raft_flags}")
         lines.append(f"  for agents' reports: dnslb --healthd-listen HOST:PORT {healthd_flags}")
     elif request.role == "agent":

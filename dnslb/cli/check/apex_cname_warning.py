@@ -20,7 +20,9 @@ APEX_WARNING = (
 
 async def find_apexes(names: Sequence[str], resolver: SystemResolver | None = None) -> list[str]:
     """Return the names that are the apex of a zone, according to the resolver."""
-    client, limiter, apexes = resolver or SystemResolver(), trio.Semaphore(LOOKUPS_MAX), set[str]()
+    client = resolver or SystemResolver()
+    limiter = trio.Semaphore(LOOKUPS_MAX)
+    apexes = set[str]()
 
     async def record_if_apex(name: str) -> None:
         # A failed lookup is no finding: the provider's readiness check refuses an apex anyway.

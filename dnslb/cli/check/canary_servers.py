@@ -181,7 +181,8 @@ class CanaryVerifier:
             observation.sentence = str(response)
             if isinstance(response, QueryFailure) and not rrset and response.rcode in _OK_RCODES:
                 # dnsmasq responds authoritatively only while it has a record for the name.
-                response, observation.sentence = Records(), "no longer has the name"
+                response = Records()
+                observation.sentence = "no longer has the name"
             if isinstance(response, Records):
                 observation.records = response
                 if await self._is_expected(observation.server, response, rrset):

@@ -118,7 +118,8 @@ class _OneOffCheckServices:
     """The `CheckServices` for one-off HTTP checks, which keep no connection open."""
 
     def __init__(self, searcher: RegexSearcher, monitor: Monitor) -> None:
-        self._searcher, self._monitor = searcher, monitor
+        self._searcher = searcher
+        self._monitor = monitor
         self.pacer = RequestPacer()
 
     async def pace(self) -> None:

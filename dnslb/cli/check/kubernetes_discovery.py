@@ -38,9 +38,11 @@ async def read_sources_once(
     async with trio.open_nursery() as nursery:
         for watch in watches_by_source.values():
             nursery.start_soon(read_source, watch)
-    summary_by_source, warnings = {}, []
+    summary_by_source = {}
+    warnings = []
     for source, watch in watches_by_source.items():
-        count, spec = len(watch.listing.rows), watch.effective_source
+        count = len(watch.listing.rows)
+        spec = watch.effective_source
         problems = [watch.problem] if watch.problem else watch.warnings(watches_by_source)
         warnings += [f"{p.sentence}; {p.step}" for p in problems if p.severity != "info"]
         if count > KUBERNETES_ADDRESSES_MAX:

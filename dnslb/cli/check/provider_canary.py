@@ -38,7 +38,9 @@ from dnslb.net.clock import Clock
 from dnslb.providers import features
 from dnslb.verify.servers import ZoneServers
 
-ADDRESS, FENCING_IP, REMOVED_IP = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+ADDRESS = "192.0.2.1"
+FENCING_IP = "192.0.2.2"
+REMOVED_IP = "192.0.2.3"
 """Documentation addresses (RFC 5737), which reach no host.
 
 The test publishes `ADDRESS` and `REMOVED_IP`. `FENCING_IP` is only written with a wrong fencing
@@ -145,7 +147,8 @@ class CanaryTest:
     # ------------------------------------------------------------------------------ beforehand
 
     async def _find_zone(self) -> str:
-        name, config = self._name, self._config
+        name = self._name
+        config = self._config
         if config.dry_run:
             raise DnslbError(
                 "--canary writes a test record, so it cannot be combined with --dry-run"
@@ -230,14 +233,16 @@ class CanaryTest:
         await self._test_fencing()
         await self._test_conditional_write()
         await servers.record_serials()
-        took_s, start_mono = await self._delete_canary(), self._now_mono()
+        took_s = await self._delete_canary()
+        start_mono = self._now_mono()
         self._record_result("delete_seconds", took_s, f"test record deleted in {format_ms(took_s)}")
         self.measurements["deleted"] = await servers.verify_removed(ADDRESS, None, start_mono)
         self._stale_servers = tuple(map(str, servers.stale_servers))
 
     async def _test_publish(self, servers: CanaryVerifier) -> None:
         await servers.record_serials()
-        took_s, start_mono = await self._create_canary(), self._now_mono()
+        took_s = await self._create_canary()
+        start_mono = self._now_mono()
         self._record_result("write_seconds", took_s, f"test record written in {format_ms(took_s)}")
         rrset = await self._wait_read_back(ADDRESS, REMOVED_IP)
         assert rrset is not None
@@ -254,7 +259,8 @@ class CanaryTest:
         await servers.record_serials()
         try:
             took_s = await self._write(self._canary_rrset(self.measurements["ttl_asked"], ADDRESS))
-            start_mono, rrset = self._now_mono(), await self._wait_read_back(ADDRESS)
+            start_mono = self._now_mono()
+            rrset = await self._wait_read_back(ADDRESS)
         except ProviderError as error:
             raise DnslbError(
                 f"withdrawing {REMOVED_IP} from the test record failed, and a failover makes the "

@@ -105,7 +105,8 @@ def plan_member_renewal(host_file: HostFile, etc_dir: Path, text: str) -> Instal
 def _plan_install(
     host_file: HostFile, files_by_name: Mapping[str, bytes], etc_dir: Path, renewed_files: set[str]
 ) -> InstallPlan:
-    new_files, kept_files = {}, []
+    new_files = {}
+    kept_files = []
     for name, content in files_by_name.items():
         installed_content = read_installed_file(etc_dir / name)
         if installed_content is None or name in renewed_files:

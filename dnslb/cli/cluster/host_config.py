@@ -20,7 +20,8 @@ from dnslb.net.system.path_checks import exists
 
 ETC = "/etc/dnslb"
 STATE_DIR = "/var/lib/dnslb"
-FILE_PREFIX, ENV = "file:", "env:"
+FILE_PREFIX = "file:"
+ENV = "env:"
 FILE_BYTES_MAX = 1 << 20
 _TABLE_HEADER = re.compile(r"\s*\[")
 _FILE_SETTING_KEYS = frozenset(

@@ -19,8 +19,10 @@ from dnslb.net.system.file_io_timeouts import read_file
 
 FORMAT_VERSION = 1
 FILE_BYTES_MAX = 16 << 20
-SETTINGS, SECRETS = "dnslb.toml", "secrets"
-AGENT_ENV, AGENT = "agent.env", "agent"
+SETTINGS = "dnslb.toml"
+SECRETS = "secrets"
+AGENT_ENV = "agent.env"
+AGENT = "agent"
 _NAME = re.compile(
     rf"{re.escape(SETTINGS)}|{re.escape(AGENT_ENV)}|({SECRETS}|{AGENT})/[A-Za-z0-9_][A-Za-z0-9._-]*"
 )

@@ -93,7 +93,8 @@ class ClusterInventory(msgspec.Struct, frozen=True, kw_only=True):
         def omit_hosts(by_name: Mapping[str, T]) -> dict[str, T]:
             return {name: value for name, value in by_name.items() if name not in names}
 
-        members, agents = omit_hosts(self.members), omit_hosts(self.agents)
+        members = omit_hosts(self.members)
+        agents = omit_hosts(self.agents)
         if not members:
             raise DnslbError(
                 "a cluster needs at least one member: run dnslb cluster add before you remove the "

@@ -48,8 +48,10 @@ from dnslb.net.system.file_io_timeouts import check_can_create, decode_text
 from dnslb.net.system.path_checks import exists
 
 CLOCK_SKEW_S_MAX = 60.0
-LEADER_WAIT_TIMEOUT_S, POLL_INTERVAL_S = 10.0, 0.2
-SECRET_MODE, SETTINGS_MODE = 0o600, 0o640
+LEADER_WAIT_TIMEOUT_S = 10.0
+POLL_INTERVAL_S = 0.2
+SECRET_MODE = 0o600
+SETTINGS_MODE = 0o640
 AGENT_FILES = {"ca": "ca.crt", "crt": "agent.crt", "key": "agent.key"}
 
 
@@ -208,7 +210,8 @@ def _validate_config(file: HostFile, etc_dir: Path) -> None:
 
 
 def _join_member(file: HostFile, target: InstallTarget) -> None:
-    etc, service = target.etc, target.service
+    etc = target.etc
+    service = target.service
     text, settings = _read_settings(file, etc)
     # A member that was set up by hand may have its Raft directory elsewhere.
     state_dirs = {target.state, Path(str(settings.get("raft-dir", target.state)))}
@@ -251,7 +254,8 @@ def _join_member(file: HostFile, target: InstallTarget) -> None:
 
 def _start_member(member_id: str, target: InstallTarget, changed_paths: list[Path]) -> None:
     """Start or restart the service, or print how to start the daemon if there is no service."""
-    service, path = target.service, target.etc / SETTINGS
+    service = target.service
+    path = target.etc / SETTINGS
     if service is None:
         is_running = is_in_use(target.state / member_id)
         if is_running and path in changed_paths:
@@ -292,7 +296,8 @@ def _back_up_replaced_files(plan: InstallPlan, etc_dir: Path) -> None:
         is_replaced = read_installed_file(path) not in (None, content)
         if not is_replaced or (name == SETTINGS and has_only_comments(path)):
             continue
-        backup_number, backup_path = 1, path.with_name(f"{path.name}.before")
+        backup_number = 1
+        backup_path = path.with_name(f"{path.name}.before")
         while exists(backup_path):
             backup_number += 1
             backup_path = path.with_name(f"{path.name}.before-{backup_number}")

@@ -27,7 +27,8 @@ def run(argv: Sequence[str]) -> int:
     if not argv:
         print(render_help(CLUSTER_PAGE))
         return 0
-    subcommand, pages_by_subcommand = argv[0], subpages_of(CLUSTER_PAGE.name)
+    subcommand = argv[0]
+    pages_by_subcommand = subpages_of(CLUSTER_PAGE.name)
     if (page := pages_by_subcommand.get(subcommand)) is None:
         raise DnslbError(
             f"expected one of {', '.join(pages_by_subcommand)}, "
@@ -41,7 +42,8 @@ def run(argv: Sequence[str]) -> int:
 
 
 def _run_subcommand(subcommand: str, args: Arguments, usage: str) -> None:
-    settings, agent_specs = args[SHARED_CONFIG_FLAG], args[AGENT_FLAG]
+    settings = args[SHARED_CONFIG_FLAG]
+    agent_specs = args[AGENT_FLAG]
     directory = args[CLUSTER_DIR_FLAG]
     if subcommand == "join":
         join(Path(args.single_positional("file", usage)), args[INSTALL_DIR_FLAG], args[LISTEN_FLAG])

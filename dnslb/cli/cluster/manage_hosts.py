@@ -57,7 +57,8 @@ def create_cluster(
             f"{directory} already belongs to a cluster ({ids}): use dnslb cluster add to add "
             "a host, or --dir to create a separate cluster"
         )
-    members, agents = parse_members(member_specs), parse_agents(agent_specs)
+    members = parse_members(member_specs)
+    agents = parse_agents(agent_specs)
     if not members:
         raise DnslbError("no host was given: expected ID=HOST for each, such as fra-1=10.0.0.1")
     inventory = ClusterInventory(
@@ -94,7 +95,8 @@ def add_hosts(
     Raises `DnslbError` on failure, without creating or changing any file.
     """
     old_inventory = ClusterInventory.read(directory)
-    new_members, new_agents = parse_members(member_specs), parse_agents(agent_specs)
+    new_members = parse_members(member_specs)
+    new_agents = parse_agents(agent_specs)
     if not new_members and not new_agents:
         raise DnslbError("no host was given: expected ID=HOST, such as fra-4=10.0.0.4")
     if duplicate_ids := set(old_inventory.ids) & {*new_members, *new_agents}:
@@ -285,7 +287,8 @@ class _HostFileBuilder:
         self._certificate_expires_at = keypair.expires_at
         files = {f"{SECRETS}/{filename}": content for filename, content in self._key_files.items()}
         files[f"{SECRETS}/ca.crt"] = authority.certificate_pem
-        files[f"{SECRETS}/raft.crt"], files[f"{SECRETS}/raft.key"] = keypair.cert_pem, keypair.key
+        files[f"{SECRETS}/raft.crt"] = keypair.cert_pem
+        files[f"{SECRETS}/raft.key"] = keypair.key
         if self._cluster.voting:
             # The listener for agents gets its own copies of the TLS files. A systemd drop-in may
             # pass the originals to the service only as the credentials of the Raft port.
@@ -304,7 +307,8 @@ class _HostFileBuilder:
 
     def _member_settings(self, name: str) -> dict[str, object]:
         """Return the member-specific settings that are added to the shared configuration."""
-        hosts, secret_dir = self._cluster, f"{ETC}/{SECRETS}"
+        hosts = self._cluster
+        secret_dir = f"{ETC}/{SECRETS}"
         settings: dict[str, object] = {
             "election": "raft",
             "instance-identifier": name,

@@ -102,7 +102,12 @@ def loadbalancer_toml(servers: Sequence[DemoWebServer], max_withdraw: str) -> st
 
 
 _WIDTH_MAX = 96
-_BOLD, _DIM, _RED, _GREEN, _YELLOW, _BLUE = "1", "2", "38;5;166", "38;5;36", "38;5;178", "38;5;33"
+_BOLD = "1"
+_DIM = "2"
+_RED = "38;5;166"
+_GREEN = "38;5;36"
+_YELLOW = "38;5;178"
+_BLUE = "38;5;33"
 
 
 class DemoOutput:

@@ -70,7 +70,8 @@ def run(argv: Sequence[str]) -> int:
     if arguments.args:
         raise DnslbError(f"demo: unexpected argument {arguments.args[0][:80]!r}\nusage: {USAGE}")
     scenario = CLUSTER_SCENARIO if arguments[CLUSTER_FLAG] else ENDPOINT_SCENARIO
-    duration_s, is_plain = arguments[DURATION_S], arguments[PLAIN_FLAG] or not sys.stdout.isatty()
+    duration_s = arguments[DURATION_S]
+    is_plain = arguments[PLAIN_FLAG] or not sys.stdout.isatty()
     ports = iter(find_free_ports(len(ENDPOINT_ADDRESSES) + len(AGENT_NAMES)))
     servers = [DemoWebServer(address, next(ports)) for address in ENDPOINT_ADDRESSES]
     text = loadbalancer_toml(servers, scenario.max_withdraw)

@@ -28,7 +28,8 @@ from dnslb.errors import DnslbError
 from dnslb.net.listeners import LOOPBACK_IP
 from dnslb.net.system.path_checks import exists
 
-FORK_CONTEXT, SPAWN = ForkContext(), SpawnContext()
+FORK_CONTEXT = ForkContext()
+SPAWN = SpawnContext()
 PRELOADED_MODULES = (
     "dnslb.daemon.process",
     "dnslb.daemon.coordinators.raft",

@@ -122,7 +122,8 @@ async def restore_power(demo: DemoState) -> None:
 
 
 async def kill_leader(demo: DemoState) -> None:
-    leader, server = await demo.cluster.wait_for_leader(), demo.servers[2]
+    leader = await demo.cluster.wait_for_leader()
+    server = demo.servers[2]
     title = f"the leader, {leader.name}, is killed (kill -9), and {server.address} crashes"
     demo.crash_endpoints(title, server)
     leader.kill()
@@ -147,7 +148,8 @@ async def freeze_leader(demo: DemoState) -> None:
     """Freeze the leader while an endpoint fails, and show that it writes no stale records on
     resuming.
     """
-    leader, server = await demo.cluster.wait_for_leader(), demo.servers[3]
+    leader = await demo.cluster.wait_for_leader()
+    server = demo.servers[3]
     title = f"the leader, {leader.name}, freezes (SIGSTOP), and {server.address} crashes"
     demo.crash_endpoints(title, server)
     leader.send_signal(signal.SIGSTOP)

@@ -76,7 +76,8 @@ def parse_arguments(
     """
     by_name = {flag.name: flag for flag in options}
     known_flags = {**FLAGS_BY_NAME, **by_name} if takes_daemon_flags else by_name
-    positionals, daemon_flags = list[str](), list[str]()
+    positionals = list[str]()
+    daemon_flags = list[str]()
     flag_errors: list[Problem] = []
     texts: dict[str, list[str]] = {}
     for argument in scan_arguments(argv, known_flags):
@@ -94,7 +95,8 @@ def parse_arguments(
             flag_errors.append(Problem(COMMAND_LINE, describe_unknown_flag(argument, known_flags)))
         else:
             raise DnslbError(describe_unknown_flag(argument, known_flags, f"\nusage: {usage}"))
-    values, problems = SettingValues(), ProblemCollector()
+    values = SettingValues()
+    problems = ProblemCollector()
     for name, raw_values in texts.items():
         read_value(by_name[name], RawValue(tuple(raw_values), FromFlag(name)), values, {}, problems)
     problems.raise_if_errors()

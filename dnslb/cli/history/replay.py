@@ -109,14 +109,17 @@ def _parse_since(since: str) -> float:
 
 def _replay_exactly(directory: Path) -> int:
     """Compare each replayed decision with the recorded one, and return 2 if one differs."""
-    decision_count, is_reworded = 0, False
-    old_filter, new_filter = DecisionFilter(), DecisionFilter()
+    decision_count = 0
+    is_reworded = False
+    old_filter = DecisionFilter()
+    new_filter = DecisionFilter()
     skipped_files: list[SkippedFile] = []
     for step in replay_journal(directory):
         if isinstance(step, SkippedFile):
             skipped_files.append(step)
             continue
-        recorded, replayed = old_filter.decisions(step.recorded), new_filter.decisions(step.actual)
+        recorded = old_filter.decisions(step.recorded)
+        replayed = new_filter.decisions(step.actual)
         if replayed != recorded:
             count_text = plural(decision_count, "identical decision")
             print(f"{to_time(step.wall)}: first difference, after {count_text}")
@@ -142,7 +145,8 @@ def _replay_exactly(directory: Path) -> int:
 
 
 def _comparison_to_json(comparison: ChangeComparison) -> dict[str, object]:
-    real_wall, replay_wall = comparison.real_wall, comparison.replay_wall
+    real_wall = comparison.real_wall
+    replay_wall = comparison.replay_wall
     return {
         "name": comparison.key.name,
         "type": comparison.key.rtype,

@@ -77,7 +77,8 @@ def _describe_change(change: Change) -> str:
     """Describe a simulated change, e.g. ``192.0.2.1 would be withdrawn from NAME A; WHY``."""
     old_ips = change.before.values if change.before else ()
     ips = change.after.values if change.after else ()
-    removals, additions = [a for a in old_ips if a not in ips], [a for a in ips if a not in old_ips]
+    removals = [a for a in old_ips if a not in ips]
+    additions = [a for a in ips if a not in old_ips]
     if removals and additions:
         description = f"{join_limited(removals)} would be replaced by {join_limited(additions)} in"
     elif removals:

@@ -120,7 +120,8 @@ def _group_details(surveyed_names: Sequence[SurveyedName]) -> dict[Finding, list
 
 def _unchecked_reason(survey: SurveyedName) -> str:
     """Return why a name gets no load balancer because of its DNS records; "" if it gets one."""
-    records, name = survey.records, survey.name
+    records = survey.records
+    name = survey.name
     if survey.target is not None:
         return survey.target.failure and (
             f"{name} is a CNAME for {records.cname}, but the check {survey.target.url} "

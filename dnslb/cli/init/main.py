@@ -135,7 +135,8 @@ def _look_up_records(
     requested_names: Sequence[RequestedName], flags: Sequence[str]
 ) -> tuple[list[SurveyedName], dict[str, str]]:
     """Return each name's zone and records, and any credentials that were entered at a prompt."""
-    settings, provider = _settings_from_flags(flags), None
+    settings = _settings_from_flags(flags)
+    provider = None
     if not is_for_native_provider(settings):
         if "provider" not in settings:
             raise DnslbError(f"{flags[0]} needs --provider, such as --provider bind")
@@ -226,7 +227,8 @@ def _settings_from_flags(flags: Sequence[str]) -> dict[str, str]:
     """
     settings: dict[str, str] = {}
     for argument in scan_arguments(flags, FLAGS_BY_NAME):
-        flag, value = FLAGS_BY_NAME[argument.name], argument.value or ""
+        flag = FLAGS_BY_NAME[argument.name]
+        value = argument.value or ""
         if flag is not Config.provider and not flag.is_per_provider:
             raise DnslbError(
                 f"--{flag.name} is not a provider flag, so init does not take it: add it to "

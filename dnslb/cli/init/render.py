@@ -125,7 +125,8 @@ def _loadbalancer_lines(site: SurveyedName, shared: Collection[Finding]) -> list
     comment_lines = [line for text in findings for line in _comment(text)]
     if site.records.cname and site.target is None:
         return comment_lines
-    name, settings = json.dumps(site.name), _lb_settings(site)
+    name = json.dumps(site.name)
+    settings = _lb_settings(site)
     endpoints_toml = json.dumps(_endpoints(site) or ["ADDRESS", "ADDRESS"])
     lines = [f"{name} = {endpoints_toml}"]
     if settings:

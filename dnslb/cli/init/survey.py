@@ -170,7 +170,8 @@ async def probe_names(sites: Sequence[SurveyedName]) -> list[SurveyedName]:
 
 
 async def _probe_name(site: SurveyedName, prober: WebProber) -> SurveyedName:
-    addresses, cname = site.records.addresses, site.records.cname
+    addresses = site.records.addresses
+    cname = site.records.cname
     # A target in the same zone is the operator's own name, whose addresses can fail over instead.
     is_external = address_of(cname, CNAME) and not is_within(cname.lower(), site.location.zone)
     if is_external and site.records.is_plain_cname:
@@ -200,7 +201,8 @@ async def choose_service_checks(sites: Sequence[SurveyedName]) -> list[SurveyedN
     """Choose a health check for each name that was given with a port, and return all names with
     their checks.
     """
-    updated_sites, prober = list(sites), WebProber({})
+    updated_sites = list(sites)
+    prober = WebProber({})
     if any(site.port for site in sites):
         await prober.load_ca_certificates()
 

@@ -96,7 +96,8 @@ def _recover_cluster(config: Config, store: SqliteStore, failed_ids: Sequence[st
         return 0
     _confirm_members_lost(cluster, failed_ids)
     # The new epoch must exceed every epoch that the old cluster may have written to DNS.
-    cluster_id, epoch = secrets.token_hex(8), next_epoch(wall_s(), cluster.epoch, marker_epoch)
+    cluster_id = secrets.token_hex(8)
+    epoch = next_epoch(wall_s(), cluster.epoch, marker_epoch)
     incarnation = secrets.token_hex(8)
     edit = recovery_batch(log, member, cluster_id=cluster_id, incarnation=incarnation, epoch=epoch)
     store.commit(edit)
@@ -110,10 +111,12 @@ def _read_highest_marker_epoch(config: Config) -> int:
 
     Unreadable markers are reported and skipped, since they must not block a recovery.
     """
-    owner_id, epochs = config.owner_id or config.instance_id, [0]
+    owner_id = config.owner_id or config.instance_id
+    epochs = [0]
 
     async def read_markers(provider_config: Config, bundle: ProviderBundle, clock: Clock) -> None:
-        fence, provider = bundle.fence, bundle.provider
+        fence = bundle.fence
+        provider = bundle.provider
         seen_zones: set[str] = set()
         for lb in provider_config.lbs_and_templates if fence is not None else ():
             zone = await provider.find_zone(lb.name)

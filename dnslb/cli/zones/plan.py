@@ -102,7 +102,8 @@ def run(
     """
     arguments = parse_arguments(argv, (JSON_FLAG, CHECK_FLAG, APPLY_FLAG), USAGE, defer_errors=True)
     arguments.reject_unknown_flags()
-    as_json, apply_id = arguments[JSON_FLAG], arguments[APPLY_FLAG]
+    as_json = arguments[JSON_FLAG]
+    apply_id = arguments[APPLY_FLAG]
     if apply_id is not None:
         validate_plan_id(apply_id)
         if as_json or arguments[CHECK_FLAG]:
@@ -350,7 +351,8 @@ async def _find_write_refusals(instance: Instance) -> list[ProviderFinding]:
 
     The result also has notes, which are not errors, on what cannot be tested without a real write.
     """
-    config, status = instance.config, instance.status.value
+    config = instance.config
+    status = instance.status.value
     findings: list[ProviderFinding] = []
     names_by_zone: dict[str, set[str]] = {}
     for change in status.changes:

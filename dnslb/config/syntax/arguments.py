@@ -107,7 +107,9 @@ def read_arguments(
     origins: dict[str, FromFlag] = {}
     previous_arg: ParsedArgument | None = None
     for argument in scan_arguments(argv, flags):
-        name, flag, value = argument.name, argument.flag, argument.value
+        name = argument.name
+        flag = argument.flag
+        value = argument.value
         if not name:
             _report_stray_argument(argument.raw_args[0], previous_arg, problems)
         elif flag is None:

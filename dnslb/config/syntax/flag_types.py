@@ -464,7 +464,8 @@ class Flag(Generic[T]):
     """The setting that must be present for this one to take effect."""
 
     def __set_name__(self, owner: type, name: str) -> None:
-        self.field_name, self.owner = name, owner
+        self.field_name = name
+        self.owner = owner
         requirement: Requirement | None = getattr(owner, "needs", None)
         self.requirement = requirement if requirement and requirement[0] != self.name else None
 

@@ -52,7 +52,8 @@ def parse_document(name: str, text: str) -> TomlDocument | Problem:
         hint = lookalike_hint(line_text.partition("#")[0])
         hint = hint or _syntax_hint(line_text, int(match[2] or 0) - 1, reason)
         if reason.startswith(("cannot overwrite", "cannot declare")):
-            reason, column_text = "the key or table on this line is already defined", ""
+            reason = "the key or table on this line is already defined"
+            column_text = ""
         return Problem(f"{name}:{line_number}", f"invalid TOML: {reason}{column_text}{hint}")
 
 
@@ -188,7 +189,8 @@ class _KeyLocator:
 
         ``indexes_by_path`` tracks the last index of each array of tables.
         """
-        line_number, bracket_count = self._line_number, 0
+        line_number = self._line_number
+        bracket_count = 0
         while self._token and self._is_punctuation("["):
             bracket_count += 1
             self._advance()
@@ -258,7 +260,8 @@ def _tokenize(text: str) -> Iterator[tuple[str, str, int]]:
     """Yield the kind, text and line of each token, and then the end token indefinitely."""
     line_number = 1
     for match in _TOKEN_RE.finditer(text):
-        kind, token = match.lastgroup or "", match[0]
+        kind = match.lastgroup or ""
+        token = match[0]
         if kind != "blank":
             yield kind, token, line_number
         line_number += token.count("\n")

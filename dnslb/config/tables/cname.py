@@ -72,7 +72,8 @@ def read_endpoint(
                 raw_endpoint["monitor"] = url.replace("//", f"//{target}", 1)
     endpoint = parse_endpoint(raw_endpoint)
     if isinstance(endpoint, EndpointSource):
-        host, (template,) = to_target(endpoint.place), endpoint.patterns
+        host = to_target(endpoint.place)
+        (template,) = endpoint.patterns
         endpoint = replace(template, monitor=replace(template.monitor, host=host), address=host)
     elif target is None:
         raise InvalidValue(

@@ -192,7 +192,8 @@ class OptionReader:
 
     def read(self, name: str, table: Mapping[str, object], origin: Origin) -> LbOptions:
         """Parse the options of load balancer ``name``. Invalid ones are recorded and omitted."""
-        options, errors_before = LbOptions(), self.problems.errors_added
+        options = LbOptions()
+        errors_before = self.problems.errors_added
         for key, raw_value in table.items():
             if key in LB_KEYS:
                 key_origin = origin.child(key) if isinstance(origin, FromFile) else origin
@@ -261,7 +262,8 @@ class OptionReader:
 
     def _assign_login(self, options: LbOptions, name: str, table: Mapping[str, object]) -> None:
         """Turn the credentials into an HTTP header or a Redis login, or raise `InvalidValue`."""
-        user, password = options.pop(RequestKeys.user), options.pop(RequestKeys.password)
+        user = options.pop(RequestKeys.user)
+        password = options.pop(RequestKeys.password)
         token = options.pop(RequestKeys.token)
         if not _is_redis_login(table):
             auth = authorization_header_value(user, password, token, self.environ) or ""
@@ -338,5 +340,6 @@ class OptionReader:
 
 
 def _are_valid_status_ranges(codes: tuple[int, ...]) -> bool:
-    lower_bounds, upper_bounds = codes[::2], codes[1::2]
+    lower_bounds = codes[::2]
+    upper_bounds = codes[1::2]
     return 0 < len(lower_bounds) == len(upper_bounds) and all(map(le, lower_bounds, upper_bounds))

@@ -215,8 +215,10 @@ class LoadBalancerReader:
 
         If ``name`` is "", because ``lb_key`` is invalid, only look for further errors.
         """
-        problems, dns_name = self.problems, plain_name(name or lb_key)
-        errors_before, record_kind = problems.errors_added, table.get("record", "address")
+        problems = self.problems
+        dns_name = plain_name(name or lb_key)
+        errors_before = problems.errors_added
+        record_kind = table.get("record", "address")
         options = self._option_reader.read(dns_name, table, origin)
         if record_kind == CNAME:
             # `read_sources` alone validates the sources of names.
@@ -243,7 +245,8 @@ class LoadBalancerReader:
 
     def _build(self, name: str, endpoints: _ParsedEndpoints, options: LbOptions) -> LoadBalancer:
         """Build a load balancer from its parsed parts, or raise `InvalidValue`."""
-        policy, role = options.build_policy(self.defaults), options.fields(RedisKeys).get("role")
+        policy = options.build_policy(self.defaults)
+        role = options.fields(RedisKeys).get("role")
         static_entries = tuple(entry for entry in endpoints.entries if isinstance(entry, Endpoint))
         sources = tuple(entry for entry in endpoints.entries if isinstance(entry, EndpointSource))
         options_path = options.get(AutoCheckKeys.options_path) or ""
@@ -332,7 +335,8 @@ class LoadBalancerReader:
         self, lb: LoadBalancer, table: Mapping[str, object], origin: Origin
     ) -> None:
         """Report settings that the model accepts but that are probably unintended."""
-        policy, problems = lb.policy, self.problems
+        policy = lb.policy
+        problems = self.problems
         if policy.min_share is None and policy.min_published > len(lb.addresses) and not lb.sources:
             problems.error(
                 origin.where("min-published"),
@@ -387,7 +391,8 @@ def _endpoint(raw_entry: object, options: MonitorOptions, site: str) -> Endpoint
             raise InvalidValue(f"unknown endpoint key {key[:80]!r}{hint}")
     if cname.TARGET_KEY in raw_entry:
         raise InvalidValue('target requires record = "CNAME" in the load balancer\'s table')
-    url, priority = raw_entry.get("monitor"), raw_entry.get("priority", 0)
+    url = raw_entry.get("monitor")
+    priority = raw_entry.get("priority", 0)
     if not isinstance(url, str):
         found_text = "found none" if url is None else describe_value(url)
         raise InvalidValue(f'expected monitor = "protocol://address:port", {found_text}')

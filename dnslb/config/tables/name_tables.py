@@ -53,7 +53,8 @@ def _read_table(key: str, table: object, origin: FromFile, reader: LoadBalancerR
     if not isinstance(table, dict):
         raise InvalidValue(f"expected a table such as {_EXAMPLE_TABLE}, {describe_value(table)}")
     domain = _parse_domain(key, table)
-    problems, errors_before = reader.problems, reader.problems.error_count
+    problems = reader.problems
+    errors_before = reader.problems.error_count
     for invalid_key in table.keys() & {"endpoints", FROM}:
         text = f"is not valid here; list other servers in a targets file, in {DISCOVER_FROM}"
         problems.error(origin.where(invalid_key), text)

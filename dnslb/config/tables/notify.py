@@ -26,7 +26,8 @@ from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.net.local_address import is_loopback
 from dnslb.net.system.programs import not_executable_reason
 
-KEY_BYTES_MIN, KEY_BYTES_MAX = 24, 64
+KEY_BYTES_MIN = 24
+KEY_BYTES_MAX = 64
 """The signing key lengths that the Standard Webhooks specification allows."""
 _KEY_PREFIX = "whsec_"
 _MESSAGE_KEYS = ("installation", "manual-url", "remind-every", "failovers")

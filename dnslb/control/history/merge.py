@@ -31,7 +31,8 @@ def _created_wall(change: messages.Change) -> float:
 
 
 def _change_key(change: messages.Change) -> tuple[str, ...]:
-    old_values, new_values = sorted(change["before"]), sorted(change["after"])
+    old_values = sorted(change["before"])
+    new_values = sorted(change["after"])
     return change["name"], change["type"], *old_values, "to", *new_values
 
 
@@ -99,7 +100,8 @@ def _is_already_covered(
     start = bisect_right(changes, _created_wall(change) - CLOCK_SKEW_S_MAX, key=_created_wall)
     end = bisect_right(changes, _created_wall(change) + CLOCK_SKEW_S_MAX, key=_created_wall)
     neighbours = [candidate for candidate in changes[start:end] if id(candidate) not in matched_ids]
-    old_values, new_values = sorted(change["before"]), sorted(change["after"])
+    old_values = sorted(change["before"])
+    new_values = sorted(change["after"])
     return any(sorted(candidate["before"]) == old_values for candidate in neighbours) or any(
         sorted(c["after"]) == new_values for c in (*neighbours, *changes[max(end - 1, 0) : end])
     )

@@ -100,7 +100,8 @@ class AlertLog:
                 continue
             key = (log_entry.alert.kind, log_entry.alert.subject)
             if log_entry.transition == "resolved":
-                fields, older_keys = self._fields_by_alert.pop(key), self._companion_keys.pop(key)
+                fields = self._fields_by_alert.pop(key)
+                older_keys = self._companion_keys.pop(key)
                 self._log_ended(self._logged_alerts_by_key.pop(key), fields, older_keys, status)
             else:
                 self._logged_alerts_by_key[key] = with_shown_subject(log_entry.alert, status)
@@ -163,7 +164,8 @@ def _describe_replacement(alert: StatusAlert, lb: str | None, successor: StatusA
 
 
 def _log_active(change: AlertChange, subject_fields: Mapping[str, str]) -> None:
-    transition, alert = change.transition, change.alert
+    transition = change.transition
+    alert = change.alert
     fields = _alert_log_fields(alert, "firing", subject_fields)
     if alert.part_of is not None:
         fields["part_of"] = alert.part_of

@@ -34,7 +34,8 @@ class AlertSubjectResolver:
         return {name: value for name, value in log_fields.items() if value}
 
     def _lb_and_addresses(self, alert: StatusAlert) -> tuple[str, Iterable[str]]:
-        status, first_word = self._status, alert.subject.partition(" ")[0]
+        status = self._status
+        first_word = alert.subject.partition(" ")[0]
         scope = entry_of(alert.kind).scope
         if scope == "change" and alert.subject in self._held_changes_by_id:
             change = self._held_changes_by_id[alert.subject]

@@ -35,7 +35,8 @@ def find_successor(
     balancer that the ended alert was about, if any.
     """
     alerts = [a for a in status.attention if (a.kind, a.subject) not in older_keys]
-    subjects, severity_rank = AlertSubjectResolver(status), SEVERITIES.index
+    subjects = AlertSubjectResolver(status)
+    severity_rank = SEVERITIES.index
     for other in alerts:
         is_same_topic = _topic(other.kind) == _topic(alert.kind) and other.subject != MORE
         if not is_same_topic or severity_rank(other.severity) > severity_rank(alert.severity):

@@ -31,7 +31,8 @@ INFO_DELAY_S = 2.0
 
 Shorter ones are routine: at startup, every load balancer has one until its first health check.
 """
-FLAP_RECOVERIES_MIN, FLAP_WINDOW_S = 2, 600.0
+FLAP_RECOVERIES_MIN = 2
+FLAP_WINDOW_S = 600.0
 """An alert is flapping if it fires again after this many recoveries within this time."""
 STABLE_PERIOD_S = 60.0
 UPDATE_INTERVALS_S = (10.0, 60.0, 300.0, 900.0, 3600.0)
@@ -156,7 +157,8 @@ class AlertLogThrottle:
 
     def _charge_rate_limit(self, change: AlertChange, now_mono: float) -> bool:
         """Charge one line to the change's rate limit; return False if the limit is exhausted."""
-        transition, alert = change.transition, change.alert
+        transition = change.transition
+        alert = change.alert
         # This summary alert gives the size of a mass failure, so it is never delayed.
         if alert.subject == MORE:
             return True
@@ -176,7 +178,9 @@ class AlertLogThrottle:
             state.is_flapping = False
         elif change.transition == "flapping":
             state.is_flapping = True
-        state.alert, state.logged_mono, state.improved_since = alert, now_mono, None
+        state.alert = alert
+        state.logged_mono = now_mono
+        state.improved_since = None
 
     def _backlogs(self, counts: Counter[tuple[str, Severity]], mono: float) -> Iterator[Backlog]:
         for group, alert_count in counts.items():

@@ -64,7 +64,8 @@ class ResponseOriginAlerter:
                 self._alerts.clear(alert_kind)
                 continue
             urls_text = join_limited(list(dict.fromkeys(map(describe_check_url, monitors))), 3)
-            text, advice = describe_origin(note, urls_text), origin_advice(note, monitors)
+            text = describe_origin(note, urls_text)
+            advice = origin_advice(note, monitors)
             if note in _WARNING_KIND_BY_ORIGIN:
                 next_step = f"check the application, and drain the server if it is down; {advice}"
                 self._alerts.put("warning", alert_kind, _ALERT_SUBJECT, text, next_step)

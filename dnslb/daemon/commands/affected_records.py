@@ -62,7 +62,8 @@ def affected_records(status: Status, reply: RespondToCommand) -> Iterator[Record
     """Yield the records of the addresses in ``reply`` at the names in it."""
     known_keys = _known_name_address_pairs(status, frozenset(reply.addresses))
     for name in reply.lbs:
-        lb, by_address = status.loadbalancers.get(name), dict[str, list[EndpointView]]()
+        lb = status.loadbalancers.get(name)
+        by_address = dict[str, list[EndpointView]]()
         for endpoint_view in lb.endpoints if lb else ():
             by_address.setdefault(endpoint_view.endpoint.address, []).append(endpoint_view)
         for address in reply.addresses:

@@ -136,7 +136,8 @@ def _describe_address(
         return None
     if lb.published is None:
         return f"the current DNS records of {name} are not known yet{_reason_suffix(status, name)}"
-    label, is_desired = address.removesuffix("."), address in lb.desired
+    label = address.removesuffix(".")
+    is_desired = address in lb.desired
     if has_unconfirmed_write(status, lb) and is_desired == (address in lb.published):
         reason = _reason_suffix(status, name)
         return f"dnslb cannot confirm yet whether {label} is in DNS for {name}{reason}"
@@ -158,7 +159,8 @@ def _describe_selected_address(
     lb_view: LoadBalancerView, command: Command, address: str, *, was_published: bool
 ) -> str:
     """Describe an address that is in DNS, and is meant to be."""
-    display_address, name = address.removesuffix("."), lb_view.name
+    display_address = address.removesuffix(".")
+    name = lb_view.name
     if command.kind in ("drain", "force-down"):
         reason = lb_view.sentence
         if lb_view.rule == "keep":
@@ -197,7 +199,8 @@ def _describe_site(before: AddressesByLb, status: Status, reply: RespondToComman
         lb_view = status.loadbalancers.get(name)
         if lb_view is None:
             continue
-        old_addresses, now = set(before.get(name) or ()), set(lb_view.published or ())
+        old_addresses = set(before.get(name) or ())
+        now = set(lb_view.published or ())
         # The command can also change other addresses, such as a standby or a last resort.
         is_dns_known = before.get(name) is not None and lb_view.published is not None
         for address in old_addresses ^ now if is_dns_known else (old_addresses ^ now) & site_addrs:
@@ -269,7 +272,8 @@ def _is_blocked_by_zone_error(zone: ZoneView, lb_view: LoadBalancerView) -> bool
     """Return whether the zone's error holds up all changes of the load balancer."""
     if lb_view.name not in zone.refused or lb_view.name in zone.unconfirmed_names:
         return not zone.refused
-    published_addrs, desired_addrs = set(lb_view.published or ()), set(lb_view.desired)
+    published_addrs = set(lb_view.published or ())
+    desired_addrs = set(lb_view.desired)
     # A withdrawal is tried first; other addresses may not have had their turn yet.
     pending_addrs = published_addrs - desired_addrs or desired_addrs - published_addrs
     return pending_addrs <= zone.refused_ips_by_name.get(lb_view.name, pending_addrs)

@@ -123,7 +123,8 @@ class DaemonOperations:
 
         Raises `CommandRefused` if the controller rejects the command.
         """
-        old_ips_by_lb, received_at = published_addresses(self.status.value), self._clock.now()
+        old_ips_by_lb = published_addresses(self.status.value)
+        received_at = self._clock.now()
         if command.for_s is not None:
             command = replace(command, expires_wall=received_at.wall + command.for_s)
         reply: RespondToCommand | None = None
@@ -176,7 +177,8 @@ class DaemonOperations:
 
     def _resolve_selector(self, raw_selector: str) -> str:
         """Normalize a selector, replacing a check that is gone with its override's address."""
-        selector, overrides = normalize_selector(raw_selector), self.status.value.operator.overrides
+        selector = normalize_selector(raw_selector)
+        overrides = self.status.value.operator.overrides
         for override in overrides.values():
             is_for_check = override.has_lost_check or bool(override.check)
             check_id = override.check or override.endpoint
@@ -233,7 +235,8 @@ class DaemonOperations:
             reason = f"{PENDING_COMMANDS_MAX} commands are already pending"
             raise CommandRefused(f"the command was not run because {reason}; try again")
         ticket = next(self._ticket_counter)
-        reply_event, replies = trio.Event(), list[RespondToCommand]()
+        reply_event = trio.Event()
+        replies = list[RespondToCommand]()
         self._waiters_by_ticket[ticket] = (reply_event, replies)
         try:
             self._post_event(CommandReceived(ticket, command))
@@ -261,7 +264,8 @@ class LeaderRoutedOperations:
     """
 
     def __init__(self, local_operations: Operations, coordinator: Coordinator) -> None:
-        self.status, self.log = local_operations.status, local_operations.log
+        self.status = local_operations.status
+        self.log = local_operations.log
         self._local_operations = local_operations
         self._coordinator = coordinator
 

@@ -37,7 +37,8 @@ class KubernetesCoordinator(Coordinator):
         k8s_config = config.kubernetes
         assert k8s_config is not None
         self._config = config
-        namespace, name = k8s_config.lock_namespace, k8s_config.lock_name
+        namespace = k8s_config.lock_namespace
+        name = k8s_config.lock_name
         self._client = client = KubernetesClient(namespace, make_connector(k8s_config.kubeconfig))
         store = KubernetesStateStore(
             client,
@@ -134,7 +135,8 @@ class KubernetesCoordinator(Coordinator):
         Raises `CommandRefused` if another replica holds the Lease, since replicas cannot forward
         commands.
         """
-        leader, identity = self._cluster.leader_name(), self._identity
+        leader = self._cluster.leader_name()
+        identity = self._identity
         if leader and leader != identity.instance_id:
             raise CommandRefused(
                 f"nothing was changed: this command must run on the leader, {leader} (holder "

@@ -91,7 +91,8 @@ class RaftCoordinator(Coordinator):
         super().__init__(daemon, raft_election.store, raft_election.guarded_elector, raft_election)
         self.successors = raft_election.candidates
         self._voting_agents = VotingAgentTracker(config.instance_id, raft_election.voters)
-        self.voters, self.report_sources = self._voting_agents.agents, (raft_election.report_relay,)
+        self.voters = self._voting_agents.agents
+        self.report_sources = (raft_election.report_relay,)
         cluster_kinds = (Kind.RAFT_NO_LEADER, Kind.RAFT_REMOVED, Kind.RAFT_ADDRESS)
         self.local_alert_kinds = frozenset((*cluster_kinds, CONFIG_REFUSED, STATE_DIRECTORY_KIND))
         raft_election.announce_config_digest(config.digest, partial(digest_parts, config))

@@ -63,7 +63,8 @@ class ActiveConfigHandover:
         The choice varies, in case one zone is broken. A member probes only the providers that are
         marked as failing, and declines one that is marked as stalled if its own writes hung there.
         """
-        settings, names = self._context.settings(), sorted(map(template_name, active_config.names))
+        settings = self._context.settings()
+        names = sorted(map(template_name, active_config.names))
         self._random.shuffle(names)
         by_provider = {settings.provider_of(name).name: name for name in names}
         return {

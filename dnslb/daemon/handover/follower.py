@@ -75,7 +75,8 @@ class HandoverFollower:
 
     def clear_alert(self) -> bool:
         """Clear the follower's alert, since a leader has its own; return whether it was firing."""
-        was_firing, self._unreachable = bool(self._unreachable), {}
+        was_firing = bool(self._unreachable)
+        self._unreachable = {}
         self._update_alert()
         return was_firing
 
@@ -86,7 +87,9 @@ class HandoverFollower:
         The providers that the leader cannot reach are probed first. The remaining providers are
         probed only if this member reaches one that the leader cannot.
         """
-        settings, targets, start_mono = self._context.settings(), request.targets, mono_s()
+        settings = self._context.settings()
+        targets = request.targets
+        start_mono = mono_s()
         if request.digest != settings.digest or not self._context.is_ready():
             return ProbeReply({})
         stalled_ids = {name for name, (target, _) in self._unreachable.items() if target.is_stalled}
@@ -108,7 +111,8 @@ class HandoverFollower:
             probes[provider].start(targets[provider])
             await probes[provider].wait()
             if count_successes(provider):
-                self._probe_requested_mono, self._handover_count = start_mono, request.handovers
+                self._probe_requested_mono = start_mono
+                self._handover_count = request.handovers
                 for healthy_provider in healthy_providers:
                     probes[healthy_provider].start(targets[healthy_provider])
                 for healthy_provider in healthy_providers:
@@ -138,7 +142,8 @@ class HandoverFollower:
         self._update_alert()
 
     def _update_alert(self) -> None:
-        alerts, own_id = self._context.alerts, self._context.instance_id
+        alerts = self._context.alerts
+        own_id = self._context.instance_id
         if not self._unreachable:
             alerts.clear(PROVIDER_UNREACHABLE, own_id)
             return

@@ -47,7 +47,8 @@ HANG_S = 2.0
 """A write counts as hung once it has taken this long and twice as long as the previous one."""
 OUTAGE_MEMORY_S = 20.0
 """How long a provider's outage still counts towards a handover after the lease was lost."""
-FAST_ROUNDS, ROUND_PAUSE_S = 6, 5.0
+FAST_ROUNDS = 6
+ROUND_PAUSE_S = 5.0
 """After `FAST_ROUNDS` probe rounds in one outage, further rounds are `ROUND_PAUSE_S` apart."""
 
 
@@ -126,13 +127,18 @@ class HandoverManager:
         result: object
         match event:
             case ZoneRead(outcome):
-                zone, result, may_hang = outcome.zone, outcome.result, False
+                zone = outcome.zone
+                result = outcome.result
+                may_hang = False
             case WriteEnded(outcome):
                 # Some refusals also have an unknown outcome, but they arrive at once.
-                zone, result = outcome.plan.zone, outcome.result
+                zone = outcome.plan.zone
+                result = outcome.result
                 may_hang = outcome.took_s >= HANG_S
             case MarkerClaimEnded():
-                zone, result, may_hang = event.zone, event.failure, True
+                zone = event.zone
+                result = event.failure
+                may_hang = True
             case _:
                 return
         provider = self._context.settings().provider_of(zone).name
@@ -182,7 +188,8 @@ class HandoverManager:
 
     def _due_providers(self) -> set[str]:
         """Return the providers to probe in this round."""
-        now, settings = mono_s(), self._context.settings()
+        now = mono_s()
+        settings = self._context.settings()
         zone_by_plan = {c.plan_id: c.zone for c in self._context.changes() if c.state == "applying"}
         self._write_starts = {plan: self._write_starts.get(plan, now) for plan in zone_by_plan}
         hung_providers = {
@@ -207,7 +214,8 @@ class HandoverManager:
         If this leader cannot reach a provider, also ask the other members to probe, and hand the
         leadership over to a member that qualifies.
         """
-        policy, start_mono = self._policy, mono_s()
+        policy = self._policy
+        start_mono = mono_s()
         stalls_by_provider = self._unanswered_calls.stalled_providers(start_mono)
         targets = {
             provider: replace(target, is_stalled=provider in stalls_by_provider)
@@ -265,12 +273,14 @@ class HandoverManager:
             policy.record_failure(provider, start_mono)
 
     async def _request_member_probes(self, targets: Mapping[str, ProbeTarget]) -> None:
-        now, outages_by_provider = mono_s(), self._policy.outages
+        now = mono_s()
+        outages_by_provider = self._policy.outages
         failing_targets_by_provider = {
             provider: replace(targets[provider], failing_s=now - outage.since_mono)
             for provider, outage in outages_by_provider.items()
         }
-        digest, handover_count = self._context.settings().digest, self._policy.handover_count(now)
+        digest = self._context.settings().digest
+        handover_count = self._policy.handover_count(now)
         request = ProbeRequest(digest, {**targets, **failing_targets_by_provider}, handover_count)
         self._replies = await self._successors.request_probes(request)
 
@@ -280,7 +290,8 @@ class HandoverManager:
         servers = {provider: probe.unreachable_server for provider, probe in probes.items()}
         for provider, failure in self._unanswered_calls.stalled_providers(mono_s()).items():
             if provider in probes:
-                errors[provider], servers[provider] = failure.sentence, failure.silent_server
+                errors[provider] = failure.sentence
+                servers[provider] = failure.silent_server
         self._policy.record_attempt(member, mono_s())
         if await self._context.try_hand_over(self._successors, member, error_text(errors)):
             self.follower.raise_alert(targets, errors, servers)
@@ -291,8 +302,10 @@ class HandoverManager:
         During a long outage the choice is rotated, in case only that load balancer's zone is
         broken.
         """
-        settings, outage = self._context.settings(), self._policy.outages.get(provider)
-        last_target, tries = self._targets.get(provider), 0 if outage is None else outage.rounds
+        settings = self._context.settings()
+        outage = self._policy.outages.get(provider)
+        last_target = self._targets.get(provider)
+        tries = 0 if outage is None else outage.rounds
         configured_names = settings.names_with_templates
         if last_target is not None and tries < FAST_ROUNDS and last_target.name in configured_names:
             return last_target

@@ -61,7 +61,8 @@ class ProviderProbe:
 
         With ``allow_overlap``, start one even while earlier probes hang.
         """
-        now, cost = mono_s(), Cost(max(target.calls, 1))
+        now = mono_s()
+        cost = Cost(max(target.calls, 1))
         if self._nursery.cancel_scope.cancel_called:
             return
         if self._inflight.value >= (_CONCURRENCY_MAX if allow_overlap else 1):
@@ -88,7 +89,9 @@ class ProviderProbe:
 
     def record_response(self, retry_after_s: float = 0.0) -> None:
         """Record a response of the provider, to a probe or to any other call."""
-        self.reached_mono, self.error, self.unreachable_server = mono_s(), None, ""
+        self.reached_mono = mono_s()
+        self.error = None
+        self.unreachable_server = ""
         self._not_before_mono = max(self._not_before_mono, self.reached_mono + retry_after_s)
 
     async def _run_probe(self, name: str, start_mono: float) -> None:
@@ -110,7 +113,8 @@ class ProviderProbe:
             # too, and a handover must not be used to evade the limit.
             self.record_response(error.retry_after_s)
             return
-        self.error, self.unreachable_server = str(error), error.silent_server
+        self.error = str(error)
+        self.unreachable_server = error.silent_server
         if isinstance(error, ProviderRefusal) and not self.bundle.is_watched:
             self._not_before_mono = mono_s() + REFUSAL_BACKOFF_S
 

@@ -62,7 +62,8 @@ class LocalListeners:
 
     def set_provider(self, provider: str, *, is_fenced: bool) -> None:
         """Update `instance_info` after a reload."""
-        self.instance_info.provider, self.instance_info.is_fenced = provider or None, is_fenced
+        self.instance_info.provider = provider or None
+        self.instance_info.is_fenced = is_fenced
 
     async def open(self) -> None:
         """Open the metrics port and the control socket. Raises `ListenError`."""

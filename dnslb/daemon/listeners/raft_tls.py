@@ -34,8 +34,10 @@ log = logging.getLogger("dnslb.daemon.listeners")
 DialFn = Callable[[str], Awaitable[trio.abc.Stream]]
 """Opens a stream to ``host:port``; raises OSError or trio.BrokenResourceError."""
 
-CERT_CHECK_INTERVAL_S, RECHECK_INTERVAL_S = 60.0, 1.0
-EXPIRY_ALERT_KIND, NOT_LOADED_ALERT_KIND = Kind.CERTIFICATE_ENDS, Kind.CERTIFICATE_NOT_IN_FORCE
+CERT_CHECK_INTERVAL_S = 60.0
+RECHECK_INTERVAL_S = 1.0
+EXPIRY_ALERT_KIND = Kind.CERTIFICATE_ENDS
+NOT_LOADED_ALERT_KIND = Kind.CERTIFICATE_NOT_IN_FORCE
 
 
 class RaftTls:
@@ -105,7 +107,9 @@ class RaftTls:
             return
         # Requesting the TLS context rereads the certificate files if they have changed.
         self.server_ctx.context()
-        tls_error, cert, subject = self.server_ctx.problem, self._own_certificate, self._instance_id
+        tls_error = self.server_ctx.problem
+        cert = self._own_certificate
+        subject = self._instance_id
         if tls_error is None:
             alerts.clear(NOT_LOADED_ALERT_KIND, subject)
         else:
@@ -155,7 +159,8 @@ def _validity_alert(cert: OwnCertificate, now_wall: float) -> tuple[Severity, st
     """Return the severity and text of an alert if the certificate is expired, not yet valid or
     expiring soon.
     """
-    end, start = to_time(cert.expires_wall), to_time(cert.start_wall)
+    end = to_time(cert.expires_wall)
+    start = to_time(cert.start_wall)
     if cert.expires_wall <= now_wall:
         return "critical", f"this member's certificate expired at {end}: other members reject it"
     if cert.start_wall > now_wall:

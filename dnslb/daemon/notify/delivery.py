@@ -197,8 +197,10 @@ def build_payload(
     message: Notification, instance_id: str, now_wall: float, config: NotifyConfig | None = None
 ) -> dict[str, object]:
     """Build the JSON payload of a notification. Its keys are a stable public interface."""
-    config, incident = config or NotifyConfig(), message.incident
-    lines, manual_link = [*_message_lines(message), *message.notes], ""
+    config = config or NotifyConfig()
+    incident = message.incident
+    lines = [*_message_lines(message), *message.notes]
+    manual_link = ""
     if url := config.manual_url:
         lines = [_with_links(line, url) for line in lines]
         if incident.kind:

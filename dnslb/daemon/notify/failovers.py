@@ -91,14 +91,19 @@ class FailoverLog:
         summary, *notes = self._batch_lines
         if notes:
             total = self._counts.total()
-            summary, notes = f"{title}: {plural(total, 'DNS change')}", self._batch_lines
+            summary = f"{title}: {plural(total, 'DNS change')}"
+            notes = self._batch_lines
             if footer := and_more(total - len(notes), "", "; see dnslbctl changes", grouped=True):
                 notes.append(footer)
         incident = Incident(digest(start.wall, summary), "info", start.wall, summary, (), title)
         self._pending_notification = Notification(incident, "event", notes=tuple(notes))
-        self._counts, self._names, self._batch_lines, self._batch_start = Counter(), set(), [], None
+        self._counts = Counter()
+        self._names = set()
+        self._batch_lines = []
+        self._batch_start = None
         return self._pending_notification
 
     def finish_message(self, now: Now) -> None:
         """Forget the message that was due, because it was delivered or is given up."""
-        self._pending_notification, self._not_before_mono = None, now.mono + MESSAGE_INTERVAL_S_MIN
+        self._pending_notification = None
+        self._not_before_mono = now.mono + MESSAGE_INTERVAL_S_MIN

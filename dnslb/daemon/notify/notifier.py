@@ -128,7 +128,8 @@ class AlertNotifier:
 
     def reconfigure(self, config: NotifyConfig | None) -> None:
         self._configure(config)
-        self._retries, self._not_before_mono = {}, -math.inf
+        self._retries = {}
+        self._not_before_mono = -math.inf
         if self._config is None:
             self._alerts.clear(FAILURE_ALERT_KIND)
 
@@ -137,7 +138,8 @@ class AlertNotifier:
             name = config.installation or self._owner_id
             config = replace(config, installation=name) if config.sends_alerts else None
         if config != self._config:
-            self._config, self._deliver = config, None
+            self._config = config
+            self._deliver = None
         notifies_failovers = config is not None and config.failovers
         self._failover_log = (self._failover_log or FailoverLog()) if notifies_failovers else None
 
@@ -190,7 +192,8 @@ class AlertNotifier:
     async def _track_incidents(self) -> None:
         while True:
             await trio.sleep_until(next_tick(SAMPLE_S))
-            status, tracker = self._status.value, self.tracker
+            status = self._status.value
+            tracker = self.tracker
             if (alerts := (status.attention, status.unlisted_alerts)) != self._problems[0]:
                 self._problems = (alerts, await _find_problems(status))
             old_incidents = [incident_log.incidents for incident_log in tracker.logs]
@@ -263,7 +266,8 @@ class AlertNotifier:
         """
         while True:
             await self._wakeup_event.wait()
-            msgs, mono = list(self._due_messages()), self._clock.now().mono
+            msgs = list(self._due_messages())
+            mono = self._clock.now().mono
             self._retries = {_key(msg): self._retries.get(_key(msg), _Retry()) for _, msg in msgs}
             ready = [pair for pair in msgs if self._retries[_key(pair[1])].not_before_mono <= mono]
             if ready and mono >= self._not_before_mono:
@@ -291,7 +295,8 @@ class AlertNotifier:
 
     async def _try_send(self, message: Notification) -> bool:
         """Make one attempt to deliver a message, report the result, and return whether it did."""
-        config, deliver = self._config, self._deliver
+        config = self._config
+        deliver = self._deliver
         assert config is not None
         if deliver is None:
             deliver = await self._make_deliver_fn(config, self._instance_id)

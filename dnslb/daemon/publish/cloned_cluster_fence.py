@@ -176,8 +176,10 @@ async def highest_epoch(bundle: ProviderBundle | None, owner_id: str, names: Ite
     """
     if bundle is None or bundle.fence is None:
         return 0
-    fence, pending_names = bundle.fence, iter(names)
-    seen_zones, epochs = set[str](), [0]
+    fence = bundle.fence
+    pending_names = iter(names)
+    seen_zones = set[str]()
+    epochs = [0]
 
     async def read_markers() -> None:
         for name in pending_names:

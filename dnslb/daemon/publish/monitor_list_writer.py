@@ -32,7 +32,8 @@ CONFLICT_WINDOW_S = 600.0
 """`CONFLICT_WRITES_MIN` rewrites within this time suggest that another program writes the list."""
 CONFLICT_WRITES_MIN = 3
 WRITE_HISTORY_MAX = 32
-WRITE_FAILED_ALERT_KIND, CONFLICT_ALERT_KIND = Kind.MONITOR_LIST, Kind.MONITOR_LIST_CONTESTED
+WRITE_FAILED_ALERT_KIND = Kind.MONITOR_LIST
+CONFLICT_ALERT_KIND = Kind.MONITOR_LIST_CONTESTED
 _WRITE_PAUSE_S = 0.5
 """The pause after each attempt to write the monitor list, even if the list was already correct or
 this instance was not allowed to write.

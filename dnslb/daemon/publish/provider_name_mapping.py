@@ -143,7 +143,8 @@ class _NameMappingProvider:
         with self._request_tracker.track_request():
             if not provider_of(zone):
                 return await self._provider.read(zone, names, scan=scan, configured=configured)
-            fqdns, qualify = frozenset(map(plain_name, names)), _qualifier_for(zone)
+            fqdns = frozenset(map(plain_name, names))
+            qualify = _qualifier_for(zone)
             keys = frozenset(_key(key, plain_name) for key in configured)
             reading = await self._provider.read(plain_name(zone), fqdns, scan=scan, configured=keys)
         return replace(

@@ -400,7 +400,8 @@ class ZoneWorker:
 
     def _on_jobs_changed(self) -> None:
         """Give the zone the rank of its most urgent job, and let a failover displace a write."""
-        current_job, queued_plan = self._current_job, self._queued_plan
+        current_job = self._current_job
+        queued_plan = self._queued_plan
         ranks = [_rank_of(job) for job in (current_job, *self._jobs) if job is not None]
         self._is_expedited &= bool(ranks)
         rank = JobRank.FAILOVER if self._is_expedited else min(ranks, default=JobRank.SCAN)
@@ -429,7 +430,8 @@ class ZoneWorker:
                 await self._wakeup.wait()
             async with self._context.queue.acquire_slot(self._turn):
                 if self._jobs:  # A plan may have been cancelled meanwhile.
-                    self._current_job, self._is_cancelled = self._jobs.popleft(), False
+                    self._current_job = self._jobs.popleft()
+                    self._is_cancelled = False
                     self._on_jobs_changed()
                     await self._run_job(self._current_job)
             self._current_job = None
@@ -456,7 +458,8 @@ class ZoneWorker:
         This needs no separate prepare step: the write is conditional on the marker that it
         replaces, so a late write changes nothing.
         """
-        context, zone = self._context, self._zone
+        context = self._context
+        zone = self._zone
         assert context.fence is not None
         if (refusal := context.gate.token_refusal_reason(token)) is not None:
             return MarkerClaimEnded(zone, token, Failure("gated", refusal, jitter=context.jitter()))
@@ -755,9 +758,11 @@ class ZoneChangeForwarder:
             return
         self._is_alerting = True
         provider_note = f" at provider {self._provider}" if self._provider else ""
-        problem, advice = str(error), "restore that server"
+        problem = str(error)
+        advice = "restore that server"
         if isinstance(error, ServerUnresponsive) and error.advice:
-            problem, advice = error.problem, error.advice
+            problem = error.problem
+            advice = error.advice
         message = f"DNS updates{provider_note} are not possible: {problem}"
         next_step = f"{advice}; dnslb resumes updates automatically once the server responds"
         facts = AlertFacts(server=error.silent_server)

@@ -124,7 +124,8 @@ def _without_configuration_changes(
     ttl = d.rrset.ttl if d.rrset else d.ttl
     if digests is None:
         return d._replace(wanted=d.before, ttl=ttl)
-    balancer, comparison = d.balancer, _DigestComparison(digests, d.balancer.lb, sources)
+    balancer = d.balancer
+    comparison = _DigestComparison(digests, d.balancer.lb, sources)
     ours = frozenset(a for values in (d.owned.possible_values if d.owned else ()) for a in values)
     is_unchanged = all(map(comparison.has_same_priority_and_monitors, balancer.choice.addresses))
 
@@ -188,14 +189,17 @@ class ActiveConfigTracker:
         the new configuration becomes active without approval.
         """
         self.names.configure(settings)
-        old_digests, stored_digests_by_name = self._local_digests, self._stored.prints
+        old_digests = self._local_digests
+        stored_digests_by_name = self._stored.prints
         lbs: dict[str, LoadBalancer] = {}
         if settings.digest:
             lbs = {lb.name: lb for lb in settings.loadbalancers if not lb.table}
             lbs |= {table_key(lb): lb for lb in settings.templates}
         self._invalid_names = {key for key, lb in lbs.items() if lb.fault}
-        deletions, earlier = _deletion_digests(settings), _deletion_digests(self._settings)
-        self._digest, self._settings = settings.digest, settings
+        deletions = _deletion_digests(settings)
+        earlier = _deletion_digests(self._settings)
+        self._digest = settings.digest
+        self._settings = settings
         old_lbs, self._lbs_by_name = self._lbs_by_name, lbs
         same = {k for k in lbs if lbs[k] is old_lbs.get(k) and deletions.get(k) == earlier.get(k)}
         if len(same) == len(lbs) == len(old_lbs):
@@ -226,7 +230,9 @@ class ActiveConfigTracker:
         """Discard the pending updates of the active configuration, because the next leader may
         activate its own configuration.
         """
-        self._last_inputs, self._names_to_activate, self.pending_digests = (), set(), None
+        self._last_inputs = ()
+        self._names_to_activate = set()
+        self.pending_digests = None
 
     def refresh(self, stored_digests: ConfigDigests, *, can_store: bool) -> None:
         """Set ``pending_digests`` to any update that the stored active configuration needs.
@@ -238,7 +244,8 @@ class ActiveConfigTracker:
         inputs = (stored_digests, self._local_digests, self._agreed_digest, can_store)
         if len(self._last_inputs) and all(map(is_, inputs, self._last_inputs)):
             return
-        self._last_inputs, self._stored = inputs, stored_digests
+        self._last_inputs = inputs
+        self._stored = stored_digests
         self.revision += 1
         self.pending_digests = None
         if not self._digest:
@@ -277,7 +284,8 @@ class ActiveConfigTracker:
 
     def differs(self, name: str) -> bool:
         """Return whether the active configuration of this load balancer differs from ours."""
-        digests, key = self.active_digests, self._key(name)
+        digests = self.active_digests
+        key = self._key(name)
         return digests is not None and digests.prints.get(key) != self._local_digests.get(key)
 
     def _key(self, name: str) -> str:
@@ -285,7 +293,8 @@ class ActiveConfigTracker:
 
         A name that is discovered here stands for itself while the active one has it in ``[lb]``.
         """
-        lb, digests = self._settings.by_name.get(name), self.pending_digests or self._stored
+        lb = self._settings.by_name.get(name)
+        digests = self.pending_digests or self._stored
         return lb.table if lb and lb.table and name not in digests.prints else name
 
     def allowed_part(self, diff: RRsetDifference) -> RRsetDifference:
@@ -294,7 +303,8 @@ class ActiveConfigTracker:
         A change needs approval if it results only from this instance's configuration differing from
         the active one. If there is no such change, ``diff`` itself is returned.
         """
-        digests, name = self.active_digests, diff.balancer.lb.name
+        digests = self.active_digests
+        name = diff.balancer.lb.name
         if digests is None or not self.differs(name):
             return diff
         key = self._key(name)

@@ -98,7 +98,8 @@ def held_for_ownership(
     kind: HeldChangeKind, zone: str, d: RRsetDifference, describe: FormatReason
 ) -> HeldChange:
     """Build the held change for an unmanaged or externally changed RRset."""
-    id_, text = ownership_id(kind, zone, d), describe(reasons.OwnershipHold(d))
+    id_ = ownership_id(kind, zone, d)
+    text = describe(reasons.OwnershipHold(d))
     return _build_held_change(kind, id_, zone, d.key, d.before, d.wanted, d.ttl, d.removals, text)
 
 
@@ -129,7 +130,8 @@ def held_for_wildcard(
     zone: str, diffs: Sequence[RRsetDifference], wildcard: Wildcard, describe: FormatReason
 ) -> HeldChange:
     """Build the held change for a name's first records, which shadow ``wildcard``."""
-    key, ttl = diffs[0].key, diffs[0].ttl
+    key = diffs[0].key
+    ttl = diffs[0].ttl
     new_values = [value for d in diffs for value in d.wanted]
     id_parts = [wildcard.owner, *wildcard.rtypes, *(f"+ {value}" for value in new_values)]
     change_id = held_change_id("wildcard", zone, RRsetKey(key.name, ""), id_parts, 0)
@@ -165,7 +167,8 @@ def held_change_for_failback(
     zone: ZoneState, lb: LoadBalancer, address: str, describe: FormatReason
 ) -> HeldChange:
     """Build the held change for a recovered address that awaits manual failback."""
-    change_id, key = failback_id(lb.name, address), RRsetKey(lb.name, rtype_of(address))
+    change_id = failback_id(lb.name, address)
+    key = RRsetKey(lb.name, rtype_of(address))
     old_values = rrset.values if (rrset := zone.rrsets.get(key)) else ()
     new_values = {address} if key.rtype == CNAME else {*old_values, address}
     text = describe(reasons.FailbackHold(lb.name, address))
@@ -184,8 +187,10 @@ def held_for_configuration(
     """
     allowed = {value for allowed_diff, _ in diff_pairs for value in allowed_diff.wanted}
     wanted = {value for _, full_diff in diff_pairs for value in full_diff.wanted}
-    key, ttl = diff_pairs[0][1].key, diff_pairs[0][1].ttl
-    withdrawals, new_ips = sorted(allowed - wanted), sorted(wanted - allowed)
+    key = diff_pairs[0][1].key
+    ttl = diff_pairs[0][1].ttl
+    withdrawals = sorted(allowed - wanted)
+    new_ips = sorted(wanted - allowed)
     id_parts = [*(f"- {value}" for value in withdrawals), *(f"+ {value}" for value in new_ips)]
     if has_new_ttl := any(diff.ttl != full_diff.ttl for diff, full_diff in diff_pairs):
         id_parts.append(f"ttl {ttl}")
@@ -200,7 +205,9 @@ def held_change_for_deletion(
     zone: str, rrsets: Sequence[RRset], tombstone: Tombstone, describe: FormatReason
 ) -> HeldChange:
     """Build the held change for the deletion of all ``rrsets`` of an undeclared name."""
-    key, ttl, values = rrsets[0].key, rrsets[0].ttl, [v for rrset in rrsets for v in rrset.values]
+    key = rrsets[0].key
+    ttl = rrsets[0].ttl
+    values = [v for rrset in rrsets for v in rrset.values]
     change_id = held_change_id("deletion", zone, RRsetKey(key.name, ""), (), tombstone.since_wall)
     text = describe(reasons.DeletionHold(key.name, tombstone.domain))
     return _build_held_change("deletion", change_id, zone, key, values, (), ttl, values, text)

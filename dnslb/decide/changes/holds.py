@@ -68,7 +68,8 @@ def cluster_upgrade(draft: ZoneDraft, balancer: Balancer) -> bool:
 
     A CNAME that dnslb already manages keeps failing over while a member is rolled back or down.
     """
-    lb, old_members = balancer.lb, draft.inputs.members_without_cname
+    lb = balancer.lb
+    old_members = draft.inputs.members_without_cname
     if not (old_members and lb.policy.is_cname) or (lb.name, CNAME) in draft.inputs.decisions.owned:
         return False
     draft.plan.problems.append(reasons.UpgradeWait(RRsetKey(lb.name, CNAME), old_members))
@@ -132,7 +133,9 @@ def _may_manage(draft: ZoneDraft, diff: RRsetDifference) -> bool:
 
 def _may_revert(draft: ZoneDraft, diff: RRsetDifference) -> bool:
     """Return whether the `drift` setting allows overwriting an external edit of our RRset now."""
-    plan, drift_policy, now_mono = draft.plan, draft.inputs.settings.drift, draft.inputs.now.mono
+    plan = draft.plan
+    drift_policy = draft.inputs.settings.drift
+    now_mono = draft.inputs.now.mono
     draft.backoff.note_drift(diff.key, diff.rrset, now_mono)
     if drift_policy == "report":
         plan.problems.append(reasons.ReportedEdit(diff.key, diff.before, diff.wanted))
@@ -164,7 +167,8 @@ def _hold_unless_approved(
 
 def wildcard(draft: ZoneDraft, diffs: Differences) -> Differences:
     """Hold the creation of a name that a wildcard answers for (`safety.md` 3.13)."""
-    key, lb = diffs[0].key, diffs[0].balancer.lb
+    key = diffs[0].key
+    lb = diffs[0].balancer.lb
     if (covering_wildcard := draft.zone.wildcards_by_name.get(lb.name)) is None:
         return diffs
     hold = held_changes.held_for_wildcard(draft.zone.name, diffs, covering_wildcard, draft.describe)

@@ -86,7 +86,9 @@ class Planner:
 
     def finish(self, draft: ZoneDraft, excess: KeptAddresses) -> Generator[None, None, ZonePlan]:
         """Apply the rules after the guard, whose result is ``excess``, and complete the plan."""
-        plan, inputs, draft.addresses_over_limit = draft.plan, draft.inputs, excess
+        plan = draft.plan
+        inputs = draft.inputs
+        draft.addresses_over_limit = excess
         list_held_withdrawals(draft)
         _list_held_failbacks(draft)
         self._keep_held_while_unknown(draft)
@@ -107,7 +109,8 @@ class Planner:
 
         They are dropped if the name's records have changed in the meantime.
         """
-        plan, inputs = draft.plan, draft.inputs
+        plan = draft.plan
+        inputs = draft.inputs
         held_by_lb: dict[str, list[HeldChange]] = {}
         for hold in plan.held_changes:
             if hold.kind != "withdrawal":
@@ -132,7 +135,9 @@ def _diff_lb(draft: ZoneDraft, balancer: Balancer, busy_keys: AbstractSet[RRsetK
 
     Matching and adoptable RRsets become ours, and holds that no longer apply are released.
     """
-    zone, name, write_ahead = draft.zone, balancer.lb.name, draft.inputs.decisions
+    zone = draft.zone
+    name = balancer.lb.name
+    write_ahead = draft.inputs.decisions
     # While another zone is authoritative for the name, its ownership records stay as they are.
     is_visible = name not in zone.shadowed
     if is_visible:
@@ -172,7 +177,9 @@ def _release_holds_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey
     The withdrawal of an address is no longer held once it has recovered or left DNS. A healthy
     address that should still be withdrawn, because a better priority has taken over, stays held.
     """
-    zone, write_ahead, rrset = draft.zone, draft.inputs.decisions, draft.zone.rrsets.get(key)
+    zone = draft.zone
+    write_ahead = draft.inputs.decisions
+    rrset = draft.zone.rrsets.get(key)
     if episode := write_ahead.guard.episode(key):
         absent_addresses = episode.addresses - set(rrset.values if rrset else ())
         recovered_addresses = balancer.healthy.intersection(balancer.choice.addresses)
@@ -185,7 +192,8 @@ def _release_holds_and_adopt(draft: ZoneDraft, balancer: Balancer, key: RRsetKey
 
 def _record_in_sync(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None:
     """Record an RRset that has the desired contents as ours, and its addresses as published."""
-    write_ahead, rrset = draft.inputs.decisions, draft.zone.rrsets.get(key)
+    write_ahead = draft.inputs.decisions
+    rrset = draft.zone.rrsets.get(key)
     owned_rrset = write_ahead.owned.get(key)
     if balancer.choice.mirrors_dns and not matches_our_write(rrset, owned_rrset):
         return  # The desired addresses were copied from DNS, so the match proves nothing.
@@ -202,7 +210,9 @@ def _record_in_sync(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> None
 
 def _report_competing_writers(draft: ZoneDraft, balancer: Balancer) -> None:
     """Report the RRsets that another writer keeps editing, even while they are correct."""
-    plan, name, settings = draft.plan, balancer.lb.name, draft.inputs.settings
+    plan = draft.plan
+    name = balancer.lb.name
+    settings = draft.inputs.settings
     for rtype in balancer.lb.rtypes if settings.drift == "restore" else ():
         key = RRsetKey(name, rtype)
         if (until_mono := draft.backoff.contested_until(key, draft.inputs.now.mono)) is not None:
@@ -232,7 +242,9 @@ def _list_held_failbacks(draft: ZoneDraft) -> None:
 
 def _plan_released_deletions(draft: ZoneDraft) -> None:
     """Plan the deletion of released names, at an operator's request or after ``delete-after``."""
-    zone, plan, decisions = draft.zone, draft.plan, draft.inputs.decisions
+    zone = draft.zone
+    plan = draft.plan
+    decisions = draft.inputs.decisions
     deletion_requests_by_name = draft.inputs.operator.deletions
     for name in {**deletion_requests_by_name, **draft.inputs.expired_tombstones_by_name}:
         keys = (RRsetKey(name, rtype) for rtype in MANAGED_RTYPES)
@@ -279,7 +291,8 @@ def _hold_mass_deletion(draft: ZoneDraft, name: str, rrsets: list[RRset]) -> boo
 
 def _plan_serial_bump(draft: ZoneDraft) -> None:
     """Rewrite one RRset of ours unchanged, if the zone needs a higher serial or a test write."""
-    zone, inputs = draft.zone, draft.inputs
+    zone = draft.zone
+    inputs = draft.inputs
     is_repair = zone.serial_fell and inputs.settings.drift == "restore"
     cause: ChangeCause = "drift" if is_repair else "configuration"
     for _, key in draft.rrset_keys() if is_repair or zone.needs_test_write else ():

@@ -182,7 +182,8 @@ def diff_load_balancer(
     synced_keys: list[RRsetKey] = []
     for rtype in balancer.lb.rtypes:
         key = RRsetKey(balancer.lb.name, rtype)
-        rrset, values = zone.rrsets.get(key), _desired_values(balancer, rtype)
+        rrset = zone.rrsets.get(key)
+        values = _desired_values(balancer, rtype)
         owned_rrset = _owned_in(zone, rrset, owned_by_key.get(key))
         if rrset is None and not values:
             if owned_rrset is not None:

@@ -22,7 +22,8 @@ def find_type_conflict(lb: LoadBalancer, zone: ZoneState) -> TypeConflict | None
       provider-specific "alias".
     - "blocker" is any conflict that the provider's readiness check has found as well.
     """
-    name, cname_key = lb.name, RRsetKey(lb.name, CNAME)
+    name = lb.name
+    cname_key = RRsetKey(lb.name, CNAME)
     target = zone.cnames.get(name)
     if not lb.policy.is_cname:
         if target is None:

@@ -15,7 +15,8 @@ from dnslb.model.dns.records import RRsetKey
 
 def is_adoption_rejected(draft: ZoneDraft, balancer: Balancer, key: RRsetKey) -> bool:
     """Return whether adopting an unmanaged RRset could apply a rejected change, now or later."""
-    zone, inputs = draft.zone, draft.inputs
+    zone = draft.zone
+    inputs = draft.inputs
     rejections = inputs.operator.dropped
     # Releases before 0.4.0 stored only the id of a rejected change.
     rejection_keys = {(rejection.lb, rejection.kind) for rejection in rejections.values()}

@@ -16,7 +16,8 @@ from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.model.names import is_within
 
 _CONTESTED_EDITS_MIN = 3
-_INITIAL_BACKOFF_S, _BACKOFF_S_MAX = 10.0, 300.0
+_INITIAL_BACKOFF_S = 10.0
+_BACKOFF_S_MAX = 300.0
 RESET_AFTER_S = 900.0
 """How long an RRset must go without an external edit before its back-off is reset.
 

@@ -147,7 +147,8 @@ def _skips_guard(inputs: PlanningInputs) -> bool:
 
 
 def _are_all_withdrawals_decided(withdrawals: Iterable[Withdrawal], inputs: PlanningInputs) -> bool:
-    guard, settings = inputs.decisions.guard, inputs.settings.guard
+    guard = inputs.decisions.guard
+    settings = inputs.settings.guard
     return all(guard.is_already_decided(w, settings, inputs.now) for w in withdrawals)
 
 
@@ -166,7 +167,9 @@ def apply_guard(
     if _skips_guard(inputs):
         return kept_by_key
     withdrawals = [*other_withdrawals, *(w for draft in drafts for w in draft.withdrawals)]
-    guard, settings, now = inputs.decisions.guard, inputs.settings.guard, inputs.now
+    guard = inputs.decisions.guard
+    settings = inputs.settings.guard
+    now = inputs.now
     published_counts: Counter[str] = Counter()
     if not _are_all_withdrawals_decided(withdrawals, inputs):
         if inputs.settings.name_tables and settings.max_withdraw_total > 0:
@@ -195,7 +198,8 @@ def _exempt_failed_site(
     withdrawals: list[Withdrawal], inputs: PlanningInputs
 ) -> Generator[None, None, list[Withdrawal]]:
     """Exempt the addresses of a single failed site from the withdrawal limit."""
-    guard, settings = inputs.decisions.guard, inputs.settings
+    guard = inputs.decisions.guard
+    settings = inputs.settings
     site_failures = SiteOutageDetector(settings, guard.failed_in_window(settings.guard, inputs.now))
     for w in withdrawals:
         for address in w.addresses - w.exempt - w.after_new_path - w.moved:
@@ -242,12 +246,14 @@ def list_held_withdrawals(draft: ZoneDraft) -> None:
     A withdrawal stays in this list even while an event loop stall, a pause or unknown health would
     delay it anyway, because alerts and open approval dialogs depend on the list.
     """
-    zone, inputs = draft.zone, draft.inputs
+    zone = draft.zone
+    inputs = draft.inputs
     if inputs.settings.dry_run or not inputs.decisions.guard.episodes:
         return
     by_key = {d.key: d for diffs in draft.diff_groups for d in diffs}
     for balancer, key in draft.rrset_keys():
-        episode, rrset = inputs.decisions.guard.episode(key), zone.rrsets.get(key)
+        episode = inputs.decisions.guard.episode(key)
+        rrset = zone.rrsets.get(key)
         if episode is None or rrset is None:
             continue
         if (diff := by_key.get(key)) is None:

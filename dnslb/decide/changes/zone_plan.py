@@ -128,7 +128,9 @@ class ZoneDraft:
 
     def to_change(self, d: RRsetDifference, diffs: Differences) -> Change | None:
         """Return the change that writes ``d.after``, or None if the RRset stays as it is."""
-        values, new_rrset, deletion_reason = d.after, None, None
+        values = d.after
+        new_rrset = None
+        deletion_reason = None
         if values:
             new_rrset = RRset(d.key, d.ttl, values)
         elif deletion := self.reason_to_delete(d, diffs):

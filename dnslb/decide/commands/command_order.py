@@ -63,7 +63,8 @@ def accept_in_order(
     ``token`` is that of the current lease. No other command may be waiting for its commit. Raises
     `CommandRefused`.
     """
-    stamp, operator = command.stamp, context.operator
+    stamp = command.stamp
+    operator = context.operator
     if stamp is None or command.kind == "sync":
         return validate_command(command, context, now)
     identity = (command.id, command.kind, command.subjects, command.lb)

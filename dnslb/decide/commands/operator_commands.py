@@ -101,14 +101,16 @@ def _request_sync(command: Command, context: CommandContext) -> AcceptedCommand:
     names = sorted({name for group in name_groups for name in group})
     description = join_limited(names)
     if not names:
-        names, description = [*context.balancers, *context.zones], "all zones"
+        names = [*context.balancers, *context.zones]
+        description = "all zones"
     return AcceptedCommand((), f"requested a sync of {description}", reread_zones=frozenset(names))
 
 
 def _redetect_check(command: Command, context: CommandContext) -> AcceptedCommand:
     """Discard a name's auto-detected check, so that it is detected from the current responses."""
     subject = require_one_argument(command, "the name of one load balancer")
-    name, lbs = parse_qualified_name(subject), resolve_load_balancers(subject, context)
+    name = parse_qualified_name(subject)
+    lbs = resolve_load_balancers(subject, context)
     if not (auto_lbs := [lb for lb in lbs if context.balancers[lb].lb.visits.servers]):
         raise CommandRefused(
             f"{name} has no auto-detected check to reset; its health checks are set in "
@@ -130,7 +132,8 @@ def _resolve_names_and_zones(subject: str, context: CommandContext) -> list[str]
 
 
 def _pause_updates(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
-    reason, scope = require_reason(command), _resolve_pause_scope(command, context)
+    reason = require_reason(command)
+    scope = _resolve_pause_scope(command, context)
     pause = Pause(scope, reason, command.by, now.wall, command.expires_wall)
     suffix = f" for {scope}" if scope else ""
     message = f"DNS updates{suffix} paused{expiry_suffix(command)}"
@@ -263,7 +266,8 @@ def _reject_changes(command: Command, context: CommandContext, now: Now) -> Acce
     held_changes = _resolve_held_changes(command, context)
     rejections = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in held_changes)
     description = join_limited([_describe_held_change(h) for h in held_changes])
-    message, ids = f"rejected {description}; DNS is unchanged", tuple(h.id for h in held_changes)
+    message = f"rejected {description}; DNS is unchanged"
+    ids = tuple(h.id for h in held_changes)
     return AcceptedCommand((RejectHeldChanges(rejections),), message, held_ids=ids)
 
 

@@ -52,15 +52,18 @@ class StartupGate:
     def start(self, now: Now) -> None:
         """Start waiting for the agents; later calls, as on a reload, have no effect."""
         if self.state is GateState.UNCONFIGURED:
-            self.state, self.waiting_since_mono = GateState.FIRST_ROUND, now.mono
+            self.state = GateState.FIRST_ROUND
+            self.waiting_since_mono = now.mono
 
     def on_stall(self, ended_mono: float) -> None:
         """Block withdrawals after an event loop stall. Call this only while the gate is open."""
-        self.state, self.waiting_since_mono = GateState.AFTER_STALL, ended_mono
+        self.state = GateState.AFTER_STALL
+        self.waiting_since_mono = ended_mono
 
     def open_if_quorum(self, agents: AgentTracker, settings: Settings) -> None:
         """Open the gate once enough agents have finished a round of checks."""
         if self.waiting_since_mono is not None:
             self.finished_agent_count = agents.count_full_rounds_since(self.waiting_since_mono)
             if self.finished_agent_count >= settings.quorum:
-                self.state, self.waiting_since_mono = GateState.OPEN, None
+                self.state = GateState.OPEN
+                self.waiting_since_mono = None

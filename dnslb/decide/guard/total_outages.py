@@ -172,7 +172,8 @@ class OutageTracker:
 
         ``ages_s`` is a result of `to_stored` that was computed ``snapshot_age_s`` seconds ago.
         """
-        self._failures_by_lb, self._oldest_mono = {}, -math.inf
+        self._failures_by_lb = {}
+        self._oldest_mono = -math.inf
         for (lb, address), age_s in ages_s.items():
             failures = self._failures_by_lb.setdefault(lb, LbFailureState())
             failed_mono = now.mono - age_s - snapshot_age_s

@@ -392,9 +392,11 @@ class WithdrawalGuard:
         self, w: Withdrawal, published_counts: Mapping[str, int], settings: GuardSettings
     ) -> WithdrawalLimit:
         """Return the limit that has just prevented a withdrawal."""
-        count, base_count = 0, published_counts.get(w.lb, 0)
+        count = 0
+        base_count = published_counts.get(w.lb, 0)
         if window := self._window:
-            count, base_count = window.counts_by_lb[w.lb], window.base_counts.get(w.lb, base_count)
+            count = window.counts_by_lb[w.lb]
+            base_count = window.base_counts.get(w.lb, base_count)
         if w.share < 1 and (count >= share_of(w.share, base_count) or w.after_new_path - w.exempt):
             return WithdrawalLimit(w.share, settings.window_s, is_global=False)
         return WithdrawalLimit(settings.max_withdraw_total, settings.window_s, is_global=True)

@@ -112,7 +112,8 @@ class BalancerHealth:
 
     def reconfigure(self, lb: LoadBalancer) -> None:
         """Use a new configuration; the addresses and endpoints that stay keep their state."""
-        old_endpoints, self.lb = self.lb.endpoints, lb
+        old_endpoints = self.lb.endpoints
+        self.lb = lb
         if self.since_wall:
             self._pre_reload_start_times = dict(zip(old_endpoints, self.since_wall, strict=True))
             self.since_wall = []
@@ -223,13 +224,15 @@ def _group_by_address(
     lb: LoadBalancer, dampers: Mapping[str, FlapDamper]
 ) -> list[MonitoredAddress]:
     by_address = group_pairs((endpoint.address, i) for i, endpoint in enumerate(lb.endpoints))
-    auto_checks, addresses = frozenset(lb.visits.checks), []
+    auto_checks = frozenset(lb.visits.checks)
+    addresses = []
     for address, positions in by_address.items():
         shown = {None if auto_checks and lb.endpoints[p] in auto_checks else p for p in positions}
         tier_positions: dict[int, tuple[int, ...]] = {}
         for priority, position in sorted([(lb.endpoints[p].priority, p) for p in positions]):
             tier_positions[priority] = (*tier_positions.get(priority, ()), position)
-        tier, tiers = min(tier_positions), tier_positions if len(tier_positions) > 1 else _NO_ROLES
+        tier = min(tier_positions)
+        tiers = tier_positions if len(tier_positions) > 1 else _NO_ROLES
         addresses.append(
             MonitoredAddress(address, tuple(positions), len(shown), tier, dampers[address], tiers)
         )

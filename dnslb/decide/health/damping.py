@@ -142,7 +142,8 @@ class FlapDamper:
         if self.settled == "unhealthy" and (flap_count := self.flap_count(now_mono)):
             # The address failed again before it was republished. Its flap count decays only while
             # it is stable, so restart the decay timer.
-            self.flaps, self.flaps_changed_mono = flap_count, now_mono
+            self.flaps = flap_count
+            self.flaps_changed_mono = now_mono
 
     def settle(
         self, policy: Policy, is_published: bool, now: Now, down_due_mono: float = -math.inf
@@ -215,7 +216,8 @@ class FlapDamper:
         recovery_age_s = None
         if self.recovered_mono is not None and mono - self.recovered_mono <= FLAP_WINDOW_S:
             recovery_age_s = mono - self.recovered_mono
-        flap_count, failures = self.flap_count(mono), self.recent_failure_count(mono)
+        flap_count = self.flap_count(mono)
+        failures = self.recent_failure_count(mono)
         if not flap_count and failures <= 1 and recovery_age_s is None:
             return None
         if flap_count or not failures:
@@ -235,7 +237,8 @@ class FlapDamper:
             self.failures_mono = tuple(failures_mono[-_FAILURES_MAX:])
         stored_damper = FlapDamper(flaps=flaps.count, flaps_changed_mono=changed_mono)
         if stored_damper.flap_count(now_mono) >= self.flap_count(now_mono):
-            self.flaps, self.flaps_changed_mono = stored_damper.flaps, changed_mono
+            self.flaps = stored_damper.flaps
+            self.flaps_changed_mono = changed_mono
             if flaps.returned_age_s is None and changed_mono > (self.recovered_mono or math.inf):
                 # The leader saw the address fail again before this instance did, and the stored
                 # count already includes that flap. Forget the last recovery, so that this instance

@@ -29,7 +29,8 @@ class FailureOnsets:
             if old_report.votes == report.votes and old_report.reasons == report.reasons:
                 return
         elif old_report is not None and onsets:
-            monitors, index_of = old_report.monitors.monitors, report.monitors.index_of
+            monitors = old_report.monitors.monitors
+            index_of = report.monitors.index_of
             onsets = {index_of.get(monitors[index], -1): onset for index, onset in onsets.items()}
         votes = report.votes
         self._failing_since_mono = {

@@ -318,7 +318,8 @@ class AgentTracker:
         deadline_mono = now_mono + self._anchor_recheck_s
         down_mask = _to_bitmask(self.votes_of(agent), _IS_DOWN)
         if old_votes is None:
-            agent.recovering_until_mono, agent.held_masks = deadline_mono, {}
+            agent.recovering_until_mono = deadline_mono
+            agent.held_masks = {}
         masks = {deadline: mask & down_mask for deadline, mask in agent.held_masks.items()}
         new_mask = down_mask & ~_to_bitmask(old_votes or b"", _IS_DOWN)
         masks[deadline_mono] = masks.get(deadline_mono, 0) | new_mask
@@ -534,7 +535,8 @@ def count_votes(votes: Iterable[bytes], size: int, agent_count: int) -> VoteTall
     for agent_votes in votes:
         up_sums += int.from_bytes(agent_votes.translate(_IS_UP), "little")
         down_sums += int.from_bytes(agent_votes.translate(_IS_DOWN), "little")
-    up_votes, down_votes = up_sums.to_bytes(size, "little"), down_sums.to_bytes(size, "little")
+    up_votes = up_sums.to_bytes(size, "little")
+    down_votes = down_sums.to_bytes(size, "little")
     up_states = int.from_bytes(up_votes.translate(_majority_table(UP, agent_count)), "little")
     down_states = int.from_bytes(down_votes.translate(_majority_table(DOWN, agent_count)), "little")
     states = (up_states | down_states).to_bytes(size, "little")

@@ -137,12 +137,14 @@ class Balancer:
             self._replacements.note_removed(self.lb, lb, self.unhealthy_addresses | self.excluded)
         self._replacements.note_added(self.lb, lb, self.choice.awaited_addresses)
         self.health.reconfigure(lb)
-        self.lb, self.freeze_cause = lb, lb.fault or None
+        self.lb = lb
+        self.freeze_cause = lb.fault or None
         return True
 
     def freeze(self, cause: str | type[Exception], published_addrs: tuple[str, ...] | None) -> None:
         """Freeze the load balancer after an error, keeping what is published until a reload."""
-        self.freeze_cause, self.next_evaluation_mono = cause, None
+        self.freeze_cause = cause
+        self.next_evaluation_mono = None
         self.choice = DesiredAddresses(published_addrs or (), "frozen")
 
     def evaluate(self, context: EvaluationContext) -> EvaluationResult:
@@ -170,7 +172,8 @@ class Balancer:
         if forced.isdisjoint(selection.addresses) and selection.rule != "new":
             pending_priorities = self._priorities_awaiting_result(states.candidates)
             selection = wait_for_primary(inputs, selection, pending_priorities, self.first, context)
-        self.choice, self.is_evaluated = selection, True
+        self.choice = selection
+        self.is_evaluated = True
         self.replaced = self._failback.find_replaced(states.candidates, selection.addresses, forced)
 
         self.overrides.forget_standbys(self.healthy, selection.addresses)
@@ -214,7 +217,8 @@ class Balancer:
 
     def _update_history(self, context: EvaluationContext) -> AddressHistory:
         """Track replacements and total outages, and return what they mean for the selection."""
-        history, recovery = self._replacements.update(self.health, context), self._outage_recovery
+        history = self._replacements.update(self.health, context)
+        recovery = self._outage_recovery
         if self.healthy:
             recovery.on_some_healthy(self.lb, self.healthy, self.choice.addresses, context)
         elif self.dampers and not self.unknown:

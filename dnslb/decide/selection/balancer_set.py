@@ -128,7 +128,8 @@ class BalancerSet:
     def are_removed_checks_outdated(self, names: Iterable[str]) -> bool:
         """Return whether a removed address of these names has left DNS, or stays unchecked."""
         for name in names:
-            lb, selection = self.by_name[name].lb, self.by_name[name].choice
+            lb = self.by_name[name].lb
+            selection = self.by_name[name].choice
             kept_addresses = {*selection.addresses, *(endpoint.address for endpoint in lb.removed)}
             kept_addresses.intersection_update(self._store.owned_addresses(name) or ())
             if removed_endpoints(lb, lb, kept_addresses) != lb.removed:
@@ -224,7 +225,8 @@ class BalancerSet:
 
     def _evaluate_lb(self, balancer: Balancer, now: Now, reads_zones: bool) -> LoadBalancerView:
         """Evaluate one load balancer, or freeze it if that fails, and return its new view."""
-        name, decisions = balancer.lb.name, self._store.decisions
+        name = balancer.lb.name
+        decisions = self._store.decisions
         self.due_times.put(name, float("inf"))
         owned_addresses = self._store.owned_addresses(name)
         dns_addrs = self._published_addresses(name, owned_addresses, reads_zones)
@@ -290,7 +292,9 @@ class BalancerSet:
 
     def _update_recently_removed(self, balancer: Balancer, context: EvaluationContext) -> None:
         """Find the unlisted addresses that another tool may put back (`safety.md` 3.15)."""
-        lb, dampers, now = balancer.lb, balancer.dampers, context.now
+        lb = balancer.lb
+        dampers = balancer.dampers
+        now = context.now
         down = balancer.view.withdrawn_as_down if balancer.view else ()
         times = {**balancer.removed_while_down, **dict.fromkeys(down, now.wall + _REMOVED_WATCH_S)}
         expiry_by_address = {a: ts for a, ts in times.items() if ts > now.wall and a not in dampers}

@@ -30,7 +30,8 @@ SelectionRule = Callable[[SelectionInput, DesiredAddresses], DesiredAddresses]
 
 def choose_addresses(lb: SelectionInput) -> DesiredAddresses:
     """Return the addresses, or the CNAME target, to publish."""
-    condition, selection = _health_condition(lb), DesiredAddresses()
+    condition = _health_condition(lb)
+    selection = DesiredAddresses()
     for rule, conditions in CNAME_RULES if lb.policy.is_cname else ADDRESS_RULES:
         if condition in conditions:
             selection = rule(lb, selection)

@@ -50,7 +50,8 @@ class RecoveryTracker:
         ``desired_addresses`` has the addresses that the previous evaluation selected.
         """
         context.outages.record_recovered(lb.name, healthy_addresses)
-        failures, now_mono = context.outages.failures_of(lb.name), context.now.mono
+        failures = context.outages.failures_of(lb.name)
+        now_mono = context.now.mono
         if failures is not None and failures.outage_mono is not None:
             if self._until_mono is None:
                 self.grace_ips = frozenset(desired_addresses).union(context.dns_addrs or ())
@@ -59,7 +60,8 @@ class RecoveryTracker:
                 context.schedule_evaluation(self._until_mono)
                 return
             context.outages.end_total_outage(lb.name)
-        self.grace_ips, self._until_mono = NO_ADDRESSES, None
+        self.grace_ips = NO_ADDRESSES
+        self._until_mono = None
 
 
 class Failback:
@@ -83,7 +85,8 @@ class Failback:
 
     def record_failures(self, health: BalancerHealth, context: EvaluationContext) -> None:
         """Remember the previously published addresses that are unhealthy."""
-        dampers, failures = health.dampers, context.outages.failures_of(health.lb.name)
+        dampers = health.dampers
+        failures = context.outages.failures_of(health.lb.name)
         outage_ips = failures.addresses if failures else ()
         addrs = dampers.keys() & {*self._published_addrs, *(context.dns_addrs or ()), *outage_ips}
         self._published_addrs = tuple(addrs)
@@ -98,9 +101,11 @@ class Failback:
         The ``forced`` addresses count as healthy, but have not recovered.
         """
         if not self._bad_ips:
-            self._selected_addrs, self._unwritten_failbacks = desired, NO_ADDRESSES
+            self._selected_addrs = desired
+            self._unwritten_failbacks = NO_ADDRESSES
             return NO_ADDRESSES
-        healthy, selected = [c for c in candidates if c.state == "healthy"], set(desired)
+        healthy = [c for c in candidates if c.state == "healthy"]
+        selected = set(desired)
         recovered_addrs = self._bad_ips.intersection(c.address for c in healthy).difference(forced)
         failback_ips = recovered_addrs & selected
         priority = min((c.priority for c in healthy if c.address in failback_ips), default=math.inf)
@@ -123,7 +128,8 @@ class Replacements:
     def __init__(self, lb: LoadBalancer) -> None:
         # The recently added addresses, and until when they count as replacements. That time is
         # infinite until the next `update`.
-        self._new_ips, self._window_end_mono = frozenset(lb.addresses), math.inf
+        self._new_ips = frozenset(lb.addresses)
+        self._window_end_mono = math.inf
         self._updated_mono = -math.inf
         self._overdue_mono = math.inf
         # None while no removed address is in DNS, to save memory.
@@ -145,7 +151,9 @@ class Replacements:
 
     def update(self, health: BalancerHealth, context: EvaluationContext) -> AddressHistory:
         """Return the addresses in DNS that are no longer configured, and what they wait for."""
-        lb, dampers, dns_addrs = health.lb, health.dampers, context.dns_addrs or ()
+        lb = health.lb
+        dampers = health.dampers
+        dns_addrs = context.dns_addrs or ()
         now_mono = self._updated_mono = context.now.mono
         self._window_end_mono = min(self._window_end_mono, now_mono + _REPLACEMENT_WINDOW_S)
         removed_addrs = [a for a in dns_addrs if a not in dampers and a not in lb.policy.fallback]

@@ -110,7 +110,8 @@ class SelectionInput:
         These are the new, unpublished addresses of unknown health, and the discovery sources that
         have no result yet. Both come with their priorities.
         """
-        new_addresses, sources = self.history.new_addresses, self.history.missing_sources
+        new_addresses = self.history.new_addresses
+        sources = self.history.missing_sources
         unknown = [c for c in self.candidates if c.state == "unknown" and not c.is_in_dns]
         eligible = [c for c in unknown if c.address in new_addresses and c.priority <= priority_max]
         priority_by_addr = {c.address: c.priority for c in eligible}

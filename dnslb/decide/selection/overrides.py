@@ -61,7 +61,8 @@ def _outranks(orphan: Override, override: Override) -> bool:
 
 def overridden_removed_addresses(health: BalancerHealth, context: EvaluationContext) -> set[str]:
     """Return the addresses in DNS that are no longer configured, and are drained or forced down."""
-    overrides, name = context.operator.by_address, health.lb.name
+    overrides = context.operator.by_address
+    name = health.lb.name
     published_addresses = (context.dns_addrs or ()) if overrides else ()
     return {a for a in published_addresses if (name, a) in overrides and a not in health.dampers}
 
@@ -99,12 +100,15 @@ class OverrideHistory:
         """
         if not (self.active or self.ended or any(overrides)):
             return
-        previous_by_address, self.active, self.ended = self.ended | self.active, {}, {}
+        previous_by_address = self.ended | self.active
+        self.active = {}
+        self.ended = {}
         for addr in health.addresses:
             if override := effective_override([overrides[p] for p in addr.positions if overrides]):
                 self.active[addr.address] = override
             elif override := previous_by_address.get(addr.address):
-                was_forced_up, is_up = override.kind == "force-up", addr.damper.state == "up"
+                was_forced_up = override.kind == "force-up"
+                is_up = addr.damper.state == "up"
                 if was_forced_up == (addr.address in published_addrs) and was_forced_up != is_up:
                     self.ended[addr.address] = override
 

@@ -59,10 +59,12 @@ class OverrideExpiryTracker:
         old_operator, self._operator_state = self._operator_state, operator
         if operator.overrides is old_operator.overrides and operator.pauses is old_operator.pauses:
             return
-        old_periods, periods = set(_periods(old_operator)), set(_periods(operator))
+        old_periods = set(_periods(old_operator))
+        periods = set(_periods(operator))
         self._expires_boot = {key: ts for key, ts in self._expires_boot.items() if key in periods}
         for created_wall, expires_wall in periods - old_periods if not is_first_load else ():
-            lifetime_s, remaining_s = expires_wall - created_wall, expires_wall - now.wall
+            lifetime_s = expires_wall - created_wall
+            remaining_s = expires_wall - now.wall
             # Another member may have set the creation and expiry times, and its clock may differ
             # from ours. If the remaining time is not between zero and the full duration, use the
             # full duration.

@@ -60,7 +60,8 @@ class RecordMetadata:
         for endpoint in lb.endpoints:
             if endpoint.monitor.path not in table_paths:
                 paths_by_ip.setdefault(endpoint.address, []).append(endpoint.monitor.path)
-        old_digests_by_address, new_digests_by_address = dict(stored_paths), {}
+        old_digests_by_address = dict(stored_paths)
+        new_digests_by_address = {}
         for address in lb.addresses if stored_paths or paths_by_ip or unproven else ():
             digest = digest_of(paths_by_ip[address], 4).hex() if address in paths_by_ip else None
             is_untested = address in unproven or digest != old_digests_by_address.get(address)
@@ -82,7 +83,8 @@ class RecordMetadata:
 
         No source is added while an unlisted address is published, because it may be replacing it.
         """
-        old_sources, sources = self.empty_sources(lb.name), {source.place for source in lb.missing}
+        old_sources = self.empty_sources(lb.name)
+        sources = {source.place for source in lb.missing}
         if sources and not {*lb.addresses, *lb.policy.fallback}.issuperset(published_ips):
             sources.intersection_update(old_sources)
         if sources == set(old_sources):
@@ -143,7 +145,8 @@ class RecordMetadata:
         proxied.
         """
         name = change.key.name
-        proxied, attributes = self._proxy_setting(name), self.attributes(change.key)
+        proxied = self._proxy_setting(name)
+        attributes = self.attributes(change.key)
         if change.before is not None and name in zone.proxied:
             # Leave the setting open: the provider reads it when it writes, and so notices if the
             # operator has turned the proxy off.
@@ -171,7 +174,8 @@ class RecordMetadata:
 
     def with_metadata(self, key: RRsetKey, rrset: OwnedRRset) -> OwnedRRset:
         """Return ``rrset`` with everything that is remembered about it added, for storing."""
-        proxied, attributes = key.name in self._proxied or UNSET, self._attributes.get(key, UNSET)
+        proxied = key.name in self._proxied or UNSET
+        attributes = self._attributes.get(key, UNSET)
         old_ttl = self.old_ttls.get(key, UNSET)
         empty_sources = self._empty_sources_by_name.get(key.name, UNSET)
         expiries = (pair for pair in self.withdrawn.get(key, ()) if pair[0] not in rrset.newest)

@@ -41,7 +41,8 @@ class Tombstone(NamedTuple):
     """Whether it disappeared with more than half of the table's names."""
 
     def encode(self) -> tuple[Target, ...]:
-        since_text, priority = str(self.since_wall), int(self.needs_approval)
+        since_text = str(self.since_wall)
+        priority = int(self.needs_approval)
         return (Target("", path=since_text, name=self.domain, priority=priority),)
 
 
@@ -82,7 +83,8 @@ class UndeclaredNames:
         """Use the stored tombstones, and start timing the new ones."""
         if discovered_targets is self._targets:
             return
-        seen_boot, self._targets = None if self._targets is None else now.boot, discovered_targets
+        seen_boot = None if self._targets is None else now.boot
+        self._targets = discovered_targets
         self._tombstones = {
             key.removeprefix(UNDECLARED): Tombstone(row.name, int(row.path), bool(row.priority))
             for key, targets in discovered_targets.items()
@@ -118,7 +120,8 @@ class UndeclaredNames:
     def tombstone_changes_for(self, updates: _Changes, settings: Settings, now: Now) -> _Changes:
         """Return the changes to tombstones that belong in the commit of ``updates``."""
         changes: _Changes = dict.fromkeys(self.obsolete_keys)
-        targets, tables = self._targets or {}, settings.name_tables
+        targets = self._targets or {}
+        tables = settings.name_tables
         undeclared_by_domain: dict[str, list[str]] = {}
         for name in (key.removeprefix(DECLARED) for key in updates if key.startswith(DECLARED)):
             table = table_of(name, tables)
@@ -168,7 +171,9 @@ class UndeclaredNames:
         cache_key = (settings, revision, self._tombstones, self.readable_sources, self._relisted)
         if now.mono < self.next_due_mono and cache_key == self._cache_key:
             return
-        self._cache_key, self.states, tables = cache_key, {}, settings.name_tables
+        self._cache_key = cache_key
+        self.states = {}
+        tables = settings.name_tables
         waits_s = {n: self._remaining_s(n, table_of(n, tables), now) for n in self._tombstones}
         self.next_due_mono = now.mono + min(filter(None, waits_s.values()), default=math.inf)
         released_by_name = _released_rrsets(settings, owned_by_key) if tables or waits_s else {}

@@ -302,7 +302,8 @@ def _overflow_alert(alert: StatusAlert, count: int) -> StatusAlert:
     text = f"{count} more {alert.kind} alerts are not shown, including the one for {alert.subject}"
     if count == 1:
         text = f"1 more {alert.kind} alert, for {alert.subject}, is not shown"
-    kind_info, next_step = entry_of(alert.kind), "resolve the listed alerts to see the rest"
+    kind_info = entry_of(alert.kind)
+    next_step = "resolve the listed alerts to see the rest"
     if kind_info.event == "held" or kind_info.scope == "change":
         next_step = "run dnslbctl changes to list them all"
     elif kind_info.topic == "health":

@@ -56,7 +56,8 @@ class BalancerPresenter:
         self._log.log("frozen", text, now)
 
     def on_pass_ended(self, has_healthy_changed: bool, now: Now) -> None:
-        changes, self._health_changes = sorted(self._health_changes, key=lambda c: c[0]), []
+        changes = sorted(self._health_changes, key=lambda c: c[0])
+        self._health_changes = []
         for name, text in changes[:_HEALTH_CHANGES_LOGGED_MAX]:
             self._log.log("verdict", text, now, lb=name)
         if (omitted_count := len(changes) - _HEALTH_CHANGES_LOGGED_MAX) > 0:
@@ -66,7 +67,8 @@ class BalancerPresenter:
 
     def frozen_view(self, balancer: Balancer, context: EvaluationContext) -> LoadBalancerView:
         assert balancer.freeze_cause is not None
-        lb, freeze_reason = balancer.lb, _describe_freeze(balancer.freeze_cause)
+        lb = balancer.lb
+        freeze_reason = _describe_freeze(balancer.freeze_cause)
         return LoadBalancerView(
             name=lb.name,
             zone=balancer.zone,
@@ -92,8 +94,11 @@ class BalancerPresenter:
     def view(
         self, balancer: Balancer, result: EvaluationResult, context: EvaluationContext
     ) -> LoadBalancerView:
-        lb, health, selection = balancer.lb, balancer.health, balancer.choice
-        votes, now = context.votes, context.now
+        lb = balancer.lb
+        health = balancer.health
+        selection = balancer.choice
+        votes = context.votes
+        now = context.now
         candidates = _reported_candidates(balancer, result.states.candidates)
         healthy_count, total, failures = _count_endpoints(health, candidates)
         if failures and (ips := self._unconfirmed_addresses(lb, context.reads_zones)):
@@ -151,7 +156,8 @@ class BalancerPresenter:
     ) -> None:
         lb = health.lb
         for position, is_whole in evaluation.health_changes:
-            endpoint, index = lb.endpoints[position], health.indexes[position]
+            endpoint = lb.endpoints[position]
+            index = health.indexes[position]
             name = endpoint_name(endpoint.address) if is_whole else lb.display_names[endpoint.id]
             text = describe_state_change(votes.verdict(index), index, votes.details)
             self._health_changes.append((lb.name, f"{name}: {text}"))
@@ -163,7 +169,8 @@ class BalancerPresenter:
         """
         if context.reads_zones and self._zones.published_addresses(lb.name) is not None:
             return context.dns_addrs
-        decisions, keys = self._store.decisions, [RRsetKey(lb.name, t) for t in lb.rtypes]
+        decisions = self._store.decisions
+        keys = [RRsetKey(lb.name, t) for t in lb.rtypes]
         rtypes = {key.rtype for key in keys if key in decisions.owned}
         # An RRset that dnslb has deleted is stored only as its withdrawn addresses.
         rtypes |= {rtype_of(a) for k in keys for a, _ in decisions.metadata.withdrawn.get(k, ())}
@@ -212,7 +219,8 @@ def _explain_selection(
 
 def _decision_history(balancer: Balancer, explanation: str, now: Now) -> tuple[Decision, ...]:
     """Return the previous view's history, plus the current decision if it is a different one."""
-    old_view, selection = balancer.view, balancer.choice
+    old_view = balancer.view
+    selection = balancer.choice
     if old_view and (old_view.desired, old_view.rule) == (selection.addresses, selection.rule):
         return old_view.history
     decision = Decision(now.wall, selection.addresses, selection.rule, explanation)
@@ -232,13 +240,16 @@ def _count_endpoints(
     health: BalancerHealth, candidates: Sequence[AddressCandidate]
 ) -> tuple[int, int, list[DownAddress]]:
     """Return the numbers of healthy and of all endpoints, and the addresses that are down."""
-    healthy_count, total, down = 0, 0, []
+    healthy_count = 0
+    total = 0
+    down = []
     for address, c in zip(health.addresses, candidates, strict=True):
         total += address.endpoint_count
         if c.state == "healthy":
             healthy_count += address.endpoint_count
         elif c.state == "unhealthy":
-            site, ok_mono = health.lb.site_by_ip.get(c.address, ""), address.damper.last_ok_mono
+            site = health.lb.site_by_ip.get(c.address, "")
+            ok_mono = address.damper.last_ok_mono
             down.append(DownAddress(c.address, site, address.endpoint_count, ok_mono, c.is_in_dns))
     return healthy_count, total, down
 
@@ -251,7 +262,8 @@ def _count_by_site(
     for c in candidates:
         if (site := site_by_ip.get(c.address)) is not None:
             total, n_up, n_down, published_count = site_counts.get(site, SiteCounts())
-            n_up, n_down = n_up + (c.state == "healthy"), n_down + (c.state == "unhealthy")
+            n_up = n_up + (c.state == "healthy")
+            n_down = n_down + (c.state == "unhealthy")
             site_counts[site] = SiteCounts(total + 1, n_up, n_down, published_count + c.is_in_dns)
     return site_counts
 

@@ -53,7 +53,8 @@ def build_change_view(
     applied_wall: float | None = None,
 ) -> ChangeView:
     """Build the status view of a change that is not held."""
-    old_rrset, new_rrset = change.before, change.after
+    old_rrset = change.before
+    new_rrset = change.after
     return ChangeView(
         id=id_,
         zone=zone,
@@ -146,7 +147,8 @@ class ChangeHistory:
 
     def record_plan(self, state: ZoneState, plan: ZonePlan, settings: Settings, now: Now) -> None:
         """Replace the open changes of a zone with the changes of its new plan."""
-        zone, block_reason = state.name, describe_write_block(state, settings)
+        zone = state.name
+        block_reason = describe_write_block(state, settings)
         zone_changes = self._changes_by_zone.setdefault(zone, _ZoneChanges())
         zone_changes.is_planned = True
         zone_changes.note_approvals(zone, plan)
@@ -204,7 +206,8 @@ class ChangeHistory:
         """Remove and return the changes of a plan, or a part of one, whose write has ended."""
         if (zone_changes := self._changes_by_zone.get(plan.zone)) is None:
             return []
-        views, keys = zone_changes.in_flight.pop(plan.id, []), plan.keys
+        views = zone_changes.in_flight.pop(plan.id, [])
+        keys = plan.keys
         if remaining_views := [view for view in views if view.key not in keys]:
             zone_changes.in_flight[plan.id] = remaining_views
         return [view for view in views if view.key in keys]
@@ -311,7 +314,8 @@ class ChangeHistory:
         for zone in zones:
             if (zone_changes := self._changes_by_zone.get(zone)) is None:
                 continue
-            zone_changes.open, zone_changes.is_planned = [], False
+            zone_changes.open = []
+            zone_changes.is_planned = False
             self._prune_stale_changes(zone, zone_changes)
             self.revision += 1
 

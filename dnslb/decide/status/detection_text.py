@@ -36,7 +36,8 @@ def describe_detection_problem(name: str, problem: DetectionProblem) -> tuple[st
             text = f"{describe_detection_failure(name, observations)}; meanwhile {effect}"
             return text, detection_failure_advice(observations)
         case CheckNeverPassed(failures):
-            (address, err), n_more = failures[0], len(failures) - 1
+            (address, err) = failures[0]
+            n_more = len(failures) - 1
             suffix = f" and {plural(n_more, 'other address', 'other addresses')}" if n_more else ""
             text = (
                 f"{address}{suffix} never passed the health check of {name} ({err}); dnslb treats "

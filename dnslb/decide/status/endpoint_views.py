@@ -65,14 +65,19 @@ class EndpointSnapshot:
     def __init__(
         self, balancer: Balancer, states: AddressStates, context: EvaluationContext
     ) -> None:
-        lb, health = balancer.lb, balancer.health
+        lb = balancer.lb
+        health = balancer.health
         omission_by_address = balancer.choice.omission_reasons(balancer.healthy)
         self._lb = lb
-        self._indexes, self._states, self._since = health.indexes, health.states, health.since_wall
-        self._votes, self._overrides = context.votes, states.overrides
+        self._indexes = health.indexes
+        self._states = health.states
+        self._since = health.since_wall
+        self._votes = context.votes
+        self._overrides = states.overrides
         self._status_by_address: dict[str, _AddressStatus] = {}
         for address, c in zip(health.addresses, states.candidates, strict=True):
-            damper, omission = address.damper, omission_by_address.get(c.address)
+            damper = address.damper
+            omission = omission_by_address.get(c.address)
             waiting_s = damper.required_duration_s(lb.policy, context.now.mono)
             settles_wall = None if waiting_s is None else damper.since_wall + waiting_s
             if waiting_s is not None and damper.state == "down":
@@ -111,7 +116,8 @@ class EndpointSnapshot:
         """Build the view of one endpoint, from the first of its checks that has the worst state."""
         position = worst_position(self._states, positions)
         endpoint = self._lb.endpoints[positions[0]]
-        index, address = self._indexes[position], self._status_by_address[endpoint.address]
+        index = self._indexes[position]
+        address = self._status_by_address[endpoint.address]
         override = self._overrides[position] if self._overrides else None
         health_state, text = self._state_and_text(endpoint, index, address, override)
         monitor = self._lb.endpoints[position].monitor
@@ -142,7 +148,8 @@ class EndpointSnapshot:
 
         The text contains no ages, so it changes only when the state does.
         """
-        lb, verdict = self._lb, self._votes.verdict(index)
+        lb = self._lb
+        verdict = self._votes.verdict(index)
         text = _describe_votes(verdict, index, self._votes.details)
         if cause := describe_unable_agents(self._votes, index):
             text = f"{NO_MAJORITY_PREFIX} {cause}"

@@ -152,7 +152,8 @@ class EventLog:
         else:
             text += "; check whether the host is overloaded or was suspended"
         self.log("stall", text, now)
-        self._unlogged_stalls_s, self._stall_logged_mono = [], now.mono
+        self._unlogged_stalls_s = []
+        self._stall_logged_mono = now.mono
 
     def on_command_refused(self, command: Command, refusal: CommandRefused, now: Now) -> None:
         self.log("refused", f"refused '{command.kind}' from {command.by}: {refusal}", now)

@@ -18,7 +18,8 @@ from dnslb.model.views.status import ChangeView
 
 def changed_rrsets(old_state: Checkpoint, state: Checkpoint) -> dict[RRsetKey, OwnedRRset | None]:
     """Return the owned RRsets whose newest values differ, with None for those no longer owned."""
-    old, new_rrsets = old_state.owned, state.owned
+    old = old_state.owned
+    new_rrsets = state.owned
     rrsets = {key: rrset for key, rrset in new_rrsets.items() if old.get(key) is not rrset}
     changed_by_key: dict[RRsetKey, OwnedRRset | None] = {
         key: rr for key, rr in rrsets.items() if key not in old or old[key].newest != rr.newest
@@ -33,7 +34,8 @@ def changes_between(
 
     ``wall`` is when this instance learned of them, and ``reason`` is the reason to show.
     """
-    old_rrs, new_rrsets = old_checkpoint.owned, new_checkpoint.owned
+    old_rrs = old_checkpoint.owned
+    new_rrsets = new_checkpoint.owned
     for key, rrset in new_rrsets.items():
         # A key that is new was adopted, or its first write is not confirmed yet.
         if (old_rrset := old_rrs.get(key, rrset)) is not rrset and old_rrset.values != rrset.values:

@@ -70,7 +70,8 @@ def describe_gate_wait(state: GateState, settings: Settings) -> str:
     """Say what a gate that is not open waits for. The text is constant while the state lasts."""
     if state is GateState.UNCONFIGURED:
         return "the configuration is not loaded yet"
-    subject, total = "DNS updates", len(settings.agents)
+    subject = "DNS updates"
+    total = len(settings.agents)
     if state is GateState.AFTER_STALL:
         subject = "dnslb was briefly unresponsive (event loop stall), so withdrawals"
     if total == 1:
@@ -106,7 +107,8 @@ def _explain_difference(d: RRsetDifference, added: Sequence[str], withdrawn: Seq
     """Explain part of a difference: an external edit, a removed address, or the health decision."""
     if d.ownership == "drifted":
         return "reverting a change made outside dnslb"
-    balancer, selection_text = d.balancer, describe_selection(d.balancer)
+    balancer = d.balancer
+    selection_text = describe_selection(d.balancer)
     if not (unconfigured_addrs := sorted(d.stray_values.intersection(withdrawn))):
         return selection_text
     # Avoid "no longer": an address that was added outside dnslb was never configured.
@@ -166,7 +168,8 @@ def _describe_ownership_hold(d: RRsetDifference) -> str:
 
 def _describe_wildcard_hold(hold: reasons.WildcardHold) -> str:
     differences, wildcard = hold
-    owner, values = differences[0].key.name, [value for d in differences for value in d.wanted]
+    owner = differences[0].key.name
+    values = [value for d in differences for value in d.wanted]
     branch = wildcard.top_ancestor(name := plain_name(owner))
     scope = f"names below {name}" if branch == name else f"{branch} and other names below it"
     text = (
@@ -189,7 +192,8 @@ def _describe_configuration_hold(hold: reasons.ConfigurationHold) -> str:
 
 
 def _describe_limit_hold(hold: reasons.LimitHold) -> str:
-    (d, addresses, limit), detail = hold, ""
+    (d, addresses, limit) = hold
+    detail = ""
     if limit is not None:
         setting_key = "max-withdraw-total" if limit.is_global else "max-withdraw"
         window_text = "minute" if limit.window_s == 60 else f"{limit.window_s:g} s"

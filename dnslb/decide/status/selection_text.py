@@ -79,7 +79,9 @@ class SelectionExplainer:
     def __init__(
         self, lb: SelectionInput, desired: DesiredAddresses, unchecked_addrs: Collection[str] = ()
     ) -> None:
-        self._lb, self._desired, self._unchecked = lb, desired, unchecked_addrs
+        self._lb = lb
+        self._desired = desired
+        self._unchecked = unchecked_addrs
         self._noun = "target" if lb.policy.is_cname else "address"
         self._plural_noun = "targets" if lb.policy.is_cname else "addresses"
 
@@ -146,7 +148,8 @@ class SelectionExplainer:
         as drained, even if it is published as a last resort.
         """
         candidates = self._lb.candidates
-        states, total = [c.last_resort or c.state for c in candidates], len(candidates)
+        states = [c.last_resort or c.state for c in candidates]
+        total = len(candidates)
         healthy_count = states.count("healthy") + states.count("awaiting-failback")
         drained_count = states.count("drained") + states.count("site-drained")
         forced_count = states.count("forced-down")
@@ -170,7 +173,9 @@ class SelectionExplainer:
 
     def _describe_priority(self, effect: Why) -> list[str]:
         """Name the active priority if there are several, and its addresses of unknown health."""
-        lb, priority, clauses = self._lb, self._lb.active_priority, []
+        lb = self._lb
+        priority = self._lb.active_priority
+        clauses = []
         if effect is Why.BEST_PRIORITY_UNKNOWN:
             health_text = f"the health of the priority {priority} endpoints"
             return [f"dnslb does not fail over to a standby while {health_text} is unknown"]
@@ -222,7 +227,8 @@ class SelectionExplainer:
         return text + (effect and f"; {effect}")
 
     def _describe_missing_health(self) -> str:
-        candidates, none_text = self._lb.candidates, f"no {self._noun} is known to be healthy"
+        candidates = self._lb.candidates
+        none_text = f"no {self._noun} is known to be healthy"
         if sources := list(self._lb.history.missing_sources):
             missing_text = f"no endpoints have been discovered yet from {join_limited(sources, 3)}"
             return f"{none_text} and {missing_text}" if candidates else missing_text
@@ -235,7 +241,8 @@ class SelectionExplainer:
 
     def _describe_kept(self, kept_addresses: Collection[str], all_kept_text: str) -> str:
         """Say which addresses stay in DNS: ``all_kept_text`` if all do, and "" if none."""
-        published_addrs, kept_addresses = self._lb.dns_addrs or (), frozenset(kept_addresses)
+        published_addrs = self._lb.dns_addrs or ()
+        kept_addresses = frozenset(kept_addresses)
         retained_addrs = [address for address in published_addrs if address in kept_addresses]
         if len(retained_addrs) == len(published_addrs):
             return all_kept_text
@@ -243,7 +250,9 @@ class SelectionExplainer:
 
     def _describe_all_down(self, rule_effect: Why, addresses: Collection[str]) -> str:
         """Explain what is published while all addresses are down."""
-        policy, dns_addrs, text = self._lb.policy, self._lb.dns_addrs, self._summary()
+        policy = self._lb.policy
+        dns_addrs = self._lb.dns_addrs
+        text = self._summary()
         if policy.when_all_down == "fallback" and not policy.fallback:
             text += f", and the fallback {join_limited(policy.fallback_names)} has no known address"
         subject_text = f"{join_limited(sorted(addresses), 3)} {is_or_are(addresses)}"

@@ -72,7 +72,8 @@ _STATUS_INTERVAL_S = 0.2
 An update is still published at once after an operator command, a change of the configuration or the
 lease, and when writes become blocked or unblocked while waiting for the agents.
 """
-_MANY_CHANGES_THRESHOLD, _SLOW_STATUS_INTERVAL_S = 2000, 0.5
+_MANY_CHANGES_THRESHOLD = 2000
+_SLOW_STATUS_INTERVAL_S = 0.5
 _FEW_CHANGES_MAX = 250
 """If the status lists at most this many DNS changes, a new status is published whenever a write
 starts.
@@ -164,7 +165,9 @@ class StatusBuilder:
         ``evaluated_names`` has the load balancers that may have changed in this pass, and
         ``actions`` the pass's actions so far.
         """
-        settings, operator, now = context.settings, self._store.operator, context.now
+        settings = context.settings
+        operator = self._store.operator
+        now = context.now
         self._evaluated_names.update(dict.fromkeys(evaluated_names))
         self._changed_zones |= self._zones.changed
         if self._should_defer(context, actions):
@@ -176,7 +179,8 @@ class StatusBuilder:
         self._update_changes()
         self._update_released_names(context.balancers)
         self._update_detection_problems()
-        agents, sites = agent_views(self._agent_tracker), self._site_totals.views(operator)
+        agents = agent_views(self._agent_tracker)
+        sites = self._site_totals.views(operator)
         self._restart_deadlines = _agent_restart_deadlines(agents, settings, now)
         alerts, is_starting = self._agent_alerts(agents, settings, now)
         alerts += self._gate_alerts(context, agents)
@@ -348,7 +352,9 @@ class StatusBuilder:
         self, context: PassContext, sites: Iterable[SiteView], fenced_lease: FencedOutLease | None
     ) -> list[StatusAlert]:
         """Return alerts about settings, zone lookups, sites, storage, releases and overrides."""
-        settings, operator, now = context.settings, self._store.operator, context.now
+        settings = context.settings
+        operator = self._store.operator
+        now = context.now
         alerts = read_only_alerts(settings)
         if settings.providers:
             alerts += zone_lookup_alerts(self._zones.lookups.failures_by_name(), settings, now)
@@ -409,7 +415,8 @@ class StatusBuilder:
             return
         views_by_zone = dict(self._zone_views)
         for name in sorted(changed_zones):
-            zone, plan = self._zones.by_name.get(name), self._plan_queue.plans.get(name)
+            zone = self._zones.by_name.get(name)
+            plan = self._plan_queue.plans.get(name)
             if zone is None:
                 views_by_zone.pop(name, None)
             else:

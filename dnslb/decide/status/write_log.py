@@ -113,7 +113,9 @@ class WriteLogger:
     def on_write_ended(
         self, outcome: WriteOutcome, approvals: Approvals, proxied: list[ExpectedRRset], now: Now
     ) -> None:
-        plan, result, zone = outcome.plan, outcome.result, outcome.plan.zone
+        plan = outcome.plan
+        result = outcome.result
+        zone = outcome.plan.zone
         healthy_counts = self._sent_healthy_counts.pop(plan.id, {})
         if isinstance(result, Failure):
             if result.kind != "gated":
@@ -141,7 +143,8 @@ class WriteLogger:
             return f"zone {zone}: {TEST_WRITE_DONE}"
         if change.is_renewal and change.cause == "drift":
             return f"zone {zone}: {change.reason}"
-        reason, balancer = change.reason, self._balancers.by_name.get(change.key.name)
+        reason = change.reason
+        balancer = self._balancers.by_name.get(change.key.name)
         if balancer is not None and healthy_when_sent is not None:
             address_count = len(balancer.dampers)
             n_old, n_new = (len(rr.values) if rr else 0 for rr in (change.before, change.after))

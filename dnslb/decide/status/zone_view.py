@@ -50,7 +50,8 @@ def describe_write_block(zone: ZoneState, settings: Settings) -> str | None:
 
 
 def build_zone_view(zone: ZoneState, settings: Settings) -> ZoneView:
-    failure_streak, provider = zone.current_failure, settings.provider_of(zone.name)
+    failure_streak = zone.current_failure
+    provider = settings.provider_of(zone.name)
     return ZoneView(
         name=zone.name,
         last_read_wall=zone.read_wall,

@@ -128,7 +128,8 @@ class InFlightWriteTracker:
         rrsets = {rrset.key: rrset for rrset in receipt.rrsets}
         decisions.store_attrs(receipt.rrsets, receipt.proxied, receipt.attributes)
         for change in plan.changes:
-            rrset, old_owned = change.after, decisions.owned.get(change.key)
+            rrset = change.after
+            old_owned = decisions.owned.get(change.key)
             new_owned = None
             if rrset is not None:
                 new_owned = owned_after_write(plan.zone, rrsets.get(change.key, rrset), rrset.ttl)
@@ -161,7 +162,8 @@ class InFlightWriteTracker:
         visible_keys = {key for key in zone.unanswered if key.name not in zone.shadowed}
         confirmed_writes: list[UnconfirmedWrite] = []
         for key in sorted(visible_keys - zone.keys_in_flight()):
-            zone_rrset, owned_rrset = zone.rrsets.get(key), decisions.owned.get(key)
+            zone_rrset = zone.rrsets.get(key)
+            owned_rrset = decisions.owned.get(key)
             tries = reversed(zone.unanswered.pop(key))
             match = next((write for write in tries if write.change.is_applied_in(zone_rrset)), None)
             if match is None:

@@ -41,8 +41,10 @@ def _effects(changes: Iterable[Change]) -> list[object]:
 
 def _owned_with_intent(zone: str, change: Change, old_owned: OwnedRRset | None) -> OwnedRRset:
     """Return the ownership record of an RRset that ``change`` is about to write."""
-    old_rrset, rrset = change.before, change.after
-    values, intended = old_rrset.values if old_rrset else (), rrset.values if rrset else ()
+    old_rrset = change.before
+    rrset = change.after
+    values = old_rrset.values if old_rrset else ()
+    intended = rrset.values if rrset else ()
     if old_owned is None:
         ttl = old_rrset.ttl if old_rrset else rrset.ttl if rrset else 0
         return OwnedRRset(zone, ttl, values, intended)

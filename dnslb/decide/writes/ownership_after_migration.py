@@ -67,7 +67,8 @@ class RelocatedOwnershipResolver:
         Until a marker shows whether dnslb still owns the zone's records, nothing else is done in
         that zone.
         """
-        decisions, zones = self._store.decisions, self._zones
+        decisions = self._store.decisions
+        zones = self._zones
         # A dry run need not wait for a commit: it stores nothing and claims no marker.
         for name, version in list(self._not_owned_version_by_zone.items()):
             if decisions.stored_version >= version or not is_leader:

@@ -126,7 +126,8 @@ class PlanQueue:
         """
         changed_zones = {*self._zones.changed, *self.replan_times.pop_due(inputs.now.mono)}
         for name in evaluated_names:
-            zone, balancer = self._zones.zone_of(name), self._balancers.by_name[name]
+            zone = self._zones.zone_of(name)
+            balancer = self._balancers.by_name[name]
             self._failing_names.discard(name)
             if zone is None:
                 continue
@@ -161,7 +162,8 @@ class PlanQueue:
     def _may_need_failover(self, balancer: Balancer) -> bool:
         """Return whether DNS may have an address of the load balancer that has to leave at once."""
         name = balancer.lb.name
-        in_zone, in_store = self._zones.published_addresses(name), self._store.owned_addresses(name)
+        in_zone = self._zones.published_addresses(name)
+        in_store = self._store.owned_addresses(name)
         if in_zone is None and in_store is None:
             return bool(balancer.unhealthy_addresses or balancer.excluded)
         addresses = {*(in_zone or ()), *(in_store or ())}
@@ -184,7 +186,8 @@ class PlanQueue:
         That is the case if its DNS records are as desired, dnslb owns them, and no change to them
         is held.
         """
-        name, decisions = balancer.lb.name, inputs.decisions
+        name = balancer.lb.name
+        decisions = inputs.decisions
         if balancer.freeze_cause is not None or not zone.is_current or zone.has_write_due:
             return False
         if name in self._unsynced_names.get(zone.name, ()) or name not in zone.names_read:
@@ -224,7 +227,8 @@ class PlanQueue:
 
     def pop_batch(self) -> Iterator[tuple[ZoneState, list[Balancer]]]:
         """Yield as many queued zones as fit into one pass, with the load balancers to compare."""
-        cleanup_zones, budget = self._zones_with_deletions(), WORK_PER_PASS
+        cleanup_zones = self._zones_with_deletions()
+        budget = WORK_PER_PASS
         while budget > 0 and (self.backlog or self.checked_zones):
             use_main_queue = self.backlog.has_urgent or not self.checked_zones
             name = (self.backlog if use_main_queue else self.checked_zones).pop()
@@ -250,7 +254,8 @@ class PlanQueue:
 
     def _unsynced_balancers(self, zone: str) -> Iterator[tuple[str, Balancer]]:
         # Avoid a set intersection, which would scan thousands of names for each zone.
-        names, balancers = self._unsynced_names.get(zone, ()), self._balancers.by_name
+        names = self._unsynced_names.get(zone, ())
+        balancers = self._balancers.by_name
         return ((name, balancers[name]) for name in sorted(names) if name in balancers)
 
     def _prioritize_awaited_read(self, zone: str) -> None:
@@ -301,7 +306,8 @@ class PlanQueue:
         If such a name still differs from DNS, its next evaluation marks it as out of sync again.
         """
         zone = self._zones.by_name.get(written_plan.zone)
-        plan, names = self.plans.get(written_plan.zone), self._unsynced_names.get(written_plan.zone)
+        plan = self.plans.get(written_plan.zone)
+        names = self._unsynced_names.get(written_plan.zone)
         if zone is None or names is None or plan is None or zone.plans_in_flight:
             return
         if plan.queued_changes or plan.held_changes or plan.problems:

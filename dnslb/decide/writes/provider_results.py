@@ -41,7 +41,8 @@ class ProviderResultHandler:
     _stop_if_fenced: Callable[[Failure, Now], None]
 
     def on_zone_lookup_ended(self, event: ZoneLookupEnded, now: Now) -> None:
-        name, result = event.name, self._zones.check_zone_provider(event.name, event.result)
+        name = event.name
+        result = self._zones.check_zone_provider(event.name, event.result)
         is_new_error = self._zones.record_lookup_result(name, result, now)
         if isinstance(result, Failure):
             self._listener.on_lookup_failed(name, result, is_new_error, now)
@@ -55,7 +56,8 @@ class ProviderResultHandler:
 
     def on_marker_claim_ended(self, event: MarkerClaimEnded, now: Now) -> None:
         self._zones.changed.add(event.zone)
-        zone, failure = self._zones.by_name.get(event.zone), event.failure
+        zone = self._zones.by_name.get(event.zone)
+        failure = event.failure
         if zone is None or zone.pending_token != event.token:
             return
         zone.record_marker_claim(event.token, failure, now)
@@ -102,7 +104,8 @@ class ProviderResultHandler:
         self._zones.pacer.record_read(zone.name, result.calls, now.mono)
         names: Iterable[str] = self._zones.names_in(zone.name)
         if zone.is_confirmed_by(result):
-            balancers, old_names = self._balancers.by_name, zone.names_read & result.names
+            balancers = self._balancers.by_name
+            old_names = zone.names_read & result.names
             lb_names = (name for name in names if name in balancers)
             names = [n for n in lb_names if not (n in old_names and balancers[n].is_idle)]
         known_names = zone.names_read
@@ -118,9 +121,11 @@ class ProviderResultHandler:
         self._balancers.evaluate_soon(names)
 
     def on_write_ended(self, event: WriteEnded, now: Now) -> None:
-        plan, in_flight = event.outcome.plan, self._write_dispatcher.in_flight
+        plan = event.outcome.plan
+        in_flight = self._write_dispatcher.in_flight
         self._zones.changed.add(plan.zone)
-        approvals, is_relevant = in_flight.approvals.pop(plan.id, {}), in_flight.finish_write(plan)
+        approvals = in_flight.approvals.pop(plan.id, {})
+        is_relevant = in_flight.finish_write(plan)
         for partial_outcome in event.outcome.split_by_result():
             self._on_part_ended(partial_outcome, approvals, now, is_relevant=is_relevant)
 
@@ -128,7 +133,9 @@ class ProviderResultHandler:
         self, outcome: WriteOutcome, approvals: Approvals, now: Now, *, is_relevant: bool
     ) -> None:
         """Apply and report the result that some or all changes of a write have in common."""
-        plan, result, in_flight = outcome.plan, outcome.result, self._write_dispatcher.in_flight
+        plan = outcome.plan
+        result = outcome.result
+        in_flight = self._write_dispatcher.in_flight
         names = {change.key.name for change in plan.changes}
         if is_relevant and (not isinstance(result, Failure) or result.kind == "conflict"):
             for change in plan.changes:
@@ -147,6 +154,7 @@ class ProviderResultHandler:
         if is_relevant:
             in_flight.record_receipt(plan, result, approvals, now)
             self._write_dispatcher.queue.record_written(plan)
-        zone, plan_ids = self._zones.by_name.get(plan.zone), {c.key: plan.id for c in plan.changes}
+        zone = self._zones.by_name.get(plan.zone)
+        plan_ids = {c.key: plan.id for c in plan.changes}
         proxied_rrsets = proxied_among(zone, plan_ids, now) if zone and result.proxied else []
         self._listener.on_write_ended(outcome, approvals, proxied_rrsets, now)

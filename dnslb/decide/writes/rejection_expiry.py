@@ -43,7 +43,8 @@ def find_lapsed_rejections(
         return is_planned and _is_health_settled(balancer, hold_kind)
 
     def has_lapsed(rejection: Approval) -> bool:
-        name, hold_kind = rejection.lb, rejection.kind
+        name = rejection.lb
+        hold_kind = rejection.kind
         if (name, hold_kind) in unmanaged_subjects:
             # Otherwise the record could be adopted, which would apply the rejected change.
             return False

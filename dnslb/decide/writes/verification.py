@@ -16,7 +16,8 @@ from dnslb.model.current_time import Now
 from dnslb.model.dns.records import ExpectedRRset, OldTtl, RRsetKey, VerificationReport
 from dnslb.model.state.decision_settings import Settings
 
-_STALL_S_MAX, _VERIFY_DELAY_S_MAX = 5.0, 20.0
+_STALL_S_MAX = 5.0
+_VERIFY_DELAY_S_MAX = 20.0
 """Limits on how long verification is postponed while many DNS writes are queued.
 
 It is postponed because verification and writes compete for the CPU and the name server. It resumes
@@ -129,7 +130,8 @@ class PropagationTracker:
 
         If this instance is no longer the leader, all verification stops.
         """
-        zones_by_name, changed_zones = self._zones.by_name, self._zones.changed
+        zones_by_name = self._zones.by_name
+        changed_zones = self._zones.changed
         self._is_leader = is_leader
         self._withdrawal_times.note_stored_writes(now)
         if not is_leader:
@@ -178,7 +180,8 @@ class PropagationTracker:
         ``has_backlog`` is true if many DNS writes are queued. Zones that the verifier is not
         querying yet are then postponed.
         """
-        zones_by_name, changed_zones = self._zones.by_name, self._zones.changed
+        zones_by_name = self._zones.by_name
+        changed_zones = self._zones.changed
         due_zones = self._changed_zones & self._watched_zones | self._select_zones(has_backlog, now)
         actions: list[Action] = [
             VerifyPropagation(name, dict(self._expected[name])) for name in sorted(due_zones)
@@ -194,8 +197,12 @@ class PropagationTracker:
             self._watched_zones.discard(name)
             zone = zones_by_name.get(name)
             if zone is not None and name in due_zones:
-                zone.lagging, zone.unqueried, zone.unverified = (), (), None
-                zone.served_addresses, zone.is_silent, zone.non_serving_servers = (), False, ()
+                zone.lagging = ()
+                zone.unqueried = ()
+                zone.unverified = None
+                zone.served_addresses = ()
+                zone.is_silent = False
+                zone.non_serving_servers = ()
         return actions
 
     def _select_zones(self, has_backlog: bool, now: Now) -> set[str]:
@@ -227,7 +234,8 @@ class PropagationTracker:
         without a known owner are included, since at the first start they may already be correct.
         So is the absence of an RRset whose last address was withdrawn.
         """
-        zones_by_name, owned = self._zones.by_name, self._store.decisions.owned
+        zones_by_name = self._zones.by_name
+        owned = self._store.decisions.owned
         times = self._withdrawal_times
         for name in sorted(self._zones.changed - self._initially_queued_zones):
             if (zone := zones_by_name.get(name)) is None:
@@ -296,6 +304,9 @@ class PropagationTracker:
         # An overdue server has caught up only when it lacks no change at all, even a recent one.
         lags = (lag for lag in report.lagging if lag.overdue or lag.server in zone.overdue_servers)
         zone.overdue_servers = frozenset(lag.server for lag in lags)
-        zone.lagging, zone.unqueried, zone.is_silent = report.lagging, report.unasked, report.silent
-        zone.unverified, zone.served_addresses = report.unverified, report.served_ips
+        zone.lagging = report.lagging
+        zone.unqueried = report.unasked
+        zone.is_silent = report.silent
+        zone.unverified = report.unverified
+        zone.served_addresses = report.served_ips
         zone.non_serving_servers = report.not_serving

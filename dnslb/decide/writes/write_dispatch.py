@@ -63,7 +63,9 @@ def flap_history(balancers: BalancerSet, now: Now) -> FlapHistory:
 
 def find_write_block(zone: ZoneState, context: PassContext) -> WriteBlockReason | None:
     """Return why the zone cannot be written now, or None if it can."""
-    settings, lease, now = context.settings, context.lease, context.now
+    settings = context.settings
+    lease = context.lease
+    now = context.now
     if settings.dry_run:
         return "dry-run"
     if lease is None or not lease.is_valid_at(now.boot):
@@ -87,7 +89,8 @@ def _leaves_enough_addresses(
 ) -> bool:
     """Return whether ``changes`` leave their name a healthy address, and its `min-published`."""
     balancer = balancers_by_name[changes[0].key.name]
-    lb, desired = balancer.lb, set(balancer.choice.addresses)
+    lb = balancer.lb
+    desired = set(balancer.choice.addresses)
     by_type = {rtype: zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes}
     by_type |= {change.key.rtype: change.after for change in changes}
     addresses = desired.intersection(v for rrset in by_type.values() if rrset for v in rrset.values)
@@ -162,7 +165,8 @@ class WriteDispatcher:
         ``evaluated_names`` has the load balancers that were just evaluated, and so may differ from
         DNS. Nothing is planned or written for those that still await evaluation.
         """
-        lease, now = context.lease, context.now
+        lease = context.lease
+        now = context.now
         inputs, zones_to_expedite = self._queue_changed_zones(evaluated_names, context)
         actions: list[Action] = [ExpediteZone(zone) for zone in zones_to_expedite]
         yield
@@ -173,7 +177,8 @@ class WriteDispatcher:
         kept_ips_by_key = yield from apply_guard(drafts, withdrawals, self._zones.by_name, inputs)
         zone_plans: list[tuple[ZoneState, ZonePlan, list[Change]]] = []
         for draft in drafts:
-            zone, plan = draft.zone, (yield from self.planner.finish(draft, kept_ips_by_key))
+            zone = draft.zone
+            plan = yield from self.planner.finish(draft, kept_ips_by_key)
             if changes := self._adopt_plan(zone, plan, context):
                 zone_plans.append((zone, plan, changes))
             elif zone.plans_in_flight and not (plan.changes or plan.queued_changes):
@@ -197,8 +202,11 @@ class WriteDispatcher:
         self, evaluated_names: Iterable[str], context: PassContext
     ) -> tuple[PlanningInputs, list[str]]:
         """Queue the zones to plan again; return their plans' inputs, and the zones to expedite."""
-        lease, gate, now = context.lease, context.gate, context.now
-        store, config = self._store, self.active_configuration
+        lease = context.lease
+        gate = context.gate
+        now = context.now
+        store = self._store
+        config = self.active_configuration
         digests = config.pending_digests
         config.refresh(store.active_configuration, can_store=store.can_store_configuration(now))
         config.names.refresh(store.facts, now)
@@ -261,7 +269,8 @@ class WriteDispatcher:
         self, zone: ZoneState, plan: ZonePlan, context: PassContext
     ) -> list[Change]:
         """Return the changes to send now, without those that back off or rate-limited repairs."""
-        now, leaves_enough = context.now, partial(_leaves_enough_addresses, zone, context.balancers)
+        now = context.now
+        leaves_enough = partial(_leaves_enough_addresses, zone, context.balancers)
         batch_max = context.settings.provider_of(zone.name).capabilities.batch_max
         changes = zone.quarantine.select_changes(now, leaves_enough, batch_max)
         if plan.changes and not changes and zone.write_errors:
@@ -285,7 +294,8 @@ class WriteDispatcher:
 
     def _propose_decisions(self, now: Now) -> list[Commit]:
         """Return the commit of the new intents and other decisions, unless it is batched."""
-        queue, intents = self.queue, self._intents
+        queue = self.queue
+        intents = self._intents
         expects_more = bool(queue.checked_zones) or queue.backlog.has_urgent
         if queue.withdrawing_zones.isdisjoint(intents.by_zone) and not expects_more:
             expects_more = bool(queue.backlog) or len(self._balancers.by_name) > UNBATCHED_NAMES_MAX

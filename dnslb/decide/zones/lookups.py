@@ -116,7 +116,8 @@ class ZoneLookupScheduler:
     def record_missing_zone(self, name: str, now: Now) -> None:
         """Record that the provider has no zone for ``name``, and schedule the next lookup."""
         lookup = self.by_name[name]
-        lookup.lacks_zone, lookup.streak = True, None
+        lookup.lacks_zone = True
+        lookup.streak = None
         self._names_without_zone.add(name)
         self._retry(lookup, now.mono + max(_NO_ZONE_RETRY_S, self._pacer.lookup_interval_s(name)))
 
@@ -127,7 +128,8 @@ class ZoneLookupScheduler:
         the same reason. The provider's first request for a short wait is not a failure: for
         example, dnslb does not read a zone file within a second of an edit.
         """
-        lookup, wait_s = self.by_name[name], failure.retry_after_s
+        lookup = self.by_name[name]
+        wait_s = failure.retry_after_s
         is_first_failure = not (lookup.was_deferred or lookup.streak)
         if is_first_failure and wait_s is not None and wait_s <= _DEFERRAL_S_MAX:
             lookup.was_deferred = True

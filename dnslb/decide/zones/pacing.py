@@ -121,7 +121,8 @@ class RateLimitPacer:
 
     def configure(self, settings: Settings) -> None:
         """Use new settings; a provider with unchanged limits keeps its used budget."""
-        self._settings, old_budgets = settings, self._budgets
+        self._settings = settings
+        old_budgets = self._budgets
         self._budgets = {}
         for provider in settings.providers:
             if (limits := provider.capabilities.call_limits) is not None:
@@ -207,7 +208,8 @@ class RateLimitPacer:
             budget.cancel_requests(zone, RoutineKind.REPAIR)
             return list(changes)
         costs: dict[str, Cost] = {}
-        read_calls, total_records = self._read_calls_by_zone.get(zone, 1), 0
+        read_calls = self._read_calls_by_zone.get(zone, 1)
+        total_records = 0
         requested_cost = budget.limits.write_cost(read_calls, next(iter(counts.values())))
         for name, record_count in counts.items():
             total_records += record_count

@@ -157,7 +157,8 @@ class RefusalQuarantine:
         # A change that becomes a failover queues behind the failovers that are already waiting.
         new = failovers - self.failover_names
         starts = {unit: ts for unit, ts in self._pending_since_mono.items() if unit.name not in new}
-        self._units, self.failover_names = _group_into_write_units(changes), failovers
+        self._units = _group_into_write_units(changes)
+        self.failover_names = failovers
         self._pending_since_mono = {unit: starts.get(unit, now.mono) for unit in self._units}
         self._suspects = {u: suspect for u, suspect in self._suspects.items() if u in self._units}
         for unit, suspect in self._suspects.items():
@@ -165,7 +166,10 @@ class RefusalQuarantine:
 
     def clear(self) -> None:
         """Forget all pending changes and failures."""
-        self._units, self._pending_since_mono, self._suspects, self._backoffs = {}, {}, {}, {}
+        self._units = {}
+        self._pending_since_mono = {}
+        self._suspects = {}
+        self._backoffs = {}
 
     def note_blockers(self, blockers_by_key: Mapping[RRsetKey, Blocker]) -> None:
         """Use a new result of the readiness check, which finds the RRsets that cannot be written.
@@ -197,7 +201,8 @@ class RefusalQuarantine:
         """
         lanes: dict[_Lane, dict[RRsetKey, Sequence[Change]]] = {}
         for unit, unit_changes in self._units.items():
-            suspect, changes_to_try = self._suspects.get(unit), unit_changes
+            suspect = self._suspects.get(unit)
+            changes_to_try = unit_changes
             is_failover = unit.name in self.failover_names
             if suspect and (suspect.is_refused or (suspect.refusals and is_failover)):
                 changes_to_try = reduce_changes(unit_changes, suspect.refusals, is_enough)
@@ -221,7 +226,8 @@ class RefusalQuarantine:
         return [change for changes in batch for change in changes]
 
     def _lane_of(self, unit: RRsetKey, changes: Sequence[Change]) -> _Lane:
-        is_routine, suspect = unit.name not in self.failover_names, self._suspects.get(unit)
+        is_routine = unit.name not in self.failover_names
+        suspect = self._suspects.get(unit)
         if self._blockers_by_key and (blockers := self._blockers_of(changes)):
             return _Lane(is_routine, _RiskLevel.BLOCKED, blockers)
         if suspect is None:
@@ -266,7 +272,8 @@ class RefusalQuarantine:
         lane_by_unit = {unit: self._lane_of(unit, subset) for unit, subset in by_unit.items()}
         failure_count = max(self._pause(lane, failure, now) for lane in set(lane_by_unit.values()))
         for unit, subset in by_unit.items():
-            lane, suspect = lane_by_unit[unit], self._suspects.setdefault(unit, _FailedUnit())
+            lane = lane_by_unit[unit]
+            suspect = self._suspects.setdefault(unit, _FailedUnit())
             suspect.failed_mono = now.mono
             if is_refused:
                 suspect.record_refusal(subset)

@@ -70,7 +70,8 @@ class ZoneRegistry:
         self._recheck_new_rtypes(old_settings)
         if old_settings.providers == settings.providers:
             return []
-        get_old, get_new = old_settings.provider_of, settings.provider_of
+        get_old = old_settings.provider_of
+        get_new = settings.provider_of
         moved_zones = [zone for zone in self.by_name if get_old(zone).place != get_new(zone).place]
         for zone in moved_zones:
             self.by_name[zone].abandon_writes_in_flight()
@@ -83,7 +84,8 @@ class ZoneRegistry:
         for lb in settings.loadbalancers:
             if not (is_probed or lb.policy.is_cname):
                 continue
-            old_lb, zone = old_settings.by_name.get(lb.name), self.name_zones.get(lb.name)
+            old_lb = old_settings.by_name.get(lb.name)
+            zone = self.name_zones.get(lb.name)
             if zone is None or old_lb is lb:
                 continue
             if old_lb and failover_rrsets(old_lb) == failover_rrsets(lb):
@@ -166,11 +168,13 @@ class ZoneRegistry:
         """
         if not isinstance(result, str):
             return result
-        provider, zone_provider = self.settings.provider_of(name), self.settings.provider_of(result)
+        provider = self.settings.provider_of(name)
+        zone_provider = self.settings.provider_of(result)
         if provider is zone_provider:
             return result
         owner_label = f"provider {zone_provider.name}" if zone_provider.name else "no provider"
-        name, result = plain_name(name), plain_name(result)
+        name = plain_name(name)
+        result = plain_name(result)
         advice = (
             f"if provider {provider.name} should manage {result}, add that zone to the provider's "
             "`zones` setting"

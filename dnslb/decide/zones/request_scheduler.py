@@ -57,7 +57,8 @@ class RequestScheduler:
         """End a controller pass by rescheduling the zones that it processed."""
         upload_s = self._zones.settings.upload_interval_s
         for name in self._zones.changed:
-            zone, since_mono = self._zones.by_name.get(name), self._polling_since.pop(name, mono)
+            zone = self._zones.by_name.get(name)
+            since_mono = self._polling_since.pop(name, mono)
             if zone is not None and self._needs_polling(zone):
                 self._polling_since[name] = since_mono
             due_mono = zone.next_due(self._read_interval_s(zone), upload_s, mono) if zone else NEVER
@@ -81,8 +82,10 @@ class RequestScheduler:
         """
         if self._paused_zones and (scopes := frozenset(pauses)) != self._pause_scopes:
             self._zones.zones_to_request |= self._paused_zones
-            self._paused_zones, self._pause_scopes = set(), scopes
-        settings, lookups = self._zones.settings, self._zones.lookups
+            self._paused_zones = set()
+            self._pause_scopes = scopes
+        settings = self._zones.settings
+        lookups = self._zones.lookups
         actions = lookups.start_due(settings, self._zones.name_zones, now.mono)
         for name in sorted(self._zones.zones_to_request):
             if len(actions) >= _REQUESTS_PER_PASS:
@@ -126,7 +129,8 @@ class RequestScheduler:
 
     def _start_read(self, zone: ZoneState, now_mono: float) -> list[Action]:
         """Return the request to read the zone, if that is due and the rate limit allows it."""
-        name, names = zone.name, self._zones.names_by_zone[zone.name]
+        name = zone.name
+        names = self._zones.names_by_zone[zone.name]
         if not zone.needs_reading(names, self._read_interval_s(zone), now_mono):
             return []
         if not self._zones.pacer.may_read(name, self._routine_read_kind(zone, names), now_mono):

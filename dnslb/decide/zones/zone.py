@@ -200,7 +200,10 @@ class ZoneState:
         This instance no longer reads or writes the zone, so no later success would ever clear them.
         """
         self.marker_errors = self.read_errors = self.write_errors = None
-        self.lagging, self.unqueried, self.served_addresses, self.is_silent = (), (), (), False
+        self.lagging = ()
+        self.unqueried = ()
+        self.served_addresses = ()
+        self.is_silent = False
         self.non_serving_servers = ()
         self.overdue_servers = frozenset()
         self.quarantine.clear()
@@ -221,7 +224,8 @@ class ZoneState:
 
         If the zone changes after this, it needs another read.
         """
-        self.is_reading, self.may_have_changed = True, False
+        self.is_reading = True
+        self.may_have_changed = False
 
     def forget_name(self, name: str) -> None:
         """Drop all state for a name that has moved to another zone."""
@@ -251,7 +255,9 @@ class ZoneState:
         """
         self.pending_token = None
         if failure is None:
-            self.fence, self.marker_errors, self.is_stale = token, None, True
+            self.fence = token
+            self.marker_errors = None
+            self.is_stale = True
         elif failure.kind == "gated":
             self.defer_for_lease(now)
         else:
@@ -298,14 +304,16 @@ class ZoneState:
         self.cnames = dict(reading.cnames)
         self.wildcards_by_name = dict(reading.wildcards)
         self.shadowed = reading.hidden
-        self.proxied, self.is_proxy_paused = reading.proxied, reading.is_proxy_paused
+        self.proxied = reading.proxied
+        self.is_proxy_paused = reading.is_proxy_paused
         self.ttl_min = reading.ttl_min
         self.names_read = reading.names
         self.version = reading.basis
         self.serial_fell = reading.serial_fell
         self.needs_test_write = reading.needs_test_write
         self._note_blockers(reading.blockers)
-        self.read_mono, self.read_wall = now.mono, now.wall
+        self.read_mono = now.mono
+        self.read_wall = now.wall
         self.is_reading = False
         self.old_zones.clear()
         self.is_missing = False

@@ -89,7 +89,8 @@ def _permission_advice(source: KubernetesSource) -> str:
         if source.resource in ("gateways", "listenersets"):
             chart_hint = "add the namespace of the routes to discovery.httproutes"
     else:
-        role, chart_hint = "clusterrole dnslb-nodes", "set discovery.nodes=true"
+        role = "clusterrole dnslb-nodes"
+        chart_hint = "set discovery.nodes=true"
     advice = (
         f"grant list and watch on {resource}: run `kubectl create {role} {flags}` and bind that "
         "role to the user named in the error message"
@@ -105,7 +106,8 @@ def listing_problem(
     ``object_count`` is the number of Kubernetes objects that the source matched.
     """
     if listing.skip_reasons:
-        first_reason, n_more = listing.skip_reasons[0], len(listing.skip_reasons) - 1
+        first_reason = listing.skip_reasons[0]
+        n_more = len(listing.skip_reasons) - 1
         text = f"{first_reason} (and {plural(n_more, 'more warning')})" if n_more else first_reason
     elif not source.name:
         text = "no node matches the selector" if source.selector else "the cluster has no nodes"

@@ -126,9 +126,11 @@ def listing_of(source: KubernetesSource, api_object: ApiObject) -> Listing:
     """Return the endpoints of one object."""
     if source.resource == "nodes":
         return _node_listing(source, api_object)
-    entries, reasons = [], []
+    entries = []
+    reasons = []
     for ip, hostname, text in _status_entries(source, api_object.status):
-        address, name = _usable_address(ip), _usable_name(hostname)
+        address = _usable_address(ip)
+        name = _usable_name(hostname)
         if address and not is_publishable(source, address):
             reasons.append(f"the address {address} is skipped, because of publish={source.publish}")
         elif address or name:
@@ -170,7 +172,8 @@ def merge_listings(by_name: Mapping[str, Listing], own_names: Collection[str] = 
 
 def _node_listing(source: KubernetesSource, node: ApiObject) -> Listing:
     """Return a node's endpoints: one for each IP version of its published addresses."""
-    name, addresses = node.metadata.name, node.status.addresses or ()
+    name = node.metadata.name
+    addresses = node.status.addresses or ()
     internal_ips = _first_address_by_rtype(addresses, "InternalIP")
     external_ips = _first_address_by_rtype(addresses, "ExternalIP")
     published_ips = internal_ips if source.publish == "internal" else external_ips

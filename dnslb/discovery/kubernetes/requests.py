@@ -88,7 +88,8 @@ class SourceRequest:
 
     @property
     def target(self) -> str:
-        source, group = self.source, RESOURCES[self.source.resource].group
+        source = self.source
+        group = RESOURCES[self.source.resource].group
         path = f"/apis/{group}/v1" if group else "/api/v1"
         if source.namespace not in ("", ALL_NAMESPACES):
             path += f"/namespaces/{source.namespace}"

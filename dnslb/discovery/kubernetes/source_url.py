@@ -46,7 +46,8 @@ _CHECK_EXAMPLES = "check=tcp:80, check=http:80/ready or check=https:443/healthz"
 _CHECK_PATTERN = re.compile(r"(tcp|https?)(?::([0-9]{1,5}))?(/.*)?")
 NAMESPACE_PATTERN = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 _OBJECT_NAME_PATTERN = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")
-_KEY_RE, _VAL_RE = r"[A-Za-z0-9][-\w./]*", r"[-\w.]*"
+_KEY_RE = r"[A-Za-z0-9][-\w./]*"
+_VAL_RE = r"[-\w.]*"
 _REQUIREMENT_PATTERN = (
     rf"(! ?{_KEY_RE}|{_KEY_RE}( ?(==?|!=|<|>) ?{_VAL_RE}| (in|notin) ?\({_VAL_RE}(,{_VAL_RE})*\))?)"
 )
@@ -213,7 +214,8 @@ def _parse_selector(text: str) -> str:
 
 def _parse_check(text: str) -> SourceCheck:
     if match := _CHECK_PATTERN.fullmatch(text):
-        protocol, path = match[1], match[3] or ""
+        protocol = match[1]
+        path = match[3] or ""
         port = int(match[2] or next((p for name, p in HTTP_PORTS.items() if name == protocol), 0))
         if 0 < port <= 65535 and not (path and protocol == "tcp"):
             return SourceCheck(protocol, port, path)

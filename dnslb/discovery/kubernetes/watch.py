@@ -97,7 +97,9 @@ class ObjectWatch(Generic[V]):
         on_change: Callable[[], None],
     ) -> None:
         self.source = source
-        self._decode_object, self._url, self._on_change = decode_object, url, on_change
+        self._decode_object = decode_object
+        self._url = url
+        self._on_change = on_change
         self._kubeconfigs = kubeconfigs
         self._session = ApiSession(self._connect)
         # The source with the kubeconfig and the context that are in use, for messages.
@@ -228,7 +230,8 @@ class ObjectWatch(Generic[V]):
             try:
                 resource_version = await self._apply_events(stream, resource_version)
             except KubernetesError as error:
-                failure, resource_version = error, ""
+                failure = error
+                resource_version = ""
             finally:
                 stream.close()
             nursery.cancel_scope.cancel()
@@ -339,7 +342,8 @@ class SourceWatch(ObjectWatch[Listing]):
         return advice.listing_problem(url, self.effective_source, self.listing, object_count)
 
     def _signal_change(self) -> None:
-        self._merged_listing, self._nodes_by_ip = None, {}
+        self._merged_listing = None
+        self._nodes_by_ip = {}
         self.change_signal.set(None)
 
 

@@ -367,7 +367,8 @@ class _Quota(NamedTuple):
         self, name: str, old_claims: Declarations, new_claims: Declarations
     ) -> tuple[str, RefusalKind] | None:
         """Count a name's new declarations, or else return the limit that they exceed."""
-        namespace, limit = _namespace(new_claims), self.table.namespace_names_max
+        namespace = _namespace(new_claims)
+        limit = self.table.namespace_names_max
         if not old_claims and self.counts.total() >= self.table.names_max:
             return f"the table has reached max-names ({self.table.names_max})", "table-limit"
         if namespace not in ("", _namespace(old_claims)) and self.counts[namespace] >= limit:

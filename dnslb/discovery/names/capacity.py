@@ -46,7 +46,9 @@ SMALL_SHARE = 0.01
 _ENTRY_BYTES = 220
 """The keys, punctuation and numbers of an entry in the monitor list."""
 # What a name adds to the compressed state, even while all of its addresses fail over.
-_RRSETS_BYTES, _DECLARATION_BYTES, _ADDRESS_BYTES = 50, 15, 40
+_RRSETS_BYTES = 50
+_DECLARATION_BYTES = 15
+_ADDRESS_BYTES = 40
 _BYTES_PER_CHARACTER = 1.25
 """The size of random printable text after compression and base64. Repeated text counts once."""
 K = TypeVar("K")
@@ -135,7 +137,8 @@ class NameCapacityTracker:
         """Take the room for a name's new declarations; see `admission.ReserveCapacity`."""
         if self._is_outdated:
             self._count_changes()
-        old_usage, new_usage = self._declared_usage(name, before), self._declared_usage(name, after)
+        old_usage = self._declared_usage(name, before)
+        new_usage = self._declared_usage(name, after)
         sources = {declaration.source for declaration in after}
         limit = address_limit(source_key for source_key, id_ in self._ids.items() if id_ in sources)
         if len(new_usage.counts) > max(limit, len(old_usage.counts)):

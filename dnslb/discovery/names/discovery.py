@@ -68,8 +68,11 @@ class NameDiscovery:
         self._controller = controller
         self._event_notice = EventNotice(alerts)
         self._reader: NameReader | None = None
-        self._report_readable_sources, self._get_released = report_readable_sources, get_released
-        self._clock, self._alerts, self._report_targets = clock, alerts, report_targets
+        self._report_readable_sources = report_readable_sources
+        self._get_released = get_released
+        self._clock = clock
+        self._alerts = alerts
+        self._report_targets = report_targets
         self._change_signal: Watchable[None] = Watchable(None)
         self._make_reader = partial(NameReader, clock, get_resolver, kubeconfigs, self._on_change)
         self._settings: Settings | None = None
@@ -136,16 +139,19 @@ class NameDiscovery:
                     await self._run_as_leader(nursery)
 
     async def _run_as_leader(self, nursery: trio.Nursery) -> None:
-        reader, scopes_by_watcher = self._make_reader(), dict[_Watcher, trio.CancelScope]()
+        reader = self._make_reader()
+        scopes_by_watcher = dict[_Watcher, trio.CancelScope]()
         self._reader = reader
         recorders: dict[NameSource, EventRecorder] = {}
         reported_gaps = SourceGaps()
         changes: dict[str, tuple[Target, ...]] = {}
-        overdue_mono, readable_sources = math.inf, reader.readable_sources
+        overdue_mono = math.inf
+        readable_sources = reader.readable_sources
         contested_names = reader.contested_names
         while True:
             assert self._settings is not None
-            revision, now_mono = self._change_signal.revision, self._clock.now().mono
+            revision = self._change_signal.revision
+            now_mono = self._clock.now().mono
             backlog = {
                 key: targets
                 for key, targets in changes.items()

@@ -326,7 +326,8 @@ async def read_names_once(
     released_rrsets: ReleasedRRsets = None,
 ) -> tuple[DiscoveredTargets, list[SourceProblem]]:
     """Return the names that a new installation would store, and all problems, for ``check``."""
-    reader, read_watchers = NameReader(Clock(), get_resolver, kubeconfigs), set[object]()
+    reader = NameReader(Clock(), get_resolver, kubeconfigs)
+    read_watchers = set[object]()
     while True:
         targets_by_key = await reader.read_changes(settings, {}, released_rrsets)
         if not (batch := [watcher for watcher in reader.watchers if watcher not in read_watchers]):

@@ -143,7 +143,8 @@ class FileNameSource:
         except InvalidValue as error:
             objects, problem = None, SourceProblem(str(error), self._file.advice)
         if (objects, problem) != (self._objects, self.problem):
-            self._objects, self.problem = objects, problem
+            self._objects = objects
+            self.problem = problem
             self._on_change()
 
 

@@ -164,7 +164,8 @@ class ApiRequest:
 
     def raise_failure(self, answer: ApiResponse) -> NoReturn:
         """Raise the `KubernetesError` subclass that matches an unsuccessful response."""
-        status, message = answer.status, error_message(answer.body)
+        status = answer.status
+        message = error_message(answer.body)
         description = f"The API server returned {status} for the {self}: {message}"
         if status == 409 or (status == 404 and self.verb == "update"):
             raise KubernetesConflict(description)
@@ -264,7 +265,8 @@ def decode_list_response(
     if response.status != 200:
         request.raise_failure(response)
     document = parse_json_object(response.body)
-    items, version = document.get("items"), text_field(document.get("metadata"), "resourceVersion")
+    items = document.get("items")
+    version = text_field(document.get("metadata"), "resourceVersion")
     if document.get("kind") != f"{request.kind.value}List" or version is None:
         raise _invalid_response(request, "it is not a list")
     # Go encodes an empty (nil) slice as null, so null is valid but a missing key is not.
@@ -301,7 +303,8 @@ def decode_watch_event(request: ApiRequest, line: bytes) -> WatchEvent:
     An ERROR event raises like a failed response, unless it only reports an expired version.
     """
     event = parse_json_object(line)
-    event_type, document = event.get("type"), event.get("object")
+    event_type = event.get("type")
+    document = event.get("object")
     if not isinstance(document, dict):
         raise _invalid_response(request, "a watch event has no object")
     if event_type == "ERROR":
@@ -332,10 +335,12 @@ def decode_object(req: ApiRequest, document: Mapping[str, Any]) -> KubernetesObj
     if any(document.get(key) != value for key, value in _type_fields(req.kind).items()):
         raise _invalid_response(req, f"it is not a {req.kind.value} of {resource.api_version}")
     metadata = document.get("metadata")
-    uid, version = text_field(metadata, "uid"), text_field(metadata, "resourceVersion")
+    uid = text_field(metadata, "uid")
+    version = text_field(metadata, "resourceVersion")
     if uid is None or version is None:
         raise _invalid_response(req, "it has no uid or no resourceVersion")
-    namespace, name = text_field(metadata, "namespace"), text_field(metadata, "name")
+    namespace = text_field(metadata, "namespace")
+    name = text_field(metadata, "name")
     if (namespace, name) != (req.namespace, req.name):
         raise _invalid_response(req, "it is not the requested object")
     payload: dict[str, JsonValue] | None = document.get(resource.payload_key, {})

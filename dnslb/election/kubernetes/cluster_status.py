@@ -58,7 +58,9 @@ class KubernetesClusterStatus:
         return "" if leader == self.identity.holder else instance_id_of(leader)
 
     def view(self) -> ClusterView:
-        identity, election, leader = self.identity, self.election, self.leader_name()
+        identity = self.identity
+        election = self.election
+        leader = self.leader_name()
         role = self._own_role(leader)
         own_view = MemberView(identity.instance_id, "", "voter", role, True, self.version)
         members = [own_view]

@@ -30,7 +30,9 @@ from dnslb.model.balancers.limits import STATE_BYTES_MAX
 from dnslb.model.state.facts import Facts
 from dnslb.model.state.stored_state import Flaps
 
-JSON_KEY, ADDITIONS_KEY, CLAIM_KEY = "state.json", "additions.json", "claim"
+JSON_KEY = "state.json"
+ADDITIONS_KEY = "additions.json"
+CLAIM_KEY = "claim"
 XZ_KEY = "state.json.xz"
 UNPACKED_BYTES_MAX = 64 * 1024 * 1024
 _XZ_FILTERS = [{"id": lzma.FILTER_LZMA2, "preset": 1, "dict_size": 16 * 1024 * 1024}]
@@ -145,7 +147,8 @@ def decode_configmap(obj: KubernetesObject, location: str, namespace: str) -> Cl
         "start with an empty state instead, stop all instances and run `kubectl delete "
         f"{kubectl_args}`"
     )
-    state_json, claim = _payload_text(obj.payload, JSON_KEY), _payload_text(obj.payload, CLAIM_KEY)
+    state_json = _payload_text(obj.payload, JSON_KEY)
+    claim = _payload_text(obj.payload, CLAIM_KEY)
     xz_base64 = _payload_text(obj.payload, XZ_KEY)
     if xz_base64 is not None and state_json is None:
         saved = from_bytes(_decompress(xz_base64, location, recovery_step), location, recovery_step)

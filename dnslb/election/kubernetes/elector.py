@@ -167,7 +167,8 @@ class KubernetesElector:
                 self._step_done = trio.Event()
 
     def _update_stuck_alert(self) -> None:
-        subject, problem = self._identity.subject, self._election.problem
+        subject = self._identity.subject
+        problem = self._election.problem
         if problem is None:
             self._context.alerts.clear(Kind.LEASE_STUCK)
             return
@@ -235,7 +236,8 @@ class KubernetesElector:
     async def _try_claim_state(self, tenure: LeaseTenure) -> bool:
         """Try once to claim the stored state. Return False if the attempt should be retried."""
         timeout_s = max(self._election.timing.renew_deadline_s, CLAIM_TIMEOUT_S_MIN)
-        context, identity = self._context, self._identity
+        context = self._context
+        identity = self._identity
         try:
             with trio.move_on_after(timeout_s) as scope:
                 epoch = await context.term_store.begin_term(tenure.uid, tenure.term, identity.nonce)
@@ -252,7 +254,8 @@ class KubernetesElector:
         context.alerts.clear(Kind.LEASE_STATE)
         # This instance may have lost the Lease while it was claiming the stored state. That is
         # safe, because `_publish_lease` checks the Lease again before it allows any DNS write.
-        self._epoch, self._claimed_term = epoch, (tenure.uid, tenure.term)
+        self._epoch = epoch
+        self._claimed_term = (tenure.uid, tenure.term)
         return True
 
     def _still_holds_lease(self, tenure: LeaseTenure) -> bool:
@@ -282,7 +285,8 @@ class KubernetesElector:
             self._call_scope = None
 
     async def _send(self, next_call: ReadLease | WriteLease) -> None:
-        client, election = self._context.client, self._election
+        client = self._context.client
+        election = self._election
         if isinstance(next_call, ReadLease):
             election.on_read(await client.read(ObjectKind.LEASE, self._identity.name), self._now())
             return
@@ -322,7 +326,8 @@ class KubernetesElector:
 
     async def _watch_lease(self) -> None:
         """Watch the Lease for changes. Election still works without the watch, only more slowly."""
-        context, identity = self._context, self._identity
+        context = self._context
+        identity = self._identity
         while True:
             pause_s = self._election.timing.retry_s
             try:
@@ -337,7 +342,8 @@ class KubernetesElector:
                         "the Lease cannot be watched, so this instance polls it and takes "
                         f"over more slowly when the leader stops. {error}"
                     )
-                    subject, advice = identity.subject, advice_for_error(error, identity.namespace)
+                    subject = identity.subject
+                    advice = advice_for_error(error, identity.namespace)
                     context.alerts.put("warning", Kind.KUBERNETES_WATCH, subject, message, advice)
                 if isinstance(error, KubernetesThrottled):
                     pause_s = max(pause_s, min(error.retry_after_s or 0.0, PAUSE_S_MAX))
@@ -407,7 +413,8 @@ class KubernetesElector:
 
         ``successor`` is a ``holderIdentity``. Raises `CommandRefused` if the handover fails.
         """
-        lease, election = self._current_lease, self._election
+        lease = self._current_lease
+        election = self._election
         if lease is not None:
             await self._context.dns_writers.quiesce(lease.token)
         if lease is None or self._current_lease is None or self._current_lease.token != lease.token:

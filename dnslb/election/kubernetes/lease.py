@@ -348,7 +348,8 @@ class LeaseElection:
         # content.
         if version_of(found) != version_of(self._lease_object):
             self.observed_boot, self._acquirable_at_boot = at, self._expiry_of(found, record, at)
-        self._lease_object, self.record = found, record
+        self._lease_object = found
+        self.record = record
 
     def _expiry_of(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
@@ -401,13 +402,16 @@ class LeaseElection:
 
     def next_call(self, now: Now) -> NextCall:
         """Return the next request to send, or a `Wait`. Call again after every event or timeout."""
-        now_boot, self.problem = now.boot, None
+        now_boot = now.boot
+        self.problem = None
         if now_boot < self._retry_at_boot:
             return Wait(self._retry_at_boot)
         if self._compete_from_boot is not None:
             if now_boot < self._compete_from_boot:
                 return self._next_call_while_leaving(now)
-            self._compete_from_boot, self._own_writes, self._may_release = None, (), False
+            self._compete_from_boot = None
+            self._own_writes = ()
+            self._may_release = False
         if self._must_read:
             return ReadLease(self._request_timeout_s(now_boot))
         record = self.record
@@ -435,7 +439,8 @@ class LeaseElection:
         return Wait(self._compete_from_boot)
 
     def _plan_write(self, operation: LeaseOperation, now: Now, record: LeaseRecord) -> WriteLease:
-        stamp, duration_s = format_micro_time(now.wall), self.timing.duration_s
+        stamp = format_micro_time(now.wall)
+        duration_s = self.timing.duration_s
         match operation:
             case "renew":
                 record = replace(record, renew_time=stamp, duration_s=duration_s)
@@ -471,9 +476,12 @@ class LeaseElection:
 
     def on_write_succeeded(self, answer: KubernetesObject, now: Now) -> None:
         """Process a successful write. Raises `InvalidValue` if the returned Lease is malformed."""
-        sent_write, record = self._sent_write, parse_lease_spec(answer.payload)
+        sent_write = self._sent_write
+        record = parse_lease_spec(answer.payload)
         assert sent_write is not None
-        self._sent_write, self._conflict_count, base = None, 0, sent_write.write.base_lease
+        self._sent_write = None
+        self._conflict_count = 0
+        base = sent_write.write.base_lease
         if base is not None and (answer.uid != base.uid or record != sent_write.write.record):
             # The API server's response differs from the Lease that we sent, so do not count the
             # update as a renewal. Read the Lease again.
@@ -499,7 +507,8 @@ class LeaseElection:
 
     def on_conflict(self, now: Now) -> None:
         """Process a write that was rejected because the Lease had changed or was deleted."""
-        self._sent_write, self._must_read = None, True
+        self._sent_write = None
+        self._must_read = True
         # Reread at once after the first conflict, and back off if conflicts repeat.
         pause_s = RETRY_DELAY_S_MIN * self._conflict_count
         self._conflict_count += 1
@@ -545,7 +554,8 @@ class LeaseElection:
         unchanged until `allow_release` is called. It is then released to the instance
         ``successor``, or to any candidate if that is "".
         """
-        self._tenure, self._successor = None, successor
+        self._tenure = None
+        self._successor = successor
         self._compete_from_boot = max(compete_from_boot, self._compete_from_boot or -math.inf)
 
     def allow_release(self) -> None:

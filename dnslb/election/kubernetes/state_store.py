@@ -80,7 +80,8 @@ HAND_OVER_AFTER_S = 10.0
 """How long the holder retries failing updates of an intact ConfigMap before it steps down."""
 STATE_LOST_ALERT_DURATION_S = 3600.0
 """How long the lost-state alert stays active; dnslb cannot detect when it has been handled."""
-STATE_ALERT_KIND, LOSS_ALERT = Kind.KUBERNETES_STATE, Kind.KUBERNETES_STATE_LOST
+STATE_ALERT_KIND = Kind.KUBERNETES_STATE
+LOSS_ALERT = Kind.KUBERNETES_STATE_LOST
 _DNS_NOT_UPDATED = "DNS is not updated"
 _RETRY_BACKOFF = Backoff(initial_s=0.5, max_s=30.0)
 
@@ -205,7 +206,8 @@ class KubernetesStateStore:
             try:
                 async with self._client.watch(ObjectKind.CONFIG_MAP, self._name) as changes:
                     async for configmap in changes:
-                        failure_count, self._watch_alert = 0, None
+                        failure_count = 0
+                        self._watch_alert = None
                         self._set_alert(self._alert)
                         # Wait for any write in progress, so that the event for that write is
                         # recognized as ours.
@@ -312,7 +314,8 @@ class KubernetesStateStore:
         self._probe_at = self._clock.now().mono + PROBE_INTERVAL_S if self._claim else math.inf
 
     async def _on_check_failed(self, error: StoreError | KubernetesError) -> None:
-        now, loss_cause = self._clock.now().mono, self._snapshot.loss_cause
+        now = self._clock.now().mono
+        loss_cause = self._snapshot.loss_cause
         is_first_error = self._failing_since is None
         if self._failing_since is None:
             self._failing_since = now
@@ -363,7 +366,8 @@ class KubernetesStateStore:
             snapshot = replace(old_snapshot, configmap=configmap)
         else:
             snapshot = self._reconcile(configmap, old_snapshot)
-        self._last_snapshot, self._must_read = snapshot, False
+        self._last_snapshot = snapshot
+        self._must_read = False
         return snapshot
 
     def _reconcile(self, obj: KubernetesObject, old_snapshot: _Snapshot | None) -> _Snapshot:
@@ -410,7 +414,8 @@ class KubernetesStateStore:
 
     async def begin_term(self, lease_uid: str, term: int, nonce: str) -> int:
         await self._loaded_event.wait()
-        claim, max_epoch = StateClaim(lease_uid, term, nonce), None
+        claim = StateClaim(lease_uid, term, nonce)
+        max_epoch = None
         async with self._lock:
             with self._as_store_error("cannot be claimed"):
                 for _ in range(CONFLICTS_MAX):
@@ -431,7 +436,8 @@ class KubernetesStateStore:
                         continue
                     if previous_claim is None and max_epoch:
                         self._state_lost_event.set()
-                    self._claim, self._failing_since = claim, None
+                    self._claim = claim
+                    self._failing_since = None
                     self._postpone_probe()
                     self._wakeup.set()
                     self._set_alert(None)
@@ -442,7 +448,8 @@ class KubernetesStateStore:
         )
 
     def end_term(self) -> None:
-        self._claim, self._probe_at = None, math.inf
+        self._claim = None
+        self._probe_at = math.inf
         self._must_read = True
         self._request_check()
 
@@ -483,7 +490,9 @@ class KubernetesStateStore:
         """Return our claim and the seconds left on the lease, or raise `StoreError` if not the
         holder.
         """
-        claim, lease, now = self._claim, self._get_lease(), self._clock.now().boot
+        claim = self._claim
+        lease = self._get_lease()
+        now = self._clock.now().boot
         if claim is None or lease is None or lease.term != claim.term or not lease.is_valid_at(now):
             raise StoreError(
                 "This instance does not hold the Lease, so nothing was changed; `dnslbctl "
@@ -517,7 +526,8 @@ class KubernetesStateStore:
                 configmap = await self._client.replace(snapshot.configmap, payload)
         except KubernetesOutcomeUnknown as error:
             configmap = await self._read_back(payload, error)
-        self._last_snapshot, self._must_read = _Snapshot(claimed_state, configmap), False
+        self._last_snapshot = _Snapshot(claimed_state, configmap)
+        self._must_read = False
         self._own_versions.append(version_of(configmap))
         self._postpone_probe()
         if snapshot.loss_cause is not None:

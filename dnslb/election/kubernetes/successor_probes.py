@@ -109,7 +109,8 @@ class LeaseSuccessorProber:
 
     async def serve(self) -> None:
         """Reply to probe requests from the Lease holder, until cancelled."""
-        watched_lease, last_request = self.elector.watched_lease, None
+        watched_lease = self.elector.watched_lease
+        last_request = None
         while True:
             revision = watched_lease.revision
             probe = None if watched_lease.value is None else _probe_request_of(watched_lease.value)

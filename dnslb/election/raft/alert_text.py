@@ -140,7 +140,8 @@ def no_leader_alert(
     """
     # The missing voters may have a leader of their own, which goes on updating DNS.
     effect = "it cannot update DNS" if down_ids and total > quorum else "DNS updates have stopped"
-    count, quorum_text = f"{reachable_count} of {total} voters", f"reachable (quorum {quorum})"
+    count = f"{reachable_count} of {total} voters"
+    quorum_text = f"reachable (quorum {quorum})"
     verb = "is" if reachable_count == 1 else "are"
     headline = f"{node} cannot find a leader, so {effect}. Only {count} {verb} {quorum_text}"
     if reachable_count >= quorum:
@@ -218,7 +219,8 @@ def no_failure_tolerance_alert(
 
 def _describe_disconnections(pairs: Collection[frozenset[str]]) -> list[str]:
     """Describe the disconnected pairs by voter, starting with the most isolated voter."""
-    texts, links = [], list(pairs)
+    texts = []
+    links = list(pairs)
     while links:
         [(member_id, _)] = Counter(sorted(name for pair in links for name in pair)).most_common(1)
         peers = sorted(name for pair in links if member_id in pair for name in pair - {member_id})
@@ -237,9 +239,11 @@ def bootstrap_unreachable_alert(
     """
     names = join_words(sorted(missing_ids))
     message = f"bootstrap is waiting for {names}, so DNS is not updated yet"
-    subject, addrs = ("it is", "its Raft address")
+    subject = "it is"
+    addrs = "its Raft address"
     if len(missing_ids) > 1:
-        subject, addrs = ("they are", "their Raft addresses")
+        subject = "they are"
+        addrs = "their Raft addresses"
     hint = f"start dnslb on {names}; if {subject} running, check that {local_id} can reach {addrs}"
     return AlertText("info", f"{message}: {'; '.join(causes[:LISTED_MAX])}", custom_advice or hint)
 
@@ -255,7 +259,8 @@ def missed_bootstrap_alert(local_id: str, address: str, peer: str, cluster_id: s
 
 def bootstrap_incomplete_alert(nonvoters: Sequence[str]) -> AlertText:
     """Return the alert for a bootstrap in which some initial members are not voters yet."""
-    names, command = join_words(nonvoters), f"{COMMAND} remove-server {nonvoters[0]}"
+    names = join_words(nonvoters)
+    command = f"{COMMAND} remove-server {nonvoters[0]}"
     problem = f"bootstrap is waiting for {names} to catch up with the leader"
     advice = f"if this persists, start dnslb on {names}, or remove a lost member with {command}"
     facts = AlertFacts(command=command)

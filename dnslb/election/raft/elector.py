@@ -25,7 +25,8 @@ CATCH_UP_TIMEOUT_S = 2.0
 PREFERRED_SUCCESSOR_WAIT_S = 0.5
 """How long a transfer waits for the best successor to catch up before it also tries the others."""
 LEAVE_TIMEOUT_S = 1.2
-UNSTABLE_LOSSES, UNSTABLE_WINDOW_S = 8, 10.0
+UNSTABLE_LOSSES = 8
+UNSTABLE_WINDOW_S = 10.0
 """The lease counts as unstable if a leader loses it this many times within this many seconds."""
 NO_LEASE_S_MAX = 5.0
 """If a leader has had no lease for this long, its lease counts as unstable.
@@ -106,7 +107,8 @@ class RaftElector:
             self._published_lease = lease
             self._publish_lease(lease)
         if self._resigned_term >= 0 and self._member.term != self._resigned_term:
-            self._resigned_term, self._step_down_at = -1, math.inf
+            self._resigned_term = -1
+            self._step_down_at = math.inf
         if lease is not None or self._member.role != "leader" or self._resigned_term >= 0:
             self._no_lease_since_mono = math.inf
         elif self._no_lease_since_mono == math.inf:
@@ -114,7 +116,8 @@ class RaftElector:
 
     def is_lease_unstable(self) -> bool:
         """Return whether this leader often lacks a lease because its quorum is too slow."""
-        now, loss_times = self._node.clock.now().mono, self._lease_loss_times
+        now = self._node.clock.now().mono
+        loss_times = self._lease_loss_times
         is_frequent = len(loss_times) == UNSTABLE_LOSSES and now - loss_times[0] < UNSTABLE_WINDOW_S
         return self._member.role == "leader" and (
             is_frequent or now - self._no_lease_since_mono > NO_LEASE_S_MAX
@@ -173,12 +176,14 @@ class RaftElector:
         This or another member can then try again in a new term.
         """
         await trio.lowlevel.checkpoint()
-        member, now = self._member, self._node.clock.now()
+        member = self._member
+        now = self._node.clock.now()
         if member.role != "leader" or self._resigned_term == member.term:
             return
         backoff_s, text = self._resignation_backoff.record_resignation(reason, now.mono)
         # Until the backoff ends, this member stays the leader, but without a lease.
-        self._resigned_term, self._step_down_at = member.term, now.mono + backoff_s
+        self._resigned_term = member.term
+        self._step_down_at = now.mono + backoff_s
         self._log("resigned", text, term=member.term)
         self.after_event()
 
@@ -221,12 +226,14 @@ class RaftElector:
         self._log("transfer", f"leadership transferred to {successor} (term {term}): {reason}")
 
     async def _hand_over_to_one_of(self, targets: Sequence[str]) -> tuple[str, int]:
-        member, timings = self._member, self._member.settings.timings
+        member = self._member
+        timings = self._member.settings.timings
         if member.role != "leader":
             raise CommandRefused(f"{member.id} is no longer the leader.")
         if member.configuration.voters == {member.id}:
             raise CommandRefused(f"{member.id} is the only voter, so no member can take over.")
-        term, lease = member.term, self._published_lease
+        term = member.term
+        lease = self._published_lease
         try:
             if lease is not None:
                 await self._dns_writers.quiesce(lease.token)

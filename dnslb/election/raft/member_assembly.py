@@ -207,7 +207,8 @@ class RaftElection:
         dial: DialFn,
         verify_peer: VerifyPeer,
     ) -> RaftNode:
-        info, timings = options.me, TIMING_PROFILES[options.timing_profile]
+        info = options.me
+        timings = TIMING_PROFILES[options.timing_profile]
         settings = RaftSettings(timings, COMMAND_VERSION, compacts_in_background=True)
         member = RaftMember(info.id, self._storage.log, self.machine, settings, rng, clock.now())
         return RaftNode(
@@ -500,7 +501,8 @@ def _find_stopped_sibling(options: MemberOptions, log: RaftLog) -> StoppedSiblin
 
 def _bootstrap(options: MemberOptions, log: RaftLog, clock: Clock, emit: EventRecorder) -> None:
     """Bootstrap a new cluster, unless the state directory already belongs to one."""
-    me, cluster = options.me, secrets.token_hex(8)
+    me = options.me
+    cluster = secrets.token_hex(8)
     epoch = next_epoch(clock.now().wall, BOOTSTRAP_EPOCH)
     if bootstrap_cluster(log, member_id=me.id, address=me.address, cluster_id=cluster, epoch=epoch):
         emit("membership", f"{me.id} bootstrapped the cluster {cluster}")

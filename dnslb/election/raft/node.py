@@ -141,7 +141,8 @@ class RaftNode:
         while True:
             with self._sleep_scope:
                 await trio.sleep_forever()
-            due_mono, self._sleep_scope = self._sleep_scope.deadline, trio.CancelScope()
+            due_mono = self._sleep_scope.deadline
+            self._sleep_scope = trio.CancelScope()
             if self.clock.now().mono >= due_mono:
                 self._execute_effects(self.member.tick(self._now()))
             if self._last_now.mono >= self._next_run_id_renewal_mono:
@@ -164,7 +165,8 @@ class RaftNode:
         return self.member.settings.compacts_in_background and self.member.compaction.is_due()
 
     def _schedule_tick(self) -> None:
-        due_mono, latest = self.member.next_tick() + TICK_DELAY_S, self._last_now.mono + TICK_S_MAX
+        due_mono = self.member.next_tick() + TICK_DELAY_S
+        latest = self._last_now.mono + TICK_S_MAX
         move_deadline(self._sleep_scope, min(due_mono, latest))
 
     def _now(self) -> Now:

@@ -208,7 +208,8 @@ def _base_failure(failure: Failure) -> Failure:
 
 
 def _encode_write_outcome(outcome: WriteOutcome) -> _StoredWriteResult:
-    plan, result = outcome.plan, outcome.result
+    plan = outcome.plan
+    result = outcome.result
     receipt = result if isinstance(result, WriteReceipt) else WriteReceipt()
     return _StoredWriteResult(
         plan.zone,
@@ -444,13 +445,16 @@ class EventEncoder:
         list_id = next((i for i, m in enumerate(self._monitor_lists) if m is report.monitors), None)
         if list_id is None:
             if len(self._monitor_lists) >= _MONITOR_LISTS_MAX:
-                self._monitor_lists, self._last_report_by_agent = [], {}
+                self._monitor_lists = []
+                self._last_report_by_agent = {}
             list_id = len(self._monitor_lists)
             self._monitor_lists.append(report.monitors)
             yield MonitorListLine(list_id, _raw(redact_monitors(report.monitors)))
         prev = self._last_report_by_agent.get(report.agent)
         self._last_report_by_agent[report.agent] = report
-        votes, changed_votes_by_index, prev_reasons = "", dict[int, str](), dict[int, Reason]()
+        votes = ""
+        changed_votes_by_index = dict[int, str]()
+        prev_reasons = dict[int, Reason]()
         if prev is None or prev.monitors is not report.monitors:
             votes = _to_letters(report.votes)
         else:
@@ -459,7 +463,8 @@ class EventEncoder:
                 i: _to_letters(report.votes[i : i + 1]) for i in _changed_vote_indexes(prev, report)
             }
             if len(changed_votes_by_index) > _CHANGED_VOTES_SHARE_MAX * len(report.votes):
-                votes, changed_votes_by_index = _to_letters(report.votes), {}
+                votes = _to_letters(report.votes)
+                changed_votes_by_index = {}
         messages_by_index: dict[int, str] = {}
         if prev_reasons != report.reasons:
             messages_by_index = {
@@ -486,7 +491,8 @@ class EventEncoder:
     def _encode_state(
         self, state: StoredState, now: Now, ticket: int | None = None, guard_age_s: float = 0.0
     ) -> StoredStateLine:
-        old_checkpoint, checkpoint = self._state.checkpoint, state.checkpoint
+        old_checkpoint = self._state.checkpoint
+        checkpoint = state.checkpoint
         old_history = self._state.operator.history
         facts_change = diff_facts(self._state.facts, state.facts)
         self._state = state
@@ -574,7 +580,8 @@ class EventDecoder:
         votes = b""
         reasons: Mapping[int, Reason] = {}
         if last_report is not None and list_index == line.monitors:
-            votes, reasons = last_report.votes, last_report.reasons
+            votes = last_report.votes
+            reasons = last_report.reasons
         elif len(line.votes) != len(monitors):
             raise UnreadableLine(
                 f"this journal line depends on an earlier report from agent {line.agent}, which is "
@@ -609,7 +616,8 @@ class EventDecoder:
 
     def _apply_state_line(self, line: StoredStateLine) -> None:
         state = from_bytes(bytes(line.state), "a line of the journal").state
-        old_checkpoint, delta = self.state.checkpoint, state.checkpoint
+        old_checkpoint = self.state.checkpoint
+        delta = state.checkpoint
         owned_rrsets_by_key = dict(old_checkpoint.owned)
         for key in (*line.gone, *delta.owned):
             owned_rrsets_by_key.pop(key, None)

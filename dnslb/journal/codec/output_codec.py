@@ -74,7 +74,8 @@ class OutputWriter:
             self._last_agents = agents
             yield AgentsLine(agents)
         if status.attention is not self._last_alerts or status.gate != self._gate_reason:
-            self._last_alerts, self._gate_reason = status.attention, status.gate
+            self._last_alerts = status.attention
+            self._gate_reason = status.gate
             yield AlertListLine(list(map(AlertLine.from_alert, status.attention)), status.gate)
 
     def _encode_lb_updates(

@@ -45,7 +45,8 @@ def _redact_loadbalancer(lb: LoadBalancer) -> LoadBalancer:
         lb.visits.unseen,
         lb.visits.options_path,
     )
-    endpoints, discovered = _redact_all(lb.endpoints), _redact_all(lb.found)
+    endpoints = _redact_all(lb.endpoints)
+    discovered = _redact_all(lb.found)
     return replace(lb, endpoints=endpoints, found=discovered, sources=sources, visits=auto_checks)
 
 

@@ -92,7 +92,8 @@ def _recorded_indexes(monitors: MonitorList, old_list: MonitorList) -> list[int 
     def find_recorded_index(index: int, check: Monitor) -> int | None:
         if (exact_index := old_list.index_of.get(check)) is not None:
             return exact_index
-        name, url_matches = monitors.names_of(index)[:1], by_key[check.url]
+        name = monitors.names_of(index)[:1]
+        url_matches = by_key[check.url]
         matches = by_key[check.url, check.host_header] or (by_key[check.url, name] if name else [])
         matches = matches or (url_matches if len(url_matches) == 1 else [])
         return max(matches, key=lambda i: _similarity(check, old_list.monitors[i]), default=None)
@@ -193,7 +194,8 @@ class _WhatIfRun:
                 # The decisions made during a gap in the journal are unknown, so treat a gap like a
                 # restart.
                 self._needs_restart |= is_first or has_gap
-                self._is_in_snapshot, self._is_behind = not is_first, is_first and self._is_cluster
+                self._is_in_snapshot = not is_first
+                self._is_behind = is_first and self._is_cluster
             case CorruptionMarker():
                 self._needs_restart = True
             case LogEntryLine(kind="election", fields={"leader": str()}):

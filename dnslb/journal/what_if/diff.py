@@ -126,7 +126,8 @@ def _equivalent_sequence(
     for candidate in candidates:
         if abs(candidate.wall - merged_change.wall) <= MATCH_WINDOW_S:
             if sorted(candidate.before) != addresses:
-                steps, addresses = [], sorted(merged_change.before)
+                steps = []
+                addresses = sorted(merged_change.before)
             if sorted(candidate.before) == addresses:
                 steps.append(candidate)
                 addresses = sorted(candidate.after)
@@ -160,5 +161,6 @@ def _exact_match_key(row: ChangeComparison) -> _GroupKey:
 
 
 def _address_delta_key(row: ChangeComparison) -> _GroupKey:
-    old_values, new_values = {*row.before}, {*row.after}
+    old_values = {*row.before}
+    new_values = {*row.after}
     return tuple(sorted(old_values - new_values)), tuple(sorted(new_values - old_values))

@@ -67,7 +67,8 @@ def simulate_outage(
     simulation = Simulation(state.settings, state)
     _advance(simulation, reports, WARM_UP_S)
     start_wall = simulation.now.wall
-    status, baseline_count = simulation.status, len(simulation.changes)
+    status = simulation.status
+    baseline_count = len(simulation.changes)
     old_alerts = {alert[:3] for alert in status.attention}
     held_ids = {change.id for change in status.changes if change.state == "held"}
     reports = [
@@ -132,5 +133,6 @@ def _with_down_votes(report: Report, down_ids: Container[str]) -> Report:
     reasons_by_index = dict(report.reasons)
     for index, monitor in enumerate(report.monitors.monitors):
         if monitor.id in down_ids:
-            votes[index], reasons_by_index[index] = DOWN, _SIMULATED_REASON
+            votes[index] = DOWN
+            reasons_by_index[index] = _SIMULATED_REASON
     return replace(report, votes=bytes(votes), reasons=reasons_by_index)

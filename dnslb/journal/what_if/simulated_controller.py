@@ -142,7 +142,8 @@ class Simulation:
         simulation is not the leader.
         """
         old_checkpoint = self._stored.checkpoint
-        rrs, real_targets = old_checkpoint.owned, real_state.checkpoint.found
+        rrs = old_checkpoint.owned
+        real_targets = real_state.checkpoint.found
         if changes and not self.is_leader:
             rrs = {key: rrset for key, rrset in {**rrs, **changes}.items() if rrset is not None}
             for key, rr in changes.items():

@@ -435,7 +435,8 @@ def _page_check_interval_s(server: Endpoint, name_counts: Mapping[str, int]) -> 
 
     It grows in powers of two, so that adding a name rarely restarts all checks of the server.
     """
-    interval_s, name_count = server.monitor.interval_s, name_counts[server.address]
+    interval_s = server.monitor.interval_s
+    name_count = name_counts[server.address]
     if interval_s != PAGE_S or name_count <= FULL_RATE_NAMES_MAX:
         return interval_s
     return min(PAGE_S * 2.0 ** math.ceil(math.log2(name_count / FULL_RATE_NAMES_MAX)), 3600.0)

@@ -29,7 +29,8 @@ Older releases can read it, and discard it like any source that they do not have
 """
 UNDECLARED = "undeclared://"
 """The prefix of the pseudo discovery source under which a name's tombstone is stored."""
-TABLE_NAMES_MAX, NAMESPACE_NAMES_MAX = 1000, 250
+TABLE_NAMES_MAX = 1000
+NAMESPACE_NAMES_MAX = 250
 
 
 @dataclass(frozen=True)
@@ -139,7 +140,8 @@ def decode_declarations(encoded_targets: Sequence[Target]) -> tuple[Declaration,
     start_indexes = [i for i, target in enumerate(encoded_targets) if not target.host]
     declarations = []
     for start, end in zip(start_indexes, [*start_indexes[1:], len(encoded_targets)], strict=False):
-        header, targets = encoded_targets[start], tuple(encoded_targets[start + 1 : end])
+        header = encoded_targets[start]
+        targets = tuple(encoded_targets[start + 1 : end])
         source, _, namespace = header.site.partition(" ")
         declarations.append(Declaration(source, namespace, header.address, header.path, targets))
     return tuple(declarations)

@@ -61,7 +61,8 @@ def normalize_url(text: str) -> str:
     match = _URL.fullmatch(text)
     if match is None:
         return text
-    protocol, port = match[1].lower(), match[3]
+    protocol = match[1].lower()
+    port = match[3]
     if protocol in TCP_PORT_BY_SCHEME:
         protocol, port = "tcp", port or f":{TCP_PORT_BY_SCHEME[protocol]}"
     if protocol not in PROTOCOLS:

@@ -151,7 +151,8 @@ def cname_endpoint(name: str, endpoint: Endpoint, target: str) -> Endpoint:
     Like a client, its check sends the published name as Host header and TLS server name, unless
     the configuration sets them.
     """
-    monitor, name = endpoint.monitor, plain_name(name)
+    monitor = endpoint.monitor
+    name = plain_name(name)
     host = f"www{name[1:]}" if name.startswith("*.") else name
     if monitor.protocol in HTTP_PORTS and monitor.host_header is None:
         omits_port = monitor.port == HTTP_PORTS[monitor.protocol]
@@ -434,7 +435,8 @@ class LoadBalancer:
     @cached_property
     def checks_by_address(self) -> dict[str, tuple[str, ...]]:
         """The endpoint ids of each address; the address stands for an auto-detected check."""
-        bare_servers, ids_by_address = frozenset(self.visits.servers), dict[str, tuple[str, ...]]()
+        bare_servers = frozenset(self.visits.servers)
+        ids_by_address = dict[str, tuple[str, ...]]()
         for endpoint in self.written_endpoints:
             check_id = endpoint.address if endpoint in bare_servers else endpoint.id
             ids_by_address[endpoint.address] = (*ids_by_address.get(endpoint.address, ()), check_id)

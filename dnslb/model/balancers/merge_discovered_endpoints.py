@@ -186,15 +186,18 @@ def _to_endpoint(source: EndpointSource, target: Target) -> Endpoint:
     if EXEC in (monitor.protocol, target.protocol):
         # A target may come from the network, so it must never choose the command to run.
         target = target._replace(protocol=monitor.protocol, path=monitor.path)
-    protocol, port = target.protocol or monitor.protocol, target.port or monitor.port
+    protocol = target.protocol or monitor.protocol
+    port = target.port or monitor.port
     host_header = monitor.host_header
     if host_header is None and target.name and protocol in HTTP_PROTOCOLS:
         omits_port = port == HTTP_PORTS[protocol]
         host_header = target.name if omits_port else f"{target.name}:{port}"
-    host, path = target.host, target.path or monitor.path
+    host = target.host
+    path = target.path or monitor.path
     monitor = replace(
         monitor, protocol=protocol, host=host, port=port, path=path, host_header=host_header
     )
     address = target.address or (target.host if base.address == ANY_ADDRESS else base.address)
-    priority, site = target.priority or base.priority, target.site or base.site
+    priority = target.priority or base.priority
+    site = target.site or base.site
     return replace(base, monitor=monitor, address=address, priority=priority, site=site)

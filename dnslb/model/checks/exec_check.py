@@ -8,7 +8,9 @@ import shlex
 from dnslb.errors import InvalidValue
 
 EXEC = "exec"
-EXIT_OK, EXIT_WARNING, EXIT_CRITICAL = 0, 1, 2
+EXIT_OK = 0
+EXIT_WARNING = 1
+EXIT_CRITICAL = 2
 """The exit codes of Nagios plugins.
 
 Any other code means that the plugin could not run its check.

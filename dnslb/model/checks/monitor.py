@@ -289,7 +289,8 @@ class Monitor:
                 f"invalid endpoint {url!r}: expected protocol://address:port, such as "
                 "tcp://192.0.2.1:443 or http://[2001:db8::1]:80/ready"
             )
-        protocol, host = match["protocol"], match["host"]
+        protocol = match["protocol"]
+        host = match["host"]
         if protocol not in PROTOCOLS:
             raise _unknown_protocol_error(url, protocol)
         if host.startswith("["):

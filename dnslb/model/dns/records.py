@@ -191,7 +191,8 @@ class Plan:
         """The plan's id: eight hex digits of a hash, so identical changes have the same id."""
         digest = hashlib.blake2b(self.zone.encode(), digest_size=4)
         for change in self.changes:
-            before, after = change.before, change.after
+            before = change.before
+            after = change.after
             id_fields = (change.key, before and before.values, after and (after.ttl, after.values))
             digest.update(fingerprint(id_fields).encode())
         return digest.hexdigest()

@@ -84,7 +84,9 @@ class AvailabilityStats:
             self.outage_since = None
         elif state == "down" and self.outage_since is None:
             self.outages += 1
-            self.outage_since, self._current_outage_s = at_wall, 0.0
+            self.outage_since = at_wall
+            self._current_outage_s = 0.0
         if self.covers_since is None and state is not None:
             self.covers_since = at_wall
-        self.state, self.state_since_wall = state, at_wall
+        self.state = state
+        self.state_since_wall = at_wall

@@ -26,7 +26,9 @@ class Verdict(NamedTuple):
     unknowns: int
 
 
-UNKNOWN, UP, DOWN = 0, 1, 2
+UNKNOWN = 0
+UP = 1
+DOWN = 2
 VOTE_STATES: tuple[VerdictState, ...] = ("unknown", "up", "down")
 STALL_THRESHOLD_S = 0.1
 """The event loop counts as stalled if it is blocked for longer than this (`safety.md` 3.2)."""

@@ -90,7 +90,8 @@ class RecentVotes:
         """
         if monitors is self.monitors:
             return self
-        index_by_monitor, missing_index = self.monitors.index_of, len(self.monitors)
+        index_by_monitor = self.monitors.index_of
+        missing_index = len(self.monitors)
         indexes = [index_by_monitor.get(monitor, missing_index) for monitor in monitors.monitors]
         reindex_cache: dict[bytes, bytes] = {b"": b""}
 
@@ -163,5 +164,6 @@ def _level_char(history: bytes) -> str:
     scores = [_SCORE_BY_VOTES[vote] for vote in history if vote]
     if not scores:
         return UNKNOWN_LEVEL
-    score, max_score = sum(scores), 2 * len(scores)
+    score = sum(scores)
+    max_score = 2 * len(scores)
     return "9" if score == max_score else "0" if score == 0 else str(1 + score * 8 // max_score)

@@ -13,7 +13,8 @@ from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.net.clock import Clock
 from dnslb.net.dns.cooperative_parsing import wait_for_parse_turn
 
-TTL_S_MIN, TTL_S_MAX = 5.0, 300.0
+TTL_S_MIN = 5.0
+TTL_S_MAX = 300.0
 RETRY_S = 5.0
 MISSES_TO_REMOVE = 3
 """A record must be missing from at least this many responses to count as removed."""
@@ -87,10 +88,13 @@ class _PresenceStats:
         if not is_present:
             self.miss_streak += 1
             return
-        self.hits, self.misses = self.hits + 1, self.misses + self.miss_streak
-        self.miss_streak, self.is_removed = 0, False
+        self.hits = self.hits + 1
+        self.misses = self.misses + self.miss_streak
+        self.miss_streak = 0
+        self.is_removed = False
         decay_factor = min(1.0, RESPONSE_WINDOW / (self.hits + self.misses))
-        self.hits, self.misses = self.hits * decay_factor, self.misses * decay_factor
+        self.hits = self.hits * decay_factor
+        self.misses = self.misses * decay_factor
 
 
 class RecordTracker(Generic[T]):
@@ -182,5 +186,6 @@ def _omission_probability(stats: Iterable[_PresenceStats]) -> float:
     """
     hit_count = miss_count = 0.0
     for record_stats in stats:
-        hit_count, miss_count = hit_count + record_stats.hits, miss_count + record_stats.misses
+        hit_count = hit_count + record_stats.hits
+        miss_count = miss_count + record_stats.misses
     return (miss_count + 1) / (hit_count + miss_count + 2)

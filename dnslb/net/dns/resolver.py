@@ -34,10 +34,13 @@ from dnslb.net.dns.wire import (
 
 T = TypeVar("T")
 _Address = ipaddress.IPv4Address | ipaddress.IPv6Address
-_TRANSPORT_TCP, _EDNS, _PLAIN_UDP = "tcp", "edns", "plain"
+_TRANSPORT_TCP = "tcp"
+_EDNS = "edns"
+_PLAIN_UDP = "plain"
 CNAME_CHAIN_MAX = 16
 """Maximum length of a CNAME chain."""
-RETRY_DELAY_S, RETRY_DELAY_S_MAX = 0.1, 2.0
+RETRY_DELAY_S = 0.1
+RETRY_DELAY_S_MAX = 2.0
 """Initial and maximum delay between rounds of queries to unresponsive servers.
 
 It doubles each round.
@@ -106,7 +109,8 @@ class SystemResolver:
 
         Raises `LookupFailed`.
         """
-        conf, chain = self._explicit_conf or read_resolv_conf(), [name.removesuffix(".")]
+        conf = self._explicit_conf or read_resolv_conf()
+        chain = [name.removesuffix(".")]
         while len(chain) <= CNAME_CHAIN_MAX and chain[-1] not in chain[:-1]:
             if (result := await self._query(conf, chain[-1], "CNAME", (_EDNS,))) is None:
                 break
@@ -232,7 +236,8 @@ class SystemResolver:
         servers = random.sample(conf.servers, len(conf.servers)) if conf.rotate else [*conf.servers]
         round_count = max(conf.attempts - 1, 1) if transport == _PLAIN_UDP else 1
         uses_tcp = conf.uses_tcp or transport == _TRANSPORT_TCP
-        pause_s, reason = RETRY_DELAY_S, ""
+        pause_s = RETRY_DELAY_S
+        reason = ""
         with trio.move_on_after(conf.timeout_s * len(servers) * round_count):
             while servers:
                 for server in tuple(servers):
@@ -290,7 +295,9 @@ def _follow_cnames(response: DnsResponse, name: str, rtype: str) -> _ResolvedRec
         return None
     if response.rcode != dns.rcode.NOERROR:
         raise _UnusableResponse(dns.rcode.to_text(response.rcode))
-    owner, ttls, aliases = encode_name(name.lower()), list[int](), list[bytes]()
+    owner = encode_name(name.lower())
+    ttls = list[int]()
+    aliases = list[bytes]()
     for _ in range(CNAME_CHAIN_MAX):
         if (rrset := response.find_by_owner(owner, RTYPES[rtype])) is not None:
             return _ResolvedRecords(owner, min([*ttls, rrset.ttl]), rrset.rdatas, tuple(aliases))

@@ -29,15 +29,34 @@ FUDGE_S = 300
 """The clock skew that TSIG allows between client and server."""
 UNSIGNED_MESSAGES_MAX = 99
 """Maximum number of consecutive unsigned messages in a signed transfer (RFC 8945 5.3.1)."""
-A, NS, CNAME, SOA, MX, TXT, AAAA, SRV, DNAME, DS, RRSIG = 1, 2, 5, 6, 15, 16, 28, 33, 39, 43, 46
+A = 1
+NS = 2
+CNAME = 5
+SOA = 6
+MX = 15
+TXT = 16
+AAAA = 28
+SRV = 33
+DNAME = 39
+DS = 43
+RRSIG = 46
 HTTPS = 65
 RTYPES = {"A": A, "NS": NS, "CNAME": CNAME, "SOA": SOA, "MX": MX, "TXT": TXT, "AAAA": AAAA}
 RTYPES |= {"SRV": SRV, "HTTPS": HTTPS, "AXFR": 252, "ANY": 255, "CAA": 257}
-_OPT, _TSIG = 41, 250
-CLASS_IN, CLASS_CHAOS, CLASS_NONE, CLASS_ANY = 1, 3, 254, 255
-RESPONSE, AUTHORITATIVE, TRUNCATED, _RECURSION_DESIRED = 0x8000, 0x0400, 0x0200, 0x0100
-_OPCODE, OPCODE_UPDATE = 0x7800, 5 << 11
-ANSWER_SECTION, AUTHORITY_SECTION = 1, 2
+_OPT = 41
+_TSIG = 250
+CLASS_IN = 1
+CLASS_CHAOS = 3
+CLASS_NONE = 254
+CLASS_ANY = 255
+RESPONSE = 0x8000
+AUTHORITATIVE = 0x0400
+TRUNCATED = 0x0200
+_RECURSION_DESIRED = 0x0100
+_OPCODE = 0x7800
+OPCODE_UPDATE = 5 << 11
+ANSWER_SECTION = 1
+AUTHORITY_SECTION = 2
 
 HEADER = struct.Struct("!6H")
 RECORD_HEADER_STRUCT = struct.Struct("!HHIH")
@@ -99,7 +118,8 @@ def encode_name(name: str) -> bytes:
 
 def decode_name(wire_name: bytes) -> str:
     """Decode an uncompressed wire-format name into text, without the trailing dot."""
-    labels, offset = [], 0
+    labels = []
+    offset = 0
     while label_length := wire_name[offset]:
         labels.append(wire_name[offset + 1 : offset + 1 + label_length])
         offset += label_length + 1
@@ -236,7 +256,8 @@ def sign_request(msg: bytes, signer: TsigSigner | None, now_s: float) -> DnsRequ
     """
     if signer is None:
         return DnsRequest(msg)
-    name, algorithm = signer.name, signer.algorithm
+    name = signer.name
+    algorithm = signer.algorithm
     time_fields = int(now_s).to_bytes(6, "big") + FUDGE_S.to_bytes(2, "big")
     signed_data = msg + name + _TSIG_CLASS_AND_TTL + algorithm + time_fields + _TSIG_NO_ERROR
     mac = hmac.digest(signer.secret, signed_data, signer.digest)
@@ -300,7 +321,8 @@ class DnsMessageReader:
                 # Comparing bytes is safe: the first name is never compressed, and lower() does not
                 # change length bytes, which are below 64.
                 question_slice = slice(HEADER.size, self.end_offset)
-                echoed_bytes, query = self.wire[question_slice], request.wire[question_slice]
+                echoed_bytes = self.wire[question_slice]
+                query = request.wire[question_slice]
                 is_same = echoed_bytes.lower() == query.lower() and echoed_bytes[-4:] == query[-4:]
                 is_match = self._question_count == 1 and is_same
                 self._rclass = int.from_bytes(echoed_bytes[-2:], "big")
@@ -311,7 +333,9 @@ class DnsMessageReader:
 
     def records(self) -> Iterator[Record]:
         """Yield the records of the answer and authority sections."""
-        wire, pos, suffixes_by_offset = self.wire, self.end_offset, self._suffixes_by_offset
+        wire = self.wire
+        pos = self.end_offset
+        suffixes_by_offset = self._suffixes_by_offset
         *section_counts, additional_count = self._counts
         try:
             for section, record_count in enumerate(section_counts, ANSWER_SECTION):
@@ -407,7 +431,9 @@ class TsigVerifier:
 
         Returns the server's signing time, or None if the message is legitimately unsigned.
         """
-        signer, tsig, wire = self._signer, message.tsig, message.wire
+        signer = self._signer
+        tsig = message.tsig
+        wire = message.wire
         if signer is None:
             if tsig is not None:
                 raise BadMessage("the response is signed with an unknown key")
@@ -433,11 +459,15 @@ class TsigVerifier:
             expected = self._running_hmac.digest()
         if algorithm != signer.algorithm or not hmac.compare_digest(expected, mac):
             raise BadMessage("the response's TSIG signature fails to verify")
-        signed_wall, fudge_s = int.from_bytes(times[:6], "big"), int.from_bytes(times[6:], "big")
+        signed_wall = int.from_bytes(times[:6], "big")
+        fudge_s = int.from_bytes(times[6:], "big")
         # Compare with the request's signing time: the local clock may have jumped since then.
         if abs(signed_wall - self._signed_wall) > fudge_s:
             raise BadMessage("the response's TSIG timestamp is outside the allowed clock skew")
-        self._mac, self._running_hmac, self._is_first, self._unsigned_count = mac, None, False, 0
+        self._mac = mac
+        self._running_hmac = None
+        self._is_first = False
+        self._unsigned_count = 0
         return signed_wall
 
     def _add_unsigned(self, message: bytes, signer: TsigSigner, *, is_last: bool) -> None:
@@ -467,7 +497,8 @@ def _split_tsig_data(msg: bytes, tsig: TsigLocation) -> tuple[bytes, bytes, byte
         raise BadMessage("the response's TSIG signature is malformed") from error
     if mac_end + 6 + other_length != tsig.end:
         raise BadMessage("the response's TSIG signature is malformed")
-    times, original_id = msg[offset : offset + 8], msg[mac_end : mac_end + 2]
+    times = msg[offset : offset + 8]
+    original_id = msg[mac_end : mac_end + 2]
     return algorithm.lower(), times, msg[mac_pos:mac_end], original_id, msg[mac_end + 2 : tsig.end]
 
 
@@ -529,5 +560,6 @@ def parse_response(
     sections: dict[int, list[ParsedRRset]] = {ANSWER_SECTION: [], AUTHORITY_SECTION: []}
     for key, rrset_rdatas in rdatas_by_key.items():
         sections[key[0]].append(ParsedRRset(key[1], key[2], ttl_by_key[key], tuple(rrset_rdatas)))
-    answer, authority = tuple(sections[ANSWER_SECTION]), tuple(sections[AUTHORITY_SECTION])
+    answer = tuple(sections[ANSWER_SECTION])
+    authority = tuple(sections[AUTHORITY_SECTION])
     return DnsResponse(message.flags, to_rcode(message.rcode), answer, authority, signed_at)

@@ -143,7 +143,8 @@ def split_target(target: bytes) -> tuple[str, str]:
     text = target.decode("ascii")
     if re.match(r"https?://", text, re.IGNORECASE):
         parts = urlsplit(text)
-        path, query = parts.path or "/", parts.query
+        path = parts.path or "/"
+        query = parts.query
     else:
         path, _, query = text.partition("?")
     if path != "*" and not path.startswith("/"):

@@ -160,7 +160,8 @@ class ClientState:
         """
         now = mono_s()
         with trio.CancelScope(deadline=now + timeout_s) as scope:
-            self._idle_scope, self.idle_since = scope, now
+            self._idle_scope = scope
+            self.idle_since = now
             if self.server_state.stop_event.is_set():
                 scope.cancel()
             try:
@@ -420,7 +421,8 @@ class HttpServerConnection:
             raise RequestRejected(RejectionReason.UNSUPPORTED, 501, "CONNECT is not supported.")
         headers: dict[str, str] = {}
         for name_bytes, value_bytes in head.headers:
-            name, value = name_bytes.decode("latin-1"), value_bytes.decode("latin-1")
+            name = name_bytes.decode("latin-1")
+            value = value_bytes.decode("latin-1")
             headers[name] = f"{headers[name]}, {value}" if name in headers else value
         forbids_transfer_encoding = "content-length" in headers or head.http_version == b"1.0"
         if "transfer-encoding" in headers and forbids_transfer_encoding:
@@ -549,7 +551,8 @@ class HttpServerConnection:
 
     async def _send(self, *events: h11.Event) -> None:
         data = b"".join([part for event in events if (part := self._h11.send(event))])
-        data, self._presence.sent_prefix = data.removeprefix(self._presence.sent_prefix), b""
+        data = data.removeprefix(self._presence.sent_prefix)
+        self._presence.sent_prefix = b""
         with trio.move_on_after(self._limits.send_s) as timeout_scope:
             try:
                 await self._stream.send_all(data)

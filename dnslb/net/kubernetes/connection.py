@@ -143,7 +143,8 @@ def _load_kubeconfig_client(kubeconfig: Path, context: str) -> _Client:
     configuration = Configuration()
     configuration.socket_options = _SOCKET_OPTIONS
     # Ignore the kubernetes package's proxy detection; dnslb's own `proxy_for` is applied below.
-    configuration.proxy, configuration.no_proxy = None, ""
+    configuration.proxy = None
+    configuration.no_proxy = ""
     load: Callable[..., None] = kube_config.load_kube_config  # The package is only partly typed.
     with translate_config_errors():
         load(str(kubeconfig), context or None, configuration, persist_config=False)
@@ -475,9 +476,12 @@ def _raise_unreachable(request: Request, error: Exception) -> NoReturn:
             f"{as_sentence(str(error))} It must be signed by the CA in the kubeconfig or service "
             "account."
         ) from error
-    peer, failure = "the API server", error
+    peer = "the API server"
+    failure = error
     if isinstance(error, ProxyError):
-        peer, failure, summary = "the proxy", error.original_error, f"{summary} through the proxy"
+        peer = "the proxy"
+        failure = error.original_error
+        summary = f"{summary} through the proxy"
     if isinstance(failure, NewConnectionError) and isinstance(cause := failure.__cause__, OSError):
         # urllib3's own message contains the repr of its connection object.
         raise KubernetesTemporary(

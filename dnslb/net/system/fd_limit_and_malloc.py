@@ -12,7 +12,8 @@ DESCRIPTORS_MAX = 80_000
 A quarter of it is for the persistent connections that health checks keep open, one per endpoint.
 """
 
-_M_MMAP_THRESHOLD, _M_ARENA_MAX = -3, -8
+_M_MMAP_THRESHOLD = -3
+_M_ARENA_MAX = -8
 _MMAP_THRESHOLD_BYTES = 512 * 1024
 
 

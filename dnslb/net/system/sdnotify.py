@@ -95,7 +95,9 @@ class SystemdNotifier:
             return
         # Ping three times per watchdog period, so that losing one message is harmless.
         ping_s = STATUS_POLL_S if self.watchdog_s is None else self.watchdog_s / 3
-        poll_s, since_ping_s, last_status = min(STATUS_POLL_S, ping_s), ping_s, ""
+        poll_s = min(STATUS_POLL_S, ping_s)
+        since_ping_s = ping_s
+        last_status = ""
         while True:
             since_ping_s += poll_s
             if self.watchdog_s is not None and since_ping_s >= ping_s and self.ping_watchdog():

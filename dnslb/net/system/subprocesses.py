@@ -97,7 +97,8 @@ async def capture_command(
     process = await _spawn(arguments, environment, subprocess.DEVNULL, pipe, pipe)
     assert process.stdout is not None
     assert process.stderr is not None
-    stdout, stderr = _PipeReader(process.stdout), _PipeReader(process.stderr)
+    stdout = _PipeReader(process.stdout)
+    stderr = _PipeReader(process.stderr)
     try:
         async with trio.open_nursery() as nursery:
             timeout_scope = nursery.cancel_scope
@@ -152,7 +153,8 @@ class _PipeReader:
         if keeps_writers and not self.eof_event.is_set():
             os.set_blocking(self._stream.fileno(), True)
             try:
-                null, env = subprocess.DEVNULL, {"PATH": os.defpath}
+                null = subprocess.DEVNULL
+                env = {"PATH": os.defpath}
                 shell = await _spawn(_DISCARD_INPUT_ARGV, env, self._stream.fileno(), null, null)
                 if await _wait_for_exit(shell, SPAWN_TIMEOUT_S, 0.0) != 0:
                     raise OSError("cannot run cat")

@@ -25,7 +25,8 @@ from dnslb.providers.autodns.responses import AutoDnsResponse
 # Keep this logger name, although it differs from the module path: JSON logs show it.
 log = logging.getLogger("dnslb.providers.autodns.account")
 
-EXPIRY_WARNING_DAYS, EXPIRY_CRITICAL_DAYS = 30, 7
+EXPIRY_WARNING_DAYS = 30
+EXPIRY_CRITICAL_DAYS = 7
 _DAY_S = 86_400.0
 
 
@@ -107,7 +108,9 @@ def _parse_expiry(response: AutoDnsResponse) -> PasswordExpiry:
     return PasswordExpiry(expires_wall, user.get("passwordExpired") is True)
 
 
-REJECTED_KIND, PASSWORD_KIND, SUBJECT = Kind.CREDENTIALS_REJECTED, Kind.PASSWORD_EXPIRY, "autodns"
+REJECTED_KIND = Kind.CREDENTIALS_REJECTED
+PASSWORD_KIND = Kind.PASSWORD_EXPIRY
+SUBJECT = "autodns"
 FIRST_CHECK_DELAY_S = 60.0
 CHECK_INTERVAL_S = 86_400.0
 CHECK_RETRY_S = 3600.0

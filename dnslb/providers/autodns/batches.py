@@ -111,7 +111,8 @@ def _zone_of(envelope: Mapping[str, object]) -> str:
 
     AutoDNS identifies the object as ``NAME`` or ``NAME@NAMESERVER``.
     """
-    data, result_object = envelope.get("data"), envelope.get("object")
+    data = envelope.get("data")
+    result_object = envelope.get("object")
     zone_object = data[0] if isinstance(data, list) and data else None
     origin = zone_object.get("origin") if isinstance(zone_object, dict) else None
     if origin is None and isinstance(result_object, dict):
@@ -125,7 +126,9 @@ def _zone_of(envelope: Mapping[str, object]) -> str:
 log = logging.getLogger(__name__)
 
 REFUSED_KIND = Kind.BULK_REFUSED
-BATCH_ZONES_INITIAL, BATCH_ZONES_MIN, BATCH_ZONES_MAX = 10, 2, 100
+BATCH_ZONES_INITIAL = 10
+BATCH_ZONES_MIN = 2
+BATCH_ZONES_MAX = 100
 EDITS_MAX = 1000
 BATCH_TARGET_DURATION_S = WRITE_TIMEOUT_S * 0.4
 """The target duration of a bulk request.
@@ -289,7 +292,8 @@ class BulkWriteScheduler:
         At least one zone is always read, so that dnslb notices if another instance has taken over
         the ownership markers.
         """
-        began_mono, has_fresh_read = mono_s(), False
+        began_mono = mono_s()
+        has_fresh_read = False
         while self._queue:
             backlog = [write for write in self._writes_by_priority() if write.pending_edits is None]
             ready_count = len(self._queue) - len(backlog)
@@ -305,7 +309,8 @@ class BulkWriteScheduler:
                 self._resolve(queued_write, error)
                 continue
             if pending_edits.edits:
-                queued_write.pending_edits, has_fresh_read = pending_edits, True
+                queued_write.pending_edits = pending_edits
+                has_fresh_read = True
             else:
                 self._resolve(queued_write, NoOpWrite(queued_write.write))
         return False

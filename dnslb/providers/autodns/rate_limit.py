@@ -79,8 +79,10 @@ class _PermitWaiter:
     """A request waiting for a permit, ordered by its priority-adjusted arrival time."""
 
     def __init__(self, priority: RequestPriority, sequence: int) -> None:
-        self._priority, self._sequence = priority, sequence
-        self._arrived_mono, self._turn = mono_s(), CURRENT_TURN.get()
+        self._priority = priority
+        self._sequence = sequence
+        self._arrived_mono = mono_s()
+        self._turn = CURRENT_TURN.get()
         self.wakeup_event = trio.Event()
 
     @property

@@ -22,7 +22,8 @@ from dnslb.errors import (
 )
 from dnslb.model.sanitize_text import single_line, truncate
 
-RECORD_MISSING_CODE, RECORD_PRESENT_CODE = "EF02021", "EF02022"
+RECORD_MISSING_CODE = "EF02021"
+RECORD_PRESENT_CODE = "EF02022"
 _STALE_READ_CODES = frozenset({RECORD_MISSING_CODE, RECORD_PRESENT_CODE})
 _CODE_ADVICE = {
     "EF01000": "a value is missing or invalid; a wrong autodns-context can also cause this error",
@@ -31,7 +32,8 @@ _CODE_ADVICE = {
 }
 _CODE = re.compile(r"[A-Z]{1,2}[0-9]{1,12}")
 _STID_PATTERN = re.compile(r"[A-Za-z0-9._-]{1,64}")
-TEXT_LENGTH_MAX, EXCERPT_LENGTH_MAX = 4096, 160
+TEXT_LENGTH_MAX = 4096
+EXCERPT_LENGTH_MAX = 160
 RETRY_AFTER_S_MAX = 300.0
 SERVER_ERROR_RETRY_S = 5.0
 MESSAGES_MAX = 50
@@ -111,7 +113,8 @@ def with_envelope(base_response: AutoDnsResponse, envelope: object) -> AutoDnsRe
     status_object = envelope["status"]
     messages = list(_flatten_messages(envelope.get("messages"), 0))[:MESSAGES_MAX]
     texts = [_printable_text(message.get("text")) for message in (*messages, status_object)]
-    data, result_object = envelope.get("data"), envelope.get("object")
+    data = envelope.get("data")
+    result_object = envelope.get("object")
     total = result_object.get("summary") if isinstance(result_object, dict) else None
     return replace(
         base_response,

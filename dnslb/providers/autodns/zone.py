@@ -88,7 +88,8 @@ def parse_zone_list(response: AutoDnsResponse) -> tuple[ListedZone, ...]:
 
 def _parse_listed_zone(zone_json: object) -> ListedZone:
     fields: JsonObject = zone_json if isinstance(zone_json, dict) else {}
-    origin, name_server = fields.get("origin"), fields.get("virtualNameServer")
+    origin = fields.get("origin")
+    name_server = fields.get("virtualNameServer")
     if not isinstance(origin, str) or not isinstance(name_server, str) or not name_server:
         raise ProviderTemporary(
             "AutoDNS returned an invalid zone list: a zone has no name or name server"

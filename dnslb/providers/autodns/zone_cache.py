@@ -186,7 +186,8 @@ class ZoneCache:
         self, zone: str, priority: RequestPriority, listener: ZoneChangeListener
     ) -> None:
         """Read ``zone`` again, and notify the controller if it is not in the expected state."""
-        write, old_state = self._unconfirmed_writes.get(zone), self._snapshots_by_zone.get(zone)
+        write = self._unconfirmed_writes.get(zone)
+        old_state = self._snapshots_by_zone.get(zone)
         write_count = self._write_counts.get(zone, 0)
         if zone in listener.zones():
             reason = "it has changed since it was last read"

@@ -108,7 +108,8 @@ class DnsConnection:
         with _ExchangeTimeout(timeout_s):
             await self._send(messages)
             responses = [await self._message_stream.receive() for _ in messages]
-        self.is_reusable, self.is_reused = not self._message_stream.has_buffered_data, True
+        self.is_reusable = not self._message_stream.has_buffered_data
+        self.is_reused = True
         return responses
 
     async def send(self, *messages: bytes, limit_s: float) -> None:
@@ -482,7 +483,8 @@ class ConnectionCheckout:
 
         Raises `OutcomeUnknown` if no trustworthy response arrives.
         """
-        client, connection = self._client, self._require_connection()
+        client = self._client
+        connection = self._require_connection()
         client.raise_if_switched(connection.server)
         client.in_flight_by_zone[request.zone] += 1
         try:

@@ -126,7 +126,8 @@ class Rfc2136Fence:
         Returns the names that the old marker listed. Returns None, with nothing changed, in any
         unusual case; the slow path then determines the outcome and the error.
         """
-        client, name = self._client, marker_name(zone)
+        client = self._client
+        name = marker_name(zone)
         records = ObservedRecords(dict.fromkeys(names, ADDRESS_TYPES))
         keys = [(name, "TXT"), *((n, rtype) for n in names for rtype in ADDRESS_TYPES)]
         await CURRENT_TURN.get().yield_to_failovers()
@@ -291,7 +292,8 @@ def _parse_token(zone: str, marker_rrset: WireRRset) -> FencingToken | None:
 
 
 def _decode_txt_rdata(rdata: bytes) -> str:
-    strings, offset = [], 0
+    strings = []
+    offset = 0
     while offset < len(rdata):
         end = offset + 1 + rdata[offset]
         strings.append(rdata[offset + 1 : end].decode("ascii", "backslashreplace"))

@@ -157,7 +157,8 @@ def _make_key(name: str, algorithm: str, secret: str) -> TsigKey:
 
 def _tokenize(text: str) -> list[str]:
     tokens = []
-    offset, text = 0, text.rstrip()
+    offset = 0
+    text = text.rstrip()
     while offset < len(text):
         match = _TOKEN_PATTERN.match(text, offset)
         if match is None:
@@ -169,7 +170,9 @@ def _tokenize(text: str) -> list[str]:
 
 def _split_statements(tokens: list[str]) -> list[list[str]]:
     """Split BIND configuration tokens into top-level statements, each with its semicolon."""
-    statements, start, depth = [], 0, 0
+    statements = []
+    start = 0
+    depth = 0
     for end, token in enumerate(tokens, 1):
         depth += (token == "{") - (token == "}")
         if (token == ";" and depth == 0) or end == len(tokens):
@@ -272,9 +275,11 @@ def update_error(
 
 def transfer_error(server: PrimaryServer, zone: str, rcode: dns.rcode.Rcode) -> ProviderError:
     if rcode == dns.rcode.REFUSED:
-        acl, acl_note = "{ ADDRESS; }", ", where ADDRESS is this machine's IP address"
+        acl = "{ ADDRESS; }"
+        acl_note = ", where ADDRESS is this machine's IP address"
         if server.key:
-            acl, acl_note = f'{{ key "{server.key.name}."; }}', ""
+            acl = f'{{ key "{server.key.name}."; }}'
+            acl_note = ""
         return ProviderRefusal(
             f"the server {server} refuses to transfer {zone}; add 'allow-transfer {acl};' to "
             f"the zone in its named.conf{acl_note}"

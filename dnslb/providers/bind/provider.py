@@ -201,7 +201,9 @@ class Rfc2136Provider(
         async with self._client.guard_server_switch():
             cached_records = self._soa_poller.pop_cached_records(zone, names)
             results = cached_records or await self._read_records(zone, names, alias_names)
-            rrsets, cnames, errors_by_name = {}, {}, {}
+            rrsets = {}
+            cnames = {}
+            errors_by_name = {}
             async for name in with_checkpoints(names):
                 if reason := results.other_zone_message(name):
                     errors_by_name[name] = reason
@@ -246,7 +248,8 @@ class Rfc2136Provider(
         Return the last known result if the server cannot be probed, or if a failover is waiting.
         The next search is then completed in any case, since that failover may be the denied change.
         """
-        uses_fencing, turn = self.fence is not None, CURRENT_TURN.get()
+        uses_fencing = self.fence is not None
+        turn = CURRENT_TURN.get()
 
         def must_stop() -> bool:
             return turn.is_failover and zone not in self._interrupted_zones
@@ -283,7 +286,8 @@ class Rfc2136Provider(
 
     async def _read_by_transfer(self, zone: str, rtypes: RtypesByName) -> ObservedRecords | None:
         """Read the names by zone transfer; return None if they should be queried individually."""
-        now_mono, name_count = self._clock.now().mono, len(rtypes)
+        now_mono = self._clock.now().mono
+        name_count = len(rtypes)
         if name_count < TRANSFER_NAMES_MIN or now_mono < self._axfr_retry_mono.get(zone, now_mono):
             return None
         bytes_max = name_count * TRANSFER_BYTES_PER_NAME
@@ -509,7 +513,8 @@ class PreparedUpdate:
         if not changes:
             return None, ()
         ttl_edit = max(changes, key=lambda change: change.after.ttl if change.after else 0)
-        (name, rtype), new_rrset = ttl_edit.key, ttl_edit.after
+        (name, rtype) = ttl_edit.key
+        new_rrset = ttl_edit.after
         assert new_rrset is not None
         for pause_s in TTL_READBACK_DELAYS_S:
             await trio.sleep(pause_s)
@@ -570,7 +575,8 @@ class PreparedUpdate:
     async def _raise_for_rcode(self, rcode: dns.rcode.Rcode, *, rehearsed: bool) -> None:
         if rcode == dns.rcode.NOERROR:
             return
-        server, zone = self._client.server, self._plan.zone
+        server = self._client.server
+        zone = self._plan.zone
         if rcode in UNMET:
             await self._raise_conflict(rcode)
         marked = self._fence is not None
@@ -601,7 +607,8 @@ class PreparedUpdate:
 
     async def _raise_conflict(self, rcode: dns.rcode.Rcode) -> NoReturn:
         """Raise the error for a failed prerequisite: a lost marker, or else a changed RRset."""
-        zone, changes = self._plan.zone, self._plan.changes
+        zone = self._plan.zone
+        changes = self._plan.changes
         if self._fence is not None:
             await self._fence.check(zone, self._token)
         rrset_text = str(changes[0].key) if len(changes) == 1 else f"one of {len(changes)} RRsets"

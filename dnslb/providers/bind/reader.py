@@ -95,7 +95,8 @@ def interpret_response(
     """
     if response.rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
         raise query_error(server, zone, response.rcode)
-    owner, rtype_code = wire.encode_name(name), wire.RTYPES[rtype]
+    owner = wire.encode_name(name)
+    rtype_code = wire.RTYPES[rtype]
     if not response.flags & wire.AUTHORITATIVE:
         zone_cut = _delegation_point(response, owner)
         if zone_cut is not None and is_within(zone_cut, zone) and zone_cut != zone:
@@ -278,7 +279,8 @@ class PrimaryZoneReader:
 
     async def find_zone(self, name: str) -> str | None:
         """Return the zone that contains ``name`` by querying its SOA; None if it is not served."""
-        server, candidate = self._client.server, name
+        server = self._client.server
+        candidate = name
         while candidate:
             response = await self._client.query(partial(wire.encode_query, candidate, "SOA"))
             if response.rcode == dns.rcode.REFUSED:
@@ -367,7 +369,8 @@ class PrimaryZoneReader:
 
     async def find_resolvable_names(self, zone: str, names: Iterable[str]) -> set[str]:
         """Return those of ``names`` that exist in ``zone`` or match one of its wildcards."""
-        remaining_names, answered_names = iter(names), set[str]()
+        remaining_names = iter(names)
+        answered_names = set[str]()
         while batch := list(islice(remaining_names, PIPELINE_MAX)):
             # The server does not follow an alias for a CNAME query, so NXDOMAIN is about the name.
             queries = [partial(wire.encode_query, name, "CNAME") for name in batch]
@@ -399,7 +402,8 @@ class PrimaryZoneReader:
         if len(keys) <= PIPELINE_MAX:
             await self._query_batch(zone, observed_records, keys)
             return
-        remaining_keys, errors = iter(keys), list[ProviderError]()
+        remaining_keys = iter(keys)
+        errors = list[ProviderError]()
 
         async def query_worker(nursery: trio.Nursery) -> None:
             while batch := list(islice(remaining_keys, PIPELINE_MAX)):
@@ -429,7 +433,8 @@ class PrimaryZoneReader:
     async def _all_failed_prerequisites(
         self, zone: str, records: ObservedRecords, names: Iterable[str]
     ) -> list[Prerequisite] | None:
-        remaining_names, failures = iter(names), list[Prerequisite]()
+        remaining_names = iter(names)
+        failures = list[Prerequisite]()
         while batch := list(islice(remaining_names, NAMES_PER_BATCH)):
             batch_failures = await self.failed_prerequisites(zone, records.prerequisites(batch))
             if batch_failures is None:
@@ -463,7 +468,8 @@ class PrimaryZoneReader:
         """Discard a query result whose records are not in the zone, because they came from a
         wildcard or from another zone. Return whether the result was discarded.
         """
-        name, rtype = prerequisite.name, prerequisite.rtype
+        name = prerequisite.name
+        rtype = prerequisite.rtype
         absence = Prerequisite(name, rtype)
         if not prerequisite.rdatas or not await self.prerequisites_hold(zone, [absence]):
             return False
@@ -670,7 +676,8 @@ async def _receive_transfer(
 async def _to_observed_records(
     client: DnsServerClient, reader: TransferReader, rtypes_by_name: RtypesByName
 ) -> ObservedRecords:
-    transfer, zone_records = reader.records, ObservedRecords(rtypes_by_name, is_transferred=True)
+    transfer = reader.records
+    zone_records = ObservedRecords(rtypes_by_name, is_transferred=True)
     empty_result = QueryResult()
     async for name in with_checkpoints(rtypes_by_name):
         name_result = transfer.alias_results_by_name.get(name, empty_result)

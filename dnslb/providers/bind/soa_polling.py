@@ -134,7 +134,9 @@ class WatchedZone:
     def _is_own_increment(self, serial: int, done_count: int, now: int) -> bool:
         """Record a polled serial, and return whether our own updates explain its increase."""
         if self.serial is None:
-            self.serial, self.update_count, self.done_at_last_poll = serial, done_count, done_count
+            self.serial = serial
+            self.update_count = done_count
+            self.done_at_last_poll = done_count
             return True
         increment = serial_distance(self.serial, serial)
         is_own = 0 <= increment <= now - self.update_count
@@ -144,7 +146,8 @@ class WatchedZone:
             # all of our updates. Count them all as seen; otherwise an update that did not raise the
             # serial could hide a later external change.
             self.update_count = max(self.update_count, done_count)
-        self.serial, self.done_at_last_poll = serial, done_count
+        self.serial = serial
+        self.done_at_last_poll = done_count
         return is_own
 
     def take_due_reread(self, now_mono: float) -> bool:
@@ -231,13 +234,16 @@ class SoaPoller:
     async def run(self, listener: ZoneChangeListener) -> None:
         """Poll the zones and report changes and outages to ``listener``, until cancelled."""
         self._change_listener = listener
-        failure_count, last_response_mono = 0, self._clock.now().mono
+        failure_count = 0
+        last_response_mono = self._clock.now().mono
         while True:
             start_mono = self._clock.now().mono
             self._set_zones(listener.zones())
             try:
                 await self._poll_round(listener)
-                failure_count, pause_s, last_response_mono = 0, ROUND_S, start_mono
+                failure_count = 0
+                pause_s = ROUND_S
+                last_response_mono = start_mono
                 listener.report_unresponsive(None)
             except ProviderError as error:
                 # A failed poll says nothing about the zones, so none is reported as changed.
@@ -300,7 +306,8 @@ class SoaPoller:
         return poll._replace(updates_done=self._client.update_counts[poll.zone_state.apex])
 
     def _record_response(self, poll: SoaPoll, response: bytes) -> None:
-        client, zone_state = self._client, poll.zone_state
+        client = self._client
+        zone_state = poll.zone_state
         # Count our updates in flight too: one of them may already have raised the serial, although
         # its response has not arrived.
         now = client.update_counts[zone_state.apex] + client.in_flight_by_zone[zone_state.apex]

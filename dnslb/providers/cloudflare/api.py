@@ -15,7 +15,8 @@ from dnslb.model.names import is_within
 from dnslb.net.http.client import ClientResponse
 from dnslb.providers.common.http_api import DENIED_STATUSES, Diagnosis, JsonApi, is_denied
 
-RECORDS_PER_PAGE, ZONES_PER_PAGE = 5000, 50
+RECORDS_PER_PAGE = 5000
+ZONES_PER_PAGE = 50
 _CONFLICT_CODES = frozenset({81044, 81053, 81054, 81057, 81058})
 """The error codes for a record that no longer exists, or that collides with an existing one."""
 TAGS_REFUSED_CODE = "9300"
@@ -150,7 +151,8 @@ class CloudflareApi:
 
     async def records(self, zone: Zone, filters: Mapping[str, str]) -> tuple[list[Record], int]:
         """Return the zone's records that match ``filters``, and the number of calls made."""
-        path, query = f"/zones/{zone.id}/dns_records", {**filters, "per_page": RECORDS_PER_PAGE}
+        path = f"/zones/{zone.id}/dns_records"
+        query = {**filters, "per_page": RECORDS_PER_PAGE}
         return await self._list(path, query, f"reading {zone.name}", Record, _dns_advice(zone))
 
     async def sample(self, zone: Zone, filters: Mapping[str, str]) -> list[Record]:
@@ -160,7 +162,8 @@ class CloudflareApi:
 
     async def apply_batch(self, zone: Zone, operations: Mapping[str, Sequence[object]]) -> None:
         """Apply ``operations`` in one transaction."""
-        path, action = f"/zones/{zone.id}/dns_records/batch", f"updating {zone.name}"
+        path = f"/zones/{zone.id}/dns_records/batch"
+        action = f"updating {zone.name}"
         body = await self.http.write("POST", path, action, operations, advice=_dns_advice(zone))
         if not self.http.decode(body, action, _Response[object], is_write=True).success:
             raise self.http.invalid_response(action, "it reports a failure", writes=True)
@@ -184,7 +187,8 @@ class CloudflareApi:
         total_counts = set()
         response = _Page[list[item_type]]  # type: ignore[valid-type]
         for page_number in count(1):
-            url, previous_count = f"{path}?{urlencode({**query, 'page': page_number})}", len(items)
+            url = f"{path}?{urlencode({**query, 'page': page_number})}"
+            previous_count = len(items)
             page = await self.http.read(url, action, response, advice=advice_by_status)
             if not page.success:
                 raise self.http.invalid_response(action, "it reports a failure")

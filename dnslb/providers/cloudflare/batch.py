@@ -19,9 +19,11 @@ from dnslb.model.cname import CNAME, MANAGED_RTYPES
 from dnslb.providers.cloudflare.api import Record
 from dnslb.providers.common.service_zone import RRsetEdit, ServiceRecord
 
-AUTO_TTL, AUTO_TTL_S = 1, 300
+AUTO_TTL = 1
+AUTO_TTL_S = 300
 """The API's value for the TTL "Auto", and the TTL that the name servers return for it."""
-TTL_S_MIN, ENTERPRISE_TTL_S_MIN = 60, 30
+TTL_S_MIN = 60
+ENTERPRISE_TTL_S_MIN = 30
 Fields = dict[str, Any]
 
 
@@ -46,7 +48,8 @@ class BatchOps:
 
 def to_service_record(record: Record, *, is_proxied: bool) -> ServiceRecord:
     """Convert ``record``; ``is_proxied`` says whether any record of its name is proxied."""
-    name, is_managed = record.name, record.type in MANAGED_RTYPES
+    name = record.name
+    is_managed = record.type in MANAGED_RTYPES
     ttl = AUTO_TTL_S if record.ttl == AUTO_TTL or (is_proxied and is_managed) else record.ttl
     # Cloudflare splits a long text into several quoted strings.
     value = record.content.replace('" "', "") if record.type == "TXT" else record.content

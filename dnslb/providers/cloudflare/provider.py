@@ -81,7 +81,8 @@ class CloudflareService:
         dump: DumpCallback | None = None,
         clock: Clock | None = None,
     ) -> None:
-        self.token, self.token_file = get_token, token_file
+        self.token = get_token
+        self.token_file = token_file
         http = http_api.JsonApi(
             self.name,
             http_api.validate_api_url("cloudflare-url", url, "https://host/client/v4"),
@@ -177,7 +178,8 @@ class CloudflareService:
         return _listing(records, self._page_counts[zone])
 
     async def read_name(self, zone: str, name: str) -> ZoneListing:
-        api_zone, marker_fqdn = await self.zone(zone), marker_name(zone)
+        api_zone = await self.zone(zone)
+        marker_fqdn = marker_name(zone)
         by_name: dict[str, list[Record]] = {name: [], marker_fqdn: []}
         call_count = 0
         if name != marker_fqdn:
@@ -233,7 +235,8 @@ class CloudflareService:
         self, zone: Zone, batch: Batch
     ) -> tuple[batches.BatchOps, batches.BatchOps]:
         """Split ``batch`` into the operations to send in an earlier request, and all the others."""
-        early_ops, main_ops = batches.BatchOps(), batches.BatchOps()
+        early_ops = batches.BatchOps()
+        main_ops = batches.BatchOps()
         edits: dict[str, list[RRsetEdit]] = {}
         for edit in batch.edits:
             if edit.key.rtype != "TXT":

@@ -71,7 +71,8 @@ class JobQueue:
         """Change the rank of a turn, which may be idle, waiting or running."""
         if rank == turn.rank:
             return
-        start_event, was_running = self._waiters[turn.rank].pop(turn, None), self._free_slot(turn)
+        start_event = self._waiters[turn.rank].pop(turn, None)
+        was_running = self._free_slot(turn)
         turn.rank = rank
         if start_event is not None:
             self._waiters[rank][turn] = start_event

@@ -171,7 +171,8 @@ class AsyncCache(Generic[T_co]):
         ``load`` replaces the default loader for this call.
         """
         await trio.lowlevel.checkpoint()
-        requested_mono, load_count = mono_s(), self._load_count
+        requested_mono = mono_s()
+        load_count = self._load_count
         if self._entry is not None and requested_mono - self._entry[1] <= age_s_max:
             return self._entry[0]
         async with self._lock:
@@ -181,7 +182,8 @@ class AsyncCache(Generic[T_co]):
                 # Another task's load failed while this task waited. Raise the same error instead of
                 # retrying at once.
                 raise ProviderTemporary(self._last_error)
-            start_mono, self._last_error = mono_s(), None
+            start_mono = mono_s()
+            self._last_error = None
             turn = CURRENT_TURN.get()
             # A failover may be waiting for the lock, so the load must not give way to it.
             reset_token = CURRENT_TURN.set(turn if turn.is_failover else NO_TURN)

@@ -89,7 +89,9 @@ async def send_request(
     return response
 
 
-CONNECT_S_MAX, READ_TIMEOUT_S, WRITE_TIMEOUT_S = 5.0, 20.0, 10.0
+CONNECT_S_MAX = 5.0
+READ_TIMEOUT_S = 20.0
+WRITE_TIMEOUT_S = 10.0
 """Timeouts for connecting, reading and writing. A write that times out has an unknown outcome."""
 BODY_BYTES_MAX = 64 * 1024 * 1024
 CONNECTIONS_MAX = 8
@@ -242,8 +244,10 @@ class HttpApi:
         adds to the client's advice, for example the permission that this request needs. Raises
         `OutcomeUnknown` if a write failed but may have been applied, and else `ProviderError`.
         """
-        start_time, pauses_s = self._clock.now(), iter(THROTTLE_PAUSES_S)
-        url, may_renew = f"{self._url}{path}", True
+        start_time = self._clock.now()
+        pauses_s = iter(THROTTLE_PAUSES_S)
+        url = f"{self._url}{path}"
+        may_renew = True
         while True:
             if self._budget is not None:
                 await self._budget.spend()

@@ -43,7 +43,8 @@ def format_marker(token: FencingToken, zone: str = "", names: Iterable[str] = ()
     so that an instance with an empty state directory can recover them. Older releases parse this
     list as part of the nonce.
     """
-    owner, nonce = quote(token.owner_id, safe=""), quote(token.nonce, safe="")
+    owner = quote(token.owner_id, safe="")
+    nonce = quote(token.nonce, safe="")
     text = f"dnslb owner={owner} epoch={token.epoch} term={token.term} nonce={nonce}"
     if len(text) > TXT_STRING_BYTES_MAX:
         raise InvalidValue(
@@ -57,7 +58,8 @@ def format_marker(token: FencingToken, zone: str = "", names: Iterable[str] = ()
         entry = separator + quote(_APEX if name == zone else name.removesuffix(f".{zone}"), safe="")
         if len(text) + len(entry) > TXT_STRING_BYTES_MAX:
             break
-        text, separator = text + entry, "~"
+        text = text + entry
+        separator = "~"
     return text
 
 
@@ -189,7 +191,8 @@ def check_can_acquire(
     if held.owner_id != token.owner_id:
         _check_owner(zone, held, token, takeover.previous_owner)
         return
-    zone_version, now = (held.epoch, held.term), (token.epoch, token.term)
+    zone_version = (held.epoch, held.term)
+    now = (token.epoch, token.term)
     is_single = zone_version == now and token.term == SINGLETON_TERM
     is_next_run = is_single and (takeover.runs is None or is_earlier_run(held.nonce, takeover.runs))
     if zone_version < now or is_next_run:

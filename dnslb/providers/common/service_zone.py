@@ -218,10 +218,12 @@ class ZoneSnapshot:
         Raises `ProviderRefusal` if a name is blocked, and `ProviderConflict` if the records differ
         from what the plan expects.
         """
-        edits, changes = [], list(changes)
+        edits = []
+        changes = list(changes)
         self._check_proxied_removals(changes)
         for change in changes:
-            name, rrset = change.key.name, change.after
+            name = change.key.name
+            rrset = change.after
             is_cname = change.key.rtype == CNAME
             if is_cname and rrset is not None and (conflict := self.cname_conflict(name)):
                 raise conflict_error(conflict, self.zone)

@@ -60,7 +60,8 @@ class DnsCommand:
                 f"exec-environment lists {', '.join(unset_names)}, which dnslb's environment lacks"
             )
         environment = safe_environment(os.environ) | {n: os.environ[n] for n in self._env_variables}
-        argv, is_set = [*self._argv, *arguments], "set" in arguments[:1]
+        argv = [*self._argv, *arguments]
+        is_set = "set" in arguments[:1]
         try:
             return await capture_command(
                 argv, CALL_S_MAX, OUTPUT_BYTES_MAX, environment, needs_all_output=not is_set

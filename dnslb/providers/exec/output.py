@@ -49,7 +49,9 @@ def non_record_lines(output: bytes, zone: str) -> bytes:
 def _parse_line(line: str, zone: str) -> ServiceRecord:
     if (match := _RECORD_LINE_PATTERN.fullmatch(line)) is None:
         raise InvalidValue("expected NAME TTL TYPE VALUE")
-    name, rtype, value = match[1].lower().removesuffix("."), match[3], match[4]
+    name = match[1].lower().removesuffix(".")
+    rtype = match[3]
+    value = match[4]
     if not is_within(name, zone):
         raise InvalidValue(f"expected a fully qualified name in {zone}")
     if rtype in ADDRESS_RTYPES and address_of(value, rtype) is None:

@@ -118,7 +118,9 @@ class HostedService:
 
     def __init__(self, api: HostedApi) -> None:
         self.api = api
-        self.name, self.keeps_ttls, self.zones = api.name, api.keeps_ttls, api.zones
+        self.name = api.name
+        self.keeps_ttls = api.keeps_ttls
+        self.zones = api.zones
         self.unconditional_zones = Watchable(frozenset[str]())
         """The zones in which the service rejects batches that depend on the ownership marker."""
         self._hosted_zones_by_name: dict[str, HostedZone] = {}
@@ -228,7 +230,8 @@ def _split_batches(api: HostedApi, edits: Sequence[RRsetEdit]) -> Iterator[list[
         share = sum(map(api.batch_share, name_edits))
         if batch and used_share + share > 1.0:
             yield batch
-            batch, used_share = [], 0.0
+            batch = []
+            used_share = 0.0
         batch += name_edits
         used_share += share
     if batch:

@@ -126,7 +126,8 @@ class HostedProvider(
 
     async def run(self, alerts: Alerts) -> None:
         """Keep an alert active for each zone that is written without the marker condition."""
-        unconditional_zones, reported_zones = self.hosted.unconditional_zones, frozenset[str]()
+        unconditional_zones = self.hosted.unconditional_zones
+        reported_zones = frozenset[str]()
         while True:
             for zone in reported_zones - unconditional_zones.value:
                 alerts.clear(UNCONDITIONAL_WRITES_KIND, zone)

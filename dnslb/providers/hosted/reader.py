@@ -90,7 +90,8 @@ class HostedZoneReader:
 
         The ``must_read`` names and names that are not cached are always fetched.
         """
-        name_set, cache = frozenset(names), self._cached_records_by_name
+        name_set = frozenset(names)
+        cache = self._cached_records_by_name
         state = await self._fetch(frozenset(must_read) | (name_set - cache.keys()), name_set)
         return self._cache_and_build_contents(name_set, state, cache), state.calls
 

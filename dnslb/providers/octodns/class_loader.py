@@ -75,7 +75,8 @@ def with_http_details(
 
     The outcome of a write stays unknown unless the service rejected every write request.
     """
-    failure, request = error.failure, trace.final_failure
+    failure = error.failure
+    request = trace.final_failure
     if request is None or error.__cause__ is None:
         return failure
     kind = failure.kind

@@ -75,7 +75,8 @@ def trace_http(timeout_s: float | None = None) -> Iterator[HttpTrace]:
     from urllib3 import HTTPConnectionPool  # noqa: PLC0415 - lazy: only a worker needs it
 
     pool_class: Any = HTTPConnectionPool
-    trace, original_urlopen = HttpTrace(), pool_class.urlopen
+    trace = HttpTrace()
+    original_urlopen = pool_class.urlopen
 
     def urlopen(pool: object, method: str, url: str, *args: Any, **options: Any) -> Any:
         request = TracedRequest(method.upper(), urlsplit(url).path)

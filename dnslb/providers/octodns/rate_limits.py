@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 
-_MINUTE_S, _HOUR_S, _DAY_S = 60.0, 3600.0, 86_400.0
+_MINUTE_S = 60.0
+_HOUR_S = 3600.0
+_DAY_S = 86_400.0
 READS_PER_WRITE = 2
 """Zone reads per write: after the lease check, and to confirm it."""
 

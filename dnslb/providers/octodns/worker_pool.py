@@ -75,7 +75,9 @@ class Worker:
         assert process.stdout is not None
         assert process.stderr is not None
         self._process = process
-        self._stdin, self._stdout, self._stderr = process.stdin, process.stdout, process.stderr
+        self._stdin = process.stdin
+        self._stdout = process.stdout
+        self._stderr = process.stderr
         self._scrubber = scrubber
         self._receive_buffer = bytearray()
         self._stderr_tail = bytearray()

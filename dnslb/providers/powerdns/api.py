@@ -155,7 +155,8 @@ class PowerDnsApi:
 
     async def read_metadata(self, zone: ApiZone) -> Mapping[str, str] | None:
         """Return the first value of each kind of metadata; None if access is denied."""
-        path, action = f"{SERVER}/zones/{zone.id}/metadata", f"reading the metadata of {zone.name}"
+        path = f"{SERVER}/zones/{zone.id}/metadata"
+        action = f"reading the metadata of {zone.name}"
         entries = await self._read_if_allowed(path, action, tuple[_Metadata, ...])
         if entries is None:
             return None
@@ -186,7 +187,8 @@ class PowerDnsApi:
         return int(match[1]) if match else None
 
     async def _read_settings(self) -> Mapping[str, str]:
-        path, action = f"{SERVER}/config", "reading the configuration"
+        path = f"{SERVER}/config"
+        action = "reading the configuration"
         settings = await self._read_if_allowed(path, action, tuple[_Setting, ...])
         return {setting.name: setting.value for setting in settings or ()}
 

@@ -71,7 +71,8 @@ class PowerDnsService:
         self.name_servers: dict[str, tuple[str, ...]] = {}
         # Whether each zone was a primary zone at its last read.
         self.is_primary_by_zone: dict[str, bool] = {}
-        self.key, self.key_file = key, key_file
+        self.key = key
+        self.key_file = key_file
         json_api = http_api.JsonApi(
             self.name,
             http_api.validate_api_url("powerdns-url", url, "http://127.0.0.1:8081"),

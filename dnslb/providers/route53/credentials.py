@@ -78,7 +78,8 @@ def _reword_refresh_warning(record: logging.LogRecord) -> bool:
     log_values = (*(record.exc_info or ()), *(record.args or ()))
     if error := next((arg for arg in log_values if isinstance(arg, BaseException)), None):
         record.msg = "could not refresh the AWS credentials; DNS updates stop if they expire: %s"
-        record.args, record.exc_info = (_describe_credential_error(error),), None
+        record.args = (_describe_credential_error(error),)
+        record.exc_info = None
     return True
 
 

@@ -39,11 +39,13 @@ from dnslb.providers.route53.zones import HostedZoneReader, iam_advice, to_listi
 
 log = logging.getLogger(__name__)
 
-RATE_LIMIT, AVERAGE_RATE_LIMIT = RateLimit(5, 1.0), RateLimit(50, 10.0)
+RATE_LIMIT = RateLimit(5, 1.0)
+AVERAGE_RATE_LIMIT = RateLimit(50, 10.0)
 """Route 53's rate limit per account, and the same rate over a longer window, which is used to pace
 routine work.
 """
-BATCH_VALUES_MAX, BATCH_CHARACTERS_MAX = 990, 30_000
+BATCH_VALUES_MAX = 990
+BATCH_CHARACTERS_MAX = 30_000
 """The size limits for the edits of one batch.
 
 Route 53 allows 1,000 values and 32,000 characters; the difference is reserved for the ownership
@@ -215,7 +217,8 @@ class Route53Provider(
         self._addresses_by_name = {plain_name(lb.name): lb.addresses for lb in loadbalancers}
 
     async def find_zone(self, name: str) -> str | None:
-        api, longest_zone = self._route53, await super().find_zone(name)
+        api = self._route53
+        longest_zone = await super().find_zone(name)
         if longest_zone is None:
             return None
         if api.has_zone_ids:

@@ -20,7 +20,8 @@ def signing_region(url: str) -> str:
     from botocore.exceptions import EndpointResolutionError  # noqa: PLC0415
     from botocore.loaders import Loader  # noqa: PLC0415
 
-    loader, host = Loader(), urlsplit(url).hostname or ""
+    loader = Loader()
+    host = urlsplit(url).hostname or ""
     partitions = loader.load_data("partitions")
     rule_set = loader.load_service_model("route53", "endpoint-rule-set-1")
     resolver = EndpointProvider(rule_set, partitions)

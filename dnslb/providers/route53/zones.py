@@ -29,7 +29,8 @@ from dnslb.providers.route53.routing import routing_blocker
 
 log = logging.getLogger("dnslb.providers.route53.provider")  # JSON logs show this name
 T = TypeVar("T")
-ZONE_PAGE_SIZE, NAME_PAGE = 300, 50
+ZONE_PAGE_SIZE = 300
+NAME_PAGE = 50
 """The page sizes, in record sets, for reading a whole zone (Route 53's maximum) and for reading one
 name.
 """
@@ -153,7 +154,8 @@ class HostedZoneReader:
 
     async def _zones_in_use(self, zones: Sequence[HostedZone]) -> list[HostedZone]:
         """Return the one of these namesakes that dnslb uses, or those with an ownership marker."""
-        active_zone, name = self._zones_by_name.get(zones[0].name), marker_name(zones[0].name)
+        active_zone = self._zones_by_name.get(zones[0].name)
+        name = marker_name(zones[0].name)
         used_zones = [zone for zone in zones if active_zone and zone.id == active_zone.id]
         return used_zones or [z for z in zones if await self._record_values(z, name, "TXT")]
 
@@ -211,7 +213,8 @@ class HostedZoneReader:
     async def _read_rrsets(
         self, zone: HostedZone, only_name: str = ""
     ) -> tuple[list[RecordSet], str, int]:
-        path, action = f"/{zone.id}/rrset", f"reading {only_name or zone.name}"
+        path = f"/{zone.id}/rrset"
+        action = f"reading {only_name or zone.name}"
         advice = iam_advice("ListResourceRecordSets", f"on hostedzone/{zone.id}")
         async with refresh_on_error(partial(self.zones_named, zone.name)):
             return await self._read_pages(path, action, advice, codec.parse_record_sets, only_name)

@@ -219,7 +219,8 @@ class ZoneFileCache:
         cached_file = self.by_zone.get(zone)
         if cached_file is None:
             return (disk.stat_signature(self._files.path(zone)),), None
-        snapshot, includes = cached_file.snapshot, cached_file.includes
+        snapshot = cached_file.snapshot
+        includes = cached_file.includes
         include_signatures = tuple(disk.stat_signature(file.path) for file in includes)
         read_signatures = (snapshot.stat_signature, *(file.signature for file in includes))
         return (disk.stat_signature(self._files.path(zone)), *include_signatures), read_signatures
@@ -237,7 +238,8 @@ class ZoneFileCache:
 
     def _version_of(self, zone: str) -> FileVersion | None:
         """Return the current state of the zone's file, or None while it is being replaced."""
-        cached_file, path = self.by_zone.get(zone), self._files.path(zone)
+        cached_file = self.by_zone.get(zone)
+        path = self._files.path(zone)
         now, read_signatures = self._file_signatures(zone)
         if not now:
             return None

@@ -244,7 +244,8 @@ class BackgroundZoneFileChecker:
     @cached_property
     def command(self) -> list[str]:
         """The command line for `named-checkconf`, or an empty list if it is not installed."""
-        program, nice = _find_program("named-checkconf"), _find_program("nice")
+        program = _find_program("named-checkconf")
+        nice = _find_program("nice")
         if program is None:
             return []
         return [*([] if nice is None else [nice, "-n", "19"]), program, "-z", "/dev/stdin"]
@@ -427,7 +428,8 @@ class BrokenFileMonitor:
         Raises `ProviderRefusal` where `run` would raise a critical alert. Do not use this while
         `run` is running.
         """
-        self._previous_serial_by_zone[zone], self._due_mono[zone] = None, math.inf
+        self._previous_serial_by_zone[zone] = None
+        self._due_mono[zone] = math.inf
         await self._check_zones([zone])
         if (alert_text := self._alert_texts_by_zone.get(zone)) is not None:
             text = f"{alert_text.sentence}; {alert_text.next_step}"

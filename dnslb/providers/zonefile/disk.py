@@ -301,7 +301,8 @@ def _check_owner_can_be_kept(snapshot: FileSnapshot, file_stat: os.stat_result) 
 
 def _stat_if_replaceable(snapshot: FileSnapshot) -> os.stat_result:
     """Return the metadata of a zone file. Raises `WriteBlocked` if it may not be replaced."""
-    path, real_path = snapshot.path, snapshot.realpath
+    path = snapshot.path
+    real_path = snapshot.realpath
     file_stat = os.stat(real_path)
     if not os.access(real_path, os.W_OK):
         # If another user owns the file, advise chown rather than chmod: the replacement file must
@@ -574,7 +575,8 @@ class ZoneFileWatcher:
         while True:
             await trio.sleep(pause_s)
             start_mono = self._clock.now().mono
-            previous_changes, zones = changes_by_zone, tuple(listener.zones())
+            previous_changes = changes_by_zone
+            zones = tuple(listener.zones())
             changes_by_zone = await self._run_in_thread(partial(self._find_changes, zones))
             self._reported_signatures = {
                 zone: s for zone, s in self._reported_signatures.items() if zone in changes_by_zone

@@ -205,7 +205,8 @@ class ZoneTextEditor:
         return [0, *accumulate(entry.text.count("\n") for entry in self.zone.entries)]
 
     def _check_change(self, change: Change) -> None:
-        key, path = change.key, self.path
+        key = change.key
+        path = self.path
         if self.rrsets.get(key) != change.before:
             raise ProviderConflict(
                 f"{key} in {path} has changed since it was read; reading it again"
@@ -286,8 +287,10 @@ class _LineEdits:
         Lines that are already correct are kept, lines of removed values are reused for new values,
         and any remaining values get new lines.
         """
-        key, new_rrset = change.key, change.after
-        entries, siblings = self.zone.entries, self.entry_indexes_by_name[change.key.name]
+        key = change.key
+        new_rrset = change.after
+        entries = self.zone.entries
+        siblings = self.entry_indexes_by_name[change.key.name]
         rrset_indexes = [i for i in siblings if entries[i].rtype == key.rtype]
         values_to_add = list(new_rrset.values) if new_rrset else []
         ttl = new_rrset.ttl if new_rrset else 0
@@ -419,7 +422,8 @@ class _LineEdits:
 
     def _inherited_owner_and_ttl(self, position: int) -> tuple[str, int]:
         """Return the owner and TTL that an entry at ``position`` inherits in the original file."""
-        owner, ttl = None, None
+        owner = None
+        ttl = None
         for entry in map(self.zone.entries.__getitem__, range(position - 1, -1, -1)):
             if entry.kind != "gap" and owner is None:
                 owner = entry.owner
@@ -552,7 +556,8 @@ def with_limit_comments(new_text: ZoneText, plan: Plan) -> ZoneText:
     cleared_limits = limits_no_longer_exceeded(plan)
     if cleared_limits:
         cleared_limits -= unenforced_bind_limits(new_text.text)
-    entries, newline = new_text.entries, new_text.newline
+    entries = new_text.entries
+    newline = new_text.newline
     for limit in sorted(cleared_limits):
         line_break = "" if entries[-1].text.endswith(("\n", "\r")) else newline
         text = f"{line_break}{_LIMIT_COMMENT.format(limit)}{newline}"
@@ -578,7 +583,8 @@ def reject_unloadable_rrset(
     ``changes`` are all planned changes to it. ``lifted`` are the limits that an earlier version of
     the file exceeded.
     """
-    name, new_count = rrset.key.name, len(rrset.values)
+    name = rrset.key.name
+    new_count = len(rrset.values)
     is_invalid_name = _fails_check_names(rrset.key) and before is None and CHECK_NAMES not in lifted
     if is_invalid_name and CHECK_NAMES not in unenforced_bind_limits(text, changes):
         raise ProviderRefusal(
@@ -606,9 +612,11 @@ def reject_too_many_types(
     """
     if len(new_zone.records) + len(new_zone.indirect) <= TYPES_PER_NAME_MAX:
         return
-    types_before, types_after = _rtypes_by_name(zone, names), _rtypes_by_name(new_zone, names)
+    types_before = _rtypes_by_name(zone, names)
+    types_after = _rtypes_by_name(new_zone, names)
     for name in names:
-        old_count, new_count = len(types_before[name]), len(types_after[name])
+        old_count = len(types_before[name])
+        new_count = len(types_after[name])
         if old_count <= TYPES_PER_NAME_MAX < new_count:
             raise ProviderRefusal(
                 f"{name} would have {new_count} record types in {path}, and by default named "
@@ -642,7 +650,9 @@ def unloadable_rrset_errors(locator: disk.ZoneFileLocator, lb: LoadBalancer) -> 
         if not values or not ("_" in lb.name or len(values) > RECORDS_MAX):
             continue
         new_rrset = RRset(RRsetKey(lb.name, rtype), lb.policy.ttl, values)
-        old_rrset, text, path = None, "", "the zone file"
+        old_rrset = None
+        text = ""
+        path = "the zone file"
         # If the file is unreadable, assume that the server enforces BIND's default limits.
         with contextlib.suppress(ProviderError):
             zone, path = _parse_zone_of(locator, lb.name)

@@ -59,7 +59,8 @@ _ENTRY_PATTERN = re.compile(
     rf"|((?!\Z){_REST})|(.)",
     re.DOTALL,
 )
-_SIMPLE_ENTRY_GROUP_INDEX, _COMPLEX_ENTRY_GROUP_INDEX = 4, 6
+_SIMPLE_ENTRY_GROUP_INDEX = 4
+_COMPLEX_ENTRY_GROUP_INDEX = 6
 _SYNTAX_TOKEN = re.compile(r'"(?>(?:[^"\\]++|\\.)*)"|;[^\n]*+|\\[^\r\n]|["()]|\r\n?+|\n', re.DOTALL)
 _WORD = re.compile(r'"(?>(?:[^"\\]++|\\.)*)"|;[^\n]*+|(?>(?:[^ \t\r\n;()"\\]++|\\.)+)', re.DOTALL)
 _ESCAPE_PATTERN = re.compile(r"\\(\d{3}|.)", re.DOTALL)
@@ -276,7 +277,9 @@ class _ZoneScanner:
 
         This is the hot loop, which runs for every record of a large zone.
         """
-        wanted_names, owner, tracks_owners = self._wanted_names, self.owner, self.tracks_owners
+        wanted_names = self._wanted_names
+        owner = self.owner
+        tracks_owners = self.tracks_owners
         suffix = "." + self._origin.removeprefix(".")
         is_ours = owner in wanted_names
         for match in _ENTRY_PATTERN.finditer(self._text, position):
@@ -308,7 +311,8 @@ class _ZoneScanner:
                 self._read_complex_entry(start, end)
                 if group_index == _COMPLEX_ENTRY_GROUP_INDEX:
                     return end
-                owner, suffix = self.owner, "." + self._origin.removeprefix(".")
+                owner = self.owner
+                suffix = "." + self._origin.removeprefix(".")
                 is_ours = owner in wanted_names
         self.owner = owner
         return len(self._text)
@@ -360,7 +364,8 @@ class _ZoneScanner:
         if self.tracks_owners:
             self.rrset_keys.add((owner, rtype))
         own_ttl = None if ttl is None else _parse_ttl(ttl)
-        is_wanted, is_soa = self.owner in self._wanted_names, rtype == "SOA" and owner == self.zone
+        is_wanted = self.owner in self._wanted_names
+        is_soa = rtype == "SOA" and owner == self.zone
         if is_wanted:
             self._check_owner(start)
         self._note_zone_structure(owner, rtype, pos, end)
@@ -379,7 +384,8 @@ class _ZoneScanner:
         effective_ttl = effective_ttl if own_ttl is None else own_ttl
         if effective_ttl == NO_TTL or (ttl is not None and own_ttl is None):
             self._raise_at(start, f"this {rtype} record has no valid TTL")
-        text, origin = self._text[start:end], self._origin[:-1]
+        text = self._text[start:end]
+        origin = self._origin[:-1]
         value = self._parse_value(start, rtype, tokens)
         entry = ZoneFileEntry(
             text, "record", owner, rtype, effective_ttl, value, origin, inherited_ttl, stated_ttl
@@ -438,7 +444,8 @@ class _ZoneScanner:
                 stated_ttl=self._explicit_ttl if self.inherits_ttl else DEFAULT_TTL,
             )
             self.entries.append(entry)
-        self._block_start, self._block_has_records = end, False
+        self._block_start = end
+        self._block_has_records = False
         self._inherited_ttl = self._explicit_ttl = None
 
     def _parse_value(self, start: int, rtype: str, words: list[str]) -> str:
@@ -465,7 +472,8 @@ class _ZoneScanner:
             return
         first_index = 0
         if text[0] not in " \t":
-            self.owner, first_index = _to_fqdn(tokens[0], self._origin), 1
+            self.owner = _to_fqdn(tokens[0], self._origin)
+            first_index = 1
         type_index, ttl = _find_type_and_ttl(tokens, first_index)
         if type_index < len(tokens):
             self._add_record(start, end, ttl, tokens[type_index], start + spans[type_index][1])
@@ -480,7 +488,8 @@ class _ZoneScanner:
             case "$ORIGIN" if len(tokens) > 1:
                 self._origin = _to_fqdn(tokens[1], self._origin)
             case "$TTL" if len(tokens) > 1:
-                self.default_ttl, self.inherits_ttl = _parse_ttl(tokens[1]) or 0, False
+                self.default_ttl = _parse_ttl(tokens[1]) or 0
+                self.inherits_ttl = False
             case "$INCLUDE" if len(tokens) > 1:
                 self._scan_include(start, tokens)
             case "$GENERATE":
@@ -496,8 +505,10 @@ class _ZoneScanner:
             self._raise_at(start, reason)
         origin = _to_fqdn(tokens[2], self._origin) if len(tokens) > 2 else self._origin
         child_scan = type(self)(self.zone, self.names, file, self._include, origin, self._depth + 1)
-        child_scan.owner, child_scan.inherits_ttl = self.owner, self.inherits_ttl
-        child_scan.default_ttl, child_scan.last_ttl = self.default_ttl, self.last_ttl
+        child_scan.owner = self.owner
+        child_scan.inherits_ttl = self.inherits_ttl
+        child_scan.default_ttl = self.default_ttl
+        child_scan.last_ttl = self.last_ttl
         child_scan.read(self._include(file))
         if child_scan.soa_count:
             reason = f"the SOA record is in {file}; it must be in the zone file itself"
@@ -512,7 +523,8 @@ class _ZoneScanner:
         self.ns_hosts += child_scan.ns_hosts
         self.rrset_keys |= child_scan.rrset_keys
         self.dnssec_rtype = self.dnssec_rtype or child_scan.dnssec_rtype
-        self.default_ttl, self.last_ttl = child_scan.default_ttl, child_scan.last_ttl
+        self.default_ttl = child_scan.default_ttl
+        self.last_ttl = child_scan.last_ttl
         self.inherits_ttl = child_scan.inherits_ttl
 
     def _read_generate(self, start: int, tokens: list[str]) -> None:
@@ -660,7 +672,9 @@ def expand_generate(
     match = _GENERATE_RANGE_PATTERN.fullmatch(range_text)
     if match is None:
         raise ValueError(f"expected 'start-stop[/step]', found {range_text[:40]!r}")
-    start, stop, step = int(match[1]), int(match[2]), int(match[3] or 1)
+    start = int(match[1])
+    stop = int(match[2])
+    step = int(match[3] or 1)
     if step < 1 or stop < start or (stop - start) // step >= GENERATED_RECORDS_MAX:
         raise ValueError(f"the range must produce 1 to {GENERATED_RECORDS_MAX} records")
     if not rdata_template:
@@ -689,7 +703,8 @@ def _fill_template(template: str, counter: int) -> str:
         if invalid_text:
             raise ValueError("expected '${offset[,width[,type]]}'")
         offset = int(offset_text or offset)
-        width, radix = int(width_text or 0), radix or "d"
+        width = int(width_text or 0)
+        radix = radix or "d"
         if radix in "nN":
             digits = f"{counter + offset:{'x' if radix == 'n' else 'X'}}"
             nibbles = ".".join(reversed(digits))

@@ -255,7 +255,8 @@ class ZoneFileProvider(
         """
 
         def read_addresses() -> tuple[str, ...] | None:
-            zone, names = self._locator.zone_of(host), frozenset({host})
+            zone = self._locator.zone_of(host)
+            names = frozenset({host})
             if zone is None:
                 return None
             text = self._cache.read_uncached(zone, names)
@@ -317,7 +318,8 @@ class ZoneFileProvider(
         The check of the file's contents is cached until the file or ``names`` change. The check
         that the file can be replaced on disk runs every time.
         """
-        zone, digest = cached_file.text.zone, cached_file.digest
+        zone = cached_file.text.zone
+        digest = cached_file.digest
         readiness = self._readiness_by_zone.get(zone)
         if readiness is None or (readiness.digest, readiness.names) != (digest, names):
             readiness = _ReadinessResult(digest, names, find_zone_text_blockers(editor))

@@ -225,7 +225,8 @@ class ReloadQueue:
 
     async def run(self, alerts: Alerts) -> None:
         """Finish cancelled reloads, retry failed ones and maintain the alert, until cancelled."""
-        self._alerts, attempt = alerts, 0
+        self._alerts = alerts
+        attempt = 0
         while True:
             await self._finish_cancelled_reloads()
             attempt = attempt + 1 if self._errors_by_zone else 0

@@ -118,7 +118,8 @@ class ReloadProbe:
     def set_command(self, command: ReloadCommand | None) -> None:
         """Switch to another reload command, and test all zones again."""
         zones = [zone for zone in self._tests if self.blocker(zone) or self.wants_write(zone)]
-        self.command, self._tests = command, {}
+        self.command = command
+        self._tests = {}
         self._request_reread(*zones)
 
     def wants_write(self, zone: str) -> bool:
@@ -139,7 +140,9 @@ class ReloadProbe:
         the name servers to serve it.
         """
         if (test := self._tests.get(zone)) is not None:
-            test.stage, test.marker, test.is_late = _TestStage.WRITTEN, marker, False
+            test.stage = _TestStage.WRITTEN
+            test.marker = marker
+            test.is_late = False
             test.due_mono = self._clock.now().mono
             test.deadline_mono = test.due_mono + self.load_timeout_s
 
@@ -173,7 +176,8 @@ class ReloadProbe:
             self._update_alert(alerts)
 
     def _due_zones(self) -> list[str]:
-        now_mono, previous_tests = self._clock.now().mono, self._tests
+        now_mono = self._clock.now().mono
+        previous_tests = self._tests
         zones = () if self._change_listener is None else self._change_listener.zones()
         self._tests = {zone: previous_tests.get(zone) or _Test(now_mono) for zone in zones}
         tests = [(zone, test) for zone, test in self._tests.items() if test.due_mono <= now_mono]
@@ -209,10 +213,13 @@ class ReloadProbe:
         elif file.marker is not None and self._is_overdue(file.marker, responses):
             # An earlier dnslb process wrote a test record that the name servers never loaded.
             # Resume that reload test, so that a restart does not hide its failure.
-            test.stage, test.marker, test.deadline_mono = _TestStage.WRITTEN, file.marker, now_mono
+            test.stage = _TestStage.WRITTEN
+            test.marker = file.marker
+            test.deadline_mono = now_mono
             self._evaluate_test(zone, test, file, responses)
         else:
-            test.stage, test.start_mono = _TestStage.WANTED, now_mono
+            test.stage = _TestStage.WANTED
+            test.start_mono = now_mono
 
     def _evaluate_test(
         self, zone: str, test: _Test, file: ProbedFile, responses: Collection[TxtQueryResult]
@@ -222,11 +229,14 @@ class ReloadProbe:
         if _is_served(test.marker, responses) and test.is_late:
             test.stage = _TestStage.WANTED
         elif _is_served(test.marker, responses):
-            test.stage, test.blocker = _TestStage.PASSED, None
+            test.stage = _TestStage.PASSED
+            test.blocker = None
         elif file.marker != test.marker:
-            test.stage, test.due_mono = _TestStage.UNTESTED, now_mono + RETRY_DELAY_S
+            test.stage = _TestStage.UNTESTED
+            test.due_mono = now_mono + RETRY_DELAY_S
         elif now_mono >= test.deadline_mono:
-            test.is_late, test.due_mono = True, now_mono + FAILED_RECHECK_INTERVAL_S
+            test.is_late = True
+            test.due_mono = now_mono + FAILED_RECHECK_INTERVAL_S
             if responses:
                 test.blocker = self._not_loaded_blocker(zone, file)
 

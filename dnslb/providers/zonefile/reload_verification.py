@@ -148,7 +148,8 @@ def _may_be_refused(change: Change) -> bool:
 
     Changing only the addresses is safe, since servers have already loaded others at that name.
     """
-    old_rrset, new_rrset = change.before, change.after
+    old_rrset = change.before
+    new_rrset = change.after
     return old_rrset is None or new_rrset is None or old_rrset.ttl != new_rrset.ttl
 
 
@@ -159,7 +160,8 @@ def build_rollback(plan: Plan, msg: str) -> Rollback:
     """
     reverts = []
     for change in filter(_may_be_refused, plan.changes):
-        before, after = change.before, change.after
+        before = change.before
+        after = change.after
         if before is not None and after is not None:
             before = replace(after, ttl=before.ttl)
         reverts.append(replace(change, before=after, after=before, reason=msg, empties_because=msg))

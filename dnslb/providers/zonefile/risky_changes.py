@@ -56,7 +56,8 @@ class RiskyChangeReviewer:
         if not write.risks:
             return
         assert write.temp_file is not None
-        old_file, directory = write.cached_file.snapshot.realpath, write.cached_file.directory
+        old_file = write.cached_file.snapshot.realpath
+        directory = write.cached_file.directory
         disabled_limits = unenforced_bind_limits(old_text.text, write.plan.changes)
         disabled_limits |= self._version_store.disabled_limits(zone)
         error_text = await self._syntax_check.find_new_error(

@@ -118,8 +118,10 @@ class ZoneFileWriter:
 
         Only the test's TXT record and the serial change.
         """
-        zone, names = plan.zone, frozenset(change.key.name for change in plan.changes)
-        old_file, path = self._cache.load(zone, names, now_wall), str(self._locator.path(zone))
+        zone = plan.zone
+        names = frozenset(change.key.name for change in plan.changes)
+        old_file = self._cache.load(zone, names, now_wall)
+        path = str(self._locator.path(zone))
         rrsets_by_key = rrsets_of(old_file.text, locate_entries(old_file.text, names))
         if any(rrsets_by_key.get(change.key) != change.before for change in plan.changes):
             raise ProviderConflict(f"{path} has changed since it was read; reading it again")
@@ -142,7 +144,8 @@ class ZoneFileWriter:
         new_zone = with_limit_comments(new_zone, plan)
         self._version_store.record_disabled_limits(plan.zone, limits_no_longer_exceeded(plan))
         disabled_limits = self._version_store.disabled_limits(plan.zone)
-        text, old_text = new_zone.text, file.text.text
+        text = new_zone.text
+        old_text = file.text.text
         for change in plan.changes:
             if change.after is not None:
                 reject_unloadable_rrset(

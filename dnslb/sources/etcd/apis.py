@@ -77,7 +77,8 @@ class EtcdV2Api:
     async def write(self, url: str, current: KeyVersion, value: bytes) -> int:
         query = "prevExist=false" if current.value is None else f"prevIndex={current.index}"
         headers = {"Content-Type": "application/x-www-form-urlencoded", **self._auth_headers()}
-        content, path = urlencode({"value": value}).encode(), f"{_v2_key_path(current.key)}?{query}"
+        content = urlencode({"value": value}).encode()
+        path = f"{_v2_key_path(current.key)}?{query}"
         response = await self._http.call(url, "PUT", path, content=content, headers=headers)
         return codec.parse_v2_reading(response, current.key).version.index
 

@@ -271,7 +271,8 @@ class _TcpCheck(_EpollCheck[K]):
 
     def finish(self, idle_pool: IdleConnectionManager[K]) -> CheckResult:
         """Return the result once the socket is writable, and close or keep the connection."""
-        result, request = tcp.finish_connect(self.sock, self.monitor.port), self.tracked_request
+        result = tcp.finish_connect(self.sock, self.monitor.port)
+        request = self.tracked_request
         # The socket's one-shot event has fired, so it need not be unregistered.
         del self.runner.checks_by_fd[self.fd]
         if not result.healthy:
@@ -335,7 +336,8 @@ class _HttpCheck(_EpollCheck[K]):
         self._keep_alive = self.tracked_request is not None and self.tracked_request.keep_open
         target = self._target = http.first_target(self.monitor)
         exchange = CheckExchange(target.target, target.authority, self.monitor, self._keep_alive)
-        self._exchange, self._send_buffer = exchange, exchange.request
+        self._exchange = exchange
+        self._send_buffer = exchange.request
         return exchange
 
     def _receive(self, exchange: CheckExchange) -> bytes:
@@ -357,7 +359,8 @@ class _HttpCheck(_EpollCheck[K]):
 
         Returns ``(result,)``, or ``(result, None)`` if the check should be repeated immediately.
         """
-        request, should_repeat = self.tracked_request, False
+        request = self.tracked_request
+        should_repeat = False
         # The socket's one-shot event has fired, so it need not be unregistered before it is closed.
         del self.runner.checks_by_fd[self.fd]
         if request is not None and self._stays_open:

@@ -122,7 +122,8 @@ class HandshakeLimiter:
         elif request.began_at > self._halved_at:
             self._late_score += 1
         if self._late_score >= LATE_SCORE_MAX:
-            self._halved_at, self._late_score = mono_s(), 0.0
+            self._halved_at = mono_s()
+            self._late_score = 0.0
             self._limit /= 2
             self._known_good_limit = self._limit
         self._limit = min(max(self._limit, CONCURRENCY_MIN), CONCURRENCY_MAX)

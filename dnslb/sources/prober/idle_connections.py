@@ -224,7 +224,8 @@ class IdleConnectionManager(Generic[K]):
 
         ``port`` may differ from the monitor's after a redirect.
         """
-        now, server = mono_s(), (monitor.host, port)
+        now = mono_s()
+        server = (monitor.host, port)
         if (state := self._states_by_server.get(server)) is None:
             state = _ServerState()
             if monitor.hold:
@@ -283,7 +284,8 @@ class IdleConnectionManager(Generic[K]):
         Returns whether to repeat the check at once, to test that the server still accepts other
         clients.
         """
-        state, now = request.state, mono_s()
+        state = request.state
+        now = mono_s()
         is_wanted = self._states_by_server.get(request.server) is state and not self._epoll.closed
         if request.has_evicted_idle_sock or state.retry_monitor is not None or not is_wanted:
             sock.close()
@@ -301,8 +303,11 @@ class IdleConnectionManager(Generic[K]):
             sock.close()
             return False
         self._states_by_fd[sock.fileno()] = state
-        state.sock, state.key, state.dropped_bytes = sock, key, 0
-        state.idle_since, state.latency_s = now, now - request.began_at
+        state.sock = sock
+        state.key = key
+        state.dropped_bytes = 0
+        state.idle_since = now
+        state.latency_s = now - request.began_at
         return not state.has_capacity and request.idle_sock is None
 
     def end(
@@ -314,7 +319,9 @@ class IdleConnectionManager(Generic[K]):
         connection always counts, because it means that nothing is listening. ``healthy`` is None
         for an inconclusive request. Call `keep` before this method.
         """
-        state, monitor, request.has_ended = request.state, request.monitor, True
+        state = request.state
+        monitor = request.monitor
+        request.has_ended = True
         self._close_trial_connections(request)
         if request.is_retry and healthy is not None:
             state.retry_monitor = None
@@ -387,11 +394,13 @@ class IdleConnectionManager(Generic[K]):
             if request.has_ended or request.state.sock is not request.idle_sock:
                 continue
             if request.is_delayed or request.delayed_s:
-                due_at, request.delayed_s = now + (request.delayed_s or POLL_GAP_S_MAX), 0.0
+                due_at = now + (request.delayed_s or POLL_GAP_S_MAX)
+                request.delayed_s = 0.0
                 heapq.heappush(self._pending_requests, (due_at, next(self._sequence), request))
                 continue
             if has_stalled and request.grace_s:
-                due_at, request.grace_s = now + request.grace_s, 0.0
+                due_at = now + request.grace_s
+                request.grace_s = 0.0
                 heapq.heappush(self._pending_requests, (due_at, next(self._sequence), request))
                 continue
             self._close_to_make_room(request.state)

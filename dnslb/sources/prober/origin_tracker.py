@@ -69,7 +69,8 @@ class OriginTracker:
         is_repeated = history is not None and history.last_sign == sign
         if history is None:
             history = self._histories[monitor] = _OriginHistory(sign)
-        history.last_sign, origin = sign, history.note
+        history.last_sign = sign
+        origin = history.note
         if is_repeated:
             origin = _classify_origin(history, sign, now)
             history.next_sample_at = now + SAMPLE_INTERVAL_S * min(monitor.interval_s, 1.0)
@@ -77,7 +78,8 @@ class OriginTracker:
             origin = "cache" if sign == "stale" else sign
         if origin == history.note:
             return False
-        history.note, self._notes_cache = origin, None
+        history.note = origin
+        self._notes_cache = None
         return True
 
     def origins_by_index(self, monitors: MonitorList) -> Mapping[int, OriginNote]:
@@ -87,7 +89,8 @@ class OriginTracker:
         The same object is returned until one of its entries or the monitor list changes.
         """
         if self._notes_cache is None or self._notes_cache[0] is not monitors:
-            index_of, histories = monitors.index_of, self._histories.items()
+            index_of = monitors.index_of
+            histories = self._histories.items()
             self._histories = {m: history for m, history in histories if m in index_of}
             notes = {index_of[monitor]: h.note for monitor, h in self._histories.items() if h.note}
             self._notes_cache = monitors, notes

@@ -369,7 +369,8 @@ class StatusMatcher:
             votes = last_match.votes if match.votes == last_match.votes else match.votes
             reasons = last_match.reasons if match.reasons == last_match.reasons else match.reasons
             match = replace(match, votes=votes, reasons=reasons)
-        self._cache_key, self._last_match = cache_key, match
+        self._cache_key = cache_key
+        self._last_match = match
         return match
 
 
@@ -553,7 +554,8 @@ def parse_monitors(body: bytes, *, is_rich: bool, interval_s: float = 1.0) -> Fe
                 monitor = Monitor.from_url(raw_entry, interval_s=interval_s)
             else:
                 rich_monitor = _decode_or_raise(_decode_rich_monitor, raw_entry, "monitor")
-                name, lb_names = rich_monitor.id, rich_monitor.names
+                name = rich_monitor.id
+                lb_names = rich_monitor.names
                 http_options = None
                 if rich_monitor.http is not msgspec.UNSET:
                     http_options = _from_wire_http(rich_monitor.http, entry_number - 1, ca_by_entry)
@@ -579,12 +581,14 @@ def _from_rich_monitor(wire: RichMonitor, options: HttpOptions | None) -> Monito
     user, password = wire.login or ("", wire.password or "")
     proxy_protocol: ProxyVersion = ""
     if (connection := wire.connection) is not msgspec.UNSET:
-        url, proxy_protocol = connection.url, connection.proxy_protocol
+        url = connection.url
+        proxy_protocol = connection.proxy_protocol
         if connection.client_certificate:
             options = replace(options or HttpOptions(), client_certificate=AGENT_CERTIFICATE)
     cname = None
     if wire.cname is not msgspec.UNSET:
-        url, cname = wire.cname.url, CnameCheck(wire.cname.name, wire.cname.target)
+        url = wire.cname.url
+        cname = CnameCheck(wire.cname.name, wire.cname.target)
     if url is msgspec.UNSET:
         raise InvalidValue("the entry has no URL")
     return Monitor.from_url(
@@ -675,10 +679,15 @@ def _to_status(
 
     ``unknown_messages_by_index`` has the messages of inconclusive checks, by monitor index.
     """
-    ip, port, is_healthy, message = "", 0, False, ""
+    ip = ""
+    port = 0
+    is_healthy = False
+    message = ""
     if i is not None and votes[i] != UNKNOWN:
         monitor = monitor_list.monitors.monitors[i]
-        ip, port, is_healthy = monitor.host, monitor.port, votes[i] == UP
+        ip = monitor.host
+        port = monitor.port
+        is_healthy = votes[i] == UP
         message = messages.get(i, "")[:message_length_max]
         if is_healthy and not monitor_list.is_rich:
             message = "unknown" if monitor.protocol == "none" else "success"

@@ -147,7 +147,9 @@ class RecheckQueue:
                 await wait_any_event(reader_event, close_event)
         if self._reader_event is not reader_event:
             return []
-        monitor_ids, self._requested_at, self._reader_event = list(self._requested_at), {}, None
+        monitor_ids = list(self._requested_at)
+        self._requested_at = {}
+        self._reader_event = None
         return monitor_ids
 
     def _drop_expired(self, now_mono: float) -> None:
@@ -326,14 +328,16 @@ class HealthdReceiver:
 
     def recheck_if_up(self, monitors: Iterable[Monitor], seen_by: str) -> None:
         """Ask all agents except ``seen_by`` to recheck monitors that ``seen_by`` sees failing."""
-        monitor_ids, now = [monitor.id for monitor in monitors], self._clock.now()
+        monitor_ids = [monitor.id for monitor in monitors]
+        now = self._clock.now()
         for name, handler in self._handlers_by_agent.items():
             if name != seen_by:
                 handler.recheck_queue.add(monitor_ids, now.mono)
 
     def recheck(self, monitors: Iterable[Monitor]) -> None:
         """Ask all agents to check the given monitors immediately, regardless of their votes."""
-        recheck_ids, now = [RECHECK_PREFIX + monitor.id for monitor in monitors], self._clock.now()
+        recheck_ids = [RECHECK_PREFIX + monitor.id for monitor in monitors]
+        now = self._clock.now()
         for handler in self._handlers_by_agent.values():
             handler.recheck_queue.add(recheck_ids, now.mono)
 
@@ -358,7 +362,8 @@ class HealthdReceiver:
         await self.open()
         try:
             async with trio.open_nursery() as nursery:
-                self._deliver_report, self._nursery = deliver, nursery
+                self._deliver_report = deliver
+                self._nursery = nursery
                 revision = monitors.revision
                 await self._encode_monitor_list(monitors.value)
                 nursery.start_soon(self._follow_monitors, monitors, revision)

@@ -83,8 +83,10 @@ class ActiveDrainForm(Form):
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
         if self.clearing_form is not None and values["act"] == "clear":
             return replace(self.clearing_form.evaluate({}, model), hidden_names=EXTENSION_FIELDS)
-        subject, lb = self.subject, self.lb
-        reason, duration = values["reason"], parse_duration(values["for"])
+        subject = self.subject
+        lb = self.lb
+        reason = values["reason"]
+        duration = parse_duration(values["for"])
         options = {"lb": lb, "reason": reason}
         cli_line = format_command_line("drain", subject, **options, **{"for": duration.text})
         request = command_request("drain", [subject], **options, for_seconds=duration.seconds)

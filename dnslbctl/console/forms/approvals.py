@@ -48,7 +48,8 @@ class ApprovalForm(PreviewedForm):
         self, values: Mapping[str, str], commands: Sequence[Command], forced: Sequence[Command]
     ) -> FormEvaluation:
         """Combine all selected changes into a single request."""
-        kind, ids = values["act"], [command["subjects"][0] for command in commands]
+        kind = values["act"]
+        ids = [command["subjects"][0] for command in commands]
         return FormEvaluation(format_command_line(kind, *ids), command_request(kind, ids))
 
 

@@ -49,7 +49,8 @@ _OUTCOME_TEMPLATES = {
 
 def describe_outcome(body: Mapping[str, object], result: Mapping[str, object]) -> str:
     """Describe the result of a successful Raft command in one sentence."""
-    command, arguments = str(body["command"]), body["arguments"]
+    command = str(body["command"])
+    arguments = body["arguments"]
     if "term" in result:
         return f"{result['id']} is now the leader (term {result['term']})"
     id_ = arguments[0] if isinstance(arguments, list) and arguments else ""
@@ -59,7 +60,8 @@ def describe_outcome(body: Mapping[str, object], result: Mapping[str, object]) -
 
 def explain_no_leader(model: ViewModel) -> str:
     """Explain why there is no leader to run commands, and what to do about it."""
-    status, voters = model.status, model.voters()
+    status = model.status
+    voters = model.voters()
     if status["election"] != "raft":
         return "there is no leader: no instance holds the Lease; see dnslbctl status"
     if status["role"] in ("waiting", "removed"):
@@ -81,8 +83,10 @@ def _describe_quorum_change(
     old_voters: Sequence[messages.Member], new_down_count: int, new_count: int
 ) -> list[Line]:
     """Describe the quorum and the failure tolerance before and after a membership change."""
-    n, down = len(old_voters), sum(map(is_unreachable, old_voters))
-    q, new_quorum = majority(n), majority(new_count) if new_count else 0
+    n = len(old_voters)
+    down = sum(map(is_unreachable, old_voters))
+    q = majority(n)
+    new_quorum = majority(new_count) if new_count else 0
     new_up_count = new_count - new_down_count
     condition = " once it has joined" if new_count > n else ""
     tolerance = new_up_count - new_quorum
@@ -118,7 +122,8 @@ class AddMemberForm(Form):
     command: str = "add_voter"
 
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
-        id_, address = values["id"], values["address"]
+        id_ = values["id"]
+        address = values["address"]
         index, index_error, index_note = _parse_previous_index(values)
         cli_args = (id_ or "ID", address or "HOST:PORT", index)
         cli_line = format_command_line("raft", self.command, *cli_args)
@@ -232,7 +237,8 @@ class LeadershipTransferForm(Form):
         new_id = values["to"]
         member = next((m for m in leader_candidates(model) if m["id"] == new_id), None)
         args = ["leadership_transfer_to_server", new_id, member["address"] if member else "ADDRESS"]
-        cli_line, request = format_command_line("raft", *args), raft_request(*args)
+        cli_line = format_command_line("raft", *args)
+        request = raft_request(*args)
         leader = model.status["leader"]
         old_id = sanitize(leader["id"]) if leader else "the leader"
         if leader and leader["id"] == new_id:
@@ -249,7 +255,8 @@ class LeadershipTransferForm(Form):
         if (member["lag"] or 0) >= LAG_WARNING_ENTRIES:
             warnings.append(f"it is {member['lag']:,} entries behind and must catch up first")
         if member["version"] != model.status["version"]:
-            version, own_version = sanitize(member["version"]), sanitize(model.status["version"])
+            version = sanitize(member["version"])
+            own_version = sanitize(model.status["version"])
             warnings.append(f"it runs version {version}; this member runs {own_version}")
         digests = {m["config_digest"] for m in model.members if m["id"] in (new_id, old_id)}
         if len(digests) > 1:

@@ -41,7 +41,8 @@ class EndpointForm(PreviewedForm):
 
     def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
         """Describe the endpoint's current state, and any override that this one would replace."""
-        lb, name = self.key[0], model.display_name(self.key)
+        lb = self.key[0]
+        name = model.display_name(self.key)
         if (row := model.find_endpoint(self.key)) is None:
             return ()
         tone = {"up": "ok", "down": "bad"}.get(row.state, "warn")
@@ -115,7 +116,9 @@ def build_force_form(key: RowKey, row: EndpointRow) -> ForceForm:
 
 class PauseForm(Form):
     def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
-        scope, reason, duration = values["scope"], values["reason"], parse_duration(values["for"])
+        scope = values["scope"]
+        reason = values["reason"]
+        duration = parse_duration(values["for"])
         effect_text = f"DNS updates stop for {sanitize(scope)}" if scope else "all DNS updates stop"
         effects = [
             text_line(f"{effect_text}; health checks continue"),

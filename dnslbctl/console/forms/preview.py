@@ -74,7 +74,8 @@ def commands_per_choice(form: Form) -> Iterator[Sequence[Command]]:
 
 
 def _effect_line(effect: messages.Effect) -> Line:
-    text, tone = sanitize(effect["text"]), "warn" if effect.get("warns") else ""
+    text = sanitize(effect["text"])
+    tone = "warn" if effect.get("warns") else ""
     if effect.get("lists"):
         return text_line(f"  {text}", "dim")
     if name := effect.get("name"):
@@ -104,7 +105,8 @@ class PreviewedForm(Form):
             draft = self.build_request(values, commands, ())
             return replace(draft, input_error=_LOADING_PREVIEW, target=self.describe_target(model))
         cmds = [command for i, command in enumerate(commands) if i not in preview["left_out"]]
-        effects, input_error = [*map(_effect_line, preview["effects"])], ""
+        effects = [*map(_effect_line, preview["effects"])]
+        input_error = ""
         if "for" in values:
             duration = parse_duration(values["for"])
             input_error = duration.error or ("" if values["reason"] else REASON_REQUIRED_MESSAGE)
@@ -132,8 +134,11 @@ def build_row_request(
     values: Mapping[str, str], command: Command, *, insist: bool
 ) -> tuple[RowRequest, str]:
     """Build the request for one command, and return it with the equivalent command line."""
-    kind, subject, lb = command["kind"], command["subjects"][0], command.get("lb")
-    reason, should_delete = values.get("reason"), command.get("delete", False)
+    kind = command["kind"]
+    subject = command["subjects"][0]
+    lb = command.get("lb")
+    reason = values.get("reason")
+    should_delete = command.get("delete", False)
     duration = parse_duration(values["for"]) if "for" in values else OverrideDuration()
     request = command_request(
         kind,

@@ -52,7 +52,8 @@ def endpoint_details(formatter: RowFormatter, key: RowKey | str, votes: VotesByA
     row = model.find_endpoint(key)
     if row is None:
         return []
-    name, dns_state = model.display_name(key), model.describe_dns_state(key[0], row)
+    name = model.display_name(key)
+    dns_state = model.describe_dns_state(key[0], row)
     return endpoint_lines(key[0], name, row, model.agents, votes, formatter, dns_state)
 
 

@@ -131,11 +131,13 @@ def tab_counts(formatter: RowFormatter) -> dict[str, tuple[str, Span]]:
     """Return, for each tab, its row count and a short problem indicator."""
     if not formatter.model.has_data:
         return {}
-    model, status = formatter.model, formatter.model.status
+    model = formatter.model
+    status = formatter.model.status
     urgent_count = sum(alert["severity"] != "info" for alert in root_cause_alerts(status))
     worst_tone = "bad" if any(r["severity"] == "critical" for r in status["attention"]) else "warn"
     endpoint_counts = status["endpoints"]
-    up_count, total = endpoint_counts["living"], endpoint_counts["total"]
+    up_count = endpoint_counts["living"]
+    total = endpoint_counts["total"]
     up_text = "unknown" if is_health_unknown(status) else f"{up_count:,}/{total:,}"
     down_count = sum(map(is_unreachable, model.members))
     n_held, n_rejected = held_and_rejected_counts(status)

@@ -26,7 +26,8 @@ _GLOBAL_HINTS: tuple[KeyHint, ...] = (
 )
 _OPTIONAL_HINTS: tuple[KeyHint, ...] = (("space", "Mark", "mark"), ("e", "Save as text", "save"))
 """Key hints that are shown only if there is room."""
-_WHY_HINT, _PAUSE_HINT = ("w", "Why", "why"), ("p", "Pause", "pause")
+_WHY_HINT = ("w", "Why", "why")
+_PAUSE_HINT = ("p", "Pause", "pause")
 _OVERRIDE_HINTS = (("d", "Drain", "drain"), ("f", "Force", "force"), ("c", "Clear", "clear"))
 _HINTS_BY_PANE: dict[str, tuple[KeyHint, ...]] = {
     "now": (_WHY_HINT, _PAUSE_HINT),
@@ -57,7 +58,8 @@ class BarRenderer:
         text.append(self._styler.to_displayable(label), self._styler.style(tone) + style)
 
     def render_header(self, width: int, disconnection: Disconnection | None) -> Text:
-        styler, fmt = self._styler, self._formatter
+        styler = self._styler
+        fmt = self._formatter
         text = Text(no_wrap=True, overflow="crop")
         text.append(" dnslb ", styler.style("bold"))
         name = header_content.installation_name(fmt)

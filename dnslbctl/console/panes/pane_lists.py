@@ -119,7 +119,8 @@ class PaneManager:
     def _sorted_row_keys(self, pane: str) -> list[Hashable]:
         text = self.filters_by_pane.get(pane, "")
         terms = row_filter_sort.parse_filter(text)
-        pane_widget, order = self.panes[pane], self._sorts.get(pane, "")
+        pane_widget = self.panes[pane]
+        order = self._sorts.get(pane, "")
         pane_widget.rows.sort_column_title = row_filter_sort.SORTS[pane][order] if order else ""
         if pane == "endpoints":
             return row_filter_sort.endpoint_keys(self._model, terms, order, self._fmt.folded_lbs)
@@ -127,7 +128,8 @@ class PaneManager:
 
     def paint_subtitle(self, pane: str) -> None:
         """Show the pane's sort order or filter, and its number of marks, in its bottom border."""
-        text, marks = self.filters_by_pane.get(pane, ""), self.marks.get(pane)
+        text = self.filters_by_pane.get(pane, "")
+        marks = self.marks.get(pane)
         subtitle = f"filter: {text}" if text else self._sorts.get(pane, "")
         if marks:
             subtitle = f"{len(marks)} marked (esc unmarks){'; ' if subtitle else ''}{subtitle}"

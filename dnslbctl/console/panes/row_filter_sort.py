@@ -16,7 +16,9 @@ from dnslbctl.state.viewmodel import OPEN_STATES, BalancerModel, RowKey, ViewMod
 from dnslbctl.text.display_terms import event_label
 
 PANES = ("now", "endpoints", "members", "changes", "events")
-SORT_PROBLEMS_FIRST, BY_NAME, SORT_NEWEST_FIRST = "problems first", "by name", "newest first"
+SORT_PROBLEMS_FIRST = "problems first"
+BY_NAME = "by name"
+SORT_NEWEST_FIRST = "newest first"
 SORTS: dict[str, dict[str, str]] = {
     "endpoints": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "endpoint", SORT_NEWEST_FIRST: "age"},
     "members": {SORT_PROBLEMS_FIRST: "state", BY_NAME: "member"},

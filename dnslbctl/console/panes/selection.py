@@ -106,7 +106,8 @@ class SelectionResolver:
             return selection[1].address
         if (member := self.member()) is not None:
             return member["address"] or member["id"]
-        key, alert = self.row_key(), self.alert()
+        key = self.row_key()
+        alert = self.alert()
         if self._pane_manager.active == "events" and isinstance(key, int):
             return str((self._formatter.find_event(key) or {}).get("message", ""))
         subject = key if alert is None else alert["subject"]

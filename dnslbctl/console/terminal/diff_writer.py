@@ -75,9 +75,11 @@ class ShadowScreen:
                 case "style":
                     style = token["style"].lstrip("0")
                 case "column":
-                    row, column = int(token["row"]), int(token["column"])
+                    row = int(token["row"])
+                    column = int(token["column"])
                 case "line":
-                    row, column = row + 1, 1
+                    row = row + 1
+                    column = 1
                 case "text":
                     text = token["text"]
                     for start, end in self._changed_ranges(row, column, style, text):
@@ -112,7 +114,8 @@ class ShadowScreen:
             row_cells[span] = [None] * cell_len(text)
             yield 0, len(text)
             return
-        old_cells, cells = row_cells[span], [(style, character) for character in text]
+        old_cells = row_cells[span]
+        cells = [(style, character) for character in text]
         if old_cells == cells:
             return
         row_cells[span] = cells

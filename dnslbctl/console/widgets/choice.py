@@ -50,7 +50,8 @@ class Choice(Widget, can_focus=True):
     def render(self) -> Text:
         fits_one_line = self._fits_one_line(self.size.width)
         option_count = len(self._options)
-        start, end = 0, option_count
+        start = 0
+        end = option_count
         if not fits_one_line:
             start = min(max(self.chosen - VISIBLE_MAX // 2, 0), max(option_count - VISIBLE_MAX, 0))
             end = min(start + VISIBLE_MAX, option_count)

@@ -59,7 +59,8 @@ class Pane(Vertical):
         A `:focus-within` rule in app.tcss would restyle every child on each focus change, which is
         slower than everything else that a key does.
         """
-        palette, has_focus = self._styler.palette, self.has_focus_within
+        palette = self._styler.palette
+        has_focus = self.has_focus_within
         style = f"bold {palette.blue}" if has_focus else palette.muted
         self.border_title = Content.styled(self._title, style)
         colour = Color.parse(palette.blue if self._styler.colour else palette.foreground)

@@ -39,7 +39,8 @@ to be meant for the previous row.
 """
 _MEASURING_CONSOLE = Console()
 """The console that Rich requires for wrapping; nothing is printed to it."""
-_SELECTED_UNFOCUSED, _SELECTED_FOCUSED = 1, 2
+_SELECTED_UNFOCUSED = 1
+_SELECTED_FOCUSED = 2
 """The states of the selected row: in an unfocused list, and in the focused list."""
 
 
@@ -292,7 +293,8 @@ class RowList(Widget, can_focus=True):
         if not 0 < y <= len(self._line_map):
             return False, self.empty_text if y == 0 else "", has_thumb
         index, line_idx = self._line_map[y - 1]
-        key, lines = self.keys[index], self._lines_of(index)
+        key = self.keys[index]
+        lines = self._lines_of(index)
         highlight = 0
         if key == self.key:
             highlight = _SELECTED_FOCUSED if self.has_focus else _SELECTED_UNFOCUSED
@@ -303,7 +305,8 @@ class RowList(Widget, can_focus=True):
 
     def _has_scroll_thumb(self, y: int) -> bool:
         """Return whether the scrollbar thumb covers line `y`."""
-        view_height, row_count = self._viewport_height, len(self.keys)
+        view_height = self._viewport_height
+        row_count = len(self.keys)
         if y == 0 or row_count <= self._rows_in_view:
             return False
         thumb_top = self._top_index * view_height // row_count

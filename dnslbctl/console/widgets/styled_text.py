@@ -69,7 +69,8 @@ class StyledText(Static):
 
     def render_line(self, y: int) -> Strip:
         """Render a line, and mark the last visible one if the widget is too short for the text."""
-        strip, (width, height) = super().render_line(y), self.content_size
+        strip = super().render_line(y)
+        (width, height) = self.content_size
         if y != height - 1 or self.line_count <= height:
             return strip
         end = max(min(cell_len(strip.text.rstrip()), width - 2), 0)

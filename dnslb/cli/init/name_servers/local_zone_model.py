@@ -93,7 +93,9 @@ def resolve_in_chroot(chroot: Path, path: Path) -> Path:
     """
     if chroot == NO_CHROOT:
         return path
-    out_path, pending_parts, link_count = chroot, str(path).split("/"), 0
+    out_path = chroot
+    pending_parts = str(path).split("/")
+    link_count = 0
     while pending_parts:
         part = pending_parts.pop(0)
         if part == "..":

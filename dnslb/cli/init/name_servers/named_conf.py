@@ -27,7 +27,8 @@ INCLUDE_DEPTH_MAX = 10
 BLOCK_DEPTH_MAX = 50
 SESSION_KEY_PATH = Path("/run/named/session.key")
 SESSION_KEY_NAME = "local-ddns"
-_PRIMARY_TYPES, _SECONDARY_TYPES = ("primary", "master"), ("secondary", "slave")
+_PRIMARY_TYPES = ("primary", "master")
+_SECONDARY_TYPES = ("secondary", "slave")
 _LOOPBACK_MATCHES = ("any", "localhost", "127.0.0.1", "0.0.0.0/0", "127.0.0.0/8")
 _BLOCK_KEYWORDS = ("acl", "key", "options", "view", "zone")
 _TOKEN_PATTERN = re.compile(
@@ -74,7 +75,8 @@ class _NamedConfToken(NamedTuple):
 
 
 def _tokenize(text: str, path: Path) -> Iterator[_NamedConfToken]:
-    offset, line_number = 0, 1
+    offset = 0
+    line_number = 1
     while offset < len(text):
         match = _TOKEN_PATTERN.match(text, offset)
         if match is None:
@@ -82,7 +84,8 @@ def _tokenize(text: str, path: Path) -> Iterator[_NamedConfToken]:
             raise DnslbError(f"{path}:{line_number}: a {construct} is never closed")
         if match.lastindex is not None:
             yield _NamedConfToken(match[match.lastindex], match[2] is not None, line_number)
-        offset, line_number = match.end(), line_number + match[0].count("\n")
+        offset = match.end()
+        line_number = line_number + match[0].count("\n")
 
 
 def _ends_with_block(words: list[str], parents: tuple[Statement, ...]) -> bool:
@@ -119,7 +122,8 @@ class _NamedConfParser:
         opening_statement: Statement | None,
     ) -> list[Statement]:
         """Parse up to the closing brace of ``opening_statement``, or to end of file if None."""
-        path, statements = self._include_stack[-1], list[Statement]()
+        path = self._include_stack[-1]
+        statements = list[Statement]()
         words: list[str] = []
         block: list[Statement] | None = None
         line = 0  # where the current statement starts; 0 between statements
@@ -130,7 +134,9 @@ class _NamedConfParser:
                     safe_words = words[:1] if words[:1] == ["secret"] else words
                     statement = Statement(tuple(safe_words), tuple(block or ()), path, line)
                     statements += self._expand(statement, parents)
-                words, block, line = [], None, 0
+                words = []
+                block = None
+                line = 0
             elif (char == "}" and line) or (block is not None and _ends_with_block(words, parents)):
                 break
             elif char == "}":
@@ -141,7 +147,8 @@ class _NamedConfParser:
                 if len(parents) >= BLOCK_DEPTH_MAX:
                     raise DnslbError(f"{path}:{token.line}: blocks are nested too deeply")
                 head = Statement(tuple(words), (), path, token.line)
-                block, line = self._parse_block(tokens, (*parents, head), head), line or token.line
+                block = self._parse_block(tokens, (*parents, head), head)
+                line = line or token.line
             else:
                 words.append(token.text if words else token.text.lower())
                 line = line or token.line
@@ -239,7 +246,8 @@ def _key_names_in_match_list(
     elements: Sequence[Statement], acls_by_name: Mapping[str, tuple[Statement, ...]]
 ) -> Iterator[str]:
     """Yield the keys in an address match list. Each ACL is visited once, since they may loop."""
-    stack, seen_acls = list(reversed(elements)), set[str]()
+    stack = list(reversed(elements))
+    seen_acls = set[str]()
     while stack:
         element = stack.pop()
         if element.words[:1] == ("key",) and element.words[1:]:

@@ -18,8 +18,12 @@ from dnslb.cli.init.name_servers.local_zone_model import (
 from dnslb.errors import DnslbError
 
 INCLUDE_DEPTH_MAX = 10
-NSD_CONF, NSD_ZONES_DIR, NSD_ZONE_LIST = "/etc/nsd/nsd.conf", "/etc/nsd", "/var/lib/nsd/zone.list"
-KNOT_CONF, KNOT_STORAGE_DIR, KNOT_FILE_TEMPLATE = "/etc/knot/knot.conf", "/var/lib/knot", "%s.zone"
+NSD_CONF = "/etc/nsd/nsd.conf"
+NSD_ZONES_DIR = "/etc/nsd"
+NSD_ZONE_LIST = "/var/lib/nsd/zone.list"
+KNOT_CONF = "/etc/knot/knot.conf"
+KNOT_STORAGE_DIR = "/var/lib/knot"
+KNOT_FILE_TEMPLATE = "%s.zone"
 """The default paths in Debian's packages."""
 _NSD_CLAUSE_NAMES = ("server", "verify", "key", "pattern", "zone", "tls-auth", "remote-control")
 _NSD_TOKEN_PATTERN = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s"]+)|(")""")
@@ -57,12 +61,16 @@ def read_clauses(path: Path, *, is_nsd: bool, depth: int = 0) -> Iterator[Clause
     """
     if depth > INCLUDE_DEPTH_MAX:
         raise DnslbError(f"{path} includes itself")
-    clause, clause_kind, key, value_count = Clause("", path), "", "", 0
+    clause = Clause("", path)
+    clause_kind = ""
+    key = ""
+    value_count = 0
     for location, token, is_unquoted, column in _tokenize(path, is_nsd=is_nsd):
         keyword_match = _KEYWORD_PATTERN.fullmatch(token) if is_unquoted else None
         if token == "-" and is_unquoted and not is_nsd:
             yield clause
-            clause, key = Clause(clause_kind, path), ""
+            clause = Clause(clause_kind, path)
+            key = ""
         elif keyword_match is None and key == "include":
             for file in expand_include(token, path.parent):
                 yield from read_clauses(file, is_nsd=is_nsd, depth=depth + 1)
@@ -71,11 +79,13 @@ def read_clauses(path: Path, *, is_nsd: bool, depth: int = 0) -> Iterator[Clause
             _check_value(clause_kind, key, token, value_count, location)
             clause.values_by_key.setdefault(key, []).append("" if key == "secret" else token)
         else:
-            key, value_count = keyword_match[1].lower(), 0
+            key = keyword_match[1].lower()
+            value_count = 0
             starts_clause = key in _NSD_CLAUSE_NAMES if is_nsd else column == 0
             if starts_clause and key != "include":
                 yield clause
-                clause, clause_kind = Clause(key, path), key
+                clause = Clause(key, path)
+                clause_kind = key
     yield clause
 
 

@@ -127,6 +127,7 @@ def _parse_setting_lines(text: str) -> Iterator[tuple[int, str, bool, str]]:
             continuation += line.rstrip()[:-1]
             continue
         key, separator, value = _COMMENT_PATTERN.sub("", continuation + line).partition("=")
-        key, continuation = key.strip().lower(), ""
+        key = key.strip().lower()
+        continuation = ""
         if separator and "password" not in key and key != "api-key":
             yield line_number, key.removesuffix("+").strip(), key.endswith("+"), value.strip()

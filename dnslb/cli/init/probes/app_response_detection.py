@@ -157,7 +157,8 @@ def is_script_output(response: ClientResponse, missing_page: ClientResponse | No
 
 def is_from_application(response: ClientResponse) -> bool:
     """Return whether a response of any status shows no sign of coming from the web server."""
-    status, headers = response.status, response.headers
+    status = response.status
+    headers = response.headers
     if is_web_server(response) or status in _AMBIGUOUS_CODES or (status >= 500 and status != 501):
         return False
     # A redirect to an absolute URL proves nothing: web servers send those too, for example to a

@@ -449,7 +449,8 @@ class _ApplicationSearch:
         if options is not None and self._client.is_rate_limited:
             # Drop the OPTIONS check on a rate-limited server: the daemon may send both checks at
             # once, and would count the resulting 503 as a failure.
-            options, self._failure = None, "rate-limit"
+            options = None
+            self._failure = "rate-limit"
         if options is None and get_check is not None and is_cacheable(get_check.response):
             get_check = await self._find_uncached_get(server, get_check.path) or get_check
         if options is None and get_check is None and not self._custom_path:

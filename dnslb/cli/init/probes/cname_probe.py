@@ -54,7 +54,8 @@ async def probe_target(name: str, cname_target: str, port: int, path: str) -> Ta
     is_custom_port = not schemes
     schemes = schemes or (["https", "http"] if path else [])
     if not schemes:
-        preset, result = check_for_port(port), await run_check("tcp", port, "")
+        preset = check_for_port(port)
+        result = await run_check("tcp", port, "")
         failure = "" if result.healthy else result.message
         return TargetCheck(preset.url(cname_target, port), preset.settings, failure, preset.warning)
     failed_checks = []

@@ -21,19 +21,23 @@ def agent_alerts(
     ``is_started`` is true once the agents have had time for their first report. ``restarting``
     names the agents that stopped reporting so recently that they may be restarting.
     """
-    alerts, up_count = [], sum(agent.fresh for agent in agents)
+    alerts = []
+    up_count = sum(agent.fresh for agent in agents)
     if is_started and agents and up_count < settings.quorum:
         severity: Severity = "critical" if up_count + len(restarting) < settings.quorum else "info"
         problem, advice = _describe_no_quorum(agents, up_count, settings)
         text = f"{problem} health is unknown and failover is not possible"
         alerts.append(StatusAlert.new(severity, Kind.NO_QUORUM_OF_AGENTS, "agents", text, advice))
     for agent in agents:
-        severity, kind, text = "warning", Kind.AGENT_SUSPECT, agent.sentence
+        severity = "warning"
+        kind = Kind.AGENT_SUSPECT
+        text = agent.sentence
         advice = _agent_next_step(agent, is_anchor_reachable=up_count > 0)
         advice += _ping_advice(settings) if _reaches_no_anchor(agent) else ""
         if is_started and not agent.fresh:
             severity = "info" if agent.name in restarting else "warning"
-            kind, text = Kind.AGENT_SILENT, f"agent {agent.sentence}"
+            kind = Kind.AGENT_SILENT
+            text = f"agent {agent.sentence}"
         elif not agent.is_suspect:
             if not (is_started and _has_no_vote(agent, settings)):
                 continue
@@ -56,11 +60,13 @@ def _describe_no_quorum(
             "healthd-listen to accept reports from other agents"
         )
     if fresh_count + sum(map(_reaches_no_anchor, agents)) >= settings.quorum:
-        state, problem = "reach an anchor", "cannot reach any anchor"
+        state = "reach an anchor"
+        problem = "cannot reach any anchor"
         hint = "check that the anchors are up, and check the agents' network"
         hint += _ping_advice(settings)
     else:
-        state, problem = "reporting", "is not reporting"
+        state = "reporting"
+        problem = "is not reporting"
         stale_names = join_limited([agent.name for agent in agents if not agent.fresh], 3)
         log_advice = "if they are running, check their logs and network"
         hint = f"start the missing agents ({stale_names}); {log_advice}"
@@ -134,7 +140,8 @@ def _has_no_vote(agent: AgentView, settings: Settings) -> bool:
     """
     if agent.report is None or not agent.report.complete or UNKNOWN not in agent.votes:
         return False
-    monitors, anchors = settings.monitors.monitors, settings.anchors
+    monitors = settings.monitors.monitors
+    anchors = settings.anchors
     votes = (
         vote
         for vote, monitor in zip(agent.votes, monitors, strict=False)
@@ -145,7 +152,8 @@ def _has_no_vote(agent: AgentView, settings: Settings) -> bool:
 
 def _describe_no_vote(agent: AgentView) -> tuple[str, str]:
     """Describe an agent without votes, with its most frequent reason; add the next step."""
-    text, report = f"all health checks of agent {agent.name} are inconclusive", agent.report
+    text = f"all health checks of agent {agent.name} are inconclusive"
+    report = agent.report
     reasons = report.reasons.items() if report is not None else ()
     reason_counts = Counter(cause for i, cause in reasons if report and report.votes[i] == UNKNOWN)
     for top_reason, _ in reason_counts.most_common(1):

@@ -67,7 +67,8 @@ def _configuration_alerts(
 
 def _health_alerts(view: LoadBalancerView, settings: Settings) -> Iterator[StatusAlert]:
     """Yield the alert for the load balancer's overall state, then those for parts of it."""
-    name, why_command = view.name, f"dnslbctl why {view.name}"
+    name = view.name
+    why_command = f"dnslbctl why {view.name}"
     if view.state == "down":
         text = f"{name} is down: {_describe_all_down(view)}"
         if not view.is_new:
@@ -114,7 +115,8 @@ def _describe_all_down(view: LoadBalancerView) -> str:
     """Say why a name is down, and what DNS has for it."""
     if view.is_unserved:
         return "no endpoint is healthy"
-    published_addrs, desired_addrs = set(view.published or ()), set(view.desired)
+    published_addrs = set(view.published or ())
+    desired_addrs = set(view.desired)
     # The sentence already says what DNS has if that is nothing, or exactly what is kept.
     if published_addrs == desired_addrs and (view.rule == "keep" or not published_addrs):
         return view.sentence

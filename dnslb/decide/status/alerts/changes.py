@@ -61,7 +61,8 @@ def held_change_alerts(held_changes: Iterable[HeldChange], settings: Settings) -
     alerts = []
     failbacks_by_subject: dict[str, set[str]] = {}
     for held_change in held_changes:
-        id_, change = held_change.id, held_change.change
+        id_ = held_change.id
+        change = held_change.change
         facts = AlertFacts(held_ids=(id_,), shown_subject=held_change.lb)
         if held_change.dropped_by is not None:
             text = (
@@ -102,7 +103,8 @@ def held_change_alerts(held_changes: Iterable[HeldChange], settings: Settings) -
 
 def _describe_effect(change: ChangeView) -> str:
     """Describe what a change does, with past participles, e.g. ``withdrawn 192.0.2.1``."""
-    old_ips, new_ips = set(change.before), set(change.after)
+    old_ips = set(change.before)
+    new_ips = set(change.after)
     effects = (("added", new_ips - old_ips), ("withdrawn", old_ips - new_ips))
     clauses = [f"{action} {join_limited(sorted(ips))}" for action, ips in effects if ips]
     return " and ".join(clauses) or f"set the TTL to {change.ttl}"
@@ -234,14 +236,17 @@ def problem_alert(problem: reasons.PlanProblem) -> StatusAlert:
             text = f"{key.name} {text.format(target)}, so dnslb does not update it"
             return StatusAlert.new("critical", Kind.CNAME, key.name, text, step)
         case reasons.UpgradeWait(key, members):
-            kind, subject, older_members = Kind.CNAME, key.name, join_limited(members)
+            kind = Kind.CNAME
+            subject = key.name
+            older_members = join_limited(members)
             text = (
                 f"dnslb does not update {key.name} until all members support CNAME targets (dnslb "
                 f"0.4.0 or newer). These members are older or unreachable: {older_members}"
             )
             step = f"upgrade or start dnslb on {older_members}; dnslbctl members shows each version"
         case reasons.ReportedEdit(key, actual_ips, desired):
-            kind, subject = Kind.DRIFT, str(key)
+            kind = Kind.DRIFT
+            subject = str(key)
             text = (
                 f"{key} was changed outside dnslb{describe_external_edit(actual_ips, desired)}. It "
                 f"should be {join_limited(desired)}, but dnslb does not restore it (drift = report)"
@@ -250,26 +255,32 @@ def problem_alert(problem: reasons.PlanProblem) -> StatusAlert:
                 "fix the record manually, or set drift = restore so that dnslb reverts such changes"
             )
         case reasons.CompetingWriter(key):
-            kind, subject, (note, advice) = Kind.RIVAL_WRITER, str(key), _describe_repairs(problem)
+            kind = Kind.RIVAL_WRITER
+            subject = str(key)
+            (note, advice) = _describe_repairs(problem)
             text = f"another writer keeps changing {key}; dnslb {note}"
             step = (
                 f"find and stop the other writer, then {advice}; if both must keep running, remove "
                 "the name from one of them"
             )
         case reasons.WouldEmptyName(key):
-            kind, subject, step = Kind.WOULD_EMPTY, str(key), f"dnslbctl why {key.name}"
+            kind = Kind.WOULD_EMPTY
+            subject = str(key)
+            step = f"dnslbctl why {key.name}"
             text = (
                 f"dnslb did not update {key}, because that would leave the name without any address"
             )
         case reasons.SkippedDeletion(key, actual_ips):
-            kind, subject = Kind.DRIFT, str(key)
+            kind = Kind.DRIFT
+            subject = str(key)
             text = (
                 f"{key} was not deleted, because it was changed outside dnslb "
                 f"and now contains {join_limited(actual_ips)}"
             )
             step = f"delete it manually, or run dnslbctl release {key.name} to keep it"
         case reasons.UnsafePlan(zone, error):
-            kind, subject = Kind.PLAN_REFUSED, zone
+            kind = Kind.PLAN_REFUSED
+            subject = zone
             text = (
                 f"the DNS update was not sent because it failed an internal safety check: {error}"
             )

@@ -120,7 +120,8 @@ class OutageGrouper:
         for failure in down_addresses:
             old_failure = old_failures.get(failure.address)
             if old_failure is not None and old_failure.outage.covers_time(failure.last_up_mono):
-                outage, was_published = old_failure.outage, old_failure.was_published
+                outage = old_failure.outage
+                was_published = old_failure.was_published
             else:
                 outage = self._find_or_create_outage(name, failure)
                 was_published = failure.published

@@ -65,7 +65,8 @@ def build_outage_alert(
     lb_names = _shown_names(worst_names or outage.by_lb)
     lead_in = ". There is"
     if len(outage.by_lb) == 1:
-        message, lead_in = text.describe_one_name(_describe_limit(withdrawals, settings)), ";"
+        message = text.describe_one_name(_describe_limit(withdrawals, settings))
+        lead_in = ";"
     elif len(outage.by_lb) <= _NAMES_SHOWN_MAX:
         message = text.describe_few_names()
         lb_names += sorted(outage.by_lb)
@@ -92,7 +93,8 @@ def build_outage_alert(
 def _describe_overridden(view: LoadBalancerView, settings: Settings) -> tuple[str, str]:
     """Name a healthy address that an override keeps out of DNS, and the step that restores it."""
     address, override = view.overridden_up[0]
-    address, name = address.removesuffix("."), settings.unambiguous_name(view.name)
+    address = address.removesuffix(".")
+    name = settings.unambiguous_name(view.name)
     note = f"{address} is healthy, but {describe_override(override)}"
     target = site_selector(override.site) if override.site else address
     command = f"dnslbctl clear {target} --lb {name}"
@@ -123,7 +125,8 @@ class _OutageFormatter:
         if len(status_counts) == 1:
             text = failure_text + self._status(outage, limit_text)
         else:
-            cause, held_text = self._cause(outage), self._describe_held_changes(outage) + limit_text
+            cause = self._cause(outage)
+            held_text = self._describe_held_changes(outage) + limit_text
             text = f"{failure_text}; " + join_words(
                 [_describe_status_count(*item, held_text, cause) for item in status_counts.items()]
             )
@@ -139,7 +142,8 @@ class _OutageFormatter:
 
         Names that are down come first, and then those with a held withdrawal.
         """
-        outage, held_counts = self.outage, self.holds.held_by_lb
+        outage = self.outage
+        held_counts = self.holds.held_by_lb
         names_by_status: dict[object, list[str]] = {}
         for name in sorted(
             outage.by_lb, key=lambda n: (n not in outage.down_lbs, n not in held_counts, n)
@@ -150,7 +154,8 @@ class _OutageFormatter:
             names_by_status.setdefault((statuses, addresses), []).append(name)
         sentences: list[str] = []
         for names in names_by_status.values():
-            part, name_list = outage.restricted_to(names), _format_names(names)
+            part = outage.restricted_to(names)
+            name_list = _format_names(names)
             prefix = location = ""
             if part.down_lbs:
                 prefix = f"{name_list} {is_or_are(names)} down: "
@@ -170,7 +175,8 @@ class _OutageFormatter:
 
     def describe_many_names(self, endpoint_count: int) -> str:
         """Summarize the outage with totals; ``endpoint_count`` covers all load balancers."""
-        outage, lbs = self.outage, self.outage.down_lbs
+        outage = self.outage
+        lbs = self.outage.down_lbs
         if len(lbs) == len(outage.by_lb):
             return f"{_format_names(lbs)} are down: {self._failures(outage)}{self._status(outage)}"
         text = self._failures(outage, total=endpoint_count) + self._status(outage)
@@ -198,7 +204,8 @@ class _OutageFormatter:
     def _failures(self, outage: Outage, *, location: str = "", total: int = 0) -> str:
         """Say which endpoints failed, of ``total`` or else of those of the affected names."""
         has_failure_time = outage.start_mono > -math.inf
-        address, name = next(iter(outage.addresses)), next(iter(outage.by_lb))
+        address = next(iter(outage.addresses))
+        name = next(iter(outage.by_lb))
         if _has_single_address(outage):
             verb = "failed" if has_failure_time else "has been down since checks began"
             if len(outage.by_lb) == 1 and _is_flapping(address, self.views_by_name[name]):
@@ -220,7 +227,8 @@ class _OutageFormatter:
 
         If the endpoints differ in their DNS status, only the most important one is reported.
         """
-        counts, cause = self._count_by_status(outage), self._cause(outage)
+        counts = self._count_by_status(outage)
+        cause = self._cause(outage)
         if len(counts) == 1:
             (status,) = counts
             return _describe_common_status(status, limit, cause, is_one=_has_single_address(outage))
@@ -337,7 +345,8 @@ def _next_step(outage: Outage, withdrawals: HeldWithdrawals) -> tuple[str, Alert
     The advice is to approve the outage's held changes if it has any, and otherwise to investigate.
     """
     if withdrawals.ids:
-        ids, rest = withdrawals.ids[:_APPROVE_IDS_MAX], len(withdrawals.ids) - _APPROVE_IDS_MAX
+        ids = withdrawals.ids[:_APPROVE_IDS_MAX]
+        rest = len(withdrawals.ids) - _APPROVE_IDS_MAX
         drop_arguments = ids[0] if len(ids) == 1 else "with the same ids"
         approve_step = legacy_text.approve_step(ids, f"otherwise dnslbctl drop {drop_arguments}")
         step = f"if the failures are real, run {approve_step}"

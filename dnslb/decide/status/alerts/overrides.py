@@ -16,7 +16,8 @@ _NO_EXPIRY_WARNING_S = 3600.0
 _NO_EXPIRY_DRAIN_WARNING_S = 7 * 86400.0
 """A drain without an expiry becomes a warning only after a week, since long drains are normal."""
 _EXPIRY_WARNING_SHARE = 0.1
-_EXPIRY_WARNING_S_MIN, _EXPIRY_WARNING_S_MAX = 45.0, 3600.0
+_EXPIRY_WARNING_S_MIN = 45.0
+_EXPIRY_WARNING_S_MAX = 3600.0
 """The shortest and the longest time before an override's expiry during which an alert warns of it.
 
 The warning lasts for the final tenth of the override's duration, up to the maximum. If that tenth
@@ -50,10 +51,12 @@ def override_and_pause_alerts(
         lb_option = f" --lb {facts.name}" if facts.name else ""
         endpoint_arg = shlex.quote(override.endpoint)
         if override.expires_wall is None:
-            kind, text = Kind(f"endless-{override.kind}"), f"{text}; this override has no expiry"
+            kind = Kind(f"endless-{override.kind}")
+            text = f"{text}; this override has no expiry"
             next_step = explanations.format_clear_command(override, settings)
         else:
-            kind, text = Kind(f"ending-{override.kind}"), f"{text}; this override expires soon"
+            kind = Kind(f"ending-{override.kind}")
+            text = f"{text}; this override expires soon"
             command = f"dnslbctl{lb_option} {override.kind} {endpoint_arg} --reason TEXT --for 1h"
             next_step = f"to extend the override, run {command}"
         alerts.append(StatusAlert.new("warning", kind, override.endpoint, text, next_step, facts))

@@ -41,7 +41,8 @@ def zone_failure_alerts(zone: ZoneState, provider: str, now: Now) -> list[Status
             f"{name} has moved from zone {old_zone} to zone {zone.name}, so its old records are "
             f"no longer served, and dnslb cannot update the new zone: {failure.error}"
         )
-    advice, facts = _failure_next_step(failure, with_count=True), _failure_facts(failure)
+    advice = _failure_next_step(failure, with_count=True)
+    facts = _failure_facts(failure)
     if zone.refused_names and (blocker := zone.quarantine.explaining_blocker) is not None:
         # The readiness check words the same refusal differently. Its wording links the two alerts.
         facts = facts._replace(provider_error=blocker.cause)
@@ -89,8 +90,10 @@ def provider_failure_alerts(
             if any(streak.error != oldest_failure.error for streak in zones.values()):
                 text = f"{len(zones)} zones{at_provider} have errors; the first to fail was {name}"
             text += f": {oldest_failure.error}"
-            severity, facts = _severity([oldest_failure], now), _failure_facts(oldest_failure)
-            subject, advice = provider_alert_subject(provider), _failure_next_step(oldest_failure)
+            severity = _severity([oldest_failure], now)
+            facts = _failure_facts(oldest_failure)
+            subject = provider_alert_subject(provider)
+            advice = _failure_next_step(oldest_failure)
             alerts.append(StatusAlert.new(severity, Kind.ZONE_ERRORS, subject, text, advice, facts))
     return alerts
 
@@ -155,7 +158,8 @@ def zone_lookup_alerts(
         provider_suffix = f" at {provider}" if provider else ""
         cause = f"the zone lookup{provider_suffix} failed: {error}"
         text = f"cannot update {join_limited(names, 3)}, because {cause}"
-        advice, facts = _failure_next_step(failures[names[0]]), _failure_facts(failures[names[0]])
+        advice = _failure_next_step(failures[names[0]])
+        facts = _failure_facts(failures[names[0]])
         facts = facts._replace(affected_names=tuple(names))
         alerts.append(StatusAlert.new(severity, Kind.ZONE_UNKNOWN, names[0], text, advice, facts))
     return alerts

@@ -43,7 +43,8 @@ def classify_addresses(lb: LoadBalancer, votes: list[int], operator: OperatorSta
         tier_votes = tiers.setdefault(endpoint.address, {}).setdefault(endpoint.priority, set())
         lacks_role = vote == UP and lb.lacks_role_check(endpoint.address, endpoint.priority)
         tier_votes.add(UP if is_forced_up else UNKNOWN if lacks_role else vote)
-    health, removed_addrs = CastHealth(), {endpoint.address for endpoint in lb.removed}
+    health = CastHealth()
+    removed_addrs = {endpoint.address for endpoint in lb.removed}
     for address, by_priority in tiers.items():
         priority = min((p for p, states in by_priority.items() if DOWN not in states), default=None)
         if priority is None:

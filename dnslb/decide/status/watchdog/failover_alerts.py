@@ -72,11 +72,15 @@ class FailoverAlertBuilder:
         cause_kinds = Kind.FAILOVER_BLOCKED.entry.causes
         causes = [(kind.id, subjects[kind.scope]) for kind in cause_kinds if kind.scope in subjects]
         if obstacle := next(self._possible_causes(finding, zone, held_changes), None):
-            msg, hint, facts = obstacle.sentence, obstacle.next, obstacle.facts or NO_FACTS
+            msg = obstacle.sentence
+            hint = obstacle.next
+            facts = obstacle.facts or NO_FACTS
             subject = "" if obstacle.kind == Kind.ZONE_UNKNOWN else obstacle.subject
             causes.insert(0, (obstacle.kind, subject))
         else:
-            msg, hint, facts = self._describe_wait(finding, zone), f"dnslbctl why {name}", NO_FACTS
+            msg = self._describe_wait(finding, zone)
+            hint = f"dnslbctl why {name}"
+            facts = NO_FACTS
         message = f"{_describe_problem(finding)}: {msg}"
         if stale_ips := finding.stale_addresses:
             message += f". A name server also still returns the withdrawn {join_limited(stale_ips)}"
@@ -88,7 +92,8 @@ class FailoverAlertBuilder:
         self, finding: BlockedFailover, zone: ZoneState | None, held_changes: Sequence[HeldChange]
     ) -> Iterator[StatusAlert]:
         """Yield the alerts that could explain the blocked failover, the most fundamental first."""
-        name, settings = finding.name, self.context.settings
+        name = finding.name
+        settings = self.context.settings
         provider = settings.provider_of(name)
         if finding.stage == "name-server" and zone is not None:
             yield from propagation_alerts(zone, provider.kind, outdated_only=True)
@@ -102,7 +107,8 @@ class FailoverAlertBuilder:
         self, name: str, zone: ZoneState | None, holds: Sequence[HeldChange]
     ) -> Iterator[StatusAlert]:
         """Yield the alerts that could explain why the provider does not have a name's update."""
-        settings, now = self.context.settings, self.context.now
+        settings = self.context.settings
+        now = self.context.now
         if self.store_error is not None:
             yield state_store_alert(self.store_error)
         if zone is None and (failure := self.zones.lookups.failures_by_name().get(name)):
@@ -148,7 +154,8 @@ class FailoverAlertBuilder:
 
     def _explain_kept_addresses(self, failover: BlockedFailover) -> str | None:
         """Describe why dnslb does not want to replace the addresses, or return None if it does."""
-        balancer, failed_addrs = self.context.balancers[failover.name], set(failover.addresses)
+        balancer = self.context.balancers[failover.name]
+        failed_addrs = set(failover.addresses)
         if self.awaits_anchors and failed_addrs & balancer.unknown:
             return "a failure counts only once the agents have checked the anchors again"
         if (view := balancer.view) is None or view.is_unserved:
@@ -181,7 +188,8 @@ def _describe_unknown_alternative(view: LoadBalancerView, addresses: Collection[
 
 def _describe_problem(failover: BlockedFailover) -> str:
     name, stage, addresses, is_confirmed, _, is_health_known = failover
-    addrs, verb = join_limited(addresses, 3), is_or_are(addresses)
+    addrs = join_limited(addresses, 3)
+    verb = is_or_are(addresses)
     if stage == "unknown":
         return f"{name} cannot fail over, and a failure of {addrs} would go unnoticed"
     if not is_health_known:

@@ -38,7 +38,8 @@ from dnslb.model.operator_commands import OperatorState
 from dnslb.model.state.stored_failures import StoredFailure, failure_key
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 
-ALL_UNKNOWN_S_MAX, ALL_UNKNOWN_INTERVALS_MAX = 60.0, 3
+ALL_UNKNOWN_S_MAX = 60.0
+ALL_UNKNOWN_INTERVALS_MAX = 3
 """How long all addresses of a name may be unknown, in seconds and in checks; the longer applies."""
 FIRST_CHECKS_S = 5.0
 """How long unknown health is normal in a new process, whatever its predecessor has stored."""
@@ -143,7 +144,8 @@ class FailoverWatchdog:
         zones_changed: bool,
     ) -> Iterator[None]:
         """Update ``blocked_failovers`` and ``possibly_down`` for the names in ``lb_names``."""
-        settings, now_mono = context.settings, context.now.mono
+        settings = context.settings
+        now_mono = context.now.mono
         if not (settings.providers and settings.agents) or settings.dry_run:
             if self._inputs:  # The same list object means "no change".
                 self.blocked_failovers = []
@@ -151,7 +153,9 @@ class FailoverWatchdog:
                 self.deadlines = {}
                 self.unknown_since = {}
                 self.disputed_since = {}
-            self._timers, self._inputs, self.due_mono = {}, (), math.inf
+            self._timers = {}
+            self._inputs = ()
+            self.due_mono = math.inf
             return
         leaders = (self._leadership.revision, self._leadership.is_attended(now_mono))
         stored = (self._store.operator, self._store.facts, self._history.revision)
@@ -165,8 +169,11 @@ class FailoverWatchdog:
 
     def _scan_names(self, context: PassContext, tally: VoteTally) -> Iterator[None]:
         """Examine each name that is not exempt, and may have a failed or unknown address."""
-        settings, mono = context.settings, context.now.mono
-        start, self._changed_mono, self.due_mono = min(self._changed_mono, mono), math.inf, math.inf
+        settings = context.settings
+        mono = context.now.mono
+        start = min(self._changed_mono, mono)
+        self._changed_mono = math.inf
+        self.due_mono = math.inf
         self._begin_scan(context)
         states = tally.states
         old_timers = self._timers
@@ -243,7 +250,8 @@ class FailoverWatchdog:
         """Return whether the guarantee leaves out a name, because it is new or paused."""
         if lb.table and self._store.new_names.is_new(lb.name):
             return True
-        zone, provider = self._zones.name_zones.get(lb.name), context.settings.provider_of(lb.name)
+        zone = self._zones.name_zones.get(lb.name)
+        provider = context.settings.provider_of(lb.name)
         return find_pause(self._store.operator.pauses, zone, lb.name, provider.name) is not None
 
     def _check_balancer(
@@ -395,7 +403,8 @@ class FailoverWatchdog:
         context: PassContext,
     ) -> BlockedFailover | None:
         """Advance the deadlines of a name's failed addresses, and return what is overdue."""
-        balancer, now_mono = context.balancers[lb.name], context.now.mono
+        balancer = context.balancers[lb.name]
+        now_mono = context.now.mono
         unwanted_addrs = [address for address in health.failing_ips if address in timers.deadlines]
         late_addrs = self._overdue_addresses(
             balancer, health, unwanted_addrs, timers, start, now_mono

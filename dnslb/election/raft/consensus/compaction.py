@@ -29,11 +29,15 @@ class LogCompactor:
 
     def is_due(self) -> bool:
         """Return whether enough entries or bytes were applied since the last snapshot."""
-        log, settings = self._log, self._context.settings
-        snapshot, applied_index = log.snapshot, self._context.engine.applied
+        log = self._log
+        settings = self._context.settings
+        snapshot = log.snapshot
+        applied_index = self._context.engine.applied
         base_index = snapshot.index if snapshot else 1
         if self._base_index != base_index:
-            self._base_index, self._counted_index, self._byte_count = base_index, base_index, 0
+            self._base_index = base_index
+            self._counted_index = base_index
+            self._byte_count = 0
         for index in range(self._counted_index + 1, applied_index + 1):
             self._byte_count += len(log.entries[index - log.first].command)
         self._counted_index = max(self._counted_index, applied_index)
@@ -60,7 +64,8 @@ class LogCompactor:
                 f"The replicated state is {len(state)} bytes, over the snapshot limit of "
                 f"{STATE_BYTES_MAX}."
             )
-        snapshot, settings = replace(draft.snapshot, state=state), self._context.settings
+        snapshot = replace(draft.snapshot, state=state)
+        settings = self._context.settings
         log.compact(snapshot, keep_entries=settings.keep_entries, keep_bytes=settings.keep_bytes)
 
     def compact_now(self) -> None:

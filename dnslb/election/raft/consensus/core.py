@@ -118,7 +118,8 @@ class RaftMember:
         self.log = log
         self.settings = settings
         self._fatal_error: BaseException | None = None
-        lease_s, longest_s = settings.timings.lease_s, log.hard_state.largest_lease_s
+        lease_s = settings.timings.lease_s
+        longest_s = log.hard_state.largest_lease_s
         lease = LeaseState.at_startup(member_id, now=now.boot, lease_s=lease_s, longest_s=longest_s)
         log.record_lease_duration(lease_s)
         self._context = context = MemberContext(member_id, log, state_machine, settings, now, lease)
@@ -373,7 +374,8 @@ class RaftMember:
             message = f"This member has stopped after an error: {self._fatal_error}"
             raise StoreError(message) from self._fatal_error
         self._context.now = now
-        self._context.outbox, self.proposals.results = [], []
+        self._context.outbox = []
+        self.proposals.results = []
         try:
             self._engine.set_time(now.mono)
             act()

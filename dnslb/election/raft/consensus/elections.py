@@ -77,7 +77,8 @@ class ElectionManager:
         """Abandon our own pre-vote, and reject those of others for a while."""
         now = self.leader_contact_mono = self._context.now.mono
         self._trusts_leader_until = now + LEADER_STICKINESS_FRACTION * self._timings.election_s_min
-        self._pre_votes, self._pre_vote_deadline = set(), -math.inf
+        self._pre_votes = set()
+        self._pre_vote_deadline = -math.inf
 
     def on_leader_disconnected(self) -> None:
         """Start an election soon, because the leader's process has probably exited."""
@@ -107,19 +108,23 @@ class ElectionManager:
 
         Runs a pre-vote first, unless this is the only voter or the leader requested the election.
         """
-        context, log, engine = self._context, self._context.log, self._context.engine
+        context = self._context
+        log = self._context.log
+        engine = self._context.engine
         if not self._is_voter():
             # A non-voter never campaigns, but it must still forget a leader that is gone.
             engine.leader = None
             return False
-        voters, term = log.configuration.voters, engine.term + 1
+        voters = log.configuration.voters
+        term = engine.term + 1
         if len(voters) == 1 or self._release is not None:
             return True
         if self._pre_vote_term == term and len(self._pre_votes & voters) >= majority(len(voters)):
             return True
         if context.now.mono >= self._pre_vote_deadline:
             self._pre_vote_deadline = context.now.mono + self.election_timeout_s()
-            self._pre_vote_term, self._pre_votes = term, {context.id}
+            self._pre_vote_term = term
+            self._pre_votes = {context.id}
             self.last_pre_vote_term = term
             engine.leader = None
             for peer in sorted(voters - {context.id}):
@@ -128,7 +133,9 @@ class ElectionManager:
 
     def on_pre_vote(self, peer: str, request: PreVote) -> None:
         """Grant a pre-vote if the peer's log is up to date and no leader seems to be active."""
-        context, log, engine = self._context, self._context.log, self._context.engine
+        context = self._context
+        log = self._context.log
+        engine = self._context.engine
         is_up_to_date = (request.last_term, request.last_index) >= (log.last_term, log.last)
         has_leader = engine.is_leader or context.now.mono < self._trusts_leader_until
         is_granted = request.term > engine.term and is_up_to_date and not has_leader
@@ -145,9 +152,11 @@ class ElectionManager:
     # ------------------------------------------------------------------------------------- votes
 
     def became_candidate(self, term: int) -> None:
-        context, now = self._context, self._context.now
+        context = self._context
+        now = self._context.now
         context.lease = context.lease.become_candidate(term, now=now.boot, release=self._release)
-        self._votes, self._pre_votes = {context.id}, set()
+        self._votes = {context.id}
+        self._pre_votes = set()
 
     def send_request_vote(self, peer: str, term: int, last: int, last_term: int) -> None:
         self._context.send(peer, RequestVote(term, last, last_term))
@@ -158,7 +167,8 @@ class ElectionManager:
 
     def on_vote(self, peer: str, vote: RequestVoteReply) -> None:
         """Count a granted vote, once per voter in the configuration."""
-        context, engine = self._context, self._context.engine
+        context = self._context
+        engine = self._context.engine
         if engine.role != CANDIDATE or vote.term != engine.term:
             return
         if peer in self._votes or peer not in context.log.configuration.voters:

@@ -35,8 +35,11 @@ class Follower:
         A matching entry is never removed, even if the message is shorter than the log. Only entries
         that were compared with the message are acknowledged and committed.
         """
-        log, engine = self._log, self._context.engine
-        prev_idx, prev_term, entries = request.prev_index, request.prev_term, request.entries
+        log = self._log
+        engine = self._context.engine
+        prev_idx = request.prev_index
+        prev_term = request.prev_term
+        entries = request.entries
         end_index = prev_idx + len(entries)
         if any(entry.position != prev_idx + 1 + i for i, entry in enumerate(entries)):
             # The entries are not consecutive, so acknowledge nothing.
@@ -45,7 +48,8 @@ class Follower:
             # Skip the entries that precede the start of this member's log. They are committed, and
             # so identical on all members.
             entries = entries[log.first - prev_idx :]
-            prev_idx, prev_term = log.first, log.entries[0].term
+            prev_idx = log.first
+            prev_term = log.entries[0].term
         local_term = log.term_at(prev_idx)
         if local_term is not None and local_term != prev_term and prev_idx <= engine.commit:
             raise RaftInvariantError(
@@ -97,14 +101,16 @@ class Follower:
                 self._reply(leader, request, 1, matches=True, snapshot=request.index, offset=offset)
                 return
             self._install_snapshot(request, state)
-        self._snapshot_key, self._snapshot_buffer = None, bytearray()
+        self._snapshot_key = None
+        self._snapshot_buffer = bytearray()
         self._reply(leader, request, request.index + 1, matches=True)
 
     def _add_chunk(self, leader: str, request: InstallSnapshot) -> bytes | None:
         """Keep the chunk if it is the next one; return the state once it is complete and intact."""
         snapshot_key = (leader, request.term, request.index, request.size, request.digest)
         if self._snapshot_key != snapshot_key:
-            self._snapshot_key, self._snapshot_buffer = snapshot_key, bytearray()
+            self._snapshot_key = snapshot_key
+            self._snapshot_buffer = bytearray()
         buffer = self._snapshot_buffer
         if request.offset == len(buffer) and len(buffer) + len(request.data) <= request.size:
             buffer += request.data

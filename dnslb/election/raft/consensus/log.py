@@ -121,7 +121,8 @@ def change_refusal_reason(change: ConfigurationChange, *, leader: str) -> str | 
     At most one voter may be added or removed at a time, so that every old quorum overlaps every new
     one (`safety.md` 5.0).
     """
-    old_config, new_cfg = change.old, change.new
+    old_config = change.old
+    new_cfg = change.new
     if new_cfg == old_config:
         return "The cluster already has this membership."
     if new_cfg.cluster_id != old_config.cluster_id:
@@ -503,7 +504,8 @@ class RaftLog:
 
     def accepted_run_id(self, member_id: str) -> str:
         """Return the last run id accepted from a current member, or "" if there is none."""
-        member, accepted_run = self.configuration.member(member_id), self._peer_runs.get(member_id)
+        member = self.configuration.member(member_id)
+        accepted_run = self._peer_runs.get(member_id)
         if member is None or accepted_run is None or accepted_run.incarnation != member.incarnation:
             return ""
         return accepted_run.run
@@ -579,7 +581,8 @@ class RaftLog:
 
     def _has_new_hard_state(self) -> bool:
         """Return whether the hard state needs saving; a new commit index alone does not count."""
-        hard_state, durable_state = self.hard_state, self._durable_hard_state
+        hard_state = self.hard_state
+        durable_state = self._durable_hard_state
         if hard_state is durable_state or hard_state is self._last_checked_hard_state:
             return False
         if replace(hard_state, commit=durable_state.commit) != durable_state:
@@ -606,7 +609,8 @@ class RaftLog:
         self._durable_hard_state = self._last_checked_hard_state = self.hard_state
         self._rewrite_from = self.last + 1
         self._new_snapshot = None
-        self._new_run_ids, self._new_runs_by_peer = [], {}
+        self._new_run_ids = []
+        self._new_runs_by_peer = {}
 
     def close(self) -> None:
         self._store.close()

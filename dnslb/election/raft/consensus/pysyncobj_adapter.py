@@ -131,7 +131,8 @@ class _VoteTransport(Transport):  # type: ignore[misc]  # pysyncobj has no types
     def send(self, node: Any, message: dict[str, Any]) -> bool:
         match message["type"]:
             case "request_vote":
-                last_index, last_term = message["last_log_index"], message["last_log_term"]
+                last_index = message["last_log_index"]
+                last_term = message["last_log_term"]
                 self._hooks.send_request_vote(node.id, message["term"], last_index, last_term)
             case "response_vote":
                 self._hooks.send_vote(node.id, message["term"])
@@ -326,8 +327,10 @@ class SyncObjEngine(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         """Switch to ``configuration``, which must be the latest in the log, committed or not."""
         peer_nodes = {_node_for_id(member.id) for member in configuration.members} - {self.selfNode}
         voters = {_node_for_id(voter_id) for voter_id in configuration.voters} & peer_nodes
-        self._SyncObj__otherNodes, self._SyncObj__readonlyNodes = voters, peer_nodes - voters
-        old_indexes, response_times = self._SyncObj__raftMatchIndex, self._SyncObj__lastResponseTime
+        self._SyncObj__otherNodes = voters
+        self._SyncObj__readonlyNodes = peer_nodes - voters
+        old_indexes = self._SyncObj__raftMatchIndex
+        response_times = self._SyncObj__lastResponseTime
         self._SyncObj__raftMatchIndex = {node: old_indexes.get(node, 0) for node in peer_nodes}
         self._SyncObj__lastResponseTime = {
             node: response_times.get(node, EngineClock.mono) for node in peer_nodes

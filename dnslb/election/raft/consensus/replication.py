@@ -101,7 +101,8 @@ class LogReplicator:
 
         Each message carries the round number, so that its response renews the leader's lease.
         """
-        context, log = self._context, self._log
+        context = self._context
+        log = self._log
         context.engine.heartbeat_due_at = context.now.mono + self._timings.heartbeat_s
         log.record_lease_duration(self._timings.lease_s)
         context.lease = context.lease.begin_heartbeat_round(now_boot=context.now.boot)
@@ -115,13 +116,15 @@ class LogReplicator:
 
         Nothing is sent if the follower is up to date or too many messages are in flight.
         """
-        progress, log = self._progress[peer], self._log
+        progress = self._progress[peer]
+        log = self._log
         if progress.next <= log.first:
             return self._send_snapshot_chunk(peer)
         old_sequence = progress.sent_seq
         while progress.next <= log.last and progress.sent_seq - progress.acked_seq < INFLIGHT_MAX:
             entries = log.read_from(progress.next, bytes_max=BATCH_BYTES_MAX, count_max=ENTRIES_MAX)
-            prev_index, progress.next = progress.next - 1, entries[-1].position + 1
+            prev_index = progress.next - 1
+            progress.next = entries[-1].position + 1
             self._send_append_entries(peer, prev_index, entries)
         return progress.sent_seq > old_sequence
 
@@ -165,7 +168,8 @@ class LogReplicator:
 
         Nothing is sent while a recently sent chunk is still unacknowledged.
         """
-        progress, snapshot = self._progress[peer], self._log.snapshot
+        progress = self._progress[peer]
+        snapshot = self._log.snapshot
         if snapshot is None:
             raise RaftInvariantError(f"{peer} needs a snapshot, but none exists")
         resend_at = progress.chunk_sent_at + self._timings.election_s_max
@@ -175,7 +179,8 @@ class LogReplicator:
             self._snapshot_index_and_crc = (snapshot.index, zlib.crc32(snapshot.state))
         offset = min(progress.snapshot_offset, len(snapshot.state))
         progress.sent_seq += 1
-        progress.chunk_sequence, progress.chunk_sent_at = progress.sent_seq, self._context.now.mono
+        progress.chunk_sequence = progress.sent_seq
+        progress.chunk_sent_at = self._context.now.mono
         request = InstallSnapshot(
             term=self._context.engine.term,
             round=self._context.lease.newest_round,
@@ -198,10 +203,13 @@ class LogReplicator:
 
         Only replies for the current term count, and only from members of the configuration.
         """
-        context, engine = self._context, self._context.engine
+        context = self._context
+        engine = self._context.engine
         if not (engine.is_leader and reply.term == engine.term and engine.has_peer(peer)):
             return
-        progress, last_index, index = self._progress[peer], self._log.last, engine.match_of(peer)
+        progress = self._progress[peer]
+        last_index = self._log.last
+        index = engine.match_of(peer)
         is_past_end = reply.matches and reply.next_index > last_index + 1
         if reply.sequence > progress.sent_seq or is_past_end:
             raise RaftInvariantError(

@@ -22,7 +22,8 @@ class LeadershipTransfer:
 
         Raises `CommandRefused` unless that voter has the entire log.
         """
-        context, log = self._context, self._context.log
+        context = self._context
+        log = self._context.log
         candidates = log.configuration.voters & context.connected_peers.keys() - {context.id}
         match_index_by_voter = {voter: context.engine.match_of(voter) for voter in candidates}
         if target is None:

@@ -487,7 +487,8 @@ class RaftCommands:
         return self._query_handlers_by_name[command.name]()
 
     def _validate_command(self, command: ClusterCommand) -> None:
-        name, argument_count = command.name, len(command.arguments)
+        name = command.name
+        argument_count = len(command.arguments)
         if name not in ARG_COUNTS:
             raise CommandRefused(f"unknown raft command {name[:40]!r}")
         if argument_count != ARG_COUNTS[name]:
@@ -592,7 +593,8 @@ class RaftCommands:
         return _index_reply(result.index)
 
     async def _transfer_leadership(self, command: ClusterCommand) -> ClusterReply:
-        member, target = self.node.member, None
+        member = self.node.member
+        target = None
         if command.arguments:
             target, address = command.arguments
             server = _require_member(member.configuration, target)
@@ -651,7 +653,8 @@ class RaftCommands:
 
     def _query_configuration(self) -> ClusterReply:
         member = self.node.member
-        lines, servers = [], []
+        lines = []
+        servers = []
         for server in member.configuration.members:
             suffrage = server.suffrage.upper()
             lines.append(f'suffrage: {suffrage} id: "{server.id}" address: "{server.address}"')
@@ -664,7 +667,8 @@ class RaftCommands:
 
         On the leader itself, this is the time since a quorum last responded.
         """
-        member, now = self.node.member, self.node.clock.now().mono
+        member = self.node.member
+        now = self.node.clock.now().mono
         if member.role != "leader":
             contact_at = member.elections.leader_contact_mono
             return None if contact_at is None else now - contact_at
@@ -693,8 +697,10 @@ class RaftCommands:
         return ClusterReply((f"state: {state}",), {"state": state})
 
     def _query_stats(self) -> ClusterReply:
-        member, age_s = self.node.member, self._contact_age_s()
-        log, configuration = member.log, member.configuration
+        member = self.node.member
+        age_s = self._contact_age_s()
+        log = member.log
+        configuration = member.configuration
         last_contact_text = "never" if age_s is None else f"{max(age_s, 0.0) * 1000:.3f}ms"
         servers_text = ", ".join(
             f"{{{peer.suffrage} {peer.id} {peer.address}}}" for peer in configuration.members

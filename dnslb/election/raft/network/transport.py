@@ -438,7 +438,8 @@ class Transport:
             await _close(stream)
             return
         stream = with_direct_io(stream)
-        peer, connection = hello.id, _PeerConn(stream, run_id)
+        peer = hello.id
+        connection = _PeerConn(stream, run_id)
         old_connection = self._conns_by_peer.pop(peer, None)
         if old_connection is not None:
             old_connection.mark_closed()
@@ -493,7 +494,9 @@ def _diagnose_connection_error(
     cause: Exception, peer: str, address: str, stream: trio.abc.Stream | None
 ) -> ConnectionFailure:
     """Explain why a connection broke before the greeting; ``stream`` is None if dialling failed."""
-    peer_label, advice, reason = f"{peer} at {address}", "", _describe_connection_error(cause)
+    peer_label = f"{peer} at {address}"
+    advice = ""
+    reason = _describe_connection_error(cause)
     error = cause if isinstance(cause, ssl.SSLError) else cause.__cause__
     if isinstance(error, ssl.SSLError) and (stream or not is_unexpected_eof(error)):
         lacks_tls = error.reason == "WRONG_VERSION_NUMBER"

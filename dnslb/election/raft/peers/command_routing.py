@@ -51,11 +51,13 @@ class CommandRouter:
 
     async def stamp(self, age_s: float, timeout_s: float) -> Stamp | None:
         """Implements `dnslb.ports.Operations.stamp`."""
-        issued_mono, stamps = mono_s() - age_s, list[Stamp | None]()
+        issued_mono = mono_s() - age_s
+        stamps = list[Stamp | None]()
         with trio.move_on_after(timeout_s):
             while len(stamps) < _STAMP_ATTEMPTS_MAX and self._is_in_cluster:
                 with suppress(NoLeader, NotLeader):
-                    leader_id, sent_mono = await self.forwarder.find_leader(), mono_s()
+                    leader_id = await self.forwarder.find_leader()
+                    sent_mono = mono_s()
                     stamps.append(await self._get_stamp(leader_id, sent_mono - issued_mono))
                     if mono_s() - sent_mono < _STAMP_RTT_S_MAX:
                         break
@@ -95,7 +97,8 @@ class CommandRouter:
 
     async def _highest_peer_revision(self, age_s: float) -> int:
         """Return the highest revision that a promptly responding member had ``age_s`` ago."""
-        revisions, parameters = [0], {"age_s": repr(age_s)}
+        revisions = [0]
+        parameters = {"age_s": repr(age_s)}
 
         async def query_revision(peer: str) -> None:
             with suppress(CommandRefused, ValueError):  # Older releases reject the query.
@@ -109,7 +112,8 @@ class CommandRouter:
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Run a command on the leader, retrying for ``timeout_s``. Raises `CommandRefused`."""
-        began_mono, in_doubt_error = mono_s(), None
+        began_mono = mono_s()
+        in_doubt_error = None
         last_error: CommandRefused
         while True:
             remaining_s = max(timeout_s - int(mono_s() - began_mono), min(timeout_s, 1.0))

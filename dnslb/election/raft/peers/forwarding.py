@@ -177,7 +177,8 @@ class RequestForwarder:
             except CommandRefused as refusal:
                 resp.errors[peer] = str(refusal)
 
-        member, connected_peers = self._node.member, self._node.transport.peers
+        member = self._node.member
+        connected_peers = self._node.transport.peers
         async with trio.open_nursery() as nursery:
             for server in member.configuration.members:
                 if server.id in connected_peers:
@@ -204,7 +205,8 @@ class RequestForwarder:
             raise NotLeader(peer, leader_server.address)
         ticket = next(self._ticket_counter)
         message = build_request(ticket)
-        is_read_only, is_local = isinstance(message, ReadRequest), _is_local_query(message)
+        is_read_only = isinstance(message, ReadRequest)
+        is_local = _is_local_query(message)
         request = self._pending_by_ticket[ticket] = _PendingRequest(peer, is_read_only, is_local)
         request.scope.deadline = mono_s() + timeout_s
         try:
@@ -291,7 +293,8 @@ class RequestForwarder:
                 cancel_scope.cancel()
 
     async def _handle_request(self, request: LeaderRequest) -> LeaderReply:
-        member, ticket = self._node.member, request.ticket
+        member = self._node.member
+        ticket = request.ticket
         if member.role != "leader" and not _is_local_query(request):
             message = f"{member.id} is no longer the leader; nothing was changed"
             return LeaderReply(ticket, refusal=message, leaderless=True)
@@ -325,7 +328,8 @@ class RequestForwarder:
 
     def after_event(self) -> None:
         """Shorten the timeout of requests to a former leader, which may be down or unreachable."""
-        leader, now = self._node.member.leader, mono_s()
+        leader = self._node.member.leader
+        now = mono_s()
         for request in self._pending_by_ticket.values():
             if request.recipient_id == leader or request.is_local_query:
                 continue

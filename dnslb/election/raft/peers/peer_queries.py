@@ -21,7 +21,8 @@ from dnslb.errors import CommandRefused
 from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
 from dnslb.ports import Alerts
 
-ALERTS_PATH, CONFIGURATION_PATH = "own-alerts", "own-configuration"
+ALERTS_PATH = "own-alerts"
+CONFIGURATION_PATH = "own-configuration"
 """The `peers.ReadRequest` paths that query a member for its own alerts and its own configuration.
 
 Older releases read these paths as the name of an unknown load balancer, and reject the query.
@@ -175,7 +176,8 @@ def _describe_differences(peer_by_subject: Parts, own_by_subject: Parts, peer: s
     """Describe configuration differences, such as "only m3 has 192.0.2.77 in www.example.org"."""
     diffs = []
     for subject in sorted({*peer_by_subject, *own_by_subject}):
-        peer_items, own_items = peer_by_subject.get(subject), own_by_subject.get(subject)
+        peer_items = peer_by_subject.get(subject)
+        own_items = own_by_subject.get(subject)
         if peer_items is None or own_items is None:
             diffs.append(f"only {me if peer_items is None else peer} has {subject}")
             continue

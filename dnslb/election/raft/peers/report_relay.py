@@ -131,7 +131,8 @@ class ReportRelay:
         if state is None:
             return
         if isinstance(message, MonitorIdsMessage):
-            state.ids, state.peer_positions = message.ids, None
+            state.ids = message.ids
+            state.peer_positions = None
             return
         if self._monitors is None or len(message.votes) != len(state.ids):
             return
@@ -203,7 +204,8 @@ class ReportRelay:
         """
         while True:
             await monitors.wait_changed(revision)
-            revision, own_monitors = monitors.revision, monitors.value
+            revision = monitors.revision
+            own_monitors = monitors.value
             for agent, received_report in self._raw_reports.items():
                 prev = self._last_relayed[agent]
                 if prev.is_cut_off or prev.monitors is own_monitors:

@@ -106,8 +106,11 @@ class ClusterStatusMonitor:
 
     def _evaluate_alerts(self) -> AlertsByKey:
         """Return the alerts that apply now. Later steps depend on what earlier ones have added."""
-        node, now, alerts = self._node, self._node.clock.now().mono, AlertsByKey()
-        local_alerts, peers = self._local_alerts, self._peer_alerts
+        node = self._node
+        now = self._node.clock.now().mono
+        alerts = AlertsByKey()
+        local_alerts = self._local_alerts
+        peers = self._peer_alerts
         removal_key = (Kind.RAFT_REMOVED, node.member.id)
         is_clone = node.transport.clone_detector.clone_rejection_reason is not None
         local_alerts.add_membership_alert(alerts, now)

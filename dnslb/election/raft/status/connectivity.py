@@ -98,7 +98,9 @@ class PeerLivenessTracker:
         self._node = node
         self._send = send
         self._progress_by_member: dict[str, MemberProgress] = {}
-        self._progress_sender, self._progress_received_mono, self._leader_last_index = "", 0.0, 0
+        self._progress_sender = ""
+        self._progress_received_mono = 0.0
+        self._leader_last_index = 0
         self._reachable_by_peer: dict[str, ReachablePeersMessage] = {}
 
     @property
@@ -130,7 +132,8 @@ class PeerLivenessTracker:
 
     def receive(self, peer: str, progress: ClusterProgressMessage) -> None:
         self._progress_by_member = {p.id: p for p in progress.rows}
-        self._progress_sender, self._leader_last_index = peer, progress.last
+        self._progress_sender = peer
+        self._leader_last_index = progress.last
         self._progress_received_mono = self._node.clock.now().mono
 
     def receive_reachable(self, peer: str, message: ReachablePeersMessage) -> None:
@@ -153,7 +156,8 @@ class PeerLivenessTracker:
 
         Peers on older releases always count, because they may be idle for long periods.
         """
-        now, node = self._node.clock.now().mono, self._node
+        now = self._node.clock.now().mono
+        node = self._node
         return {
             peer
             for peer in node.transport.peers
@@ -169,7 +173,8 @@ class PeerLivenessTracker:
 
     def unconnected_voter_pairs(self) -> frozenset[frozenset[str]]:
         """Return the pairs of voters that are known not to reach each other."""
-        member, responsive_peers = self._node.member, self.responsive_peers()
+        member = self._node.member
+        responsive_peers = self.responsive_peers()
         peers_of: dict[str, Collection[str]] = {
             peer: message.ids
             for peer, message in self._reachable_by_peer.items()
@@ -180,12 +185,14 @@ class PeerLivenessTracker:
 
     def contact_of(self, name: str) -> PeerContact:
         """Return the reachability and replication progress of the member ``name``."""
-        member, now = self._node.member, self._node.clock.now().mono
+        member = self._node.member
+        now = self._node.clock.now().mono
         own_index = member.log.last
         if member.role == "leader":
             if name == member.id:
                 return PeerContact(None, own_index, 0, True)
-            match_index, last_seen_at = member.match_of(name), member.replication.replied_at(name)
+            match_index = member.match_of(name)
+            last_seen_at = member.replication.replied_at(name)
             last_seen_s, is_reachable = self._contact(last_seen_at, name)
             # Until a member responds, a new leader knows nothing about its log.
             lag = None if last_seen_at is None else max(0, own_index - match_index)

@@ -23,7 +23,8 @@ class LeaderTracker:
         self._on_new_leader = on_new_leader
         self._last_raft_state: tuple[Role, int, str | None] | None = None
         # The most recent leader, or "" if there has been none, and its term.
-        self.last_leader, self._last_leader_term = "", 0
+        self.last_leader = ""
+        self._last_leader_term = 0
         # When the most recent leader became known, and when a leader was last lost.
         self.elected_mono = self.lost_mono = node.clock.now().mono
 
@@ -44,7 +45,8 @@ class LeaderTracker:
             self._log("membership", f"{member.id} (this member) joined the cluster {cluster_id}")
         if leader is not None and (leader, term) != (self.last_leader, self._last_leader_term):
             self._on_new_leader(self.last_leader)
-            self.last_leader, self._last_leader_term = leader, term
+            self.last_leader = leader
+            self._last_leader_term = term
             self.elected_mono = self._node.clock.now().mono
             suffix = " (this member)" if role == "leader" else ""
             text = f"{leader}{suffix} is now the leader (term {term})"

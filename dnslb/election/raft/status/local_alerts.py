@@ -76,7 +76,8 @@ class LocalAlerts:
 
     def add_membership_alert(self, alerts_by_key: AlertsByKey, now: float) -> None:
         """Add the first reason why this member does not take part in a working cluster, if any."""
-        member, info = self.node.member, self.me
+        member = self.node.member
+        info = self.me
         if (objection := self.node.transport.clone_detector.clone_rejection_reason) is not None:
             message = (
                 "this process is running on an outdated copy of the state directory of "
@@ -104,7 +105,8 @@ class LocalAlerts:
 
     def add_instability_alert(self, alerts: AlertsByKey) -> None:
         """Add an alert if this leader keeps losing its lease, or elections keep recurring."""
-        member, key = self.node.member, (Kind.RAFT_SLOW, self.me.id)
+        member = self.node.member
+        key = (Kind.RAFT_SLOW, self.me.id)
         if self.is_lease_unstable():
             lease_s = member.settings.timings.lease_s
             alerts[key] = alert_text.unstable_lease_alert(self.me.id, lease_s, is_wan=self._is_wan)
@@ -140,7 +142,8 @@ class LocalAlerts:
         return AlertFacts(command=self._add_voter_command)
 
     def _waiting_alert(self) -> AlertText | None:
-        own_info, sibling = self.me, self.sibling
+        own_info = self.me
+        sibling = self.sibling
         if sibling is None and self.bootstrap.is_initial_member:
             return self.bootstrap.waiting_alert()
         message = f"{own_info.id} is waiting to be added to a cluster; it does not vote until then"
@@ -156,7 +159,8 @@ class LocalAlerts:
         return AlertText("critical", sibling.bootstrap_refusal_reason(own_info.id), step)
 
     def _new_address_advice(self, old_address: str) -> str:
-        own_info, member = self.me, self.node.member
+        own_info = self.me
+        member = self.node.member
         if member.leader is None:
             return (
                 "the new address cannot be recorded while there is no leader. If several "
@@ -180,7 +184,8 @@ class LocalAlerts:
         return self.node.member.settings.timings == WAN_TIMINGS
 
     def _no_leader_alert(self) -> AlertText:
-        configuration, peers = self.node.member.configuration, self.node.transport.peers
+        configuration = self.node.member.configuration
+        peers = self.node.transport.peers
         voters = configuration.voters
         up_voters = voters & {self.me.id, *self.liveness.responsive_peers()}
         failures: dict[str, ConnectionFailure] = {}

@@ -63,7 +63,8 @@ class MemberViewBuilder:
 
     def voters_with_other_config(self) -> list[str]:
         """Return the connected voters whose configuration differs from this member's."""
-        digests, voters = self.peer_digests(), self.node.member.configuration.voters
+        digests = self.peer_digests()
+        voters = self.node.member.configuration.voters
         return sorted(voter for voter in voters if digests.get(voter, "") not in ("", self.digest))
 
     def view(self) -> ClusterView:

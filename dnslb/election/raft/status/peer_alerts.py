@@ -152,9 +152,12 @@ class PeerAlertEvaluator:
 
     def _config_difference_alert(self, peer: str, digest: str, peers: Sequence[str]) -> AlertText:
         """Return the alert about ``peer``, which also stands for the others among ``peers``."""
-        local_id, leader, own_digest = self._id, self.node.member.leader, self.members.digest
+        local_id = self._id
+        leader = self.node.member.leader
+        own_digest = self.members.digest
         leader_info = self.members.software.get(leader or "")
-        outlier_names, other_names = join_words(peers), local_id
+        outlier_names = join_words(peers)
+        other_names = local_id
         if leader != local_id and leader_info and leader_info.digest == digest:
             outlier_names, other_names = other_names, outlier_names
         message = f"the configuration of {outlier_names} differs from that of {other_names}"
@@ -178,7 +181,8 @@ class PeerAlertEvaluator:
         critical_voters = irreplaceable_voters(voters, broken_links)
         # A cluster with two voters always depends on both, so an alert would add nothing.
         if member.role != "leader" or len(voters) < 3 or not critical_voters:
-            self._no_tolerance_since, self._no_tolerance_alert = now, None
+            self._no_tolerance_since = now
+            self._no_tolerance_alert = None
         elif len(self.liveness.connected_voters()) < majority(len(voters)):
             pass  # The quorum is already lost, and this member is about to step down.
         elif now - self._no_tolerance_since > NO_TOLERANCE_ALERT_DELAY_S:
@@ -196,7 +200,8 @@ class PeerAlertEvaluator:
         Only a leader raises them, and a new one only after `UNREACHABLE_ALERT_S`. Dropping them in
         between would report a member that is still down as recovered.
         """
-        member, leader_age_s = self.node.member, now - self.leader_changes.elected_mono
+        member = self.node.member
+        leader_age_s = now - self.leader_changes.elected_mono
         if member.leader is None or leader_age_s <= UNREACHABLE_ALERT_S + 2 * UPDATE_INTERVAL_S:
             responsive_peers = {*self.liveness.responsive_peers(), member.leader}
             for peer, alert in self._unreachable_alerts_by_peer.items():

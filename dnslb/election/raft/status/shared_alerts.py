@@ -74,7 +74,8 @@ class LeaderAlertRelay:
         if self._node.member.role != "leader":
             self._last_sent = {}
             return
-        now_wall, peers = self._node.clock.now().wall, self._node.transport.peers
+        now_wall = self._node.clock.now().wall
+        peers = self._node.transport.peers
         alerts = tuple(
             alert
             for alert in self.own_alerts
@@ -105,7 +106,8 @@ class LeaderAlertRelay:
 
     def add_leader_alerts(self, alerts: AlertsByKey, now: float, elected_at: float) -> None:
         """Add the current leader's alerts, and remember those that a former leader left behind."""
-        member, (sender, leader_alerts) = self._node.member, self._received_alerts
+        member = self._node.member
+        (sender, leader_alerts) = self._received_alerts
         leader, shown_keys = self._shown_leader_alerts
         if shown_keys and leader != member.leader:
             self._former_leader_alerts = (now, shown_keys)
@@ -160,7 +162,8 @@ def _from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> AlertsByKey:
 
 def _to_wire(alert: StatusAlert, now_wall: float) -> Alert:
     """Convert an alert to its wire form, truncating its fields to the size limits."""
-    kind, subject = alert.kind[:300], alert.subject[:300]
+    kind = alert.kind[:300]
+    subject = alert.subject[:300]
     age_s = max(0.0, now_wall - alert.since_wall)
     return Alert(alert.severity, kind, subject, age_s, alert.sentence[:4000], alert.next[:4000])
 

@@ -95,7 +95,8 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         The ages in the result are measured at the diff's fixed reference time (the anchor), not at
         the present.
         """
-        old_guard, past_s = checkpoint.guard, self.anchor_age_s
+        old_guard = checkpoint.guard
+        past_s = self.anchor_age_s
         held_updates_by_key = {
             key: h and replace(h, age_s=h.age_s - past_s) for key, h in self.held.items()
         }
@@ -132,7 +133,8 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         item_count = sum(len(getattr(self, name)) for name in _MAPPING_FIELDS)
         step = self
         for _ in range(0, max(1, item_count), STEP_ITEMS_MAX):
-            capacity, fields = STEP_ITEMS_MAX, {}
+            capacity = STEP_ITEMS_MAX
+            fields = {}
             for name, iterator in iterators.items():
                 fields[name] = dict(islice(iterator, capacity))
                 capacity -= len(fields[name])
@@ -181,7 +183,8 @@ def _with_window(
         or not old.withdrawn <= new.withdrawn
         or not old.base.keys() - {_OTHER_BALANCERS_KEY} <= base_counts.keys()
     ):
-        step, old = with_(step, anew=True), WithdrawalWindow(0.0, {})
+        step = with_(step, anew=True)
+        old = WithdrawalWindow(0.0, {})
     base_counts = {lb: n for lb, n in base_counts.items() if old.base.get(lb) != n}
     return with_(step, base=base_counts, withdrawn=dict.fromkeys(new.withdrawn - old.withdrawn))
 

@@ -56,7 +56,8 @@ def inspect_lost_cluster(log: RaftLog, member_id: str) -> LostCluster:
 
     Raises `CommandRefused` if the cluster cannot be recovered from this member.
     """
-    newest_config, hard_state = log.configuration, log.hard_state
+    newest_config = log.configuration
+    hard_state = log.hard_state
     if not newest_config.cluster_id:
         raise CommandRefused(
             f"{member_id} does not belong to a cluster yet, so there is nothing to recover. To "
@@ -143,8 +144,10 @@ def restore(backup: SavedState, server: RaftServer, *, cluster_id: str, epoch: i
     checkpoint = backup.state.checkpoint
     zones = {rrset.zone for rrset in checkpoint.owned.values()} | checkpoint.places.keys()
     machine = ReplicatedStateMachine()
-    machine.state, machine.marked_zones = backup.state, frozenset(zones)
-    machine.version_in_use, machine.guard_wall = DELTA_VERSION, backup.guard_wall
+    machine.state = backup.state
+    machine.marked_zones = frozenset(zones)
+    machine.version_in_use = DELTA_VERSION
+    machine.guard_wall = backup.guard_wall
     configuration = RaftConfiguration(cluster_id, epoch, (server,))
     entry = bootstrap_entry(configuration)
     index = entry.position

@@ -321,7 +321,8 @@ class SqliteStore:
             if batch.hard_state is not None:
                 self._write_hard_state(incarnation, batch.hard_state)
             execute("commit")
-            self._incarnation, self._oldest_index = incarnation, oldest_index
+            self._incarnation = incarnation
+            self._oldest_index = oldest_index
             self._run_ids.update(batch.run_ids)
             self._accepted_runs_by_member.update(batch.accepted_runs)
             self._note_own_write()
@@ -373,11 +374,13 @@ class SqliteStore:
         if self._oldest_index >= first_index:
             return self._oldest_index
         execute = self._database.execute
-        total_bytes, end_index = 0, first_index
+        total_bytes = 0
+        end_index = first_index
         query = "select position, length(command) from log where position < ? order by position"
         rows = execute(f"{query} limit {DELETE_BATCH_ENTRIES_MAX}", (first_index,)).fetchall()
         for position, length in rows:
-            total_bytes, end_index = total_bytes + length, position + 1
+            total_bytes = total_bytes + length
+            end_index = position + 1
             if total_bytes >= DELETE_BATCH_BYTES_MAX:
                 break
         execute("delete from log where position < ?", (end_index,))
@@ -476,14 +479,17 @@ def _checksum(*texts: str) -> int:
 
 def _find_inconsistency(member: StoredMember) -> str | None:
     """Return why the stored log, snapshot and hard state are inconsistent, or None."""
-    entries, hard_state, snapshot = member.entries, member.hard_state, member.snapshot
+    entries = member.entries
+    hard_state = member.hard_state
+    snapshot = member.snapshot
     if not entries:
         is_empty = snapshot is None and hard_state == HardState()
         return None if is_empty else "its log is missing"
     for entry, next_entry in pairwise(entries):
         if next_entry.position != entry.position + 1 or next_entry.term < entry.term:
             return f"entry {next_entry.position} of term {next_entry.term} follows {entry.position}"
-    first, last = entries[0], entries[-1]
+    first = entries[0]
+    last = entries[-1]
     if snapshot is None and first.position != 1:
         return (
             f"its log begins at index {first.position}, but no snapshot covers the earlier entries"

@@ -386,7 +386,9 @@ class ReplicatedStateMachine:
                 self._pending_command_parts = parts
                 return self.state
             proposer, proposed_wall, changes = decode_cmd(b"".join(piece.data for piece in parts))
-        state, marked_zones, has_decisions = self.state, self.marked_zones, False
+        state = self.state
+        marked_zones = self.marked_zones
+        has_decisions = False
         anchor_age_s = self.guard_reference_age_s
         facts_update = FactsUpdate()
         for change in changes:
@@ -405,19 +407,23 @@ class ReplicatedStateMachine:
                         "the change was computed from an outdated version of the replicated state"
                     )
                 state = replace(state, checkpoint=change.apply(state.checkpoint))
-                has_decisions, anchor_age_s = True, change.anchor_age_s
+                has_decisions = True
+                anchor_age_s = change.anchor_age_s
             else:
                 state = state.apply(change)
                 if isinstance(change, RecordDecisions):
-                    has_decisions, anchor_age_s = True, 0.0
+                    has_decisions = True
+                    anchor_age_s = 0.0
         state = replace(state, facts=facts_update.apply(state.facts))
-        self.state, self.marked_zones = state, marked_zones
+        self.state = state
+        self.marked_zones = marked_zones
         self.version_in_use = max(self.version_in_use, version_needed(changes))
         self.version += 1
         self.proposer_nonce = proposer
         if has_decisions:
             self.guard_revision += 1
-            self.guard_wall, self.guard_reference_age_s = proposed_wall, anchor_age_s
+            self.guard_wall = proposed_wall
+            self.guard_reference_age_s = anchor_age_s
         return state
 
     def as_diff(self, record: RecordDecisions) -> DecisionStep:
@@ -427,7 +433,8 @@ class ReplicatedStateMachine:
     def save(self) -> Callable[[], bytes]:
         # These values are immutable, so another thread can safely encode them.
         saved_state = SavedState(self.state, guard_wall=self.guard_wall)
-        zones, version = self.marked_zones, self.version_in_use
+        zones = self.marked_zones
+        version = self.version_in_use
         # Older releases cannot read a snapshot with these two newer fields, so omit them until the
         # cluster has used a command version above 2.
         tail = (self._pending_command_parts, self.guard_reference_age_s) if version > 2 else ()
@@ -440,12 +447,15 @@ class ReplicatedStateMachine:
         except (msgspec.MsgspecError, ValueError, RecursionError) as e:
             raise StoreError(f"The snapshot of the replicated state cannot be read: {e}.") from e
         saved_state = state_codec.from_bytes(snapshot.saved, "The snapshot of the replicated state")
-        self.state, self.marked_zones = saved_state.state, frozenset(snapshot.marked)
-        self.version_in_use, self._pending_command_parts = snapshot.language, snapshot.parts
+        self.state = saved_state.state
+        self.marked_zones = frozenset(snapshot.marked)
+        self.version_in_use = snapshot.language
+        self._pending_command_parts = snapshot.parts
         self.version += 1
         self.proposer_nonce = ""
         self.guard_revision += 1
-        self.guard_wall, self.guard_reference_age_s = saved_state.guard_wall, snapshot.anchor_age_s
+        self.guard_wall = saved_state.guard_wall
+        self.guard_reference_age_s = snapshot.anchor_age_s
 
 
 class RaftStateStore:
@@ -625,7 +635,8 @@ class RaftStateStore:
         if any(isinstance(change, CommandRecord) and change.revision != rev for change in changes):
             # The command was validated in an earlier term, and another leader has run since.
             raise StoreError("The leader changed in the meantime, so nothing was changed.")
-        proposer, base_version = self._nonce, max(self._machine.version_in_use, BASELINE_VERSION)
+        proposer = self._nonce
+        base_version = max(self._machine.version_in_use, BASELINE_VERSION)
         parts: tuple[bytes, ...] = (encode_cmd(changes, proposer=proposer, now_wall=now_wall),)
         version = version_needed(changes)
         if not self._node.members_lacking_version(DELTA_VERSION, base_version):

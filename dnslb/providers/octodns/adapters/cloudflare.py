@@ -18,7 +18,8 @@ from dnslb.providers.octodns.adapters.common.adapter import Adapter
 from dnslb.providers.octodns.worker_protocol import RecordAttributes, RecordMetadata
 from dnslb.providers.octodns.zone_conversion import absolute_name
 
-AUTO_TTL_API_VALUE, AUTO_TTL_S = 1, 300
+AUTO_TTL_API_VALUE = 1
+AUTO_TTL_S = 300
 """Cloudflare's API value for the TTL "Auto", and the TTL that its name servers return for it."""
 _ATTRIBUTE_FIELDS = ("comment", "tags", "settings")
 

@@ -27,7 +27,8 @@ class Route53Adapter(Adapter):
         self, zone: Any, names: Collection[str], contents: ZoneContents
     ) -> ZoneContents:
         """Block names with a routing policy, for which octoDNS shows at most one record set."""
-        blockers_by_name, records = dict(contents.refused), list(contents.records)
+        blockers_by_name = dict(contents.refused)
+        records = list(contents.records)
         for rrset in self.provider._load_records(self.provider._get_zone_id(zone.name)):
             name = unescape_name(rrset["Name"])
             blocker = routing_blocker(name, rrset["Type"], rrset.keys() - SIMPLE_FIELDS)

@@ -126,7 +126,8 @@ class TargetResolver:
         ``on_wait`` is entered while a lookup is awaited.
         """
         assert monitor.cname is not None
-        name, target = monitor.cname.name, monitor.cname.target
+        name = monitor.cname.name
+        target = monitor.cname.target
         self._targets.setdefault(name, {})[target] = monitor.host, monitor.port
         lookup = await self._resolve(target, on_wait)
         if name in lookup.aliases:
@@ -222,9 +223,11 @@ class TargetResolver:
     async def _resolve(self, name: str, wait_scope: _WaitScopeFactory) -> _Resolution:
         if self._nursery is None:
             return await self._resolve_uncached(name)
-        host, now = self._cache.setdefault(name, _HostCacheEntry()), mono_s()
+        host = self._cache.setdefault(name, _HostCacheEntry())
+        now = mono_s()
         if host.refresh_done is None and now >= host.expires_at:
-            host.refresh_done, host.wait_deadline = trio.Event(), now + LOOKUP_WAIT_S
+            host.refresh_done = trio.Event()
+            host.wait_deadline = now + LOOKUP_WAIT_S
             self._nursery.start_soon(self._refresh, name, host, host.refresh_done)
         if host.refresh_done is not None and now < host.wait_deadline:
             with wait_scope(), trio.move_on_at(host.wait_deadline):
@@ -235,9 +238,11 @@ class TargetResolver:
         async with self._lookup_limiter:
             started_at = mono_s()
             resolution = await self._resolve_uncached(name)
-        host.resolution, host.queried_at = resolution, started_at
+        host.resolution = resolution
+        host.queried_at = started_at
         if not resolution.error:
-            host.failing_since, host.others_resolved_at = None, {}
+            host.failing_since = None
+            host.others_resolved_at = {}
         elif host.failing_since is None:
             host.failing_since = mono_s()
         host.expires_at = mono_s() + min(max(resolution.ttl_s, TTL_S_MIN), TTL_S_MAX)
@@ -300,8 +305,10 @@ async def check_any_address(
     The address that passed last time is checked alone until it fails or half of the timeout is
     over, so a healthy target normally gets one request per check.
     """
-    addresses, results = host.addresses, dict[str, CheckResult]()
-    preferred_address, preferred_failed = host.passing_by_monitor.pop(monitor, None), trio.Event()
+    addresses = host.addresses
+    results = dict[str, CheckResult]()
+    preferred_address = host.passing_by_monitor.pop(monitor, None)
+    preferred_failed = trio.Event()
     if preferred_address not in addresses:
         preferred_failed.set()
 

@@ -34,7 +34,8 @@ SERVFAIL_RESULT = failed("the server returned SERVFAIL; if it is a DNS proxy, ch
 
 async def check(monitor: Monitor) -> CheckResult:
     """Run one check. The caller enforces the timeout."""
-    name, message_id = monitor.path[1:], secrets.randbits(16)
+    name = monitor.path[1:]
+    message_id = secrets.randbits(16)
     if name:
         request = wire.DnsRequest(wire.encode_query(name, "A", message_id, recursive=True))
     else:

@@ -37,5 +37,6 @@ def send_header(sock: socket.socket, monitor: Monitor) -> None:
 def _build_v1_header(sock: socket.socket) -> bytes:
     """Return a version 1 header with the connection's addresses; Postfix rejects ``UNKNOWN``."""
     family = "TCP6" if sock.family == socket.AF_INET6 else "TCP4"
-    local_address, peer = sock.getsockname(), sock.getpeername()
+    local_address = sock.getsockname()
+    peer = sock.getpeername()
     return f"PROXY {family} {local_address[0]} {peer[0]} {local_address[1]} {peer[1]}\r\n".encode()

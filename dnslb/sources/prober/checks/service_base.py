@@ -59,7 +59,8 @@ class Session(Connection):
 
     def set_fallback(self, reply: Reply) -> None:
         """Make ``reply`` the outcome unless the exchange returns before the soft deadline."""
-        self.fallback_outcome, self.cancel_scope.deadline = reply, self.soft_deadline_mono
+        self.fallback_outcome = reply
+        self.cancel_scope.deadline = self.soft_deadline_mono
 
 
 Exchange = Callable[[Session], Awaitable[Reply]]
@@ -103,7 +104,8 @@ class ServerState:
         """
         if self.unfinished_session is not None:
             self.unfinished_session.sock.close()
-        self.unfinished_session, self.has_sent_login = None, False
+        self.unfinished_session = None
+        self.has_sent_login = False
 
 
 class ServerStates:
@@ -145,7 +147,8 @@ async def run_exchange(
     Silence or a foreign response fails the check only if the server has spoken the protocol before;
     the module's docstring explains why.
     """
-    key, msg = server_key(session.monitor), "no response in time"
+    key = server_key(session.monitor)
+    msg = "no response in time"
     has_responded = key in states.seen_protocols
     session.soft_deadline_mono = deadline
     with trio.CancelScope(deadline=math.inf if has_responded else deadline) as session.cancel_scope:

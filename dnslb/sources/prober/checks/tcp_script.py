@@ -37,7 +37,8 @@ async def exchange(monitor: Monitor, progress: Progress | None, connection: Conn
 
     Returns the goodbye message. Raises `CheckFailed`.
     """
-    request, substring = monitor.send.encode(), monitor.expect_text.encode()
+    request = monitor.send.encode()
+    substring = monitor.expect_text.encode()
     try:
         if monitor.send == END_OF_INPUT:
             with contextlib.suppress(OSError):  # the read below reports a closed connection

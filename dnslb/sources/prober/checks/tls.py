@@ -29,7 +29,8 @@ class _EncryptedConnection(Connection):
 
     def __init__(self, sock: socket.socket, stream: trio.SSLStream[Any], monitor: Monitor) -> None:
         super().__init__(sock)
-        self._stream, self._monitor = stream, monitor
+        self._stream = stream
+        self._monitor = monitor
 
     async def send(self, data: bytes) -> None:
         try:

@@ -51,8 +51,10 @@ class LatenessDetector:
         Call this every `LATENESS_PERIOD_S`. Requiring two periods keeps a single stall from
         causing a warning.
         """
-        new_starts, misses = counts.started - self._prev_started, counts.missed - self._prev_missed
-        self._prev_started, self._prev_missed = counts.started, counts.missed
+        new_starts = counts.started - self._prev_started
+        misses = counts.missed - self._prev_missed
+        self._prev_started = counts.started
+        self._prev_missed = counts.missed
         was_late, self._was_late = self._was_late, misses > MISSED_SHARE_MAX * new_starts
         if not (was_late and self._was_late):
             return None

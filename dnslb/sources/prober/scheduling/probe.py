@@ -175,7 +175,8 @@ class Probe:
         """Start a check in place of all that are due or requested; return the slots missed."""
         self.transition("start")
         check = self.check
-        check.started_at, check.deadline_at = now, now + self.monitor.timeout_s
+        check.started_at = now
+        check.deadline_at = now + self.monitor.timeout_s
         check.stalled_s = stalled_s
         self.extra_check_at, self.second_at = NEVER, self._overlapping_retry_at(now)
         return self.cadence.advance(now + EARLY_TIMER_MARGIN_S)
@@ -184,8 +185,10 @@ class Probe:
         """Continue with a running second check, in place of any extra check that is requested."""
         self.transition("start")
         check = self.check
-        check.started_at, check.deadline_at = second_check.started_at, second_check.deadline_at
-        check.sent_at, check.stalled_s = second_check.sent_at, second_check.stalled_s
+        check.started_at = second_check.started_at
+        check.deadline_at = second_check.deadline_at
+        check.sent_at = second_check.sent_at
+        check.stalled_s = second_check.stalled_s
         check.handle = second_check.handle
         self.extra_check_at, self.second_at = NEVER, self._overlapping_retry_at(now)
 
@@ -208,7 +211,8 @@ class Probe:
     @property
     def due_at(self) -> float:
         """The time at which the next check is due, provided that none is in flight then."""
-        slot_at, extra_at = self.cadence.next_slot_at, self.extra_check_at
+        slot_at = self.cadence.next_slot_at
+        extra_at = self.extra_check_at
         return slot_at if slot_at < extra_at else extra_at  # noqa: FURB136 (`min` is slow)
 
     def request_check(self, due_at: float) -> None:
@@ -217,7 +221,8 @@ class Probe:
 
     def stagger(self, interval_fraction: float, wall_offset_s: float, now: float) -> None:
         """Shift the regular slots by a fraction of the interval; see `Schedule.stagger_checks`."""
-        interval_s, due_at = self.monitor.interval_s, self.cadence.next_slot_at
+        interval_s = self.monitor.interval_s
+        due_at = self.cadence.next_slot_at
         phase_s = (self.phase + interval_fraction) % 1.0 * interval_s
         # Start times are rounded to multiples of `GRID_STEP_S`. Give each agent its own offset
         # within that step, because agents may share a CPU, and so may the servers that they check.
@@ -256,7 +261,8 @@ class Probe:
         Once connected, a healthy server gets extra time in case it is reloading, and so does any
         server whose greeting may be delayed (``limit_s``, which is otherwise the timeout).
         """
-        check, deadline_at = self.check, self.check.deadline_at
+        check = self.check
+        deadline_at = self.check.deadline_at
         if check.handle is None and check.stalled_s == stalled_s:  # It is only just starting.
             return deadline_at + EARLY_TIMER_MARGIN_S
         if check.is_connected:

@@ -11,7 +11,8 @@ from dnslb.sources.prober.scheduling.limits import RateLimiter
 from dnslb.sources.prober.scheduling.probe import Probe
 
 EARLY_REPORT_BURST = 5
-EARLY_REPORT_RATE_MIN, EARLY_REPORT_RATE_MAX = 1.0, 10.0
+EARLY_REPORT_RATE_MIN = 1.0
+EARLY_REPORT_RATE_MAX = 10.0
 EARLY_REPORT_VOTES_PER_S = 2000.0
 """The limit on early reports in votes per second, within the above bounds in reports per second.
 
@@ -51,7 +52,8 @@ class ReportDraft:
 
     def set_probes(self, probes: Collection[Probe], new_probes: Iterable[Probe]) -> None:
         """Switch to a new list of probes, of which ``new_probes`` need their first check."""
-        self._probes, self.is_due = probes, True
+        self._probes = probes
+        self.is_due = True
         self.votes = bytearray(probe.vote.value for probe in probes)
         self.reasons = {probe.index: probe.vote.reason for probe in probes if probe.vote.reason}
         self._unchecked_probes = self._unchecked_probes.intersection(probes).union(new_probes)
@@ -70,13 +72,16 @@ class ReportDraft:
         if probe in self._unchecked_probes:
             self._unchecked_probes.remove(probe)
             if self.is_complete:
-                self.is_due, self._is_in_round = True, False
+                self.is_due = True
+                self._is_in_round = False
 
     def update(self, probe: Probe, now: float) -> None:
         """Copy a probe's vote and reason, and decide whether they make a report due."""
-        vote, index = probe.vote, probe.index
+        vote = probe.vote
+        index = probe.index
         if vote.value != self.votes[index]:
-            self.votes[index], self.is_due = vote.value, True
+            self.votes[index] = vote.value
+            self.is_due = True
         if vote.reason is None:
             self.reasons.pop(index, None)
             return
@@ -100,7 +105,8 @@ class ReportDraft:
         if probe.vote.was_diagnosed or len(self.diagnosis_queue) >= DIAGNOSIS_QUEUE_LENGTH_MAX:
             return
         if is_worth_diagnosing(probe.monitor, reason, has_passed=probe.vote.has_passed):
-            self.diagnosis_queue[probe], probe.vote.was_diagnosed = reason, True
+            self.diagnosis_queue[probe] = reason
+            probe.vote.was_diagnosed = True
 
     def add_diagnosis(self, probe: Probe, reason: Reason, cause: str | Reason, now: float) -> None:
         """Dequeue a failure, and report its cause if ``reason`` is still current."""

@@ -54,16 +54,19 @@ from dnslb.sources.prober.scheduling.vote import FAILING_STATES, NO_RESPONSE_YET
 
 STARTS_MAX = 64
 """The maximum number of checks started per iteration, which blocks the event loop for a few ms."""
-RECHECKS_PER_S, RECHECK_BURST = 500.0, 100
+RECHECKS_PER_S = 500.0
+RECHECK_BURST = 100
 """The limit on rechecks of all monitors together: per second, and at once."""
-RETRIES_PER_S, RETRY_BURST = 100.0, 10
+RETRIES_PER_S = 100.0
+RETRY_BURST = 10
 """The limit on extra checks of all servers that are down: per second, and second checks at once.
 
 Second checks need a burst, because those that start together also come due together the next time.
 """
 PORT_RECHECK_GAP_S = 1.0
 """The minimum time between rechecks of all monitors on a port that refuses connections."""
-ROUND_DURATION_S, ROUND_CHECKS_PER_S_MAX = 1.0, 1000.0
+ROUND_DURATION_S = 1.0
+ROUND_CHECKS_PER_S_MAX = 1000.0
 """A round of checks is spread over this time, or longer if it would exceed this rate."""
 ROUND_SPEEDUP_MAX = 10.0
 """During a round, a server receives at most this many times its usual rate of checks."""
@@ -128,13 +131,15 @@ class CheckScheduler:
                     probe.stagger(*self._stagger_params, now)
                 if probe.state != "constant":
                     new_probes.append(probe)
-            self.probes[monitor], probe.index = probe, index
+            self.probes[monitor] = probe
+            probe.index = index
         checks_to_cancel: list[RunningCheck] = []
         for probe in old_probes_by_monitor.values():
             checks_to_cancel += self._end_check(probe, now)
             probe.transition("remove")
             self.throttle.remove(probe)
-        self._prepared_by_monitor, self._rechecked_at_by_port = {}, {}
+        self._prepared_by_monitor = {}
+        self._rechecked_at_by_port = {}
         self._suspected_at_by_port = {}
         self.report.set_probes(self.probes.values(), new_probes)
         self._schedule_round(new_probes, now)
@@ -163,7 +168,8 @@ class CheckScheduler:
         round_s = max(ROUND_DURATION_S, len(probes) / ROUND_CHECKS_PER_S_MAX)
         by_server = Counter((probe.monitor.host, probe.monitor.port) for probe in probes)
         for probe in probes:
-            monitor, due_at = probe.monitor, probe.due_at
+            monitor = probe.monitor
+            due_at = probe.due_at
             if due_at > now + round_s:
                 # Keep many checks with long intervals from reaching one server at once.
                 usual_spread_s = min(monitor.interval_s, by_server[monitor.host, monitor.port])
@@ -197,7 +203,9 @@ class CheckScheduler:
         """
         checks_to_cancel, self._abandoned_checks = self._abandoned_checks, []
         new_checks: list[Check] = []
-        timers, concurrency, cutoff_at = self._timers, self.concurrency, now + EARLY_TIMER_MARGIN_S
+        timers = self._timers
+        concurrency = self.concurrency
+        cutoff_at = now + EARLY_TIMER_MARGIN_S
         concurrency.handshake_count = 0
         is_throttled = self.throttle.is_active
         if concurrency.can_dequeue():
@@ -252,7 +260,8 @@ class CheckScheduler:
         return has_suspicion or probe.vote.state in FAILING_STATES
 
     def _start(self, probe: Probe, now: float) -> Check:
-        counts, concurrency = self.counts, self.concurrency
+        counts = self.counts
+        concurrency = self.concurrency
         if missed_count := probe.start(now, self.stalled_s):
             counts.skipped_count += missed_count
             counts.missed += missed_count
@@ -296,7 +305,8 @@ class CheckScheduler:
 
     def _may_start_second_check(self, probe: Probe, now: float) -> bool:
         """Return whether the limits allow it, and the delay is the server's and not our own."""
-        check, concurrency = probe.check, self.concurrency
+        check = probe.check
+        concurrency = self.concurrency
         lacks_cpu = probe.check_type.is_costly and concurrency.is_overloaded
         if lacks_cpu or concurrency.in_flight_count >= concurrency.in_flight_max:
             return False
@@ -316,7 +326,8 @@ class CheckScheduler:
         timeout counts as `RETRY_RESULT`, because the server may have reloaded, or as a timeout if
         there has been a timeout or a late pass since the last timely one.
         """
-        probe, first_check = check.probe, check.probe.check
+        probe = check.probe
+        first_check = check.probe.check
         if probe.state in ("queued", "removed"):  # The check was abandoned.
             return
         if check is not first_check and not self._accept_second_check(check):
@@ -357,14 +368,17 @@ class CheckScheduler:
             self._abandoned_checks += () if first_check.handle is None else (first_check.handle,)
         elif check.handle is None or first_check.handle is not check.handle:  # It was not promoted.
             return False
-        first_check.sent_at, first_check.stalled_s = check.sent_at, check.stalled_s
+        first_check.sent_at = check.sent_at
+        first_check.stalled_s = check.stalled_s
         return True
 
     def _handle_timeout(self, probe: Probe, now: float) -> tuple[RunningCheck, ...]:
         """Fail the first check, and keep a second one running if its result is still needed."""
-        check, monitor = probe.check, probe.monitor
+        check = probe.check
+        monitor = probe.monitor
         self.counts.timeout_count += 1
-        probe.has_timed_out, probe.round_trip_s = True, None
+        probe.has_timed_out = True
+        probe.round_trip_s = None
         uses_network = probe.check_type.runner_kind != "command"
         probe.is_unreachable = probe.vote.has_passed and uses_network and not check.is_connected
         check_result = timed_out(monitor.time_limit_s if check.is_connected else monitor.timeout_s)
@@ -399,8 +413,10 @@ class CheckScheduler:
 
     def _apply_result(self, probe: Probe, result: CheckResult, now: float) -> None:
         """Pass the result of an ended check to the vote, then request the checks that follow."""
-        vote, monitor = probe.vote, probe.monitor
-        was_down, had_reason = vote.value == DOWN, vote.reason is not None
+        vote = probe.vote
+        monitor = probe.monitor
+        was_down = vote.value == DOWN
+        had_reason = vote.reason is not None
         vote.record_result(result, probe.check.started_at, now)
         probe.status = getattr(result, "status", 0)
         if result.healthy:
@@ -455,7 +471,8 @@ class CheckScheduler:
 
     def recheck(self, monitor: Monitor, now: float) -> None:
         """Check a monitor as soon as the limit on rechecks allows, after any check in flight."""
-        probe, recheck_at = self.probes.get(monitor), max(now, self._recheck_limit.allowed_at)
+        probe = self.probes.get(monitor)
+        recheck_at = max(now, self._recheck_limit.allowed_at)
         if probe is None or probe.state == "constant":
             return
         self.throttle.expedite(probe)

@@ -102,14 +102,17 @@ class Vote:
         elif result.healthy is None:
             self._enter_state(transitions.on_inconclusive, now)
         elif self.state not in FAILING_STATES or began_at >= self._failure_began_at + FAILURE_GAP_S:
-            self._failure_began_at, self.failed_at = began_at, now
+            self._failure_began_at = began_at
+            self.failed_at = now
             self._enter_state(transitions.on_failure, now)
 
         if self.state == "up":
             self.reason = result.reason if result.reason.is_notice else None
-            self._diagnosed_reason, self.was_diagnosed = None, False
+            self._diagnosed_reason = None
+            self.was_diagnosed = False
         elif not result.healthy and result.reason != self._diagnosed_reason:
-            self.reason, self._diagnosed_reason = result.reason, None
+            self.reason = result.reason
+            self._diagnosed_reason = None
 
     def is_stale(self, age_s_max: float, now: float) -> bool:
         """Return whether the next result is overdue by more than ``age_s_max``."""
@@ -119,13 +122,15 @@ class Vote:
     def expire(self, now: float) -> None:
         """Make a stale vote unknown."""
         self._enter_state(TRANSITIONS[self.state].on_inconclusive, now)
-        self.reason, self._diagnosed_reason = STALE_RESULT, None
+        self.reason = STALE_RESULT
+        self._diagnosed_reason = None
 
     def add_diagnosis(self, reason: Reason, diagnosis: str | Reason) -> None:
         """Append a diagnosed cause to the current ``reason``, or replace that reason with it."""
         if isinstance(diagnosis, str):
             diagnosis = reason._replace(detail=reason.detail + diagnosis)
-        self.reason, self._diagnosed_reason = diagnosis, reason
+        self.reason = diagnosis
+        self._diagnosed_reason = reason
 
     def _enter_state(self, state: VoteState, now: float) -> None:
         self._streak_length = self._streak_length + 1 if state == self.state else 1
@@ -135,4 +140,5 @@ class Vote:
             state = "up"
         self.state = state
         if (value := TRANSITIONS[state].vote) != self.value:
-            self.value, self.changed_at = value, now
+            self.value = value
+            self.changed_at = now

@@ -8,7 +8,10 @@ from dnslb.sources.prober.result import failed
 
 _BIND_REQUEST = bytes.fromhex("300c 020101 6007 020103 0400 8000")
 _UNBIND_REQUEST = bytes.fromhex("3005 020102 4200")
-_SEQUENCE_TAG, _INTEGER_TAG, _BIND_RESPONSE_TAG, _ENUMERATED_TAG = 0x30, 0x02, 0x61, 0x0A
+_SEQUENCE_TAG = 0x30
+_INTEGER_TAG = 0x02
+_BIND_RESPONSE_TAG = 0x61
+_ENUMERATED_TAG = 0x0A
 _UNAVAILABLE_CODES = {51: "busy", 52: "unavailable"}
 _HEALTHY_CODES = (0, 7, 8, 13, 48, 49, 50, 53)
 """The result codes for success and for a refused bind, such as an anonymous or unencrypted one."""

@@ -12,7 +12,8 @@ _CONNACK_HEADER = b"\x20\x02"
 CONNACK_ACCEPTED = _CONNACK_HEADER + b"\0\0"
 """The response of a broker that has opened a session."""
 DISCONNECT_PACKET = b"\xe0\x00"
-_ACCEPTED_CODE, _UNAVAILABLE_CODE = 0, 3
+_ACCEPTED_CODE = 0
+_UNAVAILABLE_CODE = 3
 _REFUSAL_CODES = (2, 4, 5)
 
 

@@ -263,7 +263,8 @@ class CheckExchange:
 
     def _received_headers(self) -> dict[bytes, bytes]:
         if self._headers is None:
-            self._is_at_eof, self._headers = True, {}
+            self._is_at_eof = True
+            self._headers = {}
             for _ in self._read_headers(self._headers):
                 raise AssertionError("nothing is waited for")
         return self._headers
@@ -307,7 +308,8 @@ class CheckExchange:
                         self._headers = headers
                         body = _decode_body((yield from self._read_body(status, headers)), headers)
                     else:
-                        head, body = bytes(self._buffer), b""
+                        head = bytes(self._buffer)
+                        body = b""
                     return CheckResponse(status, is_expected, b"", line[5:8] == b"1.0", body, head)
                 head = yield from self._read_headers(headers)
                 return CheckResponse(status, False, headers.get(b"location", b""), raw_data=head)
@@ -351,7 +353,8 @@ class CheckExchange:
         The first of several with the same name wins. Truncated headers are tolerated. Returns the
         raw data of all headers.
         """
-        buffer, search_start = self._buffer, 0
+        buffer = self._buffer
+        search_start = 0
         while (
             blank_line := _LINE_END_RE.match(buffer) or _BLANK_LINE_RE.search(buffer, search_start)
         ) is None and not self._is_at_eof:
@@ -374,7 +377,8 @@ class CheckExchange:
 
         Raises `CheckFailed` as soon as an incomplete line is seen not to start with ``prefix``.
         """
-        buffer, search_start = self._buffer, 0
+        buffer = self._buffer
+        search_start = 0
         while (end := buffer.find(b"\n", search_start)) < 0:
             if buffer[: len(prefix)].upper() != prefix[: len(buffer)]:
                 raise CheckFailed(NOT_HTTP_RESULT)

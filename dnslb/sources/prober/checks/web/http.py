@@ -108,7 +108,8 @@ def fill_unique_query(path: str) -> str:
 
 def first_target(monitor: Monitor) -> RequestTarget:
     """Return the target of a check's first request, as configured in the monitor."""
-    is_https, target = monitor.protocol == "https", fill_unique_query(monitor.path or DEFAULT_PATH)
+    is_https = monitor.protocol == "https"
+    target = fill_unique_query(monitor.path or DEFAULT_PATH)
     authority = monitor.host_header or _authority(monitor.protocol, monitor.host, monitor.port)
     return RequestTarget(is_https, server_name(monitor), monitor.port, authority, target)
 
@@ -139,7 +140,8 @@ def redirect_target(
         if not url_parts.scheme and not url_parts.netloc:
             return hop._replace(target=_target(urljoin(hop.target, text)), is_redirect=True)
         scheme = url_parts.scheme or _scheme(hop.is_https)
-        host, port = _canonical_url_host(url_parts), url_parts.port
+        host = _canonical_url_host(url_parts)
+        port = url_parts.port
     except ValueError as error:
         raise RedirectRefused(Reason("status", ": invalid Location header")) from error
     port = port or _DEFAULT_PORTS.get(scheme, 0)
@@ -399,7 +401,8 @@ _NO_AGENT_CERT_RESULT = inconclusive(
 _MISSING_INTERMEDIATE = CheckResult(False, Reason("certificate", cause="intermediate-certificate"))
 # OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY, from
 # x509_vfy.h.
-_VERIFY_CODE_NOT_YET_VALID, _NO_LOCAL_ISSUER = 9, 20
+_VERIFY_CODE_NOT_YET_VALID = 9
+_NO_LOCAL_ISSUER = 20
 SELF_SIGNED_REASON = Reason("certificate", "it is self-signed and not trusted")
 CERT_IP_MISMATCH_REASON = Reason("certificate", "it is not valid for the server's IP address")
 _REASONS_BY_VERIFY_CODE = {
@@ -496,7 +499,8 @@ class HttpSuccess(CheckResult):
 def _success_result(response: CheckResponse) -> HttpSuccess:
     # Create the tuple directly, because calling the `HttpSuccess` constructor takes twice as long.
     success = tuple.__new__(HttpSuccess, PASS_RESULT)
-    success.status, success.response = response.status, response
+    success.status = response.status
+    success.response = response
     return success
 
 

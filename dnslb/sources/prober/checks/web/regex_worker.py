@@ -20,7 +20,8 @@ The reply is one byte.
 
 
 def serve() -> None:
-    stdin, stdout = sys.stdin.buffer, sys.stdout.buffer
+    stdin = sys.stdin.buffer
+    stdout = sys.stdout.buffer
     while len(header_bytes := stdin.read(HEADER.size)) == HEADER.size:
         sizes = HEADER.unpack(header_bytes)
         expression, text = (stdin.read(size).decode(errors="replace") for size in sizes)
