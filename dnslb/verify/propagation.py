@@ -1,7 +1,8 @@
 """Polls each zone's name servers until they serve the records that were written.
 
 An RRset counts as propagated once every reachable server has returned it. If no server is
-reachable, nothing counts as propagated. Each result is reported once, and no write waits for it.
+reachable, nothing counts as propagated. A server that returned outdated records is assumed to serve
+them until it shows otherwise. Each result is reported once, and no write waits for it.
 """
 
 from __future__ import annotations
@@ -101,6 +102,10 @@ class Mismatch(NamedTuple):
         return not isinstance(self.answer, Records)
 
 
+def _matches(answer: Records, expected_rrset: ExpectedRRset) -> bool:
+    return not answer.cname and expected_rrset.is_met_by(answer.values, answer.ttl)
+
+
 class ServerWatch:
     """Polls one name server of a zone for the records that it does not serve yet.
 
@@ -136,6 +141,8 @@ class ServerWatch:
         self._was_read = was_read
         self._serves_zone_by_server = serves_zone_by_server
         self._mismatches: dict[RRsetKey, Mismatch] = {}
+        # The last records that the server returned for each RRset in `missing`.
+        self._last_records: dict[RRsetKey, Records] = {}
         self._last_mismatch = Mismatch("has not been queried yet")
         self._is_other_view = False
         self._serial_comparison: SerialComparison | None = None
@@ -177,6 +184,7 @@ class ServerWatch:
     def _forget(self, key: RRsetKey) -> None:
         self.missing.pop(key, None)
         self._mismatches.pop(key, None)
+        self._last_records.pop(key, None)
         self._replaced_versions.pop(key, None)
 
     async def poll_once(self) -> bool:
@@ -223,14 +231,19 @@ class ServerWatch:
         self.route_failure = None
         if isinstance(answer, Records):
             self._serves_zone_by_server[self.server] = True
+        elif answer.rcode == "SERVFAIL" or (answer.is_unreachable and answer.not_serving):
+            # Clients get SERVFAIL too. Any other failure may concern only this host's queries.
+            self._last_records.pop(key, None)
         if self.missing.get(key) is not expected_rrset:
             return True
-        if isinstance(answer, Records) and not answer.cname:
-            if expected_rrset.is_met_by(answer.values, answer.ttl):
+        if isinstance(answer, Records):
+            if _matches(answer, expected_rrset):
                 self._forget(key)
                 return True
-            self._note_progress(key, answer)
-        elif isinstance(answer, QueryFailure) and (
+            self._last_records[key] = answer
+            if not answer.cname:
+                self._note_progress(key, answer)
+        elif not self._last_records and (
             answer.is_unreachable or self._does_not_serve_zone(answer)
         ):
             self.route_failure = answer
@@ -354,11 +367,11 @@ class ServerWatch:
         return _POLL_BACKOFF.delay_s(max(self.attempt, 1), jitter)
 
     def served_values(self) -> dict[RRsetKey, tuple[str, ...]]:
-        """Return the addresses that this server serves for the RRsets where it differs from the
-        expected ones.
+        """Return the addresses that this server last returned for the RRsets where they differ
+        from the expected ones.
         """
-        answers = ((key, mismatch.answer) for key, mismatch in self._mismatches.items())
-        return {key: answer.values for key, answer in answers if isinstance(answer, Records)}
+        answers = self._last_records.items()
+        return {key: old.values for key, old in answers if not _matches(old, self.missing[key])}
 
     def _has_our_zone(self) -> bool:
         """Return whether an auto-detected name server seems to serve an outdated version of our
@@ -410,6 +423,7 @@ class ServerWatch:
             is_fault=not self.server.detected or (lag_s >= reload_s and self._has_our_zone()),
             is_here=self.is_local and not is_new_here,
             rcode=mismatch.answer.rcode if isinstance(mismatch.answer, QueryFailure) else "",
+            was_outdated=mismatch.is_unanswered and bool(self.served_values()),
         )
 
 

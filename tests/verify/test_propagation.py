@@ -6,9 +6,9 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.verify.dns_query import Records
+from dnslb.verify.dns_query import QueryFailure, Records
 from tests.verify.conftest import StartVerifier
-from tests.verify.harness import NEW_IPS, NO_RESPONSE, NS1, NS2, NS3, OLD, ZONE, key
+from tests.verify.harness import NEW_IPS, NO_RESPONSE, NO_ROUTE, NS1, NS2, NS3, OLD, ZONE, key
 
 
 async def test_change_served_by_all_servers_is_confirmed_immediately(
@@ -461,3 +461,45 @@ async def test_unresponsive_server_stays_overdue_despite_new_changes(
     del harness.servers.fixed_response_by_server[NS2]
     await trio.sleep(20)
     assert (harness.verified_keys, harness.lagging_servers) == ([key()], ())
+
+
+@pytest.mark.parametrize(
+    ("failure", "is_kept"),
+    [
+        (NO_RESPONSE, True),
+        (NO_ROUTE, True),
+        (QueryFailure("returns REFUSED", rcode="REFUSED", not_serving=True), True),
+        (QueryFailure("returns SERVFAIL", rcode="SERVFAIL"), False),
+    ],
+)
+async def test_outdated_response_stands_until_the_server_shows_that_it_has_changed(
+    start_verifier: StartVerifier, autojump_clock: MockClock, failure: QueryFailure, is_kept: bool
+) -> None:
+    harness = start_verifier(NS1, NS2)
+    harness.servers.set_records(NEW_IPS, servers=(NS1,))
+    harness.servers.set_records(OLD, servers=(NS2,))
+    harness.expect()
+    await trio.sleep(5)
+    harness.servers.fixed_response_by_server[NS2] = failure
+    await trio.sleep(100)
+    assert harness.reports[-1].served_ips == (((key(), OLD + NEW_IPS),) if is_kept else ())
+    assert [(lag.silent, lag.was_outdated) for lag in harness.lagging_servers] == [(True, is_kept)]
+    assert harness.verified_keys == []
+    del harness.servers.fixed_response_by_server[NS2]
+    harness.servers.set_records(NEW_IPS)
+    await trio.sleep(15)
+    assert (harness.verified_keys, harness.reports[-1].served_ips) == ([key()], ())
+
+
+async def test_last_response_of_an_unresponsive_server_is_compared_with_each_new_change(
+    start_verifier: StartVerifier, autojump_clock: MockClock
+) -> None:
+    harness = start_verifier(NS1)
+    harness.servers.set_records(OLD)
+    harness.expect()
+    await trio.sleep(5)
+    harness.servers.fixed_response_by_server[NS1] = NO_RESPONSE
+    for values, served_ips in ((OLD, ()), (NEW_IPS, ((key(), OLD),))):
+        harness.watch.expect_nowait(ZONE, harness.make_expectations(key(), values=values))
+        await trio.sleep(5)
+        assert harness.reports[-1].served_ips == served_ips

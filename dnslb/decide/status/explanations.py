@@ -137,6 +137,8 @@ def describe_lag(zone: str, lag: ServerLag) -> str:
     """Describe a lagging name server of ``zone``: its response, and since when it lags."""
     server = f"name server {lag.server}"
     since = format_time(lag.since_wall)
+    if lag.was_outdated:
+        return f"{server} {lag.sentence}, and last returned outdated records for {zone}"
     if lag.rcode not in ("", _RCODE_TRUNCATED, RCODE_KEY_REFUSED):
         target = lag.names[0] if lag.count == 1 else f"{lag.count} records in {zone}"
         return f"{server} {lag.sentence}, so it has not answered queries for {target} since {since}"

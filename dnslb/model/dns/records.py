@@ -456,6 +456,13 @@ class ServerLag:
     """
     rcode: str = ""
     """The DNS response code, if the server responds but the response is unusable."""
+    was_outdated: bool = False
+    """Whether a ``silent`` server last returned outdated records, which clients may still get."""
+
+    @property
+    def serves_outdated_records(self) -> bool:
+        """Whether the server is at fault for what it returns, or last returned."""
+        return self.is_fault and (self.was_outdated or not self.silent)
 
 
 class ConfirmedRRset(NamedTuple):

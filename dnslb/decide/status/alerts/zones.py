@@ -112,11 +112,11 @@ def propagation_alerts(
 ) -> list[StatusAlert]:
     """Return alerts for a zone's overdue name servers, and for a zone that cannot be verified.
 
-    ``outdated_only`` leaves out the servers that do not respond, or need no action.
+    ``outdated_only`` leaves out the servers that have returned nothing, or need no action.
     """
     alerts = []
     for lag in zone.lagging:
-        if not lag.overdue or (outdated_only and (lag.silent or not lag.is_fault)):
+        if not lag.overdue or (outdated_only and not lag.serves_outdated_records):
             continue
         severity: Severity = "warning" if lag.is_fault else "info"
         subject = f"{zone.name} at {lag.server}"

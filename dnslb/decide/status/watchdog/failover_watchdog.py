@@ -537,7 +537,7 @@ class FailoverWatchdog:
         zone = self._zones.zone_of(lb.name)
         if zone is None:
             return set()
-        if not any(lag.overdue and lag.is_fault and not lag.silent for lag in zone.lagging):
+        if not any(lag.overdue and lag.serves_outdated_records for lag in zone.lagging):
             return set()
         if zone.name not in self._served_ips:
             self._served_ips[zone.name] = dict(zone.served_addresses)

@@ -604,3 +604,18 @@ def test_lasting_loss_of_the_majority_does_not_end_the_alert():
         assert alert.sentence.startswith(f"{A} failed, is not known to have recovered")
     sim.vote_all("up")
     assert failover_blocked_alerts(sim) == []
+
+
+@pytest.mark.parametrize("was_outdated", [True, False])
+def test_unresponsive_name_server_fires_only_if_it_last_returned_the_address(was_outdated):
+    sim = healthy_sim(unverified=None)
+    sim.vote_all({A: "down"})
+    key = RRsetKey(WWW, "A")
+    lag = ServerLag(
+        "ns2", True, "does not respond", (str(key),), 1, 0.0, True, was_outdated=was_outdated
+    )
+    verification = VerificationReport("example.org", lagging=(lag,), served_ips=((key, (A, B)),))
+    sim.feed(PublicationChecked(verification))
+    sentences = [alert.sentence for alert in failover_blocked_alerts(sim)]
+    assert len(sentences) == was_outdated
+    assert all("ns2 does not respond, and last returned outdated" in text for text in sentences)
