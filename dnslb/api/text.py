@@ -61,3 +61,15 @@ def plural(count: int, noun: str, nouns: str = "", *, grouped: bool = False) -> 
     ``nouns`` is the plural if it is irregular. ``grouped`` adds thousands separators.
     """
     return f"{count:{',' if grouped else ''}} {noun if count == 1 else nouns or noun + 's'}"
+
+
+def describe_obsolete_ids(ids: Sequence[str]) -> str:
+    """Return the error for ids that no held change has.
+
+    dnslbctl recognizes the refusal of a single id by this text, also from other releases.
+    """
+    noun, pronoun = ("id", "it") if len(ids) == 1 else ("ids", "they")
+    return (
+        f"no held change has the {noun} {', '.join(ids)}; {pronoun} may have been applied or "
+        "replaced already, so run dnslbctl changes for the current ids"
+    )

@@ -14,6 +14,7 @@ from dnslbctl import cli
 from dnslbctl.client import Failed, Refused, Reply
 from dnslbctl.command import prompt, read_commands
 from dnslbctl.command.command_request import send_command, show_reply
+from dnslbctl.command.held_change_commands import run_held_change_command
 from dnslbctl.command.override_commands import run_override
 from dnslbctl.connection.session import COMMAND_TIMEOUT_S, CommandSession
 from dnslbctl.text import output, streams
@@ -89,7 +90,7 @@ def run_availability(session: CommandSession) -> int:
 
 
 def forward_command(session: CommandSession) -> int:
-    """Run a command whose arguments go to the daemon unchanged, such as `pause` or `approve`."""
+    """Run a command whose arguments go to the daemon unchanged, such as `pause`."""
     show_reply(session, send_command(session, session.call.command, session.call.arguments))
     return 0
 
@@ -267,7 +268,8 @@ HANDLERS: dict[str, Callable[[CommandSession], int]] = {
     "events": run_events,
     "availability": run_availability,
     **dict.fromkeys(("drain", "force-up", "force-down", "clear", "undrain"), run_override),
-    **dict.fromkeys(("pause", "resume", "approve", "drop", "learn"), forward_command),
+    **dict.fromkeys(("pause", "resume", "learn"), forward_command),
+    **dict.fromkeys(("approve", "drop"), run_held_change_command),
     "release": run_release,
     "sync": run_sync,
     "reload": run_reload,

@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import Mapping
 from dataclasses import replace
 
-from dnslb.api.text import join_limited
+from dnslb.api.text import describe_obsolete_ids, join_limited
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.commands.context import (
     CommandContext,
@@ -200,10 +200,7 @@ def _resolve_held_changes(command: Command, context: CommandContext) -> list[Hel
         elif not HELD_CHANGE_ID_PATTERN.fullmatch(arg):
             raise CommandRefused(_explain_not_an_id(arg, command, context))
         else:
-            raise CommandRefused(
-                f"no held change has the id {arg}; it may have been applied or replaced already, "
-                "so run dnslbctl changes for the current ids"
-            )
+            raise CommandRefused(describe_obsolete_ids([arg]))
     return matches
 
 
