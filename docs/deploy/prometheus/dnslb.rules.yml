@@ -158,9 +158,11 @@ groups:
         labels: {severity: critical, title: "", subject: "", headline: "", cause: "", impact: ""}
         annotations:
           summary: >-
-            An open incident in {{ $labels.job }} has begun to affect clients:
+            {{ if match "^(Recovered|State unknown): " $labels.headline }}{{ $labels.headline }} in
+            {{ $labels.job }}{{ else }}An open incident in {{ $labels.job }} has begun to affect
+            clients:
             {{ with $labels.headline }}{{ . }}{{ else }}{{ $labels.title }}{{ if ne $labels.subject
-            "dnslb" }} ({{ $labels.subject }}){{ end }}{{ end }}
+            "dnslb" }} ({{ $labels.subject }}){{ end }}{{ end }}{{ end }}
           description: "{{ with $labels.impact }}Impact: {{ . }}. {{ end }}{{ $labels.cause }}"
           runbook: Run `dnslbctl status` to see the addresses, the obstacle and the next step.
           manual: "docs/concepts.md#the-guarantee"

@@ -475,3 +475,29 @@ def test_every_rule_of_040_keeps_its_name_and_severity() -> None:
         for path in (OLD_RULES_FILE, RULES_FILE)
     )
     assert old_severities.items() <= new_severities.items()
+
+
+@pytest.mark.parametrize(
+    ("headline", "summary"),
+    [
+        ("", "An open incident in dnslb has begun to affect clients: outage (www)"),
+        ("Now: outage", "An open incident in dnslb has begun to affect clients: Now: outage"),
+        ("Recovered: outage (www)", "Recovered: outage (www) in dnslb"),
+        ("State unknown: outage (www)", "State unknown: outage (www) in dnslb"),
+    ],
+)
+def test_summary_says_that_clients_are_affected_only_while_alerts_fire(
+    tmp_path: Path, headline: str, summary: str
+) -> None:
+    timeline_by_series = member_timelines("a", "11") | {
+        incident_series_name(title="outage"): "11",
+        series_name("dnslb_incident_worsened", id="i1"): "11",
+        series_name("dnslb_incident_update", id="i1", headline=headline, cause="why"): "11",
+    }
+    annotations = load_alerting_rules(RULES_FILE)["DnslbClientsAffected"]["annotations"]
+    alert = {
+        "exp_labels": {"job": "dnslb", "severity": "critical", "incident": "i1"},
+        "exp_annotations": annotations | {"summary": summary, "description": "why"},
+    }
+    check = {"alertname": "DnslbClientsAffected", "eval_time": f"{STEP_S}s", "exp_alerts": [alert]}
+    run_promtool(tmp_path, timeline_by_series, alert_rule_test=[check])
