@@ -78,6 +78,8 @@ class _Group:
     """The evidence of its causes, and when one of its alerts last showed each."""
     undelivered: dict[Key, tuple[Problem, float]] = field(default_factory=dict)
     """While a message is due, its problems and the wall-clock time when each was last seen."""
+    first_suspects: frozenset[str] = frozenset()
+    """The `Problem.suspects` when it opened, which are no reason to send it again."""
 
     def update(self, **changes: object) -> None:
         self.incident = replace(self.incident, **changes)  # type: ignore[arg-type]
@@ -287,6 +289,7 @@ class IncidentLog:
         )
         group = self._groups[incident_id] = group or _Group(incident)
         group.incident = incident
+        group.first_suspects = frozenset().union(*(problem.suspects for problem in problems))
         for key in keys:
             self._add(key, group, now)
 
@@ -303,7 +306,8 @@ class IncidentLog:
     def _update_group(self, group: _Group, now: Now) -> None:
         """Bring an incident up to date with its alerts."""
         firing = self._firing(group.members)
-        if not group.incident.affects_clients and any(problem.harm for problem in firing):
+        is_worse = any(p.harm or not p.suspects <= group.first_suspects for p in firing)
+        if is_worse and not group.incident.affects_clients:
             group.update(affects_clients=True, has_worsened=True, unsent=group.incident.unsent + 1)
         shown = {item for problem in firing for item in problem.evidence}
         group.evidence = {

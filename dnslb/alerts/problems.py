@@ -18,6 +18,7 @@ from dnslb.model.views.status import (
     Status,
     StatusAlert,
 )
+from dnslb.model.votes.health import DOWN, UP
 
 SERVER_EVIDENCE = "server "
 """The prefix of the evidence that names a failed address or site."""
@@ -60,6 +61,8 @@ class Problem(NamedTuple):
     """For an effect of an outage, the load balancer."""
     origins: frozenset[str] = frozenset()
     """For an effect of an outage, the sites that failed, and the addresses that have no site."""
+    suspects: frozenset[str] = frozenset()
+    """If it stops all failover, the addresses in DNS that fail for the few remaining agents."""
 
     @property
     def severity(self) -> Severity:
@@ -85,6 +88,33 @@ def problems_by_key(status: Status) -> dict[Key, Problem]:
     return _ProblemBuilder(status, alerts).build(urgent) if urgent else {}
 
 
+def problem_inputs(status: Status) -> object:
+    """Return a value that changes whenever `problems_by_key` must be called again."""
+    return status.attention, status.unlisted_alerts, _minority_votes(status)
+
+
+def _minority_votes(status: Status) -> list[bytes]:
+    """Return the votes of the agents that see a failure, if too few report for a majority.
+
+    An agent whose checks all fail is left out, because it may itself be cut off.
+    """
+    agents = [agent for agent in status.agents if agent.fresh]
+    if 2 * len(agents) > len(status.agents):
+        return []
+    return [agent.votes for agent in agents if DOWN in agent.votes and UP in agent.votes]
+
+
+def _suspect_addresses(status: Status) -> frozenset[str]:
+    """Return the addresses that may be in DNS, and whose failure no majority can confirm."""
+    return frozenset(
+        endpoint.endpoint.address
+        for view in (status.loadbalancers.values() if _minority_votes(status) else ())
+        if not (view.is_new or view.is_unserved)
+        for endpoint in view.endpoints
+        if endpoint.verdict.downs and (endpoint.published or view.published is None)
+    )
+
+
 def _all_alerts(status: Status) -> dict[Key, StatusAlert]:
     """Return the linked alerts, with those that the status only counts in place of their counts."""
     alerts = [alert for alert in status.attention if alert.subject != MORE]
@@ -103,6 +133,7 @@ class _ProblemBuilder:
         self._status = status
         self._alerts = alerts
         self._separate_zones = _separately_failed_zones(status, alerts)
+        self._suspects = _suspect_addresses(status)
         has_held_changes = any(entry_of(kind).needs_approval for kind, _ in alerts)
         self._rrset_by_change = {c.id: c.key for c in status.changes} if has_held_changes else {}
         self._stuck_names_by_zone: dict[str, set[str]] = {}
@@ -175,6 +206,9 @@ class _ProblemBuilder:
             )
         is_harmful &= alert.severity == "critical"
         harm = alert.sentence if is_harmful or alert.kind == Kind.SIGNATURES_ENDED else ""
+        entry = entry_of(alert.kind)
+        if alert.severity == "critical" and entry.scope == "all" and entry.stops_failover:
+            problem = problem._replace(suspects=self._suspects)
         return problem._replace(harm=harm, is_blocking=self._is_blocking(alert))
 
     def _is_blocking(self, alert: StatusAlert) -> bool:

@@ -85,7 +85,7 @@ class RecoveryTimers:
 
 
 def may_still_be_true(status: Status, key: Key, addresses: frozenset[str]) -> bool:
-    """Return whether ``status`` lacks the data to tell that an absent alert has ended.
+    """Return whether an absent alert only lacks data, or has been replaced by a worse one.
 
     ``addresses`` are the ones that had failed when it last fired, as far as that is known.
     """
@@ -93,6 +93,8 @@ def may_still_be_true(status: Status, key: Key, addresses: frozenset[str]) -> bo
     entry = entry_of(kind)
     if kind == Kind.DECLARATION_REFUSED:
         return bool(status.unreadable_sources)
+    if kind == Kind.AGENT_SUSPECT:
+        return any(agent.name == subject and not agent.fresh for agent in status.agents)
     if entry.scope == "site":
         return _is_site_unknown(status, subject)
     if entry.scope == "zone":
@@ -107,7 +109,11 @@ def may_still_be_true(status: Status, key: Key, addresses: frozenset[str]) -> bo
         return False
     if entry.stops_failover and entry.topic != "health" and _is_unread(status, view.zone):
         return True
-    return _depends_on_health(kind) and _is_health_unknown(status, kind, view, addresses)
+    if not _depends_on_health(kind):
+        return False
+    # `all-down` replaces the milder alerts about failed servers, but not those about an obstacle.
+    is_replaced = view.state == "down" and not entry.stops_failover
+    return is_replaced or _is_health_unknown(status, kind, view, addresses)
 
 
 def _is_site_unknown(status: Status, name: str) -> bool:

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from dnslb.alerts.incidents import IncidentLog
-from dnslb.alerts.problems import problems_by_key
+from dnslb.alerts.problems import problem_inputs, problems_by_key
 from dnslb.alerts.recovery import RESOLVE_S, STARTUP_GRACE_S, may_still_be_true
 from dnslb.alerts.root_causes import link_to_root_causes
 from dnslb.daemon.notify.delivery import build_payload
@@ -387,3 +387,69 @@ def test_removal_that_takes_a_name_down_pages_during_another_outage(should_resta
         notifier.sim.feed(SettingsChanged(settings(*lbs_without_b)))
         notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(15) == [f"firing outage ({WWW})"]
+
+
+def test_endpoint_failure_does_not_resolve_while_its_name_is_down():
+    notifier = NotifyingController(make_balancer(WWW, A, B), warn_below=1.0)
+    warning = f"endpoint failure ({A} in {WWW})"
+    notifier.sim.vote_all({A: "down"})
+    assert notifier.collect_incidents(110) == [f"firing {warning}"]
+    notifier.sim.vote_all({B: "down"})
+    assert notifier.collect_incidents(90) == [f"firing outage ({WWW})"]
+    notifier.sim.vote_all({A: "up"})
+    assert notifier.collect_incidents(70) == [f"resolved outage ({WWW})"]
+    notifier.sim.vote_all({B: "up"})
+    assert notifier.collect_incidents(70) == [f"resolved {warning}"]
+
+
+@pytest.mark.parametrize("kind", ["degraded", "family-down", "possibly-down"])
+def test_warning_about_health_has_not_ended_while_its_name_is_down(kind):
+    sim = NotifyingController(make_balancer(WWW, A, B)).sim
+    assert not may_still_be_true(sim.status, (kind, WWW), frozenset({A}))
+    sim.vote_all("down")
+    assert may_still_be_true(sim.status, (kind, WWW), frozenset({A}))
+
+
+def test_suspect_agent_has_not_recovered_while_it_has_no_vote():
+    sim = NotifyingController(make_balancer(WWW, A, B)).sim
+    sim.vote("a2", {}, is_cut_off=True)
+    assert may_still_be_true(sim.status, ("agent-suspect", "a2"), frozenset())
+    assert not may_still_be_true(sim.status, ("agent-suspect", "a1"), frozenset())
+
+
+@pytest.mark.parametrize(
+    ("first_votes", "later_votes", "is_sent_again"),
+    [
+        ({}, {A: "down"}, True),
+        ({A: "down"}, {B: "down"}, True),
+        ({A: "down"}, {}, False),
+        ({}, {IP_D: "down"}, False),
+        ({}, "down", False),
+    ],
+    ids=["failure", "further failure", "known failure", "not in DNS", "agent is cut off"],
+)
+def test_page_without_a_majority_is_sent_again_when_the_remaining_agent_sees_a_failure(
+    first_votes, later_votes, is_sent_again
+):
+    standby = make_endpoint(f"tcp://{IP_D}:80", priority=1)
+    notifier = NotifyingController(make_balancer(WWW, A, B, IP_C, standby))
+    sim = notifier.sim
+    log = notifier.log
+    last_inputs = None
+    messages = []
+    for second in range(80):
+        sim.vote("a1", first_votes if second < 60 else later_votes)
+        for agent in ("a2", "a3"):
+            sim.vote(agent, {}, is_cut_off=True)
+        sim.wait(1, keep_fresh=False)
+        alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
+        status = replace(sim.status, attention=tuple(alerts))
+        if problem_inputs(status) != last_inputs:
+            last_inputs = problem_inputs(status)
+            problems = problems_by_key(status)
+        log.update(problems, sim.now)
+        for message in list(log.due_messages(sim.now)):
+            log.record_delivery(message, sim.now)
+            messages.append((message.incident.kind, message.incident.has_worsened))
+    first_page, second_page = (("no-quorum-of-agents", worsened) for worsened in (False, True))
+    assert messages == ([first_page, second_page] if is_sent_again else [first_page])

@@ -18,7 +18,7 @@ import trio
 
 from dnslb.alerts.hold_down import SAMPLE_S
 from dnslb.alerts.incidents import IncidentLog, Notification
-from dnslb.alerts.problems import Problem, problems_by_key
+from dnslb.alerts.problems import Problem, problem_inputs, problems_by_key
 from dnslb.alerts.recovery import may_still_be_true
 from dnslb.alerts.root_causes import Key
 from dnslb.alerts.tracker import IncidentTracker
@@ -194,8 +194,8 @@ class AlertNotifier:
             await trio.sleep_until(next_tick(SAMPLE_S))
             status = self._status.value
             tracker = self.tracker
-            if (alerts := (status.attention, status.unlisted_alerts)) != self._problems[0]:
-                self._problems = (alerts, await _find_problems(status))
+            if (inputs := problem_inputs(status)) != self._problems[0]:
+                self._problems = (inputs, await _find_problems(status))
             old_incidents = [incident_log.incidents for incident_log in tracker.logs]
             can_send = self._config is not None
             now = self._clock.now()
