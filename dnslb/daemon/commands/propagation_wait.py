@@ -207,7 +207,7 @@ def effective_at_wall(
             times_wall += _cache_expiries(record, record_changes, served_wall, evidence)
             times_wall += _unlogged_cache_expiries(status, record, served_wall, evidence)
     if is_drain:
-        times_wall += map(evidence.expiry_wall, _released_expiries(status, reply, done))
+        times_wall += (evidence.expiry_wall(t) for t, _ in _released_expiries(status, reply, done))
     return max(times_wall)
 
 
@@ -217,13 +217,13 @@ def _finished_changes(status: Status) -> list[ChangeView]:
 
 def _released_expiries(
     status: Status, reply: RespondToCommand, writes: list[ChangeView]
-) -> Iterator[float]:
-    """Yield upper bounds for the cache expiries at released names that ``writes`` does not show."""
+) -> Iterator[tuple[float, str]]:
+    """Yield an upper bound and the name for each released cache expiry that ``writes`` lacks."""
     for name, address, ttl, until_wall in status.released_addresses:
         if address in reply.addresses and name in reply.lbs:
             address_writes = (c for c in writes if c.key.name == name and address in c.before)
             if all(write.ttl_before < ttl for write in address_writes):
-                yield until_wall
+                yield until_wall, name
 
 
 def _unlogged_cache_expiries(
@@ -318,7 +318,12 @@ def unknown_ttl_notes(
 
 
 def describe_cache_outlasting_wait(
-    status: Status, reply: RespondToCommand, wait_s: float, *, expires_first: bool
+    status: Status,
+    reply: RespondToCommand,
+    wait_s: float,
+    *,
+    expires_first: bool,
+    now_wall: float | None = None,
 ) -> str:
     """Return the error message for a ``--wait`` that cannot succeed, because resolvers will cache
     the address for too long.
@@ -327,11 +332,18 @@ def describe_cache_outlasting_wait(
     then; otherwise the timeout does.
     """
     cause_text = "the proxy may use" if _are_all_proxied(status, reply) else "resolvers may cache"
+    wait_text = f"another {format_duration(math.ceil(wait_s))}"
     limit_text = f"the drain lasts; {_LONGER_DRAIN_ADVICE}" if expires_first else "--timeout allows"
-    text = (
-        f"it is not yet safe to stop, because {cause_text} the address for another "
-        f"{format_duration(math.ceil(wait_s))}, longer than {limit_text}"
-    )
+    text = f"it is not yet safe to stop, because {cause_text} the address for {wait_text}"
+    bounds = _released_expiries(status, reply, _finished_changes(status))
+    bound_wall, name = max(bounds, default=(-math.inf, ""))
+    if bound_wall >= (status.at.wall if now_wall is None else now_wall) + wait_s - 1:
+        text = (
+            f"dnslb cannot yet confirm that it is safe to stop: it did not see when the name "
+            f"servers stopped returning the address for the released name {name}, so it allows "
+            f"for the TTL and for late name servers, and would wait {wait_text}"
+        )
+    text += f", longer than {limit_text}"
     verification_gap = next(_verification_gaps(status, reply), None)
     return text if verification_gap is None else f"{text}. Also, {verification_gap}"
 

@@ -163,7 +163,7 @@ class PropagationWaiter:
         if not (expires_first or now.mono + wait_s > deadline_mono):
             return None
         text = waiting.describe_cache_outlasting_wait(
-            status, self.reply, wait_s, expires_first=expires_first
+            status, self.reply, wait_s, expires_first=expires_first, now_wall=now.wall
         )
         notes = waiting.unknown_ttl_notes(status, command, self.reply, self._answers)
         return ". ".join((text, *notes[:1]))

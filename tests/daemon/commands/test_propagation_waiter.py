@@ -13,6 +13,7 @@ from dnslb.daemon.commands.submit import DaemonOperations
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.decide.events_and_actions import CommandReceived, Event, RespondToCommand
 from dnslb.model.operator_commands import Command, CommandReply, OperatorState, Override
+from dnslb.model.state.stored_state import ReleasedAddress
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from dnslb.verify.answer_history import AnswerHistory
@@ -58,7 +59,9 @@ class RecordedNameServers(FakeNameServers):
 class WaitRig:
     """A leader whose name servers have just confirmed the withdrawal of a drained address."""
 
-    def __init__(self, *, reported_ttl: int = 60, unverified: str | None = None) -> None:
+    def __init__(
+        self, *, reported_ttl: int = 60, unverified: str | None = None, released_s: float = 0.0
+    ) -> None:
         self.clock = FakeClock()
         history = AnswerHistory(self.clock)
         self.servers = RecordedNameServers(history)
@@ -82,6 +85,9 @@ class WaitRig:
             operator=OperatorState({DRAIN.key: DRAIN}),
             zones={ZONE: replace(VERIFIED_ZONE, unverified=unverified)},
         )
+        if released_s:
+            released = ReleasedAddress(f"old.{ZONE}", DRAINED_IP, 120, now.wall + released_s)
+            status = replace(status, released_addresses=(released,))
         self._operations = DaemonOperations(
             Watchable(status),
             EventLog(),
@@ -186,3 +192,16 @@ async def test_placeholder_for_the_default_ttl_is_unknown(autojump_clock: MockCl
     reply = await WaitRig(reported_ttl=0).wait()
     assert not reply.ok
     assert f"The provider reported no TTL for {WWW}" in reply.sentences[-1]
+
+
+@pytest.mark.parametrize(
+    ("released_s", "expected_text"),
+    [(750, f"for the released name old.{ZONE}, so it allows"), (30, "resolvers may cache")],
+)
+async def test_allowance_for_an_unobserved_deletion_is_not_reported_as_a_cache_lifetime(
+    autojump_clock: MockClock, released_s: int, expected_text: str
+) -> None:
+    rig = WaitRig(released_s=released_s)
+    assert expected_text in (await rig.wait(10.0)).sentences[-1]
+    assert (await rig.wait()).ok
+    assert is_at(max(released_s, 60))
