@@ -21,6 +21,7 @@ from dnslb.model.views.command_forecast import CommandForecast, NameOutcome
 
 ITEMS_SHOWN_MAX = 5
 _format_count = partial(plural, grouped=True)
+_NO_LEASE_TEXT = "this instance is still starting or on standby"
 _OVERRIDE_COMMANDS = ("drain", "force-up", "force-down", "clear")
 _REMOVING_COMMANDS = ("drain", "force-down")
 
@@ -47,7 +48,7 @@ def reject_malformed(
 def build_preview(commands: Sequence[Command], forecast: CommandForecast) -> messages.Preview:
     """Return the preview of a list of commands that are all of one kind."""
     if not forecast.is_leader and commands[0].kind not in _OVERRIDE_COMMANDS:
-        effect: messages.Effect = {"text": "no preview: only the leader can tell", "warns": True}
+        effect: messages.Effect = {"text": f"no preview: {_NO_LEASE_TEXT}", "warns": True}
         return {"effects": [effect], "forbids": None, "confirm": True, "left_out": [], "insist": []}
     return _PreviewBuilder(commands, forecast).build()
 
@@ -116,6 +117,10 @@ class _PreviewBuilder:
             self._describe_site()
         else:
             self._describe_endpoints()
+        replacements = dict.fromkeys(o.replacement for o in accepted if o.replacement)
+        for replacement in list(replacements)[:ITEMS_SHOWN_MAX]:
+            self._warn(replacement)
+        self._warn_about_last_resorts()
         for risk in dict.fromkeys(outcome.risk for outcome in accepted if outcome.risk):
             self._warn_and_confirm(risk)
         if count := forecast.skipped_name_count:
@@ -125,7 +130,15 @@ class _PreviewBuilder:
                 "names; the others may change too"
             )
         if not forecast.is_leader:
-            self._warn("this preview is not from the leader, which may hold the change back")
+            self._warn(f"the result may differ: {_NO_LEASE_TEXT}")
+
+    def _warn_about_last_resorts(self) -> None:
+        if outcomes := [outcome for outcome in self._forecast.names if outcome.returning_drained]:
+            addresses = {address for outcome in outcomes for address in outcome.returning_drained}
+            names = _join([outcome.name for outcome in outcomes])
+            self._warn_and_confirm(
+                f"{_subject(addresses)} drained, but added to DNS for {names} as a last resort"
+            )
 
     # ------------------------------------------------------------------------------------ endpoints
 
@@ -183,12 +196,12 @@ class _PreviewBuilder:
     def _warn_about_selection(self, outcome: NameOutcome) -> None:
         if outcome.is_failover:
             self._warn("a standby priority takes over")
-        if self._kind in _REMOVING_COMMANDS and (kept := self._addresses & outcome.desired):
+        if self._kind in _REMOVING_COMMANDS and (kept := outcome.selected & outcome.desired):
             self._warn_and_confirm(f"{_subject(kept)} kept in DNS: {outcome.explanation}")
         elif outcome.healthy_before and not outcome.healthy_after:
             self._warn_and_confirm("no healthy endpoint remains")
         if self._kind == "force-up":
-            failing = ((s, a) for a, s in outcome.failing.items() if a in self._addresses)
+            failing = ((s, a) for a, s in outcome.failing.items() if a in outcome.selected)
             for state, addresses in sorted(group_pairs(failing).items()):
                 health = "down" if state == "down" else "not known to be healthy"
                 self._warn_and_confirm(f"{_subject(addresses)} {health}, but will get clients")
@@ -203,9 +216,9 @@ class _PreviewBuilder:
             self._add("endpoints that are added to the site later are covered too")
             self._needs_confirmation = True
         self._add_totals()
-        kept = [outcome.name for outcome in names if self._addresses & outcome.desired]
-        if kept and self._kind in _REMOVING_COMMANDS:
-            self._warn(f"the site stays in DNS for {_join(kept)}: nothing healthy replaces it")
+        causes = ((_why_site_stays(o), o.name) for o in names if o.selected & o.desired)
+        for cause, lbs in group_pairs(causes).items() if self._kind in _REMOVING_COMMANDS else ():
+            self._warn(f"the site stays in DNS for {_join(lbs)}: {cause}")
         self._warn_about_holds()
 
     def _warn_about_holds(self) -> None:
@@ -259,6 +272,12 @@ class _PreviewBuilder:
             else:
                 text = "its records are deleted from DNS: the name stops resolving"
                 self._warn_and_confirm(text, label)
+
+
+def _why_site_stays(outcome: NameOutcome) -> str:
+    if outcome.selected & outcome.desired <= outcome.forced_up:
+        return "an endpoint's own force-up takes precedence"
+    return "nothing healthy replaces it"
 
 
 def _join(items: Collection[str]) -> str:

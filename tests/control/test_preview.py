@@ -17,7 +17,7 @@ from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from tests.control.previews import preview_in
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
-from tests.decide.overrides.harness import IP_1, IP_2, start, with_sites
+from tests.decide.overrides.harness import API, IP_1, IP_2, IP_3, WWW, start, with_sites
 from tests.doubles.operations import NOW
 
 GOLDEN_FILE = Path(__file__).with_name("golden") / "previews.txt"
@@ -176,9 +176,7 @@ def test_follower_says_that_it_cannot_check_the_holds() -> None:
     sim = make_sim()
     sim.feed(LeaseChanged(None))
     effects = preview_in(sim, *endpoint_commands("drain", "paused 11"))["effects"]
-    assert ["paused" in effects[1]["text"], "not from the leader" in effects[2]["text"]] == [
-        True
-    ] * 2
+    assert ["paused" in effects[1]["text"], "still starting" in effects[2]["text"]] == [True] * 2
     approval = preview_in(sim, *subject_commands("approve", "0000000c"))
     assert (approval["forbids"], approval["confirm"]) == (None, True)
 
@@ -231,3 +229,48 @@ def test_totals_of_an_incomplete_preview_claim_nothing_about_the_other_names(
 def test_invalid_preview_request_is_malformed(body: object, message: str) -> None:
     with pytest.raises(Malformed, match=message):
         parse_preview_request(encode(body), NOW.wall)
+
+
+def warnings_of(sim: ControllerSim, kind: str, subject: str, **fields: object) -> list[str]:
+    effects = preview_in(sim, *subject_commands(kind, subject, **fields))["effects"]
+    return [effect["text"] for effect in effects if effect.get("warns")]
+
+
+def test_site_preview_uses_the_site_that_an_address_has_in_each_name() -> None:
+    www = with_sites(WWW, {IP_2: "ams", IP_3: "fra"})
+    sim = start(www, with_sites(API, {IP_1: "ams", IP_2: "fra"}))
+    assert warnings_of(sim, "drain", "site:fra") == []
+    assert sim.command("force-up", IP_3).ok
+    assert warnings_of(sim, "drain", "site:fra") == [
+        f"the site stays in DNS for {WWW}: an endpoint's own force-up takes precedence"
+    ]
+
+
+def test_preview_does_not_count_a_failed_address_as_healthy() -> None:
+    sim = ControllerSim(settings(balancer("web", 1, 2, down_after_s=60.0))).start()
+    sim.vote_all("up")
+    sim.wait(10)
+    sim.vote_all({IP_1: "down"})
+    preview = preview_in(sim, *subject_commands("drain", IP_2))
+    assert preview["effects"][0]["text"].startswith("healthy endpoints drop from 1 to 0")
+    assert (preview["confirm"], preview["insist"]) == (True, [0])
+
+
+@pytest.mark.parametrize("subject", [IP_1, "site:ams"])
+@pytest.mark.parametrize("duration_s", [None, 3600])
+def test_preview_warns_that_a_drain_shortens_an_earlier_one(
+    subject: str, duration_s: int | None
+) -> None:
+    sim = start(with_sites(WWW, {IP_1: "ams", IP_2: "fra"}))
+    start_wall = max(sim.now.wall, NOW.wall)
+    assert sim.command("drain", subject, expires_wall=duration_s and start_wall + duration_s).ok
+    (warning,) = warnings_of(sim, "drain", subject, for_seconds=600)
+    assert warning.startswith("this replaces the drain by ")
+
+
+@pytest.mark.parametrize("subject", [IP_2, "site:fra"])
+def test_preview_warns_that_a_drained_address_returns(subject: str) -> None:
+    sim = start(with_sites(WWW, {IP_1: "ams", IP_2: "fra"}))
+    assert sim.command("drain", "site:ams").ok
+    warning = f"{IP_1} is drained, but added to DNS for {WWW} as a last resort"
+    assert warning in warnings_of(sim, "force-down", subject)

@@ -104,7 +104,7 @@ class DrainSteps:
     async def _issue_override(self, override: Override) -> None:
         allowed_errors = () if override.revisions_by_fqdn else ("no endpoint matches",)
         if self.oracle.may_refuse(override):
-            allowed_errors += ("would leave", "min-published")
+            allowed_errors += ("would leave", "min-published", "may return to DNS")
         must_refuse = self.oracle.must_refuse(override)
         self._truth.set_override(override.target, override)
         lb_kwargs = {"lb": override.lb} if override.lb else {}

@@ -1,7 +1,8 @@
 """Refuses a drain that would leave a load balancer too few addresses (`safety.md` 4.3).
 
-Only addresses that are known to be healthy count as remaining. A drain that would leave none of
-them, or nothing in DNS, is always refused. The operator can confirm any other drain.
+Only addresses that are known to be healthy count as remaining: not one that fails its checks,
+even if `down-after` or a force-up keeps it in service. A drain that would leave no address in
+service, or nothing in DNS, is always refused. The operator can confirm any other drain.
 """
 
 from __future__ import annotations
@@ -47,21 +48,39 @@ def check_site_drain(drains: DrainedAddresses) -> None:
     Where nothing would remain, the site stays in DNS as a last resort, so that is no risk.
     """
     at_risk = [
-        balancer
+        (balancer.lb.name, bool(balancer.working_addresses - addresses))
         for balancer, addresses in drains
         if not _last_address_refusal(balancer, addresses) and _describe_risk(balancer, addresses)
     ]
     problems = []
-    if names := [balancer.lb.name for balancer in at_risk if balancer.healthy]:
+    if names := [name for name, keeps_some in at_risk if keeps_some]:
         problems.append(
             f"{join_limited(names)} would have fewer healthy addresses than min-published"
         )
-    if names := [balancer.lb.name for balancer in at_risk if not balancer.healthy]:
+    if names := [name for name, keeps_some in at_risk if not keeps_some]:
         problems.append(
             f"this drain would leave {join_limited(names)} with no known healthy address"
         )
+    if names := [b.lb.name for b, addresses in drains if _needs_other_drained(b, addresses)]:
+        problems.append(
+            f"a drained address may return to DNS for {join_limited(names)} as a last resort"
+        )
     if problems:
         raise ConfirmationRequired(", and ".join(problems), "use --yes to drain the site anyway")
+
+
+def _needs_other_drained(balancer: Balancer, addresses: AbstractSet[str]) -> bool:
+    """Return whether a site's drain leaves only last resorts that were drained earlier."""
+    in_service = balancer.healthy | balancer.unknown
+    if not in_service or in_service - addresses:
+        return False
+    if not balancer.working_addresses.isdisjoint(balancer.choice.addresses):
+        return False
+    return any(
+        override.has_last_resort and balancer.dampers[address].damped_state == "healthy"
+        for address, override in balancer.overrides.active.items()
+        if address in balancer.excluded and address in balancer.dampers
+    )
 
 
 def _last_address_refusal(balancer: Balancer, addresses: AbstractSet[str]) -> str | None:
@@ -87,17 +106,20 @@ def _describe_risk(balancer: Balancer, addresses: AbstractSet[str]) -> str | Non
     lb = balancer.lb
     healthy = balancer.healthy
     withdrawn = _withdrawn_addresses(balancer, addresses)
+    none_left_text = f"this drain would leave {lb.name} with no address that is known to be healthy"
     if not healthy:
         may_be_working = balancer.unknown or not withdrawn.issubset(balancer.dampers)
-        if not (withdrawn and may_be_working):
-            return None
-        return f"this drain would leave {lb.name} with no address that is known to be healthy"
-    remaining_count = len(healthy - addresses)
-    loses_capacity = healthy & addresses or withdrawn & balancer.unknown
-    if not loses_capacity or remaining_count >= lb.min_published_count:
+        return none_left_text if withdrawn and may_be_working else None
+    working = balancer.working_addresses
+    remaining_count = len(working - addresses)
+    failed = {address for address, damper in balancer.dampers.items() if damper.state == "down"}
+    loses_capacity = (healthy & addresses) - failed or withdrawn & balancer.unknown
+    if not loses_capacity or remaining_count >= max(lb.min_published_count, 1):
         return None
+    if not remaining_count:
+        return none_left_text
     return (
-        f"after this drain, {lb.name} would keep {remaining_count} of {len(healthy)} healthy "
+        f"after this drain, {lb.name} would keep {remaining_count} of {len(working)} healthy "
         f"addresses, below min-published ({lb.policy.min_published_text})"
     )
 

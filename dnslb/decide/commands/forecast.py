@@ -63,6 +63,7 @@ class _CopiedBalancer:
     balancer: Balancer
     context: EvaluationContext
     healthy_before: int
+    desired_before: tuple[str, ...]
     explanation: str = ""
 
 
@@ -87,6 +88,7 @@ class Forecaster:
         self._is_leader = pass_context.lease is not None
         self._copies_by_name: dict[str, _CopiedBalancer] = {}
         self._endpoint_count = 0
+        self._selected_by_name: dict[str, set[str]] = {}
 
     def run(self, commands: Sequence[Command]) -> Generator[None, None, CommandForecast]:
         outcomes = []
@@ -127,6 +129,7 @@ class Forecaster:
             changes_state=accepted.changes_state,
             lbs=accepted.lbs,
             addresses=accepted.addresses,
+            replacement=accepted.replacement,
         )
 
     def _validate(self, command: Command) -> tuple[AcceptedCommand, str]:
@@ -140,6 +143,8 @@ class Forecaster:
             return validate_command(confirmed_command, self._context, self._now), refusal.risk
 
     def _apply(self, accepted: AcceptedCommand) -> None:
+        for name, address in accepted.selected:
+            self._selected_by_name.setdefault(name, set()).add(address)
         context = self._context
         state = StoredState(context.operator, self._checkpoint)
         for change in accepted.changes:
@@ -184,7 +189,8 @@ class Forecaster:
         shared = (lb, balancer.view, context.votes, context.operator, *lb.endpoints, *lb.removed)
         memo: dict[int, object] = {id(value): value for value in shared}
         memo[id(context.outages)] = self._decisions.guard.outages
-        return _CopiedBalancer(*copy.deepcopy((balancer, context), memo), len(balancer.healthy))
+        copies = copy.deepcopy((balancer, context), memo)
+        return _CopiedBalancer(*copies, len(balancer.working_addresses), balancer.choice.addresses)
 
     # ---------------------------------------------------------------------------------------- holds
 
@@ -251,14 +257,19 @@ class Forecaster:
         published = entry.context.dns_addrs
         desired = frozenset(balancer.choice.addresses)
         votes = zip(balancer.lb.endpoints, balancer.health.states, strict=True)
+        overrides = balancer.overrides.active
+        drained = {address for address, override in overrides.items() if override.kind == "drain"}
         return NameOutcome(
             name,
             None if published is None else frozenset(published),
             frozenset(published or ()),
             desired,
             explanation=entry.explanation,
+            selected=frozenset(self._selected_by_name.get(name, ())),
+            forced_up=frozenset(a for a, o in overrides.items() if o.kind == "force-up"),
+            returning_drained=(desired & drained).difference(entry.desired_before, published or ()),
             healthy_before=entry.healthy_before,
-            healthy_after=len(balancer.healthy),
+            healthy_after=len(balancer.working_addresses),
             min_published=balancer.lb.min_published_count,
             failing={
                 e.address: VOTE_STATES[v] for e, v in votes if v != UP and e.address in desired

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import shlex
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
@@ -176,19 +177,27 @@ def set_overrides(
         kind, _selector_of(command), scope, reason, command.by, now.wall, command.expires_wall
     )
     if record.site is None:
-        edit, message = _override_endpoints(record, command, targets, context)
+        edit, message, replacement = _override_endpoints(record, command, targets, context)
     else:
-        edit, message = _override_site(record, command, targets, context)
+        edit, message, replacement = _override_site(record, command, targets, context)
     lbs, addresses = _names_and_addresses(targets)
     # An address that has left a site's names may still be cached, so `--wait` must follow it too.
     *_, new_record = edit.apply(context.override_records)
     addresses = tuple(dict.fromkeys((*addresses, *new_record.site_addresses)))
-    return AcceptedCommand((), message, lbs, addresses, override_edit=edit)
+    return AcceptedCommand(
+        (),
+        f"{message}; {replacement}" if replacement else message,
+        lbs,
+        addresses,
+        override_edit=edit,
+        selected=tuple((balancer.lb.name, endpoint.address) for balancer, endpoint in targets),
+        replacement=replacement,
+    )
 
 
 def _override_endpoints(
     record: OverrideRecord, command: Command, targets: list[Target], context: CommandContext
-) -> tuple[OverrideEdit, str]:
+) -> tuple[OverrideEdit, str, str]:
     if len(context.operator.overrides) + len(targets) > _OVERRIDES_MAX:
         raise CommandRefused(f"too many overrides (limit {_OVERRIDES_MAX}); clear some first")
     if record.kind == "drain":
@@ -211,8 +220,8 @@ def _override_endpoints(
         record = replace(record, reaches_later_names=record.kind != "force-up")
     labels = _label_endpoints(keys, context)
     message = f"{join_limited(labels)} {is_or_are(labels)} {_describe_outcome(record, command)}"
-    message += _replacement_suffix(record, context, replaced)
-    return OverrideEdit(record, tuple(ended_keys)), message
+    replacement = _describe_replacement(record, context, replaced)
+    return OverrideEdit(record, tuple(ended_keys)), message, replacement
 
 
 def _drains_of_lost_checks(targets: list[Target], context: CommandContext) -> list[Override]:
@@ -227,7 +236,7 @@ def _drains_of_lost_checks(targets: list[Target], context: CommandContext) -> li
 
 def _override_site(
     record: OverrideRecord, command: Command, targets: list[Target], context: CommandContext
-) -> tuple[OverrideEdit, str]:
+) -> tuple[OverrideEdit, str, str]:
     """Create one override for all endpoints of a site, including those configured later."""
     drains = _addresses_by_balancer(targets)
     if record.kind == "drain" and not command.insist:
@@ -240,8 +249,7 @@ def _override_site(
     message = (
         f"site {record.site}{scope_note} ({size_text}) is {_describe_outcome(record, command)}"
     )
-    message += _replacement_suffix(record, context, [])
-    return OverrideEdit(record), message
+    return OverrideEdit(record), message, _describe_replacement(record, context, [])
 
 
 def _describe_outcome(record: OverrideRecord, command: Command) -> str:
@@ -260,21 +268,22 @@ def _label_endpoints(keys: Iterable[OverrideKey], context: CommandContext) -> li
     ]
 
 
-def _replacement_suffix(
+def _describe_replacement(
     record: OverrideRecord, context: CommandContext, replaced: list[Override]
 ) -> str:
-    """Return a note if a command replaces an override of another kind, or adds or ends an expiry.
+    """Return a note if a command replaces an override of another kind, or changes when it ends.
 
-    ``replaced`` has the overrides that it replaces under other keys.
+    ``replaced`` has the overrides that it replaces under other keys. A renewal needs no note.
     """
     same_keys = (context.operator.overrides.get(coverage.key) for coverage in record.covered)
     for previous in (*replaced, *filter(None, same_keys)):
         is_expiry_toggled = (previous.expires_wall is None) != (record.expires_wall is None)
-        if previous.kind != record.kind or is_expiry_toggled:
+        is_shortened = (record.expires_wall or math.inf) < (previous.expires_wall or math.inf)
+        if previous.kind != record.kind or is_expiry_toggled or is_shortened:
             expiry = "had no expiry"
             if previous.expires_wall is not None:
                 expiry = f"would have expired at {explanations.format_time(previous.expires_wall)}"
-            return f"; this replaces the {previous.kind} by {previous.by}, which {expiry}"
+            return f"this replaces the {previous.kind} by {previous.by}, which {expiry}"
     return ""
 
 

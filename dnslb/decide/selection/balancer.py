@@ -113,6 +113,17 @@ class Balancer:
         states = zip(self.lb.endpoints, self.health.states, strict=True)
         return self.healthy.difference(e.address for e, state in states if state != UP)
 
+    @property
+    def working_addresses(self) -> frozenset[str]:
+        """The healthy addresses that are voted up, not just kept by `down-after` or a force-up."""
+        states = self.health.states
+        if self.freeze_cause is not None:
+            return self.healthy  # It follows no votes.
+        entries = (entry for entry in self.health.addresses if entry.address in self.healthy)
+        return frozenset(
+            e.address for e in entries if e.vote(self.lb, states, is_forced_up=False)[1] == "up"
+        )
+
     def is_out_of_service(self, address: str) -> bool:
         """Return whether a published address is down, drained or foreign, and so must not stay."""
         return not (address in self.healthy or address in self.unknown or address in self._old_ips)

@@ -70,7 +70,7 @@ def resolve_address_states(health: BalancerHealth, context: EvaluationContext) -
     if unapproved_addrs:
         _auto_approve_standbys(lb, states, context.outages)
     if overrides or unapproved_addrs:
-        _apply_last_resort(states)
+        _apply_last_resort(lb, states)
     return states
 
 
@@ -177,14 +177,22 @@ def _auto_approve_standbys(lb: LoadBalancer, states: AddressStates, outages: Out
     ]
 
 
-def _apply_last_resort(states: AddressStates) -> None:
+def _apply_last_resort(lb: LoadBalancer, states: AddressStates) -> None:
     """If no address is healthy, let the addresses with a `last_resort` count as healthy.
 
-    While the health of any address is unknown, this applies only to those that are in DNS.
+    While the health of any address is unknown, this applies only to those that are in DNS. While
+    one drain's addresses serve as the last resort, those of other drains stay out of DNS.
     """
     candidate_states = {c.state for c in states.candidates}
     if "healthy" in candidate_states:
         return
+    pairs = zip(lb.endpoints, states.overrides, strict=False)
+    drain_by_address = {e.address: override.endpoint for e, override in pairs if override}
+    drained = [c for c in states.candidates if c.last_resort == "site-drained"]
+    serving_drains = {drain_by_address[c.address] for c in drained if c.is_in_dns}
+    unneeded = {c.address for c in drained if drain_by_address[c.address] not in serving_drains}
     for index, candidate in enumerate(states.candidates):
+        if serving_drains and candidate.address in unneeded:
+            continue
         if candidate.last_resort and (candidate.is_in_dns or "unknown" not in candidate_states):
             states.candidates[index] = candidate._replace(state="healthy")

@@ -470,6 +470,10 @@ class AcceptedCommand:
     """The entry for the command history, which is committed with ``changes``."""
     override_edit: OverrideEdit | None = None
     """What a drain, force or clear does to the override records; committed with ``changes``."""
+    selected: tuple[tuple[str, str], ...] = ()
+    """Each load balancer and address that a drain or force selects."""
+    replacement: str = ""
+    """The part of ``sentence`` that names the override that the command replaces, if any."""
 
     @property
     def changes_state(self) -> bool:

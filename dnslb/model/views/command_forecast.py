@@ -17,6 +17,8 @@ class CommandOutcome(NamedTuple):
     changes_state: bool = False
     lbs: tuple[str, ...] = ()
     addresses: tuple[str, ...] = ()
+    replacement: str = ""
+    """A note on the earlier override that the command replaces; "" if it needs none."""
 
 
 class NameOutcome(NamedTuple):
@@ -34,7 +36,13 @@ class NameOutcome(NamedTuple):
     """Why the write does not start at once."""
     explanation: str = ""
     """Why ``desired`` is selected."""
+    selected: frozenset[str] = frozenset()
+    """The addresses that the drains or forces select in this name."""
+    forced_up: frozenset[str] = frozenset()
+    returning_drained: frozenset[str] = frozenset()
+    """The drained addresses that the commands make the name select, as a last resort."""
     healthy_before: int = 0
+    """The number of addresses that are in service and pass their checks."""
     healthy_after: int = 0
     min_published: int = 0
     failing: Mapping[str, str] = {}

@@ -84,3 +84,59 @@ def test_last_published_address_cannot_be_drained_even_with_yes() -> None:
     response = sim.command("drain", IP_1, insist=True)
     assert not response.ok
     assert response.sentence.endswith("no published address; --yes cannot override this")
+
+
+@pytest.mark.parametrize("subject", [IP_1, "site:ams"])
+@pytest.mark.parametrize("is_forced_up", [False, True])
+@pytest.mark.parametrize(("failed", "min_published"), [((IP_2, IP_3), 0), ((IP_2,), 2)])
+def test_failed_address_that_is_still_published_does_not_count_as_remaining(
+    subject: str, failed: tuple[str, ...], min_published: int, *, is_forced_up: bool
+) -> None:
+    lb = with_sites(WWW, SITES)
+    down_after_s = 0.0 if is_forced_up else 60.0
+    policy = replace(lb.policy, min_published=min_published, down_after_s=down_after_s)
+    sim = start(replace(lb, policy=policy))
+    for address in failed if is_forced_up else ():
+        assert sim.command("force-up", address).ok
+    sim.vote_all(dict.fromkeys(failed, "down"))
+    assert "use --yes to drain" in sim.command("drain", subject).sentence
+    assert sim.dns(WWW) == (IP_1, IP_2, IP_3)
+    assert sim.command("drain", subject, insist=True).ok
+    assert sim.dns(WWW) == (IP_2, IP_3)
+
+
+def sim_with_drained_site() -> ControllerSim:
+    sim = start(with_sites(WWW, {IP_1: "ams", IP_2: "fra", IP_3: "fra"}))
+    assert sim.command("drain", "site:ams").ok
+    return sim
+
+
+def test_drained_site_returns_only_when_the_published_last_resort_fails() -> None:
+    sim = sim_with_drained_site()
+    assert sim.command("drain", "site:fra").ok
+    assert sim.dns(WWW) == (IP_2, IP_3)
+    for votes, published in (
+        ({IP_2: "down"}, (IP_3,)),
+        ({IP_2: "up"}, (IP_2, IP_3)),
+        ({IP_2: "down", IP_3: "down"}, (IP_1,)),
+    ):
+        sim.vote_all(votes)
+        sim.wait(70)
+        assert sim.dns(WWW) == published
+
+
+def test_site_drain_that_brings_a_drained_address_back_needs_confirmation() -> None:
+    sim = sim_with_drained_site()
+    sim.vote_all({IP_2: "unknown", IP_3: "unknown"})
+    response = sim.command("drain", "site:fra")
+    assert response.sentence.startswith(f"a drained address may return to DNS for {WWW}")
+    assert sim.dns(WWW) == (IP_2, IP_3)
+    assert sim.command("drain", "site:fra", insist=True).ok
+    assert sim.dns(WWW) == (IP_1,)
+
+
+def test_failed_address_can_be_drained_while_it_waits_out_down_after() -> None:
+    lb = with_sites(WWW, SITES)
+    sim = start(replace(lb, policy=replace(lb.policy, min_published=3, down_after_s=60.0)))
+    sim.vote_all({IP_1: "down"})
+    assert sim.command("drain", IP_1).ok

@@ -11,6 +11,7 @@ from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.decision_settings import GuardSettings
+from dnslb.model.views.command_forecast import CommandForecast, NameOutcome
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.doubles.forecasts import forecast_in
 
@@ -24,7 +25,7 @@ def random_balancer(rng: random.Random, name: str) -> LoadBalancer:
     endpoints = [
         replace(
             make_endpoint(f"tcp://{address}:80", priority=rng.choice([0, 0, 1])),
-            site=SITES[ADDRESSES.index(address) % 2],
+            site=rng.choice(SITES),
         )
         for address in rng.sample(ADDRESSES, rng.randint(1, 4))
     ]
@@ -34,6 +35,7 @@ def random_balancer(rng: random.Random, name: str) -> LoadBalancer:
         min_published=rng.choice([0, 1, 1, 2, 0.5]),
         when_all_down=rng.choice(["keep", "keep", "all", "none"]),
         failback=rng.choice(["auto", "auto", "manual"]),
+        down_after_s=rng.choice([0.0, 0.0, 60.0]),
         max_withdraw=rng.choice([1.0, 1.0, 0.5, 0.0]),
     )
 
@@ -50,6 +52,8 @@ class RandomRun:
             guard=GuardSettings(total_from=self.rng.choice([2, 10])),
         )
         self.sims = [ControllerSim(self._settings) for _ in range(2)]
+        self.lbs = {lb.name: lb for lb in lbs}
+        self.votes = dict.fromkeys(ADDRESSES, "up")
         has_foreign_record = self.rng.random() < 0.3
         for sim in self.sims:
             if has_foreign_record:
@@ -61,6 +65,7 @@ class RandomRun:
         rng = self.rng
         addresses = rng.sample(ADDRESSES, rng.randint(0, 3))
         votes = {address: rng.choice(["up", "up", "down", "unknown"]) for address in addresses}
+        self.votes |= votes
         action = rng.choice(["pause", "resume", "resume", "edit", "remove", *["none"] * 8])
         name = rng.choice(NAMES)
         wait_s = rng.choice([0.5, 5, 70])
@@ -85,7 +90,7 @@ class RandomRun:
             return [Command("release", (NAMES[2],), "kim", delete=rng.random() < 0.7)]
         if kind in ("approve", "drop"):
             return [Command(kind, (rng.choice(self.sims[0].held_ids() or ["0000000a"]),), "kim")]
-        subjects = rng.sample([*ADDRESSES, "site:fra"], rng.choice([1, 1, 1, 3]))
+        subjects = rng.sample([*ADDRESSES, "site:ams", "site:fra"], rng.choice([1, 1, 1, 3]))
         return [Command(kind, (s,), "kim", lb=rng.choice([None, *NAMES])) for s in subjects]
 
 
@@ -93,6 +98,25 @@ def run(sim: ControllerSim, command: Command, *, insist: bool) -> tuple[bool, st
     fields = {"lb": command.lb, "delete": command.delete, "insist": insist}
     response = sim.command(command.kind, *command.subjects, **fields)
     return response.ok, response.sentence
+
+
+def check_against_votes(
+    state: RandomRun, commands: list[Command], forecast: CommandForecast, outcome: NameOutcome
+) -> None:
+    """Judge one name's outcome by the configuration and the votes alone."""
+    endpoints = state.lbs[outcome.name].endpoints
+    working = {e.address for e in endpoints if state.votes[e.address] == "up"}
+    assert max(outcome.healthy_before, outcome.healthy_after) <= len(working)
+    if commands[0].kind != "drain" or len(commands) > 1:
+        return
+    subject = commands[0].subjects[0]
+    if subject.startswith("site:"):
+        site_addresses = {e.address for e in endpoints if subject == f"site:{e.site}"}
+        assert outcome.selected == site_addresses
+    if not forecast.commands[0].risk and outcome.withdrawn & outcome.selected & working:
+        assert outcome.desired & working, "an unconfirmed drain left no working address"
+    if not forecast.commands[0].risk:
+        assert not outcome.returning_drained, "an unconfirmed drain added a drained address"
 
 
 def check_one_forecast(state: RandomRun) -> None:
@@ -108,11 +132,13 @@ def check_one_forecast(state: RandomRun) -> None:
                 assert sentence.startswith(outcome.risk)
             result = run(each_sim, command, insist=bool(outcome.risk))
             assert result == (not outcome.is_refused, outcome.sentence)
+        assert outcome.replacement == "".join(outcome.sentence.partition("this replaces")[1:])
     expected = {**before, **{outcome.name: outcome.after for outcome in forecast.names}}
     assert {name: frozenset(sim.dns(name)) for name in NAMES} == expected, commands
     for outcome in forecast.names:
         assert outcome.before == before[outcome.name]
         assert bool(outcome.blocker) == (outcome.after != outcome.desired)
+        check_against_votes(state, commands, forecast, outcome)
     assert (sim.state, sim.records, sim.log) == (twin.state, twin.records, twin.log)
 
 
