@@ -155,6 +155,14 @@ class IncidentLog:
         if problems := tuple(p for p in incident.problems if p[:2] not in self._group_by_key):
             self._restore(replace(incident, problems=problems, unsent=0), now.mono)
 
+    def continue_incident(self, incident: Incident, now: Now) -> None:
+        """Continue another log's incident with its undelivered messages, as after a restart."""
+        if not self.has_incident(incident.id):
+            self._restore(incident, now.mono + STARTUP_GRACE_S - RESOLVE_S)
+
+    def has_incident(self, incident_id: str) -> bool:
+        return incident_id in self._groups
+
     def forget_incident(self, incident_id: str) -> None:
         group = self._groups.pop(incident_id, None)
         for key in group.members if group else ():

@@ -8,6 +8,10 @@ do, under the same id. The next leader that has the incident copies it to the cl
 then it alone sends the resolution, even if the instances have been replaced by then.
 
 The same goes for failed addresses in DNS while no instance leads for long enough to report them.
+
+A message never waits for storage. The leader therefore also stores a new incident locally until the
+cluster has it. If it loses the lease or restarts before that, the incident is *stranded*: it
+continues in the own log, where it resolves unless a leader turns out to have it or takes it over.
 """
 
 from __future__ import annotations
@@ -34,6 +38,8 @@ _REPLICA_SHARED_KINDS = (Kind.KUBERNETES, Kind.LEASE_STATE, Kind.LEASE_STUCK)
 """The kinds that the other replicas, and this one's replacement, report under the same id."""
 _LEASE_RISK_KINDS = frozenset((*_NO_LEADER, *_NO_TERM_KINDS, Kind.RAFT_WAITING, Kind.RAFT_COPY))
 """An instance that has one of these alerts cannot count on holding the lease."""
+_CUT_OFF_KINDS = (Kind.RAFT_NO_LEADER, *_REPLICA_SHARED_KINDS)
+"""A follower that has one of these alerts may not know the cluster's incidents."""
 _GUARANTEE_KINDS = (Kind.FAILOVER_BLOCKED, Kind.ALL_DOWN)
 """The kinds that must reach an operator even if there is no leader to send them."""
 _PROCESS_KINDS = (Kind.NOTIFY_FAILED, Kind.CRASH_LOOP)
@@ -76,6 +82,10 @@ class IncidentTracker:
         self._firing_kinds: set[str] = set()
         # The problems that this instance is reporting in place of a leader.
         self._stand_in_problems: dict[Key, Problem] = {}
+        # The problems with failed addresses that had no incident when this instance last followed.
+        self._inherited_problems: dict[Key, Problem] = {}
+        # The incidents that are known to be stored, besides those in a log's snapshot.
+        self._confirmed: tuple[Incident, ...] = ()
 
     def start(self, own_incidents: Iterable[Incident], now: Now) -> None:
         """Continue with this instance's stored incidents."""
@@ -84,6 +94,7 @@ class IncidentTracker:
     def set_stored_incidents(self, incidents: tuple[Incident, ...]) -> None:
         """Record the incidents in the stored state that all instances share."""
         self.last_stored = incidents
+        self._confirmed = incidents
 
     def update(
         self,
@@ -96,19 +107,27 @@ class IncidentTracker:
         is_unknown: IsUnknown = lambda key, addresses: False,
     ) -> None:
         """Update both logs. ``can_send`` is whether notifications are configured."""
+        if not is_leader:
+            self._leave_cluster_log(now)
+        self._update_inherited_problems(problems, is_leader=is_leader)
         if has_lasting_leader:
             self._stand_in_problems = self._unfinished_stand_in_problems(problems)
         else:
             self._stand_in_problems = self._unattended_problems(problems)
         own_keys = self._own_keys(problems)
         self._firing_kinds = {kind for kind, _ in problems}
-        if not is_leader:
-            self.shared_log = None
-        elif self.shared_log is None:
+        if is_leader and self.shared_log is None:
             self.shared_log = self._take_over_cluster_log(now)
+            self._confirmed = self.last_stored
         if self.shared_log is not None:
             self._last_led = (self.shared_log, now.mono)
-        self.own.update(problems, now, lambda key: key not in own_keys, is_unknown)
+        unverified_keys = self._unverified_stranded_keys()
+        self.own.update(
+            problems,
+            now,
+            lambda key: key not in own_keys,
+            lambda key, addresses: key in unverified_keys or is_unknown(key, addresses),
+        )
         if self.shared_log is not None:
             self._skip_hold_down_of_old_failures(problems, now)
             self.shared_log.update(problems, now, own_keys.__contains__, is_unknown)
@@ -117,6 +136,66 @@ class IncidentTracker:
                 if not incident.problems and (not can_send or incident.kind == Kind.NOTIFY_FAILED):
                     log.forget_incident(incident.id)
         self._hand_over_to_cluster_log(now, can_send=can_send)
+
+    @property
+    def local_incidents(self) -> tuple[Incident, ...]:
+        """The state to store locally: the own incidents, and those that the cluster may lack."""
+        unstored = (i for i in self._unstored_incidents() if not self.own.has_incident(i.id))
+        return (*self.own.incidents, *unstored)
+
+    def _unstored_incidents(self) -> list[Incident]:
+        """Return the incidents in this leader's log that it does not know to be stored."""
+        if self.shared_log is None:
+            return []
+        stored_ids = {i.id for i in (*self._confirmed, *self.shared_log.snapshot)}
+        return [i for i in self.shared_log.incidents if i.id not in stored_ids]
+
+    def _leave_cluster_log(self, now: Now) -> None:
+        """Stop leading, and move the incidents that the next leader may lack to the own log."""
+        if self.shared_log is None:
+            return
+        for incident in self._unstored_incidents():
+            self.own.continue_incident(incident, now)
+            self.shared_log.forget_incident(incident.id)
+            self.last_stored = tuple(i for i in self.last_stored if i.id != incident.id)
+            self._handoff_ids.discard(incident.id)
+        self.shared_log = None
+
+    def _is_stranded(self, incident: Incident) -> bool:
+        """Return whether an own incident is the cluster's, with an id that others may not know."""
+        is_local = self._is_local(incident.kind, incident.severity)
+        return not (is_local or self._has_shared_id(incident))
+
+    def _unverified_stranded_keys(self) -> set[Key]:
+        """Return the alerts of stranded incidents that a leader has, or may have, as firing.
+
+        A follower does not see every alert of the leader.
+        """
+        keys = {p[:2] for i in self.own.incidents if self._is_stranded(i) for p in i.problems}
+        if self.shared_log is None and not self._firing_kinds.isdisjoint(_CUT_OFF_KINDS):
+            return keys
+        firing = (i for i in self._foreign_incidents if not i.ended_wall)
+        return keys.intersection(p[:2] for incident in firing for p in incident.problems)
+
+    def _update_inherited_problems(
+        self, problems: Mapping[Key, Problem], *, is_leader: bool
+    ) -> None:
+        """Track the problems that another member may be reporting in place of a leader."""
+        if is_leader:
+            keys = self._inherited_problems.keys() - _critical_keys(self._cluster_incidents)
+            self._inherited_problems = {key: problems[key] for key in keys if key in problems}
+        else:
+            self._inherited_problems = self._unattended_problems(problems)
+
+    def _inherited_incident_id(self, kind: str) -> str:
+        """Return the shared id for an inherited problem, unless another incident has that id.
+
+        Members can disagree on whether the last leader lasted, so one may have sent that id.
+        """
+        incident_id = digest(self._owner_id, kind)
+        is_inherited = any(p.alert.kind == kind for p in self._inherited_problems.values())
+        is_taken = any(i.id == incident_id for i in (*self._cluster_incidents, *self.own.incidents))
+        return incident_id if is_inherited and not is_taken else ""
 
     def _own_keys(self, problems: Mapping[Key, Problem]) -> set[Key]:
         """Return the problems that belong in this instance's log, with their consequences."""
@@ -137,7 +216,9 @@ class IncidentTracker:
             log, led_mono = self._last_led
             if now.mono - led_mono <= _BRIEF_LOSS_S_MAX and log.incidents == self.last_stored:
                 return log
-        log = IncidentLog(self.last_stored, now, self._shared_hold_down)
+        log = IncidentLog(
+            self.last_stored, now, self._shared_hold_down, self._inherited_incident_id
+        )
         log.snapshot = ()  # An earlier term may have ended before it stored them.
         return log
 
@@ -217,8 +298,9 @@ class IncidentTracker:
 
     def record_delivery(self, log: IncidentLog, message: Notification, now: Now) -> None:
         """Record a delivery from ``log``, which may be that of a term that has ended meanwhile."""
-        if log is self.own:
-            log.record_delivery(message, now)
+        is_moved = log is not self.shared_log and message.incident.id not in self._handoff_ids
+        if log is self.own or (is_moved and self.own.has_incident(message.incident.id)):
+            self.own.record_delivery(message, now)
         else:
             current_log = self.shared_log or IncidentLog(self.last_stored, now)
             current_log.record_delivery(message, now)
@@ -232,6 +314,8 @@ class IncidentTracker:
         """
         incidents = (i for i in self.own.incidents if i.sent_wall or not i.unsent)
         open_kinds = self._firing_kinds.intersection(_REPLICA_SHARED_KINDS)
+        if open_kinds:  # It cannot tell either whether the cluster has stored a stranded incident.
+            incidents = (i for i in incidents if not self._is_stranded(i))
         return [i for i in incidents if i.id not in self._handoff_ids and i.kind not in open_kinds]
 
     def _hand_over_to_cluster_log(self, now: Now, *, can_send: bool) -> None:
@@ -243,10 +327,13 @@ class IncidentTracker:
                 self.own.forget_incident(incident.id)
             elif self.shared_log is not None and incident.id not in cluster_ids:
                 is_notified = not (can_send and incident.unsent)
-                is_shared = incident.kind in (*_NO_LEADER, *_NO_TERM_KINDS)
-                if is_notified and (is_shared or self._has_shared_id(incident)):
+                is_shared = incident.kind in _NO_LEADER or self._has_shared_id(incident)
+                is_shared |= incident.kind in _NO_TERM_KINDS
+                if is_notified and (is_shared or self._is_stranded(incident)):
                     self.shared_log.adopt_incident(incident, now)
         self.last_stored = self._cluster_incidents
+        # A later incident may have the id of one that has resolved.
+        self._confirmed = tuple(i for i in self._confirmed if i.id in cluster_ids)
         self._handoff_ids = {i.id for i in self.last_stored} & {i.id for i in self.own.incidents}
 
     def _is_local(self, kind: str, severity: str) -> bool:

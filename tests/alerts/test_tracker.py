@@ -1,16 +1,22 @@
-"""Failed addresses are reported even if no process runs for a whole hold-down."""
+"""Incidents are reported and resolved across restarts and leader changes."""
 
 from __future__ import annotations
+
+from dataclasses import replace
 
 import pytest
 
 from dnslb.alerts.problems import Problem
+from dnslb.alerts.root_causes import Key
 from dnslb.alerts.tracker import IncidentTracker
 from dnslb.api.alert_kinds import Kind
 from dnslb.model.current_time import Now
+from dnslb.model.state.notified_incidents import Incident
 from dnslb.model.views.status import StatusAlert
 
 START = Now(1000.0, 1000.0, 1_700_000_000.0)
+ALL_DOWN = (Kind.ALL_DOWN, "www")
+ZONE_ERROR = (Kind.ZONE_ERROR, "example.org")
 
 
 @pytest.mark.parametrize("kind", [Kind.ALL_DOWN, Kind.FAILOVER_BLOCKED])
@@ -25,3 +31,103 @@ def test_only_a_new_process_reports_an_old_failure_at_once(kind, uptime_s, failu
     problems = {(kind, "www"): Problem(alert, (kind, "www"), failed_wall=now.wall - failure_age_s)}
     tracker.update(problems, now, is_leader=True, can_send=True)
     assert [message.state for _, message in tracker.due(now, None)] == ["firing"] * is_sent
+
+
+class Member:
+    """A tracker that is updated once a second, and whose messages are all delivered."""
+
+    def __init__(self, own_incidents: tuple[Incident, ...] = ()) -> None:
+        self.now = START
+        self.tracker = IncidentTracker((), "example", lambda: 1, START)
+        self.tracker.start(own_incidents, START)
+        self.messages: list[tuple[str, str]] = []
+
+    def run(self, seconds: int, *keys: Key, is_leader: bool, is_attended: bool = True) -> None:
+        problems = {k: Problem(StatusAlert.new("critical", *k, "bad", "look"), k) for k in keys}
+        for _ in range(seconds):
+            self.now = self.now.advanced_by(1)
+            self.tracker.update(
+                problems,
+                self.now,
+                is_leader=is_leader,
+                can_send=True,
+                has_lasting_leader=is_attended,
+            )
+            for log, message in list(self.tracker.due(self.now, None)):
+                self.messages.append((message.state, message.incident.id))
+                self.tracker.record_delivery(log, message, self.now)
+
+
+def leader_with_unstored_page(key: Key) -> tuple[Member, str]:
+    member = Member()
+    member.run(11, key, is_leader=True)
+    ((_, incident_id),) = member.messages
+    return member, incident_id
+
+
+@pytest.mark.parametrize("key", [ALL_DOWN, ZONE_ERROR])
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("leads_again", [False, True])
+def test_page_that_the_cluster_never_stored_is_resolved(key, is_restarted, leads_again):
+    member, incident_id = leader_with_unstored_page(key)
+    if is_restarted:
+        member = Member(member.tracker.local_incidents)
+    member.messages.clear()
+    member.tracker.set_stored_incidents(())
+    member.run(2, key, is_leader=False)
+    member.run(30, key, is_leader=leads_again)
+    assert member.messages == []
+    member.run(130, is_leader=leads_again)
+    assert member.messages == [("resolved", incident_id)]
+    assert member.tracker.local_incidents == ()
+
+
+def test_stored_page_is_left_to_the_next_leader():
+    member, incident_id = leader_with_unstored_page(ALL_DOWN)
+    member.tracker.shared_log.snapshot = member.tracker.shared_log.incidents
+    assert member.tracker.local_incidents == ()
+    member.run(130, is_leader=False)
+    assert member.messages == [("firing", incident_id)]
+
+
+def test_unstored_page_stays_open_while_the_next_leader_reports_its_alert():
+    member, incident_id = leader_with_unstored_page(ZONE_ERROR)
+    (incident,) = member.tracker.shared_log.incidents
+    member.tracker.set_stored_incidents((replace(incident, id="other"),))
+    member.run(200, is_leader=False)
+    assert member.messages == [("firing", incident_id)]
+    member.tracker.set_stored_incidents((replace(incident, id="other", ended_wall=1.0),))
+    member.run(61, is_leader=False)
+    assert member.messages[1:] == [("resolved", incident_id)]
+
+
+def test_member_that_is_cut_off_does_not_resolve_what_the_cluster_may_have_stored():
+    member, incident_id = leader_with_unstored_page(ZONE_ERROR)
+    (incident,) = member.tracker.shared_log.incidents
+    member.run(200, (Kind.KUBERNETES, "dns/dnslb"), is_leader=False)
+    assert member.tracker.orphaned_incidents() == []
+    member.tracker.set_stored_incidents((incident,))
+    member.run(200, is_leader=False)
+    assert ("resolved", incident_id) not in member.messages
+
+
+def test_new_leader_uses_the_id_of_a_member_that_saw_no_lasting_leader():
+    follower = Member()
+    follower.run(11, ALL_DOWN, is_leader=False, is_attended=False)
+    leader = Member()
+    leader.run(5, ALL_DOWN, is_leader=False)
+    leader.run(11, ALL_DOWN, is_leader=True)
+    assert leader.messages == follower.messages != []
+    leader.run(130, is_leader=True)
+    leader.run(11, ALL_DOWN, is_leader=True)
+    assert leader.messages[2] != leader.messages[0]
+
+
+def test_new_leader_gives_another_outage_its_own_id():
+    other_outage = (Kind.ALL_DOWN, "api")
+    member = Member()
+    member.run(1, ALL_DOWN, is_leader=False)
+    member.run(11, ALL_DOWN, is_leader=True)
+    member.run(1, ALL_DOWN, other_outage, is_leader=False)
+    member.run(11, ALL_DOWN, other_outage, is_leader=True)
+    assert len(set(member.messages)) == 2

@@ -81,6 +81,7 @@ class _Page:
     sent_at: float
     justified_at: float
     """When one of its alerts was last seen."""
+    sender: str
     named_keys: set[AlertKey] = field(default_factory=set)
     covered_keys: set[AlertKey] = field(default_factory=set)
     """The alerts that it does not name, but that have been seen to follow from its cause."""
@@ -129,6 +130,8 @@ class PageOracle:
         self._unpaged_crash_loops: dict[str, float] = {}
         self.is_resolving = False
         """Whether a page is open whose alerts have ended."""
+        self.has_duplicate = False
+        """Whether an alert was paged under two ids, each of which needs its resolution."""
 
     @property
     def has_unchecked_events(self) -> bool:
@@ -342,7 +345,7 @@ class PageOracle:
             return
         is_new_page = message["id"] not in self._open_pages_by_id
         page = self._open_pages_by_id.get(message["id"]) or _Page(
-            message["title"], sent_at, sent_at
+            message["title"], sent_at, sent_at, message["instance_id"]
         )
         page.is_delayed |= sent_at <= self._retry_deadline
         problems = [problem for problem in message["problems"] if problem["severity"] == "critical"]
@@ -436,22 +439,27 @@ class PageOracle:
             last_seen_by_family.get(family, LONG_AGO) >= window_start for family in families
         ):
             raise Violation("false-alarm", f'the page "{page.title}" has no critical alert')
-        if page.named_keys and all(map(self._has_open_page, page.named_keys)):
+        earlier_pages = [self._open_pages_naming(key) for key in page.named_keys]
+        if not earlier_pages or not all(earlier_pages):
+            return
+        if all(any(self._must_know(page.sender, p) for p in pages) for pages in earlier_pages):
             raise Violation("false-alarm", f'"{page.title}" paged again while it was open')
+        self.has_duplicate = True
 
-    def _has_open_page(self, key: AlertKey) -> bool:
-        """Return whether a page names an alert that has fired ever since."""
+    def _open_pages_naming(self, key: AlertKey) -> list[_Page]:
+        """Return the open pages that name an alert that has fired ever since."""
         began_at, _ = self._episodes_by_key.get(key, (NEVER, NEVER))
-        return any(
-            key in page.named_keys
-            and began_at <= page.sent_at
-            # Otherwise the sender may have lost the lease before it could store the incident.
-            and not any(
-                0 <= changed_at - page.sent_at <= PAGE_DEADLINE_S
-                for changed_at in self._leader_change_times
-            )
-            for page in self._open_pages_by_id.values()
-        )
+        pages = self._open_pages_by_id.values()
+        return [page for page in pages if key in page.named_keys and began_at <= page.sent_at]
+
+    def _must_know(self, member: str, page: _Page) -> bool:
+        """Return whether a member must know of a page, although it may not have been stored."""
+        has_pods = bool(self._ground_truth.scenario.lease_s)
+        may_be_new_pod = has_pods and self._member_absent_at >= page.sent_at
+        if member == page.sender and not may_be_new_pod:
+            return True
+        changes = self._leader_change_times
+        return not any(0 <= at - page.sent_at <= PAGE_DEADLINE_S for at in changes)
 
     def _require_alerts_ended(self, page: _Page, resolved_at: float) -> None:
         if resolved_at <= self._retry_deadline:  # The resolution may be older than the alert.

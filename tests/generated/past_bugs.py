@@ -511,4 +511,17 @@ REGRESSION_SCENARIOS = {
         (Name("www.apps", (3, 5, 6, 7), source="mixed"),),
         (START_STEP, Step("undeclare", target="www.apps.example.org")),
     ),
+    "a page that the leader could not store is never resolved": Scenario(
+        1,
+        www_names(1),
+        (
+            Step("start", wait=35),
+            fail(1, 8),
+            Step("stop", target="leader", how="isolate", wait=35),
+            Step("start", wait=5),
+            Step("recover", 1),
+        ),
+        members=2,
+        lease_s=15,
+    ),
 }

@@ -147,8 +147,8 @@ class ScenarioRunner:
         while self.name_steps.oracle.awaits_deletion():
             await self._perform_step(Step("approve", wait=ALERT_CHECK_INTERVAL_S))
         self.name_steps.oracle.verify_checks()
-        awaits_resolution = self.truth.scenario.awaits_resolution
         paging_oracle = self.paging_oracle
+        awaits_resolution = self.truth.scenario.awaits_resolution or paging_oracle.has_duplicate
         while (awaits_resolution and paging_oracle.is_resolving) or not paging_oracle.is_settled:
             await self._perform_step(Step("wait", wait=ALERT_CHECK_INTERVAL_S))
 

@@ -174,7 +174,7 @@ class AlertNotifier:
             notification = Notification(incident, "resolved", notes=(note,))
             if await self._try_send(notification):
                 self.tracker.own.forget_incident(incident.id)
-                await _try_store(self._local_store, self.tracker.own.incidents, skip_log=False)
+                await _try_store(self._local_store, self.tracker.local_incidents, skip_log=False)
 
     async def _restart_on_error(self, run_task: Callable[[], Awaitable[None]]) -> None:
         while True:
@@ -209,7 +209,9 @@ class AlertNotifier:
             )
             self._list_open_incidents()
             new_incidents = [incident_log.incidents for incident_log in tracker.logs]
-            if old_incidents != new_incidents or any(self._due_messages()):
+            has_changed = old_incidents != new_incidents
+            is_unsaved = tracker.local_incidents != tracker.own.snapshot
+            if has_changed or is_unsaved or any(self._due_messages()):
                 self._wake()
 
     def _list_open_incidents(self) -> None:
@@ -239,15 +241,20 @@ class AlertNotifier:
         """Store the incidents of ``get_log`` whenever they change."""
         has_failed = False
         while True:
-            if (active_log := get_log()) is None or active_log.incidents == active_log.snapshot:
+            active_log = get_log()
+            if active_log is None or self._to_store(active_log) == active_log.snapshot:
                 await self._wakeup_event.wait()
                 continue
-            incident_snapshot = active_log.incidents
+            incident_snapshot = self._to_store(active_log)
             has_failed = not await _try_store(store, incident_snapshot, skip_log=has_failed)
             if has_failed:
                 await trio.sleep(STORE_RETRY_S)
             else:
                 active_log.snapshot = incident_snapshot
+
+    def _to_store(self, incident_log: IncidentLog) -> tuple[Incident, ...]:
+        is_own = incident_log is self.tracker.own
+        return self.tracker.local_incidents if is_own else incident_log.incidents
 
     # ----------------------------------------------------------------------------------- delivering
 
