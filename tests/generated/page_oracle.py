@@ -87,6 +87,8 @@ class _Page:
     """The alerts that it does not name, but that have been seen to follow from its cause."""
     families: set[str] = field(default_factory=set)
     text_tokens: set[str] = field(default_factory=set)
+    names: set[str] = field(default_factory=set)
+    """The subjects of its alerts, and the names that they are about."""
     causes: set[Cause] = field(default_factory=set)
     """What was wrong in the ground truth when it was sent."""
     is_truncated: bool = False
@@ -94,6 +96,8 @@ class _Page:
     """Whether the receiver delayed it. It then only counts the alerts that had ended."""
     message_ids: set[str] = field(default_factory=set)
     last_sent_at: float = LONG_AGO
+    sent_at_by_sender: dict[tuple[str, bool], float] = field(default_factory=dict)
+    """When each member last sent it, before and after it worsened."""
     may_be_shared: bool = False
     """Whether it began without a lasting leader, so that each member may send it."""
     has_worsened: bool = False
@@ -367,6 +371,7 @@ class PageOracle:
             page.named_keys |= {("failover-blocked", name) for name in names}
         page.families |= set(map(_alert_family, problems))
         page.text_tokens |= _tokenize(message["text"])
+        page.names |= _names_in(message)
         page.causes |= {
             cause
             for cause, seen_at in self._seen_at_by_cause.items()
@@ -386,6 +391,7 @@ class PageOracle:
             page.may_be_shared = is_cluster and unsettled_at > began_at - RESOLVE_S
         page.message_ids.add(message["message_id"])
         page.last_sent_at = sent_at
+        page.sent_at_by_sender[message["instance_id"], message["worsened"]] = sent_at
         page.has_worsened |= message["worsened"]
         page.has_told_impact |= message["impact"].startswith("clients are affected")
         page.has_told_impact |= message["worsened"] or message["title"].startswith("outage ")
@@ -404,8 +410,16 @@ class PageOracle:
         # The sender may have lost the lease before it could store the delivery.
         changes = (*self._leader_change_times, self._oracle.lease_lapsed_until)
         is_unstored = any(0 <= at - page.last_sent_at <= PAGE_DEADLINE_S for at in changes)
-        if not (is_unstored or page.may_be_shared):
+        if not (is_unstored or self._is_shared_message(page, message)):
             raise Violation("false-alarm", f'"{page.title}" was sent again, but is no worse')
+
+    def _is_shared_message(self, page: _Page, message: Mapping[str, Any]) -> bool:
+        """Return whether a message is a process's first about these alerts under a shared id."""
+        sender = (message["instance_id"], message["worsened"])
+        is_first = page.sent_at_by_sender.get(sender, LONG_AGO) <= self._member_absent_at
+        is_news = not _names_in(message) <= page.names
+        is_news |= not set(map(_alert_family, message["problems"])) <= page.families
+        return page.may_be_shared and (is_first or is_news)
 
     def _may_resolve_early(self, page: _Page, message: Mapping[str, Any]) -> bool:
         """Return whether a resolution was delayed, or leaves its names to another page."""
@@ -597,12 +611,16 @@ class PageOracle:
 
     def _may_lack_data(self, page: _Page, alerts: Sequence[_LinkedAlert]) -> bool:
         """Return whether dnslb may be unable to tell that a page's alerts have ended."""
+        kinds = {kind for kind, _ in page.named_keys | page.covered_keys}
+        if kinds == {"crash-loop"}:
+            return False
         is_zone_unread = any(_alert_family(linked.alert) == _PROVIDER for linked in alerts)
         is_zone_unread |= any(cause[0] == "provider" for cause in self._active_causes())
         is_zone_unread |= any(
             self._oracle.writable_from(copy, is_urgent=False) > self._ground_truth.now()
             for copy in self._ground_truth.copies_by_key.values()
         )
+        is_zone_unread &= kinds != {"all-down"}  # Health alone shows that it has ended.
         # A follower cannot tell why a failed address is still in DNS.
         has_failure = any(cause[0] == "server" for cause in self._active_causes())
         if is_zone_unread or (page.may_be_shared and has_failure):
@@ -662,6 +680,12 @@ def _is_related(page: _Page, linked_alert: _LinkedAlert) -> bool:
         or not linked_alert.related_keys.isdisjoint(page.named_keys | page.covered_keys)
         or not names.isdisjoint(page.text_tokens)
     )
+
+
+def _names_in(message: Mapping[str, Any]) -> set[str]:
+    problems = message["problems"]
+    names = {name for alert in problems for name in (alert.get("about") or {}).get("names", ())}
+    return names.union(alert["subject"] for alert in problems)
 
 
 def _names_with_failures(problems: Iterable[OverdueProblem]) -> set[str]:
