@@ -78,6 +78,7 @@ FOLLOW_HEARTBEAT_S = 1.0
 USER_LOOKUP_TIMEOUT_S = 1.0
 CACHED_USER_NAMES_MAX = 256
 STAMP_TIMEOUT_S = 0.5
+STATE_LOAD_TIMEOUT_S = 3.0
 JSON_LINES = "application/x-ndjson"
 _KINDS = {400: "bad-request", 404: "not-found", 405: "bad-request", 409: "refused", 503: "busy"}
 
@@ -220,8 +221,10 @@ class ControlHandlers:
         return json_list_chunks(append_older_changes(local_changes, self._streams.older_changes))
 
     async def get_overrides(self, request: ServerRequest) -> Response:
-        active_commands = serializers.active_command_messages(self._operations.status.value)
-        return self._stream(json_list_chunks(active_commands))
+        with trio.move_on_after(STATE_LOAD_TIMEOUT_S):
+            status = await self._operations.status.wait_value(lambda s: s.is_state_loaded)
+            return self._stream(json_list_chunks(serializers.active_command_messages(status)))
+        raise HttpError(503, "the overrides are not known yet: dnslb has not read its stored state")
 
     async def get_explanation(self, request: ServerRequest) -> Response:
         if len(request.segments) != 3:

@@ -133,6 +133,25 @@ async def test_watch_stream_omits_round_trip_times(autojump_clock: trio.abc.Cloc
     assert queried_monitors == []
 
 
+async def test_overrides_are_an_error_while_the_stored_state_is_unread(autojump_clock) -> None:
+    operations = FakeOperations(replace(STATUS, is_state_loaded=False))
+    status, body = await call_api(operations, "/v1/overrides")
+    assert status == 503
+    assert "has not read its stored state" in json.dumps(body)
+
+
+async def test_overrides_wait_for_the_stored_state(autojump_clock, nursery) -> None:
+    operations = FakeOperations(replace(STATUS, is_state_loaded=False))
+
+    async def load_state() -> None:
+        await trio.sleep(1)
+        operations.set_status(STATUS)
+
+    nursery.start_soon(load_state)
+    assert await call_api(operations, "/v1/overrides") == (200, [])
+    assert operations.status.value.is_state_loaded
+
+
 async def test_read_routes_return_status_members_endpoints_and_explanations() -> None:
     operations = FakeOperations(STATUS)
     status, body = await call_api(operations, "/v1/status")

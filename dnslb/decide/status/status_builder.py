@@ -216,6 +216,7 @@ class StatusBuilder:
             released_rrsets=self._released_rrsets(),
             health_counts={w: states.count(byte) for byte, w in enumerate(VOTE_STATES)},
             has_lasting_leader=self._leadership.is_attended(now.mono),
+            is_state_loaded=self._store.is_loaded,
         )
         return self.latest_status
 

@@ -582,6 +582,8 @@ class Status:
     """The open incidents, which the daemon adds."""
     has_lasting_leader: bool = True
     """False if no instance has recently led for long enough to send a notification."""
+    is_state_loaded: bool = True
+    """False until the stored state has been read; `operator` is empty until then."""
     leader_seen_wall: float | None = None
     """When this member of a cluster last had a leader. The daemon adds it."""
 
