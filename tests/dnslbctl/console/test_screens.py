@@ -279,7 +279,7 @@ def test_reopened_pane_never_shows_stale_content(
         await driver.press("3", "1")
         members = tuple(replace(m, reached=m.is_self) for m in RAFT_VIEW.members)
         daemon.fake_ops.members = replace(RAFT_VIEW, role="candidate", leader=None, members=members)
-        await driver.wait_text("quorum 2 not met")
+        await driver.wait_text("voters 1/3")
         monkeypatch.setattr(driver.console, "call_after_refresh", lambda *_: True)
         await driver.press("3")
         assert "quorum 2 not met" in driver.text
