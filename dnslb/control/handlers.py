@@ -221,10 +221,13 @@ class ControlHandlers:
         return json_list_chunks(append_older_changes(local_changes, self._streams.older_changes))
 
     async def get_overrides(self, request: ServerRequest) -> Response:
+        status = self._operations.status
         with trio.move_on_after(STATE_LOAD_TIMEOUT_S):
-            status = await self._operations.status.wait_value(lambda s: s.is_state_loaded)
-            return self._stream(json_list_chunks(serializers.active_command_messages(status)))
-        raise HttpError(503, "the overrides are not known yet: dnslb has not read its stored state")
+            while not status.value.is_state_loaded:
+                await status.wait_changed(status.revision)
+        if not status.value.is_state_loaded:
+            raise HttpError(503, "the overrides are unknown: dnslb has not read its stored state")
+        return self._stream(json_list_chunks(serializers.active_command_messages(status.value)))
 
     async def get_explanation(self, request: ServerRequest) -> Response:
         if len(request.segments) != 3:
