@@ -138,7 +138,7 @@ class EventWriter:
 
     @property
     def problem(self) -> str:
-        """Why Events are not being recorded, or ""."""
+        """The reason that Events are not being recorded, or ""."""
         return self._failure or next(iter(self._refusals.values()), "")
 
     async def run(self) -> None:

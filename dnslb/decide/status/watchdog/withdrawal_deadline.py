@@ -55,7 +55,7 @@ class WithdrawalDeadline:
 
     @property
     def paused_s(self) -> float:
-        """How long the stopwatch had run before its latest pause."""
+        """The time that the stopwatch had counted before its latest pause."""
         return self._elapsed_s
 
     def late_s(self, now_mono: float) -> float | None:
