@@ -27,7 +27,7 @@ from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.decide.changes.zone_plan import KeptAddresses, PlanningInputs, ZoneDraft
 from dnslb.decide.guard.withdrawal_guard import HoldEpisode, Withdrawal
 from dnslb.decide.selection.site_failures import SiteOutageDetector
-from dnslb.decide.state.store_client import WriteAheadState
+from dnslb.decide.state.write_ahead import WriteAheadState
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.balancers.discovered_names import table_of
 from dnslb.model.balancers.loadbalancer import share_of
