@@ -11,11 +11,9 @@ from functools import partial
 import trio
 
 from dnslb.cli.init.probes.app_response_detection import BAD_REQUEST_CODES
-from dnslb.cli.init.probes.application_check import (
-    ApplicationCheck,
-    SendError,
-    find_application_check,
-)
+from dnslb.cli.init.probes.application_check import ApplicationCheck
+from dnslb.cli.init.probes.application_client import SendError
+from dnslb.cli.init.probes.application_search import find_application_check
 from dnslb.cli.init.probes.proxied_paths import read_local_proxy
 from dnslb.model.balancers.auto_checks import (
     DEFAULT_PAGE_PATTERN,

@@ -10,11 +10,9 @@ import trio.testing
 
 from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.findings import describe_findings, findings_of
-from dnslb.cli.init.probes.application_check import (
-    ApplicationCheck,
-    RequestSender,
-    find_application_check,
-)
+from dnslb.cli.init.probes.application_check import ApplicationCheck
+from dnslb.cli.init.probes.application_client import RequestSender
+from dnslb.cli.init.probes.application_search import find_application_check
 from dnslb.cli.init.probes.web_probe import WebProber, WebProbeResult
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import ZoneLocation

@@ -14,12 +14,9 @@ import trio
 import trio.testing
 
 from dnslb.cli.init.probes import service_probe
-from dnslb.cli.init.probes.application_check import (
-    REQUESTS_MAX,
-    ApplicationCheck,
-    SendError,
-    find_application_check,
-)
+from dnslb.cli.init.probes.application_check import ApplicationCheck
+from dnslb.cli.init.probes.application_client import REQUESTS_MAX, SendError
+from dnslb.cli.init.probes.application_search import find_application_check
 from dnslb.cli.init.probes.proxied_paths import ProxyConfig
 from dnslb.cli.init.probes.service_probe import choose_check
 from dnslb.cli.init.probes.web_probe import WebProber, WebProbeResult
