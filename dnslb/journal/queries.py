@@ -18,6 +18,7 @@ from dnslb.journal.codec.line_format import (
     InputLine,
     LoadBalancerLine,
     LogEntryLine,
+    StoredStateLine,
 )
 from dnslb.journal.dns_changes import ChangeCollector
 from dnslb.journal.health_timeline import TimelineReader
@@ -130,6 +131,21 @@ class JournalArchive:
     def oldest_time(self) -> float:
         """Return the time at which the journal starts, or infinity if there is no journal."""
         return min((file.header.wall for file in readable_files(self.directory)), default=math.inf)
+
+    def managed_zones(self) -> set[str]:
+        """Return the zones that have had a load balancer at any time that the journal covers."""
+        zones: set[str] = set()
+        for file in readable_files(self.directory):
+            state = ReconstructedState()
+            for line in read_lines(file.path, ("lb", "state")):
+                if isinstance(line, LoadBalancerLine) and line.zone is not None:
+                    zones.add(line.zone)
+                elif isinstance(line, StoredStateLine):
+                    # Only the leader looks up zones, so a follower knows them only from here.
+                    state.apply_line(line)
+                    rrsets = state.stored_state.checkpoint.owned.values()
+                    zones.update(rrset.zone for rrset in rrsets)
+        return zones
 
     def timelines(self, since_wall: float, *, ended: bool = False) -> Timelines:
         """Return the health timelines of all load balancers and endpoints since ``since_wall``.

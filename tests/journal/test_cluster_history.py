@@ -21,7 +21,7 @@ from dnslb.control.history.merge import (
 )
 from dnslb.control.history.queries import HistoryQueries
 from dnslb.control.serializers import change_message
-from dnslb.decide.events_and_actions import LeaseChanged, StateLoaded
+from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.journal.queries import JournalArchive
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.election.cluster import MemberResponses
@@ -290,3 +290,13 @@ def test_placeholder_name_used_before_state_load_has_no_availability() -> None:
         "a.org@in",
         "b.org",
     ]
+
+
+@pytest.mark.parametrize("member", ["m1", "m2"])
+def test_journal_names_the_zone_of_a_removed_load_balancer(tmp_path: Path, member: str) -> None:
+    cluster = RecordedCluster(tmp_path)
+    cluster.run_for(20, is_down=True)
+    for sim in (cluster.leader, cluster.follower):
+        sim.feed(SettingsChanged(settings()))
+        sim.controller.rotate(sim.now.wall)
+    assert JournalArchive(tmp_path / member).managed_zones() == {"example.org"}

@@ -226,7 +226,8 @@ FENCE_RESET_PAGE = HelpPage(
     "remove a zone's stale ownership marker",
     "Remove the ownership marker (the _dnslb TXT record) of an instance that is permanently gone. "
     "The next instance that writes to the zone claims it, so make sure that no other installation "
-    "is running. With --all, only markers with your owner id are removed.",
+    "is running. With --all, only markers with your owner id are removed; if no name is configured "
+    "any more, the zones are taken from this host's journal.",
     ("dnslb fence reset example.org --config dnslb.toml",),
     (options.CONFIG, options.ALL_FLAG, options.YES_FLAG),
     takes_daemon_flags=True,

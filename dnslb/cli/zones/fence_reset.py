@@ -22,6 +22,7 @@ from dnslb.cli.zones.markers import (
     format_zone_list,
     parse_zone_name,
     read_configured_markers,
+    read_former_markers,
     read_zone_marker,
     remove_marker,
     wants_all_zones,
@@ -66,12 +67,13 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
 
 
 def _reset_all(arguments: Arguments, environ: Mapping[str, str] | None) -> int:
-    """Remove the markers with our owner id from all configured zones.
+    """Remove the markers with our owner id from all configured zones, or else the former ones.
 
     Returns 0 if all were removed, else 1. Raises `DnslbError` if the operator does not confirm.
     """
     config = load_command_config(arguments.daemon_flags, environ)
-    markers = read_configured_markers(config)
+    read_markers = read_configured_markers if config.lbs_and_templates else read_former_markers
+    markers = read_markers(config)
     if foreign_markers_by_zone := markers.filter_by_owner(lambda owner: owner != config.owner_id):
         zone_list = format_zone_list(foreign_markers_by_zone)
         count_text = plural(len(foreign_markers_by_zone), "zone")

@@ -18,8 +18,11 @@ from dnslb.cli.framework.provider_access import call_provider, require_providers
 from dnslb.config.config import Config
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import DnslbError, InvalidValue, ProviderConflict, ProviderError, ProviderRefusal
+from dnslb.journal.files import DIRECTORY
+from dnslb.journal.queries import JournalArchive
+from dnslb.journal.reader import translate_read_errors
 from dnslb.model.election.lease import UNOWNED_EPOCH, FencingToken, Takeover
-from dnslb.model.names import marker_name, parse_qualified_name, plain_name
+from dnslb.model.names import marker_name, parse_qualified_name, plain_name, qualify_name
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence
 
@@ -92,6 +95,9 @@ PER_ZONE_TIMEOUT_S = 15.0
 AutoDNS needs about four API calls per zone, and commands are limited to one call every two seconds.
 """
 _ZONES_SHOWN_MAX = 20
+_NO_ZONES_TEXT = (
+    "--all finds no zones: run the command once for each zone, with its name in place of --all"
+)
 MarkerAction = Callable[[Config, str, FencingToken, ProviderBundle], Awaitable[None]]
 
 
@@ -120,13 +126,39 @@ class ZoneMarkers:
 def read_configured_markers(config: Config) -> ZoneMarkers:
     """Read the markers of all zones that contain a configured name, and print any read errors."""
     if not config.lbs_and_templates:
+        raise DnslbError(f"no load balancer is configured, so {_NO_ZONES_TEXT}")
+    return _read_markers(config, lambda provider: [lb.name for lb in provider.lbs_and_templates])
+
+
+def read_former_markers(config: Config) -> ZoneMarkers:
+    """Read the markers of the zones in this host's journal, and print any read errors.
+
+    This is for a configuration without names. Not every provider can list its zones.
+    """
+    directory = config.state_dir / DIRECTORY
+    with translate_read_errors():
+        zones = sorted({plain_name(zone) for zone in JournalArchive(directory).managed_zones()})
+    zones = [zone for zone in zones if config.providers_for(zone)]
+    if not zones:
         raise DnslbError(
-            "no load balancer is configured, so --all finds no zones: run the command once for "
-            "each zone, with its name in place of --all"
+            f"no load balancer is configured, and no journal in {directory} names a zone of the "
+            f"configured providers, so {_NO_ZONES_TEXT}"
         )
+    print(f"No load balancer is configured; using the journal's zones: {format_zone_list(zones)}.")
+
+    def zones_of(provider: Config) -> list[str]:
+        suffixed = partial(qualify_name, provider=provider.provider_name)
+        served = (zone for zone in zones if config.is_served_by(zone, provider))
+        return [suffixed(zone) if len(config.providers_for(zone)) > 1 else zone for zone in served]
+
+    return _read_markers(config, zones_of)
+
+
+def _read_markers(config: Config, names_of: Callable[[Config], Sequence[str]]) -> ZoneMarkers:
+    """Read the markers of the zones that contain each provider's names, and print any errors."""
     markers = ZoneMarkers()
     for provider_config in require_providers(config):
-        if names := [lb.name for lb in provider_config.lbs_and_templates]:
+        if names := names_of(provider_config):
             collect_into_markers = partial(collect_markers, provider_config, names, markers)
             call_provider(provider_config, collect_into_markers, limit_s=_timeout_s(names))
     for problem in markers.errors:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import shutil
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from tests.system.provider_setups import ZONE, BindSetup, ProviderSetup
 from tests.system.servers.named import UPDATE_POLICY, NamedZone, StartNamed
+from tests.tidy import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("no_rate_limit")]
 OutputCapture = pytest.CaptureFixture[str]
@@ -241,6 +243,48 @@ def test_fence_reset_all_removes_only_our_markers(
     assert set_markers(multi_zone_cli) == {"org": None, "net": FOREIGN_MARKER, "com": None}
     assert multi_zone_cli.run("fence", "reset", "--all", "--yes") == 0
     assert "there is nothing to reset" in multi_zone_cli.out
+
+
+def add_journal(cli: CliRunner, state_dir: Path) -> None:
+    """Configure a state directory whose journal shows that `ZONE` had load balancers."""
+    shutil.copytree(ROOT / "tests/journal/stored/0.5.0", state_dir / "journal")
+    cli.config_path.write_text(f'state-dir = "{state_dir}"\n{cli.config_path.read_text()}')
+
+
+def test_fence_reset_all_finds_the_zones_of_removed_names(cli: CliRunner, tmp_path: Path) -> None:
+    add_journal(cli, tmp_path / "state")
+    cli.dns_setup.set_marker(FOREIGN_MARKER)
+    assert cli.run("fence", "reset", "--all", "--yes") == 0
+    assert cli.dns_setup.markers() == [FOREIGN_MARKER]
+    cli.dns_setup.set_marker(OWN_MARKER)
+    assert cli.run("fence", "reset", "--all") == 1
+    assert cli.dns_setup.markers() == [OWN_MARKER]
+    assert cli.run("fence", "reset", "--all", "--yes") == 0
+    assert "using the journal's zones: example.org." in cli.out
+    assert cli.dns_setup.markers() == []
+
+
+def test_fence_reset_all_resets_a_former_zone_at_each_provider(
+    start_named: StartNamed, tmp_path: Path, capsys: OutputCapture
+) -> None:
+    setups = {name: BindSetup(tmp_path, start_named) for name in ("inside", "outside")}
+    cli = CliRunner(setups["inside"], tmp_path, capsys)
+    config_text = 'election = "singleton"\nowner-id = "tests"\n'
+    for name, setup in setups.items():
+        setup.set_marker(OWN_MARKER)
+        config_text += f'[provider.{name}]\ntype = "bind"\nbind-key-file = "{setup.key_file}"\n'
+        config_text += 'bind-server = "{}:{}"\n'.format(*setup.named.address)
+    cli.config_path.write_text(config_text)
+    add_journal(cli, tmp_path / "state")
+    assert cli.run("fence", "reset", "--all", "--yes") == 0
+    assert [setup.markers() for setup in setups.values()] == [[], []]
+
+
+def test_fence_reset_all_fails_if_no_zone_is_known(cli: CliRunner, tmp_path: Path) -> None:
+    cli.dns_setup.set_marker(OWN_MARKER)
+    assert cli.run("fence", "reset", "--all", "--yes", f"--state-dir={tmp_path / 'missing'}") == 1
+    assert "run the command once for each zone" in cli.err
+    assert cli.dns_setup.markers() == [OWN_MARKER]
 
 
 def test_unreadable_zone_does_not_block_resetting_the_others(multi_zone_cli: CliRunner) -> None:
