@@ -317,15 +317,15 @@ class WithdrawalGuard:
             lb_addresses = {(lb, address) for address in addresses}
             window.republished_ips |= lb_addresses & window.withdrawn_ips
 
-    def failed_in_window(self, settings: GuardSettings, now: Now) -> dict[LbAddress, str]:
+    def failed_in_window(self, settings: GuardSettings, now: Now) -> dict[LbAddress, str | None]:
         """Return the addresses withdrawn for failing in this window that have not recovered.
 
-        Each comes with the site that it had then, or "".
+        Each comes with the site that it had then: "" for none, and None after a `restore`.
         """
         if (window := self._current_window(settings, now)) is None:
             return {}
         failures = filter(self.outages.was_withdrawn_for_failure, window.shared_ips)
-        return {lb_address: window.sites.get(lb_address, "") for lb_address in failures}
+        return {lb_address: window.sites.get(lb_address) for lb_address in failures}
 
     def exclude_from_total(self, is_declared_move: Callable[[LbAddress], bool]) -> None:
         """Stop counting this window's declared moves against the global limit."""
@@ -431,8 +431,7 @@ class WithdrawalGuard:
             return False
         window.base_counts.setdefault(lb, base_count)
         self._version += window.count_withdrawal(lb_address, is_shared=is_shared)
-        if site := w.site_by_ip.get(address):
-            window.sites[lb_address] = site
+        window.sites[lb_address] = w.site_by_ip.get(address, "")
         self._window = window
         return True
 

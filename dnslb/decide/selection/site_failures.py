@@ -17,9 +17,10 @@ class SiteOutageDetector:
     limit. If a second site has also lost more than `max-withdraw-total` of its addresses, the
     agents may be wrong, and no site is exempt (`safety.md` 4.4). Endpoints without a site count as
     one more site, which is never exempt. A failed address keeps its site after its removal.
+    That is not stored, so a new leader counts it for no site, rather than for a second one.
     """
 
-    def __init__(self, settings: Settings, site_by_failure: Mapping[LbAddress, str]) -> None:
+    def __init__(self, settings: Settings, site_by_failure: Mapping[LbAddress, str | None]) -> None:
         self._settings = settings
         self._site_by_failure = dict(site_by_failure)
 
@@ -33,13 +34,19 @@ class SiteOutageDetector:
         sizes = Counter(settings.site_address_counts)
         lost = Counter[str]()
         for lb_address, former_site in self._site_by_failure.items():
+            if former_site is None and not self._is_listed(lb_address):
+                continue
             site = settings.site_of(lb_address)
             if former_site and not site:
                 sizes[former_site] += 1
-            lost[site or former_site] += 1
+            lost[site or former_site or ""] += 1
         worst_site = max(sorted(lost), key=lost.__getitem__, default="")
         peers = sizes.keys() - {worst_site}
         if not (worst_site and peers and share > 0):
             return None
         are_others_within_limit = all(lost[site] <= share_of(share, sizes[site]) for site in peers)
         return worst_site if are_others_within_limit else None
+
+    def _is_listed(self, lb_address: LbAddress) -> bool:
+        lb = self._settings.by_name.get(lb_address[0])
+        return lb is not None and lb_address[1] in lb.addresses

@@ -37,6 +37,13 @@ def declare(sim, names, *addresses, standby=(STANDBY_IP,)):
     sim.vote_all({})
 
 
+def restart(sim):
+    new_sim = ControllerSim(sim.settings, records=sim.records, state=sim.state).start()
+    new_sim.vote_all("up")
+    new_sim.wait(4)
+    return new_sim
+
+
 def start_sim(addresses_by_names, policy=None, **options):
     tables = (make_name_table(FRA_SOURCE, STANDBY_URL, policy=policy),)
     sim = ControllerSim(settings(name_tables=tables, **options)).start()
@@ -56,12 +63,13 @@ def assert_shop_fails_over(sim):
     assert (sim.dns(SHOP), sim.held_ids()) == ((STANDBY_IP,), [])
 
 
+@pytest.mark.parametrize("should_restart", [False, True])
 @pytest.mark.parametrize("standby", [(STANDBY_IP,), ()], ids=["one cluster", "all clusters"])
-def test_failures_stop_counting_when_the_team_leaves(standby):
+def test_failures_stop_counting_when_the_team_leaves(standby, should_restart):
     sim = two_teams()
     sim.vote_all({BIG_IP: "down"})
     declare(sim, BIG_NAMES, standby=standby)
-    assert_shop_fails_over(sim)
+    assert_shop_fails_over(restart(sim) if should_restart else sim)
 
 
 @pytest.mark.parametrize("should_restart", [False, True])
@@ -71,11 +79,7 @@ def test_replaced_addresses_spend_no_shared_budget(should_restart):
     sim.vote_all("up")
     sim.wait(4)
     assert {sim.dns(name) for name in BIG_NAMES} == {(NEW_IP,)}
-    if should_restart:
-        sim = ControllerSim(sim.settings, records=sim.records, state=sim.state).start()
-        sim.vote_all("up")
-        sim.wait(4)
-    assert_shop_fails_over(sim)
+    assert_shop_fails_over(restart(sim) if should_restart else sim)
 
 
 def test_standbys_that_leave_for_a_new_primary_spend_no_shared_budget():
@@ -123,16 +127,29 @@ def test_limit_of_zero_holds_a_failed_address_that_is_no_longer_declared(options
     assert (sim.dns(SHOP), len(sim.held_ids())) == ((SHOP_IP, STANDBY_IP), 1)
 
 
-def test_failed_address_keeps_its_site_after_a_reload_removes_it():
+def fail_and_remove_configured_addresses(failed_site):
     def endpoint(address, site, priority):
         return replace(make_endpoint(f"tcp://{address}:80", priority=priority), site=site)
 
     standby = endpoint(STANDBY_IP, "ams", 1)
     shop = make_balancer(SHOP, endpoint(SHOP_IP, "fra", 0), standby)
-    big_lbs = [make_balancer(name, endpoint(BIG_IP, "fra", 0), standby) for name in BIG_NAMES]
+    big_lbs = [make_balancer(name, endpoint(BIG_IP, failed_site, 0), standby) for name in BIG_NAMES]
     sim = ControllerSim(settings(shop, *big_lbs)).start()
     sim.vote_all("up")
     sim.wait(4)
     sim.vote_all({BIG_IP: "down"})
-    sim.feed(SettingsChanged(settings(shop, *(make_balancer(n, standby) for n in BIG_NAMES))))
-    assert_shop_fails_over(sim)
+    sim.settings = settings(shop, *(make_balancer(name, standby) for name in BIG_NAMES))
+    sim.feed(SettingsChanged(sim.settings))
+    return sim
+
+
+@pytest.mark.parametrize("should_restart", [False, True])
+def test_failed_address_that_a_reload_removes_is_no_second_site(should_restart):
+    sim = fail_and_remove_configured_addresses("fra")
+    assert_shop_fails_over(restart(sim) if should_restart else sim)
+
+
+def test_failed_address_keeps_its_site_after_a_reload_removes_it():
+    sim = fail_and_remove_configured_addresses("ber")
+    sim.vote_all({SHOP_IP: "down"})
+    assert (sim.dns(SHOP), len(sim.held_ids())) == ((SHOP_IP, STANDBY_IP), 1)
