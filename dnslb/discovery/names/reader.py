@@ -210,19 +210,19 @@ class NameReader:
         pending = {name for name, entry in self._lookups.by_name.items() if entry.problem is None}
         # A pending lookup may bring back a name whose records or reservation are about to end.
         # Any other must not delay that for the names of other teams.
-        unresolved_names = (
-            host.removesuffix(".")
-            for objects in (self.objects_by_source.values() if pending else ())
-            for obj in objects
-            if any(target.name in pending for target in obj.targets)
-            for host in obj.hosts
-        )
+        unresolved_names = self._names_awaiting(pending) if pending else ()
         may_return = any(n in reserved or UNDECLARED + n in targets for n in unresolved_names)
         is_waiting = any(source.is_waiting for source in self._sources.values())
         self.readable_sources = () if may_return or is_waiting else tuple(read_keys)
         self.has_all_responses = not (pending or is_waiting) and all(
             key in read_keys or source.problem for key, source in self._sources.items()
         )
+
+    def _names_awaiting(self, host_names: Container[str]) -> Iterator[str]:
+        """Yield the hosts of the objects that have one of ``host_names`` as an address."""
+        for obj in chain.from_iterable(self.objects_by_source.values()):
+            if any(target.name in host_names for target in obj.targets):
+                yield from (host.removesuffix(".") for host in obj.hosts)
 
     def _update_lookups(self, tables: Sequence[NameTable], targets: DiscoveredTargets) -> None:
         """Look up the host names of each namespace, and of each file that names none."""
