@@ -24,6 +24,8 @@ RefusalKind = Literal[
     "rejected",
     "missing-parent",
     "unreadable-parent",
+    # The status does not show whether the host's listener allows the route's namespace.
+    "ambiguous-listener",
     # A controller has not yet accepted the route, or assigned an address.
     "pending",
     "no-address",

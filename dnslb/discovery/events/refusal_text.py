@@ -25,6 +25,7 @@ _ADVICE: Mapping[RefusalKind, str] = {
     "rejected": "See status.parents, and check the Gateway's listeners and their allowedRoutes.",
     "missing-parent": "Check the name and the namespace in spec.parentRefs.",
     "unreadable-parent": "Refer to a Gateway directly, or ask the DNS operator to allow that.",
+    "ambiguous-listener": "Name each listener in spec.parentRefs, with sectionName.",
     "pending": "If this lasts, check spec.parentRefs, and that the Gateway's controller runs.",
     "no-address": "If this lasts, check the ingressClassName (or the Gateway), and that its "
     "controller is running and has a load balancer address.",

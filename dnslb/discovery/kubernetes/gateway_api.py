@@ -4,6 +4,9 @@ A parent serves a host if it has accepted the route, and one of the listeners th
 to allows the route and matches the host. The status alone does not show that, because a parent
 accepts a route as soon as one listener matches one of its hosts. See "Hostnames in Gateway API" in
 the Gateway API's documentation.
+
+dnslb has no permission to read a namespace's labels. A listener that selects by them gives a route
+its name only if the parent cannot have accepted the route without that selector matching.
 """
 
 from __future__ import annotations
@@ -52,6 +55,7 @@ class _Condition(Fields, frozen=True):
     type: str
     status: str
     reason: str = ""
+    observed_generation: int = 0
 
 
 class _Requirement(Fields, frozen=True):
@@ -60,9 +64,20 @@ class _Requirement(Fields, frozen=True):
     values: tuple[str, ...] | None = None
 
 
+_Requirements = frozenset[_Requirement]
+
+
 class _Selector(Fields, frozen=True):
     match_labels: dict[str, str] | None = None
     match_expressions: tuple[_Requirement, ...] | None = None
+
+    @property
+    def label_requirements(self) -> _Requirements:
+        """The requirements on labels other than the namespace's name, which dnslb cannot test."""
+        labels = (self.match_labels or {}).items()
+        requirements = [_Requirement(key, "In", (value,)) for key, value in labels]
+        requirements += self.match_expressions or ()
+        return frozenset(entry for entry in requirements if entry.key != _NAMESPACE_NAME_LABEL)
 
     def may_select(self, namespace: str) -> bool:
         """Return whether a namespace's name fits. dnslb may not read its other labels."""
@@ -115,6 +130,16 @@ class _Listener(Fields, frozen=True):
             return host.endswith(self.hostname[1:])
         return self.hostname in ("", host)
 
+    def intersects(self, host: str) -> bool:
+        """Return whether it shares a host name with a route's host, which may be a wildcard."""
+        return self.matches(host) or (host.startswith("*.") and self.hostname.endswith(host[1:]))
+
+    @property
+    def label_requirements(self) -> _Requirements:
+        namespaces = self.allowed_routes.namespaces
+        is_selective = namespaces.origin == "Selector"
+        return namespaces.selector.label_requirements if is_selective else frozenset()
+
 
 class _ListenerStatus(Fields, frozen=True):
     name: str = ""
@@ -139,9 +164,14 @@ class _Status(Fields, frozen=True):
     listeners: tuple[_ListenerStatus, ...] | None = None
 
 
+class _Metadata(Fields, frozen=True):
+    generation: int = 0
+
+
 class _Object(Fields, frozen=True):
     """The fields of an HTTPRoute, a Gateway and a ListenerSet that attach them to each other."""
 
+    metadata: _Metadata = _Metadata()
     spec: _Spec = _Spec()
     status: _Status = _Status()
 
@@ -154,6 +184,8 @@ class Attachment(NamedTuple):
     """None until the parent's controller has decided."""
     reason: str = ""
     """The reason of a rejection, such as "NotAllowedByListeners"."""
+    is_current: bool = True
+    """False if the response is to an earlier generation, or to other listeners of the parent."""
 
 
 class Parent(NamedTuple):
@@ -195,8 +227,9 @@ def decode_attachments(raw_json: msgspec.Raw, namespace: str) -> tuple[Attachmen
     Gateway's addresses until its controller has caught up.
     """
     route = msgspec.json.decode(raw_json, type=_Object)
+    generation = route.metadata.generation
     responses = [
-        _attachment(entry.parent_ref.in_namespace(namespace), entry.conditions)
+        _attachment(entry.parent_ref.in_namespace(namespace), entry.conditions, generation)
         for entry in route.status.parents or ()
     ]
     references = [reference.in_namespace(namespace) for reference in route.spec.parent_refs or ()]
@@ -212,7 +245,7 @@ def decode_attachments(raw_json: msgspec.Raw, namespace: str) -> tuple[Attachmen
 def _response_to(reference: ParentRef, responses: Sequence[Attachment]) -> Attachment:
     """Return the response to a reference, or else the best one to other listeners of its parent."""
     matches = [response for response in responses if response.reference == reference] or [
-        response
+        response._replace(is_current=False)
         for response in responses
         if (response.reference.group, response.reference.label) == (GATEWAY_GROUP, reference.label)
     ]
@@ -220,10 +253,13 @@ def _response_to(reference: ParentRef, responses: Sequence[Attachment]) -> Attac
     return best._replace(reference=reference) if best else Attachment(reference, None)
 
 
-def _attachment(reference: ParentRef, conditions: Sequence[_Condition] | None) -> Attachment:
+def _attachment(
+    reference: ParentRef, conditions: Sequence[_Condition] | None, generation: int = 0
+) -> Attachment:
     for condition in conditions or ():
         if condition.type == "Accepted" and condition.status == "True":
-            return Attachment(reference, True)
+            is_outdated = 0 < condition.observed_generation < generation
+            return Attachment(reference, True, is_current=not is_outdated)
         if condition.type == "Accepted" and condition.status == "False":
             return Attachment(reference, False, condition.reason[:_REASON_LENGTH_MAX])
     return Attachment(reference, None)
@@ -259,13 +295,25 @@ class _Path(NamedTuple):
     obstacle: tuple[RefusalKind, str] = ("pending", "")
     may_serve: bool = False
     """Whether it may lead to a Gateway after all, once the ListenerSets have been read."""
+    alternatives: frozenset[_Requirements] = frozenset()
+    """The route's namespace is known to meet at least one of these sets of requirements."""
+
+    def is_proven_for(self, host: str) -> bool:
+        """Return whether a listener for a host allows the route, whichever alternative holds."""
+        options = {x.label_requirements for x in self.listeners or () if x.matches(host)}
+        return bool(self.gateway) and all(
+            any(option <= alternative for option in options) for alternative in self.alternatives
+        )
 
 
 def serve_hosts(
     hosts: Sequence[str], namespace: str, attachments: Sequence[Attachment], parents: Parents
 ) -> Iterator[tuple[str, HostService]]:
     """Yield how each host of a route in ``namespace`` is served."""
-    paths = [_follow(attachment, namespace, parents) for attachment in attachments]
+    paths = [
+        _with_evidence(_follow(attachment, namespace, parents), attachment, hosts)
+        for attachment in attachments
+    ]
     for host in hosts:
         matches = [
             path
@@ -273,10 +321,11 @@ def serve_hosts(
             if path.listeners is None or any(listener.matches(host) for listener in path.listeners)
         ]
         gateways = tuple(sorted({path.gateway for path in matches if path.gateway}))
-        if gateways and not any(path.may_serve for path in matches):
+        unproven = [path for path in matches if not path.is_proven_for(host)]
+        if len(unproven) < len(matches) and not any(path.may_serve for path in matches):
             yield host, HostService(True, gateways)
         elif matches:
-            obstacle = next(path.obstacle for path in matches if not path.gateway)
+            obstacle = unproven[0].obstacle
             yield host, HostService(True, problem=HostProblem(host, *obstacle))
         elif paths:
             labels = " or ".join(dict.fromkeys(entry.reference.label for entry in attachments))
@@ -285,6 +334,25 @@ def serve_hosts(
         else:
             reason = "it is not attached to a Gateway"
             yield host, HostService(True, problem=HostProblem(host, "pending", reason))
+
+
+def _with_evidence(path: _Path, attachment: Attachment, hosts: Sequence[str]) -> _Path:
+    """Add what a parent's acceptance shows about the labels of the route's namespace."""
+    if not path.gateway:
+        return path
+    label = attachment.reference.label
+    if not attachment.is_current:
+        reason = f"{label} has not accepted the route's last change yet"
+        return path._replace(obstacle=("pending", reason), alternatives=frozenset([frozenset()]))
+    candidates = (entry for entry in path.listeners or () if any(map(entry.intersects, hosts)))
+    reason = (
+        f"the listener of {label} for that host selects namespaces by label, and another listener "
+        "may be the one that has accepted the route"
+    )
+    return path._replace(
+        obstacle=("ambiguous-listener", reason),
+        alternatives=frozenset(entry.label_requirements for entry in candidates),
+    )
 
 
 def _follow(attachment: Attachment, namespace: str, parents: Parents) -> _Path:

@@ -30,6 +30,7 @@ _ADVICE_BY_KIND: dict[RefusalKind, str] = {
     "rejected": "run kubectl describe on the route and on its parent to see why",
     "missing-parent": "correct the reference to the parent, or create the parent",
     "unreadable-parent": "check the parent, and that dnslb may list and watch objects of its kind",
+    "ambiguous-listener": "name each listener in the route's parentRefs, with sectionName",
 }
 
 

@@ -28,13 +28,14 @@ OWN_SET = {"name": "set", "kind": "ListenerSet"}
 
 
 def decode(parse, resource, namespace, name, spec, status):
-    metadata = {"namespace": namespace, "name": name, "uid": f"uid-{name}"}
+    metadata = {"namespace": namespace, "name": name, "uid": f"uid-{name}", "generation": 2}
     raw_json = json.dumps({"metadata": metadata, "spec": spec, "status": status}).encode()
     return parse(SourceRequest("list", KubernetesSource(resource, "*")), msgspec.Raw(raw_json))[1]
 
 
-def accepted(status="True"):
-    return [{"type": "Accepted", "status": status, "reason": "Because"}]
+def accepted(status="True", generation=2):
+    condition = {"type": "Accepted", "status": status, "reason": "Because"}
+    return [condition | {"observedGeneration": generation}]
 
 
 def listener(**fields):
@@ -51,6 +52,10 @@ def selecting(**selector):
     return listener(allowedRoutes={"namespaces": {"from": "Selector", "selector": selector}})
 
 
+def for_team(team, hostname):
+    return selecting(matchLabels={"team": team}) | {"name": team, "hostname": hostname}
+
+
 def gateway(address, *listeners, **status):
     status["addresses"] = [{"value": address}]
     return decode(parse_parent, "gateways", "infra", "any", {"listeners": listeners}, status)
@@ -63,10 +68,9 @@ def listener_set(*listeners, status="True"):
     )
 
 
-def route(hosts, *references, status="True", responses=None, **spec):
-    parents = [
-        {"parentRef": ref, "conditions": accepted(status)} for ref in responses or references
-    ]
+def route(hosts, *references, status="True", responses=None, generation=2, **spec):
+    conditions = accepted(status, generation)
+    parents = [{"parentRef": ref, "conditions": conditions} for ref in responses or references]
     spec |= {"hostnames": hosts, "parentRefs": references}
     return decode(parse_object, "httproutes", "shop", "web", spec, {"parents": parents})
 
@@ -120,6 +124,50 @@ def test_host_is_declared_only_if_a_listener_accepts_it(candidate, reference, is
     assert outcome(route([WEB], PUBLIC | reference), parents, [WEB]) == (
         ({WEB: [IP_A]}, {}) if is_served else ({}, {WEB: "no-listener"})
     )
+
+
+@pytest.mark.parametrize(
+    ("hosts", "other_listener", "is_proven"),
+    [
+        ([PAY, WEB], listener(hostname=WEB), False),
+        ([PAY, WEB], for_team("shop", WEB), False),
+        ([PAY, "example.net"], listener(hostname="*.net"), False),
+        ([PAY, "*.net"], listener(hostname="example.net"), False),
+        ([PAY], listener(hostname=WEB), True),
+        ([PAY, WEB], for_team("pay", WEB), True),
+        ([PAY, WEB], listener(), True),
+    ],
+)
+def test_acceptance_by_another_listener_does_not_satisfy_a_selector(
+    hosts, other_listener, is_proven
+):
+    parents = Parents({"infra/public": gateway(IP_A, for_team("pay", PAY), other_listener)})
+    addresses, refusals = outcome(route(hosts, PUBLIC), parents)
+    assert (addresses.get(PAY), refusals.get(PAY)) == (
+        ([IP_A], None) if is_proven else (None, "ambiguous-listener")
+    )
+
+
+def test_section_names_show_that_each_selector_is_satisfied():
+    parents = Parents({"infra/public": gateway(IP_A, for_team("pay", PAY), for_team("shop", WEB))})
+    references = [PUBLIC | {"sectionName": team} for team in ("pay", "shop")]
+    assert outcome(route([WEB, PAY], *references), parents) == ({WEB: [IP_A], PAY: [IP_A]}, {})
+
+
+@pytest.mark.parametrize(
+    ("obj", "kind"),
+    [
+        (route([PAY], PUBLIC, generation=1), "pending"),
+        (route([PAY], PUBLIC | {"sectionName": "pay"}, responses=[PUBLIC]), "pending"),
+        (route([PAY, "example.net"], PUBLIC), "ambiguous-listener"),
+    ],
+    ids=["edited hosts", "edited section", "second listener"],
+)
+def test_unproven_selector_gives_no_name_and_takes_none_away(obj, kind):
+    listeners = (for_team("pay", PAY), listener(hostname="example.net"))
+    parents = Parents({"infra/public": gateway(IP_A, *listeners)})
+    assert outcome(obj, parents) == ({}, {PAY: kind})
+    assert outcome(obj, parents, [PAY]) == ({PAY: ["192.0.2.9"]}, {PAY: kind})
 
 
 def test_conflicted_listener_accepts_nothing():
