@@ -90,3 +90,5 @@ class DaemonServices:
     """Probes the DNS providers on behalf of the leader."""
     get_failover_bytes: Callable[[], int] = int
     """Returns by how much the largest failover enlarges the state; 0 allocates nothing for it."""
+    has_pending_handover: Callable[[], bool] = bool
+    """Returns whether this instance may still have a single instance's overrides to hand over."""

@@ -237,8 +237,10 @@ def _join_member(file: HostFile, target: InstallTarget) -> None:
         _validate_config(file, etc)
     if not is_set_up and settings.get("election") == "singleton":
         state_dir = Path(str(settings.get("state-dir", target.state)))
-        raft_dir = Path(str(tomllib.loads(text).get("raft-dir", target.state)))
-        hand_over(etc / SETTINGS, state_dir, raft_dir, service)
+        member_settings = tomllib.loads(text)
+        raft_dir = Path(str(member_settings.get("raft-dir", target.state)))
+        is_first_member = "raft-first-members" in member_settings
+        hand_over(etc / SETTINGS, state_dir, raft_dir, service, is_first_member=is_first_member)
     if "raft-ca" in settings and (name := settings.get("instance-identifier", file.id)) != file.id:
         print(f"Warning: this host was set up as member {name}; it now becomes member {file.id}.")
     if not is_renewal:

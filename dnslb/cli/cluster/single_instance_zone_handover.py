@@ -31,7 +31,7 @@ from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError, LocalError
 from dnslb.model.election.lease import FencingToken
-from dnslb.model.names import plain_name
+from dnslb.model.names import most_specific_zone, plain_name
 from dnslb.model.state.replaced_instances import ReplacedInstance
 from dnslb.net.clock import Clock
 from dnslb.net.system.path_checks import exists
@@ -42,12 +42,17 @@ _HANDOVER_MODE = 0o644
 
 
 def hand_over(
-    settings: Path, state_dir: Path, raft_dir: Path, service: SystemdService | None
+    settings: Path,
+    state_dir: Path,
+    raft_dir: Path,
+    service: SystemdService | None,
+    *,
+    is_first_member: bool,
 ) -> None:
     """Stop the single instance, and pass on its overrides and its zones.
 
-    ``settings`` is its configuration file. If that fails, the instance is restarted and
-    `DnslbError` is raised.
+    ``settings`` is its configuration file. ``is_first_member`` means that the cluster cannot
+    bootstrap without this host. On failure, the instance is restarted and `DnslbError` is raised.
     """
     if not exists(state_dir / STATE_FILE_NAME):
         return
@@ -82,6 +87,19 @@ def hand_over(
         print(
             "Its zones and overrides move to the cluster once this member reaches a leader: "
             f"{join_limited(subjects)}."
+        )
+    if subjects and not is_first_member:
+        _warn_about_unmarked_names(config, markers_by_zone)
+
+
+def _warn_about_unmarked_names(config: Config, markers_by_zone: Mapping[str, FencingToken]) -> None:
+    """Print the names that a running cluster can update before it has the overrides."""
+    names = (lb.name for lb in config.lbs_and_templates)
+    if unmarked_names := [n for n in names if most_specific_zone(n, markers_by_zone) is None]:
+        print(
+            "Warning: no ownership marker keeps the cluster from updating "
+            f"{join_limited(unmarked_names)} before then, so a drained address may be in DNS. "
+            "Repeat these commands on a running member now, each drain with --wait."
         )
 
 

@@ -3,7 +3,8 @@
 ``dnslb cluster join`` leaves a `Handover` in the Raft directory, and the instance's ownership
 markers in the zones. The member sends both to its first leader, which stores them in one commit:
 
-- Only that commit lets the cluster remove those markers, so no write precedes the overrides.
+- No write precedes the overrides. A new cluster completes its bootstrap only after that commit
+  (`election.raft.membership.bootstrap`), and a running one may not remove those markers before.
 - A repeated request finds its id stored, so it cannot revive what has been cleared since.
 
 The member then removes the overrides from the instance's state file, so that going back to the

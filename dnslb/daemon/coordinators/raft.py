@@ -66,9 +66,9 @@ class RaftCoordinator(Coordinator):
         self._has_config_errors = bool(config.lb_errors)
         self._new_epoch = raft.new_epoch
         self._has_receiver = _has_receiver(config)
-        self._carry_overrides = partial(
-            carry_overrides, raft.directory.parent, self._send_overrides, clock
-        )
+        self._raft_dir = raft.directory.parent
+        self._clock = clock
+        self._has_pending_handover = True
         self._listener = RaftListener(raft, config.instance_id, config.control_socket, counters)
         options = MemberOptions(
             me=MemberInfo(config.instance_id, str(raft.address), __version__),
@@ -80,9 +80,15 @@ class RaftCoordinator(Coordinator):
             dry_run=config.dry_run,
             moves={str(old_address): str(new_address) for old_address, new_address in raft.moved},
         )
+        services = replace(
+            daemon,
+            on_voters_changed=self._change_voters,
+            handle_query=self._handle_query,
+            has_pending_handover=lambda: self._has_pending_handover,
+        )
         self._election = raft_election = RaftElection(
             options,
-            replace(daemon, on_voters_changed=self._change_voters, handle_query=self._handle_query),
+            services,
             clock,
             random.SystemRandom(),
             dial=self._listener.tls.with_tls(dial_tcp),
@@ -133,6 +139,10 @@ class RaftCoordinator(Coordinator):
                     await nursery.start(self._election.run)
                     nursery.start_soon(self._carry_overrides)
                     task_status.started()
+
+    async def _carry_overrides(self) -> None:
+        await carry_overrides(self._raft_dir, self._send_overrides, self._clock)
+        self._has_pending_handover = False
 
     async def _send_overrides(self, parameters: Mapping[str, str]) -> None:
         if await self._election.read(CARRY_PATH, parameters) is None:

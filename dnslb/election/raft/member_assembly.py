@@ -23,7 +23,7 @@ from dnslb.election.raft.consensus.lease import TIMING_PROFILES
 from dnslb.election.raft.consensus.log import BOOTSTRAP_EPOCH, RaftLog
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.membership.admin import QUERY_COMMANDS, MembershipManager, RaftCommands
-from dnslb.election.raft.membership.bootstrap import ClusterBootstrap
+from dnslb.election.raft.membership.bootstrap import HANDOVER_PATH, ClusterBootstrap
 from dnslb.election.raft.membership.removals import RemovalNotifier
 from dnslb.election.raft.network import peer_messages as peers
 from dnslb.election.raft.network.handshake import ConnectionFailure
@@ -175,7 +175,12 @@ class RaftElection:
             # Membership and status.
             self._membership = membership = MembershipManager(node)
             self._cluster_bootstrap = ClusterBootstrap(
-                node, membership, options.initial_members, may_bootstrap=not storage.stopped_sibling
+                node,
+                membership,
+                forwarder,
+                options.initial_members,
+                may_bootstrap=not storage.stopped_sibling,
+                has_pending_handover=daemon.has_pending_handover,
             )
             self._removal_notifier = removals = RemovalNotifier(node, record_event, forwarder.send)
             self._command_executor = RaftCommands(
@@ -403,6 +408,8 @@ class RaftElection:
         if path == NAMED_LEADER_PATH:
             self.elector.on_designated(int(parameters["term"]))
             return b""
+        if path == HANDOVER_PATH:
+            return self._cluster_bootstrap.handle_handover_query()
         if path == CLOCK:
             return self.status.peer_clocks.handle_query()
         if path == PROBE_PATH:

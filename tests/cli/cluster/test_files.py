@@ -368,10 +368,8 @@ def test_join_refuses_while_a_single_instance_is_running(workdir: Path, capsys: 
     directory.close()
 
 
-def test_join_names_a_single_instances_overrides_and_points_the_member_to_them(
-    workdir: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    new_cluster()
+def set_up_single_instance_with_drain(workdir: Path) -> Path:
+    """Install a stopped single instance in ``there``, and return its state file."""
     (workdir / "there").mkdir()
     state_path = workdir / "alone" / STATE_FILE_NAME
     state_path.parent.mkdir()
@@ -379,6 +377,37 @@ def test_join_names_a_single_instances_overrides_and_points_the_member_to_them(
     (workdir / "there/keys").symlink_to(workdir / "keys")
     drain = Override("www.example.org", "http://10.0.0.81:80/", "drain", "disk", "kim", 1.0)
     trio.run(StateFileStore(state_path, Clock()).propose, (SetOverrides((drain,)),))
+    return state_path
+
+
+@pytest.mark.parametrize(
+    ("member", "marked_zone", "is_warning_expected"),
+    [("a", "example.net", False), ("d", "example.org", False), ("d", "example.net", True)],
+    ids=["first member", "later member", "later member without a marker"],
+)
+def test_join_warns_if_a_running_cluster_may_have_published_a_drained_address(
+    workdir: Path,
+    capsys: Capture,
+    monkeypatch: pytest.MonkeyPatch,
+    member: str,
+    marked_zone: str,
+    is_warning_expected: bool,
+) -> None:
+    new_cluster()
+    run_cluster_command("add", "d=127.0.0.4")
+    set_up_single_instance_with_drain(workdir)
+    markers = {marked_zone: FencingToken("example", 7, 0, "n")}
+    monkeypatch.setattr(single_instance_zone_handover, "_read_markers", lambda config: markers)
+    run_cluster_command("join", f"{member}.dnslb", "-dir", "there")
+    warning = "Warning: no ownership marker keeps the cluster from updating www.example.org"
+    assert (warning in capsys.readouterr().out) == is_warning_expected
+
+
+def test_join_names_a_single_instances_overrides_and_points_the_member_to_them(
+    workdir: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    new_cluster()
+    state_path = set_up_single_instance_with_drain(workdir)
     markers = {"example.org": FencingToken("example", 7, 0, "n")}
     monkeypatch.setattr(single_instance_zone_handover, "_read_markers", lambda config: markers)
     monkeypatch.setattr(single_instance_zone_handover, "_remove_markers", pytest.fail)

@@ -63,6 +63,7 @@ class RaftDaemon:
     monitors: Watchable[MonitorList] = field(default_factory=lambda: Watchable(MonitorList()))
     is_stopped: bool = False
     place: str = ""
+    has_pending_handover: bool = False
 
     @property
     def address(self) -> str:
@@ -220,6 +221,7 @@ class RaftCluster:
             daemon,
             daemon.voter_history.append,
             lambda digest, _digest_without_cname: daemon.agreed_digests.append(digest),
+            has_pending_handover=lambda: daemon.has_pending_handover,
         )
         election = RaftElection(
             options,

@@ -111,5 +111,6 @@ def test_plan_why_and_replay_cover_a_declared_name(
     assert WEB in run_dnslb(daemon_harness, "replay", "--json")
     # The handover from a single instance to a cluster.
     directory = daemon_harness.directory
-    hand_over(daemon_harness.config, directory / "state", directory / "raft", None)
+    state_dir = directory / "state"
+    hand_over(daemon_harness.config, state_dir, directory / "raft", None, is_first_member=True)
     assert bind_setup.markers() == []

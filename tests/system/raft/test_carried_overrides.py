@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -61,3 +62,32 @@ def test_overrides_move_to_the_cluster_before_its_first_write(
     ]
     assert cluster.ctl("m1", "clear", "192.0.2.2").returncode == 0
     cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.2"})
+
+
+@pytest.mark.parametrize("member", ["m1", "m2"], ids=["leader", "follower"])
+def test_new_cluster_without_markers_waits_for_the_overrides(
+    make_cluster: Callable[..., Cluster], start_named: StartNamed, tmp_path: Path, member: str
+) -> None:
+    """Rule 5.3. The handover file is a pipe, so the member cannot read it until it is written."""
+    dns_setup = BindSetup(tmp_path, start_named)
+    provider_toml = f'{dns_setup.toml}bind-ownership = "off"\n'
+    cluster = make_cluster(provider_toml=provider_toml, endpoints=3, size=2)
+    state_path = tmp_path / STATE_FILE_NAME
+    drain = Override(WWW, "192.0.2.2", "drain", "disk", "kim", wall_s())
+    trio.run(StateFileStore(state_path, Clock()).propose, (SetOverrides((drain,)),))
+    raft_dir = tmp_path / "former-single-instance"
+    raft_dir.mkdir(mode=0o700)
+    os.mkfifo(raft_dir / HANDOVER_FILE_NAME)
+    members = ",".join(f"{name}={host.address}" for name, host in cluster.hosts_by_name.items())
+    for name in cluster.hosts_by_name:
+        flags = [f"-raft-dir={raft_dir}"] if name == member else []
+        cluster.start(name, f"-raft-first-members={members}", *flags)
+    cluster.wait_ready("m1", "m2")
+    cluster.wait(lambda: "waiting for m2 to catch up" in cluster.ctl("m1", "status").stdout)
+
+    handover = Handover("1", str(state_path), ReplacedInstance())
+    (raft_dir / HANDOVER_FILE_NAME).write_bytes(msgspec.json.encode(handover))
+    cluster.wait(lambda: dns_setup.values(WWW) == {"192.0.2.1", "192.0.2.3"})
+    changes = cluster.client(cluster.leader()).get("/changes").value
+    assert changes
+    assert not any("192.0.2.2" in change["after"] for change in changes)

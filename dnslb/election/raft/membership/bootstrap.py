@@ -5,16 +5,20 @@ waits until it has reached all the others and none of them belongs to a cluster.
 cluster in which it is the only voter, and promotes the others as `add_voter` does. The cluster
 writes nothing until all of them are voters (`safety.md` 5.3). So if two bootstrap members use the
 same list, at most one of their clusters can ever write.
+
+A member that replaces a single instance first hands that instance's overrides to the leader. Until
+then it is not promoted, and promotes nobody, so the cluster's first write already obeys them.
 """
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 import trio
 
+from dnslb.api.version import HERE
 from dnslb.election.raft import alert_text
 from dnslb.election.raft.consensus.lease import TIMING_PROFILES, promise_duration_s
 from dnslb.election.raft.consensus.log import BOOTSTRAP_EPOCH, RaftConfiguration, RaftServer
@@ -27,9 +31,14 @@ from dnslb.election.raft.network.handshake import (
     summarize_failures,
 )
 from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peers.forwarding import RequestForwarder
+from dnslb.election.raft.storage.state_machine import FACTS_VERSION
 from dnslb.errors import CommandRefused
 from dnslb.model.election.lease import next_epoch
 
+HANDOVER_PATH = "own-handover"
+"""The path of the query for whether a member has overrides to hand over."""
+_PENDING = b"pending"
 PROBE_INTERVAL_S = 0.5
 """The interval between attempts to reach the missing members."""
 OTHER_CLUSTER_GRACE_S = 5.0
@@ -57,11 +66,15 @@ class ClusterBootstrap:
         self,
         node: RaftNode,
         membership: MembershipManager,
+        forwarder: RequestForwarder,
         initial_members: Mapping[str, str],
         *,
         may_bootstrap: bool,
+        has_pending_handover: Callable[[], bool],
     ) -> None:
         self._node = node
+        self._forwarder = forwarder
+        self._has_pending_handover = has_pending_handover
         self._membership = membership
         local_id = node.member.id
         self._addr_by_peer = {id_: addr for id_, addr in initial_members.items() if id_ != local_id}
@@ -123,14 +136,30 @@ class ClusterBootstrap:
 
     async def _finish_bootstrap(self) -> None:
         """Promote all initial members to voters, and then set the first epoch."""
+        if self._has_pending_handover():
+            return
         for nonvoter in self._nonvoters():
             with suppress(CommandRefused):
-                await self._membership.add(nonvoter.id, nonvoter.address, "voter")
+                if not await self._query_pending_handover(nonvoter.id):
+                    await self._membership.add(nonvoter.id, nonvoter.address, "voter")
         if not self._nonvoters():
             await trio.sleep(OLD_LEASE_WAIT_S)
             with suppress(CommandRefused):
                 now_wall = self._node.clock.now().wall
                 await self._membership.raise_epoch(next_epoch(now_wall, BOOTSTRAP_EPOCH))
+
+    async def _query_pending_handover(self, peer: str) -> bool:
+        """Return whether a peer has overrides to hand over. Raises `CommandRefused` if unknown."""
+        with trio.move_on_after(PROBE_INTERVAL_S):
+            while peer not in self._node.transport.peers:
+                await self._node.wait_event()
+        if peer in self._node.members_older_than(FACTS_VERSION):
+            return False  # Its release hands nothing over, and rejects the query.
+        return await self._forwarder.query_member(peer, HANDOVER_PATH, {HERE: "1"}) == _PENDING
+
+    def handle_handover_query(self) -> bytes:
+        """Return the response to a query for `HANDOVER_PATH`."""
+        return _PENDING if self._has_pending_handover() else b""
 
     def _nonvoters(self) -> tuple[RaftServer, ...]:
         members = self._node.member.configuration.members

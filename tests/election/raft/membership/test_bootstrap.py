@@ -96,6 +96,23 @@ async def test_the_first_lease_begins_after_any_of_an_older_cluster(
         assert trio.current_time() > completed_at + WAN_TIMINGS.lease_s
 
 
+@pytest.mark.parametrize(("member_ids", "name"), [("a", "a"), ("abc", "a"), ("abc", "c")])
+async def test_no_lease_begins_while_a_member_has_overrides_to_hand_over(
+    autojump_clock: Clock, tmp_path: Path, member_ids: str, name: str
+) -> None:
+    """Rule 5.3."""
+    async with unstarted_cluster(tmp_path, member_ids) as cluster:
+        cluster.daemons_by_name[name] = RaftDaemon(name, tmp_path / name, has_pending_handover=True)
+        for member_id in member_ids:
+            await cluster.open(member_id)
+        await trio.sleep(20)
+        assert not lease_holders(cluster)
+        daemon = cluster.daemons_by_name[name]
+        assert daemon.member.node.member.leader == "a"
+        daemon.has_pending_handover = False
+        await cluster.wait_for_lease_holder()
+
+
 async def test_member_that_lost_its_disk_waits_to_be_added(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
