@@ -25,7 +25,9 @@ from dnslb.model.balancers.site_names import site_in
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.served_answers import ServedAnswers
+from dnslb.model.names import most_specific_zone
 from dnslb.model.operator_commands import Command, Cordon, Override
+from dnslb.model.state.stored_state import PROPAGATION_S_MAX, ReleasedAddress
 from dnslb.model.views.status import ChangeView, LoadBalancerView, Status
 
 _LONGER_DRAIN_ADVICE = "drain it again with a longer --for"
@@ -41,6 +43,8 @@ class CacheEvidence(NamedTuple):
     answers: Mapping[RRsetKey, ServedAnswers] = {}
     correct_time: Callable[[float, float], float] = lambda wall, ahead_s_max: wall
     """See `WallClockSteps.corrected`."""
+    absent_since_wall: Mapping[tuple[str, str], float] = {}
+    """Since when no name server returns an address for a released name, by name and address."""
 
     def event_wall(self, wall: float) -> float:
         return self.correct_time(wall, 0.0)
@@ -207,7 +211,7 @@ def effective_at_wall(
             times_wall += _cache_expiries(record, record_changes, served_wall, evidence)
             times_wall += _unlogged_cache_expiries(status, record, served_wall, evidence)
     if is_drain:
-        times_wall += (evidence.expiry_wall(t) for t, _ in _released_expiries(status, reply, done))
+        times_wall += (_released_expiry(r, evidence) for r in _unlogged_releases(status, reply))
     return max(times_wall)
 
 
@@ -215,15 +219,35 @@ def _finished_changes(status: Status) -> list[ChangeView]:
     return [change for change in status.changes if change.state in ("applied", "published")]
 
 
-def _released_expiries(
-    status: Status, reply: RespondToCommand, writes: list[ChangeView]
-) -> Iterator[tuple[float, str]]:
-    """Yield an upper bound and the name for each released cache expiry that ``writes`` lacks."""
+def _unlogged_releases(status: Status, reply: RespondToCommand) -> Iterator[ReleasedAddress]:
+    """Yield the withdrawals at released names that the history of DNS changes does not show."""
     for name, address, ttl, until_wall in status.released_addresses:
         if address in reply.addresses and name in reply.lbs:
-            address_writes = (c for c in writes if c.key.name == name and address in c.before)
-            if all(write.ttl_before < ttl for write in address_writes):
-                yield until_wall, name
+            writes = (c for c in _finished_changes(status) if c.key.name == name)
+            if all(write.ttl_before < ttl for write in writes if address in write.before):
+                yield ReleasedAddress(name, address, ttl, until_wall)
+
+
+def released_records(status: Status, command: Command, reply: RespondToCommand) -> list[Record]:
+    """Return the records at released names whose absence from the name servers shortens a wait."""
+    return [
+        Record(released.name, released.address, zone, False, released.ttl)
+        for released in _unlogged_releases(status, reply)
+        if command.kind == "drain" and released.ttl
+        if (zone := most_specific_zone(released.name, status.zones)) is not None
+        if status.zones[zone].unverified is None
+    ]
+
+
+def _released_expiry(released: ReleasedAddress, evidence: CacheEvidence) -> float:
+    """Return when the cached responses with an address of a released name have expired.
+
+    The stored time allows for late name servers. Once none of them returns the address, the TTL
+    from then on replaces that allowance.
+    """
+    until_wall = evidence.expiry_wall(released.until_wall)
+    absent_wall = evidence.absent_since_wall.get((released.name, released.address), math.inf)
+    return min(until_wall, max(until_wall - PROPAGATION_S_MAX, absent_wall + released.ttl))
 
 
 def _unlogged_cache_expiries(
@@ -324,6 +348,7 @@ def describe_cache_outlasting_wait(
     *,
     expires_first: bool,
     now_wall: float | None = None,
+    evidence: CacheEvidence = NO_EVIDENCE,
 ) -> str:
     """Return the error message for a ``--wait`` that cannot succeed, because resolvers will cache
     the address for too long.
@@ -335,7 +360,11 @@ def describe_cache_outlasting_wait(
     wait_text = f"another {format_duration(math.ceil(wait_s))}"
     limit_text = f"the drain lasts; {_LONGER_DRAIN_ADVICE}" if expires_first else "--timeout allows"
     text = f"it is not yet safe to stop, because {cause_text} the address for {wait_text}"
-    bounds = _released_expiries(status, reply, _finished_changes(status))
+    bounds = (
+        (released.until_wall, released.name)
+        for released in _unlogged_releases(status, reply)
+        if (released.name, released.address) not in evidence.absent_since_wall
+    )
     bound_wall, name = max(bounds, default=(-math.inf, ""))
     if bound_wall >= (status.at.wall if now_wall is None else now_wall) + wait_s - 1:
         text = (

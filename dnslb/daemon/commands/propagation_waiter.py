@@ -17,6 +17,7 @@ from dnslb.daemon.commands.affected_records import Record, with_wait_names
 from dnslb.daemon.commands.wall_clock_steps import WallClockSteps
 from dnslb.decide.events_and_actions import RespondToCommand
 from dnslb.errors import WaitInterrupted
+from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.served_answers import ServedAnswers
 from dnslb.model.operator_commands import Command
@@ -63,6 +64,7 @@ class PropagationWaiter:
         """A line for each name server that contradicted the status when it was last queried."""
         self._since_wall = since_wall
         self._answers: dict[RRsetKey, ServedAnswers] = {}
+        self._absent_since_boot: dict[tuple[str, str], float] = {}
         self._queried_boot = -math.inf
         # When the status first showed that the wait can end.
         self._status_done_boot = math.inf
@@ -84,11 +86,12 @@ class PropagationWaiter:
                 )
             self.reply = with_wait_names(status, self._command, self.reply)
             records = waiting.observable_records(status, self._command, self.reply)
-            done_boot = self._done_boot(status, records)
+            released = waiting.released_records(status, self._command, self.reply)
+            done_boot = self._done_boot(status, records + released)
             now = sources.clock.now()
-            query_boot = self._next_query_boot(done_boot, records)
+            query_boot = self._next_query_boot(done_boot, records + released)
             if query_boot <= now.boot:
-                await self._query(records)
+                await self._query(records, released)
                 continue
             if done_boot <= now.boot and not self.obstacles:
                 return None
@@ -102,12 +105,12 @@ class PropagationWaiter:
         """Return when all cached responses have expired; infinite if the records are not served."""
         now = self._sources.clock.now()
         self._sources.clock_steps.observe(now)
-        evidence = waiting.CacheEvidence(self._answers, self._sources.clock_steps.corrected)
         done_wall = waiting.effective_at_wall(
-            status, self._command, self.reply, self._since_wall, evidence
+            status, self._command, self.reply, self._since_wall, self._evidence(now)
         )
         if done_wall is None:
             self._answers = {}
+            self._absent_since_boot = {}
             self.obstacles = ()
             self._status_done_boot = math.inf
             return math.inf
@@ -118,6 +121,13 @@ class PropagationWaiter:
         else:
             self._status_done_boot = math.inf
         return max([done_boot, *self._returned_until_boot(records)])
+
+    def _evidence(self, now: Now) -> waiting.CacheEvidence:
+        absent_since_wall = {
+            pair: now.wall - (now.boot - boot) for pair, boot in self._absent_since_boot.items()
+        }
+        correct_time = self._sources.clock_steps.corrected
+        return waiting.CacheEvidence(self._answers, correct_time, absent_since_wall)
 
     def _returned_until_boot(self, records: list[Record]) -> Iterator[float]:
         """Yield when the name servers' last answers with a withdrawn address expire."""
@@ -135,8 +145,9 @@ class PropagationWaiter:
             return self._queried_boot + REQUERY_INTERVAL_S
         return done_boot if self._queried_boot < done_boot else math.inf
 
-    async def _query(self, records: list[Record]) -> None:
-        zone_by_key = {record.key: record.zone for record in records}
+    async def _query(self, records: list[Record], released: list[Record]) -> None:
+        """Query the name servers. They need not confirm ``released``, which is no longer ours."""
+        zone_by_key = {record.key: record.zone for record in released + records}
 
         async def query(key: RRsetKey) -> ServedAnswers:
             return await self._sources.query_name_servers(zone_by_key[key], key)
@@ -150,6 +161,19 @@ class PropagationWaiter:
         lines = (line for r in records for line in _describe_obstacles(r, self._answers[r.key]))
         self.obstacles = tuple(dict.fromkeys(lines))[:_OBSTACLES_SHOWN_MAX]
         self._queried_boot = self._sources.clock.now().boot if self.obstacles else started_boot
+        self._note_absences(released)
+
+    def _note_absences(self, released: list[Record]) -> None:
+        now_boot = self._sources.clock.now().boot
+        previous = self._absent_since_boot
+        self._absent_since_boot = {
+            (record.name, record.address): previous.get((record.name, record.address), now_boot)
+            for record in released
+            if (answers := self._answers[record.key]).addresses_by_server
+            if not any(_describe_obstacles(record, answers))
+        }
+        if previous.keys() - self._absent_since_boot.keys():
+            self._status_done_boot = math.inf
 
     def _find_blocker(self, status: Status, done_boot: float, deadline_mono: float) -> str | None:
         command = self._command
@@ -163,7 +187,12 @@ class PropagationWaiter:
         if not (expires_first or now.mono + wait_s > deadline_mono):
             return None
         text = waiting.describe_cache_outlasting_wait(
-            status, self.reply, wait_s, expires_first=expires_first, now_wall=now.wall
+            status,
+            self.reply,
+            wait_s,
+            expires_first=expires_first,
+            now_wall=now.wall,
+            evidence=self._evidence(now),
         )
         notes = waiting.unknown_ttl_notes(status, command, self.reply, self._answers)
         return ". ".join((text, *notes[:1]))

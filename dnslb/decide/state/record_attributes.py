@@ -18,12 +18,10 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.dns.records import Change, OldTtl, RecordAttributes, RRset, RRsetKey
 from dnslb.model.fingerprint import digest_of
-from dnslb.model.state.stored_state import OwnedRRset, ReleasedAddress
+from dnslb.model.state.stored_state import PROPAGATION_S_MAX, OwnedRRset, ReleasedAddress
 
 WITHDRAWN_MAX = 100
 """The maximum number of withdrawn records per RRset whose attributes are remembered."""
-_PROPAGATION_S_MAX = 600.0
-"""How long a withdrawal is remembered beyond its TTL, because name servers may apply it late."""
 
 
 class RecordMetadata:
@@ -105,7 +103,7 @@ class RecordMetadata:
         if (old_rrset := change.before) is not None:
             expiry = max(now_wall + max(old_rrset.ttl, old_ttl.served_ttl), old_ttl.until_wall)
             # Round up to a minute, so that planning a change again rarely needs another commit.
-            until_wall = 60.0 * math.ceil((expiry + _PROPAGATION_S_MAX) / 60)
+            until_wall = 60.0 * math.ceil((expiry + PROPAGATION_S_MAX) / 60)
             ips = set(old_rrset.values).difference(change.after.values if change.after else ())
             expiries |= {address: max(until_wall, expiries.get(address, 0.0)) for address in ips}
         if expiries:
@@ -128,8 +126,13 @@ class RecordMetadata:
 
     def record_released_addresses(self, key: RRsetKey, ttl: int) -> None:
         """Keep the withdrawn addresses of an RRset at a name that dnslb gives up."""
-        expiries = self.withdrawn.get(key, ())
-        self.released += tuple(ReleasedAddress(key.name, a, ttl, expiry) for a, expiry in expiries)
+        old_ttl = self.old_ttls.get(key, OldTtl())
+        served_ttl = max(ttl, old_ttl.served_ttl)
+        old_ttl_until_wall = old_ttl.until_wall + PROPAGATION_S_MAX
+        self.released += tuple(
+            ReleasedAddress(key.name, address, served_ttl, max(until_wall, old_ttl_until_wall))
+            for address, until_wall in self.withdrawn.get(key, ())
+        )
 
     def assign_released_rrset(self, owned: Iterable[RRsetKey], now_wall: float) -> list[RRsetKey]:
         """Choose the RRset that stores the unexpired ``released``, and return the affected keys."""

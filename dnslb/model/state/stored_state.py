@@ -24,6 +24,8 @@ UNCONFIRMED_MAX = 4
 """The maximum number of earlier unconfirmed writes that are remembered per RRset."""
 LbAddress = tuple[str, str]
 """A published address: (load balancer, address)."""
+PROPAGATION_S_MAX = 600.0
+"""How long a withdrawal is remembered beyond its TTL, because name servers may apply it late."""
 
 
 class ReleasedAddress(NamedTuple):
@@ -32,8 +34,9 @@ class ReleasedAddress(NamedTuple):
     name: str
     address: str
     ttl: int
+    """The longest TTL with which a name server may have served it last."""
     until_wall: float
-    """The latest time at which a resolver may still have it cached."""
+    """The latest time at which a resolver may have it cached, including `PROPAGATION_S_MAX`."""
 
 
 @dataclass(frozen=True, slots=True)

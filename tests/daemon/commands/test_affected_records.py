@@ -311,6 +311,16 @@ def test_lowered_ttl_of_a_deleted_name_counts_under_a_new_leader() -> None:
     assert_wait_outlasts_ttl(waiter, 3587)
 
 
+def test_deleted_name_is_stored_with_a_lowered_ttl_that_may_still_be_served() -> None:
+    waiter = DrainWaiter(TWO_ADDRESS_LB, LONG_TTL_LB, unverified_reason=None)
+    waiter.reload(TWO_ADDRESS_LB, replace(LONG_TTL_LB, policy=replace(LONG_TTL_LB.policy, ttl=60)))
+    waiter.reload(TWO_ADDRESS_LB)
+    waiter.sim.command("release", API, delete=True)
+    waiter.run(10)
+    waiter.restart()
+    assert {ttl for _, _, ttl, _ in waiter.sim.status.released_addresses} == {3600}
+
+
 @pytest.mark.parametrize("deletes_records", [False, True])
 def test_deleted_name_is_remembered_when_the_name_that_stores_it_is_released(
     deletes_records: bool,

@@ -60,7 +60,12 @@ class WaitRig:
     """A leader whose name servers have just confirmed the withdrawal of a drained address."""
 
     def __init__(
-        self, *, reported_ttl: int = 60, unverified: str | None = None, released_s: float = 0.0
+        self,
+        *,
+        reported_ttl: int = 60,
+        unverified: str | None = None,
+        released_s: float = 0.0,
+        released_ttl: int = 120,
     ) -> None:
         self.clock = FakeClock()
         history = AnswerHistory(self.clock)
@@ -86,7 +91,8 @@ class WaitRig:
             zones={ZONE: replace(VERIFIED_ZONE, unverified=unverified)},
         )
         if released_s:
-            released = ReleasedAddress(f"old.{ZONE}", DRAINED_IP, 120, now.wall + released_s)
+            until_wall = now.wall + released_s
+            released = ReleasedAddress(f"old.{ZONE}", DRAINED_IP, released_ttl, until_wall)
             status = replace(status, released_addresses=(released,))
         self._operations = DaemonOperations(
             Watchable(status),
@@ -201,7 +207,51 @@ async def test_placeholder_for_the_default_ttl_is_unknown(autojump_clock: MockCl
 async def test_allowance_for_an_unobserved_deletion_is_not_reported_as_a_cache_lifetime(
     autojump_clock: MockClock, released_s: int, expected_text: str
 ) -> None:
-    rig = WaitRig(released_s=released_s)
+    rig = WaitRig(released_s=released_s, unverified="verification is off")
     assert expected_text in (await rig.wait(10.0)).sentences[-1]
     assert (await rig.wait()).ok
     assert is_at(max(released_s, 60))
+
+
+@pytest.mark.parametrize(
+    ("released_s", "expected_s"),
+    [(700, 120), (3000, 2400), (90, 90)],
+    ids=["its ttl", "a longer ttl was planned for", "the upper bound is earlier"],
+)
+async def test_ttl_of_a_released_name_counts_from_when_no_name_server_returns_the_address(
+    autojump_clock: MockClock, released_s: int, expected_s: int
+) -> None:
+    rig = WaitRig(released_s=released_s)
+    assert "resolvers may cache" in (await rig.wait(10.0)).sentences[-1]
+    assert (await rig.wait(5000.0)).ok
+    assert is_at(expected_s)
+
+
+@pytest.mark.parametrize(
+    ("answer", "released_ttl"),
+    [(Records((DRAINED_IP,), 120), 120), (NO_RESPONSE, 120), (Records(), 0)],
+    ids=["still returned", "no response", "unknown ttl"],
+)
+async def test_released_name_keeps_its_allowance_without_evidence(
+    autojump_clock: MockClock, answer: Answer, released_ttl: int
+) -> None:
+    rig = WaitRig(released_s=700, released_ttl=released_ttl)
+    rig.servers.records_by_server[NS2][key("old")] = answer
+    assert "so it allows" in (await rig.wait(300.0)).sentences[-1]
+    assert (await rig.wait()).ok
+    assert is_at(700)
+
+
+async def test_released_address_that_is_returned_again_restores_the_allowance(
+    autojump_clock: MockClock,
+) -> None:
+    rig = WaitRig(released_s=700)
+
+    async def return_address_later() -> None:
+        await trio.sleep(100)
+        rig.servers.set_records((DRAINED_IP,), key("old"), servers=(NS2,))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(return_address_later)
+        assert (await rig.wait()).ok
+    assert is_at(700)
