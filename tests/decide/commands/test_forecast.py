@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import random
+import re
 from dataclasses import replace
 
 import pytest
 
+from dnslb.api import messages
+from dnslb.control.command_preview import build_preview
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.operator_commands import Command
@@ -119,6 +122,23 @@ def check_against_votes(
         assert not outcome.returning_drained, "an unconfirmed drain added a drained address"
 
 
+def check_preview_text(
+    preview: messages.Preview, withdrawn: list[str], added: list[str], *, is_accepted: bool
+) -> None:
+    """Compare what a preview states with the addresses that left and entered the names."""
+    assert (preview["forbids"] is None) == is_accepted
+    text = "\n".join(effect["text"] for effect in preview["effects"])
+    if totals := re.search(r"(\d+) address(?:es)? withdrawn and (\d+) added", text):
+        assert tuple(map(int, totals.groups())) == (len(withdrawn), len(added))
+    elif "the name stops resolving" in text:
+        assert withdrawn
+        assert not added
+    else:
+        for verb, addresses in (("withdrawn from", withdrawn), ("added to", added)):
+            subjects = re.findall(rf"(?m)^(.+) (?:is|are) {verb} DNS", text)
+            assert sorted(re.findall(r"\d[\d.]+", " ".join(subjects))) == sorted(addresses), text
+
+
 def check_one_forecast(state: RandomRun) -> None:
     sim, twin = state.sims
     commands = state.random_commands()
@@ -135,6 +155,11 @@ def check_one_forecast(state: RandomRun) -> None:
         assert outcome.replacement == "".join(outcome.sentence.partition("this replaces")[1:])
     expected = {**before, **{outcome.name: outcome.after for outcome in forecast.names}}
     assert {name: frozenset(sim.dns(name)) for name in NAMES} == expected, commands
+    withdrawn = [address for name in NAMES for address in before[name] - set(sim.dns(name))]
+    added = [address for name in NAMES for address in set(sim.dns(name)) - before[name]]
+    is_accepted = not all(outcome.is_refused for outcome in forecast.commands)
+    preview = build_preview(commands, forecast)
+    check_preview_text(preview, withdrawn, added, is_accepted=is_accepted)
     for outcome in forecast.names:
         assert outcome.before == before[outcome.name]
         assert bool(outcome.blocker) == (outcome.after != outcome.desired)

@@ -30,6 +30,7 @@ pytestmark = pytest.mark.slow
 
 WWW = "www.example.org"
 USAGE_EXIT_CODE = 2
+RELEASE_WITHOUT_SITES = "0.1.0"
 RELEASE_WITHOUT_DISCOVERED_NAMES = "0.4.0"
 CtlRunner = Callable[..., subprocess.CompletedProcess[str]]
 
@@ -131,6 +132,54 @@ def test_single_instance_keeps_its_state_through_upgrade_and_rollback(
     daemon_harness.endpoints[1].up()
     run_ctl_with_retries(daemon_harness.ctl, "clear", "192.0.2.3")
     daemon_harness.wait_octets(*"23456")
+
+
+@pytest.mark.parametrize(
+    "release",
+    [
+        pytest.param(name, marks=() if name == PREVIOUS_RELEASE else pytest.mark.long)
+        for name in COMMIT_BY_RELEASE
+        if name != RELEASE_WITHOUT_SITES
+    ],
+    indirect=True,
+)
+def test_site_drain_and_force_down_survive_an_upgrade_and_a_rollback_to_the_previous_release(
+    daemon_harness: DaemonHarness, release: Release, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    def edit_config(old_text: str, new_text: str) -> None:
+        text = daemon_harness.config.read_text()
+        daemon_harness.config.write_text(text.replace(old_text, new_text))
+
+    def restart(target_release: Release | None) -> None:
+        assert daemon_harness.stop() == 0
+        daemon_harness.start(release=target_release)
+
+    edit_config('"192.0.2.1"', '"192.0.2.1", site = "fra"')
+    edit_config('"192.0.2.2"', '"192.0.2.2", site = "fra"')
+    daemon_harness.start(release=release)
+    daemon_harness.wait_octets(*"123456")
+    old_ctl = partial(release.ctl, daemon_harness.socket)
+    run_ctl_with_retries(old_ctl, "drain", "site:fra", "--reason", "power")
+    run_ctl_with_retries(
+        old_ctl, "--lb", WWW, "force-down", "192.0.2.3", "--reason", "corrupt", "--for", "1h"
+    )
+    daemon_harness.wait_octets(*"456")
+
+    # Each change of health shows that the new process has selected the addresses itself.
+    restart(None)
+    daemon_harness.endpoints[5].down()
+    daemon_harness.wait_octets(*"45")
+    edit_config('"192.0.2.2", site = "fra"', '"192.0.2.2", site = "ams"')
+    restart(None)
+    daemon_harness.endpoints[5].up()
+    daemon_harness.wait_octets(*"456")
+
+    restart(extract_release(PREVIOUS_RELEASE, tmp_path_factory.getbasetemp()))
+    daemon_harness.endpoints[4].down()
+    daemon_harness.wait_octets(*"46")
+    for subject, octets in (("192.0.2.2", "246"), ("site:fra", "1246"), ("192.0.2.3", "12346")):
+        run_ctl_with_retries(daemon_harness.ctl, "clear", subject)
+        daemon_harness.wait_octets(*octets)
 
 
 def restart_member(cluster: Cluster, name: str, target_release: Release | None) -> None:
