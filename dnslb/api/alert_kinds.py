@@ -40,7 +40,7 @@ class Kind(StrEnum):
         stops_failover=True, steps="restart-member")
     RAFT_SILENT = Entry("raft-silent", "member unreachable", WARNING, "host",
         "The leader has not heard from a member for 10 s.",
-        "Start the member or [fix its network](../guides/high-availability.md#troubleshooting).",
+        "Start the member or [fix its network](../operations/security.md#ports).",
         causes=(RAFT_NO_LEADER,), topic="member", steps="restart-member", is_shared=True)
     RAFT_REFUSED = Entry("raft-refused", "connection failed", WARNING + INFO, "host",
         "A connection to another member fails or is rejected.",
@@ -381,10 +381,10 @@ class Kind(StrEnum):
         "A drain is in the last tenth of its duration, or its last hour.",
         "Clear it, or repeat it with `--for`.", command="drain")
     ENDING_FORCE_DOWN = Entry("ending-force-down", "force-down expires soon", WARNING, "override",
-        "A force-down is in the last tenth of its duration, or its last hour.",
+        "Like `ending-drain`, for a force-down.",
         "Clear it, or repeat it with `--for`.")
     ENDING_FORCE_UP = Entry("ending-force-up", "force-up expires soon", WARNING, "override",
-        "A force-up is in the last tenth of its duration, or its last hour.",
+        "Like `ending-drain`, for a force-up.",
         "Clear it, or repeat it with `--for`.")
 
     # ------------------------------------------------------------------- providers and name servers
@@ -482,7 +482,7 @@ class Kind(StrEnum):
         "The service rejects the [fencing "
         "condition](../providers/README.md#fencing-at-cloudflare-and-route-53), so dnslb writes "
         "without it.",
-        "Nothing; failover still works.")
+        "Failover still works.")
     PASSWORD_EXPIRY = Entry("password-expiry", "provider password expiry",
         CRITICAL + WARNING, "provider",
         "The AutoDNS password expires soon.", "Change it at AutoDNS and in dnslb's configuration.")

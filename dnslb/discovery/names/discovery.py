@@ -43,7 +43,7 @@ _Watcher = NameSource | HostLookup | EventRecorder
 
 
 class ControllerLink(NamedTuple):
-    """The controller's side of what teams and operators are told about declarations."""
+    """The controller's callbacks for reporting on declarations to teams and operators."""
 
     get_status: Callable[[], Status | None] = lambda: None
     report_gaps: Callable[[SourceGaps], None] = lambda gaps: None
