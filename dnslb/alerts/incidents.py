@@ -13,7 +13,7 @@ of the provider's error.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
@@ -36,6 +36,7 @@ STORED_ALERTS_MAX = 1000
 _STORED_EVIDENCE_MAX = 16
 _ENDED_NOTE = "This incident ended before it could be delivered; its resolution follows."
 _ESCALATION = ("warning", "critical")
+_FAILED_SERVER_WARNINGS = (Kind.DEGRADED, Kind.FAMILY_DOWN, Kind.POSSIBLY_DOWN)
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +122,7 @@ class IncidentLog:
         problems: Mapping[Key, Problem],
         now: Now,
         is_ignored: Callable[[Key], bool] = lambda key: False,
-        is_unknown: IsUnknown = lambda key, addresses: False,
+        is_unknown: IsUnknown = lambda key, addresses, is_consequence: False,
     ) -> None:
         """Update the incidents from all current ``problems``. Call this every `SAMPLE_S`.
 
@@ -129,7 +130,11 @@ class IncidentLog:
         """
         self._problems = problems
         self._has_seen_alerts = True
-        self._timers.update(problems, is_unknown, now.mono)
+        self._timers.update(
+            problems,
+            lambda key, addresses: is_unknown(key, addresses, self._is_consequence(key)),
+            now.mono,
+        )
         for key in [key for key in self._group_by_key if self._timers[key].has_recovered]:
             del self._group_by_key.pop(key).members[key]
         keys = (key for key, p in problems.items() if not (p.is_hidden or is_ignored(key)))
@@ -223,10 +228,9 @@ class IncidentLog:
     def _group_with_evidence(self, key: Key, problem: Problem) -> _Group | None:
         """Return the open incident that has every cause of a problem, or quoted it as obstacle."""
         for group in (group for group in self._groups.values() if group.members and group.evidence):
-            evidence = group.evidence.keys()
-            if problem.causes and not any(map(evidence.isdisjoint, problem.causes)):
+            if problem.is_explained_by(group.evidence.keys()):
                 return group
-            if problem.severity == "critical" and digest(*key) in evidence:
+            if problem.severity == "critical" and digest(*key) in group.evidence:
                 return group
         return None
 
@@ -272,12 +276,16 @@ class IncidentLog:
         """Open an incident for ``keys``, or make the warning incident ``escalated`` critical."""
         problems = [self._problems[key] for key in keys]
         alert = shown_alerts(problems)[0]
-        incident_id = self._get_shared_id(alert.kind) or digest(now.wall, *keys[0])
+        shared_id = self._get_shared_id(alert.kind)
+        incident_id = shared_id or digest(now.wall, *keys[0])
+        if escalated is None and alert.severity == "critical" and not shared_id:
+            escalated = self._superseded_warning_incident(set(keys))
         if escalated is not None:
             incident_id = escalated.incident.id
-            self._release_unrelated_warnings(escalated, problems)
         group = self._groups.get(incident_id)
         old = group.incident if group and group.members else None
+        if escalated is not None:
+            self._release_unrelated_warnings(escalated, problems)
         alerts = shown_alerts([*problems, *self._firing(group.members if group else ())])
         others = len(alerts) - 1
         facts = alert.facts or NO_FACTS
@@ -301,12 +309,31 @@ class IncidentLog:
         for key in keys:
             self._add(key, group, now)
 
+    def _superseded_warning_incident(self, critical_keys: Collection[Key]) -> _Group | None:
+        """Return a warning incident of which these critical alerts are a worse stage.
+
+        They cover one of its alerts, or report more failed servers of its name. An incident that
+        also has other causes stays apart.
+        """
+        critical = self._firing(critical_keys)
+        evidence = {item for problem in critical for item in problem.evidence}
+        covered = {key for key, problem in self._problems.items() if problem.root in critical_keys}
+        covered.update((kind, p.name) for p in critical for kind in _FAILED_SERVER_WARNINGS)
+        for group in self._groups.values():
+            if group.incident.severity == "warning" and not covered.isdisjoint(group.members):
+                others = self._firing(group.members.keys() - covered)
+                if all(problem.is_explained_by(evidence) for problem in others):
+                    return group
+        return None
+
     def _release_unrelated_warnings(self, group: _Group, critical: Iterable[Problem]) -> None:
-        """Take the warnings that only started together with ``critical`` out of an incident."""
+        """Take the warnings that must not keep ``critical`` open out of its incident."""
         shown_keys = {key_of(problem.alert) for problem in critical}
         group.undelivered.clear()
+        group.evidence.clear()
         for key in list(group.members):
-            if key not in self._problems or key_of(self._problems[key].alert) not in shown_keys:
+            problem = self._problems.get(key)
+            if problem is None or problem.is_hidden or key_of(problem.alert) not in shown_keys:
                 del self._group_by_key.pop(key).members[key]
 
     # ------------------------------------------------------------- rules 3 and 4: ending, worsening
@@ -336,6 +363,11 @@ class IncidentLog:
             ended_wall=0.0 if firing else ended_wall,
         )
         self._remember_undelivered(group, now)
+
+    def _is_consequence(self, key: Key) -> bool:
+        """Return whether an alert is in the incident of a cause other than failed servers."""
+        group = self._group_by_key.get(key)
+        return group is not None and group.incident.kind not in (key[0], Kind.OUTAGE)
 
     def _remember_undelivered(self, group: _Group, now: Now) -> None:
         """Keep the firing alerts of an unsent incident, which may end before it is delivered."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Set as AbstractSet
 from typing import NamedTuple
 
 from dnslb.alerts.labels import with_shown_subject
@@ -72,6 +72,10 @@ class Problem(NamedTuple):
     def evidence(self) -> frozenset[str]:
         """Its contribution to the evidence of its incident."""
         return self.obstacles.union(*self.causes)
+
+    def is_explained_by(self, evidence: AbstractSet[str]) -> bool:
+        """Return whether ``evidence`` shows each of its causes."""
+        return bool(self.causes) and not any(map(evidence.isdisjoint, self.causes))
 
 
 def digest(*parts: object) -> str:

@@ -19,8 +19,8 @@ RETURN_WINDOW_S = 600.0
 STARTUP_GRACE_S = 120.0
 """The time allowed after startup or a leader change for all alerts to be detected again."""
 
-IsUnknown = Callable[[Key, frozenset[str]], bool]
-"""Whether an absent alert may still be true, given the addresses that had failed when it fired."""
+IsUnknown = Callable[[Key, frozenset[str], bool], bool]
+"""`may_still_be_true` for the current status."""
 
 
 @dataclass(slots=True)
@@ -69,7 +69,12 @@ class RecoveryTimers:
         """Start the timer of an alert that was last seen elsewhere."""
         self._timers[key] = RecoveryTimer(counts_from_mono, min(returns, DOUBLINGS_MAX))
 
-    def update(self, problems: Mapping[Key, Problem], is_unknown: IsUnknown, mono: float) -> None:
+    def update(
+        self,
+        problems: Mapping[Key, Problem],
+        is_unknown: Callable[[Key, frozenset[str]], bool],
+        mono: float,
+    ) -> None:
         """Advance the timers. They stand still while it is unknown whether an alert is true."""
         elapsed_s = min(mono - self._updated_mono, GAP_S_MAX)
         self._updated_mono = mono
@@ -84,10 +89,13 @@ class RecoveryTimers:
                     del self._timers[key]
 
 
-def may_still_be_true(status: Status, key: Key, addresses: frozenset[str]) -> bool:
+def may_still_be_true(
+    status: Status, key: Key, addresses: frozenset[str], is_consequence: bool = False
+) -> bool:
     """Return whether an absent alert only lacks data, or has been replaced by a worse one.
 
     ``addresses`` are the ones that had failed when it last fired, as far as that is known.
+    ``is_consequence`` is whether its incident is about something else, such as a provider.
     """
     kind, subject = key
     entry = entry_of(kind)
@@ -111,8 +119,8 @@ def may_still_be_true(status: Status, key: Key, addresses: frozenset[str]) -> bo
         return True
     if not _depends_on_health(kind):
         return False
-    # `all-down` replaces the milder alerts about failed servers, but not those about an obstacle.
-    is_replaced = view.state == "down" and not entry.stops_failover
+    # `all-down` replaces the other alerts about failed servers. An obstacle's incident still ends.
+    is_replaced = view.state == "down" and not (is_consequence and entry.stops_failover)
     return is_replaced or _is_health_unknown(status, kind, view, addresses)
 
 

@@ -104,7 +104,7 @@ class IncidentTracker:
         is_leader: bool,
         can_send: bool,
         has_lasting_leader: bool = True,
-        is_unknown: IsUnknown = lambda key, addresses: False,
+        is_unknown: IsUnknown = lambda key, addresses, is_consequence: False,
     ) -> None:
         """Update both logs. ``can_send`` is whether notifications are configured."""
         if not is_leader:
@@ -126,7 +126,7 @@ class IncidentTracker:
             problems,
             now,
             lambda key: key not in own_keys,
-            lambda key, addresses: key in unverified_keys or is_unknown(key, addresses),
+            lambda key, *details: key in unverified_keys or is_unknown(key, *details),
         )
         if self.shared_log is not None:
             self._skip_hold_down_of_old_failures(problems, now)

@@ -335,6 +335,35 @@ def test_escalated_warning_is_sent_again_under_its_id_and_only_once(poller: Inci
         assert poller.wait(2 * RESOLVE_S) == []
 
 
+@pytest.mark.parametrize(
+    ("warning_key", "critical_key"),
+    [
+        (("not-published", "example.org"), FAILOVER_BLOCKED_KEY),
+        (AGENT_SILENT_KEY, ("no-quorum-of-agents", "agents")),
+        (ZONE, SERVER_SILENT_KEY),
+    ],
+)
+def test_critical_alert_continues_the_incident_of_a_warning_that_it_covers(
+    poller, warning_key, critical_key
+) -> None:
+    poller.fire(warning_key, severity="warning")
+    poller.wait(WARNING_HOLD_DOWN_S)
+    poller.fire(critical_key, causes=(warning_key,) if critical_key == FAILOVER_BLOCKED_KEY else ())
+    poller.wait(2 * RESOLVE_S)
+    poller.resolve(critical_key)
+    poller.wait(RESOLVE_S)
+    first_id = poller.notifications[0].incident.id
+    assert [
+        (message.state, message.incident.severity, message.incident.id == first_id)
+        for message in poller.notifications
+    ] == [
+        ("firing", "warning", True),
+        ("firing", "critical", True),
+        ("resolved", "critical", True),
+        ("firing", "warning", False),
+    ]
+
+
 @pytest.mark.parametrize("other_escalates", [True, False])
 def test_escalated_warning_leaves_the_other_warnings_of_its_kind(poller, other_escalates) -> None:
     first_key, other_key = ("certificate-ends", "a"), ("certificate-ends", "b")
@@ -483,7 +512,7 @@ def test_page_for_a_blocked_failover_does_not_wait_for_its_obstacle(poller: Inci
     poller.fire(FAILOVER_BLOCKED_KEY, causes=(pause_key,))
     assert poller.wait(300) == ["firing www: failover-blocked"]
     poller.resolve(FAILOVER_BLOCKED_KEY)
-    assert poller.wait(300) == ["resolved www: failover-blocked"]
+    assert poller.wait(300) == ["resolved www: failover-blocked", "firing everything: paused"]
 
 
 def test_names_blocked_later_share_a_page_whichever_has_the_obstacle(

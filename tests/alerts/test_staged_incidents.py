@@ -389,21 +389,61 @@ def test_removal_that_takes_a_name_down_pages_during_another_outage(should_resta
     assert notifier.collect_incidents(15) == [f"firing outage ({WWW})"]
 
 
-def test_endpoint_failure_does_not_resolve_while_its_name_is_down():
-    notifier = NotifyingController(make_balancer(WWW, A, B), warn_below=1.0)
-    warning = f"endpoint failure ({A} in {WWW})"
+@pytest.mark.slow
+@pytest.mark.parametrize("api_addresses", [(IP_C, IP_D), (A, IP_D), (B,)])
+def test_endpoint_failure_that_becomes_an_outage_keeps_its_id_until_all_recover(api_addresses):
+    lbs = (make_balancer(WWW, A, B), make_balancer(API, *api_addresses))
+    notifier = NotifyingController(*lbs, warn_below=1.0)
     notifier.sim.vote_all({A: "down"})
-    assert notifier.collect_incidents(110) == [f"firing {warning}"]
+    assert len(notifier.collect_incidents(70)) == 1
+    (warning,) = notifier.log.incidents
+    notifier.sim.vote_all({B: "down"})
+    (message,) = notifier.collect_incidents(90)
+    (page,) = notifier.log.incidents
+    assert message.startswith("firing outage (")
+    assert (page.id, page.severity, page.since_wall) == (warning.id, "critical", warning.since_wall)
+    notifier.sim.vote_all({A: "up"})
+    assert notifier.collect_incidents(70) == []
+    notifier.sim.vote_all({B: "up"})
+    assert notifier.collect_incidents(70) == [message.replace("firing", "resolved")]
+
+
+def test_warning_about_further_servers_stays_apart_from_an_outage():
+    lbs = (make_balancer(WWW, A, B), make_balancer(API, IP_C, IP_D))
+    notifier = NotifyingController(*lbs, warn_below=1.0)
+    notifier.sim.vote_all({A: "down", IP_C: "down"})
+    assert len(notifier.collect_incidents(70)) == 1
+    notifier.sim.vote_all({B: "down"})
+    assert notifier.collect_incidents(70) == [f"firing outage ({WWW})"]
+    assert [incident.severity for incident in notifier.log.incidents] == ["warning", "critical"]
+
+
+def test_held_withdrawal_does_not_resolve_because_the_last_server_fails():
+    lb = make_balancer(WWW, A, B, max_withdraw=0.0)
+    notifier = NotifyingController(lb, guard=GuardSettings(1.0))
+    notifier.sim.vote_all({A: "down"})
+    (message,) = notifier.collect_incidents(70)
     notifier.sim.vote_all({B: "down"})
     assert notifier.collect_incidents(90) == [f"firing outage ({WWW})"]
-    notifier.sim.vote_all({A: "up"})
-    assert notifier.collect_incidents(70) == [f"resolved outage ({WWW})"]
-    notifier.sim.vote_all({B: "up"})
-    assert notifier.collect_incidents(70) == [f"resolved {warning}"]
+    notifier.sim.vote_all("up")
+    assert message.replace("firing", "resolved") in notifier.collect_incidents(70)
 
 
-@pytest.mark.parametrize("kind", ["degraded", "family-down", "possibly-down"])
-def test_warning_about_health_has_not_ended_while_its_name_is_down(kind):
+@pytest.mark.slow
+def test_provider_error_resolves_while_the_name_that_it_blocked_is_down():
+    notifier = NotifyingController(make_balancer(WWW, A, B))
+    notifier.sim.refuse_writes(Failure("temporary", "the server is busy"))
+    notifier.sim.vote_all({A: "down"})
+    assert notifier.collect_incidents(70) == ["firing zone error (example.org)"]
+    notifier.sim.vote_all({B: "down"})
+    notifier.sim.refuse_writes(None)
+    notifier.sim.command("sync")
+    messages = notifier.collect_incidents(70)
+    assert messages == [f"firing outage ({WWW})", "resolved zone error (example.org)"]
+
+
+@pytest.mark.parametrize("kind", ["degraded", "family-down", "possibly-down", "failover-blocked"])
+def test_alert_about_failed_servers_has_not_ended_while_its_name_is_down(kind):
     sim = NotifyingController(make_balancer(WWW, A, B)).sim
     assert not may_still_be_true(sim.status, (kind, WWW), frozenset({A}))
     sim.vote_all("down")

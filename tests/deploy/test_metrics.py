@@ -42,6 +42,7 @@ LABELS_BY_EXTERNAL_METRIC = {
     "job:dnslb_warning:unconfirmed": {"rule"},
     "instance:dnslb_incident:reported": _INCIDENT_LABELS,
     "job:dnslb_incident:open": _INCIDENT_LABELS,
+    "instance:dnslb_rival_leader:present": set[str](),
     "job:dnslb_leaderless:present": set[str](),
 }
 """The labels of the series that Prometheus and the recording rules create."""

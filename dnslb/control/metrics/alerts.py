@@ -64,7 +64,7 @@ def update_series(
     series: dict[tuple[str, ...], int] = {}
     for _, incident in _exported(incidents):
         if (alerts := get_current_alerts(incident.id)) is not None:
-            impact = _shorten(get_impact()) if incident.has_worsened else ""
+            impact = _shorten(get_impact()) if incident.has_worsened and alerts else ""
             series[incident.id, *_describe_now(incident, alerts), impact] = 1
     return series
 

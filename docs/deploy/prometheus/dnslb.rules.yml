@@ -39,12 +39,15 @@ groups:
 
       # One series per open incident, which keeps the labels that it first had. An incident does
       # not resolve while the instance that could report it is missing or has only just started,
-      # unless the job has had no targets for an hour.
+      # unless the job has had no targets for an hour. A warning that becomes critical keeps its
+      # series too, since it has not recovered.
       - record: job:dnslb_incident:open
         expr: >-
           job:dnslb_incident:open and on (job, incident, severity) instance:dnslb_incident:reported
           or on (job, incident, severity)
           topk by (job, incident, severity) (1, instance:dnslb_incident:reported)
+          or on (job, incident, severity) (job:dnslb_incident:open{severity="warning"}
+          and on (job, incident) instance:dnslb_incident:reported)
           or on (job, incident) (job:dnslb_incident:open{scope!="instance"}
           and on (job) (up{job=~".*dnslb.*"} or present_over_time(dnslb_lease_held[1h]))
           unless on (job) instance:dnslb_reporter:present)
@@ -88,6 +91,13 @@ groups:
           and on (job) up{job=~".*dnslb.*"}
           unless on (job) (min_over_time(dnslb_lease_held[1m]) == 1
           unless min_over_time(up{job=~".*dnslb.*"}[1m]) == 0)
+
+      # The leaders in a split brain. One that cannot be scraped may still be writing.
+      - record: instance:dnslb_rival_leader:present
+        expr: >-
+          (group by (job, instance) (dnslb_lease_held == 1)
+          or instance:dnslb_rival_leader:present and on (job, instance) up{job=~".*dnslb.*"} == 0)
+          and on (job) ALERTS{alertname="DnslbTwoMayWrite"}
 
       - alert: DnslbGone
         expr: >-
@@ -182,7 +192,10 @@ groups:
           manual: "docs/install/README.md#prometheus-and-grafana"
 
       - alert: DnslbTwoMayWrite
-        expr: sum by (job) (dnslb_lease_held) > 1
+        expr: >-
+          sum by (job) (dnslb_lease_held) > 1
+          or sum by (job) (instance:dnslb_rival_leader:present) > 1
+          and on (job) ALERTS{alertname="DnslbTwoMayWrite", alertstate="firing"}
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -190,7 +203,8 @@ groups:
           description: Separate clusters or single instances are running where there should be one.
           runbook: >-
             Run `dnslbctl members` on each host. Instances that do not list each other belong to
-            different clusters, or use different Kubernetes Leases. Stop the unintended one.
+            different clusters, or use different Kubernetes Leases. Stop the unintended one, and
+            remove it from this job's targets or restart it as a member.
           manual: "docs/concepts.md#ownership-marker-and-fencing"
 
       - alert: DnslbMayNotWriteYet
@@ -266,6 +280,7 @@ groups:
           manual: "docs/reference/alerts.md#{{ $labels.kind }}"
 
       # A follower is cut off from a cluster that still has a leader, or alone sees a name down.
+      # Losing that follower or the leader does not end it.
       - alert: DnslbStandbyWarns
         expr: >-
           group by (job, instance, kind, title) (
@@ -277,6 +292,10 @@ groups:
           and on (job) dnslb_leader_known == 1
           unless on (job) (present_over_time(job:dnslb_leaderless:present[150s])
           or ALERTS{alertname="DnslbNobodyMayWrite"})
+          or group by (job, instance, kind, title) (
+          ALERTS{alertname="DnslbStandbyWarns"} and on (job, instance, kind) dnslb_incident
+          or ALERTS{alertname="DnslbStandbyWarns"} and on (job, instance)
+          (up{job=~".*dnslb.*"} == 0 or time() - dnslb_start_time_seconds < 30))
         labels: {severity: warning}
         annotations:
           summary: "Only the follower {{ $labels.instance }} reports: {{ $labels.title }}"

@@ -47,3 +47,8 @@ def test_only_a_worsened_incident_has_that_series_and_the_impact() -> None:
     worsened = replace(INCIDENT, id="i2", has_worsened=True)
     assert worsened_series([("cluster", INCIDENT), ("cluster", worsened)]) == {"i2": 1}
     assert describe(worsened, [WWW])[0][2] == "clients get errors"
+
+
+def test_incident_without_alerts_has_no_impact() -> None:
+    recovered = replace(INCIDENT, has_worsened=True, ended_wall=60)
+    assert describe(recovered, [])[0][2] == ""

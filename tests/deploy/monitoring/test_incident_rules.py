@@ -298,13 +298,15 @@ def test_followers_that_agree_with_the_leader_add_no_alert(tmp_path: Path) -> No
     assert_alerts(tmp_path, timeline_by_series, {OUTAGE_ALERT: "-" + ones_timeline[1:]})
 
 
-def test_warning_that_becomes_critical_pages(tmp_path: Path) -> None:
+def test_warning_that_becomes_critical_pages_and_resolves_only_with_the_incident(
+    tmp_path: Path,
+) -> None:
     timeline_by_series = member_timelines("a", "1111") | {
         incident_series_name(severity="warning"): "11--",
         incident_series_name(): "--1-",
     }
     warning = alert_labels("DnslbWarns", "warning", incident="i1", kind="outage", subject="www")
-    assert_alerts(tmp_path, timeline_by_series, {warning: "11--", OUTAGE_ALERT: "--1-"})
+    assert_alerts(tmp_path, timeline_by_series, {warning: "111-", OUTAGE_ALERT: "--1-"})
 
 
 def test_incident_of_an_instance_is_one_alert_whether_it_leads_or_not(tmp_path: Path) -> None:
@@ -352,6 +354,49 @@ def test_isolated_follower_warns_even_during_a_leader_change(tmp_path: Path) -> 
     timeline_by_series[incident_series_name("c", scope="instance", kind="raft-no-leader")] = "-111-"
     warning = alert_labels("DnslbStandbyWarns", "warning", "c", kind="raft-no-leader")
     assert_alerts(tmp_path, timeline_by_series, {warning: "-111-"})
+
+
+@pytest.mark.parametrize(
+    ("leader", "follower", "incident"),
+    [("111111", "00--00", "-1--1-"), ("110111", "000000", "-1111-")],
+    ids=["follower is down", "no leader"],
+)
+def test_warning_of_an_isolated_follower_ends_only_with_its_incident(
+    tmp_path: Path, leader: str, follower: str, incident: str
+) -> None:
+    timeline_by_series = member_timelines("a", leader) | member_timelines("c", follower)
+    timeline_by_series[incident_series_name("c", scope="instance", kind="lease-state")] = incident
+    warning = alert_labels("DnslbStandbyWarns", "warning", "c", kind="lease-state")
+    assert_alerts(tmp_path, timeline_by_series, {warning: "-1111-"})
+
+
+@pytest.mark.parametrize(
+    ("up", "lease_held", "expected"),
+    [
+        ("1x3 0x2 1x2", "1x3 stale _ _ 0x2", {3: True, 6: True, 7: False}),
+        ("1x3 0x2 stale", "1x3 stale", {6: True, 7: False}),
+        ("1 0x9", "1 stale", {3: False}),
+    ],
+    ids=["rejoins", "is removed", "ordinary leader change"],
+)
+def test_split_brain_outlasts_a_leader_that_cannot_be_scraped(
+    tmp_path: Path, up: str, lease_held: str, expected: dict[int, bool]
+) -> None:
+    values_by_series = {
+        series_name("dnslb_lease_held"): "1x9",
+        series_name("up", "b"): up,
+        series_name("dnslb_lease_held", "b"): lease_held,
+    }
+    assert_firing_at_minutes(tmp_path, values_by_series, "DnslbTwoMayWrite", expected)
+
+
+def test_failure_without_a_majority_of_agents_pages_again(tmp_path: Path) -> None:
+    timeline_by_series = member_timelines("a", "1111") | {
+        incident_series_name(kind="no-quorum-of-agents"): "111-",
+        series_name("dnslb_incident_worsened", id="i1"): "-11-",
+    }
+    page = alert_labels("DnslbAgentsWithoutMajority", incident="i1", kind="no-quorum-of-agents")
+    assert_alerts(tmp_path, timeline_by_series, {page: "111-", CLIENTS_ALERT: "-11-"})
 
 
 def test_leader_of_release_040_pages_by_its_alerts(tmp_path: Path) -> None:
