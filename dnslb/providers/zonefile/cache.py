@@ -170,7 +170,8 @@ class ZoneFileCache:
             self._on_external_edit(zone)
             serial_before = None if cached_file is None else serial_of(cached_file.text)
             self._broken_file_monitor.schedule_check(zone, serial_before)
-        cached_file = parse_file(snapshot, data.decode("latin-1"), zone, names)
+        previous = None if cached_file is None else cached_file.text
+        cached_file = parse_file(snapshot, data.decode("latin-1"), zone, names, previous)
         self._version_store.load()
         if zone not in self.by_zone and (serial := serial_of(cached_file.text)) is not None:
             ambiguous_serial = self._version_store.unproven_serial(zone, serial, cached_file.digest)
@@ -250,7 +251,11 @@ class ZoneFileCache:
 
 
 def parse_file(
-    snapshot: disk.FileSnapshot, text: str, zone: str, names: frozenset[str]
+    snapshot: disk.FileSnapshot,
+    text: str,
+    zone: str,
+    names: frozenset[str],
+    previous: ZoneText | None = None,
 ) -> CachedFile:
     directory = snapshot.realpath.parent
     included_files = []
@@ -264,5 +269,5 @@ def parse_file(
             directory = file.parents[len(Path(name).parts) - 1]
         return content.decode("latin-1")
 
-    zone_text = parse_zone_file(text, zone, str(snapshot.path), names, read_include)
+    zone_text = parse_zone_file(text, zone, str(snapshot.path), names, read_include, previous)
     return CachedFile(snapshot, zone_text, directory, tuple(included_files))

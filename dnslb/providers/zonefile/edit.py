@@ -70,12 +70,16 @@ def rrsets_of(zone: ZoneText, indexes_by_name: EntryIndexes) -> dict[RRsetKey, R
     """
     values: dict[RRsetKey, set[str]] = {}
     ttls: dict[RRsetKey, int] = {}
+    entries = zone.entries
     for positions in indexes_by_name.values():
         keys_in_run: set[RRsetKey] = set()
-        for previous_position, position in zip([-1, *positions], positions, strict=False):
-            record = zone.entries[position]
-            if any(entry.kind != "gap" for entry in zone.entries[previous_position + 1 : position]):
+        run_end = 0
+        for position in positions:
+            record = entries[position]
+            is_apart = keys_in_run and run_end < position
+            if is_apart and any(entries[i].kind != "gap" for i in range(run_end, position)):
                 keys_in_run.clear()
+            run_end = position + 1
             if record.rtype in MANAGED_RTYPES:
                 key = RRsetKey(record.owner, record.rtype)
                 values.setdefault(key, set()).add(_value_of(record))
@@ -186,6 +190,19 @@ class ZoneTextEditor:
             # Retry with the new lines at the end of the file, where no later record can inherit
             # their owner name or TTL.
             return self._plan_line_edits(changes, should_append=True)
+
+    def may_refuse_withdrawal(self, key: RRsetKey) -> bool:
+        """Return False if nothing in the file can keep an existing RRset's lines from changing."""
+        if key in self._indirect_sources or delegation_above(self.zone, key.name):
+            return True
+        return self.indexes[key.name][0] <= self._last_inheriting_index
+
+    @cached_property
+    def _last_inheriting_index(self) -> int:
+        """The index of the last entry that takes its owner or TTL from an earlier one, or -1."""
+        entries = enumerate(self.zone.entries)
+        indexes = (i for i, e in entries if e.inherited_ttl is not None or e.inherits_owner)
+        return max(indexes, default=-1)
 
     def cname_conflict(self, name: str) -> Blocker | None:
         """Return why ``name`` cannot hold a CNAME, or None if it can."""

@@ -149,14 +149,23 @@ class ZoneText(NamedTuple):
 
 
 def parse_zone_file(
-    text: str, zone: str, path: str, names: Collection[str] = (), include: ReadInclude | None = None
+    text: str,
+    zone: str,
+    path: str,
+    names: Collection[str] = (),
+    include: ReadInclude | None = None,
+    previous: ZoneText | None = None,
 ) -> ZoneText:
     """Parse a zone file, with a separate entry for each record at ``names``.
 
     Raises `ProviderRefusal` if the file does not have exactly one SOA record at ``zone``, or if a
     record at ``names`` is invalid. The error gives the line, and uses ``path`` as the file's name.
+    ``previous`` is another version of the file. It only saves time, for the lines that both have.
     """
-    return _scan_file(_ZoneScanner(zone, frozenset(names), path, include), text)
+    scan = _ZoneScanner(zone, frozenset(names), path, include)
+    if previous is not None:
+        scan.known_records = {e.text: e for e in previous.entries if e.rtype in ADDRESS_TYPES}
+    return _scan_file(scan, text)
 
 
 def parse_all(text: str, zone: str, path: str, read_include: ReadInclude | None = None) -> ZoneText:
@@ -242,6 +251,8 @@ class _ZoneScanner:
         self.zone_cuts: dict[str, str] = {}
         self.ns_hosts: list[str] = []
         self.rrset_keys: set[tuple[str, str]] = set()
+        self.known_records: Mapping[str, ZoneFileEntry] = {}
+        """Address records that have been parsed before, by their text."""
         self.dnssec_rtype = ""
         self.soa_count = 0
         self.owner = f"{zone}."
@@ -292,6 +303,8 @@ class _ZoneScanner:
                     else:
                         owner = (name if name[-1] == "." else name + suffix).lower()
                     is_ours = owner in wanted_names
+                    if is_ours and (first_ttl or second_ttl) and self._reuse_record(match, owner):
+                        continue
                 if (
                     is_ours
                     or self.inherits_ttl
@@ -352,6 +365,23 @@ class _ZoneScanner:
         raise ProviderRefusal(f"{self.path}, line {line_number}: {reason}")
 
     # ------------------------------------------------------------------------- single entries
+
+    def _reuse_record(self, match: re.Match[str], owner: str) -> bool:
+        """Add a known line that has its own name and TTL, if it means the same here."""
+        entry = self.known_records.get(match[0])
+        if entry is None or entry.owner != owner[:-1] or entry.origin != self._origin[:-1]:
+            return False
+        if entry.stated_ttl != (entry.ttl if self.inherits_ttl else DEFAULT_TTL):
+            return False
+        if self.inherits_ttl:
+            self.last_ttl = entry.ttl
+        start, end = match.span()
+        if start > self._block_start:
+            self._flush_text_block(start)
+        self._is_after_generate = False
+        self.entries.append(entry)
+        self._block_start = end
+        return True
 
     def _add_record(self, start: int, end: int, ttl: str | None, rtype: str, pos: int) -> None:
         """Process a record that may matter to dnslb, such as an SOA, a delegation or a record at a

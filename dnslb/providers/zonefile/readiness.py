@@ -31,6 +31,8 @@ def find_zone_text_blockers(editor: ZoneTextEditor) -> dict[RRsetKey, Blocker]:
 def _trial_changes(editor: ZoneTextEditor) -> Iterator[Change]:
     rrsets_by_key = editor.rrsets
     for key, rrset in rrsets_by_key.items():
+        if not editor.may_refuse_withdrawal(key):
+            continue
         if key.name in editor.cnames:
             if key.rtype == CNAME and not editor.cname_conflict(key.name):
                 yield trial_withdrawal(rrset)

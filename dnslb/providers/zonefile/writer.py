@@ -154,7 +154,7 @@ class ZoneFileWriter:
         reject_too_many_types(file.text, new_zone, {c.key.name for c in plan.changes}, path)
         new_file = replace(file, text=new_zone, is_own_edit=True)
         if len(text) <= FULL_CHECK_BYTES_MAX:
-            new_file = parse_file(file.snapshot, text, plan.zone, new_zone.names)
+            new_file = parse_file(file.snapshot, text, plan.zone, new_zone.names, file.text)
             if new_file.text.records != new_zone.records:
                 raise ProviderRefusal(
                     f"dnslb cannot safely edit {path}: the result would not parse as intended, "

@@ -15,7 +15,8 @@ from hypothesis import event, given, settings, strategies as st
 
 from dnslb.errors import ProviderRefusal
 from dnslb.model.dns.records import Change, Plan, RRset, RRsetKey
-from dnslb.providers.zonefile.edit import apply_plan, locate_entries, rrsets_of
+from dnslb.providers.common.readiness_trial import find_blockers, trial_withdrawal
+from dnslb.providers.zonefile.edit import ZoneTextEditor, apply_plan, locate_entries, rrsets_of
 from dnslb.providers.zonefile.lint import find_zone_errors
 from dnslb.providers.zonefile.parser import ZoneFileEntry, ZoneText, parse_zone_file
 from tests.programs import needs_program, require_program
@@ -127,6 +128,43 @@ def test_only_what_the_plan_names_changes(
 ) -> None:
     for desired_by_key in steps:
         text = apply_and_verify(text, desired_by_key)
+
+
+@given(zone_texts(), desired_states(), st.data())
+def test_previous_version_never_changes_the_result_of_parsing(
+    text: str, desired_by_key: dict[RRsetKey, RRset | None], data: st.DataObject
+) -> None:
+    text = apply_and_verify(text, desired_by_key)
+    previous = parse_zone_file(text, ZONE, "the zone", MANAGED_NAMES)
+    lines = text.splitlines(keepends=True)
+    directive = data.draw(st.sampled_from(("", "$TTL 77\n", f"$ORIGIN sub.{ZONE}.\n")))
+    lines.insert(data.draw(st.integers(0, len(lines))), directive)
+
+    def outcome(known: ZoneText | None) -> ZoneText | str:
+        try:
+            return parse_zone_file("".join(lines), ZONE, "the zone", MANAGED_NAMES, None, known)
+        except ProviderRefusal as refusal:
+            return str(refusal)
+
+    assert outcome(previous) == outcome(None)
+
+
+@given(zone_texts(), desired_states())
+def test_rrset_that_needs_no_trial_can_lose_any_address(
+    text: str, desired_by_key: dict[RRsetKey, RRset | None]
+) -> None:
+    text = apply_and_verify(text, desired_by_key)
+    zone = parse_zone_file(text, ZONE, "the zone", MANAGED_NAMES)
+    editor = ZoneTextEditor(zone, MANAGED_NAMES, "the zone")
+    rrsets = [rrset for key, rrset in editor.rrsets.items() if key in MANAGED_RRSET_KEYS]
+    changes = [
+        change
+        for rrset in rrsets
+        if not (editor.may_refuse_withdrawal(rrset.key) or rrset.key.name in editor.cnames)
+        for change in (trial_withdrawal(rrset), Change(rrset.key, rrset, None, "test", "health"))
+    ]
+    event(f"skips a trial: {bool(changes)}")
+    assert find_blockers(changes, lambda change: editor.edit([change])) == {}
 
 
 def parse_with_dnslb(text: str) -> ZoneRecords:
