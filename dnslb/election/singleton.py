@@ -470,7 +470,7 @@ class StateFileStore:
     def _write(self, saved_state: SavedState) -> None:
         if not self._is_dir_locked():
             raise StoreError(f"The state directory {self._path.parent} was removed or replaced.")
-        data = to_bytes(saved_state)
+        data = to_bytes(saved_state, previous=self._saved_state)
         try:
             self._file.write(data)
         except OSError as e:

@@ -149,18 +149,18 @@ _owned_rows_decoder = msgspec.json.Decoder(list[_OwnedRow])
 _format_decoder = msgspec.json.Decoder(_Format)
 
 
-def to_bytes(saved_state: SavedState, *, was_stored: bool = False) -> bytes:
+def to_bytes(
+    saved_state: SavedState, *, was_stored: bool = False, previous: SavedState | None = None
+) -> bytes:
     """Encode a state file. Raises `StoreError` if it would not decode to the same value.
 
     ``was_stored`` skips that check, which is half the work, for a state that has already passed it.
+    ``previous`` is such a state, and skips it for the discovery results that both share.
     """
     try:
         document = _to_document(saved_state)
         content = _encoder.encode(document)
-        # Leave the owned records out of the round-trip check: `_encode_row` verified each record
-        # when it was first encoded.
-        owned_rrsets = saved_state.state.checkpoint.owned
-        if not was_stored and _from_content(_decoder.decode(content), owned_rrsets) != saved_state:
+        if not (was_stored or _survives_round_trip(saved_state, content, previous)):
             raise StoreError(
                 "The state was not saved because of an internal encoding error; please report "
                 "this bug."
@@ -170,6 +170,22 @@ def to_bytes(saved_state: SavedState, *, was_stored: bool = False) -> bytes:
     format_version = 1 if document.additions is msgspec.UNSET else FORMAT_MAX
     envelope = _Envelope(format_version, _digest(content), msgspec.Raw(content))
     return _encoder.encode(envelope) + b"\n"
+
+
+def _survives_round_trip(
+    saved_state: SavedState, content: bytes, previous: SavedState | None
+) -> bool:
+    """Return whether the parts of a state that are not verified yet decode to the same value."""
+    checkpoint = saved_state.state.checkpoint
+    if previous is not None and (old_targets := previous.state.checkpoint.found):
+        changes = {
+            k: rows for k, rows in checkpoint.found.items() if old_targets.get(k) is not rows
+        }
+        checkpoint = replace(checkpoint, owned={}, found=changes)
+        saved_state = replace(saved_state, state=replace(saved_state.state, checkpoint=checkpoint))
+        content = _encoder.encode(_to_document(saved_state))
+    # `_encode_row` verified each owned record when it was first encoded.
+    return _from_content(_decoder.decode(content), checkpoint.owned) == saved_state
 
 
 def from_bytes(data: bytes, origin: str, recovery_step: str = FILE_RECOVERY_STEP) -> SavedState:
@@ -278,8 +294,20 @@ def _to_document(saved_state: SavedState) -> _StateDocument:
         flaps=[(*member, encode_flaps(flaps)) for member, flaps in guard.flaps.items()],
         episodes=guard.episodes,
         precedent=StoredConfigDigests(active_config.digest, active_config.prints, commands, facts),
-        additions=msgspec.UNSET if additions == _Additions() else additions,
+        additions=msgspec.UNSET if additions == _Additions() else _with_encoded_found(additions),
     )
+
+
+def _with_encoded_found(additions: _Additions) -> _Additions:
+    """Pre-encode the discovery results, which are large, and which most commits do not change."""
+    if not additions.found:
+        return additions
+    return msgspec.structs.replace(additions, found=_encode_found(tuple(additions.found.items())))
+
+
+@lru_cache(2)  # All results, and those that `_survives_round_trip` verifies.
+def _encode_found(rows: tuple[tuple[str, tuple[Target, ...]], ...]) -> msgspec.Raw:
+    return msgspec.Raw(_encoder.encode(dict(rows)))
 
 
 @lru_cache(_ROW_CACHE_MAX)

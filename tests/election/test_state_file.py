@@ -12,10 +12,12 @@ import trio.testing
 
 from dnslb.election import singleton
 from dnslb.election.singleton import StartupState, StateFileStore
-from dnslb.election.state_codec import SavedState, to_bytes
+from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.errors import StoreError
+from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.operator_commands import Approval, Approve
 from dnslb.model.state.stored_state import (
+    Checkpoint,
     StoredState,
 )
 from dnslb.net.clock import FakeClock
@@ -55,6 +57,18 @@ async def test_state_of_20000_flapping_endpoints_fits_in_the_file(tmp_path: Path
     state = await StateFileStore(path, clock).propose((mass_withdrawal(20_000),))
     assert (await load_state(path, clock))[0] == state
     assert len(to_bytes(SavedState(state))) < singleton.VALUE_BYTES_MAX / 4
+
+
+def test_changed_discovery_results_are_verified_before_they_are_stored() -> None:
+    def state_with(found: dict[str, tuple[Target, ...]]) -> SavedState:
+        return SavedState(StoredState(checkpoint=Checkpoint(found=found)))
+
+    old_targets = {"a": (Target("192.0.2.1"),), "b": (Target("192.0.2.2"),)}
+    previous = state_with(old_targets)
+    valid = state_with(old_targets | {"b": (Target("192.0.2.3"),)})
+    assert from_bytes(to_bytes(valid, previous=previous), "the file") == valid
+    with pytest.raises(StoreError):
+        to_bytes(state_with(old_targets | {"b": (Target("192.0.2.3", "80"),)}), previous=previous)
 
 
 async def test_state_age_is_not_negative_after_the_clock_is_set_back(tmp_path: Path) -> None:
