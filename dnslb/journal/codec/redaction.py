@@ -61,7 +61,7 @@ def _monitor(monitor: Monitor) -> Monitor:
         source = monitor.password.source
         return replace(monitor, user=source, password=monitor.role and SourcedValue(source, ""))
     http = monitor.http
-    if http is None:
+    if http is None or (not http.headers and http.ca is None):
         return monitor
     headers = tuple((name, SourcedValue(value.source, "")) for name, value in http.headers)
     ca = None if http.ca is None else SourcedValue(http.ca.source, "")

@@ -217,7 +217,11 @@ class Monitor:
             raise InvalidValue(f"send or expect-text exceeds {TEXT_LENGTH_MAX} characters")
 
     def __hash__(self) -> int:
-        """Hash only the fields that usually differ; hashing all takes three times as long."""
+        return self._hash
+
+    @cached_property
+    def _hash(self) -> int:
+        """The hash of the fields that usually differ. Each new monitor list needs it many times."""
         return hash((self.host, self.port, self.path, self.host_header, self.http))
 
     def fingerprint(self) -> str:
