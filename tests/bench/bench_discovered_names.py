@@ -1,6 +1,7 @@
 """Compares 1,000 discovered names with as many configured ones, and times a new name.
 
     python -m tests.bench.bench_discovered_names [--names N] [--interval S] [--seconds S]
+                                                 [--declared-only]
 
 The benchmark starts its own kube-apiserver and etcd, which must be on the PATH. Four daemons with
 the file provider run at the same time, with the same names, addresses and HTTP checks on loopback.
@@ -171,6 +172,8 @@ def compare_idle_usage(
         (INGRESS_CASE, CONFIGURED_CASE),
         (INGRESS_CASE, K8S_CASE),
     ):
+        if baseline not in daemons_by_case:
+            continue
         cpu_ratio, memory_ratio = (
             cores_by_case[case] / cores_by_case[baseline],
             memory_mb_by_case[case] / memory_mb_by_case[baseline],
@@ -213,7 +216,9 @@ def main() -> None:
     parser.add_argument("--names", type=int, default=1000)
     parser.add_argument("--interval", type=int, default=30, help="of the checks (default 30)")
     parser.add_argument("--seconds", type=float, default=60, help="to measure (default 60)")
+    parser.add_argument("--declared-only", action="store_true", help="skip the configured names")
     options = parser.parse_args()
+    baselines = () if options.declared_only else (CONFIGURED_CASE, K8S_CASE)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     # Compiling at startup would add to the memory; an installed package is compiled too.
     compileall.compile_dir(Path(dnslb.__file__).parent, quiet=1)
@@ -233,7 +238,7 @@ def main() -> None:
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(declarer.create_ingress, range(options.names)))
         daemons_by_case = {}
-        for index, case in enumerate((CONFIGURED_CASE, K8S_CASE, FILE_CASE, INGRESS_CASE)):
+        for index, case in enumerate((*baselines, FILE_CASE, INGRESS_CASE)):
             daemons_by_case[case] = Daemon(
                 directory / str(index), declarer.config_tables(case, options.names)
             )
@@ -241,7 +246,8 @@ def main() -> None:
             daemons_by_case[case].wait_published(options.names)
             daemons_by_case[case].start_cpu_s = daemons_by_case[case].cpu_s
         idle_cores_by_case = compare_idle_usage(daemons_by_case, options.names, options.seconds)
-        daemons_by_case.pop(K8S_CASE).close()
+        if baselines:
+            daemons_by_case.pop(K8S_CASE).close()
         measure_adding_names(declarer, daemons_by_case, options.names, idle_cores_by_case)
 
 
