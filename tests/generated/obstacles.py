@@ -211,6 +211,8 @@ class ObstacleTracker:
         )
         for copy, values in unwanted_values_by_copy.items():
             exemptions, bounds = self.exemptions_by_copy[copy], bounds_by_name[copy.name.fqdn]
+            if exemptions.holdable_values:  # A hold outlasts the absence of its name (3.4).
+                self.record_obstacle(Obstacle.GUARD, copy)
             for value_set in (
                 exemptions.holdable_values,
                 exemptions.held_values,

@@ -215,6 +215,13 @@ class HoldEpisode:
     """The limit that began the hold. It is only for messages, and is not stored."""
     health_by_address: dict[str, bool] = field(default_factory=dict)
     """Whether each address was healthy when it was last judged. This is not stored."""
+    judged_addresses: set[str] = field(default_factory=set)
+    """The addresses that this process has judged, and so knows the reason for. Not stored."""
+
+    @property
+    def without_failure(self) -> set[str]:
+        """The addresses that are known to be held only for their removal or their priority."""
+        return {a for a in self.judged_addresses if self.health_by_address.get(a, True)}
 
     def still_held(self, request: Withdrawal) -> set[str]:
         """Return the held addresses, except those that have failed or recovered since."""
@@ -385,6 +392,7 @@ class WithdrawalGuard:
                 episode.addresses |= held_addresses
                 self._version += 1
             episode.health_by_address |= w.health_by_address
+            episode.judged_addresses |= held_addresses
         self.release_held_addresses(w.key, limited_addresses - held_addresses)
         return frozenset(held_addresses)
 

@@ -136,7 +136,7 @@ class WriteDispatcher:
         """The cluster members that are not known to support CNAME targets."""
 
     def configure(self, settings: Settings, *, is_leader: bool) -> None:
-        """Use new settings, and drop the held withdrawals of names that have no records."""
+        """Use new settings, and drop the held withdrawals that they make obsolete."""
         self.active_configuration.configure(settings, is_leader=is_leader)
         self.propagation.configure(settings)
         guard = self._store.decisions.guard
@@ -146,6 +146,10 @@ class WriteDispatcher:
         for key, episode in list(guard.episodes.items()):
             if key.name not in names:
                 guard.release_held_addresses(key, set(episode.addresses))
+            elif lb := settings.by_name.get(key.name):
+                # No check held these, so none is needed to end the hold.
+                wanted_addresses = episode.without_failure & lb.preferred_addresses
+                guard.release_held_addresses(key, wanted_addresses)
         self.queue.retain_names(settings.by_name)
 
     def on_lease_lost(self) -> None:

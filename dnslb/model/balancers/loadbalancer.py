@@ -473,6 +473,12 @@ class LoadBalancer:
         """The site of each address that has one."""
         return {endpoint.address: endpoint.site for endpoint in self.endpoints if endpoint.site}
 
+    @property
+    def preferred_addresses(self) -> set[str]:
+        """The addresses of the most preferred priority."""
+        tier = min((endpoint.priority for endpoint in self.endpoints), default=0)
+        return {endpoint.address for endpoint in self.endpoints if endpoint.priority == tier}
+
     @cached_property
     def min_published_count(self) -> int:
         """The ``min-published`` setting as a number of addresses.
@@ -482,9 +488,7 @@ class LoadBalancer:
         """
         if (share := self.policy.min_share) is None:
             return int(self.policy.min_published)
-        tier = min((endpoint.priority for endpoint in self.endpoints), default=0)
-        top_addrs = {endpoint.address for endpoint in self.endpoints if endpoint.priority == tier}
-        count_by_rtype = Counter(rtype_of(address) for address in top_addrs)
+        count_by_rtype = Counter(rtype_of(address) for address in self.preferred_addresses)
         return sum(share_of(share, size) for size in count_by_rtype.values())
 
     @cached_property

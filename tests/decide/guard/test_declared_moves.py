@@ -110,6 +110,20 @@ def test_dropped_addresses_are_held_only_while_they_pass():
     assert (sim.dns(SHOP), sim.held_ids()) == ((STANDBY_IP,), [])
 
 
+@pytest.mark.parametrize(("addresses", "held_count"), [(NODES, 0), ((), 1)])
+def test_returning_name_keeps_its_hold_unless_it_declares_the_addresses(addresses, held_count):
+    """The hold follows the declaration, without waiting for the first check results."""
+    sim = start_sim([([SHOP], NODES)])
+    declare(sim, [SHOP])
+    declare(sim, [SHOP], standby=())
+    sim.wait(60)
+    declarations = [make_declaration(STANDBY_SOURCE, STANDBY_IP)]
+    declarations += [make_declaration(FRA_SOURCE, *addresses)] if addresses else []
+    sim.feed(EndpointsDiscovered(stored_declarations(SHOP, *declarations)))
+    sim.wait(1)
+    assert len(sim.held_ids()) == held_count
+
+
 def test_limit_of_the_name_spans_successive_edits():
     sim = start_sim([([SHOP], NODES)], policy=Policy(max_withdraw=0.25))
     declare(sim, [SHOP], *NODES[1:])
