@@ -174,14 +174,7 @@ class RaftElection:
 
             # Membership and status.
             self._membership = membership = MembershipManager(node)
-            self._cluster_bootstrap = ClusterBootstrap(
-                node,
-                membership,
-                forwarder,
-                options.initial_members,
-                may_bootstrap=not storage.stopped_sibling,
-                has_pending_handover=daemon.has_pending_handover,
-            )
+            self._cluster_bootstrap = self._make_bootstrap(options)
             self._removal_notifier = removals = RemovalNotifier(node, record_event, forwarder.send)
             self._command_executor = RaftCommands(
                 node, elector, membership, forwarder, removals, record_event, daemon.request_stop
@@ -227,6 +220,16 @@ class RaftElection:
             verify_peer=verify_peer,
             address=info.address,
             new_address_by_old=options.moves,
+        )
+
+    def _make_bootstrap(self, options: MemberOptions) -> ClusterBootstrap:
+        return ClusterBootstrap(
+            self.node,
+            self._membership,
+            self.forwarder,
+            options.initial_members,
+            may_bootstrap=not self._storage.stopped_sibling,
+            has_pending_handover=self._daemon.has_pending_handover,
         )
 
     @property
