@@ -76,7 +76,9 @@ def _describe_now(incident: Incident, alerts: Sequence[StatusAlert]) -> tuple[st
         label = label_of(alert)
         others = f" (and {plural(len(alerts) - 1, 'other alert')})" if alerts[1:] else ""
         cause = f"Cause: {_shorten(alert.sentence).removesuffix('.')}{others}."
-        next_step = f" Next step: {_shorten(alert.next)}" if alert.next else ""
+        # A shortened command would fail, or do only part of its work.
+        step = alert.next if len(alert.next) <= _TEXT_LENGTH_MAX else "see dnslbctl status"
+        next_step = f" Next step: {step}" if step else ""
         return "" if label == incident.title else f"Now: {label}", cause + next_step
     origin = f"When it began: {_shorten(incident.summary)}"
     if incident.ended_wall:

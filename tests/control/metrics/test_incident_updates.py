@@ -52,3 +52,8 @@ def test_only_a_worsened_incident_has_that_series_and_the_impact() -> None:
 def test_incident_without_alerts_has_no_impact() -> None:
     recovered = replace(INCIDENT, has_worsened=True, ended_wall=60)
     assert describe(recovered, [])[0][2] == ""
+
+
+def test_long_command_is_not_cut() -> None:
+    alert = WWW._replace(next="dnslbctl approve" + " 85daf824" * 40)
+    assert describe(INCIDENT, [alert])[0][1].endswith("Next step: see dnslbctl status")
