@@ -18,13 +18,13 @@ name's outage has the cause of an earlier page is decided by the servers that ha
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set as AbstractSet
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from tests.generated.alert_oracle import Alert, AlertOracle, OverdueProblem
 from tests.generated.expectations import SLACK_S
-from tests.generated.ground_truth import LONG_AGO, NEVER
+from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, LoggedAlert
 from tests.generated.oracle import LEADER_WAIT_S_MAX, Oracle, Violation
 from tests.generated.recovery_model import RecoveryModel
 
@@ -43,6 +43,9 @@ _FAMILY_BY_ALERT_KIND = {
     **dict.fromkeys(("not-ready", "reload-failed", "old-zone-served"), _PROVIDER),
 }
 """The kinds of alerts that one cause can raise in turn, without a link between them."""
+_CLUSTER_KINDS = ("raft-", "kubernetes", "lease-", "state-", "resigned", "crash-loop")
+_ZONELESS_KINDS = (*_CLUSTER_KINDS, "no-quorum-of-agents", "gate-closed", "all-down")
+"""The prefixes of the kinds whose end dnslb can see without reading a zone."""
 
 AlertKey = tuple[str, str]
 Cause = tuple[object, ...]
@@ -82,6 +85,8 @@ class _Page:
     justified_at: float
     """When one of its alerts was last seen."""
     sender: str
+    open_until: float
+    """Until when none of its alerts can have left it; ``sent_at`` unless it was delayed."""
     named_keys: set[AlertKey] = field(default_factory=set)
     covered_keys: set[AlertKey] = field(default_factory=set)
     """The alerts that it does not name, but that have been seen to follow from its cause."""
@@ -89,6 +94,8 @@ class _Page:
     text_tokens: set[str] = field(default_factory=set)
     names: set[str] = field(default_factory=set)
     """The subjects of its alerts, and the names that they are about."""
+    member_names: set[str] = field(default_factory=set)
+    """The load balancers whose alerts it names, or that may have joined it since."""
     causes: set[Cause] = field(default_factory=set)
     """What was wrong in the ground truth when it was sent."""
     is_truncated: bool = False
@@ -117,6 +124,8 @@ class PageOracle:
         self._open_pages_by_id: dict[str, _Page] = {}
         self._processed_message_count, self._checked_at = 0, LONG_AGO
         self._unpaged_alerts_by_key: dict[AlertKey, _UnpagedAlert] = {}
+        # Since when each name that is down, and that the status only counts, has had no page.
+        self._unpaged_since_by_unlisted_name: dict[str, float] = {}
         self._seen_at_by_cause: dict[Cause, float] = {}
         self._seen_at_by_family: dict[str, float] = {}
         # When each critical alert was first and last seen, apart from brief recoveries.
@@ -149,6 +158,7 @@ class PageOracle:
         """Whether no page will become due unless something changes."""
         awaits_page = self._unpaged_alerts_by_key or self._unpaged_since < NEVER
         awaits_page = awaits_page or self._untold_since_by_name
+        awaits_page = awaits_page or self._unpaged_since_by_unlisted_name
         return not awaits_page or bool(self._ground_truth.receiver_fault)
 
     @property
@@ -171,6 +181,7 @@ class PageOracle:
         if not running_count:
             self._unpaged_alerts_by_key.clear()
             self._untold_since_by_name.clear()
+            self._unpaged_since_by_unlisted_name.clear()
         self._recovery_model.update(max(self._leader_change_times, default=LONG_AGO))
         for page in self._open_pages_by_id.values():
             if _OUTAGE_FAMILY in page.families and now < page.sent_at + SITE_FAILURE_S:
@@ -241,6 +252,7 @@ class PageOracle:
         if leader_identity != self._leader_identity:
             # The next leader raises its own alerts, and their time begins again.
             self._leader_identity, self._unpaged_alerts_by_key = leader_identity, {}
+            self._unpaged_since_by_unlisted_name = {}
             self._leader_change_times.append(now)
         alerts = [
             linked_alert
@@ -257,6 +269,7 @@ class PageOracle:
         self._processed_message_count = len(self._ground_truth.notifications)
         self._note_consequences(alerts)
         self._require_pages(_link_root_causes(leader_status["attention"]) if leader_status else ())
+        self._require_pages_for_unlisted_names(leader_status["attention"] if leader_status else ())
         self._require_resolutions(alerts)
         self._require_any_page(started_at)
         self._require_impact_told()
@@ -294,6 +307,56 @@ class PageOracle:
                 if linked.alert["severity"] == "critical"
                 if _alert_key(linked.root_cause) in page.named_keys
             )
+            page.member_names |= self._possible_member_names(page, alerts, logged_alerts)
+
+    def _possible_member_names(
+        self, page: _Page, alerts: Sequence[_LinkedAlert], logged_alerts: Sequence[LoggedAlert]
+    ) -> set[str]:
+        """Return the load balancers that have an alert in a page, or one with the same cause."""
+        balancers = self._ground_truth.balancers_by_name
+        subjects = page.names | {subject for _, subject in page.named_keys | page.covered_keys}
+        subjects.update(
+            alert.topic
+            for alert in logged_alerts
+            if _FAMILY_BY_ALERT_KIND.get(alert.kind, alert.kind) in page.families - {_OUTAGE_FAMILY}
+            or (alert.kind, alert.subject) in page.covered_keys
+            or (alert.kind == "failover-blocked" and _PROVIDER in page.families)
+        )
+        for linked in alerts:
+            has_same_cause = _alert_family(linked.root_cause) in page.families - {_OUTAGE_FAMILY}
+            if has_same_cause or _alert_key(linked.alert) in page.named_keys | page.covered_keys:
+                subjects |= _subjects_of(linked.alert)
+        if "more" in subjects or page.is_truncated:
+            return set(balancers)
+        names = {subject.partition("@")[0] for subject in subjects | page.text_tokens}
+        if _OUTAGE_FAMILY in page.families:  # Warnings about the same servers or sites join it.
+            entries = [
+                e for name in names & balancers.keys() for e in balancers[name].listed_entries
+            ]
+            servers = {e.server for e in entries if ("server", e.server) in page.causes}
+            sites = {e.site for e in entries if e.site and e.server in servers}
+            names.update(
+                name
+                for name, balancer in balancers.items()
+                if any(e.server in servers or e.site in sites for e in balancer.listed_entries)
+            )
+        return names & balancers.keys()
+
+    def _require_pages_for_unlisted_names(self, alerts: Sequence[Alert]) -> None:
+        """Require a page for the cause of each outage that the leader's status only counts."""
+        now = self._ground_truth.now()
+        listed = {alert["subject"] for alert in alerts if alert["kind"] == "all-down"}
+        problems = self._alert_oracle.lasting_problems if "more" in listed else ()
+        self._unpaged_since_by_unlisted_name = {
+            copy.key: self._unpaged_since_by_unlisted_name.get(copy.key, now)
+            for copy, kind, _ in problems
+            if kind == "all-down" and copy.key not in listed
+            if self._recovery_model.is_certainly_down(copy.name.fqdn)
+            if not any(_has_causes_of(p, copy.balancer) for p in self._open_pages_by_id.values())
+        }
+        for name, since in self._unpaged_since_by_unlisted_name.items():
+            if now > max(since, self._receiver_faulty_at) + PAGE_DEADLINE_S + self._slack_s:
+                raise Violation("silent", f"no page after {now - since:.0f} s for unlisted {name}")
 
     def _require_impact_told(self) -> None:
         """Require that the page for a failed address in DNS has said that clients are affected."""
@@ -348,10 +411,16 @@ class PageOracle:
         if message["severity"] != "critical":
             return
         is_new_page = message["id"] not in self._open_pages_by_id
+        is_delayed = sent_at <= self._retry_deadline
+        open_until = min(sent_at, self._fault_started_at + RESOLVE_S - self._slack_s)
         page = self._open_pages_by_id.get(message["id"]) or _Page(
-            message["title"], sent_at, sent_at, message["instance_id"]
+            message["title"],
+            sent_at,
+            sent_at,
+            message["instance_id"],
+            open_until if is_delayed else sent_at,
         )
-        page.is_delayed |= sent_at <= self._retry_deadline
+        page.is_delayed |= is_delayed
         problems = [problem for problem in message["problems"] if problem["severity"] == "critical"]
         if not is_new_page and message["message_id"] not in page.message_ids:
             self._require_justified_repeat(page, message)
@@ -364,9 +433,13 @@ class PageOracle:
         }
         if message["title"].startswith("outage "):
             page.named_keys |= {("all-down", name) for name in names}
-            for name in names if is_new_page and not page.is_delayed else ():
-                fqdn = name.partition("@")[0]
-                self._recovery_model.on_page(message["id"], fqdn, may_be_shared=page.may_be_shared)
+            for name in names if is_new_page else ():
+                self._recovery_model.on_page(
+                    message["id"],
+                    name.partition("@")[0],
+                    open_until=page.open_until,
+                    may_be_shared=page.may_be_shared,
+                )
         elif message["title"].startswith("failover blocked "):
             page.named_keys |= {("failover-blocked", name) for name in names}
         page.families |= set(map(_alert_family, problems))
@@ -422,12 +495,19 @@ class PageOracle:
         return page.may_be_shared and (is_first or is_news)
 
     def _may_resolve_early(self, page: _Page, message: Mapping[str, Any]) -> bool:
-        """Return whether a resolution was delayed, or leaves its names to another page."""
+        """Return whether a resolution leaves its names to another page."""
         others = self._open_pages_by_id.values()
         is_duplicate = any(page.named_keys & other.named_keys for other in others)
         # "A replica that stops resolves the incidents that no leader has taken over."
         is_orphan = page.may_be_shared and " has stopped; " in message["text"]
-        return is_duplicate or is_orphan or self._ground_truth.now() <= self._retry_deadline
+        return is_duplicate or is_orphan or self._may_have_undelivered_duplicate(page)
+
+    def _may_have_undelivered_duplicate(self, page: _Page) -> bool:
+        """Return whether the receiver may be refusing another member's page for the same alerts."""
+        truth = self._ground_truth
+        is_delayed = truth.scenario.members > 1 and truth.now() <= self._retry_deadline
+        has_new_leader = self._recovery_model.unsettled_at > page.open_until - RESOLVE_S
+        return is_delayed and (page.may_be_shared or has_new_leader)
 
     def _may_end_unsent(self, unpaged_alert: _UnpagedAlert) -> bool:
         """Return whether an alert's incident may end before the receiver accepts its page."""
@@ -476,7 +556,7 @@ class PageOracle:
         return not any(0 <= at - page.sent_at <= PAGE_DEADLINE_S for at in changes)
 
     def _require_alerts_ended(self, page: _Page, resolved_at: float) -> None:
-        if resolved_at <= self._retry_deadline:  # The resolution may be older than the alert.
+        if self._may_have_undelivered_duplicate(page):
             return
         for key in page.named_keys.difference(
             *(other_page.named_keys for other_page in self._open_pages_by_id.values())
@@ -485,7 +565,8 @@ class PageOracle:
             if key[0] == "zone-errors" and any(_PROVIDER in other.families for other in others):
                 continue  # This summary also counts the zones of the other page.
             first_seen, last_seen = self._episodes_by_key.get(key, (LONG_AGO, LONG_AGO))
-            if first_seen <= page.sent_at and last_seen > resolved_at - RESOLVE_S + self._slack_s:
+            is_recent = last_seen > resolved_at - RESOLVE_S + self._slack_s
+            if first_seen <= page.open_until and is_recent:
                 text = f"{resolved_at - last_seen:.0f} s after {key[0]} ({key[1]}) was firing"
                 raise Violation("silent", f'the page "{page.title}" resolved {text}')
 
@@ -566,6 +647,7 @@ class PageOracle:
                 page
                 for page in self._open_pages_by_id.values()
                 if _page_covers_alert(page, tracked_alert)
+                or self._covers_count(page, tracked_alert)
             ]:
                 covering_pages[-1].covered_keys.add(key)
             deadline = (
@@ -587,11 +669,23 @@ class PageOracle:
                     "silent", f"no page after {now - tracked_alert.first_seen:.0f} s for {text}"
                 )
 
+    def _covers_count(self, page: _Page, unpaged_alert: _UnpagedAlert) -> bool:
+        """Return whether a page, with the others of its family, has the causes behind ``more``."""
+        alert, root_cause, _ = unpaged_alert.linked_alert
+        family = _alert_family(root_cause)
+        if alert["subject"] != "more" or family not in page.families:
+            return False
+        if alert["kind"] == "all-down":
+            return True  # `_require_pages_for_unlisted_names` checks each name that it counts.
+        pages = (other for other in self._open_pages_by_id.values() if family in other.families)
+        return unpaged_alert.causes <= {cause for other in pages for cause in other.causes}
+
     def _require_resolutions(self, alerts: Sequence[_LinkedAlert]) -> None:
         now, self.is_resolving = self._ground_truth.now(), False
         model = self._recovery_model
+        fqdns = self._ground_truth.balancers_by_name.keys()
         for page in self._open_pages_by_id.values():
-            if any(_is_related(page, linked_alert) for linked_alert in alerts):
+            if any(_is_related(page, linked_alert, fqdns) for linked_alert in alerts):
                 page.justified_at = now
                 continue
             self.is_resolving = True
@@ -612,20 +706,24 @@ class PageOracle:
     def _may_lack_data(self, page: _Page, alerts: Sequence[_LinkedAlert]) -> bool:
         """Return whether dnslb may be unable to tell that a page's alerts have ended."""
         kinds = {kind for kind, _ in page.named_keys | page.covered_keys}
-        if kinds == {"crash-loop"}:
-            return False
+        kinds |= page.families - {_OUTAGE_FAMILY}
+        balancers = self._ground_truth.balancers_by_name
         is_zone_unread = any(_alert_family(linked.alert) == _PROVIDER for linked in alerts)
         is_zone_unread |= any(cause[0] == "provider" for cause in self._active_causes())
         is_zone_unread |= any(
             self._oracle.writable_from(copy, is_urgent=False) > self._ground_truth.now()
             for copy in self._ground_truth.copies_by_key.values()
         )
-        is_zone_unread &= kinds != {"all-down"}  # Health alone shows that it has ended.
+        is_zone_unread &= not (kinds and all(kind.startswith(_ZONELESS_KINDS) for kind in kinds))
         # A follower cannot tell why a failed address is still in DNS.
-        has_failure = any(cause[0] == "server" for cause in self._active_causes())
+        has_failure = not set(self._active_causes()).isdisjoint(
+            ("server", server)
+            for name in page.member_names & balancers.keys()
+            for server in balancers[name].entries_by_server
+        )
         if is_zone_unread or (page.may_be_shared and has_failure):
             return True
-        return not self._recovery_model.is_all_health_known
+        return not self._recovery_model.is_health_known(page.member_names)
 
 
 def _link_root_causes(alerts: Sequence[Alert]) -> list[_LinkedAlert]:
@@ -665,18 +763,34 @@ def _page_covers_alert(page: _Page, unpaged_alert: _UnpagedAlert) -> bool:
         return True
     if page.is_delayed and unpaged_alert.last_seen < page.sent_at and family in page.families:
         return True
-    if linked_alert.alert["subject"] == "more" and family in page.families:
-        return True  # It only counts alerts, of which other pages may name the later ones.
     may_omit = family in (_OUTAGE_FAMILY, _PROVIDER) or page.is_truncated
     return may_omit and family in page.families and unpaged_alert.causes <= page.causes
 
 
-def _is_related(page: _Page, linked_alert: _LinkedAlert) -> bool:
-    """Return whether an alert may be one of a page's own."""
-    facts = linked_alert.alert.get("about") or {}
-    names = {linked_alert.alert["subject"], facts.get("name"), *facts.get("names", ())}
+def _has_causes_of(page: _Page, balancer: Balancer) -> bool:
+    """Return whether a page was sent for outages while all servers of a name were unusable."""
+    return (_OUTAGE_FAMILY in page.families or page.is_truncated) and all(
+        ("server", entry.server) in page.causes or ("override", entry.value) in page.causes
+        for entry in balancer.listed_entries
+    )
+
+
+def _subjects_of(alert: Alert) -> set[str]:
+    facts = alert.get("about") or {}
+    return {alert["subject"], facts.get("name") or alert["subject"], *facts.get("names", ())}
+
+
+def _is_related(page: _Page, linked_alert: _LinkedAlert, all_fqdns: AbstractSet[str]) -> bool:
+    """Return whether an alert may be one of a page's own, or is a total outage that hides one."""
+    names = _subjects_of(linked_alert.alert)
+    kind, subject = _alert_key(linked_alert.alert)
+    is_member_down = kind == "all-down" and subject.partition("@")[0] in page.member_names
+    family = _alert_family(linked_alert.root_cause)
+    fqdns = {name.partition("@")[0] for name in names} & all_fqdns
+    is_other_outage = family == _OUTAGE_FAMILY and fqdns and fqdns.isdisjoint(page.member_names)
     return (
-        _alert_family(linked_alert.root_cause) in page.families
+        (is_member_down and "failover-blocked" in page.families)
+        or (family in page.families and not is_other_outage)
         or not linked_alert.related_keys.isdisjoint(page.named_keys | page.covered_keys)
         or not names.isdisjoint(page.text_tokens)
     )

@@ -8,6 +8,7 @@ latest time waits for all health to be known, and doubles for each return that d
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, ServerEntry
@@ -128,15 +129,18 @@ class RecoveryModel:
 
     # ---------------------------------------------------------------------------- the earliest time
 
-    def on_page(self, page_id: str, fqdn: str, *, may_be_shared: bool) -> None:
-        """Note that a page has just said that a name is down."""
+    def on_page(self, page_id: str, fqdn: str, *, open_until: float, may_be_shared: bool) -> None:
+        """Note that a page has just said that a name is down.
+
+        The name cannot have left it by ``open_until``, which is in the past for a delayed page.
+        """
         now = self._truth.now()
         name = self._paged_names.setdefault(fqdn, _PagedName(now))
         if name.page_id:
             return
         if may_be_shared:  # Each instance counts the returns for itself.
             name.returns = 0
-        if self._may_be_up_at.get(fqdn, LONG_AGO) < now - SAMPLE_S - self._slack_s:
+        if self._may_be_up_at.get(fqdn, LONG_AGO) < open_until - SAMPLE_S - self._slack_s:
             name.page_id = page_id
             name.may_recover_at = NEVER
         elif name.down_at == now:
@@ -158,11 +162,17 @@ class RecoveryModel:
 
     # ------------------------------------------------------------------------------ the latest time
 
-    @property
-    def is_all_health_known(self) -> bool:
-        """Whether dnslb certainly knows the health of every address."""
+    def is_certainly_down(self, fqdn: str) -> bool:
+        return not self._may_be_up(fqdn) and self._is_certain(fqdn, is_up=False)
+
+    def is_health_known(self, fqdns: Iterable[str]) -> bool:
+        """Return whether dnslb certainly knows the health of every address of these names."""
         expectations = self._oracle.expectations
-        for balancer in self._truth.balancers_by_name.values():
+        for fqdn in fqdns:
+            if (balancer := self._truth.balancers_by_name.get(fqdn)) is None:
+                if self._truth.source_faults or self._truth.outdated_member:
+                    return False  # The leader may not know of its removal.
+                continue
             if not self._is_listed_as_declared(balancer):
                 return False
             known_times = (
