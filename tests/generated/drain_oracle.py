@@ -123,7 +123,9 @@ class DrainOracle:
                 continue
             # Exceptions: "a drained address that passes its checks", "`when-all-down`".
             is_allowed = override.has_last_resort(balancer, entry)
-            is_allowed |= copy.name.when_all_down == "all"
+            is_allowed |= copy.name.when_all_down == "all" and (
+                override.kind == "force-down" or not _has_undrained(balancer, now - STALE_WRITE_S)
+            )
             if not is_allowed or self._count_alternatives(balancer, override, now - STALE_WRITE_S):
                 change_text = (
                     f"{copy.key} changed from {format_values(before)} to {format_values(after)}"
@@ -279,3 +281,14 @@ class DrainOracle:
             if cache_s > 0.01 or entry.value in self._visible_values(copy):
                 detail = f"resolvers may have {entry.value} for {copy.key} for {cache_s:.0f} s more"
                 raise Violation("cached", f"{command_line} succeeded, but {detail}")
+
+
+def _has_undrained(balancer: Balancer, cutoff_at: float) -> bool:
+    """Return whether one of the name's first addresses has not been drained since ``cutoff_at``."""
+    return any(
+        entry.override_kind != "drain"
+        and not entry.is_cordoned
+        and entry.listing_changed_at <= balancer.added_at
+        and max(entry.override_changed_at, entry.cordon_changed_at) < cutoff_at
+        for entry in balancer.listed_entries
+    )
