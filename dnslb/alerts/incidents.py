@@ -13,7 +13,7 @@ of the provider's error.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
@@ -276,10 +276,8 @@ class IncidentLog:
         """Open an incident for ``keys``, or make the warning incident ``escalated`` critical."""
         problems = [self._problems[key] for key in keys]
         alert = shown_alerts(problems)[0]
-        shared_id = self._get_shared_id(alert.kind)
-        incident_id = shared_id or digest(now.wall, *keys[0])
-        if escalated is None and alert.severity == "critical" and not shared_id:
-            escalated = self._superseded_warning_incident(set(keys))
+        escalated = escalated or self._superseded_warning_incident(alert, set(keys))
+        incident_id = self._get_shared_id(alert.kind) or digest(now.wall, *keys[0])
         if escalated is not None:
             incident_id = escalated.incident.id
         group = self._groups.get(incident_id)
@@ -293,7 +291,7 @@ class IncidentLog:
             incident_id,
             alert.severity,
             old.since_wall if old else min(alert.since_wall for alert in alerts),
-            alert.sentence + (f" (and {plural(others, 'other alert')})" if others else ""),
+            _summary(alert, others),
             (),
             title=label_of(alert),
             kind=alert.kind,
@@ -309,15 +307,17 @@ class IncidentLog:
         for key in keys:
             self._add(key, group, now)
 
-    def _superseded_warning_incident(self, critical_keys: Collection[Key]) -> _Group | None:
-        """Return a warning incident of which these critical alerts are a worse stage.
+    def _superseded_warning_incident(self, alert: StatusAlert, keys: set[Key]) -> _Group | None:
+        """Return a warning incident of which ``keys``, shown as ``alert``, are a worse stage.
 
         They cover one of its alerts, or report more failed servers of its name. An incident that
         also has other causes stays apart.
         """
-        critical = self._firing(critical_keys)
+        if alert.severity != "critical" or self._get_shared_id(alert.kind):
+            return None
+        critical = self._firing(keys)
         evidence = {item for problem in critical for item in problem.evidence}
-        covered = {key for key, problem in self._problems.items() if problem.root in critical_keys}
+        covered = {key for key, problem in self._problems.items() if problem.root in keys}
         covered.update((kind, p.name) for p in critical for kind in _FAILED_SERVER_WARNINGS)
         for group in self._groups.values():
             if group.incident.severity == "warning" and not covered.isdisjoint(group.members):
@@ -441,6 +441,10 @@ class IncidentLog:
                 group.update(affects_clients=False)  # That message could not report an impact.
         elif not group.members:
             self.forget_incident(message.incident.id)
+
+
+def _summary(alert: StatusAlert, others: int) -> str:
+    return alert.sentence + (f" (and {plural(others, 'other alert')})" if others else "")
 
 
 def _is_harmful(problems: Iterable[Problem]) -> bool:
