@@ -64,6 +64,45 @@ WORSENING_SCENARIO = Scenario(
     ),
 )
 """A provider's page that later affects clients, while the leader keeps stalling."""
+LOST_AGENTS_SCENARIO = Scenario(
+    1,
+    (Name("www", (1,)),),
+    (
+        Step("start"),
+        Step("fail", 1, how="refused", wait=30),
+        Step("agent_fault", target="a1", how="stop", wait=0),
+        Step("agent_fault", target="a2", how="stop", wait=150),
+        Step("agents_recover", wait=90),
+        Step("recover", 1),
+    ),
+    agents=2,
+    awaits_resolution=True,
+)
+"""An outage during which the quorum of agents is lost."""
+UNKNOWN_NEIGHBOUR_SCENARIO = Scenario(
+    1,
+    (Name("www", (1,)), Name("api", (2, 3))),
+    (
+        Step("start"),
+        Step("fail", 1, how="refused", wait=20),
+        Step("fail", 2, how="unroutable", wait=5),
+        Step("recover", 1, wait=150),
+        Step("recover", 2),
+    ),
+)
+"""An outage that ends while an address of another name has unknown health."""
+FAULTY_RECEIVER_SCENARIO = Scenario(
+    1,
+    (Name("www", (1,)),),
+    (
+        Step("start"),
+        Step("receiver", how="error", wait=0),
+        Step("fail", 1, how="refused", wait=25),
+        Step("receiver", wait=20),
+        Step("recover", 1, wait=15),
+    ),
+)
+"""An outage that ends soon after its delayed page."""
 
 
 class Mutation(NamedTuple):
@@ -92,6 +131,11 @@ def _restore_without_returns(timers: RecoveryTimers, key: Key, _: int, mono: flo
     timers._timers[key] = RecoveryTimer(mono)
 
 
+_EARLY_RESOLUTION = Mutation(f"{_RECOVERY}.RESOLVE_S", 1, '" resolved')
+_LATE_RESOLUTION = Mutation(f"{_RECOVERY}.RESOLVE_S", 240, "is still open")
+_UNKNOWN_RESOLVES = Mutation(
+    f"{_NOTIFY}.notifier.may_still_be_true", lambda *_: False, "has not recovered"
+)
 MUTATIONS = {
     "a failed delivery is retried late": Mutation(
         f"{_NOTIFY}.notifier._PAGE_BACKOFF", Backoff(initial_s=300, max_s=300), "silent: no page"
@@ -99,16 +143,14 @@ MUTATIONS = {
     "a new cause joins any open incident": Mutation(
         f"{_LOG}._group_with_evidence", _any_open_incident, "silent: no page"
     ),
-    "an incident resolves at once": Mutation(f"{_RECOVERY}.RESOLVE_S", 1, '" resolved'),
-    "an incident resolves late": Mutation(f"{_RECOVERY}.RESOLVE_S", 240, "is still open"),
+    "an incident resolves at once": _EARLY_RESOLUTION,
+    "an incident resolves late": _LATE_RESOLUTION,
     "a restart forgets the incidents": Mutation(
         f"{_NOTIFY}.notifier._try_store", mock.AsyncMock(return_value=True), "paged again"
     ),
 }
 FLAPPING_MUTATIONS = {
-    "unknown health resolves": Mutation(
-        f"{_NOTIFY}.notifier.may_still_be_true", lambda *_: False, "has not recovered"
-    ),
+    "unknown health resolves": _UNKNOWN_RESOLVES,
     "a return is not counted": Mutation(f"{_RECOVERY}.DOUBLINGS_MAX", 0, "had 1 returns"),
     "a restart forgets the returns": Mutation(
         f"{_RECOVERY}.RecoveryTimers.restore", _restore_without_returns, "had 1 returns"
@@ -145,4 +187,7 @@ if __name__ == "__main__":
         count_undetected(SCENARIO, MUTATIONS)
         + count_undetected(FLAPPING_SCENARIO, FLAPPING_MUTATIONS)
         + count_undetected(WORSENING_SCENARIO, WORSENING_MUTATIONS)
+        + count_undetected(LOST_AGENTS_SCENARIO, {"lost agents resolve": _UNKNOWN_RESOLVES})
+        + count_undetected(UNKNOWN_NEIGHBOUR_SCENARIO, {"another name delays": _LATE_RESOLUTION})
+        + count_undetected(FAULTY_RECEIVER_SCENARIO, {"a retry ends early": _EARLY_RESOLUTION})
     )
