@@ -8,11 +8,13 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.decide.events_and_actions import ZoneRead
+from dnslb.daemon.publish.zone_worker import CancelledWrite
+from dnslb.decide.events_and_actions import MarkerClaimEnded, ZoneRead
 from dnslb.election.provider_outage_handover import HandoverPolicy
 from dnslb.model.dns.rate_limit import CallLimits, RateLimit
 from dnslb.model.dns.records import Failure, ReadOutcome
 from dnslb.model.election.successor_probe_messages import ProbeRequest, ProbeTarget
+from tests.daemon.sample_data import lease
 from tests.sim.handover import (
     DENIED,
     DOWN,
@@ -217,6 +219,20 @@ def test_reads_that_hang_repeatedly_while_probes_pass_move_the_leadership(interv
             await trio.sleep(interval_s)
 
     assert successors(simulate(sim, 60, background_task=fail_reads)) == expected
+
+
+@pytest.mark.parametrize(("failure_type", "expected"), [(CancelledWrite, []), (Failure, ["m2"])])
+def test_claims_that_end_with_the_lease_are_not_blamed_on_the_provider(failure_type, expected):
+    sim = HandoverSim()
+    event = MarkerClaimEnded("example.org", lease().token, failure_type("unknown", "interrupted"))
+
+    async def fail_claims():
+        await trio.sleep(FAULT_AT + 5)
+        for _ in range(2):
+            sim.members_by_name["m1"].handover.observe(event)
+            await trio.sleep(10)
+
+    assert successors(simulate(sim, 60, background_task=fail_claims)) == expected
 
 
 def test_one_hanging_write_does_not_move_the_leadership():

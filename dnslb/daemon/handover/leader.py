@@ -22,6 +22,7 @@ from dnslb.daemon.handover.context import HandoverContext, error_text
 from dnslb.daemon.handover.follower import TICK_S, HandoverFollower
 from dnslb.daemon.handover.provider_probe import ProviderProbe, ProviderProbes
 from dnslb.daemon.handover.unanswered_calls import UnansweredCallTracker
+from dnslb.daemon.publish.zone_worker import CancelledWrite
 from dnslb.decide.events_and_actions import (
     Event,
     MarkerClaimEnded,
@@ -141,6 +142,8 @@ class HandoverManager:
                 may_hang = True
             case _:
                 return
+        if isinstance(result, CancelledWrite):
+            return
         provider = self._context.settings().provider_of(zone).name
         is_write = not isinstance(event, ZoneRead)
         if not isinstance(result, Failure) or result.kind == "refused":

@@ -237,6 +237,21 @@ class WriteScope:
         self.gate._unregister_write(self)
         return bool(self.cancel_scope.__exit__(error_type, error, traceback))
 
+    def interruption(self, action: str, jitter: float) -> Failure:
+        """Return the failure of ``action``, after this scope was cancelled."""
+        now_mono = self.gate._clock.now().mono
+        # After a stall, both the lease and the timeout may have passed; the earlier is the cause.
+        if min(now_mono, self.cancel_scope.deadline) >= self.deadline_mono:
+            return Failure("unknown", f"{action} timed out; its outcome is unknown", jitter=jitter)
+        cause = "this instance lost or was giving up its lease"
+        message = f"{action} was interrupted because {cause}; its outcome is unknown"
+        return CancelledWrite("unknown", message, jitter=jitter)
+
+
+@dataclass(frozen=True, slots=True)
+class CancelledWrite(Failure):
+    """A write that dnslb itself cancelled before its timeout, so the provider is not at fault."""
+
 
 READ_TIMEOUT_S = 60.0
 PREPARE_TIMEOUT_S = 60.0
@@ -465,16 +480,15 @@ class ZoneWorker:
             return MarkerClaimEnded(zone, token, Failure("gated", refusal, jitter=context.jitter()))
         lease = context.gate.lease
         takeover = Takeover(runs=None if lease is None else lease.runs, names=self._marker_names)
+        scope = context.gate.write_scope(token, context.timeout_with_queueing_s(CLAIM_TIMEOUT_S))
         try:
-            with context.gate.write_scope(token, context.timeout_with_queueing_s(CLAIM_TIMEOUT_S)):
+            with scope:
                 marker_names = await context.fence.take(zone, token, takeover)
                 return MarkerClaimEnded(zone, token, names=marker_names)
         except ProviderError as error:
             return MarkerClaimEnded(zone, token, context.failure(error))
-        message = (
-            "claiming the ownership marker was interrupted, so it may or may not have been written"
-        )
-        return MarkerClaimEnded(zone, token, Failure("unknown", message, jitter=context.jitter()))
+        failure = scope.interruption("claiming the ownership marker", context.jitter())
+        return MarkerClaimEnded(zone, token, failure)
 
     async def _read_marker(self) -> MarkerRead:
         context = self._context
@@ -590,12 +604,12 @@ class ZoneWorker:
             if refusal is not None:
                 return Failure("gated", refusal, jitter=context.jitter())
             receipt = None
-            with context.gate.write_scope(token, SEND_TIMEOUT_S):
+            scope = context.gate.write_scope(token, SEND_TIMEOUT_S)
+            with scope:
                 receipt = await prepared_write.send()
             if receipt is not None:
                 return receipt
-            message = "the write was interrupted; its outcome is unknown"
-            return Failure("unknown", message, jitter=context.jitter())
+            return scope.interruption("the write", context.jitter())
         finally:
             with trio.move_on_after(CLOSE_TIMEOUT_S, shield=True):
                 await prepared_write.aclose()
