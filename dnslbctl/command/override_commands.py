@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 MATCHES_LISTED_MAX = 20
+_REMOVING_COMMANDS = ("drain", "force-down")
 _WAIT_MESSAGE = (
     "waiting for the name servers to update and for cached responses to expire; "
     "Ctrl-C does not undo the drain"
@@ -55,17 +56,30 @@ def run_override(session: CommandSession) -> int:
 def _find_matches(session: CommandSession, kind: str, subject: str) -> list[messages.Endpoint]:
     """Return the endpoints that an argument matches, raising `Refused` if there are none.
 
-    `clear` needs no match, because an override can outlive its endpoint's configuration.
+    An override can outlive its endpoint's configuration or site, so neither `clear` nor the
+    repetition of a drain or force-down needs a match.
     """
     lb = session.call.options.get("--lb")
     reply = session.command_client().get("/endpoints" + query(lb=lb, called=subject))
     matches: list[messages.Endpoint] = reply.value
-    if not matches and kind != "clear":
+    if not matches and kind != "clear" and not _repeats_override(session, kind, subject):
         _reject_load_balancer_name(session, kind, subject)
         scope_text = f" in {lb}" if lb else ""
         advice = _suggest_site(session, subject) or "dnslbctl endpoints lists them"
         raise Refused(f"no endpoint matches {subject}{scope_text}; {advice}")
     return matches
+
+
+def _repeats_override(session: CommandSession, kind: str, subject: str) -> bool:
+    """Return whether a drain or force-down names what `overrides` lists for one of them."""
+    if kind not in _REMOVING_COMMANDS:
+        return False
+    entries: list[messages.StandingOrder] = session.command_client().get("/overrides").value
+    return any(
+        subject.strip().lower() in (entry["subject"].lower(), entry.get("label", "").lower())
+        for entry in entries
+        if entry["kind"] in _REMOVING_COMMANDS
+    )
 
 
 def _suggest_site(session: CommandSession, subject: str) -> str:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from dnslb.model.operator_commands import OperatorState, Override
 from dnslbctl.__main__ import main
 from dnslbctl.cli import Invocation
 from dnslbctl.command.read_commands import fetch_endpoints
@@ -132,3 +134,17 @@ def test_invalid_selection_gives_an_error_and_exit_code(
     captured = capsys.readouterr()
     assert captured.out == ""
     assert expected_error in captured.err
+
+
+@pytest.mark.parametrize("subject", ["site:fra", "192.0.2.9"])
+def test_listed_drain_can_be_repeated_although_no_endpoint_has_its_subject(
+    subject: str, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    drain = Override("www.example.org", subject, "drain", "r", "kim", 0.0)
+    status = replace(STATUS, operator=OperatorState(overrides={drain.key: drain}))
+    path = tmp_path_factory.mktemp("listed") / "s"
+    monkeypatch.setenv("DNSLB_SOCKET", str(path))
+    with running_daemon(path, status) as daemon:
+        assert main(["drain", subject, "--reason", "r", "--for", "1h"]) == 0
+        assert main(["drain", "site:ams", "--reason", "r", "--for", "1h"]) == 1
+        assert len(daemon.fake_ops.commands) == 1

@@ -78,19 +78,23 @@ def _without_sites(
 
 
 def _with_addresses_of(record: OverrideRecord, earlier: OverrideRecord) -> OverrideRecord:
-    """Let a site's repeated drain or force-down keep the addresses of the one that it replaces."""
+    """Let a site's repeated drain or force-down keep the addresses of the earlier one.
+
+    With another ``--lb``, it keeps them only in the names where both commands cover them.
+    """
     if record.selector != earlier.selector or record.kind == "force-up":
         return record
+    scopes = {c.lb for c in record.covered if not record.has_left_site(c)}
     own_keys = {coverage.key for coverage in record.covered}
-    scopes = {c.lb for c in earlier.covered if c.key in own_keys and not earlier.has_left_site(c)}
-    if not scopes:
-        return record
     former = [c for c in earlier.covered if earlier.has_left_site(c) and _is_within(c, scopes)]
+    additions = [coverage for coverage in former if coverage.key not in own_keys]
+    record = replace(record, covered=(*record.covered, *additions))
+    if not any(c.lb in scopes for c in earlier.covered if not earlier.has_left_site(c)):
+        return record
     addresses = set(earlier.site_addresses)
     exempt = {pair for pair in earlier.exempt if pair[1] in addresses}
     return replace(
         record,
-        covered=(*record.covered, *former),
         exempt=tuple(sorted(exempt.union(record.exempt))),
         site_addresses=tuple(sorted(addresses.union(record.site_addresses))),
     )

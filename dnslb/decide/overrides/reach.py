@@ -71,6 +71,8 @@ def match_records(records: OverrideRecords, settings: Settings) -> OverrideRecor
             else:
                 record = _with_former_addresses(record, record.site, settings)
         covered = tuple(_rematch(record, coverage, settings) for coverage in record.covered)
+        if record.site is not None:
+            covered = _match_site_by_former_addresses(record, covered)
         if covered or record.reaches_later_names:
             matched_records.append(replace(record, covered=covered))
     return tuple(matched_records)
@@ -236,6 +238,21 @@ def _rematch(record: OverrideRecord, coverage: Coverage, settings: Settings) -> 
     if not coverage.match and match != "check" and record.kind != "force-up" and not record.site:
         return replace(coverage, is_doubted=True, match=match)
     return replace(coverage, match=match)
+
+
+def _match_site_by_former_addresses(
+    record: OverrideRecord, covered: tuple[Coverage, ...]
+) -> tuple[Coverage, ...]:
+    """Let a site that no endpoint has any more match the addresses that it still keeps out."""
+    scopes = {c.lb for c in covered if record.has_left_site(c) and c.match != "nothing"}
+    if scopes:
+        scopes.add(ANY_SCOPE)
+    return tuple(
+        replace(c, match="address")
+        if c.match == "nothing" and c.lb in scopes and not record.has_left_site(c)
+        else c
+        for c in covered
+    )
 
 
 def _find_match(

@@ -127,3 +127,23 @@ def test_force_down_prevails_among_former_sites(kinds: tuple[CommandKind, Comman
     last_lb = with_sites(WWW, {IP_1: "ams", IP_2: "fra-2"})
     assert settle(reload(sim, last_lb), IP_1).dns(WWW) == (IP_1,)
     assert settle(restart(sim, last_lb), IP_1).dns(WWW) == (IP_1,)
+
+
+def test_site_is_unmatched_only_while_it_covers_no_address(relabelled_sim: ControllerSim) -> None:
+    sim = relabelled_sim
+    assert "unmatched" not in active_command_messages(sim.status)[0]
+    assert active_command_messages(reload(sim, with_sites(WWW, {IP_1: ""})).status)[0]["unmatched"]
+    assert "unmatched" not in active_command_messages(reload(sim, RELABELLED).status)[0]
+    assert sim.command("clear", IP_2).ok
+    assert active_command_messages(sim.status)[0]["unmatched"]
+
+
+@pytest.mark.parametrize(("first_lb", "second_lb"), [(None, WWW), (WWW, None)])
+def test_repeated_drain_with_another_scope_extends_the_former_addresses(
+    first_lb: str | None, second_lb: str | None
+) -> None:
+    sim = start(IN_SITE)
+    assert sim.command("drain", "site:fra", lb=first_lb, expires_wall=sim.now.wall + 30).ok
+    assert reload(sim, RELABELLED).command("drain", "site:fra", lb=second_lb).ok
+    sim.wait(60)
+    assert settle(sim).dns(WWW) == restart(sim, RELABELLED).dns(WWW) == (IP_1,)

@@ -286,7 +286,7 @@ def test_last_resort_of_a_drained_site_raises_a_warning() -> None:
     assert sim.command("drain", "site:fra").ok
     assert "drain-ignored" not in vote_and_settle(sim).alert_kinds()
     assert single_alert_of_kind(vote_and_settle(sim, IP_1), "drain-ignored").severity == "warning"
-    assert active_command_messages(reload(sim, www_lb(OLD_URL)).status)[0]["unmatched"]
+    assert active_command_messages(reload(sim, www_lb()).status)[0]["unmatched"]
 
 
 def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
