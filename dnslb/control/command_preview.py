@@ -16,7 +16,13 @@ from dnslb.errors import InvalidValue
 from dnslb.model.balancers.site_names import site_in
 from dnslb.model.grouping import group_pairs
 from dnslb.model.names import parse_qualified_name
-from dnslb.model.operator_commands import HELD_CHANGE_ID_PATTERN, Command
+from dnslb.model.operator_commands import (
+    HELD_CHANGE_ID_PATTERN,
+    OVERRIDE_PARTICIPLES,
+    Command,
+    Cordon,
+    Override,
+)
 from dnslb.model.views.command_forecast import CommandForecast, NameOutcome
 
 ITEMS_SHOWN_MAX = 5
@@ -140,13 +146,30 @@ class _PreviewBuilder:
                 f"{_subject(addresses)} drained, but added to DNS for {names} as a last resort"
             )
 
+    def _describe_clear(self, all_released_text: str) -> None:
+        """Add which of the cleared addresses keep another override, and whether any is released."""
+        names = self._forecast.names
+        pairs_by_override = group_pairs(
+            (_state_and_cause(override), (outcome.name, address))
+            for outcome in names
+            for address, override in outcome.remaining_overrides.items()
+        )
+        for (state, cause), pairs in pairs_by_override.items():
+            for addresses, lbs in _group_by_same_addresses(pairs).items():
+                self._warn(f"{_subject(addresses)} still {state} in {_join(lbs)}{cause}")
+        scope = " in the previewed names" if self._forecast.skipped_name_count else ""
+        if not pairs_by_override:
+            self._add(f"{all_released_text}{scope}")
+        elif any(outcome.selected.difference(outcome.remaining_overrides) for outcome in names):
+            self._add(f"health checks apply again to the others{scope}")
+
     # ------------------------------------------------------------------------------------ endpoints
 
     def _describe_endpoints(self) -> None:
         names = self._forecast.names
         is_batch = len(names) + self._forecast.skipped_name_count > 1 or len(self._commands) > 1
         if self._kind == "clear":
-            self._add("health checks apply again")
+            self._describe_clear("health checks apply again")
         for outcome in names:
             label = outcome.name if is_batch else ""
             if self._kind != "clear" or is_batch:
@@ -211,7 +234,7 @@ class _PreviewBuilder:
     def _describe_site(self) -> None:
         names = self._forecast.names
         if self._kind == "clear":
-            self._add("health checks apply again to all of its endpoints")
+            self._describe_clear("health checks apply again to all of its endpoints")
         else:
             self._add("endpoints that are added to the site later are covered too")
             self._needs_confirmation = True
@@ -272,6 +295,19 @@ class _PreviewBuilder:
             else:
                 text = "its records are deleted from DNS: the name stops resolving"
                 self._warn_and_confirm(text, label)
+
+
+def _state_and_cause(override: Override) -> tuple[str, str]:
+    """Return an override's participle, and a suffix if it is not the endpoint's own."""
+    state = OVERRIDE_PARTICIPLES[override.kind]
+    if isinstance(override, Cordon):
+        return state, ", because of a node's cordon"
+    return state, f", as part of {override.endpoint}" if override.site else ""
+
+
+def _group_by_same_addresses(pairs: list[tuple[str, str]]) -> dict[frozenset[str], list[str]]:
+    """Return the names that have each set of addresses, given pairs of a name and an address."""
+    return group_pairs((frozenset(ips), name) for name, ips in group_pairs(pairs).items())
 
 
 def _why_site_stays(outcome: NameOutcome) -> str:

@@ -20,6 +20,8 @@ from dnslb.model.command_stamp import Stamp
 from dnslb.model.names import name_spellings
 
 OverrideKind = Literal["drain", "force-up", "force-down"]
+OVERRIDE_PARTICIPLES = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
+"""The past participle for each kind of override."""
 OverrideMatch = Literal["", "check", "address", "returned", "nothing"]
 ANY_SCOPE = ""
 HELD_CHANGE_ID_PATTERN = re.compile("[0-9a-f]{8}")
@@ -56,7 +58,7 @@ class Override:
     """What the override matches in the current configuration (`decide.overrides.reach`).
 
     - "check": what ``endpoint`` names; for an address, one of the checks that it first had.
-    - "address": its address, whose check has changed.
+    - "address": its address, whose check has changed; for a site, only addresses that have left it.
     - "returned": its address, which may be another server after an absence.
     - "nothing": no endpoint.
     - "": not determined yet; releases up to 0.4.0 do not store this field.

@@ -274,3 +274,37 @@ def test_preview_warns_that_a_drained_address_returns(subject: str) -> None:
     assert sim.command("drain", "site:ams").ok
     warning = f"{IP_1} is drained, but added to DNS for {WWW} as a last resort"
     assert warning in warnings_of(sim, "force-down", subject)
+
+
+def texts_of(sim: ControllerSim, kind: str, subject: str) -> list[str]:
+    return [e["text"] for e in preview_in(sim, *subject_commands(kind, subject))["effects"]]
+
+
+def test_preview_of_a_site_clear_names_the_endpoint_that_keeps_its_own_override() -> None:
+    sim = start(with_sites(WWW, {IP_1: "fra", IP_2: "fra", IP_3: "ams"}))
+    assert sim.command("force-up", IP_1).ok
+    assert sim.command("drain", "site:fra").ok
+    assert texts_of(sim, "clear", "site:fra")[:2] == [
+        f"{IP_1} is still forced up in {WWW}",
+        "health checks apply again to the others",
+    ]
+
+
+def test_preview_of_an_address_clear_names_the_site_drain_that_still_covers_it() -> None:
+    sim = start(with_sites(WWW, {IP_1: "fra", IP_2: "ams"}))
+    assert sim.command("drain", "site:fra").ok
+    assert sim.command("force-up", IP_1).ok
+    assert texts_of(sim, "clear", IP_1) == [
+        f"{IP_1} is still drained in {WWW}, as part of site:fra",
+        f"{IP_1} is withdrawn from DNS immediately",
+    ]
+
+
+def test_preview_of_a_site_clear_ignores_the_same_address_outside_the_site() -> None:
+    api = with_sites(API, {IP_1: "ams", IP_2: "fra", IP_3: "ams"})
+    sim = start(with_sites(WWW, {IP_1: "fra", IP_3: "ams"}), api)
+    assert sim.command("drain", IP_1, lb=API).ok
+    assert sim.command("drain", "site:fra").ok
+    assert texts_of(sim, "clear", "site:fra")[0] == (
+        "health checks apply again to all of its endpoints"
+    )

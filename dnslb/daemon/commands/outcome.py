@@ -109,14 +109,15 @@ def describe_result(
             reason = deletion_blocker(status, name) or _IN_PROGRESS_TEXT
             lines.append(f"the records of {name} are not deleted yet: {reason}")
         return tuple(lines)
+    last_resort_lines = _describe_last_resorts(old_ips_by_lb, status, reply)
     if command.kind in _OVERRIDE_COMMANDS and site_in(command.subjects[0]) is not None:
-        return tuple(_describe_site(old_ips_by_lb, status, reply))
-    return tuple(
-        line
+        return (*_describe_site(old_ips_by_lb, status, reply), *last_resort_lines)
+    address_lines = (
+        _describe_address(old_ips_by_lb, status, command, name, address)
         for name in reply.lbs
         for address in reply.addresses
-        if (line := _describe_address(old_ips_by_lb, status, command, name, address)) is not None
     )
+    return (*filter(None, address_lines), *last_resort_lines)
 
 
 # ---------------------------------------------------------------------------------- addresses
@@ -172,6 +173,26 @@ def _describe_selected_address(
     if all(endpoint_view.counts_as == "dead" for endpoint_view in endpoint_views):
         return f"{text}, although it is down; see dnslbctl why {name}"
     return text
+
+
+def _describe_last_resorts(
+    old_dns: AddressesByLb, status: Status, reply: RespondToCommand
+) -> list[str]:
+    """Return a line for each drained address that has been published since the command."""
+    names_by_address: defaultdict[str, list[str]] = defaultdict(list)
+    for name in reply.lbs:
+        lb_view = status.loadbalancers.get(name)
+        if lb_view is None or (old_addresses := old_dns.get(name)) is None:
+            continue
+        added = set(lb_view.published or ()).intersection(lb_view.desired).difference(old_addresses)
+        views = (e for e in (lb_view.endpoints if added else ()) if e.endpoint.address in added)
+        drained = {e.endpoint.address for e in views if e.override and e.override.kind == "drain"}
+        for address in sorted(drained):
+            names_by_address[address.removesuffix(".")].append(name)
+    return [
+        f"{address} is drained, but was added to DNS for {join_limited(names)} as a last resort"
+        for address, names in names_by_address.items()
+    ]
 
 
 def _cname_switch_advice(lb_view: LoadBalancerView) -> str:

@@ -20,7 +20,7 @@ from dnslb.decide.overrides.ledger import apply_edit
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.selection.context import EvaluationContext
-from dnslb.decide.selection.overrides import find_pause
+from dnslb.decide.selection.overrides import find_override, find_pause
 from dnslb.decide.state.store_client import AcceptedCommand, StoreClient
 from dnslb.decide.status.plan_text import describe_reason
 from dnslb.decide.status.selection_text import SelectionExplainer
@@ -33,7 +33,7 @@ from dnslb.errors import CommandRefused, ConfirmationRequired
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.dns.records import RRset, RRsetKey
 from dnslb.model.grouping import group_by
-from dnslb.model.operator_commands import Command
+from dnslb.model.operator_commands import Command, Cordon, Override
 from dnslb.model.override_records import overrides_in_effect
 from dnslb.model.state.stored_state import StoredState
 from dnslb.model.views.command_forecast import CommandForecast, CommandOutcome, NameOutcome
@@ -266,6 +266,7 @@ class Forecaster:
             desired,
             explanation=entry.explanation,
             selected=frozenset(self._selected_by_name.get(name, ())),
+            remaining_overrides=self._remaining_overrides(balancer),
             forced_up=frozenset(a for a, o in overrides.items() if o.kind == "force-up"),
             returning_drained=(desired & drained).difference(entry.desired_before, published or ()),
             healthy_before=entry.healthy_before,
@@ -278,6 +279,20 @@ class Forecaster:
             > _best_priority(balancer, published or desired),
             ttl=balancer.view.ttl if balancer.view else balancer.lb.policy.ttl,
         )
+
+    def _remaining_overrides(self, balancer: Balancer) -> dict[str, Override]:
+        """Return the override of each selected address, also in a frozen load balancer."""
+        name = balancer.lb.name
+        selected = self._selected_by_name.get(name, ())
+        overrides: dict[str, Override] = {
+            address: override
+            for address, override in balancer.overrides.active.items()
+            if address in selected and isinstance(override, Cordon)
+        }
+        for endpoint in (e for e in balancer.lb.endpoints if e.address in selected):
+            if override := find_override(self._context.operator, name, endpoint):
+                overrides[endpoint.address] = override
+        return overrides
 
     def _without_plan(self, outcome: NameOutcome) -> NameOutcome:
         """Complete the outcome of a name for which this instance cannot run the planner."""

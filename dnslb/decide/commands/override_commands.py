@@ -38,6 +38,7 @@ from dnslb.model.grouping import group_pairs
 from dnslb.model.names import parse_qualified_name
 from dnslb.model.operator_commands import (
     ANY_SCOPE,
+    OVERRIDE_PARTICIPLES,
     Command,
     Cordon,
     Override,
@@ -48,6 +49,7 @@ from dnslb.model.override_records import Coverage, OverrideKey, OverrideRecord
 
 OVERRIDE_COMMANDS = ("drain", "force-up", "force-down", "clear")
 _OVERRIDES_MAX = 20_000
+_REPLACED_SHOWN_MAX = 3
 Target = tuple[Balancer, Endpoint]
 
 
@@ -253,7 +255,7 @@ def _override_site(
 
 
 def _describe_outcome(record: OverrideRecord, command: Command) -> str:
-    return f"{explanations.OVERRIDE_PARTICIPLES[record.kind]}{expiry_suffix(command)}"
+    return f"{OVERRIDE_PARTICIPLES[record.kind]}{expiry_suffix(command)}"
 
 
 def _label_endpoints(keys: Iterable[OverrideKey], context: CommandContext) -> list[str]:
@@ -276,15 +278,28 @@ def _describe_replacement(
     ``replaced`` has the overrides that it replaces under other keys. A renewal needs no note.
     """
     same_keys = (context.operator.overrides.get(coverage.key) for coverage in record.covered)
-    for previous in (*replaced, *filter(None, same_keys)):
-        is_expiry_toggled = (previous.expires_wall is None) != (record.expires_wall is None)
-        is_shortened = (record.expires_wall or math.inf) < (previous.expires_wall or math.inf)
-        if previous.kind != record.kind or is_expiry_toggled or is_shortened:
-            expiry = "had no expiry"
-            if previous.expires_wall is not None:
-                expiry = f"would have expired at {explanations.format_time(previous.expires_wall)}"
-            return f"this replaces the {previous.kind} by {previous.by}, which {expiry}"
-    return ""
+    names_by_override = group_pairs(
+        ((previous.kind, previous.by, previous.expires_wall), previous.lb)
+        for previous in (*replaced, *filter(None, same_keys))
+        if not _is_renewal(record, previous)
+    )
+    clauses = []
+    for (kind, by, expires_wall), names in list(names_by_override.items())[:_REPLACED_SHOWN_MAX]:
+        scope_note = "" if ANY_SCOPE in names else f" in {join_limited(sorted(set(names)))}"
+        expiry = "had no expiry"
+        if expires_wall is not None:
+            expiry = f"would have expired at {explanations.format_time(expires_wall)}"
+        clauses.append(f"the {kind} by {by}{scope_note}, which {expiry}")
+    if hidden_count := len(names_by_override) - len(clauses):
+        clauses.append(plural(hidden_count, "more override"))
+    return f"this replaces {', and '.join(clauses)}" if clauses else ""
+
+
+def _is_renewal(record: OverrideRecord, previous: Override) -> bool:
+    """Return whether a command only repeats an override, or postpones its expiry."""
+    is_expiry_toggled = (previous.expires_wall is None) != (record.expires_wall is None)
+    is_shortened = (record.expires_wall or math.inf) < (previous.expires_wall or math.inf)
+    return previous.kind == record.kind and not (is_expiry_toggled or is_shortened)
 
 
 # -------------------------------------------------------------------------------------------- clear
@@ -306,7 +321,8 @@ def clear_overrides(command: Command, context: CommandContext) -> AcceptedComman
     name_keys = [key for key in keys if key[0] != ANY_SCOPE]
     lbs = tuple(dict.fromkeys(name for name, _ in name_keys))
     addresses = tuple(dict.fromkeys(subject_address(subject) for _, subject in name_keys))
-    return AcceptedCommand((), message, lbs, addresses, override_edit=edit)
+    selected = tuple((name, subject_address(subject)) for name, subject in name_keys)
+    return AcceptedCommand((), message, lbs, addresses, override_edit=edit, selected=selected)
 
 
 def _keys_to_clear(selector: str, command: Command, context: CommandContext) -> list[OverrideKey]:
@@ -395,4 +411,6 @@ def _clear_site(
     scope_note = "" if ANY_SCOPE in names else f" in {join_limited(sorted(names))}"
     message = f"override cleared for site {site_in(selector)}{scope_note}"
     edit = OverrideEdit(None, tuple(keys))
-    return AcceptedCommand((), message, *_names_and_addresses(targets), override_edit=edit)
+    lbs, addresses = _names_and_addresses(targets)
+    selected = tuple((balancer.lb.name, endpoint.address) for balancer, endpoint in targets)
+    return AcceptedCommand((), message, lbs, addresses, override_edit=edit, selected=selected)

@@ -92,7 +92,7 @@ class AcceptedCommand:
     override_edit: OverrideEdit | None = None
     """What a drain, force or clear does to the override records; committed with ``changes``."""
     selected: tuple[tuple[str, str], ...] = ()
-    """Each load balancer and address that a drain or force selects."""
+    """Each load balancer and address that a drain, force or clear selects."""
     replacement: str = ""
     """The part of ``sentence`` that names the override that the command replaces, if any."""
 

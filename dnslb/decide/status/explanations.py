@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 
 from dnslb.api.text import join_limited
 from dnslb.model.dns.records import ServerLag, serial_distance
-from dnslb.model.operator_commands import Cordon, Override, Pause
+from dnslb.model.operator_commands import OVERRIDE_PARTICIPLES, Cordon, Override, Pause
 from dnslb.model.state.decision_settings import Settings
 
 _REASON_LENGTH_MAX = 100
@@ -21,8 +21,6 @@ RCODE_KEY_REFUSED = "KEY REFUSED"
 _RCODE_TRUNCATED = "TRUNCATED"
 """The `ServerLag.rcode` of a server that truncates its UDP response and is unreachable over TCP."""
 _IPS_SHOWN_MAX = 3
-OVERRIDE_PARTICIPLES = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
-"""The past participle for each kind of override."""
 NO_MAJORITY_PREFIX = "health is unknown, because"
 """The phrase that describes an endpoint on which the agents have no majority.
 

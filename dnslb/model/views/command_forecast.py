@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from dnslb.model.operator_commands import Override
+
 
 class CommandOutcome(NamedTuple):
     """The result of validating one command after those before it."""
@@ -37,7 +39,9 @@ class NameOutcome(NamedTuple):
     explanation: str = ""
     """Why ``desired`` is selected."""
     selected: frozenset[str] = frozenset()
-    """The addresses that the drains or forces select in this name."""
+    """The addresses that the drains, forces or clears select in this name."""
+    remaining_overrides: Mapping[str, Override] = {}
+    """The override or cordon that each address in ``selected`` has after the commands, if any."""
     forced_up: frozenset[str] = frozenset()
     returning_drained: frozenset[str] = frozenset()
     """The drained addresses that the commands make the name select, as a last resort."""

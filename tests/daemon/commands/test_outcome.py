@@ -402,3 +402,16 @@ def test_clear_waits_only_for_an_endpoint_that_returns_before_the_timeout(
         is_settled(make_status(lb_view), Command("clear", (IP_A,), "kim"), response, NOW_WALL, 30)
         != should_wait
     )
+
+
+def test_clear_reports_the_drained_addresses_that_it_publishes_as_a_last_resort() -> None:
+    sim = start(with_sites(WWW, {IP_1: "fra", IP_2: "fra"}))
+    assert sim.command("force-up", IP_1).ok
+    assert sim.command("drain", "site:fra").ok
+    old_addresses = published_addresses(settle(sim).status)
+    response = sim.command("clear", IP_1)
+    command = Command("clear", (IP_1,), "kim")
+    assert describe_result(old_addresses, settle(sim).status, command, response) == (
+        f"{IP_1} is still in DNS for {WWW}",
+        f"{IP_2} is drained, but was added to DNS for {WWW} as a last resort",
+    )

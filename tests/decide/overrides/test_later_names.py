@@ -169,3 +169,26 @@ def test_command_is_stored_once_however_many_names_it_covers() -> None:
     (record,) = reload(sim, LB_A, LB_B, LB_C).state.facts.overrides.values()
     assert (record.kind, record.selector, record.lb) == ("drain", IP_2, "")
     assert [coverage.is_inherited for coverage in record.covered] == [False, False, True]
+
+
+@pytest.mark.parametrize(("first_lb", "second_lb"), [(None, LB_A.name), (LB_A.name, None)])
+def test_later_command_replaces_the_expiry_and_says_in_which_names(
+    first_lb: str | None, second_lb: str | None
+) -> None:
+    sim = start_sim(LB_A, LB_B)
+    assert sim.command("drain", IP_1, lb=first_lb).ok
+    response = sim.command("drain", IP_1, lb=second_lb, expires_wall=sim.now.wall + 3)
+    assert response.sentence.endswith(
+        f"this replaces the drain by kim in {LB_A.name}, which had no expiry"
+    )
+    assert vote_and_wait(sim).dns(LB_A.name) == (IP_1, IP_2)
+
+
+def test_command_reports_each_override_that_it_replaces() -> None:
+    sim = start_sim(LB_A, LB_B, LB_C)
+    assert sim.command("drain", IP_1).ok
+    assert sim.command("force-down", IP_1, lb=LB_C.name).ok
+    assert sim.command("force-up", IP_1).sentence.endswith(
+        f"this replaces the drain by kim in {LB_A.name}, {LB_B.name}, which had no expiry, "
+        f"and the force-down by kim in {LB_C.name}, which had no expiry"
+    )
