@@ -20,6 +20,8 @@ class ServiceHistory:
         # By name and the time of its declaration, because a deleted name can be declared again.
         self._had_records: dict[tuple[str, float], bool] = {}
         self._certainly_served: set[tuple[str, float]] = set()
+        self._first_keys: dict[str, tuple[str, float]] = {}
+        self._ever_served: set[str] = set()
 
     def update(self, copy: ProviderCopy) -> None:
         if not copy.name.is_discovered:
@@ -46,8 +48,12 @@ class ServiceHistory:
         )
         is_written = oracle.history(copy).written_at >= copy.balancer.added_at
         has_seen_zone = oracle.is_running and (is_written or now > read_at)
-        if has_seen_zone and (had_records or healthy_values):
+        # dnslb may have published the records of an earlier declaration before it was healthy.
+        is_first = self._first_keys.setdefault(fqdn, key) == key
+        had_service = had_records and (is_first or fqdn in self._ever_served)
+        if has_seen_zone and (had_service or healthy_values):
             self._certainly_served.add(key)
+            self._ever_served.add(fqdn)
 
     def must_page(self, copy: ProviderCopy) -> bool:
         """Return whether the guarantee certainly covers a name."""

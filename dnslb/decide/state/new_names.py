@@ -2,7 +2,8 @@
 
 The commit that first declares a name also marks it as new, and the mark is removed on the first
 evidence of service. A name without a mark counts as being in service, so a lost table can only
-cause a page, and never suppress one.
+cause a page, and never suppress one. An undeclared name keeps its mark while it has our records,
+because they would otherwise count as evidence when it is declared again.
 """
 
 from __future__ import annotations
@@ -83,12 +84,14 @@ class NewNames:
         """Return the change to the marks that belongs in the commit of discovery results."""
         old_targets = self._get_state().checkpoint.found
         marks = self._marks_for(updates, old_targets, now)
-        undeclared_names = {
-            key.removeprefix(DECLARED)
-            for key, targets in updates.items()
-            if key.startswith(DECLARED) and not targets
+        unused_names = {
+            name
+            for name in self._marks
+            if not updates.get(DECLARED + name, old_targets.get(DECLARED + name))
         }
-        obsolete_names = self._in_service | {n for n in undeclared_names if n in self._marks}
+        if unused_names:
+            unused_names -= self._written_names()
+        obsolete_names = self._in_service | unused_names
         if not (marks or obsolete_names):
             return None
         removed = {"new_names": tuple(sorted(obsolete_names))} if obsolete_names else {}
@@ -113,9 +116,12 @@ class NewNames:
         names = [name for name, _ in stored_names(additions)]
         if not names:
             return {}
-        served_names = {plain_name(name) for name in self._decisions.owned_names()}
-        served_names.update(self._emptied_by_outage())
-        return {name: NewName(int(now.wall)) for name in names if name not in served_names}
+        written_names = self._written_names()
+        return {name: NewName(int(now.wall)) for name in names if name not in written_names}
+
+    def _written_names(self) -> set[str]:
+        """Return the names that may have our records, or lack them only because of an outage."""
+        return {*map(plain_name, self._decisions.owned_names()), *self._emptied_by_outage()}
 
     def _emptied_by_outage(self) -> Iterable[str]:
         """Yield the names that may lack records only because of ``when-all-down = "none"``."""

@@ -110,6 +110,35 @@ def test_name_that_has_worked_pages_after_its_object_is_recreated(when_all_down)
     assert is_paging(declare(sim, "down"))
 
 
+@pytest.mark.parametrize("is_written", [True, False])
+@pytest.mark.parametrize("restarts", [True, False])
+def test_name_published_without_passing_stays_new_when_recreated(is_written, restarts):
+    sim = make_sim("all").start()
+    if not is_written:
+        sim.lose_responses(is_applied=False, count=100)
+    declare(sim, "down")
+    assert bool(sim.dns(WEB)) == is_written
+    sim.feed(EndpointsDiscovered(stored_declarations(WEB)))
+    if restarts:
+        sim = restart(sim)
+    declare(sim, "down")
+    sim.wait(30)
+    assert ("warning", "all-down") in urgent_alerts(sim)
+    assert not is_paging(sim)
+    check(sim, "up", 15)
+    check(sim, "down", 5)
+    assert is_paging(sim)
+
+
+def test_mark_of_a_released_name_is_removed_with_the_next_discovery_result():
+    sim = declare(make_sim("all").start(), "down")
+    sim.feed(EndpointsDiscovered(stored_declarations(WEB)))
+    assert list(sim.state.facts.new_names) == [WEB]
+    assert sim.command("release", WEB).ok
+    declare(sim, "down", [f"blog.{DOMAIN}"])
+    assert list(sim.state.facts.new_names) == [f"blog.{DOMAIN}"]
+
+
 def test_name_that_had_records_before_pages():
     sim = make_sim()
     sim.publish(WEB, IP_A)
