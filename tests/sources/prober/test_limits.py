@@ -6,7 +6,10 @@ import resource
 
 import pytest
 
+from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.prober import default_concurrency
+from dnslb.sources.prober.result import PASS_RESULT
+from tests.sources.prober.schedule_sim import ScheduleSim, monitor_list
 
 
 @pytest.mark.parametrize(
@@ -25,3 +28,13 @@ def test_concurrency_is_capped_if_file_descriptors_are_unlimited(
     limits = (resource.RLIM_INFINITY, resource.RLIM_INFINITY)
     monkeypatch.setattr(resource, "getrlimit", lambda _: limits)
     assert default_concurrency() == 10_000
+
+
+@pytest.mark.parametrize("protocol", ["http", "https"])
+def test_slow_server_with_many_monitors_leaves_capacity_for_another(protocol) -> None:
+    crowd = [Monitor(protocol, "192.0.2.1", 80, f"/{number}") for number in range(100)]
+    other = Monitor(protocol, "192.0.2.2", 80, "/")
+    sim = ScheduleSim(monitor_list(*crowd, other), lambda *_: (PASS_RESULT, 0.04), concurrency=1)
+    sim.run_until(10)
+    assert len(sim.start_times_by_monitor[other]) >= 9
+    assert set(sim.start_times_by_monitor) == {*crowd, other}

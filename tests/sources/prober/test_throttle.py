@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP
-from dnslb.sources.prober.result import PASS_RESULT, failed
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed
 from dnslb.sources.prober.scheduling.limits import HANDSHAKES_MAX
 from dnslb.sources.prober.scheduling.throttle import (
     ACTIVE_S,
@@ -23,13 +23,14 @@ HOSTS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 
 
 class StarvedSchedule(ScheduleSim):
-    """Three servers with 40 monitors each. All have passed, and all are queued."""
+    """Three servers with ``counts`` monitors. All have passed, and all are queued."""
 
-    def __init__(self, protocol: str = "http") -> None:
+    def __init__(self, protocol: str = "http", counts: Sequence[int] = (40, 40, 40)) -> None:
         self.monitors = [
             Monitor(protocol, host, 80, f"/{number}")  # type: ignore[arg-type]
-            for number in range(40)
-            for host in HOSTS
+            for number in range(max(counts))
+            for host, count in zip(HOSTS, counts, strict=True)
+            if number < count
         ]
         self.results_by_host: dict[str, TimedResult] = dict.fromkeys(HOSTS, (PASS_RESULT, 0.01))
         super().__init__(
@@ -130,6 +131,25 @@ def test_suspects_stay_ahead_while_tls_handshakes_are_backed_up() -> None:
     sim.schedule.concurrency.backlog = 0
     hosts = [monitor.host for monitor in sim.starve(20)]
     assert hosts.count(HOSTS[1]) > 0.7 * len(hosts) > 20
+
+
+@pytest.mark.parametrize("crowd_size", [50, 200])
+@pytest.mark.parametrize("crowd_result", [PASS_RESULT, failed("HTTP 500")], ids=["up", "failing"])
+def test_many_monitors_of_one_server_do_not_delay_the_down_vote_of_another(
+    crowd_size: int, crowd_result: CheckResult
+) -> None:
+    sim = StarvedSchedule("https", (crowd_size, 1, 1))
+    victim = sim.monitors[1]
+    assert any(victim in sim.starve(1) for _ in range(500))
+    sim.results_by_host[HOSTS[0]] = crowd_result, 0.01
+    sim.results_by_host[HOSTS[1]] = failed("HTTP 500"), 0.01
+    sim.starve(20)
+    assert sim.votes([victim]) == {DOWN}
+
+
+def test_server_with_many_monitors_keeps_half_of_the_checks() -> None:
+    sim = StarvedSchedule("https", (20, 1, 1))
+    assert set(sim.starve(2 * 22 * 2 * BATCH_GAP_S_MAX)) == set(sim.monitors)
 
 
 def test_removed_monitor_leaves_the_queue() -> None:

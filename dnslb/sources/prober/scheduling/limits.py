@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from dnslb.sources.prober.scheduling.fair_queue import FairQueue
 from dnslb.sources.prober.scheduling.probe import NEVER, Probe
 
 HANDSHAKES_MAX = 8
@@ -43,21 +43,21 @@ class ConcurrencyLimiter:
         self.backlog = 0
         # The number of TLS checks that have been started in this event loop iteration.
         self.handshake_count = 0
-        self._plain_queue: deque[Probe] = deque()
-        self._tls_queue: deque[Probe] = deque()
+        self._plain_queue = FairQueue()
+        self._tls_queue = FairQueue()
 
     @property
     def is_overloaded(self) -> bool:
         """Whether TLS checks are queued for lack of capacity."""
-        return bool(self._tls_queue or self.backlog)
+        return bool(self._tls_queue.probes or self.backlog)
 
     @property
     def has_queued(self) -> bool:
-        return bool(self._plain_queue or self._tls_queue)
+        return bool(self._plain_queue.probes or self._tls_queue.probes)
 
     def can_dequeue(self) -> bool:
         """Return whether a queued probe can start in a new event loop iteration."""
-        if self._plain_queue or (self._tls_queue and self.backlog < HANDSHAKES_MAX):
+        if self._plain_queue.probes or (self._tls_queue.probes and self.backlog < HANDSHAKES_MAX):
             return self.in_flight_count < self.in_flight_max
         return False
 
@@ -67,24 +67,22 @@ class ConcurrencyLimiter:
         Queued probes go first. Otherwise, checks that hang could use up the limit forever.
         """
         queue = self._tls_queue if probe.check_type.is_costly else self._plain_queue
-        return not queue and self._has_capacity(queue)
+        return not queue.probes and self._has_capacity(queue)
 
     def enqueue(self, probe: Probe, *, is_urgent: bool) -> None:
         """Queue a probe; an urgent TLS check goes to the front."""
-        if not probe.check_type.is_costly:
-            self._plain_queue.append(probe)
-        elif is_urgent:
-            self._tls_queue.appendleft(probe)
-        else:
-            self._tls_queue.append(probe)
+        queue = self._tls_queue if probe.check_type.is_costly else self._plain_queue
+        queue.append(probe, probe.due_at)
+        if is_urgent and probe.check_type.is_costly:
+            queue.move_to_front(probe)
 
     def dequeue(self, *, prefers_tls: bool) -> Iterator[Probe]:
         """Yield the queued probes while there is room; the caller starts each before the next."""
         for queue in (self._plain_queue, self._tls_queue)[:: -1 if prefers_tls else 1]:
-            while queue and self._has_capacity(queue):
-                if (probe := queue.popleft()).state == "queued":
+            while queue.probes and self._has_capacity(queue):
+                if (probe := queue.pop()).state == "queued":
                     yield probe
 
-    def _has_capacity(self, queue: deque[Probe]) -> bool:
+    def _has_capacity(self, queue: FairQueue) -> bool:
         has_cpu = queue is self._plain_queue or self.handshake_count + self.backlog < HANDSHAKES_MAX
         return has_cpu and self.in_flight_count < self.in_flight_max

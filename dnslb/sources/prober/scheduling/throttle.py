@@ -13,6 +13,7 @@ stays active for `ACTIVE_S` after the charge last did so. While it is active:
 - A batch starts only while the charge is within the allowance. The waits of all tasks count, so the
   checks give way while dnslb is busy with a failover.
 - Suspects start first, but after `SUSPECTS_IN_A_ROW_MAX` of them, so does one routine check.
+  Among each of the two, the servers take turns (`FairQueue`).
 - Whatever the charge, a batch starts every `BATCH_GAP_S_MAX`, or every `URGENT_BATCH_GAP_S_MAX`.
 
 A process that is busy but gets all the CPU that it asks for is never throttled.
@@ -20,8 +21,7 @@ A process that is busy but gets all the CPU that it asks for is never throttled.
 
 from __future__ import annotations
 
-from collections import OrderedDict
-
+from dnslb.sources.prober.scheduling.fair_queue import FairQueue
 from dnslb.sources.prober.scheduling.probe import NEVER, Probe
 
 ALLOWANCE_S = 0.5
@@ -60,9 +60,8 @@ class CheckThrottle:
         self._last_batch_at = -NEVER
         self._gap_factor = 1.0
         self._suspects_in_a_row = 0
-        # The two queues, with the time at which each probe came due.
-        self._suspects: OrderedDict[Probe, float] = OrderedDict()
-        self._routine: OrderedDict[Probe, float] = OrderedDict()
+        self._suspects = FairQueue()
+        self._routine = FairQueue()
         # The probes that were expedited before they came due.
         self._expedited: set[Probe] = set()
 
@@ -78,45 +77,47 @@ class CheckThrottle:
 
     def enqueue(self, probe: Probe, now: float, *, is_suspect: bool) -> None:
         """Queue a probe that has come due."""
-        (self._suspects if is_suspect else self._routine)[probe] = now
+        (self._suspects if is_suspect else self._routine).append(probe, now)
         if probe in self._expedited:
             self._expedited.remove(probe)
             self.expedite(probe)
 
     def suspect(self, probe: Probe) -> None:
         """Move a queued probe ahead of the routine checks."""
-        if probe in self._routine:
-            self._suspects[probe] = self._routine.pop(probe)
+        if probe in self._routine.probes:
+            self._suspects.append(probe, self._routine.remove(probe))
 
     def expedite(self, probe: Probe) -> None:
         """Put a probe at the front of the queue, now or when it next comes due."""
         self.suspect(probe)
-        if probe in self._suspects:
-            self._suspects.move_to_end(probe, last=False)
+        if probe in self._suspects.probes:
+            self._suspects.move_to_front(probe)
         elif self.is_active:
             self._expedited.add(probe)
 
     def remove(self, probe: Probe) -> None:
-        self._suspects.pop(probe, None)
-        self._routine.pop(probe, None)
+        for queue in (self._suspects, self._routine):
+            if probe in queue.probes:
+                queue.remove(probe)
         self._expedited.discard(probe)
 
     @property
     def has_suspects(self) -> bool:
-        return bool(self._suspects)
+        return bool(self._suspects.probes)
 
     @property
     def _overdue_at(self) -> float:
-        return next(iter(self._routine.values()), NEVER) + self.queued_s_max
+        return next(iter(self._routine.probes.values()), NEVER) + self.queued_s_max
 
     @property
     def next_batch_at(self) -> float:
         """The time at which `take_batch` will next return a probe."""
-        if not (self._suspects or self._routine):
+        if not (self._suspects.probes or self._routine.probes):
             return NEVER
         gap_s = URGENT_BATCH_GAP_S_MAX
-        if not self._suspects:
-            needed_gap_s = ROUND_FACTOR * self.queued_s_max * BATCH_SIZE / len(self._routine)
+        if not self._suspects.probes:
+            routine_count = len(self._routine.probes)
+            needed_gap_s = ROUND_FACTOR * self.queued_s_max * BATCH_SIZE / routine_count
             gap_s = min(max(gap_s, needed_gap_s), BATCH_GAP_S_MAX)
         return min(self._paid_at - ALLOWANCE_S, self._last_batch_at + self._gap_factor * gap_s)
 
@@ -127,25 +128,25 @@ class CheckThrottle:
         if now < self.next_batch_at:
             return []
         batch: list[Probe] = []
-        while (self._suspects or self._routine) and _weight(batch) < BATCH_SIZE:
+        while (self._suspects.probes or self._routine.probes) and _weight(batch) < BATCH_SIZE:
             batch.append(self._take_next())
         self._last_batch_at = now
         self._gap_factor = max(1.0, _weight(batch) / BATCH_SIZE)
         return batch
 
     def _take_next(self) -> Probe:
-        is_routine_turn = self._routine and self._suspects_in_a_row >= SUSPECTS_IN_A_ROW_MAX
-        if self._suspects and not is_routine_turn:
+        is_routine_turn = self._routine.probes and self._suspects_in_a_row >= SUSPECTS_IN_A_ROW_MAX
+        if self._suspects.probes and not is_routine_turn:
             self._suspects_in_a_row += 1
-            return self._suspects.popitem(last=False)[0]
+            return self._suspects.pop()
         self._suspects_in_a_row = 0
-        return self._routine.popitem(last=False)[0]
+        return self._routine.pop()
 
     def _deactivate(self) -> list[Probe]:
-        probes = [*self._suspects, *self._routine]
+        probes = [*self._suspects.probes, *self._routine.probes]
         self.is_active = False
-        self._suspects.clear()
-        self._routine.clear()
+        self._suspects = FairQueue()
+        self._routine = FairQueue()
         self._expedited.clear()
         return probes
 
