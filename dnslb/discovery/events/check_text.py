@@ -16,7 +16,8 @@ _SET_PATH = f"Set the annotation {PATH_ANNOTATION} to a path"
 _EXAMPLE = "such as /healthz"
 _CERTIFICATE_ADVICE = (
     "The check needs a trusted, unexpired certificate for this host. Check that the TLS Secret "
-    "exists and covers the host, and that spec.tls (or the Gateway's listener) refers to it."
+    "exists and covers the host, and that spec.tls (or the Gateway's listener) refers to it. "
+    "For a private CA, ask the DNS operator to configure it."
 )
 
 
@@ -70,8 +71,9 @@ def _usual_reason(endpoint: EndpointView, status: Status) -> Reason | None:
     reason = reasons.most_common(1)[0][0]
     # Other details advise the operator, or list the hosts of another team's certificate.
     has_public_detail = reason.kind in ("other", "certificate", "not-checked", "unresolved")
+    # A diagnosis follows a semicolon, and recommends settings that only the operator has.
     return reason._replace(
-        detail=reason.detail if has_public_detail else "",
+        detail=reason.detail.partition("; ")[0] if has_public_detail else "",
         redirected_to=_without_query(reason.redirected_to),
     )
 
@@ -86,7 +88,10 @@ def _advice(reason: Reason, monitor: Monitor) -> str:
     if 400 <= reason.status < 500:
         return f"{_SET_PATH} that this object routes and that returns 200, {_EXAMPLE}."
     if reason.status >= 500:
-        return "Check that the backend Service exists and has ready pods, and read their logs."
+        return (
+            "Check that the backend Service exists, has the port that this object names, and has "
+            "ready pods, and read their logs."
+        )
     if reason.kind in ("no-match", "default-page"):
         return f"{_SET_PATH} that your application serves, or ask the DNS operator what it expects."
     if reason.kind in ("refused", "timeout"):

@@ -81,7 +81,8 @@ def name_reports(
     reports = [obstacle] if obstacle else []
     reports += _health_reports(view, status)
     if not reports and view.published and _is_settled(view):
-        reports.append(Report("Published", f"DNS has {_in_dns(view)}.{_override_note(view)}"))
+        text = f"DNS has {_in_dns(view)}.{_check_note(view)}{_override_note(view)}"
+        reports.append(Report("Published", text))
     return reports
 
 
@@ -128,6 +129,12 @@ def _other_obstacle(
         if view.zone and view.zone in obstacles and view.zone not in status.loadbalancers:
             return obstacles[view.zone]
     return _UNSERVED if view.is_unserved else None
+
+
+def _check_note(view: LoadBalancerView) -> str:
+    checked = [e for e in view.endpoints if e.published and e.endpoint.monitor.protocol != "none"]
+    is_passing = {endpoint.verdict.state for endpoint in checked} == {"up"}
+    return " The health check passes." if is_passing else ""
 
 
 def _override_note(view: LoadBalancerView) -> str:

@@ -14,6 +14,7 @@ from dnslb.discovery.declaring_object import DeclaringObject
 from dnslb.discovery.events.recorder import EventNotice, EventRecorder
 from dnslb.discovery.events.writer import REFUSAL_RETRY_S, WRITE_INTERVAL_S
 from dnslb.discovery.refusal import Refusal
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.current_time import Now
 from dnslb.net.clock import Clock
 from dnslb.net.kubernetes.request_response_types import ApiResponse
@@ -227,3 +228,40 @@ async def test_unlabelled_objects_hear_only_about_the_domain_itself(autojump_clo
     async with cluster.recording():
         (event,) = await cluster.new_events()
     assert event["message"].startswith(f"{DOMAIN}: not published")
+
+
+@pytest.mark.parametrize(
+    ("reason", "expected_texts"),
+    [
+        (
+            Reason("certificate", "it is self-signed and not trusted; set ca to trust it"),
+            ("and not trusted. ", "For a private CA, ask the DNS operator"),
+        ),
+        (Reason("status", status=503), ("HTTP 503", "the port that this object names")),
+    ],
+)
+async def test_failed_check_gets_advice_that_a_team_can_follow(
+    autojump_clock, reason, expected_texts
+):
+    cluster = Cluster()
+    cluster.declare("down")
+    for agent in cluster.sim.status.agents:
+        cluster.sim.vote(agent.name, "down", reasons={0: reason, 1: reason})
+    async with cluster.recording():
+        (event,) = await cluster.new_events()
+    assert [text for text in expected_texts if text not in event["message"]] == []
+    assert "set ca to trust it" not in event["message"]
+
+
+async def test_published_event_reports_a_passing_check_only_if_it_passes(autojump_clock):
+    cluster = Cluster()
+    async with cluster.recording():
+        cluster.declare("down")
+        await cluster.new_events()
+        cluster.vote("up")
+        (event,) = await cluster.new_events()
+        assert event["message"].endswith(f"DNS has {IP_A}, {IP_B}. The health check passes.")
+        assert cluster.sim.command("force-up", IP_A).ok
+        cluster.vote({IP_A: "down"})
+        (event,) = await cluster.new_events()
+        assert "passes" not in event["message"]
