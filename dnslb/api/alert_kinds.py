@@ -163,7 +163,7 @@ class Kind(StrEnum):
         "one](../guides/high-availability.md#change-the-configuration).",
         "Give all voters the same configuration, and reload them.",
         stops_failover=True, steps="compare-configuration")
-    RELEASED = Entry("released", "removed from the configuration", WARNING + INFO, "name",
+    RELEASED = Entry("released", "no longer configured or declared", WARNING + INFO, "name",
         "A name is no longer configured or declared; its records stay in DNS without failover. It "
         "is a notice if `delete-after` will delete them.",
         "Restore the name, or run `dnslbctl release NAME`, with `--delete` to remove the records.",

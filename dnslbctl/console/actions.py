@@ -58,7 +58,7 @@ PALETTE_COMMANDS = (
     ("resume", "Resume DNS updates", "dnslbctl resume [NAME|ZONE]"),
     ("decide", "Approve or drop a held change", "dnslbctl approve|drop ID"),
     ("repair", "Troubleshoot the selected alert", "shows shell commands to copy"),
-    ("release", "Release a name that was removed from the configuration", "dnslbctl release NAME"),
+    ("release", "Release a name that is no longer configured or declared", "dnslbctl release NAME"),
     ("sync", "Sync with the provider now", "dnslbctl sync [ZONE]"),
     ("why", "Explain this name's DNS records", "dnslbctl why NAME"),
     ("overrides", "List active overrides", "dnslbctl overrides"),
