@@ -7,7 +7,7 @@ writes nothing until all of them are voters (`safety.md` 5.3). So if two bootstr
 same list, at most one of their clusters can ever write.
 
 A member that replaces a single instance first hands that instance's overrides to the leader. Until
-then it is not promoted, and promotes nobody, so the cluster's first write already obeys them.
+then it is not promoted, and promotes no member, so the cluster's first write already obeys them.
 """
 
 from __future__ import annotations
