@@ -49,7 +49,8 @@ def vote_symbols(result_symbols: str, *, rise: int = 2, fall: int = 2) -> str:
         ("+?+", "u?u"),
         ("+?-", "u??"),
         ("+?--", "u??d"),
-        ("+-?-", "uu??"),  # an inconclusive check ends the streak
+        ("+-?-", "uu?d"),  # an inconclusive check is no pass
+        ("+-?+-", "uu?uu"),
         ("--?+", "?d??"),  # and forgives nothing
         ("--?++", "?d??u"),
         ("--?+?++", "?d????u"),

@@ -2,7 +2,8 @@
 
 Each result moves the vote along `TRANSITIONS`. Two rules complete the table:
 
-- The ``fall``-th consecutive failure goes to "down" instead of a failing state.
+- The ``fall``-th consecutive failure goes to "down" instead of a failing state. An inconclusive
+  result does not interrupt the count, or recurring ones could hide a failure for ever.
 - The ``rise``-th consecutive pass goes to "up" instead of a rising state.
 
 "lapsed" means unknown after having been down. Unlike "unknown", it takes ``rise`` passes to get
@@ -83,8 +84,10 @@ class Vote:
     """The check's own reason, while ``reason`` holds its diagnosis."""
     _failure_began_at: float = -math.inf
     """When the check of ``failed_at`` started."""
-    _streak_length: int = 0
-    """How many consecutive results have led to the current failing or rising state."""
+    _failure_count: int = 0
+    """How many checks have failed since the last pass, or since the vote was last down or stale."""
+    _rising_count: int = 0
+    """How many consecutive passes have led to the current rising state."""
 
     @property
     def has_passed(self) -> bool:
@@ -97,13 +100,15 @@ class Vote:
         transitions = TRANSITIONS[self.state]
         if result.healthy:
             self.passed_at = now
+            self._failure_count = 0
             if self.state != "up":
                 self._enter_state(transitions.on_pass, now)
         elif result.healthy is None:
             self._enter_state(transitions.on_inconclusive, now)
-        elif self.state not in FAILING_STATES or began_at >= self._failure_began_at + FAILURE_GAP_S:
+        elif not self._failure_count or began_at >= self._failure_began_at + FAILURE_GAP_S:
             self._failure_began_at = began_at
             self.failed_at = now
+            self._failure_count += 1
             self._enter_state(transitions.on_failure, now)
 
         if self.state == "up":
@@ -122,6 +127,7 @@ class Vote:
     def expire(self, now: float) -> None:
         """Make a stale vote unknown."""
         self._enter_state(TRANSITIONS[self.state].on_inconclusive, now)
+        self._failure_count = 0
         self.reason = STALE_RESULT
         self._diagnosed_reason = None
 
@@ -133,11 +139,13 @@ class Vote:
         self._diagnosed_reason = reason
 
     def _enter_state(self, state: VoteState, now: float) -> None:
-        self._streak_length = self._streak_length + 1 if state == self.state else 1
-        if state in FAILING_STATES and self._streak_length >= self.monitor.fall:
+        self._rising_count = self._rising_count + 1 if state == self.state else 1
+        if state in FAILING_STATES and self._failure_count >= self.monitor.fall:
             state = "down"
-        elif state in RISING_STATES and self._streak_length >= self.monitor.rise:
+        elif state in RISING_STATES and self._rising_count >= self.monitor.rise:
             state = "up"
+        if state == "down":
+            self._failure_count = 0
         self.state = state
         if (value := TRANSITIONS[state].vote) != self.value:
             self.value = value
