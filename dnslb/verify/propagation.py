@@ -170,6 +170,8 @@ class ServerWatch:
                 old_versions = self._replaced_versions.setdefault(key, [])
                 if len(old_versions) < REPLACED_VERSIONS_MAX:
                     old_versions.append(self.missing[key])
+            for key in rrsets.keys() - self.missing.keys():
+                self._assume_last_response(rrsets[key])
             still_missing_by_key = {k: e for k, e in self.missing.items() if k not in rrsets}
             self.missing = {**rrsets, **still_missing_by_key}
             # An outdated response stays known until its record's next turn, unless it now matches.
@@ -180,6 +182,14 @@ class ServerWatch:
             self.attempt = 0
             self.route_failure = None
             self.wakeup_event.set()
+
+    def _assume_last_response(self, expected_rrset: ExpectedRRset) -> None:
+        """Continue from what this server returned to an earlier leader, if that was outdated."""
+        response = expected_rrset.last_response
+        if str(self.server) in response.servers:
+            values = expected_rrset.rrset.values if expected_rrset.rrset else ()
+            self._last_records[expected_rrset.key] = Records((*values, *response.withdrawn_values))
+            self._serves_zone_by_server[self.server] = True
 
     def _forget(self, key: RRsetKey) -> None:
         self.missing.pop(key, None)

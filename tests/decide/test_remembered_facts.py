@@ -90,6 +90,71 @@ def test_verify_timeout_continues_when_a_removed_name_returns():
     assert verified_for_s(sim) == 40
 
 
+def report_lag(sim: ControllerSim) -> None:
+    """Report an overdue name server that still returns A."""
+    lag = ServerLag("ns2", False, f"returns {A}", (str(WWW_KEY),), 1, 0.0, True)
+    report = VerificationReport(ZONE, lagging=(lag,), served_ips=((WWW_KEY, (A, B)),))
+    sim.feed(PublicationChecked(report))
+
+
+def sim_with_removed_failure() -> ControllerSim:
+    """Simulate a leader whose configuration has just lost A, which had failed and is withdrawn."""
+    sim = healthy_sim(unverified=None)
+    sim.vote_all({A: "down"})
+    sim.wait(200)
+    sim.settings = settings(make_balancer(WWW, B), unverified=None)
+    sim.feed(SettingsChanged(sim.settings))
+    return sim
+
+
+def blocked_sentences(sim: ControllerSim) -> list[str]:
+    return [alert.sentence for alert in sim.status.attention if alert.kind == "failover-blocked"]
+
+
+@pytest.mark.parametrize("restart_count", [0, 2])
+def test_name_server_that_returns_a_removed_failed_address_fires_for_ten_minutes(restart_count):
+    sim = sim_with_removed_failure()
+    report_lag(sim)
+    for index in range(2):
+        sim.wait(290)
+        if index < restart_count:
+            sim = successor_of(sim).start()
+            sim.vote_all("up")
+            report_lag(sim)
+    sim.wait(19.9)
+    (sentence,) = blocked_sentences(sim)
+    assert sentence.startswith(f"{A} failed, is not known to have recovered, and may still be in")
+    sim.wait(0.2)
+    assert blocked_sentences(sim) == []
+    sim.wait(2)
+    assert sim.state.facts.failures == {}
+
+
+def test_removed_failed_address_that_is_put_back_and_cannot_be_withdrawn_fires():
+    sim = sim_with_removed_failure()
+    sim.holds_writes = True
+    sim.publish(WWW, A, B)
+    sim.wait(20 + 30)
+    (sentence,) = blocked_sentences(sim)
+    assert sentence == (
+        f"{A} failed, is not known to have recovered, and is still in {WWW}: the provider has not "
+        "responded to the update yet"
+    )
+    sim.finish_writes()
+    assert blocked_sentences(sim) == []
+
+
+def test_last_response_of_a_lagging_name_server_is_passed_to_the_next_verifier():
+    sim = healthy_sim(unverified=None)
+    sim.vote_all({A: "down"})
+    report_lag(sim)
+    for _ in range(2):
+        sim.wait(5)
+        sim = successor_of(sim).start()
+        response = sim.expected_rrsets_by_zone[ZONE][WWW_KEY].last_response
+        assert (response.servers, response.withdrawn_values) == (("ns2",), (A,))
+
+
 def dispute(sim: ControllerSim) -> None:
     """Let one agent vote A down, one up, and one not at all."""
     for agent, vote in (("a3", "unknown"), ("a1", "down"), ("a2", "up")):

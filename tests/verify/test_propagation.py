@@ -6,6 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.model.dns.records import LastResponse
 from dnslb.verify.dns_query import QueryFailure, Records
 from tests.verify.conftest import StartVerifier
 from tests.verify.harness import NEW_IPS, NO_RESPONSE, NO_ROUTE, NS1, NS2, NS3, OLD, ZONE, key
@@ -487,6 +488,24 @@ async def test_outdated_response_stands_until_the_server_shows_that_it_has_chang
     assert harness.verified_keys == []
     del harness.servers.fixed_response_by_server[NS2]
     harness.servers.set_records(NEW_IPS)
+    await trio.sleep(15)
+    assert (harness.verified_keys, harness.reports[-1].served_ips) == ([key()], ())
+
+
+@pytest.mark.parametrize("failure", [NO_RESPONSE, NO_ROUTE])
+async def test_outdated_response_to_an_earlier_leader_stands_until_the_server_responds(
+    start_verifier: StartVerifier, autojump_clock: MockClock, failure: QueryFailure
+) -> None:
+    harness = start_verifier(NS1, NS2, NS3)
+    harness.servers.set_records(NEW_IPS)
+    harness.servers.fixed_response_by_server |= {NS2: failure, NS3: NO_RESPONSE}
+    response = LastResponse((str(NS2),), OLD)
+    expectation = harness.make_expectations()[key()]._replace(last_response=response)
+    harness.watch.expect_nowait(ZONE, {key(): expectation})
+    await trio.sleep(100)
+    assert harness.reports[-1].served_ips == ((key(), OLD + NEW_IPS),)
+    assert [lag.was_outdated for lag in harness.lagging_servers] == [True, False]
+    harness.servers.fixed_response_by_server.clear()
     await trio.sleep(15)
     assert (harness.verified_keys, harness.reports[-1].served_ips) == ([key()], ())
 

@@ -9,12 +9,16 @@ it outlives checks, load balancer objects and leases:
 | down, and confirmed by anchors   | the time also counts towards `down-after`  |
 | unknown                          | `down-after` pauses                        |
 | up                               | the clock is deleted                       |
+| none, as the address is unlisted | the clock is deleted after ten minutes     |
+
+A failure that is only remembered, from the stored state or from before its name was removed, counts
+again with a majority against the address, or after `FIRST_CHECKS_S` without any majority.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from dnslb.model.balancers.loadbalancer import Endpoint, LoadBalancer
@@ -22,6 +26,8 @@ from dnslb.model.current_time import Now
 from dnslb.model.state.stored_failures import FAILURE_EXPIRY_S, StoredFailure
 from dnslb.model.votes.health import DOWN, UP
 
+FIRST_CHECKS_S = 5.0
+"""How long unknown health is normal for new checks, whatever is remembered about an address."""
 _NO_FAILURES: Mapping[str, FailureClock] = {}
 
 
@@ -33,7 +39,9 @@ class FailureClock:
     """When a majority first voted the address down."""
     since_wall: float
     confirmed_mono: float | None = None
-    """When this process first saw that majority; None since the address was last unchecked."""
+    """Since when the failure counts in this process; None while it is only remembered."""
+    is_copy: bool = False
+    """Whether this process knows the failure only from the stored state, and ends it with that."""
     expires_mono: float = math.inf
     """When the clock is deleted, if the address has no checks."""
     counted_s: float = 0.0
@@ -41,6 +49,12 @@ class FailureClock:
     counting_mono: float | None = None
     """Since when time counts towards `down-after`, moved forward by stalls; None while paused."""
     counting_wall: float = 0.0
+
+    def unchecked_s(self, now_mono: float) -> float | None:
+        """Return for how long the address has had no checks; None if it has some."""
+        if self.expires_mono == math.inf:
+            return None
+        return FAILURE_EXPIRY_S - (self.expires_mono - now_mono)
 
     def down_s(self, now_mono: float) -> float:
         """Return the time that has counted towards `down-after`."""
@@ -73,26 +87,41 @@ class FailureClocks:
 
     def __init__(self) -> None:
         self._by_name: dict[str, dict[str, FailureClock]] = {}
+        # By name and address, from when each remembered failure counts without a majority. That is
+        # never, if a majority has found the address healthy.
+        self._grace_ends_by_name: dict[str, dict[str, float]] = {}
+        self.revision = 0
+        """Incremented when a failure begins to count, or ends, although no vote has changed."""
 
     def of(self, name: str) -> Mapping[str, FailureClock]:
         """Return the clocks of a name, by address."""
         return self._by_name.get(name, _NO_FAILURES)
+
+    def has_recovered(self, name: str, address: str) -> bool:
+        """Return whether a majority has found an address healthy whose failure is still stored."""
+        return self._grace_ends_by_name.get(name, {}).get(address) == math.inf
 
     def observe(
         self,
         lb: LoadBalancer,
         cast_states: Sequence[int],
         confirmed_states: Sequence[int],
-        find_stored: Callable[[str], StoredFailure | None],
+        stored: Mapping[str, StoredFailure],
         now: Now,
-    ) -> None:
-        """Advance a name's clocks. The states cover its endpoints, and then the removed ones.
+    ) -> float:
+        """Advance a name's clocks, and return when to do so again even if no vote changes.
 
-        ``find_stored`` returns what an earlier process or another member knew about an address.
+        The states cover the name's endpoints, and then the removed ones. ``stored`` is what an
+        earlier process or another member knew, by address.
         """
-        if DOWN not in cast_states and lb.name not in self._by_name:
-            return
+        grace_ends = self._grace_ends_by_name.pop(lb.name, {})
+        if not (DOWN in cast_states or stored or lb.name in self._by_name):
+            return math.inf
         clocks = self._by_name.setdefault(lb.name, {})
+        for address, old_clock in list(clocks.items()):
+            if now.mono >= old_clock.expires_mono or (old_clock.is_copy and address not in stored):
+                del clocks[address]
+                self.revision += 1
         endpoints = (*lb.endpoints, *lb.removed)
         cast = address_states(endpoints, cast_states)
         is_confirmed = confirmed_states == cast_states
@@ -100,18 +129,47 @@ class FailureClocks:
         for address, state in cast.items():
             if state == UP:
                 clocks.pop(address, None)
-            elif state == DOWN and address not in clocks:
-                clocks[address] = _start_clock(find_stored(address), now)
-            if (clock := clocks.get(address)) is None:
-                continue
-            if state == DOWN and clock.confirmed_mono is None:
-                clock.confirmed_mono = now.mono
-            if confirmed[address] == DOWN:
-                clock.resume(now)
-            else:
-                clock.pause(now)
+                grace_ends[address] = math.inf
+            elif state == DOWN:
+                row = None if grace_ends.pop(address, 0.0) == math.inf else stored.get(address)
+                _confirm(clocks, address, row, now).is_copy = False
+            if address in clocks and confirmed[address] == DOWN:
+                clocks[address].resume(now)
+            elif address in clocks:
+                clocks[address].pause(now)
+        due_mono = self._count_remembered(lb.name, cast, stored, grace_ends, now)
         if not clocks:
             del self._by_name[lb.name]
+        return min([due_mono, *(clock.expires_mono for clock in clocks.values())])
+
+    def _count_remembered(
+        self,
+        name: str,
+        cast: Mapping[str, int],
+        stored: Mapping[str, StoredFailure],
+        old_grace_ends: Mapping[str, float],
+        now: Now,
+    ) -> float:
+        """Let the remembered failures count whose grace has ended; return when the next ends."""
+        clocks = self._by_name[name]
+        grace_ends = {}
+        for address in sorted(stored.keys() | clocks.keys()):
+            if address in clocks and clocks[address].confirmed_mono is not None:
+                if address in old_grace_ends:  # Removing the name again grants no further grace.
+                    grace_ends[address] = old_grace_ends[address]
+                continue
+            grace_ends[address] = old_grace_ends.get(address, now.mono + FIRST_CHECKS_S)
+            if now.mono < grace_ends[address]:
+                continue
+            is_copy = address not in clocks
+            clock = _confirm(clocks, address, stored.get(address), now)
+            clock.is_copy |= is_copy
+            if is_copy and address not in cast:
+                clock.expires_mono = now.mono + stored[address].remaining_s(now)
+            self.revision += 1
+        if grace_ends:
+            self._grace_ends_by_name[name] = grace_ends
+        return min((mono for mono in grace_ends.values() if mono > now.mono), default=math.inf)
 
     def configure(self, lbs_by_name: Mapping[str, LoadBalancer], now: Now) -> Iterator[None]:
         """Pause the clocks of the addresses that have no checks, and delete the expired ones."""
@@ -125,11 +183,17 @@ class FailureClocks:
                     clock.expires_mono = math.inf
                 elif clock.expires_mono == math.inf:
                     clock.pause(now)
-                    clock.confirmed_mono = None
                     clock.expires_mono = now.mono + FAILURE_EXPIRY_S
+                if lb is None:
+                    clock.confirmed_mono = None
             if not clocks:
                 del self._by_name[name]
             yield
+        self._grace_ends_by_name = {
+            name: ends
+            for name, ends in self._grace_ends_by_name.items()
+            if name in lbs_by_name or abs(now.mono - min(ends.values())) < FAILURE_EXPIRY_S
+        }
 
     def discount_stall(self, stalled_s: float, now: Now) -> None:
         """Exclude a stall of the event loop from `down-after`."""
@@ -139,8 +203,20 @@ class FailureClocks:
                     clock.counting_mono = min(now.mono, clock.counting_mono + stalled_s)
 
 
+def _confirm(
+    clocks: dict[str, FailureClock], address: str, stored: StoredFailure | None, now: Now
+) -> FailureClock:
+    """Let an address's failure count from now on, unless it does already, and return its clock."""
+    if address not in clocks:
+        clocks[address] = _start_clock(stored, now)
+    clock = clocks[address]
+    if clock.confirmed_mono is None:
+        clock.confirmed_mono = now.mono
+    return clock
+
+
 def _start_clock(stored: StoredFailure | None, now: Now) -> FailureClock:
-    if stored is None or stored.is_expired(now):
+    if stored is None:
         return FailureClock(now.mono, now.wall)
     age_s = stored.age_s + stored.elapsed_s(now)
     return FailureClock(now.mono - age_s, now.wall - age_s, counted_s=stored.down_s)

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator
-from functools import partial
+from collections.abc import Generator, Iterable, Iterator, Mapping
 from typing import Protocol
 
 from dnslb.decide.health.failure_clocks import FailureClocks
@@ -19,7 +18,7 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import Settings
-from dnslb.model.state.stored_failures import FAILURE_EXPIRY_S, StoredFailure, failure_key
+from dnslb.model.state.stored_failures import FAILURE_EXPIRY_S, StoredFailure, split_failure_key
 from dnslb.model.state.stored_state import Flaps, LbAddress
 from dnslb.model.views.status import ChangeView, LoadBalancerView
 
@@ -77,6 +76,9 @@ class BalancerSet:
         self.cast_tally = self.vote_tally
         """``vote_tally`` with the down votes that still wait for the anchors."""
         self.failures = FailureClocks()
+        # `Facts.failures`, and the same rows by name and address.
+        self._indexed_failures: Mapping[str, StoredFailure] = {}
+        self._stored_failures_by_name: dict[str, dict[str, StoredFailure]] = {}
         # The flap history of the addresses that are no longer listed, and when it was taken.
         self._unlisted_flaps: dict[LbAddress, tuple[Flaps, float]] = {}
         self._started_mono = float("inf")
@@ -188,7 +190,8 @@ class BalancerSet:
         damper = None if balancer is None else balancer.dampers.get(address)
         return damper is not None and damper.has_been_up
 
-    def _advance_failure_clocks(self, balancer: Balancer, now: Now) -> None:
+    def _advance_failure_clocks(self, balancer: Balancer, now: Now) -> float:
+        """Apply the votes to a name's failure clocks, and return when to do so again."""
         lb = balancer.lb
         index_of = self.vote_tally.details.monitors.index_of
         indexes = (*balancer.health.indexes, *(index_of[e.monitor] for e in lb.removed))
@@ -196,12 +199,23 @@ class BalancerSet:
         confirmed = cast
         if self.cast_tally is not self.vote_tally:
             confirmed = bytes(map(self.vote_tally.states.__getitem__, indexes))
-        self.failures.observe(lb, cast, confirmed, partial(self._stored_failure, lb.name), now)
+        return self.failures.observe(lb, cast, confirmed, self._stored_failures(lb.name, now), now)
 
-    def _stored_failure(self, name: str, address: str) -> StoredFailure | None:
-        """Return the stored failure of an address, unless it may predate a recovery that we saw."""
-        row = self._store.facts.failures.get(failure_key(name, address))
-        return None if row is None or self.has_been_up(name, address) else row
+    def _stored_failures(self, name: str, now: Now) -> Mapping[str, StoredFailure]:
+        """Return a name's stored failures, except those that may predate a recovery that we saw."""
+        if self._store.facts.failures is not self._indexed_failures:
+            self._indexed_failures = self._store.facts.failures
+            self._stored_failures_by_name = {}
+            for key, row in self._indexed_failures.items():
+                row_name, address = split_failure_key(key)
+                self._stored_failures_by_name.setdefault(row_name, {})[address] = row
+        clocks = self.failures.of(name)
+        return {
+            address: row
+            for address, row in self._stored_failures_by_name.get(name, {}).items()
+            if not row.is_expired(now)
+            if address in clocks or not self.has_been_up(name, address)
+        }
 
     def run_pass(self, now: Now, *, reads_zones: bool) -> Generator[None, None, list[str]]:
         """Evaluate as many queued load balancers as fit into one pass, and return their names."""
@@ -233,8 +247,9 @@ class BalancerSet:
         balancer.dns_issue = self._zones.not_served_reason(name) if reads_zones else None
         if reads_zones and dns_addrs is not None and balancer.freeze_cause is None:
             decisions.remember_empty_sources(balancer.lb, (*dns_addrs, *(owned_addresses or ())))
-        self._advance_failure_clocks(balancer, now)
+        clocks_due_mono = self._advance_failure_clocks(balancer, now)
         context = self.context_of(name, now, reads_zones=reads_zones)
+        context.schedule_evaluation(clocks_due_mono)
         self._update_recently_removed(balancer, context)
         if balancer.freeze_cause is not None:
             balancer.freeze(balancer.freeze_cause, dns_addrs)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from dnslb.decide.changes.record_diff import matches_our_write
 from dnslb.decide.events_and_actions import Action, VerifyPropagation
@@ -13,7 +13,13 @@ from dnslb.decide.writes.withdrawal_times import WithdrawalTimes
 from dnslb.decide.zones.registry import ZoneRegistry
 from dnslb.decide.zones.zone import ZoneState
 from dnslb.model.current_time import Now
-from dnslb.model.dns.records import ExpectedRRset, OldTtl, RRsetKey, VerificationReport
+from dnslb.model.dns.records import (
+    ExpectedRRset,
+    LastResponse,
+    OldTtl,
+    RRsetKey,
+    VerificationReport,
+)
 from dnslb.model.state.decision_settings import Settings
 
 _STALL_S_MAX = 5.0
@@ -115,6 +121,21 @@ class PropagationTracker:
             for key, expectation in expectations.items()
             if key in self._withdrawal_times
         }
+
+    def last_responses(self, keys: Iterable[RRsetKey]) -> Iterator[LastResponse]:
+        """Yield what lagging name servers last returned for each RRset, to whichever leader."""
+        served_by_zone: dict[str, dict[RRsetKey, tuple[str, ...]]] = {}
+        for key in keys:
+            zone = self._zones.zone_of(key.name)
+            if zone is not None and zone.name not in served_by_zone:
+                served_by_zone[zone.name] = dict(zone.served_addresses)
+            if zone is None or key not in served_by_zone[zone.name]:
+                yield self._withdrawal_times.stored_response(key)
+                continue
+            rrset = zone.rrsets.get(key)
+            values = set(served_by_zone[zone.name][key]).difference(rrset.values if rrset else ())
+            servers = (lag.server for lag in zone.lagging if lag.was_outdated or not lag.silent)
+            yield LastResponse(tuple(sorted(servers)) if values else (), tuple(sorted(values)))
 
     def is_unverified(self, row_key: str) -> bool:
         """Return whether an RRset in `Facts.lagging_rrsets` has yet to be seen on all servers."""

@@ -7,7 +7,9 @@ from collections.abc import Iterator
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
-from dnslb.model.dns.records import ExpectedRRset, RRset, RRsetKey
+from dnslb.model.dns.records import ExpectedRRset, LastResponse, RRset, RRsetKey
+
+_NO_RESPONSE = LastResponse()
 
 
 class WithdrawalTimes:
@@ -23,7 +25,8 @@ class WithdrawalTimes:
         self._load_count = 0
 
     def __contains__(self, key: RRsetKey) -> bool:
-        return key in self._writes
+        lagging_rrsets = self._store.facts.lagging_rrsets
+        return key in self._writes or bool(lagging_rrsets and str(key) in lagging_rrsets)
 
     def __iter__(self) -> Iterator[RRsetKey]:
         return iter(self._writes)
@@ -63,4 +66,11 @@ class WithdrawalTimes:
         row = self._store.facts.lagging_rrsets.get(str(key))
         if row is not None and not row.is_expired(now):
             written_mono = min(written_mono, row.start_mono(now))
-        return ExpectedRRset(key, rrset, None, written_mono, now.wall - (now.mono - written_mono))
+        written_wall = now.wall - (now.mono - written_mono)
+        response = self.stored_response(key)
+        return ExpectedRRset(key, rrset, None, written_mono, written_wall, response)
+
+    def stored_response(self, key: RRsetKey) -> LastResponse:
+        """Return what a leader has stored about the last response of the lagging name servers."""
+        row = self._store.facts.lagging_rrsets.get(str(key))
+        return _NO_RESPONSE if row is None else LastResponse(row.servers, row.withdrawn_values)

@@ -397,6 +397,19 @@ CoreDNS polls every 60 s.
 """
 
 
+@dataclass(frozen=True, slots=True)
+class LastResponse:
+    """What lagging name servers last returned for an RRset, perhaps to an earlier leader.
+
+    It is no part of an expectation's identity, so all instances are equal and none is journaled.
+    """
+
+    servers: tuple[str, ...] = field(default=(), compare=False)
+    """Their names, as in `ServerLag.server`."""
+    withdrawn_values: tuple[str, ...] = field(default=(), compare=False)
+    """The values in their responses that the provider no longer has."""
+
+
 class ExpectedRRset(NamedTuple):
     """An RRset that all name servers are expected to return."""
 
@@ -407,6 +420,8 @@ class ExpectedRRset(NamedTuple):
     """The plan that wrote the RRset; None if it was only read after the lease was acquired."""
     applied_mono: float
     applied_wall: float
+    last_response: LastResponse = LastResponse()
+    """It stands for each of its servers until that server responds."""
 
     def is_met_by(self, values: Collection[str], ttl: int) -> bool:
         """Return whether a response with these canonical addresses and TTL matches the expectation.

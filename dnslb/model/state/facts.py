@@ -19,7 +19,7 @@ from msgspec import Struct, structs
 
 from dnslb.model.override_records import OverrideRecord
 from dnslb.model.state.replaced_instances import ReplacedInstance
-from dnslb.model.state.stored_failures import StoredFailure, StoredTimer
+from dnslb.model.state.stored_failures import StoredFailure, StoredLag, StoredTimer
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class Facts(Struct, frozen=True, omit_defaults=True):
     """The names that have had no address of known health for some time."""
     disputes: Mapping[str, StoredTimer] = {}
     """The addresses that have had no majority since a down vote, by `failure_key`."""
-    lagging_rrsets: Mapping[str, StoredTimer] = {}
+    lagging_rrsets: Mapping[str, StoredLag] = {}
     """The RRsets with a withdrawal that a name server has not applied, by name and type."""
     new_names: Mapping[str, NewName] = {}
     """The declared names that had no address records before, and have never been healthy."""

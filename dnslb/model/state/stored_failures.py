@@ -8,6 +8,8 @@ from dnslb.model.current_time import Now
 
 FAILURE_EXPIRY_S = 600.0
 """How long a failure is remembered while nothing checks its address."""
+STORE_INTERVAL_S = 2.0
+"""How long a failure lasts before it is stored, and the least time between two commits."""
 
 
 def failure_key(name: str, address: str) -> str:
@@ -37,9 +39,22 @@ class StoredTimer:
         """Return when the condition began, on this process's monotonic clock."""
         return now.mono - self.elapsed_s(now) - self.age_s
 
+    def remaining_s(self, now: Now) -> float:
+        """Return the seconds until the row expires. One from far in the future has expired."""
+        return FAILURE_EXPIRY_S - abs(now.wall - self.stored_wall)
+
     def is_expired(self, now: Now) -> bool:
-        """Return whether the row is too old. So is one from far in the future."""
-        return abs(now.wall - self.stored_wall) >= FAILURE_EXPIRY_S
+        return self.remaining_s(now) <= 0
+
+
+@dataclass(frozen=True, slots=True)
+class StoredLag(StoredTimer):
+    """The time since a withdrawal that a name server has not applied, and its last response."""
+
+    servers: tuple[str, ...] = ()
+    """The name servers whose last response was outdated, as in `ServerLag.server`."""
+    withdrawn_values: tuple[str, ...] = ()
+    """What they returned that the provider no longer has."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,3 +67,10 @@ class StoredFailure(StoredTimer):
     """For how long the withdrawal had been due; None if it was not due at ``stored_wall``."""
     paused_s: float = 0.0
     """If it was not due then, for how long it had been due earlier."""
+    is_withdrawn: bool = False
+    """Whether only a lagging name server may still have the address."""
+    unchecked_s: float | None = None
+    """For how long the address had had no checks at ``stored_wall``; None if it had some."""
+
+    def remaining_s(self, now: Now) -> float:
+        return StoredTimer.remaining_s(self, now) - (self.unchecked_s or 0.0)

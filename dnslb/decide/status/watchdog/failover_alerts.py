@@ -163,7 +163,8 @@ class FailoverAlertBuilder:
         if failover.stage == "unknown":
             endpoints = (endpoint for endpoint in view.endpoints if endpoint.counts_as == "unknown")
             return next((endpoint.reason for endpoint in endpoints), view.sentence)
-        if not failover.is_health_known:
+        is_listed = not failed_addrs.isdisjoint((*balancer.lb.addresses, *view.desired))
+        if is_listed and not failover.is_health_known:
             endpoints = (e for e in view.endpoints if e.endpoint.address in failed_addrs)
             return next(
                 (e.reason for e in endpoints if e.verdict.state == "unknown"), view.sentence

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Literal, NamedTuple
 
 from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.changes.record_diff import matches_our_write
 from dnslb.decide.guard.total_outages import RECOVERY_GRACE_S
-from dnslb.decide.health.failure_clocks import FailureClocks
+from dnslb.decide.health.failure_clocks import FIRST_CHECKS_S, FailureClocks
 from dnslb.decide.health.votes import VoteTally
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.overrides import find_pause
@@ -35,14 +35,12 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import OperatorState
-from dnslb.model.state.stored_failures import StoredFailure, failure_key
+from dnslb.model.state.stored_failures import STORE_INTERVAL_S, StoredFailure, failure_key
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 
 ALL_UNKNOWN_S_MAX = 60.0
 ALL_UNKNOWN_INTERVALS_MAX = 3
 """How long all addresses of a name may be unknown, in seconds and in checks; the longer applies."""
-FIRST_CHECKS_S = 5.0
-"""How long unknown health is normal in a new process, whatever its predecessor has stored."""
 POSSIBLY_DOWN_ALERT_S = 60.0
 """How long an address may be unknown with a down vote before a warning fires."""
 _NAMES_PER_S = 5000
@@ -75,6 +73,8 @@ class _ConditionTimers:
 
     deadlines: dict[str, WithdrawalDeadline] = field(default_factory=dict)
     """By address, for the failed addresses that should not be in DNS."""
+    unjudged_since: dict[str, float] = field(default_factory=dict)
+    """The same addresses, while this instance leaves them to a leader."""
     alternatives: Collection[str] = ()
     """The addresses that were up at their last majority, while clients may get a failed one."""
     healthy_since: float | None = None
@@ -160,7 +160,8 @@ class FailoverWatchdog:
         leaders = (self._leadership.revision, self._leadership.is_attended(now_mono))
         stored = (self._store.operator, self._store.facts, self._history.revision)
         has_new_service = self._store.new_names.has_obsolete_marks
-        inputs = (votes.states, votes.downs, settings, stored, leaders, has_new_service)
+        health = (votes.states, votes.downs, self._failures.revision)
+        inputs = (health, settings, stored, leaders, has_new_service)
         if zones_changed or inputs != self._inputs or not self._timers.keys().isdisjoint(lb_names):
             self._inputs, self._changed_mono = inputs, min(self._changed_mono, now_mono)
             self.due_mono = min(self.due_mono, self._next_scan_mono)
@@ -185,7 +186,7 @@ class FailoverWatchdog:
             removed_idx = (settings.monitors.index_of[endpoint.monitor] for endpoint in lb.removed)
             votes = [states[index] for index in (*indexes, *removed_idx)]
             is_suspect = DOWN in votes or UNKNOWN in votes or not (votes or lb.fault)
-            if is_suspect and not self._is_exempt(lb, context):
+            if (is_suspect or self._failures.of(lb.name)) and not self._is_exempt(lb, context):
                 timers = self._timers[lb.name] = old_timers.get(lb.name) or _ConditionTimers()
                 if (inputs := (lb, votes, self._store.operator)) != timers.health_inputs:
                     timers.health = classify_addresses(*inputs)
@@ -299,19 +300,25 @@ class FailoverWatchdog:
     def _last_known_health(
         self, lb: LoadBalancer, votes: list[int], timers: _ConditionTimers
     ) -> CastHealth:
-        """Classify the addresses, giving those of a pending failover their last majority."""
+        """Classify the addresses, giving those of a pending failover their last majority.
+
+        That includes the failed addresses that are no longer listed.
+        """
         clocks = self._failures.of(lb.name)
-        if UNKNOWN not in votes or not clocks:
+        if not clocks:
             return timers.health
-        last_votes = dict.fromkeys(timers.alternatives, UP)
-        last_votes |= {a: DOWN for a, clock in clocks.items() if clock.confirmed_mono is not None}
+        failed_addrs = [a for a, clock in clocks.items() if clock.confirmed_mono is not None]
+        last_votes = dict.fromkeys(timers.alternatives, UP) | dict.fromkeys(failed_addrs, DOWN)
         states = [
             last_votes.get(endpoint.address, vote) if vote == UNKNOWN else vote
             for endpoint, vote in zip((*lb.endpoints, *lb.removed), votes, strict=True)
         ]
-        if states == votes:
-            return timers.health
-        return classify_addresses(lb, states, self._store.operator)
+        health = timers.health
+        if states != votes:
+            health = classify_addresses(lb, states, self._store.operator)
+        if unchecked_addrs := [a for a in failed_addrs if clocks[a].expires_mono < math.inf]:
+            health = replace(health, failing_ips=[*health.failing_ips, *unchecked_addrs])
+        return health
 
     def _update_deadlines(
         self,
@@ -324,8 +331,10 @@ class FailoverWatchdog:
     ) -> None:
         """Give each failed address that should leave DNS a deadline, and drop all others."""
         old_deadlines = timers.deadlines
+        old_unjudged_since = timers.unjudged_since
+        timers.unjudged_since = {}
         clocks = self._failures.of(lb.name)
-        # An address that was unlisted for a while has no last majority, but has not recovered.
+        # A name that was removed for a while has no last majority, but has not recovered.
         timers.deadlines = {
             address: deadline
             for address, deadline in old_deadlines.items()
@@ -334,10 +343,16 @@ class FailoverWatchdog:
         }
         for address in self._unwanted_failed_addresses(lb, health, dns_addrs, context):
             deadline = old_deadlines.get(address)
-            if self._may_judge(lb, address, context, is_new=deadline is None):
-                timers.deadlines[address] = deadline or self._new_deadline(
-                    lb, address, start, context
-                )
+            since_mono = old_unjudged_since.get(address, start)
+            if not self._may_judge(lb, address, context, is_new=deadline is None):
+                timers.unjudged_since[address] = since_mono
+                continue
+            # A leader that lasted would have stored the failure, had the address been in DNS then.
+            unstored_mono = self._leadership.unattended_from(start) - STORE_INTERVAL_S
+            since_mono = min(start, max(since_mono, unstored_mono))
+            timers.deadlines[address] = deadline or self._new_deadline(
+                lb, address, since_mono, start, context
+            )
         zone = self._zones.zone_of(lb.name)
         is_verifying = self._leadership.is_last_holder and zone and not zone.is_fully_served
         is_pending = timers.deadlines or (is_verifying and health.failing_ips)
@@ -363,17 +378,18 @@ class FailoverWatchdog:
         return not leadership.is_delegated(context.now.mono)
 
     def _stored_failure(self, lb: LoadBalancer, address: str, now: Now) -> StoredFailure | None:
+        """Return the stored failure of an address that a leader has yet to withdraw."""
         row = self._store.facts.failures.get(failure_key(lb.name, address))
-        return None if row is None or row.is_expired(now) else row
+        return None if row is None or row.is_withdrawn or row.is_expired(now) else row
 
     def _new_deadline(
-        self, lb: LoadBalancer, address: str, start: float, context: PassContext
+        self, lb: LoadBalancer, address: str, since_mono: float, start: float, context: PassContext
     ) -> WithdrawalDeadline:
-        """Start a deadline at ``start``, or continue the one that a leader has stored."""
+        """Start a deadline at ``since_mono``, or continue the one that a leader has stored."""
         row = self._stored_failure(lb, address, context.now)
         clock = self._failures.of(lb.name).get(address)
         if row is None or clock is None:
-            return WithdrawalDeadline(start)
+            return WithdrawalDeadline(since_mono, unwatched_s=start - since_mono)
         deadline = WithdrawalDeadline(clock.since_mono)
         down_mono = self._end_of_down_after(lb, address, deadline)
         if row.late_s is not None:

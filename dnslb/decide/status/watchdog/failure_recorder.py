@@ -11,26 +11,30 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 
 from dnslb.decide.events_and_actions import Commit
-from dnslb.decide.health.failure_clocks import FailureClock
+from dnslb.decide.health.failure_clocks import FIRST_CHECKS_S, FailureClock
 from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.decide.state.store_client import StoreClient
-from dnslb.decide.status.watchdog.failover_watchdog import FIRST_CHECKS_S, FailoverWatchdog
+from dnslb.decide.status.watchdog.failover_watchdog import FailoverWatchdog
 from dnslb.decide.status.watchdog.withdrawal_deadline import WithdrawalDeadline
 from dnslb.decide.writes.verification import PropagationTracker
+from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.current_time import Now
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.facts import Facts, diff_facts
 from dnslb.model.state.stored_failures import (
     FAILURE_EXPIRY_S,
+    STORE_INTERVAL_S,
     StoredFailure,
+    StoredLag,
     StoredTimer,
     failure_key,
     split_failure_key,
 )
 
-STORE_INTERVAL_S = 2.0
-"""How long a failure lasts before it is stored, and the least time between two commits."""
 ROWS_MAX = 250
 """Limits each table to 30 kB or so. One stored address is enough for a page after a restart."""
+_LAG_ITEMS_MAX = 4
+"""The most name servers, and the most addresses, in one `StoredLag`."""
 _TABLE_NAMES = ("failures", "unknown_names", "disputes", "lagging_rrsets")
 _REFRESH_S = FAILURE_EXPIRY_S / 2
 _RETRY_DELAY_S = 8.0
@@ -123,12 +127,24 @@ class FailureRecorder:
             STORE_INTERVAL_S,
             now,
         )
+        lags = dict(self._lag_rows(dict(islice(lagging_rows, ROWS_MAX))))
         return Facts(
-            failures=dict(islice(self._current_rows(watchdog.deadlines, now), ROWS_MAX)),
+            failures=dict(islice(self._current_rows(watchdog.deadlines, lags, now), ROWS_MAX)),
             unknown_names=dict(islice(unknown_rows, ROWS_MAX)),
             disputes=dict(islice(dispute_rows, ROWS_MAX)),
-            lagging_rrsets=dict(islice(lagging_rows, ROWS_MAX)),
+            lagging_rrsets=lags,
         )
+
+    def _lag_rows(self, timers: Mapping[str, StoredTimer]) -> Iterator[tuple[str, StoredLag]]:
+        """Add the name servers' last responses to the timers of the lagging RRsets."""
+        keys = [RRsetKey(*row_key.rsplit(" ", 1)) for row_key in timers]
+        responses = self._propagation.last_responses(keys)
+        for key, timer, response in zip(keys, timers.values(), responses, strict=True):
+            clocks = self._balancers.failures.of(key.name)
+            failed_first = sorted((v not in clocks, v) for v in response.withdrawn_values)
+            values = tuple(value for _, value in failed_first[:_LAG_ITEMS_MAX])
+            servers = response.servers[:_LAG_ITEMS_MAX]
+            yield str(key), StoredLag(timer.stored_wall, timer.age_s, servers, values)
 
     def _timer_rows(
         self,
@@ -147,7 +163,7 @@ class FailureRecorder:
                 is_outdated = self._is_outdated(row, now)
                 yield key, _to_timer(since_by_key[key], now) if is_outdated else row
             elif awaits_evidence(key) and not row.is_expired(now):
-                self._is_reached(now.mono + FAILURE_EXPIRY_S - row.elapsed_s(now), now)
+                self._is_reached(now.mono + row.remaining_s(now), now)
                 yield key, row
         for key, since_mono in since_by_key.items():
             if key not in old_rows and self._is_reached(since_mono + delay_s, now):
@@ -158,52 +174,65 @@ class FailureRecorder:
         refresh_mono = now.mono + _REFRESH_S - row.elapsed_s(now)
         return self._is_reached(refresh_mono, now) or row.is_expired(now)
 
-    def _current_rows(self, deadlines: Deadlines, now: Now) -> Iterator[tuple[str, StoredFailure]]:
+    def _current_rows(
+        self, deadlines: Deadlines, lags: Mapping[str, StoredLag], now: Now
+    ) -> Iterator[tuple[str, StoredFailure]]:
         """Yield the rows that should be stored, those that already are first."""
         old_rows = self._store.facts.failures
         for key, row in old_rows.items():
-            name, address = split_failure_key(key)
+            if (current_row := self._renew(key, row, deadlines, now)) is not None:
+                yield key, current_row
+        pairs = [(name, address) for name, addresses in deadlines.items() for address in addresses]
+        for row_key, lag in lags.items():
+            pairs += ((row_key.rpartition(" ")[0], value) for value in lag.withdrawn_values)
+        for name, address in pairs:
+            key = failure_key(name, address)
             clock = self._balancers.failures.of(name).get(address)
-            deadline = deadlines.get(name, {}).get(address)
-            if clock is not None and clock.confirmed_mono is not None and deadline is not None:
-                is_current = self._is_current(row, name, clock, deadline, now)
-                yield key, row if is_current else _to_row(clock, deadline, now)
-            elif self._awaits_evidence(name, address, clock, now) and not row.is_expired(now):
-                self._is_reached(now.mono + FAILURE_EXPIRY_S - row.elapsed_s(now), now)
-                yield key, row
-        for name, by_address in deadlines.items():
-            clocks = self._balancers.failures.of(name)
-            for address, deadline in by_address.items():
-                key = failure_key(name, address)
-                is_checked = address in clocks and clocks[address].confirmed_mono is not None
-                is_new = is_checked and key not in old_rows
-                # Count from the failure: a new leader's deadline may be younger than this delay,
-                # and so may every later leader's.
-                if is_new and self._is_reached(clocks[address].since_mono + STORE_INTERVAL_S, now):
-                    yield key, _to_row(clocks[address], deadline, now)
+            if key in old_rows or clock is None or clock.confirmed_mono is None:
+                continue
+            # Count from the failure: a new leader's deadline may be younger than this delay, and so
+            # may every later leader's.
+            if self._is_reached(clock.since_mono + STORE_INTERVAL_S, now):
+                yield key, _to_row(clock, deadlines.get(name, {}).get(address), now)
 
-    def _awaits_evidence(
-        self, name: str, address: str, clock: FailureClock | None, now: Now
-    ) -> bool:
-        """Return whether this process has yet to judge an address whose failure is stored."""
-        if clock is None:
-            return not self._balancers.has_been_up(name, address)
-        if clock.confirmed_mono is None:
-            return True
-        # With many names, the watchdog starts a deadline somewhat later than the clock.
-        return not self._is_reached(clock.confirmed_mono + STORE_INTERVAL_S, now)
+    def _renew(
+        self, key: str, row: StoredFailure, deadlines: Deadlines, now: Now
+    ) -> StoredFailure | None:
+        """Return a stored failure as it should be stored now, or None if it is obsolete."""
+        name, address = split_failure_key(key)
+        clock = self._balancers.failures.of(name).get(address)
+        deadline = deadlines.get(name, {}).get(address)
+        if clock is None or clock.confirmed_mono is None:
+            is_kept = clock is not None or not self._has_recovered(name, address)
+        elif not (deadline or self._is_reached(clock.confirmed_mono + STORE_INTERVAL_S, now)):
+            is_kept = True  # With many names, the watchdog starts a deadline later than the clock.
+        elif deadline or self._propagation.is_unverified(str(RRsetKey(name, rtype_of(address)))):
+            is_current = self._is_current(row, name, clock, deadline, now)
+            return row if is_current else _to_row(clock, deadline, now)
+        else:
+            return None
+        expires_mono = now.mono + row.remaining_s(now)
+        return row if is_kept and not self._is_reached(expires_mono, now) else None
+
+    def _has_recovered(self, name: str, address: str) -> bool:
+        failures = self._balancers.failures
+        return self._balancers.has_been_up(name, address) or failures.has_recovered(name, address)
 
     def _is_current(
         self,
         row: StoredFailure,
         name: str,
         clock: FailureClock,
-        deadline: WithdrawalDeadline,
+        deadline: WithdrawalDeadline | None,
         now: Now,
     ) -> bool:
         """Return whether a new process could still derive the present times from ``row``."""
-        if self._is_outdated(row, now):
+        if self._is_outdated(row, now) or row.is_withdrawn != (deadline is None):
             return False
+        if (row.unchecked_s is None) != (clock.unchecked_s(now.mono) is None):
+            return False
+        if deadline is None:
+            return True
         if (row.late_s is None) != (deadline.late_s(now.mono) is None):
             return False
         if deadline.first_due_mono > now.mono:
@@ -224,12 +253,16 @@ def _to_timer(since_mono: float, now: Now) -> StoredTimer:
     return StoredTimer(round(now.wall, 3), round(now.mono - since_mono, 3))
 
 
-def _to_row(clock: FailureClock, deadline: WithdrawalDeadline, now: Now) -> StoredFailure:
-    late_s = deadline.late_s(now.mono)
+def _to_row(clock: FailureClock, deadline: WithdrawalDeadline | None, now: Now) -> StoredFailure:
+    """Return the row of a failure. Without a ``deadline``, no withdrawal is pending."""
+    late_s = None if deadline is None else deadline.late_s(now.mono)
+    unchecked_s = clock.unchecked_s(now.mono)
     return StoredFailure(
         stored_wall=round(now.wall, 3),
         age_s=round(now.mono - clock.since_mono, 3),
         down_s=round(clock.down_s(now.mono), 3),
         late_s=None if late_s is None else round(late_s, 3),
-        paused_s=round(deadline.paused_s, 3) if late_s is None else 0.0,
+        paused_s=round(deadline.paused_s, 3) if deadline is not None and late_s is None else 0.0,
+        is_withdrawn=deadline is None,
+        unchecked_s=None if unchecked_s is None else round(unchecked_s, 3),
     )

@@ -94,6 +94,12 @@ class LeadershipHistory:
         """Return whether a lasting leader exists, or existed until recently."""
         return now_mono < self._attended_until_mono or now_mono >= self._lasting_mono
 
+    def unattended_from(self, now_mono: float) -> float:
+        """Return when the last lasting tenure ended; infinite during one."""
+        if now_mono >= self._lasting_mono:
+            return math.inf
+        return self._attended_until_mono - UNATTENDED_AFTER_S
+
     def is_delegated(self, now_mono: float) -> bool:
         """Return whether another instance can be relied on to raise the guarantee's alerts."""
         return self.is_led_by_other and self.is_attended(now_mono)

@@ -26,6 +26,8 @@ class WithdrawalDeadline:
     """Whether the alert is firing. A wait that starts later is no excuse."""
     is_continued: bool = False
     """Whether it has run without a pause since another process stored it."""
+    unwatched_s: float = 0.0
+    """How long before its creation the stopwatch may start, when it is first set."""
     _elapsed_s: float = 0.0
     _running_from_mono: float = math.inf
 
@@ -49,7 +51,8 @@ class WithdrawalDeadline:
     def run_from(self, due_mono: float, now_mono: float) -> None:
         """Let the stopwatch run once ``due_mono`` is reached; infinity pauses it."""
         self._elapsed_s += max(0.0, now_mono - self._running_from_mono)
-        self._running_from_mono = max(due_mono, now_mono)
+        self._running_from_mono = max(due_mono, now_mono - self.unwatched_s)
+        self.unwatched_s = 0.0
         if not self._elapsed_s:
             self.first_due_mono = self._running_from_mono
 

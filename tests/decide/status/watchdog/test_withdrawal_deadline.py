@@ -6,7 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.events_and_actions import LeaderChanged, LeaseChanged, SettingsChanged
+from dnslb.decide.events_and_actions import (
+    LeaderChanged,
+    LeaseChanged,
+    SettingsChanged,
+    StateLoaded,
+)
 from dnslb.model.dns.records import Capabilities
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
@@ -238,14 +243,81 @@ def test_alert_fires_again_with_the_first_votes_after_a_restart():
     assert blocked(restarted(sim))
 
 
-def test_stored_failure_raises_no_alert_without_a_fresh_majority():
+def restarted_without_votes(sim: ControllerSim) -> ControllerSim:
+    """Return the next process, which has a majority only for B."""
+    sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
+    sim.vote_all({B: "up"})
+    return sim
+
+
+def test_stored_failure_is_reported_but_not_withdrawn_while_its_health_stays_unknown():
     sim = leader_sim()
     sim.vote_all({A: "down"})
     sim.wait(100)
-    sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
-    sim.vote_all({B: "up"})
+    for _ in range(2):
+        sim = restarted_without_votes(sim)
+        assert assert_fires_after(sim, 5).startswith(f"{A} failed, is not known to have recovered")
+        sim.wait(700)
+        assert blocked(sim)
+    assert sim.dns(WWW) == (A, B)
+    sim.vote_all({A: "up"})
+    sim.wait(2)
+    assert (blocked(sim), sim.state.facts.failures) == ([], {})
+
+
+def test_stored_failure_ends_with_the_first_majority_for_the_address():
+    sim = leader_sim()
+    sim.vote_all({A: "down"})
+    sim.wait(100)
+    sim = restarted_without_votes(sim)
+    sim.vote_all({A: "up"})
+    sim.vote_all({A: "unknown"})
     sim.wait(40)
     assert blocked(sim) == []
+
+
+def test_follower_forgets_a_stored_failure_when_the_leader_does():
+    leader = leader_sim()
+    leader.vote_all({A: "down"})
+    leader.wait(100)
+    sim = ControllerSim(leader.settings, records=leader.records, state=leader.state, now=leader.now)
+    sim.start(with_lease=False).feed(LeaderChanged(1))
+    sim.vote_all({B: "up"})
+    sim.wait(20)
+    leader.vote_all({A: "up"})
+    leader.wait(20)
+    sim.feed(StateLoaded(leader.state, 0.0))
+    sim.feed(LeaderChanged(None))
+    sim.wait(100)
+    assert blocked(sim) == []
+
+
+def test_name_that_keeps_being_declared_again_gets_time_for_its_first_checks_only_once():
+    sim = leader_sim()
+    sim.vote_all({A: "down"})
+    sim.wait(40)
+    alert_counts = []
+    for _ in range(4):
+        sim.feed(SettingsChanged(settings()))
+        sim.vote_all({})
+        sim.wait(2)
+        sim.feed(SettingsChanged(sim.settings))
+        sim.vote_all({A: "unknown", B: "up"})
+        sim.wait(2)
+        alert_counts.append(len(blocked(sim)))
+    assert alert_counts == [0, 1, 1, 1]
+
+
+def test_failure_in_an_unmanaged_record_is_timed_through_the_wait_for_a_leader():
+    leader = ControllerSim(settings(make_balancer(WWW, A, B), capabilities=UNFENCED))
+    leader.publish(WWW, A, IP_C)
+    sim = follower_of(leader)
+    sim.vote_all({A: "down"})
+    sim.wait(1)
+    sim.feed(LeaderChanged(None))
+    sim.wait(17)
+    sim.feed(LeaseChanged(sim.make_lease(term=2, is_clean_start=False)))
+    assert_fires_after(sim, 30 + 20 - 18)
 
 
 def test_unknown_health_is_timed_without_the_lease():
