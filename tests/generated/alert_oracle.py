@@ -1,19 +1,22 @@
 """Judges the alerts by the guarantee in `docs/internals/safety.md`.
 
-- ``silent``: with or without an obstacle, a failed address leaves DNS or an alert names it.
+- ``silent``: with or without an obstacle, a failed address leaves DNS or an alert names it. While
+  a disturbance keeps dnslb from noticing the failure, another critical alert fires in bounded time.
 - ``false-alarm``: a critical alert has a cause at one of the names that it is about.
 """
 
 from __future__ import annotations
 
 import re
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple
 
+from tests.generated.blind_spots import HIDDEN_S_MAX
 from tests.generated.expectations import REPORT_MAX_AGE_S, SLACK_S, SOURCE_LAG_S, PublicationBounds
 from tests.generated.ground_truth import LONG_AGO, NEVER, ProviderCopy
+from tests.generated.known_failures import KnownFailures
 from tests.generated.new_names import ServiceHistory
 from tests.generated.oracle import (
     FAILOVER_DEADLINE_S,
@@ -27,16 +30,19 @@ from tests.generated.oracle import (
 VERIFY_TIMEOUT_S = 60
 FIRST_CHECKS_S = 5
 """How long a new process waits for its checks before it reports unknown health."""
+_NO_VOTES_KINDS = ("crash-loop", "gate-closed", "no-quorum-of-agents")
+"""The alerts that report that dnslb would miss the failure of any name."""
 
 Alert = Mapping[str, Any]
 """An element of ``attention`` in ``GET /v1/status``."""
-ProblemKind = Literal["failed", "all-down", "all-unknown", "unchecked", "disputed"]
+ProblemKind = Literal["failed", "all-down", "all-unknown", "unchecked", "disputed", "hidden"]
 _PROBLEM_DESCRIPTIONS: dict[ProblemKind, str] = {
     "failed": "still returns the failed {}",
     "all-down": "returns only failed addresses",
     "all-unknown": "has only unknown addresses",
     "unchecked": "is not checked by the leader",
     "disputed": "returns {}, which is unknown and has a down vote",
+    "hidden": "has long returned the failed {} during a disturbance",
 }
 
 
@@ -72,6 +78,12 @@ class AlertOracle:
         self._timers_by_problem: dict[OverdueProblem, _ProblemTimer] = {}
         self._updated_at = 0.0
         self._service = ServiceHistory(oracle, self._monitored_from)
+        self._known_failures: dict[ProviderCopy, KnownFailures] = {}
+        self._unconfirmed_problems: set[OverdueProblem] = set()
+        """The failures that dnslb must remember, since no check confirms them."""
+        self._noticed_problems: set[OverdueProblem] = set()
+        """The hidden failures that have had a critical alert, which need not fire all the time."""
+        self._logged_alert_count = 0
 
     # ---------------------------------------------------------------------- which alerts are due
 
@@ -83,6 +95,11 @@ class AlertOracle:
         self._timers_by_problem = {}
         self.overdue_problems = []
         self.is_settled = True
+        self._unconfirmed_problems = set()
+        self._update_known_failures(old_timers_by_problem)
+        logged_alerts = self._truth.logged_alerts[self._logged_alert_count :]
+        self._logged_alert_count += len(logged_alerts)
+        self._note_noticed(old_timers_by_problem, [alert._asdict() for alert in logged_alerts])
         for copy in self._truth.copies_by_key.values():
             if not copy.balancer.is_declared:  # dnslb is about to release it.
                 continue
@@ -96,13 +113,45 @@ class AlertOracle:
                 if timer is None or max(certain_at, self._monitored_from(copy)) > now:
                     timer = _ProblemTimer(now)
                 self._timers_by_problem[problem] = timer
+                if problem in self._noticed_problems:
+                    continue
                 due_at = self._due_time(copy, timer, certain_at, limit_s)
                 due_at = max(due_at, self._observable_from(problem, limit_s))
                 if due_at + SLACK_S + oracle.extra_tolerance_s < now:
                     self.overdue_problems.append(problem)
                 elif due_at < NEVER:
                     self.is_settled = False
+        self._noticed_problems.intersection_update(self._timers_by_problem)
         self._updated_at = now
+
+    def _update_known_failures(self, timers: Mapping[OverdueProblem, _ProblemTimer]) -> None:
+        reported_at: defaultdict[ProviderCopy, dict[str, float]] = defaultdict(dict)
+        for problem, timer in timers.items():
+            if problem.kind == "failed" and timer.reported_at < NEVER:
+                reported_at[problem.copy][problem.value] = timer.reported_at
+        old_failures = self._known_failures
+        self._known_failures = {}
+        for copy in self._truth.copies_by_key.values():
+            if copy.balancer.is_declared:
+                failures = old_failures.get(copy) or KnownFailures(self._oracle, copy)
+                failures.update(self._oracle.bounds_by_fqdn[copy.name.fqdn], reported_at[copy])
+                self._known_failures[copy] = failures
+
+    def _note_noticed(self, problems: Iterable[OverdueProblem], alerts: Sequence[Alert]) -> None:
+        """Note the hidden failures for which one of ``alerts`` calls the operator."""
+        critical_alerts = [alert for alert in alerts if alert["severity"] == "critical"]
+        has_no_votes = any(alert["kind"] in _NO_VOTES_KINDS for alert in critical_alerts)
+        subjects = {
+            alert["subject"]
+            for alert in critical_alerts
+            if alert["kind"] in ("failover-blocked", "all-down")
+        }
+        self._noticed_problems.update(
+            problem
+            for problem in problems
+            if problem.kind == "hidden"
+            if has_no_votes or not subjects.isdisjoint((problem.copy.key, "more"))
+        )
 
     @property
     def lasting_problems(self) -> list[OverdueProblem]:
@@ -140,25 +189,30 @@ class AlertOracle:
         due_at = start_time + limit_s + wait_s
         if timer.reported_at < NEVER:  # Row: "the leader stops while the alert is firing".
             due_at = max(due_at, oracle.leader_replaced_at)
-        # Row: "a new process has no votes yet".
-        return max(due_at, copy.balancer.blind_spots.restarts.end)
+        return due_at
 
     def _observable_from(self, problem: OverdueProblem, limit_s: float) -> float:
         """Return when a process has the votes or responses that it needs to report a problem."""
         oracle = self._oracle
         copy = problem.copy
+        if problem.kind == "hidden":
+            return LONG_AGO
         restarted_at = oracle.expectations.member_started_at
+        # Row: "a new process has no votes yet".
+        voted_at = copy.balancer.blind_spots.restarts.end
+        if problem in self._unconfirmed_problems:
+            voted_at = max(voted_at, restarted_at, oracle.expectations.ready_from) + FIRST_CHECKS_S
         leading_from = max(oracle.writable_from(copy, is_urgent=False), oracle.lease_lapsed_until)
         if problem.kind == "disputed":  # Row: "no majority, or inconclusive checks".
             return max(
                 restarted_at + FIRST_CHECKS_S, leading_from, copy.balancer.blind_spots.all.end
             )
         if problem.kind == "all-unknown":  # Row: "a new process has no votes yet".
-            return restarted_at + FIRST_CHECKS_S
+            return max(voted_at, restarted_at + FIRST_CHECKS_S)
         if limit_s < VERIFY_TIMEOUT_S:
-            return LONG_AGO
+            return voted_at
         # Only a leader queries the name servers. Row: "a name server does not apply the change".
-        return leading_from + FIRST_CHECKS_S
+        return max(voted_at, leading_from + FIRST_CHECKS_S)
 
     def _find_problems(
         self, copy: ProviderCopy, bounds: PublicationBounds
@@ -175,6 +229,7 @@ class AlertOracle:
             return
         if bounds.down_from and self._service.must_page(copy):
             yield from self._failure_problems(copy, bounds)
+            yield from self._hidden_problems(copy, bounds)
             # The agents of an outdated member may or may not have a vote.
             # Row: "no majority, or inconclusive checks".
             if not any(map(truth.is_in_outdated_name, copy.balancer.entries_by_server)):
@@ -188,8 +243,7 @@ class AlertOracle:
         if not self._truth.scenario.is_verified(copy.provider):
             secondary_values = provider_values
         # dnslb has no check for an address that is only in an unmanaged record.
-        # Row: "the record is unmanaged". Nor has it for a removed one that has left the provider.
-        # Row: "a name server does not apply the change".
+        # Row: "the record is unmanaged". Row: "an address that is no longer listed has no checks".
         is_managed = history.ownership == "managed"
         checked_values = {
             entry.value
@@ -199,12 +253,14 @@ class AlertOracle:
         is_reload_outage = self._truth.faults_by_provider[copy.provider].outage == "reload"
         # Row: "a name server does not apply the change".
         verify_limit_s = VERIFY_TIMEOUT_S + oracle.write_times_for(copy, is_urgent=False).write_s
-        for address in (
-            (provider_values | secondary_values) & checked_values & bounds.failed_from.keys()
-        ):
+        failed_from = {a: time for a, time in bounds.failed_from.items() if a in checked_values}
+        for address, timed_from in self._known_failures[copy].timed_from().items():
+            if address not in checked_values or bounds.down_from.get(address, NEVER) == NEVER:
+                failed_from[address] = max(timed_from, bounds.replaceable_from)
+                self._unconfirmed_problems.add(OverdueProblem(copy, "failed", address))
+        for address in (provider_values | secondary_values) & failed_from.keys():
             certain_at = max(
-                bounds.failed_from[address],
-                history.notice_deadlines_by_address.get(address, LONG_AGO),
+                failed_from[address], history.notice_deadlines_by_address.get(address, LONG_AGO)
             )
             limit_s = (
                 verify_limit_s
@@ -231,6 +287,27 @@ class AlertOracle:
                 certain_at,
                 verify_limit_s if is_reload_outage else FAILOVER_DEADLINE_S,
             )
+
+    def _hidden_problems(
+        self, copy: ProviderCopy, bounds: PublicationBounds
+    ) -> Iterator[tuple[OverdueProblem, float, float]]:
+        """Yield the failed addresses at the provider, with a limit that no blind spot extends."""
+        oracle = self._oracle
+        if self._truth.faults_by_provider[copy.provider].outage == "reload":
+            return
+        provider_values = oracle.served_values(copy)[0]
+        listed_values = {entry.value for entry in copy.balancer.listed_entries}
+        failed_from = {v: t for v, t in bounds.undisturbed_from.items() if v in listed_values}
+        all_down_from = max((failed_from.get(v, NEVER) for v in provider_values), default=NEVER)
+        noticed_at = max(oracle.history(copy).notice_deadlines_by_address.values(), default=0)
+        # Row: "the name is no longer configured or declared".
+        noticed_at = max(noticed_at, copy.balancer.blind_spots.briefly_declared_until)
+        for address in provider_values & failed_from.keys():
+            due_from = min(max(failed_from[address], bounds.replaceable_from), all_down_from)
+            if due_from < NEVER:
+                due_from = max(due_from, noticed_at, self._monitored_from(copy))
+                certain_at = oracle.expectations.downtime.after_total(due_from, HIDDEN_S_MAX)
+                yield OverdueProblem(copy, "hidden", address), certain_at, FAILOVER_DEADLINE_S
 
     def _unknown_health_problems(
         self, copy: ProviderCopy
@@ -281,6 +358,7 @@ class AlertOracle:
             alert for alert in critical_alerts if not self.is_alert_justified(alert)
         ]:
             raise Violation("false-alarm", _describe_alerts(false_alerts))
+        self._note_noticed(self._timers_by_problem, critical_alerts)
         for problem, timer in self._timers_by_problem.items():
             if timer.reported_at == NEVER and any(
                 self.alert_covers_problem(alert, problem) for alert in critical_alerts
@@ -299,6 +377,7 @@ class AlertOracle:
         problems = [
             problem
             for problem in self.overdue_problems
+            if problem not in self._noticed_problems
             if not any(self.alert_covers_problem(a, problem) for a in alerts)
         ]
         failure_counts = Counter(problem.copy for problem in problems if problem.kind == "failed")
@@ -425,6 +504,7 @@ def _matches_kind_and_severity(alert: Alert, problem: OverdueProblem) -> bool:
     accepted_kinds = {
         "all-down": ("failover-blocked", "all-down"),
         "unchecked": ("leader-lacks-name",),
+        "hidden": (),
         "disputed": ("failover-blocked", "possibly-down"),
     }.get(problem.kind, ("failover-blocked",))
     return alert["kind"] in accepted_kinds and alert["severity"] in problem.accepted_severities

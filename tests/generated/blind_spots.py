@@ -14,7 +14,7 @@ Cause = Literal["stall", "checks", "inconclusive", "replica", "restart"]
 is declared again. With "replica", a replica with a Lease is replaced while the other one runs.
 """
 HIDDEN_S_MAX = 60
-"""How long stalls, changed checks and new replicas may keep a failure from its first majority."""
+"""How long blind spots may delay a critical alert about a failure, while dnslb runs."""
 
 
 class Periods:
@@ -59,8 +59,10 @@ class BlindSpots:
         self.all = Periods()
         self.restarts = Periods()
         self.stalls = Periods()
+        self.briefly_declared_until = -math.inf
+        """When the name was last removed before its new checks could have had a majority."""
         self._new_processes = Periods()
-        self._unlimited = Periods()
+        self._without_votes = Periods()
 
     def add(self, start: float, end: float, cause: Cause) -> None:
         self.all.add(start, end)
@@ -70,15 +72,18 @@ class BlindSpots:
             self.restarts.add(start, end)
         if cause in ("restart", "replica"):
             self._new_processes.add(start, end)
-        # Row: "no majority, or inconclusive checks". Row: "a new process has no votes yet".
         if cause in ("restart", "inconclusive"):
-            self._unlimited.add(start, end)
+            self._without_votes.add(start, end)
 
     def detected_at(self, failed_at: float, detection_s: float) -> float:
-        """Return when a failure must have had a majority, or have been reported as unknown."""
+        """Return when a failure must have had a majority.
+
+        Without votes, no alert can name it. `AlertOracle` then demands another critical alert.
+        Row: "no majority, or inconclusive checks". Row: "a new process has no votes yet".
+        """
         return min(
             self.all.after_total(failed_at, detection_s),
-            self._unlimited.after_total(failed_at, detection_s + HIDDEN_S_MAX),
+            self._without_votes.after_total(failed_at, detection_s + HIDDEN_S_MAX),
         )
 
     def end_of_up_after(self, start: float, up_after_s: float) -> float:

@@ -6,6 +6,7 @@ costs: a blind spot, a lapse of the lease or a new leader. None restarts a time 
 
 from __future__ import annotations
 
+import random
 from collections import Counter
 from typing import TYPE_CHECKING
 
@@ -48,6 +49,7 @@ class Disturbances:
         self._has_struck = False
         self._is_disk_full = False
         self._step_counts_by_member = Counter[str]()
+        self._random = random.Random(f"disturbances {self._truth.scenario.seed}")
         self.next_at = NEVER
         """When to call `strike_if_due`."""
 
@@ -85,6 +87,10 @@ class Disturbances:
             await getattr(self, f"_strike_{self._step.how}")()
             self._runner.check_records()
         self.next_at = self._truth.now() + self._step.period
+        if self._step.how == "agents":
+            # In step with an interval, every check of some address would be inconclusive.
+            # Row: "no majority, or inconclusive checks".
+            self.next_at += self._random.randint(0, OUTAGE_S)
 
     def _may_strike(self) -> bool:
         """Return False during the steps whose expectations depend on who leads."""
@@ -217,6 +223,8 @@ class Disturbances:
             return
         now = self._truth.now()
         back_at = now + OUTAGE_S + SOURCE_LAG_S[balancer.name.source]
+        if now < balancer.blind_spots.restarts.end:
+            balancer.blind_spots.briefly_declared_until = back_at
         self._expectations.on_new_checks(balancer, now, back_at, "restart")
         balancer.is_declared = False
         await self._runner.installation.apply_truth()

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from tests.generated.blind_spots import Cause
+from tests.generated.blind_spots import Cause, Periods
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, GroundTruth, ServerEntry
 from tests.generated.scenario import FALLBACK_ADDRESS, record_type
 
@@ -36,7 +36,7 @@ SOURCE_LAG_S |= {"ingress": 2, "route": 2, "targets": 3, "mixed": 3}
 DNS_SOURCE_REMOVAL_S = 100
 """An address that is missing from DNS responses is only removed after several.
 
-Row: "a removed address waits for its replacement".
+Row: "a DNS source no longer returns an address".
 """
 
 
@@ -52,6 +52,10 @@ class PublicationBounds:
     """The same for the guarantee's deadline, for which nothing prolongs `down-after`."""
     failed_from: dict[str, float] = field(default_factory=dict)
     """Those of `timed_from` that have enough healthy alternatives."""
+    undisturbed_from: dict[str, float] = field(default_factory=dict)
+    """What `timed_from` would be without any blind spot."""
+    replaceable_from: float = NEVER
+    """When the name has enough healthy addresses to do without the others."""
     no_majority_from: dict[str, float] = field(default_factory=dict)
     """The addresses without a majority, which must stay if they are published (rule 4.1)."""
     ideal_values: set[str] = field(default_factory=set)
@@ -67,6 +71,8 @@ class ExpectationModel:
         self.started_at, self.stopped_at = NEVER, LONG_AGO
         """When dnslb was last started after no instance was running, and when it last stopped."""
         self.first_started_at = NEVER
+        self.downtime = Periods()
+        """The finished periods in which no instance was running."""
         self.member_started_at = LONG_AGO
         """When any member was last started."""
         self.ready_from = NEVER
@@ -89,6 +95,7 @@ class ExpectationModel:
             if server.failure_count and damped_until > self.stopped_at:
                 server.damped_from = now
         if self.stopped_at > LONG_AGO:
+            self.downtime.add(self.stopped_at, now)
             blind_from = self.stopped_at - FAILURE_STORE_INTERVAL_S
             for balancer in self.truth.balancers_by_name.values():
                 self.on_checks_restart(balancer, blind_from, now, "restart")
@@ -280,7 +287,7 @@ class ExpectationModel:
         lag_s = SOURCE_LAG_S.get(balancer.name.source, 1)
         removed_at = entry.listing_changed_at
         if balancer.name.source in ("host", "srv"):
-            # A stalled leader sends no queries.
+            # Row: "a DNS source no longer returns an address".
             polled_from = max(removed_at, self.ready_from)
             removed_at = balancer.blind_spots.stalls.after_total(polled_from, DNS_SOURCE_REMOVAL_S)
             lag_s = 0
@@ -370,11 +377,14 @@ class ExpectationModel:
             if usable_from_by_value[record_value] == NEVER:
                 bounds.down_from[record_value] = self._down_from(balancer, entry)
                 bounds.timed_from[record_value] = self._timed_from(balancer, entry)
+                detected_at = sum(self._failure_of(balancer, entry))
+                bounds.undisturbed_from[record_value] = detected_at + name.down_after
                 bounds.failed_from[record_value] = max(
                     bounds.timed_from[record_value], enough_usable_from
                 )
                 bounds.no_majority_from[record_value] = self._no_majority_from(balancer, entry)
         bounds.forbidden_from[FALLBACK_ADDRESS] = enough_usable_from
+        bounds.replaceable_from = enough_usable_from
         self._add_all_down_policy(balancer, bounds, max(unusable_from_by_value.values()))
         return bounds
 

@@ -339,6 +339,21 @@ class Oracle:
             for entry in copy.balancer.entries_by_server.values()
         )
 
+    def _has_unseen_recovery(self, copy: ProviderCopy, published_values: set[str]) -> bool:
+        """Return whether a published address has recovered, but no check may have shown that."""
+        truth = self.ground_truth
+        blind_from, blind_until = copy.balancer.blind_spots.all.latest
+        for entry in copy.balancer.entries_by_server.values():
+            down_until = truth.servers[entry.server].down_until
+            if entry.value not in published_values or down_until == LONG_AGO:
+                continue
+            if not entry.is_listed and down_until > entry.listing_changed_at:
+                return True
+            detected_at = down_until + self.expectations.detection_s(copy.balancer, entry.server)
+            if blind_from <= detected_at and truth.now() < blind_until:
+                return True
+        return False
+
     def _record_interruptions(
         self, copy: ProviderCopy, bounds: PublicationBounds, published_values: set[str]
     ) -> None:
@@ -351,7 +366,7 @@ class Oracle:
             self.obstacle_tracker.record_obstacle(Obstacle.NO_MAJORITY, copy)
         # The guarantee counts an address as published while its RRset is neither read nor stored.
         known_types = set(map(record_type, (*published_values, *history.withdrawn_at_by_address)))
-        if not any(
+        if not self._has_unseen_recovery(copy, published_values) and not any(
             down_from < NEVER
             and (value in published_values or record_type(value) not in known_types)
             for value, down_from in bounds.down_from.items()

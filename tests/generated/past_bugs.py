@@ -459,6 +459,33 @@ REGRESSION_SCENARIOS = {
             Step("disturb", 2, "www.apps.example.org", "recreate", 75, period=200),
         ),
     ),
+    "a name server that returns a failed address is not critical once that is removed": Scenario(
+        1,
+        www_names(1, 2, 3),
+        (
+            Step("start", wait=15),
+            FREEZE_STEP,
+            fail(2, 10),
+            Step("replace", 2, WWW, wait=75),
+            *restart_steps(20),
+        ),
+    ),
+    "a stored failure raises no alert while its health is unknown after a restart": Scenario(
+        1,
+        www_names(1, 2),
+        (
+            START_STEP,
+            DENY_STEP,
+            fail(2, 50),
+            Step("fail", 2, how="unroutable", wait=5),
+            *restart_steps(20),
+        ),
+    ),
+    "recurring inconclusive checks hide a server that times out": Scenario(
+        1,
+        www_names(1, 2, check="http"),
+        (START_STEP, disturb("agents", 2), Step("fail", 2, how="timeout")),
+    ),
     "a full disk blocks the first failover": Scenario(
         1,
         tuple(Name(f"n{i}", (1, 2, 3)) for i in range(20)),

@@ -36,6 +36,7 @@ ORACLE_MODULES = (
     "obstacles",
     "write_times",
     "blind_spots",
+    "known_failures",
     "crash_loops",
     "drain_oracle",
     "name_oracle",
