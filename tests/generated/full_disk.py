@@ -1,15 +1,18 @@
-"""A file system that fills up, for the files that dnslb writes through `os`. SQLite bypasses it."""
+"""A file system that fills up, for the files that dnslb writes through `os` or SQLite."""
 
 from __future__ import annotations
 
 import errno
 import os
+import sqlite3
 from pathlib import Path
+from typing import Any
 
 _BLOCK_BYTES = 4096
 _real_pwrite = os.pwrite
 _real_posix_fallocate = os.posix_fallocate
 _real_statvfs = os.statvfs
+_real_connect = sqlite3.connect
 
 
 class FillableDisk:
@@ -54,6 +57,27 @@ class FillableDisk:
             return result
         free_count = free_blocks * _BLOCK_BYTES // result.f_frsize
         return os.statvfs_result((*result[:3], free_count, free_count, *result[5:]))
+
+    def connect(self, path: Path, **options: Any) -> sqlite3.Connection:
+        connection = _real_connect(path, factory=_Database, **options)
+        connection.disk = self
+        return connection
+
+    @property
+    def is_overfull(self) -> bool:
+        return self._quota_blocks is not None and self._used_blocks() > self._quota_blocks
+
+
+class _Database(sqlite3.Connection):
+    """SQLite's writes cannot be intercepted, so a transaction fails once it has taken the room."""
+
+    disk: FillableDisk
+
+    def execute(self, *arguments: Any) -> sqlite3.Cursor:
+        cursor = super().execute(*arguments)
+        if not self.in_transaction and self.disk.is_overfull:
+            raise sqlite3.OperationalError("database or disk is full")
+        return cursor
 
 
 def _blocks_for(size: int) -> int:

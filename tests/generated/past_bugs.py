@@ -491,6 +491,12 @@ REGRESSION_SCENARIOS = {
         tuple(Name(f"n{i}", (1, 2, 3)) for i in range(20)),
         (START_STEP, disturb("disk", 60), fail(3)),
     ),
+    "a full disk blocks the first failover of a Raft cluster": Scenario(
+        1,
+        tuple(Name(f"n{i}", (1, 2, 3)) for i in range(20)),
+        (START_STEP, disturb("disk", 60), fail(3)),
+        members=3,
+    ),
     "the holder of a Lease does not report a name that its old file lacks": Scenario(
         1,
         (*www_names(1, 2), Name("new", (3, 4), later=True)),
