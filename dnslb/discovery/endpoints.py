@@ -21,6 +21,7 @@ from dnslb.discovery.kubernetes.advice import address_advice
 from dnslb.discovery.kubernetes.objects import is_publishable
 from dnslb.discovery.kubernetes.source_url import K8S, parse_url
 from dnslb.discovery.kubernetes.watch import SourceWatch
+from dnslb.discovery.leader_alerts import LeaderAlerts
 from dnslb.discovery.names.capacity import ReleasedRRsets
 from dnslb.discovery.names.discovery import ControllerLink, NameDiscovery
 from dnslb.errors import DnslbError
@@ -90,7 +91,7 @@ class EndpointDiscovery:
         controller: ControllerLink | None = None,
     ) -> None:
         self._clock = clock
-        self._alerts = alerts
+        self._alerts = LeaderAlerts(alerts)
         self._report_targets = report_targets
         self._get_resolver = resolver
         self._get_down_addresses = get_down_addresses
@@ -110,7 +111,7 @@ class EndpointDiscovery:
         self._all_responded_event = trio.Event()
         self._name_discovery = NameDiscovery(
             clock,
-            alerts,
+            self._alerts,
             report_targets,
             resolver,
             self._kubeconfigs,
@@ -165,6 +166,7 @@ class EndpointDiscovery:
         if is_leader == self._is_leader:
             return
         self._is_leader = is_leader
+        self._alerts.is_leader = is_leader
         self._name_discovery.set_leading(is_leader)
         self._files = {}
         self._wildcard_tests = {}
@@ -191,6 +193,7 @@ class EndpointDiscovery:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._remember_kube_contexts)
             nursery.start_soon(self._name_discovery.run)
+            nursery.start_soon(self._alerts.run)
             while True:
                 revision = self._watched_sources.revision
                 sources = self._watched_sources.value

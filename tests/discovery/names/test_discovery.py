@@ -13,6 +13,7 @@ import trio
 from dnslb.discovery.file_sd.declarations import DeclarationParser
 from dnslb.discovery.file_sd.target_file import TargetFile
 from dnslb.discovery.file_sd.targets import read_targets
+from dnslb.discovery.leader_alerts import LINGER_S
 from dnslb.discovery.names import capacity as name_capacity, reader as name_reader
 from dnslb.discovery.names.alerts import REFUSAL_ALERTS_MAX, refusal_problems
 from dnslb.discovery.refusal import Refusal
@@ -215,6 +216,17 @@ async def test_slow_lookup_delays_no_other_name_and_a_failed_one_keeps_its_addre
         assert len(leader.reports) == 1
 
 
+async def test_alert_outlasts_a_lapse_of_the_lease(autojump_clock, names_file):
+    async with make_leader(names_file).run_as_leader() as leader:
+        await leader.wait_until(leader.alert_texts)
+        alert_texts = leader.alert_texts()
+        for is_leader in (False, True):
+            leader.discovery.set_leading(is_leader)
+            assert leader.alert_texts() == alert_texts
+            await trio.sleep(LINGER_S - 1)
+            assert leader.alert_texts() == alert_texts
+
+
 async def test_only_the_leader_reads_and_a_removed_table_ends_its_alerts(
     autojump_clock, names_file
 ):
@@ -222,6 +234,7 @@ async def test_only_the_leader_reads_and_a_removed_table_ends_its_alerts(
         await leader.wait_until(leader.alert_texts)
         leader.discovery.set_leading(False)
         await names_file.change(target_group("web", IP_A), target_group("*", IP_A))
+        await trio.sleep(LINGER_S)
         assert (leader.addresses_by_label, leader.alert_texts()) == ({}, [])
         leader.discovery.set_leading(True)
         await leader.wait_until(lambda: leader.addresses_by_label and leader.alert_texts())
