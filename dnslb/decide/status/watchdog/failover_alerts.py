@@ -165,10 +165,7 @@ class FailoverAlertBuilder:
             return next((endpoint.reason for endpoint in endpoints), view.sentence)
         is_listed = not failed_addrs.isdisjoint((*balancer.lb.addresses, *view.desired))
         if is_listed and not failover.is_health_known:
-            endpoints = (e for e in view.endpoints if e.endpoint.address in failed_addrs)
-            return next(
-                (e.reason for e in endpoints if e.verdict.state == "unknown"), view.sentence
-            )
+            return _describe_lost_majority(view, failed_addrs)
         if self._awaits_down_after(failover):
             return "down-after has not elapsed, because stalls and unknown health do not count"
         if failover.stage != "all-published":
@@ -176,6 +173,12 @@ class FailoverAlertBuilder:
         if not failed_addrs.issuperset(view.desired):
             return None
         return _describe_unknown_alternative(view, balancer.unknown - failed_addrs) or view.sentence
+
+
+def _describe_lost_majority(view: LoadBalancerView, addresses: Collection[str]) -> str:
+    """Say why the health of one of ``addresses`` is unknown."""
+    endpoints = (e for e in view.endpoints if e.endpoint.address in addresses)
+    return next((e.reason for e in endpoints if e.verdict.state == "unknown"), view.sentence)
 
 
 def _describe_unknown_alternative(view: LoadBalancerView, addresses: Collection[str]) -> str | None:
