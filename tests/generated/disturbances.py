@@ -87,7 +87,8 @@ class Disturbances:
             await getattr(self, f"_strike_{self._step.how}")()
             self._runner.check_records()
         self.next_at = self._truth.now() + self._step.period
-        if self._step.how == "agents":
+        intervals = map(self._expectations.check_interval_s, self._truth.balancers_by_name.values())
+        if self._step.how == "agents" and any(interval_s > OUTAGE_S for interval_s in intervals):
             # In step with an interval, every check of some address would be inconclusive.
             # Row: "no majority, or inconclusive checks".
             self.next_at += self._random.randint(0, OUTAGE_S)

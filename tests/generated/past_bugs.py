@@ -484,7 +484,7 @@ REGRESSION_SCENARIOS = {
     "recurring inconclusive checks hide a server that times out": Scenario(
         1,
         www_names(1, 2, check="http"),
-        (START_STEP, disturb("agents", 2), Step("fail", 2, how="timeout")),
+        (START_STEP, disturb("agents", 2), Step("fail", 2, how="timeout", wait=105)),
     ),
     "a full disk blocks the first failover": Scenario(
         1,

@@ -51,6 +51,7 @@ def vote_symbols(result_symbols: str, *, rise: int = 2, fall: int = 2) -> str:
         ("+?--", "u??d"),
         ("+-?-", "uu?d"),  # an inconclusive check is no pass
         ("+-?+-", "uu?uu"),
+        ("--?-", "?d?d"),
         ("--?+", "?d??"),  # and forgives nothing
         ("--?++", "?d??u"),
         ("--?+?++", "?d????u"),

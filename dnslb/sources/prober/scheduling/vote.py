@@ -85,7 +85,7 @@ class Vote:
     _failure_began_at: float = -math.inf
     """When the check of ``failed_at`` started."""
     _failure_count: int = 0
-    """How many checks have failed since the last pass, or since the vote was last down or stale."""
+    """How many checks have failed since the last pass, or since the vote was last stale."""
     _rising_count: int = 0
     """How many consecutive passes have led to the current rising state."""
 
@@ -144,8 +144,6 @@ class Vote:
             state = "down"
         elif state in RISING_STATES and self._rising_count >= self.monitor.rise:
             state = "up"
-        if state == "down":
-            self._failure_count = 0
         self.state = state
         if (value := TRANSITIONS[state].vote) != self.value:
             self.value = value
