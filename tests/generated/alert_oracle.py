@@ -267,6 +267,10 @@ class AlertOracle:
                 if is_reload_outage or address not in provider_values
                 else FAILOVER_DEADLINE_S
             )
+            # `verify-timeout` runs from the write, which waits for all of `down-after`.
+            # Row: "a name server does not apply the change".
+            if is_reload_outage and bounds.down_from.get(address, NEVER) < NEVER:
+                certain_at = max(certain_at, bounds.down_from[address])
             if address not in provider_values:
                 exemptions = oracle.obstacle_tracker.exemptions_by_copy[copy]
                 certain_at = max(certain_at, history.written_at, exemptions.blocked_until)
