@@ -301,6 +301,8 @@ class IncidentTracker:
         is_moved = log is not self.shared_log and message.incident.id not in self._handoff_ids
         if log is self.own or (is_moved and self.own.has_incident(message.incident.id)):
             self.own.record_delivery(message, now)
+            # A replica may be replaced before the next update, and its own log with it.
+            self._hand_over_to_cluster_log(now, can_send=True)
         else:
             current_log = self.shared_log or IncidentLog(self.last_stored, now)
             current_log.record_delivery(message, now)
@@ -311,8 +313,10 @@ class IncidentTracker:
 
         A replica that has lost the Lease API cannot tell whether the others have too. It assumes
         so while its alert fires, since a page that stays open is safer than one that ends early.
+        The cluster's problems do not end with this instance, so they must have ended themselves.
         """
         incidents = (i for i in self.own.incidents if i.sent_wall or not i.unsent)
+        incidents = (i for i in incidents if i.ended_wall or self._is_local(i.kind, i.severity))
         open_kinds = self._firing_kinds.intersection(_REPLICA_SHARED_KINDS)
         if open_kinds:  # It cannot tell either whether the cluster has stored a stranded incident.
             incidents = (i for i in incidents if not self._is_stranded(i))

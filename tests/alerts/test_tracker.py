@@ -111,6 +111,24 @@ def test_member_that_is_cut_off_does_not_resolve_what_the_cluster_may_have_store
     assert ("resolved", incident_id) not in member.messages
 
 
+@pytest.mark.parametrize("is_attended", [True, False])
+def test_stopping_member_resolves_an_outage_only_if_it_has_ended(is_attended):
+    member = Member()
+    member.run(11, ALL_DOWN, is_leader=is_attended, is_attended=is_attended)
+    member.run(1, ALL_DOWN, is_leader=False, is_attended=is_attended)
+    assert [state for state, _ in member.messages] == ["firing"]
+    assert member.tracker.orphaned_incidents() == []
+    member.run(2, is_leader=False, is_attended=is_attended)
+    assert len(member.tracker.orphaned_incidents()) == 1
+
+
+def test_leader_that_has_not_lasted_stores_a_page_as_soon_as_it_is_delivered():
+    member = Member()
+    member.run(10, ALL_DOWN, is_leader=True, is_attended=False)
+    (incident,) = member.tracker.shared_log.incidents
+    assert member.messages == [("firing", incident.id)]
+
+
 def test_new_leader_uses_the_id_of_a_member_that_saw_no_lasting_leader():
     follower = Member()
     follower.run(11, ALL_DOWN, is_leader=False, is_attended=False)

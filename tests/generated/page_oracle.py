@@ -397,7 +397,7 @@ class PageOracle:
             if (page := self._open_pages_by_id.pop(message["id"], None)) is not None:
                 self._require_alerts_ended(page, sent_at)
                 self._recovery_model.on_resolution(
-                    message["id"], page.title, is_excused=self._may_resolve_early(page, message)
+                    message["id"], page.title, is_excused=self._may_resolve_early(page)
                 )
                 self._unpaged_alerts_by_key = {
                     key: unpaged_alert
@@ -494,13 +494,11 @@ class PageOracle:
         is_news |= not set(map(_alert_family, message["problems"])) <= page.families
         return page.may_be_shared and (is_first or is_news)
 
-    def _may_resolve_early(self, page: _Page, message: Mapping[str, Any]) -> bool:
+    def _may_resolve_early(self, page: _Page) -> bool:
         """Return whether a resolution leaves its names to another page."""
         others = self._open_pages_by_id.values()
         is_duplicate = any(page.named_keys & other.named_keys for other in others)
-        # "A replica that stops resolves the incidents that no leader has taken over."
-        is_orphan = page.may_be_shared and " has stopped; " in message["text"]
-        return is_duplicate or is_orphan or self._may_have_undelivered_duplicate(page)
+        return is_duplicate or self._may_have_undelivered_duplicate(page)
 
     def _may_have_undelivered_duplicate(self, page: _Page) -> bool:
         """Return whether the receiver may be refusing another member's page for the same alerts."""

@@ -557,4 +557,18 @@ REGRESSION_SCENARIOS = {
         members=2,
         lease_s=15,
     ),
+    "an outage resolves when the quorum of agents is lost": Scenario(
+        1,
+        www_names(1),
+        (
+            START_STEP,
+            fail(1, 30),
+            Step("agent_fault", target="a1", how="stop", wait=0),
+            Step("agent_fault", target="a2", how="stop", wait=150),
+            Step("agents_recover", wait=90),
+            Step("recover", 1),
+        ),
+        agents=2,
+        awaits_resolution=True,
+    ),
 }
