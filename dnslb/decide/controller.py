@@ -54,6 +54,7 @@ from dnslb.decide.events_and_actions import (
     ZonesPossiblyChanged,
 )
 from dnslb.decide.guard.startup_gate import StartupGate
+from dnslb.decide.health.lingering_names import LingeringNames
 from dnslb.decide.health.removed_addresses import with_removed_endpoints
 from dnslb.decide.health.votes import AgentTracker
 from dnslb.decide.selection.balancer_set import BalancerSet
@@ -170,6 +171,7 @@ class Controller:
         self._verifier_reported_zones: set[str] = set()
         self._last_deadline: float | None = None
         self._are_checks_outdated = False
+        self._lingering = LingeringNames()
         # The commands that wait for the commit of another command.
         self._queued_commands: deque[CommandReceived] = deque()
         # The most recently released names.
@@ -211,7 +213,7 @@ class Controller:
             return self._actions
         self._write_log.log_claimed_markers(self._lease, now)
         yield
-        if self._are_checks_outdated:
+        if self._are_checks_outdated or now.mono >= self._lingering.due_mono:
             yield from self._configure(self._base_settings, now)
         self._balancers.count_votes(now)
         yield
@@ -535,7 +537,9 @@ class Controller:
         if named_cfg.naming:
             self._actions.append(UseNames(named_cfg))
         settings = named_cfg.with_discovery(self._discovery.targets, self._check_detector.checks)
-        settings = with_removed_endpoints(settings, old_settings, self._store.owned_addresses)
+        get_owned = self._store.owned_addresses
+        settings = with_removed_endpoints(settings, old_settings, get_owned)
+        settings = self._lingering.add_to(settings, old_settings, get_owned, now.mono)
         self._settings = settings
         self._use_endpoints()
         moved_zones = self._zones.configure(settings)
@@ -734,6 +738,7 @@ class Controller:
             self._check_detector.next_due_mono(now),
             self._status_builder.next_due_mono(now),
             self._leadership.next_due_mono(now.mono),
+            self._lingering.due_mono,
         ]
         if self._lease is not None:
             due += [self._writer.queue.replan_times.earliest_due, self._writer.propagation.due_mono]
@@ -745,4 +750,4 @@ class Controller:
 
 
 def _without_load_balancers(settings: Settings) -> Settings:
-    return replace(settings, loadbalancers=(), digest="")
+    return replace(settings, loadbalancers=(), lingering=(), digest="")

@@ -304,8 +304,6 @@ class AlertOracle:
         failed_from = {v: t for v, t in bounds.undisturbed_from.items() if v in listed_values}
         all_down_from = max((failed_from.get(v, NEVER) for v in provider_values), default=NEVER)
         noticed_at = max(oracle.history(copy).notice_deadlines_by_address.values(), default=0)
-        # Row: "the name is no longer configured or declared".
-        noticed_at = max(noticed_at, copy.balancer.blind_spots.briefly_declared_until)
         for address in provider_values & failed_from.keys():
             due_from = min(max(failed_from[address], bounds.replaceable_from), all_down_from)
             if due_from < NEVER:

@@ -59,8 +59,6 @@ class BlindSpots:
         self.all = Periods()
         self.restarts = Periods()
         self.stalls = Periods()
-        self.briefly_declared_until = -math.inf
-        """When the name was last removed before its new checks could have had a majority."""
         self._new_processes = Periods()
         self._without_votes = Periods()
 

@@ -224,8 +224,6 @@ class Disturbances:
             return
         now = self._truth.now()
         back_at = now + OUTAGE_S + SOURCE_LAG_S[balancer.name.source]
-        if now < balancer.blind_spots.restarts.end:
-            balancer.blind_spots.briefly_declared_until = back_at
         self._expectations.on_new_checks(balancer, now, back_at, "restart")
         balancer.is_declared = False
         await self._runner.installation.apply_truth()

@@ -557,6 +557,15 @@ REGRESSION_SCENARIOS = {
         members=2,
         lease_s=15,
     ),
+    "a name that is recreated faster than its checks finish keeps a failed address": Scenario(
+        1,
+        (Name("www.apps", (1, 2), source="ingress", check="http", interval=5),),
+        (
+            START_STEP,
+            Step("disturb", 2, "www.apps.example.org", "recreate", 1, period=2),
+            Step("fail", 2, how="timeout", wait=106),
+        ),
+    ),
     "an outage resolves when the quorum of agents is lost": Scenario(
         1,
         www_names(1),

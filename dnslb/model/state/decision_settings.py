@@ -138,6 +138,8 @@ class Settings:
     """The domains below which teams declare names."""
     has_replicas: bool = False
     """Whether replicas, whose files may differ, share the state through a Kubernetes Lease."""
+    lingering: tuple[LoadBalancer, ...] = ()
+    """Names that were undeclared a moment ago. Only their checks continue."""
 
     def __post_init__(self) -> None:
         if len(self.by_name) != len(self.loadbalancers):
@@ -202,7 +204,7 @@ class Settings:
 
     @cached_property
     def monitors(self) -> MonitorList:
-        return MonitorList.of(self.loadbalancers, self.anchors)
+        return MonitorList.of((*self.loadbalancers, *self.lingering), self.anchors)
 
     @cached_property
     def monitor_indexes(self) -> tuple[tuple[int, ...], ...]:
