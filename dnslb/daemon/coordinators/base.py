@@ -23,6 +23,8 @@ from dnslb.model.views.status import StatusAlert
 from dnslb.model.votes.health import Report
 from dnslb.ports import Alerts, Cluster, Elector, Fence, Operations, ReportSource, StateStore
 
+_NEW_LEASE_WAIT_S = 5.0
+
 
 class Coordinator:
     """Elects the instance that may write to DNS, stores its decisions, and tracks cluster
@@ -138,7 +140,14 @@ class Coordinator:
 
         See `dnslb.ports.Operations.stamp`.
         """
-        stamp = await local.stamp(age_s, timeout_s)
+        issued_at = trio.current_time() - age_s
+        # The status shows a new lease a moment late. A command that ran unstamped meanwhile would
+        # count as issued on its arrival, and could undo a later one.
+        with trio.move_on_after(min(timeout_s, _NEW_LEASE_WAIT_S)):
+            status = local.status
+            while self.cluster.view().role == "leader" and status.value.lease is None:
+                await status.wait_changed(status.revision)
+        stamp = await local.stamp(trio.current_time() - issued_at, timeout_s)
         return stamp and self.revision_timeline.backdate(stamp)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
