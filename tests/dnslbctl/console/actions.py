@@ -10,7 +10,7 @@ from tests.dnslbctl.console.driver import ConsoleDriver
 async def submit(driver: ConsoleDriver) -> None:
     """Press the button that submits the command."""
     button = driver.form.query_one("#do", Button)
-    assert not button.disabled, driver.text
+    await driver.wait_until(lambda: not button.disabled)
     button.press()
     await driver.settle()
 

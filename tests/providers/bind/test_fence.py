@@ -394,7 +394,7 @@ async def test_marker_in_inline_signed_zone_is_never_read_stale(start_named: Sta
 
 
 async def test_lost_response_to_marker_update_has_unknown_outcome(
-    mock_time: None, nursery: trio.Nursery, start_named: StartNamed
+    nursery: trio.Nursery, start_named: StartNamed
 ) -> None:
     """named applies the marker's update, but its response is lost."""
     server = start_named(NamedZone(ZONE))

@@ -234,6 +234,10 @@ def check_recovery(injector: FaultInjector) -> None:
     print_stats(deployment, injector)
 
 
+def own_votes(cluster: Cluster, member: str) -> set[str]:
+    return {endpoint["votes"][member]["vote"] for endpoint in cluster.ctl_json(member, "endpoints")}
+
+
 def check_stale_write(deployment: ObservedDeployment) -> None:
     """The write has passed its sender's last gate, so only the server can refuse it."""
     cluster, observer, dns_setup = deployment.cluster, deployment.observer, deployment.dns_setup
@@ -247,6 +251,9 @@ def check_stale_write(deployment: ObservedDeployment) -> None:
     assert observer.token != old_token
     observer.recover_endpoint("192.0.2.1")
     deployment.wait(lambda: observer.is_settled)
+    # The stopped member wakes up with its old down vote, which must not complete a majority.
+    others = [name for name in cluster.hosts_by_name if name != leader]
+    deployment.wait(lambda: all(own_votes(cluster, name) == {"up"} for name in others))
     zone_version, refusal_count = (
         dns_setup.version(),
         dns_setup.named.log.count("update unsuccessful"),
