@@ -226,10 +226,11 @@ class IncidentTracker:
         """Let a new process report at once what its predecessors ended too soon to report."""
         if now.mono - self._started_mono >= _NEW_PROCESS_S:
             return
-        open_keys = {p[:2] for i in self._cluster_incidents for p in i.problems}
+        open_keys = (p[:2] for i in self._cluster_incidents for p in i.problems)
+        reported_names = {name for kind, name in open_keys if kind in _GUARANTEE_KINDS}
         for key, problem in problems.items():
             is_old = -math.inf < problem.failed_wall <= now.wall - _OLD_FAILURE_S
-            if is_old and key[0] in _GUARANTEE_KINDS and key not in open_keys:
+            if is_old and key[0] in _GUARANTEE_KINDS and key[1] not in reported_names:
                 self._shared_hold_down.complete(key, problem.severity, now.mono)
 
     def _unattended_problems(self, problems: Mapping[Key, Problem]) -> dict[Key, Problem]:

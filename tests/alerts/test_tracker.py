@@ -33,6 +33,17 @@ def test_only_a_new_process_reports_an_old_failure_at_once(kind, uptime_s, failu
     assert [message.state for _, message in tracker.due(now, None)] == ["firing"] * is_sent
 
 
+def test_old_failure_of_a_name_that_has_a_page_waits_for_its_hold_down():
+    earlier, _ = leader_with_unstored_page(ALL_DOWN)
+    tracker = IncidentTracker((), "example", lambda: 1, START)
+    tracker.set_stored_incidents(earlier.tracker.shared_log.incidents)
+    now = START.advanced_by(1)
+    key = (Kind.FAILOVER_BLOCKED, "www")
+    problem = Problem(StatusAlert.new("critical", *key, "bad", "look"), key, failed_wall=0.0)
+    tracker.update({key: problem}, now, is_leader=True, can_send=True)
+    assert list(tracker.due(now, None)) == []
+
+
 class Member:
     """A tracker that is updated once a second, and whose messages are all delivered."""
 
