@@ -127,9 +127,12 @@ def test_failover_continues_while_a_config_change_is_held() -> None:
     assert sim.dns(WWW) == (IP_A, IP_B, IP_C)
 
 
-def test_failure_is_critical_if_the_leader_does_not_list_the_other_published_address() -> None:
+@pytest.mark.parametrize("other_vote", ["unknown", "down"])
+def test_failure_is_critical_if_the_leader_does_not_list_the_other_published_address(
+    other_vote: str,
+) -> None:
     sim = start_next_leader(sim_with_active_config(www_lb(IP_A, IP_C)), www_lb(IP_A, IP_B))
-    sim.vote_all({IP_A: "down", IP_B: "unknown"})
+    sim.vote_all({IP_A: "down", IP_B: other_vote})
     sim.wait(29)
     assert "failover-blocked" not in sim.alert_kinds()
     sim.wait(5)

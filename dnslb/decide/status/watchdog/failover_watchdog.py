@@ -130,6 +130,7 @@ class FailoverWatchdog:
         """When the oldest change that has not been scanned yet was noticed."""
         self._next_scan_mono = -math.inf
         self._rejections: set[tuple[str, str]] = set()
+        self._names_with_held_config: set[str] = set()
         self._unconfirmed: dict[str, dict[str, set[str]]] = {}
         """`ZoneState.unconfirmed_addresses` by zone, cached for one scan."""
         self._served_ips: dict[str, dict[RRsetKey, tuple[str, ...]]] = {}
@@ -211,6 +212,8 @@ class FailoverWatchdog:
         self._next_scan_mono = mono + (total / names_per_s if total > UNBATCHED_NAMES_MAX else 0.0)
         rejections = (hold for hold in self._held_changes.values() if hold.dropped_by is not None)
         self._rejections = {(hold.lb, address) for hold in rejections for address in hold.addresses}
+        holds = self._held_changes.values()
+        self._names_with_held_config = {hold.lb for hold in holds if hold.kind == "configuration"}
         self._unconfirmed = {}
         self._served_ips = {}
         self.possibly_down = {}
@@ -431,9 +434,12 @@ class FailoverWatchdog:
         # An address that this instance does not list, as with an old file, is no excuse either.
         unlisted_addrs = set(in_dns).difference(lb.addresses, unwanted_addrs)
         judged_addrs = tuple(address for address in in_dns if address not in unlisted_addrs)
+        # If that file says that all are down, `all-down` does not describe what clients get.
+        is_outdated = bool(unlisted_addrs) and lb.name in self._names_with_held_config
+        has_all_down_alert = _has_all_down_alert(balancer) and not is_outdated
         if not (judged_addrs and set(unwanted_addrs).issuperset(judged_addrs)):
             timers.is_all_down_late = False
-        elif not (timers.is_all_down_late or _has_all_down_alert(balancer)):
+        elif not (timers.is_all_down_late or has_all_down_alert):
             deadlines = timers.deadlines
             due_mono = max(self._end_of_down_after(lb, a, deadlines[a]) for a in judged_addrs)
             alert_mono = due_mono + allowed_delay_s(self._waited_s(lb, due_mono))
@@ -444,7 +450,7 @@ class FailoverWatchdog:
         if late_addrs:
             is_confirmed = all(map(dns_addrs.get, late_addrs))
             return BlockedFailover(lb.name, "provider", late_addrs, is_confirmed, addrs)
-        if timers.is_all_down_late and not _has_all_down_alert(balancer):
+        if timers.is_all_down_late and not has_all_down_alert:
             is_confirmed = dns_addrs[judged_addrs[0]]
             if unlisted_addrs:
                 return BlockedFailover(lb.name, "provider", judged_addrs, is_confirmed, addrs)
