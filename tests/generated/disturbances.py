@@ -172,7 +172,9 @@ class Disturbances:
         was_full = self._is_disk_full
         self._set_disk(is_full=False)
         if was_full or self._oracle.is_settled:
-            await trio.sleep(OUTAGE_S)
+            # The first leader may still discover endpoints, and space is reserved every second.
+            ready_at = max(self._truth.now(), self._expectations.ready_from)
+            await trio.sleep_until(ready_at + OUTAGE_S + 0.5)
             self._set_disk(is_full=True)
 
     def _set_disk(self, *, is_full: bool) -> None:
