@@ -347,7 +347,9 @@ class FailoverWatchdog:
         for address in self._unwanted_failed_addresses(lb, health, dns_addrs, context):
             deadline = old_deadlines.get(address)
             since_mono = old_unjudged_since.get(address, start)
-            if not self._may_judge(lb, address, context, is_new=deadline is None):
+            is_new = deadline is None
+            is_early = is_new and self._awaits_clock(lb, address, since_mono, context.now)
+            if is_early or not self._may_judge(lb, address, context, is_new=is_new):
                 timers.unjudged_since[address] = since_mono
                 continue
             # A leader that lasted would have stored the failure, had the address been in DNS then.
@@ -360,6 +362,15 @@ class FailoverWatchdog:
         is_verifying = self._leadership.is_last_holder and zone and not zone.is_fully_served
         is_pending = timers.deadlines or (is_verifying and health.failing_ips)
         timers.alternatives = health.up_ips if is_pending else ()
+
+    def _awaits_clock(self, lb: LoadBalancer, address: str, since_mono: float, now: Now) -> bool:
+        """Return whether a stored deadline cannot be continued yet, for lack of its clock.
+
+        With many names, a scan sees the votes before the clocks do.
+        """
+        if address in self._failures.of(lb.name) or not self._stored_failure(lb, address, now):
+            return False
+        return not self._has_passed(since_mono + FIRST_CHECKS_S, now.mono)
 
     def _may_judge(
         self, lb: LoadBalancer, address: str, context: PassContext, *, is_new: bool

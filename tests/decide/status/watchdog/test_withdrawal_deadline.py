@@ -12,6 +12,7 @@ from dnslb.decide.events_and_actions import (
     SettingsChanged,
     StateLoaded,
 )
+from dnslb.decide.selection import balancer_set
 from dnslb.model.dns.records import Capabilities
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
@@ -206,6 +207,16 @@ def test_restarts_add_only_the_waits_that_the_last_process_has_seen(drift, capab
         assert blocked(sim) == []
         sim = restarted(sim)
     assert_fires_after(sim, 10 + wait_s)
+
+
+def test_restart_keeps_the_deadlines_of_more_names_than_one_pass_evaluates(monkeypatch):
+    monkeypatch.setattr(balancer_set, "_ENDPOINTS_PER_PASS_MAX", 1)
+    sim = leader_sim(*(make_balancer(f"n{i}.example.org", A, B) for i in range(4)))
+    sim.vote_all({A: "down"})
+    sim.wait(20)
+    sim = restarted(sim)
+    sim.wait(9)
+    assert len(blocked(sim)) == 4
 
 
 def test_deadline_starts_although_no_process_runs_at_the_end_of_down_after():
