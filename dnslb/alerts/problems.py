@@ -184,10 +184,12 @@ class _ProblemBuilder:
         problem = self._with_impact(Problem(root, self._key(root)), root)
         if summary.kind == Kind.OUTAGE:
             return self._with_outage(problem, summary)
+        evidence = self._provider_evidence(root)
         if summary.kind == Kind.ZONE_ERRORS and root.subject not in self._separate_zones:
             problem = problem._replace(alert=summary._replace(severity=root.severity))
-        evidence = self._provider_evidence(root) if root.severity == "critical" else set()
-        return problem._replace(causes=(frozenset(evidence),) if evidence else ())
+            evidence.add(digest("provider", self._status.provider_of(root.subject)))
+        has_evidence = evidence and root.severity == "critical"
+        return problem._replace(causes=(frozenset(evidence),) if has_evidence else ())
 
     def _with_effect(self, root: Problem, effect: StatusAlert) -> Problem:
         """Return a root cause with what one of its consequences adds to it."""

@@ -468,6 +468,15 @@ def test_second_zone_has_its_own_incident_only_if_the_provider_refuses(poller, i
     assert poller.wait(2 * RESOLVE_S) == ["resolved example.org: zone-error"] * is_refusal
 
 
+def test_zone_error_without_the_providers_text_joins_the_other_zones(poller) -> None:
+    """Such as a write that ended with the lease. Its page would repeat the same summary."""
+    poller.fire(ZONE, provider_error="error 1")
+    poller.wait(30)
+    poller.fire(("zone-errors", "zones"), provider_error="error 1")
+    poller.fire(("zone-error", "example.net"))
+    assert poller.wait(30) == []
+
+
 @pytest.mark.parametrize(
     ("zone_count", "has_zone_worked", "error", "expected_messages"),
     [
