@@ -264,6 +264,10 @@ class PageOracle:
                 self._seen_at_by_family[
                     _alert_family(linked_alert.alert)
                 ] = self._seen_at_by_family[_alert_family(linked_alert.root_cause)] = now
+        # An alert that comes and goes may fire only between two polls.
+        for logged in self._ground_truth.logged_alerts[self._processed_log_count :]:
+            if logged.severity == "critical":
+                self._seen_at_by_family[_FAMILY_BY_ALERT_KIND.get(logged.kind, logged.kind)] = now
         for sent_at, message in self._ground_truth.notifications[self._processed_message_count :]:
             self._process_notification(sent_at, message)
         self._processed_message_count = len(self._ground_truth.notifications)
