@@ -439,7 +439,8 @@ class AlertOracle:
         if alert["kind"] == "crash-loop":
             slack_s = SLACK_S + self._oracle.extra_tolerance_s
             return alert["subject"] in self._truth.crash_loops.members(slack_s)
-        copies = self.copies_of(alert)
+        is_about_disk = alert["kind"] == "state-directory"  # Its subject is a path.
+        copies = list(self._truth.all_copies) if is_about_disk else self.copies_of(alert)
         is_about_health = alert["kind"] in ("all-down", "outage", "failover-blocked")
         if is_about_health and all(map(self._service.must_not_page, copies)):
             return False

@@ -76,6 +76,9 @@ class Disturbances:
         self._set_disk(is_full=False)
 
     async def strike_if_due(self) -> None:
+        if self._is_disk_full and self._truth.scenario.members > 1:
+            # The Raft log grows into the reserved space, which cannot be replenished.
+            self._oracle.obstacle_tracker.record_obstacle_for_all(Obstacle.FULL_DISK)
         if self._truth.now() < self.next_at:
             return
         if self._truth.now() > self._ends_at:

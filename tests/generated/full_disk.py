@@ -76,6 +76,8 @@ class _Database(sqlite3.Connection):
     def execute(self, *arguments: Any) -> sqlite3.Cursor:
         cursor = super().execute(*arguments)
         if not self.in_transaction and self.disk.is_overfull:
+            # The files cannot be shrunk again. Later transactions fail only if they take more.
+            self.disk.set_full(is_full=True)
             raise sqlite3.OperationalError("database or disk is full")
         return cursor
 

@@ -41,6 +41,7 @@ class Obstacle(Enum):
     GUARD = "the withdrawal limit", f"held-withdrawal outage {_BLOCKED_KIND}"
     NO_LEADER = "no instance holds the lease", "raft-no-leader raft-slow kubernetes"
     NEW_LEADER = "a new leader waits for the previous leader's write", _BLOCKED_KIND
+    FULL_DISK = "the decision cannot be stored", "state-directory"
     NO_MAJORITY = "no majority, or inconclusive checks", _BLOCKED_KIND
     LEADER_CUT_OFF = "only the leader cannot reach the provider", _UNREACHABLE_KINDS
     SLOW_CALLS = "a provider call hangs, or waits for the rate limit", _BLOCKED_KIND
