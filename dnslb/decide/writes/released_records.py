@@ -62,6 +62,10 @@ class ReleasedRecordWatcher:
             if name in settings.by_name and name not in old_lbs:
                 self._zones.mark_possibly_changed([zone.name])
 
+    def awaits_read(self, name: str) -> bool:
+        """Return whether a name has returned, and may have an edit that is not known yet."""
+        return name in self._names and name in self._settings.by_name
+
     def record_reading(
         self,
         zone: ZoneState,
@@ -77,6 +81,7 @@ class ReleasedRecordWatcher:
             )
             if name in self._zones.settings.by_name:
                 self._names.discard(name)
+                self._zones.changed.add(zone.name)
                 for key in filter(decisions.owned.__contains__, _keys_at(name)):
                     decisions.set_owned(key, replace(decisions.owned[key], release=UNSET))
 

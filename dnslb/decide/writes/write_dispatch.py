@@ -261,6 +261,7 @@ class WriteDispatcher:
         zone.quarantine.set_pending(plan.changes, failover_names, context.now)
         zone.write_block = find_write_block(zone, context) if plan.changes else None
         changes = self._select_sendable(zone, plan, context) if zone.write_block is None else []
+        changes = [c for c in changes if not self.released_records.awaits_read(c.key.name)]
         self._change_listener.record_plan(zone, plan, context.settings, context.now)
         self._store.mark_consumed(names=plan.deleted_names)
         if not (plan.changes or plan.queued_changes):

@@ -58,6 +58,19 @@ def test_returning_name_does_not_overwrite_the_edit(noticed, address):
     assert sum("no longer owns its records" in message for _, message in sim.log) == 1
 
 
+@pytest.mark.parametrize(("value", "expected"), [(FOREIGN_IP, FOREIGN_IP), (IP_A, IP_B)])
+def test_returning_name_is_written_only_after_a_read(value, expected):
+    sim = released_sim(IP_A)
+    sim.publish(WWW, value)
+    sim.holds_reads = True
+    configure(sim, IP_B)
+    assert sim.dns(WWW) == (value,)
+    sim.holds_reads = False
+    sim.finish_read()
+    sim.wait(1)
+    assert sim.dns(WWW) == (expected,)
+
+
 @pytest.mark.parametrize("addresses", [(IP_A,), (IP_A, IPV6)])
 def test_edit_of_one_family_ends_the_ownership_of_the_name(addresses):
     sim = released_sim(*addresses)
