@@ -423,6 +423,11 @@ class Oracle:
         is_slow = write_s + takeover_s * is_starting > FAILOVER_DEADLINE_S
         if is_slow and any(self._is_urgent(copy, value) for value in published_values):
             obstacles.record_obstacle(Obstacle.SLOW_CALLS, copy)
+        # The guarantee counts an address as published while its RRset is neither read nor stored.
+        if min(bounds.down_from.values(), default=NEVER) < NEVER:
+            is_slow_to_read = self.write_times_for(copy, is_urgent=False)[0] > FAILOVER_DEADLINE_S
+            if is_slow_to_read and truth.now() < self.writable_from(copy, is_urgent=False):
+                obstacles.record_obstacle(Obstacle.SLOW_CALLS, copy)
 
     def _update_ownership(
         self, copy: ProviderCopy, published_values: set[str], bounds: PublicationBounds
