@@ -36,6 +36,7 @@ POLL_INTERVAL_S = 6
 """The longest time between two looks at the status."""
 CRASH_LOOP_PAGE_S = 3
 """The time in which a crash loop pages, since it has no hold-down."""
+_ENDED_NOTE = "ended before it could be delivered"
 _OUTAGE_FAMILY, _PROVIDER = "outage", "provider"
 _FAMILY_BY_ALERT_KIND = {
     **dict.fromkeys(("outage", "all-down", "held-withdrawal"), _OUTAGE_FAMILY),
@@ -457,7 +458,7 @@ class PageOracle:
         page.is_truncated |= message["more_problems"] > 0
         page.is_truncated |= any(problem["subject"] == "more" for problem in problems)
         if is_new_page:
-            self._require_justified_page(page)
+            self._require_justified_page(page, has_ended=_ENDED_NOTE in message["text"])
         self._open_pages_by_id[message["id"]] = page
 
     def _note_message(self, page: _Page, sent_at: float, message: Mapping[str, Any]) -> None:
@@ -515,7 +516,7 @@ class PageOracle:
         """Return whether an alert's incident may end before the receiver accepts its page."""
         return unpaged_alert.lasted_until + RESOLVE_S <= self._receiver_faulty_at + PAGE_DEADLINE_S
 
-    def _require_justified_page(self, page: _Page) -> None:
+    def _require_justified_page(self, page: _Page, *, has_ended: bool) -> None:
         is_delayed = page.is_delayed
         window_start = (
             (self._fault_started_at if is_delayed else page.sent_at)
@@ -536,7 +537,8 @@ class PageOracle:
         ):
             raise Violation("false-alarm", f'the page "{page.title}" has no critical alert')
         earlier_pages = [self._open_pages_naming(key) for key in page.named_keys]
-        if not earlier_pages or not all(earlier_pages):
+        # "If a critical incident ends first, its message and resolution are each retried."
+        if not earlier_pages or not all(earlier_pages) or (has_ended and is_delayed):
             return
         if all(any(self._must_know(page.sender, p) for p in pages) for pages in earlier_pages):
             raise Violation("false-alarm", f'"{page.title}" paged again while it was open')
