@@ -56,7 +56,7 @@ class Problem(NamedTuple):
     addresses: frozenset[str] = frozenset()
     """For an alert about a load balancer, its failed addresses."""
     failed_wall: float = -math.inf
-    """For an alert about a load balancer, the time of its latest failure."""
+    """For an alert about a load balancer, the time of the latest failure that clients can see."""
     name: str = ""
     """For an effect of an outage, the load balancer."""
     origins: frozenset[str] = frozenset()
@@ -206,9 +206,11 @@ class _ProblemBuilder:
         if view is not None:
             is_held = alert.kind == Kind.HELD_WITHDRAWAL
             is_harmful |= is_held and any(address.published for address in view.down_addresses)
+            # A new process knows when an address failed only if it is still served.
+            served = view.down_since.keys() & (failed or view.published or ()) or view.down_since
             problem = problem._replace(
                 addresses=failed.union(address.address for address in view.down_addresses),
-                failed_wall=max(view.down_since.values(), default=-math.inf),
+                failed_wall=max((view.down_since[a] for a in served), default=-math.inf),
             )
         is_harmful &= alert.severity == "critical"
         harm = alert.sentence if is_harmful or alert.kind == Kind.SIGNATURES_ENDED else ""

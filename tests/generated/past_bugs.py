@@ -566,6 +566,13 @@ REGRESSION_SCENARIOS = {
             Step("fail", 2, how="timeout", wait=106),
         ),
     ),
+    "an earlier, withdrawn failure keeps replaced pods from paging": Scenario(
+        1,
+        www_names(1, 2, 3),
+        (START_STEP, fail(3, 15), disturb("transfer", 2), DENY_STEP, fail(2, 105)),
+        members=2,
+        lease_s=15,
+    ),
     "an outage resolves when the quorum of agents is lost": Scenario(
         1,
         www_names(1),
