@@ -573,6 +573,16 @@ REGRESSION_SCENARIOS = {
         members=2,
         lease_s=15,
     ),
+    "a name that returns waits for a read that is never requested": Scenario(
+        9300229,
+        (Name("www.apps", (1, 2), source="ingress", check="http", down_after=5),),
+        (
+            START_STEP,
+            fail(2, 3),
+            Step("disturb", 2, "www.apps.example.org", "recreate", 30, period=200),
+        ),
+        "file",
+    ),
     "an outage resolves when the quorum of agents is lost": Scenario(
         1,
         www_names(1),

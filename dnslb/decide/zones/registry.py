@@ -311,6 +311,7 @@ class ZoneRegistry:
             if (zone := self.by_name.get(name)) is not None:
                 zone.mark_possibly_changed()
                 self.changed.add(name)
+                self.zones_to_request.add(name)  # This pass may have made its requests already.
 
     def schedule_reread(self, names: AbstractSet[str]) -> None:
         """Read zones again now and end all back-off; ``names`` are zones, or names in them."""
