@@ -318,6 +318,8 @@ class ZoneState:
         self.old_zones.clear()
         self.is_missing = False
         self.is_stale = now.mono < self.read_after_mono
+        if self.read_errors and not (self.marker_errors or self.write_errors):
+            self.backoff_end_mono = float("-inf")
         self.read_errors = None
         return True
 
