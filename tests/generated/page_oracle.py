@@ -767,6 +767,10 @@ def _page_covers_alert(page: _Page, unpaged_alert: _UnpagedAlert) -> bool:
         return True
     if page.is_delayed and unpaged_alert.last_seen < page.sent_at and family in page.families:
         return True
+    # Like one that the page names, an omitted alert stays in it when another address fails.
+    may_be_member = page.is_truncated and family == "failover-blocked" and family in page.families
+    if may_be_member and not unpaged_alert.causes.isdisjoint(page.causes):
+        return True
     may_omit = family in (_OUTAGE_FAMILY, _PROVIDER) or page.is_truncated
     return may_omit and family in page.families and unpaged_alert.causes <= page.causes
 
