@@ -21,6 +21,7 @@ from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.state.applied_commands import RevisionTimeline
 from dnslb.model.views.status import StatusAlert
 from dnslb.model.votes.health import Report
+from dnslb.net.clock import mono_s
 from dnslb.ports import Alerts, Cluster, Elector, Fence, Operations, ReportSource, StateStore
 
 _NEW_LEASE_WAIT_S = 5.0
@@ -140,14 +141,14 @@ class Coordinator:
 
         See `dnslb.ports.Operations.stamp`.
         """
-        issued_at = trio.current_time() - age_s
+        issued_at = mono_s() - age_s
         # The status shows a new lease a moment late. A command that ran unstamped meanwhile would
         # count as issued on its arrival, and could undo a later one.
         with trio.move_on_after(min(timeout_s, _NEW_LEASE_WAIT_S)):
             status = local.status
             while self.cluster.view().role == "leader" and status.value.lease is None:
                 await status.wait_changed(status.revision)
-        stamp = await local.stamp(trio.current_time() - issued_at, timeout_s)
+        stamp = await local.stamp(mono_s() - issued_at, timeout_s)
         return stamp and self.revision_timeline.backdate(stamp)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
