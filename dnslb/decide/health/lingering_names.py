@@ -1,6 +1,6 @@
 """Keeps checking a published name for a while after it is undeclared (`safety.md` 3.19).
 
-Its object may only have been deleted and created again. If the checks started anew each time, a
+Its object may only have been deleted and created again. If the checks restarted each time, a
 name that returns only briefly would never get a majority against a failed address.
 """
 
@@ -27,7 +27,7 @@ class LingeringNames:
 
     @property
     def due_mono(self) -> float:
-        """When to call `add_to` again, even if the settings are unchanged."""
+        """The next expiry, at which `add_to` must be called even without new settings."""
         return min(self._expiry_by_name.values(), default=math.inf)
 
     def add_to(
