@@ -37,7 +37,7 @@ class StarvedSchedule(ScheduleSim):
             monitor_list(*self.monitors), lambda monitor, _: self.results_by_host[monitor.host]
         )
         self.run_until(2)
-        for _ in range(10):
+        for _ in range(20):
             self.schedule.throttle.record_cpu_wait(0.25, self.now)
         self.starve(2.5)
 
@@ -71,9 +71,17 @@ def test_only_sustained_waiting_activates_the_throttle(
     wait_s: float, period_s: float, is_active: bool
 ) -> None:
     throttle = CheckThrottle()
-    for number in range(100):
+    for number in range(300):
         throttle.record_cpu_wait(wait_s, number * period_s)
     assert throttle.is_active == is_active
+
+
+def test_short_bursts_of_work_on_a_busy_machine_do_not_activate_the_throttle() -> None:
+    throttle = CheckThrottle()
+    for began_s in range(0, 100, 6):
+        for number in range(30):
+            throttle.record_cpu_wait(0.09, began_s + number * 0.1)
+    assert not throttle.is_active
 
 
 @pytest.mark.parametrize(("protocol", "check_count"), [("http", 6 * BATCH_SIZE), ("https", 3)])

@@ -5,8 +5,9 @@ that there is, nothing would act on their results.
 
 The input is *CPU wait*: time in which the event loop was running its tasks, but had no CPU. Each
 second of it adds a second to a *charge*, and every other second takes one off. The throttle becomes
-active when the charge exceeds `ALLOWANCE_S`, which takes waiting for more than half of the time. It
-stays active for `ACTIVE_S` after the charge last did so. While it is active:
+active when the charge exceeds `ONSET_S`, which takes waiting for more than half of the time, and
+for several seconds. It stays active for `ACTIVE_S` after the charge last exceeded `ALLOWANCE_S`.
+While it is active:
 
 - Checks that come due are queued, and start in small batches, so that an iteration of the event
   loop stays short. A queued monitor skips its slots, which stretches its interval.
@@ -24,11 +25,17 @@ from __future__ import annotations
 from dnslb.sources.prober.scheduling.fair_queue import FairQueue
 from dnslb.sources.prober.scheduling.probe import NEVER, Probe
 
+ONSET_S = 4.0
+"""On a busy machine, each failover makes the process wait for a moment. Throttling would then only
+delay it.
+"""
+ONSET_WAIT_S_MAX = 1.0
+"""The most that a single wait counts towards `ONSET_S`, so that one stall does not reach it."""
 ALLOWANCE_S = 0.5
 CHARGE_S_MAX = ALLOWANCE_S + 1.0
 """Limits how long the checks are held back after the waiting has ended."""
 WAIT_S_MAX = 0.25
-"""The most that a single wait counts for, so that one stall does not activate the throttle."""
+"""The most that a single wait counts for while the throttle is active."""
 OVERDUE_WAIT_FACTOR = 0.25
 """Scales the charge while a routine check is overdue, so that the checks can use 80% of the CPU."""
 ACTIVE_S = 5.0
@@ -68,6 +75,10 @@ class CheckThrottle:
     def record_cpu_wait(self, wait_s: float, now: float) -> None:
         """Charge a wait for the CPU that ended at ``now``."""
         earlier_charge_s = max(self._paid_at - (now - wait_s), 0.0)
+        onset_charge_s = earlier_charge_s + min(wait_s, ONSET_WAIT_S_MAX)
+        if not self.is_active and onset_charge_s <= ONSET_S:
+            self._paid_at = now + onset_charge_s
+            return
         factor = OVERDUE_WAIT_FACTOR if now >= self._overdue_at else 1.0
         charge_s = min(earlier_charge_s + factor * min(wait_s, WAIT_S_MAX), CHARGE_S_MAX)
         self._paid_at = now + charge_s
