@@ -209,7 +209,9 @@ class IncidentLog:
             group = self._group_by_key.get(key)
             if group is not None and group.members[key] in ("critical", problem.severity):
                 continue
-            if problem.root != key:
+            if (outage := self._continued_outage(problem)) is not None:
+                group = outage
+            elif problem.root != key:
                 root_group = waiting.get(problem.root, self._group_by_key.get(problem.root))
                 if group not in (None, root_group):
                     continue  # It stays in its incident, and its new cause is notified.
@@ -224,6 +226,12 @@ class IncidentLog:
             else:
                 self._add(key, group, now)
         return waiting
+
+    def _continued_outage(self, problem: Problem) -> _Group | None:
+        """Return the incident that has paged for a name whose health is now unknown."""
+        if (key := problem.continues) is None or (group := self._group_by_key.get(key)) is None:
+            return None
+        return group if group.members[key] == "critical" else None
 
     def _group_with_evidence(self, key: Key, problem: Problem) -> _Group | None:
         """Return the open incident that has every cause of a problem, or quoted it as obstacle."""

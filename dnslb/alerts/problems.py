@@ -63,6 +63,8 @@ class Problem(NamedTuple):
     """For an effect of an outage, the sites that failed, and the addresses that have no site."""
     suspects: frozenset[str] = frozenset()
     """If it stops all failover, the addresses in DNS that fail for the few remaining agents."""
+    continues: Key | None = None
+    """For an alert about a name of unknown health, the outage that it would keep from resolving."""
 
     @property
     def severity(self) -> Severity:
@@ -212,6 +214,8 @@ class _ProblemBuilder:
                 addresses=failed.union(address.address for address in view.down_addresses),
                 failed_wall=max((view.down_since[a] for a in served), default=-math.inf),
             )
+            if alert.kind == Kind.FAILOVER_BLOCKED and view.state == "unknown":
+                problem = problem._replace(continues=(Kind.ALL_DOWN, alert.subject))
         is_harmful &= alert.severity == "critical"
         harm = alert.sentence if is_harmful or alert.kind == Kind.SIGNATURES_ENDED else ""
         entry = entry_of(alert.kind)

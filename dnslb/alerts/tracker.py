@@ -242,7 +242,8 @@ class IncidentTracker:
         roots = {
             problem.root
             for key, problem in critical.items()
-            if key[0] in _GUARANTEE_KINDS and covered_keys.isdisjoint((key, problem.root))
+            if key[0] in _GUARANTEE_KINDS
+            if covered_keys.isdisjoint((key, problem.root, problem.continues))
             if not self._is_local(problem.root[0], problem.severity)
         }
         return {key: problem for key, problem in critical.items() if problem.root in roots}

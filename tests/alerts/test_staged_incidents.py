@@ -40,14 +40,20 @@ class NotifyingController:
             if second % 30 == 0:
                 sim.vote_all({})
             sim.wait(1)
-            alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
-            status = replace(sim.status, attention=tuple(alerts))
-            is_unknown = partial(may_still_be_true, status)
-            self.log.update(problems_by_key(status), sim.now, is_unknown=is_unknown)
-            for notification in list(self.log.due_messages(sim.now)) if should_deliver else ():
-                self.log.record_delivery(notification, sim.now)
-                messages.append(f"{notification.state} {notification.incident.title}")
+            messages += self.sample(should_deliver)
         return messages
+
+    def sample(self, should_deliver=True):
+        """Update the incidents once, and return the state and title of each due message."""
+        sim = self.sim
+        alerts = link_to_root_causes(sim.status.attention, sim.status.zones)
+        status = replace(sim.status, attention=tuple(alerts))
+        is_unknown = partial(may_still_be_true, status)
+        self.log.update(problems_by_key(status), sim.now, is_unknown=is_unknown)
+        notifications = list(self.log.due_messages(sim.now)) if should_deliver else []
+        for notification in notifications:
+            self.log.record_delivery(notification, sim.now)
+        return [f"{message.state} {message.incident.title}" for message in notifications]
 
     def watch(self, seconds, leads=True):
         """Return the text of each message about failovers within ``seconds``."""
@@ -217,12 +223,35 @@ def test_unknown_health_does_not_resolve_an_outage(ending):
     notifier.sim.vote_all({A: "down"})
     assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
     notifier.sim.vote_all({A: "unknown"})
-    assert f"resolved outage ({WWW})" not in notifier.collect_incidents(2 * RESOLVE_S)
+    assert notifier.collect_incidents(2 * RESOLVE_S) == []
     if ending == "removal":
         notifier.sim.feed(SettingsChanged(settings(make_balancer(API, B))))
     notifier.sim.vote_all("up")
     assert f"resolved outage ({WWW})" not in notifier.collect_incidents(RESOLVE_S - 1)
     assert f"resolved outage ({WWW})" in notifier.collect_incidents(10)
+
+
+def test_unknown_health_of_another_name_pages_during_an_outage():
+    shop = make_balancer("shop.example.org", IP_C, IP_D)
+    notifier = NotifyingController(make_balancer(WWW, A), make_balancer(API, B), shop)
+    notifier.sim.vote_all({A: "down"})
+    assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
+    notifier.sim.vote_all({A: "unknown", B: "unknown"})
+    assert notifier.collect_incidents(2 * RESOLVE_S) == [f"firing failover blocked ({API})"]
+
+
+def test_agents_that_are_lost_during_an_outage_page_once_under_their_own_title():
+    notifier = NotifyingController(make_balancer(WWW, A))
+    notifier.sim.vote_all({A: "down"})
+    assert notifier.collect_incidents(12) == [f"firing outage ({WWW})"]
+    messages = []
+    for _ in range(90):
+        notifier.sim.vote("a1", {A: "down"})
+        for agent in ("a2", "a3"):
+            notifier.sim.vote(agent, {}, is_cut_off=True)
+        notifier.sim.wait(1, keep_fresh=False)
+        messages += notifier.sample()
+    assert messages == ["firing too few agents reporting"]
 
 
 def test_unknown_health_of_a_failed_address_does_not_resolve_its_site():

@@ -44,6 +44,20 @@ def test_old_failure_of_a_name_that_has_a_page_waits_for_its_hold_down():
     assert list(tracker.due(now, None)) == []
 
 
+@pytest.mark.parametrize(("name", "message_count"), [("www", 0), ("api", 1)])
+def test_follower_leaves_the_unknown_health_of_an_outage_to_its_page(name, message_count):
+    leader, _ = leader_with_unstored_page(ALL_DOWN)
+    tracker = IncidentTracker((), "example", lambda: 1, START)
+    tracker.set_stored_incidents(leader.tracker.shared_log.incidents)
+    key = (Kind.FAILOVER_BLOCKED, name)
+    alert = StatusAlert.new("critical", *key, "bad", "look")
+    problems = {key: Problem(alert, key, continues=(Kind.ALL_DOWN, name))}
+    for second in range(15):
+        now = START.advanced_by(second)
+        tracker.update(problems, now, is_leader=False, can_send=True, has_lasting_leader=False)
+    assert len(list(tracker.due(now, None))) == message_count
+
+
 class Member:
     """A tracker that is updated once a second, and whose messages are all delivered."""
 
