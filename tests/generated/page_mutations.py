@@ -21,6 +21,8 @@ from tests.generated.scenario import Name, Scenario, Step
 _NOTIFY = "dnslb.daemon.notify"
 _LOG = "dnslb.alerts.incidents.IncidentLog"
 _RECOVERY = "dnslb.alerts.recovery"
+_UPDATE = IncidentLog.update
+_UPDATE_GROUP = IncidentLog._update_group
 SCENARIO = Scenario(
     1,
     (Name("staging", (1,)), Name("www", (2,))),
@@ -103,6 +105,31 @@ FAULTY_RECEIVER_SCENARIO = Scenario(
     ),
 )
 """An outage that ends soon after its delayed page."""
+TWO_PROVIDERS_SCENARIO = Scenario(
+    1,
+    (Name("www", (1, 2), zone="example.com"), Name("api", (3, 4))),
+    (
+        Step("start"),
+        Step("break", how="down", wait=60),
+        Step("break", how="down", provider=1, wait=50),
+        Step("fail", 3, how="refused", wait=30),
+        Step("repair", wait=0),
+        Step("break", how="down", provider=1, wait=160),
+    ),
+    second="bind",
+)
+"""A provider's page that ends while a server and the other provider of another name fail."""
+UNKNOWN_NAMES_SCENARIO = Scenario(
+    1,
+    (Name("www", (1,)), Name("api", (2,))),
+    (
+        Step("start"),
+        Step("fail", 1, how="unroutable", wait=100),
+        Step("fail", 2, how="unroutable", wait=70),
+        Step("recover", 1, wait=110),
+    ),
+)
+"""A blocked failover that ends while that of another name continues."""
 
 
 class Mutation(NamedTuple):
@@ -118,13 +145,27 @@ def _any_open_incident(log: IncidentLog, *_: object) -> object:
 
 def _update_group_with(**changes: object) -> object:
     """Return a replacement for `IncidentLog._update_group` that first changes the incident."""
-    update_group = IncidentLog._update_group
 
     def replacement(log: IncidentLog, group: Any, now: Now) -> None:
         group.update(**changes)
-        update_group(log, group, now)
+        _UPDATE_GROUP(log, group, now)
 
     return replacement
+
+
+def _worsen_with_any_failure(log: IncidentLog, group: Any, now: Now) -> None:
+    """Send an incident again when a server fails, even if that is none of its own."""
+    has_failure = any(problem.addresses for problem in log._problems.values())
+    if has_failure and group.incident.sent_wall and not group.incident.has_worsened:
+        group.update(affects_clients=True, has_worsened=True, unsent=1)
+    _UPDATE_GROUP(log, group, now)
+
+
+def _update_ignoring_unknown_health(
+    log: IncidentLog, problems: Any, now: Now, is_ignored: Any, _: object
+) -> None:
+    unlinked = {key: problem._replace(continues=None) for key, problem in problems.items()}
+    _UPDATE(log, unlinked, now, is_ignored)
 
 
 def _restore_without_returns(timers: RecoveryTimers, key: Key, _: int, mono: float) -> None:
@@ -133,9 +174,8 @@ def _restore_without_returns(timers: RecoveryTimers, key: Key, _: int, mono: flo
 
 _EARLY_RESOLUTION = Mutation(f"{_RECOVERY}.RESOLVE_S", 1, '" resolved')
 _LATE_RESOLUTION = Mutation(f"{_RECOVERY}.RESOLVE_S", 240, "is still open")
-_UNKNOWN_RESOLVES = Mutation(
-    f"{_NOTIFY}.notifier.may_still_be_true", lambda *_: False, "has not recovered"
-)
+_ANY_FAILURE_WORSENS = Mutation(f"{_LOG}._update_group", _worsen_with_any_failure, "is no worse")
+_UNKNOWN_RESOLVES = Mutation(f"{_LOG}.update", _update_ignoring_unknown_health, "has not recovered")
 MUTATIONS = {
     "a failed delivery is retried late": Mutation(
         f"{_NOTIFY}.notifier._PAGE_BACKOFF", Backoff(initial_s=300, max_s=300), "silent: no page"
@@ -164,6 +204,18 @@ WORSENING_MUTATIONS = {
         f"{_LOG}._update_group", _update_group_with(affects_clients=False), "is no worse"
     ),
 }
+TWO_PROVIDERS_MUTATIONS = {
+    "another name's failure worsens": _ANY_FAILURE_WORSENS,
+    "another provider's fault delays": Mutation(
+        f"{_RECOVERY}._is_unread",
+        lambda status, _: any(zone.is_stale for zone in status.zones.values()),
+        "is still open",
+    ),
+}
+UNKNOWN_NEIGHBOUR_MUTATIONS = {
+    "another name delays": _LATE_RESOLUTION,
+    "an outage worsens": _ANY_FAILURE_WORSENS,
+}
 
 
 def count_undetected(scenario: Scenario, mutations_by_title: dict[str, Mutation]) -> int:
@@ -188,6 +240,8 @@ if __name__ == "__main__":
         + count_undetected(FLAPPING_SCENARIO, FLAPPING_MUTATIONS)
         + count_undetected(WORSENING_SCENARIO, WORSENING_MUTATIONS)
         + count_undetected(LOST_AGENTS_SCENARIO, {"lost agents resolve": _UNKNOWN_RESOLVES})
-        + count_undetected(UNKNOWN_NEIGHBOUR_SCENARIO, {"another name delays": _LATE_RESOLUTION})
+        + count_undetected(UNKNOWN_NEIGHBOUR_SCENARIO, UNKNOWN_NEIGHBOUR_MUTATIONS)
+        + count_undetected(UNKNOWN_NAMES_SCENARIO, {"another alert delays": _LATE_RESOLUTION})
+        + count_undetected(TWO_PROVIDERS_SCENARIO, TWO_PROVIDERS_MUTATIONS)
         + count_undetected(FAULTY_RECEIVER_SCENARIO, {"a retry ends early": _EARLY_RESOLUTION})
     )

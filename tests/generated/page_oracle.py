@@ -7,7 +7,8 @@
   has ended, it still gets the page, at the slower pace of other retries. If the
   simulated clients get a failed address, the page for it has said that they are affected.
 - ``false-alarm``: a page has a critical alert, is not a duplicate, is sent again only when it gets
-  worse, and resolves after its alerts.
+  worse, and resolves after its alerts. Only a failure in one of its own names makes it worse, and
+  only the alerts and faults of its own names and providers keep it open.
 
 `RecoveryModel` says when a page may resolve, and when it must.
 
@@ -27,6 +28,7 @@ from tests.generated.expectations import SLACK_S
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, LoggedAlert
 from tests.generated.oracle import LEADER_WAIT_S_MAX, Oracle, Violation
 from tests.generated.recovery_model import RecoveryModel
+from tests.generated.scenario import Provider
 
 HOLD_DOWN_S, PAGE_DEADLINE_S, RESOLVE_S, RESOLVE_AFTER_RESTART_S, RETRY_S_MAX = 10, 30, 60, 120, 300
 """The limits in the manual."""
@@ -44,6 +46,8 @@ _FAMILY_BY_ALERT_KIND = {
     **dict.fromkeys(("not-ready", "reload-failed", "old-zone-served"), _PROVIDER),
 }
 """The kinds of alerts that one cause can raise in turn, without a link between them."""
+_SCOPED_FAMILIES = frozenset({_OUTAGE_FAMILY, _PROVIDER, "failover-blocked"})
+"""The families that are about certain names or providers, and not about the installation."""
 _CLUSTER_KINDS = ("raft-", "kubernetes", "lease-", "state-", "resigned", "crash-loop")
 _ZONELESS_KINDS = (*_CLUSTER_KINDS, "no-quorum-of-agents", "gate-closed", "all-down")
 """The prefixes of the kinds whose end dnslb can see without reading a zone."""
@@ -97,6 +101,10 @@ class _Page:
     """The subjects of its alerts, and the names that they are about."""
     member_names: set[str] = field(default_factory=set)
     """The load balancers whose alerts it names, or that may have joined it since."""
+    providers: set[Provider] = field(default_factory=set)
+    """The providers of the names and zones that its messages were about."""
+    began_at: float = LONG_AGO
+    """The earliest time at which its first message may have been due."""
     causes: set[Cause] = field(default_factory=set)
     """What was wrong in the ground truth when it was sent."""
     is_truncated: bool = False
@@ -111,6 +119,13 @@ class _Page:
     has_worsened: bool = False
     has_told_impact: bool = False
     """Whether one of its messages has said that clients are affected."""
+    has_told_outage: bool = False
+    """Whether its last message named a name that was down, which leaves nothing to get worse."""
+
+    @property
+    def is_open_ended(self) -> bool:
+        """Whether its messages may omit alerts of any name or provider."""
+        return self.is_truncated or self.is_delayed or self.may_be_shared
 
 
 class PageOracle:
@@ -266,13 +281,16 @@ class PageOracle:
                     _alert_family(linked_alert.alert)
                 ] = self._seen_at_by_family[_alert_family(linked_alert.root_cause)] = now
         # An alert that comes and goes may fire only between two polls.
-        for logged in self._ground_truth.logged_alerts[self._processed_log_count :]:
+        logged_alerts = self._ground_truth.logged_alerts[self._processed_log_count :]
+        self._processed_log_count += len(logged_alerts)
+        for logged in logged_alerts:
             if logged.severity == "critical":
                 self._seen_at_by_family[_FAMILY_BY_ALERT_KIND.get(logged.kind, logged.kind)] = now
+        self._note_consequences(alerts, logged_alerts)
         for sent_at, message in self._ground_truth.notifications[self._processed_message_count :]:
             self._process_notification(sent_at, message)
+            self._note_consequences(alerts, logged_alerts)
         self._processed_message_count = len(self._ground_truth.notifications)
-        self._note_consequences(alerts)
         self._require_pages(_link_root_causes(leader_status["attention"]) if leader_status else ())
         self._require_pages_for_unlisted_names(leader_status["attention"] if leader_status else ())
         self._require_resolutions(alerts)
@@ -295,10 +313,13 @@ class PageOracle:
                     "silent", f"no page after {now - since:.0f} s of {member}'s crashes"
                 )
 
-    def _note_consequences(self, alerts: Sequence[_LinkedAlert]) -> None:
+    def _note_consequences(
+        self, alerts: Sequence[_LinkedAlert], logged_alerts: Sequence[LoggedAlert]
+    ) -> None:
         """Note what follows from a page's cause on any member, since it may outlast that cause."""
-        logged_alerts = self._ground_truth.logged_alerts[self._processed_log_count :]
-        self._processed_log_count += len(logged_alerts)
+        keys = {_alert_key(linked.alert) for linked in alerts}
+        keys.update((alert.kind, alert.subject) for alert in logged_alerts)
+        blocked_subjects = {subject for kind, subject in keys if kind == "failover-blocked"}
         for page in self._open_pages_by_id.values():
             subjects = {subject for _, subject in page.named_keys}
             page.covered_keys.update(
@@ -312,24 +333,60 @@ class PageOracle:
                 if linked.alert["severity"] == "critical"
                 if _alert_key(linked.root_cause) in page.named_keys
             )
+            page.covered_keys.update(self._unknown_outages(page, blocked_subjects))
             page.member_names |= self._possible_member_names(page, alerts, logged_alerts)
+
+    def _unknown_outages(self, page: _Page, blocked_subjects: set[str]) -> Iterator[AlertKey]:
+        """Yield the blocked failovers that may only report the unknown health of a page's name."""
+        if not blocked_subjects or _OUTAGE_FAMILY not in page.families:
+            return
+        keys = page.named_keys | page.covered_keys
+        for copy in self._ground_truth.copies_by_key.values():
+            subjects = blocked_subjects & {copy.key, "more"}
+            is_in_page = ("all-down", copy.key) in keys or _has_causes_of(page, copy.balancer)
+            if subjects and is_in_page and self._recovery_model.may_be_unknown(copy.name.fqdn):
+                yield from (("failover-blocked", subject) for subject in {copy.key, *subjects})
+
+    def _providers_of(self, kind: str, subject: str) -> set[Provider]:
+        """Return the providers that an alert is about; all, if its subject does not tell."""
+        copies = self._alert_oracle.copies_of({"kind": kind, "subject": subject, "sentence": ""})
+        return {copy.provider for copy in copies} or set(self._ground_truth.scenario.providers)
+
+    def _may_have_joined(self, page: _Page, kind: str, subject: str) -> bool:
+        """Return whether a page can contain a root cause of this kind without naming it."""
+        family = _FAMILY_BY_ALERT_KIND.get(kind, kind)
+        if family not in page.families:
+            return False
+        if page.is_open_ended or subject == "more" or family not in (_PROVIDER, "failover-blocked"):
+            return True
+        providers = page.providers & self._providers_of(kind, subject)
+        if family == _PROVIDER:
+            return bool(providers)
+        # Blocked failovers have a common cause only in the error of a provider.
+        return _has_fault(self._seen_at_by_cause, providers)
 
     def _possible_member_names(
         self, page: _Page, alerts: Sequence[_LinkedAlert], logged_alerts: Sequence[LoggedAlert]
     ) -> set[str]:
         """Return the load balancers that have an alert in a page, or one with the same cause."""
         balancers = self._ground_truth.balancers_by_name
-        subjects = page.names | {subject for _, subject in page.named_keys | page.covered_keys}
+        keys = page.named_keys | page.covered_keys
+        subjects = page.names | {subject for _, subject in keys}
         subjects.update(
             alert.topic
             for alert in logged_alerts
-            if _FAMILY_BY_ALERT_KIND.get(alert.kind, alert.kind) in page.families - {_OUTAGE_FAMILY}
-            or (alert.kind, alert.subject) in page.covered_keys
-            or (alert.kind == "failover-blocked" and _PROVIDER in page.families)
+            if (alert.kind, alert.subject) in keys
+            or self._may_share_obstacle(page, alert.kind, alert.subject)
+            # A blocked failover can follow from an error in its zone.
+            or (
+                alert.kind == "failover-blocked"
+                and self._may_have_joined(page, "zone-error", alert.subject)
+            )
         )
         for linked in alerts:
-            has_same_cause = _alert_family(linked.root_cause) in page.families - {_OUTAGE_FAMILY}
-            if has_same_cause or _alert_key(linked.alert) in page.named_keys | page.covered_keys:
+            root_key = _alert_key(linked.root_cause)
+            is_member = root_key in keys or _alert_key(linked.alert) in keys
+            if is_member or self._may_share_obstacle(page, *root_key):
                 subjects |= _subjects_of(linked.alert)
         if "more" in subjects or page.is_truncated:
             return set(balancers)
@@ -346,6 +403,10 @@ class PageOracle:
                 if any(e.server in servers or e.site in sites for e in balancer.listed_entries)
             )
         return names & balancers.keys()
+
+    def _may_share_obstacle(self, page: _Page, kind: str, subject: str) -> bool:
+        is_outage = _FAMILY_BY_ALERT_KIND.get(kind) == _OUTAGE_FAMILY
+        return not is_outage and self._may_have_joined(page, kind, subject)
 
     def _require_pages_for_unlisted_names(self, alerts: Sequence[Alert]) -> None:
         """Require a page for the cause of each outage that the leader's status only counts."""
@@ -447,7 +508,13 @@ class PageOracle:
                 )
         elif message["title"].startswith("failover blocked "):
             page.named_keys |= {("failover-blocked", name) for name in names}
+        page.has_told_outage = (
+            message["title"].startswith("outage ")
+            and not (is_delayed or page.may_be_shared)
+            and any(self._recovery_model.is_certainly_down(n.partition("@")[0]) for n in names)
+        )
         page.families |= set(map(_alert_family, problems))
+        page.providers.update(*(self._providers_of(*_alert_key(alert)) for alert in problems))
         page.text_tokens |= _tokenize(message["text"])
         page.names |= _names_in(message)
         page.causes |= {
@@ -465,8 +532,8 @@ class PageOracle:
         if not page.message_ids:
             unsettled_at = max(self._recovery_model.unsettled_at, self._member_absent_at)
             is_cluster = self._ground_truth.scenario.members > 1
-            began_at = self._fault_started_at if page.is_delayed else sent_at
-            page.may_be_shared = is_cluster and unsettled_at > began_at - RESOLVE_S
+            page.began_at = self._fault_started_at if page.is_delayed else sent_at
+            page.may_be_shared = is_cluster and unsettled_at > page.began_at - RESOLVE_S
         page.message_ids.add(message["message_id"])
         page.last_sent_at = sent_at
         page.sent_at_by_sender[message["instance_id"], message["worsened"]] = sent_at
@@ -476,8 +543,7 @@ class PageOracle:
 
     def _require_justified_repeat(self, page: _Page, message: Mapping[str, Any]) -> None:
         """Require that an open page is sent again only if it has got worse, and only once."""
-        has_lost_a_server = any(cause[0] != "provider" for cause in self._seen_at_by_cause)
-        if message["worsened"] and not page.has_worsened and has_lost_a_server:
+        if message["worsened"] and self._may_have_worsened(page):
             return
         # "The obstacle of a blocked failover becomes known."
         has_new_cause = any(
@@ -490,6 +556,29 @@ class PageOracle:
         is_unstored = any(0 <= at - page.last_sent_at <= PAGE_DEADLINE_S for at in changes)
         if not (is_unstored or self._is_shared_message(page, message)):
             raise Violation("false-alarm", f'"{page.title}" was sent again, but is no worse')
+
+    def _may_have_worsened(self, page: _Page) -> bool:
+        """Return whether a page's own alerts may have affected clients for the first time."""
+        if page.has_worsened or page.has_told_outage:
+            return False
+        impaired_names = {
+            name
+            for name, impaired_at in self._recovery_model.impaired_at_by_name.items()
+            if impaired_at > page.began_at - RESOLVE_S
+        }
+        if page.is_open_ended or not page.families <= _SCOPED_FAMILIES:
+            return bool(impaired_names)
+        own_names = set(page.member_names)
+        if page.families - {_OUTAGE_FAMILY}:
+            copies = self._ground_truth.all_copies
+            has_provider_alert = _PROVIDER in page.families
+            own_names.update(
+                copy.name.fqdn
+                for copy in copies
+                if copy.provider in page.providers
+                if has_provider_alert or _has_fault(self._seen_at_by_cause, {copy.provider})
+            )
+        return not own_names.isdisjoint(impaired_names)
 
     def _is_shared_message(self, page: _Page, message: Mapping[str, Any]) -> bool:
         """Return whether a message is a process's first about these alerts under a shared id."""
@@ -687,9 +776,8 @@ class PageOracle:
     def _require_resolutions(self, alerts: Sequence[_LinkedAlert]) -> None:
         now, self.is_resolving = self._ground_truth.now(), False
         model = self._recovery_model
-        fqdns = self._ground_truth.balancers_by_name.keys()
         for page in self._open_pages_by_id.values():
-            if any(_is_related(page, linked_alert, fqdns) for linked_alert in alerts):
+            if any(self._is_related(page, linked_alert) for linked_alert in alerts):
                 page.justified_at = now
                 continue
             self.is_resolving = True
@@ -707,18 +795,46 @@ class PageOracle:
                 text = f"{now - page.justified_at:.0f} s after its alerts ended"
                 raise Violation("false-alarm", f'the page "{page.title}" is still open {text}')
 
+    def _is_related(self, page: _Page, linked_alert: _LinkedAlert) -> bool:
+        """Return whether an alert may be a page's own, or is a total outage that hides one."""
+        names = _subjects_of(linked_alert.alert)
+        kind, subject = _alert_key(linked_alert.alert)
+        is_member_down = kind == "all-down" and subject.partition("@")[0] in page.member_names
+        fqdns = {name.partition("@")[0] for name in names}
+        fqdns &= self._ground_truth.balancers_by_name.keys()
+        is_outage = _alert_family(linked_alert.root_cause) == _OUTAGE_FAMILY
+        is_other_outage = is_outage and fqdns and fqdns.isdisjoint(page.member_names)
+        has_same_cause = self._may_have_joined(page, *_alert_key(linked_alert.root_cause))
+        return (
+            (is_member_down and "failover-blocked" in page.families)
+            or (has_same_cause and not is_other_outage)
+            or not linked_alert.related_keys.isdisjoint(page.named_keys | page.covered_keys)
+            or not names.isdisjoint(page.text_tokens)
+        )
+
+    def _may_have_unread_zone(self, page: _Page, alerts: Sequence[_LinkedAlert]) -> bool:
+        """Return whether the leader may be unable to read a zone at one of a page's providers."""
+        truth = self._ground_truth
+        providers = set(truth.scenario.providers if page.is_open_ended else page.providers)
+        providers.update(c.provider for c in truth.all_copies if c.name.fqdn in page.member_names)
+        keys = (_alert_key(one.alert) for one in alerts if _alert_family(one.alert) == _PROVIDER)
+        return (
+            _has_fault(self._active_causes(), providers)
+            # A zone that has not been found can be any zone.
+            or any(key[0] == "zone-unknown" or providers & self._providers_of(*key) for key in keys)
+            or any(
+                self._oracle.writable_from(copy, is_urgent=False) > truth.now()
+                for copy in truth.copies_by_key.values()
+            )
+        )
+
     def _may_lack_data(self, page: _Page, alerts: Sequence[_LinkedAlert]) -> bool:
         """Return whether dnslb may be unable to tell that a page's alerts have ended."""
         kinds = {kind for kind, _ in page.named_keys | page.covered_keys}
         kinds |= page.families - {_OUTAGE_FAMILY}
         balancers = self._ground_truth.balancers_by_name
-        is_zone_unread = any(_alert_family(linked.alert) == _PROVIDER for linked in alerts)
-        is_zone_unread |= any(cause[0] == "provider" for cause in self._active_causes())
-        is_zone_unread |= any(
-            self._oracle.writable_from(copy, is_urgent=False) > self._ground_truth.now()
-            for copy in self._ground_truth.copies_by_key.values()
-        )
-        is_zone_unread &= not (kinds and all(kind.startswith(_ZONELESS_KINDS) for kind in kinds))
+        is_zoneless = kinds and all(kind.startswith(_ZONELESS_KINDS) for kind in kinds)
+        is_zone_unread = not is_zoneless and self._may_have_unread_zone(page, alerts)
         # A follower cannot tell why a failed address is still in DNS.
         has_failure = not set(self._active_causes()).isdisjoint(
             ("server", server)
@@ -788,20 +904,8 @@ def _subjects_of(alert: Alert) -> set[str]:
     return {alert["subject"], facts.get("name") or alert["subject"], *facts.get("names", ())}
 
 
-def _is_related(page: _Page, linked_alert: _LinkedAlert, all_fqdns: AbstractSet[str]) -> bool:
-    """Return whether an alert may be one of a page's own, or is a total outage that hides one."""
-    names = _subjects_of(linked_alert.alert)
-    kind, subject = _alert_key(linked_alert.alert)
-    is_member_down = kind == "all-down" and subject.partition("@")[0] in page.member_names
-    family = _alert_family(linked_alert.root_cause)
-    fqdns = {name.partition("@")[0] for name in names} & all_fqdns
-    is_other_outage = family == _OUTAGE_FAMILY and fqdns and fqdns.isdisjoint(page.member_names)
-    return (
-        (is_member_down and "failover-blocked" in page.families)
-        or (family in page.families and not is_other_outage)
-        or not linked_alert.related_keys.isdisjoint(page.named_keys | page.covered_keys)
-        or not names.isdisjoint(page.text_tokens)
-    )
+def _has_fault(causes: Iterable[Cause], providers: AbstractSet[Provider]) -> bool:
+    return any(cause[0] == "provider" and cause[1] in providers for cause in causes)
 
 
 def _names_in(message: Mapping[str, Any]) -> set[str]:

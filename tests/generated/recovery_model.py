@@ -3,6 +3,8 @@
 The earliest time follows from the simulated world alone: a name that is down stays in its page
 until a server may have recovered, plus a quiet time that doubles with each certain return. The
 latest time waits for all health to be known, and doubles for each return that dnslb has logged.
+
+For rule 4, it also knows when each name may last have affected clients.
 """
 
 from __future__ import annotations
@@ -51,6 +53,9 @@ class RecoveryModel:
         self._slack_s = slack_s
         self._paged_names: dict[str, _PagedName] = {}
         self._may_be_up_at: dict[str, float] = {}
+        self._impaired_names: set[str] = set()
+        self.impaired_at_by_name: dict[str, float] = {}
+        """When dnslb may last have seen a failed or drained address in each name."""
         self.unsettled_at = LONG_AGO
         """When the leader last changed or may have lost its lease."""
 
@@ -65,12 +70,36 @@ class RecoveryModel:
         for fqdn in {*self._truth.balancers_by_name, *self._paged_names}:
             if self._may_be_up(fqdn):
                 self._may_be_up_at[fqdn] = now
+        self._update_impaired_names()
         for fqdn, name in self._paged_names.items():
             # The next leader knows the returns only of the alerts that were stored.
             is_stored = name.page_id and name.returned_at + STORE_S < now and self._can_store
             if self.unsettled_at > was_unsettled_at and not is_stored:
                 name.returns = 0
             self._update_name(fqdn, name)
+
+    def _update_impaired_names(self) -> None:
+        """Track each name from a failure of one of its addresses until it is known to be over."""
+        now = self._truth.now()
+        if now > self.unsettled_at + SAMPLE_S + self._slack_s:
+            self._impaired_names = {
+                n for n in self._impaired_names if not self.is_health_known([n])
+            }
+        for fqdn, balancer in self._truth.balancers_by_name.items():
+            entries = balancer.entries_by_server.values()
+            if not balancer.listed_entries or any(map(self._may_be_unusable, entries)):
+                self._impaired_names.add(fqdn)
+        self.impaired_at_by_name |= dict.fromkeys(self._impaired_names, now)
+
+    def _may_be_unusable(self, entry: ServerEntry) -> bool:
+        """Return whether an address is drained, or fails for at least one agent."""
+        truth = self._truth
+        if entry.override_kind or entry.is_cordoned:
+            return True
+        if not entry.is_listed and truth.servers[entry.server].failure_count:
+            return True  # No check may show its recovery.
+        states = {truth.state_seen_by(agent, entry.server) for agent in truth.scenario.agent_ids}
+        return not states <= {"up", "unroutable"}
 
     @property
     def _can_store(self) -> bool:
@@ -164,6 +193,10 @@ class RecoveryModel:
 
     def is_certainly_down(self, fqdn: str) -> bool:
         return not self._may_be_up(fqdn) and self._is_certain(fqdn, is_up=False)
+
+    def may_be_unknown(self, fqdn: str) -> bool:
+        """Return whether dnslb may see a name as neither healthy nor down."""
+        return not (self._is_certain(fqdn, is_up=True) or self.is_certainly_down(fqdn))
 
     def is_health_known(self, fqdns: Iterable[str]) -> bool:
         """Return whether dnslb certainly knows the health of every address of these names."""
