@@ -214,7 +214,7 @@ class _ProblemBuilder:
                 addresses=failed.union(address.address for address in view.down_addresses),
                 failed_wall=max((view.down_since[a] for a in served), default=-math.inf),
             )
-            if alert.kind == Kind.FAILOVER_BLOCKED and view.state == "unknown":
+            if alert.kind == Kind.FAILOVER_BLOCKED and view.state == "unknown" and not view.living:
                 problem = problem._replace(continues=(Kind.ALL_DOWN, alert.subject))
         is_harmful &= alert.severity == "critical"
         harm = alert.sentence if is_harmful or alert.kind == Kind.SIGNATURES_ENDED else ""

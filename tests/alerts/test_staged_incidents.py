@@ -240,6 +240,18 @@ def test_unknown_health_of_another_name_pages_during_an_outage():
     assert notifier.collect_incidents(2 * RESOLVE_S) == [f"firing failover blocked ({API})"]
 
 
+@pytest.mark.parametrize(("healthy_count", "outage"), [(0, ("all-down", WWW)), (1, None)])
+def test_only_a_name_without_a_healthy_address_continues_its_outage(healthy_count, outage):
+    notifier = NotifyingController(make_balancer(WWW, A))
+    notifier.sim.vote_all({A: "unknown"})
+    notifier.collect_incidents(70)
+    status = notifier.sim.status
+    # A CNAME whose target is unknown has that state even if another target is healthy.
+    view = replace(status.loadbalancers[WWW], living=healthy_count)
+    problems = problems_by_key(replace(status, loadbalancers={WWW: view}))
+    assert problems["failover-blocked", WWW].continues == outage
+
+
 def test_agents_that_are_lost_during_an_outage_page_once_under_their_own_title():
     notifier = NotifyingController(make_balancer(WWW, A))
     notifier.sim.vote_all({A: "down"})
