@@ -22,6 +22,7 @@ from dnslb.decide.state.override_expiry import OverrideExpiryTracker
 from dnslb.decide.state.undeclared_names import UndeclaredNames
 from dnslb.decide.state.write_ahead import WriteAheadState
 from dnslb.decide.zones.failure_backoff import RetryBackoff
+from dnslb.model.balancers.discovered_names import table_key
 from dnslb.model.cname import MANAGED_RTYPES
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import RRsetKey
@@ -210,10 +211,20 @@ class StoreClient:
     def may_delete_unused(self) -> bool:
         """Whether the stored checks and endpoints that our configuration does not use are obsolete.
 
-        The active configuration, or a load balancer that is invalid here, may still need them.
+        The active configuration, an active name that our file lacks, or a load balancer that is
+        invalid here may still need them.
         """
+        if self._lacks_active_names():
+            return False
         local_digest, active_digest = self._settings.digest, self.active_configuration.digest
         return (not local_digest or active_digest in ("", local_digest)) and self._settings.is_valid
+
+    def _lacks_active_names(self) -> bool:
+        """Return whether this replica's file lacks a name or table that is stored as active."""
+        if not self._settings.has_replicas:
+            return False
+        unknown_keys = self.facts.active_names.keys() - self._settings.by_name.keys()
+        return bool(unknown_keys.difference(map(table_key, self._settings.templates)))
 
     def _set_state(self, state: StoredState) -> None:
         self._state = state

@@ -10,7 +10,9 @@ from dnslb.decide.changes.active_names import ROLLOUT_S_MAX
 from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, StateLoaded
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.state.facts import Facts
+from tests.decide.auto_check_servers import auto_checked_balancer, report_responses
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
+from tests.decide.state.discovery_setup import discover_addresses, discovering_balancer
 
 WWW, API, SHOP = "www.example.org", "api.example.org", "shop.example.org"
 LACKS_NAME, RELEASED = ("critical", "leader-lacks-name"), ("warning", "released")
@@ -72,6 +74,30 @@ def test_release_confirms_the_removal() -> None:
     sim.wait(5)
     assert alerts(sim) == []
     assert sim.state.facts.active_names.keys() == {WWW}
+
+
+def test_missing_names_keep_their_checks_and_endpoints_until_they_are_released() -> None:
+    leader = start_leader(SHOP)
+    follower = start_follower(leader, SHOP)
+    new_lbs = (discovering_balancer(), auto_checked_balancer("192.0.2.1", name=API))
+    leader.settings = settings(*leader.settings.loadbalancers, *new_lbs, has_replicas=True)
+    leader.feed(SettingsChanged(leader.settings))
+    discover_addresses(leader, "192.0.2.1")
+    report_responses(leader, {"192.0.2.1": ("200", "200")})
+    leader.wait(5)
+    stored = leader.state.checkpoint
+    assert stored.checks
+    assert stored.found
+
+    sim = take_over(follower, leader)
+    assert sim.state.checkpoint.checks == stored.checks
+    assert sim.state.checkpoint.found == stored.found
+
+    assert sim.command("release", API).ok
+    assert sim.command("release", WWW).ok
+    sim.wait(5)
+    assert not sim.state.checkpoint.checks
+    assert not sim.state.checkpoint.found
 
 
 @pytest.mark.parametrize(("age_s", "alert"), [(0.0, LACKS_NAME), (ROLLOUT_S_MAX + 60, RELEASED)])
