@@ -58,11 +58,14 @@ def to_withdrawal(draft: ZoneDraft, d: RRsetDifference) -> Withdrawal:
     lb = d.balancer.lb
     # Both address families count, because one may replace the other.
     rrsets = (draft.zone.rrsets.get(RRsetKey(lb.name, rtype)) for rtype in lb.rtypes)
-    published_count = sum(len(rrset.values) for rrset in rrsets if rrset)
+    published_ips = {value for rrset in rrsets if rrset for value in rrset.values}
+    published_count = len(published_ips)
     max_share = lb.policy.max_withdraw
     # No source has dropped an address that another tool added.
     foreign_values = d.stray_values.difference(*d.owned.possible_values) if d.owned else frozenset()
-    has_shrunk = len(d.balancer.choice.addresses) < (published_count - len(foreign_values)) / 2
+    # Nor has it dropped one that is still listed, and leaves for its health or its priority.
+    remaining_ips = published_ips.intersection(lb.addresses).union(d.balancer.choice.addresses)
+    has_shrunk = len(remaining_ips) < (published_count - len(foreign_values)) / 2
     # While a source has no result, an address may be missing from the declarations by mistake.
     is_declared = bool(lb.table) and not lb.missing
     failed_removed = d.stray_values.intersection(d.balancer.failed_removed)

@@ -187,6 +187,27 @@ def test_replacing_the_only_ipv6_address_is_not_a_list_that_shrinks() -> None:
     assert (sim.dns(WWW), sim.dns(WWW, "AAAA"), sim.held_ids()) == ((IP_C,), (), [])
 
 
+def test_failed_addresses_that_are_still_listed_do_not_count_as_dropped() -> None:
+    """Rule 4.4 of `safety.md`."""
+    sim = published_sim(IP_A, IP_B, IP_C, IP_D)
+    assert sim.command("pause").ok
+    sim.vote_all({IP_A: "down", IP_B: "down"})
+    discover_addresses(sim, IP_A, IP_B, IP_C)
+    assert sim.command("resume").ok
+    sim.wait(5)
+    assert (sim.dns(WWW), sim.held_ids()) == ((IP_C,), [])
+
+
+def test_dropping_the_last_address_after_a_failure_is_held() -> None:
+    """Rule 4.4 of `safety.md`."""
+    sim = published_sim(IP_A, IP_B, when_all_down="none")
+    sim.vote_all({IP_B: "down"})
+    discover_addresses(sim, IP_B)
+    sim.wait(5)
+    assert sim.dns(WWW) == (IP_A,)
+    assert "held-withdrawal" in sim.alert_kinds()
+
+
 def test_address_that_another_tool_added_is_not_a_list_that_shrinks() -> None:
     """Rule 4.4 of `safety.md`."""
     sim = published_sim(IP_A, IP_B)
