@@ -25,6 +25,7 @@ class MemberSteps:
         self._oracle = runner.oracle
         self._installation = runner.installation
         self._running_members = runner.running_members
+        self._isolated_members: set[str] = set()
         self._term = 0
         self._awaits_election = False
         self._fast_poll_until = 0.0
@@ -82,6 +83,9 @@ class MemberSteps:
         was_running = bool(self._running_members)
         for member in self._installation.members:
             if member not in self._running_members:
+                if member in self._isolated_members:  # It still has the alerts of its isolation.
+                    self._isolated_members.remove(member)
+                    self._oracle.obstacle_tracker.record_obstacle_for_all(Obstacle.NO_LEADER)
                 self._truth.crash_loops.on_start(member)
                 await self._installation.start(member)
                 self._running_members.append(member)
@@ -112,7 +116,9 @@ class MemberSteps:
             self._note_member_loss(member, step.how, is_leader=member == leader)
         else:
             self._oracle.on_stop()
-        if step.how != "isolate":
+        if step.how == "isolate":
+            self._isolated_members.add(member)
+        else:
             keeps_files = not self._truth.scenario.lease_s  # A replica gets a new pod.
             is_killed = step.how == "kill"
             self._truth.crash_loops.on_stop(member, is_killed=is_killed, keeps_files=keeps_files)

@@ -288,14 +288,22 @@ class ObstacleTracker:
         )
 
     def _has_shrunk(self, copy: ProviderCopy, bounds: PublicationBounds) -> bool:
-        """Return whether a source has just dropped more addresses than its name has healthy."""
+        """Return whether a source has just dropped more addresses than its name has healthy.
+
+        The limit allows at least one withdrawal, which a failed address may have used.
+        """
         entries, now = copy.balancer.entries_by_server.values(), self._ground_truth.now()
         dropped_count = sum(
             not entry.is_listed and self._was_recently_in_dns(copy, entry.value)
             for entry in entries
         )
         healthy_count = sum(start_time <= now - 1 for start_time in bounds.required_from.values())
-        return copy.name.source in SOURCE_LAG_S and dropped_count > max(healthy_count, 1)
+        leaving_count = sum(
+            entry.value not in bounds.required_from and self._was_recently_in_dns(copy, entry.value)
+            for entry in entries
+        )
+        has_shrunk = dropped_count > healthy_count and leaving_count > 1
+        return copy.name.source in SOURCE_LAG_S and has_shrunk
 
     def _is_mass_failure(
         self,

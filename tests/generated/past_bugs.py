@@ -583,6 +583,51 @@ REGRESSION_SCENARIOS = {
         ),
         "file",
     ),
+    "the holder of a Lease forgets the auto-detected check of a name that its file lacks": Scenario(
+        9300397,
+        (*www_names(1, 2), Name("new", (3, 4), check="bare", later=True)),
+        (
+            START_STEP,
+            Step("hold_back"),
+            Step("grow", wait=10),
+            Step("stop", target="leader", how="term", wait=3),
+            Step("start", wait=1),
+            fail(3, 10),
+            Step("roll_out", wait=60),
+        ),
+        members=2,
+        lease_s=5,
+    ),
+    "a replica reports the Lease until its isolation has ended, which is no false alarm": Scenario(
+        9300511,
+        www_names(1, 2),
+        (
+            START_STEP,
+            Step("stop", target="leader", how="isolate", wait=60),
+            Step("start", wait=0.1),
+        ),
+        members=2,
+        lease_s=15,
+    ),
+    "the guard holds a last address that is dropped after a failure, which is no false alarm": (
+        Scenario(
+            9300555,
+            (Name("www.apps", (1, 2), source="targets", check="http", when_all_down="none"),),
+            (START_STEP, fail(2), Step("evacuate", target="www.apps.example.org", wait=10)),
+        )
+    ),
+    "the guard takes failed addresses for ones that their source has dropped": Scenario(
+        1,
+        www_names(1, 2, 3, source="file"),
+        (
+            START_STEP,
+            Step("break", how="down", wait=0),
+            fail(1, 0),
+            fail(2, 0),
+            Step("replace", 3, WWW, "7", wait=10),
+            Step("repair"),
+        ),
+    ),
     "an outage resolves when the quorum of agents is lost": Scenario(
         1,
         www_names(1),
