@@ -241,16 +241,16 @@ class EndpointDiscovery:
                 self._report_targets({source: targets})
             else:
                 pending_since_mono = None
-            known_targets = self.targets.get(source, ())
+            stored_count = len(self.targets.get(source, ()))
             if is_save_overdue:
                 text = (
                     f"the new endpoint list from {source} is not in effect yet, because dnslb "
                     f"could not save it within {UNUSED_S_MAX:g} s"
                 )
                 next_step = "run dnslbctl events to see why saving fails; dnslb keeps retrying"
-                self._raise_alert(source, text, len(known_targets), next_step)
+                self._raise_alert(source, text, stored_count, next_step)
             else:
-                self._report_problems(source, problems, len(known_targets))
+                self._report_problems(source, problems, stored_count)
             if problems or is_save_overdue or (targets and pending_since_mono is None):
                 self._responded_sources.add(source)
                 if self._sources <= self._responded_sources:
