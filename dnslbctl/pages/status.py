@@ -374,7 +374,7 @@ def _lb_counts_row(
 
 def _agents_cell(agents: Sequence[messages.Agent]) -> Cell:
     if not agents:
-        return "no health agents are configured", "warn"
+        return "no health agents yet", "warn"
     stale_agents = [agent for agent in agents if not agent["fresh"]]
     suspect_agents = [agent for agent in agents if agent["suspect"]]
     text = f"{len(agents) - len(stale_agents)} of {len(agents)} reporting"

@@ -74,7 +74,7 @@ def describe_gate_wait(state: GateState, settings: Settings) -> str:
     total = len(settings.agents)
     if state is GateState.AFTER_STALL:
         subject = "dnslb was briefly unresponsive (event loop stall), so withdrawals"
-    if total == 1:
+    if total <= 1:
         return f"{subject} wait until every endpoint has been checked"
     return f"{subject} wait until {settings.quorum} of {total} agents have checked every endpoint"
 
@@ -84,7 +84,7 @@ def describe_gate(gate: StartupGate, settings: Settings) -> str | None:
     if not gate.is_waiting:
         return None
     text = describe_gate_wait(gate.state, settings)
-    has_count = gate.waiting_since_mono is not None and len(settings.agents) != 1
+    has_count = gate.waiting_since_mono is not None and len(settings.agents) > 1
     return f"{text} ({gate.finished_agent_count} finished so far)" if has_count else text
 
 

@@ -215,3 +215,8 @@ def test_missing_agents_raise_no_warning_during_the_startup_grace_period() -> No
     assert sim.status.attention == ()
     sim.wait(60, keep_fresh=False)
     assert {"critical", "warning"} <= {alert.severity for alert in sim.status.attention}
+
+
+def test_member_without_a_list_of_agents_yet_does_not_count_them() -> None:
+    sim = ControllerSim(settings(make_balancer(WWW, IP_A), agents=())).start()
+    assert sim.status.gate == "DNS updates wait until every endpoint has been checked"
