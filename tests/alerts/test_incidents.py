@@ -201,6 +201,7 @@ def test_incident_is_sent_again_only_when_it_first_affects_clients(poller, leade
     assert poller.wait(200) == []
 
 
+@pytest.mark.slow
 def test_alerts_beyond_those_that_are_stored_still_keep_the_incident_open(poller) -> None:
     keys = [("no-zone", f"n{n}") for n in range(STORED_ALERTS_MAX + 1)]
     poller.fire(*keys)

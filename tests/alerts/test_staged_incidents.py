@@ -157,6 +157,7 @@ def test_delayed_page_names_an_outage_that_has_become_a_warning():
     assert notification.alerts[0].sentence.startswith(f"{WWW} is down")
 
 
+@pytest.mark.slow
 def test_site_that_fails_gradually_is_one_incident():
     addresses = (A, B, IP_C, IP_D)
     notifier = NotifyingController(
@@ -178,6 +179,7 @@ def test_site_that_fails_gradually_is_one_incident():
     ]
 
 
+@pytest.mark.slow
 def test_page_does_not_wait_for_a_site_that_failed_earlier():
     notifier = NotifyingController(
         make_balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B)),
@@ -217,6 +219,7 @@ def test_alerts_that_the_status_only_counts_stay_in_their_incident_after_a_leade
     assert notifier.collect_incidents(STARTUP_GRACE_S + 10) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["recovery", "removal"])
 def test_unknown_health_does_not_resolve_an_outage(ending):
     notifier = NotifyingController(make_balancer(WWW, A), make_balancer(API, B))
@@ -266,6 +269,7 @@ def test_agents_that_are_lost_during_an_outage_page_once_under_their_own_title()
     assert messages == ["firing too few agents reporting"]
 
 
+@pytest.mark.slow
 def test_unknown_health_of_a_failed_address_does_not_resolve_its_site():
     notifier = NotifyingController(make_balancer(WWW, site_endpoint("fra", A), B))
     notifier.sim.vote_all({A: "down"})
@@ -282,6 +286,7 @@ def test_site_whose_recovered_address_is_drained_is_known_not_to_be_down():
     assert not may_still_be_true(sim.status, ("site-down", "fra"), frozenset())
 
 
+@pytest.mark.slow
 def test_held_withdrawal_does_not_resolve_while_the_next_leader_cannot_read_the_zone():
     lb = make_balancer(WWW, A, B, IP_C, max_withdraw=0.0)
     notifier = NotifyingController(lb, guard=GuardSettings(1.0))
@@ -303,6 +308,7 @@ def test_zone_that_was_read_before_a_failure_counts_as_unread():
     assert not may_still_be_true(sim.status, ("failover-blocked", WWW), frozenset({A}))
 
 
+@pytest.mark.slow
 def test_provider_error_is_sent_again_when_it_first_blocks_a_failover():
     notifier = NotifyingController(make_balancer(WWW, A, B))
     notifier.sim.refuse_reads("the provider answered 503")
@@ -449,6 +455,7 @@ def test_endpoint_failure_that_becomes_an_outage_keeps_its_id_until_all_recover(
     assert notifier.collect_incidents(70) == [message.replace("firing", "resolved")]
 
 
+@pytest.mark.slow
 def test_warning_about_further_servers_stays_apart_from_an_outage():
     lbs = (make_balancer(WWW, A, B), make_balancer(API, IP_C, IP_D))
     notifier = NotifyingController(*lbs, warn_below=1.0)
@@ -498,6 +505,7 @@ def test_suspect_agent_has_not_recovered_while_it_has_no_vote():
     assert not may_still_be_true(sim.status, ("agent-suspect", "a1"), frozenset())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first_votes", "later_votes", "is_sent_again"),
     [

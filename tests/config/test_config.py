@@ -79,6 +79,7 @@ def test_config_problems_are_raised_as_one_config_error(loader: ConfigLoader) ->
     assert str(exc_info.value).count("\n") == 2
 
 
+@pytest.mark.slow
 def test_number_of_reported_errors_is_capped(loader: ConfigLoader) -> None:
     toml = "\n".join(f"x{i} = 1" for i in range(PROBLEMS_MAX + 7))
     problems = loader.problems(toml)

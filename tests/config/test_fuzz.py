@@ -132,6 +132,7 @@ def test_any_arguments_load_or_give_clean_errors(argv: list[str]) -> None:
     load_and_check([*MINIMAL_ARGV, *argv])
 
 
+@pytest.mark.slow
 @given(
     st.dictionaries(
         FLAG_NAMES.map(lambda name: FLAGS_BY_NAME[name].env_variable), TEXTS, max_size=6

@@ -66,6 +66,7 @@ def test_deadlines_keep_advancing_while_a_zone_is_unreadable() -> None:
     sim.wait(600)
 
 
+@pytest.mark.slow
 def test_override_without_expiry_raises_a_reminder_alert_on_time() -> None:
     sim = ControllerSim(
         settings(make_balancer(WWW, IP_A, IP_B), download_interval_s=86400.0)

@@ -405,6 +405,7 @@ async def lapse_lease(harness: DiscoveryHarness, stored_meanwhile: DiscoveredTar
     await trio.sleep(61)
 
 
+@pytest.mark.slow
 async def test_lapses_of_the_lease_do_not_keep_a_removed_address(autojump_clock: MockClock) -> None:
     harness = DiscoveryHarness(NAME)
     harness.resolver.addresses_by_name[NAME] = (IP_A, IP_B)

@@ -81,6 +81,7 @@ def path_env_value(daemon: Daemon) -> str:
     return f"{daemon.path.parent}/bin:/usr/bin:/bin"
 
 
+@pytest.mark.slow
 def test_bash_offers_matching_candidates(daemon: Daemon) -> None:
     assert bash_completions(daemon, "dnslbctl dr") == ["drain", "drop"]
     assert bash_completions(daemon, 'dnslbctl pause --reason "new disk" api') == ["api.example.org"]

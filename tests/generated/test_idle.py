@@ -24,6 +24,7 @@ def measure_idle_rates(member_count: int) -> list[dict[str, float]]:
     return sorted(json.loads(result.stdout), key=itemgetter("task_steps"), reverse=True)
 
 
+@pytest.mark.slow
 def test_idle_instance_wakes_up_rarely() -> None:
     (rates,) = measure_idle_rates(1)
     assert 2 < rates["wake_ups"] < 12.5

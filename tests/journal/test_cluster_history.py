@@ -118,6 +118,7 @@ def test_availability_covers_the_time_in_which_a_member_did_not_run(cluster) -> 
     )
 
 
+@pytest.mark.slow
 def test_history_response_reports_start_of_coverage(cluster) -> None:
     """m3 is new, and knows nothing itself."""
     queries, start_wall = cluster.queries_of("m3", "m1"), cluster.start_wall

@@ -175,6 +175,7 @@ async def read_published_addresses(path: str) -> list[tuple[str, ...]]:
     return addresses
 
 
+@pytest.mark.slow
 def test_single_hosted_zone_needs_no_id(moto_route53: MotoRoute53) -> None:
     add_zone(moto_route53, AWS_NAME_SERVER, "192.0.2.1")
     assert generate_config().keys() == {"election", "provider", "route53-url", "owner-id", "lb"}

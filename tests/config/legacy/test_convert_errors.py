@@ -27,6 +27,7 @@ def conversion_errors(text: str) -> list[str]:
     return [str(problem) for problem in exc_info.value.problems]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "message"),
     [

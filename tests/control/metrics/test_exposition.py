@@ -22,6 +22,7 @@ def test_output_is_parsed_by_prometheus_client(samples: dict[str, float], help_:
     assert {s.labels["label"]: s.value for s in parsed_family.samples} == samples
 
 
+@pytest.mark.slow
 @given(TEXT, TEXT)
 def test_two_labels_survive_round_trip(one: str, two: str) -> None:
     family = Family("some_name", "gauge", "", ("a", "b"), {(one, two): 1})

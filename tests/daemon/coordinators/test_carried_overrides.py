@@ -55,6 +55,7 @@ async def assert_nothing_is_left(raft_dir: Path) -> None:
     assert not await trio.Path(raft_dir / HANDOVER_FILE_NAME).exists()
 
 
+@pytest.mark.slow
 async def test_overrides_and_markers_are_stored_after_many_temporary_errors(raft_dir: Path) -> None:
     leader = Leader()
     errors = [NoLeader("electing"), CommandRefused("starting")] * 10
@@ -85,6 +86,7 @@ async def test_retry_after_a_lost_response_does_not_revive_a_cleared_drain(raft_
     await assert_nothing_is_left(raft_dir)
 
 
+@pytest.mark.slow
 async def test_handover_to_an_older_leader_ends_with_the_commands_to_repeat(
     raft_dir: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -163,6 +163,7 @@ async def test_each_member_notifies_once_about_missing_leader(autojump_clock: Mo
         assert member.notifications == ["resolved raft-no-leader"]
 
 
+@pytest.mark.slow
 async def test_failing_receiver_raises_alert_until_delivery_succeeds(
     autojump_clock: MockClock,
 ) -> None:

@@ -63,6 +63,7 @@ def assert_shop_fails_over(sim):
     assert (sim.dns(SHOP), sim.held_ids()) == ((STANDBY_IP,), [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 @pytest.mark.parametrize("standby", [(STANDBY_IP,), ()], ids=["one cluster", "all clusters"])
 def test_failures_stop_counting_when_the_team_leaves(standby, should_restart):

@@ -170,6 +170,7 @@ NAME = "www.example.org"
 TWENTY_IPS = [f"192.0.2.{number}" for number in range(1, 21)]
 
 
+@pytest.mark.slow
 def test_a_rolling_restart_is_not_held() -> None:
     """More addresses are withdrawn within a minute than the limit allows at once, but each
     recovers.

@@ -37,6 +37,7 @@ def relabelled_sim() -> ControllerSim:
     return reload(sim, RELABELLED)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["drain", "force-down"])
 @pytest.mark.parametrize("change", [reload, restart])
 @pytest.mark.parametrize("new_site", ["fra-1", "ams", ""])

@@ -72,6 +72,7 @@ def restart_controller(sim: ControllerSim) -> ControllerSim:
     return new_sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 @pytest.mark.parametrize(
     ("earlier_line", "later_line"),
@@ -323,6 +324,7 @@ def test_concurrent_drains_cannot_remove_every_healthy_address(sim: ControllerSi
     assert [sim.responses_by_ticket[ticket].ok for ticket in tickets] == [True, True, False]
 
 
+@pytest.mark.slow
 def test_command_older_than_the_history_is_refused_unless_it_changes_nothing(
     sim: ControllerSim,
 ) -> None:
@@ -338,6 +340,7 @@ def test_command_older_than_the_history_is_refused_unless_it_changes_nothing(
     assert run_command(sim, drain_command).ok
 
 
+@pytest.mark.slow
 def test_drains_issued_while_all_members_restart_apply_despite_a_full_history(
     sim: ControllerSim,
 ) -> None:

@@ -119,6 +119,7 @@ HeldChangeSetup = Callable[[], tuple[ControllerSim, Votes]]
 Transition = Callable[[ControllerSim, Votes], ControllerSim]
 
 
+@pytest.mark.slow
 @each_hold_kind
 @each_transition
 @pytest.mark.parametrize("storing_version", ["this release", "0.3.0"])
@@ -184,6 +185,7 @@ def test_rejected_configuration_stays_rejected_while_another_member_leads() -> N
     )
 
 
+@pytest.mark.slow
 @each_hold_kind
 @each_transition
 def test_approval_given_during_a_pause_survives_restart_and_leader_change(

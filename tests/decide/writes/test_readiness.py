@@ -151,6 +151,7 @@ def test_alert_ends_when_another_instance_leads() -> None:
     assert sim.readiness_alerts() == []
 
 
+@pytest.mark.slow
 def test_failed_readiness_check_is_retried_sooner_only_if_reads_are_cheap() -> None:
     cheap_sim = start_sim(
         {NAMES[0]: INCLUDE_BLOCKER}, capabilities=Capabilities(refused_s_max=10.0)
@@ -175,6 +176,7 @@ def test_blocked_names_do_not_delay_the_others(blocked_names: list[str]) -> None
     assert (len(sim.applied_plans), sim.write_attempts) == (1, 2)
 
 
+@pytest.mark.slow
 def test_blocked_name_with_unknown_write_outcomes_does_not_delay_a_later_failover() -> None:
     sim = start_sim({NAMES[0]: INCLUDE_BLOCKER})
     sim.failure = Failure("unknown", "no signed response")
@@ -288,6 +290,7 @@ def test_zone_that_keeps_failing_is_critical_within_seconds(failures_attribute: 
         assert alert.severity == severity
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scope", [(), ("example.org",)], ids=["everything", "zone"])
 def test_marker_of_a_paused_zone_is_written_only_after_resume(scope: tuple[str, ...]) -> None:
     sim = start_sim({NAMES[0]: INCLUDE_BLOCKER}, capabilities=Capabilities(marked=True))

@@ -159,6 +159,7 @@ def test_proxied_name_is_read_although_its_zone_is_verified() -> None:
     assert sim.zones_read == [ZONE] * 2
 
 
+@pytest.mark.slow
 def test_reads_stay_within_half_of_the_rate_limit_and_delay_no_withdrawal() -> None:
     """Rule 3.15 of `safety.md`."""
     zones = tuple(f"zone{n}.example" for n in range(8))

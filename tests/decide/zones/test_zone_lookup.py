@@ -62,6 +62,7 @@ def test_fast_zone_lookups_cause_one_zone_read() -> None:
     assert all(sim.dns(name) for name in sim.pending_names)
 
 
+@pytest.mark.slow
 def test_slow_zone_lookups_cause_at_most_one_zone_read_per_second() -> None:
     sim = slow_lookup_sim()
     reads = zone_reads(sim.finish_lookups(0.02))

@@ -174,6 +174,7 @@ def test_child_zone_merged_into_its_parent_is_detected() -> None:
     assert_failover_works(sim)
 
 
+@pytest.mark.slow
 def test_names_recover_when_a_missing_zone_reappears() -> None:
     """While no server has the zone, its names stay assigned to it, and no other zone is touched."""
     sim = zone_move_sim(ORG, SUB)

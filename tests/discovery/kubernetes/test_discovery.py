@@ -495,6 +495,7 @@ async def test_internal_address_of_two_nodes_is_reported_unless_one_is_checked_e
         assert not leader.alert_text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "status", "addresses", "alert"),
     [

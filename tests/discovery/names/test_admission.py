@@ -389,6 +389,7 @@ def random_object(rng, namespace, name):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_admitting_only_the_changes_equals_admitting_everything(seed):
     rng = random.Random(seed)

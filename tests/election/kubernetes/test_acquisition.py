@@ -60,6 +60,7 @@ async def test_lease_with_a_maxed_out_transition_counter_raises_an_alert(
         assert not member.alerts.active_alerts_by_kind
 
 
+@pytest.mark.slow
 async def test_single_instance_reacquires_the_lease_in_a_new_term_after_resigning(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:
@@ -73,6 +74,7 @@ async def test_single_instance_reacquires_the_lease_in_a_new_term_after_resignin
             assert holder.lease.term == term
 
 
+@pytest.mark.slow
 async def test_resigning_just_after_lease_expiry_still_ends_the_term(
     api_server: InMemoryApiServer, autojump_clock: MockClock
 ) -> None:

@@ -241,6 +241,7 @@ def lease_json(**fields: object) -> bytes:
     return json.dumps({**document, **fields}).encode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "body",
     [

@@ -295,6 +295,7 @@ def test_cleanup_runs_once_whether_registered_before_or_after_abandonment() -> N
 # ----------------------------------------------------------------------------- least privilege
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("resource", ["leases", "configmaps"])
 @pytest.mark.parametrize("verb", ["create", "update", "get", "list", "watch"])
 async def test_each_permission_of_the_role_is_needed(

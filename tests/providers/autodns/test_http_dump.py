@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from urllib.parse import quote
 
+import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.providers.common.http_dump import BODY_LENGTH_MAX, HttpDumpFormatter
@@ -33,6 +34,7 @@ def test_bodies_of_private_calls_are_hidden_whole() -> None:
     assert formatter.response(200, {}, b"anything").splitlines()[-1] == "< ***"
 
 
+@pytest.mark.slow
 @given(SECRET_STRATEGY, st.text(max_size=10))
 def test_echoed_secret_is_redacted_in_every_encoding(secret: str, around: str) -> None:
     formatter = HttpDumpFormatter([secret])

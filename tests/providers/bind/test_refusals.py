@@ -300,6 +300,7 @@ WRONG_KEY_CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", PROVIDER_OPERATIONS.values(), ids=PROVIDER_OPERATIONS)
 @pytest.mark.parametrize(("key", "message"), WRONG_KEY_CASES, ids=["name", "algorithm", "secret"])
 async def test_wrong_key_is_refused_with_its_cause(
@@ -310,6 +311,7 @@ async def test_wrong_key_is_refused_with_its_cause(
         await assert_refused(server, operation(provider), ProviderRefusal, message, "same")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", PROVIDER_OPERATIONS.values(), ids=PROVIDER_OPERATIONS)
 @pytest.mark.parametrize("skew_s", [-400.0, 400.0])
 async def test_clock_skew_is_a_temporary_error_that_suggests_ntp(

@@ -89,6 +89,7 @@ async def test_failover_takes_three_calls(
     assert stored_addresses(provider_harness) == ["192.0.2.1"]
 
 
+@pytest.mark.slow
 async def test_fifty_names_share_one_batch(provider_harness: Route53Harness) -> None:
     provider_harness.add_filler_names(50)
     rrsets = [address_rrset(f"host{i}.{ZONE}", "198.51.100.1") for i in range(50)]

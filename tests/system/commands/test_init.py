@@ -193,7 +193,6 @@ def test_init_generates_configuration_for_a_dynamic_zone(
     assert result.returncode == 0
 
 
-@pytest.mark.smoke
 def test_init_generates_configuration_for_a_static_zone_file(
     sites: tuple[InitTestHost, InitTestHost],
 ) -> None:

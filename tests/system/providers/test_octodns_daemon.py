@@ -61,7 +61,6 @@ def deployment(tmp_path: Path) -> Iterator[OctodnsDeployment]:
     harness.instance.close()
 
 
-@pytest.mark.smoke
 def test_failover_and_recovery_leave_foreign_records_unchanged(
     deployment: OctodnsDeployment,
 ) -> None:

@@ -38,7 +38,6 @@ def fail_over_without_the_leader(members, dns_setup, proxy, leader, successor):
     assert f"{leader} handed the leadership over to {successor}" in members[leader].log
 
 
-@pytest.mark.smoke
 def test_raft_leader_hands_over_to_the_member_that_reaches_bind(
     start_named, tmp_path, make_cluster
 ):

@@ -338,6 +338,7 @@ def test_failure_after_the_grouping_window_is_a_separate_outage() -> None:
     }
 
 
+@pytest.mark.slow
 def test_continuous_failures_start_a_new_outage_after_the_maximum_duration() -> None:
     sim = sim_with_many_lbs()
     for i in range(20):

@@ -324,6 +324,7 @@ def test_new_leaders_wait_is_excluded():
     assert_fires_after(sim, 50)
 
 
+@pytest.mark.slow
 def test_damping_of_the_alternative_and_recovery_from_a_total_outage_are_excluded():
     """Safety rules 4.7 and 4.9."""
     sim = healthy_sim(

@@ -93,6 +93,7 @@ def test_delta_for_elapsed_time_alone_is_under_100_bytes() -> None:
     assert now(machine) == guard_memory(7.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "new_memory",
     [

@@ -82,6 +82,7 @@ def mysql_error_packet(code: int, message: str, sequence_id: int = 0) -> bytes:
     return len(body).to_bytes(3, "little") + bytes([sequence_id]) + body
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("service", "response", "message"),
     [
