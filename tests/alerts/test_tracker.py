@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.alerts.problems import Problem
+from dnslb.alerts.problems import Problem, digest
 from dnslb.alerts.root_causes import Key
 from dnslb.alerts.tracker import IncidentTracker
 from dnslb.api.alert_kinds import Kind
@@ -174,3 +174,25 @@ def test_new_leader_gives_another_outage_its_own_id():
     member.run(1, ALL_DOWN, other_outage, is_leader=False)
     member.run(11, ALL_DOWN, other_outage, is_leader=True)
     assert len(set(member.messages)) == 2
+
+
+def states_sent(*stages: dict[Key, Problem]) -> list[tuple[str, str]]:
+    """Return the state and kind of a leader's messages, if each stage lasts 15 s."""
+    tracker = IncidentTracker((), "example", lambda: 1, START)
+    messages = []
+    for second in range(15 * len(stages)):
+        now = START.advanced_by(second)
+        tracker.update(stages[second // 15], now, is_leader=True, can_send=True)
+        for log, message in list(tracker.due(now, None)):
+            tracker.record_delivery(log, message, now)
+            messages.append((message.state, message.incident.kind))
+    return messages
+
+
+def test_quoted_obstacle_that_becomes_critical_does_not_page_again():
+    key = (Kind.FAILOVER_BLOCKED, "www")
+    alert = StatusAlert.new("critical", *key, "bad", "look")
+    blocked = Problem(alert, key, obstacles=frozenset({digest(*ZONE_ERROR)}))
+    error = Problem(StatusAlert.new("critical", *ZONE_ERROR, "bad", "look"), ZONE_ERROR)
+    later_problems = {ZONE_ERROR: error, key: Problem(error.alert, ZONE_ERROR)}
+    assert states_sent({key: blocked}, later_problems) == [("firing", Kind.FAILOVER_BLOCKED)]
