@@ -71,14 +71,19 @@ def check_site_drain(drains: DrainedAddresses) -> None:
 
 def _needs_other_drained(balancer: Balancer, addresses: AbstractSet[str]) -> bool:
     """Return whether a site's drain leaves only last resorts that were drained earlier."""
+    if not balancer.working_addresses.isdisjoint(balancer.choice.addresses):
+        return False
+    overrides = balancer.overrides.active
+    drained = {address for address, override in overrides.items() if override.kind == "drain"}
+    if balancer.lb.policy.when_all_down == "all" and balancer.dampers.keys() <= drained | addresses:
+        # That policy publishes every address once all are drained.
+        return bool(drained.difference(balancer.choice.addresses))
     in_service = balancer.healthy | balancer.unknown
     if not in_service or in_service - addresses:
         return False
-    if not balancer.working_addresses.isdisjoint(balancer.choice.addresses):
-        return False
     return any(
         override.has_last_resort and balancer.dampers[address].damped_state == "healthy"
-        for address, override in balancer.overrides.active.items()
+        for address, override in overrides.items()
         if address in balancer.excluded and address in balancer.dampers
     )
 

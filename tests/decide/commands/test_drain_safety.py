@@ -135,6 +135,19 @@ def test_site_drain_that_brings_a_drained_address_back_needs_confirmation() -> N
     assert sim.dns(WWW) == (IP_1,)
 
 
+@pytest.mark.parametrize("vote", ["unknown", "down"])
+def test_site_drain_that_makes_when_all_down_publish_all_needs_confirmation(vote: str) -> None:
+    lb = with_sites(WWW, {IP_1: "ams", IP_2: "fra"})
+    sim = start(replace(lb, policy=replace(lb.policy, when_all_down="all")))
+    assert sim.command("drain", IP_1).ok
+    sim.vote_all(vote)
+    response = sim.command("drain", "site:fra")
+    assert response.sentence.startswith(f"a drained address may return to DNS for {WWW}")
+    assert sim.dns(WWW) == (IP_2,)
+    assert sim.command("drain", "site:fra", insist=True).ok
+    assert sim.dns(WWW) == (IP_1, IP_2)
+
+
 def test_failed_address_can_be_drained_while_it_waits_out_down_after() -> None:
     lb = with_sites(WWW, SITES)
     sim = start(replace(lb, policy=replace(lb.policy, min_published=3, down_after_s=60.0)))
