@@ -64,6 +64,7 @@ class _CopiedBalancer:
     context: EvaluationContext
     healthy_before: int
     desired_before: tuple[str, ...]
+    published_before: tuple[str, ...] | None
     explanation: str = ""
 
 
@@ -172,6 +173,8 @@ class Forecaster:
             if name not in balancers.by_name:
                 return
             self._copies_by_name[name] = self._copy_balancer(balancers.by_name[name])
+        else:
+            self._assume_written(name)
         entry = self._copies_by_name[name]
         balancer = entry.balancer
         self._balancers_by_name[name] = balancer
@@ -180,6 +183,13 @@ class Forecaster:
             explainer = SelectionExplainer(result.inputs, balancer.choice, result.states.unchecked)
             entry.explanation = explainer.sentence()
         yield
+
+    def _assume_written(self, name: str) -> None:
+        """Let the next command see the records that the earlier ones have led to."""
+        entry = self._copies_by_name[name]
+        if entry.published_before is not None:
+            outcome = self._describe_name(name, self._plan([name]) if self._is_leader else {})
+            entry.context = replace(entry.context, dns_addrs=tuple(sorted(outcome.after)))
 
     def _copy_balancer(self, balancer: Balancer) -> _CopiedBalancer:
         lb = balancer.lb
@@ -190,7 +200,8 @@ class Forecaster:
         memo: dict[int, object] = {id(value): value for value in shared}
         memo[id(context.outages)] = self._decisions.guard.outages
         copies = copy.deepcopy((balancer, context), memo)
-        return _CopiedBalancer(*copies, len(balancer.working_addresses), balancer.choice.addresses)
+        healthy_count = len(balancer.working_addresses)
+        return _CopiedBalancer(*copies, healthy_count, balancer.choice.addresses, context.dns_addrs)
 
     # ---------------------------------------------------------------------------------------- holds
 
@@ -254,7 +265,7 @@ class Forecaster:
                 name, owned, owned, frozenset(), ttl=self._parts.store.owned_ttl(name)[0]
             )
         balancer = entry.balancer
-        published = entry.context.dns_addrs
+        published = entry.published_before
         desired = frozenset(balancer.choice.addresses)
         votes = zip(balancer.lb.endpoints, balancer.health.states, strict=True)
         overrides = balancer.overrides.active
