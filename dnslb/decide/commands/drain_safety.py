@@ -33,6 +33,8 @@ def check_endpoint_drain(
             refusals.append(refusal)
         elif not is_confirmed and (risk := _describe_risk(balancer, addresses)):
             risks.append(risk)
+        elif not is_confirmed and _may_republish(balancer, addresses, is_site=False):
+            risks.append(_describe_return([balancer.lb.name]))
         else:
             safe_names.append(balancer.lb.name)
     if refusals:
@@ -61,30 +63,36 @@ def check_site_drain(drains: DrainedAddresses) -> None:
         problems.append(
             f"this drain would leave {join_limited(names)} with no known healthy address"
         )
-    if names := [b.lb.name for b, addresses in drains if _needs_other_drained(b, addresses)]:
-        problems.append(
-            f"a drained address may return to DNS for {join_limited(names)} as a last resort"
-        )
+    if names := [b.lb.name for b, ips in drains if _may_republish(b, ips, is_site=True)]:
+        problems.append(_describe_return(names))
     if problems:
         raise ConfirmationRequired(", and ".join(problems), "use --yes to drain the site anyway")
 
 
-def _needs_other_drained(balancer: Balancer, addresses: AbstractSet[str]) -> bool:
-    """Return whether a site's drain leaves only last resorts that were drained earlier."""
-    if not balancer.working_addresses.isdisjoint(balancer.choice.addresses):
+def _describe_return(names: Sequence[str]) -> str:
+    return f"a drained address may return to DNS for {join_limited(names)} as a last resort"
+
+
+def _may_republish(balancer: Balancer, addresses: AbstractSet[str], *, is_site: bool) -> bool:
+    """Return whether a drain leaves only last resorts that an override keeps out of DNS."""
+    selected = frozenset(balancer.choice.addresses)
+    published = None if balancer.view is None else balancer.view.published
+    serving = selected if published is None else selected.intersection(published)
+    if not balancer.working_addresses.isdisjoint(serving):
         return False
     overrides = balancer.overrides.active
     drained = {address for address, override in overrides.items() if override.kind == "drain"}
     if balancer.lb.policy.when_all_down == "all" and balancer.dampers.keys() <= drained | addresses:
         # That policy publishes every address once all are drained.
-        return bool(drained.difference(balancer.choice.addresses))
-    in_service = balancer.healthy | balancer.unknown
-    if not in_service or in_service - addresses:
+        return bool(drained - selected)
+    if (balancer.healthy | balancer.unknown) - addresses:
         return False
+    # The drain replaces other overrides of its addresses, and only a site's has a last resort.
     return any(
-        override.has_last_resort and balancer.dampers[address].damped_state == "healthy"
-        for address, override in overrides.items()
-        if address in balancer.excluded and address in balancer.dampers
+        balancer.dampers[address].damped_state == "healthy"
+        for address in balancer.excluded - selected
+        if address in balancer.dampers and address in overrides
+        if (is_site if address in addresses else overrides[address].has_last_resort)
     )
 
 

@@ -22,6 +22,7 @@ NAMES = [f"{label}.example.org" for label in "abc"]
 ADDRESSES = [f"192.0.2.{octet}" for octet in range(1, 6)]
 SITES = ["ams", "fra"]
 STEPS_PER_SEED = 12
+PAST_BUG_SEEDS = (48, 103, 110, 213, 298)
 
 
 def random_balancer(rng: random.Random, name: str) -> LoadBalancer:
@@ -169,7 +170,11 @@ def check_one_forecast(state: RandomRun) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "seed", [*range(15), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(15, 300))]
+    "seed",
+    [
+        seed if seed < 15 or seed in PAST_BUG_SEEDS else pytest.param(seed, marks=pytest.mark.long)
+        for seed in range(300)
+    ],
 )
 def test_forecast_matches_the_result_of_then_running_the_commands(seed: int) -> None:
     state = RandomRun(seed)
