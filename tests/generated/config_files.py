@@ -110,6 +110,7 @@ def _member_settings(scenario: Scenario, directory: Path, member: str) -> dict[s
         "control-socket": str(directory / f"{member}.sock"),
         "port": 0,
         "owner-id": "generated",
+        **({"warn-below": "100%"} if scenario.warns_below else {}),
         **({} if scenario.journal else {"journal-max-age": 0}),
     }
     if scenario.members == 1:

@@ -108,7 +108,8 @@ LEFTOVER_WEIGHTS = {
 
 
 def generate_scenario(seed: int) -> Scenario:
-    return _with_receiver_fault(_ScenarioGenerator(seed).make_scenario())
+    scenario = _with_receiver_fault(_ScenarioGenerator(seed).make_scenario())
+    return replace(scenario, warns_below=random.Random(f"warnings {seed}").random() < 1 / 3)
 
 
 def _with_receiver_fault(scenario: Scenario) -> Scenario:

@@ -130,6 +130,17 @@ UNKNOWN_NAMES_SCENARIO = Scenario(
     ),
 )
 """A blocked failover that ends while that of another name continues."""
+ESCALATING_SCENARIO = Scenario(
+    1,
+    (Name("www", (1, 2)),),
+    (
+        Step("start", wait=70),
+        Step("fail", 1, how="refused", wait=90),
+        Step("fail", 2, how="refused", wait=30),
+    ),
+    warns_below=True,
+)
+"""A warning that becomes an outage."""
 
 
 class Mutation(NamedTuple):
@@ -204,6 +215,11 @@ WORSENING_MUTATIONS = {
         f"{_LOG}._update_group", _update_group_with(affects_clients=False), "is no worse"
     ),
 }
+ESCALATING_MUTATIONS = {
+    "an outage gets a new id": Mutation(
+        f"{_LOG}._superseded_warning_incident", lambda *_: None, "the id of its warning"
+    ),
+}
 TWO_PROVIDERS_MUTATIONS = {
     "another name's failure worsens": _ANY_FAILURE_WORSENS,
     "another provider's fault delays": Mutation(
@@ -239,6 +255,7 @@ if __name__ == "__main__":
         count_undetected(SCENARIO, MUTATIONS)
         + count_undetected(FLAPPING_SCENARIO, FLAPPING_MUTATIONS)
         + count_undetected(WORSENING_SCENARIO, WORSENING_MUTATIONS)
+        + count_undetected(ESCALATING_SCENARIO, ESCALATING_MUTATIONS)
         + count_undetected(LOST_AGENTS_SCENARIO, {"lost agents resolve": _UNKNOWN_RESOLVES})
         + count_undetected(UNKNOWN_NEIGHBOUR_SCENARIO, UNKNOWN_NEIGHBOUR_MUTATIONS)
         + count_undetected(UNKNOWN_NAMES_SCENARIO, {"another alert delays": _LATE_RESOLUTION})

@@ -10,7 +10,7 @@
   worse, and resolves after its alerts. Only a failure in one of its own names makes it worse, and
   only the alerts and faults of its own names and providers keep it open.
 
-`RecoveryModel` says when a page may resolve, and when it must.
+`RecoveryModel` says when a page may resolve, and when it must. `Escalations` follows the warnings.
 
 dnslb's own links between alerts are trusted, except for outages, which it groups by time. Whether a
 name's outage has the cause of an earlier page is decided by the servers that had failed by then.
@@ -24,6 +24,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from tests.generated.alert_oracle import Alert, AlertOracle, OverdueProblem
+from tests.generated.escalations import Escalations
 from tests.generated.expectations import SLACK_S
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, LoggedAlert
 from tests.generated.oracle import LEADER_WAIT_S_MAX, Oracle, Violation
@@ -134,6 +135,7 @@ class PageOracle:
         self._slack_s = SLACK_S + oracle.extra_tolerance_s
         self._recovery_model = RecoveryModel(oracle, self._slack_s)
         self._oracle = oracle
+        self._escalations = Escalations(oracle.ground_truth)
         self._processed_log_count = 0
         # Since when the clients of each name have had a failed address that no page told of.
         self._untold_since_by_name: dict[str, float] = {}
@@ -218,6 +220,12 @@ class PageOracle:
         back_off_s = min(RETRY_S_MAX, 2 * (self._receiver_faulty_at - self._fault_started_at))
         return self._receiver_faulty_at + back_off_s + PAGE_DEADLINE_S
 
+    @property
+    def _undisturbed_from(self) -> float:
+        """Since when one lasting leader has sent its messages at once, and stored that."""
+        changed_at = max(self._recovery_model.unsettled_at, self._member_absent_at)
+        return max(changed_at, self._retry_deadline)
+
     def _active_causes(self) -> Iterator[Cause]:
         truth = self._ground_truth
         for server_id, server in truth.servers.items():
@@ -288,6 +296,7 @@ class PageOracle:
                 self._seen_at_by_family[_FAMILY_BY_ALERT_KIND.get(logged.kind, logged.kind)] = now
         self._note_consequences(alerts, logged_alerts)
         for sent_at, message in self._ground_truth.notifications[self._processed_message_count :]:
+            self._escalations.check(message, sent_at, self._undisturbed_from)
             self._process_notification(sent_at, message)
             self._note_consequences(alerts, logged_alerts)
         self._processed_message_count = len(self._ground_truth.notifications)

@@ -155,6 +155,8 @@ class Scenario(_CompactRepr):
     """Whether the tables that keep their records in an outage set ``publish-before-healthy``."""
     lease_s: int = 0
     """The duration of the Kubernetes Lease for which the members compete; 0 if they use Raft."""
+    warns_below: bool = False
+    """Whether any failure raises a warning."""
     awaits_resolution: bool = False
     """Whether the run goes on until all pages have resolved, which often doubles its cost."""
 

@@ -32,6 +32,7 @@ ORACLE_MODULES = (
     "oracle",
     "alert_oracle",
     "page_oracle",
+    "escalations",
     "expectations",
     "obstacles",
     "write_times",
