@@ -101,8 +101,11 @@ def may_still_be_true(
     entry = entry_of(kind)
     if kind == Kind.DECLARATION_REFUSED:
         return bool(status.unreadable_sources)
-    if kind == Kind.AGENT_SUSPECT:
+    if kind in (Kind.AGENT_SUSPECT, Kind.AGENT_SILENT):
         return any(agent.name == subject and not agent.fresh for agent in status.agents)
+    if kind == Kind.NO_QUORUM_OF_AGENTS:  # It is only a notice while the agents may be restarting.
+        fresh_count = sum(agent.fresh for agent in status.agents)
+        return bool(status.agents) and 2 * fresh_count <= len(status.agents)
     if entry.scope == "site":
         return _is_site_unknown(status, subject)
     if entry.scope == "zone":

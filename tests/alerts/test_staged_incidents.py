@@ -542,3 +542,24 @@ def test_page_without_a_majority_is_sent_again_when_the_remaining_agent_sees_a_f
             messages.append((message.incident.kind, message.incident.has_worsened))
     first_page, second_page = (("no-quorum-of-agents", worsened) for worsened in (False, True))
     assert messages == ([first_page, second_page] if is_sent_again else [first_page])
+
+
+@pytest.mark.slow
+def test_quorum_that_is_lost_again_continues_its_incident():
+    """At first the agents may only be restarting, which is no evidence of a recovery."""
+    notifier = NotifyingController(make_balancer(WWW, A), report_max_age_s=20.0)
+
+    def collect_with_reports_from(agents, seconds):
+        messages = []
+        for _ in range(seconds):
+            for agent in agents:
+                notifier.sim.vote(agent, {})
+            notifier.sim.wait(1, keep_fresh=False)
+            messages += notifier.sample()
+        return messages
+
+    everyone = ["a1", "a2", "a3"]
+    assert collect_with_reports_from(["a1"], 120) == ["firing too few agents reporting"]
+    assert collect_with_reports_from(everyone, 20) == []
+    assert collect_with_reports_from(["a1"], 150) == []
+    assert collect_with_reports_from(everyone, 125) == ["resolved too few agents reporting"]
