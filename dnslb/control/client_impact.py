@@ -20,7 +20,7 @@ def client_impact(status: Status, failed_in_dns: messages.DeadInDns) -> messages
         return {"level": "affected", "sentence": f"clients are affected: {'; '.join(effects)}"}
     if possible_effect := next(_describe_possible_effects(status), None):
         return {"level": "possible", "sentence": f"clients may be affected: {possible_effect}"}
-    text = "none known: no failed address is in DNS"
+    text = "none known: no address in DNS fails a check"
     if any(a.severity != "info" and entry_of(a.kind).stops_failover for a in status.attention):
         text += ", but a server that fails now may not be withdrawn"
     return {"level": "none", "sentence": text}

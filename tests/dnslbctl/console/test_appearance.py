@@ -60,7 +60,9 @@ def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
 
     async def scenario(driver: ConsoleDriver) -> None:
         expected_text = "flapping    192.0.2.13 in www.example.org"
-        await driver.wait_text("impact      none known: no failed address is in DNS", expected_text)
+        await driver.wait_text(
+            "impact      none known: no address in DNS fails a check", expected_text
+        )
 
     run_console(daemon.path, scenario)
 
@@ -78,7 +80,7 @@ def test_withdrawn_address_is_shown_as_cached_until_its_ttl_has_passed(daemon: D
     async def scenario(driver: ConsoleDriver) -> None:
         await driver.wait_text("impact      resolvers may still return 192.0.2.2")
         daemon.fake_ops.set_status(make_status(www_lb, changes=(expired_change,)))
-        await driver.wait_text("impact      none known: no failed address is in DNS")
+        await driver.wait_text("impact      none known: no address in DNS fails a check")
 
     run_console(daemon.path, scenario)
 
