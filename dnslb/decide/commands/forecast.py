@@ -92,8 +92,11 @@ class Forecaster:
         self._selected_by_name: dict[str, set[str]] = {}
 
     def run(self, commands: Sequence[Command]) -> Generator[None, None, CommandForecast]:
-        outcomes = []
+        outcomes: list[CommandOutcome] = []
         for command in commands:
+            if outcomes:
+                self._assume_written(outcomes[-1].lbs)
+                yield
             outcome = self._run_command(command)
             outcomes.append(outcome)
             yield
@@ -173,8 +176,6 @@ class Forecaster:
             if name not in balancers.by_name:
                 return
             self._copies_by_name[name] = self._copy_balancer(balancers.by_name[name])
-        else:
-            self._assume_written(name)
         entry = self._copies_by_name[name]
         balancer = entry.balancer
         self._balancers_by_name[name] = balancer
@@ -184,12 +185,18 @@ class Forecaster:
             entry.explanation = explainer.sentence()
         yield
 
-    def _assume_written(self, name: str) -> None:
+    def _assume_written(self, changed_names: Iterable[str]) -> None:
         """Let the next command see the records that the earlier ones have led to."""
-        entry = self._copies_by_name[name]
-        if entry.published_before is not None:
-            outcome = self._describe_name(name, self._plan([name]) if self._is_leader else {})
-            entry.context = replace(entry.context, dns_addrs=tuple(sorted(outcome.after)))
+        names = [name for name in changed_names if name in self._copies_by_name]
+        plans_by_zone = self._plan(names) if self._is_leader and names else {}
+        for name in names:
+            entry = self._copies_by_name[name]
+            if entry.published_before is None:
+                continue
+            published = tuple(sorted(self._describe_name(name, plans_by_zone).after))
+            entry.context = replace(entry.context, dns_addrs=published)
+            if (view := entry.balancer.view) is not None and view.published is not None:
+                entry.balancer.view = replace(view, published=published)
 
     def _copy_balancer(self, balancer: Balancer) -> _CopiedBalancer:
         lb = balancer.lb

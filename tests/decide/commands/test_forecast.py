@@ -22,7 +22,7 @@ NAMES = [f"{label}.example.org" for label in "abc"]
 ADDRESSES = [f"192.0.2.{octet}" for octet in range(1, 6)]
 SITES = ["ams", "fra"]
 STEPS_PER_SEED = 12
-PAST_BUG_SEEDS = (48, 103, 110, 213, 298)
+PAST_BUG_SEEDS = (48, 103, 110, 213, 272, 275, 298)
 
 
 def random_balancer(rng: random.Random, name: str) -> LoadBalancer:
