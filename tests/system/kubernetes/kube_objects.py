@@ -135,10 +135,14 @@ def grant_cluster_role(
     resources: Sequence[str],
     verbs: Sequence[str] = ("list", "watch"),
     account: str = "dnslb",
+    *,
+    may_create_events: bool = False,
 ) -> None:
     """Replace the cluster-wide permissions of an existing service account."""
     name = f"{kube_namespace.name}-{account}"
     rules = [{"apiGroups": [group], "resources": list(resources), "verbs": list(verbs)}]
+    if may_create_events:
+        rules.append({"apiGroups": [""], "resources": ["events"], "verbs": ["create"]})
     role = {"metadata": {"name": name}, "rules": rules}
     _require_success_json(kube_namespace.admin.put(f"{RBAC_PATH}/clusterroles/{name}", json=role))
     binding = {

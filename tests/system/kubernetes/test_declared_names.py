@@ -57,7 +57,7 @@ class TwoClusterDeployment:
                 f"k8s://*/{resources[0]}?selector=dnslb%3Dyes&check=http:{self.web_servers.port}/"
                 f"&kubeconfig={shop.kubeconfig([])}&site={server.directory.name}"
             )
-            grant_cluster_role(shop, group, resources)
+            grant_cluster_role(shop, group, resources, may_create_events=True)
         self.fra, self.ams = namespaces
         self.dns_setup = BindSetup(tmp_path, named)
         lb_toml = f'[discover."{DOMAIN}"]\nfrom = {urls}\nup-after = 0.2\n'
