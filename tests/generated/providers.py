@@ -73,7 +73,9 @@ class SimulatedProvider:
         if not scenario.is_verified(provider) and provider.kind in ("bind", "cloudflare"):
             self.settings["verify-servers"] = "off"
         # A script does not show its NS records, so `dnslb check` asks for the others' servers.
-        is_beside_script = scenario.shared and "exec" in (scenario.provider, scenario.second)
+        is_beside_script = any(
+            other.kind == "exec" and other.zones == provider.zones for other in scenario.providers
+        )
         if is_beside_script and scenario.verifies and provider.kind in ("bind", "route53"):
             self.settings["verify-servers"] = self._name_server_ips
 
