@@ -203,7 +203,7 @@ class IncidentLog:
         Each comes with the warning incident that it would make critical, if any.
         """
         waiting: dict[Key, _Group | None] = {}
-        unexplained = self._unexplained_incidents_by_obstacle()
+        blocked = self._blocked_incidents_by_obstacle()
         for key in keys:
             problem = self._problems[key]
             group = self._group_by_key.get(key)
@@ -218,9 +218,8 @@ class IncidentLog:
                 group = root_group
             elif group is None or group.incident.severity == "critical":
                 group = self._group_with_evidence(key, problem)
-                if group is None and (group := unexplained.get(key)) is not None:
-                    # Its message could not name the obstacle, which the operator has to fix.
-                    group.update(unsent=group.incident.unsent + 1)
+                if group is None and key in blocked:
+                    group = self._explain(blocked[key], problem)
             if group is None or (group.incident.severity, problem.severity) == _ESCALATION:
                 waiting[key] = group
             else:
@@ -242,12 +241,21 @@ class IncidentLog:
                 return group
         return None
 
-    def _unexplained_incidents_by_obstacle(self) -> dict[Key, _Group]:
+    @staticmethod
+    def _explain(group: _Group, obstacle: Problem) -> _Group | None:
+        """Return an incident of blocked failovers if it is also that of their ``obstacle``."""
+        kind = group.incident.kind
+        if kind == Kind.FAILOVER_BLOCKED:
+            # Its message could not name the obstacle, which the operator has to fix.
+            group.update(unsent=group.incident.unsent + 1)
+            return group
+        return group if kind == obstacle.alert.kind != Kind.OUTAGE else None
+
+    def _blocked_incidents_by_obstacle(self) -> dict[Key, _Group]:
         """Return the incidents of nothing but blocked failovers, by the root causes of those."""
         return {
             self._problems[key].root: group
             for group in self._groups.values()
-            if group.incident.kind == Kind.FAILOVER_BLOCKED
             if all(kind == Kind.FAILOVER_BLOCKED for kind, _ in group.members)
             for key in group.members
             if key in self._problems and self._problems[key].severity == "critical"

@@ -540,6 +540,17 @@ def test_names_blocked_later_share_a_page_whichever_has_the_obstacle(
     assert [(alert.kind, alert.subject) for alert in poller.notifications[-1].alerts] == later_keys
 
 
+@pytest.mark.parametrize(("obstacle_key", "page_count"), [(ZONE, 0), (SERVER_SILENT_KEY, 1)])
+def test_obstacle_joins_the_incident_that_has_named_it(obstacle_key, page_count: int) -> None:
+    """A member that stands in for the leader stores only the blocked failover."""
+    problems = ((*FAILOVER_BLOCKED_KEY, "critical"),)
+    stored = Incident("1", "critical", 900.0, "zone error", problems, kind=ZONE[0], sent_wall=990.0)
+    poller = IncidentPoller([stored])
+    poller.fire(obstacle_key)
+    poller.fire(FAILOVER_BLOCKED_KEY, causes=(obstacle_key,))
+    assert len(poller.wait(30)) == page_count
+
+
 def test_state_store_and_its_cause_are_one_problem(poller: IncidentPoller) -> None:
     poller.fire(("kubernetes", "dns/dnslb"))
     poller.fire(("kubernetes-state", "dns/dnslb"), causes=(("kubernetes", "dns/dnslb"),))
