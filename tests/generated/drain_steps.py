@@ -83,6 +83,10 @@ class DrainSteps:
     def _build_override(self, step: Step, balancer: Balancer, entry: ServerEntry) -> Override:
         subject = target = _override_target(step, entry)
         lb = step.target if step.select.endswith("lb") else ""
+        sources = {name.source for name in self._truth.scenario.names}
+        if target == entry.value and balancer.name.source == "cname" and sources & {"host", "srv"}:
+            # A host name also selects the addresses that other names have discovered through it.
+            lb = step.target
         if step.select in ("url", "port") and _has_own_check(balancer):
             subject = config_files.entry_check_url(balancer, entry)
             if step.select == "port" and balancer.name.source == "file" and entry.check_revision:
