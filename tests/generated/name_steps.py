@@ -18,6 +18,8 @@ SOURCE_RETRY_S = 15
 COPY_MARGIN_S = 60
 """Enough time for dnslb to see that a copy is gone, also across a restart."""
 
+DELETION_S = 5
+
 
 class NameSteps:
     """Each public method that takes a `Step` performs the action with its name."""
@@ -88,6 +90,7 @@ class NameSteps:
         """Declare all undeclared names again."""
         if not await self._runner.wait_until_ready() or self._truth.overrides_by_target:
             return
+        await self._let_due_deletions_finish()
         await self.repair_declarations()
         for balancer in self.undeclared_lbs_by_name.values():
             balancer.is_declared, balancer.added_at = True, self._truth.now()
@@ -98,6 +101,14 @@ class NameSteps:
         self._truth.copies_by_key |= self._truth.released_copies_by_key
         self._truth.released_copies_by_key.clear()
         self.oracle.released_names.clear()
+
+    async def _let_due_deletions_finish(self) -> None:
+        """Wait briefly, because dnslb cannot stop a deletion that it has already sent."""
+        for _ in range(DELETION_S):
+            releases = (r for r in self.oracle.released_names.values() if not r.needs_approval)
+            if self._truth.is_paused or not any(map(self.oracle.may_be_deleting, releases)):
+                return
+            await self._runner.tick()
 
     async def pause_all(self, step: Step) -> None:
         if await self._runner.wait_until_ready():
