@@ -88,7 +88,7 @@ class ReleasedRecordWatcher:
     def _give_up_if_edited(
         self, zone: ZoneState, name: str, old_rrsets: Mapping[RRsetKey, RRset], now: Now
     ) -> None:
-        """Stop owning a name if one of our RRsets has other values, or a foreign one is new."""
+        """Stop owning a name with foreign values, if they are new or our RRsets were edited."""
         decisions = self._store.decisions
         keys = _keys_at(name)
         owned_keys = [key for key in keys if key in decisions.owned]
@@ -98,12 +98,16 @@ class ReleasedRecordWatcher:
         is_deleting = name in self._store.operator.deletions and name not in self._settings.by_name
         if is_deleting or name in zone.shadowed:
             return
+        # A new process has no earlier reading, but can tell that our records were replaced.
+        is_edited = not all(
+            matches_our_write(zone.rrsets.get(key), decisions.owned[key]) for key in owned_keys
+        )
         foreign_values = [
             value
             for key in keys
             if (rrset := zone.rrsets.get(key)) is not None
             and not matches_our_write(rrset, decisions.owned.get(key))
-            and (key in owned_keys or rrset != old_rrsets.get(key))
+            and (is_edited or rrset != old_rrsets.get(key))
             for value in rrset.values
         ]
         if foreign_values and zone.keys_in_flight().isdisjoint(keys):

@@ -80,6 +80,15 @@ def test_edit_of_one_family_ends_the_ownership_of_the_name(addresses):
     assert owned_types(sim) == []
 
 
+def test_new_process_notices_that_another_family_has_replaced_our_record():
+    sim = released_sim(IP_A)
+    sim.publish(WWW)
+    sim.publish(WWW, FOREIGN_IPV6, rtype="AAAA")
+    sim = ControllerSim(sim.settings, records=sim.records, state=sim.state).start()
+    sim.wait(3)
+    assert owned_types(sim) == []
+
+
 def test_foreign_record_from_before_the_release_ends_nothing():
     sim = ControllerSim(settings(OTHER_LB))
     sim.publish(WWW, FOREIGN_IPV6, rtype="AAAA")
