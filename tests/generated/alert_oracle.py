@@ -487,7 +487,8 @@ class AlertOracle:
         copies, facts = self._truth.all_copies, alert.get("about") or {}
         subject_words = _word_set(alert["subject"])
         named_keys = subject_words | {facts.get("name"), *facts.get("names", ())}
-        if alert["kind"] == "held-withdrawal" and alert["subject"] != "more":
+        # A member with an old file omits the names that it lacks from the facts.
+        if alert["kind"] in ("held-withdrawal", "outage") and alert["subject"] != "more":
             named_keys |= _word_set(alert["sentence"])
         # An alert about any other name or zone has no cause.
         is_general = not any(re.search(r"\.[a-z]+(@|$)", word) for word in subject_words)
