@@ -617,9 +617,12 @@ class FailoverWatchdog:
         end_times = (_end_of_up_after(balancer, address, healthy_mono) for address in health.up_ips)
         ready_mono = max(healthy_mono, min(end_times))
         outage = self._store.decisions.guard.outages.failures_of(lb.name)
-        if outage is not None and outage.outage_mono is not None:
-            ready_mono += lb.policy.up_after_s + RECOVERY_GRACE_S
-        return ready_mono
+        if outage is None or outage.outage_mono is None:
+            return ready_mono
+        latest_mono = ready_mono + lb.policy.up_after_s + RECOVERY_GRACE_S
+        # The grace period may have begun before the watchdog had a failure to time.
+        until_mono = balancer.outage_recovery.grace_until_mono
+        return latest_mono if until_mono is None else max(ready_mono, min(until_mono, latest_mono))
 
 
 def _start(started_mono: float | None, now_mono: float) -> float:

@@ -342,6 +342,17 @@ def test_damping_of_the_alternative_and_recovery_from_a_total_outage_are_exclude
     assert sim.dns(WWW) == (IP_C,)
 
 
+def test_failure_late_in_the_grace_period_does_not_begin_it_again():
+    sim = healthy_sim(make_balancer(WWW, A, B, up_after_s=0))
+    sim.vote_all("down")
+    sim.wait(20)
+    sim.vote_all("up")
+    sim.wait(9)
+    sim.holds_writes = True
+    sim.vote_all({A: "down"})
+    assert A in assert_fires_after(sim, 1 + 30).sentence
+
+
 def test_failed_address_that_is_no_longer_configured_is_covered():
     sim = healthy_sim()
     sim.feed(SettingsChanged(settings(make_balancer(WWW, B, IP_C))))
