@@ -72,6 +72,11 @@ class NameOracle:
         self.released_names: dict[tuple[str, Provider], ReleasedName] = {}
         self._created_types_by_copy: defaultdict[ProviderCopy, set[str]] = defaultdict(set)
         """The types of the RRsets that dnslb has created."""
+        self._confirmed_at_by_copy: dict[ProviderCopy, float] = {}
+        """By when dnslb has confirmed the writes that have just created an RRset."""
+        self._unconfirmed_copies: set[ProviderCopy] = set()
+        """The names whose creator may have stopped leading before it could confirm that."""
+        self._ready_from = NEVER
         self._deletion_deadline = NEVER
         self._seized_copies: set[ProviderCopy] = set()
         """The names that someone else has pointed at another service while they were undeclared."""
@@ -127,9 +132,10 @@ class NameOracle:
         if self._protected_types(copy).intersection(map(record_type, before ^ after)):
             change = f"{copy.key} changed from {format_values(before)} to {format_values(after)}"
             raise Violation("taken", f"{change}, but nobody approved taking it over")
-        self._created_types_by_copy[copy] |= {*map(record_type, after)} - {
-            *map(record_type, before)
-        }
+        if created_types := {*map(record_type, after)} - {*map(record_type, before)}:
+            self._created_types_by_copy[copy] |= created_types
+            write_s = self._oracle.write_times_for(copy, is_urgent=False).write_s
+            self._confirmed_at_by_copy[copy] = self._truth.now() + write_s
 
     def _protected_types(self, copy: ProviderCopy) -> set[str]:
         """Return the record types that someone else's A record keeps dnslb from writing."""
@@ -145,8 +151,14 @@ class NameOracle:
         return {"A"} if has_own_ipv6 else {"A", "AAAA"}
 
     def judge(self) -> None:
-        """Note which removals dnslb has read. Only a write can break a rule before the end."""
+        """Note removals and leader changes. Only a write can break a rule before the end."""
         self._oracle.obstacle_tracker.record_read_removals(self._oracle.expectations.ready_from)
+        now = self._truth.now()
+        pending = self._confirmed_at_by_copy
+        self._confirmed_at_by_copy = {copy: at for copy, at in pending.items() if at >= now}
+        if self._oracle.expectations.ready_from != self._ready_from:
+            self._ready_from = self._oracle.expectations.ready_from
+            self._unconfirmed_copies.update(pending)
 
     def on_released_write(
         self, fqdn: str, provider: Provider, old_values: set[str], new_values: set[str]
@@ -193,6 +205,8 @@ class NameOracle:
             is_created_by_dnslb = (
                 copy.name.existing == "none"
                 and copy not in self._seized_copies
+                # Rule 3.19: "only if confirmed writes of dnslb created them all".
+                and copy not in self._unconfirmed_copies
                 and not self._oracle.history(copy).notice_deadlines_by_address
             )
             if is_created_by_dnslb and (values := self._oracle.served_values(copy)[0]):
