@@ -69,6 +69,8 @@ class Exemptions:
     """When the last obstacle to all changes ended, plus the time that dnslb may take to retry."""
     blocked_at: float = LONG_AGO
     """When such an obstacle was last present."""
+    refused_once_at: float = LONG_AGO
+    """When the provider last refused a write that it would have accepted a moment later."""
     refused_at: float = LONG_AGO
     """When the provider may last have refused a change of this name."""
     faulty_at: float = LONG_AGO
@@ -168,6 +170,7 @@ class ObstacleTracker:
             # BIND's SERVFAIL counts as one. Row: "the provider refuses the withdrawal itself".
             if pending_fault == "deny" or (pending_fault, copy.provider.kind) == ("error", "bind"):
                 self.record_obstacle(Obstacle.ONE_REFUSAL, copy)
+                exemptions.refused_once_at = now
         is_refusing = faults.refused_names or faults.refused_values
         if has_write_failed or faults.outage or faults.link_fault or is_refusing:
             exemptions.faulty_at = now

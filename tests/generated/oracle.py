@@ -38,7 +38,7 @@ HANDOVER_S = 45
 PRIMARY_WAIT_S = 10
 """How long a new name waits for a source that may provide a primary. Row: "a standby waits"."""
 REFUSED_ADDITION_BACKOFF_S = 30
-"""A first publication backs off after one refusal. Row: "the provider refuses"."""
+"""A write that only adds backs off after one refusal. Row: "the provider refuses"."""
 REWITHDRAWAL_S, REMOVED_ADDRESS_WATCH_S = 22, 600
 """Row: "another tool puts a withdrawn address back"."""
 ZONE_READ_INTERVAL_S = 310
@@ -588,6 +588,15 @@ class Oracle:
                 start_times += history.notice_deadlines_by_address.values()
             if history.empty_at >= exemptions.refused_at:
                 start_times.append(exemptions.refused_at + REFUSED_ADDITION_BACKOFF_S)
+            # The refused write may have had this addition, if its server had already recovered.
+            servers = self.ground_truth.servers
+            if any(
+                max(servers[entry.server].changed_at, entry.listing_changed_at)
+                <= exemptions.refused_once_at
+                for entry in copy.balancer.listed_entries
+                if entry.value == value
+            ):
+                start_times.append(exemptions.refused_once_at + REFUSED_ADDITION_BACKOFF_S)
         handover_s = HANDOVER_S if copy.provider in self.providers_needing_handover else 0
         write_s = self.write_times_for(copy, is_urgent=is_urgent).write_s
         if rule == "missing":
