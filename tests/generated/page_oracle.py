@@ -343,7 +343,21 @@ class PageOracle:
                 if _alert_key(linked.root_cause) in page.named_keys
             )
             page.covered_keys.update(self._unknown_outages(page, blocked_subjects))
+            page.covered_keys.update(self._blocked_by_same_fault(page, alerts))
             page.member_names |= self._possible_member_names(page, alerts, logged_alerts)
+
+    def _blocked_by_same_fault(
+        self, page: _Page, alerts: Sequence[_LinkedAlert]
+    ) -> Iterator[AlertKey]:
+        """Yield the blocked failovers that quote the provider's error that a page has quoted."""
+        if "failover-blocked" not in page.families:
+            return
+        lasting_causes = page.causes.intersection(self._active_causes())
+        for alert in (one.alert for one in alerts if one.alert["kind"] == "failover-blocked"):
+            obstacle = alert["sentence"].partition(": zone ")[2]
+            is_quoted = obstacle and _tokenize(obstacle) <= page.text_tokens
+            if is_quoted and _has_fault(lasting_causes, self._providers_of(*_alert_key(alert))):
+                yield _alert_key(alert)
 
     def _unknown_outages(self, page: _Page, blocked_subjects: set[str]) -> Iterator[AlertKey]:
         """Yield the blocked failovers that may only report the unknown health of a page's name."""
