@@ -245,8 +245,15 @@ class IncidentTracker:
             if key[0] in _GUARANTEE_KINDS
             if covered_keys.isdisjoint((key, problem.root, problem.continues))
             if not self._is_local(problem.root[0], problem.severity)
+            if not self._joins_cluster_incident(problems.get(problem.root, problem))
         }
         return {key: problem for key, problem in critical.items() if problem.root in roots}
+
+    def _joins_cluster_incident(self, root: Problem) -> bool:
+        """Return whether this instance leads, and will add a root cause to an open page."""
+        incidents = self._foreign_incidents if self.shared_log is not None else ()
+        pages = (one for one in incidents if one.problems and one.severity == "critical")
+        return any(root.is_explained_by(set(page.evidence)) for page in pages)
 
     def _unfinished_stand_in_problems(self, problems: Mapping[Key, Problem]) -> dict[Key, Problem]:
         """Return the problems that began without a leader, until the cluster's log has them.

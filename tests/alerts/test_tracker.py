@@ -69,6 +69,9 @@ class Member:
 
     def run(self, seconds: int, *keys: Key, is_leader: bool, is_attended: bool = True) -> None:
         problems = {k: Problem(StatusAlert.new("critical", *k, "bad", "look"), k) for k in keys}
+        self.run_with(seconds, problems, is_leader=is_leader, is_attended=is_attended)
+
+    def run_with(self, seconds: int, problems, *, is_leader: bool, is_attended: bool) -> None:
         for _ in range(seconds):
             self.now = self.now.advanced_by(1)
             self.tracker.update(
@@ -196,3 +199,20 @@ def test_quoted_obstacle_that_becomes_critical_does_not_page_again():
     error = Problem(StatusAlert.new("critical", *ZONE_ERROR, "bad", "look"), ZONE_ERROR)
     later_problems = {ZONE_ERROR: error, key: Problem(error.alert, ZONE_ERROR)}
     assert states_sent({key: blocked}, later_problems) == [("firing", Kind.FAILOVER_BLOCKED)]
+
+
+@pytest.mark.parametrize(("error", "page_count"), [("refused", 0), ("timed out", 1)])
+def test_leader_that_has_not_lasted_adds_a_zone_to_the_page_of_its_error(error, page_count):
+    def zone_error(zone, text):
+        key = (Kind.ZONE_ERROR, zone)
+        alert = StatusAlert.new("critical", *key, "bad", "look")
+        return key, Problem(alert, key, causes=(frozenset({text}),))
+
+    problems = dict([zone_error("example.org", "refused")])
+    member = Member()
+    member.run_with(11, problems, is_leader=True, is_attended=False)
+    assert len(member.messages) == 1
+    key, problem = zone_error("example.com", error)
+    problems |= {key: problem, (Kind.FAILOVER_BLOCKED, "www"): Problem(problem.alert, key)}
+    member.run_with(15, problems, is_leader=True, is_attended=False)
+    assert len({incident_id for _, incident_id in member.messages[1:]}) == page_count
