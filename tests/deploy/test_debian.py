@@ -154,6 +154,7 @@ def test_an_installation_by_hand_moves_to_the_package(
     single_host.run(copy_script)
     to_start = to_start.replace('"10.0.0.53"', f'"127.0.0.1:{single_host.dns_setup.named.port}"')
     single_host.run(re.sub(r"10\.0\.0\.8(\d)", r"192.0.2.\1", to_start))
+    wait_for(lambda: "2 of 2 up" in single_host.run("dnslbctl status || true"))
     single_host.run(f"dnslbctl drain {IP_B} --reason disk")
     single_host.wait_published(IP_A)
 
