@@ -99,14 +99,18 @@ def problem_inputs(status: Status) -> object:
     return status.attention, status.unlisted_alerts, _minority_votes(status)
 
 
+def lacks_quorum(status: Status) -> bool:
+    """Return whether there are agents, and at most half of them report."""
+    fresh_count = sum(agent.fresh for agent in status.agents)
+    return bool(status.agents) and 2 * fresh_count <= len(status.agents)
+
+
 def _minority_votes(status: Status) -> list[bytes]:
     """Return the votes of the agents that see a failure, if too few report for a majority.
 
     An agent whose checks all fail is left out, because it may itself be cut off.
     """
-    agents = [agent for agent in status.agents if agent.fresh]
-    if 2 * len(agents) > len(status.agents):
-        return []
+    agents = [agent for agent in status.agents if agent.fresh] if lacks_quorum(status) else []
     return [agent.votes for agent in agents if DOWN in agent.votes and UP in agent.votes]
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from dnslb.alerts.hold_down import GAP_S_MAX
-from dnslb.alerts.problems import Problem
+from dnslb.alerts.problems import Problem, lacks_quorum
 from dnslb.alerts.root_causes import Key
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.model.views.status import LoadBalancerView, Status
@@ -104,15 +104,20 @@ def may_still_be_true(
     if kind in (Kind.AGENT_SUSPECT, Kind.AGENT_SILENT):
         return any(agent.name == subject and not agent.fresh for agent in status.agents)
     if kind == Kind.NO_QUORUM_OF_AGENTS:  # It is only a notice while the agents may be restarting.
-        fresh_count = sum(agent.fresh for agent in status.agents)
-        return bool(status.agents) and 2 * fresh_count <= len(status.agents)
+        return lacks_quorum(status)
     if entry.scope == "site":
         return _is_site_unknown(status, subject)
     if entry.scope == "zone":
         return _is_unread(status, subject.partition(" ")[0])
     if entry.scope not in ("name", "change"):
         return False
-    name = subject.partition(" ")[0]
+    return _is_name_unknown(status, kind, subject.partition(" ")[0], addresses, is_consequence)
+
+
+def _is_name_unknown(
+    status: Status, kind: str, name: str, addresses: frozenset[str], is_consequence: bool
+) -> bool:
+    entry = entry_of(kind)
     if (view := status.loadbalancers.get(name)) is None:
         # The name was removed, unless only this leader's configuration lacks it.
         return status.active_config is not None and name in status.active_config.names
