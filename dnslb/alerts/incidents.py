@@ -370,8 +370,7 @@ class IncidentLog:
         stored = dict(by_severity[:STORED_ALERTS_MAX])
         # The next leader cannot tell what else has changed for a name since a server failed.
         evidence = [item for item in group.evidence if not item.startswith(SERVER_EVIDENCE)]
-        has_ended = all(self._timers[key].is_gone for key in group.members)
-        ended_wall = group.incident.ended_wall or (now.wall if has_ended else 0.0)
+        ended_wall = group.incident.ended_wall or self._ended_wall(group, now)
         group.update(
             problems=tuple((*key, severity) for key, severity in stored.items()),
             evidence=tuple(evidence[:_STORED_EVIDENCE_MAX]),
@@ -379,6 +378,14 @@ class IncidentLog:
             ended_wall=0.0 if firing else ended_wall,
         )
         self._remember_undelivered(group, now)
+
+    def _ended_wall(self, group: _Group, now: Now) -> float:
+        """Return when the last of an incident's alerts ended; 0 if one may still be true."""
+        timers = [self._timers[key] for key in group.members]
+        if not all(timer.has_ended(now.mono) for timer in timers):
+            return 0.0
+        ended_mono = max((timer.gone_from_mono for timer in timers), default=now.mono)
+        return now.wall - (now.mono - ended_mono)
 
     def _is_consequence(self, key: Key) -> bool:
         """Return whether an alert is in the incident of a cause other than failed servers."""

@@ -34,6 +34,8 @@ class RecoveryTimer:
     """For how long it has been known to be gone since it last fired."""
     is_gone: bool = False
     """Whether it has been known to be gone at any time since it last fired."""
+    gone_from_mono: float = 0.0
+    """When `is_gone` last became true."""
     has_fired: bool = False
     """Whether this instance has seen it fire."""
     addresses: frozenset[str] = frozenset()
@@ -41,6 +43,10 @@ class RecoveryTimer:
     @property
     def has_recovered(self) -> bool:
         return self.gone_s >= RESOLVE_S * (1 << self.returns)
+
+    def has_ended(self, mono: float) -> bool:
+        """Return whether it is gone, and this instance has had time to detect it."""
+        return self.is_gone and (self.has_fired or mono > self.counts_from_mono)
 
     def record_firing(self) -> None:
         if self.is_gone and self.has_fired:
@@ -83,6 +89,7 @@ class RecoveryTimers:
                 timer.record_firing()
                 timer.addresses = problem.addresses
             elif not is_unknown(key, timer.addresses):
+                timer.gone_from_mono = timer.gone_from_mono if timer.is_gone else mono
                 timer.is_gone = True
                 timer.gone_s += elapsed_s if mono > timer.counts_from_mono else 0.0
                 if timer.gone_s > RETURN_WINDOW_S and timer.has_recovered:

@@ -551,6 +551,17 @@ def test_obstacle_joins_the_incident_that_has_named_it(obstacle_key, page_count:
     assert len(poller.wait(30)) == page_count
 
 
+def test_new_process_reports_an_end_only_after_its_first_minute(poller: IncidentPoller) -> None:
+    poller.fire(ALL_DOWN_KEY)
+    poller.wait(CRITICAL_DELAY_S)
+    restarted = IncidentPoller(poller.log.incidents)
+    first_update_wall = restarted.now.wall + 1
+    restarted.wait(STARTUP_GRACE_S - RESOLVE_S)
+    assert [incident.ended_wall for incident in restarted.log.incidents] == [0]
+    restarted.wait(1)
+    assert [incident.ended_wall for incident in restarted.log.incidents] == [first_update_wall]
+
+
 def test_state_store_and_its_cause_are_one_problem(poller: IncidentPoller) -> None:
     poller.fire(("kubernetes", "dns/dnslb"))
     poller.fire(("kubernetes-state", "dns/dnslb"), causes=(("kubernetes", "dns/dnslb"),))
