@@ -8,7 +8,12 @@ from dnslb.api.codec import from_time
 from dnslbctl.pages.alerts import describe_held, incident_texts
 from dnslbctl.pages.changes import last_write, summarize_failover_times
 from dnslbctl.pages.members import cluster_line
-from dnslbctl.pages.status import describe_failed_addresses, describe_flapping, dns_addresses_text
+from dnslbctl.pages.status import (
+    describe_failed_addresses,
+    describe_flapping,
+    dns_addresses_text,
+    up_label,
+)
 from dnslbctl.text import sparkline
 from dnslbctl.text.display_terms import OVERRIDE_LABELS, STATE_STYLE, override_target
 from dnslbctl.text.failover_times import describe_cached_failures
@@ -115,9 +120,10 @@ def _names_line(model: ViewModel) -> Line:
 def _endpoints_line(model: ViewModel, *, is_stale: bool) -> Line:
     up_count, total = (model.status["endpoints"][key] for key in ("living", "total"))
     counts = model.endpoint_counts()
-    labels = {"living": "up", "dead": "down", "unknown": "unknown", "drained": "drained"}
+    up = up_label(model.status)
+    labels = {"living": up, "dead": "down", "unknown": "unknown", "drained": "drained"}
     parts = [f", {counts[kind]:,} {label}" for kind, label in labels.items() if counts[kind]]
-    suffix = ", all up" if up_count == total else "".join(parts)
+    suffix = f", all {up}" if up_count == total else "".join(parts)
     return [
         (f"{total:,}" if up_count == total else f"{total:,} total", "bold"),
         (suffix if total else "", "" if up_count + counts["drained"] == total else "warn"),

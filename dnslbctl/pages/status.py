@@ -166,12 +166,18 @@ def _endpoint_rows(
     return [("endpoints", f"{health_text}; {records_text}")]
 
 
+def up_label(status: messages.Status) -> str:
+    """Return the word for the endpoints that count as up, which include failed, forced ones."""
+    has_force_ups = any(override["kind"] == "force-up" for override in status.get("overrides", ()))
+    return "up (or forced up)" if has_force_ups else "up"
+
+
 def _format_endpoint_counts(status: messages.Status) -> str:
     num_up = status["endpoints"]["living"]
     total = status["endpoints"]["total"]
     if is_health_unknown(status):
         return f"{total:,}, health unknown"
-    text = f"{num_up:,} of {total:,} up"
+    text = f"{num_up:,} of {total:,} {up_label(status)}"
     has_drains = any(override["kind"] == "drain" for override in status.get("overrides", ()))
     if status["loadbalancers"]["unknown"] and num_up < total:
         return f"{text}, {total - num_up:,} {'down, drained' if has_drains else 'down'} or unknown"

@@ -262,6 +262,16 @@ def test_override_that_matches_nothing_is_marked() -> None:
     assert "2 (1 matching nothing)" in "".join(text for line in lines for text, _ in line)
 
 
+def test_overview_does_not_count_a_forced_endpoint_as_plainly_up() -> None:
+    override = Override("", "tcp://192.0.2.1:80", "force-up", "", "kim", NOW_WALL, None)
+    lb_view = make_lb_view("a", ep(override.endpoint))
+    operator_state = OperatorState(overrides=(override,))
+    model = ViewModel()
+    model.apply_event(snapshot_event(make_status(lb_view, operator=operator_state)))
+    lines = overview(model, RenderContext(Terminal(width=None, colour=False, unicode=False)))
+    assert "1, all up (or forced up)" in "".join(text for line in lines for text, _ in line)
+
+
 def test_held_returns_of_a_site_are_approved_together() -> None:
     alert = StatusAlert("warning", "held-return", "site:fra", 0.0, "192.0.2.1 lives again", "")
     model = ViewModel()
