@@ -265,7 +265,7 @@ def test_override_that_matches_nothing_is_marked() -> None:
 def test_overview_does_not_count_a_forced_endpoint_as_plainly_up() -> None:
     override = Override("", "tcp://192.0.2.1:80", "force-up", "", "kim", NOW_WALL, None)
     lb_view = make_lb_view("a", ep(override.endpoint))
-    operator_state = OperatorState(overrides=(override,))
+    operator_state = OperatorState(overrides={override.key: override})
     model = ViewModel()
     model.apply_event(snapshot_event(make_status(lb_view, operator=operator_state)))
     lines = overview(model, RenderContext(Terminal(width=None, colour=False, unicode=False)))
