@@ -21,6 +21,7 @@ from dnslb.net.system.programs import not_executable_reason
 
 Purpose = Literal["send notifications", "update DNS", "run health checks", "discover endpoints"]
 _INTERPRETER_PATTERN = re.compile(r"(ba|da|z)?sh|python[\d.]*|perl|ruby|node|php")
+_PLAIN_PATH_PATTERN = re.compile(r"/[\w./+-]+")
 
 
 class Requirement(NamedTuple):
@@ -31,7 +32,14 @@ class Requirement(NamedTuple):
     purpose: Purpose
 
     def __str__(self) -> str:
-        return f"the {self.kind} {self.name}, to {self.purpose}"
+        return f"{self._description}, to {self.purpose}"
+
+    @property
+    def _description(self) -> str:
+        is_kubernetes = (self.kind, self.name) == ("Python package", "kubernetes")
+        return (
+            f"the {self.kind} {self.name}{' (Debian: dnslb-kubernetes)' if is_kubernetes else ''}"
+        )
 
     def unmet_reason(self) -> str | None:
         """Return why this process cannot use it, or None if it can. Blocks."""
@@ -39,7 +47,7 @@ class Requirement(NamedTuple):
             return not_executable_reason(self.name)
         if self.kind == "Python package":
             is_installed = importlib.util.find_spec(self.name) is not None
-            return None if is_installed else f"the Python package {self.name} is not installed"
+            return None if is_installed else f"{self._description} is not installed"
         try:
             os.close(call_with_timeout(partial(os.open, self.name, os.O_RDONLY | os.O_NONBLOCK)))
         except OSError as error:
@@ -66,9 +74,12 @@ def _command(argv: Sequence[str], purpose: Purpose) -> Iterator[Requirement]:
     if not argv:
         return
     yield Requirement("program", argv[0], purpose)
-    is_interpreter = _INTERPRETER_PATTERN.fullmatch(Path(argv[0]).name)
-    if is_interpreter and len(argv) > 1 and not argv[1].startswith("-"):
-        yield Requirement("file", argv[1], purpose)
+    if not _INTERPRETER_PATTERN.fullmatch(Path(argv[0]).name):
+        return
+    operand = next((argument for argument in argv[1:] if not argument.startswith("-")), "")
+    # After an option, the operand may be the option's value instead, such as inline code.
+    if operand and (operand == argv[1] or _PLAIN_PATH_PATTERN.fullmatch(operand)):
+        yield Requirement("file", operand, purpose)
 
 
 def _provider_requirements(config: Config) -> Iterator[Requirement]:
@@ -81,8 +92,12 @@ def _provider_requirements(config: Config) -> Iterator[Requirement]:
             yield from _command(shlex.split(section.reload_command or ""), "update DNS")
         case OctodnsConfig():
             yield Requirement("Python package", section.class_name.partition(".")[0], "update DNS")
-        case Route53Config() if section.credentials_file is not None:
-            yield Requirement("file", str(section.credentials_file), "update DNS")
+        case Route53Config():
+            yield Requirement("Python package", "botocore", "update DNS")
+            if section.credentials_file is not None:
+                yield Requirement("file", str(section.credentials_file), "update DNS")
+        case _:
+            pass
 
 
 def _check_requirements(config: Config) -> Iterator[Requirement]:
@@ -97,6 +112,9 @@ def _check_requirements(config: Config) -> Iterator[Requirement]:
 def _discovery_requirements(config: Config) -> Iterator[Requirement]:
     for lb in config.lbs_and_templates:
         for source in lb.places:
-            path = parse_url(source).kubeconfig if source.startswith(K8S) else source
+            path = source
+            if source.startswith(K8S):
+                yield Requirement("Python package", "kubernetes", "discover endpoints")
+                path = parse_url(source).kubeconfig
             if path.startswith("/"):
                 yield Requirement("file", path, "discover endpoints")
