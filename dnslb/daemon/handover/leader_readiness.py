@@ -24,12 +24,14 @@ from dnslb.net.clock import mono_s
 CHECK_INTERVAL_S = 30.0
 METERED_READ_INTERVAL_S = 300.0
 """The interval between reads from a provider that limits calls, or may lock the account."""
+PERMISSION_TEST_INTERVAL_S = 3600.0
+"""The interval between successful tests of the permission to write, which providers log."""
 FAILED_READS_MIN = 2
 """The number of consecutive failed reads that raises the warning."""
 
 
 class LeaderReadinessMonitor:
-    """Tests what this member would need as the leader. Nothing is written or sent.
+    """Tests what this member would need as the leader. No record changes, and nobody is notified.
 
     ``get_alerts`` returns the alerts that this member shows, which include the leader's.
     """
@@ -49,11 +51,13 @@ class LeaderReadinessMonitor:
         # The errors of each provider's latest consecutive failed reads.
         self._read_errors: dict[str, list[str]] = {}
         self._next_read_mono: dict[str, float] = {}
+        self._next_permission_test_mono: dict[str, float] = {}
 
     def reconfigure(self, config: Config) -> None:
         """Repeat all tests at once, with a reloaded configuration."""
         self._config = config
         self._next_read_mono.clear()
+        self._next_permission_test_mono.clear()
         self._reload_event.set()
 
     async def run(self) -> None:
@@ -99,7 +103,12 @@ class LeaderReadinessMonitor:
             if not bundle.is_watched:
                 self._next_read_mono[provider] = now_mono + METERED_READ_INTERVAL_S
             try:
-                await read_zone_of(bundle, name)
+                zone = await read_zone_of(bundle, name)
+                if now_mono >= self._next_permission_test_mono.get(provider, -math.inf):
+                    # A template is no name in DNS, so only the marker's permission is tested.
+                    await bundle.rehearse(zone, [name] if name in settings.by_name else [])
+                    due_mono = now_mono + PERMISSION_TEST_INTERVAL_S
+                    self._next_permission_test_mono[provider] = due_mono
             except ProviderError as error:
                 if not self._is_provider_failure_reported():
                     errors = [*self._read_errors.get(provider, ()), str(error)]

@@ -119,8 +119,11 @@ class ProviderProbe:
             self._not_before_mono = mono_s() + REFUSAL_BACKOFF_S
 
 
-async def read_zone_of(bundle: ProviderBundle, name: str) -> None:
-    """Make the cheapest read of the zone that contains ``name``. Raises `ProviderError`."""
+async def read_zone_of(bundle: ProviderBundle, name: str) -> str:
+    """Make the cheapest read of the zone that contains ``name``, and return the zone's name.
+
+    Raises `ProviderError`.
+    """
     with trio.move_on_after(READ_TIMEOUT_S):
         zone = await bundle.provider.find_zone(name)
         if zone is None:
@@ -128,12 +131,12 @@ async def read_zone_of(bundle: ProviderBundle, name: str) -> None:
         # With BIND and zone files, the zone lookup already proves reachability. Hosted services
         # answer it from a cached zone list, so they need a real read.
         if bundle.is_watched:
-            return
+            return zone
         if bundle.fence is not None:
             await bundle.fence.read(zone)
         else:
             await bundle.provider.read(zone, frozenset())
-        return
+        return zone
     raise ProviderTemporary(f"no response within {READ_TIMEOUT_S:g} s")
 
 

@@ -17,11 +17,16 @@ from dnslb.config.load import load_config
 from dnslb.daemon.handover.leader_readiness import (
     CHECK_INTERVAL_S,
     METERED_READ_INTERVAL_S,
+    PERMISSION_TEST_INTERVAL_S,
     LeaderReadinessMonitor,
 )
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.errors import ProviderRefusal
 from dnslb.model.views.status import StatusAlert
+from dnslb.providers.bind.provider import Rfc2136Provider
+from tests.system.servers.named import DNSLB_TSIG_KEY, NamedZone, StartNamed, start_named
+
+__all__ = ["start_named"]
 
 
 class Member:
@@ -32,10 +37,12 @@ class Member:
         self.warning = ""
         self.read_error = ""
         self.read_count = 0
+        self.write_error = ""
+        self.permission_tests: list[tuple[str, list[str]]] = []
         self.is_leader = False
         self.peers_with_receiver: list[str] = []
         self.shown_alerts: list[StatusAlert] = []
-        self.bundles = {"": ProviderBundle(self, is_watched=True)}
+        self.bundles = {"": ProviderBundle(self, raw_provider=self, is_watched=True)}
         config = self._load("")
         context = SimpleNamespace(
             instance_id="m2",
@@ -70,6 +77,12 @@ class Member:
         if self.read_error:
             raise ProviderRefusal(self.read_error)
         return "example.org"
+
+    async def rehearse(self, zone: str, names: list[str]) -> str:
+        self.permission_tests.append((zone, names))
+        if self.write_error:
+            raise ProviderRefusal(self.write_error)
+        return "allowed"
 
     async def members_with_receiver(self) -> list[str]:
         return self.peers_with_receiver
@@ -130,6 +143,49 @@ async def test_rejected_key_warns_from_the_second_read_until_a_reload_fixes_it(
         member.read_error = ""
         await member.reload()
         assert not member.warning
+
+
+async def test_key_that_may_only_read_warns_until_it_may_write(
+    member: Member, autojump_clock: MockClock
+) -> None:
+    async with member.running():
+        member.write_error = "the key may not update the zone"
+        await trio.sleep(2 * CHECK_INTERVAL_S)
+        assert member.warning.endswith("cannot update DNS: the key may not update the zone")
+        member.write_error = ""
+        await trio.sleep(CHECK_INTERVAL_S)
+        assert not member.warning
+
+
+@pytest.mark.slow
+async def test_bind_key_without_a_grant_warns_and_changes_nothing(
+    member: Member, start_named: StartNamed
+) -> None:
+    marker_only = 'update-policy { grant "dnslb-key." name _dnslb.%(zone)s. TXT; };'
+    server = start_named(NamedZone("example.org", "www A 192.0.2.1\n", marker_only))
+    serial = server.serial("example.org")
+    provider = Rfc2136Provider(server.address, DNSLB_TSIG_KEY, "tests")
+    member.bundles[""] = ProviderBundle(provider, raw_provider=provider, is_watched=True)
+    async with member.running():
+        with trio.fail_after(60):
+            while not member.warning:
+                await member.reload()
+    await provider.aclose()
+    assert "cannot update DNS: " in member.warning
+    assert 'grant "dnslb-key." name www.example.org.' in member.warning
+    assert server.serial("example.org") == serial
+
+
+async def test_permission_to_write_is_tested_rarely_and_after_a_reload(
+    member: Member, autojump_clock: MockClock
+) -> None:
+    async with member.running():
+        await trio.sleep(PERMISSION_TEST_INTERVAL_S)
+        assert member.permission_tests == [("example.org", ["www.example.org"])]
+        await trio.sleep(CHECK_INTERVAL_S)
+        assert len(member.permission_tests) == 2
+        await member.reload()
+        assert len(member.permission_tests) == 3
 
 
 async def test_outage_that_the_leader_reports_is_no_fault_of_this_member(
