@@ -273,20 +273,29 @@ class Oracle:
     def _update_write_times(self, values_by_copy: dict[ProviderCopy, set[str]]) -> None:
         for provider in self.scenario.providers:
             copies = [copy for copy in values_by_copy if copy.provider == provider]
+            limits = write_time_limits(self.scenario, provider, Backlog.of(copies))
+            self._write_times[provider, False] = limits
             urgent_copies = {
                 copy
                 for copy in copies
                 if any(self._is_urgent(copy, v) for v in values_by_copy[copy])
+                or (not values_by_copy[copy] and self._may_have_unread_failure(copy))
             }
             urgent_copies |= (
                 self._urgent_copies_by_provider.get(provider, set()) if urgent_copies else set()
             )
             self._urgent_copies_by_provider[provider] = urgent_copies
-            for is_urgent, backlog_copies in ((True, urgent_copies), (False, copies)):
-                backlog = Backlog.of(backlog_copies)
-                self._write_times[provider, is_urgent] = write_time_limits(
-                    self.scenario, provider, backlog
-                )
+            limits = write_time_limits(self.scenario, provider, Backlog.of(urgent_copies))
+            self._write_times[provider, True] = limits
+
+    def _may_have_unread_failure(self, copy: ProviderCopy) -> bool:
+        """Return whether a name has a failed address, and dnslb may not have read its zone yet.
+
+        The guarantee counts an address as published while its RRset is neither read nor stored.
+        """
+        failed_at = min(self.bounds_by_fqdn[copy.name.fqdn].down_from.values(), default=NEVER)
+        read_at = self.writable_from(copy, is_urgent=False)
+        return failed_at < NEVER and self.ground_truth.now() < read_at
 
     def _is_urgent(self, copy: ProviderCopy, value: str) -> bool:
         """Return whether an address is failing or drained, so that its withdrawal goes first."""
@@ -423,11 +432,9 @@ class Oracle:
         is_slow = write_s + takeover_s * is_starting > FAILOVER_DEADLINE_S
         if is_slow and any(self._is_urgent(copy, value) for value in published_values):
             obstacles.record_obstacle(Obstacle.SLOW_CALLS, copy)
-        # The guarantee counts an address as published while its RRset is neither read nor stored.
-        if min(bounds.down_from.values(), default=NEVER) < NEVER:
-            is_slow_to_read = self.write_times_for(copy, is_urgent=False)[0] > FAILOVER_DEADLINE_S
-            if is_slow_to_read and truth.now() < self.writable_from(copy, is_urgent=False):
-                obstacles.record_obstacle(Obstacle.SLOW_CALLS, copy)
+        is_slow_to_read = self.write_times_for(copy, is_urgent=False)[0] > FAILOVER_DEADLINE_S
+        if is_slow_to_read and self._may_have_unread_failure(copy):
+            obstacles.record_obstacle(Obstacle.SLOW_CALLS, copy)
 
     def _update_ownership(
         self, copy: ProviderCopy, published_values: set[str], bounds: PublicationBounds
