@@ -361,12 +361,9 @@ class AlertOracle:
         ]:
             raise Violation("false-alarm", _describe_alerts(false_alerts))
         self._note_noticed(self._timers_by_problem, critical_alerts)
-        for problem, timer in self._timers_by_problem.items():
-            if timer.reported_at == NEVER and any(
-                self.alert_covers_problem(alert, problem) for alert in critical_alerts
-            ):
-                timer.reported_at = self._truth.now()
-        for problem in self.unreported_problems(alerts):
+        self._note_reported(critical_alerts)
+        overdue = [one for one in self.overdue_problems if one not in self._noticed_problems]
+        for problem in self._unreported(overdue, alerts):
             description = _PROBLEM_DESCRIPTIONS[problem.kind].format(problem.value)
             severity = problem.accepted_severities[-1]
             text = f"{problem.copy.key} {description}, and no {severity} alert reports it"
@@ -374,12 +371,20 @@ class AlertOracle:
                 "silent", f"{text} (critical alerts: {_describe_alerts(critical_alerts)})"
             )
 
-    def unreported_problems(self, alerts: Sequence[Alert]) -> list[OverdueProblem]:
-        """Return the overdue problems that no alert names, or counts among those it omits."""
+    def _note_reported(self, critical_alerts: Sequence[Alert]) -> None:
+        for kind in _PROBLEM_DESCRIPTIONS:
+            problems = [problem for problem in self._timers_by_problem if problem.kind == kind]
+            for problem in {*problems}.difference(self._unreported(problems, critical_alerts)):
+                timer = self._timers_by_problem[problem]
+                timer.reported_at = min(timer.reported_at, self._truth.now())
+
+    def _unreported(
+        self, problems: Iterable[OverdueProblem], alerts: Sequence[Alert]
+    ) -> list[OverdueProblem]:
+        """Return the problems that no alert names, or counts among those it omits."""
         problems = [
             problem
-            for problem in self.overdue_problems
-            if problem not in self._noticed_problems
+            for problem in problems
             if not any(self.alert_covers_problem(a, problem) for a in alerts)
         ]
         failure_counts = Counter(problem.copy for problem in problems if problem.kind == "failed")
