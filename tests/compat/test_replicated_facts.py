@@ -95,6 +95,27 @@ def test_tables_of_a_later_release_are_ignored() -> None:
     assert ReplicatedStateMachine().apply(1, command).facts == facts_with("a")
 
 
+@pytest.mark.slow
+async def test_new_table_outlasts_a_command_that_was_proposed_in_the_same_instant(
+    autojump_clock: trio.testing.MockClock, tmp_path: Path
+) -> None:
+    async with raft_cluster(tmp_path, "b") as (_, leader):
+        store = leader.member.store
+
+        async def pause_after(checkpoint_count: int) -> None:
+            for _ in range(checkpoint_count):
+                await trio.lowlevel.checkpoint()
+            await store.propose((PAUSE,))
+
+        # Tasks that are runnable together run in a random order.
+        for attempt in range(60):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(store.propose, (adding("a"),))
+                nursery.start_soon(pause_after, attempt % 3)
+            assert leader.member.machine.state.facts == facts_with("a")
+            await store.propose((RecordFacts(removed={"active_names": ("a",)}),))
+
+
 @pytest.mark.parametrize("member_version", [2, DELTA_VERSION, FACTS_VERSION])
 @pytest.mark.slow
 async def test_facts_outlast_other_commands_with_members_of_any_release(

@@ -435,25 +435,26 @@ async def await_proposal(
     """Run ``propose`` and return its result, giving up some time after the leadership is lost.
 
     None means that the outcome is unknown; never report that as success or failure. Exceptions from
-    ``propose`` propagate.
+    ``propose`` propagate. It starts before any other task can run, so commands enter the log in the
+    order in which their callers computed them.
     """
     term = node.member.term
     results: list[ProposalResult | CommandRefused | StoreError] = []
     async with trio.open_nursery() as nursery:
 
-        async def await_result() -> None:
-            try:
-                results.append(await propose())
-            except (CommandRefused, StoreError) as error:
-                results.append(error)
+        async def give_up_without_leadership() -> None:
+            remaining_s = PROPOSAL_OUTCOME_TIMEOUT_S
+            while remaining_s > 0:
+                await trio.sleep(POLL_INTERVAL_S)
+                if node.member.role != "leader" or node.member.term != term:
+                    remaining_s -= POLL_INTERVAL_S
             nursery.cancel_scope.cancel()
 
-        nursery.start_soon(await_result)
-        remaining_s = PROPOSAL_OUTCOME_TIMEOUT_S
-        while remaining_s > 0:
-            await trio.sleep(POLL_INTERVAL_S)
-            if node.member.role != "leader" or node.member.term != term:
-                remaining_s -= POLL_INTERVAL_S
+        nursery.start_soon(give_up_without_leadership)
+        try:
+            results.append(await propose())
+        except (CommandRefused, StoreError) as error:
+            results.append(error)
         nursery.cancel_scope.cancel()
     if not results:
         return None
