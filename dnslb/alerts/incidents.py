@@ -337,17 +337,17 @@ class IncidentLog:
         covered.update((kind, p.name) for p in critical for kind in _FAILED_SERVER_WARNINGS)
         for group in self._groups.values():
             if group.incident.severity == "warning" and not covered.isdisjoint(group.members):
-                others = self._firing(group.members.keys() - covered)
+                others = self._firing(group.members.keys() - covered - _site_warnings(critical))
                 if all(problem.is_explained_by(evidence) for problem in others):
                     return group
         return None
 
-    def _release_unrelated_warnings(self, group: _Group, critical: Iterable[Problem]) -> None:
+    def _release_unrelated_warnings(self, group: _Group, critical: Sequence[Problem]) -> None:
         """Take the warnings that must not keep ``critical`` open out of its incident."""
         shown_keys = {key_of(problem.alert) for problem in critical}
         group.undelivered.clear()
         group.evidence.clear()
-        for key in list(group.members):
+        for key in group.members.keys() - _site_warnings(critical):
             problem = self._problems.get(key)
             if problem is None or problem.is_hidden or key_of(problem.alert) not in shown_keys:
                 del self._group_by_key.pop(key).members[key]
@@ -473,3 +473,8 @@ def _summary(alert: StatusAlert, others: int) -> str:
 def _is_harmful(problems: Iterable[Problem]) -> bool:
     """Return whether a message sent now reports an impact on clients that ``problems`` cause."""
     return any(problem.harm or problem.is_blocking for problem in problems)
+
+
+def _site_warnings(problems: Iterable[Problem]) -> set[Key]:
+    """Return the keys of the warnings about the sites whose failure is a cause of ``problems``."""
+    return {(Kind.SITE_DOWN, origin) for problem in problems for origin in problem.origins}

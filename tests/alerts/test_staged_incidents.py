@@ -456,6 +456,22 @@ def test_endpoint_failure_that_becomes_an_outage_keeps_its_id_until_all_recover(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_site_shared", [False, True])
+def test_warning_about_a_site_keeps_its_id_when_the_other_site_fails_later(is_site_shared):
+    www_lb = make_balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B))
+    api_lb = make_balancer(API, site_endpoint("fra", A), site_endpoint("ber", IP_C))
+    notifier = NotifyingController(www_lb, *[api_lb] * is_site_shared, warn_below=1.0)
+    notifier.sim.vote_all({A: "down"})
+    assert len(notifier.collect_incidents(130)) == 1
+    (warning,) = notifier.log.incidents
+    notifier.sim.vote_all({B: "down"})
+    assert notifier.collect_incidents(130) == [f"firing outage ({WWW})"]
+    assert [(one.id, one.severity) for one in notifier.log.incidents] == [(warning.id, "critical")]
+    notifier.sim.vote_all("up")
+    assert notifier.collect_incidents(70) == [f"resolved outage ({WWW})"]
+
+
+@pytest.mark.slow
 def test_warning_about_further_servers_stays_apart_from_an_outage():
     lbs = (make_balancer(WWW, A, B), make_balancer(API, IP_C, IP_D))
     notifier = NotifyingController(*lbs, warn_below=1.0)
