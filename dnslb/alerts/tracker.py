@@ -192,7 +192,7 @@ class IncidentTracker:
 
         Members can disagree on whether the last leader lasted, so one may have sent that id.
         """
-        incident_id = digest(self._owner_id, kind)
+        incident_id = self._id_of_kind(kind)
         is_inherited = any(p.alert.kind == kind for p in self._inherited_problems.values())
         is_taken = any(i.id == incident_id for i in (*self._cluster_incidents, *self.own.incidents))
         return incident_id if is_inherited and not is_taken else ""
@@ -266,7 +266,11 @@ class IncidentTracker:
 
     def _has_shared_id(self, incident: Incident) -> bool:
         """Return whether every instance gives an incident its id, whatever the term."""
-        return incident.id == digest(self._owner_id, incident.kind)
+        return incident.id == self._id_of_kind(incident.kind)
+
+    def _id_of_kind(self, kind: str) -> str:
+        """Return a kind's shared id. Members may differ in whether they sum up a name's outage."""
+        return digest(self._owner_id, Kind.ALL_DOWN if kind == Kind.OUTAGE else kind)
 
     @property
     def logs(self) -> tuple[IncidentLog, ...]:
@@ -358,7 +362,7 @@ class IncidentTracker:
             return digest(self._owner_id, kind, self._get_term())
         stand_in_kinds = (problem.alert.kind for problem in self._stand_in_problems.values())
         is_shared = kind in _NO_TERM_KINDS or kind in stand_in_kinds
-        return digest(self._owner_id, kind) if is_shared else ""
+        return self._id_of_kind(kind) if is_shared else ""
 
 
 def _critical_keys(incidents: Iterable[Incident]) -> set[Key]:

@@ -58,6 +58,21 @@ def test_follower_leaves_the_unknown_health_of_an_outage_to_its_page(name, messa
     assert len(list(tracker.due(now, None))) == message_count
 
 
+def test_members_without_a_lasting_leader_share_an_id_however_they_show_an_outage():
+    ids = []
+    for shown_kind in (Kind.ALL_DOWN, Kind.OUTAGE):
+        tracker = IncidentTracker((), "example", lambda: 1, START)
+        tracker.start((), START)
+        alert = StatusAlert.new("critical", shown_kind, "www", "www is down", "look")
+        problems = {ALL_DOWN: Problem(alert, ALL_DOWN)}
+        for second in range(15):
+            now = START.advanced_by(second)
+            tracker.update(problems, now, is_leader=False, can_send=True, has_lasting_leader=False)
+        ids += [message.incident.id for _, message in tracker.due(now, None)]
+    first_id, second_id = ids
+    assert first_id == second_id
+
+
 class Member:
     """A tracker that is updated once a second, and whose messages are all delivered."""
 
