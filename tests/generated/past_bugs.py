@@ -642,4 +642,18 @@ REGRESSION_SCENARIOS = {
         agents=2,
         awaits_resolution=True,
     ),
+    "a last resort's return renews the deadline of a name that is down": Scenario(
+        9401379,
+        (Name("n0", (2, 6)),),
+        (
+            Step("start", wait=25),
+            Step("disturb", 2, "n0.example.org", "agents", wait=8.7, period=21.9),
+            Step("fail", 2, how="error"),
+            Step("repair"),
+            Step("fail", 6, how="timeout"),
+            Step("glitch", how="deny", wait=0),
+            Step("fail", 2, how="refused"),
+        ),
+        provider="cloudflare",
+    ),
 }

@@ -451,8 +451,10 @@ class FailoverWatchdog:
         if not (judged_addrs and set(unwanted_addrs).issuperset(judged_addrs)):
             timers.is_all_down_late = False
         elif not (timers.is_all_down_late or has_all_down_alert):
-            deadlines = timers.deadlines
-            due_mono = max(self._end_of_down_after(lb, a, deadlines[a]) for a in judged_addrs)
+            # Publishing another failed address, as a last resort, does not renew the deadline.
+            deadlines = (timers.deadlines[address] for address in judged_addrs)
+            oldest = min(deadlines, key=lambda deadline: deadline.began_mono)
+            due_mono = max(self._end_of_down_after(lb, a, oldest) for a in judged_addrs)
             alert_mono = due_mono + allowed_delay_s(self._waited_s(lb, due_mono))
             timers.is_all_down_late = self._has_passed(alert_mono, now_mono)
 
