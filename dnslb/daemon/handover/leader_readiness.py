@@ -31,7 +31,7 @@ FAILED_READS_MIN = 2
 
 
 class LeaderReadinessMonitor:
-    """Tests what this member would need as the leader. No record changes, and nobody is notified.
+    """Tests what this member would need as the leader. It changes no record and sends no message.
 
     ``get_alerts`` returns the alerts that this member shows, which include the leader's.
     """
