@@ -532,7 +532,8 @@ class WatchStreamer:
             for chunk in snapshot_chunks(seq, prev_state):
                 yield chunk
             await self._rebuild_index(prev_state)
-            sent_at, consumed_at = prev_state.now.mono, self._clock.now().mono
+            sent_at = prev_state.now.mono
+            consumed_at = self._clock.now().mono
             ages_sent_at = sent_at
             while not close_event.is_set():
                 await self._wait_for_update(prev_state, sent_at + HEARTBEAT_INTERVAL_S)

@@ -531,7 +531,8 @@ class Controller:
 
     def _configure(self, settings: Settings, now: Now) -> Generator[None, None, None]:
         """Apply new settings to all components, and queue the affected load balancers."""
-        self._base_settings, old_settings = settings, self._settings
+        self._base_settings = settings
+        old_settings = self._settings
         self._store.decisions.use_locations(settings, is_leader=self._lease is not None)
         named_cfg = self._store.decisions.settings
         if named_cfg.naming:

@@ -158,7 +158,8 @@ def expiry(status: Status, command: Command, reply: RespondToCommand) -> float |
 
 
 def _override_on(status: Status, record: Record) -> Override | None:
-    operator_state, name = status.operator, record.name
+    operator_state = status.operator
+    name = record.name
     overrides = [find_override(operator_state, name, e.endpoint) for e in record.endpoints]
     overrides += operator_state.by_address.get((name, record.address), ()) if not overrides else ()
     return effective_override(overrides) or next(filter(None, overrides), None)
@@ -272,7 +273,9 @@ def _served_since_wall(
     If no name server can be queried, return the time of the write. ``changes`` is sorted newest
     first.
     """
-    address, is_wanted, zone = record.address, record.is_wanted, status.zones.get(record.zone)
+    address = record.address
+    is_wanted = record.is_wanted
+    zone = status.zones.get(record.zone)
     if record.is_published != is_wanted or (zone is None and record.lb_view is not None):
         return None
     if zone is not None and record.name in zone.unconfirmed_names:
@@ -383,7 +386,8 @@ def describe_propagation(
     """Return the closing lines of a successful wait: what was verified in DNS, and what could not
     be.
     """
-    gaps, notes = [*_verification_gaps(status, reply)], [*_unselected_notes(status, command, reply)]
+    gaps = [*_verification_gaps(status, reply)]
+    notes = [*_unselected_notes(status, command, reply)]
     if command.kind == "drain" and not _are_all_proxied(status, reply):
         summary = "cached responses have expired"
         addr_text = "the address" if len(reply.addresses) == 1 else "these addresses"

@@ -555,7 +555,9 @@ class ZoneWorker:
         rollback = await self._context.review(plan)
         if rollback is None:
             return receipt
-        self._current_job, self._turn.is_displaced = None, False  # Nothing may displace a rollback.
+        # Nothing may displace a rollback.
+        self._current_job = None
+        self._turn.is_displaced = False
         undo_result = await self._write_batch(rollback.plan)
         message = rollback.sentence
         if isinstance(undo_result, Failure):

@@ -239,7 +239,8 @@ class AgentTracker:
         agent.onset_tracker.add_report(report, seen_mono)
         had_votes = self._anchor_indexes and agent.report is not None and not agent.is_isolated
         old_votes = self.votes_of(agent) if had_votes else None
-        agent.report, agent.seen_mono = report, max(seen_mono, agent.seen_mono)
+        agent.report = report
+        agent.seen_mono = max(seen_mono, agent.seen_mono)
         agent.votes_monitor_list = None
         agent.expires_mono = report_expiry_mono(report, agent.skew_s, self._age_s_max)
         self._update_anchor_state(agent)

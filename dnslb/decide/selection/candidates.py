@@ -50,7 +50,9 @@ class AddressStates:
 
 def resolve_address_states(health: BalancerHealth, context: EvaluationContext) -> AddressStates:
     """Return the state of each address."""
-    lb, operator, published_addrs = health.lb, context.operator, frozenset(context.dns_addrs or ())
+    lb = health.lb
+    operator = context.operator
+    published_addrs = frozenset(context.dns_addrs or ())
     overrides = [find_override(operator, lb.name, e) for e in lb.endpoints if operator.overrides]
     usable_overrides = overrides
     if lb.policy.is_cname:
@@ -88,7 +90,9 @@ def _build_candidates(
             votes[position] = UP
     candidates = []
     for entry in health.addresses:
-        address, damper, in_dns = entry.address, entry.damper, entry.address in published_addresses
+        address = entry.address
+        damper = entry.damper
+        in_dns = entry.address in published_addresses
         commands = [overrides[p] for p in entry.positions] if overrides else ()
         kind = override.kind if commands and (override := effective_override(commands)) else None
         priority, vote = entry.vote(lb, votes, is_forced_up=kind == "force-up")
@@ -130,7 +134,10 @@ def _addresses_awaiting_approval(health: BalancerHealth, context: EvaluationCont
 
     This applies only with `failback = "manual"` (`safety.md` 4.12).
     """
-    lb, operator, outages, now = health.lb, context.operator, context.outages, context.now
+    lb = health.lb
+    operator = context.operator
+    outages = context.outages
+    now = context.now
     if not (awaiting_failback := outages.addresses_awaiting_failback(lb.name)):
         return set()
     if lb.policy.failback != "manual":

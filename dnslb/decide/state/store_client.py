@@ -216,7 +216,8 @@ class StoreClient:
         """
         if self._lacks_active_names():
             return False
-        local_digest, active_digest = self._settings.digest, self.active_configuration.digest
+        local_digest = self._settings.digest
+        active_digest = self.active_configuration.digest
         return (not local_digest or active_digest in ("", local_digest)) and self._settings.is_valid
 
     def _lacks_active_names(self) -> bool:
@@ -477,7 +478,8 @@ class StoreClient:
         They are removed from memory at once, and from the state store by the next
         `propose_cleanup`.
         """
-        consumed_ids, deleted_names = set(held_ids), set(names)
+        consumed_ids = set(held_ids)
+        deleted_names = set(names)
         if consumed_ids or deleted_names:
             self._consumed_ids |= consumed_ids
             self._finished_deletions |= deleted_names
@@ -501,7 +503,8 @@ class StoreClient:
         """
         if not self._can_clean_up(now):
             return []
-        decisions, operator = self.decisions, self._state.operator
+        decisions = self.decisions
+        operator = self._state.operator
         get_left_s = self.expiry.remaining_s
         changes = list(self.overrides.housekeeping(lambda record: get_left_s(record, now) == 0))
         if scopes := tuple(s for s, p in operator.pauses.items() if get_left_s(p, now) == 0):

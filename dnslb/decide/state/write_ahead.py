@@ -211,7 +211,8 @@ class WriteAheadState:
         holder_changes_by_zone = dict.fromkeys(self._zone_holders.keys() - naming.keys())
         holder_changes_by_zone |= _changed_entries(self._zone_holders, naming)
         if changes or holder_changes_by_zone:
-            self._zone_locations, self._zone_holders = locations, naming
+            self._zone_locations = locations
+            self._zone_holders = naming
             self._zone_location_changes |= changes
             self._zone_holder_changes |= holder_changes_by_zone
             self.version += 1

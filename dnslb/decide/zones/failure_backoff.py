@@ -38,7 +38,8 @@ class RetryBackoff:
 
     def reset(self) -> None:
         """Reset the back-off, after a success or when the cause may be gone."""
-        self.n_failures, self.until_mono = 0, float("-inf")
+        self.n_failures = 0
+        self.until_mono = float("-inf")
 
 
 def backoff_s(failure_count: int, failure: Failure, prompt_retries: int = 0) -> float:

@@ -68,7 +68,8 @@ class ZoneLookupScheduler:
         """Schedule a lookup for each of ``names`` that has none."""
         for name in names:
             if name not in self.by_name:
-                self.by_name[name], self.due_mono = _ZoneLookup(), float("-inf")
+                self.by_name[name] = _ZoneLookup()
+                self.due_mono = float("-inf")
 
     def retain(self, names: AbstractSet[str]) -> None:
         """Cancel the lookups of all other names."""
@@ -135,7 +136,8 @@ class ZoneLookupScheduler:
             lookup.was_deferred = True
             self._retry(lookup, now.mono + wait_s)
             return False
-        lookup.lacks_zone, lookup.streak = False, extend_streak(lookup.streak, failure, now)
+        lookup.lacks_zone = False
+        lookup.streak = extend_streak(lookup.streak, failure, now)
         self._names_without_zone.add(name)
         self._retry(lookup, now.mono + backoff_s(lookup.streak.failures, failure, prompt_retries=1))
         is_new_error = failure.sentence not in self.logged_errors
@@ -144,7 +146,8 @@ class ZoneLookupScheduler:
 
     def _retry(self, lookup: _ZoneLookup, retry_at_mono: float) -> None:
         self._end_request(lookup)
-        lookup.not_before_mono, self.due_mono = retry_at_mono, min(self.due_mono, retry_at_mono)
+        lookup.not_before_mono = retry_at_mono
+        self.due_mono = min(self.due_mono, retry_at_mono)
 
     def end_backoff(self, names: Iterable[str] | None = None) -> None:
         """Make the lookups of ``names``, or all lookups, due now."""

@@ -133,7 +133,8 @@ class ObjectWatch(Generic[V]):
                 try:
                     resume_version = await self._watch_once(resume_version or await self._relist())
                 except KubernetesError as error:
-                    resume_version, wait_s = "", _retry_after_s(error)
+                    resume_version = ""
+                    wait_s = _retry_after_s(error)
                     self._set_error(error)
                     # The kubeconfig may have a new server or CA by the next attempt.
                     self._session.disconnect()

@@ -141,7 +141,8 @@ class FileNameSource:
             objects = await self._file.poll_entries()
             problem = self._file.warning
         except InvalidValue as error:
-            objects, problem = None, SourceProblem(str(error), self._file.advice)
+            objects = None
+            problem = SourceProblem(str(error), self._file.advice)
         if (objects, problem) != (self._objects, self.problem):
             self._objects = objects
             self.problem = problem

@@ -101,7 +101,8 @@ class Simulation:
         self._load_state()
 
     def configure(self, real: Settings) -> None:
-        self._real_settings, old_settings = real, self._settings
+        self._real_settings = real
+        old_settings = self._settings
         if self._merge_with_real_settings() != old_settings:
             self._apply_settings()
 

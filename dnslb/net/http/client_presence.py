@@ -33,7 +33,8 @@ class DisconnectDetector:
         """Return whether the client is known to have closed the connection."""
         await trio.lowlevel.checkpoint()
         if self._poll_events() == select.POLLRDHUP and not self.sent_prefix and self._is_tcp():
-            self.sent_prefix, self._reset_due_mono = _RESPONSE_FIRST_BYTE, mono_s() + RESET_WAIT_S
+            self.sent_prefix = _RESPONSE_FIRST_BYTE
+            self._reset_due_mono = mono_s() + RESET_WAIT_S
             # Cancelling a write would break a TLS stream.
             with trio.move_on_after(RESET_WAIT_S, shield=True):
                 try:

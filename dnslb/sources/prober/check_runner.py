@@ -485,7 +485,8 @@ class _TaskCheck(Generic[K]):
         try:
             yield
         finally:
-            self._wait_started_at, delayed_s = None, mono_s() - began_at
+            self._wait_started_at = None
+            delayed_s = mono_s() - began_at
             self._delayed_s += delayed_s
             if self._tracked is not None:
                 self._tracked.is_delayed = False

@@ -162,9 +162,11 @@ class Probe:
         first_at = now + self.phase * self.monitor.interval_s
         self.cadence = Cadence(first_at - first_at % GRID_STEP_S, self.monitor.interval_s)
         self.check_type = check_type_of(self.monitor)
-        self.vote, self.check = Vote(self.monitor, now), Check(self, sent_at=now)
+        self.vote = Vote(self.monitor, now)
+        self.check = Check(self, sent_at=now)
         if self.check_type.runner_kind == "constant":
-            self.state, self.vote = "constant", Vote(self.monitor, NEVER, "up", UP, reason=None)
+            self.state = "constant"
+            self.vote = Vote(self.monitor, NEVER, "up", UP, reason=None)
 
     # ------------------------------------------------------------------------- transitions
 
@@ -178,7 +180,8 @@ class Probe:
         check.started_at = now
         check.deadline_at = now + self.monitor.timeout_s
         check.stalled_s = stalled_s
-        self.extra_check_at, self.second_at = NEVER, self._overlapping_retry_at(now)
+        self.extra_check_at = NEVER
+        self.second_at = self._overlapping_retry_at(now)
         return self.cadence.advance(now + EARLY_TIMER_MARGIN_S)
 
     def promote_second_check(self, second_check: Check, now: float) -> None:
@@ -190,7 +193,8 @@ class Probe:
         check.sent_at = second_check.sent_at
         check.stalled_s = second_check.stalled_s
         check.handle = second_check.handle
-        self.extra_check_at, self.second_at = NEVER, self._overlapping_retry_at(now)
+        self.extra_check_at = NEVER
+        self.second_at = self._overlapping_retry_at(now)
 
     def defer_slot(self, resume_at: float) -> int:
         """Postpone one slot until the running check ends; return how many others are skipped."""

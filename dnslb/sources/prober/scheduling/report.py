@@ -65,7 +65,8 @@ class ReportDraft:
     def begin_round(self, probes: Collection[Probe]) -> None:
         """Begin a round unless one is in progress, so that rounds end despite frequent stalls."""
         if not self._is_in_round:
-            self._unchecked_probes, self._is_in_round = set(probes), bool(probes)
+            self._unchecked_probes = set(probes)
+            self._is_in_round = bool(probes)
         self.is_due |= not probes
 
     def mark_checked(self, probe: Probe) -> None:
