@@ -12,7 +12,8 @@ from dnslbctl.client import Client, Reply
 from dnslbctl.splash import SplashScreen
 from dnslbctl.text.output import Terminal
 from tests.dnslbctl.daemon import Daemon
-from tests.patience import poll_attempts
+from tests.leaks import ProcessSnapshot
+from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 
 TERMINAL = Terminal(width=80, colour=False, unicode=True)
 ENTER_ALT_SCREEN, LEAVE_ALT_SCREEN = "\x1b[?1049h", "\x1b[?1049l"
@@ -46,15 +47,20 @@ def test_splash_shows_status_and_restores_screen_if_console_does_not_start(
 def test_response_that_arrives_after_the_console_starts_is_not_shown(
     daemon: Daemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    respond_event, thread_count = threading.Event(), threading.active_count()
+    respond_event = threading.Event()
 
     class SlowClient(Client):
         def get(self, target: str) -> Reply:
             respond_event.wait()
             return super().get(target)
 
+    snapshot = ProcessSnapshot()
     splash_screen = SplashScreen(SlowClient(str(daemon.path), 10.0), TERMINAL)
+    splash_threads = snapshot.new_threads()
     splash_screen.stop_drawing()
     respond_event.set()
-    assert any(threading.active_count() <= thread_count for _ in poll_attempts())
+    assert splash_threads
+    for thread in splash_threads:
+        thread.join(WAIT_TIMEOUT_S)
+        assert not thread.is_alive()
     assert capsys.readouterr().out == ""

@@ -26,6 +26,7 @@ from dnslb.sources.prober.result import (
     failed,
     inconclusive,
 )
+from tests.leaks import ProcessSnapshot
 from tests.patience import WAIT_TIMEOUT_S
 from tests.reasons import health_and_message
 from tests.sources.prober import endpoints
@@ -65,19 +66,15 @@ async def collect_results(runner: CheckRunner[str], count: int) -> dict[str, Che
     return results_by_key
 
 
-def list_open_fds() -> set[str]:
-    return set(os.listdir("/proc/self/fd"))
-
-
 async def test_tcp_checks_are_collected_by_key() -> None:
     with endpoints.listening_port() as port, endpoints.refusing_port() as closed_port:
         async with open_runner() as (runner, _):
-            fds_before = list_open_fds()
+            snapshot = ProcessSnapshot()
             for i in range(10):
                 runner.start(f"good {i}", monitor("tcp", port))
                 runner.start(f"bad {i}", monitor("tcp", closed_port))
             results_by_key = await collect_results(runner, 20)
-            assert list_open_fds() == fds_before
+            assert not snapshot.new_descriptors()
     assert {key.partition(" ")[0]: result.message for key, result in results_by_key.items()} == {
         "good": "success",
         "bad": "connection refused",
@@ -175,23 +172,23 @@ async def test_protocol_none_passes_immediately() -> None:
 async def test_cancelled_tcp_check_yields_no_result() -> None:
     with endpoints.listening_port() as port:
         async with open_runner() as (runner, _):
-            fds_before = list_open_fds()
+            snapshot = ProcessSnapshot()
             handle = runner.start("a", monitor("tcp", port))
             assert not isinstance(handle, CheckResult)
             await runner.wait()
             handle.cancel()
             handle.cancel()
             assert runner.collect() == []
-            assert list_open_fds() == fds_before
+            assert not snapshot.new_descriptors()
 
 
 async def test_check_completes_while_forked_child_holds_its_socket() -> None:
     """Between fork and exec a child process has a copy of each descriptor."""
     with endpoints.listening_port() as port:
         async with open_runner() as (runner, _):
-            fds_before = socket_fds()
+            snapshot = ProcessSnapshot()
             handle = runner.start("cancelled", monitor("tcp", port))
-            (new_fd,) = socket_fds() - fds_before
+            (new_fd,) = snapshot.new_descriptors()
             duplicate_fd = os.dup(new_fd)
             assert not isinstance(handle, CheckResult)
             handle.cancel()
@@ -201,27 +198,17 @@ async def test_check_completes_while_forked_child_holds_its_socket() -> None:
             os.close(duplicate_fd)
 
 
-def socket_fds() -> set[int]:
-    """The descriptors of those that are open."""
-    fds = set()
-    for descriptor in list_open_fds():
-        with contextlib.suppress(OSError):  # that of the directory itself
-            if os.readlink(f"/proc/self/fd/{descriptor}").startswith("socket:"):
-                fds.add(int(descriptor))
-    return fds
-
-
 async def test_cancelled_http_check_yields_no_result() -> None:
     async with endpoints.run_endpoint(endpoints.make_responder(REDIRECT_RESPONSE)) as port:
         async with open_runner() as (runner, waker):
-            fds_before = list_open_fds()
+            snapshot = ProcessSnapshot()
             handles = [runner.start("early", monitor("http", port))]
             handles.append(runner.start("late", monitor("http", port)))
             cancel_twice(handles.pop(0))
             await wait_for_wake(runner, waker)
             cancel_twice(handles.pop())
             assert runner.collect() == []
-            assert list_open_fds() == fds_before
+            assert not snapshot.new_descriptors()
         assert runner.ended_checks == []
 
 
@@ -247,12 +234,12 @@ def cancel_twice(handle: RunningCheck | CheckResult) -> None:
 
 async def test_nothing_is_left_open_at_the_end() -> None:
     with endpoints.timeout_port() as port:
-        fds_before = list_open_fds()
+        snapshot = ProcessSnapshot()
         async with open_runner() as (runner, _):
             for i in range(5):
                 runner.start(str(i), monitor("tcp", port))
-            assert len(list_open_fds()) > len(fds_before)
-        assert list_open_fds() == fds_before
+            assert snapshot.new_descriptors()
+        assert not snapshot.new_descriptors()
 
 
 async def test_full_epoll_set_yields_unknown_instead_of_down(
@@ -264,13 +251,13 @@ async def test_full_epoll_set_yields_unknown_instead_of_down(
 
     with endpoints.listening_port() as port:
         async with open_runner() as (runner, _):
-            fds_before = list_open_fds()
+            snapshot = ProcessSnapshot()
             with monkeypatch.context() as patch:
                 patch.setattr(runner, "epoll", FullEpoll())
                 result = runner.start("a", monitor("tcp", port))
             assert isinstance(result, CheckResult)
             assert result.healthy is None
-            assert list_open_fds() == fds_before
+            assert not snapshot.new_descriptors()
 
 
 async def test_epoll_creation_failure_raises_local_error(monkeypatch: pytest.MonkeyPatch) -> None:

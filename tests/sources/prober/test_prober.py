@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 from collections.abc import Callable, Collection
 
 import pytest
@@ -22,6 +21,7 @@ from dnslb.sources.prober.scheduling.probe import Check
 from dnslb.sources.prober.scheduling.report import EARLY_REPORT_BURST, EARLY_REPORT_VOTES_PER_S
 from dnslb.sources.prober.scheduling.schedule import RECHECK_BURST, RECHECKS_PER_S
 from dnslb.sources.prober.scheduling.vote import NOT_CHECKED_YET, STALE_RESULT
+from tests.leaks import ProcessSnapshot
 from tests.reasons import reason_texts
 from tests.sources.prober import endpoints
 from tests.sources.prober.prober_harness import (
@@ -397,7 +397,7 @@ async def test_failure_and_recovery_are_detected_on_real_sockets() -> None:
         await stream.receive_some(4096)
         await stream.send_all(b"HTTP/1.1 %d Hm\r\n\r\n" % status[0])
 
-    fds_before = set(os.listdir("/proc/self/fd"))
+    snapshot = ProcessSnapshot()
     async with endpoints.run_endpoint(serve) as port, trio.open_nursery() as nursery:
         with endpoints.refusing_port() as closed_port, endpoints.timeout_port() as timeout_port:
             harness = ProberHarness(
@@ -424,4 +424,4 @@ async def test_failure_and_recovery_are_detected_on_real_sockets() -> None:
             await wait_votes(harness, [UP, UP, DOWN, DOWN, UP])
             nursery.cancel_scope.cancel()
     assert len(runners) == 1
-    assert set(os.listdir("/proc/self/fd")) == fds_before
+    assert not snapshot.new_descriptors()

@@ -6,10 +6,8 @@ newer pysyncobj, that release has fixed the defect.
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
-import threading
 from typing import Any
 
 import pytest
@@ -22,6 +20,7 @@ from dnslb.election.raft.consensus import pysyncobj_adapter
 from dnslb.election.raft.consensus.log import RaftInvariantError
 from dnslb.election.raft.consensus.pysyncobj_adapter import EngineClock, SyncObjEngine
 from tests.election.raft.member_harness import MemberHarness, fill_log, raft_entry
+from tests.leaks import ProcessSnapshot
 
 # ------------------------------------------------------------------------- the box around it
 
@@ -67,11 +66,11 @@ def test_missing_private_pysyncobj_attribute_fails_member_creation(
 
 
 def test_adapter_starts_no_thread_and_opens_no_file() -> None:
-    thread_count, open_fd_count = threading.active_count(), len(os.listdir("/proc/self/fd"))
+    snapshot = ProcessSnapshot()
     harnesses = [MemberHarness("abc") for _ in range(3)]
     harnesses[0].become_leader("b")
-    assert threading.active_count() == thread_count
-    assert len(os.listdir("/proc/self/fd")) == open_fd_count
+    assert not snapshot.new_threads()
+    assert not snapshot.new_descriptors()
 
 
 # ------------------------------------------------------------------- pysyncobj without the box

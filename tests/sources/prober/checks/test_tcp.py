@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import os
 import resource
 import socket
 import struct
@@ -16,6 +15,7 @@ import trio
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks import tcp
 from dnslb.sources.prober.result import CheckFailed
+from tests.leaks import ProcessSnapshot
 from tests.reasons import health_and_message
 from tests.sources.prober import endpoints
 
@@ -25,9 +25,8 @@ LOOPBACK = "127.0.0.1"
 @contextlib.contextmanager
 def exhaust_file_descriptors() -> Iterator[None]:
     soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    lowest_free_fd = os.open(os.devnull, os.O_RDONLY)
-    os.close(lowest_free_fd)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (lowest_free_fd, hard_limit))
+    # Only the standard streams fit. Garbage of an earlier test could free any higher descriptor.
+    resource.setrlimit(resource.RLIMIT_NOFILE, (3, hard_limit))
     try:
         yield
     finally:
@@ -91,14 +90,14 @@ def test_checks_at_high_volume_leave_no_port_in_time_wait(allow_time_wait: bool)
 
 
 async def test_a_cancelled_check_closes_its_socket() -> None:
-    initial_fds = set(os.listdir("/proc/self/fd"))
+    before_listening = ProcessSnapshot()
     with endpoints.timeout_port() as port:
-        open_fds = set(os.listdir("/proc/self/fd"))
+        before_check = ProcessSnapshot()
         with trio.move_on_after(0.01) as scope:
             await tcp.check_tcp(Monitor("tcp", LOOPBACK, port))
         assert scope.cancelled_caught
-        assert set(os.listdir("/proc/self/fd")) == open_fds
-    assert set(os.listdir("/proc/self/fd")) == initial_fds
+        assert not before_check.new_descriptors()
+    assert not before_listening.new_descriptors()
 
 
 async def test_file_descriptor_exhaustion_yields_unknown() -> None:
